@@ -14,8 +14,7 @@ import (
 )
 
 // This file loads the server certificates and the client CAs of Gateway listeners. Each listener has two results: l.ModelListener is what
-// the proxy gets, and faults holds the messages for the listener's Kubernetes status. A "closed" listener serves nothing.
-// g is the build in progress, and g.Gateways is the result of the previous build.
+// the proxy gets, and faults is what the listener's Kubernetes status reports. A closed listener serves nothing.
 
 // maxAuthorityBytes limits the client CAs of a listener, so that they fit into one record of the proxy's state.
 const maxAuthorityBytes = 256 << 10
@@ -24,48 +23,62 @@ const maxAuthorityBytes = 256 << 10
 func (g *gatewayBuild) readCertificates(l *Listener, faults *claim.ListenerFaults) {
 	l.offered = g.chooseOffered(l) // the Secrets in certificateRefs, or one certificate from ACME
 	for _, key := range l.offered {
-		g.seenSecrets[key] = struct{}{} // Build again when this Secret changes.
-		// Read returns nil, nil for a missing Secret. For an invalid Secret, it returns the error with the last good certificate, if any.
-		cert, err := g.certs.Read(key)
-		if cert == nil || err != nil {
-			faults.MissingSecret = certs.RefIfMissing(key, err)
-		}
-		switch {
-		case cert == nil && err == nil:
-			faults.Certificate = fmt.Sprintf("there is no Secret %s; create it with type %s", key, core.TLSSecretType)
-			continue
-		case err != nil && cert != nil:
-			faults.Certificate = fmt.Sprintf("Secret %s cannot be used: %v; until then its last good certificate is served", key, err)
-			g.keepCertificate(key, cert)
-		case err != nil:
-			faults.Certificate = fmt.Sprintf("Secret %s cannot be used: %v; until then its last good certificate is served, if there is one",
-				key, err)
-		}
-		named := model.NamedCertificate{ID: certs.ID(key)}
-		if cert != nil {
-			l.usableCertificates = append(l.usableCertificates, cert.Model)
-			if len(l.offered) > 1 { // The proxy needs hostnames and key types only to choose between certificates.
-				named = g.describeOffered(l.offered, cert)
-			}
-		}
-		// List the certificate even if it cannot be read. If its Secret broke while the daemon was down, the proxy and the stream process
-		// still have the last good certificate.
-		l.ModelListener.Certificates = append(l.ModelListener.Certificates, named)
+		g.loadCertificate(l, key, faults)
 	}
-	if len(l.usableCertificates) > 0 {
+	if len(l.usableCertificates) == 0 {
+		l.handleMissingCertificate(faults)
+	}
+}
+
+// loadCertificate adds the certificate in one Secret to the listener, and reports a missing or invalid Secret in faults.
+func (g *gatewayBuild) loadCertificate(l *Listener, key snapshot.Key, faults *claim.ListenerFaults) {
+	g.seenSecrets[key] = struct{}{} // Build again when this Secret changes.
+	cert, err := g.certs.Read(key)
+	if secretIsMissing := cert == nil && err == nil; secretIsMissing {
+		faults.MissingSecret = certs.RefIfMissing(key, err)
+		faults.Certificate = fmt.Sprintf("there is no Secret %s; create it with type %s", key, core.TLSSecretType)
 		return
 	}
-	// The listener has no usable certificate.
-	hasCertificateSource := len(l.Certificates) > 0 || len(l.Stored) > 0 // certificateRefs, or earlier ACME orders
-	terminatesTLS := l.Protocol == claim.ListenHTTPS || hasCertificateSource
-	switch {
-	case l.Protocol == claim.ListenHTTPS && l.ACMEOrderName != "": // The ACME order is still pending.
+	if err != nil { // The Secret is invalid, and cert is its last good certificate or nil.
+		faults.MissingSecret = certs.RefIfMissing(key, err) // A Secret that has yet to be filled counts as missing too.
+		faults.Certificate = fmt.Sprintf("Secret %s cannot be used: %v; until then its last good certificate is served", key, err)
+		if cert == nil {
+			faults.Certificate += ", if there is one"
+		} else {
+			g.keepCertificate(key, cert)
+		}
+	}
+	named := model.NamedCertificate{ID: certs.ID(key)}
+	if cert != nil {
+		l.usableCertificates = append(l.usableCertificates, cert.Model)
+		if len(l.offered) > 1 { // The proxy needs hostnames and key types only to choose between certificates.
+			named = g.describeOffered(l.offered, cert)
+		}
+	}
+	// List the ID even if there is no certificate. Suppose that the Secret broke while the daemon was down. The daemon then knows no last
+	// good certificate, but the running proxy still has one under this ID.
+	l.ModelListener.Certificates = append(l.ModelListener.Certificates, named)
+}
+
+// handleMissingCertificate closes a listener that has no usable certificate, unless it needs none or expects one from ACME.
+func (l *Listener) handleMissingCertificate(faults *claim.ListenerFaults) {
+	isHTTPS := l.Protocol == claim.ListenHTTPS
+	if isHTTPS && l.ACMEOrderName != "" { // The ACME order is still pending.
 		l.ModelListener.Waiting = []model.HostName{l.Host} // Until it completes, clients get a self-signed certificate.
-	// The listener terminates TLS, and cannot expect ACME certificates for its routes. Its status says that it is closed. It stays in
-	// service only if a broken Secret is listed, because the proxy may still have that certificate.
-	case terminatesTLS && !l.OrdersForRoutes:
-		faults.Closed = true
-		l.ModelListener.Closed = l.ModelListener.Closed || len(l.ModelListener.Certificates) == 0
+		return
+	}
+	if l.OrdersForRoutes { // A wildcard listener gets an ACME certificate for the hostname of each of its routes instead.
+		return
+	}
+	hasCertificateSource := len(l.Certificates) > 0 || len(l.Stored) > 0 // certificateRefs, or earlier ACME orders
+	if terminatesTLS := isHTTPS || hasCertificateSource; !terminatesTLS {
+		return
+	}
+	// The status always says that the listener is closed. But the proxy keeps it open if loadCertificate has listed the ID of an invalid
+	// Secret, because the proxy may still have that certificate.
+	faults.Closed = true
+	if len(l.ModelListener.Certificates) == 0 {
+		l.ModelListener.Closed = true
 	}
 }
 
@@ -112,7 +125,8 @@ type clientBundle struct {
 
 // readBundle parses a CA bundle, or reuses the result from this build or the previous one.
 func (g *gatewayBuild) readBundle(text string) *clientBundle {
-	parsed := cmp.Or(g.clientCAsByPEM[text], g.Gateways.clientCAsByPEM[text])
+	previousBuild := &g.Gateways
+	parsed := cmp.Or(g.clientCAsByPEM[text], previousBuild.clientCAsByPEM[text])
 	if parsed == nil {
 		ca, err := pki.ParseCABundle([]byte(text))
 		parsed = &clientBundle{ca: string(ca), hash: core.HashOfTexts(string(ca)), err: err}
@@ -132,29 +146,37 @@ type portName struct {
 func (g *gatewayBuild) overlappingCertificates(listeners []claim.PortListener) map[model.ListenerID]bool {
 	listenersByName := g.listenersByCertificateName(listeners)
 	overlapping := map[model.ListenerID]bool{}
-	// markOverlap marks each listener in candidates for which others contains a different listener.
-	markOverlap := func(candidates, others map[model.ListenerID]bool) {
-		for id := range candidates {
-			hasSingleDifferent := len(others) == 1 && !others[id]
-			if len(others) > 1 || hasSingleDifferent {
+	for certName, ids := range listenersByName {
+		_, parentDomain, _ := strings.Cut(certName.name, ".")
+		wildcardIDs := listenersByName[portName{port: certName.port, name: "*." + parentDomain}]
+		// A listener overlaps if another one has the same name, or has the wildcard that covers this name.
+		for id := range ids {
+			if containsOtherListener(ids, id) || containsOtherListener(wildcardIDs, id) {
 				overlapping[id] = true
 			}
 		}
-	}
-	// Listeners overlap if they have the same name, or if one has a wildcard that covers the name of another.
-	for certName, ids := range listenersByName {
-		markOverlap(ids, ids)
-		_, parent, _ := strings.Cut(certName.name, ".")
-		wildcardListeners := listenersByName[portName{certName.port, "*." + parent}]
-		markOverlap(ids, wildcardListeners)
-		if len(wildcardListeners) == 1 { // Several listeners with the same wildcard already overlap with each other.
-			markOverlap(wildcardListeners, ids)
+		if len(wildcardIDs) > 1 { // They all have the same name, so they are marked when the outer loop visits that wildcard.
+			continue
+		}
+		// The listener with the wildcard overlaps too.
+		for id := range wildcardIDs {
+			if containsOtherListener(ids, id) {
+				overlapping[id] = true
+			}
 		}
 	}
 	if len(overlapping) == 0 {
 		return nil
 	}
 	return overlapping
+}
+
+// containsOtherListener reports whether the set contains a listener other than id.
+func containsOtherListener(set map[model.ListenerID]bool, id model.ListenerID) bool {
+	if set[id] {
+		return len(set) > 1
+	}
+	return len(set) > 0
 }
 
 // listenersByCertificateName maps each port and DNS name to the served listeners that have a certificate for that name.
@@ -185,7 +207,8 @@ func (g *gatewayBuild) listenersByCertificateName(listeners []claim.PortListener
 
 // keepCertificate stores the last good certificate of an invalid Secret, so that it survives a restart. An existing entry is reused.
 func (g *gatewayBuild) keepCertificate(key snapshot.Key, c *certs.Certificate) {
-	kept := g.Gateways.LastGoodSecrets[key]
+	previousBuild := &g.Gateways
+	kept := previousBuild.LastGoodSecrets[key]
 	if kept == nil {
 		kept = &certs.LastGoodSecret{Key: key, Certificate: pki.CertificatesPEM(c.Model.Chain), PrivateKey: pki.KeyPEM(c.Model.Key)}
 	}

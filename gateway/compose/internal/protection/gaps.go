@@ -13,26 +13,28 @@ import (
 	"headgate/gateway/model"
 )
 
-// This file finds protection gaps. In a gap, a served route gets the requests of a "hidden" rule, but lacks that rule's access checks.
-// For example, an older public Ingress hides a younger one that requires a password for /admin. A gap is closed by rejecting those
-// requests. The code uses these terms:
+// This file finds protection gaps. In a gap, a served route gets the requests of a hidden rule, but lacks that rule's access checks.
+// The two main causes are:
 //
-//   - A Rule is a route that is prepared for comparisons. Its Checks identify its access checks, and are "" if it has none. Its
-//     literalPrefix is the text with which all of its paths start.
-//   - Two rules "overlap" if they may match the same request. A rule "covers" another if it matches all of the other's requests.
-//   - A route is "withdrawn" if it exists only in the last good version of an invalid object.
-//   - A "vague" or stand-in rule takes the place of a match that cannot be run.
-//   - A rule with several backends has one route, called a variant, for each. The variants are adjacent in a list of rules.
-//   - The baseline is the access control that the gateway's configuration gives to every route.
-//   - A closing is a match whose requests a served route must reject.
+//   - A conflict. An older public Ingress wins /admin against a younger one that requires a password there.
+//   - An invalid edit. The edit removes the public path /admin/help, so that the protected /admin should get its requests. But the
+//     object's last good version is still served, with /admin/help. A route that only this old version has is called withdrawn.
+//
+// A gap is closed by giving the served route a model.Closing, which is a match for the requests that the route must reject.
+//
+// A Rule embeds a route, and adds two comparisons: a.overlaps(b) if some request may match both, and a.covers(b) if a matches every
+// request that b matches.
 
-// These constants limit the work for one host. A route that exceeds them rejects all its requests. That affects only the namespace at
-// fault, because the route is either withdrawn, or has won against a protected rule of its own namespace.
+// These constants limit the work for one host. A route that exceeds them rejects all its requests. No tenant can cause that for a valid
+// route of another: it happens only to withdrawn routes, and to routes that hide a protected rule of their own namespace.
 const (
 	maxComparisons   = 1 << 22
 	maxClosingsBytes = 64 << 10 // of one route
 	bytesOfMatch     = 256      // the fixed size of a match, without its strings
 )
+
+// anyNamespace is the key under which comparison.skipped holds the latest skipped rule, whatever its namespace.
+const anyNamespace = ""
 
 // Hidden is a list of rules that would get some requests of a host if all objects were valid and had no conflicts.
 type Hidden struct {
@@ -46,12 +48,12 @@ type Hidden struct {
 	Why  hidingReason
 	// SameMatch is set if the rules have lost only to a rule with an identical match.
 	SameMatch bool
-	// regexLength is the length that an invalid regular expression would probably have without its mistake.
+	// regexLength is set for ByInvalidRegex. It is the length that the regular expression would probably have without its mistake.
 	regexLength int
 }
 
 // InvalidRegex describes the requests that a protected path of an Ingress may be meant for, although its regular expression is
-// invalid. For "/admin/(.*", those are all that begin with "/admin/". Longer paths go first, so they keep their requests.
+// invalid. For "/admin/(.*", those are all that begin with the literal prefix "/admin/".
 func InvalidRegex(route *model.Route) Hidden {
 	written := route.Match.Path.Value
 	literalPrefix := urlmatch.LiteralPrefix(written)
@@ -72,14 +74,20 @@ func StringPrefix(route *model.Route) Hidden {
 // hidingReason says why a rule does not get its requests.
 type hidingReason uint8
 
-// Each constant names the thing that hides the rule.
+// The values of hidingReason.
 const (
-	ByWithdrawn      hidingReason = iota // a rule of a last good version that the newest one lacks
-	ByConflict                           // an older object
-	ByRightfulWinner                     // an older route that may keep the requests: its match is identical, or its listener verifies clients
-	ByWithdrawnHost                      // the other side of a conflict, which wins the hostname only through a last good version
-	ByInvalidRegex                       // a mistake in the rule's own regex
-	ByWholeSegments                      // headgate's prefixes match whole segments, unlike those of the old gateway
+	// ByWithdrawn means that a withdrawn route takes the rule's requests.
+	ByWithdrawn hidingReason = iota
+	// ByConflict means that the rule has lost a conflict against an older object.
+	ByConflict
+	// ByRightfulWinner is like ByConflict, but the winner may keep the requests: its match is identical, or its listener verifies clients.
+	ByRightfulWinner
+	// ByWithdrawnHost means that the rule has lost its hostname to an object that has this hostname only in its last good version.
+	ByWithdrawnHost
+	// ByInvalidRegex means that the rule's own regex has a mistake.
+	ByInvalidRegex
+	// ByWholeSegments means that the rule was written for a gateway in which /admin also matches /admin.php, which it does not in headgate.
+	ByWholeSegments
 )
 
 // Gap is a route that gets requests which another rule protects.
@@ -114,11 +122,11 @@ func FindGaps(served []Rule, all []Hidden, baseline Baseline, listeners []model.
 // comparison is the state of FindGaps.
 type comparison struct {
 	Findings
-	baseline    Baseline
+	baseline    Baseline         // the access checks that the gateway's configuration gives to every route
 	listeners   []model.Listener // the configured HTTP and HTTPS listeners
 	served      []Rule
 	comparisons int // pairs of rules compared so far
-	// skipped holds a rule that was not compared because of maxComparisons, for each namespace. The key "" holds any such rule.
+	// skipped holds, for each namespace and for anyNamespace, one protected rule that was not compared because of maxComparisons.
 	skipped map[string]*Rule
 }
 
@@ -131,9 +139,10 @@ func (c *comparison) compare(hidden *Hidden) {
 	closedBy := map[*Rule][]int{} // for each served rule, the indexes of the hidden rules that close it
 	for i := range hidden.Rules {
 		protected := &hidden.Rules[i]
-		// Skip a rule that protects nothing or is withdrawn itself. Of a rule with several variants, compare only the first.
 		hasNoChecks := protected.Checks == ""
-		if hasNoChecks || protected.Withdrawn || protected.Variant.ContinuesRule() {
+		// A rule that splits its traffic appears several times in a row, once for each variant of its route. Compare only the first.
+		isFurtherVariant := protected.Variant.ContinuesRule()
+		if hasNoChecks || protected.Withdrawn || isFurtherVariant {
 			continue
 		}
 		c.comparisons += len(served)
@@ -143,41 +152,52 @@ func (c *comparison) compare(hidden *Hidden) {
 		}
 		// r is a served rule that may get requests of the protected rule.
 		for r := range c.reachedRoutes(served, protected, hidden, i) {
-			isGap, mustReject := c.classifyGap(r, protected, hidden)
-			if mustReject {
+			switch c.classifyGap(r, protected, hidden) {
+			case gapToClose:
 				closedBy[r] = append(closedBy[r], i)
-			} else if isGap {
+			case gapToReport:
 				c.Gaps = append(c.Gaps, Gap{Served: r.Route, Protected: protected.Route, Why: hidden.Why})
+			case noGap:
 			}
 		}
 	}
+	if len(closedBy) == 0 {
+		return
+	}
 	// Close the gaps in the order of the served routes, so that the result does not depend on the order of the map.
-	for k := 0; k < len(served) && len(closedBy) > 0; k++ {
-		for _, i := range closedBy[&served[k]] {
-			c.closeGap(&served[k], hidden, i, closedBy[&served[k]])
+	for k := range served {
+		closingRules := closedBy[&served[k]]
+		for _, i := range closingRules {
+			c.closeGap(&served[k], hidden, i, closingRules)
 		}
 	}
+}
+
+// beatsLaterRules reports whether a rule gets the requests that both it and a later rule of its list match. There are two exceptions.
+// The placeholder for an invalid match never wins against another namespace, and some regexes win only below their literal prefix.
+func beatsLaterRules(r *Rule) bool {
+	isPlaceholder := r.Match.Vague
+	winsOnlyBelowPrefix := r.Match.Path.Under != ""
+	return !isPlaceholder && !winsOnlyBelowPrefix
 }
 
 // reachedRoutes yields the served routes that may get the requests of protected, which is hidden.Rules[i].
 func (c *comparison) reachedRoutes(served []Rule, protected *Rule, hidden *Hidden, i int) iter.Seq[*Rule] {
 	takesAll := func(r Rule) bool { return !r.Withdrawn && !r.Match.Vague && r.covers(protected) }
-	// A rule normally beats all later routes. A stand-in rule does not, nor does a regex that has precedence only below a prefix (Under).
-	canLoseToLaterRoutes := protected.Match.Vague || protected.Match.Path.Under != ""
 	return func(yield func(*Rule) bool) {
 		isFirstOverlap := true
 		for k := range served {
 			r := &served[k]
-			// A withdrawn route that comes after the rule cannot hide it.
-			comesTooLate := hidden.Why == ByWithdrawn && protected.Index < r.Index && !canLoseToLaterRoutes
+			// With ByWithdrawn, both rules are on the same host. A withdrawn route that comes after the protected rule cannot hide it.
+			comesTooLate := hidden.Why == ByWithdrawn && protected.Index < r.Index && beatsLaterRules(protected)
 			if comesTooLate || !r.overlaps(protected) {
 				continue
 			}
-			// This check is costly, so it runs only once an overlap has been found.
+			// If an earlier rule would take all its requests anyway, the protected rule protects nothing. That test is costly, so it is
+			// postponed until the first overlap.
 			if isFirstOverlap {
 				isFirstOverlap = false
 				c.comparisons += len(hidden.EarlierRules) + i
-				// If an earlier rule would take all its requests anyway, the rule protects nothing.
 				if slices.ContainsFunc(hidden.EarlierRules, takesAll) || slices.ContainsFunc(hidden.Rules[:i], takesAll) {
 					return
 				}
@@ -187,50 +207,88 @@ func (c *comparison) reachedRoutes(served []Rule, protected *Rule, hidden *Hidde
 			}
 			// Stop at the first rule that certainly takes all remaining requests.
 			lastVariant := k+1 == len(served) || !served[k+1].Variant.ContinuesRule()
-			beatsLaterRoutes := !r.Match.Vague && r.Match.Path.Under == ""
-			if lastVariant && beatsLaterRoutes && r.covers(protected) {
+			if lastVariant && beatsLaterRules(r) && r.covers(protected) {
 				return
 			}
 		}
 	}
 }
 
-// classifyGap reports whether the served rule lacks a check of the protected rule, and whether those requests must be rejected.
-func (c *comparison) classifyGap(served, protected *Rule, hidden *Hidden) (isGap, mustReject bool) {
-	why := hidden.Why
-	hasChecks := Satisfies(served.Checks, protected.Checks)
-	sameNamespace := served.Source.Namespace == protected.Source.Namespace
-	switch {
-	case len(served.Backends) == 0: // No request reaches a backend through this route.
-		return false, false
-	// The route gets the requests only because of a last good version. It must have all the checks, and must not be exempt from a login
-	// that the protected rule requires.
-	case served.Withdrawn || why == ByWithdrawnHost:
-		bypassesLogin := served.SkipsLogin && !protected.SkipsLogin
-		mustReject = !hasChecks || bypassesLogin
-		return mustReject, mustReject
-	case hasChecks:
-		return false, false
-	// Only a shorter path is a gap, because a longer one won in the old gateway too. Reject only within the same namespace.
-	case why == ByWholeSegments:
-		isGap = len(served.literalPrefix) < len(protected.literalPrefix)
-		return isGap, isGap && sameNamespace
-	case why == ByInvalidRegex: // this is a guess, so it must not affect another namespace
-		mustReject = sameNamespace && len(served.literalPrefix) <= hidden.regexLength
-		return mustReject, mustReject
-	case why == ByWithdrawn, // The route is not withdrawn, so it hides nothing.
-		protected.Checks == c.baseline.Checks,                    // The rule has only the global checks.
-		served.narrowerThan(protected),                           // The route would get these requests even without the conflict.
-		hidden.SameMatch && !served.match.Equal(protected.match): // The rule has lost to another route, not to this one.
-		return false, false
+// gapVerdict says what to do about a served route that may get the requests of a protected rule.
+type gapVerdict uint8
+
+const (
+	noGap       gapVerdict = iota
+	gapToReport            // The route keeps the requests.
+	gapToClose             // The route must reject the requests.
+)
+
+// classifyGap decides whether the served route lacks a check of the protected rule, and whether it must reject those requests.
+// A route of a valid object is closed only for a rule of its own namespace, so that no tenant can block the routes of another.
+func (c *comparison) classifyGap(served, protected *Rule, hidden *Hidden) gapVerdict {
+	if len(served.Backends) == 0 { // No request reaches a backend through this route.
+		return noGap
 	}
-	// The gap is always reported. Its requests are rejected only if the route has won a conflict, has weaker checks, and can be reached
-	// without a client certificate. Both must be in one namespace, so that no tenant can block the routes of another.
-	if why != ByConflict || !sameNamespace {
-		return true, false
+	hasAllChecks := Satisfies(served.Checks, protected.Checks)
+	if winsThroughLastGoodVersion := served.Withdrawn || hidden.Why == ByWithdrawnHost; winsThroughLastGoodVersion {
+		bypassesLogin := served.SkipsLogin && !protected.SkipsLogin // The setting noAuthLocations exempts only the served route.
+		if !hasAllChecks || bypassesLogin {
+			return gapToClose
+		}
+		return noGap
 	}
-	mustReject = c.baseline.Weaker(served.Route, protected.Route) && len(c.uncheckedPorts(served, hidden)) > 0
-	return true, mustReject
+	if hasAllChecks || hidden.Why == ByWithdrawn { // ByWithdrawn concerns only withdrawn routes, which are handled above.
+		return noGap
+	}
+	if hidden.Why == ByWholeSegments {
+		return classifyStringPrefixGap(served, protected)
+	}
+	if hidden.Why == ByInvalidRegex {
+		return classifyInvalidRegexGap(served, protected, hidden.regexLength)
+	}
+	return c.classifyConflictGap(served, protected, hidden)
+}
+
+// classifyStringPrefixGap handles a protected prefix such as /admin. The route "/" is a gap, because it now gets /admin.php.
+// A route for /admin.php is not, because the longer path won in the old gateway too.
+func classifyStringPrefixGap(served, protected *Rule) gapVerdict {
+	if len(served.literalPrefix) >= len(protected.literalPrefix) {
+		return noGap
+	}
+	if served.Source.Namespace != protected.Source.Namespace {
+		return gapToReport
+	}
+	return gapToClose
+}
+
+// classifyInvalidRegexGap handles a protected rule whose regex is invalid. Its requests are only a guess, so another namespace does not
+// even get a report. Longer Ingress paths are matched first, so a path that is longer than the regex would keep its requests anyway.
+func classifyInvalidRegexGap(served, protected *Rule, regexLength int) gapVerdict {
+	if served.Source.Namespace != protected.Source.Namespace || len(served.literalPrefix) > regexLength {
+		return noGap
+	}
+	return gapToClose
+}
+
+// classifyConflictGap handles a protected rule that has lost a conflict: ByConflict or ByRightfulWinner.
+func (c *comparison) classifyConflictGap(served, protected *Rule, hidden *Hidden) gapVerdict {
+	if protected.Checks == c.baseline.Checks { // The rule has no checks of its own.
+		return noGap
+	}
+	if served.narrowerThan(protected) { // The route would get these requests even without the conflict.
+		return noGap
+	}
+	if hidden.SameMatch && !served.match.Equal(protected.match) { // The rule has lost to another route, not to this one.
+		return noGap
+	}
+	if hidden.Why == ByRightfulWinner || served.Source.Namespace != protected.Source.Namespace {
+		return gapToReport
+	}
+	// Different checks are only reported. Close the gap if the route's checks are weaker, and a client without a certificate can reach it.
+	if c.baseline.Weaker(served.Route, protected.Route) && len(c.uncheckedPorts(served, hidden)) > 0 {
+		return gapToClose
+	}
+	return gapToReport
 }
 
 // uncheckedPorts returns the ports on which a gap of the served rule r must be closed. That is normally just hidden.Port, where 0 means
@@ -258,7 +316,7 @@ func (c *comparison) closeGap(served *Rule, hidden *Hidden, i int, closingRules 
 		return
 	}
 	protected := &hidden.Rules[i]
-	rejection := model.Closing{
+	closing := model.Closing{
 		Host: hidden.Name, Match: protected.match,
 		For: model.Source{Kind: protected.Source.Kind, Namespace: protected.Source.Namespace, Name: protected.Source.Name},
 	}
@@ -267,8 +325,8 @@ func (c *comparison) closeGap(served *Rule, hidden *Hidden, i int, closingRules 
 		c.recordSkipped(protected, hidden.Why)
 		return
 	}
-	// Exempt the requests that an earlier hidden rule would get, unless that rule closes the route too. Ignore withdrawn rules, further
-	// variants, and rules that share no request with both sides.
+	// Suppose that the hidden rules are a public /admin/help and then the protected /admin. Requests for /admin/help would be public
+	// anyway, so they become an exception to the closing.
 	for k := range hidden.Rules[:i] {
 		earlier := &hidden.Rules[k]
 		_, closesRouteToo := slices.BinarySearch(closingRules, k)
@@ -278,34 +336,34 @@ func (c *comparison) closeGap(served *Rule, hidden *Hidden, i int, closingRules 
 		if !earlier.overlaps(protected) || !earlier.overlaps(served) {
 			continue
 		}
-		// A stand-in rule never takes requests from another namespace.
+		// A placeholder never takes requests from another namespace.
 		if earlier.Match.Vague && earlier.Source.Namespace != protected.Source.Namespace {
 			continue
 		}
 		if earlier.covers(served) { // The protected rule would get none of the route's requests.
 			return
 		}
-		rejection.Except = append(rejection.Except, earlier.match)
+		closing.Except = append(closing.Except, earlier.match)
 	}
 	c.Gaps = append(c.Gaps, Gap{Served: served.Route, Protected: protected.Route, Closed: true, Why: hidden.Why})
-	// Add one copy of the rejection for each port.
+	// Add one copy of the closing for each port.
 	for _, port := range c.uncheckedPorts(served, hidden) {
-		rejection.Port = port
-		c.Closings[served.Route] = append(c.Closings[served.Route], rejection)
+		closing.Port = port
+		c.Closings[served.Route] = append(c.Closings[served.Route], closing)
 	}
-	// Reject all requests of the route if the rejection has no limits and covers the route anyway, or if the list has become too large.
-	unlimited := rejection.Host == "" && rejection.Port == 0 && rejection.Except == nil
-	rejectsEverything := unlimited && protected.covers(served)
+	// Close the whole route if the closing matches all its requests anyway, or if its list of closings has become too large.
+	isUnconditional := closing.Host == "" && closing.Port == 0 && closing.Except == nil
+	rejectsEverything := isUnconditional && protected.covers(served)
 	if rejectsEverything || closingsBytes(c.Closings[served.Route]) > maxClosingsBytes {
-		c.FullyClosed[served.Route] = rejection.For
+		c.FullyClosed[served.Route] = closing.For
 	}
 }
 
 // recordSkipped records a rule that exceeds maxComparisons. It keeps the strongest such rule of each namespace.
 func (c *comparison) recordSkipped(protected *Rule, why hidingReason) {
-	c.skipped[""] = protected
-	// These rules never close a route of their namespace unless that route is withdrawn, which the entry "" covers.
-	if why == ByWithdrawn || why == ByRightfulWinner || protected.Checks == c.baseline.Checks {
+	c.skipped[anyNamespace] = protected // A rule of any namespace can close a withdrawn route.
+	closesOnlyWithdrawnRoutes := why == ByWithdrawn || why == ByRightfulWinner || protected.Checks == c.baseline.Checks
+	if closesOnlyWithdrawnRoutes {
 		return
 	}
 	// Replace the namespace's rule, unless the new rule has weaker checks.
@@ -319,7 +377,7 @@ func (c *comparison) closeForSkipped() {
 	for _, r := range c.served {
 		protected := c.skipped[r.Source.Namespace]
 		if r.Withdrawn {
-			protected = c.skipped[""]
+			protected = c.skipped[anyNamespace]
 		}
 		// A route is at risk if it reaches a backend, and is withdrawn or weaker than the skipped rule.
 		if protected == nil || len(r.Backends) == 0 {
@@ -334,31 +392,32 @@ func (c *comparison) closeForSkipped() {
 
 // closingsBytes returns an upper bound on the proxy memory that the closings need.
 func closingsBytes(closings []model.Closing) (size int) {
-	const escaped = 2 * 6 // A regex is stored twice, and JSON may escape one byte as six.
+	const worstCaseBytesPerChar = 2 * 6 // A regex is stored twice, and JSON may escape one byte as six.
 	for i := range closings {
-		size += (1+len(closings[i].Except))*bytesOfMatch + escaped*len(closings[i].String())
+		size += (1+len(closings[i].Except))*bytesOfMatch + worstCaseBytesPerChar*len(closings[i].String())
 	}
 	return size
 }
 
 // Duplicates returns the indexes of the protected routes whose match is identical to that of an earlier route.
 func Duplicates(routes []*model.Route, baselineChecks string) (indexes []int) {
-	// The first loop adds an entry for each path that a protected route has. The second loop records in that entry the other match
-	// conditions, such as headers, of the routes that it has passed.
-	seen := map[model.PathMatch]map[string]bool{}
+	// For each path that a protected route has, collect the conditions, such as headers, with which that path has occurred so far.
+	seenConditionsByPath := map[model.PathMatch]map[string]bool{}
 	for _, r := range routes {
-		if r.Checks != baselineChecks {
-			seen[r.Match.Path] = map[string]bool{}
+		if isProtected := r.Checks != baselineChecks; isProtected {
+			seenConditionsByPath[r.Match.Path] = map[string]bool{}
 		}
 	}
 	for i, r := range routes {
-		if conditions := seen[r.Match.Path]; conditions != nil && !r.Variant.ContinuesRule() {
-			when := r.Match.When.String()
-			if conditions[when] && r.Checks != baselineChecks {
-				indexes = append(indexes, i)
-			}
-			conditions[when] = true
+		seenConditions := seenConditionsByPath[r.Match.Path]
+		if seenConditions == nil || r.Variant.ContinuesRule() {
+			continue
 		}
+		conditions := r.Match.When.String()
+		if isProtected := r.Checks != baselineChecks; isProtected && seenConditions[conditions] {
+			indexes = append(indexes, i)
+		}
+		seenConditions[conditions] = true
 	}
 	return indexes
 }

@@ -17,30 +17,28 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// setBackendTLS gives a route with an HTTPS or GRPCS backend its "identity": the client certificate, CA and other TLS settings from
-// the proxy-ssl-* annotations. It returns a reason if the route must return 503, and otherwise "".
-// c is the Ingress path from which route r is built, c.Version is the served version of its Ingress, and ref is its backend Service.
-// The identity's ID goes into r.Profile, the route's set of nginx proxy settings.
-func (b *Builder) setBackendTLS(c *ClaimedPath, r *model.Route, ref upstream.Ref) string {
-	settings := c.Path.Settings.PeerTLS
-	speaksTLS := r.Profile.Protocol == model.ProtocolHTTPS || r.Profile.Protocol == model.ProtocolGRPCS
+// setBackendTLS applies the proxy-ssl-* annotations to a route with an HTTPS or GRPCS backend. It collects the client certificate, the CA
+// and the other TLS settings in a model.Identity, and stores its ID in route.Profile, which holds the route's nginx settings.
+// It returns a reason if the route must return 503, and otherwise "". ingressPath.Version is the served version of the path's Ingress.
+func (b *Builder) setBackendTLS(ingressPath *ClaimedPath, route *model.Route, backend upstream.Ref) string {
+	settings := ingressPath.Path.Settings.PeerTLS
+	speaksTLS := route.Profile.Protocol == model.ProtocolHTTPS || route.Profile.Protocol == model.ProtocolGRPCS
 	if settings == nil || !speaksTLS {
 		return ""
 	}
-	// The settings apply only together with a Secret, unless they are marked as valid without one.
-	if settings.Secret == "" && !settings.WithoutSecret {
-		return ""
-	}
-	if settings.Secret == "" { // Without a Secret there is no CA to verify the backend with.
+	if settings.Secret == "" {
+		if !settings.WithoutSecret { // Normally the other annotations take effect only together with proxy-ssl-secret.
+			return ""
+		}
+		// Without a Secret there is no CA to verify the backend with.
 		unverified := *settings
 		unverified.Verify = false
-		r.Profile.Identity = b.buildIdentity(&unverified, &certs.LastGoodSecret{}, ref).ID
+		route.Profile.Identity = b.buildIdentity(&unverified, &certs.LastGoodSecret{}, backend).ID
 		return ""
 	}
-	key := snapshot.Key{Namespace: c.Version.Meta.Namespace, Name: settings.Secret}
-	// Rebuild the route when the Secret changes, and have the daemon fetch the Secret by name.
-	b.SeenSecrets = append(b.SeenSecrets, key)
-	b.BackendSecretKeys = append(b.BackendSecretKeys, key)
+	key := snapshot.Key{Namespace: ingressPath.Version.Meta.Namespace, Name: settings.Secret}
+	b.SeenSecrets = append(b.SeenSecrets, key)             // Rebuild the route when the Secret changes.
+	b.BackendSecretKeys = append(b.BackendSecretKeys, key) // Have the daemon fetch the Secret by name.
 	// If the Secret has become unusable, this returns both an error and the last good version, if there was one.
 	secret, err := b.certs.ReadBackendSecret(key)
 	// Verification needs a CA. If the Secret has lost its ca.crt, fall back to the last version that had one.
@@ -49,29 +47,31 @@ func (b *Builder) setBackendTLS(c *ClaimedPath, r *model.Route, ref upstream.Ref
 		secret = secret.NewestWithCA() // nil if no version had a CA
 		if err == nil {
 			err = fmt.Errorf("it has no ca.crt, which %s needs; write the authorities in PEM there",
-				c.Version.Object.Setting("proxy-ssl-verify").Name)
+				ingressPath.Version.Object.Setting("proxy-ssl-verify").Name)
 		}
 	}
 	if err != nil {
-		b.reportBackendSecret(c, key, secret, err)
+		b.reportBackendSecret(ingressPath, key, secret, err)
 	}
 	if secret == nil {
-		return fmt.Sprintf("Secret %s of %s cannot be used", problem.SecretName(key), c.Version.Object.Setting("proxy-ssl-secret").Name)
+		return fmt.Sprintf("Secret %s of %s cannot be used", problem.SecretName(key), ingressPath.Version.Object.Setting("proxy-ssl-secret").Name)
 	}
-	identity := b.buildIdentity(settings, secret, ref)
-	r.Profile.Identity = identity.ID
+	identity := b.buildIdentity(settings, secret, backend)
+	route.Profile.Identity = identity.ID
 	return ""
 }
 
 // reportBackendSecret reports a missing or invalid Secret. That is only a warning if a last good version can be used instead.
-func (b *Builder) reportBackendSecret(c *ClaimedPath, key snapshot.Key, lastGood *certs.LastGoodSecret, err error) {
-	field := c.Version.Object.Setting("proxy-ssl-secret").Field
-	p := c.Version.Problem(field, problem.InvalidCertificate, fmt.Sprintf("Secret %s cannot be used: %v", key, err))
-	p.Missing = certs.RefIfMissing(key, err) // set if the Secret has yet to be filled, as opposed to being broken
+func (b *Builder) reportBackendSecret(ingressPath *ClaimedPath, key snapshot.Key, lastGood *certs.LastGoodSecret, err error) {
+	field := ingressPath.Version.Object.Setting("proxy-ssl-secret").Field
+	var p problem.Problem
 	if errors.Is(err, certs.ErrNoSecret) {
-		p = c.Version.Problem(field, problem.SecretNotFound, fmt.Sprintf(
-			"there is no Secret %s of type %s or Opaque; create it with tls.crt and tls.key, with ca.crt, or with all three",
-			problem.SecretName(key), core.TLSSecretType)).WaitsFor("Secret", key)
+		message := fmt.Sprintf("there is no Secret %s of type %s or Opaque; create it with tls.crt and tls.key, with ca.crt, or with all three",
+			problem.SecretName(key), core.TLSSecretType)
+		p = ingressPath.Version.Problem(field, problem.SecretNotFound, message).WaitsFor("Secret", key)
+	} else {
+		p = ingressPath.Version.Problem(field, problem.InvalidCertificate, fmt.Sprintf("Secret %s cannot be used: %v", key, err))
+		p.Missing = certs.RefIfMissing(key, err) // set if the Secret has yet to be filled, as opposed to being broken
 	}
 	// UntilThen records the problem's effect, and appends to its message what happens until the problem is fixed.
 	if lastGood != nil {
@@ -82,29 +82,20 @@ func (b *Builder) reportBackendSecret(c *ClaimedPath, key snapshot.Key, lastGood
 }
 
 // buildIdentity returns the identity for the given settings. Routes of a host with equal settings share one value.
-func (b *Builder) buildIdentity(settings *claim.PeerTLS, secret *certs.LastGoodSecret, ref upstream.Ref) *model.Identity {
+func (b *Builder) buildIdentity(settings *claim.PeerTLS, secret *certs.LastGoodSecret, backend upstream.Ref) *model.Identity {
 	const defaultVerifyDepth = 1
 	identity := &model.Identity{
-		Certificate: secret.Certificate, Key: model.Secret(secret.PrivateKey),
-		Verify: settings.Verify, Depth: zeroIfDefault(settings.Depth, defaultVerifyDepth),
-		Name: settings.Name, ServerName: settings.ServerName, Protocols: settings.Protocols, Ciphers: settings.Ciphers,
+		Certificate: secret.Certificate,
+		Key:         model.Secret(secret.PrivateKey),
+		Verify:      settings.Verify,
+		Name:        b.backendTLSName(settings, backend),
+		ServerName:  settings.ServerName,
+		Protocols:   settings.Protocols,
+		Ciphers:     settings.Ciphers,
 	}
 	if settings.Verify {
 		identity.CA = secret.CA
-	} else {
-		identity.Depth = 0
-	}
-	switch {
-	case !settings.Verify && !settings.ServerName:
-		identity.Name = "" // The name is used only for verification and SNI.
-	case settings.NameOfHost: // Expect the hostname of the Ingress rule.
-		identity.Name = b.Name
-	case identity.Name == "":
-		// Default to the Service's DNS name. nginx would use the name of its upstream block, which no certificate contains. That remains the
-		// fallback for a Service from a manifest file whose name is not a valid DNS label.
-		if name, err := model.ParseHostName(ref.Service.Name + "." + ref.Service.Namespace + ".svc"); err == nil {
-			identity.Name = name
-		}
+		identity.Depth = zeroIfDefault(settings.Depth, defaultVerifyDepth)
 	}
 	identity.ID = identityID(identity)
 	if known := b.identities[identity.ID]; known != nil {
@@ -112,6 +103,26 @@ func (b *Builder) buildIdentity(settings *claim.PeerTLS, secret *certs.LastGoodS
 	}
 	collection.Store(&b.identities, identity.ID, identity)
 	return identity
+}
+
+// backendTLSName returns the name that the proxy sends as SNI, and expects in the backend's certificate.
+func (b *Builder) backendTLSName(settings *claim.PeerTLS, backend upstream.Ref) model.HostName {
+	sendsSNI := settings.ServerName
+	if !settings.Verify && !sendsSNI { // The name is not needed.
+		return ""
+	}
+	if settings.NameOfHost {
+		return b.Name // the hostname of the Ingress rule
+	}
+	if settings.Name != "" {
+		return settings.Name
+	}
+	// Default to the Service's DNS name. Without a name, nginx would use that of its upstream block, which no certificate contains.
+	name, err := model.ParseHostName(backend.Service.Name + "." + backend.Service.Namespace + ".svc")
+	if err != nil { // A Service from a manifest file may have a name that is not a valid DNS label.
+		return ""
+	}
+	return name
 }
 
 // identityID hashes an identity. The private key is appended separately, because JSON redacts it.

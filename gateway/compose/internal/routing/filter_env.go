@@ -119,32 +119,34 @@ func (w *filterWorld) refuseConfigMap(key snapshot.Key, setting claim.Setting, w
 	return err
 }
 
+// mayReadConfigMap reports whether a ConfigMap is in the object's own namespace, or the administrator shares it with all namespaces.
 func (w *filterWorld) mayReadConfigMap(key snapshot.Key) bool {
 	return key.Namespace == w.claimedPath.Version.Meta.Namespace || slices.Contains(w.Options.SharedConfigMaps, key)
 }
 
-// OptionalConfigMap is like ConfigMap, but only warns if headgate is not permitted to read it. Older releases read no ConfigMaps, and
-// the paths that they served must keep working.
+// OptionalConfigMap is like ConfigMap, except when headgate is not permitted to read the ConfigMap. It then reports a warning and returns
+// nil, and the path is served without the setting. Older releases read no ConfigMaps, so failing closed would break paths on an upgrade.
 func (w *filterWorld) OptionalConfigMap(ref claim.Ref, setting claim.Setting) (*snapshot.ConfigMap, error) {
 	if ref.Name == "" {
 		return nil, nil
 	}
 	key := ref.In(w.claimedPath.Version.Meta.Namespace)
-	if _, why, allowed := w.findConfigMap(key); !allowed {
+	if _, why, permitted := w.findConfigMap(key); !permitted {
 		message := fmt.Sprintf("%s: ConfigMap %s cannot be used: %s", setting.Title, key, why)
 		warning := w.claimedPath.Version.Warning(setting.Field, problem.InvalidConfigMap, message)
-		w.Report(warning.WithOutcome(problem.ServedWithout)) // Until adds to the message what happens until the problem is fixed.
+		w.Report(warning.WithOutcome(problem.ServedWithout))
 		return nil, nil
 	}
 	return w.ConfigMap(ref, setting)
 }
 
-// findConfigMap returns a ConfigMap, or the reason why it cannot be used. allowed is false if RBAC or sharedConfigMaps denies access.
-func (w *filterWorld) findConfigMap(key snapshot.Key) (_ *snapshot.ConfigMap, why string, allowed bool) {
+// findConfigMap returns a ConfigMap, or the reason why it cannot be used. permitted is false only if that reason is a denial of access,
+// by RBAC or by the setting sharedConfigMaps.
+func (w *filterWorld) findConfigMap(key snapshot.Key) (_ *snapshot.ConfigMap, why string, permitted bool) {
 	if !w.mayReadConfigMap(key) {
 		return nil, "it is in another namespace; copy it, or have the administrator add it to sharedConfigMaps", false
 	}
-	w.seenConfigMaps = collection.AppendChanged(w.seenConfigMaps, key)
+	w.seenConfigMaps = collection.AppendChanged(w.seenConfigMaps, key) // Appends the key, unless it is already the last element.
 	switch found := w.Inputs.ConfigMaps[key]; {
 	case found == nil:
 		return nil, "it does not exist; create it", true
@@ -180,8 +182,10 @@ func (w *filterWorld) Backend(callee claim.Callee) (model.UpstreamID, error) {
 	return ref.ID(), nil
 }
 
-// FirstPort returns the upstream for the first port of a Service. protected is true if the Service is behind access control somewhere,
-// or is the path's own backend.
+// FirstPort returns the upstream for the first port of a Service, such as a Service that renders error pages.
+//
+// protected is true if a request to that Service could bypass access control. That is the case if any route or policy protects the
+// Service, or if it is the path's own backend. Both Services are also followed through their ExternalNames.
 func (w *filterWorld) FirstPort(key snapshot.Key, setting claim.Setting) (id model.UpstreamID, protected bool) {
 	ref, found := w.firstPort(w.claimedPath, key, setting)
 	if !found {
@@ -211,12 +215,12 @@ func (w *filterWorld) Remote(url *claim.URL, setting claim.Setting) (model.Remot
 
 // Share registers a value that is sent to the proxy once for all routes. value is called only if the name is new.
 func (w *filterWorld) Share(name string, value func() any) {
-	// w.shared has the values that this Builder has registered. w.sharedValues has the values of the whole gateway.
-	existing := cmp.Or(w.shared[name], w.sharedValues.Get(name))
-	collection.Store(&w.shared, name, existing) // Store creates the map if it is nil.
-	if existing == nil {
-		w.shared[name] = &model.Shared{Name: name, Value: value()}
+	// Look among the values that this Builder has registered, and then among those of the whole gateway.
+	shared := cmp.Or(w.shared[name], w.sharedValues.Get(name))
+	if shared == nil {
+		shared = &model.Shared{Name: name, Value: value()}
 	}
+	collection.Store(&w.shared, name, shared) // Store creates the map if it is nil.
 }
 
 // ShareClients registers an IP allow-list, and returns the name under which the proxy stores it.
@@ -224,9 +228,16 @@ func (w *filterWorld) ShareClients(c *model.IPAllowList) string {
 	return luastate.AllowListName(w.UseAllowList(c))
 }
 
-// Plugin looks up a plugin. It also keeps the default profiles (sets of nginx directives) in nginx.conf, both with and without a body
-// filter. The plugin can then be installed, and add or remove its body hook, without an nginx reload.
+// Plugin looks up a plugin, and prepares nginx.conf for it.
 func (w *filterWorld) Plugin(name string) *snapshot.Plugin {
+	w.preloadPluginProfiles()
+	return w.Inputs.LastSnapshot.Plugin(name)
+}
+
+// preloadPluginProfiles keeps the profiles that a plugin may need in nginx.conf, even while no route uses them. A profile is an nginx
+// location with certain directives, and adding one takes a reload. With these in place, a plugin can be installed, and can gain or lose
+// its hook for response bodies, without a reload.
+func (w *filterWorld) preloadPluginProfiles() {
 	ingressProfile := w.DefaultProfile
 	ingressProfile.RunsFilters = true // Enables the Lua phases that run filters.
 
@@ -237,7 +248,6 @@ func (w *filterWorld) Plugin(name string) *snapshot.Plugin {
 	httpRouteWithBodyFilter.BodyFilter = true
 
 	w.preloaded = []model.Profile{ingressProfile, ingressWithBodyFilter, httpRouteWithBodyFilter}
-	return w.Inputs.LastSnapshot.Plugin(name) // Last is the newest snapshot of all objects.
 }
 
 // Provider returns the fetched state of an identity provider, or nil. The dependency is tracked like a Service, under a special key.
@@ -246,9 +256,11 @@ func (w *filterWorld) Provider(id string) *snapshot.Provider {
 	return w.Inputs.Providers[id]
 }
 
-// Server returns the upstream for the URL of an identity provider. If the URL points to this gateway, the call goes through the HTTPS
-// listener, where the certificate authenticates the server. Routing it inside nginx would depend on the listener of the client's
-// request, so a tenant's Gateway could impersonate the provider.
+// Server returns the upstream for the URL of an identity provider.
+//
+// The provider may itself be behind this gateway. The call then connects to the gateway over HTTPS like any client, and verifies the
+// certificate. It does not look up the provider's route directly, because that lookup would use the listener of the client's request.
+// A tenant could add a route for the provider's hostname to its own Gateway, and so impersonate the provider.
 func (w *filterWorld) Server(url *claim.URL, setting claim.Setting) (model.UpstreamID, []problem.Problem) {
 	resolver := &urlResolver{Builder: w.Builder, version: w.claimedPath.Version, field: setting.Field, url: url}
 	var id model.UpstreamID
@@ -276,8 +288,8 @@ func (w *filterWorld) Server(url *claim.URL, setting claim.Setting) (model.Upstr
 	return id, resolver.problems
 }
 
-// OwnListener returns an upstream for this gateway's HTTPS listener, if DNS does not know the URL's host. It does not check that any
-// object serves that host, because the caller verifies the certificate.
+// OwnListener is the fallback for a URL whose host DNS does not know, but this gateway may serve. It returns an upstream for the
+// gateway's HTTPS listener, or "". It does not check that any object serves that host, because the caller verifies the certificate.
 func (w *filterWorld) OwnListener(url *claim.URL) model.UpstreamID {
 	resolver := &urlResolver{Builder: w.Builder, version: w.claimedPath.Version, url: url}
 	if !url.TLS || !resolver.atGatewayPort() {
@@ -301,10 +313,10 @@ func (w *filterWorld) OwnListener(url *claim.URL) model.UpstreamID {
 	return ""
 }
 
-// localAddressOf returns an address at which this host reaches one of its own listeners. Routes see it as the client IP of the call.
+// localAddressOf returns an address at which this host reaches one of its own listeners.
 //
-// For a listener on all addresses, it is never a loopback address. The author of any policy can cause such a call, and an allowlist of
-// 127.0.0.1 is a common way to keep everybody out.
+// For a listener on all addresses, it avoids 127.0.0.1. A call to one of the host's addresses also comes from that address, so the call
+// would pass an IP allow-list of 127.0.0.1. Users write such a list to keep everybody out, and any policy's author can cause this call.
 func (r *urlResolver) localAddressOf(listener model.Listener) (_ netip.Addr, found bool) {
 	bound := listener.Address.Addr()
 	if !bound.IsUnspecified() {

@@ -21,28 +21,27 @@ import (
 // the client's request, so a route could name another team's application as its authentication server, and send it any identity.
 //
 // For example, the Service shop/app trusts X-User, because its own routes set that header after a login. A route in namespace blog
-// points its auth-url at an ExternalName Service that leads to shop/app. Unless a ReferenceGrant allows that, shop/app is the
-// "target" to protect, and X-User is withheld from it.
+// points its auth-url at an ExternalName Service that leads to shop/app. Unless a ReferenceGrant allows that, X-User is stripped from
+// the requests to that server.
 //
-// FindForgeableHeaders returns that target, together with the identity headers that the route's own filters set (fromRoute). If there is
-// nothing to protect, the target is the zero Key, which trusts no headers. In all functions, r is the route that is being built, and c
-// is the path of the Ingress or HTTPRoute from which it is built.
+// In this example, FindForgeableHeaders returns shop/app as the target, and in setByRoute the identity headers that blog's route sets
+// itself. If no other namespace is involved, or a grant exists, its result is empty, and nothing is stripped.
 
 // withholdFromAuthServers removes forgeable identity headers from all authentication requests of a route. It returns a reason if the
 // route must fail closed, and otherwise "".
-func (b *Builder) withholdFromAuthServers(c *ClaimedPath, r *model.Route) string {
+func (b *Builder) withholdFromAuthServers(path *ClaimedPath, route *model.Route) string {
 	// There are three sources of such requests: the auth-url annotation, Gateway API's ExternalAuth filter, and EdgePolicies.
-	b.withholdFromAuthURL(r)
+	b.withholdFromAuthURL(route)
 
-	failClosedReason := b.withholdFromExternalAuth(c, r)
-	policies, _ := model.FilterOf[authenticate.Filter](r.Filters)
+	failClosedReason := b.withholdFromExternalAuth(path, route)
+	policies, _ := model.FilterOf[authenticate.Filter](route.Filters)
 	for _, policy := range policies.List {
 		for _, method := range policy.Methods {
-			if method.External == nil {
+			if method.External == nil { // The method, such as JWT, calls no authentication server.
 				continue
 			}
 			if service, isService := b.serviceOfServer(method.External.Server); isService {
-				failClosedReason = cmp.Or(failClosedReason, b.withholdFromServer(c, r, service))
+				failClosedReason = cmp.Or(failClosedReason, b.withholdFromServer(path, route, service))
 			}
 		}
 	}
@@ -58,14 +57,14 @@ func (b *Builder) serviceOfServer(server *forwardauth.Server) (snapshot.Key, boo
 }
 
 // withholdFromAuthURL removes the headers only from the request to the server of auth-url. The route's backend still gets them.
-func (b *Builder) withholdFromAuthURL(r *model.Route) {
+func (b *Builder) withholdFromAuthURL(route *model.Route) {
 	// The basicauth filter also implements auth-url. External is the server that the annotation names.
-	auth, _ := model.FilterOf[basicauth.Filter](r.Filters)
+	auth, _ := model.FilterOf[basicauth.Filter](route.Filters)
 	service, isService := b.serviceOfServer(auth.External)
 	if !isService {
 		return
 	}
-	forgeable := b.FindForgeableHeaders(r, service)
+	forgeable := b.FindForgeableHeaders(route, service)
 	if forgeable.target == (snapshot.Key{}) { // There is no target to protect.
 		return
 	}
@@ -73,7 +72,7 @@ func (b *Builder) withholdFromAuthURL(r *model.Route) {
 	// Remove the headers that the target trusts, and the identity headers that the route sets itself.
 	trusted := b.trustedHeaderNames(forgeable.target)
 	namesToRemove := slices.Concat(trusted, forgeable.fromRoute)
-	// Also check the {name, value} pairs that the route adds to the authentication request.
+	// The route may add {name, value} pairs of its own to the authentication request. Remove those that state an identity, too.
 	for _, header := range auth.External.Headers {
 		writtenName, value := header[0], header[1]
 		name := normalizeHeaderName(writtenName)
@@ -84,6 +83,7 @@ func (b *Builder) withholdFromAuthURL(r *model.Route) {
 		}
 	}
 
+	// Edit a copy, because routes share their filters. Of several pairs with the same name, the proxy uses the last.
 	server := *auth.External
 	server.Headers = slices.Clone(server.Headers)
 	for _, name := range collection.SortedUnique(namesToRemove, strings.Compare) {
@@ -92,7 +92,7 @@ func (b *Builder) withholdFromAuthURL(r *model.Route) {
 		}
 	}
 	auth.External = &server
-	r.Filters = withFilterReplaced(r.Filters, auth)
+	route.Filters = withFilterReplaced(route.Filters, auth)
 }
 
 // isCredentialHeader reports whether a header carries the credentials that an authentication server needs. name must be in lower case.
@@ -100,20 +100,20 @@ func isCredentialHeader(name string) bool { return name == "authorization" || na
 
 // withholdFromExternalAuth removes the headers from the allowedHeaders of each ExternalAuth filter. It returns a reason if the route
 // must fail closed, and otherwise "".
-func (b *Builder) withholdFromExternalAuth(c *ClaimedPath, r *model.Route) string {
-	auth, has := model.FilterOf[forwardauth.Filter](r.Filters)
+func (b *Builder) withholdFromExternalAuth(path *ClaimedPath, route *model.Route) string {
+	auth, has := model.FilterOf[forwardauth.Filter](route.Filters)
 	if !has {
 		return ""
 	}
 	failClosedReason := ""
 	auth.Checks = slices.Clone(auth.Checks)
 	for i, check := range auth.Checks {
-		service := c.Version.ServiceOf(check.Callee.Backend) // the Service of the authentication server
-		if len(check.Headers) == 0 {                         // the server gets all headers
-			failClosedReason = cmp.Or(failClosedReason, b.withholdFromServer(c, r, service))
+		service := path.Version.ServiceOf(check.Callee.Backend) // the Service of the authentication server
+		if len(check.Headers) == 0 {                            // the server gets all headers
+			failClosedReason = cmp.Or(failClosedReason, b.withholdFromServer(path, route, service))
 			continue
 		}
-		forgeable := b.FindForgeableHeaders(r, service)
+		forgeable := b.FindForgeableHeaders(route, service)
 		trusted := b.trustedHeaderNames(forgeable.target)
 		// Drop the headers that the target trusts, and the identity headers that the route sets, but keep the credentials.
 		allowed := slices.DeleteFunc(slices.Clone(check.Headers), func(name string) bool {
@@ -127,7 +127,7 @@ func (b *Builder) withholdFromExternalAuth(c *ClaimedPath, r *model.Route) strin
 		}
 		auth.Checks[i].Headers = allowed
 	}
-	r.Filters = withFilterReplaced(r.Filters, auth)
+	route.Filters = withFilterReplaced(route.Filters, auth)
 	return failClosedReason
 }
 
@@ -141,25 +141,26 @@ func withFilterReplaced(filters []model.Filter, f model.Filter) []model.Filter {
 
 // withholdFromServer protects a server that gets all headers, by removing the identity headers from the whole route.
 // It returns a reason if the route must fail closed, and otherwise "".
-func (b *Builder) withholdFromServer(c *ClaimedPath, r *model.Route, service snapshot.Key) string {
-	forgeable := b.FindForgeableHeaders(r, service)
+func (b *Builder) withholdFromServer(path *ClaimedPath, route *model.Route, service snapshot.Key) string {
+	forgeable := b.FindForgeableHeaders(route, service)
 	if len(b.Inputs.TrustedHeaders[forgeable.target]) == 0 {
 		// A normal authentication server trusts no identity header, so leave the headers in place for the route's backend.
 		return ""
 	}
 
-	// The route could set a header after its removal, but before the server is called. Authentication cannot be skipped, so fail closed.
-	for _, rule := range headerRulesOf(r) {
+	// The route's own header edits may run before the server is called, so stripping cannot keep such a header from the server.
+	// Skipping the authentication is no option either, so the route fails closed.
+	for _, rule := range headerRulesOf(route) {
 		if slices.Contains(forgeable.fromRoute, strings.ToLower(rule.Name)) {
 			why := fmt.Sprintf("the route sets the identity header %s, and its authentication server %s is in another namespace",
 				rule.Name, forgeable.target)
 			// Tell the user which ReferenceGrant would allow this.
 			advice := core.GrantAdvice(core.ExternalNameReferrer(service.Namespace), forgeable.target)
-			b.Problems = append(b.Problems, c.Version.Problem(c.Fields().Service, problem.RefNotPermitted, why+"; "+advice))
+			b.Problems = append(b.Problems, path.Version.Problem(path.Fields().Service, problem.RefNotPermitted, why+"; "+advice))
 			return why
 		}
 	}
-	return b.StripForgeableHeaders(c, r, forgeable)
+	return b.StripForgeableHeaders(path, route, forgeable)
 }
 
 // trustedHeaderNames lists the identity headers that the routes of a Service fill in.

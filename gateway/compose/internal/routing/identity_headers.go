@@ -28,9 +28,8 @@ import (
 // For example, shop/app is served with `forward: {X-User: sub}`, so it trusts X-User. A route in namespace blog that leads to
 // app.shop.svc has no such policy. Without this file it would pass on an X-User that a client, or the route's author, has made up.
 //
-// To "withhold" a header means to remove it from the route's requests. Below, r is the proxy route that is being built, and c is the
-// path of an Ingress or Gateway API route from which it comes. b.SeenServices records what r depends on, so that r is rebuilt after
-// a change. Besides Services, it takes special keys for DNS names, ReferenceGrants and a Service's trusted headers.
+// The entry point is stripIdentityHeaders. Its route is the proxy route that is being built, and path is the path of an Ingress or
+// Gateway API route from which it comes.
 
 // maxWithheldHeaders limits the headers to remove. Another namespace determines them, and must not be able to inflate this route.
 const maxWithheldHeaders = 64
@@ -76,12 +75,13 @@ type forgeableHeaders struct {
 
 // FindForgeableHeaders returns the identity headers that a route could forge for a backend. There are none unless the backend is an
 // ExternalName that leads into another namespace without a ReferenceGrant.
-func (b *Builder) FindForgeableHeaders(r *model.Route, backend snapshot.Key) forgeableHeaders {
+func (b *Builder) FindForgeableHeaders(route *model.Route, backend snapshot.Key) forgeableHeaders {
 	target, ungranted := b.ungrantedTarget(backend)
 	if !ungranted {
 		return forgeableHeaders{}
 	}
-	b.SeenServices = append(b.SeenServices, core.KeyOfTrust(target)) // Rebuild when the trusted headers change.
+	// SeenServices lists what the route depends on. With this special key, the route is rebuilt when the target's trusted headers change.
+	b.SeenServices = append(b.SeenServices, core.KeyOfTrust(target))
 	// The keys of trustedBySource are pairs such as {"x-user", "shop/login"}. Each value is the number of objects that send the target
 	// that header from that source. isTrusted has only the header names.
 	trustedBySource := b.Inputs.TrustedHeaders[target]
@@ -92,18 +92,19 @@ func (b *Builder) FindForgeableHeaders(r *model.Route, backend snapshot.Key) for
 
 	var fromRoute []string
 	fromClient := maps.Clone(isTrusted)
-	for _, own := range IdentityHeadersOf(r.Filters) {
-		delete(fromClient, own.Name) // the route's own check removes the client's value
-		// The target trusts this header, but from another policy or server.
-		if isTrusted[normalizeHeaderName(own.Name)] && trustedBySource[own] == 0 {
-			fromRoute = append(fromRoute, own.Name)
+	for _, header := range IdentityHeadersOf(route.Filters) {
+		delete(fromClient, header.Name) // the route's own authentication already removes the client's value
+		// Suppose that the target trusts X-User from the policy shop/login. This route's X-User from blog/login could name any user.
+		isFromTrustedSource := trustedBySource[header] != 0
+		if isTrusted[normalizeHeaderName(header.Name)] && !isFromTrustedSource {
+			fromRoute = append(fromRoute, header.Name)
 		}
 	}
 	// Check the headers that the route's author sets: those that the target trusts, and well-known identity headers.
-	for _, rule := range headerRulesOf(r) {
+	for _, rule := range headerRulesOf(route) {
 		name := normalizeHeaderName(rule.Name)
 		// With a check on the route, a variable may hold a verified identity, as in `proxy_set_header Remote-User $remote_user`.
-		mayBeVerified := r.Checks != "" && strings.Contains(string(rule.Value), "$")
+		mayBeVerified := route.Checks != "" && strings.Contains(string(rule.Value), "$")
 		isUnverifiedIdentity := model.IsIdentityHeader(name) && !mayBeVerified
 		if isTrusted[name] || isUnverifiedIdentity {
 			fromRoute = append(fromRoute, strings.ToLower(rule.Name))
@@ -123,10 +124,10 @@ func normalizeHeaderName(name string) string {
 
 // headerRulesOf lists the request headers that the author of a route sets. The result has the value only for a header from an nginx
 // snippet annotation, and just the name for one from a RequestHeaderModifier.
-func headerRulesOf(r *model.Route) []model.HeaderRule {
-	snippetFilter, _ := model.FilterOf[snippet.Filter](r.Filters)
+func headerRulesOf(route *model.Route) []model.HeaderRule {
+	snippetFilter, _ := model.FilterOf[snippet.Filter](route.Filters)
 	rules := slices.Clone(snippetFilter.RequestHeaders)
-	modifier, _ := model.FilterOf[headers.Request](r.Filters)
+	modifier, _ := model.FilterOf[headers.Request](route.Filters)
 	for _, edit := range modifier.List {
 		operation, name := edit[0], edit[1]
 		if operation != headers.Remove {
@@ -138,107 +139,107 @@ func headerRulesOf(r *model.Route) []model.HeaderRule {
 
 // stripIdentityHeaders removes forgeable identity headers for every Service that a route sends requests to. It returns a reason if the
 // route must fail closed, and otherwise "".
-func (b *Builder) stripIdentityHeaders(c *ClaimedPath, r *model.Route) string {
-	why := b.withholdFromAuthServers(c, r)
-	if r.RespondsItself() { // The route only redirects.
+func (b *Builder) stripIdentityHeaders(path *ClaimedPath, route *model.Route) string {
+	why := b.withholdFromAuthServers(path, route)
+	if route.RespondsItself() { // The route only redirects.
 		return why
 	}
-	backend := c.Version.ServiceOf(c.Path.Backend)
-	backendReason := b.StripForgeableHeaders(c, r, b.FindForgeableHeaders(r, backend))
+	backend := path.Version.ServiceOf(path.Path.Backend)
+	backendReason := b.StripForgeableHeaders(path, route, b.FindForgeableHeaders(route, backend))
 	why = cmp.Or(why, backendReason)
 
-	pages, _ := model.FilterOf[errorpages.Filter](c.Path.Filters.List)
+	pages, _ := model.FilterOf[errorpages.Filter](path.Path.Filters.List)
 	if pages.Service != "" {
-		// Error pages are often shared between namespaces. If their Service trusts no header, leave the headers in place for the real
-		// backend. If the real backend is missing (usesErrorBackend), the Service of the error pages gets all requests.
-		forgeable := b.FindForgeableHeaders(r, c.Version.ServiceOf(claim.Backend{Service: pages.Service}))
-		if c.usesErrorBackend || len(b.Inputs.TrustedHeaders[forgeable.target]) > 0 {
-			why = cmp.Or(why, b.StripForgeableHeaders(c, r, forgeable))
+		// Stripping affects the whole route, including its real backend, and error pages are often shared between namespaces. So strip
+		// only if the pages' Service trusts some header, or if it gets all requests because the real backend is missing.
+		forgeable := b.FindForgeableHeaders(route, path.Version.ServiceOf(claim.Backend{Service: pages.Service}))
+		if path.usesErrorBackend || len(b.Inputs.TrustedHeaders[forgeable.target]) > 0 {
+			why = cmp.Or(why, b.StripForgeableHeaders(path, route, forgeable))
 		}
 	}
-	b.withholdFromMirrors(c, r)
+	b.withholdFromMirrors(path, route)
 	return why
 }
 
-// withholdFromMirrors drops a mirror that would get an identity header set by the route. The header cannot be removed for the mirror,
-// because requests are copied before the final header edits.
-func (b *Builder) withholdFromMirrors(c *ClaimedPath, r *model.Route) {
-	// protectMirror makes the route remove the client's identity headers for a mirror. It returns false if the mirror must be dropped.
-	protectMirror := func(service snapshot.Key) bool {
-		forgeable := b.FindForgeableHeaders(r, service)
-		if len(forgeable.fromRoute) > 0 {
-			b.warnOfForgeries(c, forgeable, "requests are not mirrored to it")
-			return false
-		}
-		why := b.StripForgeableHeaders(c, r, forgeable)
-		return why == ""
-	}
-	mirrors, _ := model.FilterOf[mirror.Filter](r.Filters)
-	// An Ingress has a single mirror with a URL. A Gateway API route has a list of Services, Copies.
-	if mirrors.URL != nil {
+// withholdFromMirrors strips forgeable headers for each of the route's mirrors, and drops the mirrors for which that is impossible.
+func (b *Builder) withholdFromMirrors(path *ClaimedPath, route *model.Route) {
+	mirrors, _ := model.FilterOf[mirror.Filter](route.Filters)
+	if mirrors.URL != nil { // An Ingress has a single mirror with a URL.
 		service, isService := b.upstreams.ServiceMeantBy(mirrors.URL.Host)
-		if !isService {
-			return
-		}
-		isSafe := protectMirror(service)
-		if !isSafe {
-			r.Filters = withoutKind(r.Filters, mirrors.Kind())
+		if isService && !b.tryStripForMirror(path, route, service) {
+			route.Filters = withoutKind(route.Filters, mirrors.Kind())
 		}
 		return
 	}
-	kept := slices.DeleteFunc(slices.Clone(mirrors.Copies), func(target mirror.Copy) bool {
-		isSafe := protectMirror(c.Version.ServiceOf(target.Callee.Backend))
-		return !isSafe
-	})
-	switch len(kept) {
-	case len(mirrors.Copies): // No mirror was dropped.
-	case 0:
-		r.Filters = withoutKind(r.Filters, mirrors.Kind())
-	default:
-		mirrors.Copies = kept
-		r.Filters = append(withoutKind(r.Filters, mirrors.Kind()), mirrors)
+	// A Gateway API route has a list of mirrors, each with a Service.
+	var safeMirrors []mirror.Copy
+	for _, m := range mirrors.Copies {
+		if b.tryStripForMirror(path, route, path.Version.ServiceOf(m.Callee.Backend)) {
+			safeMirrors = append(safeMirrors, m)
+		}
+	}
+	if len(safeMirrors) == len(mirrors.Copies) {
+		return
+	}
+	route.Filters = withoutKind(route.Filters, mirrors.Kind())
+	if len(safeMirrors) > 0 {
+		mirrors.Copies = safeMirrors
+		route.Filters = append(route.Filters, mirrors)
 	}
 }
 
-// StripForgeableHeaders makes a route remove the headers twice: when the request arrives, and after all other filters. It returns a
-// reason if the route must fail closed instead, and otherwise "".
-func (b *Builder) StripForgeableHeaders(c *ClaimedPath, r *model.Route, forgeable forgeableHeaders) string {
+// tryStripForMirror makes the route strip the client's identity headers, and reports whether the mirror is then safe. It is not safe
+// if the route sets such a header itself, because requests are mirrored before the final header edits could remove it.
+func (b *Builder) tryStripForMirror(path *ClaimedPath, route *model.Route, service snapshot.Key) bool {
+	forgeable := b.FindForgeableHeaders(route, service)
+	if len(forgeable.fromRoute) > 0 {
+		b.warnOfForgeries(path, forgeable, "requests are not mirrored to it")
+		return false
+	}
+	why := b.StripForgeableHeaders(path, route, forgeable)
+	return why == ""
+}
+
+// StripForgeableHeaders makes a route remove the headers twice. The removal on arrival keeps the client's values from mirrors and
+// authentication servers. The removal after all other filters also catches the values that the route has set itself.
+// It returns a reason if the route must fail closed instead, and otherwise "".
+func (b *Builder) StripForgeableHeaders(path *ClaimedPath, route *model.Route, forgeable forgeableHeaders) string {
 	names := collection.SortedUnique(slices.Concat(forgeable.fromClient, forgeable.fromRoute), strings.Compare)
 	if len(names) == 0 {
 		return ""
 	}
 	if len(names) > maxWithheldHeaders {
 		why := fmt.Sprintf("Service %s of another namespace trusts more than %d identity headers", forgeable.target, maxWithheldHeaders)
-		advice := core.GrantAdvice(core.ExternalNameReferrer(c.Version.Meta.Namespace), forgeable.target)
-		b.Problems = append(b.Problems, c.Version.Problem(c.Fields().Service, problem.RefNotPermitted, why+"; "+advice))
+		advice := core.GrantAdvice(core.ExternalNameReferrer(path.Version.Meta.Namespace), forgeable.target)
+		b.Problems = append(b.Problems, path.Version.Problem(path.Fields().Service, problem.RefNotPermitted, why+"; "+advice))
 		return why
 	}
 	if len(forgeable.fromRoute) > 0 {
-		b.warnOfForgeries(c, forgeable, "these headers are removed")
+		b.warnOfForgeries(path, forgeable, "these headers are removed")
 	}
 	// First removal: strip the client's values on arrival, merged into the route's filter for forwarded identities.
 	if len(forgeable.fromClient) > 0 {
 		origin := filter.Origin{Policy: "Service " + forgeable.target.String()}
 		removal := forward.Removing(origin, forgeable.fromClient)
-		onArrival := removal.MergeAfter(r.Filters) // the route's existing forward filter, followed by the removal
-		r.Filters = append(withoutKind(r.Filters, onArrival.Kind()), onArrival)
+		onArrival := removal.MergeAfter(route.Filters) // the route's existing forward filter, followed by the removal
+		route.Filters = append(withoutKind(route.Filters, onArrival.Kind()), onArrival)
 	}
 	// Second removal: append to the route's final header edits.
-	modifier, _ := model.FilterOf[headers.Request](r.Filters)
+	modifier, _ := model.FilterOf[headers.Request](route.Filters)
 	edits := slices.Clone(modifier.List)
 	for _, name := range names {
 		edits = append(edits, headers.Edit{headers.Remove, name, ""})
 	}
 	modifier.Edits = headers.NewEdits(edits)
-	r.Filters = append(withoutKind(r.Filters, modifier.Kind()), modifier)
+	route.Filters = append(withoutKind(route.Filters, modifier.Kind()), modifier)
 	return ""
 }
 
 // warnOfForgeries warns the route's author about the identity headers that the route sets, and names the ReferenceGrant that would
 // allow them.
-func (b *Builder) warnOfForgeries(c *ClaimedPath, forgeable forgeableHeaders, consequence string) {
-	advice := core.GrantAdvice(core.ExternalNameReferrer(c.Version.Meta.Namespace), forgeable.target)
-	b.Problems = append(b.Problems, c.Version.Warning(c.Fields().Service, problem.RefNotPermitted, fmt.Sprintf(
+func (b *Builder) warnOfForgeries(path *ClaimedPath, forgeable forgeableHeaders, consequence string) {
+	advice := core.GrantAdvice(core.ExternalNameReferrer(path.Version.Meta.Namespace), forgeable.target)
+	b.Problems = append(b.Problems, path.Version.Warning(path.Fields().Service, problem.RefNotPermitted, fmt.Sprintf(
 		"the route sets identity headers (%s) for Service %s of another namespace, so %s; %s",
 		strings.Join(forgeable.fromRoute, ", "), forgeable.target, consequence, advice)))
 }
@@ -256,12 +257,12 @@ func (b *Builder) ungrantedTarget(key snapshot.Key) (target snapshot.Key, ungran
 		if alias == nil || alias.Type != snapshot.ServiceExternalName {
 			break
 		}
-		b.SeenServices = append(b.SeenServices, core.KeyOfName(alias.ExternalHost()))
+		b.SeenServices = append(b.SeenServices, core.KeyOfName(alias.ExternalHost())) // Rebuild when the DNS result changes.
 		next, isService := b.upstreams.ServiceMeantBy(alias.ExternalHost())
 		if !isService {
 			return key, false // the chain ends outside the cluster
 		}
-		b.SeenServices = append(b.SeenServices, next, core.KeyOfGrants(next.Namespace))
+		b.SeenServices = append(b.SeenServices, next, core.KeyOfGrants(next.Namespace)) // Rebuild when the Service or a grant changes.
 		ungranted = ungranted || !b.Inputs.Granted(core.ExternalNameReferrer(key.Namespace), next)
 		key = next
 	}
