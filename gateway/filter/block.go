@@ -36,7 +36,9 @@ func ReadsBlock[Spec any](name string, read func(*Block, *Spec)) BlockReader {
 // Origin identifies the policy that a filter, or an entry of a filter, comes from. It is embedded in the values that are pushed
 // to the proxy. A "check" is a filter that decides whether a request is allowed.
 //
-// The struct tag show:"plain" marks a string that holds no secret, and may therefore be displayed.
+// The pushed types use two struct tags besides json:
+//   - show:"plain" marks a string that holds no secret, and may therefore be displayed.
+//   - stored:"no" marks a field that can differ between the routes of a policy, so that it must be pushed with each route.
 type Origin struct {
 	// Policy is "namespace/name".
 	Policy string `json:"policy" show:"plain" stored:"no"`
@@ -44,9 +46,9 @@ type Origin struct {
 	Except []Exception `json:"except,omitzero"`
 	// Owner is set for checks only. It decides when the check runs.
 	Owner Owner `json:"owner,omitzero" stored:"no"`
-	// Stored is "" for a small entry. A large entry is pushed only once, as a value that all its routes share, and Stored is the name of
-	// that value. Each route's JSON then holds only this name, and the fields with the tag stored:"no". A field whose value can differ
-	// between routes therefore needs that tag.
+	// Stored avoids pushing a large entry many times. For example, if 500 routes use a policy with a long list of rules, the list is
+	// pushed once under a name, and Stored is that name. Each route then has only the name and the fields with stored:"no".
+	// Stored is "" for a small entry.
 	Stored string `json:"-"`
 }
 
@@ -79,9 +81,11 @@ func (o Owner) String() string {
 type Exception struct {
 	Host string `json:"host,omitzero" show:"plain"`
 	Path string `json:"path,omitzero" show:"plain"`
-	// Methods is nil for all methods. If From is set, the real methods are in From.Methods, and this list holds only NoMethod.
-	// The reason is that nginx workers of release 0.3 still run for a while after an upgrade, and ignore From. They would exempt every
-	// client IP. With NoMethod, they exempt no request.
+	// Methods lists the exempt HTTP methods, and is nil for all methods.
+	//
+	// If From is set, Methods is always [NoMethod], and the real list is From.Methods. This keeps upgrades safe. Workers of release 0.3
+	// keep running for a while, and do not know From. They would read "GET from 10.0.0.0/8" as "GET from anywhere". With NoMethod, they
+	// exempt no request at all.
 	Methods []string `json:"methods,omitzero" show:"plain"`
 	// From limits the exception to some client IPs. It is nil for all clients.
 	From *ExemptClients `json:"from,omitzero"`
@@ -116,7 +120,8 @@ type Outcome struct {
 	Problems []problem.Problem
 	// Invalid is set by any error.
 	Invalid bool
-	// MayHideAccessCheck is set by an error that may hide a misplaced or misspelled access check, such as an unknown field.
+	// MayHideAccessCheck is set by an error that may come from a misplaced or misspelled access check. For example, the unknown field
+	// "alow" may have been meant as "allow".
 	MayHideAccessCheck bool
 	// AdmitsAnonymous is set by a check that an anonymous client can pass, such as a deny-list.
 	AdmitsAnonymous bool
@@ -181,15 +186,15 @@ func parseInRange[T ~int64](b *Block, text string, low, high T, parse func(strin
 		return 0
 	}
 	value, err := parse(text)
-	switch {
-	case err != nil:
+	if err != nil {
 		b.Refuse("", "%v", err)
-	case value < low || value > high:
-		b.Refuse("", "%s is out of range; write from %s to %s", problem.Quote(text), format(low), format(high))
-	default:
-		return value
+		return 0
 	}
-	return 0
+	if value < low || value > high {
+		b.Refuse("", "%s is out of range; write from %s to %s", problem.Quote(text), format(low), format(high))
+		return 0
+	}
+	return value
 }
 
 // CheckMaxLength makes the policy invalid if a list or string is longer than maxLength.

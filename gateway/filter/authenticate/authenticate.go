@@ -16,7 +16,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// maxMethods is high enough for 100,000 API key consumers. Each apiKey method has one Secret, which holds about 12,000 of them.
+// maxMethods limits the list of methods in one block. One Secret holds about 12,000 API keys, so a policy with 100,000 keys needs nine
+// apiKey methods, each with its own Secret.
 const maxMethods = 16
 
 // Kind returns the entry that registers this filter with the gateway.
@@ -25,7 +26,7 @@ func Kind() filter.Kind {
 		Zero:   Filter{},               // identifies the Go type of the settings
 		Access: filter.Restricts,       // The filter is an access check.
 		Module: "authenticate.handler", // the Lua module that runs it
-		// Ignored names the JSON fields that do not change who is admitted. "heirs" is Entry.Inheritors.
+		// Changing these pushed fields does not change who is admitted. "heirs" is the JSON name of Entry.Inheritors.
 		Ignored: []string{"heirs", "realm", "namespace"},
 		Policy:  filter.ReadsBlock("authenticate", readBlock),
 		// API keys and identity providers are pushed to the proxy once, and routes refer to them by name.
@@ -58,34 +59,40 @@ func readBlock(b *filter.Block, specs *[]Spec) {
 	b.CheckMaxLength("", len(*specs), maxMethods)
 	entry := Entry{Origin: b.Origin, Methods: make([]Method, len(*specs))}
 	for i := range *specs {
-		var knownMethods, setMethods []string
-		spec := &(*specs)[i]
-		// There is an adapter for each type of method. It parses its own field of the spec, if that is set, into entry.Methods[i].
-		for _, method := range methodAdapters(spec, &entry.Methods[i]) {
-			knownMethods = append(knownMethods, method.name)
-			isSet := method.read(b.At("[%d].%s", i, method.name))
-			if isSet {
-				setMethods = append(setMethods, method.name)
-			}
-		}
-		element := b.At("[%d]", i)
-		switch {
-		case len(setMethods) == 0:
-			element.Refuse("", "the entry has no method; write one of %s", strings.Join(knownMethods, ", "))
-		case len(setMethods) > 1:
-			element.Refuse("", "the entry has %s; write each as an entry of the list if one suffices, or in a policy of its own if all are needed",
-				strings.Join(setMethods, " and "))
-		}
+		parseOneMethod(b.At("[%d]", i), &(*specs)[i], &entry.Methods[i])
 	}
 	b.Add(Filter{List: []Entry{entry}})
+}
+
+// parseOneMethod parses one element of the list into method.
+//
+// Spec and Method both have one field for each type of method, such as jwt or apiKey, and only one of these fields is set.
+// methodAdapters returns an adapter for each type. An adapter does nothing if its field is not set, so the code in this file simply calls
+// all of them.
+func parseOneMethod(b *filter.Block, spec *Spec, method *Method) {
+	var knownTypes, configuredTypes []string
+	for _, adapter := range methodAdapters(spec, method) {
+		knownTypes = append(knownTypes, adapter.name)
+		isConfigured := adapter.read(b.At(".%s", adapter.name))
+		if isConfigured {
+			configuredTypes = append(configuredTypes, adapter.name)
+		}
+	}
+	switch {
+	case len(configuredTypes) == 0:
+		b.Refuse("", "the entry has no method; write one of %s", strings.Join(knownTypes, ", "))
+	case len(configuredTypes) > 1:
+		b.Refuse("", "the entry has %s; write each as an entry of the list if one suffices, or in a policy of its own if all are needed",
+			strings.Join(configuredTypes, " and "))
+	}
 }
 
 func (Filter) Kind() string { return "authenticate" }
 
 // MergeAfter implements filter.Merger. It appends this filter's entries to those of the earlier policies.
 func (f Filter) MergeAfter(before []model.Filter) filter.Filter {
-	outer, _ := model.FilterOf[Filter](before)
-	return Filter{List: slices.Concat(outer.List, f.List)}
+	earlier, _ := model.FilterOf[Filter](before)
+	return Filter{List: slices.Concat(earlier.List, f.List)}
 }
 
 // Resolve looks up the Secrets and servers that the methods reference. It continues after an error, so that all Secrets are watched,
@@ -96,9 +103,8 @@ func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 	for i := range f.List {
 		methods := slices.Clone(f.List[i].Methods)
 		for j := range methods {
-			// Only the adapter of this method's type acts. The Spec can be empty, because it is needed only for parsing.
-			for _, method := range methodAdapters(&Spec{}, &methods[j]) {
-				err := method.resolve(env)
+			for _, adapter := range methodAdapters(&Spec{}, &methods[j]) { // Only parsing needs the Spec.
+				err := adapter.resolve(env)
 				firstErr = cmp.Or(firstErr, err)
 			}
 		}
@@ -109,17 +115,19 @@ func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 
 // Fit implements filter.Fitter. It lets each policy without an authenticate block inherit the identity claims of the nearest earlier
 // policy that has one. For example, if a Gateway's policy has the login, a route's policy can allow only the group "admins".
-// A policy that is referenced twice provides its claims at both positions, but inherits only at the first. Otherwise a route could
-// choose which claims a policy of its Gateway sees.
+//
+// A policy can be referenced twice, but inherits only at its first position. Suppose that a Gateway has the policies company-login and
+// admins-only, and a route adds own-login and then admins-only again. admins-only must still check the claims of company-login.
+// Otherwise the route's author could satisfy it with a login of their own.
 func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 	f.List = slices.Clone(f.List)
 	var claimSource *Entry
 	// Mentions lists the path's policies from the most general to the most specific, once for each reference.
 	policies := env.Path.Filters.AttachedPolicies().Mentions
 	for position, name := range policies {
-		ownEntry := slices.IndexFunc(f.List, func(e Entry) bool { return e.Policy == name })
-		if ownEntry >= 0 {
-			claimSource = &f.List[ownEntry]
+		entryIndex := slices.IndexFunc(f.List, func(e Entry) bool { return e.Policy == name })
+		if entryIndex >= 0 {
+			claimSource = &f.List[entryIndex]
 			continue
 		}
 		isFirstMention := slices.Index(policies, name) == position
@@ -143,13 +151,13 @@ func (f Filter) SessionCheck() (mode, message string) {
 			if m.OIDC == nil || !m.OIDC.Inputs.Discovered { // The mode is unknown until the provider's discovery document is fetched.
 				continue
 			}
-			ownMode, ownMessage := m.OIDC.SessionCheck()
-			if mode == "" || mode == ownMode {
-				mode = ownMode
+			loginMode, loginMessage := m.OIDC.SessionCheck()
+			if mode == "" || mode == loginMode {
+				mode = loginMode
 			} else {
 				mode = "Mixed"
 			}
-			messages = append(messages, ownMessage)
+			messages = append(messages, loginMessage)
 		}
 	}
 	return mode, strings.Join(slices.Compact(messages), ". ")
@@ -175,9 +183,9 @@ func (f Filter) Describe() (settings filter.Settings) {
 	for _, e := range f.List {
 		settings = settings.Derived("policies that read the claims of "+e.Policy, strings.Join(e.Inheritors, ", "))
 		for i := range e.Methods {
-			for _, method := range methodAdapters(&Spec{}, &e.Methods[i]) {
-				for _, s := range method.describe() {
-					s.Name = fmt.Sprintf("authenticate[%d].%s.%s of %s", i, method.name, s.Name, e.Policy)
+			for _, adapter := range methodAdapters(&Spec{}, &e.Methods[i]) {
+				for _, s := range adapter.describe() {
+					s.Name = fmt.Sprintf("authenticate[%d].%s.%s of %s", i, adapter.name, s.Name, e.Policy)
 					settings = append(settings, s)
 				}
 			}

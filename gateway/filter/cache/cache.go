@@ -21,10 +21,11 @@ import (
 // Kind returns this filter's entry in the list of all filter kinds.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Zero:      Filter{},        // identifies the Go type
-		Access:    filter.Open,     // the filter is not an access check
-		Module:    "cache.handler", // the Lua module that runs the filter
-		Skippable: true,            // an authentication subrequest to a route with a cache may bypass the cache
+		Zero:   Filter{},        // identifies the Go type
+		Access: filter.Open,     // the filter is not an access check
+		Module: "cache.handler", // the Lua module that runs the filter
+		// If an authentication server is itself behind this gateway, the proxy may call it without running this filter.
+		Skippable: true,
 		Policy:    filter.ReadsBlock("cache", readBlock),
 	}
 }
@@ -59,7 +60,8 @@ type Filter struct {
 	// Match is a hash of the rule's match conditions, so that different rules of one route do not share cache entries.
 	// It is hashed because the conditions may contain secret values.
 	Match string `json:"match,omitzero"`
-	// Buffered means that the route itself asks for response buffering. Otherwise only the responses that are stored get it.
+	// Buffered is set if the route had response buffering before Fit turned it on for the cache. If not, the proxy buffers only the
+	// responses that it stores, and streams the others as before.
 	Buffered bool `json:"buffered,omitzero"`
 }
 
@@ -130,16 +132,17 @@ func (Filter) Kind() string { return "cache" }
 // Optional lets the route be served without this filter until nginx has been reloaded for it.
 func (Filter) Optional() bool { return true }
 
-// Fit adapts the filter to one of the policy's routes. It enables caching in the route's profile, which is its set of nginx proxy
-// settings. It returns nil, which omits the filter, for backends
-// that do not speak HTTP/1, because nginx's proxy cache does not support them.
+// Fit adapts the filter to one of the policy's routes, and enables caching in the route's nginx settings. It returns nil, which omits
+// the filter, for a route without a backend, such as a redirect. It does the same for a backend that does not speak HTTP/1, because
+// nginx's proxy cache does not support it.
 func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 	route := env.Route
-	profile := &route.Profile
-	if route.RespondsItself() || env.Path.GRPC { // RespondsItself: the route has no backend, as with a redirect
+	profile := &route.Profile // the route's nginx proxy settings
+	if route.RespondsItself() || env.Path.GRPC {
 		return nil, nil
 	}
-	if protocol := cmp.Or(profile.Protocol, model.ProtocolHTTP); protocol != model.ProtocolHTTP && protocol != model.ProtocolHTTPS {
+	protocol := cmp.Or(profile.Protocol, model.ProtocolHTTP)
+	if protocol != model.ProtocolHTTP && protocol != model.ProtocolHTTPS {
 		// env.Claim is the route's Ingress or HTTPRoute. The warning is about that object as a whole, so it names no field.
 		env.Report(env.Claim.Warning("", problem.Unsupported, fmt.Sprintf(
 			"the cache of policy %s has no effect on a backend that speaks %s; use HTTP/1.1 to the backend, or name a policy with cache.disabled",
@@ -148,8 +151,10 @@ func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 	}
 	f.Buffered = profile.Buffering
 	if !profile.Buffering {
-		profile.Buffering = true // caching needs buffering
-		profile.MaxTempFile = -1 // keeps uncached responses off the disk
+		// nginx can only cache a response that it buffers. The route has not asked for buffering, so it gets no temporary files for it.
+		const noTempFiles = -1
+		profile.Buffering = true
+		profile.MaxTempFile = noTempFiles
 	}
 	if profile.BufferKiB() < model.DefaultBufferKiB {
 		// The cache key shares this buffer with the response headers, so a small buffer is not enough. 0 selects the default size.
@@ -157,8 +162,8 @@ func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 		profile.BusyBuffers = 0
 	}
 	profile.Cache = true
-	if when := route.Match.When; when != nil { // conditions on the method, headers or query
-		text, _ := json.Marshal(when) // strings always encode
+	if conditions := route.Match.When; conditions != nil { // on the method, headers or query
+		text, _ := json.Marshal(conditions) // The conditions consist of strings, so this cannot fail.
 		f.Match = filter.Hash(text)[:matchDigits]
 	}
 	return f, nil

@@ -64,7 +64,7 @@ type Logout struct {
 	// ReturnParameter is the query parameter for the policy's afterLogout, the URL to which the provider sends the browser back.
 	// If it is "", the browser is sent to URL without any added parameter.
 	ReturnParameter string `json:"returnParameter,omitzero" show:"plain"`
-	// NeedsReturn makes the root of the request's host the default of afterLogout.
+	// NeedsReturn is set if the provider requires that parameter. Without afterLogout, the browser then returns to "/" of the same host.
 	NeedsReturn bool `json:"needsReturn,omitzero"`
 }
 
@@ -146,52 +146,46 @@ func isReservedParameter(name string) bool {
 
 // buildFlow combines the overrides with the catalog. The endpoints are empty until the daemon has fetched the discovery document.
 func (o overrides) buildFlow(issuer string, endpoints snapshot.ProviderEndpoints) Flow {
-	entry := catalog.Named(o.provider)
+	defaults := catalog.Named(o.provider)
 	if o.provider == "" {
-		entry = catalog.Recognize(issuer, endpoints.Token, endpoints.JWKS)
+		defaults = catalog.Recognize(issuer, endpoints.Token, endpoints.JWKS)
 	}
-	// "Offline" means asking for a refresh token. Providers expect either extra parameters or the scope offline_access for that.
-	var offline bool
-	switch {
-	case o.offlineAccess != nil:
-		offline = *o.offlineAccess
-	case entry.Refresh == catalog.RefreshByParameters:
-		offline = true
-	case entry.Refresh == catalog.RefreshByScope:
-		offline = endpoints.SupportsOfflineAccess // set if the discovery document offers the scope
-	}
-	recheckAfter := cmp.Or(o.recheckAfter, entry.RecheckAfter, catalog.DefaultRecheckAfter)
+	asksForRefreshToken := o.asksForRefreshToken(defaults, endpoints)
+	policyListsOfflineScope := slices.Contains(o.scopes, offlineScope)
+	recheckAfter := cmp.Or(o.recheckAfter, defaults.RecheckAfter, catalog.DefaultRecheckAfter)
 	if o.recheckDeadline != 0 {
 		recheckAfter = min(recheckAfter, o.recheckDeadline)
 	}
 	f := Flow{
-		ProviderName:           entry.Name,
-		ExpectsRefresh:         offline || entry.Refresh == catalog.RefreshAlways || slices.Contains(o.scopes, offlineScope),
+		ProviderName:           defaults.Name,
+		ExpectsRefresh:         asksForRefreshToken || defaults.Refresh == catalog.RefreshAlways || policyListsOfflineScope,
 		RecheckAfterSeconds:    int64(recheckAfter / time.Second),
 		RecheckDeadlineSeconds: int64(o.recheckDeadline / time.Second),
-		AccessTokenClaims:      entry.AccessTokenClaims,
-		SkipRevocation:         entry.SkipRevocation,
-		Logout:                 o.logout(entry.Logout, endpoints),
+		AccessTokenClaims:      defaults.AccessTokenClaims,
+		SkipRevocation:         defaults.SkipRevocation,
+		Logout:                 o.logout(defaults.Logout, endpoints),
 	}
 	if _, overridden := o.parameters["login_hint"]; !overridden {
-		f.LoginHint = entry.LoginHint
+		f.LoginHint = defaults.LoginHint
 	}
 
-	// Ask for the refresh token in the way that this provider expects. The policy's own parameters take precedence.
+	// Ask for the refresh token in the way that this provider expects: with extra parameters, or with the scope offline_access.
 	var offlineScopes []string
 	loginParameters := map[string]string{}
-	if offline && entry.Refresh == catalog.RefreshByParameters {
-		maps.Copy(loginParameters, entry.OfflineParameters)
-	} else if offline && !slices.Contains(o.scopes, offlineScope) {
-		offlineScopes = []string{offlineScope}
+	if asksForRefreshToken {
+		if defaults.Refresh == catalog.RefreshByParameters {
+			maps.Copy(loginParameters, defaults.OfflineParameters)
+		} else if !policyListsOfflineScope {
+			offlineScopes = []string{offlineScope}
+		}
 	}
-	maps.Copy(loginParameters, o.parameters)
+	maps.Copy(loginParameters, o.parameters) // The policy's own parameters take precedence.
 	recheckParameters := maps.Clone(o.parameters)
 	delete(recheckParameters, "prompt") // a recheck always has prompt=none
 	f.Parameters = encodeParameters(loginParameters)
 	f.RecheckParameters = encodeParameters(recheckParameters)
 
-	choices := o.scopeChoices(entry, offlineScopes)
+	choices := o.scopeChoices(defaults, offlineScopes)
 	f.Scopes = choices[0]
 	if len(choices) > 1 {
 		f.FallbackScopes = choices[1:]
@@ -199,14 +193,28 @@ func (o overrides) buildFlow(issuer string, endpoints snapshot.ProviderEndpoints
 	return f
 }
 
+// asksForRefreshToken reports whether headgate adds a request for a refresh token to the login.
+func (o overrides) asksForRefreshToken(defaults catalog.Entry, endpoints snapshot.ProviderEndpoints) bool {
+	switch {
+	case o.offlineAccess != nil:
+		return *o.offlineAccess
+	case defaults.Refresh == catalog.RefreshByParameters:
+		return true
+	case defaults.Refresh == catalog.RefreshByScope:
+		return endpoints.SupportsOfflineAccess // set if the discovery document offers the scope
+	}
+	return false // The provider either issues the token without being asked, or must not be asked.
+}
+
 // scopeChoices lists the values of the scope parameter that a login tries, best first. Several combinations are needed, because
 // a provider does not say which scope it has rejected. Only scopes that headgate has added by itself are ever dropped.
-func (o overrides) scopeChoices(entry catalog.Entry, offline []string) (choices []string) {
+// For example: "openid groups offline_access", "openid groups", "openid offline_access" and "openid".
+func (o overrides) scopeChoices(defaults catalog.Entry, offline []string) (choices []string) {
 	required := o.scopes
 	var optional []string
 	if required == nil {
-		required = append([]string{"openid"}, entry.RequiredScopes()...)
-		optional = entry.OptionalScopes
+		required = append([]string{"openid"}, defaults.RequiredScopes()...)
+		optional = defaults.OptionalScopes
 	}
 	// Try the required scopes with both additions, then with each addition alone, and finally with neither.
 	additions := [][]string{slices.Concat(optional, offline), optional, offline, nil}
@@ -278,12 +286,12 @@ func (c Conf) SessionCheck() (mode, message string) {
 	if c.RecheckDeadlineSeconds != 0 {
 		maxUncheckedSeconds = min(c.RecheckDeadlineSeconds, c.LifetimeSeconds)
 	}
-	redirect := fmt.Sprintf("checked by a redirect at the first page load after %s, and other requests pass for up to %s",
+	recheckDescription := fmt.Sprintf("checked by a redirect at the first page load after %s, and other requests pass for up to %s",
 		formatSeconds(min(c.RecheckAfterSeconds, maxUncheckedSeconds)), formatSeconds(maxUncheckedSeconds))
 	if !c.ExpectsRefresh {
-		return "Redirect", "No refresh token is requested. A session is " + redirect
+		return "Redirect", "No refresh token is requested. A session is " + recheckDescription
 	}
 	refresh := min(refreshInterval, time.Duration(c.LifetimeSeconds)*time.Second)
 	return "RefreshToken", fmt.Sprintf("A deleted user loses access within %s. If the provider issues no refresh token, a session is %s",
-		units.FormatDuration(refresh), redirect)
+		units.FormatDuration(refresh), recheckDescription)
 }

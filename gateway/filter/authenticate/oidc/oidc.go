@@ -26,7 +26,8 @@ const (
 	maxLifetime     = 90 * 24 * time.Hour
 	maxScopes       = 32
 	maxTextBytes    = 1024
-	// minKeyBytes protects the cookie key from brute force. Any visitor gets an encrypted value on which to test guesses offline.
+	// minKeyBytes is the shortest secret from which the cookie key may be derived. Every visitor gets a value that is encrypted with
+	// that key, so an attacker could try out short secrets offline.
 	minKeyBytes = 32
 )
 
@@ -59,7 +60,8 @@ type Spec struct {
 	TrustEmail      bool              `json:"trustEmail" doc:"Treats the claim email as verified, whatever email_verified says. Set it only if users cannot choose their own address at the provider."`
 }
 
-// Conf holds the method's settings as they are pushed to the proxy.
+// Conf holds the method's settings as they are pushed to the proxy. It is filled in two steps: Read copies the values of the policy, and
+// Resolve adds the values that depend on the Secret and on the provider. The tag `show` says how diagnostic output may display a value.
 type Conf struct {
 	Issuer   string `json:"issuer" show:"plain"`
 	Provider string `json:"provider"` // the name under which the provider's keys and endpoints are pushed
@@ -72,7 +74,7 @@ type Conf struct {
 	LifetimeSeconds int64         `json:"lifetime"`
 	AfterLogout     string        `json:"afterLogout,omitzero" show:"url"`
 
-	Flow            // the settings that depend on the provider's product, such as the scopes to request
+	Flow            // the settings that differ between providers, such as the scopes to request
 	TrustEmail bool `json:"trustEmail,omitzero"`
 	// CookieDomain is "" if each host has its own session.
 	CookieDomain  string        `json:"cookieDomain,omitzero" show:"plain"`
@@ -88,7 +90,7 @@ type ResolveInputs struct {
 	secret   claim.Ref
 	setting  claim.Setting // identifies the field "secret", for error messages
 
-	overrides overrides // the fields of Spec that replace the product's defaults in Flow
+	overrides overrides // the fields of Spec that replace the provider's defaults in Flow
 	// Discovered is set by Resolve once the provider's discovery document is known.
 	Discovered bool
 }
@@ -111,9 +113,11 @@ func Read(b *filter.Block, spec *Spec) *Conf {
 		CookieDomain:    readCookieDomain(b, spec.CookieDomain),
 		ForwardTokens:   readTokenHeaders(b.At(".forwardTokens"), spec.ForwardTokens),
 		Inputs: ResolveInputs{
-			policy:   b.Origin.Policy,
-			provider: provider.Read(b, provider.Spec{Issuer: spec.Issuer, InternalURL: spec.InternalURL, CA: spec.CA, Login: true}),
-			secret:   b.Ref(spec.Secret), setting: b.Setting(".secret"), overrides: readOverrides(b, spec),
+			policy:    b.Origin.Policy,
+			provider:  provider.Read(b, provider.Spec{Issuer: spec.Issuer, InternalURL: spec.InternalURL, CA: spec.CA, Login: true}),
+			secret:    b.Ref(spec.Secret),
+			setting:   b.Setting(".secret"),
+			overrides: readOverrides(b, spec),
 		},
 	}
 }
@@ -143,10 +147,10 @@ func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 		return nil, err
 	}
 	// A value from a file often ends with a line break.
-	entry := func(key string) string { return strings.TrimSpace(string(secret.Data[key])) }
-	clientID := entry("clientID")
-	clientSecret := entry("clientSecret")
-	cookieKey := entry("cookieKey")
+	secretValue := func(key string) string { return strings.TrimSpace(string(secret.Data[key])) }
+	clientID := secretValue("clientID")
+	clientSecret := secretValue("clientSecret")
+	cookieKey := secretValue("cookieKey")
 	if reason := credentialsProblem(clientID, clientSecret, cookieKey); reason != "" {
 		return nil, env.Refuse(c.Inputs.setting, problem.InvalidSecret, fmt.Sprintf("Secret %s %s", secret.Key, reason))
 	}
@@ -159,7 +163,7 @@ func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 	c.ID = fmt.Sprintf("%x", id[:6]) // 12 hex digits keep the cookies' names short.
 	c.ClientID = clientID
 	c.ClientSecret = filter.Secret(clientSecret)
-	c.Provider, err = c.Inputs.provider.Resolve(env)
+	c.Provider, err = c.Inputs.provider.Resolve(env) // pushes the provider's keys and endpoints, and returns their name
 	if err != nil {
 		return nil, err
 	}
@@ -190,7 +194,8 @@ func credentialsProblem(clientID, clientSecret, cookieKey string) string {
 }
 
 // Describe lists the settings for `headgate diff` and the dashboard. Add takes a name, the value and the default.
-// Derived adds a value that no user has written. Secret adds a value that is compared, but never shown.
+// Derived adds a value that no user has written. Secret adds a value that is never shown. It compares only values that begin with
+// HashPrefix, so the prefix is added here to have changes detected.
 func (c Conf) Describe() filter.Settings {
 	settings := filter.Settings{}.
 		Add("issuer", c.Issuer, "").

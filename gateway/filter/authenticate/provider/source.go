@@ -13,9 +13,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-const (
-	maxIssuerBytes = 512
-)
+const maxIssuerBytes = 512
 
 // Spec holds the policy fields that the methods jwt and oidc have in common: issuer, jwksURL, secret and ca.
 type Spec struct {
@@ -55,20 +53,27 @@ func Read(b *filter.Block, spec Spec) Source {
 			b.Refuse(keysField, "%v", err)
 		}
 	default:
-		if _, err := ParseURL(spec.Issuer); err != nil {
-			advice := ""
-			if !spec.Login {
-				advice = "; an issuer without discovery needs jwksURL or secret"
-			}
-			b.Refuse(keysField, "%v%s", err, advice)
-		} else if strings.Contains(spec.Issuer, "?") || strings.Contains(spec.Issuer, "/.well-known/") {
-			b.Refuse(keysField, "write the claim iss of the tokens, without a query and without /.well-known/openid-configuration")
-		}
+		checkDiscoveryIssuer(b, spec)
 	}
 	checkInternalURL(b, spec)
 	return Source{
 		spec: spec, namespace: b.Policy.Namespace, keysField: b.Setting(keysField), caField: b.Setting(".ca"),
 		internalURLField: b.Setting(".internalURL"),
+	}
+}
+
+// checkDiscoveryIssuer checks that the URL of the discovery document can be derived from the issuer.
+func checkDiscoveryIssuer(b *filter.Block, spec Spec) {
+	if _, err := ParseURL(spec.Issuer); err != nil {
+		advice := ""
+		if !spec.Login {
+			advice = "; an issuer without discovery needs jwksURL or secret"
+		}
+		b.Refuse(".issuer", "%v%s", err, advice)
+		return
+	}
+	if strings.Contains(spec.Issuer, "?") || strings.Contains(spec.Issuer, "/.well-known/") {
+		b.Refuse(".issuer", "write the claim iss of the tokens, without a query and without /.well-known/openid-configuration")
 	}
 }
 
@@ -91,7 +96,7 @@ func (s Source) Resolve(env *filter.Env) (string, error) {
 
 // Endpoints returns the endpoints from the provider's discovery document. They are empty until the first fetch has succeeded.
 func (s Source) Endpoints(env *filter.Env) snapshot.ProviderEndpoints {
-	fetched := filter.ValueOr(env.Provider(s.id()), snapshot.Provider{}) // Or dereferences the pointer, or returns the default for nil.
+	fetched := filter.ValueOr(env.Provider(s.id()), snapshot.Provider{})
 	return fetched.Endpoints
 }
 
@@ -99,7 +104,8 @@ func (s Source) Endpoints(env *filter.Env) snapshot.ProviderEndpoints {
 // It depends on the name of the CA's ConfigMap and not on its content, so adding a CA keeps the known keys.
 func (s Source) id() string {
 	text := fmt.Appendf(nil, "%q %q %q %q %t", s.namespace, s.spec.Issuer, s.spec.KeysURL, s.spec.CA, s.spec.Login)
-	if s.spec.InternalURL != "" { // without it, the ID stays the one under which earlier releases have stored the keys
+	// Earlier releases have stored keys under IDs without this part. Leaving it out when it is empty keeps those keys after an upgrade.
+	if s.spec.InternalURL != "" {
 		text = fmt.Appendf(text, " %q", s.spec.InternalURL)
 	}
 	return filter.Hash(text)
@@ -118,13 +124,20 @@ func (s Source) fillFromFetch(env *filter.Env, p *Provider) error {
 	// Get the result of the daemon's last fetch, which is empty before the first one.
 	fetched := filter.ValueOr(env.Provider(id), snapshot.Provider{})
 	r := resolver{env: env, fetch: p.Fetch, setting: s.keysField}
+	s.resolveServers(r, fetched)
+	r.copyFetchResult(fetched, p)
+	s.warnIfUnavailable(env, fetched, p)
+	return nil
+}
 
-	// Resolve the server of the first request. Its problems are only warnings as long as earlier keys are available.
+// resolveServers records the servers that the daemon may contact for its next fetch.
+func (s Source) resolveServers(r resolver, fetched snapshot.Provider) {
+	// The first request is for the discovery document or the keys. Its problems are only warnings as long as earlier keys are available.
 	initialURL, _ := ParseURL(cmp.Or(s.spec.KeysURL, s.spec.Issuer)) // Read has checked it
 	serverProblems := s.addInitialServer(r, initialURL, fetched)
 	for _, serverProblem := range serverProblems {
 		serverProblem.Warning = serverProblem.Warning || fetched.Keys != nil
-		env.Report(serverProblem)
+		r.env.Report(serverProblem)
 	}
 	// Resolve further servers that the last fetch needed. For example, the discovery document may name another host for the keys.
 	for _, origin := range fetched.Origins {
@@ -132,16 +145,19 @@ func (s Source) fillFromFetch(env *filter.Env, p *Provider) error {
 			r.addServer(u) // if the server is refused, the daemon's fetch reports that
 		}
 	}
-	// Copy the fetched data.
+}
+
+// copyFetchResult copies the fetched keys and endpoints to p.
+func (r resolver) copyFetchResult(fetched snapshot.Provider, p *Provider) {
 	endpoints := fetched.Endpoints
 	p.Pending = fetched.Pending()
 	p.Keys = fetched.Keys
-	p.JWKS = r.resolveEndpoint(cmp.Or(endpoints.JWKS, s.spec.KeysURL))
-	// KeysID identifies this set of keys. It also covers the time at which they came into use, so that it does not repeat if the provider
-	// returns to earlier keys. filter.Append appends the JSON of the keys.
-	hashed := fmt.Append(nil, id, fetched.KeysSince)
-	hashed = filter.Append(hashed, p.Keys)
-	p.KeysID = filter.Hash(hashed)
+	p.JWKS = r.resolveEndpoint(cmp.Or(endpoints.JWKS, r.fetch.KeysURL))
+	// The proxy stores the keys that it fetches itself under KeysID, so an ID must never come back. If the provider goes from the keys
+	// A to B and back to A, the time KeysSince gives the second A a new ID.
+	hashInput := fmt.Append(nil, r.fetch.ID, fetched.KeysSince)
+	hashInput = filter.Append(hashInput, p.Keys) // appends the keys as JSON
+	p.KeysID = filter.Hash(hashInput)
 	p.AuthorizationURL = endpoints.Authorization
 	p.EndSessionURL = endpoints.EndSession
 	p.AuthMethods = endpoints.AuthMethods
@@ -149,11 +165,13 @@ func (s Source) fillFromFetch(env *filter.Env, p *Provider) error {
 	p.Token = r.resolveEndpoint(endpoints.Token)
 	p.UserInfo = r.resolveEndpoint(endpoints.UserInfo)
 	p.Revocation = r.resolveEndpoint(endpoints.Revocation)
+}
 
-	// Warn if the last fetch has failed, or if the token endpoint is on a server that must not be contacted.
+// warnIfUnavailable warns if the last fetch has failed, or if the token endpoint is on a server that must not be contacted.
+func (s Source) warnIfUnavailable(env *filter.Env, fetched snapshot.Provider, p *Provider) {
 	reason := fetched.Err
-	tokenURL, parseErr := ParseURL(endpoints.Token)
-	tokenServerRefused := parseErr == nil && p.Token == nil
+	tokenURL, parseErr := ParseURL(fetched.Endpoints.Token)
+	tokenServerRefused := parseErr == nil && p.Token == nil // The URL is valid, but resolveEndpoint has not accepted it.
 	if reason == "" && tokenServerRefused {
 		reason = "its token_endpoint cannot be used: " + p.Fetch.Servers[tokenURL.Origin()].RefusalReason
 	}
@@ -165,10 +183,9 @@ func (s Source) fillFromFetch(env *filter.Env, p *Provider) error {
 		env.Warn(s.keysField, problem.ProviderUnavailable,
 			fmt.Sprintf("provider %s is unavailable: %s; meanwhile %s", s.spec.Issuer, reason, meanwhile))
 	}
-	return nil
 }
 
-// resolver finds the upstreams of a provider.
+// resolver turns the URLs of a provider into upstreams, which hold the addresses to connect to.
 type resolver struct {
 	env     *filter.Env
 	fetch   *Fetch

@@ -4,17 +4,15 @@ import "time"
 
 // Each function below describes how one OIDC identity provider differs from a generic provider:
 //
-//   - TokenURL and KeysURL recognize the provider. They are patterns for the token and JWKS endpoints in its discovery document.
-//     "*" matches any text, and "{issuer}" stands for the issuer URL.
+//   - TokenURLPattern and JWKSURLPattern recognize the provider by the endpoints in its discovery document. "*" matches any text, and
+//     "{issuer}" stands for the issuer URL.
 //   - OptionalScopes are requested along with Scopes, and dropped if the provider refuses them.
-//   - Refresh says how to get a refresh token. The default is the scope offline_access. RefreshAlways means that the provider issues
-//     one without being asked, and RefreshHarmful that asking would end the user's other sessions.
+//   - Refresh says how to get a refresh token. The default is to request the scope offline_access.
 //   - RecheckAfter is how often a session without a refresh token is confirmed by redirecting the browser to the provider.
-//     LoginHint names the claim that this redirect sends as login_hint.
 //   - AccessTokenClaims are claims that the provider puts only into its access token.
 //   - Logout describes a non-standard logout endpoint. Its Path is relative to the authorization endpoint. With PreferStandard,
 //     it is used only if the discovery document has no end_session_endpoint.
-//   - Recipe is the Markdown text for the manual, with an example issuer and an example allow rule.
+//   - Recipe is the provider's section in the manual, in Markdown.
 
 // All returns the providers in the order in which Recognize tries them. To add one, write its entry here, add its name to the enum of
 // oidc.Spec.Provider, and add its discovery document to the cases of oidc/catalog_test.go. Tests fail until all three agree.
@@ -115,7 +113,7 @@ func dex() Entry {
 		Name: "dex", Title: "Dex",
 		TokenURL: "{issuer}/token", KeysURL: "{issuer}/keys",
 		OptionalScopes: []string{"groups"},
-		Refresh:        RefreshHarmful,
+		Refresh:        RefreshHarmful, // Do not ask for a refresh token; the first note says why.
 		RecheckAfter:   time.Hour,
 		Recipe: Recipe{
 			Issuer: "https://dex.example.com", Rule: "groups: [staff]",
@@ -151,7 +149,7 @@ func entra() Entry {
 	return Entry{
 		Name: "entra", Title: "Entra ID",
 		TokenURL: "https://login.microsoftonline.*/token", KeysURL: "*",
-		LoginHint: "preferred_username",
+		LoginHint: "preferred_username", // A browser can be signed in to several accounts, so a recheck must name one.
 		Recipe: Recipe{
 			Issuer: "https://login.microsoftonline.com/TENANT-ID/v2.0", Rule: "roles: [staff]",
 			Setup: []string{
@@ -245,7 +243,8 @@ func cognito() Entry {
 		TokenURL: "*/oauth2/token", KeysURL: "https://*cognito-idp.*/.well-known/jwks.json",
 		Scopes: []string{"email"}, OptionalScopes: []string{"profile"},
 		Refresh: RefreshAlways,
-		Logout:  &Logout{Path: "/logout", ReturnParameter: "logout_uri", NeedsReturn: true},
+		// Cognito requires a URL to return to after the logout.
+		Logout: &Logout{Path: "/logout", ReturnParameter: "logout_uri", NeedsReturn: true},
 		Recipe: Recipe{
 			Issuer: "https://cognito-idp.REGION.amazonaws.com/POOL-ID", Rule: `"cognito:groups": [staff]`,
 			Setup: []string{
