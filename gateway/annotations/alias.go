@@ -19,7 +19,7 @@ func aliasFamily() []Annotation {
 			"precedence, then the oldest alias. Only the namespace of the host's oldest Ingress can give it aliases.",
 		Values:  fmt.Sprintf("up to %d host names or one-label wildcards, separated by commas; no regular expressions", MaxEntries),
 		Default: "no aliases", Example: "shop.example.org, *.shop.example.org", Risk: High, Scope: Host, DefaultIfInvalid: true,
-		// Entries parses a list into v.Aliases, and leaves out invalid names. Skipped returns the warning about those names, or "".
+		// Entries parses a list into v.Aliases, and leaves out invalid names. SkippedEntriesWarning reports those names.
 		Parse:   Entries(parseHostName, func(v *Values) *List { return &v.Aliases }),
 		Skipped: func(v *Values) string { return v.Aliases.Skipped },
 	}, {

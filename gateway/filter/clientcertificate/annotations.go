@@ -56,7 +56,7 @@ type settings = claim.ClientCertificates
 //   - Risk: the annotation's level in ingress-nginx's annotations-risk-level.
 //   - DefaultIfInvalid: an invalid value only causes a warning, and the default applies.
 //   - NoEffectReason: says why the annotation has no effect, given the other annotations.
-//   - Incomplete: reports that the annotation asks for a check that cannot work. The Ingress's paths then fail closed.
+//   - LeavesCheckIncomplete: the annotation asks for a check that cannot work. The Ingress's paths then fail closed.
 //   - CheckConflict: makes the annotation invalid if it contradicts another annotation.
 func declareAnnotations() []annotations.Annotation {
 	verifyModes := []string{"on", "optional", "optional_no_ca", "off"}

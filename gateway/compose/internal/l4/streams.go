@@ -30,10 +30,11 @@ import (
 // addresses and ports, so all are rebuilt when one changes. Changed endpoints affect only the upstreams.
 type streamOutputs struct {
 	streamParts
-	all, open []*model.Stream // sorted; open omits the streams that are waiting for endpoints
+	all  []*model.Stream // sorted
+	open []*model.Stream // the same without the streams that are waiting for endpoints
 }
 
-// streamParts holds the results that a build collects, and that stay in use until the next one.
+// streamParts holds the fields that a streamBuild fills in, and that are then moved to streamOutputs.
 type streamParts struct {
 	byKey                map[streamKey]*model.Stream
 	needsEndpoints       map[streamKey]bool // streams that listen only while they have endpoints
@@ -58,15 +59,15 @@ func keyOfStream(s *model.Stream) streamKey {
 type streamBuild struct {
 	*Stage
 	streamParts
-	leases           map[claim.Key][]model.ServiceAddress // the addresses assigned to each object
-	usageByNamespace map[string]streamUsage               // quota usage, by namespace
-	routeSlots       map[RouteSlot]*core.Entry            // the route that has won each Gateway listener, or each server name on one
-	overQuota        *core.Entry                          // the object that has just exceeded its quota; its other ports are skipped
+	leases           map[claim.Key][]model.ServiceAddress
+	usageByNamespace map[string]streamUsage    // quota usage, by namespace
+	routeSlots       map[RouteSlot]*core.Entry // the route that has won each Gateway listener, or each server name on one
+	overQuota        *core.Entry               // the object that has just exceeded its quota; its other ports are skipped
 	problems         []problem.Problem
 }
 
-// Build composes the streams, if anything has changed that they depend on. It returns which route has each
-// listener or server name, or nil if nothing has changed.
+// Build composes the streams, if anything has changed that they depend on. It returns which route has won each Gateway listener
+// or, on a TLS listener, each server name. It returns nil if nothing has changed.
 func (st *Stage) Build() map[RouteSlot]*core.Entry {
 	in := &st.Inputs
 	out := &st.built
@@ -94,19 +95,11 @@ func (st *Stage) Build() map[RouteSlot]*core.Entry {
 		if entry.Served == nil {
 			continue
 		}
-		sources := entry.AllowedClients.Prefixes() // the client IP ranges that may connect
-		for i := 0; i < len(entry.Served.Streams) && s.overQuota != entry; i++ {
-			if requested := &entry.Served.Streams[i]; requested.On == claim.OnGateway {
-				s.addRouteStreams(entry, requested)
-			} else {
-				s.addStreams(entry, requested, sources)
-			}
-		}
-		// Note the requests for direct server return, and after the loop, which of them share their address with other objects.
-		s.collectDirectRequests(entry)
+		s.addStreamsOfObject(entry)
+		s.collectDirectRequests(entry) // With direct server return, the nodes reply to the clients without passing the gateway.
 	}
-	s.findSharers()
-	s.addPassthroughStreams()
+	s.findSharers()           // notes for each such request which other objects have the same address
+	s.addPassthroughStreams() // for TLS passthrough
 	// Reference the new upstreams before releasing the old ones, so that unchanged upstreams survive.
 	for ref := range s.usedUpstreams {
 		st.upstreams.Use(ref, nil) // nil, because a stream does not override the Service's load-balancing settings
@@ -120,13 +113,29 @@ func (st *Stage) Build() map[RouteSlot]*core.Entry {
 		return cmp.Or(x.Address.Compare(y.Address), cmp.Compare(x.Transport, y.Transport),
 			cmp.Compare(x.ServerName, y.ServerName), cmp.Compare(x.Listener, y.Listener))
 	})
-	st.AllProblems.Set("streams", "", s.problems)
+	st.AllProblems.Set("streams", "", s.problems) // replaces the earlier problems of all streams
 	return s.routeSlots
+}
+
+// addStreamsOfObject adds the streams for all ports that an object requests, until the object exceeds its quota.
+func (s *streamBuild) addStreamsOfObject(entry *core.Entry) {
+	allowedClients := entry.AllowedClients.Prefixes()
+	for i := range entry.Served.Streams {
+		if s.overQuota == entry {
+			return
+		}
+		requested := &entry.Served.Streams[i]
+		if requested.On == claim.OnGateway {
+			s.addRouteStreams(entry, requested)
+		} else {
+			s.addStreams(entry, requested, allowedClients)
+		}
+	}
 }
 
 // Streams returns the streams to serve, and the streams that are waiting for endpoints. If the open streams have not changed, it
 // returns the same slice as before.
-func (st *Stage) Streams() (open, closed []*model.Stream) {
+func (st *Stage) Streams() (open, waiting []*model.Stream) {
 	out := &st.built
 	open = out.all
 	if len(out.needsEndpoints) > 0 {
@@ -134,7 +143,7 @@ func (st *Stage) Streams() (open, closed []*model.Stream) {
 		for _, s := range out.all {
 			lacksEndpoints := func() bool { return s.Upstream == "" || !st.upstreams.HasPeers(s.Upstream) }
 			if out.needsEndpoints[keyOfStream(s)] && lacksEndpoints() {
-				closed = append(closed, s)
+				waiting = append(waiting, s)
 			} else {
 				open = append(open, s)
 			}
@@ -143,7 +152,7 @@ func (st *Stage) Streams() (open, closed []*model.Stream) {
 	if !slices.Equal(open, out.open) {
 		out.open = append([]*model.Stream(nil), open...)
 	}
-	return out.open, closed
+	return out.open, waiting
 }
 
 // addStreams adds a stream for each address on which the requested port listens. sources are the allowed client IP ranges.
@@ -161,8 +170,8 @@ func (s *streamBuild) addStreams(entry *core.Entry, requested *claim.Stream, sou
 	for _, address := range addresses {
 		stream := template
 		stream.Address = address
-		// A port from the tcp-services or udp-services ConfigMap uses all addresses of the proxy's listeners. The kernel cannot translate
-		// between IP families, so skip an address whose family the Service lacks, and report it if no address is left.
+		// Suppose that the proxy listens on 0.0.0.0 and ::, and udp-services names a Service that has only IPv4. The kernel cannot forward
+		// IPv6 packets to it, so skip "::". That is only worth a report if the Service fits none of the addresses.
 		lacksFamily := service != nil && !hasFamily(service, address.Addr())
 		if requested.On == claim.OnListeners && stream.InKernel() && lacksFamily {
 			if !slices.ContainsFunc(addresses, func(a netip.AddrPort) bool { return hasFamily(service, a.Addr()) }) {
@@ -178,14 +187,13 @@ func (s *streamBuild) addStreams(entry *core.Entry, requested *claim.Stream, sou
 		if !withinQuota {
 			continue
 		}
-		// A stream without an upstream keeps its port, but refuses connections. That also applies if its object has a reason to fail closed.
-		if port != 0 && entry.ClosedReason == "" {
+		// A stream without an upstream keeps its port, but refuses connections.
+		hasBackend := port != 0
+		mustFailClosed := entry.ClosedReason != ""
+		if hasBackend && !mustFailClosed {
 			ref := upstream.StreamRef(service.Key, port, &stream)
-			// A LoadBalancer Service that the administrator has created with `headgate apply` gets a separate upstream, which may point to the
-			// cluster's API server. Addresses are assigned by hash only without a cluster, so that option shows whether there is one.
-			readsCluster := !s.Options.Addresses.ByHash
-			if requested.On == claim.OnAllocated && service.Applied() && readsCluster {
-				ref = ref.ForAppliedService()
+			if s.mayForwardToAPIServer(requested, service) {
+				ref = ref.ForAppliedService() // a separate upstream, which no object in the cluster can reference
 			}
 			stream.Upstream = ref.ID()
 			s.usedUpstreams[ref] = struct{}{}
@@ -196,6 +204,13 @@ func (s *streamBuild) addStreams(entry *core.Entry, requested *claim.Stream, sou
 			s.needsEndpoints[keyOfStream(&stream)] = true
 		}
 	}
+}
+
+// mayForwardToAPIServer reports whether a stream may have the cluster's API server as its backend. Tenants must not expose that server.
+// So this is only true for a LoadBalancer Service that the administrator has created on the edge host, with `headgate apply`.
+func (s *streamBuild) mayForwardToAPIServer(requested *claim.Stream, service *snapshot.Service) bool {
+	hasCluster := !s.Options.Addresses.ByHash // Addresses are assigned by hash only if headgate runs without a cluster.
+	return requested.On == claim.OnAllocated && service.Applied() && hasCluster
 }
 
 // add stores a stream. An unchanged stream keeps its pointer from the previous build.
@@ -221,8 +236,8 @@ func (s *streamBuild) setOptions(stream *model.Stream, requested *claim.Stream, 
 	if service != nil && s.upstreams.ServiceAnnotations[service.Key] != nil {
 		serviceOptions = s.upstreams.ServiceAnnotations[service.Key].Stream
 	}
-	// Only the object that owns the port may declare that its clients send the PROXY protocol. For a Service, that means its own load
-	// balancer address (OnAllocated).
+	// Only the object that owns a port may declare that its clients send the PROXY protocol. So a Service's annotation counts on the
+	// Service's own load balancer address, but not on a port of a Gateway or of tcp-services that merely forwards to the Service.
 	declaredByService := serviceOptions.AcceptProxy && requested.On == claim.OnAllocated
 	stream.AcceptProxy = requested.Options.AcceptProxy || declaredByService
 	stream.SendProxy = cmp.Or(serviceOptions.SendProxy, requested.Options.SendProxy)
@@ -244,8 +259,9 @@ func (s *streamBuild) backendOf(entry *core.Entry, requested *claim.Stream) (*sn
 		s.problems = append(s.problems, p.WaitsFor("Service", key))
 		return nil, 0
 	}
-	// The Service asks for the PROXY protocol, but one of its annotations is invalid, so an older version without that request is in effect.
-	// Refuse connections, because pods that expect a PROXY header would trust a forged one from the client.
+	// Suppose that an edit of the Service turns on the PROXY protocol, and also adds an invalid annotation. The previous annotations then
+	// stay in effect, so the gateway would send no PROXY header. The pods expect one, and would trust a header that the client has forged.
+	// So refuse connections.
 	_, wantsProxyProtocol := service.Annotations[annotations.ProxyProtocol]
 	if wantsProxyProtocol && s.upstreams.LacksProxyProtocol(service) && requested.Transport == model.TCP {
 		s.report(entry, requested, problem.InvalidBackend,

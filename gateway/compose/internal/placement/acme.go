@@ -16,9 +16,8 @@ import (
 // This file decides which ACME certificates a Gateway listener orders, and which certificate it serves for each hostname of its
 // routes. For example, a listener without a hostname orders a certificate for shop.example.com when an HTTPRoute attaches with that name.
 //
-// A "stored" certificate was obtained through ACME earlier, and its key is the name that it was issued for. l.offered lists the
-// listener's own certificate Secrets. l.ModelListener is the listener as the proxy gets it, and has the list of "entries" that map
-// hostnames to certificates. A versions.Version is the served version of a route object.
+// A hostname can get its certificate from two sources: the Secrets in the listener's certificateRefs, and the "stored" certificates,
+// which headgate has obtained through ACME earlier. The result goes into l.ModelListener, the listener as the proxy gets it.
 
 // maxOrderedBytes limits the list of ACME certificates for a listener's routes. Together with the listener's certificateRefs, the list
 // must fit into one record of the proxy's state.
@@ -30,22 +29,23 @@ type ListenerOrder struct {
 	Listener model.ListenerID
 }
 
-// routeOrders remembers the oldest route of each hostname, for the listeners that order certificates for their routes.
+// routeOrders has an element for each listener that orders certificates for its routes. It maps each hostname to the oldest route with
+// that name, on whose behalf the certificate is ordered. A versions.Version is the served version of such a route.
 type routeOrders map[model.ListenerID]map[model.HostName]*versions.Version
 
 // routeHostnamesChanged reports whether such a listener has gained or lost a hostname, or the oldest route of a hostname has changed.
-func (st *Stage) routeHostnamesChanged(touched []model.HostKey) bool {
-	return slices.ContainsFunc(touched, func(key model.HostKey) bool {
-		names := st.Gateways.routeOrders[key.Listener]
-		if names == nil {
-			return false
+func (st *Stage) routeHostnamesChanged(changedHosts []model.HostKey) bool {
+	return slices.ContainsFunc(changedHosts, func(key model.HostKey) bool {
+		routesByHost := st.Gateways.routeOrders[key.Listener]
+		if routesByHost == nil {
+			return false // This listener orders no certificates for routes.
 		}
-		last := names[key.Name]
-		next := st.rules.Hosts[key].Oldest()
-		if last == nil || next == nil {
-			return last != next
+		previous := routesByHost[key.Name]
+		current := st.rules.Hosts[key].Oldest() // nil if no route has the hostname any more
+		if previous == nil || current == nil {
+			return previous != current
 		}
-		return last.Key() != next.Key() || !last.Meta.Created.Equal(next.Meta.Created)
+		return previous.Key() != current.Key() || !previous.Meta.Created.Equal(current.Meta.Created)
 	})
 }
 
@@ -103,7 +103,7 @@ func (r *routeCertificates) add(name model.HostName, cert *certs.Certificate) bo
 	return true
 }
 
-// addPending serves the generated fallback certificate for a hostname whose order is pending, if the size limit allows it.
+// addPending lists a hostname whose order is pending, if the size limit allows it. The proxy serves it a generated fallback certificate.
 func (r *routeCertificates) addPending(name model.HostName) {
 	r.bytesLeft -= len(name) + len(`"",`) // the size as an element of a JSON array
 	if r.bytesLeft >= 0 {
@@ -111,46 +111,34 @@ func (r *routeCertificates) addPending(name model.HostName) {
 	}
 }
 
-// serveRouteHost orders a certificate for one hostname of a route, and chooses the certificate to serve now. A listener with
-// NeverOrders may use stored certificates, but orders no new ones.
+// serveRouteHost orders a certificate for one hostname of a route, and adds the certificate to serve right now to the list.
 func (g *gatewayBuild) serveRouteHost(l *Listener, host model.HostName, route *versions.Version, list *routeCertificates) {
 	warn := func(reason problem.Reason, message string) {
 		g.problems = append(g.problems, route.Warning("spec.hostnames", reason, message))
 	}
-	stored := g.Options.ACME.StoredFor(host) // the keys to look under: the hostname itself, and the wildcard that covers it
+	storedKeys := g.Options.ACME.StoredFor(host) // for shop.example.com: that name, and *.example.com
 	var choice certs.Choice
-	// With an order, prefer the stored certificates. Without one, prefer the listener's Secrets, and explain why nothing is ordered.
 	noOrderReason := g.orderForRoute(l, host, route)
 	if noOrderReason == "" {
-		choice = g.chooseCertificate(host, stored, l.Certificates)
+		// ACME keeps the stored certificates fresh, so prefer them to the listener's Secrets.
+		choice = g.chooseCertificate(host, storedKeys, l.Certificates)
 		hasUsableSecret := len(l.usableCertificates) > 0
 		if choice.Certificate == nil && !hasUsableSecret {
 			list.addPending(host)
 		}
 	} else {
-		choice = g.chooseWithoutOrder(l, host, stored)
+		// Nothing renews a stored certificate, so prefer the listener's Secrets, and explain why there is no order.
+		choice = g.chooseWithoutOrder(l, host, storedKeys)
 		if choice.IsFromACME() {
 			warn(problem.CertificateNotRenewed, choice.NotRenewedWarning(host)+": "+noOrderReason)
-		} else if len(l.offered) == 0 && !l.NeverOrders {
-			warn(problem.CertificateNotIssued, noOrderReason) // Warn only if the listener has no certificate of its own.
+		} else if len(l.offered) == 0 && !l.NeverOrders { // The listener has no certificate, and has not opted out of ACME.
+			warn(problem.CertificateNotIssued, noOrderReason)
 		}
 	}
-	if choice.Certificate == nil {
+	if choice.Certificate == nil || !needsListEntry(l, choice) {
 		return
 	}
-	// No entry is needed if the listener offers the chosen certificate anyway, and no entry for a stored wildcard can override it.
-	// SawACMECertificate is set if some stored certificate matches the host, even if it was not chosen.
-	choseValidStored := choice.IsFromACME() && choice.Rank == certs.Valid
-	wildcardMayOverride := choice.SawACMECertificate && !choseValidStored
-	if slices.Contains(l.offered, choice.Key) && !wildcardMayOverride {
-		return
-	}
-	// A valid wildcard certificate is listed once under its own name, such as *.example.com. An entry for a single host still wins over it.
-	// A listener with NeverOrders lists it for each host instead, because the wildcard entry would displace the valid Secrets of other hosts.
-	name := host
-	if choseValidStored && !l.NeverOrders {
-		name = model.HostName(choice.Key.Name)
-	}
+	name := listEntryName(l, host, choice)
 	added := list.add(name, choice.Certificate)
 	if !added {
 		warn(problem.CertificateNotIssued,
@@ -158,10 +146,40 @@ func (g *gatewayBuild) serveRouteHost(l *Listener, host model.HostName, route *v
 	}
 }
 
+func isValidStoredCertificate(choice certs.Choice) bool {
+	return choice.IsFromACME() && choice.Rank == certs.Valid
+}
+
+// needsListEntry reports whether the proxy needs an entry in routeCertificates to serve the certificate that was chosen for a hostname.
+func needsListEntry(l *Listener, choice certs.Choice) bool {
+	if !slices.Contains(l.offered, choice.Key) {
+		return true
+	}
+	// The listener offers this certificate anyway, which is normally enough. But suppose that a Secret was chosen for shop.example.com,
+	// although a stored certificate for *.example.com matches too. Another hostname may put that wildcard on the list, where it would
+	// override the Secret. An entry for the exact name prevents that.
+	someStoredCertificateMatches := choice.SawACMECertificate
+	return someStoredCertificateMatches && !isValidStoredCertificate(choice)
+}
+
+// listEntryName returns the name under which the chosen certificate is listed. A valid stored certificate is listed under the name that
+// it was issued for, so that one entry for *.example.com serves many hostnames.
+func listEntryName(l *Listener, host model.HostName, choice certs.Choice) model.HostName {
+	if !isValidStoredCertificate(choice) {
+		return host
+	}
+	if l.NeverOrders {
+		// This listener relies on its Secrets, and the stored certificate only fills a gap for this hostname.
+		// A wildcard entry would also override the Secrets for other hostnames.
+		return host
+	}
+	return model.HostName(choice.Key.Name)
+}
+
 // orderForRoute orders the certificate for a host name of a route, or returns why it does not.
 func (g *gatewayBuild) orderForRoute(l *Listener, host model.HostName, route *versions.Version) (why string) {
 	acme := g.Options.ACME
-	name, why := acme.NameFor(host)
+	name, why := acme.NameFor(host) // the name to order, which may be a wildcard; or why this hostname cannot get a certificate
 	switch {
 	case !acme.On:
 		return "ask the administrator to set acme.email in headgate.yaml"
@@ -172,9 +190,13 @@ func (g *gatewayBuild) orderForRoute(l *Listener, host model.HostName, route *ve
 		return why
 	case name == l.ACMEOrderName:
 		return "" // the listener's own order covers it
-	// OrdersOnlyListedNames limits the orders to the domains and namespaces in the administrator's ACME settings.
-	case l.OrdersOnlyListedNames && !acme.AppliesByDefault(l.Owner.Namespace, host) && !acme.AppliesByDefault(route.Meta.Namespace, host):
-		return fmt.Sprintf("%s orders no certificate for %s; ask the administrator to add it to acme.domains", l.ID.Describe(), host)
+	}
+	if l.OrdersOnlyListedNames {
+		// The administrator's ACME settings must list the hostname, for the namespace of the listener or of the route.
+		isListed := acme.AppliesByDefault(l.Owner.Namespace, host) || acme.AppliesByDefault(route.Meta.Namespace, host)
+		if !isListed {
+			return fmt.Sprintf("%s orders no certificate for %s; ask the administrator to add it to acme.domains", l.ID.Describe(), host)
+		}
 	}
 	g.Orders = append(g.Orders, ListenerOrder{
 		claim.Order{Name: name, Object: problem.ObjectOf(route.Kind, route.Meta), Field: "spec.hostnames"}, l.ID,

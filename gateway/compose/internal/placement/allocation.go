@@ -16,10 +16,9 @@ import (
 // Stage is the step of a configuration build that decides on which IP addresses objects are served. For example, a new LoadBalancer
 // Service gets 192.0.2.20 from the pool 192.0.2.20-192.0.2.29. The package ipam makes that choice. This file gathers its input, and
 // keeps its result for the next build. A claim is the parsed form of an object, including the addresses that it requests.
-//
-// st.Inputs.LastSnapshot is the previous snapshot of the Kubernetes objects in MarkIfPoolsChanged, and is the new snapshot afterwards.
 
 // MarkIfPoolsChanged schedules a new allocation of addresses if pools, namespaces or nodes have changed since the previous snapshot.
+// It runs at the start of a build, before next replaces st.Inputs.LastSnapshot.
 func (st *Stage) MarkIfPoolsChanged(next *snapshot.Snapshot) {
 	old := st.Inputs.LastSnapshot
 	poolsChanged := st.MetalLB.Outdated(old, next) || old.FreedAddresses != next.FreedAddresses
@@ -28,8 +27,9 @@ func (st *Stage) MarkIfPoolsChanged(next *snapshot.Snapshot) {
 	}
 }
 
-// AllocateAddresses assigns IP addresses to Gateways and LoadBalancer Services. Each assignment is a lease. No backend may
-// have one of these addresses, so they are added to a deny-list. That must happen before the virtual hosts are built.
+// AllocateAddresses assigns IP addresses to Gateways and LoadBalancer Services. Each assignment is a lease.
+// A backend with such an address would send requests back into the gateway, so the addresses go on the deny-list for backends.
+// Call this before the virtual hosts are built, because they use that list.
 func (st *Stage) AllocateAddresses() {
 	if !st.Inputs.DirtyStreams {
 		return
@@ -42,42 +42,54 @@ func (st *Stage) AllocateAddresses() {
 	// Add the pools that MetalLB's custom resources define to the configured pools.
 	metalLB := ipam.WithMetalLB(input.Pools, current, input.MetalLBNamespace)
 	input.Pools = metalLB.Pools
-	// Collect the requests, oldest object first. WithStreams includes every object that requests an address.
-	// A Gateway's "site" says whether it shares the edge hosts' addresses or needs a lease.
-	st.Gateways.Sites = map[claim.Key]*site{}
-	for _, e := range slices.SortedFunc(maps.Keys(st.Inputs.WithStreams), core.CompareAge) {
-		switch {
-		case e.Parsed.Addresses == nil: // The object requests no address.
-		case e.Ours && e.Parsed.Gateway != nil:
-			st.chooseSite(e, &input)
-		case e.Ours: // a LoadBalancer Service
-			input.Claims = append(input.Claims, e.Parsed.Claim)
-		default: // Another controller's object: its addresses must not be assigned again.
-			for _, a := range e.Parsed.Addresses.Status.Addresses {
-				input.Reserved[a] = e.Parsed.Key().String()
-			}
-		}
-	}
-	// The history of freed addresses lets a recreated object get its former address back. It is used only with ByStatus, where the edge
-	// hosts agree through the objects' status in the cluster. Otherwise their histories could differ, and so would their assignments.
+	st.collectAddressRequests(&input)
+	// The history of freed addresses lets a deleted and recreated object get its former address back. All edge hosts must assign the
+	// same addresses, but their histories may differ. That is harmless only with ByStatus, where every host serves the address that
+	// is in the object's status.
 	if input.ByStatus {
 		sharedHistory := ipam.ParseHistory(current.FreedAddresses)
 		st.Freed = st.Freed.Merge(sharedHistory).Record(input.Previous, input.Claims)
 		input.History = st.Freed
 	}
 	leases, problems := ipam.Allocate(input)
-	if slices.ContainsFunc(input.Claims, input.ServesAtOnce) && !slices.EqualFunc(leases, input.Previous, ipam.Lease.Equal) {
-		// An address that was just released is only available to the next allocation. Normally, a status update triggers that allocation.
-		// Some objects are served without waiting for a status, so allocate again right now for them.
+	// Suppose that Service A gives up the address for which Service B is waiting. B can only get it in the next allocation, which the
+	// update of A's status normally triggers. But some objects have no status, such as those from `headgate apply`. So allocate again now.
+	someObjectHasNoStatus := slices.ContainsFunc(input.Claims, input.ServesAtOnce)
+	if someObjectHasNoStatus && !slices.EqualFunc(leases, input.Previous, ipam.Lease.Equal) {
 		input.Previous = leases
 		leases, problems = ipam.Allocate(input)
 	}
 	st.Leases = leases
 	st.MetalLB = metalLB
 	problems = st.applyLeases(leases, problems)
-	st.AllProblems.Set("addresses", "", append(problems, metalLB.Problems...))
+	st.AllProblems.Set("addresses", "", append(problems, metalLB.Problems...)) // replaces the earlier problems about addresses
+	st.updateServiceAddresses(leases)
+}
 
-	// List the leased addresses that receive traffic, apart from the configured VIPs.
+// collectAddressRequests adds the objects that need an address from a pool to the allocator's input, oldest first.
+func (st *Stage) collectAddressRequests(input *ipam.Input) {
+	st.Gateways.Sites = map[claim.Key]*site{}
+	// WithStreams holds the objects that have TCP or UDP ports, and also all objects that request an address.
+	for _, e := range slices.SortedFunc(maps.Keys(st.Inputs.WithStreams), core.CompareAge) {
+		if e.Parsed.Addresses == nil {
+			continue
+		}
+		switch {
+		case !e.Ours: // Another controller's object: its addresses must not be assigned again.
+			for _, a := range e.Parsed.Addresses.Status.Addresses {
+				input.Reserved[a] = e.Parsed.Key().String()
+			}
+		case e.Parsed.Gateway != nil:
+			// A Gateway may share the edge hosts' addresses. chooseSite records the decision in Sites, and adds a request if needed.
+			st.chooseSite(e, input)
+		default: // a LoadBalancer Service
+			input.Claims = append(input.Claims, e.Parsed.Claim)
+		}
+	}
+}
+
+// updateServiceAddresses lists the leased addresses that receive traffic, apart from the configured VIPs.
+func (st *Stage) updateServiceAddresses(leases []ipam.Lease) {
 	byAddress := map[netip.Addr]model.ServiceAddress{}
 	for _, l := range leases {
 		for _, a := range l.Served {
@@ -105,15 +117,16 @@ func (st *Stage) reservedAddresses() map[netip.Addr]string {
 		}
 	}
 	reserve(edgeHost, options.OwnAddresses...)
-	// Leased addresses also appear on this host's interfaces, until shortly after their lease ends. They must not count as the host's
-	// own. localLeasedAddresses remembers them from build to build, for as long as they are on an interface.
+	// OwnAddresses lists all addresses on this host's interfaces. That includes a leased address such as 192.0.2.20 while this host
+	// serves it, and for a moment after its lease has ended. Such an address belongs to its pool, so remove its reservation.
+	// To recognize it after the lease has ended, localLeasedAddresses remembers it until it has left the interfaces.
 	leased := slices.Clone(st.localLeasedAddresses)
 	for _, l := range st.Leases {
 		leased = append(leased, ipam.Addresses(l.Served)...)
 	}
 	st.localLeasedAddresses = nil
 	for _, a := range leased {
-		if owners[a] != "" {
+		if isOnInterface := owners[a] != ""; isOnInterface {
 			st.localLeasedAddresses = append(st.localLeasedAddresses, a)
 			delete(owners, a)
 		}

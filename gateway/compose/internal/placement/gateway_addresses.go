@@ -13,8 +13,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// site says on which addresses the listeners of a Gateway are opened. A Gateway either shares the edge hosts' addresses, or leases its
-// own address from a pool.
+// site says on which addresses the listeners of a Gateway are opened. There are two possibilities:
+//   - The Gateway shares addresses of the edge hosts, the machines that run headgate. Examples are the VIPs in headgate.yaml.
+//   - It gets its own address from a pool. The allocator (package ipam) chooses that address, and records it as a "lease".
 type site struct {
 	claim.Placement              // the outcome to report in the Gateway's status
 	listenAddresses []netip.Addr // the addresses to listen on, unless onAllListeners is set
@@ -22,79 +23,113 @@ type site struct {
 	pooled          bool         // the addresses come from a pool
 }
 
-// chooseSite decides whether a Gateway is served on the hosts' addresses. If not, it adds the Gateway's request to the allocator's input.
-// The allocator (package ipam) assigns addresses from pools, and records each assignment as a lease.
-//
-// In the Gateway's request, Wanted lists the addresses that it asks for, and Status has those that its status shows. Unreadable marks an
-// invalid request, with which the Gateway keeps its current addresses and gets no new ones.
+// chooseSite decides whether a Gateway is served on the edge hosts' addresses. If not, it adds a request to the allocator's input.
 func (st *Stage) chooseSite(gateway *core.Entry, input *ipam.Input) {
 	chosen := &site{}
-	request := *gateway.Parsed.Addresses
 	st.Gateways.Sites[gateway.Parsed.Key()] = chosen
-	// Reject a requested address that the configuration reserves for an Ingress class or for other Gateways.
-	for _, a := range request.Wanted {
-		if class := st.Options.Settings.Classes.ReachedBy(a); class != "" {
-			chosen.AddressError = fmt.Sprintf("%s is reserved for the Ingress class %s (ingressClasses); write another address", a, class)
-			return
-		}
-		if owners := st.Options.ExclusiveAddresses[a]; len(owners) > 0 && !slices.Contains(owners, gateway.Parsed.Meta.Key) {
-			chosen.AddressError = fmt.Sprintf("%s is reserved for Gateway %s (gateways); write another address", a, owners[0])
-			return
-		}
+	chosen.AddressError = st.reservedAddressError(gateway)
+	if chosen.AddressError != "" {
+		return
 	}
-	inStatus := request.Status.Addresses
+	request := gateway.Parsed.Addresses // what the Gateway asks for: specific addresses (Wanted), a Pool, or nothing
 	leased := leasedTo(gateway.Parsed.Key(), input.Previous)
-	isHostAddress := func(a netip.Addr) bool {
-		if slices.Contains(leased, a) {
-			return false
-		}
-		// Reserved says, for each address that the allocator must not assign, what uses it.
-		return st.isListenOrPublicAddress(a) || input.Reserved[a] == edgeHost
-	}
-	// headgate may replace the status of a Gateway of its class, whoever wrote it. Pass on to the allocator only the addresses that can
-	// be leases: those that the Gateway has leased already, and those in a pool that do not belong to the edge hosts. A configured VIP or
-	// listener address is never a lease.
-	cannotBeLease := func(a netip.Addr) bool {
-		if st.isListenAddress(a) {
-			return true
-		}
-		if slices.Contains(leased, a) {
-			return false
-		}
-		inPool := slices.ContainsFunc(input.Pools, func(p ipam.Pool) bool { return p.Contains(a) })
-		return !inPool || st.isListenOrPublicAddress(a) || slices.Contains(st.Options.EdgeAddresses, a)
-	}
-	possibleLeases := slices.DeleteFunc(slices.Clone(inStatus), cannotBeLease)
-	request.Status = snapshot.AddressStatus{WrittenByHeadgate: request.Status.WrittenByHeadgate, Addresses: possibleLeases}
-	hasLease := len(leased) > 0 || len(possibleLeases) > 0
-	wantsPoolAddress := slices.ContainsFunc(request.Wanted, func(a netip.Addr) bool { return !st.isListenOrPublicAddress(a) })
-	switch {
-	case request.Unreadable && !hasLease: // The request is invalid, so the Gateway keeps the VIPs that it has.
-		chosen.listenAddresses = slices.DeleteFunc(slices.Clone(inStatus), func(a netip.Addr) bool {
-			return !st.isListenAddress(a) || st.Options.IsExclusive(a)
-		})
-		chosen.Addresses = chosen.listenAddresses
+	poolAddressesInStatus := slices.DeleteFunc(slices.Clone(request.Status.Addresses), func(a netip.Addr) bool {
+		return !st.isPoolAddress(a, leased, input.Pools)
+	})
+	hasPoolAddress := len(leased) > 0 || len(poolAddressesInStatus) > 0
+	// With an invalid request, a Gateway keeps its current addresses and gets no new ones. For a pool address, the allocator sees to that.
+	isInvalid := request.Unreadable
+	if isInvalid && !hasPoolAddress {
+		st.keepCurrentHostAddresses(chosen, request.Status.Addresses)
 		return
-	case request.Unreadable || request.Pool != "": // The allocator decides.
-	case len(request.Wanted) > 0 && !wantsPoolAddress:
-		// All requested addresses belong to the edge hosts.
-		chosen.Addresses = request.Wanted
-		chosen.listenAddresses = slices.Compact(slices.SortedFunc(slices.Values(request.Wanted), netip.Addr.Compare))
-		// A public address cannot be bound, because it may belong to a router. Listen on all configured addresses in that case.
-		chosen.onAllListeners = slices.ContainsFunc(request.Wanted, func(a netip.Addr) bool { return !st.isListenAddress(a) })
+	}
+	mayUseHostAddresses := !isInvalid && request.Pool == ""
+	if mayUseHostAddresses && st.wantsOnlyHostAddresses(request) {
+		st.useWantedHostAddresses(chosen, request.Wanted)
 		return
-	case len(request.Wanted) == 0 && !hasLease:
-		// The Gateway requests no address. It uses the hosts' addresses if no pool assigns one automatically. If it uses them already, it
-		// stays there when a pool is added, because DNS may point to them.
-		if slices.ContainsFunc(inStatus, isHostAddress) || !input.HasAutomaticPool(gateway.Parsed.Claim) {
+	}
+	if mayUseHostAddresses && len(request.Wanted) == 0 && !hasPoolAddress {
+		// Any address will do. The default is a pool that assigns addresses automatically. But a Gateway that was put on the hosts'
+		// addresses before such a pool existed stays there, because DNS records may point to them.
+		if st.statusHasHostAddress(request, input) || !input.HasAutomaticPool(gateway.Parsed.Claim) {
 			chosen.OnHosts = true
 			chosen.onAllListeners = true
 			return
 		}
 	}
-	// In all other cases the Gateway gets its addresses from a pool. It must not mix them with addresses of the edge hosts.
+	st.requestPoolAddresses(chosen, gateway, poolAddressesInStatus, input)
+}
+
+// reservedAddressError returns a message if the Gateway wants an address that the configuration reserves for an Ingress class or for
+// other Gateways. Otherwise it returns "".
+func (st *Stage) reservedAddressError(gateway *core.Entry) string {
+	for _, a := range gateway.Parsed.Addresses.Wanted {
+		if class := st.Options.Settings.Classes.ReachedBy(a); class != "" {
+			return fmt.Sprintf("%s is reserved for the Ingress class %s (ingressClasses); write another address", a, class)
+		}
+		if owners := st.Options.ExclusiveAddresses[a]; len(owners) > 0 && !slices.Contains(owners, gateway.Parsed.Meta.Key) {
+			return fmt.Sprintf("%s is reserved for Gateway %s (gateways); write another address", a, owners[0])
+		}
+	}
+	return ""
+}
+
+// isPoolAddress reports whether an address in a Gateway's status comes from a pool. leased lists the Gateway's leased addresses.
+func (st *Stage) isPoolAddress(a netip.Addr, leased []netip.Addr, pools []ipam.Pool) bool {
+	if st.isListenAddress(a) {
+		return false
+	}
+	if slices.Contains(leased, a) {
+		return true // even if its pool has been removed since
+	}
+	if slices.Contains(st.Options.PublicAddresses, a) || slices.Contains(st.Options.EdgeAddresses, a) {
+		return false // The address belongs to the edge hosts, even if a pool's range includes it.
+	}
+	return slices.ContainsFunc(pools, func(p ipam.Pool) bool { return p.Contains(a) })
+}
+
+// keepCurrentHostAddresses leaves a Gateway on the listen addresses in its status, except those that are reserved for certain Gateways.
+func (st *Stage) keepCurrentHostAddresses(chosen *site, inStatus []netip.Addr) {
+	chosen.listenAddresses = slices.DeleteFunc(slices.Clone(inStatus), func(a netip.Addr) bool {
+		return !st.isListenAddress(a) || st.Options.IsExclusive(a)
+	})
+	chosen.Addresses = chosen.listenAddresses
+}
+
+// wantsOnlyHostAddresses reports whether a request names addresses, and all of them belong to the edge hosts.
+func (st *Stage) wantsOnlyHostAddresses(request *claim.Addresses) bool {
+	for _, a := range request.Wanted {
+		if !st.isListenOrPublicAddress(a) {
+			return false
+		}
+	}
+	return len(request.Wanted) > 0
+}
+
+func (st *Stage) useWantedHostAddresses(chosen *site, wanted []netip.Addr) {
+	chosen.Addresses = wanted
+	chosen.listenAddresses = slices.Compact(slices.SortedFunc(slices.Values(wanted), netip.Addr.Compare))
+	// A public address cannot be bound, because it may belong to a router. Listen on all configured addresses in that case.
+	wantsPublicAddress := slices.ContainsFunc(wanted, func(a netip.Addr) bool { return !st.isListenAddress(a) })
+	chosen.onAllListeners = wantsPublicAddress
+}
+
+// statusHasHostAddress reports whether the Gateway's status shows an address of the edge hosts.
+func (st *Stage) statusHasHostAddress(request *claim.Addresses, input *ipam.Input) bool {
+	return slices.ContainsFunc(request.Status.Addresses, func(a netip.Addr) bool {
+		// Reserved names the owner of each address that the allocator must not assign, such as those on the hosts' interfaces.
+		return st.isListenOrPublicAddress(a) || input.Reserved[a] == edgeHost
+	})
+}
+
+// requestPoolAddresses adds a Gateway to the allocator's input. applyLeases later copies the result into its site.
+func (st *Stage) requestPoolAddresses(chosen *site, gateway *core.Entry, poolAddressesInStatus []netip.Addr, input *ipam.Input) {
 	chosen.pooled = true
+	request := *gateway.Parsed.Addresses
+	// Show the allocator only the pool addresses in the status. Any others are to be replaced, whoever has written them.
+	request.Status = snapshot.AddressStatus{WrittenByHeadgate: request.Status.WrittenByHeadgate, Addresses: poolAddressesInStatus}
 	chosen.AddressError = completeRequest(&request, gateway.Parsed.Meta.Namespace)
+	// A Gateway must not mix pool addresses with addresses of the edge hosts.
 	if at := slices.IndexFunc(request.Wanted, st.isListenOrPublicAddress); at >= 0 && !request.Unreadable {
 		request.Unreadable = true
 		chosen.AddressError = fmt.Sprintf(
@@ -168,6 +203,7 @@ func (st *Stage) applyLeases(leases []ipam.Lease, problems []problem.Problem) []
 	}
 	for _, p := range problems {
 		s := st.Gateways.Sites[claim.Key{Kind: p.Object.Kind, Key: snapshot.Key{Namespace: p.Object.Namespace, Name: p.Object.Name}}]
+		// ForeignStatus means that another controller has given the object an address.
 		isAddressError := p.Reason == problem.AllocationFailed || p.Reason == problem.ForeignStatus
 		if s != nil && isAddressError {
 			s.AddressError = p.Message
@@ -191,7 +227,8 @@ func (st *Stage) addressesAt(s *site, port uint16) []netip.AddrPort {
 		if st.Options.Settings.Classes.At(a.Addr()) != "" || st.Options.IsExclusive(a.Addr()) {
 			continue // The address is reserved for an Ingress class or for certain Gateways.
 		}
-		// On a port that configured listeners use, take only the addresses of those listeners.
+		// Suppose that headgate.yaml has the listeners 192.0.2.1:443 and 192.0.2.2:80. A new port such as 8443 opens on both addresses,
+		// but port 443 opens only where it is configured, on 192.0.2.1.
 		if isConfiguredPort && a != l.Address {
 			continue
 		}

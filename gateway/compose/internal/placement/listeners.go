@@ -22,14 +22,16 @@ import (
 // A site says on which addresses a Gateway listens: those of the edge hosts, or its own address from a pool. A slot is one address and
 // port, with the listeners that have it. For example, two HTTPS listeners with different hostnames can share the slot 192.0.2.20:443.
 // The model is the resulting configuration of the proxy.
+//
+// A plain "listener" belongs to a Gateway. A "configured listener" is an nginx socket from headgate.yaml, such as 0.0.0.0:443.
+// Every nginx socket has the type model.Listener.
 type Gateways struct {
 	gatewayParts
-	Sites map[claim.Key]*site // the addresses of each Gateway
-	Model *model.Gateways
-	// listeners are nginx's listening sockets, and portNumbers the ports that Gateways open on the hosts. Both are nil without Gateways.
-	listeners           []model.Listener
-	portNumbers         []uint16
-	ingressHasCustomTLS bool // Some Ingress host has its own client CA or ciphers.
+	Sites               map[claim.Key]*site // the addresses of each Gateway
+	Model               *model.Gateways
+	listeners           []model.Listener // all of nginx's listening sockets; nil without Gateways
+	portNumbers         []uint16         // the ports that Gateways open on the hosts' addresses
+	ingressHasCustomTLS bool             // Some Ingress host has its own client CA or ciphers.
 }
 
 // gatewayParts holds the results that a gatewayBuild collects, and that Gateways keeps afterwards.
@@ -37,12 +39,12 @@ type gatewayParts struct {
 	Placements    map[snapshot.Key]*claim.Placement // the outcome for each Gateway, for its status
 	OpenListeners map[model.ListenerID]*Listener    // excludes closed listeners
 	Slots         slots                             // the owner of each address and port
-	// seenSecrets are the Secrets that were looked up. servedSecrets are those whose certificates are in the model.
+	// A change to any Secret that was looked up causes a new placement. Only the served Secrets have their certificates in the model.
 	seenSecrets, servedSecrets map[snapshot.Key]struct{}
 	LastGoodSecrets            map[snapshot.Key]*certs.LastGoodSecret // only for the Secrets that are invalid now
 	clientCAsByPEM             map[string]*clientBundle               // parsed client CAs, by PEM text
 	Refused                    map[netip.AddrPort]string              // ports that this host cannot open, and why
-	ForwardedTCP, UDP          []netip.AddrPort                       // ports on the hosts' own addresses
+	ForwardedTCP, UDP          []netip.AddrPort                       // ports on the hosts' addresses, which the daemon checks for conflicts
 	Orders                     []ListenerOrder                        // ACME orders
 	routeOrders                routeOrders                            // the routes that those orders depend on
 }
@@ -50,13 +52,12 @@ type gatewayParts struct {
 // Listener is a Gateway listener together with its addresses and certificates.
 type Listener struct {
 	*claim.PortListener
-	Gateway   *core.Entry
-	Addresses []netip.AddrPort
-	pooled    bool // The addresses come from a pool.
-	// offered lists the listener's certificate Secrets, and usableCertificates holds the ones that could be parsed.
-	offered            []snapshot.Key
-	usableCertificates []*model.Certificate
-	ModelListener      *model.PortListener // the listener as it appears in the model
+	Gateway            *core.Entry
+	Addresses          []netip.AddrPort
+	pooled             bool                 // The addresses come from a pool.
+	offered            []snapshot.Key       // the listener's certificates
+	usableCertificates []*model.Certificate // those of them that could be parsed
+	ModelListener      *model.PortListener  // the listener as it appears in the model
 }
 
 // gatewayBuild holds the temporary state while all listeners are placed.
@@ -163,12 +164,13 @@ func (g *gatewayBuild) placeListener(l *Listener) claim.ListenerFaults {
 	if l.ModelListener.Closed {
 		l.ModelListener.Certificates = nil
 		l.ModelListener.Waiting = nil // the hostnames that wait for an ACME certificate
-		l.ModelListener.Clients = nil
+		l.ModelListener.Clients = nil // the CAs for client certificates
 		l.usableCertificates = nil
 	}
 	for _, a := range l.Addresses {
 		g.checkPort(l, a, &faults)
 	}
+	// The port may be unavailable, or an older listener may use it with another protocol or with the same hostname.
 	hasPortFault := func() bool { return faults.Port != "" || faults.Protocol != "" || faults.Host != "" }
 	if !hasPortFault() {
 		faults.Port = g.chargeQuota(l) // an error message, or "" if the listener fits
@@ -238,7 +240,7 @@ func (g *gatewayBuild) assembleModel() {
 	}
 	out.Model = collection.ReuseIfEqual(out.Model, m)
 
-	// The ports that Gateways open on the hosts' addresses must not be used as backends.
+	// Deny backends on the ports that Gateways open on the hosts' addresses, because their requests would loop back into the gateway.
 	var portNumbers []uint16
 	for _, l := range out.listeners {
 		if l.OpenedBy == "" { // The listener comes from the configuration, not from a Gateway.
@@ -254,12 +256,13 @@ func (g *gatewayBuild) assembleModel() {
 	}
 }
 
-// addPorts adds each port that nginx serves, with a table from hostname to listener. A specific address also gets the listeners on
-// 0.0.0.0 or ::, unless the address is dedicated to certain Gateways.
+// addPorts adds each port that nginx serves, with a table from hostname to listener. For example, the table for 192.0.2.1:443 has the
+// listeners of that slot and those on 0.0.0.0:443. The latter are left out if 192.0.2.1 is dedicated to certain Gateways, which means
+// that it comes from a pool or that the configuration reserves it for them.
 func (g *gatewayBuild) addPorts(m *model.Gateways) {
 	listeners := map[model.ListenerID]*model.PortListener{}
 	for _, s := range g.Slots.ServedByProxy() {
-		// A slot is one address and port. It is shared with Ingresses if a configured listener covers it and the address is not dedicated.
+		// The port is shared with Ingresses if a configured listener covers it and the address is not dedicated.
 		configuredIndex := g.configuredListenerIndex(s.address)
 		isDedicated := s.dedicated || g.Options.IsExclusive(s.address.Addr())
 		port := &model.Port{
@@ -291,7 +294,7 @@ func (g *gatewayBuild) addSocket(s *slot, configuredIndex int) {
 	out := &g.Gateways
 	if configuredIndex >= 0 && g.canServe(g.Options.Listeners[configuredIndex], s) {
 		l := &out.listeners[configuredIndex]
-		l.HTTP2 = l.HTTP2 || s.scheme == model.HTTP // for gRPC
+		l.HTTP2 = l.HTTP2 || s.scheme == model.HTTP // A Gateway's plain HTTP port needs HTTP/2 for gRPC.
 		return
 	}
 	// A new socket follows the configured listeners. HTTP/2 is on unless one of them turns it off for HTTPS. The PROXY protocol is on if
@@ -307,14 +310,20 @@ func (g *gatewayBuild) addSocket(s *slot, configuredIndex int) {
 
 // canServe reports whether a configured listener that covers a slot can also serve it.
 func (g *gatewayBuild) canServe(l model.Listener, s *slot) bool {
-	switch {
-	case s.dedicated:
+	if s.dedicated {
 		return g.canServePoolAddress(l, s.scheme)
-	// The address is reserved for certain Gateways, and the listener covers it only by listening on all addresses.
-	case g.Options.IsExclusive(s.address.Addr()) && l.Address != s.address:
-		return s.scheme == model.HTTP || !g.Gateways.ingressHasCustomTLS // the client certificates and ciphers of Ingresses do not apply here
+	}
+	coversOnlyAsWildcard := l.Address != s.address
+	if g.Options.IsExclusive(s.address.Addr()) && coversOnlyAsWildcard {
+		return !g.wouldInheritIngressTLS(s.scheme)
 	}
 	return true
+}
+
+// wouldInheritIngressTLS reports whether a configured listener carries TLS settings of Ingresses, such as a request for a client
+// certificate. These must not apply on an address that serves only Gateways, so such an address then needs its own socket.
+func (g *gatewayBuild) wouldInheritIngressTLS(scheme model.Scheme) bool {
+	return scheme != model.HTTP && g.Gateways.ingressHasCustomTLS
 }
 
 // canServePoolAddress reports whether a configured listener can also serve a pool address. It cannot if it is set up for a load balancer
@@ -328,7 +337,7 @@ func (g *gatewayBuild) canServePoolAddress(l model.Listener, scheme model.Scheme
 	if l.Scheme != scheme || l.ProxyProtocol || hasOtherPublicPort {
 		return false
 	}
-	return scheme == model.HTTP || !g.Gateways.ingressHasCustomTLS
+	return !g.wouldInheritIngressTLS(scheme)
 }
 
 // ModelListeners returns nginx's listening sockets: the configured ones, and those that Gateways need.

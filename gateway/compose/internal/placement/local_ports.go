@@ -11,16 +11,19 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// A Gateway listener may ask for a port that another program on this host uses, such as port 22. A build cannot see that, because it
-// does no I/O. So it lists the ports that it wants (ForwardedTCP and UDP), the daemon checks them, and the next build gets the conflicts
-// (refusedPorts and TakenUDP). A gatewayBuild is the state of one such build, and a VIP is a virtual IP address that moves between hosts.
+// A Gateway listener may ask for a port that another program on this host uses. A build of the configuration (gatewayBuild) cannot see
+// that, because it does no I/O. So the conflict is found in three steps:
+//
+//  1. The build lists the ports that it wants. nginx opens sockets for HTTP, HTTPS and TLS listeners. Plain TCP and UDP listeners have
+//     their packets forwarded instead, and are listed in ForwardedTCP and ForwardedUDP.
+//  2. The daemon checks these ports, and stores the conflicts in refusedPorts (TCP) and TakenUDP.
+//  3. The next build reports the conflicts as faults of the listeners.
 
 // checkLocalPort explains why this particular host cannot serve a Gateway listener on an address, or returns "". It also records the
 // port, so that the daemon can check whether another program uses it.
 func (g *gatewayBuild) checkLocalPort(l *Listener, a netip.AddrPort) string {
 	servedByNginx := schemeOf(l.Protocol) != ""
-	// Check only the sockets of nginx, and the TCP ports that are forwarded on the hosts' addresses. A pooled listener has an address
-	// from an address pool, which no other program uses. checkUDP handles UDP.
+	// Forwarding cannot conflict on an address from a pool, which no other program uses. UDP is left to checkUDP.
 	forwardsTCPOnHost := l.Protocol == claim.ListenTCP && !l.pooled
 	if !servedByNginx && !forwardsTCPOnHost {
 		return ""
@@ -42,7 +45,7 @@ func (g *gatewayBuild) checkLocalPort(l *Listener, a netip.AddrPort) string {
 	// The daemon has reported the ports that it could not open after earlier builds.
 	why := g.refusedPorts[a]
 	if why != "" {
-		g.Refused[a] = why
+		g.Refused[a] = why // the conflicts that still affect a listener, for the result of this build
 	}
 	return why
 }
@@ -68,14 +71,14 @@ func kubernetesProgram(port uint16) string {
 
 // runsKubernetes reports whether this host has the address of a node or of the API server. VIPs do not count, because they move.
 func (st *Stage) runsKubernetes() bool {
-	isOwn := func(a netip.Addr) bool {
+	isThisHost := func(a netip.Addr) bool {
 		if a.IsLoopback() {
-			return true
+			return true // An API server at 127.0.0.1 runs on this host.
 		}
 		return slices.Contains(st.Options.OwnAddresses, a) && !slices.Contains(st.Options.VIPs, a) && a != st.Options.ControlPlane.VIP
 	}
-	return slices.ContainsFunc(st.Options.APIServers, isOwn) ||
-		slices.ContainsFunc(st.Inputs.LastSnapshot.Nodes, func(n *snapshot.Node) bool { return slices.ContainsFunc(n.InternalIPs, isOwn) })
+	return slices.ContainsFunc(st.Options.APIServers, isThisHost) ||
+		slices.ContainsFunc(st.Inputs.LastSnapshot.Nodes, func(n *snapshot.Node) bool { return slices.ContainsFunc(n.InternalIPs, isThisHost) })
 }
 
 // TakenPort describes another program that uses the port of a UDP listener.
@@ -86,8 +89,9 @@ type TakenPort struct {
 	InPart bool `json:"inPart,omitempty"`
 }
 
-// ReportTakenUDP sets which of Result.UDPPorts other programs on this host use. The next build reports the conflicts, but keeps
-// forwarding the ports: the kernel delivers a program's packets to it anyway, and a client socket may hold a port only briefly.
+// ReportTakenUDP sets which ports of UDP listeners other programs on this host use. The next build reports the conflicts, but keeps
+// the forwarding rules. They do no harm, because the kernel still delivers the other program's packets to that program. They also let
+// the listener work again at once if the conflict was brief, as when a DNS client has picked the port at random.
 func (st *Stage) ReportTakenUDP(taken map[netip.AddrPort]TakenPort) {
 	if !maps.Equal(taken, st.TakenUDP) {
 		st.TakenUDP = maps.Clone(taken)
@@ -101,10 +105,10 @@ func (g *gatewayBuild) checkUDP(l *Listener, faults *claim.ListenerFaults) {
 		return
 	}
 	var fullConflict, partialConflict string
-	onVIP := false
+	listensOnVIP := false
 	for _, a := range l.Addresses {
 		// An address overlaps a VIP if it is that VIP, or a wildcard such as 0.0.0.0.
-		onVIP = onVIP || slices.ContainsFunc(g.Options.VIPs, func(vip netip.Addr) bool { return Overlapping(a.Addr(), vip) })
+		listensOnVIP = listensOnVIP || slices.ContainsFunc(g.Options.VIPs, func(vip netip.Addr) bool { return Overlapping(a.Addr(), vip) })
 		// Loopback addresses are served by headgate's TCP and UDP proxy (the stream process), which reports their conflicts itself.
 		if slices.Contains(g.Options.VIPs, a.Addr()) || a.Addr().IsLoopback() {
 			continue
@@ -118,9 +122,9 @@ func (g *gatewayBuild) checkUDP(l *Listener, faults *claim.ListenerFaults) {
 		}
 	}
 	const advice = "; write another port, or give this Gateway an address of its own"
-	// A conflict on only some addresses is a warning, whereas Closed takes the listener out of service.
+	// PortOnSomeAddresses is only a warning. Port and Closed report in the Gateway's status that the listener is not served.
 	switch {
-	case fullConflict != "" && onVIP:
+	case fullConflict != "" && listensOnVIP:
 		faults.PortOnSomeAddresses = fullConflict + ", so the listener is served only on the VIPs there" + advice
 	case fullConflict != "":
 		faults.Port = fullConflict + advice

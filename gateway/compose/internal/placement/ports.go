@@ -12,18 +12,19 @@ import (
 )
 
 // This file decides who may use which port. Three kinds of users compete: Gateway listeners, the TCP and UDP ports ("streams") of
-// Services and port-map ConfigMaps, and the "configured listeners" in headgate.yaml. Among objects, the older one wins.
+// LoadBalancer Services and of the ConfigMaps tcp-services and udp-services ("port maps"), and the "configured listeners" in
+// headgate.yaml. Among objects, the older one wins.
 // For example, two Gateways can share 192.0.2.1:443 for HTTPS with different hostnames, but a TCP listener cannot join them.
 
 // slot is one port on one address, and the Gateway listeners or the Service that use it.
 type slot struct {
 	address   netip.AddrPort
-	dedicated bool         // The address comes from a pool, so 0.0.0.0 and :: do not cover it.
+	dedicated bool         // A pool address has its own users: listeners on 0.0.0.0 and :: get none of its connections.
 	scheme    model.Scheme // "" for plain TCP and UDP, which nginx does not handle
 	// owner describes the first user of the slot, for messages. namespace is that user's namespace.
 	owner, namespace string
 	Listeners        map[model.HostName]*Listener // nil for the stream of a Service
-	nameBytes        int                          // the encoded size of Listeners
+	nameBytes        int                          // the size of Listeners in the proxy's configuration, at most MaxPortNameBytes
 }
 
 type portNumber struct {
@@ -78,8 +79,8 @@ func (all slots) add(l *Listener, a netip.AddrPort) {
 	s.nameBytes += l.nameBytes()
 }
 
-// overlapping lists the slots that would get some of the connections to an address, sorted. dedicated means that 0.0.0.0 and :: do not
-// cover the address, as with a pool address.
+// overlapping lists the slots that would get some of the connections to an address, sorted. For 192.0.2.1:443, these are its own slot
+// and that of 0.0.0.0:443. Pass dedicated for an address that 0.0.0.0 and :: do not cover, such as a pool address.
 //
 //nolint:revive // flag-parameter: a property of the address
 func (all slots) overlapping(a netip.AddrPort, transport model.Transport, dedicated bool) []*slot {
@@ -134,7 +135,6 @@ func (g *gatewayBuild) reserveStreams(e *core.Entry) {
 		if stream.On != claim.OnAllocated && stream.On != claim.OnListeners {
 			continue
 		}
-		// g.leases holds the addresses that were allocated to each object.
 		where := site{onAllListeners: stream.On == claim.OnListeners, listenAddresses: ipam.Addresses(g.leases[e.Served.Key()])}
 		for _, a := range g.addressesAt(&where, stream.Port) {
 			dedicated := !where.onAllListeners && !g.isListenAddress(a.Addr())
@@ -151,6 +151,7 @@ func (g *gatewayBuild) reserveStreams(e *core.Entry) {
 }
 
 // configuredListenerIndex returns the index of the configured listener that gets the connections to a, or -1.
+// The listeners are sorted with 0.0.0.0 and :: before specific addresses, so a backward search finds the most specific one.
 func (st *Stage) configuredListenerIndex(a netip.AddrPort) int {
 	for i, l := range slices.Backward(st.Options.Listeners) {
 		if l.Covers(a) {
@@ -160,9 +161,11 @@ func (st *Stage) configuredListenerIndex(a netip.AddrPort) int {
 	return -1
 }
 
+// portConflictAdvice ends the message about a conflict. %s is "port" or "hostname".
+const portConflictAdvice = "write another %s, or give this Gateway an address of its own"
+
 // checkPort records a fault if a listener cannot have its port on one of its addresses.
 func (g *gatewayBuild) checkPort(l *Listener, a netip.AddrPort, faults *claim.ListenerFaults) {
-	const advice = "write another %s, or give this Gateway an address of its own" // %s is "port" or "hostname"
 	scheme := schemeOf(l.Protocol)
 	configuredIndex := g.configuredListenerIndex(a)
 	// The hosts reserve ports such as SSH, unless a configured listener has the port anyway.
@@ -173,31 +176,46 @@ func (g *gatewayBuild) checkPort(l *Listener, a netip.AddrPort, faults *claim.Li
 			faults.Port = fmt.Sprintf("the edge hosts need port %d themselves (%s); write another port", l.Port, reserved.Setting)
 		}
 	}
-	// A configured listener can share its port only with the same scheme. It leaves the UDP port free unless it serves HTTP/3.
 	if configuredIndex >= 0 && !l.pooled {
 		configured := g.Options.Listeners[configuredIndex]
-		sameTransport := l.Protocol != claim.ListenUDP || configured.HTTP3
-		if sameTransport && configured.Scheme != scheme {
-			faults.Port = fmt.Sprintf("the edge hosts serve %s on port %d (listeners.%s); "+advice, configured.Scheme, l.Port,
+		// A configured listener always uses the TCP port. It also uses the UDP port if it serves HTTP/3.
+		competes := l.transport() == model.TCP || configured.HTTP3
+		if competes && configured.Scheme != scheme {
+			faults.Port = fmt.Sprintf("the edge hosts serve %s on port %d (listeners.%s); "+portConflictAdvice, configured.Scheme, l.Port,
 				configured.Scheme, "port")
 		}
 	}
-	// Compare with the older objects on this port.
+	// Objects are placed oldest first, so the existing slots take precedence.
 	for _, s := range g.Slots.overlapping(a, l.transport(), l.pooled) {
-		other := s.Listeners[l.Host]
-		eitherIsExclusive := g.Options.IsExclusive(a.Addr()) || g.Options.IsExclusive(s.address.Addr())
-		switch {
-		case s.Listeners == nil: // A Service or a port map has it.
-			faults.Port = fmt.Sprintf("port %d belongs to the older %s; "+advice, l.Port, s.owner, "port")
-		case s.scheme != scheme || scheme == "": // Plain TCP and UDP ports cannot be shared at all.
-			faults.Protocol = fmt.Sprintf("port %d belongs to the older %s, and %s cannot share it; "+advice, l.Port, s.owner, l.Protocol, "port")
-		case s.address != a && eitherIsExclusive:
-			// No conflict: an exclusive address, which is reserved for certain Gateways, shares the socket, but has its own set of hostnames.
-		case other != nil:
-			faults.Host = fmt.Sprintf("%s on port %d belongs to the older %s; "+advice, l.Host, l.Port, other.title(), "hostname")
-		case s.nameBytes+l.nameBytes() > MaxPortNameBytes:
-			faults.Port = fmt.Sprintf("port %d has no room for more listeners; "+advice, l.Port, "port")
-		}
+		g.checkSlotSharing(l, a, s, faults)
+	}
+}
+
+// checkSlotSharing records a fault if a listener on the address a cannot coexist with the older users of an overlapping slot.
+func (g *gatewayBuild) checkSlotSharing(l *Listener, a netip.AddrPort, s *slot, faults *claim.ListenerFaults) {
+	if s.Listeners == nil { // A Service or a port map has the port.
+		faults.Port = fmt.Sprintf("port %d belongs to the older %s; "+portConflictAdvice, l.Port, s.owner, "port")
+		return
+	}
+	scheme := schemeOf(l.Protocol)
+	isPlainTCPOrUDP := scheme == "" // Such a port has no hostnames by which to share it.
+	if isPlainTCPOrUDP || s.scheme != scheme {
+		faults.Protocol = fmt.Sprintf("port %d belongs to the older %s, and %s cannot share it; "+portConflictAdvice,
+			l.Port, s.owner, l.Protocol, "port")
+		return
+	}
+	// Suppose that the configuration reserves 192.0.2.1 for certain Gateways (it is "exclusive"). 192.0.2.1:443 may share a socket with
+	// 0.0.0.0:443, so their schemes must agree. But each has its own table of hostnames, so the remaining checks do not apply.
+	eitherIsExclusive := g.Options.IsExclusive(a.Addr()) || g.Options.IsExclusive(s.address.Addr())
+	if s.address != a && eitherIsExclusive {
+		return
+	}
+	if other := s.Listeners[l.Host]; other != nil {
+		faults.Host = fmt.Sprintf("%s on port %d belongs to the older %s; "+portConflictAdvice, l.Host, l.Port, other.title(), "hostname")
+		return
+	}
+	if s.nameBytes+l.nameBytes() > MaxPortNameBytes {
+		faults.Port = fmt.Sprintf("port %d has no room for more listeners; "+portConflictAdvice, l.Port, "port")
 	}
 }
 
@@ -207,7 +225,8 @@ func (g *gatewayBuild) conflictsWithHostPort(l *Listener, address netip.Addr, re
 	if schemeOf(l.Protocol) != "" {
 		return true
 	}
-	// Kernel forwarding conflicts only on the hosts' own addresses, and on a VIP if the port is reserved there too.
+	// Plain TCP and UDP need no socket, because the kernel forwards them. That takes packets away from the program only on the hosts' own
+	// addresses, and on a VIP if the port is reserved there too.
 	if l.pooled {
 		return false
 	}
