@@ -11,9 +11,9 @@ import (
 	"headgate/internal/sorted"
 )
 
-// PersistentState is the persistent state of a Builder, which cannot be computed from a snapshot: mainly the last good versions of invalid
-// objects, and the assigned addresses. The daemon stores it, so that it serves the same configuration after a restart. The lists are
-// sorted by key, and an unchanged entry keeps its pointer.
+// PersistentState is the part of a Builder's state that cannot be computed from the current Kubernetes objects: mainly the last good
+// versions of invalid objects, and the assigned addresses. The daemon stores it, so that it serves the same configuration after a restart.
+// The lists are sorted by key, and an unchanged entry keeps its pointer.
 type PersistentState struct {
 	// The embedded struct holds the last good versions of Ingresses, routes and EdgePolicies.
 	snapshot.Kept
@@ -56,20 +56,24 @@ func (s PersistentState) Equal(other PersistentState) bool {
 // A Builder turns snapshots of the Kubernetes objects into the proxy's configuration. Each of its stages keeps a part of the state:
 // intake has the Ingresses and routes, upstreams the Services, certs the Secrets, policies the EdgePolicies, and placement the addresses.
 func (b *Builder) LastGood() PersistentState {
-	if b.persistent == nil { // Cached, because computing these lists visits all Services, Secrets and policies.
+	// These three lists are cached, because computing them visits all Services, Secrets and policies. Build drops the cache when needed.
+	if b.persistent == nil {
 		b.persistent = &PersistentState{Services: b.upstreams.LastGoodServices(), PeerSecrets: b.certs.LastGoodBackendSecrets()}
 		b.persistent.EdgePolicies = b.policies.LastGoodVersions()
 	}
-	saved := *b.persistent
-	saved.Kept = b.intake.PersistentState()
-	saved.EdgePolicies = b.persistent.EdgePolicies // The previous line has overwritten this field of the embedded struct.
-	saved.Certificates = certs.SortedSecrets(b.placement.Gateways.LastGoodSecrets)
-	saved.Leases = b.placement.Leases
-	saved.Freed = b.placement.Freed
-	return saved
+	objects := b.intake.PersistentState()
+	objects.EdgePolicies = b.persistent.EdgePolicies
+	return PersistentState{
+		Kept:         objects,
+		Services:     b.persistent.Services,
+		PeerSecrets:  b.persistent.PeerSecrets,
+		Certificates: certs.SortedSecrets(b.placement.Gateways.LastGoodSecrets),
+		Leases:       b.placement.Leases,
+		Freed:        b.placement.Freed,
+	}
 }
 
-// Restore restores what LastGood returned before a restart. Call it before the first Build. It drops the versions that are invalid
+// Restore restores what PersistentState returned before a restart. Call it before the first Build. It drops the versions that are invalid
 // under the present options.
 func (b *Builder) Restore(saved PersistentState) {
 	b.placement.Leases = saved.Leases

@@ -36,7 +36,8 @@ type Result struct {
 	Served map[string][]snapshot.Key
 	// ListedClasses has the class of each served Ingress whose class is in the configuration's ingressClasses.
 	ListedClasses map[snapshot.Key]string
-	// Shadowed lists the served objects that another controller still owns. Nothing about them is written to the cluster.
+	// Shadowed lists the served objects that another controller still owns, as during a migration. headgate routes their requests, but
+	// writes nothing about them to the cluster.
 	Shadowed map[string][]snapshot.Key
 	// Report holds the computed statuses of Gateway API objects. It is nil if no translator that computes statuses (claim.Reporter) is used.
 	Report claim.Report
@@ -51,11 +52,11 @@ type Result struct {
 	Direct DirectReturn
 	// RefusedPorts lists the ports that a listener needs but this host cannot open, with the reason given to Builder.RefusePorts.
 	RefusedPorts map[netip.AddrPort]string
-	// ForwardedPorts lists the ports of TCP listeners on the hosts' own addresses. They may also be passed to Builder.RefusePorts.
+	// ForwardedPorts lists the ports of TCP listeners on the edge hosts' own addresses. The daemon may refuse these ports too.
 	ForwardedPorts []netip.AddrPort
-	// UDPPorts lists the ports of UDP listeners on the hosts' own addresses. TakenUDP has the ports among them that other programs use,
-	// as reported to Builder.ReportTakenUDP.
+	// UDPPorts lists the ports of UDP listeners on the edge hosts' own addresses.
 	UDPPorts []netip.AddrPort
+	// TakenUDP has the UDPPorts that other programs use, as reported to Builder.ReportTakenUDP.
 	TakenUDP map[netip.AddrPort]TakenPort
 	// ClosedStreams lists the TCP and UDP streams that are left out of the model until they have endpoints.
 	ClosedStreams []*model.Stream
@@ -63,18 +64,18 @@ type Result struct {
 	ExternalNames []string
 	// Checks lists the active health checks to run, sorted by upstream. The daemon puts the results in Snapshot.Verdicts.
 	Checks sorted.List[*Check]
-	// Backends is the input of the planner in gateway/reach, sorted by upstream. The planner decides how pods are reached, for example
-	// directly or through a NodePort, and the daemon passes its table to Builder.SetReachability.
-	// Ways is the table that this build used.
+	// Backends lists the backends whose pods must be reached, sorted by upstream. The daemon has gateway/reach decide how, for example
+	// directly or through a NodePort, and passes the resulting table to Builder.SetReachability for the next build.
 	Backends sorted.List[*reach.Backend]
-	Ways     *reach.Table
+	// Ways is the table of those decisions that this build has used.
+	Ways *reach.Table
 	// FailingServices holds the results of failed connectivity probes, as passed to WithServiceVerdicts.
 	FailingServices []reach.ServiceVerdict
-	// BackendSecrets lists the Secrets that objects reference for TLS to backends or for authentication, sorted. A source that does not read
-	// all Secrets must read these.
+	// BackendSecrets lists the Secrets that objects reference for TLS to backends or for authentication, sorted. The daemon may not
+	// watch all Secrets of the cluster, but it must read these.
 	BackendSecrets []snapshot.Key
-	// CertificateSecrets lists the other Secrets that are referenced as certificates and may have type Opaque, sorted. A source must read
-	// these too.
+	// CertificateSecrets lists the other Secrets that are referenced as certificates and may have type Opaque, sorted. The daemon must
+	// read these too.
 	CertificateSecrets []snapshot.Key
 	// Orders lists the hostnames that need a certificate from ACME, sorted. The daemon puts the issued certificates in Snapshot.Secrets,
 	// under claim.IssuedKey.
@@ -82,7 +83,7 @@ type Result struct {
 	// NextCertificateChange is when a certificate next becomes valid or expires. A build from then on may choose other certificates, even
 	// for the same snapshot. It is zero if there is no such moment.
 	NextCertificateChange time.Time
-	// ConfigMaps lists the ConfigMaps that objects reference, sorted. A source does not need to read any others.
+	// ConfigMaps lists the ConfigMaps that objects reference, sorted. The daemon does not need to read any others.
 	ConfigMaps []snapshot.Key
 	// UnknownRegexes lists the patterns that the proxy must validate, sorted. Until Builder.LearnRegexes gets the result, the last good
 	// version of an affected object is served. If there is none, its routes return 503.
@@ -108,9 +109,10 @@ func (r *Result) IsShadowed(o problem.Object) bool {
 func (r *Result) Services() []reach.ServiceReport {
 	reports := make([]reach.ServiceReport, 0, r.Backends.Len())
 	for b := range r.Backends.All() {
-		// Cluster is "" for the home (primary) cluster. Skip a backend in another cluster if there is a reason why only the home cluster may
-		// serve the upstream.
-		if b.Cluster == "" || b.HomeOnlyReason == "" {
+		// With several clusters, an upstream has a backend in each. Leave out the further clusters if the upstream may not use them.
+		isInPrimaryCluster := b.Cluster == ""
+		mayUseOtherClusters := b.HomeOnlyReason == ""
+		if isInPrimaryCluster || mayUseOtherClusters {
 			reports = append(reports, r.Ways.Describe(b, r.Model.UpstreamNamed(b.Upstream)))
 		}
 	}
@@ -119,9 +121,8 @@ func (r *Result) Services() []reach.ServiceReport {
 
 // collectResult assembles the Result from the output of all stages.
 func (b *Builder) collectResult(s *snapshot.Snapshot) *Result {
-	// A TCP or UDP stream is closed while it has no endpoints.
-	open, closed := b.streams.Streams()
-	m := &model.Model{Streams: open, HostTLS: b.ingresses.HostTLS()}
+	streams, streamsWithoutEndpoints := b.streams.Streams()
+	m := &model.Model{Streams: streams, HostTLS: b.ingresses.HostTLS()}
 	m.LoginDomains = b.references.loginDomains
 	// Each stage of the build fills in its own part of the model.
 	b.placement.AddTo(m)
@@ -131,9 +132,9 @@ func (b *Builder) collectResult(s *snapshot.Snapshot) *Result {
 	b.certs.AddTo(m)
 
 	direct := b.streams.PlanDirectReturn()
-	// Add the problems of unreadable inputs. Where headgate lacks the permission to read a Secret, say that instead of "missing".
 	const buildStep, allObjects = "faults", "" // Set replaces the problems that were last stored under these two keys
 	b.state.AllProblems.Set(buildStep, allObjects, faultProblems(s.Faults))
+	// Where headgate lacks the permission to read a Secret, say that instead of "missing".
 	problems := problem.ExplainForbiddenSecrets(b.state.AllProblems.List(), s.SecretGrants)
 	gateways := &b.placement.Gateways
 	// Compute the statuses of objects. They may depend on further Secrets and ConfigMaps, which must then be read too.
@@ -154,7 +155,7 @@ func (b *Builder) collectResult(s *snapshot.Snapshot) *Result {
 		ForwardedPorts:        gateways.ForwardedTCP,
 		UDPPorts:              gateways.UDP,
 		TakenUDP:              b.placement.TakenUDP,
-		ClosedStreams:         closed,
+		ClosedStreams:         streamsWithoutEndpoints,
 		ExternalNames:         b.upstreams.ExternalNames(),
 		Checks:                b.upstreams.HealthChecks(),
 		Backends:              b.upstreams.Backends(),
@@ -168,7 +169,7 @@ func (b *Builder) collectResult(s *snapshot.Snapshot) *Result {
 	}
 }
 
-// faultProblems reports the inputs that could not be read as objects.
+// faultProblems converts faults into problems. A fault is an input that could not be read as an object, such as a malformed YAML file.
 func faultProblems(faults []snapshot.Fault) []problem.Problem {
 	var problems []problem.Problem
 	for _, f := range faults {

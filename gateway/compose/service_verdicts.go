@@ -11,25 +11,30 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// ServicePaths lists the network paths that the daemon probes to find Services that a NetworkPolicy or firewall blocks. A Service can
-// have several paths with different source addresses, for example one from nginx and one from a load balancer that the kernel
-// forwards. vips are the configured virtual IP addresses.
+// ServicePaths lists the network paths that the daemon probes to find Services that a NetworkPolicy or firewall blocks. Such rules depend
+// on the source address, so a Service can have several paths. For example, nginx connects to it from the host's own address, while the
+// kernel forwards the connections that arrive on a virtual IP (VIP). A path names that VIP, or has the zero address for the host's own.
+// vips are the configured VIPs.
 func (r *Result) ServicePaths(vips []netip.Addr) []reach.ServicePath {
-	// Collect, for each upstream, the addresses through which TCP and UDP streams reach it.
-	streamAddresses := map[model.UpstreamID][]netip.Addr{}
+	// Collect, for each upstream, the VIPs through which TCP and UDP streams reach it.
+	vipsByUpstream := map[model.UpstreamID][]netip.Addr{}
 	for _, stream := range r.Model.Streams {
 		addresses := r.forwardedAddresses(stream, vips)
 		for _, b := range stream.AllBackends() {
-			streamAddresses[b.Upstream] = append(streamAddresses[b.Upstream], addresses...)
+			vipsByUpstream[b.Upstream] = append(vipsByUpstream[b.Upstream], addresses...)
 		}
 	}
 	paths := make([]reach.ServicePath, 0, r.Backends.Len())
 	for backend := range r.Backends.All() {
-		// Skip backends in other clusters, backends that TCP cannot probe, and upstreams that have standby endpoints in reserve.
-		if backend.Cluster != "" || !backend.ProbesByTCP() || r.Model.UpstreamNamed(backend.Upstream).Reserve {
+		isInOtherCluster := backend.Cluster != ""
+		if isInOtherCluster || !backend.ProbesByTCP() {
 			continue
 		}
-		addresses, usedByStream := streamAddresses[backend.Upstream]
+		// Skip an upstream whose traffic goes to the Service's ClusterIP, with the pods only as fallbacks.
+		if r.Model.UpstreamNamed(backend.Upstream).Reserve {
+			continue
+		}
+		addresses, usedByStream := vipsByUpstream[backend.Upstream]
 		// An upstream without a stream is used by nginx, which connects from the host's own address.
 		if !usedByStream {
 			paths = append(paths, reach.ServicePath{Backend: backend})
@@ -42,26 +47,25 @@ func (r *Result) ServicePaths(vips []netip.Addr) []reach.ServicePath {
 	return paths
 }
 
-// forwardedAddresses returns the VIPs or service addresses whose connections the kernel forwards for a TCP or UDP stream. The zero
-// address stands for connections from the host's own address. The result is empty with direct server return (r.Direct), where pods see
-// the client IP. For example, a stream on 0.0.0.0:53 yields the zero address and every IPv4 VIP.
+// forwardedAddresses returns the VIP of each path of a TCP or UDP stream. For example, a stream that the kernel forwards from 0.0.0.0:53
+// yields the zero address and every IPv4 VIP.
 func (r *Result) forwardedAddresses(stream *model.Stream, vips []netip.Addr) []netip.Addr {
 	if r.Direct.Serves(forward.KeyOf(stream)) {
-		return nil
+		return nil // With direct server return, the pods see the client IP, from which we cannot probe.
+	}
+	var hostsOwnAddress netip.Addr
+	if r.connectsFromHostAddress(stream) {
+		return []netip.Addr{hostsOwnAddress}
 	}
 	address := stream.Address.Addr()
-	var hostsOwnAddress netip.Addr
-	addresses := []netip.Addr{hostsOwnAddress}
-	// Find out whether the address was assigned from an address pool.
-	_, isFromPool := slices.BinarySearchFunc(r.Model.ServiceAddresses, address, func(a model.ServiceAddress, b netip.Addr) int {
+	_, isFromAddressPool := slices.BinarySearchFunc(r.Model.ServiceAddresses, address, func(a model.ServiceAddress, b netip.Addr) int {
 		return a.Address.Compare(b)
 	})
-	switch {
-	case !stream.InKernel(), r.Direct.Masquerades(forward.KeyOf(stream)):
-		return addresses // A process proxies the stream, or the kernel rewrites its source to the host's own address.
-	case isFromPool || slices.Contains(vips, address):
+	if isFromAddressPool || slices.Contains(vips, address) {
 		return []netip.Addr{address}
-	case address.IsUnspecified(): // The stream listens on all addresses, including each VIP of its IP family.
+	}
+	addresses := []netip.Addr{hostsOwnAddress}
+	if address.IsUnspecified() { // The stream listens on all addresses, including each VIP of its IP family.
 		for _, vip := range vips {
 			if vip.Is4() == address.Is4() {
 				addresses = append(addresses, vip)
@@ -69,6 +73,12 @@ func (r *Result) forwardedAddresses(stream *model.Stream, vips []netip.Addr) []n
 		}
 	}
 	return addresses
+}
+
+// connectsFromHostAddress reports whether the pods see the host's own address as the source of all connections of a stream. That is the
+// case if a process proxies the stream, or if the kernel masquerades it.
+func (r *Result) connectsFromHostAddress(stream *model.Stream) bool {
+	return !stream.InKernel() || r.Direct.Masquerades(forward.KeyOf(stream))
 }
 
 // WithServiceVerdicts returns a copy of the result with a problem for each Service whose probes fail. The problem is only a warning if
@@ -104,10 +114,9 @@ func (r *Result) WithServiceVerdicts(failing []reach.ServiceVerdict, objects *sn
 // AdviceIfBlocked returns advice for the operator if a NetworkPolicy or firewall blocks connections from the stream to the upstream.
 // Otherwise it returns "".
 func (r *Result) AdviceIfBlocked(stream *model.Stream, upstream model.UpstreamID) string {
-	// Each probe result names the VIP whose traffic it stands for. That is the stream's address if the kernel forwards from one specific
-	// address without masquerading. Otherwise it is zero, which stands for the host's own address.
+	// Find the verdict for the stream's path. For a stream on all addresses, use the path from the host's own address, whose VIP is zero.
 	var vip netip.Addr
-	if stream.InKernel() && !stream.Address.Addr().IsUnspecified() && !r.Direct.Masquerades(forward.KeyOf(stream)) {
+	if !stream.Address.Addr().IsUnspecified() && !r.connectsFromHostAddress(stream) {
 		vip = stream.Address.Addr()
 	}
 	for _, verdict := range r.FailingServices {

@@ -30,7 +30,7 @@ type Frame struct {
 type Policy struct {
 	*snapshot.EdgePolicy
 	Frame
-	// Exceptions is Frame.Except in the form that is sent to nginx. ExemptNetworks holds the client IP lists of those entries.
+	// Exceptions is Except in the form that is sent to nginx. ExemptNetworks holds the client IP lists of those entries.
 	Exceptions     []filter.Exception
 	ExemptNetworks []*model.IPAllowList
 	// Blocks has the same order as the filter kinds that were passed to Read.
@@ -38,7 +38,7 @@ type Policy struct {
 	Problems []problem.Problem
 	// Invalid is set if this version cannot be served.
 	Invalid bool
-	// accessHash is a hash of the raw checks and Frame fields, valid or not. It shows whether an edit has changed access control.
+	// accessHash is a hash of the raw checks and common fields, valid or not. It shows whether an edit has changed access control.
 	accessHash string
 	// mayHideCheck is set if a mistake, such as a misspelled block name, may hide a check that the author intended.
 	mayHideCheck bool
@@ -61,32 +61,16 @@ type Block struct {
 // Mistakes are collected in the Problems of the result.
 func Read(object *snapshot.EdgePolicy, kinds []filter.Kind) *Policy {
 	p := &Policy{EdgePolicy: object}
-	// A filter.Block, unlike this package's Block, collects the problems of one part of the policy. Its method Refuse reports an error for
-	// a field such as ".except", or for the whole part (""). Its flag MayHideAccessCheck says that the mistake may hide an intended check.
+	// A filter.Block is the context for reading one part of the policy. It collects the errors (Refuse) and warnings (Warn) for a field
+	// such as ".except", or for the whole part ("").
 	specBlock := filter.NewBlock(&object.Meta, "spec")
 	parsed, _ := filter.ParseJSON(object.Spec) // Invalid JSON leaves spec nil, and is reported below as an empty policy.
 	spec, _ := parsed.(map[string]any)
-	var knownFields []string
-	// accessFields collects the raw input for accessHash: first the fields of Frame, and then the checks.
-	accessFields := map[string]any{}
-	for _, f := range filter.SpecFields(reflect.TypeFor[Frame]()) {
-		knownFields = append(knownFields, f.Name)
-		if hasField(spec, f.Name) {
-			accessFields[f.Name] = spec[f.Name]
-		}
-	}
-	specBlock.Decode("", accessFields, &p.Frame) // At this point, accessFields has only the fields of Frame.
-	p.checkFrame(specBlock)
-	rejectEmptyExceptionFields(specBlock, spec["except"])
-	// Parse the feature blocks.
+	accessFields := p.readCommonFields(specBlock, spec) // the input for accessHash, to which the loop adds the checks
 	for i := range kinds {
 		kind := &kinds[i]
-		name := kind.Policy.Name
-		if name == "" { // a policy cannot configure this kind of filter
-			continue
-		}
-		knownFields = append(knownFields, name)
-		if !hasField(spec, name) {
+		name := kind.Policy.Name // "" if a policy cannot configure this kind of filter
+		if name == "" || !hasField(spec, name) {
 			continue
 		}
 		p.readBlock(kind, spec[name])
@@ -98,7 +82,7 @@ func Read(object *snapshot.EdgePolicy, kinds []filter.Kind) *Policy {
 	empty := len(spec) == 0
 	targetsBlock := filter.NewBlock(&object.Meta, "spec")
 	refuseTargets(targetsBlock, spec)
-	specBlock.RefuseUnknown(spec, knownFields)
+	specBlock.RefuseUnknown(spec, supportedSpecFields(kinds))
 	switch {
 	case empty:
 		specBlock.MayHideAccessCheck = true
@@ -108,17 +92,46 @@ func Read(object *snapshot.EdgePolicy, kinds []filter.Kind) *Policy {
 			"the policy has no check, and except lifts only those of its own policy; move it to the policy that has the check")
 	}
 	p.recordOutcome(specBlock.Outcome)
-	p.checkObject()
-	// Compute this before recording the problems of targetRefs, which always set mayHideCheck. A policy that clearly restricts nothing,
-	// such as one with only a cache, must not make its targets fail closed.
+	p.validateOutsideSpec()
+	// Suppose that an author selects a route with targetRefs, which headgate refuses. If the policy has a login, or a misspelled block that
+	// may be one, the route must fail closed. If it has only a cache, the route keeps working. The refusal of targetRefs itself sets
+	// mayHideCheck, so judge the rest of the policy before recording it.
 	mayRestrict := p.HasChecks() || len(p.Delegate) > 0 || p.mayHideCheck
 	p.recordOutcome(targetsBlock.Outcome)
 	if mayRestrict && p.mayHideCheck {
-		p.FailClosedTargets = object.AllTargets()
+		p.FailClosedTargets = object.AllTargets() // empty unless the policy has a field such as targetRefs
 	}
 	text, _ := json.Marshal(accessFields) // This cannot fail, because the values were parsed from JSON.
 	p.accessHash = filter.Hash(text)
 	return p
+}
+
+// readCommonFields parses and validates shareWith, except and delegate. It returns their raw values by name.
+func (p *Policy) readCommonFields(specBlock *filter.Block, spec map[string]any) map[string]any {
+	rawFields := map[string]any{}
+	for _, f := range filter.SpecFields(reflect.TypeFor[Frame]()) {
+		if hasField(spec, f.Name) {
+			rawFields[f.Name] = spec[f.Name]
+		}
+	}
+	specBlock.Decode("", rawFields, &p.Frame)
+	p.validateCommonFields(specBlock)
+	rejectEmptyExceptionFields(specBlock, spec["except"])
+	return rawFields
+}
+
+// supportedSpecFields lists the names that may appear directly below spec: the common fields and the feature blocks.
+func supportedSpecFields(kinds []filter.Kind) []string {
+	var names []string
+	for _, f := range filter.SpecFields(reflect.TypeFor[Frame]()) {
+		names = append(names, f.Name)
+	}
+	for i := range kinds {
+		if name := kinds[i].Policy.Name; name != "" {
+			names = append(names, name)
+		}
+	}
+	return names
 }
 
 func hasField(spec map[string]any, name string) bool {
@@ -174,8 +187,8 @@ func (p *Policy) recordOutcome(outcome *filter.Outcome) {
 	p.mayHideCheck = p.mayHideCheck || outcome.MayHideAccessCheck
 }
 
-// checkObject reports mistakes outside of spec. Any of them may hide a check, for example a block with too little indentation.
-func (p *Policy) checkObject() {
+// validateOutsideSpec reports mistakes outside of spec. Any of them may hide a check, for example a block with too little indentation.
+func (p *Policy) validateOutsideSpec() {
 	block := filter.NewBlock(&p.Meta, "")
 	for _, field := range p.Misplaced { // unknown fields next to spec
 		block.Refuse("", "the field %s is unknown beside spec; indent it below spec, or remove it", problem.Quote(field))
@@ -187,7 +200,7 @@ func (p *Policy) checkObject() {
 	p.recordOutcome(block.Outcome)
 }
 
-func (p *Policy) checkFrame(block *filter.Block) {
+func (p *Policy) validateCommonFields(block *filter.Block) {
 	checkNamespaces(block.At(".shareWith"), p.ShareWith)
 	readDelegations(block, p.Delegate)
 	block.CheckMaxLength(".except", len(p.Except), maxExceptions)

@@ -37,8 +37,9 @@ func (v *Version) CanStandInFor(newer *Version) bool {
 	if v.ChecksFingerprint() == newer.ChecksFingerprint() {
 		return true
 	}
-	// The checks differ, which is safe only if the newer version is public. Even an IP allow-list alone is unsafe, because with
-	// "satisfy: any", a client could bypass it by passing the old login.
+	// The checks differ. That is safe if the newer version is public, because v can then only be stricter. It is unsafe if the newer
+	// version has even just an IP allow-list. Suppose that v has a login with "satisfy: any", and the edit replaces it by an allow-list.
+	// Under v, a client outside that list would still get in with the old login.
 	hasIPAllowList := newer.IPAllowList != nil
 	return newer.ChecksFingerprint() == "" && !hasIPAllowList
 }
@@ -56,7 +57,7 @@ func (v *Version) WithProtectionOf(newest *Version) (*Version, []claim.Path) {
 	}
 	// Merge each old host with its newest version, which is empty if the host was removed.
 	merged := *v.Claim
-	merged.Newest = nil // Drop the copy's link to the invalid version, so that New does not build that version again.
+	merged.Newest = nil // The merge has consumed the invalid version, so the result must not link to it again.
 	merged.Hosts = make([]claim.Host, 0, len(v.Hosts))
 	for i := range v.Hosts {
 		oldHost := &v.Hosts[i]
@@ -119,7 +120,8 @@ func (m *versionMerger) mergeHost(oldHost, newHost *claim.Host) claim.Host {
 		host.Aliases = append(host.Aliases, alias)
 		m.changed = m.changed || alias.Withdrawn
 	}
-	// If the newest version has access control, also take its new aliases, so that no public host gets their requests.
+	// Suppose that the invalid edit adds the alias admin.example.com to a host with a login. Take that alias too, or its requests could
+	// go to a public host such as *.example.com.
 	for _, alias := range newHost.Aliases {
 		if !alias.Redirect && !slices.Contains(oldHost.Aliases, alias) && m.newest.ProtectsAny() {
 			host.Aliases = append(host.Aliases, alias)
@@ -129,48 +131,55 @@ func (m *versionMerger) mergeHost(oldHost, newHost *claim.Host) claim.Host {
 	return host
 }
 
+// addsCheck reports whether newPath has an access check that oldPath lacks. oldPath is nil if the last good version has no such path.
+func (m *versionMerger) addsCheck(oldPath, newPath *claim.Path) bool {
+	if !m.newest.Protects(newPath) {
+		return false
+	}
+	if oldPath == nil {
+		return true
+	}
+	hasOtherChecks := newPath.AccessFingerprint != "" && newPath.AccessFingerprint != oldPath.AccessFingerprint
+	hasNewUnenforceableCheck := newPath.Filters.UnenforceableReason != "" && oldPath.Filters.UnenforceableReason == ""
+	oldPolicies := oldPath.Filters.AttachedPolicies()
+	newPolicies := newPath.Filters.AttachedPolicies()
+	hasNewPolicy := !protection.Includes(oldPolicies.AccessFingerprint, newPolicies.AccessFingerprint)
+	return hasOtherChecks || hasNewUnenforceableCheck || hasNewPolicy
+}
+
 // mergePaths returns the old paths that are still safe to serve, followed by a closed path for each newly protected one.
 func (m *versionMerger) mergePaths(oldPaths, newPaths []claim.Path) (merged []claim.Path) {
-	// Index both lists by the requests that each path matches. The newest claim computes the keys for both, so that they are comparable.
+	// Pair the old and new paths by their match keys. A path such as /admin keeps its key if the annotation use-regex is added or removed.
 	oldByMatch := m.newest.ByMatch(oldPaths)
 	newByMatch := m.newest.ByMatch(newPaths)
-	// oldLacksCheck reports whether the newest version protects its path p in a way that the old version does not.
-	oldLacksCheck := func(p *claim.Path) bool {
-		old := oldByMatch[m.newest.MatchKeyOf(p)]
-		if !m.newest.Protects(p) {
-			return false
-		}
-		if old == nil {
-			return true
-		}
-		hasOtherChecks := p.AccessFingerprint != "" && p.AccessFingerprint != old.AccessFingerprint
-		hasNewUnenforceableCheck := p.Filters.UnenforceableReason != "" && old.Filters.UnenforceableReason == ""
-		oldPolicies := old.Filters.AttachedPolicies()
-		newPolicies := p.Filters.AttachedPolicies()
-		hasNewPolicy := !protection.Includes(oldPolicies.AccessFingerprint, newPolicies.AccessFingerprint)
-		return hasOtherChecks || hasNewUnenforceableCheck || hasNewPolicy
-	}
 	var closed []claim.Path
 	for i := range newPaths {
-		p := &newPaths[i]
-		isFirstWithMatch := newByMatch[m.newest.MatchKeyOf(p)] == p
-		if isFirstWithMatch && oldLacksCheck(p) {
-			closed = append(closed, closedPath(*p, UnservedVersion))
+		newPath := &newPaths[i]
+		key := m.newest.MatchKeyOf(newPath)
+		isFirstWithKey := newByMatch[key] == newPath // Of several paths with the same key, only the first counts.
+		if isFirstWithKey && m.addsCheck(oldByMatch[key], newPath) {
+			closed = append(closed, closedPath(*newPath, UnservedVersion))
 		}
 	}
-	for _, p := range oldPaths {
-		next := newByMatch[m.newest.MatchKeyOf(&p)] // the same path in the newest version
-		switch {
-		case next == nil, p.Regex && !next.Regex: // The path was removed, or is no longer a regex.
-			p.Withdrawn = true
+	for _, oldPath := range oldPaths {
+		key := m.newest.MatchKeyOf(&oldPath)
+		newPath := newByMatch[key]
+		// As a regex, /admin also matches /admin.php. So an edit that turns the regex off withdraws the path from some requests.
+		if newPath == nil || (oldPath.Regex && !newPath.Regex) {
+			oldPath.Withdrawn = true
 			m.changed = true
-		case oldLacksCheck(next): // The closed path replaces it.
+			merged = append(merged, oldPath)
 			continue
-		case next.Regex && !p.Regex && m.newest.Protects(next): // The protected path has become a regex, which matches more requests.
-			p.Match = next.Match
+		}
+		if m.addsCheck(oldByMatch[key], newPath) {
+			continue // The closed path replaces it.
+		}
+		// An edit that turns the regex on extends the path's checks to more requests, so take over the wider match.
+		if newPath.Regex && !oldPath.Regex && m.newest.Protects(newPath) {
+			oldPath.Match = newPath.Match
 			m.changed = true
 		}
-		merged = append(merged, p)
+		merged = append(merged, oldPath)
 	}
 	m.closed = append(m.closed, closed...)
 	m.changed = m.changed || closed != nil

@@ -19,15 +19,17 @@ import (
 // that it asks for), and data derived from that claim.
 type Version struct {
 	*claim.Claim
-	// Regexes are the patterns that the proxy must validate, because only it has PCRE.
+	// Regexes are the regular expressions that the proxy must validate, because the daemon has no PCRE.
 	Regexes []string
 	// ImplicitRegexes are literal paths with special characters. They become regexes if another Ingress on the host enables regexes.
 	ImplicitRegexes []string
-	// NewestVersion is built from Claim.Newest, the readable part of a newer, invalid manifest. It is usually nil.
+	// NewestVersion is usually nil. If an edit has made the object invalid and this is its last good version, NewestVersion holds the
+	// readable part of that edit.
 	NewestVersion *Version
 	// Written is the version as its author wrote it. It is set only in a copy that has policies attached.
 	Written *Version
-	// PolicyGuards is a fingerprint of the attached policies that restrict access or are unusable. It is "" if there are none.
+	// PolicyGuards is a fingerprint of the attached policies that have access checks or are unusable. It is "" if there are none.
+	// The object's own checks are in Claim.AccessFingerprint. Equal fingerprints mean equal checks.
 	PolicyGuards string
 	// Delegators are the policies that restrict which hostnames an Ingress may use.
 	Delegators []*edgepolicy.Policy
@@ -74,26 +76,28 @@ func (v *Version) HasStreams() bool {
 // AsWritten returns the version as it was before its policies were attached.
 func (v *Version) AsWritten() *Version { return cmp.Or(v.Written, v) }
 
-// HasGuards reports whether an Ingress has access control that inspects requests, such as a login, either its own or from a policy.
+// HasGuards reports whether an Ingress has an access check that inspects requests, such as a login, either its own or from a policy.
 func (v *Version) HasGuards() bool { return v.AccessFingerprint != "" || v.PolicyGuards != "" }
 
-// ChecksFingerprint returns a string that identifies the object's own access checks and the policies that it references.
+// ChecksFingerprint identifies the object's own access checks and its references to policies. Comparing it between two versions shows
+// whether an edit may have changed the checks. It is "" if there are neither checks nor references.
 func (v *Version) ChecksFingerprint() string {
-	guards := v.AccessFingerprint // the fingerprint of the object's own checks, to which one entry for each policy is appended
+	fingerprint := v.AccessFingerprint
 	for _, ref := range v.Policies {
-		// The policies have not been looked up, so assume the strictest kind of check (Selects), which admits only selected clients.
-		// ref.Invalid is the error of a malformed reference, and otherwise "".
-		guards += protection.Entry(ref.String()+ref.Invalid, claim.Selects)
+		// A malformed reference must differ from a valid one, so its error message (otherwise "") is part of its identity.
+		identity := ref.String() + ref.Invalid
+		// The policies have not been looked up, so assume the strictest kind of check, which admits only selected clients.
+		fingerprint += protection.Entry(identity, claim.Selects)
 	}
-	return guards
+	return fingerprint
 }
 
 // ID returns the object's identity. Meta.String is "namespace/name".
 func (v *Version) ID() ID {
 	if v.Meta.UID != "" {
-		return ID{v.Kind, v.Meta.UID}
+		return ID{kind: v.Kind, uidOrName: v.Meta.UID}
 	}
-	return ID{v.Kind, v.Meta.String()}
+	return ID{kind: v.Kind, uidOrName: v.Meta.String()}
 }
 
 // Source names the object in the model.
@@ -119,7 +123,8 @@ func New(c *claim.Claim) *Version {
 	if c.Newest != nil {
 		v.NewestVersion = New(c.Newest)
 	}
-	if c.Canary != nil { // A canary Ingress's paths only select paths of the main Ingress, and are never run as regexes.
+	// A canary Ingress's paths only select paths of the main Ingress, and are never run as regexes. Its only regex is the one for a header.
+	if c.Canary != nil {
 		if c.Canary.Pattern != "" {
 			v.Regexes = []string{c.Canary.Pattern}
 		}
@@ -128,8 +133,8 @@ func New(c *claim.Claim) *Version {
 	for _, pattern := range c.SnippetPatterns { // regexes in annotations
 		v.Regexes = append(v.Regexes, pattern.Text)
 	}
-	// These patterns come from route matches, and the proxy has not validated them yet. RegexForms returns a pattern as written
-	// and wrapped in a group. Both forms must compile: "a)(b", for example, compiles only when it is wrapped.
+	// For a regex in a route's match, the proxy validates two forms: as written, and wrapped in a group, which is how it is run.
+	// Otherwise a broken regex such as "a)(b" would pass, because it compiles once it is wrapped.
 	for _, pattern := range c.UnvalidatedRegexes {
 		v.Regexes = append(v.Regexes, urlmatch.RegexForms(pattern)...)
 	}
@@ -140,24 +145,28 @@ func New(c *claim.Claim) *Version {
 		v.Regexes = collection.SortedUnique(v.Regexes, strings.Compare)
 		return v
 	}
-	for i := range c.Hosts {
-		for j := range c.Hosts[i].Paths {
-			p := &c.Hosts[i].Paths[j]
-			switch {
-			case p.Unreadable != "" || p.HasOnlyPlainCharacters():
+	v.addIngressPathRegexes()
+	return v
+}
+
+func (v *Version) addIngressPathRegexes() {
+	for i := range v.Hosts {
+		for j := range v.Hosts[i].Paths {
+			p := &v.Hosts[i].Paths[j]
+			if p.Unreadable != "" || p.HasOnlyPlainCharacters() {
 				continue // The path is already known to be invalid, or has no special characters.
-			case p.Regex:
+			}
+			if p.Regex {
 				v.Regexes = append(v.Regexes, p.Value)
-			default:
+			} else {
 				v.ImplicitRegexes = append(v.ImplicitRegexes, p.Value)
 			}
 		}
 	}
-	return v
 }
 
 // ID identifies an object by its UID, so that a recreated object with the same name gets another ID. Without a UID, the name is used.
-type ID struct{ kind, id string }
+type ID struct{ kind, uidOrName string }
 
 // ObjectName identifies an HTTPRoute or GRPCRoute. Such names sort by "namespace/name".
 type ObjectName string

@@ -43,15 +43,15 @@ const (
 type Consumers struct {
 	// Digests is the base64 of sorted records: the SHA-256 of a key, and four bytes with the offset of its consumer in Names.
 	Digests filter.Secret `json:"digests"`
-	// Names concatenates the consumers' names, each followed by a space.
+	// Names concatenates the consumers' names, each followed by a space. In "alice bob ", the offset 6 stands for bob.
 	Names filter.Secret `json:"names"`
 }
 
 // Shared registers Consumers as a type of value that is pushed once for all routes.
 func Shared() filter.Shared { return filter.Shared{Prefix: pagePrefix, Zero: Consumers{}} }
 
-// Describe returns the page as one secret setting, whose value is never shown. The prefix "sha256:" (HashPrefix) marks the value as
-// safe to compare, so that a changed key is detected.
+// Describe returns the page as a setting, for reports that compare two configurations. The value of a secret setting is never shown.
+// Settings.Secret would even discard it, unless it begins with HashPrefix. We add that prefix, so that a changed key is detected.
 func (c Consumers) Describe() filter.Settings {
 	return filter.Settings{}.Secret("consumers of apiKey", filter.HashPrefix+string(c.Digests+c.Names))
 }
@@ -75,8 +75,8 @@ func MayBeKeys(value []byte) bool {
 	return valid
 }
 
-// appendKeys appends a record for each line of value, which holds either a key or "sha256:" and the key's digest.
-// If any line is invalid, it appends nothing. Otherwise the base64 lines of a public certificate in the Secret would become valid keys.
+// appendKeys appends a record for each line of value. If any line is invalid, it appends nothing. For example, the Secret may also
+// hold a public certificate. Its line "-----BEGIN CERTIFICATE-----" is invalid, and the base64 lines after it must not become API keys.
 func appendKeys(records []keyRecord, consumer string, value []byte) (_ []keyRecord, hasShortKey, valid bool) {
 	text, _ := textfile.Decode(value) // binary data is rejected below
 	originalCount := len(records)
@@ -85,29 +85,34 @@ func appendKeys(records []keyRecord, consumer string, value []byte) (_ []keyReco
 		if len(line) == 0 {
 			continue
 		}
-		r := keyRecord{consumer: consumer}
-		const prefixLength = len(filter.HashPrefix)
-		isDigest := len(line) >= prefixLength && bytes.EqualFold(line[:prefixLength], []byte(filter.HashPrefix))
-		if isDigest {
-			digits := line[prefixLength:]
-			if len(digits) != hex.EncodedLen(sha256.Size) {
-				return records[:originalCount], false, false
-			}
-			if _, err := hex.Decode(r.digest[:], digits); err != nil {
-				return records[:originalCount], false, false
-			}
-		} else {
-			// A plain key must be printable ASCII without spaces.
-			isForbidden := func(c byte) bool { return c <= ' ' || c > '~' }
-			if len(line) > maxKeyBytes || slices.ContainsFunc(line, isForbidden) {
-				return records[:originalCount], false, false
-			}
-			r.digest = sha256.Sum256(line)
-			hasShortKey = hasShortKey || len(line) < minSafeKeyBytes
+		digest, isValid := digestOfLine(line)
+		if !isValid {
+			return records[:originalCount], false, false
 		}
-		records = append(records, r)
+		hasShortKey = hasShortKey || len(line) < minSafeKeyBytes // A line with a digest is always longer than that.
+		records = append(records, keyRecord{digest: digest, consumer: consumer})
 	}
 	return records, hasShortKey, true
+}
+
+// digestOfLine returns the SHA-256 of the API key on one line. The line holds either the key itself, or "sha256:" and 64 hex digits.
+func digestOfLine(line []byte) (digest [sha256.Size]byte, valid bool) {
+	const prefixLength = len(filter.HashPrefix)
+	isDigest := len(line) >= prefixLength && bytes.EqualFold(line[:prefixLength], []byte(filter.HashPrefix))
+	if isDigest {
+		digits := line[prefixLength:]
+		if len(digits) != hex.EncodedLen(sha256.Size) {
+			return digest, false
+		}
+		_, err := hex.Decode(digest[:], digits)
+		return digest, err == nil
+	}
+	// A plain key must be printable ASCII without spaces.
+	isForbidden := func(c byte) bool { return c <= ' ' || c > '~' }
+	if len(line) > maxKeyBytes || slices.ContainsFunc(line, isForbidden) {
+		return digest, false
+	}
+	return sha256.Sum256(line), true
 }
 
 // affectedConsumers counts the consumers that have the same problem. It keeps the alphabetically first name as an example,
@@ -174,7 +179,7 @@ func readConsumers(data map[string][]byte) (parsed parsedSecret, err error) {
 	return parsed, nil
 }
 
-// isValidConsumerName reports whether text can be a consumer's name. Every key that Kubernetes allows in a Secret passes,
+// isValidConsumerName reports whether text can be a consumer's name. Every entry name that Kubernetes allows in a Secret passes,
 // but a Secret from a manifest file has not been validated by an API server.
 func isValidConsumerName(text string) bool {
 	for _, c := range []byte(text) {
@@ -182,7 +187,7 @@ func isValidConsumerName(text string) bool {
 			return false
 		}
 	}
-	return text != "" && len(text) <= 253 // Kubernetes' limit for a key
+	return text != "" && len(text) <= 253 // Kubernetes' limit for an entry name
 }
 
 // removeAmbiguousKeys removes every key that belongs to more than one consumer, and records those consumers.
