@@ -25,8 +25,10 @@ const maxRuleBytes = luastate.MaxValueBytes / 2
 // routes.
 //
 // The embedded Builder does the work that Ingresses need as well, such as looking up the backend. While doing so, it calls back
-// ServedName, HasName and Finish, which implement routing.Dialect. In the methods below, entry is the state of the Kubernetes object,
-// and entry.Served is the version in use: the current version, or the last valid one if an edit has broken the object.
+// ServedName, HasName and Finish, which implement routing.Dialect.
+//
+// Usually the routes come out the same for all hostnames of the object, so they are built once and shared. That is impossible only if
+// the Builder has asked for the hostname.
 type ruleBuilder struct {
 	routing.Builder
 	stage         *Stage
@@ -40,8 +42,8 @@ func (b *ruleBuilder) ServedName() model.HostName {
 	return b.Name
 }
 
-// HasName reports whether name is the hostname being built. It calls ServedName only if the object has that hostname at all, so that
-// in the common case all hosts can still share their routes.
+// HasName reports whether name is the hostname being built. Suppose that the object has the hostnames a.test and b.test. For c.test,
+// the result is false on both, so they can still share their routes. Only for a.test or b.test does the result depend on the host.
 func (b *ruleBuilder) HasName(name model.HostName) bool {
 	// Find the first host with this name on any listener, by searching for a key that sorts before all of them.
 	at, _ := claim.FindHost(b.hosts, name.BeforeListeners())
@@ -51,17 +53,21 @@ func (b *ruleBuilder) HasName(name model.HostName) bool {
 	return name == b.ServedName()
 }
 
-// Finish chooses the profile (the set of nginx directives) of a route with filters. It prefers a profile that is always in nginx.conf,
-// so that the route needs no reload. The result is the reason for a failure, which is always "" here.
+// Finish gives a route with filters a profile (a set of nginx directives) that can run them. The result is the reason for a failure,
+// which is always "" here.
 func (b *ruleBuilder) Finish(_ *routing.ClaimedPath, r *model.Route) string {
-	if len(r.Filters) > 0 {
-		r.Profile = routing.ForFilters(r.Profile)
-		hashesPasswords := slices.ContainsFunc(r.Filters, func(f model.Filter) bool {
-			hasher, ok := f.(filter.Hasher)
-			return ok && hasher.HashesPasswords()
-		})
-		// Profile.Filters selects the always-loaded profile, which cannot hash passwords.
-		r.Profile.Filters = !hashesPasswords
+	if len(r.Filters) == 0 {
+		return ""
+	}
+	// The standard profile for Gateway API filters is always in nginx.conf, so using it needs no reload.
+	r.Profile = routing.ForFilters(r.Profile)
+	hashesPasswords := slices.ContainsFunc(r.Filters, func(f model.Filter) bool {
+		hasher, ok := f.(filter.Hasher)
+		return ok && hasher.HashesPasswords()
+	})
+	if hashesPasswords {
+		// Hashing needs a thread pool, which the standard profile lacks. Clear the flag that selects it; the filters still run.
+		r.Profile.Filters = false
 	}
 	return ""
 }
@@ -69,11 +75,12 @@ func (b *ruleBuilder) Finish(_ *routing.ClaimedPath, r *model.Route) string {
 // buildMatchRoutes builds the routes of one match: one for each backend (variant), or a single failing route if the match is unusable.
 // It also returns the size of their filters.
 func (b *ruleBuilder) buildMatchRoutes(entry *core.Entry, variants []claim.Path) (routes []*model.Route, filterBytes int) {
-	path := &variants[0]
-	b.warnOfDroppedHeaders(entry.Served, path)
-	match, why := b.buildMatch(entry.Served, path)
+	version := entry.Served // the object's current version, or its last valid one if an edit has broken it
+	path := &variants[0]    // All variants have the same match.
+	b.warnOfDroppedHeaders(version, path)
+	match, why := b.buildMatch(version, path)
 	if why != "" {
-		return []*model.Route{b.stage.failingRoute(entry.Served, path, match, why)}, 0
+		return []*model.Route{b.stage.failingRoute(version, path, match, why)}, 0
 	}
 	routes = make([]*model.Route, len(variants))
 	for i := range variants {
@@ -84,13 +91,15 @@ func (b *ruleBuilder) buildMatchRoutes(entry *core.Entry, variants []claim.Path)
 	if size > maxRuleBytes {
 		const kib = 1024
 		why = fmt.Sprintf("the filters of the rule take %d KiB for all its backends together; write at most %d KiB", size/kib, maxRuleBytes/kib)
-		b.Problems = append(b.Problems, entry.Served.Problem(entry.Served.Object.PathFields(path.Position).Whole, problem.TooManySettings, why))
-		return []*model.Route{b.stage.failingRoute(entry.Served, path, match, why)}, 0
+		ruleField := version.Object.PathFields(path.Position).Whole
+		b.Problems = append(b.Problems, version.Problem(ruleField, problem.TooManySettings, why))
+		return []*model.Route{b.stage.failingRoute(version, path, match, why)}, 0
 	}
 	return routes, size
 }
 
-// failingRoute returns a route that responds with 500 (Invalid is set), or with 503 for gRPC, which clients report as UNAVAILABLE.
+// failingRoute returns a route that rejects all requests. A route with a reason in Unavailable responds with 503, and setting Invalid
+// changes that to 500, as Gateway API demands. gRPC keeps the 503, which its clients report as UNAVAILABLE.
 func (st *Stage) failingRoute(version *versions.Version, path *claim.Path, match model.Match, why string) *model.Route {
 	return &model.Route{
 		Match: match, Unavailable: why, Invalid: !path.GRPC, Profile: st.DefaultProfile, Source: version.Source(),
@@ -109,48 +118,46 @@ func (b *ruleBuilder) buildVariantRoute(entry *core.Entry, p claim.Path, match m
 	p.Settings = b.RuleDefaults(&p)
 	var noRedirectOrRewrite []model.Inline
 	r := b.Route(&routing.ClaimedPath{Entry: entry, Version: entry.Served, Path: &p, Value: p.Value}, match, noRedirectOrRewrite)
+	// If the Service is in another namespace than the route, name it as "namespace/name".
 	if namespace := p.Backend.Namespace; namespace != "" && namespace != r.Source.Namespace {
 		r.Source.Service = namespace + "/" + r.Source.Service
 	}
-	if r.Unavailable == "" { // The route works. Otherwise Unavailable holds the reason why its requests fail.
-		r.Clients = b.UseAllowList(b.Restrictions.IPAllowList) // the global IP allow-list
-	} else {
-		// Gateway API demands 500 instead of 503 for an invalid backend, except with gRPC.
+	if r.Unavailable != "" {
+		// As in failingRoute, an invalid backend or filter gives 500 instead of 503, except with gRPC.
 		isInvalid := r.Invalid || p.Backend.Invalid != ""
 		r.Invalid = isInvalid && !p.GRPC
+		return r
 	}
+	r.Clients = b.UseAllowList(b.Restrictions.IPAllowList) // the global IP allow-list
 	return r
 }
 
-// buildMatch converts the match of a path. If part of it cannot be run, such as an invalid regex, it returns the reason, and a broader
-// placeholder match without that part, so that the affected requests can be rejected.
+// buildMatch converts the match of a path. If part of it cannot be run, it returns the first reason, and a broader placeholder match.
+// For example, the invalid regex "/admin/(" becomes a match for all paths that begin with its literal prefix. The caller rejects those
+// requests, which could otherwise fall through to a rule without access control.
 func (b *ruleBuilder) buildMatch(version *versions.Version, path *claim.Path) (m model.Match, why string) {
 	m = model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: path.Value}, When: path.When}
 	why = path.Unreadable // not empty if the match is already known to be invalid
-	// isUnusable validates a regex, and also keeps the first failure in why.
-	isUnusable := func(pattern string) bool {
-		verdict := b.validateRegex(version, path, pattern)
-		why = cmp.Or(why, verdict)
-		return verdict != ""
-	}
+
 	// When holds the conditions on the method, headers and query parameters.
-	if slices.ContainsFunc(path.When.Values(), func(v model.ValueMatch) bool { return v.Type == model.ValueRegex }) {
-		m.When = &model.Conditions{
-			Method: path.When.Method, Headers: relaxUnusableRegexes(path.When.Headers, isUnusable),
-			Query: relaxUnusableRegexes(path.When.Query, isUnusable),
-		}
+	isRegex := func(v model.ValueMatch) bool { return v.Type == model.ValueRegex }
+	if slices.ContainsFunc(path.When.Values(), isRegex) {
+		headers, headerFailure := b.relaxUnusableRegexes(version, path, path.When.Headers)
+		query, queryFailure := b.relaxUnusableRegexes(version, path, path.When.Query)
+		m.When = &model.Conditions{Method: path.When.Method, Headers: headers, Query: query}
+		why = cmp.Or(why, headerFailure, queryFailure)
 	}
 	switch {
 	case path.Exact:
 		m.Path.Type = model.PathExact
 	case path.Regex:
 		m.Path.Type = model.PathRegex
-		pathUnusable := isUnusable(path.Value)
-		if pathUnusable || why != "" { // Match by the regex's literal prefix instead.
+		why = cmp.Or(why, b.validateRegex(version, path, path.Value))
+		if why != "" {
 			m.Path = model.PathMatch{Type: model.PathBeginning, Value: urlmatch.IntendedPrefix(path.Value)}
 		}
 	}
-	m.Vague = why != "" // Mark the match as a placeholder.
+	m.Vague = why != "" // Mark the match as a placeholder, which never overrides a route of another namespace.
 	return m, why
 }
 
@@ -183,18 +190,26 @@ func (b *ruleBuilder) warnOfDroppedHeaders(version *versions.Version, path *clai
 	}
 }
 
-// relaxUnusableRegexes replaces each unusable regex by a condition that the header or parameter is present.
-func relaxUnusableRegexes(values []model.ValueMatch, isUnusable func(pattern string) bool) []model.ValueMatch {
-	values = slices.Clone(values)
-	for i, v := range values {
-		if v.Type == model.ValueRegex && isUnusable(v.Value) {
-			values[i] = model.ValueMatch{Name: v.Name, Type: model.ValuePresent}
+// relaxUnusableRegexes returns a copy of the conditions on headers or query parameters. Each unusable regex is replaced by the condition
+// that the header or parameter is present. firstFailure says what is wrong with the first such regex, or is "".
+func (b *ruleBuilder) relaxUnusableRegexes(
+	version *versions.Version, path *claim.Path, conditions []model.ValueMatch,
+) (relaxed []model.ValueMatch, firstFailure string) {
+	relaxed = slices.Clone(conditions)
+	for i, condition := range conditions {
+		if condition.Type != model.ValueRegex {
+			continue
+		}
+		if failure := b.validateRegex(version, path, condition.Value); failure != "" {
+			relaxed[i] = model.ValueMatch{Name: condition.Name, Type: model.ValuePresent}
+			firstFailure = cmp.Or(firstFailure, failure)
 		}
 	}
-	return values
+	return relaxed, firstFailure
 }
 
-// validateRegex explains why a pattern cannot be run, or returns "". It records a problem if the proxy has rejected the pattern.
+// validateRegex explains why a pattern cannot be run, or returns "". Only the proxy can compile PCRE, so a new pattern is unusable until
+// the proxy has checked it. A problem is recorded only once the proxy has rejected the pattern.
 func (b *ruleBuilder) validateRegex(version *versions.Version, path *claim.Path, pattern string) string {
 	why, known := b.RegexVerdict(pattern)
 	if known && why != "" {

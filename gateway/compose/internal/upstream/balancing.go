@@ -42,8 +42,9 @@ func (st *Stage) balancingOf(service *snapshot.Service, overrides ...*claim.Bala
 	if cookie := merged.upstream.Cookie; cookie != nil && cookie.Persistent && service != nil {
 		cookie.Key = cookieKey(&service.Meta)
 	}
-	// SameEndpoints makes the proxy choose the same endpoints as ingress-nginx. That is impossible with hash subsets, because
-	// ingress-nginx forms them in the order of the EndpointSlices, which differs even between its own pods.
+	// During a migration, headgate and ingress-nginx may serve side by side. SameEndpoints makes both send a client to the same endpoint.
+	// That works for cookies and plain hashes, but not if the hash picks a subset of the endpoints: ingress-nginx forms its subsets in the
+	// order of the EndpointSlices, which differs even between its own pods.
 	u := &merged.upstream
 	hashesWithoutSubsets := len(u.Hash) > 0 && u.Subset == 0
 	canMatchIngressNginx := u.Cookie != nil || hashesWithoutSubsets
@@ -54,8 +55,8 @@ func (st *Stage) balancingOf(service *snapshot.Service, overrides ...*claim.Bala
 	return merged
 }
 
-// addressAsText returns a copy of a hash key in which $remote_addr replaces $binary_remote_addr. The two forms of the client IP have
-// different hashes. Always using the text form lets clients keep their endpoints when headgate is upgraded.
+// addressAsText returns a copy of a hash key in which $remote_addr replaces $binary_remote_addr. Earlier releases of headgate hash the
+// client IP as text for both variables. The binary form has another hash, so using it would move clients to other endpoints on upgrade.
 func addressAsText(parts []model.HashPart) []model.HashPart {
 	parts = slices.Clone(parts)
 	for i, part := range parts {
@@ -99,7 +100,7 @@ func (b *balancing) apply(override *claim.Balancing) {
 		b.useClusterIP = override.Reach == model.ReachService
 	}
 	b.clusters = cmp.Or(override.Clusters, b.clusters)
-	if override.ServiceUpstream != nil {
+	if override.ServiceUpstream != nil { // ingress-nginx's annotation service-upstream, which wins over the reach mode
 		b.useClusterIP = *override.ServiceUpstream
 	}
 	if override.Limits != (model.Limits{}) {
@@ -111,9 +112,9 @@ func (b *balancing) apply(override *claim.Balancing) {
 	if override.SlowStart > 0 {
 		u.SlowStart = override.SlowStart
 	}
-	if override.Check != nil && override.Check.Protocol != "" {
+	if override.Check != nil && override.Check.Protocol != "" { // an active health check
 		check := *override.Check
-		if check.Protocol == model.ProtocolTCP {
+		if check.Protocol == model.ProtocolTCP { // A TCP check only connects, so drop the HTTP settings.
 			check.Path = ""
 			check.Host = ""
 			check.Statuses = nil
@@ -155,7 +156,8 @@ func applyEjection(ejection model.Ejection, override *claim.Balancing) model.Eje
 	if override.EjectMaxTime > 0 {
 		ejection.Max = override.EjectMaxTime
 	}
-	// Base and Max can come from different sources. If Base exceeds Max, the value from this annotation wins.
+	// Base and Max can come from different sources, so Base may now exceed Max. The value that this override has set wins.
+	// For example, it raises Max to 600 s by setting a Base of 600 s, or lowers an inherited Base of 30 s by setting a Max of 10 s.
 	if maxTime := cmp.Or(ejection.Max, defaultEjectMax); ejection.Base > maxTime {
 		if override.EjectTime > 0 {
 			ejection.Max = ejection.Base

@@ -23,18 +23,23 @@ import (
 
 // upstreamOutput is one upstream of the model and its dependencies. An upstream is a Service port with its "peers", the addresses that
 // get its traffic. Peers are usually pod endpoints, but can also be NodePorts, a cluster IP or external servers.
+// An upstream can also stand for the host of a URL that the gateway calls, such as an auth-url.
 type upstreamOutput struct {
-	ref              Ref              // names the Service and its port
-	overrides        *claim.Balancing // the route's own balancing settings, if they differ from the Service's
-	referenceCount   int              // the number of hosts that send requests to it
-	upstream         *model.Upstream
-	backends         []*reach.Backend // the endpoints of each cluster, for planning how to reach them
-	dnsNames         []string         // DNS names to resolve
-	followedServices []snapshot.Key   // the Services that ExternalNames have led to, existing or not
-	requestedPeers   int              // the number of peers before the quota is applied
+	ref            Ref              // names the Service and its port
+	overrides      *claim.Balancing // the route's own balancing settings, if they differ from the Service's
+	referenceCount int              // the number of virtual hosts that send requests to it
+	upstream       *model.Upstream
+	// backends has one element for each cluster, with all its pod endpoints. The daemon probes them to find out how they can be reached.
+	backends         []*reach.Backend
+	dnsNames         []string       // DNS names to resolve
+	followedServices []snapshot.Key // the Services that ExternalNames have led to, existing or not
+	requestedPeers   int            // the number of peers before the quota is applied
 }
 
-// rebuildDirty rebuilds the upstreams whose inputs have changed, and drops those that no host uses.
+// isForURL reports whether the upstream stands for the host of a URL instead of a Service.
+func (r Ref) isForURL() bool { return r.Variant == core.ByURL }
+
+// rebuildDirty rebuilds the upstreams whose inputs have changed, and drops those that are no longer used.
 func (st *Stage) rebuildDirty() {
 	// Find the upstreams that depend on a changed Service, on its endpoints, or on a changed DNS name.
 	maps.Copy(st.Inputs.DirtyEndpoints, st.Inputs.DirtyServices)
@@ -46,30 +51,38 @@ func (st *Stage) rebuildDirty() {
 	}
 	for id := range st.dirtyUpstreams {
 		out := st.upstreams[id]
-		// Remove the old dependencies. buildUpstream records the new ones.
-		for _, name := range out.dnsNames {
-			st.upstreamsOfName.Remove(name, id)
-		}
-		for _, key := range out.followedServices {
-			if key != out.ref.Service { // The dependency on its own Service lasts as long as the upstream.
-				st.upstreamsOfService.Remove(key, id)
-			}
-		}
+		st.removeDependencies(id, out)
 		if out.referenceCount == 0 {
-			st.peerQuota.setDemand(out, 0) // Its peers no longer count against the limit on the number of peers.
-			delete(st.upstreams, id)
-			st.upstreamsOfService.Remove(out.ref.Service, id)
-			st.AllProblems.Set("upstream", string(id), nil)
-			st.changedUpstreams[id.SortKey()] = nil // nil records a deletion.
-			st.replaceBackends(out, nil)
-			continue
+			st.dropUpstream(id, out)
+		} else {
+			st.buildUpstream(id, out)
 		}
-		st.buildUpstream(id, out)
 	}
 	collection.Reset(&st.dirtyUpstreams)
 	collection.Reset(&st.Inputs.DirtyServices)
 	collection.Reset(&st.Inputs.DirtyEndpoints)
 	collection.Reset(&st.Inputs.DirtyDNSNames)
+}
+
+// removeDependencies removes an upstream from the indexes of the DNS names and Services that its previous build has used.
+func (st *Stage) removeDependencies(id model.UpstreamID, out *upstreamOutput) {
+	for _, name := range out.dnsNames {
+		st.upstreamsOfName.Remove(name, id)
+	}
+	for _, key := range out.followedServices {
+		if key != out.ref.Service { // The dependency on its own Service lasts as long as the upstream.
+			st.upstreamsOfService.Remove(key, id)
+		}
+	}
+}
+
+func (st *Stage) dropUpstream(id model.UpstreamID, out *upstreamOutput) {
+	st.peerQuota.setDemand(out, 0) // Its peers no longer count against the limit on the number of peers.
+	delete(st.upstreams, id)
+	st.upstreamsOfService.Remove(out.ref.Service, id)
+	st.AllProblems.Set("upstream", string(id), nil)
+	st.changedUpstreams[id.SortKey()] = nil // nil records a deletion.
+	st.replaceBackends(out, nil)
 }
 
 // buildUpstream computes the settings and the peers of one upstream, and records its dependencies and problems.
@@ -79,7 +92,7 @@ func (st *Stage) buildUpstream(id model.UpstreamID, out *upstreamOutput) {
 	overrides := slices.Concat(u.aliasSettings, []*claim.Balancing{out.overrides})
 	u.balancing = st.balancingOf(u.service, overrides...)
 	u.collectPeers()
-	next := u.balancing.upstream // The new upstream starts as a copy of a template that has the balancing settings.
+	next := u.balancing.upstream
 	next.ID = id
 	next.Peers = u.sortedPeers()
 	next.Pods = u.onlyPodByNodePort
@@ -102,8 +115,7 @@ func (st *Stage) buildUpstream(id model.UpstreamID, out *upstreamOutput) {
 	for _, key := range out.followedServices {
 		st.upstreamsOfService.Add(key, id)
 	}
-	// ByURL marks an upstream for a URL, such as an auth-url, instead of a Service.
-	if out.ref.Variant != core.ByURL { // Problems of a URL are reported on the objects that contain it.
+	if !out.ref.isForURL() { // Problems of a URL are reported on the objects that contain it.
 		st.AllProblems.Set("upstream", string(id), u.problems)
 	}
 }
@@ -114,7 +126,7 @@ func (st *Stage) replaceBackends(out *upstreamOutput, next []*reach.Backend) {
 		if at := slices.IndexFunc(next, old.Equal); at >= 0 {
 			next[at] = old
 		} else {
-			st.changedBackends[old.SortKey()] = nil
+			st.changedBackends[old.SortKey()] = nil // a deletion, unless the next loop stores a new version
 		}
 	}
 	for _, b := range next {
@@ -134,7 +146,7 @@ type upstreamBuild struct {
 	balancing        balancing
 	id               model.UpstreamID
 	endpoints        []reach.Endpoint // the usable endpoints from the EndpointSlices
-	backends         []*reach.Backend // the endpoints of each cluster, for planning how to reach them
+	backends         []*reach.Backend // see upstreamOutput
 	peers            []model.Peer     // an address may occur more than once
 	viaClusterIP     bool             // traffic goes to the cluster IP, and the endpoints are only a fallback
 	hasExternalPeers bool             // some peers may be outside the cluster
@@ -149,36 +161,39 @@ type upstreamBuild struct {
 }
 
 func (u *upstreamBuild) collectPeers() {
-	switch {
-	case u.service == nil: // A missing Service has no peers.
-	// One configured Service stands for headgate's own dashboard.
-	case u.ref.Service == u.Options.Dashboard.Service && u.ref.Variant != core.ByURL:
-		u.addDashboardPeer()
-	case u.service.Type == snapshot.ServiceExternalName:
-		u.addExternalNamePeers()
-	default:
-		// A cluster "covers" the Service if it may serve the Service's namespace.
-		if covering := u.coveringClusters(); len(covering) > 1 {
-			u.addPeersOfClusters(covering)
-		} else {
-			u.addHomePeers()
-		}
+	if u.service == nil {
+		return // A missing Service has no peers.
 	}
+	// headgate.yaml can name one Service that stands for headgate's own dashboard.
+	if u.ref.Service == u.Options.Dashboard.Service && !u.ref.isForURL() {
+		u.addDashboardPeer()
+		return
+	}
+	if u.service.Type == snapshot.ServiceExternalName {
+		u.addExternalNamePeers()
+		return
+	}
+	if clusters := u.coveringClusters(); len(clusters) > 1 {
+		u.addPeersOfClusters(clusters)
+		return
+	}
+	u.addHomePeers()
 }
 
 // addHomePeers adds the peers in the home cluster, which is the primary or only cluster.
 func (u *upstreamBuild) addHomePeers() {
-	// Avoid the cluster IP if another cluster has the same pod network as the home cluster. It probably has the same cluster IPs too, and
-	// might get the traffic. Ways is the table of how this host reaches pods, and Overlaps names that other cluster.
+	// If two clusters have overlapping pod networks, they probably also have the same cluster IPs. Traffic to a cluster IP might then
+	// arrive in the wrong cluster.
 	const homeCluster = ""
-	if u.usesClusterIP() && u.Reachability.PodNetworks[homeCluster].Overlaps == "" {
+	overlapsOtherCluster := u.Reachability.PodNetworks[homeCluster].Overlaps != ""
+	if u.usesClusterIP() && !overlapsOtherCluster {
 		u.addClusterIP()
 	}
 	u.addEndpointSlices()
 }
 
-// usesClusterIP reports whether traffic goes to the cluster IP. Two settings ask for that: service-upstream, and the reach mode
-// "service". service-upstream applies only to HTTP, so a TCP or UDP stream needs the reach mode.
+// usesClusterIP reports whether traffic goes to the cluster IP. Two settings ask for that: ingress-nginx's "service-upstream", which
+// applies only to HTTP, and "headgate.io/reach: service", which also applies to TCP and UDP streams.
 func (u *upstreamBuild) usesClusterIP() bool {
 	if u.ref.isStream() && u.balancing.reachMode != model.ReachService {
 		return false
@@ -202,11 +217,10 @@ func (u *upstreamBuild) addClusterIP() {
 		})
 		return
 	}
-	refused := Refusals{}
 	address := u.service.ClusterIPs[at] // the others are the same Service in another family (KEP-563)
-	// Denied is the deny-list of addresses that must not get traffic, such as the API server's. RefuseAt returns the reason, or Allowed.
+	// Some addresses, such as the API server's, must not get traffic. RefuseAt returns the reason, or Allowed.
 	if why := u.DeniedAddresses.RefuseAt(netip.AddrPortFrom(address, u.ref.Port)); why != reach.Allowed {
-		refused[address] = why
+		refused := Refusals{address: why}
 		u.problems = append(u.problems, problem.Problem{
 			Object: problem.ObjectOf("Service", &u.service.Meta), Field: "spec.clusterIP", Reason: problem.AddressRefused, Warning: true,
 			Message: setting + " asks for the address of the Service: " + refused.Message() + "; its endpoints are used",
@@ -253,11 +267,11 @@ func (u *upstreamBuild) addEndpointSlices() {
 	u.choosePeers(port) // Decides between pod IPs and NodePorts.
 }
 
-// endpointSlices returns the slices of the Service. If the administrator has created a load balancer and its slices with `headgate
-// apply`, slices from the cluster are ignored, so that tenants cannot add endpoints to it.
+// endpointSlices returns the slices of the Service. The administrator can apply a Service and its slices directly to the edge hosts
+// with `headgate apply`. Slices from the cluster are then ignored, so that tenants cannot add endpoints to that Service.
 func (u *upstreamBuild) endpointSlices() []*snapshot.EndpointSlice {
 	all := u.cluster.slicesByService[u.ref.Service]
-	if !u.ref.isAppliedService() { // "Applied" means created with `headgate apply`.
+	if !u.ref.isAppliedService() {
 		return all
 	}
 	hasAppliedSlice := slices.ContainsFunc(u.Inputs.EndpointSlices[u.ref.Service], (*snapshot.EndpointSlice).Applied)
@@ -326,7 +340,7 @@ func (u *upstreamBuild) addDashboardPeer() {
 
 // serviceOf returns the Service behind an upstream, or nil. For a URL, it makes up an ExternalName Service with the URL's host.
 func (st *Stage) serviceOf(ref Ref) *snapshot.Service {
-	if ref.Variant != core.ByURL {
+	if !ref.isForURL() {
 		return st.Inputs.Services[ref.Service]
 	}
 	name := ref.Service.Name

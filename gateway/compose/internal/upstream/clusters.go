@@ -21,48 +21,65 @@ const clustersAnnotation = snapshot.ServicePrefix + "clusters"
 
 // coveringClusters returns the clusters that may serve the Service's namespace, sorted by name.
 func (u *upstreamBuild) coveringClusters() []*snapshot.Cluster {
-	var covering []*snapshot.Cluster
+	var servingClusters []*snapshot.Cluster
 	for _, c := range u.Inputs.LastSnapshot.Clusters {
 		if c.Covers(u.service.Namespace) {
-			covering = append(covering, c)
+			servingClusters = append(servingClusters, c)
 		}
 	}
-	slices.SortFunc(covering, func(a, b *snapshot.Cluster) int { return cmp.Compare(a.Name, b.Name) })
-	return covering
+	slices.SortFunc(servingClusters, func(a, b *snapshot.Cluster) int { return cmp.Compare(a.Name, b.Name) })
+	return servingClusters
 }
 
 // whyHomeOnly explains why only the home cluster may serve the upstream, or returns "".
 func (u *upstreamBuild) whyHomeOnly() string {
-	// Read the raw annotation, so that a typo in it, or in another annotation, does not undo an opt-out.
-	written, annotated := u.service.Annotations[clustersAnnotation]
-	serviceOptsOut := annotated && written != string(claim.AllClusters)
-	serviceOptsIn := annotated && written == string(claim.AllClusters)
-	switch {
-	case serviceOptsOut || u.balancing.clusters == claim.HomeCluster:
+	// The Service's own annotation is read unparsed, and any value but "all" opts out. A typo in the value, or in another annotation,
+	// makes the parser discard the settings. That must not start sending traffic to other clusters.
+	value, isAnnotated := u.service.Annotations[clustersAnnotation]
+	serviceOptsOut := isAnnotated && value != string(claim.AllClusters)
+	serviceOptsIn := isAnnotated && value == string(claim.AllClusters)
+	mergedScope := u.balancing.clusters // from the parsed annotations of all objects that affect this upstream
+	if serviceOptsOut || mergedScope == claim.HomeCluster {
 		return "it has the annotation " + clustersAnnotation + ": home"
-	case serviceOptsIn || u.balancing.clusters == claim.AllClusters:
+	}
+	if serviceOptsIn || mergedScope == claim.AllClusters {
 		return ""
-	// Find out whether a filter, such as external authentication, calls the Service. Check both the Service that has the endpoints and
-	// the one that routes name. They differ if the latter is an ExternalName.
-	case u.callerCountByService[u.service.Key] > 0 || u.callerCountByService[u.upstreams[u.id].ref.Service] > 0:
+	}
+	// Without an annotation, all clusters may serve the upstream, with two exceptions.
+	if u.isCalledByFilters() {
 		return "the gateway itself calls it, for example to authenticate clients"
-	case u.usesClusterIP():
+	}
+	if u.usesClusterIP() {
 		return "it is reached through its ClusterIP"
 	}
 	return ""
 }
 
+// isCalledByFilters reports whether a filter, such as external authentication, calls the upstream's Service.
+func (u *upstreamBuild) isCalledByFilters() bool {
+	if u.callerCountByService[u.service.Key] > 0 {
+		return true
+	}
+	// The upstream may have been requested for an ExternalName Service that points to u.service. Filters may use that name too.
+	requestedService := u.upstreams[u.id].ref.Service
+	return u.callerCountByService[requestedService] > 0
+}
+
 // addPeersOfClusters merges the peers of all given clusters, and records each cluster's share of the traffic.
-func (u *upstreamBuild) addPeersOfClusters(covering []*snapshot.Cluster) {
+func (u *upstreamBuild) addPeersOfClusters(servingClusters []*snapshot.Cluster) {
 	if why := u.whyHomeOnly(); why != "" {
-		u.addHomePeersOnly(covering, why)
+		u.addHomePeersOnly(servingClusters, why)
 		return
 	}
 	objects := u.Inputs.LastSnapshot
-	// Sticky sessions from before there were several clusters belong to the first one. Clients in TestNetworks may pick a cluster by header.
-	clusters := &model.Clusters{First: objects.Clusters[0].Name, TestNetworks: objects.ClusterTestNetworks}
-	parts := make([]*upstreamBuild, len(covering))
-	for i, c := range covering {
+	clusters := &model.Clusters{
+		// The oldest cluster gets the sticky sessions that began when it was the only one, and whose cookies therefore name no cluster.
+		First: objects.Clusters[0].Name,
+		// Clients in these networks may pick a cluster with a request header.
+		TestNetworks: objects.ClusterTestNetworks,
+	}
+	parts := make([]*upstreamBuild, len(servingClusters))
+	for i, c := range servingClusters {
 		share := c.ShareIn(u.service.Namespace)
 		clusters.Shares = append(clusters.Shares, model.ClusterShare{Name: c.Name, Weight: share.Weight, Standby: share.Standby})
 		parts[i] = u.buildPart(c)
@@ -83,7 +100,8 @@ func (u *upstreamBuild) addPeersOfClusters(covering []*snapshot.Cluster) {
 	u.balancing.upstream.Check = commonCheck(parts)
 }
 
-// precedence ranks clusters by weight. A standby cluster ranks above weight 0, and below any positive weight.
+// precedence ranks clusters by weight. A standby cluster gets traffic only if the weighted clusters fail, so it ranks above weight 0,
+// and below any positive weight.
 // Doubling the weights makes room for it: weight 0 gives 0, standby 1, and weight 1 gives 2.
 func precedence(share model.ClusterShare) int {
 	if share.Standby {
@@ -92,9 +110,10 @@ func precedence(share model.ClusterShare) int {
 	return 2 * int(share.Weight)
 }
 
-// addHomePeersOnly sends no traffic to the other clusters. It still has their pods probed, because one of them may become the home.
-func (u *upstreamBuild) addHomePeersOnly(covering []*snapshot.Cluster, why string) {
-	for _, c := range covering {
+// addHomePeersOnly sends no traffic to the other clusters. It still has their pods probed, so that it is known how to reach them
+// when the administrator makes another cluster the home cluster.
+func (u *upstreamBuild) addHomePeersOnly(servingClusters []*snapshot.Cluster, why string) {
+	for _, c := range servingClusters {
 		if !c.Home {
 			// The prober gets its targets from u.backends, and the proxy from u.peers.
 			u.backends = append(u.backends, u.buildPart(c).backends...)
@@ -139,10 +158,11 @@ func (u *upstreamBuild) joinPart(part *upstreamBuild, index uint8, share snapsho
 	if !share.InUse() {
 		return
 	}
-	// Reconnect is the time after which the proxy abandons a slow connection attempt, or 0 if it never does.
+	// Reconnect is a short connect timeout that some kinds of peers need, and is 0 otherwise. Enable it if any cluster in use needs it.
 	u.balancing.upstream.Reconnect = max(u.balancing.upstream.Reconnect, part.balancing.upstream.Reconnect)
 	for _, p := range part.problems {
-		// Events are written only in the home cluster, whose qualifier is "". Report the problems of other clusters on the home's Service.
+		// Problems become Kubernetes Events, which headgate writes only in the home cluster. So move the problems of another cluster to
+		// the Service in the home cluster. The qualifier is the cluster's name, or "" for the home cluster.
 		if name := part.cluster.qualifier; name != "" {
 			homeService := problem.ObjectOf("Service", &u.service.Meta)
 			p = problem.New(homeService, "", p.Reason, "in cluster "+name+": "+p.Message).AsWarning()
@@ -167,7 +187,8 @@ func commonCheck(parts []*upstreamBuild) *model.HealthCheck {
 	return nil
 }
 
-// ShiftedFromHome reports whether another cluster can get traffic of an upstream, or the home cannot.
+// ShiftedFromHome reports whether some of an upstream's traffic is moved away from the home cluster. That is so if another cluster is
+// in use and has peers, or if the home cluster is not in use.
 func (st *Stage) ShiftedFromHome(id model.UpstreamID) bool {
 	out := st.upstreams[id]
 	if out == nil || out.upstream.Clusters == nil {
@@ -176,7 +197,7 @@ func (st *Stage) ShiftedFromHome(id model.UpstreamID) bool {
 	for i, share := range out.upstream.Clusters.Shares {
 		_, isOtherCluster := st.otherClusters[share.Name]
 		hasPeers := slices.ContainsFunc(out.upstream.Peers, func(p model.Peer) bool { return int(p.Cluster) == i })
-		inUse := precedence(share) > 0
+		inUse := share.Standby || share.Weight > 0
 		otherGetsTraffic := isOtherCluster && inUse && hasPeers
 		homeGetsNoTraffic := !isOtherCluster && !inUse
 		if otherGetsTraffic || homeGetsNoTraffic {

@@ -19,8 +19,8 @@ import (
 // while one upstream is built: u.ref names the Service and port, and u.service is that Service. The build does no DNS lookups. It adds a
 // name to u.dnsNames, the daemon resolves it, and a later build finds the result in Inputs.Resolutions.
 
-// ServiceMeantBy returns the cluster Service that a DNS name refers to, if any. An ambiguous name, such as "web.shop", counts only if
-// DNS has reported that it does not exist.
+// ServiceMeantBy returns the cluster Service that a DNS name refers to, if any. "web.shop.svc" is certainly the Service shop/web.
+// "web.shop" is ambiguous, because it could also be a public domain. It means the Service only if DNS says that no such domain exists.
 func (st *Stage) ServiceMeantBy(name string) (snapshot.Key, bool) {
 	return snapshot.ServiceForDNSName(name, st.Inputs.Resolutions[name])
 }
@@ -29,7 +29,7 @@ func (st *Stage) ServiceMeantBy(name string) (snapshot.Key, bool) {
 // cannot resolve such names. For example, if blog/api has the externalName web.shop.svc, u.service becomes shop/web. The upstream
 // keeps its ID, and so counts towards the quota of blog. If the target may not be used, u.service becomes nil.
 func (u *upstreamBuild) followAliases() {
-	if u.ref.Variant == core.ByURL { // The upstream stands for a URL, not for a Service.
+	if u.ref.isForURL() {
 		return
 	}
 	for u.service != nil && u.service.Type == snapshot.ServiceExternalName {
@@ -57,7 +57,7 @@ func (u *upstreamBuild) followAliases() {
 			u.service = nil
 			return
 		}
-		// Keep the alias's annotations. They are applied in order, so the alias nearest to the route wins.
+		// Keep the alias's balancing annotations. Later elements override earlier ones, so prepending lets the first alias of a chain win.
 		u.aliasSettings = slices.Insert(u.aliasSettings, 0, u.ServiceAnnotations[u.service.Key])
 		u.service = target
 		u.ref.Service = key
@@ -65,7 +65,8 @@ func (u *upstreamBuild) followAliases() {
 	}
 }
 
-// keepResolvingIfAmbiguous has the daemon keep resolving a name such as "web.shop", because DNS may learn that name later.
+// keepResolvingIfAmbiguous has the daemon keep resolving an ambiguous name such as "web.shop". If that domain appears in DNS later,
+// the name stops meaning a Service, and the upstream must be rebuilt.
 func (u *upstreamBuild) keepResolvingIfAmbiguous(name string) {
 	if _, isCertainlyService := snapshot.ServiceOfName(name); !isCertainlyService {
 		u.dnsNames = append(u.dnsNames, name)
@@ -77,7 +78,7 @@ func (u *upstreamBuild) checkAliasGrant(target snapshot.Key) bool {
 	if !u.Options.RequireReferenceGrants {
 		return true
 	}
-	// Rebuild when the grants change. They are tracked like a Service, under a key that no real Service can have.
+	// Rebuild when the ReferenceGrants of the target's namespace change. Such a change is reported as a change of a pseudo-Service.
 	u.followedServices = append(u.followedServices, core.KeyOfGrants(target.Namespace))
 	from := core.ExternalNameReferrer(u.service.Namespace)
 	if u.Inputs.Granted(from, target) {
@@ -95,7 +96,8 @@ func (u *upstreamBuild) targetPort(target *snapshot.Service) (uint16, problem.Re
 		return 0, problem.InvalidExternalName, fmt.Sprintf(
 			"more than %d Services of type ExternalName lead to one another; write the name of one that has endpoints", snapshot.MaxAliases)
 	}
-	// Refuse a target whose annotations expect access control from another gateway product, unless it accepts that risk.
+	// The target may have an annotation that tells another gateway product to protect it, for example with a login. headgate does not
+	// enforce that annotation, so following the alias would expose the target. Refuse, unless its owner has accepted that risk.
 	const wholeObject = "" // as opposed to a named section of it
 	unenforced := foreign.FirstFailClosed(foreign.OfService(target), wholeObject)
 	if unenforced != nil && !snapshot.IgnoresForeign(target.Annotations) {
@@ -124,10 +126,8 @@ func (u *upstreamBuild) addExternalNamePeers() {
 		return
 	}
 	host, err := model.ParseHostName(name)
-	if err == nil {
-		if host == model.AnyHost || host.Wildcard() {
-			err = fmt.Errorf("%w: %q names no single host; write a DNS name", model.ErrHostName, name)
-		}
+	if err == nil && (host == model.AnyHost || host.Wildcard()) {
+		err = fmt.Errorf("%w: %q names no single host; write a DNS name", model.ErrHostName, name)
 	}
 	if err != nil {
 		u.reportExternalName(problem.InvalidExternalName, err.Error()+"; its paths return 503")
@@ -140,23 +140,26 @@ func (u *upstreamBuild) addExternalNamePeers() {
 		return // The daemon has not resolved the name yet.
 	}
 	if resolution.Err != "" {
-		message := fmt.Sprintf("%q does not resolve: %s; its paths return 503; "+
-			"write a name that the DNS servers (dns.servers) resolve: /etc/hosts is not read",
-			name, resolution.Err)
-		if key, isCertainlyService := snapshot.ServiceOfName(name); isCertainlyService {
-			message = fmt.Sprintf("%q names Service %s, which does not exist; its paths return 503; "+
-				"create it, in a namespace that headgate reads, or correct the name", name, key)
-		}
-		if len(resolution.Addresses) > 0 {
-			message = fmt.Sprintf("%q does not resolve any more: %s; the last good addresses stay in use", name, resolution.Err)
-		}
-		u.reportExternalName(problem.UnresolvedExternalName, message)
-		if len(resolution.Addresses) > 0 { // Requests still succeed, so downgrade the problem that was just added.
-			added := &u.problems[len(u.problems)-1]
-			*added = added.AsWarning().WithEffect(problem.LastGood)
-		}
+		u.problems = append(u.problems, u.resolutionProblem(name, resolution.Err, resolution.Addresses))
 	}
 	u.addAllowedAddresses(resolution.Addresses, port)
+}
+
+// resolutionProblem describes a failed DNS lookup. It is only a warning if the addresses of an earlier lookup are still in use.
+func (u *upstreamBuild) resolutionProblem(name, dnsError string, lastGoodAddresses []netip.Addr) problem.Problem {
+	if len(lastGoodAddresses) > 0 {
+		message := fmt.Sprintf("%q does not resolve any more: %s; the last good addresses stay in use", name, dnsError)
+		return u.externalNameProblem(problem.UnresolvedExternalName, message).AsWarning().WithEffect(problem.LastGood)
+	}
+	if key, isCertainlyService := snapshot.ServiceOfName(name); isCertainlyService {
+		message := fmt.Sprintf("%q names Service %s, which does not exist; its paths return 503; "+
+			"create it, in a namespace that headgate reads, or correct the name", name, key)
+		return u.externalNameProblem(problem.UnresolvedExternalName, message)
+	}
+	message := fmt.Sprintf("%q does not resolve: %s; its paths return 503; "+
+		"write a name that the DNS servers (dns.servers) resolve: /etc/hosts is not read",
+		name, dnsError)
+	return u.externalNameProblem(problem.UnresolvedExternalName, message)
 }
 
 // addAllowedAddresses adds the addresses as peers.
@@ -167,11 +170,12 @@ func (u *upstreamBuild) addAllowedAddresses(addresses []netip.Addr, port uint16)
 		if !u.ref.acceptsFamily(a) {
 			continue
 		}
-		// An upstream with ref.Own deliberately calls this gateway, so the deny-list does not apply to the gateway's addresses. If its name
-		// is an IP address, that is the address of a listener, which may be loopback.
+		// Some URLs may deliberately point back at this gateway, whose addresses are otherwise denied. If such a URL has an IP address as
+		// its host, that is the address of a listener. It is allowed even if it is a loopback address.
 		isOwnGateway := false
 		if u.ref.Own {
-			isOwnGateway = u.DeniedAddresses.IsEdge(a) || u.ref.Service.Name == a.String()
+			urlHost := u.ref.Service.Name
+			isOwnGateway = u.DeniedAddresses.IsEdge(a) || urlHost == a.String()
 		}
 		why := u.DeniedAddresses.RefuseAt(netip.AddrPortFrom(a, port))
 		if why != reach.Allowed && !isOwnGateway {
@@ -186,5 +190,9 @@ func (u *upstreamBuild) addAllowedAddresses(addresses []netip.Addr, port uint16)
 }
 
 func (u *upstreamBuild) reportExternalName(reason problem.Reason, message string) {
-	u.problems = append(u.problems, problem.New(problem.ObjectOf("Service", &u.service.Meta), "spec.externalName", reason, message))
+	u.problems = append(u.problems, u.externalNameProblem(reason, message))
+}
+
+func (u *upstreamBuild) externalNameProblem(reason problem.Reason, message string) problem.Problem {
+	return problem.New(problem.ObjectOf("Service", &u.service.Meta), "spec.externalName", reason, message)
 }

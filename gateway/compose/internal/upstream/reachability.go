@@ -43,10 +43,9 @@ func (st *Stage) SetReachability(table *reach.Table, nodeProblems []reach.Proble
 // choosePeers turns the endpoints into peers, the addresses that the proxy connects to: pod IPs or NodePorts. For example, the
 // pod 10.244.1.7:8080 is a peer while this host reaches the pods of its node. Otherwise the node's NodePort takes its place.
 //
-// u is the state while one upstream (a Service port) is built. The "mode" is the user's choice of the way, which the annotation
-// headgate.io/reach sets. The function also adapts the upstream's connection settings and health check to the chosen peers.
+// u is the state while one upstream (a Service port) is built. Users can override the choice by setting a mode, such as "nodeport",
+// in the annotation headgate.io/reach.
 func (u *upstreamBuild) choosePeers(port *snapshot.ServicePort) {
-	service := u.service
 	slices.SortFunc(u.endpoints, reach.Endpoint.Compare)
 	backend := &reach.Backend{Endpoints: u.endpoints, BackendSettings: u.backendSettingsOf(port)}
 	// A companion is a NodePort Service that headgate creates for pods that it cannot reach. It is not needed if the mode "service" sends
@@ -56,52 +55,80 @@ func (u *upstreamBuild) choosePeers(port *snapshot.ServicePort) {
 	u.backends = append(u.backends, backend)
 	choice := u.Reachability.Choose(backend)
 	u.unreachable = choice.AllDown
-	u.peers = slices.Grow(u.peers, len(choice.Peers))
-	nodePortCount := 0
-	probed := false // set if a peer is reached in a way that headgate must probe, such as an IP route through its node
-	for _, p := range choice.Peers {
+	added := u.addChosenPeers(backend, choice.Peers)
+	if u.needsShortConnectTimeout(choice, added) {
+		u.balancing.upstream.Reconnect = u.Options.Reconnect
+	}
+	u.adaptHealthCheck(choice, added)
+	if !u.viaClusterIP {
+		u.reportReachability(backend, choice, added.nodePortCount)
+	}
+}
+
+// addedPeers summarizes how the peers that addChosenPeers has added are reached.
+type addedPeers struct {
+	nodePortCount int
+	// hasIndirect is set if some pod is not reached directly, but through a NodePort or an IP route via its node.
+	hasIndirect bool
+}
+
+func (u *upstreamBuild) addChosenPeers(backend *reach.Backend, peers []reach.Peer) addedPeers {
+	var added addedPeers
+	u.peers = slices.Grow(u.peers, len(peers))
+	for _, p := range peers {
 		if p.Way == reach.WayNodePort {
 			if u.DeniedAddresses.RefuseAt(p.Address) == reach.Gateway { // The NodePort would lead back into this gateway.
 				continue
 			}
-			nodePortCount++
+			added.nodePortCount++
 		}
 		// Record the only pod behind a NodePort, so that sticky sessions can be bound to the pod.
 		if p.OnlyPod.IsValid() {
 			collection.Store(&u.onlyPodByNodePort, p.Address, p.OnlyPod)
 		}
-		// For a UDP pod that is reached directly, record the NodePort that would lead to its node.
+		// For a UDP pod that is reached directly, record the NodePort of its node, so that flows that began through it can be kept.
 		if backend.UDP {
 			if nodePort, found := u.Reachability.BypassedNodePort(backend, p); found {
 				collection.Store(&u.nodePortByUDPPod, p.Address, nodePort)
 			}
 		}
-		probed = probed || p.Way != reach.WayDirect
-		// If the traffic goes to the cluster IP, these peers are only a fallback, which is expressed as draining.
+		added.hasIndirect = added.hasIndirect || p.Way != reach.WayDirect
+		// If the traffic goes to the cluster IP, these peers are only a fallback. Marking them as draining achieves that, because the
+		// proxy picks a draining peer only if no other peer works.
 		u.addPeer(model.Peer{Address: p.Address, Weight: p.Weight, Draining: p.Draining || u.viaClusterIP})
 	}
-	settings := &u.balancing.upstream
-	// Reconnect abandons a slow connection attempt early. Enable it where packets may get lost: on NodePorts, on probed routes, and on
-	// cluster IPs. Sticky sessions on probed routes do without it, because one lost SYN must not move a session.
-	sticky := settings.Cookie != nil || settings.ClientIP > 0 || len(settings.Hash) > 0
-	probedWithoutSessions := probed && !sticky
-	clusterIPWithFallback := u.viaClusterIP && len(choice.Peers) > 0
-	if nodePortCount > 0 || probedWithoutSessions || clusterIPWithFallback {
-		settings.Reconnect = u.Options.Reconnect
+	return added
+}
+
+// needsShortConnectTimeout reports whether the proxy should abandon a slow connection attempt early, and open a new connection.
+// For example, a NodePort may forward a SYN to a dead pod. Retransmissions would go to the same pod, but a new connection may not.
+func (u *upstreamBuild) needsShortConnectTimeout(choice reach.Choice, added addedPeers) bool {
+	clusterIPHasFallback := u.viaClusterIP && len(choice.Peers) > 0
+	if added.nodePortCount > 0 || clusterIPHasFallback {
+		return true
 	}
+	// Packets can also get lost on a route via a node. But with sticky sessions, one lost SYN must not move a session to another pod.
+	settings := &u.balancing.upstream
+	hasStickySessions := settings.Cookie != nil || settings.ClientIP > 0 || len(settings.Hash) > 0
+	return added.hasIndirect && !hasStickySessions
+}
+
+// adaptHealthCheck adapts the upstream's active health check to the chosen peers.
+func (u *upstreamBuild) adaptHealthCheck(choice reach.Choice, added addedPeers) {
+	settings := &u.balancing.upstream
 	// The health check of a UDP port runs against a TCP port of the same Service.
 	if settings.Check != nil && u.ref.isUDP() {
 		settings.Check = u.checkOverTCP(*settings.Check, choice.Peers)
 	}
-	// If all peers are NodePorts, default to kube-proxy's health check, which says whether a node has a ready pod of the Service.
-	canAskKubeProxy := service.HealthCheckNodePort != 0 && nodePortCount > 0
-	if settings.Check == nil && canAskKubeProxy && nodePortCount == len(u.distinctPeers()) {
-		settings.Check = &model.HealthCheck{
-			Protocol: model.ProtocolHTTP, Port: service.HealthCheckNodePort, Path: "/healthz", Interval: 2 * time.Second, Rise: 1, Fall: 2,
-		}
+	if settings.Check != nil || u.service.HealthCheckNodePort == 0 {
+		return
 	}
-	if !u.viaClusterIP {
-		u.reportReachability(backend, choice, nodePortCount)
+	// Default to kube-proxy's health check, which says whether a node has a ready pod of the Service.
+	allPeersAreNodePorts := added.nodePortCount > 0 && added.nodePortCount == len(u.distinctPeers())
+	if allPeersAreNodePorts {
+		settings.Check = &model.HealthCheck{
+			Protocol: model.ProtocolHTTP, Port: u.service.HealthCheckNodePort, Path: "/healthz", Interval: 2 * time.Second, Rise: 1, Fall: 2,
+		}
 	}
 }
 
@@ -128,28 +155,34 @@ func (u *upstreamBuild) backendSettingsOf(port *snapshot.ServicePort) reach.Back
 
 // reportReachability reports pods that this host cannot reach, and Services whose mode "nodeport" cannot be applied.
 func (u *upstreamBuild) reportReachability(backend *reach.Backend, choice reach.Choice, nodePortCount int) {
-	// The two cases about the mode "nodeport" complete this warning. The first case replaces it.
-	p := problem.Problem{Object: problem.ObjectOf("Service", &u.service.Meta), Reason: problem.NoNodePort, Warning: true}
-	switch {
-	case len(choice.Unreached) > 0: // the nodes whose pods fail their probes
-		p = problem.New(p.Object, "", problem.PodsUnreachable, u.unreachedMessage(backend, choice))
+	service := problem.ObjectOf("Service", &u.service.Meta)
+	if len(choice.Unreached) > 0 {
+		unreachable := problem.New(service, "", problem.PodsUnreachable, u.unreachedMessage(backend, choice))
 		if !choice.AllDown {
-			p = p.AsWarning()
+			unreachable = unreachable.AsWarning()
 		}
-	case backend.Mode != model.ReachNodePort:
-		return
-	case backend.NodePort == 0:
-		p.Field = "spec.ports"
-		p.Message = fmt.Sprintf("the mode nodeport asks for a NodePort, and port %d has none; its pods are used; "+
-			"%s, or annotate it with headgate.io/reach: pod",
-			u.ref.Port, u.nodePortAdvice(backend))
-	case nodePortCount == 0 && len(choice.Peers) > 0:
-		p.Message = "the mode nodeport needs the addresses of the pods' nodes, and none is known; the pods are used; " +
-			"let headgate read Nodes (headgate rbac), or annotate the Service with headgate.io/reach: pod"
-	default:
+		u.problems = append(u.problems, unreachable)
 		return
 	}
-	u.problems = append(u.problems, p)
+	if backend.Mode != model.ReachNodePort {
+		return
+	}
+	if backend.NodePort == 0 {
+		u.problems = append(u.problems, problem.Problem{
+			Object: service, Field: "spec.ports", Reason: problem.NoNodePort, Warning: true,
+			Message: fmt.Sprintf("the mode nodeport asks for a NodePort, and port %d has none; its pods are used; "+
+				"%s, or annotate it with headgate.io/reach: pod",
+				u.ref.Port, u.nodePortAdvice(backend)),
+		})
+		return
+	}
+	if nodePortCount == 0 && len(choice.Peers) > 0 {
+		u.problems = append(u.problems, problem.Problem{
+			Object: service, Reason: problem.NoNodePort, Warning: true,
+			Message: "the mode nodeport needs the addresses of the pods' nodes, and none is known; the pods are used; " +
+				"let headgate read Nodes (headgate rbac), or annotate the Service with headgate.io/reach: pod",
+		})
+	}
 }
 
 func (u *upstreamBuild) unreachedMessage(backend *reach.Backend, choice reach.Choice) string {
@@ -162,22 +195,27 @@ func (u *upstreamBuild) unreachedMessage(backend *reach.Backend, choice reach.Ch
 	if choice.AllDown && len(choice.Peers) > 0 {
 		consequence = "they are tried all the same"
 	}
-	podAdvice := "let the edge hosts into the pod network (a route, firewalls, NetworkPolicies)"
-	if backend.Mode == model.ReachNodePort && backend.NodePort != 0 {
-		podAdvice = "annotate the Service with headgate.io/reach: auto"
-	}
-	advice := "either " + podAdvice + ", or " + u.nodePortAdvice(backend)
-	if other := u.Reachability.PodNetworks[backend.Cluster].Overlaps; other != "" {
-		advice = "the pod network overlaps that of cluster " + other + ", so " + u.nodePortAdvice(backend)
-	}
-	if backend.NeedsCompanion && !backend.Companion {
-		advice += "; with reach.companions, headgate creates a NodePort itself"
-	}
-	if choice.Rejected { // The same NetworkPolicy would block a NodePort too.
-		advice = "a NetworkPolicy or a firewall rejects the connections: allow the addresses of the edge hosts there (ipBlock)"
-	}
 	return fmt.Sprintf("the edge host does not reach the pods of port %d on %s; %s; %s; `headgate reach` shows the probes",
-		u.ref.Port, nodes, consequence, advice)
+		u.ref.Port, nodes, consequence, u.unreachedAdvice(backend, choice))
+}
+
+// unreachedAdvice tells the user how to make the pods reachable.
+func (u *upstreamBuild) unreachedAdvice(backend *reach.Backend, choice reach.Choice) string {
+	if choice.Rejected { // The same NetworkPolicy would block a NodePort too, so do not suggest one.
+		return "a NetworkPolicy or a firewall rejects the connections: allow the addresses of the edge hosts there (ipBlock)"
+	}
+	viaNodePort := u.nodePortAdvice(backend)
+	if backend.NeedsCompanion && !backend.Companion {
+		viaNodePort += "; with reach.companions, headgate creates a NodePort itself"
+	}
+	if otherCluster := u.Reachability.PodNetworks[backend.Cluster].Overlaps; otherCluster != "" {
+		return "the pod network overlaps that of cluster " + otherCluster + ", so " + viaNodePort
+	}
+	viaPodIP := "let the edge hosts into the pod network (a route, firewalls, NetworkPolicies)"
+	if backend.Mode == model.ReachNodePort && backend.NodePort != 0 {
+		viaPodIP = "annotate the Service with headgate.io/reach: auto"
+	}
+	return "either " + viaPodIP + ", or " + viaNodePort
 }
 
 func (u *upstreamBuild) nodePortAdvice(backend *reach.Backend) string {

@@ -29,20 +29,23 @@ type Stage struct {
 	peerQuota          peerQuota // limits the number of peers
 	// otherClusters holds the clusters besides the home (primary) cluster, by name.
 	otherClusters map[string]clusterIndex
-	// callerCountByService counts, for each Service, the hosts whose filters call it, for example to authenticate clients.
+	// callerCountByService counts, for each Service, the virtual hosts whose filters call it, for example to authenticate clients.
 	callerCountByService map[snapshot.Key]int
 	// Reachability says how the pods of each node are reached.
 	Reachability *reach.Table
 
 	serviceReader *annotations.Reader
-	// ServiceAnnotations holds the annotations in effect for each Service. lastGoodAnnotations holds their last good versions.
+	// ServiceAnnotations holds the balancing settings that are in effect for each Service. If an edit makes a Service's annotations
+	// invalid, they come from lastGoodAnnotations.
 	ServiceAnnotations  map[snapshot.Key]*claim.Balancing
 	lastGoodAnnotations map[snapshot.Key]*lastGoodAnnotations
 
-	// These are the lists of the previous build, and the changes since. A removed entry is nil.
-	upstreamList     sorted.List[*model.Upstream]
-	backendList      sorted.List[*reach.Backend]
-	checkList        sorted.List[*Check]
+	// The results of the previous build. The upstreams go to the proxy. A reach.Backend lists the pods of one upstream in one cluster,
+	// and goes to the daemon, which finds a network path to them. The daemon also runs the active health checks.
+	upstreamList sorted.List[*model.Upstream]
+	backendList  sorted.List[*reach.Backend]
+	checkList    sorted.List[*Check]
+	// The changes that the running build will apply to those lists. A nil value removes the entry.
 	changedUpstreams map[sorted.Key]*model.Upstream
 	changedBackends  map[sorted.Key]*reach.Backend
 }
@@ -99,21 +102,21 @@ func (st *Stage) ExternalNames() []string { return slices.Sorted(maps.Keys(st.up
 // apart.
 func (st *Stage) Use(ref Ref, overrides *claim.Balancing) {
 	id := ref.ID()
-	up := st.upstreams[id]
-	if up == nil {
-		up = &upstreamOutput{ref: ref, overrides: overrides}
-		st.upstreams[id] = up
+	out := st.upstreams[id]
+	if out == nil {
+		out = &upstreamOutput{ref: ref, overrides: overrides}
+		st.upstreams[id] = out
 		st.upstreamsOfService.Add(ref.Service, id)
 		st.dirtyUpstreams[id] = struct{}{}
 	}
-	up.referenceCount++
+	out.referenceCount++
 }
 
 // Release decrements the reference count. The next Build drops an unreferenced upstream.
 func (st *Stage) Release(ref Ref) {
-	up := st.upstreams[ref.ID()]
-	up.referenceCount--
-	if up.referenceCount == 0 {
+	out := st.upstreams[ref.ID()]
+	out.referenceCount--
+	if out.referenceCount == 0 {
 		st.dirtyUpstreams[ref.ID()] = struct{}{}
 	}
 }
@@ -121,10 +124,10 @@ func (st *Stage) Release(ref Ref) {
 // MarkAllDirty marks all upstreams for rebuilding, and also the routes that call a URL, such as that of an authentication server.
 func (st *Stage) MarkAllDirty() {
 	for id, out := range st.upstreams {
-		if out.ref.Variant == core.ByURL {
-			// This upstream has the URL's hostname in place of a Service name. Routes record their dependency on it as if it were a
-			// Service with the key KeyOfName(hostname), so marking that key makes them rebuild.
-			st.Inputs.DirtyServices[core.KeyOfName(out.ref.Service.Name)] = struct{}{}
+		if out.ref.isForURL() {
+			// A route that calls https://auth.test depends on a pseudo-Service for "auth.test". Marking that as changed rebuilds the route.
+			urlHost := out.ref.Service.Name
+			st.Inputs.DirtyServices[core.KeyOfName(urlHost)] = struct{}{}
 		}
 		st.dirtyUpstreams[id] = struct{}{}
 	}
