@@ -38,14 +38,15 @@ func SpecFields(t reflect.Type) (fields []SpecField) {
 	for _, f := range Fields(t) {
 		tag := t.FieldByIndex(f.index).Tag
 		fields = append(fields, SpecField{
-			Name: f.Name, Doc: tag.Get("doc"), Default: tag.Get("default"), Required: tag.Get("required") == "true", Type: f.Type, index: f.index,
-			Enum: strings.FieldsFunc(tag.Get("enum"), func(c rune) bool { return c == ',' }),
+			Name: f.Name, Doc: tag.Get("doc"), Default: tag.Get("default"), Required: tag.Get("required") == "true",
+			Enum: strings.FieldsFunc(tag.Get("enum"), func(c rune) bool { return c == ',' }), // An empty tag gives no values.
+			Type: f.Type, index: f.index,
 		})
 	}
 	return fields
 }
 
-// Decode strictly decodes input, a result of ParseJSON, into the value that into points to. It reports every unknown field,
+// Decode strictly decodes input, a result of ParseJSON, into the value that target points to. It reports every unknown field,
 // wrong type and null as a problem of the policy, and returns whether the block is still valid.
 //
 // It applies the struct tags that SpecField describes. A default is written as JSON, unless the field is a string.
@@ -53,89 +54,120 @@ func SpecFields(t reflect.Type) (fields []SpecField) {
 //
 // A Block is a position in an EdgePolicy, such as spec.cache. b.At(".ttl") moves to spec.cache.ttl, and b.Refuse reports a mistake at
 // or below the position: its first argument is a relative field such as ".ttl", or "" for the position itself.
-// b.MayHideAccessCheck records that some input was not understood, and so might have been meant as an access check.
-func (b *Block) Decode(field string, input, into any) bool {
-	b.At("%s", field).decode(input, reflect.ValueOf(into).Elem())
+func (b *Block) Decode(field string, input, target any) bool {
+	b.At("%s", field).decode(input, reflect.ValueOf(target).Elem())
 	return !b.Invalid
 }
 
-func (b *Block) decode(input any, into reflect.Value) {
+func (b *Block) decode(input any, target reflect.Value) {
+	if input == nil {
+		b.Refuse("", "the field has no value; write one, or remove the field")
+		return
+	}
+	kind := target.Kind()
+	if kind == reflect.Pointer {
+		target.Set(reflect.New(target.Type().Elem()))
+		b.decode(input, target.Elem())
+		return
+	}
+	if _, hasUnmarshaler := target.Addr().Interface().(json.Unmarshaler); hasUnmarshaler || kind == reflect.Interface {
+		if err := decodeViaJSON(input, target); err != nil {
+			b.Refuse("", "%v", err)
+			b.noteRejectedInput(input)
+		}
+		return
+	}
 	list, isList := input.([]any)
 	mapping, isMapping := input.(map[string]any)
-	_, hasUnmarshaler := into.Addr().Interface().(json.Unmarshaler)
-	switch kind := into.Kind(); {
-	case input == nil:
-		b.Refuse("", "the field has no value; write one, or remove the field")
-	case kind == reflect.Pointer:
-		into.Set(reflect.New(into.Type().Elem()))
-		b.decode(input, into.Elem())
-	case hasUnmarshaler, kind == reflect.Interface:
-		if err := decodeViaJSON(input, into); err != nil {
-			b.Refuse("", "%v", err)
-			// A rejected list or mapping may contain a misplaced access check.
-			b.MayHideAccessCheck = b.MayHideAccessCheck || isList || isMapping
-		}
+	switch {
 	case kind == reflect.Struct && isMapping:
-		b.decodeStruct(mapping, into)
+		b.decodeStruct(mapping, target)
 	case kind == reflect.Map && isMapping:
-		into.Set(reflect.MakeMap(into.Type()))
-		for _, key := range slices.Sorted(maps.Keys(mapping)) {
-			value := reflect.New(into.Type().Elem()).Elem()
-			b.At("[%s]", keyInField(key)).decode(mapping[key], value)
-			into.SetMapIndex(reflect.ValueOf(key).Convert(into.Type().Key()), value)
-		}
+		b.decodeMap(mapping, target)
 	case kind == reflect.Slice && isList:
-		into.Set(reflect.MakeSlice(into.Type(), len(list), len(list)))
-		for i, element := range list {
-			b.At("[%d]", i).decode(element, into.Index(i))
-		}
+		b.decodeSlice(list, target)
 	default:
-		// All other input goes through encoding/json, which stores a scalar of the right type and rejects everything else.
-		if err := decodeViaJSON(input, into); err != nil {
-			b.Refuse("", "%s has the wrong type; write %s", describeInput(input), describeType(into.Type()))
-			b.MayHideAccessCheck = b.MayHideAccessCheck || isList || isMapping
+		// The input is a scalar, or has the wrong type. encoding/json stores a scalar of the right type, and rejects everything else.
+		if err := decodeViaJSON(input, target); err != nil {
+			b.Refuse("", "%s has the wrong type; write %s", describeInput(input), describeType(target.Type()))
+			b.noteRejectedInput(input)
 		}
 	}
 }
 
-// decodeViaJSON stores input in into, by encoding it as JSON and decoding that again.
-func decodeViaJSON(input any, into reflect.Value) error {
-	text, _ := json.Marshal(input) // it was read from JSON
-	return json.Unmarshal(text, into.Addr().Interface())
+// noteRejectedInput records whether rejected input could contain an access check. For example, a login that is indented too far ends up
+// as a mapping inside another field. Ignoring it would leave the routes public. A scalar cannot contain an access check.
+func (b *Block) noteRejectedInput(input any) {
+	switch input.(type) {
+	case []any, map[string]any:
+		b.MayHideAccessCheck = true
+	}
 }
 
-func (b *Block) decodeStruct(input map[string]any, into reflect.Value) {
-	fields := SpecFields(into.Type())
+func (b *Block) decodeMap(input map[string]any, target reflect.Value) {
+	target.Set(reflect.MakeMap(target.Type()))
+	for _, key := range slices.Sorted(maps.Keys(input)) {
+		value := reflect.New(target.Type().Elem()).Elem()
+		b.At("[%s]", keyInField(key)).decode(input[key], value)
+		typedKey := reflect.ValueOf(key).Convert(target.Type().Key()) // The map's keys may have a named string type.
+		target.SetMapIndex(typedKey, value)
+	}
+}
+
+func (b *Block) decodeSlice(input []any, target reflect.Value) {
+	target.Set(reflect.MakeSlice(target.Type(), len(input), len(input)))
+	for i, element := range input {
+		b.At("[%d]", i).decode(element, target.Index(i))
+	}
+}
+
+// decodeViaJSON stores input in target, by encoding it as JSON and decoding that again.
+func decodeViaJSON(input any, target reflect.Value) error {
+	text, _ := json.Marshal(input) // it was read from JSON
+	return json.Unmarshal(text, target.Addr().Interface())
+}
+
+func (b *Block) decodeStruct(input map[string]any, target reflect.Value) {
+	fields := SpecFields(target.Type())
 	names := make([]string, len(fields))
 	for i, f := range fields {
 		names[i] = f.Name
 	}
 	b.RefuseUnknown(input, names)
 	for _, f := range fields {
-		value, set := input[f.Name]
-		isMissing := !set || value == ""
+		value, present := input[f.Name]
 		switch {
-		case f.Required && isMissing:
+		case f.Required && (!present || value == ""):
 			b.Refuse("."+f.Name, "the field is required; write %s", describeType(f.Type))
-		case set:
-			b.At(".%s", f.Name).decode(value, into.FieldByIndex(f.index))
+		case present:
+			b.At(".%s", f.Name).decode(value, target.FieldByIndex(f.index))
 			b.checkEnum(f, value)
-		case f.Default != "" && f.Type.Kind() == reflect.String:
-			into.FieldByIndex(f.index).SetString(f.Default)
 		case f.Default != "":
-			value, _ = ParseJSON([]byte(f.Default)) // an invalid default yields nil, which decode reports
-			b.At(".%s", f.Name).decode(value, into.FieldByIndex(f.index))
+			b.applyDefault(f, target.FieldByIndex(f.index))
 		}
 	}
 }
 
+func (b *Block) applyDefault(f SpecField, target reflect.Value) {
+	if f.Type.Kind() == reflect.String {
+		target.SetString(f.Default)
+		return
+	}
+	value, _ := ParseJSON([]byte(f.Default)) // an invalid default yields nil, which decode reports
+	b.At(".%s", f.Name).decode(value, target)
+}
+
+// checkEnum refuses a string, or each string of a list, that is not among the field's allowed values.
 func (b *Block) checkEnum(f SpecField, input any) {
+	if len(f.Enum) == 0 {
+		return
+	}
 	values, isList := input.([]any)
 	if !isList {
 		values = []any{input}
 	}
 	for _, value := range values {
-		if text, isString := value.(string); isString && len(f.Enum) > 0 && !slices.Contains(f.Enum, text) {
+		if text, isString := value.(string); isString && !slices.Contains(f.Enum, text) {
 			b.Refuse("."+f.Name, "%s is not known; write one of %s", problem.Quote(text), strings.Join(f.Enum, ", "))
 		}
 	}
@@ -147,25 +179,31 @@ func (b *Block) RefuseUnknown(input map[string]any, names []string) {
 		if slices.Contains(names, key) {
 			continue
 		}
-		b.MayHideAccessCheck = true
-		advice := "write one of " + strings.Join(names, ", ")
-		bestDistance := 3 // suggest only names that are at most two edits away
-		// Compare only the start of a long key, to bound the work.
-		const maxComparedBytes = 64
-		keyStart := strings.ToLower(key[:min(len(key), maxComparedBytes)])
-		for _, name := range names {
-			if d := spelling.Distance(keyStart, strings.ToLower(name)); d < bestDistance {
-				advice = fmt.Sprintf("did you mean %q?", name)
-				bestDistance = d
-			}
-		}
-		b.Refuse("."+keyInField(key), "the field is unknown; %s", advice)
+		b.MayHideAccessCheck = true // The key may be the misspelled name of an access check.
+		b.Refuse("."+keyInField(key), "the field is unknown; %s", adviceForUnknownKey(key, names))
 	}
+}
+
+// adviceForUnknownKey suggests the name that is most similar to the key. If no name is similar, it lists them all.
+func adviceForUnknownKey(key string, names []string) string {
+	const maxEdits = 2
+	const maxComparedBytes = 64 // bounds the work for a long key
+	keyStart := strings.ToLower(key[:min(len(key), maxComparedBytes)])
+	advice := "write one of " + strings.Join(names, ", ")
+	fewestEdits := maxEdits + 1
+	for _, name := range names {
+		if edits := spelling.Distance(keyStart, strings.ToLower(name)); edits < fewestEdits {
+			advice = fmt.Sprintf("did you mean %q?", name)
+			fewestEdits = edits
+		}
+	}
+	return advice
 }
 
 // keyInField formats a map key for use in a field path. It quotes keys that are long or contain special characters.
 func keyInField(key string) string {
-	if tokenPattern.MatchString(key) && len(key) <= 64 {
+	const maxUnquotedBytes = 64
+	if tokenPattern.MatchString(key) && len(key) <= maxUnquotedBytes {
 		return key
 	}
 	return problem.Quote(key)

@@ -11,12 +11,15 @@ import (
 )
 
 // Env is the context in which a filter is resolved, which means that the Secrets, Services and other objects that it names
-// are looked up. Claim is the parsed Ingress or route object, Path is one of its paths, and Route is the proxy route being built
-// for that path. While a filter of an EdgePolicy is resolved, Claim represents the policy, and Path and Route are nil.
+// are looked up. For example, the filter for basic authentication calls Secret to get its passwords. If it cannot parse them, it
+// returns the result of Refuse, and its paths fail closed.
+//
+// The filter of an Ingress or route object is resolved for each path. The filter of an EdgePolicy is resolved once for all its routes,
+// so Path and Route are nil then.
 type Env struct {
 	World
-	Claim *claim.Claim
-	Path  *claim.Path
+	Claim *claim.Claim // the parsed Ingress, route object or EdgePolicy
+	Path  *claim.Path  // the path of that object for which Route is being built
 	// Route has the backend's settings and the filters that were resolved so far. A filter may change the route's Profile
 	// (its buffer, protocol and TLS settings), but a new profile requires a reload of nginx.
 	Route *model.Route
@@ -61,16 +64,18 @@ type World interface {
 	OptionalConfigMap(claim.Ref, claim.Setting) (*snapshot.ConfigMap, error)
 	// Backend returns the upstream of a port of a Service.
 	Backend(claim.Callee) (model.UpstreamID, error)
-	// FirstPort returns the upstream of a Service's first TCP port, or "" with a warning. protected is set if the Service,
-	// or the target of its ExternalName, is the backend of this path or of a path with access control.
+	// FirstPort returns the upstream of a Service's first TCP port. If there is none, it reports a warning and returns "".
+	// protected means that requests which the gateway has denied must not reach the Service, not even to fetch an error page. That is
+	// the case if the Service, or the target of its ExternalName, is the backend of this path or of a path with access control.
 	FirstPort(snapshot.Key, claim.Setting) (id model.UpstreamID, protected bool)
-	// Remote finds the upstream behind a URL. It returns its problems unreported, so that the caller can add to them first.
+	// Remote finds the upstream behind a URL, such as auth-url. If this gateway itself serves the URL, the result tells the proxy to
+	// call that route internally. The problems are not reported yet, so that the caller can add to their messages.
 	Remote(*claim.URL, claim.Setting) (model.Remote, []problem.Problem, error)
-	// Server is like Remote, but connects as an ordinary client would: it uses TLS even if the server is this gateway.
+	// Server finds the upstream that an ordinary client would reach with a URL. It uses TLS even if this gateway serves the URL.
 	// Any problem other than a warning means that the server cannot be used. The caller reports the problems.
 	Server(*claim.URL, claim.Setting) (model.UpstreamID, []problem.Problem)
-	// OwnListener returns an upstream that leads to the HTTPS listener of this edge host, for an https URL on one of the gateway's ports
-	// whose host does not exist in DNS. It returns "" for any other URL.
+	// OwnListener is for a URL such as https://login.shop.test, whose hostname does not exist in DNS and whose port is one of the
+	// gateway's. It returns an upstream that leads to the HTTPS listener of this edge host. For any other URL, it returns "".
 	OwnListener(*claim.URL) model.UpstreamID
 	// Provider returns the data that the daemon has fetched from an identity provider, or nil.
 	Provider(id string) *snapshot.Provider
@@ -78,7 +83,8 @@ type World interface {
 	// Plugin returns the named plugin, or nil if it is not installed on this host.
 	Plugin(name string) *snapshot.Plugin
 
-	// Share pushes a value to the proxy once for all routes. The name must begin with a prefix from Kind.Shared.
+	// Share sends a large value, such as a key set, to the proxy once, so that many routes can refer to it by name.
+	// The name must begin with a prefix that the filter declares in Kind.Shared.
 	// value is only called if no other route has shared that name yet.
 	Share(name string, value func() any)
 	// ShareClients pushes a list of client IPs to the proxy and returns its name. It returns "" for nil.
@@ -129,13 +135,13 @@ type memoized struct {
 	err   error
 }
 
-// Once returns the result of parse, and caches it for this version of the object. variant is the rest of the cache key:
-// a comparable value with everything else that the result depends on. parse must not use the Env.
+// Once returns the result of parse, and caches it for this version of the object. If the result also depends on something else, such as
+// the format in which a Secret is parsed, pass that as variant, which must be comparable. parse must not use the Env.
 func Once[T any](e *Env, object snapshot.Object, variant any, parse func() (T, error)) (T, error) {
-	key := memoKey{object, variant}
+	key := memoKey{object: object, variant: variant}
 	if _, known := e.Memo[key]; !known {
 		value, err := parse()
-		e.Memo[key] = memoized{value, err}
+		e.Memo[key] = memoized{value: value, err: err}
 	}
 	return e.Memo[key].value.(T), e.Memo[key].err
 }

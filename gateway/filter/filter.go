@@ -3,10 +3,12 @@
 // lists the filters, and docs/design/filters.md explains the design. Filters do no I/O.
 //
 // For example, a login that an EdgePolicy configures passes through these steps:
-//  1. Its Kind's Policy reader parses the policy's block into a Filter that names a Secret.
-//  2. Resolve looks the Secret up in the Env, which gives access to other objects and to the route.
-//  3. On each route, a Merger is combined with the filters of earlier policies, and a Fitter adapts itself to the route.
-//  4. The daemon pushes the Filter as JSON to the proxy, where the Kind's Lua Module runs it for each request.
+//  1. Kind.Policy parses the login's block of the policy into a Filter, which names a Secret.
+//  2. The filter's method Resolve looks up that Secret.
+//  3. On each route of the policy, MergeAfter combines the filter with the filters of earlier policies, and Fit adapts it to the route.
+//  4. The daemon sends ("pushes") the Filter as JSON to the proxy, where the Lua module Kind.Module runs it for each request.
+//
+// The methods of steps 2 and 3 are optional. A filter implements only the interfaces that it needs.
 package filter
 
 import (
@@ -41,9 +43,10 @@ type Resolver interface {
 	Resolve(*Env) (Filter, error)
 }
 
-// Fitter is a Filter of a policy that depends on its route, or changes it.
+// Fitter is a Filter of a policy that must be adapted to each route. For example, the cache filter enables caching in the route's nginx
+// settings, and omits itself on a route whose backend does not speak HTTP/1.
 type Fitter interface {
-	// Fit is like Resolve. It is called for each route, when Env.Route has all filters of its object and of its policies.
+	// Fit is called for each route, after Env.Route has received all its filters. Its results mean the same as those of Resolve.
 	Fit(*Env) (Filter, error)
 }
 
@@ -65,45 +68,46 @@ type Hasher interface {
 	HashesPasswords() bool
 }
 
-// Access says whether a kind of filter is a "check", which can deny a client access (docs/design/protection.md).
+// Access says whether a kind of filter is an access check, which can deny a client access (docs/design/protection.md).
 type Access uint8
 
 // The zero value is the strictest, so that a forgotten field fails closed.
 const (
-	// Restricts marks a check. If one of its annotations is invalid and has no fallback to its default, the paths fail closed.
+	// Restricts marks an access check. If one of its annotations is invalid and has no fallback to its default, the paths fail closed.
 	Restricts Access = iota
-	// MayRestrict marks a check whose annotations restrict access only with certain values. For such values,
-	// Kind.Ingress must itself add to Claim.AccessFingerprint, the fingerprint of the object's access control.
+	// MayRestrict marks a filter that is an access check only with certain values, such as an nginx snippet that contains "deny".
+	// The filter must then add those values to Claim.AccessFingerprint, so that headgate notices when an edit changes who has access.
 	MayRestrict
-	// Open marks a filter that is not a check.
+	// Open marks a filter that is not an access check.
 	Open
 )
 
 // Kind describes one type of Filter.
 type Kind struct {
-	// Zero is the zero value of the type.
+	// Zero is an empty value of the filter's struct, which identifies its Go type.
 	Zero   Filter
 	Access Access
-	// AdmitsAll marks a check that does not identify clients, such as a rate limit. It cannot substitute for another check.
+	// AdmitsAll marks an access check that every client can pass, such as a rate limit. It cannot substitute for a check such as a login.
 	AdmitsAll bool
 
-	// Module is the Lua module that runs the filter, relative to lua/headgate/filter. It is "" for a filter that is never pushed,
-	// because its Fit returns nil.
+	// Module is the Lua module that runs the filter, relative to lua/headgate/filter. It is "" for a filter that only changes the
+	// route's nginx settings, such as compression.
 	Module string
-	// Skippable allows the proxy to skip this filter when it calls an authentication server that is itself behind this gateway.
+	// Skippable matters if an authentication server is itself behind this gateway. The proxy's calls to that server then go through
+	// the server's route, and may skip this filter there.
 	Skippable bool
-	// Ignored are the pushed fields of a check that do not change who is admitted.
+	// Ignored lists the JSON fields of an access check that do not affect who is admitted.
 	Ignored []string
 
 	// Annotations declares the filter's Ingress annotations. After they are parsed, Ingress is called to add the filter
 	// if they enable it. Both may be nil.
 	Annotations []annotations.Annotation
 	Ingress     func(*Ingress)
-	// Proofs document the compatibility of these annotations with ingress-nginx.
+	// Proofs documents the compatibility of these annotations with ingress-nginx.
 	Proofs []Proof
-	// GatewayAPI is the zero value if Gateway API has no such filter.
+	// GatewayAPI parses the filter from a rule of a Gateway API route. It is unset if Gateway API has no such filter.
 	GatewayAPI RuleReader
-	// Policy is the zero value if the filter has no block in an EdgePolicy. The block is a check unless Access is Open.
+	// Policy parses the filter's block of an EdgePolicy, such as spec.cache. It is unset if there is no such block.
 	Policy BlockReader
 
 	// Shared describes the large values, such as key sets, that the filter pushes once for all routes with Env.Share.
@@ -119,16 +123,19 @@ func (k *Kind) Name() string { return k.Zero.Kind() }
 type Shared struct {
 	// Prefix begins the names of the values. The rest is a hash of the content.
 	Prefix string
-	Zero   Describer
-	// ShowName is set if no secret can be guessed from that hash.
+	Zero   Describer // an empty value, which identifies the Go type
+	// ShowName allows showing the names to users. Leave it unset if the hash would help to guess a secret in the content.
 	ShowName bool
 }
 
-// Proof says how some annotations differ from those of ingress-nginx, and which test covers them. Names holds space-separated
-// patterns for annotation names, such as "limit-rate*". The first Proof that matches an annotation applies to it.
-type Proof struct{ Names, Test, Difference string }
+// Proof says how some annotations differ from those of ingress-nginx. The first entry that matches an annotation applies to it.
+type Proof struct {
+	Names      string // space-separated patterns for annotation names, such as "limit-rate*"
+	Test       string // the test that covers the annotations
+	Difference string // "" if they behave the same
+}
 
-// Common values of Proof.Difference.
+// Common values of the field Difference.
 const (
 	SecretMustBeInOwnNamespace = "The Secret must be in the namespace of the Ingress."
 	EmptyValueFailsClosed      = "An empty value closes the paths."
@@ -153,5 +160,6 @@ func Size(f Filter) int {
 	return size
 }
 
-// URLBytes bounds the host of a URL, which is pushed twice: by itself, and in the name of its upstream.
+// URLBytes is an upper bound for the bytes that resolving a URL adds to a filter. The URL's hostname is added twice: by itself, and in
+// the name of its upstream.
 const URLBytes = 512

@@ -22,7 +22,7 @@ const (
 
 // fromIngress makes the Ingress's hosts request client certificates in the TLS handshake, if auth-tls-secret is set.
 func fromIngress(in *filter.Ingress) {
-	if _, set := in.RawAnnotation(secretAnnotation); !set { // Written also finds an annotation whose value is invalid
+	if _, present := in.RawAnnotation(secretAnnotation); !present { // An annotation with an invalid value counts as present.
 		return
 	}
 	config := annotations.Get[claim.ClientCertificates](in.Values) // the settings that the Parse functions below have filled in
@@ -30,20 +30,25 @@ func fromIngress(in *filter.Ingress) {
 	config.Depth = max(config.Depth, 1)
 	verificationOff := config.Verify == model.VerifyNothing
 	_, hasMatchCN := in.RawAnnotation(matchCNAnnotation)
-	cannotMatchSubject := config.Subject == "" || verificationOff
-	if hasMatchCN && cannotMatchSubject {
-		// auth-tls-match-cn is invalid or cannot match, so it is unknown who should be admitted. Require a certificate, but
-		// name no CA. No client can then be verified, so the paths of other Ingresses on this hostname fail closed too.
+	hasValidSubjectPattern := config.Subject != ""
+	if hasMatchCN && (!hasValidSubjectPattern || verificationOff) {
+		// The user wants to admit only certain subjects, but that check cannot work. Fail closed: require a certificate, and name no CA,
+		// so that no client can be verified. Client certificates apply to the whole host, so this also covers its other Ingresses.
 		config = claim.ClientCertificates{Verify: model.VerifyAlways}
 	} else if verificationOff {
 		return
 	}
 	in.Listener.ClientCertificates = &config
-	// After an invalid edit, headgate keeps serving the last good version of the Ingress, but only if both versions have the same
-	// fingerprint of their access rules. Add these settings to that fingerprint, so that a more permissive version cannot stay in use.
+	// Suppose that an edit changes "optional" to "on", but also has a mistake elsewhere. The last good version of the Ingress would
+	// admit too many clients. It stays in use only if its fingerprint equals that of the new version, so these settings are part of it.
 	in.AccessFingerprint += fmt.Sprint(config.Verify, config.Depth)
-	// The real filter is built later, for the whole hostname. Estimate its memory in the proxy from a sample with all fields set.
-	in.Filters.Bytes += filter.Size(Filter{
+	in.Filters.Bytes += estimatedFilterBytes(&config)
+}
+
+// estimatedFilterBytes returns how much memory the filter may take in the proxy. The real filter is only built later, together with the
+// host, so this measures a sample in which every field has a value.
+func estimatedFilterBytes(config *settings) int {
+	return filter.Size(Filter{
 		Authority: filter.Hash(nil), Verify: config.Verify, Subjects: []string{config.Subject}, ErrorPage: config.ErrorPage,
 		Pass: true, Cleartext: true,
 	})
@@ -51,13 +56,8 @@ func fromIngress(in *filter.Ingress) {
 
 type settings = claim.ClientCertificates
 
-// declareAnnotations declares the annotations for client certificates (mutual TLS). They form a family, which means that they are all
-// parsed into one settings value. Besides its documentation, each entry may have:
-//   - Risk: the annotation's level in ingress-nginx's annotations-risk-level.
-//   - DefaultIfInvalid: an invalid value only causes a warning, and the default applies.
-//   - NoEffectReason: says why the annotation has no effect, given the other annotations.
-//   - LeavesCheckIncomplete: the annotation asks for a check that cannot work. The Ingress's paths then fail closed.
-//   - CheckConflict: makes the annotation invalid if it contradicts another annotation.
+// declareAnnotations declares the annotations for client certificates (mutual TLS), which are all parsed into one settings value.
+// Risk is an annotation's level in ingress-nginx's annotations-risk-level.
 func declareAnnotations() []annotations.Annotation {
 	verifyModes := []string{"on", "optional", "optional_no_ca", "off"}
 	return annotations.Family(settings{}, []annotations.Of[settings]{{
@@ -92,8 +92,10 @@ func declareAnnotations() []annotations.Annotation {
 			`As in ingress-nginx it is not anchored: "CN=pay" also admits "CN=payroll".`,
 		Values:  fmt.Sprintf(`a regular expression that contains "CN=", at most %d bytes`, annotations.MaxMatchBytes),
 		Default: "any subject", Example: "^CN=pay$", Risk: annotations.High, Scope: annotations.Host,
-		NoEffectReason: missingCAReason, Incomplete: func(v *settings) bool { return missingCAReason(v) != "" },
-		Parse: annotations.CheckedText(checkSubjectPattern, func(v *settings, pattern string) { v.Subject = pattern }),
+		NoEffectReason: missingCAReason,
+		// Without a CA, the subject cannot be checked, so the paths fail closed.
+		Incomplete: func(v *settings) bool { return missingCAReason(v) != "" },
+		Parse:      annotations.CheckedText(checkSubjectPattern, func(v *settings, pattern string) { v.Subject = pattern }),
 		CheckConflict: func(v *settings) error {
 			if v.Secret.Name != "" && v.Verify == model.VerifyNothing {
 				return errors.New(

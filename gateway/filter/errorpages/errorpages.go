@@ -1,5 +1,8 @@
-// Package errorpages is the filter for custom error pages. A page comes from an EdgePolicy or from another Service. That Service also
-// receives the requests for a backend that has no endpoints.
+// Package errorpages is the filter for custom error pages. A page comes from an EdgePolicy or from another Service.
+//
+// For example, an Ingress has the annotations custom-http-errors: "404" and default-backend: sorry. The Service sorry then has two jobs.
+// It serves the page for each 404. It is also the fallback backend, which gets all requests while the real backend has no endpoints.
+// Without default-backend, the pages come from the administrator's errorBackend, which is never a fallback backend.
 package errorpages
 
 import (
@@ -44,7 +47,7 @@ type Filter struct {
 	Upstream model.UpstreamID `json:"upstream,omitzero" show:"plain"`
 	// IsFallbackBackend makes Upstream also serve the route's requests while the route's backend has no endpoints.
 	IsFallbackBackend bool `json:"standby"`
-	// BackendMissing is set if Upstream is the route's backend only because the real one does not exist.
+	// BackendMissing is set if the path's own Service does not exist, so that Upstream has taken its place as the route's backend.
 	BackendMissing bool `json:"missing"`
 	// UpstreamIsProtected is set if Upstream is the application itself, or another Service with access control.
 	// Requests that the gateway has denied must then not be sent to it for an error page.
@@ -59,44 +62,49 @@ type Filter struct {
 
 func (Filter) Kind() string { return "error_pages" }
 
-// Optional lets the route be served without this filter until nginx has been reloaded for it.
+// Optional reports that the route may be served without its error pages. A new list of statuses needs a reload of nginx, and the route
+// should not have to wait for that.
 func (Filter) Optional() bool { return true }
 
 // Resolve finds the Service for the pages, and enables error pages in the route's profile (its set of nginx settings). It returns nil
 // if the route needs no filter. It never fails: if that Service is missing, the path is still served.
 func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 	route := env.Route
-	service := snapshot.Key{Namespace: env.Claim.Meta.Namespace, Name: f.Service}
-	if route.RespondsItself() { // The route only redirects, and has no backend.
+	if route.RespondsItself() { // For example, the route only redirects, and has no backend.
 		return nil, nil
 	}
-	// Prefer the Service from default-backend. FirstPort returns the upstream of its first port, and whether it has access control.
 	if f.Service != "" {
-		f.Upstream, f.UpstreamIsProtected = env.FirstPort(service, f.Setting)
+		defaultBackend := snapshot.Key{Namespace: env.Claim.Meta.Namespace, Name: f.Service}
+		f.Upstream, f.UpstreamIsProtected = resolvePageService(env, defaultBackend, f.Setting)
 	}
-	f.IsFallbackBackend = f.Upstream != ""
+	hasDefaultBackend := f.Upstream != ""
+	f.IsFallbackBackend = hasDefaultBackend
 	f.BackendMissing = env.UsesErrorBackend
-	if !f.IsFallbackBackend && f.Statuses == "" {
-		return nil, nil
+	if !hasDefaultBackend {
+		if f.Statuses == "" {
+			return nil, nil
+		}
+		if env.ErrorBackend.Name != "" {
+			f.Upstream, f.UpstreamIsProtected = resolvePageService(env, env.ErrorBackend, env.Claim.Object.Setting(statusesAnnotation))
+		}
 	}
-	// Otherwise use the administrator's errorBackend, which serves only error pages.
-	if !f.IsFallbackBackend && env.ErrorBackend.Name != "" {
-		service = env.ErrorBackend
-		f.Upstream, f.UpstreamIsProtected = env.FirstPort(service, env.Claim.Object.Setting(statusesAnnotation))
-	}
-	// The pages may also come from the route's own Service, which denied requests must not reach either.
-	ownService := snapshot.Key{Namespace: route.Source.Namespace, Name: route.Source.Service}
-	if f.Upstream != "" && service == ownService {
-		f.UpstreamIsProtected = true
-	}
-	// InterceptErrors makes nginx replace the backend's errors too.
 	route.Profile.ErrorPages = f.Statuses
-	route.Profile.InterceptErrors = f.Statuses != "" && !f.GatewayErrorsOnly
+	route.Profile.InterceptErrors = f.Statuses != "" && !f.GatewayErrorsOnly // makes nginx replace the backend's errors too
 	return f, nil
 }
 
-// Describe lists the settings for display to users. Add takes a name, a value and the default value. Derived adds a value that
-// headgate has computed, which is shown only when it changes. Either picks its first text if the condition is true.
+// resolvePageService returns the upstream of the Service for the pages, or "" if it cannot be used. The Service is protected if it has
+// access control anywhere, or if it is the route's own Service.
+func resolvePageService(env *filter.Env, service snapshot.Key, setting claim.Setting) (upstream model.UpstreamID, protected bool) {
+	upstream, protected = env.FirstPort(service, setting)
+	ownService := snapshot.Key{Namespace: env.Route.Source.Namespace, Name: env.Route.Source.Service}
+	if upstream != "" && service == ownService {
+		protected = true
+	}
+	return upstream, protected
+}
+
+// Describe lists the settings for display to users. Add takes a name, a value and the default value.
 func (f Filter) Describe() filter.Settings {
 	return filter.Settings{}.
 		Add(statusesAnnotation, string(f.Statuses), "").

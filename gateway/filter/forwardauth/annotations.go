@@ -45,12 +45,13 @@ func Proofs() []filter.Proof {
 // It returns nil if neither applies. If globalAuth applies but is invalid, the Ingress fails closed.
 func FromIngress(in *filter.Ingress) *Server {
 	server := ServerOf(in.Values)
-	setting := in.Setting(authURLName)
+	urlSetting := in.Setting(authURLName)
 	optedOut := annotations.Get[settings](in.Values).NoGlobal
 	if server == nil && in.GlobalAuth != nil && !optedOut {
 		server = ServerOf(in.GlobalAuth)
-		setting = claim.Setting{Title: "setting globalAuth.url"}
-		in.AccessFingerprint += " global" // extend the fingerprint of the Ingress's access checks
+		urlSetting = claim.Setting{Title: "setting globalAuth.url"}
+		// The fingerprint tells headgate whether an edit changes who has access. Opting into or out of globalAuth is such a change.
+		in.AccessFingerprint += " global"
 		if server == nil {
 			in.FailClosedReason = cmp.Or(in.FailClosedReason, "the setting globalAuth is invalid") // this reason makes the paths return 503
 		}
@@ -59,7 +60,7 @@ func FromIngress(in *filter.Ingress) *Server {
 		return nil
 	}
 	// Record where the values were written, for later error messages.
-	server.URLSetting = setting
+	server.URLSetting = urlSetting
 	server.HeadersSetting = in.Setting("auth-proxy-set-headers")
 	// Account for the memory that the URL and the ConfigMap with headers take in the proxy.
 	in.Filters.Bytes += filter.URLBytes
@@ -80,11 +81,13 @@ func ServerOf(v *annotations.Values) *Server {
 	server.Target = server.URL.Target
 	server.SignIn = withReturnAddress(server.SignIn, parsed.RedirectParam) // adds the URL that the client asked for, as in "?rd=..."
 	if parsed.RequestRedirect != "" {
-		server.Headers = append([][2]string{{"X-Auth-Request-Redirect", string(parsed.RequestRedirect)}}, server.Headers...)
+		// Later headers override earlier ones, so put this header first. auth-snippet can then replace it.
+		redirectHeader := headerPair{"X-Auth-Request-Redirect", string(parsed.RequestRedirect)}
+		server.Headers = append([]headerPair{redirectHeader}, server.Headers...)
 	}
-	// Keepalive holds the number of idle connections, the requests per connection and the idle timeout. Any zero disables it.
+	// If any of the three auth-keepalive limits is 0, no connection can be reused.
 	if slices.Contains(server.Keepalive[:], 0) {
-		server.Keepalive = [3]int64{}
+		server.Keepalive = keepaliveLimits{}
 	}
 	if server.Cache.Key == "" {
 		server.Cache = Cache{}
@@ -100,7 +103,7 @@ func Annotations() []annotations.Annotation {
 	const maxIdleConnections = 1024
 	const maxRequests = 1_000_000
 	methods := []string{"GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"}
-	dependent := []annotations.Of[settings]{{
+	needingAuthURL := []annotations.Of[settings]{{
 		Name: "auth-method", Doc: "The method of the request to auth-url.",
 		Values: annotations.WordValues(methods), Default: "GET", Example: "POST", Risk: annotations.Low,
 		Parse: annotations.Word(methods, func(v *settings, word string) { v.Method = word }),
@@ -146,7 +149,7 @@ func Annotations() []annotations.Annotation {
 			"because the server might admit more clients without it.",
 		Values: "proxy_set_header and auth_request_set directives", Default: "none",
 		Example: "proxy_set_header X-Forwarded-Method $request_method;", Risk: annotations.Critical,
-		Parse: annotations.ParsedBy(parseSnippet, func(v *settings, headers [][2]string) { v.Headers = headers }),
+		Parse: annotations.ParsedBy(parseSnippet, func(v *settings, headers []headerPair) { v.Headers = headers }),
 	}, {
 		Name:   "auth-always-set-cookie",
 		Doc:    "Passes the cookies that auth-url sets to the client with every response, not only with successes and redirects.",
@@ -184,13 +187,13 @@ func Annotations() []annotations.Annotation {
 		Doc:    "How long answers of auth-url are cached with auth-cache-key, by status. A time without a status is for 200.",
 		Values: `statuses or "any", then a time with its unit; several of these with commas between them`, Default: defaultCacheTimes,
 		Example: "200 202 10m, 401 30s", Risk: annotations.Medium,
-		Parse: annotations.ParsedBy(parseCacheTimes, func(v *settings, times [][2]int64) { v.Cache.Times = times }),
+		Parse: annotations.ParsedBy(parseCacheTimes, func(v *settings, times []statusAndTTL) { v.Cache.Times = times }),
 	}}
-	for i := range dependent {
-		dependent[i].Needs = authURLName // each of them is ignored without auth-url
+	for i := range needingAuthURL {
+		needingAuthURL[i].Needs = authURLName // each of them is ignored without auth-url
 	}
 	defaults := settings{Server: defaultServer(), RedirectParam: defaultRedirectParam}
-	independent := []annotations.Of[settings]{{
+	standalone := []annotations.Of[settings]{{
 		Name: authURLName,
 		Doc: "Asks this server about each request, with the client's headers and without the body. 2xx admits the request, " +
 			"401 and 403 go to the client, " +
@@ -203,5 +206,5 @@ func Annotations() []annotations.Annotation {
 		Values: annotations.BooleanValues, Default: "true", Example: "false", Risk: annotations.Low, DefaultIfInvalid: true,
 		Parse: annotations.Boolean(func(v *settings, on bool) { v.NoGlobal = !on }),
 	}}
-	return annotations.Family(defaults, append(dependent, independent...))
+	return annotations.Family(defaults, append(needingAuthURL, standalone...))
 }

@@ -22,18 +22,19 @@ const maxTimeout = time.Minute
 //
 // The struct is sent to the proxy's Lua code as JSON. The tag `show` says how much of a field may be displayed to users.
 type Server struct {
-	// Upstream, Class, TLS, Host and Target are the resolved URL. Upstream is "" if the URL leads to a route of this gateway itself.
-	// Class then says in which Ingress class to look for that route.
-	Upstream  model.UpstreamID `json:"upstream,omitzero" show:"plain"`
-	Class     *model.ClassName `json:"class,omitzero" show:"plain"`
-	TLS       bool             `json:"tls"`
-	Host      string           `json:"host,omitzero" show:"plain"`
-	Target    model.Template   `json:"target" show:"url"`
-	Method    string           `json:"method" show:"plain"`
-	TimeoutMs int64            `json:"timeoutMs"`
+	// Upstream is the server's upstream. It is "" if a route of this gateway itself serves the URL.
+	Upstream model.UpstreamID `json:"upstream,omitzero" show:"plain"`
+	// Class says in which Ingress class to look for that route.
+	Class *model.ClassName `json:"class,omitzero" show:"plain"`
+	// For the URL https://auth.test/check?app=shop, TLS is true, Host is "auth.test" and Target is "/check?app=shop".
+	TLS       bool           `json:"tls"`
+	Host      string         `json:"host,omitzero" show:"plain"`
+	Target    model.Template `json:"target" show:"url"`
+	Method    string         `json:"method" show:"plain"`
+	TimeoutMs int64          `json:"timeoutMs"`
 	// Headers lists [name, template] pairs for the request to the server. A later pair overrides an earlier one with the same name,
 	// and an empty template removes the header.
-	Headers [][2]string `json:"headers" show:"headers"`
+	Headers []headerPair `json:"headers" show:"headers"`
 	// Copied lists the headers that are copied from the server's response to the backend request.
 	// The client's own headers of these names are removed.
 	Copied []string `json:"copied" show:"plain"`
@@ -46,10 +47,11 @@ type Server struct {
 	AlwaysSetCookie bool `json:"alwaysCookie"`
 	// Relays passes the server's responses with a status from 300 to 499 to the client unchanged. Only a policy can set it.
 	Relays bool `json:"relays,omitzero"`
-	// Keepalive is indexed by the constants below. The zero value keeps no connection.
-	Keepalive [3]int64 `json:"keepalive,omitzero"`
-	Cache     Cache    `json:"cache,omitzero"`
+	// Keepalive limits the reuse of connections to the server. The zero value keeps no connection.
+	Keepalive keepaliveLimits `json:"keepalive,omitzero"`
+	Cache     Cache           `json:"cache,omitzero"`
 
+	// The remaining fields are the input of Resolve, and are not sent to the proxy.
 	URL *claim.URL `json:"-"`
 	// HeadersFrom names a ConfigMap with more headers.
 	HeadersFrom claim.Ref `json:"-"`
@@ -57,7 +59,14 @@ type Server struct {
 	URLSetting, HeadersSetting claim.Setting `json:"-"`
 }
 
-// The indexes of Server.Keepalive.
+// These types are arrays, because the proxy reads them as JSON lists.
+type (
+	headerPair      = [2]string // the name and the template of the value
+	statusAndTTL    = [2]int64  // an HTTP status, and for how many milliseconds it is cached
+	keepaliveLimits = [3]int64
+)
+
+// The indexes of keepaliveLimits.
 const (
 	idleConnections = iota // per worker and endpoint
 	requestsPerConnection
@@ -70,12 +79,12 @@ type Cache struct {
 	// Scope is a hash of the Ingress, the path and the settings. Responses are never shared between scopes.
 	Scope string `json:"scope"`
 	// Times lists [status, TTL in milliseconds] pairs. The first match applies, and the status 0 matches any response.
-	Times [][2]int64 `json:"times"`
+	Times []statusAndTTL `json:"times"`
 }
 
 // defaultServer returns the settings that apply if only auth-url is set.
 func defaultServer() Server {
-	return Server{Method: "GET", Keepalive: [3]int64{idleConnections: 128, requestsPerConnection: 1000, idleTimeoutMs: 60_000}}
+	return Server{Method: "GET", Keepalive: keepaliveLimits{idleConnections: 128, requestsPerConnection: 1000, idleTimeoutMs: 60_000}}
 }
 
 // NewServer creates the Server for an EdgePolicy. It only fails if signIn is invalid. signIn may be "".
@@ -120,7 +129,7 @@ func (s Server) Resolve(env *filter.Env) (*Server, error) {
 		}
 	}
 	if s.Cache.Key != "" {
-		// Only an Ingress can set a cache key, so env.Path is not nil. Hash its name, the path's match conditions and all settings.
+		// Only an Ingress can set a cache key, so env.Path is not nil. Hash the Ingress's name, the path's match and all settings.
 		match := &env.Path.Match
 		s.Cache.Scope = filter.Hash(fmt.Appendf(nil, "%s %q %t %t %q %s",
 			env.Claim.Key(), match.Value, match.Exact, match.Regex, match.When, filter.Encode(s)))
@@ -129,20 +138,22 @@ func (s Server) Resolve(env *filter.Env) (*Server, error) {
 }
 
 // allHeaders returns the headers from the ConfigMap, followed by s.Headers, which therefore take precedence.
-func (s Server) allHeaders(env *filter.Env) ([][2]string, error) {
+func (s Server) allHeaders(env *filter.Env) ([]headerPair, error) {
 	configMap, err := env.ConfigMap(s.HeadersFrom, s.HeadersSetting)
 	if err != nil {
 		return nil, err
 	}
-	// filter.Once runs the function once per version of the ConfigMap and extra cache key. The result also depends on s.Headers, but a
-	// slice cannot be a key. The pointer s.URL is used instead, because it is replaced whenever s.Headers is parsed again.
-	headers, err := filter.Once(env, configMap, s.URL, func() (headers [][2]string, _ error) {
+	// Many paths share this result, so it is cached for each version of the ConfigMap. It also depends on s.Headers, but a slice cannot
+	// be part of a cache key. Parsing an Ingress creates both s.Headers and s.URL anew, so the pointer s.URL identifies s.Headers too.
+	ownHeadersIdentity := s.URL
+	headers, err := filter.Once(env, configMap, ownHeadersIdentity, func() ([]headerPair, error) {
+		var headers []headerPair
 		for _, name := range slices.Sorted(maps.Keys(configMap.Data)) {
 			header, err := model.ParseTemplateHeader(name, configMap.Data[name])
 			if err != nil {
 				return nil, err
 			}
-			headers = append(headers, [2]string{header.Name, string(header.Value)})
+			headers = append(headers, headerPair{header.Name, string(header.Value)})
 		}
 		return append(headers, s.Headers...), nil
 	})
@@ -152,17 +163,18 @@ func (s Server) allHeaders(env *filter.Env) ([][2]string, error) {
 	return headers, nil
 }
 
-// Describe lists the settings for display. Add takes a name, the value and the default. Derived adds a value that users do not set.
-// filter.Number formats a number, or returns its second argument for 0. filter.IfElse(condition, a, b) returns a if the condition is
-// true, and otherwise b.
+// Describe lists the settings for display. Add takes a name, the value and the default. filter.Number formats a number, or returns its
+// second argument for 0.
 func (s Server) Describe() filter.Settings {
 	var times []string
 	for _, t := range s.Cache.Times {
 		status, ttlMs := t[0], t[1]
 		times = append(times, filter.Number(status, "any")+" "+filter.Milliseconds(ttlMs))
 	}
+	scheme := filter.IfElse(s.TLS, "https://", "http://")
+	url := scheme + cmp.Or(s.Host, model.HostOfRequest) + string(s.Target)
 	return filter.Settings{}.
-		Add("auth-url", filter.IfElse(s.TLS, "https://", "http://")+cmp.Or(s.Host, model.HostOfRequest)+string(s.Target), "").
+		Add("auth-url", url, "").
 		Derived("upstream of auth-url", cmp.Or(string(s.Upstream), "this gateway")+s.describeClass()).
 		Derived("time-out of auth-url", filter.Milliseconds(s.TimeoutMs)).
 		Add("style of the server", filter.IfElse(s.Relays, "forward-auth", "auth-request"), "auth-request").
@@ -186,7 +198,7 @@ func (s *Server) describeClass() string {
 	switch {
 	case s.Class == nil:
 		return ""
-	case *s.Class == "":
+	case *s.Class == "": // stands for all classes that have no addresses of their own
 		return ", on the shared addresses"
 	}
 	return ", in class " + string(*s.Class)

@@ -1,5 +1,7 @@
 // Package limits implements the EdgePolicy block "limits": rate limits and quotas per client IP, per authenticated user
-// ("consumer"), or per value of an identity claim.
+// ("consumer"), or per value of an identity claim. For example, this limit gives each user on the free plan 1000 requests a day:
+//
+//	{requests: 1000, per: day, by: consumer, claims: {plan: [free]}}
 package limits
 
 import (
@@ -15,7 +17,7 @@ import (
 func Kind() filter.Kind {
 	return filter.Kind{
 		Zero:      Filter{},
-		Access:    filter.Restricts,
+		Access:    filter.Restricts, // a limit can reject requests, so it counts as an access check
 		AdmitsAll: true,             // a limit does not check who the client is, so it cannot replace another access check
 		Module:    "limits.handler", // the Lua module that runs the filter
 		Skippable: true,             // limits do not apply to the gateway's own calls to an authentication server
@@ -43,10 +45,10 @@ type Filter struct {
 	List []Limit `json:"list"`
 }
 
-// Limit is one entry of a policy.
+// Limit is the validated form of a Spec, which is sent to the proxy. The tag show:"plain" allows displaying a field to users.
 type Limit struct {
 	filter.Origin // its field Policy names the EdgePolicy
-	// Counters is the ID of this limit's counters. It is part of their keys on disk, so changing counterID would reset all quotas.
+	// Counters is a hash that identifies this limit's counters.
 	Counters   string            `json:"counters" show:"plain"`
 	Requests   int64             `json:"requests"`
 	Per        string            `json:"per" show:"plain"`
@@ -89,7 +91,7 @@ func readBlock(b *filter.Block, specs *[]Spec) {
 
 func readLimit(b *filter.Block, spec *Spec) Limit {
 	limit := Limit{
-		Origin: b.Origin, Requests: spec.Requests, Per: spec.Per, By: spec.By, Claims: claims.Read(b, ".claims", spec.Claims),
+		Origin: b.Origin, Requests: spec.Requests, Per: spec.Per, Claims: claims.Read(b, ".claims", spec.Claims),
 		IPv6Prefix: spec.IPv6Prefix,
 	}
 	limit.Group = spec.Scope == "group"
@@ -103,23 +105,30 @@ func readLimit(b *filter.Block, spec *Spec) Limit {
 	if spec.IPv6Prefix < shortestPrefix || spec.IPv6Prefix > ipv6Length {
 		b.Refuse(".ipv6Prefix", "%d is out of range; write from %d to %d", spec.IPv6Prefix, shortestPrefix, ipv6Length)
 	}
-	switch spec.By {
-	case byAddress: // valid as it is
-	case "consumer":
-		limit.By = byConsumer
-	case "ip", "IP", "client", "addresses": // valid claim names, but probably mistakes for "address"
-		b.Warn(".by", fmt.Sprintf("%q is taken for the name of a claim; to count the addresses of clients, write address", spec.By))
-	default:
-		if err := claims.CheckName(spec.By); err != nil {
-			b.Refuse(".by", "%v; or write address or consumer", err)
-		}
-	}
+	limit.By = readClientKey(b, spec.By)
 	limit.Counters = counterID(&limit)
 	return limit
 }
 
+// readClientKey validates the field "by", and returns byAddress or the name of the claim that identifies a client.
+func readClientKey(b *filter.Block, by string) string {
+	if by == byAddress {
+		return byAddress
+	}
+	if by == "consumer" {
+		return byConsumer
+	}
+	// These are valid claim names, but the user probably meant "address".
+	if slices.Contains([]string{"ip", "IP", "client", "addresses"}, by) {
+		b.Warn(".by", fmt.Sprintf("%q is taken for the name of a claim; to count the addresses of clients, write address", by))
+	} else if err := claims.CheckName(by); err != nil {
+		b.Refuse(".by", "%v; or write address or consumer", err)
+	}
+	return by
+}
+
 // counterID hashes the fields that determine what a limit counts. It omits the number of requests and the position in the list,
-// so that editing those does not reset the counts.
+// so that editing those does not reset the counts. Quotas are stored on disk under this ID, so a change to this function resets them all.
 func counterID(l *Limit) string {
 	ipv6Prefix := 0
 	if l.By == byAddress {
@@ -143,13 +152,14 @@ func (f Filter) MergeAfter(before []model.Filter) filter.Filter {
 }
 
 // Describe lists the limits for users, such as "limits[0] of shop/api" with the value "10 per second by address". Add takes a name, a
-// value and its default. Derived adds a computed value, which is only reported when it changes.
+// value and its default.
 func (f Filter) Describe() filter.Settings {
 	var settings filter.Settings
 	countByPolicy := map[string]int{}
 	for _, l := range f.List {
-		name := fmt.Sprintf("limits[%d]", countByPolicy[l.Policy])
+		indexInPolicy := countByPolicy[l.Policy] // f.List may hold the limits of several policies.
 		countByPolicy[l.Policy]++
+		name := fmt.Sprintf("limits[%d]", indexInPolicy)
 		text := fmt.Sprintf("%d per %s by %s", l.Requests, l.Per, l.By)
 		if len(l.Claims) > 0 {
 			text += " with " + l.Claims.String()

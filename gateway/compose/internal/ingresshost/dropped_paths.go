@@ -160,7 +160,8 @@ func (s *blockingPrefixSet) add(text string) {
 	}
 }
 
-// mayLoseRequestsTo reports whether a regex could take requests that one of the prefixes should block. For the prefix /adm, there are two ways:
+// mayLoseRequestsTo reports whether a regex could take requests that one of the prefixes should block.
+// For the prefix /adm, there are two ways:
 //   - The regex lies within the prefix, like /admin/.*.
 //   - The regex is broader than the prefix, and long enough to be tried first, like /a[a-z]+/list.
 func (s *blockingPrefixSet) mayLoseRequestsTo(literalPrefix string, regexLength int) bool {
