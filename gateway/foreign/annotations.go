@@ -80,19 +80,19 @@ func describeAnnotation(name, product string) string {
 // classify returns the finding for one annotation on an object of the given kind. It returns false if the annotation is unrelated to
 // access control, is turned off by its value, or is enforced by headgate.
 func (r *Reader) classify(kind, name, value string) (Finding, bool) {
-	// headgate has annotations of its own, under TypedPrefix, that replace common nginx snippets. They work only on Ingresses. On other
-	// kinds of objects, report such an annotation if it is meant to restrict access.
-	if strings.HasPrefix(name, snippet.TypedPrefix) && kind != "Ingress" &&
-		snippetRestrictsAccess(snippet.Ingress{Annotations: map[string]string{name: value}}) {
+	// The headgate.io annotations that replace common nginx snippets work only on Ingresses.
+	isMisplacedOwnAnnotation := strings.HasPrefix(name, snippet.TypedPrefix) && kind != "Ingress"
+	if isMisplacedOwnAnnotation && snippetRestrictsAccess(snippet.Ingress{Annotations: map[string]string{name: value}}) {
 		return Finding{Description: describeAnnotation(name, "for Ingresses only")}, true
 	}
 	for i := range r.products {
 		product := &r.products[i]
-		// The table of products lists ingress-nginx's annotations under their standard prefix, so translate a custom prefix.
+		// headgate implements ingress-nginx's annotations, possibly under a custom prefix. The product's lists have the standard prefix,
+		// so look up example.com/auth-url as nginx.ingress.kubernetes.io/auth-url.
 		canonicalName := name
 		shortName, hasOwnPrefix := strings.CutPrefix(name, r.prefix)
-		implemented := hasOwnPrefix && product.Name == snapshot.IngressNginx
-		if implemented {
+		isEnforcedOnIngresses := hasOwnPrefix && product.Name == snapshot.IngressNginx
+		if isEnforcedOnIngresses {
 			canonicalName = product.AnnotationPrefixes[0] + shortName
 		}
 		isSnippet := product.ListsAnnotation(product.Snippets, canonicalName)                // raw nginx configuration
@@ -101,7 +101,7 @@ func (r *Reader) classify(kind, name, value string) (Finding, bool) {
 		if !isSnippet && !limitsExposure && !restrictsAccess {
 			continue
 		}
-		enforced := implemented && kind == "Ingress"
+		enforced := isEnforcedOnIngresses && kind == "Ingress"
 		if enforced || allowsEveryone(name, value) {
 			return Finding{}, false
 		}
@@ -120,7 +120,7 @@ func (r *Reader) classify(kind, name, value string) (Finding, bool) {
 }
 
 // hasEnforcedEquivalent reports whether the Ingress has the same annotation and value under the prefix that headgate implements.
-// Helm charts that support several ingress controllers write such duplicates.
+// Helm charts that support several ingress controllers write such duplicates, for example the same allow-list for HAProxy and nginx.
 func (r *Reader) hasEnforcedEquivalent(name string, objectAnnotations map[string]string) bool {
 	_, shortName, _ := strings.Cut(name, "/")
 	// Products have different names for an IP allow-list. Compare with headgate's current name, or else with its older name.

@@ -31,22 +31,25 @@ type Objects struct {
 	unread []snapshot.Unread // the kinds that could not be listed, with the reason
 	// byKey may have two objects for a key, because Traefik 2 serves its kinds in two API groups.
 	byKey map[claim.Key][]*snapshot.ForeignPolicy
-	// byTraefikName maps a kind and a name such as "shop-auth" to the objects that Traefik knows by that name.
-	byTraefikName map[[2]string][]claim.Key
+	// byTraefikName may have several objects for a name, because both shop/api-auth and shop-api/auth become "shop-api-auth".
+	byTraefikName map[kindAndTraefikName][]claim.Key
 }
+
+// kindAndTraefikName identifies an object as Traefik does, which joins the namespace and the name with a hyphen.
+type kindAndTraefikName struct{ kind, name string }
 
 // NewObjects indexes the foreign objects of a snapshot.
 func NewObjects(s *snapshot.Snapshot) *Objects {
 	o := &Objects{
 		byKind: s.ForeignPolicies, unread: s.Unread,
-		byKey: map[claim.Key][]*snapshot.ForeignPolicy{}, byTraefikName: map[[2]string][]claim.Key{},
+		byKey: map[claim.Key][]*snapshot.ForeignPolicy{}, byTraefikName: map[kindAndTraefikName][]claim.Key{},
 	}
 	for _, kind := range slices.Sorted(maps.Keys(s.ForeignPolicies)) {
 		for _, p := range s.ForeignPolicies[kind] {
 			key := claim.Key{Kind: p.Kind, Key: p.Key}
 			o.byKey[key] = append(o.byKey[key], p)
 			if p.Kind == snapshot.KindMiddleware || p.Kind == snapshot.KindTLSOption {
-				name := [2]string{p.Kind, traefikName(p.Key)}
+				name := kindAndTraefikName{p.Kind, traefikName(p.Key)}
 				o.byTraefikName[name] = append(o.byTraefikName[name], key)
 			}
 		}
@@ -114,8 +117,9 @@ func (o *Objects) Update(s *snapshot.Snapshot) (next *Objects, changed bool) {
 
 // Fingerprint returns the fingerprint of an object such as "Middleware/shop/auth", or Unchecked if the object does not exist.
 //
-// The fingerprint of a middleware chain is a dot-separated list with one hash for the chain and one for each member. That lets Verify
-// reject a changed member but accept a deleted member. Members are deleted when the old product is uninstalled.
+// A Traefik Middleware can be a chain of other Middlewares. Its fingerprint then has one hash for the chain and one for each member, as
+// in "h0.h1.h2". Verify only requires every current hash to be in that list. So it rejects a changed member, but accepts a deleted one,
+// which is what happens when the old product is uninstalled.
 func (o *Objects) Fingerprint(object string) string {
 	parts := o.fingerprintParts(claim.ParseTarget(object).Object)
 	if len(parts) == 0 {
@@ -143,7 +147,7 @@ func (o *Objects) fingerprintParts(object claim.Key) []string {
 		return hashesOf(o.rulesOfIngressRoute(object))
 	}
 	var parts []string
-	// Walk the chain breadth-first. Go one member past the limit, so that verifyObject can see that the chain is too long.
+	// Walk the chain breadth-first. Go one member past the limit, so that whyNotConfirmed can see that the chain is too long.
 	queue := []claim.Key{object} // index 0 is the object itself, and its members start at index 1
 	for i := 0; i < len(queue) && i <= maxChainMembers+1; i++ {
 		for _, p := range o.byKey[queue[i]] {
@@ -161,7 +165,7 @@ func (o *Objects) fingerprintParts(object claim.Key) []string {
 func (o *Objects) traefikObjectsNamed(kind string, ref snapshot.Key, namespace string) []claim.Key {
 	// A reference such as "shop-auth@kubernetescrd" contains the namespace in its name.
 	if name, found := strings.CutSuffix(ref.Name, traefikCRDSuffix); found {
-		if objects := o.byTraefikName[[2]string{kind, normalizeForTraefik(name)}]; len(objects) > 0 {
+		if objects := o.byTraefikName[kindAndTraefikName{kind, normalizeForTraefik(name)}]; len(objects) > 0 {
 			return objects
 		}
 	}
@@ -202,8 +206,10 @@ func (o *Objects) verifyObject(replaced claim.Replaced) string {
 	confirmed := strings.Split(replaced.Fingerprint, ".")
 	isUnconfirmed := func(part string) bool { return !slices.Contains(confirmed, part) }
 	memberCount := len(parts) - 1 // the first part is the hash of the chain itself
+	// The parts of an IngressRoute stand for its routes, whose number is not limited.
+	isChainTooLong := memberCount > maxChainMembers && replaced.Object.Kind != snapshot.KindIngressRoute
 	switch {
-	case memberCount > maxChainMembers && replaced.Object.Kind != snapshot.KindIngressRoute:
+	case isChainTooLong:
 		return fmt.Sprintf("%s has more than %d members; write fingerprint: %s for it in headgate.yaml", name, maxChainMembers, Unchecked)
 	case replaced.Fingerprint == "":
 		return fmt.Sprintf("the replacement of %s is not confirmed; write fingerprint: %s for it in headgate.yaml",

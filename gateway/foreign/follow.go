@@ -38,17 +38,17 @@ type Edits struct {
 	// Problems holds warnings about objects of the old gateway that headgate does not serve.
 	Problems []problem.Problem
 
-	// outdated maps each copy whose original has changed to a placeholder policy reference, which makes the copy fail closed.
+	// outdated maps each copy whose original has changed to the reference that makes it fail closed; see FailClosedRefs.
 	outdated map[claim.Key]claim.PolicyRef
-	// unserved lists, by namespace, the access checks of the old gateway that no copy enforces.
+	// unserved lists, by namespace, the access rules of the old gateway that no copy enforces.
 	unserved map[string][]unservedCheck
 	// copies maps each copy to its first original, from which its routing rules were converted.
 	copies map[claim.Key]claim.Key
 }
 
-// unservedCheck is an access check of the old gateway that headgate does not enforce.
+// unservedCheck is an access rule of the old gateway that may reject clients, and that headgate does not enforce.
 type unservedCheck struct {
-	object claim.Key // the object that has the check
+	object claim.Key // the object that has the rule
 	hosts  []string  // empty for all hosts
 	why    string
 }
@@ -58,11 +58,12 @@ func (e Edits) HasSameEffect(other Edits) bool {
 	if !maps.Equal(e.outdated, other.outdated) || !reflect.DeepEqual(e.unserved, other.unserved) {
 		return false
 	}
-	// FailClosedRefs needs the copies only to apply unserved checks.
+	// FailClosedRefs needs the originals of the copies only if there are unenforced rules.
 	return len(e.unserved) == 0 || maps.Equal(e.copies, other.copies)
 }
 
-// FailClosedRefs returns a placeholder policy reference that makes the object fail closed, or nil if no edit affects the object.
+// FailClosedRefs returns nil if no edit affects the object. Otherwise it returns a policy reference that names no policy, and only
+// carries a reason in UnappliedEdit. Like a reference to a missing policy, it makes the object fail closed.
 // Only copies and adopted Ingresses (of a class that headgate has taken over) can be affected.
 func (e Edits) FailClosedRefs(object *claim.Claim) []claim.PolicyRef {
 	if ref, found := e.outdated[object.Key()]; found {
@@ -73,20 +74,20 @@ func (e Edits) FailClosedRefs(object *claim.Claim) []claim.PolicyRef {
 	if !isAdopted && !isCopy {
 		return nil
 	}
-	for _, check := range e.unserved[object.Meta.Namespace] {
-		// All paths of an Ingress have the same checks. If it gains a path such as /api, its own copy already enforces them.
-		if check.object == original && original.Kind == "Ingress" {
+	for _, rule := range e.unserved[object.Meta.Namespace] {
+		// Suppose that an Ingress with a login gains the path /api. That counts as a new rule. But the login applies to all paths of the
+		// Ingress, so its own copy has it already, and can stay open. Only the other objects on the host might serve /api without it.
+		if rule.object == original && original.Kind == "Ingress" {
 			continue
 		}
-		if slices.ContainsFunc(object.Hosts, check.appliesToHost) {
-			// A reference with UnappliedEdit names no policy. It only carries the reason for failing closed.
-			return []claim.PolicyRef{{UnappliedEdit: check.why}}
+		if slices.ContainsFunc(object.Hosts, rule.appliesToHost) {
+			return []claim.PolicyRef{{UnappliedEdit: rule.why}}
 		}
 	}
 	return nil
 }
 
-// appliesToHost reports whether the check's hosts overlap with the host. Either side may be a wildcard such as "*.example.com".
+// appliesToHost reports whether the rule's hosts overlap with the host. Either side may be a wildcard such as "*.example.com".
 func (u unservedCheck) appliesToHost(host claim.Host) bool {
 	matches := func(pattern, name string) bool {
 		if suffix, isWildcard := strings.CutPrefix(pattern, "*"); isWildcard {
@@ -108,7 +109,7 @@ func SameOriginals(a, b *snapshot.Snapshot) bool {
 }
 
 // editDetector holds the state of one call of DetectEdits. It identifies each access rule of an original by a hash. For example, if a
-// copy lists the hash h1 and its original now has h1 and h2, then h2 is unserved. If the original has only h2, the copy is outdated.
+// copy lists the hash h1 and its original now has h1 and h2, then h2 is uncovered. If the original has only h2, the copy is outdated.
 type editDetector struct {
 	Edits                                 // the result
 	*Originals                            // computes the access rules of the originals
@@ -183,7 +184,7 @@ func (d *editDetector) cachedRules(key claim.Key) []accessRule {
 func (d *editDetector) checkCopy(route claim.Key, annotations map[string]string) {
 	originals := claim.Fingerprints(annotations[OriginalsAnnotation]).List()
 	if len(originals) == 0 {
-		// A detached copy covers its original, whatever access rules the original has now.
+		// The user has detached the copy, and taken over the responsibility. So all rules of its original count as covered.
 		originalName := strings.Replace(annotations[FromAnnotation], " ", "/", 1) // such as "Ingress/shop/wiki"
 		from := claim.ParseTarget(originalName).Object
 		if from.Namespace == route.Namespace {
@@ -218,7 +219,7 @@ func (d *editDetector) checkOriginal(original claim.Replaced) claim.PolicyRef {
 		return failClosed("its original %s cannot be read (%s); apply the output of 'headgate rbac'", key, why)
 	}
 	changed := failClosed("the access rules of its original %s have changed; %s", key, convertAgain)
-	if !isOriginal(key.Kind) { // The object has no routes of its own, like the Middleware of a Traefik entry point.
+	if !isOriginal(key.Kind) { // for example, the Middleware of a Traefik entry point
 		if mismatch := d.verifyObject(original); mismatch != "" {
 			return changed
 		}
@@ -227,14 +228,14 @@ func (d *editDetector) checkOriginal(original claim.Replaced) claim.PolicyRef {
 	rules := d.cachedRules(key)
 	if len(rules) == 0 {
 		deleted := failClosed("its original %s no longer exists; delete this copy, too", key)
-		deleted.By = key // By names the deleted object
+		deleted.By = key
 		return deleted
 	}
-	// Every converted rule must still exist. Added rules are left to recordUnserved. An Ingress of the default class has a second
-	// valid hash, because the converted manifest may not have named that class.
+	// Every converted rule must still exist. Added rules are left to recordUncovered.
 	current := map[string]bool{}
 	for _, rule := range rules {
 		current[rule.hash] = true
+		// The API server adds the default class to an Ingress. The manifest file that was converted may not have had it.
 		if rule.hashWithoutClass != "" {
 			current[rule.hashWithoutClass] = true
 		}
@@ -265,28 +266,29 @@ func (d *editDetector) checkForeign(key claim.Key, object *snapshot.ForeignPolic
 	advice := fmt.Sprintf(`%s, or accept the risk with the annotation %s: "true" on %s`, convertAgain, snapshot.IgnoreForeign, key)
 	subject := problem.ObjectOf(key.Kind, &object.Meta)
 	subject.UID = "" // Suppress Kubernetes Events, because the object still belongs to the old gateway.
-	unserved := d.recordUnserved(key, rules, advice)
+	uncovered := d.recordUnserved(key, rules, advice)
 	switch {
-	case slices.ContainsFunc(unserved, func(r accessRule) bool { return r.mayReject }):
+	case slices.ContainsFunc(uncovered, func(r accessRule) bool { return r.mayReject }):
 		d.Problems = append(d.Problems, problem.New(subject, "spec", problem.ProtectionNotInForce, "headgate does not enforce its new access "+
 			"rules; the hosts that they concern fail closed in its namespace, but stay open in other namespaces; "+advice).AsWarning())
-	case len(unserved) > 0:
+	case len(uncovered) > 0:
 		d.Problems = append(d.Problems, problem.New(subject, "spec", problem.Unsupported,
 			"it has routes that were not converted, and headgate does not serve them; "+convertAgain).AsWarning())
 	}
 }
 
-// recordUnserved returns the rules of an object that are not covered. It also adds the rules that may reject clients to Edits.unserved.
-func (d *editDetector) recordUnserved(key claim.Key, rules []accessRule, advice string) (unserved []accessRule) {
+// recordUnserved returns the rules of an object that are not covered. Those that may reject clients are also recorded as unenforced.
+// The others belong to public routes.
+func (d *editDetector) recordUnserved(key claim.Key, rules []accessRule, advice string) (uncovered []accessRule) {
 	for _, rule := range rules {
-		if known := d.covered[key]; known[Unchecked] || known[rule.hash] || known[rule.hashWithoutClass] {
+		if covered := d.covered[key]; covered[Unchecked] || covered[rule.hash] || covered[rule.hashWithoutClass] {
 			continue
 		}
-		unserved = append(unserved, rule)
+		uncovered = append(uncovered, rule)
 		if rule.mayReject {
 			why := fmt.Sprintf("%s has new access rules for a host of this object, and headgate cannot follow them; %s", key, advice)
-			d.unserved[key.Namespace] = append(d.unserved[key.Namespace], unservedCheck{key, rule.hosts, why})
+			d.unserved[key.Namespace] = append(d.unserved[key.Namespace], unservedCheck{object: key, hosts: rule.hosts, why: why})
 		}
 	}
-	return unserved
+	return uncovered
 }

@@ -21,13 +21,14 @@ type Effect uint8
 
 // The values of Effect.
 const (
-	FailsClosed  Effect = iota // It may restrict access, so the routes reject all requests.
-	RiskAccepted               // It may restrict access, but the user accepted the risk by annotation or in headgate.yaml.
-	MayExpose                  // It checks no clients, but may have kept the backend private. This causes a warning.
-	Harmless                   // It does not restrict access. This causes a warning.
+	FailsClosed  Effect = iota // The setting may restrict access, so the routes reject all requests.
+	RiskAccepted               // The setting may restrict access, but the user has accepted the risk by annotation or in headgate.yaml.
+	MayExpose                  // The setting may have kept the backend private, as an internal load balancer does. This causes a warning.
+	Harmless                   // The setting does not restrict access. This causes a warning.
 )
 
-// Finding is one annotation or policy that is not enforced.
+// Finding is one annotation or policy that is not enforced. For example, for a SecurityPolicy shop/login that applies to the HTTPRoute
+// shop/web, Target is the HTTPRoute, and ForeignObject is the SecurityPolicy.
 type Finding struct {
 	// Target is the kind, namespace and name of the object that has the annotation, or that the policy targets.
 	// Field is the annotation's field path in that object.
@@ -74,11 +75,13 @@ func AcceptRisk(findings []Finding) {
 }
 
 // CloseEntryPoints makes an Ingress fail closed if it selects a Traefik entry point with an unusual name, such as "internal".
-// It is used for ingress classes that headgate has taken over from Traefik. The author still expects such an Ingress to be private,
-// and a warning alone would leave it exposed. The finding for such an entry point is a Traefik annotation with the effect MayExpose.
+// Normally that only causes a warning. But if headgate has taken over Traefik's ingress class, the author has not chosen headgate,
+// and still expects the Ingress to be private.
 func CloseEntryPoints(findings []Finding) {
 	for i := range findings {
-		if f := &findings[i]; f.Effect == MayExpose && strings.HasPrefix(f.Annotation, "traefik.ingress.kubernetes.io/") {
+		f := &findings[i]
+		selectsPrivateEntryPoint := f.Effect == MayExpose && strings.HasPrefix(f.Annotation, "traefik.ingress.kubernetes.io/")
+		if selectsPrivateEntryPoint {
 			f.Effect = FailsClosed
 		}
 	}
@@ -145,7 +148,8 @@ func (f *Finding) Problem(affected *claim.Claim, field string) problem.Problem {
 	if f.Advice != "" {
 		return affected.Problem(field, problem.ForeignAccessControl, fmt.Sprintf("%s is not enforced, so %s; %s", subject, consequence, f.Advice))
 	}
-	// `headgate status` truncates long lines, so the safe fix comes before the annotation that accepts the risk.
+	// The message names two ways to get the route served: restrict access in a supported way and remove the setting, or accept the risk
+	// with an annotation. `headgate status` truncates long lines, so the safe way comes first.
 	return affected.Problem(field, problem.ForeignAccessControl, fmt.Sprintf(
 		`%s is not enforced, so %s; removing it lets everybody in, unless you first %s; so does %s: "true"%s`,
 		subject, consequence, alternative, snapshot.IgnoreForeign, whereToAnnotate))

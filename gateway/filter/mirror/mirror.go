@@ -19,18 +19,22 @@ import (
 // Kind returns this filter's entry in the list of all filter kinds.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Zero:        Filter{},         // identifies the Go type
-		Access:      filter.Open,      // the filter is not an access check
-		Module:      "mirror.handler", // the Lua module that runs the filter
-		Skippable:   true,             // an authentication subrequest to a route with a mirror need not be mirrored
-		Annotations: declareAnnotations(), Ingress: fromIngress, GatewayAPI: filter.Reads(gatewayv1.HTTPRouteFilterRequestMirror, fromRule),
+		Zero:   Filter{},         // identifies the Go type
+		Access: filter.Open,      // the filter is not an access check
+		Module: "mirror.handler", // the Lua module that runs the filter
+		// If another route uses this route as its authentication server, the proxy may skip the mirror for those calls.
+		Skippable:   true,
+		Annotations: declareAnnotations(),
+		Ingress:     fromIngress,
+		GatewayAPI:  filter.Reads(gatewayv1.HTTPRouteFilterRequestMirror, fromRule),
 		// For the manual: the test that shows each annotation's compatibility with ingress-nginx, and any difference.
 		Proofs: []filter.Proof{{Names: "*", Test: "TestMirror"}},
 	}
 }
 
 // Filter holds a route's mirrors. It has either a URL, from the annotation mirror-target, or Copies, from Gateway API's RequestMirror.
-// fromIngress or fromRule creates it, Resolve looks up its backends, and the result is pushed to the proxy as JSON.
+// fromIngress or fromRule creates it, Resolve looks up its backends, and the result is pushed to the proxy as JSON. The tag `show` says
+// how much of a field may be displayed.
 type Filter struct {
 	// Upstream, Host, Target and TLS are the resolved URL: its endpoints, the Host header, the path and query, and whether to use https.
 	Upstream model.UpstreamID `json:"upstream" show:"plain"`
@@ -57,15 +61,14 @@ type Copy struct {
 
 func (Filter) Kind() string { return "mirror" }
 
-// Optional lets the route be served without this filter until nginx has been reloaded for it.
+// Optional reports that the route may be served without this filter, for example while the filter waits for a reload of nginx.
 func (Filter) Optional() bool { return true }
 
 // ReadsBody reports whether the filter needs the request body. It implements filter.BodyReader.
 func (f Filter) ReadsBody() bool { return f.Body }
 
-// MergeAfter returns the combined filter for running f after a rule's earlier filters (filter.Merger).
-// It appends this filter's mirrors to the earlier ones. Each new mirror sees the request
-// as the earlier filters have changed it.
+// MergeAfter combines f with the mirrors that come earlier in the same rule (filter.Merger). Each mirror sees the request as the filters
+// before it have left it. For example, with "mirror to A, set a header, mirror to B", only B gets the header.
 func (f Filter) MergeAfter(before []model.Filter) filter.Filter {
 	earlier, _ := model.FilterOf[Filter](before)
 	copies := slices.Clip(earlier.Copies)
@@ -80,17 +83,13 @@ func (f Filter) MergeAfter(before []model.Filter) filter.Filter {
 // Resolve looks up the mirrors' backends. It never fails: an unusable mirror is omitted, and the route is still served.
 func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 	f.Namespace = env.Claim.Meta.Namespace
-	usable := false
-	if f.URL != nil {
-		usable = f.resolveURL(env)
+	if f.URL != nil && f.resolveURL(env) {
+		return f, nil
 	}
-	if !usable {
-		usable = f.resolveCopies(env)
+	if f.resolveCopies(env) {
+		return f, nil
 	}
-	if !usable {
-		return nil, nil // a nil filter is left out of the route
-	}
-	return f, nil
+	return nil, nil // a nil filter is left out of the route
 }
 
 func (f *Filter) resolveCopies(env *filter.Env) (usable bool) {
@@ -109,7 +108,8 @@ func (f *Filter) resolveURL(env *filter.Env) (usable bool) {
 		return false
 	}
 	remote, problems, err := env.Remote(f.URL, f.Setting)
-	if err == nil && remote.Upstream == "" {
+	leadsToThisGateway := err == nil && remote.Upstream == ""
+	if leadsToThisGateway {
 		problems = append(problems, env.Claim.Problem(f.Setting.Field, problem.AddressRefused,
 			"the URL leads back to this gateway; write NAME.NAMESPACE.svc of the Service that is to get the copies"))
 	}
@@ -120,7 +120,7 @@ func (f *Filter) resolveURL(env *filter.Env) (usable bool) {
 		}
 		env.Report(p)
 	}
-	if err != nil || remote.Upstream == "" {
+	if err != nil || leadsToThisGateway {
 		return false
 	}
 	if f.Body && env.Route.Profile.StreamsRequestBody() {
@@ -142,8 +142,9 @@ func (f Filter) Describe() (s filter.Settings) {
 		s = append(s, c.Describe(name)...)
 		s = s.Add(name+".fraction", fmt.Sprintf("%d/%d", c.Share[0], c.Share[1]), "100/100")
 	}
-	const noTarget = " " // the value below if both of its parts are empty
-	return s.Add("mirror-target", string(f.Upstream)+" "+string(f.Target), noTarget).
+	target := string(f.Upstream) + " " + string(f.Target)
+	const emptyTarget = " " // Without a URL, only the separator is left.
+	return s.Add("mirror-target", target, emptyTarget).
 		Add("TLS to the mirror", filter.OnOff(f.TLS), "off").
 		Add("mirror-host", f.Host, "").
 		Add("mirror-request-body", filter.OnOff(f.Body), "on").
@@ -184,7 +185,7 @@ func fromIngress(in *filter.Ingress) {
 
 // declareAnnotations defines the three mirror annotations. All of them are parsed into one Filter, which starts as Filter{Body: true}.
 func declareAnnotations() []annotations.Annotation {
-	withoutMirror := annotations.NoEffectIf("there is no valid mirror-target; write one, or remove this annotation",
+	noEffectWithoutTarget := annotations.NoEffectIf("there is no valid mirror-target; write one, or remove this annotation",
 		func(f *Filter) bool { return f.URL == nil })
 	return annotations.Family(Filter{Body: true}, []annotations.Of[Filter]{{
 		Name: "mirror-target",
@@ -203,7 +204,7 @@ func declareAnnotations() []annotations.Annotation {
 		Doc:    "Host header and TLS server name of the copies.",
 		Values: "a host name, optionally with a port", Default: "the host of mirror-target", Example: "shadow.example.com",
 		Risk:             annotations.High,
-		DefaultIfInvalid: true, NoEffectReason: withoutMirror,
+		DefaultIfInvalid: true, NoEffectReason: noEffectWithoutTarget,
 		Parse: func(value string, into *Filter) (err error) {
 			into.Host, err = model.ParsePeerHost(value)
 			return err
@@ -213,7 +214,7 @@ func declareAnnotations() []annotations.Annotation {
 		Doc: "Includes the body in the copy. Requests with more than 32 MiB are then not copied. Bodies that are streamed (gRPC, " +
 			`proxy-request-buffering: "off") are always left out.`,
 		Values: annotations.OnOffValues, Default: "on", Example: "off", Risk: annotations.Low,
-		DefaultIfInvalid: true, NoEffectReason: withoutMirror,
+		DefaultIfInvalid: true, NoEffectReason: noEffectWithoutTarget,
 		Parse: annotations.OnOff(func(v *Filter, on bool) { v.Body = on }),
 	}})
 }

@@ -21,21 +21,27 @@ const (
 	maxConfigBytes = 64 << 10
 )
 
-// The name prefixes of the values that are pushed to the proxy once for all routes.
+// Some values are not part of a route, but are pushed to the proxy once, under a name to which routes refer. These are their prefixes.
 const (
-	codePrefix = "plugin-code-" // a Code: the plugin's source
-	usePrefix  = "plugin-use-"  // a Use: the configuration that one policy gives to the plugin
-	taskPrefix = "plugin-task-" // a Task: the periodic background job of one Use
+	codePrefix = "plugin-code-" // the plugin's source
+	usePrefix  = "plugin-use-"  // the settings that one policy gives to the plugin
+	taskPrefix = "plugin-task-" // the plugin's periodic background job for one policy
 )
 
 // Kind returns this filter's entry for the registry of all filters. Plugins count as an access check, because they can reject requests.
-// Shared lists the types of the separately pushed values. ShowName marks those whose names reveal nothing about a secret.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Zero: Filter{}, Access: filter.Restricts, Module: "plugins.handler", Policy: filter.ReadsBlock("plugins", readBlock),
+		Zero:   Filter{}, // identifies the Go type
+		Access: filter.Restricts,
+		Module: "plugins.handler", // the Lua module that runs the filter
+		Policy: filter.ReadsBlock("plugins", readBlock),
+		// The name of a pushed value ends in a hash of its content. A short password in the settings could be guessed from that hash,
+		// so only the names with ShowName are displayed.
 		Shared: []filter.Shared{
-			{Prefix: codePrefix, Zero: Code{}, ShowName: true}, {Prefix: usePrefix, Zero: Use{}},
-			{Prefix: taskPrefix, Zero: Task{}}, {Prefix: taskListName, Zero: TaskList{}, ShowName: true},
+			{Prefix: codePrefix, Zero: Code{}, ShowName: true},
+			{Prefix: usePrefix, Zero: Use{}},
+			{Prefix: taskPrefix, Zero: Task{}},
+			{Prefix: taskListName, Zero: TaskList{}, ShowName: true},
 		},
 		// A plugin's configuration may name any entry of a Secret, so the daemon must keep all entries that are small enough.
 		ReadsKey: func(_ string, value []byte) bool { return len(value) <= maxSecretBytes },
@@ -86,14 +92,14 @@ type Filter struct {
 	List []Entry `json:"list"`
 }
 
-// Entry is one use of a plugin.
+// Entry is one plugin in one policy.
 type Entry struct {
 	filter.Origin        // names the policy, in its field Policy
 	Name          string `json:"name" show:"plain"`
 	Optional      bool   `json:"optional,omitzero"`
 	// Hooks lists the request phases in which the plugin runs. A worker needs them before it has loaded the code.
 	Hooks []string `json:"hooks" show:"plain"`
-	// Code and Use are the names under which the plugin's source and this entry's configuration are pushed.
+	// These are the names under which the plugin's source and this entry's settings are pushed.
 	Code string `json:"code" show:"plain"`
 	Use  string `json:"use"`
 
@@ -146,7 +152,7 @@ func (e *Entry) resolve(env *filter.Env) error {
 	e.Hooks = plugin.Hooks
 	e.Code = codePrefix + filter.Hash(filter.Encode(code))
 	e.Use = usePrefix + filter.Hash(fmt.Appendf(nil, "%s %s %s", e.Policy, e.Name, filter.Encode(use)))
-	env.Share(e.Code, func() any { return code })
+	env.Share(e.Code, func() any { return code }) // pushes the value to the proxy under this name
 	env.Share(e.Use, func() any { return use })
 	if slices.Contains(plugin.Hooks, "task") {
 		task := Task{Policy: e.Policy, Name: e.Name, Code: e.Code, Use: e.Use}
@@ -155,7 +161,7 @@ func (e *Entry) resolve(env *filter.Env) error {
 	return nil
 }
 
-// Fit enables nginx's body filter phase for the route if a plugin has the hook "body".
+// Fit adapts the route to the filter: it enables nginx's body filter phase if a plugin has the hook "body".
 func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 	if slices.ContainsFunc(f.List, func(e Entry) bool { return slices.Contains(e.Hooks, "body") }) {
 		env.Route.Profile.BodyFilter = true

@@ -40,13 +40,12 @@ type Filter struct {
 	Program json.RawMessage `json:"program" show:"nothing"`
 	ID      string          `json:"id"`
 	Summary []string        `json:"summary" show:"plain"` // lines of the form "source: what the rule does"
-	// Path is the route's path, or the literal prefix of its regular expression. The proxy needs it to decide, as nginx would,
-	// whether the route or a location block of server-snippet matches a request better.
-	Path     string         `json:"path" show:"plain"`
-	PathType model.PathType `json:"pathType" show:"plain"`
-	// Restricts is set if the program restricts access, and Everywhere if it does so on all paths, not only in location blocks.
-	Restricts  bool `json:"restricts"`
-	Everywhere bool `json:"everywhere"`
+	// Path is the route's path, or the literal prefix of its regular expression. A server-snippet can have location blocks that compete
+	// with the route. For example, "location /api/admin" beats the route /api, but not the route /api/admin/users.
+	Path       string         `json:"path" show:"plain"`
+	PathType   model.PathType `json:"pathType" show:"plain"`
+	Restricts  bool           `json:"restricts"`
+	Everywhere bool           `json:"everywhere"` // false if the program restricts access only inside location blocks
 	// NoBackend is set if the route has no backend. Requests for which the program sends no response then get 503.
 	NoBackend bool `json:"noBackend"`
 
@@ -57,11 +56,10 @@ type Filter struct {
 	Tuning      model.Tuning `json:"-"` // nginx directives for the route's location
 	// RequestHeaders are the rules that give a request header a value, anywhere in the program.
 	RequestHeaders []model.HeaderRule `json:"-"`
-	// Statuses are the statuses that have error pages. Intercept says whether the pages also replace the backend's error responses.
-	Statuses  []int        `json:"-"`
-	Intercept model.Toggle `json:"-"`
-	// HostWideField is the manifest field of an access restriction that its author may expect to protect the whole host, although it
-	// applies only to the paths of this Ingress. It is "" if there is no such restriction.
+	Statuses       []int              `json:"-"` // from error_page directives
+	Intercept      model.Toggle       `json:"-"` // whether those pages also replace the backend's error responses
+	// HostWideField is used for a warning. In ingress-nginx, "deny all" in a server-snippet protects the whole host, but here it
+	// only protects the paths of this Ingress. This is the manifest field of such a restriction, or "" if there is none.
 	HostWideField string `json:"-"`
 }
 
@@ -69,8 +67,10 @@ type Filter struct {
 func New(result *snippet.Result) Filter {
 	rules := &result.Rules
 	program := result.Rules.Program.JSON()
-	// A program has two scopes, which correspond to blocks of nginx.conf: Paths for the location of each path, and Server for
-	// server-snippet. In a scope, the Input rules change request headers before authentication, and the Send rules change them after it.
+	// A program has two scopes, which correspond to blocks of nginx.conf: the server, and the location of each path.
+	serverScope, locationScope := &rules.Program.Server, &rules.Program.Paths
+	// Request headers can be changed before authentication (Input) or after it (Send).
+	setsHeaders := len(locationScope.Input) > 0 || len(locationScope.Send) > 0
 	return Filter{
 		Program:        program,
 		ID:             filter.Hash(program),
@@ -78,17 +78,18 @@ func New(result *snippet.Result) Filter {
 		Restricts:      rules.Restricts,
 		Everywhere:     rules.Everywhere,
 		AffectsRouting: rules.Routes,
-		SetsHeaders:    len(rules.Program.Paths.Send)+len(rules.Program.Paths.Input) > 0,
+		SetsHeaders:    setsHeaders,
 		Tuning:         result.Tuning,
 		Statuses:       result.ErrorPageStatuses,
 		Intercept:      result.Intercept,
-		RequestHeaders: append(requestHeaders(&rules.Program.Server), requestHeaders(&rules.Program.Paths)...),
+		RequestHeaders: append(requestHeaders(serverScope), requestHeaders(locationScope)...),
 	}
 }
 
 // requestHeaders collects the rules that give a request header a value, in a scope and in those nested in it.
 func requestHeaders(scope *model.Scope) []model.HeaderRule {
-	rules := slices.DeleteFunc(slices.Concat(scope.Input, scope.Send), func(rule model.HeaderRule) bool { return rule.Value == "" })
+	removesHeader := func(rule model.HeaderRule) bool { return rule.Value == "" }
+	rules := slices.DeleteFunc(slices.Concat(scope.Input, scope.Send), removesHeader)
 	for _, action := range scope.Actions {
 		if action.Then != nil { // the body of an "if"
 			rules = append(rules, requestHeaders(action.Then)...)
@@ -100,7 +101,7 @@ func requestHeaders(scope *model.Scope) []model.HeaderRule {
 	return rules
 }
 
-// Kind returns the name of this type of filter.
+// Kind returns the name of this filter in the proxy's JSON. It is "rules", because the proxy sees only the translated rules.
 func (Filter) Kind() string { return "rules" }
 
 // AnswersAll reports whether the filter responds to every request, so that the route needs no backend.
