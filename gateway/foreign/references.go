@@ -90,7 +90,7 @@ func (m Mapper) resolveTraefikReference(kind, reference, namespace string) []cla
 		return []claim.Key{{Kind: kind, Key: snapshot.Key{Name: reference}}}
 	}
 	name = normalizeForTraefik(name)
-	existing := m.Objects.byTraefikName[[2]string{kind, name}]
+	existing := m.Objects.byTraefikName[kindAndTraefikName{kind, name}]
 	objects := appendUnique(nil, existing...) // a copy without duplicates
 	// m.Entries are the policies in headgate.yaml. An object that an entry replaces may have been deleted since.
 	for _, entry := range m.Entries {
