@@ -12,9 +12,15 @@ import (
 )
 
 // Mappings is the part of headgate.yaml that replaces access control of other gateway products ("foreign") with EdgePolicies.
-// For example, an entry can attach an EdgePolicy to every Ingress that uses a certain Traefik Middleware. The Ingresses need no edit.
+// A mapping is an entry of the list "policies". For example, this entry attaches the EdgePolicy shop/login to every Ingress that uses a
+// certain Traefik Middleware, so that the Ingresses need no edit:
+//
+//	{use: shop/login, replaces: [{object: NAME-OF-THE-MIDDLEWARE, fingerprint: HASH}]}
+//
+// Each item under "replaces" is a claim.Replaced: a foreign object or annotation, with the hash of the version that the administrator has
+// confirmed. An entry may also list "targets", the objects to which its policy is attached.
 type Mappings struct {
-	// Entries holds the items of the list "policies" that have targets or replace something.
+	// Entries holds the entries that have targets or replace something.
 	Entries []edgepolicy.Default `json:"Entries,omitempty"`
 	// Adopting is set if headgate serves objects that were written for another controller. Their authors are not expected to edit them,
 	// so error messages then suggest a mapping instead of an edit.
@@ -30,8 +36,7 @@ type Mappings struct {
 //   - An annotation: Target is the annotated object, such as an Ingress, and Annotation and Value are set.
 //   - A foreign policy or filter: Object identifies it, and Target is the object that it applies to. Policy is the "Kind/name" of a policy.
 //
-// Section limits a finding to one listener or rule. A claim.Key is the kind, namespace and name of an object. A claim.Replaced is one
-// item under "replaces" in an entry: a foreign object or annotation, with the hash (fingerprint) that the administrator has confirmed.
+// Finding.Section limits a finding to one listener or rule.
 type Mapper struct {
 	Mappings
 	Objects *Objects // the foreign objects that headgate has read
@@ -47,7 +52,7 @@ type TargetAliases struct {
 }
 
 // Replace returns the findings that have no mapping, with advice on how to add one. It also returns the policies that the caller must
-// attach. They come from entries without targets, which apply to every object that references the replaced foreign object.
+// attach to the findings' object, because the entries that replace the findings do not name that object themselves.
 func (m Mapper) Replace(findings []Finding, aliases TargetAliases) (unresolved []Finding, refs []claim.PolicyRef) {
 	if !m.Adopting {
 		return findings, nil
@@ -91,7 +96,7 @@ func (m Mapper) RequiredMappings(f *Finding) []claim.Replaced {
 // replacementsOf reports whether an entry replaces the needed item, and returns the policies that the caller must attach for it.
 // If an entry already covers the finding through its targets or namespaces, that entry wins and nothing more must be attached.
 func (m Mapper) replacementsOf(needed claim.Replaced, f *Finding, aliases TargetAliases) (refs []claim.PolicyRef, mapped bool) {
-	// An object matches by name. An annotation must also have the confirmed hash of its value (fingerprint), unless that is Unchecked.
+	// An object matches by name. An annotation must also have the confirmed hash of its value, unless the entry waives that check.
 	matches := func(r claim.Replaced) bool {
 		if needed.Annotation == "" {
 			return r.Object == needed.Object
@@ -106,7 +111,7 @@ func (m Mapper) replacementsOf(needed claim.Replaced, f *Finding, aliases Target
 		if covers(entry, f, aliases) {
 			return nil, true
 		}
-		// WhereNamed means that the entry's policy applies to every object that references the replaced item.
+		// The entry does not name the finding's object, but it may apply to every object that references the replaced item.
 		if entry.WhereNamed && !f.needsTarget() {
 			refs = append(refs, entry.Ref())
 		}
@@ -114,8 +119,9 @@ func (m Mapper) replacementsOf(needed claim.Replaced, f *Finding, aliases Target
 	return refs, len(refs) > 0
 }
 
-// needsTarget reports whether only an entry with explicit targets can replace the finding. A foreign policy selects its own targets.
-// If the replacement relied on that selection, deleting the foreign policy would leave the routes unprotected.
+// needsTarget reports whether only an entry with explicit targets can replace the finding. That holds for Services and foreign policies.
+// Suppose that a foreign policy targets a route, and its replacement simply followed that target. When somebody deletes the foreign
+// policy after the migration, the route would silently lose the replacement too.
 func (f *Finding) needsTarget() bool { return f.Policy != "" || f.Target.Kind == "Service" }
 
 // covers reports whether an entry attaches its policy to all requests that the finding affects.
@@ -136,23 +142,30 @@ func covers(entry edgepolicy.Default, f *Finding, aliases TargetAliases) bool {
 
 // existsOrIsMapped reports whether a foreign object exists or has a mapping. A mapped object may have been deleted since.
 func (m Mapper) existsOrIsMapped(object claim.Key) bool {
-	return m.Objects.byKey[object] != nil || slices.ContainsFunc(m.Entries, func(entry edgepolicy.Default) bool {
-		return slices.ContainsFunc(entry.Replaces, func(r claim.Replaced) bool { return r.Object == object })
-	})
+	if m.Objects.byKey[object] != nil {
+		return true
+	}
+	for _, entry := range m.Entries {
+		if slices.ContainsFunc(entry.Replaces, func(r claim.Replaced) bool { return r.Object == object }) {
+			return true
+		}
+	}
+	return false
 }
 
 // advice returns a message that shows the entry to add to headgate.yaml for the first unmapped item.
 func (m Mapper) advice(f *Finding, unmapped []claim.Replaced) string {
 	first := unmapped[0]
-	name := claim.Target{Object: first.Object}.String()
+	name := claim.Target{Object: first.Object}.String() // the object's name in the syntax of headgate.yaml
 	var replaces string
 	switch {
 	case first.Annotation != "":
 		replaces = fmt.Sprintf("annotation: %s, fingerprint: %s", problem.Quote(first.Annotation), first.Fingerprint)
 	case !ValidObject(name):
 		return "correct the name " + problem.Quote(first.Object.Name)
-	case m.Objects.byKey[first.Object] == nil && Readable(first.Object): // headgate knows this kind of object, but does not have the object
-		// The object may exist without having been loaded. Once the entry is added, the next error message shows the fingerprint.
+	case m.Objects.byKey[first.Object] == nil && Readable(first.Object):
+		// headgate can read objects of this kind, but has not loaded this one, so its fingerprint is unknown. Once the entry is added,
+		// the next error message shows the fingerprint.
 		replaces = "object: " + name
 	default:
 		replaces = fmt.Sprintf("object: %s, fingerprint: %s", name, m.Objects.Fingerprint(name))

@@ -18,15 +18,12 @@ import (
 //
 // For example, a Traefik IngressRoute is converted to an HTTPRoute, which records the hashes in an annotation. If somebody later adds a
 // BasicAuth middleware to the IngressRoute, the hashes no longer match, which shows that the copy lacks a restriction.
-//
-// Objects is the index of the other products' policies and filters. Its map byKey has a list for each claim.Key (kind, namespace and
-// name), because Traefik 2 serves its kinds in two API groups.
 
 // accessRule is one request matcher of an original, such as a host and a path, together with the access control that applies to it.
 type accessRule struct {
 	hash string
-	// hashWithoutClass is an alternative hash for an Ingress of the default class. The API server adds that class to the object, so the
-	// manifest file that was converted may not have had it.
+	// hashWithoutClass is a second valid hash for an Ingress of the default class. Suppose that the user converts a manifest file that has
+	// no ingressClassName. In the cluster, the API server has added the default class to that Ingress, which is no real change.
 	hashWithoutClass string
 	// hosts is empty if the rule may match any host.
 	hosts []string
@@ -48,8 +45,14 @@ type accessChecks struct {
 	mayReject  bool
 }
 
-func (c *accessChecks) addCheck(text string) {
+// addHashInput makes the hash depend on the text.
+func (c *accessChecks) addHashInput(text string) {
 	c.hashInputs = append(slices.Clip(c.hashInputs), text) // Clip forces a copy, because the rules of an object share the initial list.
+}
+
+// addCheck adds a check that may reject clients.
+func (c *accessChecks) addCheck(text string) {
+	c.addHashInput(text)
 	c.mayReject = true
 }
 
@@ -63,14 +66,16 @@ func (c *accessChecks) ruleFor(match ...string) accessRule {
 const maxFiltersOfRule = 256
 
 // addFilters adds the Traefik middlewares or Kong plugins that restrict access, including the members of middleware chains.
-// A filter that cannot be found is assumed to restrict access.
+// A filter that cannot be found is assumed to restrict access. Objects is the index of the other products' policies and filters.
 func (o *Objects) addFilters(checks *accessChecks, filters []claim.Key) {
-	queue := slices.Clone(filters)
+	queue := slices.Clone(filters) // It grows while the loop runs.
 	for i := 0; i < len(queue); i++ {
-		if o.byKey[queue[i]] == nil {
-			checks.addCheck(queue[i].String())
+		key := queue[i]
+		definitions := o.byKey[key] // usually one; Traefik 2 serves its kinds in two API groups, so there may be two
+		if definitions == nil {
+			checks.addCheck(key.String())
 		}
-		for _, filter := range o.byKey[queue[i]] {
+		for _, filter := range definitions {
 			// Members are the filters of a chain, and Digest is a hash of the filter's access rules.
 			if len(queue)+len(filter.Members) > maxFiltersOfRule {
 				checks.addCheck(filter.Digest)
@@ -79,11 +84,15 @@ func (o *Objects) addFilters(checks *accessChecks, filters []claim.Key) {
 			for _, member := range filter.Members {
 				queue = appendUnique(queue, o.traefikObjectsNamed(snapshot.KindMiddleware, member, filter.Namespace)...)
 			}
-			if filter.Restricts && len(filter.Members) == 0 {
-				// Include the namespace, because the filter may reference a Secret there.
-				checks.hashInputs = append(slices.Clip(checks.hashInputs), filter.Namespace+" "+filter.Digest)
-				// AdmitsAll is set for a middleware that only changes the prefix or the scheme of a request.
-				checks.mayReject = checks.mayReject || !filter.AdmitsAll
+			if isChain := len(filter.Members) > 0; isChain || !filter.Restricts {
+				continue
+			}
+			hashInput := filter.Namespace + " " + filter.Digest // The namespace matters, because the filter may reference a Secret there.
+			if filter.AdmitsAll {
+				// The middleware changes the path prefix or the scheme. That affects what clients can reach, but rejects none of them.
+				checks.addHashInput(hashInput)
+			} else {
+				checks.addCheck(hashInput)
 			}
 		}
 	}
@@ -100,14 +109,16 @@ func (o *Objects) rulesOfIngressRoute(key claim.Key) (rules []accessRule) {
 			if ref := router.TLSOption; ref.Name != "" && ref.Name != defaultTLSOption {
 				o.addFilters(&checks, o.traefikObjectsNamed(snapshot.KindTLSOption, ref, key.Namespace))
 			}
-			// Whitespace in the matcher must not affect the hash. Exposure says where the route is served, such as its entry points.
-			rule := checks.ruleFor(strings.Join(strings.Fields(router.Match), ""), router.Exposure)
+			// Exposure says where the route is served, such as its entry points.
+			rule := checks.ruleFor(withoutWhitespace(router.Match), router.Exposure)
 			rule.hosts = hostsInMatch(router.Match)
 			rules = append(rules, rule)
 		}
 	}
 	return rules
 }
+
+func withoutWhitespace(text string) string { return strings.Join(strings.Fields(text), "") }
 
 var (
 	// hostMatcher matches Host(`a.test`,`b.test`), and captures the list of names.
@@ -121,7 +132,7 @@ var (
 // hostsInMatch returns the hostnames in a Traefik rule such as Host(`a.test`) && Path(`/x`).
 // It returns nil if the rule might also match other hosts.
 func hostsInMatch(match string) (hosts []string) {
-	match = strings.Join(strings.Fields(match), "") // remove all whitespace
+	match = withoutWhitespace(match)
 	// Collapse the alternatives between paths first, so that their "||" does not split the rule below.
 	match = onlyPaths.ReplaceAllString(match, "Path()")
 	for alternative := range strings.SplitSeq(match, "||") {
@@ -130,8 +141,10 @@ func hostsInMatch(match string) (hosts []string) {
 			return nil
 		}
 		for _, matcher := range matchers {
-			for name := range strings.SplitSeq(matcher[1], ",") {
-				hosts = appendUnique(hosts, strings.ToLower(strings.Trim(name, "`\".")))
+			quotedNames := matcher[1]
+			for name := range strings.SplitSeq(quotedNames, ",") {
+				const quotesAndDots = "`\"."
+				hosts = appendUnique(hosts, strings.ToLower(strings.Trim(name, quotesAndDots)))
 			}
 		}
 	}
@@ -174,8 +187,8 @@ func isOriginal(kind string) bool {
 	return kind == snapshot.KindIngressRoute || isIngressGatewayOrRoute(kind)
 }
 
-// Fingerprints returns the value of OriginalsAnnotation for a copy that was converted from these objects.
-// It skips objects that are not in the snapshot.
+// Fingerprints returns the hashes that a copy records in its annotation. objects lists everything that the copy was converted from:
+// its originals, and their policies and filters. Objects that are not in the snapshot are skipped.
 func (o *Originals) Fingerprints(objects []claim.Key) claim.Fingerprints {
 	var list []claim.Replaced
 	for _, key := range objects {
@@ -250,7 +263,7 @@ func (o *Originals) rulesOfIngress(key claim.Key, ingress *snapshot.Ingress) (ru
 	exposure := ingress.Annotations[traefikRouterPrefix+"entrypoints"] + " " + ingress.Annotations[traefikRouterPrefix+"tls"]
 	addRule := func(host, path string) {
 		rule := checks.ruleFor(class, exposure, host, path)
-		rule.hosts = strings.Fields(host) // an empty list if host is ""
+		rule.hosts = strings.Fields(host) // a list with just the host, or an empty list if host is ""
 		if isDefault {
 			rule.hashWithoutClass = checks.ruleFor("", exposure, host, path).hash
 		}
@@ -278,12 +291,12 @@ func (o *Originals) rulesOfRoute(key claim.Key, route snapshot.Route) (rules []a
 	// The outline is a view that is the same for all kinds of routes. Extensions and AuthServers are the objects that a rule's
 	// ExtensionRef and ExternalAuth filters name.
 	outline := snapshot.OutlineOf(route)
-	// Hash each parent and each hostname separately, so that adding one leaves the existing hashes unchanged.
+	// Each parent and each hostname gets a rule of its own, without checks. So adding one leaves the existing hashes unchanged.
 	for _, parentOrHostname := range slices.Concat(outline.Parents, outline.Hostnames) {
 		rules = append(rules, accessRule{hash: shortHash(parentOrHostname)})
 	}
 	for _, routeRule := range outline.Rules {
-		checks := routeChecks
+		checks := routeChecks // a copy, which this rule's own filters extend
 		for _, ref := range routeRule.Extensions {
 			o.addFilters(&checks, []claim.Key{{Kind: ref.Kind, Key: snapshot.Key{Namespace: key.Namespace, Name: ref.Name}}})
 		}

@@ -1,5 +1,6 @@
-// Package forward computes how the kernel should forward the gateway's TCP and UDP ports ("streams") to backend endpoints ("peers").
-// It assigns the peers to the slots of a hash table, in the same way on every edge host.
+// Package forward computes how the kernel should forward the gateway's TCP and UDP ports. Each such port is a model.Stream, and becomes
+// one Service, in the sense of an IPVS virtual service. Its backend endpoints are its peers. They are assigned to the slots of a hash
+// table, in the same way on every edge host.
 //
 // The daemon sends the result to the process that manages the virtual IPs (the VIP process), which programs the kernel.
 // This package does no I/O.
@@ -16,7 +17,7 @@ import (
 )
 
 // Key is the address, port and protocol that clients connect to. The unspecified address (0.0.0.0 or ::) means all addresses of the
-// host, except those that were allocated to Services and Gateways.
+// host, except those that were allocated to Kubernetes Services and Gateways.
 type Key struct {
 	Address   netip.AddrPort  `json:"address"`
 	Transport model.Transport `json:"transport"`
@@ -53,8 +54,9 @@ type Service struct {
 	// Direct configures direct server return, or is nil. Peers is still used for clients on this host, and whenever direct return is
 	// unavailable.
 	Direct *Direct `json:"direct,omitempty"`
-	// Masquerade makes NAT use the host's own address as the source, instead of the service address. It is set while the Service's status
-	// has ipMode: VIP, because nodes with kube-proxy in IPVS mode then drop packets from the service address.
+	// Masquerade changes the source address of forwarded packets. It is normally the address in Key, and with Masquerade it is the host's
+	// own address. That is needed while the Kubernetes Service's status has ipMode: VIP. kube-proxy in IPVS mode then treats the address
+	// in Key as local to each node, and the nodes drop packets that come from it.
 	Masquerade bool `json:"masquerade,omitempty"`
 }
 
@@ -101,7 +103,7 @@ func (s *Service) KeepsFlowsTo(address netip.AddrPort) bool {
 // Desired is everything that the VIP process should forward.
 type Desired struct {
 	Services map[Key]*Service
-	// Addresses maps each address that was allocated to a Service or Gateway to its network interface.
+	// Addresses maps each address that was allocated to a Kubernetes Service or a Gateway to its network interface.
 	// "" selects the interface whose subnet contains the address.
 	Addresses map[netip.Addr]string
 	// Peering holds the BGP settings from MetalLB's objects. They are added to the section bgp of headgate.yaml.
@@ -123,48 +125,64 @@ func Plan(m *model.Model, vips ...netip.Addr) Desired {
 	slotsByNamespace := map[string]int{}
 	for _, stream := range m.Streams {
 		service := &Service{Key: KeyOf(stream), Local: !stream.InKernel()}
-		ip := service.Address.Addr()
-		// TLS streams with different server names share a port. The kernel cannot see the name, so it cannot check their source ranges.
-		service.Restricted = stream.Sources != nil && stream.ServerName == ""
-		if service.Restricted {
-			service.Sources = disjointPrefixes(stream.Sources, ip)
-			// Truncate a list that is too long, but leave it one over the limit. The later validation then rejects the service, instead
-			// of accepting an incomplete list.
-			service.Sources = service.Sources[:min(len(service.Sources), MaxSources+1)]
-		}
-		// A local port needs kernel rules only to filter clients, or if its address can move between hosts.
-		// In the second case, the rules keep its connections alive during a planned move.
-		_, pooled := desired.Addresses[ip]
-		addressCanMove := pooled || slices.Contains(vips, ip)
-		filtersClients := service.Restricted && !ip.IsLoopback()
-		if service.Local && !addressCanMove && !filtersClients {
+		service.setSourceRanges(stream)
+		if service.Local {
+			if desired.localPortNeedsRules(service, vips) {
+				desired.Services[service.Key] = service
+			}
 			continue
 		}
-		if !service.Local {
-			backends := stream.AllBackends()
-			service.setPeers(m, backends, MaxPeers)
-			nodePorts := m.BypassedNodePorts(stream)
-			service.BypassedNodePorts = nodePorts[:min(len(nodePorts), MaxPeers)]
-			// The hash tables use kernel memory. Once a namespace is over its budget, redo the service with fewer peers.
-			slotsByNamespace[stream.Namespace] += service.SlotCount()
-			if slotsByNamespace[stream.Namespace] > maxSlotsPerNamespace {
-				service.setPeers(m, backends, smallTablePeers)
-			}
+		backends := stream.AllBackends()
+		service.setPeers(m, backends, MaxPeers)
+		nodePorts := m.BypassedNodePorts(stream)
+		service.BypassedNodePorts = nodePorts[:min(len(nodePorts), MaxPeers)]
+		// The hash tables use kernel memory. Once a namespace is over its budget, redo the service with fewer peers.
+		slotsByNamespace[stream.Namespace] += service.SlotCount()
+		if slotsByNamespace[stream.Namespace] > maxSlotsPerNamespace {
+			service.setPeers(m, backends, smallTablePeers)
 		}
 		desired.Services[service.Key] = service
 	}
 	return desired
 }
 
+// setSourceRanges restricts the service to the client IPs that the stream allows.
+func (s *Service) setSourceRanges(stream *model.Stream) {
+	// TLS streams with different server names share a port. The kernel cannot see the name, so it cannot check their source ranges.
+	if stream.Sources == nil || stream.ServerName != "" {
+		return
+	}
+	s.Restricted = true
+	s.Sources = disjointPrefixes(stream.Sources, s.Address.Addr())
+	// Truncate a list that is too long, but leave it one over the limit. The later validation then rejects the service, instead of
+	// accepting an incomplete list.
+	s.Sources = s.Sources[:min(len(s.Sources), MaxSources+1)]
+}
+
+// localPortNeedsRules reports whether a port that this host serves itself needs kernel rules. It does if they must filter its clients,
+// or keep its connections alive during a planned move of its address to another host.
+func (d Desired) localPortNeedsRules(service *Service, vips []netip.Addr) bool {
+	ip := service.Address.Addr()
+	_, isAllocated := d.Addresses[ip]
+	addressCanMove := isAllocated || slices.Contains(vips, ip)
+	filtersClients := service.Restricted && !ip.IsLoopback()
+	return addressCanMove || filtersClients
+}
+
 // usablePeers returns the peers in the IP family of serviceIP that should get traffic. It prefers healthy peers, falls back to
 // draining peers, and as a last resort returns peers that fail their health checks.
 func usablePeers(all []model.Peer, serviceIP netip.Addr) []Peer {
 	peers := make([]Peer, 0, len(all))
-	statesByPreference := []model.Peer{{Down: false, Draining: false}, {Draining: true}, {Down: true}, {Down: true, Draining: true}}
+	statesByPreference := []struct{ down, draining bool }{
+		{down: false, draining: false},
+		{down: false, draining: true},
+		{down: true, draining: false},
+		{down: true, draining: true},
+	}
 	for _, state := range statesByPreference {
 		for _, p := range all {
-			if p.Down == state.Down && p.Draining == state.Draining && p.Address.Addr().Is4() == serviceIP.Is4() {
-				peers = append(peers, Peer{p.Address, max(p.Weight, 1)})
+			if p.Down == state.down && p.Draining == state.draining && p.Address.Addr().Is4() == serviceIP.Is4() {
+				peers = append(peers, Peer{Address: p.Address, Weight: max(p.Weight, 1)})
 			}
 		}
 		if len(peers) > 0 {
@@ -176,7 +194,7 @@ func usablePeers(all []model.Peer, serviceIP netip.Addr) []Peer {
 
 // disjointPrefixes returns the prefixes in the IP family of serviceIP in sorted order. It drops any prefix that another prefix contains.
 func disjointPrefixes(all []netip.Prefix, serviceIP netip.Addr) []netip.Prefix {
-	var sorted, list []netip.Prefix
+	var sorted, kept []netip.Prefix
 	for _, p := range all {
 		if p.Addr().Is4() == serviceIP.Is4() {
 			sorted = append(sorted, p.Masked())
@@ -185,11 +203,11 @@ func disjointPrefixes(all []netip.Prefix, serviceIP netip.Addr) []netip.Prefix {
 	slices.SortFunc(sorted, func(a, b netip.Prefix) int { return cmp.Or(a.Addr().Compare(b.Addr()), a.Bits()-b.Bits()) })
 	// In this order, a prefix directly precedes the prefixes that it contains, so a comparison with the last kept prefix is enough.
 	for _, p := range sorted {
-		if len(list) == 0 || !list[len(list)-1].Overlaps(p) {
-			list = append(list, p)
+		if len(kept) == 0 || !kept[len(kept)-1].Overlaps(p) {
+			kept = append(kept, p)
 		}
 	}
-	return list
+	return kept
 }
 
 // Stats holds the kernel's counters for a service on one host. They survive restarts of headgate, but not a reboot.

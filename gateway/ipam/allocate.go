@@ -49,7 +49,7 @@ type Input struct {
 	Reserved map[netip.Addr]string
 	// VIPs are the virtual IPs from headgate.yaml. They are only assigned to objects that request that exact address.
 	VIPs []netip.Addr
-	// History lists released addresses. A recreated object gets its former address back, and other objects get that address last.
+	// History lists released addresses. A recreated object gets its released address back, and other objects get that address last.
 	History History
 }
 
@@ -74,9 +74,9 @@ type request struct {
 	*claim.Claim
 	previous Lease
 	held     []model.ServiceAddress // the addresses that the object already uses
-	assigned []model.ServiceAddress
-	foreign  bool // another controller wrote its status
-	done     bool // the remaining passes skip the request
+	assigned []model.ServiceAddress // the result of this allocation
+	foreign  bool                   // another controller wrote its status
+	done     bool                   // the remaining passes skip the request
 }
 
 type port struct {
@@ -96,24 +96,33 @@ type allocator struct {
 	holdersByNamespace    map[string]map[*request]struct{}
 	problems              []problem.Problem
 
-	// These two maps index Input.History. A higher serial means that the address was released more recently.
+	// These two maps index Input.History. A higher number means that the address was released more recently.
 	formerAddresses map[claim.Key][]netip.Addr
 	freedSerials    map[netip.Addr]uint32
 }
 
-// Allocate returns a lease for each claim, in the same order. It skips objects whose status was written by another controller.
-// An object keeps its addresses until it requests different addresses that are available.
-func Allocate(in Input) ([]Lease, []problem.Problem) {
+func newAllocator(in Input) *allocator {
 	a := &allocator{
-		Input: in, holdersByAddress: map[netip.Addr][]*request{}, addressesBySharingKey: map[string][]netip.Addr{},
-		foreignOwners:   map[netip.Addr]string{},
-		namespaceLabels: map[string]map[string]string{}, holdersByNamespace: map[string]map[*request]struct{}{}, ports: map[port]*request{},
+		Input:                 in,
+		holdersByAddress:      map[netip.Addr][]*request{},
+		addressesBySharingKey: map[string][]netip.Addr{},
+		ports:                 map[port]*request{},
+		foreignOwners:         map[netip.Addr]string{},
+		namespaceLabels:       map[string]map[string]string{},
+		holdersByNamespace:    map[string]map[*request]struct{}{},
 	}
 	a.Pools = slices.SortedStableFunc(slices.Values(in.Pools), comparePools)
 	a.formerAddresses, a.freedSerials = in.History.index()
 	for _, n := range in.Namespaces {
 		a.namespaceLabels[n.Name] = n.Labels
 	}
+	return a
+}
+
+// Allocate returns a lease for each claim, in the same order. It skips objects whose status was written by another controller.
+// An object keeps its addresses until it requests different addresses that are available.
+func Allocate(in Input) ([]Lease, []problem.Problem) {
+	a := newAllocator(in)
 	previous := make(map[claim.Key]Lease, len(in.Previous))
 	for _, l := range in.Previous {
 		previous[l.Owner] = l
@@ -123,7 +132,9 @@ func Allocate(in Input) ([]Lease, []problem.Problem) {
 		requests[i] = &request{Claim: c, previous: previous[c.Key()]}
 	}
 	// Each pass handles all objects before the next begins, so that a stronger right to an address wins regardless of age.
-	// The later passes call a.choose, which proposes one address per IP family without reserving it. a.grant then reserves the proposal.
+	//
+	// All passes after the first ask a.choose for the best addresses of an object, one per IP family. They differ only in which objects
+	// they ask for, and which answers they accept. a.grant reserves an accepted answer, and marks the request as done.
 	passes := []func(*request){
 		a.keepCurrent,    // the address that the object already uses
 		a.renewPrevious,  // the address from the last allocation, which may not be in the status yet
@@ -154,6 +165,7 @@ func Allocate(in Input) ([]Lease, []problem.Problem) {
 }
 
 // keepCurrent reserves the addresses that an object already has, or marks the object as managed by another controller.
+// The request normally stays open for the later passes, because the object may now ask for a different address.
 func (a *allocator) keepCurrent(r *request) {
 	status := r.Addresses.Status
 	current := status.Addresses
@@ -169,17 +181,7 @@ func (a *allocator) keepCurrent(r *request) {
 		r.foreign = r.foreign || !ours
 	}
 	if r.foreign {
-		for _, address := range current {
-			a.foreignOwners[address] = r.Key().String()
-		}
-		r.done = true
-		other := "another controller"
-		if status.OtherWriter != "" {
-			other += " (" + problem.Quote(status.OtherWriter) + ")"
-		}
-		a.problems = append(a.problems, r.Warning("status", problem.ForeignStatus,
-			other+" has written an address that is not headgate's, so headgate leaves the "+r.Kind+" alone; "+
-				"to move it, stop that controller, and add the address to a pool or clear the status"))
+		a.leaveToOtherController(r, current)
 		return
 	}
 	for _, held := range r.held {
@@ -197,7 +199,23 @@ func (a *allocator) keepCurrent(r *request) {
 	r.done = r.Addresses.Unreadable // If the object's address settings are invalid, change nothing.
 }
 
-// recognizeAddress adds the pool to an object's current address. It also reports whether headgate assigned the address, or could have.
+// leaveToOtherController ends a request without an assignment, keeps its addresses from other objects, and warns the object's owner.
+func (a *allocator) leaveToOtherController(r *request, addresses []netip.Addr) {
+	for _, address := range addresses {
+		a.foreignOwners[address] = r.Key().String()
+	}
+	r.done = true
+	controller := "another controller"
+	if writer := r.Addresses.Status.OtherWriter; writer != "" {
+		controller += " (" + problem.Quote(writer) + ")"
+	}
+	a.problems = append(a.problems, r.Warning("status", problem.ForeignStatus,
+		controller+" has written an address that is not headgate's, so headgate leaves the "+r.Kind+" alone; "+
+			"to move it, stop that controller, and add the address to a pool or clear the status"))
+}
+
+// recognizeAddress returns an object's current address together with its pool. The second result is true if headgate manages that
+// address: it has assigned the address itself, or adopts it now.
 func (a *allocator) recognizeAddress(r *request, address netip.Addr) (model.ServiceAddress, bool) {
 	index := slices.Index(Addresses(r.previous.Served), address)
 	wasServed := index >= 0
@@ -231,11 +249,11 @@ func (a *allocator) renewPrevious(r *request) {
 // assignExplicit handles the objects that request specific addresses.
 func (a *allocator) assignExplicit(r *request) {
 	if len(r.Addresses.Wanted) > 0 {
-		a.assignAny(r)
+		a.assignAny(r) // a.choose gives such an object the address that it requests, or an error.
 	}
 }
 
-// assignFormer gives a recreated object its former address, before another object can take that address from a nearly full pool.
+// assignFormer gives a recreated object its released address, before another object can take that address from a nearly full pool.
 func (a *allocator) assignFormer(r *request) {
 	former := a.formerAddresses[r.Key()]
 	if len(former) == 0 {

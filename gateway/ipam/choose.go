@@ -14,7 +14,7 @@ import (
 )
 
 // This file picks load balancer addresses from the configured pools. A request stands for one Service or Gateway: req.Addresses is
-// what the object asks for, req.held lists the addresses that it already uses, and req.Streams lists its TCP and UDP ports.
+// what the object asks for, req.current lists the addresses that it already uses, and req.Streams lists its TCP and UDP ports.
 // The allocator knows the pools, and the holders of each address, which are the objects that use it.
 //
 // Objects with the same sharing key (the annotation headgate.io/allow-shared-ip) may share an address if their ports differ.
@@ -22,8 +22,9 @@ import (
 
 // choose selects one IP address per IP family for a Service or Gateway, without reserving them. The error tells the user how to fix it.
 func (a *allocator) choose(req *request) ([]model.ServiceAddress, error) {
-	// An object that already holds an address does not count against the namespace's limit again.
-	if len(req.held) == 0 && a.PerNamespace > 0 && len(a.holdersByNamespace[req.Meta.Namespace]) >= a.PerNamespace {
+	isFirstAddress := len(req.held) == 0 // Otherwise the object already counts against the namespace's limit.
+	namespaceIsFull := a.PerNamespace > 0 && len(a.holdersByNamespace[req.Meta.Namespace]) >= a.PerNamespace
+	if isFirstAddress && namespaceIsFull {
 		return nil,
 			fmt.Errorf("namespace %s has %d load balancers already; remove one, or have the administrator raise loadBalancer.perNamespace",
 				req.Meta.Namespace, a.PerNamespace)
@@ -38,24 +39,32 @@ func (a *allocator) choose(req *request) ([]model.ServiceAddress, error) {
 	var chosen []model.ServiceAddress
 	var firstErr error
 	for _, family := range spec.Families {
-		var wanted netip.Addr
-		if i := slices.IndexFunc(spec.Wanted, func(w netip.Addr) bool { return snapshot.FamilyOf(w) == family }); i >= 0 {
-			wanted = spec.Wanted[i]
-		}
+		wanted := firstOfFamily(spec.Wanted, family)
 		candidate, err := a.chooseForFamily(req, family, wanted)
-		switch {
-		case err == nil:
+		if err == nil {
 			chosen = append(chosen, candidate)
-		case wanted.IsValid() || !spec.AnyFamily:
-			return nil, err
-		default: // This family is optional, so fail only if no family gets an address.
-			firstErr = cmp.Or(firstErr, err)
+			continue
 		}
+		// With AnyFamily, an address of one family is enough, unless the object asks for a specific address of this family.
+		if familyIsOptional := spec.AnyFamily && !wanted.IsValid(); !familyIsOptional {
+			return nil, err
+		}
+		firstErr = cmp.Or(firstErr, err)
 	}
 	if len(chosen) == 0 {
 		return nil, firstErr
 	}
 	return chosen, a.checkAddressLimit(chosen)
+}
+
+// firstOfFamily returns the first address of an IP family, or the zero value.
+func firstOfFamily(addresses []netip.Addr, family snapshot.Family) netip.Addr {
+	for _, address := range addresses {
+		if snapshot.FamilyOf(address) == family {
+			return address
+		}
+	}
+	return netip.Addr{}
 }
 
 // checkAddressLimit returns an error if the chosen addresses would bring the total above MaxAddresses.
@@ -73,14 +82,20 @@ func (a *allocator) checkAddressLimit(chosen []model.ServiceAddress) error {
 }
 
 // chooseForFamily selects an address of one IP family. wanted is the address that the object requests, or the zero value.
-// The order of preference is: the current address if it still fits, the requested address, the previously assigned address, an address
-// with the same sharing key, an address that the object has released earlier, and finally any free address.
+// The order of preference is:
+//
+//  1. The object's current address, if it still matches what the object asks for.
+//  2. The requested address. If that is unavailable, there is no fallback.
+//  3. The address from the previous allocation, which may not be in the object's status yet.
+//  4. An address of another object with the same sharing key.
+//  5. An address that the object has released earlier.
+//  6. Any free address.
 func (a *allocator) chooseForFamily(req *request, family snapshot.Family, wanted netip.Addr) (model.ServiceAddress, error) {
-	for _, held := range req.held {
-		inPool := req.Addresses.Pool == "" || req.Addresses.Pool == held.Pool
-		matchesRequest := !wanted.IsValid() || wanted == held.Address
-		if snapshot.FamilyOf(held.Address) == family && inPool && matchesRequest {
-			return held, nil
+	for _, current := range req.held {
+		inPool := req.Addresses.Pool == "" || req.Addresses.Pool == current.Pool
+		matchesRequest := !wanted.IsValid() || wanted == current.Address
+		if snapshot.FamilyOf(current.Address) == family && inPool && matchesRequest {
+			return current, nil
 		}
 	}
 	if wanted.IsValid() {
@@ -120,16 +135,16 @@ func (a *allocator) chooseWanted(req *request, wanted netip.Addr) (model.Service
 
 // chooseFree selects a free address from the first pool that has one.
 func (a *allocator) chooseFree(req *request, family snapshot.Family, pools []*Pool) (model.ServiceAddress, error) {
-	var offset uint64
+	var searchStart uint64
 	// The edge hosts normally agree on an address through the object's status in Kubernetes. They cannot if ByHash is set, or if the
 	// object comes from `headgate apply` (Applied). The search then starts at a hash of the name, so that all hosts make the same choice.
 	if a.ByHash || req.Meta.Applied() {
 		name := cmp.Or(req.Addresses.SharingKey, req.Key().String())
-		offset = uint64(crc32.ChecksumIEEE([]byte(name)))
+		searchStart = uint64(crc32.ChecksumIEEE([]byte(name)))
 	}
 	var names []string
 	for _, pool := range pools {
-		if address := a.longestUnused(pool.addresses(family, offset)); address.IsValid() {
+		if address := a.longestUnused(pool.addresses(family, searchStart)); address.IsValid() {
 			return pool.serviceAddress(address), nil
 		}
 		names = append(names, pool.Name)
@@ -145,7 +160,7 @@ func (a *allocator) longestUnused(addresses iter.Seq[netip.Addr]) (oldest netip.
 		if !a.isFree(address) {
 			continue
 		}
-		// freedSerials orders the released addresses: a lower serial means longer ago.
+		// Releases are numbered, so a lower serial means longer ago.
 		serial, wasUsed := a.freedSerials[address]
 		if !wasUsed {
 			return address
@@ -166,7 +181,7 @@ func (a *allocator) isFree(address netip.Addr) bool {
 func (a *allocator) poolsFor(req *request, family snapshot.Family) ([]*Pool, error) {
 	name := req.Addresses.Pool
 	var pools []*Pool
-	var refusal error
+	var firstAccessErr error
 	for i := range a.Pools {
 		pool := &a.Pools[i]
 		// Use only the pool that the object names. If it names no pool, use all pools that assign automatically.
@@ -176,7 +191,7 @@ func (a *allocator) poolsFor(req *request, family snapshot.Family) ([]*Pool, err
 			continue
 		}
 		if err := a.checkPoolAccess(pool, req); err != nil {
-			refusal = cmp.Or(refusal, err)
+			firstAccessErr = cmp.Or(firstAccessErr, err)
 		} else {
 			pools = append(pools, pool)
 		}
@@ -184,8 +199,8 @@ func (a *allocator) poolsFor(req *request, family snapshot.Family) ([]*Pool, err
 	switch {
 	case len(pools) > 0:
 		return pools, nil
-	case refusal != nil:
-		return nil, refusal
+	case firstAccessErr != nil:
+		return nil, firstAccessErr
 	case name != "":
 		return nil, fmt.Errorf("there is no pool %s with %s addresses; name one that `headgate services` lists", name, family)
 	}
@@ -213,7 +228,8 @@ func (a *allocator) checkPoolAccess(pool *Pool, req *request) error {
 	return nil
 }
 
-// externalOwner names the user of an address that headgate did not allocate, such as a node. It returns "" if there is none.
+// externalOwner names the user of an address that headgate did not allocate: an object of another load balancer controller, or the
+// owner of a reserved address, such as a node. It returns "" if there is none.
 func (a *allocator) externalOwner(address netip.Addr) string {
 	return cmp.Or(a.foreignOwners[address], a.Reserved[address])
 }
@@ -223,8 +239,8 @@ func (a *allocator) checkAvailable(req *request, address netip.Addr) error {
 	owner := a.externalOwner(address)
 	// A Service from `headgate apply` may take the API server's address, because it may be the load balancer for the API servers.
 	balancesAPIServers := owner == APIServer && req.Meta.Applied()
-	// If one of our objects already holds the address, the rules for sharing decide instead.
-	if owner != "" && len(a.holdersByAddress[address]) == 0 && !balancesAPIServers {
+	isHeldByOurObject := len(a.holdersByAddress[address]) > 0 // Then the rules for sharing decide instead.
+	if owner != "" && !isHeldByOurObject && !balancesAPIServers {
 		return fmt.Errorf("%s belongs to %s; ask for another address", address, owner)
 	}
 	if err := a.checkSharable(req, address); err != nil {

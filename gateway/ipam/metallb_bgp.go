@@ -32,42 +32,53 @@ func (m *MetalLB) convertBGPAdvertisements(
 		return a.OnlyDraft() || !selectsPool(&a.Meta, a.PoolSelection, ipPool)
 	})
 	// headgate announces address ranges, not Services, so all advertisements of a pool must have the same Service selectors.
-	// The first valid advertisement decides. Sort those without selectors, which match all Services, to the front.
-	rank := func(a *snapshot.BGPAdvertisement) int {
-		if len(a.ServiceSelectors) == 0 {
-			return 0
-		}
-		return 1
-	}
-	slices.SortStableFunc(poolAdvertisements, func(a, b *snapshot.BGPAdvertisement) int { return cmp.Compare(rank(a), rank(b)) })
+	// The first valid advertisement decides which. Those without selectors match all Services, so they are tried first.
+	var forAllServices, forSomeServices []*snapshot.BGPAdvertisement
 	for _, source := range poolAdvertisements {
-		ad, err := m.convertAdvertisement(source, pool)
-		ownSelectors := selectorsOrMatchAll(source.ServiceSelectors)
-		if converted != nil && !slices.Equal(serviceSelectors, ownSelectors) {
-			err = errors.New(
-				"spec.serviceSelectors differ from those of another BGPAdvertisement of the pool: give these Services a pool of their own")
+		if len(source.ServiceSelectors) == 0 {
+			forAllServices = append(forAllServices, source)
+		} else {
+			forSomeServices = append(forSomeServices, source)
 		}
-		if !selectsAll(ownSelectors, arpSelectors) {
+	}
+	for _, source := range slices.Concat(forAllServices, forSomeServices) {
+		selectors := selectorsOrMatchAll(source.ServiceSelectors)
+		var ad bgpconfig.Advertisement
+		var err error
+		switch {
+		case !selectsAll(selectors, arpSelectors):
 			err = errors.New("spec.serviceSelectors leave out Services of the pool's L2Advertisement, which would get routes, too: " +
 				"write the same selectors in both, or give these Services a pool of their own")
-		}
-		if len(arpSelectors) > 0 {
-			ad.From = bgpconfig.ARPOwner // only the host that answers ARP announces the route
+		case len(converted) > 0 && !slices.Equal(serviceSelectors, selectors):
+			err = errors.New(
+				"spec.serviceSelectors differ from those of another BGPAdvertisement of the pool: give these Services a pool of their own")
+		default:
+			ad, err = m.convertAdvertisement(source, pool)
 		}
 		if err != nil {
 			m.report("BGPAdvertisement", &source.Meta, problem.InvalidBGP, fmt.Sprintf("it is not used for pool %s: %v", pool.Name, err))
 			continue
 		}
+		if len(arpSelectors) > 0 {
+			ad.From = bgpconfig.ARPOwner // only the host that answers ARP announces the route
+		}
 		converted = append(converted, ad)
-		serviceSelectors = ownSelectors
+		serviceSelectors = selectors
 	}
 	return converted, serviceSelectors
 }
 
-// selectsAll reports whether selectors is certain to match every Service that others matches. The empty selector matches everything.
+// selectsAll reports whether selectors is certain to match every Service that others matches.
 func selectsAll(selectors, others []string) bool {
-	missing := func(other string) bool { return !slices.Contains(selectors, other) }
-	return slices.Contains(selectors, "") || !slices.ContainsFunc(others, missing)
+	if matchesEverything := slices.Contains(selectors, ""); matchesEverything {
+		return true
+	}
+	for _, other := range others {
+		if !slices.Contains(selectors, other) {
+			return false
+		}
+	}
+	return true
 }
 
 func (m *MetalLB) convertAdvertisement(source *snapshot.BGPAdvertisement, pool *Pool) (bgpconfig.Advertisement, error) {
@@ -88,7 +99,7 @@ func (m *MetalLB) convertAdvertisement(source *snapshot.BGPAdvertisement, pool *
 			field = "spec.aggregationLength"
 			length = ad.Length4
 		}
-		// An aggregate must not be larger than the largest CIDR block in the range.
+		// An aggregate must not be larger than the largest CIDR block in the range. The range 192.0.2.0/28 allows the lengths 28 to 32.
 		widest := slices.MinFunc(model.AddressRange(r).Prefixes(), func(a, b netip.Prefix) int { return a.Bits() - b.Bits() })
 		if length < widest.Bits() || length > r.First.BitLen() {
 			return ad, fmt.Errorf("%s %d does not fit %s: write %d to %d", field, length, r, widest.Bits(), r.First.BitLen())
@@ -124,17 +135,7 @@ func (m *MetalLB) addPeers(namespace string) {
 		if source.Namespace != namespace || source.OnlyDraft() {
 			continue
 		}
-		peer, err := convertPeer(source)
-		if err == nil {
-			peer.BFD, err = m.resolveBFDProfile(source)
-		}
-		if err == nil {
-			peer.Password, err = m.resolvePassword(source)
-		}
-		duplicateIndex := slices.IndexFunc(m.Peering.Peers, func(p bgpconfig.Peer) bool { return p.Address.Addr() == peer.Address.Addr() })
-		if err == nil && duplicateIndex >= 0 {
-			err = fmt.Errorf("BGPPeer %s has the same spec.peerAddress or spec.interface: keep one", m.Peering.Peers[duplicateIndex].Name)
-		}
+		peer, err := m.resolvePeer(source)
 		if err != nil {
 			m.report("BGPPeer", &source.Meta, problem.InvalidBGP, "the peer is not used: "+err.Error())
 			continue
@@ -143,47 +144,70 @@ func (m *MetalLB) addPeers(namespace string) {
 	}
 }
 
+// resolvePeer converts a BGPPeer together with its BFD profile and password. It rejects a second peer for the same router.
+func (m *MetalLB) resolvePeer(source *snapshot.BGPPeer) (bgpconfig.Peer, error) {
+	peer, err := convertPeer(source)
+	if err != nil {
+		return peer, err
+	}
+	if peer.BFD, err = m.resolveBFDProfile(source); err != nil {
+		return peer, err
+	}
+	if peer.Password, err = m.resolvePassword(source); err != nil {
+		return peer, err
+	}
+	for _, other := range m.Peering.Peers {
+		if other.Address.Addr() == peer.Address.Addr() {
+			return peer, fmt.Errorf("BGPPeer %s has the same spec.peerAddress or spec.interface: keep one", other.Name)
+		}
+	}
+	return peer, nil
+}
+
 var interfaceName = regexp.MustCompile(`^[A-Za-z0-9._@-]{1,15}$`)
 
 // convertPeer converts and validates a BGPPeer, except for its BFD profile and password.
 func convertPeer(source *snapshot.BGPPeer) (bgpconfig.Peer, error) {
 	address, _ := netip.ParseAddr(source.Address) // An invalid address stays zero, and is rejected below.
 	address = address.Unmap()
-	if source.Interface != "" {
+	isUnnumbered := source.Interface != "" // The router is known only by the interface that leads to it.
+	if isUnnumbered {
 		address = bgpconfig.UnnumberedAddress(source.Interface)
 	}
 	peer := bgpconfig.Peer{
-		Name: source.Name, Address: netip.AddrPortFrom(address, cmp.Or(source.Port, bgpconfig.DefaultPort)), ASN: source.ASN,
-		LocalASN: source.LocalASN,
-		HoldTime: cmp.Or(source.HoldTime, bgpconfig.DefaultHoldTime), HoldTimeIsDefault: source.HoldTime == 0,
+		Name:              source.Name,
+		Address:           netip.AddrPortFrom(address, cmp.Or(source.Port, bgpconfig.DefaultPort)),
+		ASN:               source.ASN,
+		LocalASN:          source.LocalASN,
+		HoldTime:          cmp.Or(source.HoldTime, bgpconfig.DefaultHoldTime),
+		HoldTimeIsDefault: source.HoldTime == 0,
 	}
 	if source.DynamicASN == "internal" {
 		peer.ASN = peer.LocalASN
 	}
-	// MetalLB's native mode connects over any number of hops even without ebgpMultiHop, so the BGPPeer of a distant router may lack that
-	// field. That mode has no BFD, so any eBGP peer without BFD may be such a router. Enable multihop for all of these peers: without
-	// BFD, it makes no difference if the router is in fact directly connected.
-	mayBeDistant := source.BFDProfile == "" && !peer.Internal()
-	if source.Interface == "" {
+	if !isUnnumbered {
+		// In its native mode, MetalLB reaches a distant router even if the BGPPeer does not set ebgpMultiHop. Such a peer must keep working.
+		// The BGPPeer does not say which mode it was written for, but the native mode has no BFD. So every eBGP peer without BFD gets
+		// multihop. That does no harm if the router is in fact directly connected.
+		mayBeDistant := source.BFDProfile == "" && !peer.Internal()
 		peer.Multihop = source.Multihop || mayBeDistant
+		if source.DisableMultiprotocol { // The session carries only routes in the IP family of the router's address.
+			peer.Families = []bgpconfig.Family{bgpconfig.FamilyOf(peer.Address.Addr())}
+		}
 	}
-	// DisableMultiprotocol limits the session to the IP family of the router's address. An unnumbered peer, given by its
-	// interface, has none.
-	if source.DisableMultiprotocol && source.Interface == "" {
-		peer.Families = []bgpconfig.Family{bgpconfig.FamilyOf(peer.Address.Addr())}
-	}
-	lacksPeerASN := peer.ASN == 0 && source.DynamicASN != "external"
+
+	lacksPeerASN := peer.ASN == 0 && source.DynamicASN != "external" // "external" accepts any ASN other than the local one.
 	isLimitedToSomeNodes := len(source.NodeSelectors) > 0 && !slices.Contains(source.NodeSelectors, "")
 	switch {
 	case isLimitedToSomeNodes:
 		return peer, errors.New("spec.nodeSelectors select nodes, not edge hosts: write the peer into bgp.peers of headgate.yaml, with hosts")
 	case source.VRF != "":
 		return peer, errors.New("spec.vrf is a VRF of the nodes: write the peer into bgp.peers of headgate.yaml")
-	case source.Interface != "" && source.Address != "":
+	case isUnnumbered && source.Address != "":
 		return peer, errors.New("it has both spec.peerAddress and spec.interface: keep one")
-	case source.Interface != "" && !interfaceName.MatchString(source.Interface):
+	case isUnnumbered && !interfaceName.MatchString(source.Interface):
 		return peer, fmt.Errorf("spec.interface %s is not the name of an interface: write one such as eth0", problem.Quote(source.Interface))
-	case source.Interface == "" && address.Is6() && address.IsLinkLocalUnicast():
+	case !isUnnumbered && address.Is6() && address.IsLinkLocalUnicast():
 		return peer, fmt.Errorf("spec.peerAddress %s does not say which link it is on: write spec.interface instead",
 			problem.Quote(source.Address))
 	case !address.IsGlobalUnicast() && !address.IsLinkLocalUnicast(): // hosting providers put their routers into 169.254.0.0/16
