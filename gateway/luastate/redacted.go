@@ -15,9 +15,12 @@ import (
 	"headgate/gateway/redact"
 )
 
-// This file removes secrets from the State, which is the configuration that nginx gets. Each object in it has a key (Pointer), a JSON
-// body, and the hash of that body. There are two levels: Redacted replaces each secret by its digest, so that states can still be
-// compared, and Concealed hides those digests too.
+// This file removes secrets from the State, which is the configuration that nginx gets. Each object in it has a key, a JSON body, and
+// the hash of that body. Take the password "hunter2". There are two levels:
+//
+//   - Redacted replaces it with a digest, so that programs can still tell whether two states have the same password.
+//   - Concealed also replaces that digest, for example with "[redacted]", because a user could find the password by hashing guesses.
+//     For the same reason, it hides every other hash that depends on a secret: the hash of the body, and keys that contain a hash.
 
 // Redacted returns the state as indented JSON, and equal states give equal bytes. Private keys are replaced by their SHA-256, and every
 // other string that redaction_rules.go does not allow is replaced by a redact.Digest.
@@ -42,46 +45,50 @@ func Concealed(s State, hide redact.Hider) []byte {
 		if o.Keep { // a placeholder without a body: the proxy keeps its current value
 			return shown
 		}
-		// The callback runs for each secret in the body. As a side effect, it also hides the body's hash, which would allow guessing the secret.
+		hasSecret := false
 		r := redactor{hidePageHashes: true, hide: func(secret string) string {
-			shown.Hash = hide(o.Hash)
+			hasSecret = true
 			return hide(redact.Digest(secret))
 		}}
 		shown.Body = r.redactBody(o.Pointer, o.Body)
+		if hasSecret {
+			shown.Hash = hide(o.Hash)
+		}
 		return shown
 	})
 }
 
 // ConcealedPointer hides the part of an object's key that is a hash of possibly secret content.
-func ConcealedPointer(pointer string, hide redact.Hider) string {
-	// A value that several routes share is named after its hash. ShowName is set if that hash cannot reveal a secret.
-	if shared := sharedTypeAt(pointer); shared != nil && !shared.ShowName {
-		// Routes reference the value by its full name, so digest the full name here too. Both places then show the same text.
-		fullName := strings.TrimPrefix(pointer, sharedKeyPrefix)
+func ConcealedPointer(key string, hide redact.Hider) string {
+	// A value that several routes share has the key "setting/<prefix of its type><hash>". ShowName is set for the types without secrets.
+	if shared := sharedTypeAt(key); shared != nil && !shared.ShowName {
+		// A route refers to the value as "<prefix><hash>", and that whole string is hidden in the route's body. Digest the same string
+		// here, so that both places show the same replacement.
+		fullName := strings.TrimPrefix(key, sharedKeyPrefix)
 		return sharedKeyPrefix + shared.Prefix + hide(redact.Digest(fullName))
 	}
 	// A page, which holds some of the rules of a large host, is also named after its hash.
-	if hash, isPage := strings.CutPrefix(pointer, pageKeyPrefix); isPage {
+	if hash, isPage := strings.CutPrefix(key, pageKeyPrefix); isPage {
 		return pageKeyPrefix + hide(redact.Digest(hash))
 	}
-	return pointer
+	return key
 }
 
-// RedactedBody is one body as Redacted shows it. A body that is redacted already stays as it is.
-func RedactedBody(pointer string, body []byte) []byte {
+// RedactedBody returns the body of one object as Redacted shows it. A body that is redacted already stays as it is.
+func RedactedBody(key string, body []byte) []byte {
 	if body == nil {
 		return nil
 	}
 	r := redactor{hide: redact.Digest}
-	return r.redactBody(pointer, body)
+	return r.redactBody(key, body)
 }
 
-// renderState writes {key: {"hash", "body"}} for all objects. show returns the redacted version of an object.
-func renderState(s State, show func(*Object) Object) []byte {
+// renderState writes {key: {"hash", "body"}} for all objects. redactObject returns the redacted version of an object.
+func renderState(s State, redactObject func(*Object) Object) []byte {
 	var j jsonWriter
 	j.object(func() {
 		for _, o := range s.Objects() {
-			shown := show(o)
+			shown := redactObject(o)
 			j.field(shown.Pointer).object(func() {
 				if o.Keep {
 					j.trueField("keep")
@@ -115,18 +122,19 @@ type (
 	redactionRules map[string]redactionRule
 )
 
-func (r *redactor) redactBody(pointer string, body []byte) []byte {
+func (r *redactor) redactBody(key string, body []byte) []byte {
 	var compact bytes.Buffer
 	if json.Compact(&compact, body) != nil {
-		r.text(redact.Mark)
+		r.text(redact.Mark) // The body is not JSON, so hide all of it.
 	} else {
-		rule := ruleForPointer(pointer)
+		rule := ruleForPointer(key)
 		rule(r, compact.Bytes())
 	}
 	return r.buf
 }
 
 // splitJSON returns the elements of a JSON array, or the alternating names and values of a JSON object.
+// For example, {"a":1,"b":[2,3]} gives "a", 1, "b" and [2,3].
 func splitJSON(value []byte) [][]byte {
 	var parts [][]byte
 	start := 1
@@ -163,12 +171,13 @@ func textOf(value []byte) (text string) {
 	return text
 }
 
-// walk copies a value recursively. It passes each string through show, unless show is nil, and each object field through its rule.
-func (r *redactor) walk(value []byte, show func(string) string, ruleForField func(name string) redactionRule) {
+// walk copies a value to the output. A string, also inside arrays, is passed through replaceString, unless that is nil.
+// For an object, replaceString does not apply: each field is written by the rule that ruleForField returns for its name.
+func (r *redactor) walk(value []byte, replaceString func(string) string, ruleForField func(name string) redactionRule) {
 	switch value[0] {
 	case '[':
 		elements := splitJSON(value)
-		r.array(len(elements), func(i int) { r.walk(elements[i], show, ruleForField) })
+		r.array(len(elements), func(i int) { r.walk(elements[i], replaceString, ruleForField) })
 	case '{':
 		r.object(func() {
 			for parts := splitJSON(value); len(parts) > 0; parts = parts[2:] {
@@ -185,10 +194,10 @@ func (r *redactor) walk(value []byte, show func(string) string, ruleForField fun
 			}
 		})
 	default:
-		// Re-encode a non-empty string only if show changes it. Everything else is copied byte by byte.
-		if show != nil && value[0] == '"' && len(value) > len(`""`) {
-			if text := textOf(value); show(text) != text {
-				r.text(show(text))
+		// Re-encode a non-empty string only if replaceString changes it. Everything else is copied byte by byte.
+		if replaceString != nil && value[0] == '"' && len(value) > len(`""`) {
+			if text := textOf(value); replaceString(text) != text {
+				r.text(replaceString(text))
 				return
 			}
 		}
@@ -209,14 +218,14 @@ func showMapValues(r *redactor, value []byte) {
 	r.walk(value, r.hide, func(string) redactionRule { return showStrings })
 }
 
-// objectRule returns the rule for an object, or for an array of objects. It shows the fields in the space-separated list plainFields,
-// applies others to their fields, and redacts the rest.
-func objectRule(plainFields string, others redactionRules) redactionRule {
+// objectRule returns the rule for an object, or for an array of objects. For example,
+// objectRule("name port", redactionRules{"url": redactURLs}) shows name and port, applies redactURLs to url, and hides all other strings.
+func objectRule(plainFields string, specialRules redactionRules) redactionRule {
 	all := redactionRules{}
 	for name := range strings.FieldsSeq(plainFields) {
 		all[name] = showStrings
 	}
-	maps.Copy(all, others)
+	maps.Copy(all, specialRules)
 	ruleForField := func(name string) redactionRule {
 		if rule, found := all[name]; found {
 			return rule
@@ -282,21 +291,23 @@ func nameValueRule(nameIndex, firstValueIndex int) redactionRule {
 	}
 }
 
-// redactRewrite is the rule for the parts of a rewrite target, such as ["/a?id=", 1, "&key=x"]. All parts after a "?" belong to the query.
+// redactRewrite is the rule for a rewrite target. The target "/a?id=$1&key=x" is stored as the parts ["/a?id=", 1, "&key=x"].
+// The last part has no "?" of its own, but belongs to the query, whose values must be hidden.
 func redactRewrite(r *redactor, parts []byte) {
 	inQuery := false
 	r.eachElement(parts, func(_ int, part []byte) {
-		show := r.hide.URL
+		replaceString := r.hide.URL
 		if inQuery {
 			// Add a temporary "?", so that URL treats the text as a query.
-			show = func(text string) string { return r.hide.URL("?" + text)[1:] }
+			replaceString = func(text string) string { return r.hide.URL("?" + text)[1:] }
 		}
-		r.walk(part, show, hideEveryField)
+		r.walk(part, replaceString, hideEveryField)
 		inQuery = inQuery || bytes.Contains(part, []byte("?"))
 	})
 }
 
-// redactHashKey is the rule for the [kind, name] parts of a load-balancing hash key. It hides literal text other than separators.
+// redactHashKey is the rule for the text by whose hash an upstream balances requests. It is a list of [kind, value] pairs. A value
+// such as the name of a header is shown. Literal text may be a secret, so it is hidden unless it consists of separators, as "-" does.
 func redactHashKey(r *redactor, parts []byte) {
 	r.eachElement(parts, func(_ int, part []byte) {
 		var kind model.HashKind

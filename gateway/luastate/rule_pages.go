@@ -8,10 +8,11 @@ import (
 	"headgate/gateway/model"
 )
 
-// The daemon pushes its configuration to nginx as Objects. Each Object has a key (Pointer), a JSON value (Body), and the Hash of that
+// The daemon pushes its configuration to nginx as Objects. Each Object has a key, a JSON value (Body), and the Hash of that
 // value. A Gateway API host is normally one Object, but the rules of a large host are split into "pages" that are Objects themselves.
 // For example, a host with 1000 rules has about 30 pages. When one rule changes, only its page is encoded, pushed and decoded again.
-// Pages are immutable, so a worker never sees a partial update.
+// A page's key contains its hash, and the host's Object lists these hashes. A changed page is therefore a new Object, and a worker
+// switches to all new pages at once when the host's Object is replaced.
 
 // pageKeyPrefix is the start of a page's key. The page's hash follows it.
 const pageKeyPrefix = "setting/rules/"
@@ -26,17 +27,18 @@ const (
 )
 
 // IsPage reports whether a key belongs to a page.
-func IsPage(pointer string) bool { return strings.HasPrefix(pointer, pageKeyPrefix) }
+func IsPage(key string) bool { return strings.HasPrefix(key, pageKeyPrefix) }
 
 // page is a sequence of routes together with its encoding. A rule usually is one route. A rule with weighted backends may be several
 // adjacent routes, called variants, which always stay on the same page.
 type page struct {
 	routes  []*model.Route
-	full    bool      // the page would end here even if more routes followed
+	full    bool      // false if the page ends only because the host has no more routes
 	objects []*Object // usually one; a page above MaxValueBytes is split into several
 }
 
-// pagedHosts remembers the pages of each large host by their first routes.
+// pagedHosts remembers the pages of each large host by their first routes. An unchanged route keeps its address in memory from one
+// model to the next, so this file compares routes by pointer.
 type pagedHosts map[model.HostKey]map[*model.Route]*page
 
 // ruleEncoding encodes the changed Gateway API hosts of one model. The hosts of one HTTPRoute share their routes in memory,
@@ -44,8 +46,9 @@ type pagedHosts map[model.HostKey]map[*model.Route]*page
 type ruleEncoding struct {
 	pagesByHost pagedHosts    // the pages from earlier models; updated in place
 	names       *profileNames // for encodeRules: caches the names of profiles, which are sets of proxy settings
-	// unpagedByFirstRoute and pages cache the results so far, keyed by their first route.
-	unpagedByFirstRoute, pagesByFirstRoute map[*model.Route]*page
+	// These two caches let hosts with the same routes share the work. All routes of a small host are cached as if they were one page.
+	unpagedByFirstRoute map[*model.Route]*page
+	pagesByFirstRoute   map[*model.Route]*page
 }
 
 func newRuleEncoding(paged pagedHosts, names *profileNames) ruleEncoding {
@@ -56,11 +59,11 @@ func newRuleEncoding(paged pagedHosts, names *profileNames) ruleEncoding {
 
 // encodeHost encodes a small host with all its rules, and a large host as {"routes": [], "pages": [hash]}.
 func (e ruleEncoding) encodeHost(h *model.Host) *Object {
-	pointer := HostPointer(h)
+	key := HostPointer(h)
 	if len(h.Routes) <= maxUnpagedRoutes {
 		if o := e.encodeUnpaged(h.Routes); len(o.Body) <= MaxValueBytes {
 			delete(e.pagesByHost, h.Key())
-			return &Object{Pointer: pointer, Hash: o.Hash, Body: o.Body}
+			return &Object{Pointer: key, Hash: o.Hash, Body: o.Body}
 		}
 	}
 	// Split the routes into pages, and reuse each unchanged page from the host's previous version.
@@ -80,9 +83,9 @@ func (e ruleEncoding) encodeHost(h *model.Host) *Object {
 	var j jsonWriter
 	j.object(func() {
 		j.field(fieldPages).array(len(objects), func(i int) { j.text(objects[i].Hash) })
-		j.field(fieldRoutes).array(0, nil)
+		j.field(fieldRoutes).array(0, nil) // an empty array
 	})
-	return newObject(pointer, j.buf)
+	return newObject(key, j.buf)
 }
 
 // encodeUnpaged returns an object that holds all the routes, and has no key yet.
@@ -128,16 +131,20 @@ func (p *page) isFirstPageOf(routes []*model.Route) bool {
 
 // cutPage finds the end of the first page of routes, and returns that page without encoding it. It never separates the variants of a rule.
 func cutPage(routes []*model.Route) *page {
-	n := 0
-	full := false
-	for n < len(routes) && !full {
-		r := routes[n]
-		n += variantCount(routes[n:])                                          // advance past all routes of r's rule
-		ruleText := r.Source.Name + r.Match.Path.Value + r.Match.When.String() // the object's name, the path and the conditions
-		isBoundary := crc32.ChecksumIEEE([]byte(ruleText))%averagePageRules == 0
-		full = isBoundary || n >= maxPageRoutes
+	routeCount := 0
+	endsAtBoundary := false
+	for routeCount < len(routes) && !endsAtBoundary {
+		firstRouteOfRule := routes[routeCount]
+		routeCount += variantCount(routes[routeCount:]) // take all routes of this rule
+		endsAtBoundary = isPageBoundary(firstRouteOfRule) || routeCount >= maxPageRoutes
 	}
-	return &page{routes: slices.Clone(routes[:n]), full: full}
+	return &page{routes: slices.Clone(routes[:routeCount]), full: endsAtBoundary}
+}
+
+// isPageBoundary reports whether a page ends after the rule of a route. That is true for about one in averagePageRules rules.
+func isPageBoundary(r *model.Route) bool {
+	ruleText := r.Source.Name + r.Match.Path.Value + r.Match.When.String() // the object's name, the path and the conditions
+	return crc32.ChecksumIEEE([]byte(ruleText))%averagePageRules == 0
 }
 
 // encodePage encodes the routes of a page. If the JSON is too large for one object, it halves the routes recursively.

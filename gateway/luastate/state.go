@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// Object is one entry of the configuration that the daemon pushes to nginx: a key (the pointer) and its JSON value (the body).
+// Object is one entry of the configuration that the daemon pushes to nginx: a key and its JSON value (the body).
 type Object struct {
 	// Pointer is "host/<name>", "sni/<name>", "upstream/<id>", "cert/<id>" or "setting/<name>".
 	Pointer string
@@ -13,7 +13,7 @@ type Object struct {
 	Hash string
 	// Body is JSON; nil with Keep. It may hold a private key: never log it.
 	Body []byte
-	// Keep tells the proxy to keep its current value for Pointer, if it has one. Nothing is pushed.
+	// Keep tells the proxy to keep its current value for the key, if it has one. Nothing is pushed.
 	Keep bool
 }
 
@@ -23,12 +23,12 @@ func (o *Object) TooLarge() bool { return len(o.Body) > MaxValueBytes || len(o.P
 // IsSkipped reports whether the object is not pushed, so that the proxy keeps its current value.
 func (o *Object) IsSkipped() bool { return o.Keep || o.TooLarge() }
 
-// State is the immutable set of all objects, sorted by their unique pointers. The zero value is empty.
+// State is the immutable set of all objects, sorted by their unique keys. The zero value is empty.
 // It is stored in chunks, and consecutive States share their unchanged chunks. So changing one of 25,000 objects allocates only 4 KB,
 // and does not touch the other objects.
 type State struct {
 	chunks    []*chunk
-	kept      []*Object // the objects that are not pushed
+	kept      []*Object // see Object.IsSkipped
 	dictBytes int64
 }
 
@@ -44,6 +44,7 @@ type chunk struct {
 	occupied [bucketCount / 8]byte
 }
 
+// markOccupied sets the bit of each object's bucket. For example, bucket 19 is bit 3 of byte 2.
 func (c *chunk) markOccupied() {
 	for _, bucket := range c.buckets[:len(c.objects)] {
 		c.occupied[bucket/8] |= 1 << (bucket % 8)
@@ -58,7 +59,7 @@ const (
 	bucketCount = 1 << bucketBits
 )
 
-// bucketOf parses the last three hex digits of a hash.
+// bucketOf parses the last three hex digits of a hash. The empty hash of an object with Keep gives 0.
 func bucketOf(hash string) (bucket uint16) {
 	lastDigits := hash[max(0, len(hash)-3):]
 	for _, digit := range []byte(lastDigits) {
@@ -71,7 +72,7 @@ func bucketOf(hash string) (bucket uint16) {
 	return bucket % bucketCount
 }
 
-// NewState makes a State of objects that are sorted by pointer.
+// NewState makes a State of objects that are sorted by key.
 func NewState(objects ...*Object) State {
 	var s State
 	for part := range slices.Chunk(objects, chunkLength) {
@@ -109,31 +110,31 @@ func (s State) Empty() bool { return len(s.chunks) == 0 }
 // Kept returns the objects that are not pushed, because they have Keep set or are too large. The list must not be changed.
 func (s State) Kept() []*Object { return s.kept }
 
-// DictBytes returns the memory that the objects need in nginx's shared dict. A body that several pointers share counts each time.
+// DictBytes returns the memory that the objects need in nginx's shared dict. A body that several keys share counts each time.
 func (s State) DictBytes() int64 { return s.dictBytes }
 
-// Find returns the object of a pointer, or nil.
-func (s State) Find(pointer string) *Object {
-	if chunkIndex, index, found := s.search(pointer); found {
+// Find returns the object of a key, or nil.
+func (s State) Find(key string) *Object {
+	if chunkIndex, index, found := s.search(key); found {
 		return s.chunks[chunkIndex].objects[index]
 	}
 	return nil
 }
 
-func comparePointer(o *Object, pointer string) int { return strings.Compare(o.Pointer, pointer) }
+func comparePointer(o *Object, key string) int { return strings.Compare(o.Pointer, key) }
 
-func (s State) search(pointer string) (chunkIndex, index int, found bool) {
-	// Find the first chunk whose last pointer is not less than the wanted pointer, and then search within that chunk.
-	chunkIndex, _ = slices.BinarySearchFunc(s.chunks, pointer, func(c *chunk, pointer string) int {
-		return comparePointer(c.objects[len(c.objects)-1], pointer)
+func (s State) search(key string) (chunkIndex, index int, found bool) {
+	// Find the first chunk whose last key is not less than the wanted key, and then search within that chunk.
+	chunkIndex, _ = slices.BinarySearchFunc(s.chunks, key, func(c *chunk, key string) int {
+		return comparePointer(c.objects[len(c.objects)-1], key)
 	})
 	if chunkIndex < len(s.chunks) {
-		index, found = slices.BinarySearchFunc(s.chunks[chunkIndex].objects, pointer, comparePointer)
+		index, found = slices.BinarySearchFunc(s.chunks[chunkIndex].objects, key, comparePointer)
 	}
 	return chunkIndex, index, found
 }
 
-// EachChange calls change for each pointer whose Object differs between s and next. The first argument of change is nil for an
+// EachChange calls change for each key whose Object differs between s and next. The first argument of change is nil for an
 // addition, and the second is nil for a deletion.
 func (s State) EachChange(next State, change func(old, next *Object)) {
 	before := s.unsharedObjects(next)
@@ -163,18 +164,21 @@ func (s State) EachChange(next State, change func(old, next *Object)) {
 }
 
 // RemoveUsedHashes deletes from the set every hash that a pushed object of this state has, leaving only unused hashes.
+//
+// The proxy stores each body once, under its hash, and several keys may share it. So when a host gets a new body, the old body can
+// only be deleted if no other object has it. The caller passes such old hashes, which are usually few among thousands of objects.
 func (s State) RemoveUsedHashes(hashes map[string]struct{}) {
-	// Collect the buckets of the given hashes. Only objects in these buckets need a map lookup.
+	// Only objects in the buckets of the given hashes need a map lookup. The array tests an object, and the list tests a whole chunk.
 	var isWanted [bucketCount]bool
-	var wanted []uint16
+	var wantedBuckets []uint16
 	for hash := range hashes {
 		if bucket := bucketOf(hash); !isWanted[bucket] {
 			isWanted[bucket] = true
-			wanted = append(wanted, bucket)
+			wantedBuckets = append(wantedBuckets, bucket)
 		}
 	}
 	for _, current := range s.chunks {
-		if !slices.ContainsFunc(wanted, current.isOccupied) {
+		if !slices.ContainsFunc(wantedBuckets, current.isOccupied) {
 			continue
 		}
 		for i, bucket := range current.buckets[:len(current.objects)] {
@@ -188,13 +192,13 @@ func (s State) RemoveUsedHashes(hashes map[string]struct{}) {
 // replacement holds the old and the new version of an object. old is nil for an addition, and next is nil for a deletion.
 type replacement struct{ old, next *Object }
 
-// replace returns a copy of the state with the replacements applied. ok is false if a replacement adds or removes a pointer,
+// replace returns a copy of the state with the replacements applied. ok is false if a replacement adds or removes a key,
 // or involves an object that is not pushed. The caller must then build a new State.
 func (s State) replace(list []replacement) (next State, ok bool) {
 	if len(list) == 0 {
 		return s, true
 	}
-	s.chunks = slices.Clone(s.chunks)
+	s.chunks = slices.Clone(s.chunks) // s is a copy of the caller's State, and becomes the result.
 	for _, change := range list {
 		if change.old == nil || change.next == nil || change.old.Pointer != change.next.Pointer {
 			return State{}, false

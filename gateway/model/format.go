@@ -33,19 +33,35 @@ const nativeVariables = `args body_bytes_sent bytes_sent connection connection_r
 	status tcpinfo_rtt tcpinfo_rttvar time_iso8601 time_local upstream_addr upstream_bytes_received upstream_bytes_sent
 	upstream_cache_status upstream_connect_time upstream_header_time upstream_response_length upstream_response_time upstream_status uri`
 
-// renamedVariables maps the names of ingress-nginx to ours.
+// renamedVariables maps a variable's name in ingress-nginx, which administrators write, to its name in headgate's nginx.conf.
 func renamedVariables() map[string]string {
 	return map[string]string{
-		"req_id": "headgate_request_id", "request_id": "hg_id", "server_name": "host", "the_real_ip": "remote_addr",
-		"proxy_upstream_name": "headgate_upstream", "proxy_host": "headgate_upstream", "proxy_alternative_upstream_name": "headgate_empty",
-		"best_http_host": "headgate_best_host", "pass_access_scheme": "headgate_scheme", "pass_port": "headgate_port",
-		"pass_server_port": "headgate_port",
-		"namespace":        RouteVariablePrefix + "namespace", "ingress_name": RouteVariablePrefix + "name",
-		"service_name": RouteVariablePrefix + "service",
-		"service_port": RouteVariablePrefix + "port", "location_path": RouteVariablePrefix + "path",
-		"full_x_forwarded_for": "headgate_forwarded_for", "literal_dollar": "headgate_dollar",
-		"opentelemetry_trace_id": "headgate_sent_trace", "opentelemetry_span_id": "headgate_sent_span",
+		"req_id":     "headgate_request_id", // the client's X-Request-ID, or else the generated ID
+		"request_id": "hg_id",               // always the generated ID
+
+		"server_name":          "host",
+		"the_real_ip":          "remote_addr",
+		"best_http_host":       "headgate_best_host",
+		"pass_access_scheme":   "headgate_scheme",
+		"pass_port":            "headgate_port",
+		"pass_server_port":     "headgate_port",
+		"full_x_forwarded_for": "headgate_forwarded_for",
+
+		"proxy_upstream_name":             "headgate_upstream",
+		"proxy_host":                      "headgate_upstream",
+		"proxy_alternative_upstream_name": "headgate_empty", // accepted for compatibility, but always ""
+
+		"namespace":     RouteVariablePrefix + "namespace",
+		"ingress_name":  RouteVariablePrefix + "name",
+		"service_name":  RouteVariablePrefix + "service",
+		"service_port":  RouteVariablePrefix + "port",
+		"location_path": RouteVariablePrefix + "path",
+
+		"opentelemetry_trace_id":            "headgate_sent_trace",
+		"opentelemetry_span_id":             "headgate_sent_span",
 		"opentelemetry_context_traceparent": "http_traceparent",
+
+		"literal_dollar": "headgate_dollar", // nginx has no other way to write a "$"
 	}
 }
 
@@ -97,12 +113,15 @@ func CredentialVariables() []string {
 // ParseLogFormat is like ParseFormat, but rejects CredentialVariables.
 func ParseLogFormat(text string) (Format, error) {
 	f, err := ParseFormat(text)
+	if err != nil {
+		return "", err
+	}
 	for _, name := range CredentialVariables() {
-		if f.Uses(name + "}") { // the brace makes the prefix match the whole name
+		if strings.Contains(string(f), "${"+name+"}") {
 			return "", fmt.Errorf("$%s holds credentials, which are never logged; remove it", name)
 		}
 	}
-	return f, err
+	return f, nil
 }
 
 // Uses reports whether the name of one of the variables begins with prefix.
@@ -120,11 +139,13 @@ func ParseFormatHeader(line string) (FormatHeader, error) {
 	if !found {
 		return FormatHeader{}, errors.New(`the header has no colon; write "Name: value"`)
 	}
-	// Validate only the name here.
+	// With an empty value, ParseTemplateHeader only checks that the name is allowed.
 	if _, err := ParseTemplateHeader(name, ""); err != nil {
 		return FormatHeader{}, err
 	}
 	f, err := ParseFormat(strings.TrimSpace(value))
+	// A client can present its certificate in a handshake for a.example, and then request b.example on the same connection.
+	// A header for all hosts would tell b.example's backend about a certificate that its CA has never verified.
 	if f.Uses("ssl_client_") {
 		err = errors.New("the certificate of a connection may have been verified for another host; use the headers that auth-tls-secret sends")
 	}

@@ -7,8 +7,8 @@ import (
 )
 
 // ForwardingHeaders lists the request headers with which proxies describe the client and its original request. Backends trust these
-// headers, so only a trusted proxy may send them. The list omits the headers that headgate sets itself (see HeaderVariable).
-// forwarding.lua removes further headers by their prefix.
+// headers, so headgate removes them unless a trusted proxy has sent the request. It also removes those that match forwardingPrefix.
+// Headers such as X-Forwarded-For are not listed, because headgate sets them itself instead of removing them.
 //
 // Two kinds of headers are deliberately not listed: credentials that API clients send (Authorization, X-Auth-Token, X-Auth-Key,
 // X-Auth-User, X-Auth-Email), and signed tokens that backends verify (Cf-Access-Jwt-Assertion, X-Goog-Iap-Jwt-Assertion,
@@ -78,16 +78,19 @@ var forwardingPrefix = regexp.MustCompile(
 
 // IsForwardingHeader reports whether a request header is removed unless a trusted proxy sent it.
 func IsForwardingHeader(name string) bool {
-	// A header with a HeaderVariable, such as X-Forwarded-For, is set by headgate instead of removed.
+	// HeaderVariable returns the name of an nginx variable for each header that nginx.conf sets, such as X-Forwarded-For.
+	// Such a header has a matching prefix, but is not removed.
 	if forwardingPrefix.MatchString(name) && HeaderVariable(name) == "" {
 		return true
 	}
 	return slices.ContainsFunc(ForwardingHeaders(), func(listed string) bool { return strings.EqualFold(listed, name) })
 }
 
-// IsIdentityHeader reports whether backends commonly take a request header for the name of a user, or for a client certificate.
+// IsIdentityHeader reports whether backends commonly read the user's identity or the client certificate from a request header.
 func IsIdentityHeader(name string) bool {
-	const returnAddress = "X-Auth-Request-Redirect" // tells oauth2-proxy where to go after a login, and names nobody
-	isName := func(listed string) bool { return strings.EqualFold(listed, name) }
-	return !isName(returnAddress) && slices.ContainsFunc(identityHeaders(), isName)
+	// This header is listed with the other headers of oauth2-proxy, but only holds the URL to return to after a login.
+	if strings.EqualFold(name, "X-Auth-Request-Redirect") {
+		return false
+	}
+	return slices.ContainsFunc(identityHeaders(), func(listed string) bool { return strings.EqualFold(listed, name) })
 }

@@ -15,20 +15,20 @@ type HTTPSettings struct {
 	KeepAliveTimeout       time.Duration `json:"KeepAliveTimeout"`
 	KeepAliveRequests      int           `json:"KeepAliveRequests"`
 	MaxConcurrentStreams   int           `json:"MaxConcurrentStreams"`
-	// Underscores and InvalidHeaders forward request headers whose names have underscores or invalid characters. nginx drops them by default.
+	// By default, nginx drops request headers whose names have underscores or invalid characters.
 	Underscores    bool `json:"Underscores"`
 	InvalidHeaders bool `json:"InvalidHeaders"`
-	// ServerTokens shows the version of nginx. PeerServerHeader forwards the backend's Server header.
+	// These two control the Server header of responses. ServerTokens adds the version of nginx to it.
 	ServerTokens     bool `json:"ServerTokens"`
 	PeerServerHeader bool `json:"PeerServerHeader"`
-	// RealIP takes the client IP from ClientHeader if a trusted proxy sent the request. It does not trust the proxy's other headers.
+	// RealIP takes the client IP from a header if a trusted proxy sent the request. It does not trust the proxy's other headers.
 	RealIP       bool   `json:"RealIP"`
 	ClientHeader string `json:"ClientHeader"`
 	// FullForwardedFor appends to the X-Forwarded-For of trusted proxies instead of replacing it.
 	FullForwardedFor bool `json:"FullForwardedFor"`
 	// NoRequestID stops the gateway from generating an X-Request-ID. Backends then get the header only if the client sent it.
 	NoRequestID    bool           `json:"NoRequestID"`
-	RequestHeaders []FormatHeader `json:"RequestHeaders"`
+	RequestHeaders []FormatHeader `json:"RequestHeaders"` // headers to set on the requests to all backends
 	// LogFormat replaces the built-in formats of the access log; LogEscape is "default", "json" or "none".
 	LogFormat Format       `json:"LogFormat"`
 	LogEscape string       `json:"LogEscape"`
@@ -65,8 +65,9 @@ type PoolSettings struct {
 	Timeout     time.Duration `json:"Timeout"`  // how long a connection may be idle
 }
 
-// DefaultHTTP returns the defaults of ingress-nginx, except that idle connections to pods are closed after a second. Servers such as
-// gunicorn close theirs after 2 s, and a POST that is sent at that moment fails.
+// DefaultHTTP returns the defaults of ingress-nginx, except that idle connections to backends are closed after one second.
+// The gateway must close such a connection before the backend does. gunicorn, for example, closes it after 2 s. A POST that the gateway
+// sends at that very moment would fail, and could not safely be retried.
 func DefaultHTTP() *HTTPSettings {
 	return &HTTPSettings{
 		HeaderBufferBytes: 1 << 10, LargeHeaderBufferBytes: 8 << 10, LargeHeaderBuffers: 4, HeaderTimeout: time.Minute,
@@ -82,7 +83,7 @@ func DefaultHTTP() *HTTPSettings {
 	}
 }
 
-// nginx cannot hash longer media types with its default bucket size.
+// maxMediaTypeBytes is the longest media type that fits into a bucket of nginx's hash table of types, with the default bucket size.
 const maxMediaTypeBytes = 46
 
 var (

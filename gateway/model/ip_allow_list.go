@@ -76,20 +76,21 @@ func (l *IPAllowList) Contains(a netip.Addr) bool {
 	return slices.ContainsFunc(ranges, func(r AddressRange) bool { return r.IPRange().Contains(a) })
 }
 
-// withID computes the list's ID. It returns nil instead if the list allows every address.
-func (l *IPAllowList) withID() *IPAllowList {
-	if slices.Equal(l.IPv4, []AddressRange{wholeIPv4()}) && slices.Equal(l.IPv6, []AddressRange{wholeIPv6()}) {
-		return nil
-	}
+func (l *IPAllowList) allowsEveryAddress() bool {
+	return slices.Equal(l.IPv4, []AddressRange{wholeIPv4()}) && slices.Equal(l.IPv6, []AddressRange{wholeIPv6()})
+}
+
+func (l *IPAllowList) computeID() IPAllowListID {
 	hash := sha256.New()
 	for _, r := range slices.Concat(l.IPv4, l.IPv6) {
 		hash.Write(r.First.AsSlice()) // 4 or 16 bytes
 		hash.Write(r.Last.AsSlice())
 	}
 	// Also hash the number of IPv4 ranges. Otherwise four IPv4 ranges could have the same bytes as one IPv6 range.
-	hash.Write([]byte{byte(len(l.IPv4) >> 16), byte(len(l.IPv4) >> 8), byte(len(l.IPv4))})
-	l.ID = IPAllowListID(hex.EncodeToString(hash.Sum(nil)[:16]))
-	return l
+	count := len(l.IPv4)
+	hash.Write([]byte{byte(count >> 16), byte(count >> 8), byte(count)}) // three bytes, big-endian
+	const idBytes = 128 / 8
+	return IPAllowListID(hex.EncodeToString(hash.Sum(nil)[:idBytes]))
 }
 
 func wholeIPv4() AddressRange {
@@ -140,5 +141,9 @@ func allowListFromSet(set *netipx.IPSet) *IPAllowList {
 			list.IPv6 = append(list.IPv6, AddressRange{r.From(), r.To()})
 		}
 	}
-	return list.withID()
+	if list.allowsEveryAddress() {
+		return nil
+	}
+	list.ID = list.computeID()
+	return list
 }

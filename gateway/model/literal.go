@@ -5,6 +5,10 @@ import "strings"
 // caseSensitivePrefix makes a PCRE pattern case-sensitive. The proxy ignores case in path regexes by default.
 const caseSensitivePrefix = "(?-i)"
 
+// unsupportedEscapes are the letters of \Q and \E, which quote a text, and of \c, which takes the next byte as a control character.
+// They change how the following bytes are read, so the scans in this file give up on them.
+const unsupportedEscapes = "QEc"
+
 // Lower converts only ASCII letters to lower case, as the proxy does.
 func Lower(s string) string {
 	b := []byte(s)
@@ -20,48 +24,51 @@ func Lower(s string) string {
 // For example, `/API/v\d+` gives "/api/v". The router uses the prefix to skip regexes that cannot match.
 // The result is "" if there is no such prefix, or if the pattern is too complex to be sure.
 func LiteralStart(pattern string) (text string, length int) {
-	rest, _ := strings.CutPrefix(pattern, caseSensitivePrefix)
-	if s := shapeOf(rest); !s.plain || s.alternatives {
+	body, _ := strings.CutPrefix(pattern, caseSensitivePrefix)
+	if s := shapeOf(body); !s.plain || s.alternatives {
 		return "", 0
 	}
-	var b strings.Builder
-	// Read one literal character at a time, plain or escaped, until the first metacharacter.
-	for length < len(rest) {
-		c := rest[length]
-		size := 1
-		if c == '\\' {
-			if length+1 == len(rest) || !escapable(rest[length+1]) {
-				break
-			}
-			c = rest[length+1]
-			size = 2
-		} else if strings.IndexByte(`^$.[]|()?*+{}`, c) >= 0 {
+	var literal strings.Builder
+	unread := body
+	for unread != "" {
+		c, after, isLiteral := cutLiteralByte(unread)
+		if !isLiteral {
 			break
 		}
-		next := byte(0)
-		if length+size < len(rest) {
-			next = rest[length+size]
-		}
-		mayBeOptional := next == '?' || next == '*' || next == '{'
+		// In "/apis?", "/apis*" and "/apis{0,2}", the "s" may be missing from the path.
+		mayBeOptional := after != "" && strings.IndexByte("?*{", after[0]) >= 0
 		isASCII := c < 0x80 // only PCRE knows the case folding of other characters
 		if mayBeOptional || !isASCII {
 			break
 		}
-		b.WriteByte(c)
-		length += size
-		if next == '+' {
-			break // the character occurs at least once, but the text after it has no fixed position
-		}
+		literal.WriteByte(c)
+		unread = after
 	}
-	if length == 0 {
+	if literal.Len() == 0 {
 		return "", 0
 	}
-	return Lower(b.String()), length + len(pattern) - len(rest) // the length includes caseSensitivePrefix
+	return Lower(literal.String()), len(pattern) - len(unread) // the length includes caseSensitivePrefix
 }
 
-// CanCombineRegex reports whether a pattern can safely be joined with others by "|". Joining lets the proxy rule out dozens of patterns
-// in one match. The pattern must have no named groups or back references, whose meaning would change, and no group with a {n} count, which
-// compiles to a large size.
+// cutLiteralByte reads one literal byte, such as `a` or `\.`, from the start of a non-empty pattern, and also returns the text after it.
+// isLiteral is false if the pattern starts with anything else, such as `+` or `\d`.
+func cutLiteralByte(pattern string) (c byte, after string, isLiteral bool) {
+	if pattern[0] == '\\' {
+		if len(pattern) == 1 || !escapable(pattern[1]) {
+			return 0, "", false
+		}
+		return pattern[1], pattern[2:], true
+	}
+	const metacharacters = `^$.[]|()?*+{}`
+	if strings.IndexByte(metacharacters, pattern[0]) >= 0 {
+		return 0, "", false
+	}
+	return pattern[0], pattern[1:], true
+}
+
+// CanCombineRegex reports whether a pattern can safely be combined with others by "|", which lets the proxy rule out dozens of patterns
+// in one match. A back reference such as \1 would then point to another pattern's group, and the names of groups could collide.
+// A group with a count, as in "(ab){100}", is excluded too, because PCRE compiles it to many copies.
 func CanCombineRegex(pattern string) bool {
 	rest, _ := strings.CutPrefix(pattern, caseSensitivePrefix)
 	s := shapeOf(rest)
@@ -70,19 +77,19 @@ func CanCombineRegex(pattern string) bool {
 
 // regexShape holds the facts about a PCRE pattern that a simple scan can establish.
 type regexShape struct {
-	plain        bool // false if it has syntax that the scan does not parse: \Q quoting, comments, options or nested classes
+	plain        bool // false if the pattern has \Q quoting, comments, options or nested classes
 	alternatives bool // there is a "|" outside of all groups
 	unjoinable   bool // it has a named group, a back reference, or a group with a {n} count
 }
 
-// shapeOf scans a pattern. It gives up at syntax that it does not parse, and then returns the zero value, which is not plain.
+// shapeOf scans a pattern. It gives up at syntax that it does not support, and then returns the zero value, in which isSupported is false.
 func shapeOf(pattern string) regexShape {
 	var s regexShape
 	depth := 0
 	for i := 0; i < len(pattern); i++ {
 		switch rest := pattern[i:]; rest[0] {
 		case '\\':
-			if len(rest) == 1 || strings.IndexByte("QEc", rest[1]) >= 0 { // \Q, \E and \c change how the next bytes are read
+			if len(rest) == 1 || strings.IndexByte(unsupportedEscapes, rest[1]) >= 0 {
 				return regexShape{}
 			}
 			// \1 to \9, \g and \k are back references, and \K resets the start of the match.
@@ -95,11 +102,11 @@ func shapeOf(pattern string) regexShape {
 			}
 			i += length - 1
 		case '(':
-			plain, named := groupKind(rest)
-			if !plain {
+			isSupported, isNamed := groupKind(rest)
+			if !isSupported {
 				return regexShape{}
 			}
-			s.unjoinable = s.unjoinable || named
+			s.unjoinable = s.unjoinable || isNamed
 			depth++
 		case ')':
 			depth--
@@ -140,7 +147,7 @@ func classLength(s string) int {
 	for ; i < len(s); i++ {
 		switch s[i] {
 		case '\\':
-			if i+1 < len(s) && strings.IndexByte("QEc", s[i+1]) >= 0 {
+			if i+1 < len(s) && strings.IndexByte(unsupportedEscapes, s[i+1]) >= 0 {
 				return 0
 			}
 			i++
@@ -153,19 +160,18 @@ func classLength(s string) int {
 	return 0
 }
 
-// groupKind inspects the group at the start of s. plain is false for verbs such as (*UTF) and options such as (?x), which can change
-// how the rest is parsed. named is true for (?<name>...).
-func groupKind(s string) (plain, named bool) {
-	if strings.HasPrefix(s, "(*") {
-		return false, false
+// groupKind inspects the group at the start of s. isSupported is false for verbs such as (*UTF) and options such as (?x), which can change
+// how the rest is parsed. isNamed is true for (?<name>...).
+func groupKind(s string) (isSupported, isNamed bool) {
+	// These open a non-capturing group, an atomic group, the two lookaheads and the two lookbehinds.
+	for _, opening := range []string{"(?:", "(?>", "(?=", "(?!", "(?<=", "(?<!"} {
+		if strings.HasPrefix(s, opening) {
+			return true, false
+		}
 	}
-	kind, special := strings.CutPrefix(s, "(?")
-	switch {
-	case !special:
-		return true, false
-	case kind == "" || strings.IndexByte(":=!<>", kind[0]) < 0: // not a non-capturing, lookaround, named or atomic group
-		return false, false
+	if strings.HasPrefix(s, "(?<") {
+		return true, true
 	}
-	isLookbehind := strings.HasPrefix(kind, "<=") || strings.HasPrefix(kind, "<!")
-	return true, kind[0] == '<' && !isLookbehind
+	isOrdinaryGroup := !strings.HasPrefix(s, "(?") && !strings.HasPrefix(s, "(*")
+	return isOrdinaryGroup, false
 }
