@@ -5,7 +5,6 @@ package ipam
 import (
 	"cmp"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"iter"
 	"math"
@@ -57,16 +56,21 @@ func (p *Pool) Size() uint64 {
 	for _, r := range p.Ranges {
 		size += r.size()
 		if p.AvoidBuggyIPs && r.First.Is4() {
-			_, first := toUint128(r.First)
-			_, last := toUint128(r.Last)
-			// As a number, an address that ends in .0 is a multiple of 256, and one that ends in .255 is a multiple after adding 1.
-			// The count of multiples from a to b is b/256 - (a-1)/256.
-			endingIn0 := last/256 - (first-1)/256
-			endingIn255 := (last+1)/256 - first/256
-			size -= endingIn0 + endingIn255
+			size -= r.countBuggyIPs()
 		}
 	}
 	return size
+}
+
+// countBuggyIPs returns how many addresses of an IPv4 range end in .0 or .255.
+func (r Range) countBuggyIPs() uint64 {
+	countMultiplesOf256 := func(from, to uint64) uint64 { return to/256 - (from-1)/256 }
+	_, first := toUint128(r.First)
+	_, last := toUint128(r.Last)
+	// As a number, an address that ends in .0 is a multiple of 256. An address that ends in .255 becomes one when 1 is added.
+	endingIn0 := countMultiplesOf256(first, last)
+	endingIn255 := countMultiplesOf256(first+1, last+1)
+	return endingIn0 + endingIn255
 }
 
 func (p *Pool) avoids(a netip.Addr) bool {
@@ -122,17 +126,8 @@ type Range model.AddressRange
 
 // ParseRange reads an address, a CIDR, or two addresses with a hyphen between them.
 func ParseRange(text string) (Range, error) {
-	// Parse the text as a range or a single address first. If it turns out to be a CIDR, that result and its errors are ignored.
-	from, to, isRange := strings.Cut(text, "-")
-	if !isRange {
-		to = from
-	}
-	first, firstErr := netip.ParseAddr(strings.TrimSpace(from))
-	last, lastErr := netip.ParseAddr(strings.TrimSpace(to))
-	r := Range{first, last}
-	if prefix, err := netip.ParsePrefix(strings.TrimSpace(text)); err == nil {
-		r = Range(model.RangeOf(prefix.Masked()))
-	} else if errors.Join(firstErr, lastErr) != nil {
+	r, ok := parseRangeSyntax(text)
+	if !ok {
 		return Range{}, fmt.Errorf("%s is not a range of addresses: write one such as 192.0.2.16/28 or 192.0.2.20-192.0.2.29",
 			problem.Quote(text))
 	}
@@ -147,6 +142,20 @@ func ParseRange(text string) (Range, error) {
 			problem.Quote(text))
 	}
 	return r, nil
+}
+
+// parseRangeSyntax reads the first and last address of a range, without checking that they fit together.
+func parseRangeSyntax(text string) (r Range, ok bool) {
+	if prefix, err := netip.ParsePrefix(strings.TrimSpace(text)); err == nil {
+		return Range(model.RangeOf(prefix.Masked())), true
+	}
+	from, to, hasHyphen := strings.Cut(text, "-")
+	if !hasHyphen { // a single address
+		to = from
+	}
+	first, firstErr := netip.ParseAddr(strings.TrimSpace(from))
+	last, lastErr := netip.ParseAddr(strings.TrimSpace(to))
+	return Range{First: first, Last: last}, firstErr == nil && lastErr == nil
 }
 
 // String returns the range as a CIDR if possible, and otherwise as "first-last".
@@ -165,11 +174,14 @@ func (r Range) ipRange() netipx.IPRange { return model.AddressRange(r).IPRange()
 func (r Range) size() uint64 {
 	firstHigh, firstLow := toUint128(r.First)
 	lastHigh, lastLow := toUint128(r.Last)
-	low, borrow := bits.Sub64(lastLow, firstLow, 0)
-	if lastHigh-firstHigh-borrow > 0 { // the difference does not fit into 64 bits
-		low = math.MaxUint64
+	// Compute Last - First as a 128-bit number.
+	differenceLow, borrow := bits.Sub64(lastLow, firstLow, 0)
+	differenceHigh := lastHigh - firstHigh - borrow
+	const maxSize = 1 << 32
+	if differenceHigh > 0 || differenceLow >= maxSize {
+		return maxSize
 	}
-	return min(low, math.MaxUint32) + 1
+	return differenceLow + 1
 }
 
 // addressAt returns r.First + index.

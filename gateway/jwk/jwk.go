@@ -60,14 +60,14 @@ var (
 // FromProviderSet parses the JWK Set of an identity provider. It skips unusable keys, and fails only if no key remains.
 // It sorts the keys, because some providers return them in a different order each time.
 func FromProviderSet(text []byte) ([]Key, error) {
-	members, err := splitKeySet(text)
+	encodedKeys, err := splitKeySet(text)
 	if err != nil {
 		return nil, errors.New("it is not a JWK Set")
 	}
 	var keys []Key
 	lastErr := errors.New("it has no keys")
-	for i, member := range members {
-		switch key, err := parseKey(member); {
+	for i, encodedKey := range encodedKeys {
+		switch key, err := parseKey(encodedKey); {
 		case err != nil:
 			lastErr = fmt.Errorf("it has no usable key: key %d: %w", i+1, err)
 		case key.K != "":
@@ -79,24 +79,28 @@ func FromProviderSet(text []byte) ([]Key, error) {
 	if keys == nil {
 		return nil, lastErr
 	}
-	slices.SortStableFunc(keys, func(a, b Key) int { return strings.Compare(a.ID+a.N+a.X, b.ID+b.N+b.X) })
+	// A key may have no ID, so the order also depends on the key material: N for RSA keys, and X for all others.
+	sortKey := func(k Key) string { return k.ID + k.N + k.X }
+	slices.SortStableFunc(keys, func(a, b Key) int { return strings.Compare(sortKey(a), sortKey(b)) })
 	return keys, nil
 }
 
 // FromSet parses a JWK Set that a user has written. It skips keys that are not meant for signatures, and fails on any other unusable key.
 func FromSet(text []byte) ([]Key, error) {
-	members, err := splitKeySet(text)
+	encodedKeys, err := splitKeySet(text)
 	if err != nil {
 		return nil, err
 	}
 	var keys []Key
-	for i, member := range members {
-		switch key, err := parseKey(member); {
-		case err == nil:
-			keys = append(keys, key)
-		case !errors.Is(err, errNotForSignatures):
+	for i, encodedKey := range encodedKeys {
+		key, err := parseKey(encodedKey)
+		if errors.Is(err, errNotForSignatures) {
+			continue
+		}
+		if err != nil {
 			return nil, fmt.Errorf("key %d: %w", i+1, err)
 		}
+		keys = append(keys, key)
 	}
 	return keys, nil
 }
@@ -133,29 +137,36 @@ func splitKeySet(text []byte) ([]json.RawMessage, error) {
 }
 
 // parseKey parses and validates one JWK. It replaces the errors of the libraries, because they may quote a secret.
-func parseKey(member json.RawMessage) (Key, error) {
-	// Decoding into this struct, and encoding it again for go-jose below, drops the certificate members (x5c, x5t).
-	// They are not needed, and go-jose rejects the malformed x5t that some providers send.
+func parseKey(encodedKey json.RawMessage) (Key, error) {
 	var fields struct {
 		Key
 		Use        string   `json:"use"`
 		Operations []string `json:"key_ops"`
 		Private    string   `json:"d"`
 	}
-	switch {
-	case json.Unmarshal(member, &fields) != nil:
+	if err := json.Unmarshal(encodedKey, &fields); err != nil {
 		return Key{}, errors.New("it is not a JWK")
-	case fields.Use != "" && fields.Use != "sig", fields.Operations != nil && !slices.Contains(fields.Operations, "verify"):
+	}
+	hasOtherUse := fields.Use != "" && fields.Use != "sig"
+	forbidsVerifying := fields.Operations != nil && !slices.Contains(fields.Operations, "verify")
+	if hasOtherUse || forbidsVerifying {
 		return Key{}, errNotForSignatures
-	case fields.Private != "":
+	}
+	if fields.Private != "" {
 		return Key{}, errPrivate
 	}
 	// Tolerate base64 padding, although a JWK should not have any.
 	for _, number := range []*string{&fields.N, &fields.E, &fields.X, &fields.Y} {
 		*number = strings.TrimRight(*number, "=")
 	}
+	// Let go-jose decode the key material. It gets only the members of Key instead of the original JSON, because it would reject the
+	// malformed certificate thumbprint (x5t) that some providers send.
 	var jwk jose.JSONWebKey
-	if text, err := json.Marshal(fields.Key); err != nil || jwk.UnmarshalJSON(text) != nil {
+	reducedJSON, err := json.Marshal(fields.Key)
+	if err == nil {
+		err = jwk.UnmarshalJSON(reducedJSON)
+	}
+	if err != nil {
 		return Key{}, errors.New("it is not a valid JWK of type RSA, EC, OKP or oct")
 	}
 	return validateAndConvert(jwk)
@@ -182,7 +193,7 @@ func publicKeyOf(block *pem.Block) (public any, err error) {
 	return public, nil
 }
 
-// validateAndConvert rejects a weak or inconsistent key. It converts any other to a Key through their common JSON form.
+// validateAndConvert rejects a weak or inconsistent key. It converts a good key from go-jose's type to a Key, by way of JSON.
 func validateAndConvert(jwk jose.JSONWebKey) (key Key, err error) {
 	algorithms, err := algorithmsOf(jwk.Key)
 	switch {

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"headgate/gateway/filter"
+	"headgate/gateway/model"
 )
 
 // describeHost turns the JSON that nginx gets for an Ingress host into human-readable settings. The first part describes the host, and
@@ -26,32 +27,16 @@ func describeHost(object fields, refs References) []Part {
 	hostSettings = hostSettings.Add("Strict-Transport-Security", filter.OnOff(read[bool](object, fieldHSTS)), "off")
 	hostSettings = hostSettings.Add("ssl-passthrough", strconv.FormatBool(read[bool](object, fieldPassthrough)), "false")
 	h.parts = []Part{{Settings: hostSettings}}
-	// Paths are in two places: in the host itself, and in a nested object for the paths that a regex outranks. For example, the regex
-	// "/api/v[12]" outranks the prefix "/api", because its literal start "/api/v" is longer.
-	outranked := read[fields](object, fieldOutrankedPrefixes)
-	for _, paths := range []fields{object, outranked} {
-		h.addPaths("exact", read[map[string]int](paths, fieldExact))
-		h.addPaths("prefix", read[map[string]int](paths, fieldPrefix))
-	}
-	literalPrefixes := read[[]string](outranked, fieldRegexPrefixes) // the literal start of each regex
-	// Each regex is an array that starts with the pattern and the route number.
-	for i, regex := range read[[][]json.RawMessage](object, fieldRegex) {
-		var pattern string
-		var routeNumber int
-		if len(regex) < 2 {
-			continue
-		}
-		patternErr := json.Unmarshal(regex[0], &pattern)
-		numberErr := json.Unmarshal(regex[1], &routeNumber)
-		if patternErr != nil || numberErr != nil {
-			continue
-		}
-		precedence := filter.Settings{}.Add("goes before prefixes shorter than", elementAt(literalPrefixes, i), "")
-		h.addPath(Part{Name: "path regex " + pattern, Settings: precedence, Ordered: true}, routeNumber)
-	}
-	// "rest" is the route for requests that match no path. It never has a backend, so that setting is omitted.
-	if rest := read[fields](object, fieldFallbackRoute); rest != nil {
-		settings := slices.DeleteFunc(describeRoute(rest, refs), func(s filter.Setting) bool { return s.Name == "backend" })
+	h.addPlainPaths(object)
+	// A host with both regexes and prefixes may have a nested object that decides between them. For example, the regex "/api/v[12]"
+	// wins over the prefix "/api", because its literal start "/api/v" is longer. The nested object then holds the prefix "/api", and the
+	// literal start of each regex of the host.
+	regexPrecedence := read[fields](object, fieldOutrankedPrefixes)
+	h.addPlainPaths(regexPrecedence)
+	h.addRegexPaths(read[[][]json.RawMessage](object, fieldRegex), read[[]string](regexPrecedence, fieldRegexPrefixes))
+	// The fallback route gets the requests that match no path. It never has a backend, so that setting is omitted.
+	if fallback := read[fields](object, fieldFallbackRoute); fallback != nil {
+		settings := slices.DeleteFunc(describeRoute(fallback, refs), func(s filter.Setting) bool { return s.Name == "backend" })
 		h.parts = append(h.parts, Part{Name: "other paths", Settings: settings})
 	}
 	return h.parts
@@ -64,6 +49,31 @@ type hostReader struct {
 	seen       map[string]bool         // names of the paths that were already added
 	references References
 	parts      []Part
+}
+
+// addPlainPaths adds the exact paths and the prefixes of a JSON object.
+func (h *hostReader) addPlainPaths(object fields) {
+	h.addPaths("exact", read[map[string]int](object, fieldExact))
+	h.addPaths("prefix", read[map[string]int](object, fieldPrefix))
+}
+
+// addRegexPaths adds the regexes of a host. Each is an array that starts with the pattern and the route number, such as ["/api/v[12]", 3].
+// literalStarts[i] belongs to regexes[i]. That list is empty if no regex wins over a prefix.
+func (h *hostReader) addRegexPaths(regexes [][]json.RawMessage, literalStarts []string) {
+	for i, regex := range regexes {
+		if len(regex) < 2 {
+			continue
+		}
+		var pattern string
+		var routeNumber int
+		patternErr := json.Unmarshal(regex[0], &pattern)
+		numberErr := json.Unmarshal(regex[1], &routeNumber)
+		if patternErr != nil || numberErr != nil {
+			continue
+		}
+		precedence := filter.Settings{}.Add("goes before prefixes shorter than", elementAt(literalStarts, i), "")
+		h.addPath(Part{Name: "path regex " + pattern, Settings: precedence, Ordered: true}, routeNumber)
+	}
 }
 
 func (h *hostReader) addPaths(kind string, paths map[string]int) {
@@ -92,82 +102,101 @@ func (h *hostReader) addPath(path Part, routeNumber int) {
 	h.parts = append(h.parts, path)
 }
 
-// describeRoute turns one encoded route into human-readable settings.
-func describeRoute(object fields, refs References) filter.Settings {
-	source := read[[]string](object, fieldSource) // kind, namespace, name, Service, port
-	rejectedRequests := describeClosings(object)  // requests that the route rejects because another rule protects them
-	// A route with an allow-list or with filters is nested inside a wrapper object.
+// readRouteSource returns the Kubernetes object that a route comes from, and its Service. The JSON has them as a list of five strings.
+func readRouteSource(encoded fields) model.Source {
+	list := read[[]string](encoded, fieldSource)
+	return model.Source{
+		Kind: elementAt(list, 0), Namespace: elementAt(list, 1), Name: elementAt(list, 2), Service: elementAt(list, 3), Port: elementAt(list, 4),
+	}
+}
+
+// unwrapRoute returns the object with the settings of a route. A route with an allow-list or with filters has them in a nested object,
+// so that workers of older releases, which would ignore those features, cannot serve the route.
+func unwrapRoute(encoded fields) fields {
+	route := encoded
 	for _, wrapper := range []string{fieldGuarded, fieldStepped} {
-		if inner := read[fields](object, wrapper); inner != nil {
-			object = inner
+		if nested := read[fields](route, wrapper); nested != nil {
+			route = nested
 		}
 	}
-	// origin is set if the rewrite target is a URL. The client is then redirected to that site.
-	origin := read[string](object, fieldOrigin)
-	settings := append(describeBackend(object, source), rejectedRequests...)
-	if list := read[string](object, fieldClients); list != "" {
-		settings = append(settings, describeAllowListOfRoute(list, refs)...)
+	return route
+}
+
+// describeRoute turns one encoded route into human-readable settings.
+func describeRoute(encoded fields, refs References) filter.Settings {
+	source := readRouteSource(encoded)
+	rejectedRequests := describeClosings(encoded) // requests that the route rejects because another rule protects them
+	route := unwrapRoute(encoded)
+	settings := append(describeBackend(route, source), rejectedRequests...)
+	if allowListName := read[string](route, fieldClients); allowListName != "" {
+		settings = append(settings, describeAllowListOfRoute(allowListName, refs)...)
 	}
-	redirect := read[fields](object, fieldRedirect)
+	redirect := read[fields](route, fieldRedirect)
 	// filter.Number formats the redirect's status code, or returns its second argument if the code is 0.
 	settings = settings.Add("redirect to https", filter.Number(read[int64](redirect, fieldStatus), "off"), "off")
 	settings = settings.Add("preserve-trailing-slash", strconv.FormatBool(read[bool](redirect, fieldKeepSlash)), "false")
 	settings = settings.Add("use-port-in-redirects", strconv.FormatBool(read[bool](redirect, fieldWithPort)), "false")
-	settings = settings.Add("rewrite-target", origin+rewriteTarget(read[[]any](object, fieldRewrite)), "")
-	settings = settings.Add("upstream-vhost", read[string](object, fieldPeerHost), "")
-	settings = settings.Add("session-cookie-path", readOr(object, fieldCookiePath, "/"), "/")
-	settings = settings.Add("enable-access-log", strconv.FormatBool(!read[bool](object, fieldNoLog)), "true")
-	settings = append(settings, describeTrace(object)...)
-	settings = append(settings, describeTimeoutsAndRetries(read[string](object, fieldPolicy))...)
-	if read[bool](object, fieldMustBuffer) {
+	// If the rewrite target is a URL, its origin, such as "https://other.example", is stored apart from its path.
+	origin := read[string](route, fieldOrigin)
+	settings = settings.Add("rewrite-target", origin+rewriteTarget(read[[]any](route, fieldRewrite)), "")
+	settings = settings.Add("upstream-vhost", read[string](route, fieldPeerHost), "")
+	settings = settings.Add("session-cookie-path", readOr(route, fieldCookiePath, "/"), "/")
+	settings = settings.Add("enable-access-log", strconv.FormatBool(!read[bool](route, fieldNoLog)), "true")
+	settings = append(settings, describeTrace(route)...)
+	settings = append(settings, describeTimeoutsAndRetries(read[string](route, fieldPolicy))...)
+	if read[bool](route, fieldMustBuffer) {
 		settings = settings.Add("a body without buffer space", "refused", "streamed")
 	}
-	if read[bool](object, fieldFixedTimeout) {
+	if read[bool](route, fieldFixedTimeout) {
 		settings = settings.Add("idle timeout of streams", "the read timeout", "1h")
 	}
-	settings = append(settings, describeFilters(read[fields](object, fieldSteps))...)
-	// A profile is a named set of proxy settings. Routes of the default profile ("") omit their body size limit if it equals that profile's.
-	profile := read[string](object, fieldProfile)
-	fallbackLimit := int64(0)
-	if profile == "" {
-		fallbackLimit = refs.MaxBody
-	}
-	bodyLimit := readOr(object, fieldMaxBody, fallbackLimit)
-	settings = settings.Add("proxy-body-size", sizeText(bodyLimit), sizeText(refs.DefaultBody))
+	settings = append(settings, describeFilters(read[fields](route, fieldSteps))...)
+	profile := read[string](route, fieldProfile) // names a set of nginx proxy settings; "" is the default profile
+	settings = settings.Add("proxy-body-size", sizeText(effectiveBodyLimit(route, profile, refs)), sizeText(refs.DefaultBody))
 	if refs.Profile != nil {
 		settings = append(settings, refs.Profile(profile)...)
 	}
-	kind, namespace, name := elementAt(source, 0), elementAt(source, 1), elementAt(source, 2)
-	return settings.Add("from", fmt.Sprintf("%s %s/%s", kind, namespace, name), "")
+	return settings.Add("from", fmt.Sprintf("%s %s/%s", source.Kind, source.Namespace, source.Name), "")
+}
+
+// effectiveBodyLimit returns the largest request body that a route accepts, in bytes, or 0 if there is no limit.
+func effectiveBodyLimit(route fields, profile string, refs References) int64 {
+	if profile == "" {
+		// nginx.conf has a limit for the default profile, and the JSON does not repeat it.
+		return readOr(route, fieldMaxBody, refs.MaxBody)
+	}
+	return readOr(route, fieldMaxBody, int64(0))
 }
 
 // describeBackend says where requests go. An upstream's name already contains the Service, so the Service gets its own setting only if
-// the route has no upstream. source is [kind, namespace, name, Service, port].
-func describeBackend(object fields, source []string) filter.Settings {
-	backends := read[[]string](object, fieldBackends)
-	weights := read[[]int64](object, fieldWeights)
-	for i := range backends {
-		if len(weights) > 0 {
+// the route has no upstream.
+func describeBackend(route fields, source model.Source) filter.Settings {
+	backends := read[[]string](route, fieldBackends)
+	if weights := read[[]int64](route, fieldWeights); len(weights) > 0 {
+		for i := range backends {
 			backends[i] += " weight " + strconv.FormatInt(elementAt(weights, i), 10)
 		}
 	}
-	if !read[bool](object, fieldUnavailable) && len(backends) > 0 {
+	isAvailable := !read[bool](route, fieldUnavailable)
+	if isAvailable && len(backends) > 0 {
 		return filter.Settings{}.Add("backend", strings.Join(backends, " and "), "")
 	}
-	value := "none (503)"
-	if read[bool](object, fieldInvalid) {
-		value = "none (500)"
+	// A working route needs no backend if it redirects to another site, or if one of its filters responds.
+	respondsItself := route[fieldOrigin] != nil || route[fieldSteps] != nil
+	var backend string
+	switch {
+	case isAvailable && respondsItself:
+		backend = "none (clients are redirected)"
+	case read[bool](route, fieldInvalid):
+		backend = "none (500)"
+	default:
+		backend = "none (503)"
 	}
-	// A working route needs no backend if it redirects to another site ("origin") or one of its filters ("steps") responds.
-	respondsItself := object[fieldOrigin] != nil || object[fieldSteps] != nil
-	if respondsItself && !read[bool](object, fieldUnavailable) {
-		value = "none (clients are redirected)"
+	service := source.Service
+	if source.Port != "" {
+		service += " port " + source.Port
 	}
-	service := elementAt(source, 3)
-	if port := elementAt(source, 4); port != "" {
-		service += " port " + port
-	}
-	return filter.Settings{}.Add("backend", value, "").Add("service", service, "")
+	return filter.Settings{}.Add("backend", backend, "").Add("service", service, "")
 }
 
 // describeTimeoutsAndRetries decodes a text such as "5000,60000,60000,3,0": the connect, send and read timeouts in milliseconds, the

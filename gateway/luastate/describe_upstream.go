@@ -41,22 +41,26 @@ func describeUpstream(upstream fields) []Part {
 	settings = settings.Add("sessionAffinityConfig.clientIP.timeoutSeconds", filter.Number(read[int64](upstream, fieldClientIP), ""), "")
 	settings = append(settings, describeLimits(read[fields](upstream, fieldLimits))...)
 	settings = append(settings, describeEjection(read[fields](upstream, fieldEjection))...)
-	// The retry budget limits retries to a percentage of the requests.
-	budget := read[fields](upstream, fieldBudget)
-	budgetText := strconv.FormatInt(readOr[int64](budget, fieldPercent, defaultRetryBudgetPercent), 10) + "%"
-	if read[bool](budget, fieldUnlimited) {
-		budgetText = "off"
-	}
-	settings = settings.Add("headgate.io/retry-budget", budgetText, strconv.Itoa(defaultRetryBudgetPercent)+"%")
-	settings = settings.Add("retries a second that are always allowed",
-		strconv.FormatInt(readOr[int64](budget, fieldMinRetriesPerSecond, defaultMinRetriesPerSecond), 10),
-		strconv.Itoa(defaultMinRetriesPerSecond))
+	settings = append(settings, describeRetryBudget(read[fields](upstream, fieldBudget))...)
 	settings = settings.Add("headgate.io/slow-start", filter.Milliseconds(read[int64](upstream, fieldSlowStartMs)), "0s")
 	// Derived marks values that headgate computes and users do not set. They are reported only when they change.
 	settings = settings.Derived("reach.connectTimeout", filter.Milliseconds(read[int64](upstream, fieldReconnectMs)))
-	settings = settings.Derived("endpoints in reserve", strconv.FormatBool(read[bool](upstream, fieldReserve)))
+	hasBackupEndpoints := read[bool](upstream, fieldReserve) // The draining endpoints take over if no ready endpoint is available.
+	settings = settings.Derived("endpoints in reserve", strconv.FormatBool(hasBackupEndpoints))
 	settings = settings.Derived("endpoints that are not pods", strconv.FormatBool(read[bool](upstream, fieldOutside)))
 	return slices.Concat([]Part{{Settings: settings}}, describeClusters(upstream), describePeers(upstream))
+}
+
+// describeRetryBudget describes the retry budget, which limits retries to a percentage of the requests.
+func describeRetryBudget(budget fields) filter.Settings {
+	percentage := strconv.FormatInt(readOr[int64](budget, fieldPercent, defaultRetryBudgetPercent), 10) + "%"
+	if read[bool](budget, fieldUnlimited) {
+		percentage = "off"
+	}
+	minRetries := readOr[int64](budget, fieldMinRetriesPerSecond, defaultMinRetriesPerSecond)
+	return filter.Settings{}.
+		Add("headgate.io/retry-budget", percentage, strconv.Itoa(defaultRetryBudgetPercent)+"%").
+		Add("retries a second that are always allowed", strconv.FormatInt(minRetries, 10), strconv.Itoa(defaultMinRetriesPerSecond))
 }
 
 // formatHashKey formats the parts of a hash key in the syntax of the annotation upstream-hash-by, such as "$http_x_user".
@@ -115,27 +119,33 @@ func describeCookie(upstream fields) filter.Settings {
 }
 
 func describeLimits(limits fields) filter.Settings {
-	settings := filter.Settings{}.Add("headgate.io/max-requests-per-peer", filter.Number(read[int64](limits, fieldRequestsPerPeer), ""), "")
-	settings = settings.Add("headgate.io/queue", filter.Number(read[int64](limits, fieldQueue), "0"), "0")
-	settings = settings.Add("headgate.io/queue-timeout", filter.Milliseconds(readOr(limits, fieldQueueMs, defaultQueueTimeout.Milliseconds())),
-		timeText(defaultQueueTimeout))
-	return settings.Add("headgate.io/max-requests", filter.Number(read[int64](limits, fieldRequests), ""), "")
+	requestsPerPeer := read[int64](limits, fieldRequestsPerPeer)
+	queueSize := read[int64](limits, fieldQueue)
+	queueTimeoutMs := readOr(limits, fieldQueueMs, defaultQueueTimeout.Milliseconds())
+	requests := read[int64](limits, fieldRequests)
+	return filter.Settings{}.
+		Add("headgate.io/max-requests-per-peer", filter.Number(requestsPerPeer, ""), "").
+		Add("headgate.io/queue", filter.Number(queueSize, "0"), "0").
+		Add("headgate.io/queue-timeout", filter.Milliseconds(queueTimeoutMs), timeText(defaultQueueTimeout)).
+		Add("headgate.io/max-requests", filter.Number(requests, ""), "")
 }
 
 // describeEjection describes when a failing endpoint is temporarily taken out of load balancing.
 func describeEjection(ejection fields) filter.Settings {
-	settings := filter.Settings{}.Add("headgate.io/eject", filter.OnOff(!read[bool](ejection, fieldOff)), "on")
-	settings = settings.Add("headgate.io/eject-failures",
-		strconv.FormatInt(readOr[int64](ejection, fieldFailures, defaultEjectFailures), 10), strconv.Itoa(defaultEjectFailures))
-	settings = settings.Add("headgate.io/eject-time", filter.Milliseconds(readOr(ejection, fieldBaseMs, defaultEjectBase.Milliseconds())),
-		timeText(defaultEjectBase))
-	settings = settings.Add("headgate.io/eject-max-time", filter.Milliseconds(readOr(ejection, fieldMaxMs, defaultEjectMax.Milliseconds())),
-		timeText(defaultEjectMax))
+	isEnabled := !read[bool](ejection, fieldOff)
+	failures := readOr[int64](ejection, fieldFailures, defaultEjectFailures)
+	baseMs := readOr(ejection, fieldBaseMs, defaultEjectBase.Milliseconds())
+	maxMs := readOr(ejection, fieldMaxMs, defaultEjectMax.Milliseconds())
 	var statuses []string
 	for _, status := range read[[]int](ejection, fieldStatuses) {
 		statuses = append(statuses, strconv.Itoa(status))
 	}
-	return settings.Add("headgate.io/eject-statuses", strings.Join(statuses, " "), "")
+	return filter.Settings{}.
+		Add("headgate.io/eject", filter.OnOff(isEnabled), "on").
+		Add("headgate.io/eject-failures", strconv.FormatInt(failures, 10), strconv.Itoa(defaultEjectFailures)).
+		Add("headgate.io/eject-time", filter.Milliseconds(baseMs), timeText(defaultEjectBase)).
+		Add("headgate.io/eject-max-time", filter.Milliseconds(maxMs), timeText(defaultEjectMax)).
+		Add("headgate.io/eject-statuses", strings.Join(statuses, " "), "")
 }
 
 // describePeers returns one part per endpoint. The JSON stores endpoints in parallel lists: weights[i] belongs to ready[i], and pods
@@ -145,16 +155,17 @@ func describePeers(upstream fields) []Part {
 	draining := read[[]string](upstream, fieldDraining)
 	down := read[[]string](upstream, fieldDown)
 	weights := read[[]int64](upstream, fieldWeights)
-	pods := read[[]string](upstream, fieldPods)
+	pods := read[[]string](upstream, fieldPods) // for a NodePort with a single pod behind it, the address of that pod
 	clusters, clusterIndexByAddress := readClusters(upstream)
 	var parts []Part
 	for i, address := range append(ready, draining...) {
+		isDraining := i >= len(ready)
 		weight := int64(1)
-		if i < len(ready) && i < len(weights) {
+		if !isDraining && i < len(weights) {
 			weight = weights[i]
 		}
 		settings := filter.Settings{}.Add("weight", strconv.FormatInt(weight, 10), "1")
-		settings = settings.Add("draining", strconv.FormatBool(i >= len(ready)), "false")
+		settings = settings.Add("draining", strconv.FormatBool(isDraining), "false")
 		settings = settings.Add("health", healthText(slices.Contains(down, address)), healthText(false))
 		if i < len(pods) {
 			settings = settings.Add("leads to the pod", pods[i], "")

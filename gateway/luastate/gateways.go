@@ -11,15 +11,14 @@ import (
 	"headgate/gateway/model"
 )
 
-// The keys ("pointers") and key prefixes under which nginx stores the listeners of Gateways, with the shape of their JSON.
-// The daemon pushes them in this order, so each object references only objects that nginx already has.
+// nginx stores the listeners of Gateways as JSON objects under the following keys ("pointers"). A constant that ends in a slash is a
+// prefix, as in "setting/port/192.0.2.1:443". The daemon pushes them in this order, so each object references only objects that nginx
+// already has.
 const (
-	AuthoritiesPointer = "setting/listener-ca/" // {"pem"}
-	// ListenerPointer names {"closed", "stream", "certificates": [{"certificate", "algorithm", "names", "only"}], "waiting": [name],
-	// "authorities", "optional"}.
-	ListenerPointer = "setting/listener/"
-	PortPointer     = "setting/port/" // {"tls", "shared", "stream", "listeners": {hostname: ID}, "kept": {hostname: ID}}
-	PortsPointer    = "setting/ports" // {"addresses": [IPs that only Gateways use], "ports": ["address:port"], "classes"}
+	AuthoritiesPointer = "setting/listener-ca/" // the CAs that verify the client certificates of a listener
+	ListenerPointer    = "setting/listener/"    // one listener; see encodeListener
+	PortPointer        = "setting/port/"        // the listeners on one address and port; see encodePort
+	PortsPointer       = "setting/ports"        // the index of all addresses and ports
 )
 
 const (
@@ -45,8 +44,8 @@ type gatewaySection struct {
 	objects  []*Object
 }
 
-// encode rebuilds the cached objects if the Gateways or the Ingress classes have changed. Models are immutable, so comparing g by
-// pointer is enough.
+// encode rebuilds the cached objects if the Gateways or the Ingress classes have changed. Models are immutable, so g is unchanged if it
+// has the same memory address.
 func (s *gatewaySection) encode(g *model.Gateways, classes model.Classes) (changed bool) {
 	if g == s.gateways && reflect.DeepEqual(classes, s.classes) {
 		return false
@@ -60,9 +59,9 @@ func (s *gatewaySection) encode(g *model.Gateways, classes model.Classes) (chang
 	g = cmp.Or(g, &model.Gateways{})
 	// add appends a JSON object whose members the callback writes. For example, j.field("a").text("b") writes "a":"b", and
 	// array(n, write) calls write for each of n elements.
-	add := func(pointer string, fields func(*jsonWriter)) {
+	add := func(pointer string, writeMembers func(*jsonWriter)) {
 		var j jsonWriter
-		j.object(func() { fields(&j) })
+		j.object(func() { writeMembers(&j) })
 		s.objects = append(s.objects, newObject(pointer, j.buf))
 	}
 	isStreamListener := map[model.ListenerID]bool{}
@@ -70,10 +69,10 @@ func (s *gatewaySection) encode(g *model.Gateways, classes model.Classes) (chang
 	for _, l := range g.Listeners {
 		isStreamListener[l.ID] = l.Stream
 		add(ListenerPointer+string(l.ID), func(j *jsonWriter) { encodeListener(j, l) })
-		// Clients holds the CAs for mutual TLS. Listeners with the same CAs share one object.
-		if c := l.Clients; c != nil && !addedAuthorities[c.ID] {
-			addedAuthorities[c.ID] = true
-			add(AuthoritiesPointer+c.ID, func(j *jsonWriter) { j.field(fieldPEM).text(c.PEM) })
+		// Listeners with the same CAs for client certificates share one object.
+		if clientCAs := l.Clients; clientCAs != nil && !addedAuthorities[clientCAs.ID] {
+			addedAuthorities[clientCAs.ID] = true
+			add(AuthoritiesPointer+clientCAs.ID, func(j *jsonWriter) { j.field(fieldPEM).text(clientCAs.PEM) })
 		}
 	}
 	for _, p := range g.Ports {
@@ -107,9 +106,9 @@ func encodeListener(j *jsonWriter, l *model.PortListener) {
 	if len(l.Waiting) > 0 {
 		j.field(fieldWaiting).array(len(l.Waiting), func(i int) { j.text(string(l.Waiting[i])) })
 	}
-	if c := l.Clients; c != nil {
-		j.field(fieldAuthorities).text(c.ID)
-		j.field(fieldOptional).bool(c.Optional)
+	if clientCAs := l.Clients; clientCAs != nil {
+		j.field(fieldAuthorities).text(clientCAs.ID)
+		j.field(fieldOptional).bool(clientCAs.Optional)
 	}
 }
 
@@ -124,7 +123,8 @@ func encodePort(j *jsonWriter, p *model.Port, isStreamListener map[model.Listene
 		}
 	})
 	j.field(fieldStream).bool(hasStreamListener)
-	// These hostnames of routes are pinned to their listener. An Ingress or another listener can take one only with a more specific hostname.
+	// Some hostnames are reserved for the listener whose route had them first. For example, an HTTPRoute keeps shop.example.com when an
+	// Ingress for that name is created later.
 	if len(p.Kept) > 0 {
 		j.field(fieldKept).object(func() {
 			for _, name := range slices.Sorted(maps.Keys(p.Kept)) {
@@ -146,18 +146,7 @@ func describeGateways(pointer string, f fields) []Part {
 	case strings.HasPrefix(pointer, ListenerPointer):
 		settings = describeListener(f)
 	case strings.HasPrefix(pointer, PortPointer):
-		settings = settings.
-			Add("TLS", filter.OnOff(read[bool](f, fieldTLS)), "off").
-			Add("shared with Ingresses", filter.OnOff(read[bool](f, fieldShared)), "off").
-			Derived("listeners of protocol TLS", filter.OnOff(read[bool](f, fieldStream)))
-		listeners := read[map[model.HostName]string](f, fieldListeners)
-		for _, name := range slices.Sorted(maps.Keys(listeners)) {
-			settings = settings.Add("listener for "+name.String(), listeners[name], "")
-		}
-		pinned := read[map[model.HostName]string](f, fieldKept)
-		for _, name := range slices.Sorted(maps.Keys(pinned)) {
-			settings = settings.Add("listener that keeps "+name.String(), pinned[name], "")
-		}
+		settings = describeGatewayPort(f)
 	case pointer == PortsPointer:
 		settings = settings.Add("addresses", strings.Join(read[[]string](f, fieldAddresses), ", "), "").
 			Derived("ports", strings.Join(read[[]string](f, fieldPorts), ", "))
@@ -166,6 +155,22 @@ func describeGateways(pointer string, f fields) []Part {
 		return nil
 	}
 	return []Part{{Settings: settings}}
+}
+
+func describeGatewayPort(f fields) filter.Settings {
+	settings := filter.Settings{}.
+		Add("TLS", filter.OnOff(read[bool](f, fieldTLS)), "off").
+		Add("shared with Ingresses", filter.OnOff(read[bool](f, fieldShared)), "off").
+		Derived("listeners of protocol TLS", filter.OnOff(read[bool](f, fieldStream)))
+	listeners := read[map[model.HostName]string](f, fieldListeners)
+	for _, name := range slices.Sorted(maps.Keys(listeners)) {
+		settings = settings.Add("listener for "+name.String(), listeners[name], "")
+	}
+	reserved := read[map[model.HostName]string](f, fieldKept)
+	for _, name := range slices.Sorted(maps.Keys(reserved)) {
+		settings = settings.Add("listener that keeps "+name.String(), reserved[name], "")
+	}
+	return settings
 }
 
 func describeListener(f fields) filter.Settings {

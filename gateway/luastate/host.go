@@ -16,28 +16,21 @@ const (
 	defaultTries   = 3
 )
 
-// encodeIngressHost encodes an Ingress host as JSON for the Lua router:
+// encodeIngressHost encodes an Ingress host as JSON for the Lua router. For example:
 //
-//	{"name", "exact": {path: n}, "prefix": {path: n}, "lengths": [prefix lengths, longest first],
-//	 "regex": [[pattern, n, literal, joins]], "routes": [route], "rest": route, "hsts": true, "passthrough": true}
+//	{"name": "shop.example", "exact": {"/login": 1}, "prefix": {"/cart": 2, "": 3}, "lengths": [5, 0], "routes": [{...}, {...}, {...}]}
 //
-// n is an index into "routes", starting at 1 as in Lua. Equal routes are stored once. Prefixes have no trailing slash, so "/" becomes "".
+// The number of a path is an index into "routes", starting at 1 as in Lua. Equal routes are stored once. Prefixes have no trailing
+// slash, so "/" becomes "". Regexes are in the list "regex"; see encodeRegex.
 //
-// For a regex, literal is the length of its literal prefix (model.LiteralStart), and joins is 1 if it may be combined with other
-// regexes (model.CanCombineRegex). Trailing zeros are omitted.
-//
-// A regex takes precedence over ("outranks") a less specific prefix: "/api/v[12]" outranks "/api". The outranked prefixes are not in
-// "prefix", but in a separate field:
-//
-//	"elder": {"prefix": {path: n}, "lengths": [prefix lengths], "under": [the literal prefix of each regex]}
-//
-// The reason is that nginx workers of an older release may still run during an upgrade. Such a worker ignores "elder" and responds
-// with 404 for these prefixes, so it cannot serve a protected /api/v1 through the route for /api.
+// A regex outranks a less specific prefix: a request for /api/v1 goes to the regex "/api/v[12]", not to the prefix "/api". Workers of
+// older releases, which still run during an upgrade, do not know this rule. They would serve a protected /api/v1 through the route for
+// /api. So outranked prefixes are put into a nested object that those workers ignore, and they respond with 404 for these prefixes.
 func encodeIngressHost(h *model.Host, names *profileNames) []byte {
 	exact := map[string]int{}
 	prefix := map[string]int{}
 	outrankedPrefix := map[string]int{}
-	literals := newRegexPrefixes(h)
+	regexStarts := newRegexPrefixes(h)
 	var regexes []regex
 	routes := newRouteList(names)
 	for _, r := range h.Routes {
@@ -47,7 +40,7 @@ func encodeIngressHost(h *model.Host, names *profileNames) []byte {
 			setIfAbsent(exact, r.Match.Path.Value, routeNumber)
 		case model.PathPrefix:
 			path := strings.TrimRight(r.Match.Path.Value, "/")
-			if literals.outranks(path) {
+			if regexStarts.outranks(path) {
 				setIfAbsent(outrankedPrefix, path, routeNumber)
 			} else {
 				setIfAbsent(prefix, path, routeNumber)
@@ -70,6 +63,7 @@ func encodeIngressHost(h *model.Host, names *profileNames) []byte {
 		if len(outrankedPrefix) > 0 {
 			j.field(fieldOutrankedPrefixes).object(func() {
 				encodePlainPaths(&j, nil, outrankedPrefix) // no exact paths
+				// The router compares these prefixes with the literal start (Under) of each regex.
 				j.field(fieldRegexPrefixes).array(len(regexes), func(i int) { j.text(regexes[i].path.Under) })
 			})
 		}
@@ -80,6 +74,7 @@ func encodeIngressHost(h *model.Host, names *profileNames) []byte {
 		if h.Rest != nil {
 			encodeRoute(j.field(fieldFallbackRoute), h.Rest, names)
 		}
+		// The routes are already encoded, and separated by commas.
 		j.field(fieldRoutes)
 		j.buf = append(j.buf, '[')
 		j.buf = append(j.buf, routes.buf...)
@@ -107,10 +102,11 @@ func (p regexPrefixes) outranks(prefix string) bool {
 	if len(p) == 0 {
 		return false
 	}
-	below := model.Lower(prefix) + "/"
-	// Appending a zero byte finds the first entry that is strictly greater than below.
-	at, _ := slices.BinarySearch(p, below+"\x00")
-	return at < len(p) && strings.HasPrefix(p[at], below)
+	// For "/api", look for an entry that starts with "/api/" and is longer than that. In sorted order, such entries directly follow
+	// "/api/". Searching for "/api/" plus a zero byte skips the entries that are equal to it.
+	directory := model.Lower(prefix) + "/"
+	next, _ := slices.BinarySearch(p, directory+"\x00")
+	return next < len(p) && strings.HasPrefix(p[next], directory)
 }
 
 // encodePlainPaths writes the fields "exact", "prefix" and "lengths". Both arguments map a path to the number of its route.
@@ -158,27 +154,28 @@ type regex struct {
 	routeNumber int
 }
 
-// encodeRegex writes [pattern, route number, length of the literal prefix, 1 if it may be combined], without trailing zeros.
+// encodeRegex writes a regex as an array of up to four elements. The last two speed up the router, and are omitted from the end if 0:
+//
+//  1. the pattern
+//  2. the route number
+//  3. the length of the pattern's literal start, by which the router skips regexes that cannot match
+//  4. the number 1 if the router may join the pattern with others by "|"
 func encodeRegex(j *jsonWriter, r regex) {
 	_, literalLength := model.LiteralStart(r.path.Value)
-	elementCount := 2
-	if model.CanCombineRegex(r.path.Value) { // the regex may be combined with others
-		elementCount = 4
-	} else if literalLength != 0 {
-		elementCount = 3
+	canCombine := model.CanCombineRegex(r.path.Value)
+	j.buf = append(j.buf, '[')
+	j.text(r.path.Value)
+	j.buf = append(j.buf, ',')
+	j.number(int64(r.routeNumber))
+	if literalLength != 0 || canCombine {
+		j.buf = append(j.buf, ',')
+		j.number(int64(literalLength))
 	}
-	j.array(elementCount, func(i int) {
-		switch i {
-		case 0:
-			j.text(r.path.Value)
-		case 1:
-			j.number(int64(r.routeNumber))
-		case 2:
-			j.number(int64(literalLength))
-		default:
-			j.number(1)
-		}
-	})
+	if canCombine {
+		j.buf = append(j.buf, ',')
+		j.number(1)
+	}
+	j.buf = append(j.buf, ']')
 }
 
 // setIfAbsent keeps the first route for a path, because the routes are sorted by precedence.
@@ -199,20 +196,17 @@ func prefixLengths(prefix map[string]int) []int64 {
 	return slices.Compact(all)
 }
 
-// encodeRoute writes one route, and omits fields that have their default value:
+// encodeRoute writes one route, and omits fields that have their default value. A simple route looks like this:
 //
-//	{"backends": [id], "weights": [w], "unavailable": true, "redirect": {"status", "keepSlash"},
-//	 "rewrite": [literal or group number], "policy": see balancerPolicy,
-//	 "maxBody": bytes, "profile": name, "pool": name, "cookiePath": path, "peerHost": host,
-//	 "noLog": true, "mustBuffer": true, "fixedTimeout": true, "source": [kind, namespace, name, service, port]}
+//	{"backends": ["shop/web/80"], "source": ["Ingress", "shop", "store", "web", "80"]}
 //
-// A profile is a set of proxy settings with its own nginx location. "peerHost" is the Host header for the backend.
+// During an upgrade, workers of the old release still read the new routes. If such a worker ignored an unknown field, such as an IP
+// allow-list, it would admit everybody. So a route with such a feature looks unavailable to old workers, and has its real fields in a
+// nested object that only newer workers read:
 //
-// During an upgrade, old workers must fail closed on features that they do not know. So some routes are marked "unavailable",
-// and have all fields except "source" in a nested object that only newer workers read:
+//	{"unavailable": true, "guarded": {"clients": "name of the allow-list", "backends": [...]}, "source": [...]}
 //
-//   - "guarded", for a route with an IP allow-list ("clients"), a redirect to another site ("origin"), or "$host" in "peerHost";
-//   - "stepped", for a route with filters ("steps"), because workers that know "guarded" may not know filters.
+// Filters came later than allow-lists, so a route with filters uses another key for the nested object, "stepped".
 func encodeRoute(j *jsonWriter, r *model.Route, names *profileNames) {
 	j.object(func() {
 		if !isUnavailable(r) && mustHideFromOldWorkers(r) {
@@ -251,7 +245,7 @@ func encodeSource(j *jsonWriter, s model.Source) {
 // encodeRouteFields writes the fields that say how a route is served.
 func encodeRouteFields(j *jsonWriter, r *model.Route, names *profileNames) {
 	encodeBackends(j, r)
-	// Inline holds the HTTPS redirect and the path rewrite, which are plain fields of the route instead of entries in "steps".
+	// The router itself does the HTTPS redirect and the path rewrite. So these "inline" filters are plain fields of the route.
 	for _, f := range r.Inline {
 		encodeInlineFilter(j, f)
 	}
@@ -261,12 +255,13 @@ func encodeRouteFields(j *jsonWriter, r *model.Route, names *profileNames) {
 	if p := balancerPolicy(r); p != "" {
 		j.field(fieldPolicy).text(p)
 	}
-	hasOwnProfile := r.Profile != names.defaultProfile
+	hasOwnProfile := r.Profile != names.defaultProfile // A profile is a set of proxy settings with its own nginx location.
 	if hasOwnProfile {
 		j.field(fieldProfile).text(names.of(r.Profile))
 	}
 	if hasOwnProfile && names.forGateway {
-		// Tell the router which requests the default nginx location can serve anyway, to save the jump to the profile's location.
+		// Jumping to the profile's location costs time. If the profile differs only in how it handles bodies, requests with a small
+		// body or none can stay in the default location.
 		encodeInlineBodyLimit(j, r.Profile, names.defaultProfile)
 	}
 	j.fieldIfNotEmpty(fieldPool, r.Profile.Pool()) // the keepalive pool for backend connections
@@ -278,7 +273,7 @@ func encodeRouteFields(j *jsonWriter, r *model.Route, names *profileNames) {
 	if r.CookiePath != "/" {
 		j.fieldIfNotEmpty(fieldCookiePath, r.CookiePath)
 	}
-	j.fieldIfNotEmpty(fieldPeerHost, r.PeerHost)
+	j.fieldIfNotEmpty(fieldPeerHost, r.PeerHost) // the Host header for the backend
 	encodeTrace(j, r.Trace)
 	if r.NoAccessLog {
 		j.trueField(fieldNoLog)
@@ -374,9 +369,9 @@ func encodeInlineFilter(j *jsonWriter, f model.Inline) {
 	}
 }
 
-// needsWholeConnectTimeout reports whether the balancer must not shorten the connect timeout, which it may otherwise do in order to
-// retry sooner (model.Upstream.Reconnect). The whole timeout is needed if nginx does not retry after a timeout, or if the timeout
-// covers a TLS handshake, which a busy backend would have to restart.
+// needsWholeConnectTimeout reports whether the balancer must not shorten the connect timeout. For some upstreams, such as NodePorts, the
+// balancer gives up a slow connection attempt early and opens a new connection, which may reach another pod. That would do harm if nginx
+// does not retry after a timeout, or if the timeout also covers a TLS handshake, which a busy backend would have to start again.
 func needsWholeConnectTimeout(p *model.Profile) bool {
 	if p.Protocol == model.ProtocolHTTPS || p.Protocol == model.ProtocolGRPCS {
 		return true
@@ -405,10 +400,10 @@ func balancerPolicy(r *model.Route) string {
 	connect := milliseconds(r.Timeouts.Connect, defaultConnect)
 	send := milliseconds(r.Timeouts.Send, defaultSend)
 	read := milliseconds(r.Timeouts.Read, defaultRead)
-	fullConnectTimeout := needsWholeConnectTimeout(&r.Profile)
+	wholeConnectTimeout := needsWholeConnectTimeout(&r.Profile)
 	hasDefaultTimeouts := connect == defaultConnect.Milliseconds() && send == defaultSend.Milliseconds() && read == defaultRead.Milliseconds()
 	hasDefaultRetries := tries == defaultTries && r.Retry.Total <= 0
-	if hasDefaultTimeouts && hasDefaultRetries && !fullConnectTimeout {
+	if hasDefaultTimeouts && hasDefaultRetries && !wholeConnectTimeout {
 		return ""
 	}
 	total := int64(0)
@@ -417,7 +412,7 @@ func balancerPolicy(r *model.Route) string {
 	}
 	var j jsonWriter
 	values := []int64{connect, send, read, tries, total}
-	if fullConnectTimeout {
+	if wholeConnectTimeout {
 		values = append(values, 1)
 	}
 	j.numbers(values)

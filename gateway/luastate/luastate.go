@@ -78,26 +78,10 @@ func (e *Encoder) Encode(m *model.Model) State {
 	var delta changes
 	e.certificates.encode(&delta, m.Certificates, certificateBefore, certificateObject)
 	rules := newRuleEncoding(e.pages, e.profiles)
-	e.hosts.encode(&delta, m.Hosts, hostBefore, func(h *model.Host) *Object {
-		e.logins.update(h)
-		// During an upgrade, old nginx workers need large access checks copied into the routes instead of referenced.
-		if e.copies != nil {
-			h = e.copies.withCopies(h, m.Settings.DefaultProfile)
-		}
-		if h.Listener == "" { // an Ingress host
-			return newObject(HostPointer(h), encodeIngressHost(h, e.profiles))
-		}
-		// This is a Gateway API host. delta does not track pages, so the state must be rebuilt if the host has or had any.
-		hadPages := e.pages[h.Key()] != nil
-		o := rules.encodeHost(h)
-		hasPages := e.pages[h.Key()] != nil
-		if hadPages || hasPages {
-			delta.needsRebuild = true
-		}
-		return o
-	})
+	e.hosts.encode(&delta, m.Hosts, hostBefore, func(h *model.Host) *Object { return e.hostObject(h, m, rules, &delta) })
 	if hostsChanged || !slices.Equal(e.loginDomains, m.LoginDomains) {
 		e.pages.dropDeletedHosts(m.Hosts)
+		// The global settings list the hostnames to which browsers may send a login's session cookie, so that the proxy can remove it.
 		e.loginNames = e.logins.names(m)
 		e.loginDomains = m.LoginDomains
 	}
@@ -116,13 +100,36 @@ func (e *Encoder) Encode(m *model.Model) State {
 	} else {
 		settings = old // Reuse the unchanged object, so that it keeps its memory address.
 	}
-	// Patch the previous state if objects were only replaced. Otherwise, build the state from all sections.
+	// Usually objects were only replaced, and the previous state can be patched. Otherwise, build the state from all sections.
 	next, ok := e.last.replace(delta.replaced)
 	if delta.needsRebuild || !ok {
 		next = e.assembleState(settings)
 	}
 	e.last = next
 	return next
+}
+
+// hostObject encodes a host that is new or has changed.
+func (e *Encoder) hostObject(h *model.Host, m *model.Model, rules ruleEncoding, delta *changes) *Object {
+	e.logins.update(h)
+	// A route normally refers to a large access check by name. Workers of the previous release cannot follow such a reference, so during
+	// an upgrade the checks are copied into the routes.
+	if e.copies != nil {
+		h = e.copies.withCopies(h, m.Settings.DefaultProfile)
+	}
+	isIngressHost := h.Listener == ""
+	if isIngressHost {
+		return newObject(HostPointer(h), encodeIngressHost(h, e.profiles))
+	}
+	// The rules of a large Gateway API host are split into pages, which are additional objects. encodeHost stores them in e.pages and
+	// not in delta, so patching the previous state would miss them.
+	hadPages := e.pages[h.Key()] != nil
+	object := rules.encodeHost(h)
+	hasPages := e.pages[h.Key()] != nil
+	if hadPages || hasPages {
+		delta.needsRebuild = true
+	}
+	return object
 }
 
 // assembleState joins all sections into one list, sorted by pointer. The model's lists are usually sorted, so sorting is rarely needed.
@@ -146,12 +153,13 @@ func (e *Encoder) assembleState(settings *Object) State {
 	return NewState(all...)
 }
 
-// isStrictlySorted reports whether the pointers of all are ascending and unique. To save string comparisons, it skips each pair
-// of objects that are also neighbours in previous, which is known to be sorted.
+// isStrictlySorted reports whether the objects in all have ascending and unique keys. Comparing memory addresses is cheaper than comparing
+// keys, so it walks through the sorted list of the previous state in parallel. For example, if previous is A B C and all is A B X C,
+// then A and B are known to be in order, because they were neighbours before.
 func isStrictlySorted(all, previous []*Object) bool {
 	for i := 1; i < len(all); i++ {
 		left, right := all[i-1], all[i]
-		// Advance previous to the position of left.
+		// Skip the entries of previous until left itself comes, or an object that sorts after it.
 		for len(previous) > 0 && previous[0] != left && previous[0].Pointer <= left.Pointer {
 			previous = previous[1:]
 		}
