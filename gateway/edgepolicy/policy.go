@@ -19,7 +19,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Frame holds the fields of the spec that apply to the policy as a whole, as opposed to its feature blocks.
+// Frame holds the common fields of the spec, which apply to the policy as a whole, as opposed to its feature blocks.
 type Frame struct {
 	ShareWith []string     `json:"shareWith" doc:"The other namespaces whose objects may name the policy. A * stands for any characters."`
 	Except    []Exception  `json:"except" doc:"Requests that the checks of this policy let through. A request must match all fields of one entry."`

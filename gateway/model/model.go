@@ -48,7 +48,7 @@ type Model struct {
 	Gateways *Gateways `json:",omitempty"`
 	// ServiceAddresses are the IP addresses that are assigned to load balancers, sorted by address.
 	ServiceAddresses []ServiceAddress `json:",omitempty"`
-	// Peering announces the pools of MetalLB by BGP. It may hold passwords.
+	// Peering holds the BGP sessions and announcements that are taken over from MetalLB's objects. It may hold passwords.
 	Peering bgpconfig.Plan `json:"-"`
 	// Profiles lists the distinct profiles (sets of nginx directives) of all routes, except Settings.DefaultProfile, sorted by name.
 	// If it is nil, the list has not been computed, and must be derived from the routes.
@@ -94,22 +94,24 @@ type Settings struct {
 	ReservedFor  string   `json:"ReservedFor,omitempty"`
 	// DefaultProfile applies to routes without special proxy settings. Its directives are written directly into "location /".
 	DefaultProfile Profile `json:"DefaultProfile"`
-	// HTTP is nil for DefaultHTTP; Rules is nil if there are none.
-	HTTP  *HTTPSettings `json:"HTTP,omitempty"`
-	Rules *GlobalRules  `json:"Rules,omitempty"`
-	// RequestMetrics counts requests in the data plane, for which each one enters one more phase (log_by_lua).
+	// HTTP holds the settings for nginx's http block. nil means DefaultHTTP.
+	HTTP *HTTPSettings `json:"HTTP,omitempty"`
+	// Rules apply to the requests of all hosts. It is nil if there are none.
+	Rules *GlobalRules `json:"Rules,omitempty"`
+	// RequestMetrics makes the proxy count requests. It adds a Lua phase (log_by_lua) to every request.
 	RequestMetrics bool    `json:"RequestMetrics"`
 	Tracing        Tracing `json:"Tracing"`
 	// ACME makes the proxy respond to HTTP-01 challenges. ACMEByTLS makes it hand TLS-ALPN-01 connections to the daemon.
 	ACME      bool `json:"ACME,omitzero"`
 	ACMEByTLS bool `json:"ACMEByTLS,omitzero"`
-	// StrictAnswers rejects unexpected 1xx responses and non-HTTP responses from backends, which nginx would forward without framing.
-	// It adds a Lua phase (header_filter_by_lua) to every response.
+	// StrictAnswers rejects unexpected 1xx responses and non-HTTP responses from backends. nginx would pass those on as raw bytes, and
+	// the client could not tell where the response ends. The setting adds a Lua phase (header_filter_by_lua) to every response.
 	StrictAnswers bool `json:"StrictAnswers"`
 }
 
 // LogPhase reports whether Lua must run at the end of each request, for metrics, tracing, load balancing or health checks.
-// A change reloads nginx. So the result is always true if there is a Gateway, and never depends on a Gateway's routes.
+// The phase is written into nginx.conf, so a change of the result reloads nginx. Editing a Gateway API route must never cause a reload.
+// The phase is therefore always on if there is a Gateway, whether its routes need it or not.
 func (m *Model) LogPhase() bool {
 	observesRequests := m.Settings.RequestMetrics || m.Settings.Tracing.Enabled
 	return observesRequests || m.Gateways != nil || m.Upstreams.ContainsFunc((*Upstream).NeedsLogPhase)
@@ -140,8 +142,8 @@ type Listener struct {
 	HTTP3   bool           `json:"HTTP3"` // only for HTTPS: over UDP, on the same port; a proxy without HTTP/3 leaves it out
 	// ProxyProtocol expects a PROXY protocol header on each TCP connection. Its client IP is used only if it comes from a trusted proxy.
 	ProxyProtocol bool `json:"ProxyProtocol,omitempty"`
-	// OpenedBy is "" for a listener from headgate.yaml. Otherwise the listener serves only Gateways, and this is the namespace
-	// that requested it first.
+	// OpenedBy is "" for a listener from headgate.yaml. A Gateway can also have a port opened, which then serves only Gateways. For such a
+	// listener, this is the namespace of the first Gateway that asked for it.
 	OpenedBy string `json:"OpenedBy,omitempty"`
 }
 
@@ -164,8 +166,9 @@ type Host struct {
 	HSTS bool
 	// Passthrough hands TLS connections for the host to the Stream of that server name. Routes then serve plain HTTP.
 	Passthrough bool `json:",omitzero"`
-	// Regex is true if the host's paths are matched as regular expressions. As in ingress-nginx, one Ingress can turn this on for the host.
-	// The routes of older Ingresses may keep the types PathExact and PathPrefix. A regex outranks them only as PathMatch.Under describes.
+	// Regex is true if the host's paths are matched as regular expressions. As in ingress-nginx, the annotation use-regex on one Ingress
+	// turns this on for the whole host. But a new Ingress must not take requests away from older ones, so their routes may stay exact or
+	// prefix matches. PathMatch.Under then decides between the two kinds.
 	Regex bool
 	// Routes are sorted by precedence, and the first match wins. For Ingresses, exact paths come first, then prefixes from long to short.
 	// Regexes follow ingress-nginx's order, with longer patterns first. A Gateway API host uses the precedence of Gateway API.
@@ -189,9 +192,9 @@ const (
 type PathMatch struct {
 	Type  PathType
 	Value string
-	// Under is the lower-case literal prefix of a PathRegex, on a host that also has other path types. For paths that start with it,
-	// the regex outranks any shorter PathPrefix. A trailing "/" also matches the end of the path.
-	// For example, the regex "/shop/[0-9]+" is under "/shop/", so for the path /shop/12 it wins against the prefix "/".
+	// Under is used on a host that has both regex and prefix routes, to decide which is more specific. It is the literal text with
+	// which a regex begins, in lower case: "/shop/" for "/shop/[0-9]+". For paths that start with this text, the regex outranks any
+	// shorter prefix route. So /shop/12 goes to the regex, and not to the prefix "/". A trailing "/" also matches the end of the path.
 	Under string
 }
 
@@ -200,8 +203,8 @@ type Match struct {
 	Path PathMatch
 	// When holds conditions on the method, headers and query. It is nil if only the path counts.
 	When *Conditions `json:",omitempty"`
-	// Vague marks the placeholder for a rule with an invalid match. It covers every request that the rule may have meant,
-	// but never overrides a route of another namespace.
+	// Vague marks the placeholder for a rule whose match is invalid, such as the regex "/admin/(". The placeholder rejects every request
+	// that the rule may have meant, so that no public route gets it. It never overrides a route of another namespace.
 	Vague bool `json:",omitzero"`
 }
 
@@ -211,21 +214,22 @@ type Route struct {
 	Variant Variant `json:",omitzero"` // set if several routes split the traffic of one rule
 	// Rule is the number of the rule in its HTTPRoute or GRPCRoute, starting at 1. It is only for display, and is not pushed.
 	Rule uint16 `json:",omitzero"`
-	// Invalid makes an Unavailable route answer 500, as Gateway API demands for a backend or filter that is not resolved.
+	// Invalid changes the status of a route that cannot be served (see Unavailable below) from 503 to 500. The Gateway API demands that
+	// if a backend or filter of the rule does not exist.
 	Invalid bool `json:",omitzero"`
 	// NoAccessLog leaves the requests of the route out of the access log.
 	NoAccessLog bool
 	// MustBuffer is set if a user has asked for request buffering. A body that does not fit on the disk is then refused, not streamed.
 	MustBuffer bool `json:",omitzero"`
-	// FixedTimeout is set on a Gateway API route whose read timeout a user has chosen. Without it, a response that has no
-	// Content-Length may be silent for an hour.
+	// FixedTimeout is set if a user has chosen the read timeout of a Gateway API route. Otherwise the proxy extends that timeout to an hour
+	// for a streamed response, such as server-sent events, which it recognizes by the lack of a Content-Length.
 	FixedTimeout bool     `json:",omitzero"`
 	Inline       []Inline // a redirect to HTTPS or a rewrite, which the router applies itself
 	// Filters only run if the route's profile has the Lua phases for them (Profile.RunsFilters).
 	Filters []Filter
-	// Backends share the requests by weight. Empty means Unavailable: 503, unless a filter redirects every client.
+	// Backends share the requests by weight. If there are none, requests get 503, unless a filter redirects every client.
 	Backends []Backend
-	// Unavailable makes the route respond with 503, because its object is invalid and has no earlier valid version.
+	// Unavailable says why the route cannot be served, for example because its object is invalid. If it is not "", all requests get 503.
 	// The text appears in `headgate explain` and `headgate status`, and is never sent to the client.
 	Unavailable string
 	Timeouts    Timeouts
@@ -235,7 +239,7 @@ type Route struct {
 	Profile      Profile // the nginx directives of the route's location
 	// CookiePath is the path of the rule. It becomes the Path of a sticky cookie, unless the upstream sets its own. "" means "/".
 	CookiePath string
-	// PeerHost is the Host header for the backend, validated by ParsePeerHost. It needs Profile.PeerHost, and may contain HostOfRequest.
+	// PeerHost is the Host header for the backend, validated by ParsePeerHost. It needs Profile.PeerHost, and may contain "$host".
 	PeerHost string
 	// Trace is nil if the route follows Settings.Tracing.
 	Trace *RouteTrace `json:",omitempty"`
@@ -245,16 +249,21 @@ type Route struct {
 	// Policies lists the route's EdgePolicies as "namespace/name", the most specific last, even if the route is unavailable.
 	// The list is only for display, and is not pushed.
 	Policies []string `json:",omitempty"`
-	// Yields lists the prefixes within the match that a policy delegates to other namespaces. Their rules for those prefixes go
-	// first, even if they are on a less specific host name of the listener.
+	// Yields lists the path prefixes for which this route gives way to other namespaces. For example, the route matches "/" on
+	// shop.test, but a policy delegates /blog to the namespace blog. That namespace's rules for /blog then go first, even if they are
+	// written for the less specific hostname *.test.
 	Yields *Prefixes `json:",omitempty"`
-	// Closings describe requests that the route must reject, because another rule protects them.
+	// Closings describe requests that the route must reject, because another rule protects them. For example, a public route for "/"
+	// wins the hostname against an object that requires a login for /admin. The route must then reject /admin.
 	Closings []Closing `json:",omitempty"`
-	// Checks is a fingerprint of the access control in the newest version of the object, or "" if it has none. Withdrawn is set if the
-	// route exists only in an older version, which is served because the newest is invalid. Neither field is pushed.
-	Checks    string `json:"-"`
-	Withdrawn bool   `json:"-"`
-	// SkipsLogin is set if noAuthLocations exempts the route from a login that is part of Checks. It is not pushed.
+
+	// The remaining fields are not pushed. The daemon uses them to compare the access control of routes.
+
+	// Checks is a fingerprint of the access control in the newest version of the object, or "" if it has none.
+	Checks string `json:"-"`
+	// Withdrawn is set if an edit has removed the route, but the route is still served because that edit is invalid.
+	Withdrawn bool `json:"-"`
+	// SkipsLogin is set if the fingerprint includes a login, but the setting noAuthLocations exempts this route's path from it.
 	SkipsLogin bool `json:"-"`
 }
 
@@ -320,7 +329,7 @@ type RewritePath struct {
 	Parts  []RewritePart
 }
 
-// RewritePart is a literal (Group 0) or a capture group 1–9.
+// RewritePart is either literal text, with Group 0, or a capture group from 1 to 9. "/api/$2" has the parts "/api/" and group 2.
 type RewritePart struct {
 	Literal string
 	Group   int

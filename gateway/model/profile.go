@@ -19,9 +19,9 @@ type Profile struct {
 	HTTP10            bool     `json:"HTTP10"`            // proxy_http_version 1.0; default 1.1
 	Buffering         bool     `json:"Buffering"`         // proxy_buffering; default off, as ingress-nginx
 	RequestUnbuffered bool     `json:"RequestUnbuffered"` // proxy_request_buffering off; default on
-	// RetryNonIdempotent repeats the routes' Retry.NonIdempotent, because only a directive can set it (proxy_next_upstream non_idempotent).
+	// RetryNonIdempotent allows retries of methods such as POST (proxy_next_upstream non_idempotent). It equals Route.Retry.NonIdempotent.
 	RetryNonIdempotent bool      `json:"RetryNonIdempotent"`
-	BodyClass          BodyClass `json:"BodyClass"` // cap of chunked bodies
+	BodyClass          BodyClass `json:"BodyClass"` // the size limit for request bodies of unknown length
 	// BodyBuffer is client_body_buffer_size in KiB; 0 means 8.
 	BodyBuffer uint16 `json:"BodyBuffer"`
 	// PeerHost sends Route.PeerHost to the backend instead of the request's Host header.
@@ -30,14 +30,15 @@ type Profile struct {
 	// BufferSize is proxy_buffer_size, and the size of each of Buffers, in KiB. Read it with BufferKiB.
 	BufferSize uint16 `json:"BufferSize"`
 	Buffers    uint16 `json:"Buffers"` // number of proxy_buffers, ≥ 2; 0 means 4
-	// BusyBuffers is proxy_busy_buffers_size in KiB; 0 means nginx's twice BufferSize.
+	// BusyBuffers is proxy_busy_buffers_size in KiB; 0 means nginx's default, which is two buffers.
 	BusyBuffers uint16 `json:"BusyBuffers"`
 	// MaxTempFile is proxy_max_temp_file_size in MiB; 0 means 1024, -1 none at all.
 	MaxTempFile int32 `json:"MaxTempFile"`
 	// Identity references the TLS settings for the backend. "" means no verification, no SNI and no client certificate.
 	Identity IdentityID `json:"Identity"`
 	FastCGI  FastCGIID  `json:"FastCGI"` // "" means no parameters beside nginx's usual ones
-	// BodyMinutes is client_body_timeout for streamed request bodies, so that a client may pause as long as the backend may. 0 means 1.
+	// BodyMinutes is client_body_timeout in minutes; 0 means 1. It is raised for routes that stream request bodies, such as gRPC, where
+	// the client may be silent for as long as the backend.
 	BodyMinutes uint16 `json:"BodyMinutes"`
 	// RunsFilters adds the Lua phases that run Route.Filters.
 	RunsFilters bool `json:"Steps"`
@@ -51,13 +52,13 @@ type Profile struct {
 	Tuning   Tuning   `json:"Tuning"`   // further directives, such as those that snippets set
 	// NoBrotli turns off Brotli compression even if it is enabled globally. Tuning has the same switch for gzip.
 	NoBrotli bool `json:"NoBrotli,omitzero"`
-	// Calls marks a profile for the requests that filters send themselves. It serves no clients.
+	// Calls marks a profile that serves no clients, but only the subrequests of filters, such as those to an authentication server.
 	Calls bool `json:"Calls,omitzero"`
-	// Supervised leaves retries and backend TLS to the Lua filter "delivery", which sets them for each request. Such a profile fails
-	// closed: if that filter does not run, every TLS handshake with the backend fails.
+	// Supervised means that Lua, instead of nginx directives, controls the retries and the TLS settings for the backend. The filter
+	// "delivery" sets them for each request. If that filter does not run, every TLS handshake with the backend fails (fail closed).
 	Supervised bool `json:"Supervised,omitzero"`
-	// Filters marks a profile for routes with Gateway API filters. Unlike basic authentication, those filters never hash passwords, so
-	// they need no thread pool.
+	// Filters narrows RunsFilters: it says that the routes have Gateway API filters, as opposed to filters from Ingress annotations.
+	// Those never hash passwords, so the profile does not need the thread pool that Basic authentication uses.
 	Filters bool `json:"Filters,omitzero"`
 	// BodyFilter, with RunsFilters, adds the phase in which filters see the body of a response.
 	BodyFilter bool `json:"BodyFilter,omitzero"`
@@ -68,8 +69,9 @@ type Profile struct {
 // DefaultBufferKiB is the size of a response buffer. With only 4 KiB, a 128 KiB response costs 70 system calls and 2.5 times the CPU.
 const DefaultBufferKiB = 32
 
-// BufferKiB returns the effective size of each response buffer. Users who set 8 or 16 KiB meant to raise ingress-nginx's default of 4 KiB,
-// so they get our larger default. Sizes up to 4 KiB are used as they are, which saves memory with many WebSockets.
+// BufferKiB returns the effective size of each response buffer. A size between 4 and 32 KiB is raised to 32. A user who sets 8 KiB wants
+// more than ingress-nginx's default of 4, and does not mean to get less than our default. A size of up to 4 KiB is used as it is, so that
+// a site with many WebSockets can save memory.
 func (p Profile) BufferKiB() uint16 {
 	const ingressNginxDefault = 4
 	if p.BufferSize > 0 && p.BufferSize <= ingressNginxDefault {
@@ -128,9 +130,10 @@ type Identity struct {
 	CA     []byte `json:"CA"`
 	Verify bool   `json:"Verify"`
 	Depth  uint8  `json:"Depth"` // proxy_ssl_verify_depth; 0 means 1
-	// Name is compared with the peer's certificate and, with ServerName, sent as SNI; "" means the name of the upstream block.
-	Name       HostName `json:"Name"`
-	ServerName bool     `json:"ServerName"`
+	// Name is the hostname that the peer's certificate must have (proxy_ssl_name); "" means the name of the upstream block.
+	Name HostName `json:"Name"`
+	// ServerName says whether that hostname is also sent as SNI (proxy_ssl_server_name).
+	ServerName bool `json:"ServerName"`
 	// Protocols is a subset of TLSv1, TLSv1.1, TLSv1.2 and TLSv1.3. Empty means TLSv1.2 and TLSv1.3.
 	Protocols []string `json:"Protocols"`
 	// Ciphers is an OpenSSL cipher list that passed ParseCiphers; "" means DEFAULT.
@@ -159,8 +162,8 @@ type FastCGIParam struct {
 // so equal profiles share a name and every change gives a new name. It has only letters, digits and "_".
 func (p Profile) Name() string {
 	text := fmt.Appendf(nil, "%#v", p)
-	// Remove each field that was added after the first 15 from the text, unless it is set. Profiles that do not use the new fields
-	// then keep the names that older releases have stored.
+	// A profile must keep its name across an upgrade, because the routes in the running nginx refer to it. The struct began with 15 fields,
+	// and each new field would change the text. So remove a newer field from the text unless it is set.
 	const originalFields = 15
 	v := reflect.ValueOf(p)
 	for i := originalFields; i < v.NumField(); i++ {
@@ -177,7 +180,7 @@ func (p Profile) Name() string {
 // so each protocol and TLS identity needs separate pools. The result is one of:
 //
 //   - "" for the shared pools of plain HTTP;
-//   - a suffix such as "_grpc", which selects 64 numbered pools with names such as "07_grpc";
+//   - a suffix such as "_grpc". The upstreams are spread over 64 numbered pools, so the proxy completes it to a name such as "07_grpc";
 //   - the full name of one pool, such as "headgate_https_" followed by an IdentityID.
 func (p Profile) Pool() string {
 	switch {
@@ -185,8 +188,8 @@ func (p Profile) Pool() string {
 		return ""
 	case p.Protocol == ProtocolFastCGI:
 		return "headgate_fastcgi" // this pool has no keepalive
-	case p.Supervised && p.Protocol != ProtocolGRPC:
-		return "headgate_" + string(p.Protocol) + "_unkept" // without keepalive, until the delivery filter picks a pool
+	case p.Supervised && p.Protocol != ProtocolGRPC: // HTTPS or GRPCS, whose TLS settings are known only for each request
+		return "headgate_" + string(p.Protocol) + "_unkept" // has no keepalive; the delivery filter may switch to another pool
 	case p.Identity != "":
 		return "headgate_" + string(p.Protocol) + "_" + string(p.Identity)
 	}
@@ -217,8 +220,9 @@ func (c BodyClass) Bytes() int64 {
 	case BodyUnlimited:
 		return 0
 	}
-	bytes, _ := strconv.ParseUint(string(c), 10, 63) // 0 unless it is a number
-	return int64(bytes)
+	const bitSize = 63                                   // so that the result fits into an int64
+	size, _ := strconv.ParseUint(string(c), 10, bitSize) // 0 unless it is a number
+	return int64(size)
 }
 
 // ExactBody is the class that stands for exactly so many bytes; 0 means no limit.

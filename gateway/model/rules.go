@@ -11,7 +11,7 @@ type Rules struct {
 	Summary []string
 	// Restricts is set if the rules reject some requests.
 	Restricts bool
-	// Everywhere is set if the Ingress's own rules reject requests outside of any Location, so that any path may be affected.
+	// Everywhere is set if such a rejection can hit any path, because the Ingress has written it outside of all location blocks.
 	Everywhere bool
 	// Routes is set if the rules respond to some requests directly, or rewrite their path.
 	Routes bool
@@ -24,16 +24,18 @@ type Program struct {
 	HTTP   Scope `json:"http"`
 	Server Scope `json:"server"`
 	Paths  Scope `json:"paths"`
-	// OwnAdd and OwnErrorPages keep Paths from inheriting the add_header and error_page directives of the outer scopes.
-	// They are set if the Ingress has auth-url or custom error pages, respectively.
-	OwnAdd        bool `json:"ownAdd,omitempty"`
+	// OwnAdd keeps Paths from inheriting add_header directives. In nginx, a block inherits them only if it has none of its own, and
+	// ingress-nginx writes one for the annotation auth-url. So this is set for an Ingress with auth-url, which then behaves the same.
+	OwnAdd bool `json:"ownAdd,omitempty"`
+	// OwnErrorPages does the same for error_page directives. It is set for an Ingress with custom error pages.
 	OwnErrorPages bool `json:"ownErrorPages,omitempty"`
 	// Relative keeps a redirect to a path relative, instead of adding the scheme and host.
 	Relative bool `json:"relative,omitempty"`
 	// Variables lists the variables that actions and named regex groups set. They start empty.
 	Variables []string `json:"variables,omitempty"`
-	// Tables and FromAuth define further variables. In FromAuth, $upstream_* variables refer to the authentication server's response.
-	Tables   map[string]*Table   `json:"tables,omitempty"`
+	// Tables holds the map and geo blocks, by the name of the variable that each defines.
+	Tables map[string]*Table `json:"tables,omitempty"`
+	// FromAuth holds the variables of auth_request_set. In their values, $upstream_* refers to the authentication server's response.
 	FromAuth map[string]Template `json:"fromAuth,omitempty"`
 }
 
@@ -52,32 +54,32 @@ type Scope struct {
 	Locations []Location `json:"locations,omitempty"`
 	// Internal responds with 404 unless a rewrite or an error page has led the request here.
 	Internal bool `json:"internal,omitempty"`
-	// Methods and OtherMethods are nginx's limit_except. OtherMethods replaces Access for requests whose method is not in Methods.
-	Methods      []string      `json:"methods,omitempty"`
+	// Methods lists the methods of a limit_except block: GET in "limit_except GET { deny all; }".
+	Methods []string `json:"methods,omitempty"`
+	// OtherMethods holds that block's allow and deny rules. For all other methods, they replace Access.
 	OtherMethods []AddressRule `json:"otherMethods,omitempty"`
 
-	// These rules add to the rules of the outer scope. Input changes request headers before authentication, and Send changes them after it.
-	// Set changes response headers.
-	Input []HeaderRule `json:"input,omitempty"`
-	Send  []HeaderRule `json:"send,omitempty"`
-	Set   []HeaderRule `json:"set,omitempty"`
+	// The next three lists add to the rules of the outer scope.
+	Input []HeaderRule `json:"input,omitempty"` // request headers, before authentication (more_set_input_headers)
+	Send  []HeaderRule `json:"send,omitempty"`  // request headers, after authentication (proxy_set_header)
+	Set   []HeaderRule `json:"set,omitempty"`   // response headers (more_set_headers)
 
 	// Each of the following fields is inherited from the outer scope if it is empty.
-	Access         []AddressRule `json:"access,omitempty"`   // allow and deny
-	Rates          []Limit       `json:"rates,omitempty"`    // limit_req
-	InFlight       []Limit       `json:"inFlight,omitempty"` // limit_conn
-	RateStatus     int           `json:"rateStatus,omitempty"`
-	InFlightStatus int           `json:"inFlightStatus,omitempty"`
-	Target         Template      `json:"target,omitempty"` // the encoded path and query for the backend
-	Hide           []string      `json:"hide,omitempty"`   // backend response headers to remove
-	Add            []HeaderRule  `json:"add,omitempty"`    // add_header
+	Access         []AddressRule `json:"access,omitempty"`         // allow and deny
+	Rates          []Limit       `json:"rates,omitempty"`          // limit_req
+	InFlight       []Limit       `json:"inFlight,omitempty"`       // limit_conn
+	RateStatus     int           `json:"rateStatus,omitempty"`     // limit_req_status
+	InFlightStatus int           `json:"inFlightStatus,omitempty"` // limit_conn_status
+	Target         Template      `json:"target,omitempty"`         // the encoded path and query for the backend
+	Hide           []string      `json:"hide,omitempty"`           // backend response headers to remove
+	Add            []HeaderRule  `json:"add,omitempty"`            // add_header
 	Expires        Template      `json:"expires,omitempty"`
 	ContentType    string        `json:"contentType,omitempty"` // for responses that the gateway generates
 	Cookies        []CookieRule  `json:"cookies,omitempty"`
-	Replace        [][2]Template `json:"replace,omitempty"` // {old, new} texts for the response body; at most MaxReplacements
-	ReplaceTypes   []string      `json:"replaceTypes,omitempty"`
+	Replace        [][2]Template `json:"replace,omitempty"`      // sub_filter, as {old, new}; at most MaxReplacements
+	ReplaceTypes   []string      `json:"replaceTypes,omitempty"` // sub_filter_types
 	ErrorPages     []ErrorRule   `json:"errorPages,omitempty"`
-	NoLog          bool          `json:"noLog,omitempty"`
+	NoLog          bool          `json:"noLog,omitempty"` // access_log off
 }
 
 // Location is a Scope for some paths.
@@ -85,7 +87,7 @@ type Location struct {
 	// Match is nginx's location modifier: "" or "^~" for a prefix, "=" for an exact path, "~" for a regex, or "@" for a named error page.
 	Match string `json:"match"`
 	Path  string `json:"path"`
-	// Proxies forwards a request to the backend if the scope sends no response. Otherwise that request gets 404.
+	// Proxies is set if the location has a proxy_pass. Without it, a request to which no action responds gets 404.
 	Proxies bool `json:"proxies,omitempty"`
 	Scope
 }
@@ -133,10 +135,12 @@ type Action struct {
 type HeaderRule struct {
 	Name  string   `json:"name"`
 	Value Template `json:"value"`
-	// Variable is the nginx variable from which the gateway fills this request header, if any (see HeaderVariable).
+	// Variable is set for a request header that nginx.conf fills from an nginx variable (see HeaderVariable). The rule must then assign
+	// that variable, because nginx would overwrite the header itself.
 	Variable string `json:"variable,omitempty"`
-	// In Scope.Add, Always adds the header to error responses too. In Scope.Set, Append keeps the header's existing values.
+	// Always makes an add_header rule apply to error responses too.
 	Always bool `json:"always,omitempty"`
+	// Append makes a more_set_headers rule keep the header's existing values.
 	Append bool `json:"append,omitempty"`
 	// IfPresent, Statuses and Types limit the rule to a header that already exists, to some response statuses, or to some media types.
 	IfPresent bool     `json:"ifPresent,omitempty"`

@@ -8,6 +8,10 @@ import (
 )
 
 // Stream is a TCP or UDP service. It forwards the traffic for one address and port to the peers (endpoints) of an upstream.
+//
+// A stream has one of two forms. The simple form, as for a Service of type LoadBalancer, has one Upstream and at most one ServerName.
+// A Gateway API route, such as a TLSRoute, uses the last group of fields, which allows several weighted backends and several hostnames.
+// AllBackends reads both forms.
 type Stream struct {
 	// Kind, Namespace and Name identify the Kubernetes object that defines the stream.
 	Kind      string `json:"Kind"`
@@ -31,7 +35,7 @@ type Stream struct {
 	Retry     bool `json:"Retry"`
 	AccessLog bool `json:"AccessLog"`
 
-	// Listener is set for a Gateway API route, which uses Backends instead of Upstream and SendProxy.
+	// Listener is the Gateway listener of a Gateway API route, and "" in the simple form.
 	Listener ListenerID      `json:"Listener,omitempty"`
 	Backends []StreamBackend `json:"Backends,omitempty"`
 	// ServerNames are the sorted hostnames of a route on a TLS listener; see ServerNamePatterns. ServerName is the first of them.
@@ -46,8 +50,9 @@ type StreamBackend struct {
 	Upstream  UpstreamID `json:"Upstream"`
 	Weight    uint32     `json:"Weight"` // ≥ 1
 	SendProxy uint8      `json:"SendProxy,omitzero"`
-	// TLS is nil if the gateway does not use TLS to the peers. It is never serialized; Identity carries its ID instead.
-	TLS      *BackendTLS  `json:"-"`
+	// TLS holds the settings for TLS to the peers, or nil for plain TCP. It is never serialized.
+	TLS *BackendTLS `json:"-"`
+	// Identity is the ID of those settings, which stands for them in JSON.
 	Identity BackendTLSID `json:"Identity,omitzero"`
 }
 

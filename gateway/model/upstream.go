@@ -24,12 +24,13 @@ type Upstream struct {
 	Hash []HashPart
 	// Subset, when > 0, makes ConsistentHash choose a group of that many peers and then one of them at random.
 	Subset int
-	// SameEndpoints makes ConsistentHash pick the peers that ingress-nginx picks, and writes Cookie as ingress-nginx reads it.
+	// SameEndpoints turns on compatibility with ingress-nginx: a given hash key or sticky cookie selects the same pod in both proxies.
+	// During a migration, a client thus keeps its pod, whichever proxy it reaches.
 	SameEndpoints bool `json:",omitzero"`
 	// Cookie enables sticky sessions by cookie, unless it is nil. It takes precedence over Algorithm.
 	Cookie *Cookie
-	// ClientIP enables sticky sessions by client IP, and is their idle timeout (the Service's sessionAffinity). 0 disables them.
-	// Cookie takes precedence.
+	// ClientIP is the timeout of a Service with "sessionAffinity: ClientIP". A client IP stays with its peer until it has been idle for
+	// this long. 0 means no such affinity. Cookie takes precedence.
 	ClientIP  time.Duration
 	Limits    Limits
 	Ejection  Ejection
@@ -37,22 +38,28 @@ type Upstream struct {
 	SlowStart time.Duration // the time in which a new or recovered peer ramps up to its full share; 0 means at once
 	Check     *HealthCheck  // active health checks, run by the daemon; nil: none
 	Peers     []Peer        // sorted by address; empty: 503
-	// Reserve is set if the draining peers are fallbacks for a single regular peer that may be unreachable. That is the case if the
-	// regular peer is the Service's ClusterIP, and the pods are listed as draining.
-	// The regular peer can then be ejected after a few failures, even though it is the only regular peer.
+	// Reserve is set if requests go to the Service's ClusterIP, and the pods are kept in reserve. Peers then lists the ClusterIP as the
+	// only regular peer. It lists the pods as Draining, so that they are used only if no other peer is left. Normally the proxy does not
+	// eject its only regular peer. With this flag it does, after a few failures, and the pods take over.
 	Reserve bool
-	// Outside is set if some peers may not be pods, so that a request could loop back to the gateway.
+	// Outside is set if some peers may be outside the cluster, as with an ExternalName Service. Such a peer could send the request back
+	// to this gateway, so the proxy adds a CDN-Loop header to detect that.
 	Outside bool
-	// Reconnect, if it is positive, is a short connect timeout after which the proxy opens a new connection, to the same peer if there is
-	// no other. This helps if the peer is a NodePort with a dead pod behind it: retransmitted SYNs would all reach that pod, but a new
-	// connection may reach another pod. The first few reconnects do not count as retries.
+
+	// The next three fields concern NodePorts. If the gateway cannot reach the pods' own addresses, the peers are the Service's
+	// NodePorts on the nodes, such as 192.0.2.5:30080.
+
+	// Reconnect, if it is positive, is a short connect timeout. A node may hand a connection to a dead pod, and would send all
+	// retransmitted SYNs to the same pod. So after this time, the proxy opens a new connection, to the same peer if there is no other.
+	// That connection may reach another pod. The first few reconnects do not count as retries.
 	Reconnect time.Duration
-	// Pods maps the address of a NodePort peer to the only pod behind it. Affinity uses the pod's address, so that sticky sessions survive
-	// when headgate stops using the NodePort, for example after another cluster with the same pod addresses was removed.
+	// Pods maps a NodePort to the pod behind it, if there is only one: 192.0.2.5:30080 to 10.244.1.7:8080. Sticky sessions are tied to
+	// the pod's address. So they survive when the gateway later reaches that pod directly.
 	Pods map[netip.AddrPort]netip.AddrPort `json:",omitempty"`
-	// NodePorts maps each directly reached pod of a UDP Service to the NodePort on its node. Flows that began through that
-	// NodePort can then be kept.
+	// NodePorts maps in the other direction, from a directly reached pod to the NodePort on its node, and only for UDP. When the gateway
+	// switches from the NodePort to the pod's address, this lets it keep the flows that began through the NodePort.
 	NodePorts map[netip.AddrPort]netip.AddrPort `json:",omitempty"`
+
 	// Clusters is nil unless the peers may come from several clusters.
 	Clusters *Clusters `json:",omitempty"`
 }
@@ -115,10 +122,11 @@ type Cookie struct {
 	Secure *bool `json:"Secure"`
 	// ChangeOnFailure moves the session to another peer when its original peer fails.
 	ChangeOnFailure bool `json:"ChangeOnFailure"`
-	// Mark is a hex prefix for the cookie values of a canary, which uses the same cookie name as its main upstream.
+	// Mark is set for the upstream of a canary Ingress, which uses the same cookie name as the main upstream. The canary's cookie values
+	// begin with these hex digits, so that the proxy can tell to which of the two a session belongs.
 	Mark string `json:"Mark,omitzero"`
-	// Port is the port of the backend as the Ingress writes it, such as the name "http", if that is not the number in the UpstreamID.
-	// It is needed to produce the same cookie values as ingress-nginx.
+	// Port is needed to produce the same cookie values as ingress-nginx, which depend on how the Ingress writes the backend's port.
+	// It holds a port name such as "http". It is "" if the Ingress writes the number that is in the UpstreamID.
 	Port string `json:"Port,omitzero"`
 }
 
@@ -197,7 +205,8 @@ type Peer struct {
 	// Down is set if the peer fails the active health check. It then gets no requests while another peer is up.
 	// With Upstream.Clusters, Down is also set for the peers of a cluster that this host cannot reach.
 	Down bool
-	// Cluster is an index into Upstream.Clusters.Shares. Weight then only compares the peers of one cluster.
+	// Cluster says which cluster the peer is in, as an index into Upstream.Clusters.Shares. With several clusters, the proxy first picks
+	// a cluster, and then one of its peers by Weight.
 	Cluster uint8 `json:",omitzero"`
 }
 

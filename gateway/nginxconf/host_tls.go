@@ -22,11 +22,10 @@ type hostTLS struct {
 	servers []tlsServer
 	// hosts lists the hostnames that each server block serves.
 	hosts map[serverKey][]model.HostName
-	// authorities has a "host=CA ID" entry for each of those hosts, for use by Lua.
+	// authorities has a "host=CA ID" entry for each of those hosts. It tells Lua against which CA this nginx.conf verifies a host's clients.
 	authorities []name
-	// sessionCacheSuffix is a suffix for the name of the TLS session cache.
-	// It changes whenever client verification changes, which empties the cache.
-	// It is "" if no client is verified.
+	// sessionCacheSuffix is appended to the name of the TLS session cache, and is "" if no client is verified. It is a hash of the settings
+	// for client verification, so a change gives a new, empty cache. Otherwise a client with a revoked certificate could resume its session.
 	sessionCacheSuffix name
 	files              []File // the CA and CRL files that nginx.conf references
 }
@@ -47,12 +46,13 @@ var (
 	plainClass  = regexp.MustCompile(`^[\w.-]*$`)
 )
 
-// newHostTLS validates the model again, because its values go into nginx.conf. Invalid servers are skipped and recorded in refused.
+// newHostTLS validates the model again, because its values go into nginx.conf. It skips an invalid server, and stores the error in
+// refused under the server's ID. dir is the directory for the CA and CRL files.
 func newHostTLS(m model.HostTLS, dir path, refused map[string]string) hostTLS {
 	result := hostTLS{hosts: map[serverKey][]model.HostName{}}
 	validServers := map[string]bool{"": true} // the IDs of the valid servers, including the default server
-	addFile := func(name, content string) path {
-		p := path{dir.text + "/" + name}
+	addFile := func(fileName, content string) path {
+		p := path{dir.text + "/" + fileName}
 		if content != "" {
 			result.files = append(result.files, File{Path: p.text, Content: model.Secret(content)})
 		}
@@ -68,8 +68,14 @@ func newHostTLS(m model.HostTLS, dir path, refused map[string]string) hostTLS {
 		crlFile := addFile(s.ID+".crl", s.CRL)
 		result.servers = append(result.servers, tlsServer{TLSServer: s, ca: caFile, crl: crlFile})
 	}
-	// Assign each host to its server. verifiedHosts collects the assignments that affect client verification, to be hashed below.
-	var verifiedHosts []byte
+	result.assignHosts(m, validServers)
+	return result
+}
+
+// assignHosts assigns each host to its server block, and computes sessionCacheSuffix.
+func (t *hostTLS) assignHosts(m model.HostTLS, validServers map[string]bool) {
+	hasWildcardHost := len(m.Hosts) > 0 && m.Hosts[0].Name.Wildcard() // Wildcards sort first.
+	var hashInput []byte
 	for _, h := range m.Hosts {
 		if !validServers[h.Server] {
 			continue
@@ -82,20 +88,19 @@ func newHostTLS(m model.HostTLS, dir path, refused map[string]string) hostTLS {
 		if !validName || !validClass || !validCAID {
 			continue
 		}
-		server := serverKey{h.Server, h.Class}
-		key := host.In(h.Class).Text() // the hostname, together with its Ingress class if it has one
-		result.hosts[server] = append(result.hosts[server], host)
-		result.authorities = append(result.authorities, name(key+"="+h.Authority))
-		// A host without a CA matters too if there is a wildcard host, because it may be an exception to that wildcard. Wildcards sort
-		// first, so checking the first host is enough.
-		if h.Authority != "" || m.Hosts[0].Name.Wildcard() {
-			verifiedHosts = fmt.Appendf(verifiedHosts, "%s %s\n", key, h.Server)
+		server := serverKey{id: h.Server, class: h.Class}
+		hostAndClass := host.In(h.Class).Text()
+		t.hosts[server] = append(t.hosts[server], host)
+		t.authorities = append(t.authorities, name(hostAndClass+"="+h.Authority))
+		// Hash the hosts that affect who is verified. That can include a host without a CA: if *.a.test verifies clients, an entry for
+		// www.a.test exempts that name.
+		if h.Authority != "" || hasWildcardHost {
+			hashInput = fmt.Appendf(hashInput, "%s %s\n", hostAndClass, h.Server)
 		}
 	}
-	if len(verifiedHosts) > 0 {
-		result.sessionCacheSuffix = name("_" + shortHash(verifiedHosts))
+	if len(hashInput) > 0 {
+		t.sessionCacheSuffix = name("_" + shortHash(hashInput))
 	}
-	return result
 }
 
 func checkServer(s *model.TLSServer, dir path) error {
@@ -128,13 +133,14 @@ func (c conf) writeTLSServers(w *writer) {
 	if len(c.hostTLS.servers) == 0 {
 		return
 	}
+	// Enlarge nginx's hash table of server names, whose default size does not allow many or long names.
 	w.lines("server_names_hash_bucket_size 2048;", "server_names_hash_max_size 32768;")
 	for _, group := range c.groupHTTPSListeners() {
 		// The locations are the same in all copies, so render them only once.
 		body := &writer{depth: w.depth + 1}
 		c.writeServerBody(body, group[0])
 		for _, s := range c.hostTLS.servers {
-			hosts := c.hostTLS.hosts[serverKey{s.ID, c.classOf(group[0])}]
+			hosts := c.hostTLS.hosts[serverKey{id: s.ID, class: c.classOf(group[0])}]
 			if len(hosts) == 0 {
 				continue
 			}
@@ -201,6 +207,12 @@ func (s tlsServer) writeHandshakeSettings(w *writer) {
 		w.directive("ssl_crl", s.crl)
 	}
 	w.directive("ssl_verify_depth", number(max(1, s.Depth)))
+	// With optional_no_ca, nginx accepts a client without a trusted certificate, and leaves the decision to the route. 495 is nginx's
+	// internal status for a certificate that it rejects nevertheless.
+	//
+	// A resumed session skips verification, so a client must not resume a session from a.test on b.test. Sessions of this server are
+	// stored in tickets. Older nginx versions resume every session in the default server, which accepts no tickets, and so force a full
+	// handshake. Newer versions do resume it, and Lua then rejects a request for another hostname with 421.
 	w.lines(
 		"# nginx verifies; each route decides what it accepts.",
 		"ssl_verify_client optional_no_ca;",
