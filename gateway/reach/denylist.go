@@ -29,8 +29,7 @@ type Config struct {
 	AllowLoopback bool
 	// Deny refuses more networks.
 	Deny []netip.Prefix
-	// Allow makes exceptions from LinkLocal, VIP, Own, Gateway, APIServer and Denied, never from Unspecified, Loopback and
-	// Multicast: no legitimate upstream has such an address.
+	// Allow makes exceptions from all rules, except for unspecified, loopback and multicast addresses and the ControlPlane.
 	Allow []netip.Prefix
 	// Own are the addresses of this host, its virtual ones included.
 	Own []netip.Addr
@@ -142,7 +141,7 @@ func (l *DenyList) refuseNormalized(a netip.Addr) Reason {
 		return Multicast
 	case a == l.controlPlane.VIP:
 		return VIP
-	case contains(l.allow, a):
+	case contains(l.allow, a): // The exceptions override only the rules below.
 		return Allowed
 	case a.IsLinkLocalUnicast():
 		return LinkLocal
@@ -162,15 +161,17 @@ func (l *DenyList) refuseNormalized(a netip.Addr) Reason {
 	return Allowed
 }
 
-// refuseNode is Refuse for a next hop or the address of a NodePort. The API server usually runs on a node, so its address is allowed.
+// refuseNode checks a node's address, for use as a next hop or with a NodePort. It differs from WhyAddressRefused in two ways: a
+// loopback address is always refused, and the address of an API server is allowed, because the API server usually runs on a node.
 func (l *DenyList) refuseNode(a netip.Addr) Reason {
-	why := l.Refuse(a)
-	switch {
-	case a.IsLoopback():
+	if a.IsLoopback() {
 		return Loopback
-	case why != APIServer:
+	}
+	if why := l.Refuse(a); why != APIServer {
 		return why
-	case contains(l.deny, normalizeAddr(a)): // Refuse stopped at APIServer, before it checked the denied networks
+	}
+	// The denied networks come after the API servers in the order of the rules, so they have not been checked yet.
+	if contains(l.deny, normalizeAddr(a)) {
 		return Denied
 	}
 	return Allowed
@@ -200,10 +201,11 @@ func contains(prefixes []netip.Prefix, a netip.Addr) bool {
 
 // normalizePrefixes clears the host bits, and converts IPv4-mapped prefixes: ::ffff:10.0.0.0/104 becomes 10.0.0.0/8.
 func normalizePrefixes(in []netip.Prefix) []netip.Prefix {
+	const mappedPrefixBits = 96 // the length of ::ffff:0:0/96
 	var out []netip.Prefix
 	for _, p := range in {
-		if p.Addr().Is4In6() && p.Bits() >= 96 {
-			p = netip.PrefixFrom(p.Addr().Unmap(), p.Bits()-96)
+		if p.Addr().Is4In6() && p.Bits() >= mappedPrefixBits {
+			p = netip.PrefixFrom(p.Addr().Unmap(), p.Bits()-mappedPrefixBits)
 		}
 		out = append(out, p.Masked())
 	}

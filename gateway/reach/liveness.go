@@ -12,8 +12,8 @@ import (
 // the fault is probably this host's. The planner then "freezes": it keeps the last good state of these nodes.
 // For example, if 8 of 10 ready nodes stop responding together, their pods stay in use. If only 2 do, their pods are marked as down.
 //
-// In each IP family, a node has two "paths", which are groups of its pod addresses that are probed together: those for which the host
-// has its own routes, and those for which headgate may add routes. A "check" is the recurring TCP probe of a path or of the NodePorts.
+// In each IP family, a node's pod addresses form two groups ("paths"), each with its own recurring TCP probe: the addresses to which
+// this host already has exact routes, and those for which headgate may add routes. The node's NodePorts have a third probe.
 
 // lossWindow allows for the delay in detecting failures. Two nodes that fail at the same moment may be detected up to lossWindow plus
 // one probe interval apart.
@@ -51,14 +51,14 @@ func (p *Planner) addressesToWatch() []netip.Addr {
 	return slices.Compact(list)
 }
 
-// readNeighbours updates a node from the kernel's neighbour states. A node is silent in an IP family if it does not answer ARP or NDP
-// there. It is dead if it is silent in some family and alive in none.
+// readNeighbours updates a node from the kernel's neighbour states. It counts as dead if it ignores ARP or NDP in some IP family, and
+// answers in none.
 func (p *Planner) readNeighbours(n *node) {
 	alive := false
 	n.linkDown = false
 	for f := range familyCount {
-		s := &n.accessByFamily[f] // the node's address and next hop in this IP family
-		state := p.input.Observed.Neighbours[s.neighbour]
+		access := &n.accessByFamily[f] // the node's address and next hop in this IP family
+		state := p.input.Observed.Neighbours[access.neighbour]
 		if state == NeighbourAlive {
 			alive = true
 			n.seenOnLink = true
@@ -66,13 +66,13 @@ func (p *Planner) readNeighbours(n *node) {
 		if state == NeighbourDead && !n.seenOnLink && p.answersProbes(n) {
 			state = NeighbourUnknown // the node works without ARP, so it is not really on this link
 		}
-		// The node has stopped being silent, so probe both paths to its pods again: over the host's own routes and over headgate's routes.
+		// The node may be back, so forget that its pods were down, and let the probes decide again.
 		if n.silent[f] && state != NeighbourDead {
 			n.hostRoutedPath(f).state = Pending
 			n.managedPath(f).state = Pending
 		}
 		n.silent[f] = state == NeighbourDead
-		if s.hop.down { // this host's own link towards the node
+		if access.hop.down { // this host's link towards the node
 			n.linkDown = true
 		}
 	}
@@ -123,34 +123,38 @@ func (p *Planner) liveness(n *node) State {
 	return Pending
 }
 
+// recordLiveness notes when a node was lost, and the last state in which it worked.
+func (n *node) recordLiveness(liveness State, now time.Time) {
+	if liveness != Down {
+		n.lostSince = time.Time{}
+	} else if n.lostSince.IsZero() {
+		n.lostSince = now
+	}
+	if liveness == Up && n.state.anyUp() {
+		n.lastGood = n.state
+	}
+}
+
 // updateFreeze decides whether so many nodes are lost that the fault is probably this host's. Nodes that Kubernetes also reports as not
 // ready do not count. With several clusters, every cluster in use must have lost a majority, because otherwise the healthy clusters
 // take over.
 func (p *Planner) updateFreeze() {
 	lost, counted := 0, 0
-	lossMargin := map[*cluster]int{} // lost nodes minus live nodes
+	lostMinusLive := map[*cluster]int{}
 	for _, n := range p.nodeList {
 		state := p.liveness(n)
-		switch {
-		case state != Down:
-			n.lostSince = time.Time{}
-		case n.lostSince.IsZero():
-			n.lostSince = p.input.Now
-		}
-		if state == Up && n.state.anyUp() {
-			n.lastGood = n.state
-		}
+		n.recordLiveness(state, p.input.Now)
 		if n.object.Ready && state != Pending && p.inUse(n.cluster) {
 			counted++
 			if state == Down {
 				lost++
-				lossMargin[n.cluster]++
+				lostMinusLive[n.cluster]++
 			} else {
-				lossMargin[n.cluster]--
+				lostMinusLive[n.cluster]--
 			}
 		}
 	}
-	margins := slices.Collect(maps.Values(lossMargin))
+	margins := slices.Collect(maps.Values(lostMinusLive))
 	majorityLostInAllClusters := lost > 0 && slices.Min(margins) > 0
 	if !majorityLostInAllClusters || p.networkPolicyMayExplainLoss() {
 		p.freezeReason = ""
@@ -215,6 +219,7 @@ func (p *Planner) stateToPublish(n *node) *NodeState {
 func (p *Planner) unreachablePrefixes() []netip.Prefix {
 	var list []netip.Prefix
 	for _, n := range p.nodeList {
+		// If a node has never worked, failing probes are no news. Only ARP or NDP then proves that it is gone.
 		neverWorkedAndNotDead := n.lastGood == nil && !n.dead
 		if neverWorkedAndNotDead || p.isHeldByFreeze(n) {
 			continue

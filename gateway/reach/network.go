@@ -46,8 +46,8 @@ type Tunnel struct {
 
 // Observed is the kernel state that the VIP process has found. It may lag behind the newest Desired. Its maps are immutable.
 type Observed struct {
-	// UnavailableReason says why the VIP process does not answer; "" if it does. Routes is then read from the kernel, because routes
-	// outlive the process, and Neighbours is empty.
+	// UnavailableReason says why the VIP process does not respond, or is "" if it does. While it does not, Neighbours is empty. Routes is
+	// still filled, directly from the kernel, because routes outlive the process.
 	UnavailableReason string
 	// Routes has an entry, by destination, for each desired route that the VIP process has tried to install.
 	Routes map[netip.Prefix]RouteState
@@ -130,8 +130,8 @@ type ProbeKey struct {
 // MaxProbeTargets is how many endpoints are tried for one key.
 const MaxProbeTargets = 3
 
-// Probe is the result for a key. A round succeeds if any target accepts or refuses the connection: both prove that packets travel
-// in both directions.
+// Probe is the current result of a probe. The probe runs in rounds, each of which tries to connect to its targets. A round succeeds if
+// any target accepts the connection or resets it, because both prove that packets travel in both directions.
 type Probe struct {
 	// Up is set by the first round. After that, it changes only if several consecutive rounds agree.
 	Up bool `json:"up"`

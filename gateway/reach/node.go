@@ -24,7 +24,7 @@ import (
 //   - Its "destinations", the prefixes that need an IP route, are that block and 10.244.9.7/32.
 //   - A "path" is a group of destinations that are routed and probed together.
 //
-// Arrays of size families are indexed by IP family.
+// Arrays of size familyCount are indexed by IP family.
 type node struct {
 	object         *snapshot.Node          // outside the home cluster, its name has a cluster prefix, as in "green/n1"
 	addresses      []netip.Addr            // all addresses in the Node object
@@ -50,7 +50,7 @@ type node struct {
 
 	silent     [familyCount]bool // it does not respond to ARP or NDP
 	seenOnLink bool              // it has responded to ARP or NDP before
-	dead       bool              // silent in all families
+	dead       bool              // it ignores ARP or NDP in some family, and answers in none
 	linkDown   bool              // this host's link to it is down
 	lostSince  time.Time         // since when it has been unreachable; zero if it is not
 
@@ -101,22 +101,22 @@ func (p *Planner) assignDestinations(n *node) {
 	slices.SortFunc(n.endpoints, func(a, b nodeEndpoint) int {
 		return cmp.Or(a.address.Compare(b.address), cmp.Compare(a.settings.Upstream, b.settings.Upstream))
 	})
-	wasManaged, hadRoute := n.previousDestinations()
+	wasManaged, hadSpecificRoute := n.previousDestinations()
 	var hostRouted, managed [familyCount][]destination
 	for _, d := range p.buildDestinations(n) {
 		f := familyOf(d.prefix.Addr())
-		if d.hostRoute.connected || d.hostRoute.To == d.prefix { // the host already has a connected network or an exact route for it
+		hostHasExactRoute := d.hostRoute.connected || d.hostRoute.To == d.prefix
+		if hostHasExactRoute {
 			hostRouted[f] = append(hostRouted[f], d)
 			continue
 		}
 		newlyManaged := !wasManaged[d.prefix]
 		d.routePending = newlyManaged
-		// Detect that somebody has removed the host's route to these pods. If the node is on a connected network, add headgate's
-		// route at once, instead of first probing the default route.
-		exactRouteGone := hadRoute[d.prefix] && newlyManaged
-		onlyDefaultRouteLeft := hadRoute[d.prefix] && d.hostRoute.To.Bits() <= 0 // Bits is 0 for the default route, and -1 without any route
-		hostRouteRemoved := exactRouteGone || onlyDefaultRouteLeft
-		if hostRouteRemoved && n.accessByFamily[f].route.isOnLink() {
+		// Suppose that a BGP daemon has provided the host's route to these pods, and has now stopped. Probing the default route first
+		// would only prolong the outage. So if the node is on a connected network, add headgate's route at once.
+		hasOnlyDefaultRoute := d.hostRoute.To.Bits() <= 0 // Bits is 0 for the default route, and -1 without any route
+		hostRouteWasRemoved := hadSpecificRoute[d.prefix] && (newlyManaged || hasOnlyDefaultRoute)
+		if hostRouteWasRemoved && n.accessByFamily[f].route.isOnLink() {
 			n.managedPath(f).useOwnRoutes = true
 		}
 		managed[f] = append(managed[f], d)
@@ -209,25 +209,30 @@ func (p *Planner) destinationOf(n *node, endpoint nodeEndpoint) netip.Prefix {
 		return netip.Prefix{}
 	}
 	block, owner := p.nodesByBlock.find(singleIPPrefix(a))
-	switch {
-	case owner != nil && owner.cluster != n.cluster: // the address belongs to another cluster
-		return netip.Prefix{}
-	case owner == nil && n.cluster.joinedLater: // the address may belong to the cluster that joined first
-		return netip.Prefix{}
-	case owner != n && endpoint.manuallyWritten:
-		// A manually written endpoint is routed only if it is in no other node's block, and within reach.podCIDRs.
-		if owner == nil && contains(p.guard.podCIDRs, a) {
+	if owner != n {
+		if p.mayRouteSinglePod(n, endpoint, owner) {
 			return singleIPPrefix(a)
 		}
 		return netip.Prefix{}
-	case owner != n:
-		return singleIPPrefix(a)
 	}
 	// If the host has a route that is more specific than the block, that route decides, so it becomes a destination of its own.
 	if hostRoute, _ := p.hostRoutes.find(singleIPPrefix(a)); hostRoute.Bits() > block.Bits() {
 		return hostRoute
 	}
 	return block
+}
+
+// mayRouteSinglePod reports whether an endpoint outside the blocks of its node n may get a route of its own. blockOwner is the other
+// node whose block contains the address, or nil.
+func (p *Planner) mayRouteSinglePod(n *node, endpoint nodeEndpoint, blockOwner *node) bool {
+	if blockOwner != nil {
+		// A CNI such as Calico lends addresses between the nodes of a cluster. A manually written endpoint must not divert them.
+		return blockOwner.cluster == n.cluster && !endpoint.manuallyWritten
+	}
+	if n.cluster.joinedLater {
+		return false // The address may belong to the cluster that joined first.
+	}
+	return !endpoint.manuallyWritten || contains(p.guard.podCIDRs, endpoint.address.Addr())
 }
 
 // hasReadyPod reports whether a ready pod of this node has the address.
@@ -287,9 +292,9 @@ func (p *Planner) updateNode(n *node) {
 
 // updateNodePort returns the state of a node's NodePorts. They are probed only while some backend needs them.
 func (p *Planner) updateNodePort(n *node, f family, nodeState *NodeState) State {
-	nodeSite := &n.accessByFamily[f]
+	access := &n.accessByFamily[f]
 	check := &n.nodePortChecks[f]
-	noRouteToNode := !nodeSite.hop.usable() || n.linkDown
+	noRouteToNode := !access.hop.usable() || n.linkDown
 	if noRouteToNode || n.dead || n.silent[f] {
 		p.stopCheck(check)
 		return Down
@@ -304,11 +309,12 @@ func (p *Planner) updateNodePort(n *node, f family, nodeState *NodeState) State 
 			endpoints = append(endpoints, endpointsInCluster(n.cluster, p.sparePorts[f])...)
 		}
 		for i, endpoint := range endpoints {
-			endpoints[i].address = netip.AddrPortFrom(nodeSite.address, endpoint.settings.NodePort)
+			endpoints[i].address = netip.AddrPortFrom(access.address, endpoint.settings.NodePort)
 		}
-		method := string(WayNodePort) + " " + nodeSite.address.String() // such as "nodeport 192.0.2.11"
+		method := string(WayNodePort) + " " + access.address.String() // such as "nodeport 192.0.2.11"
 		p.setCandidates(check, ProbeKey{Node: n.probeName, IPv6: f == ipv6, Path: method}, endpoints)
-		check.stale = isSpare // so that its candidates are updated when it is no longer a spare
+		// A spare stays stale, so that the next update removes the extra ports if the node is then no longer a spare.
+		check.stale = isSpare
 	}
 	state := p.evaluateCheck(check)
 	// A probe counts a TCP reset as success. But if a TCP NodePort has never accepted a connection, kube-proxy does not forward it.
@@ -326,12 +332,13 @@ func (p *Planner) endpointsNeedingNodePort(n *node, f family, nodeState *NodeSta
 			continue
 		}
 		way, state := nodeState.find(endpoint.address.Addr())
-		// If another cluster may have the same pod IPs, an IP is unsafe until a probe has succeeded. WayDirect, which leaves an
-		// address to the kernel's routing, counts as Up without a probe.
+		// If another cluster may have the same pod IPs, a request to a pod IP could reach the wrong cluster. Use the NodePort until a
+		// probe of the node's pods has succeeded.
 		mayOverlap := nodeState.JoinedLater || nodeState.Unproven
-		probeSucceeded := way != WayDirect && state == Up
-		unsafe := mayOverlap && !probeSucceeded
-		if state == Down || unsafe || !endpoint.settings.wantsPods() {
+		isProbed := way != WayDirect // WayDirect leaves an address to the kernel's routing, and counts as Up without a probe.
+		probeSucceeded := isProbed && state == Up
+		mayReachWrongCluster := mayOverlap && !probeSucceeded
+		if state == Down || mayReachWrongCluster || !endpoint.settings.wantsPods() {
 			endpoints = append(endpoints, endpoint)
 		}
 	}

@@ -22,28 +22,28 @@ const (
 )
 
 // podPath is the state machine that decides how this host reaches a group of pod addresses (destinations) on one node, in one IP family.
-// It first probes through the host's existing routes. If that fails, it adds headgate's "own" routes, either via the node or through
+// It first probes through the host's existing routes. If that fails, headgate adds "managed" routes, either via the node or through
 // flannel's VXLAN. If these do not help either, it may remove them and try again later. Each such attempt is a "trial".
 //
 // For example, the probes of the pods in 10.244.1.0/24 time out over the default route (WayDefault). headgate then adds the route
 // "10.244.1.0/24 via 192.0.2.11", the node's address (WayRoute). The next probe succeeds, and the state becomes Up.
 //
-// The Planner only decides. A separate "VIP process" installs the routes, and its results come back in p.in.Observed. A route that is
-// no longer wanted stays in p.leftovers for a while, so that running requests can finish. A "block" is a pod CIDR of a node.
+// The Planner only decides. A separate "VIP process" installs the routes, and its results come back in p.input.Observed. A route that
+// is no longer wanted stays in p.drainingRoutes for a while, so that running requests can finish. A "block" is a pod CIDR of a node.
 type podPath struct {
 	family       family
 	hostRouted   bool // the host already has exact routes to the destinations, so headgate adds none
 	destinations []destination
 
-	useOwnRoutes bool // headgate's routes are wanted; hasOwnRoutes tells whether they are really the current method
+	useOwnRoutes bool // this takes effect only if the node has a next hop; see usesManagedRoutes
 	routes       []Route
-	// These flags are set once a probe has succeeded through the host's routes, or through headgate's routes.
+	// These flags are set once a probe has succeeded through the respective routes.
 	hostRoutesWorked, ownRoutesWorked bool
-	failedTrials                      int // how often headgate's routes did not help
+	failedTrials                      int // how often managed routes did not help
 	nextTrial                         time.Time
-	brokenSince                       time.Time // since when a route has been missing from the kernel
+	brokenSince                       time.Time // zero unless a managed route is missing from the kernel
 
-	way   Way        // the current method, such as WayDefault or WayVXLAN
+	way   Way        // how packets reach the pods, such as WayDefault or WayVXLAN
 	via   Route      // the next hop that the probes test
 	check probeCheck // the TCP probes of the pods
 	state State
@@ -91,37 +91,47 @@ func (p *Planner) advancePath(n *node, path *podPath) {
 		path.useOwnRoutes = p.needsRoutes(n, path)
 	}
 	p.updatePathRoutes(n, path)
-	// A silent node does not answer ARP or NDP. That is conclusive if it has answered before, or if headgate's routes are in use. Probing
-	// is also pointless without any route (WayNone).
-	silent := n.dead || n.silent[path.family]
-	silenceIsConclusive := n.seenOnLink || path.useOwnRoutes
-	surelyDown := silent && silenceIsConclusive
-	if surelyDown || path.way == WayNone {
+	// A node that ignores ARP or NDP is surely down if it has answered before, or if our routes need it as their next hop.
+	ignoresARP := n.dead || n.silent[path.family]
+	isSurelyDown := ignoresARP && (n.seenOnLink || path.useOwnRoutes)
+	hasNoRoute := path.way == WayNone
+	if isSurelyDown || hasNoRoute {
 		p.stopCheck(&path.check)
 		path.state = Down
 		return
 	}
 	probeState := p.probePath(n, path)
-	switch {
-	case silent: // no ARP reply, but keep probing, because the node may not be on this link at all
+	if ignoresARP {
+		// The probe keeps running. If it succeeds, the node is not really on this link, and readNeighbours then disregards ARP for it.
 		path.state = Down
-	case probeState == Up:
+		return
+	}
+	p.applyPathProbeResult(n, path, probeState)
+}
+
+func (p *Planner) applyPathProbeResult(n *node, path *podPath, probeState State) {
+	if probeState == Up {
 		path.state = Up
 		path.ownRoutesWorked = path.ownRoutesWorked || path.hasOwnRoutes()
 		path.hostRoutesWorked = path.hostRoutesWorked || !path.useOwnRoutes
-	// This is the path's first failure. The planner updates all nodes in several rounds, so postpone the decision to the next round, when
-	// the new probe results of the other nodes are known.
-	case probeState == Down && path.state == Pending && p.round == 0:
-		p.needsAnotherRound = true
-	case probeState == Down:
-		p.handleProbeFailure(n, path)
-	// There is nothing left to probe, so forget the earlier failure.
-	case path.state == Down && !path.hasEndpoints():
-		path.state = Pending
+		return
 	}
+	if probeState != Down { // The probe has no result.
+		if path.state == Down && !path.hasEndpoints() {
+			path.state = Pending // There is nothing left to probe, so forget the earlier failure.
+		}
+		return
+	}
+	// What to do after a first failure depends on whether the same route works for other nodes. The planner updates all nodes in
+	// several rounds, and their new results are only known after the first round.
+	if path.state == Pending && p.round == 0 {
+		p.needsAnotherRound = true
+		return
+	}
+	p.handleProbeFailure(n, path)
 }
 
-// rejects reports whether the node itself rejects connections to its pods. This is only certain with headgate's own routes, because
+// rejects reports whether the node itself rejects connections to its pods. This is only certain with managed routes, because
 // otherwise a router may have sent the rejection.
 func (pa *podPath) rejects() bool { return pa.hasOwnRoutes() && pa.check.rejected }
 
@@ -151,7 +161,7 @@ func (p *Planner) needsRoutes(n *node, path *podPath) bool {
 	}
 	for i := range path.destinations {
 		d := &path.destinations[i]
-		// The host has no route, or its route may still lead to another cluster that had the same pod addresses (unproven).
+		// The host has no route, or its route may still lead to another cluster that had the same pod addresses.
 		if !d.hostRoute.usable() || n.unproven {
 			return true
 		}
@@ -168,31 +178,35 @@ func (p *Planner) needsRoutes(n *node, path *podPath) bool {
 	return path.failedTrials == 0 && !path.hostRoutesWorked && p.hostRouteStates[n.hostRouteKey(path)] == Down
 }
 
-// updatePathRoutes sets the method of a path and the routes that it needs.
-func (p *Planner) updatePathRoutes(n *node, path *podPath) {
-	// Choose the method. via starts as the template for headgate's routes to this node, which lacks only the destination.
-	hostHop := path.hostRoute()
-	routeTemplate := n.accessByFamily[path.family].route
-	way := WayExisting // one of the host's routes other than the default route
+// chooseWay returns how packets reach the pods of the path, given the host's existing route and the route that headgate would add.
+func (pa *podPath) chooseWay(existing *hop, managed Route) Way {
 	switch {
-	case path.useOwnRoutes && routeTemplate.isOnLink():
-		way = WayRoute
-	case path.useOwnRoutes && routeTemplate.Via.IsValid(): // a next hop that is not on the link is reached through the tunnel
-		way = WayVXLAN
-	case !hostHop.usable():
-		way = WayNone
-	case hostHop.To.Bits() == 0:
-		way = WayDefault
+	case pa.useOwnRoutes && managed.isOnLink():
+		return WayRoute
+	case pa.useOwnRoutes && managed.Via.IsValid(): // a next hop that is not on the link is reached through the tunnel
+		return WayVXLAN
+	case !existing.usable():
+		return WayNone
+	case existing.To.Bits() == 0:
+		return WayDefault
 	}
-	methodChanged := way != path.way
-	path.way = way
-	if !path.hasOwnRoutes() {
-		routeTemplate = Route{Via: hostHop.Via, Interface: hostHop.Interface}
+	return WayExisting // one of the host's routes other than the default route
+}
+
+// updatePathRoutes sets the way and the next hop of a path, and the routes that it needs.
+func (p *Planner) updatePathRoutes(n *node, path *podPath) {
+	previousWay, previousNextHop := path.way, path.via
+	existing := path.hostRoute()
+	managed := n.accessByFamily[path.family].route // a route via this node, which lacks only the destination
+	path.way = path.chooseWay(existing, managed)
+	if path.hasOwnRoutes() {
+		path.via = managed
+	} else {
+		path.via = Route{Via: existing.Via, Interface: existing.Interface}
 	}
-	if methodChanged || routeTemplate != path.via { // the earlier probe results are now meaningless
+	if path.way != previousWay || path.via != previousNextHop { // the earlier probe results are now meaningless
 		path.check.stale = true
 	}
-	path.via = routeTemplate
 	p.updateDestinationRoutes(path)
 }
 
@@ -244,7 +258,7 @@ func (p *Planner) whyRouteIsForbidden(path *podPath, d *destination) string {
 	if holder := p.routeOwners[d.prefix]; holder != nil && holder != path {
 		return "another node has the same address"
 	}
-	// At the limit, refuse new routes to single pods, but keep existing routes, including those that are draining (leftovers).
+	// At the limit, refuse new routes to single pods, but keep existing routes, including those that are draining.
 	atLimit := d.outsideBlocks && len(p.routeOwners)+len(p.drainingRoutes) >= maxRoutes
 	if atLimit && p.routeOwners[d.prefix] == nil && p.drainingRoutes[d.prefix] == nil {
 		return "this host has too many routes to single pods"
@@ -273,6 +287,27 @@ func (p *Planner) awaitRepair(path *podPath) bool {
 	return p.waitingUntil(path.brokenSince.Add(repairTime))
 }
 
+// podsToProbe returns the endpoints of a path whose route is in place.
+func (p *Planner) podsToProbe(n *node, path *podPath) []nodeEndpoint {
+	// An address outside the node's blocks may be some server that the default route reaches. Its response would make the path look fine,
+	// and the real pods would never get a route. So leave such addresses out until managed routes have been tried.
+	isBlockWithReadyPod := func(d destination) bool {
+		return !d.outsideBlocks && slices.ContainsFunc(d.endpoints, func(e nodeEndpoint) bool { return !e.draining })
+	}
+	managedRoutesUntried := !path.useOwnRoutes && path.failedTrials == 0
+	blocksOnly := managedRoutesUntried && p.canRoute(n, path) && slices.ContainsFunc(path.destinations, isBlockWithReadyPod)
+	var endpoints []nodeEndpoint
+	for _, d := range path.destinations {
+		if blocksOnly && d.outsideBlocks {
+			continue
+		}
+		if d.routeError == "" && !d.routePending {
+			endpoints = append(endpoints, d.endpoints...)
+		}
+	}
+	return endpoints
+}
+
 // probePath checks the pods whose route is installed.
 func (p *Planner) probePath(n *node, path *podPath) State {
 	check := &path.check
@@ -281,25 +316,9 @@ func (p *Planner) probePath(n *node, path *podPath) State {
 		return Pending
 	}
 	if check.stale { // choose the endpoints to probe again
-		var endpoints []nodeEndpoint
-		// Until headgate's route has been tried, probe only addresses in the node's pod CIDRs. Any other address may be a server elsewhere,
-		// whose response would prove nothing.
-		isBlockWithReadyPod := func(d destination) bool {
-			return !d.outsideBlocks && slices.ContainsFunc(d.endpoints, func(e nodeEndpoint) bool { return !e.draining })
-		}
-		ownRoutesUntried := !path.useOwnRoutes && path.failedTrials == 0
-		blocksOnly := ownRoutesUntried && p.canRoute(n, path) && slices.ContainsFunc(path.destinations, isBlockWithReadyPod)
-		for _, d := range path.destinations {
-			if blocksOnly && d.outsideBlocks {
-				continue
-			}
-			if d.routeError == "" && !d.routePending {
-				endpoints = append(endpoints, d.endpoints...)
-			}
-		}
-		// The method is part of the probe's key, so changing it discards the old results.
-		method := fmt.Sprintf("%s %t %s %s", path.way, path.hostRouted, path.via.Via, path.via.Tunnel.MAC)
-		p.setCandidates(check, ProbeKey{Node: n.probeName, IPv6: path.family == ipv6, Path: method}, endpoints)
+		// The way and the next hop are part of the probe's key, so changing them discards the old results.
+		description := fmt.Sprintf("%s %t %s %s", path.way, path.hostRouted, path.via.Via, path.via.Tunnel.MAC)
+		p.setCandidates(check, ProbeKey{Node: n.probeName, IPv6: path.family == ipv6, Path: description}, p.podsToProbe(n, path))
 	}
 	state := p.evaluateCheck(check)
 	onlyResets := state == Up && !check.everAccepted // a probe counts a TCP reset as success
@@ -322,7 +341,7 @@ func (p *Planner) distrustsResets(n *node, path *podPath) bool {
 	return true
 }
 
-// shouldGiveUpOwnRoutes reports, after a failed probe, whether headgate's routes have never worked and are not worth keeping.
+// shouldGiveUpOwnRoutes reports, after a failed probe, whether managed routes have never worked and are not worth keeping.
 func (p *Planner) shouldGiveUpOwnRoutes(n *node, path *podPath) bool {
 	if !path.hasOwnRoutes() || path.ownRoutesWorked {
 		return false
@@ -338,36 +357,41 @@ func (p *Planner) hostRouteIsProven(n *node, path *podPath) bool {
 	return path.hostRoutesWorked || p.hostRouteStates[n.hostRouteKey(path)] == Up
 }
 
-// handleProbeFailure marks a path as down, and switches between the host's routes and headgate's routes if that may help.
+// handleProbeFailure marks a path as down, and switches between the host's routes and managed routes if that may help.
 func (p *Planner) handleProbeFailure(n *node, path *podPath) {
 	isFirstFailure := path.state != Down
 	path.state = Down
 	if path.check.searching() && !p.ownRouteIsLikelyFix(n, path) {
 		return // the probe has more pods to try, and a NetworkPolicy may block only some of them
 	}
-	switch {
-	// The host's routes have failed, so try headgate's. After a first failure, the path is not reported as down until that is done.
-	case !path.useOwnRoutes && p.canRoute(n, path) && !p.waitingUntil(path.nextTrial):
+	canStartTrial := !path.useOwnRoutes && p.canRoute(n, path) && !p.waitingUntil(path.nextTrial)
+	if canStartTrial {
 		path.useOwnRoutes = true
 		p.needsAnotherRound = true
 		if isFirstFailure {
-			path.state = Pending
+			path.state = Pending // Do not report the path as down before the trial has a result.
 		}
-	case p.shouldGiveUpOwnRoutes(n, path):
-		// The routes did not help, and would mask a recovery of the host's route. They never carried a request, so remove them without
-		// draining.
-		routes := path.routes
-		p.setRoutes(path, nil)
-		for _, r := range routes {
-			delete(p.drainingRoutes, r.To)
-		}
-		firstDelay := trialIntervals * p.input.Options.ProbeInterval
-		backoff := retry.Backoff{Initial: firstDelay, Max: firstDelay << maxDoublings}
-		path.nextTrial = p.input.Now.Add(backoff.Delay(path.failedTrials))
-		path.useOwnRoutes = false
-		p.needsAnotherRound = true
-		path.failedTrials++
+		return
 	}
+	if p.shouldGiveUpOwnRoutes(n, path) {
+		p.endFailedTrial(path)
+	}
+}
+
+// endFailedTrial removes managed routes that did not help, because they would hide a recovery of the host's route. It also schedules
+// the next trial.
+func (p *Planner) endFailedTrial(path *podPath) {
+	routes := path.routes
+	p.setRoutes(path, nil)
+	for _, r := range routes {
+		delete(p.drainingRoutes, r.To) // The route has never carried a request, so it needs no draining.
+	}
+	firstDelay := trialIntervals * p.input.Options.ProbeInterval
+	backoff := retry.Backoff{Initial: firstDelay, Max: firstDelay << maxDoublings}
+	path.nextTrial = p.input.Now.Add(backoff.Delay(path.failedTrials))
+	path.useOwnRoutes = false
+	p.needsAnotherRound = true
+	path.failedTrials++
 }
 
 // ownRouteIsLikelyFix reports whether a route via the node is probably the fix, so that one failed round is enough to add it. This is the
@@ -387,7 +411,7 @@ func (n *node) hostRouteKey(path *podPath) hostRouteKey {
 }
 
 // collectHostRouteStates records for each of the host's routes whether it leads to pods: Up if it works for some node, and Down if only
-// headgate's routes work. The result is applied to nodes that have no pods to probe.
+// managed routes work. The result is applied to nodes that have no pods to probe.
 func (p *Planner) collectHostRouteStates() map[hostRouteKey]State {
 	evidence := map[hostRouteKey]State{}
 	for _, n := range p.nodeList {

@@ -40,7 +40,8 @@ type Input struct {
 	Host      Host               // this host's networks and routes
 	Observed  Observed           // the installed routes and the ARP or NDP states
 	Probes    map[ProbeKey]Probe // the latest probe results
-	// Applied is true if the proxy already uses the endpoints of the last plan. Until then, no old route counts as drained.
+	// Applied is true if the proxy already uses the endpoints of the last plan. Until then, it may still send new requests over a route
+	// that is no longer wanted, so no such route is removed.
 	Applied bool
 	Now     time.Time
 }
@@ -93,9 +94,9 @@ type Planner struct {
 	hostRoutes   prefixMap[hop]   // the host's routing table without headgate's routes
 	nodesByBlock prefixMap[*node] // the owner of each pod CIDR
 	guard        *routeGuard      // decides which routes are forbidden
-	routed       []netip.Prefix   // published as Table.Routed
+	routed       []netip.Prefix   // the destinations of the host's existing routes, except for the pod CIDRs of nodes
 
-	podNetworks map[string]PodNetwork // published as Table.PodNetworks
+	podNetworks map[string]PodNetwork // by cluster; empty if there is only one
 
 	home           *cluster     // the main cluster, whose Ingresses and Gateways are served
 	homeBackendIPs []netip.Addr // the home cluster's backends that are not pods, sorted
@@ -156,8 +157,8 @@ func (p *Planner) Plan(in Input) Plan {
 	}
 	// Decide the routes and probes of each node.
 	p.updateUntilStable()
-	// Find the removed endpoints on dead nodes, check whether most nodes were lost at once, and remove the routes that have drained. The
-	// order matters, because updateFreeze may clear the state that findAbandoned reads.
+	// Find the endpoints that were removed from dead nodes, so that their connections are reset. This needs the time at which each node
+	// was lost, so it comes before updateFreeze, which clears that time for the nodes that are no longer probed.
 	p.desired.Abandoned = p.findAbandoned()
 	p.updateFreeze()
 	p.removeDrainedRoutes()
@@ -207,27 +208,15 @@ func (p *Planner) waitingUntil(t time.Time) bool {
 func (p *Planner) buildTable() *Table {
 	old := p.last.Table
 	changed := len(old.Nodes) != len(p.nodeList)
-	anyProbeUp := false
-	anyProbeDown := false
 	for _, n := range p.nodeList {
 		state := p.stateToPublish(n)
 		if state != n.published && !state.equal(n.published) { // Comparing the pointers first is a shortcut.
 			n.published = state
 			changed = true
 		}
-		if n.cluster.joinedLater { // only the first cluster's probes count for AllProbesFail
-			continue
-		}
-		for i := range n.paths {
-			path := &n.paths[i]
-			if path.check.active() {
-				anyProbeUp = anyProbeUp || path.state == Up
-				anyProbeDown = anyProbeDown || path.state == Down
-			}
-		}
 	}
-	next := &Table{Spares: p.spares, AllProbesFail: anyProbeDown && !anyProbeUp, Routed: p.routed, PodNetworks: p.podNetworks}
-	if p.freezeReason != "" { // keep the last good value, as for the nodes
+	next := &Table{Spares: p.spares, AllProbesFail: p.allPodProbesFail(), Routed: p.routed, PodNetworks: p.podNetworks}
+	if p.Frozen() { // keep the last good value, as for the nodes
 		next.AllProbesFail = old.AllProbesFail
 	}
 	if !changed && next.equalExceptNodes(old) {
@@ -238,6 +227,24 @@ func (p *Planner) buildTable() *Table {
 		next.Nodes[name] = n.published
 	}
 	return next
+}
+
+// allPodProbesFail reports whether some probe of pods has failed, and none has succeeded. Only the cluster that joined first counts.
+func (p *Planner) allPodProbesFail() bool {
+	anyUp, anyDown := false, false
+	for _, n := range p.nodeList {
+		if n.cluster.joinedLater {
+			continue
+		}
+		for i := range n.paths {
+			path := &n.paths[i]
+			if path.check.active() {
+				anyUp = anyUp || path.state == Up
+				anyDown = anyDown || path.state == Down
+			}
+		}
+	}
+	return anyDown && !anyUp
 }
 
 // buildDesired returns a copy of the kernel state to install, or nil while the routes from before the daemon's start are unknown.
