@@ -40,9 +40,10 @@ type Include struct {
 	SetsStreamBuffer bool `json:"SetsStreamBuffer,omitempty"`
 }
 
-// RestoreInclude makes the Include of a file that NewInclude has accepted earlier, perhaps in another release.
+// RestoreInclude builds an Include without validating the file. Use it for a file that NewInclude has already accepted, for example a
+// saved copy after a restart. The rules may have changed in an upgrade since then.
 func RestoreInclude(context Context, file, hash string, text []byte) Include {
-	directives, _ := nginxsyntax.Parse(string(text)) // nginx -t reports a text that is damaged
+	directives, _ := nginxsyntax.Parse(string(text)) // If the text is damaged, nginx -t reports that later.
 	sets := func(name string) bool {
 		return context == HTTPContext && slices.ContainsFunc(directives, func(d nginxsyntax.Directive) bool { return d.Name == name })
 	}
@@ -77,64 +78,64 @@ func (i Include) CopyName() string { return i.Hash + "-" + string(i.Context) + "
 type directiveRule struct {
 	names    *regexp.Regexp
 	contexts []Context
-	advice   string // the error message; "" allows the directives
+	allowed  bool
+	advice   string // for forbidden directives: the reason, and what to do instead
 }
 
 // directiveRules are tried in order, and the first match decides. A directive that matches no rule is allowed.
 var directiveRules = sync.OnceValue(func() []directiveRule { //nolint:gochecknoglobals // never changed
-	rule := func(names, advice string, contexts ...Context) directiveRule {
-		return directiveRule{regexp.MustCompile("^(" + names + ")$"), contexts, advice}
+	// In both constructors, names is a regular expression that must match the whole name of a directive.
+	compile := func(names string) *regexp.Regexp { return regexp.MustCompile("^(" + names + ")$") }
+	allow := func(names string, contexts ...Context) directiveRule {
+		return directiveRule{names: compile(names), contexts: contexts, allowed: true}
+	}
+	deny := func(names, advice string, contexts ...Context) directiveRule {
+		return directiveRule{names: compile(names), contexts: contexts, advice: advice}
 	}
 	const http, server, location = HTTPContext, ServerContext, LocationContext
-	const allowed = "" // a rule without advice allows its directives
 	return []directiveRule{
-		rule(`include`, "a change of that file would not be tested; put its content here", Contexts()...),
-		rule(`.*_by_lua.*`, "headgate runs its own Lua code; write a plugin", http, server, location),
-		rule(`(proxy|grpc)_set_header|fastcgi_param`, allowed, location),
-		rule(`(proxy|grpc)_set_header|fastcgi_param`,
+		deny(`include`, "a change of that file would not be tested; put its content here", Contexts()...),
+		deny(`.*_by_lua.*`, "headgate runs its own Lua code; write a plugin", http, server, location),
+		allow(`(proxy|grpc)_set_header|fastcgi_param`, location),
+		deny(`(proxy|grpc)_set_header|fastcgi_param`,
 			"it would replace headgate's request headers or have no effect; move it to the folder location", http, server),
-		rule(`add_header|proxy_hide_header`, "it would replace headgate's own or have no effect; move it to the folder server", http, location),
-		rule(`access_log`, "it would replace headgate's own; move it to the folder server", location),
-		rule(`error_log`, "it would replace headgate's own; move it to the folder http", server, location),
-		rule(`error_page|recursive_error_pages`, "it would hold only for some routes; use the block pages of an EdgePolicy",
+		deny(`add_header|proxy_hide_header`, "it would replace headgate's own or have no effect; move it to the folder server", http, location),
+		deny(`access_log`, "it would replace headgate's own; move it to the folder server", location),
+		deny(`error_log`, "it would replace headgate's own; move it to the folder http", server, location),
+		deny(`error_page|recursive_error_pages`, "it would hold only for some routes; use the block pages of an EdgePolicy",
 			http, server, location),
-		rule(`(proxy|grpc|fastcgi)_ignore_headers`, "a backend could send requests past the router with X-Accel-Redirect; remove it",
+		deny(`(proxy|grpc|fastcgi)_ignore_headers`, "a backend could send requests past the router with X-Accel-Redirect; remove it",
 			http, server, location),
-		rule(`(proxy|fastcgi)_cache_path`, allowed, http),
-		rule(`(proxy|fastcgi)_(cache|no_cache|store)(_.*)?`,
+		allow(`(proxy|fastcgi)_cache_path`, http),
+		deny(`(proxy|fastcgi)_(cache|no_cache|store)(_.*)?`,
 			"it could give one user's answer to another; use the block cache of an EdgePolicy, or put it into a server of your own",
 			http, server, location),
-		rule(`rewrite|try_files`, "the route is chosen already; use return for a redirect, and rewrite-target or URLRewrite for a path", server,
+		deny(`rewrite|try_files`, "the route is chosen already; use return for a redirect, and rewrite-target or URLRewrite for a path", server,
 			location),
-		// The router sends many requests on to their location before nginx would run these.
-		rule(`if|set|return|break`, "it would hold only for some routes; move it to the folder location", server),
-		rule(`allow|deny|satisfy|auth_.*|limit_req|limit_conn|limit_rate|mirror|sub_filter|add_(before|after)_body|client_body_in_file_only`,
+		// For many requests, the Lua router jumps to a named location before nginx would run these directives of the server block.
+		deny(`if|set|return|break`, "it would hold only for some routes; move it to the folder location", server),
+		deny(`allow|deny|satisfy|auth_.*|limit_req|limit_conn|limit_rate|mirror|sub_filter|add_(before|after)_body|client_body_in_file_only`,
 			"it would also hold for headgate's internal servers, and could lock the daemon out; move it to the folder server", http),
-		rule(`location`, "headgate chooses the location; write a server of your own into the folder http", server, location),
-		rule(`listen|server_name|http2|http3|quic_.*`, "set the listeners in headgate.yaml, or write a server of your own into the folder http",
+		deny(`location`, "headgate chooses the location; write a server of your own into the folder http", server, location),
+		deny(`listen|server_name|http2|http3|quic_.*`, "set the listeners in headgate.yaml, or write a server of your own into the folder http",
 			server),
-		rule(`ssl_.*`, "hosts have TLS settings of their own; set tls in headgate.yaml, or move it to the folder http", server),
-		rule(`(proxy|grpc|fastcgi)_pass|lua_.*|modsecurity.*|real_ip_.*|set_real_ip_from`, "headgate sets it; remove it", server, location),
-		rule(
+		deny(`ssl_.*`, "hosts have TLS settings of their own; set tls in headgate.yaml, or move it to the folder http", server),
+		deny(`(proxy|grpc|fastcgi)_pass|lua_.*|modsecurity.*|real_ip_.*|set_real_ip_from`, "headgate sets it; remove it", server, location),
+		deny(
 			`(proxy|grpc|fastcgi|client|sub_filter|gzip|brotli|limit_rate|send_timeout|sendfile|open_file_cache|uninitialized_variable_warn)(_.*)?`,
 			"some routes set it; move it to the folder server, where it holds for the others", location),
-		rule(`gzip(_comp_level|_min_length|_types|_proxied|_vary)?|brotli(_comp_level|_min_length|_types)?|`+
+		deny(`gzip(_comp_level|_min_length|_types|_proxied|_vary)?|brotli(_comp_level|_min_length|_types)?|`+
 			`underscores_in_headers|ignore_invalid_headers`,
 			"headgate.yaml has a key for it; set that", http),
-		rule(`lua_.*`, "headgate runs its own Lua code; remove it", http),
-		rule(`server_names_hash_.*|modsecurity.*`, "headgate sets it when a host needs it; remove it", http),
+		deny(`lua_.*`, "headgate runs its own Lua code; remove it", http),
+		deny(`server_names_hash_.*|modsecurity.*`, "headgate sets it when a host needs it; remove it", http),
 	}
 })
 
 // checkDirectives applies directiveRules to the top-level directives and to those inside if and limit_except. Other blocks, such as a
 // custom server, may contain any directive except include, which is forbidden at every depth.
-func checkDirectives(context Context, directives []nginxsyntax.Directive) (err error) {
-	nginxsyntax.Walk(directives, func(d nginxsyntax.Directive) {
-		if d.Name == "include" && err == nil {
-			err = checkDirective(context, d)
-		}
-	})
-	if err != nil {
+func checkDirectives(context Context, directives []nginxsyntax.Directive) error {
+	if err := checkNestedIncludes(context, directives); err != nil {
 		return err
 	}
 	for _, d := range directives {
@@ -150,10 +151,20 @@ func checkDirectives(context Context, directives []nginxsyntax.Directive) (err e
 	return nil
 }
 
+// checkNestedIncludes returns the error for the first include directive at any depth, or nil if there is none.
+func checkNestedIncludes(context Context, directives []nginxsyntax.Directive) (firstErr error) {
+	nginxsyntax.Walk(directives, func(d nginxsyntax.Directive) {
+		if d.Name == "include" && firstErr == nil {
+			firstErr = checkDirective(context, d)
+		}
+	})
+	return firstErr
+}
+
 func checkDirective(context Context, d nginxsyntax.Directive) error {
 	rules := directiveRules()
 	at := slices.IndexFunc(rules, func(r directiveRule) bool { return slices.Contains(r.contexts, context) && r.names.MatchString(d.Name) })
-	if at < 0 || rules[at].advice == "" {
+	if at < 0 || rules[at].allowed {
 		return nil
 	}
 	return fmt.Errorf("line %d: %q is not allowed here: %s", d.Line, d.Name, rules[at].advice)
@@ -187,7 +198,7 @@ func (c conf) writeIncludes(w *writer, context Context) {
 
 // includeInServer writes the includes of a server that clients connect to.
 func (c conf) includeInServer(w *writer) {
-	// Repeat our access log, because an included access_log would stop its inheritance.
+	// A server block with any access_log directive inherits none from the http block. An include may have one, so repeat ours here.
 	if c.hasAccessLog && len(c.includes[ServerContext]) > 0 {
 		c.writeAccessLogFile(w)
 	}
@@ -200,7 +211,9 @@ func (c conf) includeInLocation(w *writer, p profile) {
 	if c.listener == nil || len(c.includes[LocationContext]) == 0 {
 		return
 	}
-	if !p.setsOwnHeaders() { // repeat our headers, because an included proxy_set_header would stop their inheritance
+	// A location with any proxy_set_header directive inherits none from the server block. An include may have one, so repeat ours here,
+	// unless the location has written them already.
+	if !p.setsOwnHeaders() {
 		c.writeRequestHeaders(w, c.serverHeaders())
 	}
 	c.writeIncludes(w, LocationContext)

@@ -37,8 +37,8 @@ type Layout struct {
 	Group string `json:"Group"`
 	// Daemon lets nginx detach itself. False: the supervisor keeps it in the foreground.
 	Daemon bool `json:"Daemon"`
-	// ExplicitRetries is true if the administrator has written upstreams.nextUpstream as "error timeout" explicitly, although that is
-	// also its default. Gateway API routes then repeat a request after a read timeout, as Ingresses do.
+	// ExplicitRetries distinguishes "upstreams.nextUpstream: error timeout" in headgate.yaml from the default, which has the same value.
+	// By default, only Ingresses retry a request after a read timeout. If the setting is written out, Gateway API routes do so too.
 	ExplicitRetries bool `json:"ExplicitRetries,omitzero"`
 	// OpenFiles is worker_rlimit_nofile; 0 leaves the limit that nginx inherits.
 	OpenFiles int `json:"OpenFiles"`
@@ -53,9 +53,8 @@ type Layout struct {
 	// ErrorLog is a file or "stderr". AccessLog is a file; "" turns it off.
 	ErrorLog  string `json:"ErrorLog"`
 	AccessLog string `json:"AccessLog"`
-	// ErrorQueue is a file in memory that receives nginx's messages about requests, which contain their queries. Lua copies them
-	// to the error log without the queries (error_log.lua). The daemon and the workers must both be able to write to it. With "",
-	// the messages go to the error log unchanged.
+	// ErrorQueue keeps query strings out of the error log. nginx logs to this in-memory file, and Lua copies the messages to ErrorLog
+	// without the query strings. The daemon and the workers must both be able to write to it. With "", nginx logs directly to ErrorLog.
 	ErrorQueue string `json:"ErrorQueue"`
 	// AccessLogFormat says how lines of AccessLog look.
 	AccessLogFormat AccessLogFormat `json:"AccessLogFormat"`
@@ -77,8 +76,10 @@ type Layout struct {
 	// CAPaths are files and folders, separated by colons, with authorities that the daemon trusts besides those of the distribution.
 	CAPaths string `json:"CAPaths,omitzero"`
 
-	// KeepProfiles are rendered in addition to the model's profiles (named locations). Pass the ProfileList of the running configuration,
-	// so that the old routes keep working between a reload and the arrival of the new routes.
+	// The Keep fields retain parts of the running nginx.conf. Routes are pushed to nginx only after a reload, so for a moment the old
+	// routes run with the new nginx.conf, and still need those parts.
+	//
+	// KeepProfiles are rendered in addition to the model's profiles (named locations). Pass the ProfileList of the running configuration.
 	KeepProfiles []model.Profile `json:"KeepProfiles"`
 	// KeepIdentities and KeepFastCGI hold the settings that KeepProfiles reference. The model's entries take precedence.
 	KeepIdentities []*model.Identity `json:"KeepIdentities"`
@@ -184,107 +185,114 @@ type conf struct {
 	listener                                     *model.Listener // the listener whose server block is being written; otherwise nil
 }
 
+// layoutParser validates the fields of a Layout. It collects the errors, so that the administrator sees all mistakes at once.
+// The parameter field of its methods is the name to use in an error.
+type layoutParser struct {
+	errs []error
+}
+
+func (p *layoutParser) record(field string, err error) {
+	if err != nil {
+		p.errs = append(p.errs, fmt.Errorf("%w: %s: %w", ErrLayout, field, err))
+	}
+}
+
+func (p *layoutParser) requiredPath(field, text string) path {
+	parsed, err := parsePath(text)
+	p.record(field, err)
+	return parsed
+}
+
+func (p *layoutParser) optionalPath(field, text string) (parsed path, isSet bool) {
+	if text == "" {
+		return path{}, false
+	}
+	return p.requiredPath(field, text), true
+}
+
+func (p *layoutParser) searchPath(field, text string) path {
+	parsed, err := parseSearchPath(text)
+	p.record(field, err)
+	return parsed
+}
+
+func (p *layoutParser) requiredName(field, text string) name {
+	parsed, err := parseName(text)
+	p.record(field, err)
+	return parsed
+}
+
 // toRenderInput validates the layout, and converts it into values that are safe to write into nginx.conf.
 func (l Layout) toRenderInput(m *model.Model) (conf, error) {
 	c := conf{
 		daemon: l.Daemon, openFiles: l.OpenFiles, private: l.Private, inGroup: l.InGroup && !l.Private, hasHTTP2Directive: l.HTTP2Directive,
 		noThreads: l.NoThreads, explicitRetries: l.ExplicitRetries, caPaths: l.CAPaths,
 	}
-	var errs []error
-	setPath := func(field, value string, to *path) {
-		p, err := parsePath(value)
-		if err != nil {
-			errs = append(errs, fmt.Errorf("%w: %s: %w", ErrLayout, field, err))
-		}
-		*to = p
-	}
-	setOptionalPath := func(field, value string, to *path) (isSet bool) {
-		if value != "" {
-			setPath(field, value, to)
-		}
-		return value != ""
-	}
-
-	c.hasPIDFile = setOptionalPath("PIDFile", l.PIDFile, &c.pidFile)
-	setPath("TempDir", l.TempDir, &c.tempDir)
-	setPath("LuaDir", l.LuaDir, &c.luaDir)
-	setPath("ControlSocket", l.ControlSocket, &c.controlSocket)
-	// The paths of the other sockets derive from ControlSocket, so their errors name that field.
-	setSocket := func(fileName string, to *path) {
-		setPath("ControlSocket", filepath.Join(filepath.Dir(l.ControlSocket), fileName), to)
-	}
-	setSocket(unavailableSocket, &c.unavailableSocket)
-	setSocket(unavailableHTTP2Socket, &c.unavailableHTTP2Socket)
-	setSocket(unavailableTLSSocket, &c.unavailableTLSSocket)
-	setPath("ControlSocket", l.ExplainSocket(model.HTTP), &c.explainHTTPSocket)
-	setPath("ControlSocket", l.ExplainSocket(model.HTTPS), &c.explainHTTPSSocket)
-	setSocket(fakeBackendSocket, &c.explainedSocket)
-	setSocket(retrySocket, &c.retrySocket)
-	setSocket(callsSocket, &c.callsSocket)
-	c.logsToStderr = l.ErrorLog == "stderr"
-	if !c.logsToStderr {
-		setPath("ErrorLog", l.ErrorLog, &c.errorLog)
-	}
-	c.hasAccessLog = setOptionalPath("AccessLog", l.AccessLog, &c.accessLog)
-	c.accessLogFormat = l.AccessLogFormat
-	if c.accessLogFormat != AccessLogCombined && c.accessLogFormat != AccessLogJSON {
-		errs = append(errs, fmt.Errorf("%w: AccessLogFormat: %q; write json, or nothing for ingress-nginx's", ErrLayout, l.AccessLogFormat))
-	}
-	c.hasStateLog = setOptionalPath("StateLog", l.StateLog, &c.stateLog)
-	c.hasErrorQueue = setOptionalPath("ErrorQueue", l.ErrorQueue, &c.errorQueue)
-	setOptionalPath("TLSDir", l.TLSDir, &c.tlsDir)
-	for i, module := range orderModules(l.Modules) {
-		c.modules = append(c.modules, path{})
-		setPath("Modules", module, &c.modules[i])
+	parser := &layoutParser{}
+	c.pidFile, c.hasPIDFile = parser.optionalPath("PIDFile", l.PIDFile)
+	c.tempDir = parser.requiredPath("TempDir", l.TempDir)
+	c.luaDir = parser.requiredPath("LuaDir", l.LuaDir)
+	c.setSocketPaths(l, parser)
+	c.setLogPaths(l, parser)
+	c.tlsDir, _ = parser.optionalPath("TLSDir", l.TLSDir)
+	for _, module := range orderModules(l.Modules) {
+		c.modules = append(c.modules, parser.requiredPath("Modules", module))
 	}
 	hasHTTPS := slices.ContainsFunc(m.Listeners, func(li model.Listener) bool { return li.Scheme == model.HTTPS })
 	if hasHTTPS || l.DefaultCertificate != "" || l.DefaultKey != "" {
-		setPath("DefaultCertificate", l.DefaultCertificate, &c.defaultCertificate)
-		setPath("DefaultKey", l.DefaultKey, &c.defaultKey)
+		c.defaultCertificate = parser.requiredPath("DefaultCertificate", l.DefaultCertificate)
+		c.defaultKey = parser.requiredPath("DefaultKey", l.DefaultKey)
 	}
 	// All sockets are in one folder, so it is enough to check the socket with the longest name.
 	if longest := c.explainHTTPSSocket.text; len(longest) > maxSocketBytes {
-		errs = append(errs, fmt.Errorf("%w: ControlSocket: %q is too long for a unix socket; choose a runtime directory with a shorter name",
-			ErrLayout, longest))
+		parser.record("ControlSocket", fmt.Errorf("%q is too long for a unix socket; choose a runtime directory with a shorter name", longest))
 	}
 	c.proxyProtocol = slices.ContainsFunc(m.Listeners, func(li model.Listener) bool { return li.ProxyProtocol })
-	errs = append(errs, c.checkHTTP(m.Settings.HTTP, l.Brotli), c.checkLua(l), c.checkNames(l), c.prepareIncludes(l), checkSettings(m))
-	return c, errors.Join(errs...)
-}
+	parser.errs = append(parser.errs, c.checkHTTP(m.Settings.HTTP, l.Brotli))
 
-func (c *conf) checkLua(l Layout) error {
-	var err, cPathErr error
-	c.luaPath, err = parseSearchPath(l.LuaPath)
-	c.luaCPath, cPathErr = parseSearchPath(l.LuaCPath)
-	if err != nil {
-		err = fmt.Errorf("%w: LuaPath: %w", ErrLayout, err)
-	}
-	if cPathErr != nil {
-		cPathErr = fmt.Errorf("%w: LuaCPath: %w", ErrLayout, cPathErr)
-	}
-	return errors.Join(err, cPathErr)
-}
-
-func (c *conf) checkNames(l Layout) error {
-	var errs []error
-	set := func(field, value string, to *name) {
-		n, err := parseName(value)
-		if err != nil {
-			errs = append(errs, fmt.Errorf("%w: %s: %w", ErrLayout, field, err))
-		}
-		*to = n
-	}
-	set("LuaBuild", l.LuaBuild, &c.luaBuild)
+	c.luaPath = parser.searchPath("LuaPath", l.LuaPath)
+	c.luaCPath = parser.searchPath("LuaCPath", l.LuaCPath)
+	c.luaBuild = parser.requiredName("LuaBuild", l.LuaBuild)
 	if l.User != "" {
-		set("User", l.User, &c.user)
+		c.user = parser.requiredName("User", l.User)
 		if l.Group != "" {
-			set("Group", l.Group, &c.group)
+			c.group = parser.requiredName("Group", l.Group)
 		}
 	}
 	if l.OpenFiles < 0 {
-		errs = append(errs, fmt.Errorf("%w: OpenFiles: %d is negative; write 0 to inherit the limit", ErrLayout, l.OpenFiles))
+		parser.record("OpenFiles", fmt.Errorf("%d is negative; write 0 to inherit the limit", l.OpenFiles))
 	}
-	return errors.Join(errs...)
+	parser.errs = append(parser.errs, c.prepareIncludes(l), checkSettings(m))
+	return c, errors.Join(parser.errs...) // Join drops the nil errors.
+}
+
+func (c *conf) setSocketPaths(l Layout, parser *layoutParser) {
+	// The paths of all sockets derive from ControlSocket, so their errors name that field.
+	const field = "ControlSocket"
+	folder := filepath.Dir(l.ControlSocket)
+	c.controlSocket = parser.requiredPath(field, l.ControlSocket)
+	c.unavailableSocket = parser.requiredPath(field, filepath.Join(folder, unavailableSocket))
+	c.unavailableHTTP2Socket = parser.requiredPath(field, filepath.Join(folder, unavailableHTTP2Socket))
+	c.unavailableTLSSocket = parser.requiredPath(field, filepath.Join(folder, unavailableTLSSocket))
+	c.explainHTTPSocket = parser.requiredPath(field, l.ExplainSocket(model.HTTP))
+	c.explainHTTPSSocket = parser.requiredPath(field, l.ExplainSocket(model.HTTPS))
+	c.explainedSocket = parser.requiredPath(field, filepath.Join(folder, fakeBackendSocket))
+	c.retrySocket = parser.requiredPath(field, filepath.Join(folder, retrySocket))
+	c.callsSocket = parser.requiredPath(field, filepath.Join(folder, callsSocket))
+}
+
+func (c *conf) setLogPaths(l Layout, parser *layoutParser) {
+	c.logsToStderr = l.ErrorLog == "stderr"
+	if !c.logsToStderr {
+		c.errorLog = parser.requiredPath("ErrorLog", l.ErrorLog)
+	}
+	c.accessLog, c.hasAccessLog = parser.optionalPath("AccessLog", l.AccessLog)
+	c.accessLogFormat = l.AccessLogFormat
+	if c.accessLogFormat != AccessLogCombined && c.accessLogFormat != AccessLogJSON {
+		parser.record("AccessLogFormat", fmt.Errorf("%q; write json, or nothing for ingress-nginx's", l.AccessLogFormat))
+	}
+	c.stateLog, c.hasStateLog = parser.optionalPath("StateLog", l.StateLog)
+	c.errorQueue, c.hasErrorQueue = parser.optionalPath("ErrorQueue", l.ErrorQueue)
 }
 
 func checkSettings(m *model.Model) error {

@@ -8,17 +8,16 @@ import (
 // This file writes the part of nginx.conf that starts headgate's Lua code. To keep unchecked text out of nginx.conf, every value has
 // one of these types: literal (a constant), name (a validated word), path (a validated path, written in quotes) or number.
 
-// The sizes of the shared dicts, apart from the configurable state dict. Each used endpoint (peer) takes about 250 bytes, so 10,000 fit
-// into a quarter of peersBytes. The metrics of a used route take 1.5 KiB, so metricsBytes holds 40,000 routes.
-// An entry that does not fit is counted as dropped, and never fails a request.
+// The sizes of the shared dicts, apart from the configurable state dict. Unused pages of a dict take no memory.
 const (
-	peersBytes   = literal("16m")
+	// peersBytes holds the state of about 40,000 backend endpoints, at about 250 bytes each.
+	peersBytes = literal("16m")
+	// metricsBytes holds the metrics of 40,000 routes, at 1.5 KiB each. Metrics that do not fit are dropped, and never fail a request.
 	metricsBytes = literal("64m")
 	// clientsBytes holds 60,000 sticky sessions by client IP.
 	clientsBytes = literal("16m")
-	// storeBytes and storeIndexBytes hold the 900,000 entries that lua/headgate/shared/store.lua allows, at 128 and 64 bytes each,
-	// and 2,250 strings that plugins may save, at 4 KiB each. The entries are, for example, the counters of rate limits.
-	// Unused pages of these dicts take no memory.
+	// The filters keep values such as the counters of rate limits in a key-value store, which allows 900,000 entries. Each entry takes
+	// 128 bytes of storeBytes and 64 bytes of storeIndexBytes. There is also room for 2,250 strings of plugins, at 4 KiB each.
 	storeBytes      = literal("128m")
 	storeIndexBytes = literal("64m")
 	// limitsBytes is where release 0.3 kept counters and bans. The store takes them over after an upgrade. The size must not
@@ -57,89 +56,101 @@ func (c conf) writeLuaSetup(w *writer, generation name) {
 		"lua_regex_cache_max_entries 65536;",
 	)
 	c.declareOutboxes(w) // dicts in which workers queue data for the daemon
+
 	// This writes: init_by_lua_block { require("headgate.load") { key = value, ... } }.
 	// w.block takes the function that writes the body first, and the text before the opening brace last.
-	w.block(func() {
-		w.block(func() {
-			w.lines("schema = 1,") // the format version of the data that the daemon pushes
-			c.assignString(w, "build", c.luaBuild)
-			c.assignString(w, "generation", generation)
-			c.writeListenerCount(w)
-			if c.settings.RequestMetrics {
-				w.lines("metrics = true,")
-			}
-			c.writeTracingSettings(w)
-			if c.hasAccessLog {
-				w.lines("access_log = true,")
-			}
-			if c.settings.HSTS.Enabled {
-				w.lines("hsts = true,")
-			}
-			if c.hasHTTP3() {
-				w.lines("http3 = true,")
-			}
-			if c.settings.GuardLoosePaths { // "/Admin" and "/admin/" must not bypass the access checks of "/admin"
-				w.lines("loose_paths = true,")
-			}
-			c.writeGlobalRuleSettings(w)
-			c.writeACMESettings(w)
-			c.writeTicketSettings(w)
-			c.writeForwardingSettings(w)
-			c.writeReservedHost(w)
-			if c.logPhase {
-				w.lines("log_phase = true,")
-			}
-			// Lua enforces the disk space limit for buffered request bodies. body_most is the default size limit of one body.
-			if c.settings.BodySpaceBytes > 0 {
-				c.assignValue(w, "body_space", number(c.settings.BodySpaceBytes))
-				c.assignValue(w, "body_most", number(c.settings.DefaultProfile.BodyClass.Bytes()))
-				c.assignValue(w, "body_folder", path{c.tempDir.text + "/client_body"})
-			}
-			c.writeCacheSettings(w)
-			c.writeLimitedSettings(w) // for the locations that serve upstreams with a concurrency limit
-			c.writeUploadSettings(w)
-			// Tell Lua if the administrator has configured the retry conditions, even if they equal the defaults.
-			if c.explicitRetries || c.defaultProfile.RetryOn != 0 || c.defaultProfile.RetryNonIdempotent {
-				w.lines("custom_retries = true,")
-			}
-			c.writeCAPaths(w)
-			if c.hasErrorQueue {
-				c.assignValue(w, "error_queue", c.errorQueue)
-			}
-			if c.passthrough {
-				c.assignValue(w, "passthrough", c.passthroughSocket())
-			}
-			if c.hasStateLog {
-				c.assignValue(w, "state_log", c.stateLog)
-			}
-			c.assignValue(w, "retry_socket", path{"unix:" + c.retrySocket.text}) // for a self-test of nginx's retry behaviour
-			// A profile is a set of proxy settings with its own location. Lua gets the names of the profiles that stream request bodies, of the
-			// profiles that set their own request headers, and finally of all profiles.
-			var streaming, ownHeaders []name
-			for _, p := range c.profiles {
-				if p.StreamsRequestBody() {
-					streaming = append(streaming, name(p.Name()))
-				}
-				if p.setsOwnHeaders() {
-					ownHeaders = append(ownHeaders, name(p.Name()))
-				}
-			}
-			c.writePlainFilterProfile(w) // names the profile that differs from the default only by running filters
-			assignNames(w, "streaming", streaming)
-			assignNames(w, "own_headers", ownHeaders)
-			assignNames(w, "gateway_ports", c.gatewayOnlyAddresses())
-			assignNames(w, "authorities", c.hostTLS.authorities) // the client CA of each host
-			w.block(func() {
-				for _, p := range c.profiles {
-					w.indent()
-					w.buf = append(w.buf, '"')
-					w.buf = append(w.buf, p.Name()...)
-					w.buf = append(w.buf, "\",\n"...)
-				}
-			}, "profiles =")
-		}, `require("headgate.load")`)
-	}, "init_by_lua_block")
+	writeTableFields := func() {
+		c.writeLuaSettings(w, generation)
+		c.writeLuaNameLists(w)
+	}
+	writeLoadCall := func() { w.block(writeTableFields, `require("headgate.load")`) }
+	w.block(writeLoadCall, "init_by_lua_block")
 	w.lines(`init_worker_by_lua_block { headgate.start() }`, "")
+}
+
+// writeLuaSettings writes the settings of the configuration table. Most are left out if the feature is off.
+func (c conf) writeLuaSettings(w *writer, generation name) {
+	w.lines("schema = 1,") // the format version of the data that the daemon pushes
+	c.assignString(w, "build", c.luaBuild)
+	c.assignString(w, "generation", generation)
+	c.writeListenerCount(w)
+	if c.settings.RequestMetrics {
+		w.lines("metrics = true,")
+	}
+	c.writeTracingSettings(w)
+	if c.hasAccessLog {
+		w.lines("access_log = true,")
+	}
+	if c.settings.HSTS.Enabled {
+		w.lines("hsts = true,")
+	}
+	if c.hasHTTP3() {
+		w.lines("http3 = true,")
+	}
+	if c.settings.GuardLoosePaths { // "/Admin" and "/admin/" must not bypass the access checks of "/admin"
+		w.lines("loose_paths = true,")
+	}
+	c.writeGlobalRuleSettings(w)
+	c.writeACMESettings(w)
+	c.writeTicketSettings(w)
+	c.writeForwardingSettings(w)
+	c.writeReservedHost(w)
+	if c.logPhase {
+		w.lines("log_phase = true,")
+	}
+	// Lua enforces the disk space limit for buffered request bodies.
+	if c.settings.BodySpaceBytes > 0 {
+		defaultMaxBodyBytes := c.settings.DefaultProfile.BodyClass.Bytes()
+		c.assignValue(w, "body_space", number(c.settings.BodySpaceBytes))
+		c.assignValue(w, "body_most", number(defaultMaxBodyBytes))
+		c.assignValue(w, "body_folder", path{c.tempDir.text + "/client_body"})
+	}
+	c.writeCacheSettings(w)
+	c.writeLimitedSettings(w)
+	c.writeUploadSettings(w)
+	// By default, Lua does not retry a request of a Gateway API route after a read timeout. Configured retry conditions override that.
+	if c.explicitRetries || c.defaultProfile.RetryOn != 0 || c.defaultProfile.RetryNonIdempotent {
+		w.lines("custom_retries = true,")
+	}
+	c.writeCAPaths(w)
+	if c.hasErrorQueue {
+		c.assignValue(w, "error_queue", c.errorQueue)
+	}
+	if c.passthrough {
+		c.assignValue(w, "passthrough", c.passthroughSocket())
+	}
+	if c.hasStateLog {
+		c.assignValue(w, "state_log", c.stateLog)
+	}
+	c.assignValue(w, "retry_socket", path{"unix:" + c.retrySocket.text}) // for a self-test of nginx's retry behaviour
+}
+
+// writeLuaNameLists writes the lists at the end of the configuration table. Most of them name profiles. A profile is a set of proxy
+// settings with its own location, and Lua must know which locations exist and how they behave.
+func (c conf) writeLuaNameLists(w *writer) {
+	var streamingProfiles, profilesWithOwnHeaders []name
+	for _, p := range c.profiles {
+		if p.StreamsRequestBody() {
+			streamingProfiles = append(streamingProfiles, name(p.Name()))
+		}
+		if p.setsOwnHeaders() {
+			profilesWithOwnHeaders = append(profilesWithOwnHeaders, name(p.Name()))
+		}
+	}
+	c.writePlainFilterProfile(w) // names the profile that differs from the default only by running filters
+	assignNames(w, "streaming", streamingProfiles)
+	assignNames(w, "own_headers", profilesWithOwnHeaders)
+	assignNames(w, "gateway_ports", c.gatewayOnlyAddresses())
+	assignNames(w, "authorities", c.hostTLS.authorities) // the client CA of each host
+	// List all profiles, one quoted name on each line. This is the last field of the table, so it needs no comma.
+	w.block(func() {
+		for _, p := range c.profiles {
+			w.indent()
+			w.buf = append(w.buf, '"')
+			w.buf = append(w.buf, p.Name()...)
+			w.buf = append(w.buf, "\",\n"...)
+		}
+	}, "profiles =")
 }
 
 // writeCAPaths tells Lua where to find trusted CA certificates, as a colon-separated list. It leaves out a path that cannot be written
@@ -156,8 +167,10 @@ func (c conf) writeCAPaths(w *writer) {
 	}
 }
 
-// writeReservedHost tells Lua that only the namespace ReservedFor may serve the hostname ReservedHost. It writes nothing if that host
-// is an IPv6 address, which parseName rejects. That is safe, because no wildcard host of another namespace can match such an address.
+// writeReservedHost tells Lua that only one namespace may serve the hostname of headgate's dashboard. Otherwise a tenant's route for
+// *.example.com could take requests for dashboard.example.com.
+//
+// It writes nothing if no host is reserved, or if the host is an IPv6 address, which parseName rejects. No wildcard matches an address.
 func (c conf) writeReservedHost(w *writer) {
 	host, hostErr := parseName(string(c.settings.ReservedHost))
 	namespace, namespaceErr := parseName(c.settings.ReservedFor)
@@ -166,7 +179,8 @@ func (c conf) writeReservedHost(w *writer) {
 	}
 }
 
-// writeListenerCount lets the proxy report whether it has listeners. It has none before its first reload, and must not get traffic then.
+// writeListenerCount lets the proxy report whether it has listeners. The first nginx.conf of a host has none, and the host must not
+// get traffic until a reload has added them.
 func (c conf) writeListenerCount(w *writer) {
 	listeners := number(len(c.listeners))
 	if c.private { // this nginx is reachable only through unix sockets
@@ -191,7 +205,8 @@ func assignNames(w *writer, key literal, names []name) {
 	}
 	w.lines(key + " = {")
 	w.depth++
-	for line := range slices.Chunk(names, 8) {
+	const namesPerLine = 8
+	for line := range slices.Chunk(names, namesPerLine) {
 		w.indent()
 		for i, n := range line {
 			if i > 0 {

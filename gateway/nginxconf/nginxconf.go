@@ -67,20 +67,12 @@ const generationPlaceholder = "0000000000000000"
 // Render returns nginx.conf for a model. It fails if a field of the layout is missing or unsafe to write, or if a setting is out of
 // range. Kubernetes objects cannot make it fail.
 func Render(m *model.Model, layout Layout) (Config, error) {
-	// input, of type conf, collects all validated values that go into the file.
 	input, err := layout.toRenderInput(m)
 	if err != nil {
 		return Config{}, fmt.Errorf("rendering nginx.conf: %w", err)
 	}
 	input.settings = m.Settings
-	input.listeners = slices.Clone(m.Listeners)
-	// Enable HTTP/3 only on HTTPS listeners, and only if this nginx supports it. Sort the listeners to make the output deterministic.
-	for i, listener := range input.listeners {
-		input.listeners[i].HTTP3 = listener.HTTP3 && listener.Scheme == model.HTTPS && layout.HTTP3
-	}
-	slices.SortFunc(input.listeners, func(a, b model.Listener) int {
-		return strings.Compare(listenerName(a), listenerName(b))
-	})
+	input.listeners = effectiveListeners(m, layout)
 	// Validate the profiles and the per-host TLS settings. Invalid entries are skipped and recorded in refused.
 	resolver := newProfileResolver(m, layout, input.tlsDir)
 	input.defaultProfile, err = resolver.resolve(m.Settings.DefaultProfile)
@@ -90,14 +82,7 @@ func Render(m *model.Model, layout Layout) (Config, error) {
 	var refused map[string]string
 	input.profiles, refused = collectProfiles(m, layout.KeepProfiles, resolver)
 	input.hostTLS = newHostTLS(m.HostTLS, input.tlsDir, refused)
-	// Decide which optional parts the file needs. The Keep fields of the layout retain a part that the running nginx already has.
-	responsesUseDisk := input.usesCache() || input.reservesDiskForResponses()
-	needsLogPhase := m.LogPhase() || responsesUseDisk || input.hasAccessLog
-	input.logPhase = needsLogPhase || layout.KeepLogPhase
-	input.hasConcurrencyLimits = layout.KeepLimited || m.Upstreams.ContainsFunc(hasLimits)
-	// The support for passthrough is a hook on the TLS ClientHello. Some Gateway listeners and ACME's TLS-ALPN-01 challenge need it too.
-	needsClientHello := usesPassthrough(m) || needsClientHelloPhase(m.Gateways) || m.Settings.ACMEByTLS
-	input.passthrough = needsClientHello || layout.KeepPassthrough
+	input.chooseOptionalParts(m, layout)
 
 	// The file contains its own hash. So render it with a placeholder, hash it, and then replace the placeholder.
 	text := input.renderFile(generationPlaceholder)
@@ -106,8 +91,16 @@ func Render(m *model.Model, layout Layout) (Config, error) {
 	text = bytes.Replace(text, []byte(`"`+generationPlaceholder+`"`), []byte(`"`+generation+`"`), 1)
 
 	config := Config{
-		Text: text, Generation: generation, Profiles: map[string]string{}, Refused: refused, LogPhase: input.logPhase,
+		Text:        text,
+		Generation:  generation,
+		Profiles:    map[string]string{},
+		HostTLS:     m.HostTLS,
+		Files:       slices.Concat(input.hostTLS.files, input.includeFiles),
+		Refused:     refused,
+		Listeners:   input.describeListeners(),
+		LogPhase:    input.logPhase,
 		Passthrough: input.passthrough,
+		Limited:     input.hasConcurrencyLimits,
 		Globals:     input.hashGlobalSettings(),
 	}
 	// Render each profile's location again on its own, to hash it separately.
@@ -117,33 +110,63 @@ func Render(m *model.Model, layout Layout) (Config, error) {
 		config.Profiles[p.Name()] = shortHash(w.bytes())
 		config.ProfileList = append(config.ProfileList, p.Profile)
 	}
-	config.Limited = input.hasConcurrencyLimits
-	config.HostTLS = m.HostTLS
-	config.Files = slices.Concat(input.hostTLS.files, input.includeFiles)
 	config.addProfileResources(input.profiles, resolver)
-	for _, listener := range input.listeners {
-		config.Listeners = append(config.Listeners, listenerName(listener))
+	return config, nil
+}
+
+// effectiveListeners returns the model's listeners, sorted to make the output deterministic. HTTP/3 stays enabled only on HTTPS
+// listeners, and only if this nginx supports it.
+func effectiveListeners(m *model.Model, layout Layout) []model.Listener {
+	listeners := slices.Clone(m.Listeners)
+	for i, listener := range listeners {
+		listeners[i].HTTP3 = listener.HTTP3 && listener.Scheme == model.HTTPS && layout.HTTP3
+	}
+	slices.SortFunc(listeners, func(a, b model.Listener) int {
+		return strings.Compare(listenerName(a), listenerName(b))
+	})
+	return listeners
+}
+
+// chooseOptionalParts decides which optional parts nginx.conf gets. A part is written if the model needs it, or if a Keep field of the
+// layout says that the running nginx already has it.
+func (c *conf) chooseOptionalParts(m *model.Model, layout Layout) {
+	responsesUseDisk := c.usesCache() || c.reservesDiskForResponses()
+	needsLogPhase := m.LogPhase() || responsesUseDisk || c.hasAccessLog
+	c.logPhase = needsLogPhase || layout.KeepLogPhase
+
+	c.hasConcurrencyLimits = layout.KeepLimited || m.Upstreams.ContainsFunc(hasLimits)
+
+	// TLS passthrough is implemented by a Lua hook that inspects the ClientHello. Some Gateway listeners and ACME's TLS-ALPN-01
+	// challenge need the same hook, so they enable this part too.
+	needsClientHelloHook := usesPassthrough(m) || needsClientHelloPhase(m.Gateways) || m.Settings.ACMEByTLS
+	c.passthrough = needsClientHelloHook || layout.KeepPassthrough
+}
+
+// describeListeners returns the value of Config.Listeners.
+func (c conf) describeListeners() (names []string) {
+	for _, listener := range c.listeners {
+		names = append(names, listenerName(listener))
 	}
 	// Ingress classes with their own IP addresses may add listeners.
-	for _, listener := range input.classListeners() {
-		config.Listeners = append(config.Listeners, listenerName(listener)+" class "+string(input.classOf(listener)))
+	for _, listener := range c.classListeners() {
+		names = append(names, listenerName(listener)+" class "+string(c.classOf(listener)))
 	}
-	return config, nil
+	return names
 }
 
 // addProfileResources adds the TLS identities, their files and the FastCGI parameters that the profiles reference, without duplicates.
 func (c *Config) addProfileResources(profiles []profile, resolver profileResolver) {
-	identities := map[model.IdentityID]bool{}
-	params := map[model.FastCGIID]bool{}
+	addedIdentities := map[model.IdentityID]bool{}
+	addedFastCGI := map[model.FastCGIID]bool{}
 	for _, p := range profiles {
-		if p.identity != nil && !identities[p.Identity] {
-			identities[p.Identity] = true
-			c.Identities = append(c.Identities, resolver.identities[p.Identity])
+		if id := p.Identity; p.identity != nil && !addedIdentities[id] {
+			addedIdentities[id] = true
+			c.Identities = append(c.Identities, resolver.identities[id])
 			c.Files = append(c.Files, p.identity.files...)
 		}
-		if p.Protocol == model.ProtocolFastCGI && p.FastCGI != "" && !params[p.FastCGI] {
-			params[p.FastCGI] = true
-			c.FastCGI = append(c.FastCGI, resolver.fastcgi[p.FastCGI])
+		if id := p.FastCGI; p.Protocol == model.ProtocolFastCGI && id != "" && !addedFastCGI[id] {
+			addedFastCGI[id] = true
+			c.FastCGI = append(c.FastCGI, resolver.fastcgi[id])
 		}
 	}
 	slices.SortFunc(c.Identities, func(a, b *model.Identity) int { return cmp.Compare(a.ID, b.ID) })
@@ -179,7 +202,7 @@ func listenerName(l model.Listener) string {
 	if l.ProxyProtocol {
 		name += " proxy_protocol"
 	}
-	if l.OpenedBy != "" { // the listener serves only Gateways
+	if l.OpenedBy != "" { // A Gateway has opened this port, and it serves no Ingresses.
 		name += " gateways"
 	}
 	return name

@@ -10,7 +10,7 @@ import (
 	"headgate/gateway/model"
 )
 
-// This file writes the location blocks of nginx.conf that proxy requests to backends ("peers"). conf holds all inputs of nginx.conf,
+// This file writes the location blocks of nginx.conf that proxy requests to backends. conf holds all inputs of nginx.conf,
 // and writer collects its text. The arguments of a directive have types that keep unchecked text out: a literal is a constant, a name
 // is a validated word, quoted is escaped text, and join concatenates values, so join{number(8), literal("k")} gives "8k".
 // A parameter called module is the prefix of the directives: "proxy", "grpc" or "fastcgi".
@@ -19,13 +19,15 @@ import (
 // such as buffer sizes and the backend protocol. It becomes one named location, which all routes with those settings share.
 type profile struct {
 	model.Profile
-	identity *identity // nil: no client certificate, and peers are not verified
+	// The embedded Profile has only the IDs of these settings.
+	identity *identity // the TLS settings for backends; nil: no client certificate, and backends are not verified
 	fastcgi  fastcgi
-	firewall *firewall // nil: requests are not inspected
-	// Some requests use a copy of the location with slightly different directives. The following fields are set only in such a copy.
-	limited    bool       // the copy is for upstreams with concurrency limits
-	uploadCopy uploadCopy // in a copy for uploads: which of the upload variants it is
-	copyOf     string     // in a copy for uploads: the name of the original profile
+	firewall *firewall // ModSecurity; nil: requests are not inspected
+	// Some requests need a variant of the location, for example one that streams a large upload instead of buffering it.
+	// The variant is written from a copy of the profile, and the following fields are set only in such a copy.
+	limited    bool
+	uploadCopy uploadCopy // which of the variants for uploads this is, or ""
+	copyOf     string     // in a variant for uploads: the name of the original profile
 }
 
 // compareProfiles orders by name.
@@ -54,8 +56,8 @@ func newProfileResolver(m *model.Model, l Layout, tlsDir path) profileResolver {
 }
 
 // resolve validates a profile. The error says which of its references is missing or invalid.
-func (ps profileResolver) resolve(p model.Profile) (profile, error) {
-	firewall, err := newFirewall(p.Firewall, ps.modSecurity, ps.coreRules)
+func (resolver profileResolver) resolve(p model.Profile) (profile, error) {
+	firewall, err := newFirewall(p.Firewall, resolver.modSecurity, resolver.coreRules)
 	if err != nil {
 		return profile{}, err
 	}
@@ -67,17 +69,17 @@ func (ps profileResolver) resolve(p model.Profile) (profile, error) {
 		if p.Identity == "" {
 			return resolved, nil
 		}
-		i, ok := ps.identities[p.Identity]
+		i, ok := resolver.identities[p.Identity]
 		if !ok {
 			return resolved, fmt.Errorf("its TLS identity %q is missing", p.Identity)
 		}
-		resolved.identity, err = newIdentity(i, ps.tlsDir)
+		resolved.identity, err = newIdentity(i, resolver.tlsDir)
 		return resolved, err
 	case model.ProtocolFastCGI:
 		if p.FastCGI == "" {
 			return resolved, nil
 		}
-		f, ok := ps.fastcgi[p.FastCGI]
+		f, ok := resolver.fastcgi[p.FastCGI]
 		if !ok {
 			return resolved, fmt.Errorf("its FastCGI parameters %q are missing", p.FastCGI)
 		}
@@ -152,8 +154,7 @@ func (c conf) writeProfileLocation(w *writer, p profile) {
 	c.writeRetryLocation(w, p)
 }
 
-// writeLocationBody writes the body of a location. client_max_body_size applies to bodies of unknown length in every location, but to a
-// Content-Length only if nginx itself chose the location. For named locations the router checks the length.
+// writeLocationBody writes the directives that proxy a request, followed by the administrator's includes.
 func (c conf) writeLocationBody(w *writer, p profile) {
 	switch p.Protocol {
 	case model.ProtocolGRPC, model.ProtocolGRPCS:
@@ -172,8 +173,8 @@ func (c conf) writeHTTPProxy(w *writer, p profile) {
 		w.lines("proxy_http_version 1.0;")
 	}
 	if p.Cache {
-		// Normally, Lua prepares the request headers for the backend. With a cache, plain directives are cheaper, because nginx evaluates
-		// them only on a cache miss.
+		// Normally, Lua builds the headers of the backend request for every request, which would be wasted on a cache hit.
+		// So use plain proxy_set_header directives here, which nginx evaluates only on a cache miss.
 		setHeaders(w, withUpgrade(c.backendRequestHeadersOf(p)))
 	} else if p.setsOwnHeaders() {
 		c.writeRequestHeaders(w, c.backendRequestHeadersOf(p)) // a location that sets one header must repeat all of them
@@ -183,8 +184,10 @@ func (c conf) writeHTTPProxy(w *writer, p profile) {
 	c.writeRequestBodyLimits(w, p)
 	writeRetryConditions(w, "proxy", p)
 	writeIgnoreClientAbort(w, "proxy", p)
+	// The Lua router sets $hg_pool to the name of an upstream block. To keep nginx from normalizing the request's path, it may also
+	// append the exact path and query.
 	if p.Protocol != model.ProtocolHTTPS {
-		w.lines("proxy_pass http://$hg_pool;") // the Lua router sets $hg_pool to the name of an upstream block
+		w.lines("proxy_pass http://$hg_pool;")
 		return
 	}
 	p.writeBackendTLS(w, "proxy")
@@ -192,7 +195,6 @@ func (c conf) writeHTTPProxy(w *writer, p profile) {
 		w.lines("proxy_pass $headgate_auto;")
 		return
 	}
-	// If nginx would change the request's path, Lua appends the exact path and query to $hg_pool.
 	w.lines("proxy_pass https://$hg_pool;")
 }
 
@@ -252,9 +254,12 @@ const (
 	kibPerMiB        = 1024
 )
 
-// writeResponseBuffers writes the response buffers. nginx refuses the whole file if their sizes are inconsistent, so they are clamped: at
-// least two buffers, a busy size between one buffer and all but one, and a temporary file of at least one buffer
-// (ngx_http_proxy_module.c, ngx_http_proxy_merge_loc_conf).
+// writeResponseBuffers writes the response buffers. nginx refuses the whole file if their sizes are inconsistent, so the user's values
+// are adjusted to the rules of ngx_http_proxy_merge_loc_conf:
+//
+//   - There are at least two buffers.
+//   - The busy size is at least one buffer, and leaves at least one buffer free. With 4 buffers of 8 KiB, it is 8 to 24 KiB.
+//   - The temporary file is not smaller than a buffer. We make it at least two buffers.
 func writeResponseBuffers(w *writer, module literal, p profile) {
 	w.lines(onOff(module+"_buffering", p.Buffering), onOff(module+"_request_buffering", !p.RequestUnbuffered))
 	sizeKiB := number(p.BufferKiB())
@@ -276,7 +281,8 @@ func writeResponseBuffers(w *writer, module literal, p profile) {
 		tempFileMiB := cmp.Or(number(p.MaxTempFile), defaultTempMiB)
 		tempFileMiB = max(tempFileMiB, twoBuffersMiB)
 		w.directive(module+"_max_temp_file_size", join{tempFileMiB, literal("m")})
-	} else if p.MaxTempFile < 0 || module != "proxy" { // a negative size disables temporary files
+	} else if p.MaxTempFile < 0 || module != "proxy" {
+		// The user has disabled temporary files with a negative size, or this is FastCGI, for which the http block does not disable them.
 		w.lines(module + "_max_temp_file_size 0;")
 	}
 }
@@ -289,21 +295,25 @@ func writeRetryConditions(w *writer, module literal, p profile) {
 		return
 	}
 	var conditions []value
-	for _, c := range []struct {
-		bit              model.RetryOn
-		word             literal
-		worksWithFastCGI bool
-	}{
-		{model.RetryError, "error", true}, {model.RetryTimeout, "timeout", true}, {model.RetryInvalidHeader, "invalid_header", true},
-		{model.Retry500, "http_500", true}, {model.Retry502, "http_502", false}, {model.Retry503, "http_503", true},
-		{model.Retry504, "http_504", false}, {model.Retry403, "http_403", true}, {model.Retry404, "http_404", true},
-		{model.Retry429, "http_429", true},
-	} {
-		supported := c.worksWithFastCGI || module != "fastcgi"
-		if supported && retryOn&c.bit != 0 {
-			conditions = append(conditions, c.word)
+	addIfSet := func(flag model.RetryOn, keyword literal) {
+		if retryOn&flag != 0 {
+			conditions = append(conditions, keyword)
 		}
 	}
+	addIfSet(model.RetryError, "error")
+	addIfSet(model.RetryTimeout, "timeout")
+	addIfSet(model.RetryInvalidHeader, "invalid_header")
+	addIfSet(model.Retry500, "http_500")
+	if module != "fastcgi" {
+		addIfSet(model.Retry502, "http_502")
+	}
+	addIfSet(model.Retry503, "http_503")
+	if module != "fastcgi" {
+		addIfSet(model.Retry504, "http_504")
+	}
+	addIfSet(model.Retry403, "http_403")
+	addIfSet(model.Retry404, "http_404")
+	addIfSet(model.Retry429, "http_429")
 	if len(conditions) == 0 {
 		w.lines(module + "_next_upstream off;")
 		return
@@ -320,15 +330,17 @@ func (c conf) limitedByBodySpace(p profile) bool {
 }
 
 // writeRequestBodyLimits writes the size limit, the memory buffer and the read timeout of request bodies.
+// In a named location, nginx applies the size limit only to bodies of unknown length, so the Lua router checks Content-Length itself.
 func (c conf) writeRequestBodyLimits(w *writer, p profile) {
 	if c.limitedByBodySpace(p) {
 		w.directive("client_max_body_size", number(c.settings.BodySpaceBytes)) // nothing else stops a chunked body before the disk is full
 	} else {
 		writeMaxBodySize(w, p.BodyClass)
 	}
-	// A client may pause longer in a streamed body than the global timeout allows. A snippet's own timeout (Tuning) takes precedence.
+	// A client may pause in a streamed body, such as a gRPC stream, for at least a minute. Raise the global timeout if it is shorter.
 	maxPause := max(time.Minute, time.Duration(p.BodyMinutes)*time.Minute)
-	if p.StreamsRequestBody() && maxPause > c.bodyTimeout() && p.Tuning.BodySeconds == 0 {
+	snippetSetsTimeout := p.Tuning.BodySeconds != 0
+	if p.StreamsRequestBody() && maxPause > c.bodyTimeout() && !snippetSetsTimeout {
 		w.directive("client_body_timeout", join{seconds(maxPause), literal("s")})
 	}
 	if sizeKiB := cmp.Or(number(p.BodyBuffer), defaultBodyKiB); sizeKiB != defaultBodyKiB {
@@ -336,15 +348,20 @@ func (c conf) writeRequestBodyLimits(w *writer, p profile) {
 	}
 }
 
-// writeMaxBodySize writes a size limit, in MiB if possible. c.Bytes is 0 both for BodyUnlimited and for a class that cannot be parsed.
-func writeMaxBodySize(w *writer, c model.BodyClass) {
+// writeMaxBodySize writes a size limit, in MiB if possible.
+func writeMaxBodySize(w *writer, limit model.BodyClass) {
 	const mib = 1 << 20
+	bytes := number(limit.Bytes())
 	var size value
-	switch bytes := number(c.Bytes()); {
-	case c == model.BodyUnlimited, bytes%mib != 0:
+	switch {
+	case limit == model.BodyUnlimited:
+		size = number(0)
+	case bytes%mib != 0:
 		size = bytes
+	case bytes <= 0: // The limit cannot be parsed. Writing 0 would allow any size, so use nginx's default.
+		size = literal("1m")
 	default:
-		size = join{max(1, bytes/mib), literal("m")} // an unknown class gets 1m, because 0 would mean no limit
+		size = join{bytes / mib, literal("m")}
 	}
 	w.directive("client_max_body_size", size)
 }

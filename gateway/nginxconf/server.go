@@ -42,12 +42,14 @@ func (c conf) writeServerBody(w *writer, l model.Listener) {
 	}
 	const noExtraLuaCalls = ""
 	c.writeHeaderFilter(w, noExtraLuaCalls)
-	// Lua sets global response headers. Keep the Lua module from changing their names or adding a Content-Type.
+	// The administrator's response headers for all hosts are set from Lua. By default, the Lua module would then turn X_Name into X-Name,
+	// and add a Content-Type to a response that has none.
 	if c.settings.Rules.HasResponseRules() {
 		w.lines("lua_transform_underscores_in_response_headers off;", "lua_use_default_type off;")
 	}
 	w.lines(declinedRetryPage)
-	// Without trusted proxies, each server sets its own headers, with a constant scheme and port. Otherwise it inherits the http block's.
+	// Headers such as X-Forwarded-Proto are constants for this listener, unless a trusted proxy in front may report other values.
+	// In that case the server inherits the headers of the http block, which use variables.
 	if !c.trustsProxies() {
 		c.writeRequestHeaders(w, c.serverHeaders())
 	}
@@ -69,8 +71,8 @@ func (c conf) writeServerBody(w *writer, l model.Listener) {
 // writeDefaultLocation writes a location with the default profile.
 func (c conf) writeDefaultLocation(w *writer, name literal) {
 	w.block(func() {
-		c.writeBufferingPhase(w, c.defaultProfile)
-		c.writeFullDiskPage(w, c.defaultProfile) // an error_page that lets Lua find out whether a 500 was caused by a full disk
+		c.writeBufferingPhase(w, c.defaultProfile) // a Lua hook that reserves disk space for a buffered response
+		c.writeFullDiskPage(w, c.defaultProfile)   // an error_page that lets Lua find out whether a 500 was caused by a full disk
 		c.writeLocationBody(w, c.defaultProfile)
 	}, "location", name)
 }
@@ -87,9 +89,13 @@ func (c conf) serverHeaders() []header {
 // declinedRetryPage sends nginx's own 502 to the handler that writeDeclinedRetryHandler writes.
 const declinedRetryPage = literal("error_page 502 = @headgate_refused;")
 
-// writeDeclinedRetryHandler restores the original error after the Lua balancer has declined a retry. nginx always responds with 502 then
-// (NGX_BUSY in ngx_http_upstream_connect). So the balancer appends a marker to $headgate_peer: "t-" after a timeout,
-// "l-" for a body that is too large, or the status that triggered the retry, such as "503-".
+// writeDeclinedRetryHandler restores the original error after the Lua balancer has declined a retry. For example:
+//
+//  1. A backend times out, and nginx asks the balancer for another endpoint.
+//  2. The balancer declines. nginx then always generates a 502 (NGX_BUSY in ngx_http_upstream_connect), although 504 would be right.
+//  3. The balancer has therefore appended "t-" to the variable $headgate_peer. This handler sees that, and responds with 504.
+//
+// The other markers are "l-" for a request body that is too large, and the backend's status, such as "503-".
 func writeDeclinedRetryHandler(w *writer) {
 	w.lines(
 		`if ($headgate_peer ~ "t-$") {`,
@@ -116,9 +122,8 @@ func (c conf) writeCertificates(w *writer) {
 }
 
 // routerDirective returns the directive that runs the Lua router, which is the only Lua phase that every request enters.
-// The phase server_rewrite is among the cheapest: there, or in the access phase, a request costs 1.07 times as much as in an nginx
-// without Lua. With rewrite_by_lua or set_by_lua, it costs 1.09 times as much.
-// server_rewrite also runs before nginx picks a location, so most requests simply continue in "location /".
+// server_rewrite runs before nginx picks a location, so most requests simply continue in "location /". It is also cheap: a request
+// costs 1.07 times as much as in an nginx without Lua, compared with 1.09 times in rewrite_by_lua or set_by_lua.
 func (c conf) routerDirective(luaFunction literal, s model.Scheme) literal {
 	scheme := schemeOf(s)
 	if c.trustsProxies() {
@@ -181,8 +186,9 @@ func (c conf) declareHSTSValue(w *writer) {
 	if h.Preload {
 		headerValue = append(headerValue, literal("; preload"))
 	}
+	headerValue = append(headerValue, literal(`"`))
 	w.block(func() {
 		w.lines(`default "";`)
-		w.directive("1", append(headerValue, literal(`"`))) // the map entry for $headgate_secure = 1, with the closing quote
+		w.directive("1", headerValue) // the map entry for $headgate_secure = 1
 	}, "map $headgate_secure $headgate_hsts")
 }
