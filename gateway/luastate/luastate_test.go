@@ -177,7 +177,7 @@ func testModel(hosts int) *model.Model {
 	return m
 }
 
-// Each part of a model becomes an object with a key (Pointer) and a hash. A host without a certificate gets no "sni/" object.
+// Each part of a model becomes an object with a key and a hash. A host without a certificate gets no "sni/" object.
 func TestEncode(t *testing.T) {
 	m := testModel(2)
 	m.Hosts[1].Certificate = ""

@@ -15,8 +15,8 @@ func Kinds() []Kind { return kinds() }
 
 var kinds = sync.OnceValue(listKinds) //nolint:gochecknoglobals // never changed, and needed for every object
 
-// listKinds builds the table. In each entry, listOf takes the function that converts an API object, and a function that points to the
-// field of Snapshot in which the results are stored.
+// listKinds builds the table; the type Kind below explains its fields. In each entry, listOf takes two functions. The first converts
+// the API's object to our trimmed type, and the second points to the field of Snapshot in which the results are stored.
 func listKinds() []Kind {
 	basic := []Kind{{
 		Name: "IngressClass", Group: "networking.k8s.io", Version: "v1", Resource: "ingressclasses",
@@ -54,8 +54,8 @@ func listKinds() []Kind {
 		List: listOf(infallible(fromBlockAffinity), func(s *Snapshot) *[]*BlockAffinity { return &s.BlockAffinities }),
 	}, {
 		Name: BlockAffinityV3, Group: "projectcalico.org", Version: "v3", Resource: "blockaffinities", Custom: true, Feature: PodBlocks,
-		// Without the v3 CRDs, Calico's aggregated API server mirrors the v1 objects in this group, and that server may be down. So read
-		// this kind only if the real CRDs are installed. The resource ipamblocks shows that, because the aggregated server lacks it.
+		// Calico can serve this API group in two ways. Real CRDs hold the only copy of the data, so they must be read. Calico's aggregated
+		// API server merely mirrors the v1 objects above, and may be down, so it is ignored. Only the CRDs include the resource ipamblocks.
 		RequiredSibling: "ipamblocks",
 		Why:             "With Calico's v3 CRDs: the pod networks of each node, for routes to pods.",
 		List:            listOf(infallible(fromBlockAffinity), func(s *Snapshot) *[]*BlockAffinity { return &s.BlockAffinitiesV3 }),
@@ -94,18 +94,19 @@ type Kind struct {
 	OlderVersions []string
 	// listsByOlderVersion has a List, by version, for each older version whose fields differ.
 	listsByOlderVersion map[string]List
-	// Custom is true for a custom resource. It may not be installed. Outside Gateway API its Go type has only the fields that are read.
+	// Custom is true if a CRD defines the kind, so a cluster may lack it. headgate declares its own Go types for such kinds, with only
+	// the fields that it reads. The exception is Gateway API, whose official types are used.
 	Custom bool
 	// RequiredSibling names another resource of the same group and version. The kind counts as installed only if discovery lists both.
 	RequiredSibling string
 	// Selector is a field selector that limits what is watched; "" means everything.
 	Selector string
-	// Feature makes the kind optional: it is watched and granted only where the feature is in use, and a snapshot is
-	// complete without it. Snapshot.Unread lists the optional kinds that are needed but cannot be read. Every new kind needs a Feature,
-	// because the RBAC roles of existing installations do not allow reading it.
+	// Feature makes the kind optional. headgate watches it, and the generated RBAC role allows that, only if the feature is in use.
+	// If the kind cannot be read then, headgate carries on without it, and lists it in Snapshot.UnreadableKinds.
+	// Every new kind needs a Feature, because the RBAC roles of existing installations do not allow reading it.
 	Feature Feature
-	// ByName is true if objects of this kind are watched only when another object references them. Such a kind never appears in
-	// Snapshot.Unread.
+	// ByName is true if an object of this kind is watched only while another object references it, as an annotation may name a ConfigMap.
+	// Such a kind never appears in Snapshot.UnreadableKinds.
 	ByName bool
 	// Why explains why headgate reads the kind. It is printed as a comment in the generated RBAC roles.
 	Why string
@@ -125,7 +126,7 @@ const (
 	MetalLBPools    Feature = "MetalLBPools"    // address pools from the objects of MetalLB
 	MetalLBBGP      Feature = "MetalLBBGP"      // announcing those pools by BGP
 	GatewayClasses  Feature = "GatewayClasses"  // noticing that Gateway API is in use
-	ReferenceGrants Feature = "ReferenceGrants" // also read whenever Gateways are
+	ReferenceGrants Feature = "ReferenceGrants" // references across namespaces; always on together with GatewayAPI
 	GatewayAPI      Feature = "GatewayAPI"      // Gateways and their routes
 	ForeignPolicies Feature = "ForeignPolicies" // noticing the policies of other products
 	ForeignFilters  Feature = "ForeignFilters"  // noticing changes to the middlewares and plugins that EdgePolicies replace

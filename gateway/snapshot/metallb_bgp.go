@@ -8,6 +8,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
+// This file reads MetalLB's custom resources for BGP, so that headgate can announce MetalLB's address pools to the same routers.
+// Each resource has a raw type, into which its JSON is decoded, and a conversion to the type that a Snapshot stores.
+
 // BGPPeer is a metallb.io/v1beta2 or v1beta1 BGPPeer. Selectors are in the syntax of kubectl --selector.
 type BGPPeer struct {
 	Meta
@@ -20,12 +23,14 @@ type BGPPeer struct {
 	DynamicASN           string        `json:"DynamicASN"` // "internal" or "external", as an alternative to ASN
 	HoldTime             time.Duration `json:"HoldTime"`
 	Multihop             bool          `json:"Multihop"`
-	DisableMultiprotocol bool          `json:"OneFamily"` // spec.disableMP
+	DisableMultiprotocol bool          `json:"OneFamily"` // spec.disableMP: the session carries routes of only one IP family
 	BFDProfile           string        `json:"BFDProfile"`
-	// Password holds spec.password under PasswordKey. PasswordSecret names a Secret of the peer's namespace.
+	// Password holds spec.password as {PasswordKey: password}. It has the type of a Secret's data, so that it prints as "[redacted]".
+	// Alternatively, PasswordSecret names a Secret in the peer's namespace.
 	Password       SecretData `json:"-"`
 	PasswordSecret string     `json:"PasswordSecret"`
-	// Source, RouterID and NodeSelectors refer to the cluster's nodes, not to the hosts that run headgate.
+	// The source address, the router ID and the node selectors were written for MetalLB's speakers on the cluster's nodes.
+	// They do not describe the hosts that run headgate.
 	Source        string   `json:"Source"`
 	RouterID      string   `json:"RouterID"`
 	NodeSelectors []string `json:"NodeSelectors"`
@@ -38,7 +43,7 @@ const PasswordKey = "password"
 type BGPAdvertisement struct {
 	Meta
 	PoolSelection
-	// Length4 and Length6 are aggregationLength and aggregationLengthV6. If they are nil, single addresses are announced.
+	// The prefix lengths of the announced routes, such as 24. If they are nil, single addresses are announced.
 	Length4       *int     `json:"Length4"`
 	Length6       *int     `json:"Length6"`
 	LocalPref     uint32   `json:"LocalPref"`
@@ -95,7 +100,7 @@ func metalLBKinds() []Kind {
 		k.Group = "metallb.io"
 		k.Version = cmp.Or(k.Version, "v1beta1")
 		k.Namespaced = true
-		k.Custom = true // defined by a CRD
+		k.Custom = true
 		k.Feature = MetalLBBGP
 	}
 	return kinds
@@ -127,8 +132,8 @@ type rawBGPPeer struct {
 	} `json:"spec"`
 }
 
-// fromBGPPeer converts the custom resource. Like the other conversions, it drops the resource version and the generation (unversioned),
-// so that a write which changes no field of interest does not count as a change.
+// fromBGPPeer converts the custom resource. Like the other conversions, it drops the resource version and the generation,
+// so that a write which changes no field of interest does not count as a change. If both are set, spec.localASN overrides spec.myASN.
 func fromBGPPeer(in *rawBGPPeer) (*BGPPeer, error) {
 	spec := &in.Spec
 	nodes, err := selectorStrings("spec.nodeSelectors", spec.NodeSelectors)

@@ -17,14 +17,14 @@ type Product struct {
 	Annotations []string
 	// Snippets lists the annotations that contain nginx directives, which may or may not restrict access.
 	Snippets []string
-	// WarningAnnotations lists the annotations that limit exposure without checking clients, and therefore only cause a warning. They
-	// select an entry point or a private load balancer, or they redirect.
+	// WarningAnnotations lists the annotations that hide a route without checking clients, for example by putting it on an internal
+	// load balancer or by redirecting all requests. headgate serves such a route, and only warns about it.
 	WarningAnnotations []string
 	// ServiceAnnotations lists the annotations that restrict access when they are set on a backend's Service.
 	ServiceAnnotations []string
 	// Policies are the custom resources that select their targets themselves, for example with targetRefs.
 	Policies []PolicyKind
-	// Filters are the kinds that its annotations, or the ExtensionRef filters of routes, refer to by name.
+	// Filters are the custom resources that an Ingress or a route selects by name, such as Traefik's Middleware.
 	Filters []PolicyKind
 }
 
@@ -32,9 +32,11 @@ type Product struct {
 type PolicyKind struct {
 	// APIVersion is the most common version. Any other version of the group is read too.
 	APIVersion, Kind, Resource string
-	// restricts reports whether a spec, without its targets, may keep clients out.
+	// restricts reports whether an object with this spec may keep clients out. The fields that select its targets, such as targetRefs,
+	// have been removed from the spec.
 	restricts func(spec map[string]any) bool
-	// onServices is set if the product's gateway enforces policies that target a Service. Other products leave those to a service mesh.
+	// onServices is set if the product's gateway enforces a policy that targets a Service, so that replacing the gateway loses the
+	// protection. Otherwise such a policy is enforced by a service mesh, which stays in place, and headgate ignores it.
 	onServices bool
 	// onIngresses is set if a target may be an Ingress.
 	onIngresses bool
@@ -190,8 +192,8 @@ func gatewayControllers() []Product {
 	}}
 }
 
-// hasFieldsOtherThan returns a function for PolicyKind.restricts. Every field that is not in the space-separated list counts as a
-// restriction, even a new or misspelt one. The exception is a field that only disables something, such as {disable: {}}.
+// hasFieldsOtherThan returns a function that reports whether a spec has a field that is not in the space-separated list of harmless ones.
+// Even a new or misspelt field counts (fail closed). The exception is a field that only turns something off, as in extAuth: {disable: {}}.
 func hasFieldsOtherThan(harmless string) func(map[string]any) bool {
 	return func(spec map[string]any) bool {
 		for field, value := range spec {
@@ -205,8 +207,8 @@ func hasFieldsOtherThan(harmless string) func(map[string]any) bool {
 	}
 }
 
-// mentions returns a function for PolicyKind.restricts that searches the whole spec for any of the lower-case words. It suits kinds
-// that are mostly harmless, but can have a restriction at any depth.
+// mentions returns a function that searches the JSON text of a whole spec for any of the space-separated, lower-case words.
+// It suits kinds that are mostly harmless, but can have a restriction at any depth.
 func mentions(words string) func(map[string]any) bool {
 	return func(spec map[string]any) bool {
 		raw, err := json.Marshal(spec)
@@ -218,7 +220,7 @@ func mentions(words string) func(map[string]any) bool {
 	}
 }
 
-// ListsAnnotation reports whether an annotation is in one of the product's lists, under one of its prefixes.
+// ListsAnnotation reports whether an annotation's full name matches the given list, which is a field of p such as p.Snippets.
 func (p *Product) ListsAnnotation(list []string, annotation string) bool {
 	for _, prefix := range p.AnnotationPrefixes {
 		name, found := strings.CutPrefix(annotation, prefix)
@@ -253,7 +255,7 @@ func foreignAnnotations(in map[string]string) (out map[string]string) {
 				if out == nil {
 					out = map[string]string{}
 				}
-				out[intern(name)] = value
+				out[intern(name)] = value // intern lets all Services share one copy of the name
 			}
 		}
 	}

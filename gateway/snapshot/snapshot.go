@@ -41,12 +41,12 @@ func (k Key) Compare(o Key) int {
 	return 0
 }
 
-// SortKey makes every object a sorted.Element.
+// SortKey implements sorted.Element. Every object embeds a Key, and can therefore be stored in a sorted.List.
 func (k Key) SortKey() sorted.Key { return sorted.Key{Group: k.Namespace, Name: k.Name} }
 
-// Snapshot is everything read at one moment. Each list is sorted by key and holds a key once.
-// An object that did not change between two snapshots of one source keeps its pointer: consumers
-// may memoise by pointer.
+// Snapshot holds all input of a build at one moment: the Kubernetes objects, and results of the daemon's own work, such as DNS lookups.
+// Each list of objects is sorted by key, without duplicates. An object that has not changed between two snapshots of one source keeps
+// its pointer, so a build can detect changes by comparing pointers.
 type Snapshot struct {
 	Ingresses      []*Ingress                  `json:"Ingresses"`
 	IngressClasses []*IngressClass             `json:"IngressClasses"`
@@ -87,11 +87,11 @@ type Snapshot struct {
 	// Examples are Envoy Gateway's SecurityPolicy and Traefik's Middleware. The policies are read whenever Gateway API is read, and the
 	// filters only if the feature ForeignFilters is on.
 	ForeignPolicies map[string][]*ForeignPolicy `json:"ForeignPolicies,omitempty"`
-	// Plugins are sorted by name.
+	// Plugins are the Lua plugins that the administrator has installed on this host, sorted by name.
 	Plugins []*Plugin `json:"Plugins,omitempty"`
 	// Unread lists the optional kinds that are needed but cannot be read, sorted by kind.
 	Unread []Unread `json:"Unread"`
-	// SecretGrants is nil if headgate may read the Secrets of all namespaces that it serves.
+	// SecretGrants is set if headgate may read Secrets only in certain namespaces. It is nil if it may read them in all that it serves.
 	SecretGrants *SecretGrants `json:"SecretGrants,omitempty"`
 	// Resolutions holds the DNS results for the ExternalNames of the last build, sorted by name. A missing name has not been looked up yet.
 	Resolutions []*Resolution `json:"Resolutions"`
@@ -103,7 +103,8 @@ type Snapshot struct {
 	Faults []Fault `json:"Faults"`
 	// Classless records which Ingresses without a class are served. The gateway hosts share this record. It may be nil.
 	Classless *Classless `json:"Classless"`
-	// FreedAddresses records the previous owners of released load balancer addresses (FreedAddressesAnnotation).
+	// FreedAddresses is an encoded history of released load balancer addresses and their owners.
+	// It lets a Service that is deleted and created again get its former address back.
 	FreedAddresses string `json:"FreedAddresses,omitempty"`
 
 	// Kubeconfig is the absolute path of the file with which the objects were read. It tells which of several clusters they come from.
@@ -148,9 +149,11 @@ type Meta struct {
 	FormerUID string `json:"FormerUID,omitempty"`
 	// UnknownFields are the fields in the spec of a Gateway API object that the cluster's CRDs have, and headgate does not know.
 	UnknownFields FieldPaths `json:"UnknownFields,omitempty"`
-	// Draft is set while the object's manifest is invalid. It holds the parts of the invalid version that could be parsed. It is never
-	// served, and is only used to decide which routes must fail closed. For example, an edit adds a login to an Ingress, but has a typo:
-	// the Snapshot then has the last good Ingress, and its Draft has the login. Without a good version, the object is its own draft.
+	// Draft holds the readable parts of the object's latest manifest while that manifest is invalid. A draft is never served.
+	//
+	// Suppose that an edit adds a login to an Ingress, but has a typo. The Snapshot keeps the last good Ingress, which has no login, and
+	// puts the edited version here. A build then sees that the author wants to restrict access, and makes the routes fail closed.
+	// If there never was a good version, the Snapshot holds the invalid object, and Draft points to that object itself.
 	Draft Object `json:"-"`
 }
 
@@ -167,7 +170,7 @@ type Ingress struct {
 	// PoliciesWrittenAsLabel is set if headgate.io/policies was written as a label instead of an annotation.
 	PoliciesWrittenAsLabel bool                     `json:"PolicyLabel,omitempty"`
 	Spec                   networkingv1.IngressSpec `json:"Spec"`
-	// Published is status.loadBalancer as read, for the status writer to compare.
+	// Published holds the addresses in status.loadBalancer, so that headgate can tell whether the status needs an update.
 	Published []networkingv1.IngressLoadBalancerIngress `json:"Published"`
 }
 
@@ -200,7 +203,7 @@ type Service struct {
 	Families []Family `json:"Families"`
 	// LocalTraffic is externalTrafficPolicy: Local. A NodePort then leads only to the pods of its own node.
 	LocalTraffic bool `json:"LocalTraffic"`
-	// HealthCheckNodePort is set only for a LoadBalancer with LocalTraffic.
+	// HealthCheckNodePort is set only for a LoadBalancer with externalTrafficPolicy: Local.
 	HealthCheckNodePort uint16 `json:"HealthCheckNodePort"`
 	// NoNodePorts is allocateLoadBalancerNodePorts: false. A port that names a NodePort still has it.
 	NoNodePorts bool `json:"NoNodePorts"`
@@ -264,7 +267,7 @@ type EndpointSlice struct {
 	Service   Key            `json:"Service"` // label kubernetes.io/service-name, in the slice's namespace
 	Ports     []EndpointPort `json:"Ports"`
 	Endpoints []Endpoint     `json:"Endpoints"`
-	ByHand    bool           `json:"ByHand"` // not written by the controller that lists the pods of Services
+	ByHand    bool           `json:"ByHand"` // not written by Kubernetes' EndpointSlice controller
 }
 
 // EndpointPort is one entry of ports. Name matches the name of the service port ("" for unnamed).
@@ -277,7 +280,7 @@ type EndpointPort struct {
 // Endpoint is one entry of endpoints with its conditions resolved: a nil ready or serving counts as true,
 // a nil terminating as false (discovery/v1 EndpointConditions).
 type Endpoint struct {
-	// Addresses are as listed. Only the first has a meaning (discovery/v1 Endpoint).
+	// Addresses may have several entries, but Kubernetes defines a meaning only for the first.
 	Addresses   []netip.Addr `json:"Addresses"`
 	Ready       bool         `json:"Ready"`
 	Serving     bool         `json:"Serving"`
@@ -317,7 +320,7 @@ type Resolution struct {
 	Unknown bool `json:"Unknown,omitzero"`
 }
 
-// Verdict is the result of the active health check for one peer of an upstream.
+// Verdict is the result of the active health check for one endpoint of an upstream.
 type Verdict struct {
 	Upstream string         `json:"Upstream"` // model.UpstreamID
 	Address  netip.AddrPort `json:"Address"`
@@ -330,9 +333,9 @@ type Fault struct {
 	Kind    string `json:"Kind"`    // as far as known
 	Key     Key    `json:"Key"`     // as far as known
 	Message string `json:"Message"` // what is wrong and what to write instead
-	Warning bool   `json:"Warning"` // true: nothing is left out because of it, such as an old API version that was converted
+	Warning bool   `json:"Warning"` // the input is used nevertheless, for example after converting an old API version
 	// LastGood is set if an earlier version of the input is kept in its place.
 	LastGood bool `json:"LastGood,omitempty"`
-	// Consequence is the end of Message that says what is served meanwhile. It may be empty.
+	// Consequence repeats the last part of Message, which says what is served until the input is fixed. It may be empty.
 	Consequence string `json:"Consequence,omitempty"`
 }

@@ -24,13 +24,13 @@ const (
 )
 
 // addressRule parses an address, a network or "all" into a range. value is the result for addresses in the range, such as "deny".
-// The bounds are strings that Lua can compare: "4" or "6", followed by the address in hex. For example, 192.0.2.0/24 is the range from
-// "4c0000200" to "4c00002ff". So the range from "" to "z" contains every address.
+// The bounds are strings, so that Lua can test "first <= client <= last" as text: "4" or "6", followed by the address in hex.
+// For example, 192.0.2.0/24 is the range from "4c0000200" to "4c00002ff".
 func addressRule(text, value string) (model.AddressRule, error) {
 	if text == "all" {
-		return model.AddressRule{Last: "z", Value: value}, nil
+		return model.AddressRule{First: "", Last: "z", Value: value}, nil // Every encoded address sorts between "" and "z".
 	}
-	network, _ := netip.ParsePrefix(text)
+	network, _ := netip.ParsePrefix(text) // After an error, network is invalid, which is checked below.
 	if a, err := netip.ParseAddr(text); err == nil {
 		network = netip.PrefixFrom(a, a.BitLen())
 	}
@@ -55,9 +55,9 @@ func (b block) allowOrDeny(d directive) error {
 	if err != nil {
 		return err
 	}
-	// An allow-list annotation overrides the rules outside of location blocks, so drop such a rule with a warning (a remark).
-	// The levels are ordered from the outside in: http, server, the top of a configuration-snippet (inPaths), and nested blocks.
-	outsideLocations := b.level <= inPaths
+	// In ingress-nginx, the annotation allowlist-source-range produces allow and deny rules that decide about every client. Only
+	// a nested block of the snippet can replace them. So drop any other rule. A "remark" is an error value that is only a warning.
+	outsideLocations := b.level <= inPaths // the three outermost levels: http, server, and the top of a configuration-snippet
 	if b.in.HasAllowlist && outsideLocations {
 		return remark("as in ingress-nginx it has no effect, because allowlist-source-range decides first; " +
 			"write the address there or in denylist-source-range")
@@ -116,7 +116,8 @@ func parseNumber(text string, lowest, highest int) (int, error) {
 	return n, nil
 }
 
-// limitOf looks up the zone that a limit_req or limit_conn names, and returns a limit with that zone's key.
+// limitOf starts the limit for a limit_req or limit_conn. It also returns the directive that has defined the named zone, such as
+// "limit_req_zone $binary_remote_addr zone=api:10m rate=10r/s".
 func (b block) limitOf(d directive, name string) (limit model.Limit, zone directive, err error) {
 	zone = b.zones[name]
 	if zone.Name != d.Name+"_zone" { // limit_req needs a limit_req_zone, and limit_conn needs a limit_conn_zone
@@ -131,7 +132,7 @@ func (b block) limitOf(d directive, name string) (limit model.Limit, zone direct
 		return !strings.HasPrefix(arg, "zone=") && !strings.HasPrefix(arg, "rate=")
 	})
 	if keyIndex < 0 {
-		keyIndex = 0
+		keyIndex = 0 // The zone has no key. Its first option then serves as a constant key, which all requests share.
 	}
 	limit.Zone = name
 	limit.Key, err = b.parseTemplate(zone.Args[keyIndex]) // validates the key's variables
@@ -188,7 +189,8 @@ func (b block) limitConn(d directive) error {
 	return nil
 }
 
-// limitStatus translates limit_req_status and limit_conn_status. A wrong status is harmless, because the limit still applies.
+// limitStatus translates limit_req_status and limit_conn_status. An invalid status gives a harmlessError, with which the paths do not
+// fail closed, because the limit still applies with its default status.
 func (b block) limitStatus(d directive) error {
 	status, err := parseStatus(d.Args[0])
 	if err != nil || status < firstErrorStatus {

@@ -17,7 +17,7 @@ import (
 // error_page, into actions that the proxy's Lua code interprets. For example, "return 301 /new;" becomes an action with the verb
 // DoRedirect, the status 301 and the value "/new".
 //
-// The receiver b is the nginx block that is being translated, and b.scope collects its rules. b.template validates and normalizes the
+// The receiver b is the nginx block that is being translated, and b.scope collects its rules. b.parseTemplate checks and normalizes the
 // variables in a value, and b.summarize describes an action for `headgate explain`.
 
 const (
@@ -73,6 +73,9 @@ func parseStatus(text string) (int, error) {
 
 func isRedirect(status int) bool { return slices.Contains([]int{301, 302, 303, 307, 308}, status) }
 
+// optionalArgument returns the argument at the index, which is the last one that the directive allows, or "" if it was left out.
+func optionalArgument(args []string, index int) string { return strings.Join(args[index:], "") }
+
 func (b block) returnDirective(d directive) (err error) {
 	args := d.Args
 	// "return URL" is short for "return 302 URL".
@@ -83,7 +86,7 @@ func (b block) returnDirective(d directive) (err error) {
 	if action.Status, err = parseStatus(args[0]); err != nil {
 		return err
 	}
-	bodyOrURL := strings.Join(args[1:], "") // the second argument is optional
+	bodyOrURL := optionalArgument(args, 1)
 	if action.Value, err = b.parseTemplate(bodyOrURL); err != nil {
 		return err
 	}
@@ -99,8 +102,8 @@ func (b block) returnDirective(d directive) (err error) {
 
 const singlePageAppAdvice = "proxy_intercept_errors on; error_page 404 =200 /index.html;"
 
-// tryFiles validates a try_files directive. As in ingress-nginx, no file ever exists, so only the last argument matters.
-// block.translateLocation adds the resulting response.
+// tryFiles validates a directive such as "try_files $uri =404". As in ingress-nginx, no file ever exists, so the result is always the
+// last argument. Only an error status is supported there. No action is added here, because translateLocation adds that response.
 func (b block) tryFiles(d directive) error {
 	if b.level != inLocation || statusWithoutFiles(d) == 0 {
 		return errors.New(`the gateway has no files; for a single-page application write "` + singlePageAppAdvice + `"`)
@@ -135,7 +138,27 @@ func (b block) rewrite(d directive) error {
 	if absoluteURL.MatchString(target) {
 		action.Status = statusFound
 	}
-	flag := strings.Join(d.Args[2:], "") // "" if there is no third argument
+	if err := b.applyRewriteFlag(&action, optionalArgument(d.Args, 2)); err != nil {
+		return err
+	}
+	var patternErr, pathErr, queryErr error
+	action.Pattern, patternErr = b.registerPattern("~", d.Args[0]) // "~" is nginx's operator for a case-sensitive regex
+	action.Value, pathErr = b.parseTemplate(path)
+	action.Query, queryErr = b.parseTemplate(query)
+	if err := cmp.Or(patternErr, pathErr, queryErr); err != nil { //nolint:staticcheck // SA4023 misreads cmp.Or, which does return nil
+		return err
+	}
+	b.addAction(action)
+	if action.Status != 0 {
+		b.summarize("redirect (%d) %s to %s", action.Status, d.Args[0], withoutQuery(path))
+	} else {
+		b.summarize("rewrite %s to %s", d.Args[0], path)
+	}
+	return nil
+}
+
+// applyRewriteFlag stores the flag of a rewrite in its action. A rewrite with a Status redirects the client.
+func (b block) applyRewriteFlag(action *model.Action, flag string) error {
 	switch flag {
 	case "", "last", "break":
 		action.Stop = flag
@@ -144,25 +167,11 @@ func (b block) rewrite(d directive) error {
 	case "permanent":
 		action.Status = statusMovedPermanently
 	default:
-		// headgate's own annotations may also give a redirect status, such as 308, as the flag.
-		fromOwnAnnotation := b.src.typed
+		// The headgate.io annotations are translated like snippets. Only they may give a redirect status, such as 308, as the flag.
 		action.Status, _ = strconv.Atoi(flag)
-		if !fromOwnAnnotation || !isRedirect(action.Status) {
+		if !b.src.typed || !isRedirect(action.Status) {
 			return fmt.Errorf("%.20q is not a flag; write last, break, redirect or permanent", flag)
 		}
-	}
-	var errs [3]error
-	action.Pattern, errs[0] = b.registerPattern("~", d.Args[0]) // "~" is nginx's operator for a case-sensitive regex
-	action.Value, errs[1] = b.parseTemplate(path)
-	action.Query, errs[2] = b.parseTemplate(query)
-	if err := cmp.Or(errs[:]...); err != nil { //nolint:staticcheck // SA4023 misreads cmp.Or, which does return nil
-		return err
-	}
-	b.addAction(action)
-	if action.Status != 0 {
-		b.summarize("redirect (%d) %s to %s", action.Status, d.Args[0], withoutQuery(path))
-	} else {
-		b.summarize("rewrite %s to %s", d.Args[0], path)
 	}
 	return nil
 }
@@ -190,7 +199,8 @@ func (b block) ifDirective(d directive) error {
 	if len(words) == 3 && operandMayBeSecret(words[0], words[2]) {
 		words[2] = "(hidden)"
 	}
-	// A condition that blocks a raw URI is also tested against the normalized path, so that encoding cannot evade it.
+	// $request_uri is not decoded, so a request for /%61dmin would evade "if ($request_uri ~ ^/admin) { return 403; }".
+	// A condition that rejects clients is therefore tested against the normalized path too.
 	action.Normalized = action.Value == "${request_uri}" && slices.ContainsFunc(d.Block, mayRejectClients)
 	// Translate the directives inside the braces into action.Then. The last argument is the block's title in the summary.
 	body := b.nestedBlock(inIf, action.Then, "if "+strings.Join(words, " "))
@@ -300,7 +310,8 @@ func (b block) proxyPass(d directive) (err error) {
 	if parts == nil {
 		return errOtherBackend
 	}
-	// A path after the backend's name must contain a variable, as in "http://upstream_balancer/v2$request_uri".
+	// After the backend's name, only a path with a variable is supported, as in "http://upstream_balancer/v2$request_uri". nginx sends
+	// such a path as it is. A constant path has another meaning in nginx, where it replaces the location's prefix.
 	path := parts[1]
 	if path != "" && !strings.Contains(path, "$") {
 		return errOtherBackend
