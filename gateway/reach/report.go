@@ -12,14 +12,14 @@ import (
 )
 
 // The Planner decides how this gateway host reaches pods, and this file describes its last plan. p.desired holds the IP routes that the
-// plan wants, and p.in.Observed what was actually found in the kernel. For each node, the Planner tracks:
-//   - destinations: the pod prefixes that need a route, such as 10.244.1.0/24;
-//   - paths: groups of destinations that are routed and probed together;
-//   - sites: for each IP family, the node's own address, and the next hop that routes to its pods would use;
-//   - checks: the TCP probes of its pods and NodePorts.
+// plan wants, and p.input.Observed what was actually found in the kernel.
+//
+// The plan is made for each podPath, which is a group of one node's pod prefixes (its destinations) that are routed and probed together.
+// For example, node a has an IPv4 path with the destination 10.244.1.0/24. Its Way is WayRoute, because headgate has added a route via
+// the node. Its State is Up, because its check, a repeated TCP probe of the pods, succeeds. If it goes Down, requests use NodePorts.
 
-// Report describes how this host reaches the pods of each node and Service. A Way is a method of reaching them, such as a route or a
-// NodePort. `headgate reach -o json` prints this type, so fields may be added but never removed.
+// Report describes how this host reaches the pods of each node and Service.
+// `headgate reach -o json` prints this type, so fields may be added but never removed.
 type Report struct {
 	Mode model.ReachMode `json:"mode"`
 	// Frozen holds an explanation if most nodes became unreachable at once. The fault is then probably in this host, so their
@@ -54,11 +54,11 @@ type NodeReport struct {
 // ServiceReport describes how the endpoints (Peers) of one upstream, which is a Service port, are reached.
 type ServiceReport struct {
 	Upstream model.UpstreamID `json:"upstream"`
-	// Cluster is empty for the home cluster, which defines the routes. With several clusters, an upstream has one report for each.
+	// Cluster is empty for the home cluster, which has the Ingresses and HTTPRoutes. With several clusters, there is a report for each.
 	Cluster string          `json:"cluster,omitempty"`
 	Mode    model.ReachMode `json:"mode"`
 	Peers   []Peer          `json:"peers"`
-	// UnreachableNodes lists the live nodes whose pods cannot be reached by any method. Unreachable is set if no endpoint can be reached.
+	// UnreachableNodes lists the live nodes whose pods cannot be reached in any way. Unreachable is set if no endpoint can be reached.
 	UnreachableNodes []string `json:"unreached,omitempty"`
 	Unreachable      bool     `json:"unreachable,omitempty"`
 	// Verdicts are the results of probing this Service, one for each source address that this host can probe from.
@@ -68,7 +68,7 @@ type ServiceReport struct {
 // Summary holds the totals of a Report.
 type Summary struct {
 	Frozen string `json:"frozen,omitempty"`
-	// Ways counts the nodes by method, once for each IP family. Nodes that are down count as WayNone.
+	// Ways counts the nodes by way, once for each IP family. Nodes that are down count as WayNone.
 	Ways          map[Way]int `json:"ways,omitempty"`
 	DeadNodes     int         `json:"deadNodes"`
 	Routes        int         `json:"routes"`
@@ -99,7 +99,7 @@ func (p *Planner) Summary() Summary {
 	return s
 }
 
-// EachWay calls visit with the method and state of each path that Report would list. It is cheaper than Report, because it builds
+// EachWay calls visit with the way and state of each path that Report would list. It is cheaper than Report, because it builds
 // no descriptions.
 func (p *Planner) EachWay(visit func(node, family string, way Way, state State)) {
 	for _, n := range p.nodeList {
@@ -112,9 +112,8 @@ func (p *Planner) EachWay(visit func(node, family string, way Way, state State))
 	}
 }
 
-// isReported reports whether a path (a group of a node's pod prefixes) has a line in the report. A node has two paths per IP family: a
-// "host-routed" path for the prefixes to which the host already has routes, and a path for the rest. If both are empty, but the node's
-// NodePorts are probed, the second path gets the line for the NodePorts.
+// isReported reports whether a path has a line in the report. A node has two paths per IP family. The host-routed path has the prefixes
+// to which the host already has routes, and the managed path has all others.
 func (n *node) isReported(path *podPath) bool {
 	if len(path.destinations) > 0 {
 		return true
@@ -122,11 +121,12 @@ func (n *node) isReported(path *podPath) bool {
 	if path.hostRouted {
 		return false
 	}
-	otherPath := n.hostRoutedPath(path.family)
-	return len(otherPath.destinations) == 0 && n.nodePortChecks[path.family].active()
+	// A node that is used only through its NodePorts has two empty paths, but still needs one line. The managed path provides it.
+	bothPathsAreEmpty := len(n.hostRoutedPath(path.family).destinations) == 0
+	return bothPathsAreEmpty && n.nodePortChecks[path.family].active()
 }
 
-// effectiveWay returns the method that requests really use, and its state. This is the NodePort if the path to the pods is down.
+// effectiveWay returns the way that requests really use, and its state. This is the NodePort if the path to the pods is down.
 func (n *node) effectiveWay(path *podPath) (Way, State) {
 	// The path's state is the best state of any of its destinations.
 	state := Down
@@ -201,10 +201,15 @@ func describeIdle(n *node) NodeReport {
 }
 
 func (p *Planner) describePath(n *node, path *podPath) NodeReport {
-	nodeSite := &n.accessByFamily[path.family]
+	access := &n.accessByFamily[path.family] // how this host reaches the node itself
 	r := NodeReport{
-		Node: n.object.Name, Family: path.family.String(), Address: nodeSite.address, Neighbour: p.input.Observed.Neighbours[nodeSite.neighbour],
-		Why: p.explainState(n, path), BlocksFrom: n.blocksFrom, Probes: path.check.result.Attempts,
+		Node:           n.object.Name,
+		Family:         path.family.String(),
+		Address:        access.address,
+		Neighbour:      p.input.Observed.Neighbours[access.neighbour], // whether the node answers ARP or NDP
+		Why:            p.explainState(n, path) + n.probeHints(path),
+		BlocksFrom:     n.blocksFrom,
+		Probes:         path.check.result.Attempts,
 		NodePortProbes: n.nodePortChecks[path.family].result.Attempts,
 	}
 	r.Way, r.State = n.effectiveWay(path)
@@ -220,19 +225,25 @@ func (p *Planner) describePath(n *node, path *podPath) NodeReport {
 			r.Routes = append(r.Routes, route)
 		}
 	}
-	// Append hints from the probes.
+	return r
+}
+
+// probeHints returns what the probes of a node's pods and NodePorts add to the explanation of its state. Each hint starts with "; ".
+func (n *node) probeHints(path *podPath) string {
 	podCheck := &path.check
 	nodePortCheck := &n.nodePortChecks[path.family]
+	hints := ""
 	if nodePortCheck.active() && n.state.NodePorts[path.family] == Down {
-		r.Why += "; its NodePorts accept no connection"
+		hints += "; its NodePorts accept no connection"
 	}
+	// hadOutcome looks at the last round. The field rejected also remembers an ICMP rejection from an earlier round.
 	switch {
 	case podCheck.rejected || podCheck.hadOutcome(ProbeRejected) || nodePortCheck.rejected:
-		r.Why += "; a NetworkPolicy or a firewall rejects connections from this host"
+		hints += "; a NetworkPolicy or a firewall rejects connections from this host"
 	case podCheck.hadOutcome(ProbeTimedOut) || nodePortCheck.hadOutcome(ProbeTimedOut):
-		r.Why += "; a time-out can mean that a NetworkPolicy or a firewall drops connections from this host"
+		hints += "; a time-out can mean that a NetworkPolicy or a firewall drops connections from this host"
 	}
-	return r
+	return hints
 }
 
 func (p *Planner) explainState(n *node, path *podPath) string {
@@ -266,34 +277,35 @@ func (p *Planner) explainState(n *node, path *podPath) string {
 }
 
 func (pa *podPath) describeWay() string {
-	switch h := pa.hostRoute(); {
+	switch hostRoute := pa.hostRoute(); {
 	case pa.way == WayRoute:
 		return "headgate's route to the node, which is on the link " + pa.via.Interface
 	case pa.way == WayVXLAN:
 		return "flannel's VXLAN"
 	case pa.way == WayDefault:
 		return "the default route"
-	case h.Via.IsValid():
-		return fmt.Sprintf("the existing route %s via %s (%s)", h.To, h.Via, h.Protocol)
+	case hostRoute.Via.IsValid():
+		return fmt.Sprintf("the existing route %s via %s (%s)", hostRoute.To, hostRoute.Via, hostRoute.Protocol)
 	default:
-		return fmt.Sprintf("the existing route %s dev %s", h.To, h.Interface)
+		return fmt.Sprintf("the existing route %s dev %s", hostRoute.To, hostRoute.Interface)
 	}
 }
 
 // whyNoRoute explains why headgate uses no route of its own for a path.
 func (p *Planner) whyNoRoute(n *node, path *podPath) string {
-	switch s := &n.accessByFamily[path.family]; {
+	switch access := &n.accessByFamily[path.family]; {
 	case path.hostRouted:
 		return "headgate never overrides a route to the same destination: correct or remove that to " + path.hostRoute().To.String()
-	case s.noRouteReason != "":
-		return "no route is added: " + s.noRouteReason
+	case access.noRouteReason != "":
+		return "no route is added: " + access.noRouteReason
 	case p.input.Observed.UnavailableReason != "":
 		return noVIPProcess // The VIP process, which installs the routes, is unavailable.
-	case path.failedTrials == 0: // no route was ever tried, so the destination must be forbidden
+	case path.failedTrials == 0: // A route would be possible, but headgate has never tried one. So the destination must be forbidden.
 		return "no route is added: " + path.destinations[0].refusalReason
-	case s.route.isOnLink():
+	case access.route.isOnLink():
 		return "a route through the node did not help"
 	}
+	// headgate has tried a route without success. The node is on no connected network, so that route used the VXLAN tunnel.
 	return fmt.Sprintf(
 		"no replies came through flannel's VXLAN, which needs UDP port %d open, rp_filter other than 1, and no stateful firewall on the way; "+
 			"reach.vxlanPort must be flannel's port, which is 8472 by default and 4789 on Talos", p.input.Options.VXLANPort)
@@ -303,8 +315,8 @@ func (p *Planner) whyNoRoute(n *node, path *podPath) string {
 func (t *Table) Describe(b *Backend, u *model.Upstream) ServiceReport {
 	choice := t.Choose(b) // uses each pod directly if its node's probes succeed, and otherwise the node's NodePort
 	r := ServiceReport{Upstream: u.ID, Cluster: b.Cluster, Mode: cmp.Or(b.Mode, model.ReachAuto), Peers: []Peer{}}
-	// With Reserve, requests go to the ClusterIP and the pods are only fallbacks, so their failure does not make the Service unreachable.
-	if !u.Reserve {
+	// If requests go to the ClusterIP and the pods are only fallbacks, their failure does not make the Service unreachable.
+	if podsAreOnlyFallbacks := u.Reserve; !podsAreOnlyFallbacks {
 		r.UnreachableNodes = choice.Unreached
 		r.Unreachable = choice.AllDown
 	}

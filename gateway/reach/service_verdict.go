@@ -9,8 +9,11 @@ import (
 	"headgate/gateway/model"
 )
 
-// ServiceState is the result of probing a Service's pods. If the Service's port times out, an unused "control" port is probed too: a
-// pod with a full accept queue still sends a reset from there, but a NetworkPolicy drops that probe as well.
+// ServiceState is the result of probing a Service's pods.
+//
+// A timeout on the Service's port has two possible causes: the pod's accept queue is full, or a NetworkPolicy drops the packets. To tell
+// them apart, headgate also probes ControlPort, on which nothing listens. An overloaded pod still answers there with a TCP reset, while
+// a NetworkPolicy drops that probe too.
 type ServiceState string
 
 // The states of a Service. Only ServiceBlocked and ServiceSilent are reported as problems.
@@ -66,8 +69,8 @@ type ServiceMonitor struct {
 
 	failures     int  // rounds in a row without any answer
 	sawRejection bool // one of these rounds got an ICMP rejection; ICMP is rate-limited, so the others may have timed out
-	// controlPortFiltered is set if the control port was silent while the Service answered. A policy then admits only some ports, and silence
-	// on the control port proves nothing.
+	// controlPortFiltered is set if the control port timed out at a time when the Service's port answered. A NetworkPolicy then admits
+	// only the Service's port, so a later timeout on the control port does not prove that the Service is blocked.
 	controlPortFiltered     bool
 	roundsUntilControlProbe int
 }
@@ -101,6 +104,7 @@ func (m *ServiceMonitor) RecordRound(path ServicePath, round ServiceRound) {
 	}
 }
 
+// recordSuccess records a round in which some pod has answered, even if only with a reset.
 func (m *ServiceMonitor) recordSuccess(state ServiceState, round ServiceRound) {
 	m.Verdict.State = state
 	m.Verdict.Advice = ""
@@ -116,10 +120,13 @@ func (m *ServiceMonitor) recordSuccess(state ServiceState, round ServiceRound) {
 func (m *ServiceMonitor) recordFailure(path ServicePath, round ServiceRound) {
 	m.roundsUntilControlProbe = 0 // Once the user has corrected the NetworkPolicy, the control port may behave differently.
 	m.failures++
-	if m.failures < confirmRounds {
-		return
+	if m.failures >= confirmRounds {
+		m.Verdict.State, m.Verdict.Advice = m.diagnoseFailure(path.Backend, round)
 	}
-	b := path.Backend
+}
+
+// diagnoseFailure returns ServiceBlocked if the probes prove that a filter is at fault, and otherwise ServiceSilent.
+func (m *ServiceMonitor) diagnoseFailure(b *Backend, round ServiceRound) (state ServiceState, advice string) {
 	from := round.Source.Address.String() + " (an edge host)"
 	if round.Source.Interface != "" { // Interface is set only if the source is a VIP.
 		from = round.Source.Address.String() + " (the load balancer's address, which the pods see as the source)"
@@ -127,20 +134,18 @@ func (m *ServiceMonitor) recordFailure(path ServicePath, round ServiceRound) {
 	rule := fmt.Sprintf("add this ingress rule to a NetworkPolicy that selects the pods in namespace %s: %s",
 		b.Service.Namespace, admittingRule(round.Source.Address, b))
 	const possibleCauses = "either they accept no more connections, or a NetworkPolicy or a firewall drops them"
-	m.Verdict.State = ServiceSilent
 	viaNodePort := round.Sample[0].Way == WayNodePort
-	controlInconclusive := m.controlPortFiltered && !m.sawRejection
-	switch {
-	case viaNodePort && !b.Local: // unless externalTrafficPolicy is Local, kube-proxy replaces the source address
-		m.Verdict.Advice = fmt.Sprintf("the pods do not answer through NodePort %d: %s; a NetworkPolicy in namespace %s needs an ipBlock "+
+	if viaNodePort && !b.Local { // Unless externalTrafficPolicy is Local, kube-proxy replaces the source address.
+		return ServiceSilent, fmt.Sprintf("the pods do not answer through NodePort %d: %s; a NetworkPolicy in namespace %s needs an ipBlock "+
 			"for the addresses of the nodes and for their pod blocks, because the nodes replace the source address",
 			b.NodePort, possibleCauses, b.Service.Namespace)
-	case viaNodePort || controlInconclusive: // the control port cannot tell the two causes apart
-		m.Verdict.Advice = fmt.Sprintf("the pods do not answer %s: %s; for a policy, %s", from, possibleCauses, rule)
-	default:
-		m.Verdict.State = ServiceBlocked
-		m.Verdict.Advice = fmt.Sprintf("a NetworkPolicy or a firewall blocks connections from %s; %s", from, rule)
 	}
+	// A pod's control port cannot be reached through a NodePort. If that port is filtered anyway, only an ICMP rejection is proof.
+	lacksProof := viaNodePort || (m.controlPortFiltered && !m.sawRejection)
+	if lacksProof {
+		return ServiceSilent, fmt.Sprintf("the pods do not answer %s: %s; for a policy, %s", from, possibleCauses, rule)
+	}
+	return ServiceBlocked, fmt.Sprintf("a NetworkPolicy or a firewall blocks connections from %s; %s", from, rule)
 }
 
 // admittingRule returns an entry for spec.ingress of a NetworkPolicy. It names the ports of the pods, not those of the Service.

@@ -15,9 +15,9 @@ import (
 // For example, a node has the address 192.0.2.11 on the network of eth0, and the block 10.244.1.0/24. If the block is safe to route,
 // the planner may later add the route "10.244.1.0/24 via 192.0.2.11 dev eth0".
 //
-// p.in is the planner's input: the Kubernetes objects (Snapshot), this host's networks and routes (Host), the settings (Options) and
-// the forbidden addresses (Deny). A prefixMap does longest-prefix matching, like a routing table: find returns the longest stored prefix
-// that covers its argument, and that prefix's value.
+// p.input has the Kubernetes objects (Snapshot), this host's networks and routes (Host), the settings (Options) and the forbidden
+// addresses (Deny). A prefixMap does longest-prefix matching, like a routing table: find returns the longest stored prefix that covers
+// its argument, and that prefix's value.
 
 // hop is an entry of the host's routing table that headgate did not add.
 type hop struct {
@@ -27,25 +27,25 @@ type hop struct {
 }
 
 // usable reports whether the entry exists, and is not a blackhole, unreachable or prohibit route.
-func (h hop) usable() bool { return h.To.IsValid() && !h.Discards }
+func (entry hop) usable() bool { return entry.To.IsValid() && !entry.Discards }
 
 // hopsOf builds the host's routing table. The first entry for a prefix wins, so connected networks go first, and then routes by metric.
-func hopsOf(h Host) prefixMap[hop] {
-	var hops prefixMap[hop]
+func hopsOf(entry Host) prefixMap[hop] {
+	var table prefixMap[hop]
 	for _, down := range []bool{false, true} { // working links come first, so they win if two links lead to one network
-		for _, n := range h.Networks {
+		for _, n := range entry.Networks {
 			if n.Down == down {
 				route := ForeignRoute{To: n.Prefix, Interface: n.Interface, Source: n.Source}
-				hops.add(n.Prefix, hop{ForeignRoute: route, connected: true, down: down})
+				table.add(n.Prefix, hop{ForeignRoute: route, connected: true, down: down})
 			}
 		}
 	}
-	routes := slices.Concat(h.Routes, h.Defaults)
+	routes := slices.Concat(entry.Routes, entry.Defaults)
 	slices.SortStableFunc(routes, func(a, b ForeignRoute) int { return cmp.Compare(a.Metric, b.Metric) })
 	for _, r := range routes {
-		hops.add(r.To, hop{ForeignRoute: r})
+		table.add(r.To, hop{ForeignRoute: r})
 	}
-	return hops
+	return table
 }
 
 // nodeAccess describes how this host reaches a node itself, in one IP family.
@@ -69,7 +69,8 @@ func (p *Planner) updateTopology() {
 	for _, c := range clusters {
 		p.readClusterNodes(c)
 	}
-	// With several clusters, resolve overlapping pod networks, and protect the home (main) cluster from the nodes of the others.
+	// There may be several clusters. The home cluster has the Ingresses and HTTPRoutes, and the others only add endpoints. Resolve
+	// overlapping pod networks, and keep the nodes of the other clusters from claiming the home cluster's pod addresses.
 	p.separateClusters(clusters)
 	p.home = clusters[0]
 	if at := slices.IndexFunc(clusters, (*cluster).isHome); at >= 0 {
@@ -84,16 +85,21 @@ func (p *Planner) updateTopology() {
 	p.guard = p.newRouteGuard()
 	p.assignBlocks()
 	p.recordPodNetworks()
-	// List the host's routes that lead somewhere other than a node's block.
-	p.routed = nil
-	for to, h := range p.hostRoutes.values {
-		if _, owner := p.nodesByBlock.find(to); h.usable() && owner == nil {
-			p.routed = append(p.routed, to)
-		}
-	}
-	slices.SortFunc(p.routed, netip.Prefix.Compare)
+	p.routed = p.routedPrefixesOutsideBlocks()
 	p.routesChanged = true
 	p.targetsChanged = true
+}
+
+// routedPrefixesOutsideBlocks returns the sorted destinations of the host's usable routes, except those within a node's block.
+func (p *Planner) routedPrefixesOutsideBlocks() []netip.Prefix {
+	var prefixes []netip.Prefix
+	for to, entry := range p.hostRoutes.values {
+		if _, owner := p.nodesByBlock.find(to); entry.usable() && owner == nil {
+			prefixes = append(prefixes, to)
+		}
+	}
+	slices.SortFunc(prefixes, netip.Prefix.Compare)
+	return prefixes
 }
 
 // readClusterNodes finds the addresses of the nodes of one cluster, and the blocks that they claim.
@@ -127,7 +133,9 @@ func (p *Planner) readClusterNodes(c *cluster) {
 		before := n.accessByFamily
 		p.pickNodeAddresses(n, cilium[name].InternalIPs)
 		for f := range familyCount {
-			if n.accessByFamily[f].route != before[f].route { // try a changed route at once, for example after a change of reach.vxlanPort
+			// After a route has failed, the planner waits before it tries again. If the route has changed, for example because the user has
+			// corrected reach.vxlanPort, end that wait.
+			if n.accessByFamily[f].route != before[f].route {
 				n.managedPath(f).nextTrial = time.Time{}
 			}
 		}
@@ -150,96 +158,101 @@ func (p *Planner) pickNodeAddresses(n *node, cniAddresses []netip.Addr) {
 	n.addresses = slices.Concat(object.InternalIPs, cniAddresses, object.ExternalIPs)
 	n.addresses = slices.DeleteFunc(n.addresses, func(a netip.Addr) bool { return !a.IsValid() })
 	n.accessByFamily = [familyCount]nodeAccess{}
-	n.ignoreReason = "the node has no address"
 	var usable []netip.Addr
-	var refused string
+	var deniedReason, inOwnBlockReason string
 	for _, a := range n.addresses {
-		// Oversized blocks, such as 0.0.0.0/0, do not count here, because they are refused later.
-		inOwnBlock := slices.ContainsFunc(n.blocks, func(b netip.Prefix) bool { return b.Contains(a) && b.Bits() >= minPrefixLen(b) })
-		switch why := p.input.Deny.refuseNode(a); {
-		case why == Loopback || why == Own || slices.Contains(p.input.Host.Addresses, a):
+		denial := p.input.Deny.refuseNode(a)
+		if isThisHost := denial == Loopback || denial == Own || slices.Contains(p.input.Host.Addresses, a); isThisHost {
 			n.ignoreReason = fmt.Sprintf("its address %s is one of this host", a)
 			return
-		case why != Allowed:
-			refused = fmt.Sprintf("its address %s is %s", a, why)
+		}
+		// Oversized blocks, such as 0.0.0.0/0, do not count here, because they are refused later.
+		inOwnBlock := slices.ContainsFunc(n.blocks, func(b netip.Prefix) bool { return b.Contains(a) && b.Bits() >= minPrefixLen(b) })
+		switch {
+		case denial != Allowed:
+			deniedReason = fmt.Sprintf("its address %s is %s", a, denial)
 		case inOwnBlock:
-			n.ignoreReason = fmt.Sprintf("its address %s lies in its own pod block", a)
+			inOwnBlockReason = fmt.Sprintf("its address %s lies in its own pod block", a)
 		default:
 			usable = append(usable, a)
 		}
 	}
-	if len(usable) > 0 {
-		n.ignoreReason = ""
-		for f := range familyCount {
-			n.accessByFamily[f] = p.accessTo(object, f, usable)
+	if len(usable) == 0 {
+		n.ignoreReason = cmp.Or(deniedReason, inOwnBlockReason, "the node has no address")
+		if deniedReason != "" { // Report that as a problem of the Node.
+			n.addRefusal("status.addresses", "no route leads through this node, and its NodePorts are not used: "+deniedReason+
+				"; correct the address, or allow it with upstreams.allow")
 		}
-	} else if refused != "" {
-		n.ignoreReason = refused
-		n.addRefusal("status.addresses", "no route leads through this node, and its NodePorts are not used: "+refused+
-			"; correct the address, or allow it with upstreams.allow")
+		return
+	}
+	n.ignoreReason = ""
+	for f := range familyCount {
+		n.accessByFamily[f] = p.accessTo(object, f, usable)
 	}
 }
 
 // accessTo works out how this host reaches a node in one IP family, given the node's allowed addresses.
 func (p *Planner) accessTo(object *snapshot.Node, f family, addresses []netip.Addr) nodeAccess {
-	var s nodeAccess
+	var access nodeAccess
 	for _, a := range addresses {
 		if familyOf(a) != f {
 			continue
 		}
-		_, h := p.hostRoutes.find(singleIPPrefix(a))
-		// kube-proxy may accept NodePorts on the first address only, while any address will do as a next hop.
-		if !s.hop.usable() {
-			s.address = a
-			s.hop = h
+		_, entry := p.hostRoutes.find(singleIPPrefix(a))
+		// For NodePorts, take the first address to which the host has a route, because kube-proxy may not accept them on later addresses.
+		if !access.hop.usable() {
+			access.address = a
+			access.hop = entry
 		}
-		if h.connected && !s.neighbour.IsValid() {
-			s.neighbour = a
-			s.route = Route{Via: a, Interface: h.Interface, Source: h.Source}
+		// As the next hop to the pods, take the first address on a connected network.
+		if entry.connected && !access.neighbour.IsValid() {
+			access.neighbour = a
+			access.route = Route{Via: a, Interface: entry.Interface, Source: entry.Source}
 		}
 	}
 	switch {
 	case !p.input.Options.Routes:
-		s.route = Route{}
-		s.noRouteReason = "reach.routes is off"
-	case !s.address.IsValid():
-		s.noRouteReason = "the node has no " + f.String() + " address"
-	case !s.hop.usable():
-		s.noRouteReason = "this host has no route to the node"
-	case !s.neighbour.IsValid(): // the node is not on a connected network
-		s.route, s.noRouteReason = p.tunnelTo(object, f, addresses)
+		access.route = Route{}
+		access.noRouteReason = "reach.routes is off"
+	case !access.address.IsValid():
+		access.noRouteReason = "the node has no " + f.String() + " address"
+	case !access.hop.usable():
+		access.noRouteReason = "this host has no route to the node"
+	case !access.neighbour.IsValid(): // the node is not on a connected network
+		access.route, access.noRouteReason = p.tunnelTo(object, f, addresses)
 	}
-	return s
+	return access
 }
 
 // tunnelTo returns a VXLAN route to a node behind a router, or the reason why there is none. Only flannel is supported: Calico drops
 // packets from unknown tunnel endpoints, and Cilium interprets the VNI as a security identity.
 func (p *Planner) tunnelTo(object *snapshot.Node, f family, allowed []netip.Addr) (Route, string) {
-	const remote = "the node is behind a router"
+	const behindRouter = "the node is behind a router"
 	if object.Flannel == nil || object.Flannel.Backend != "vxlan" {
-		return Route{}, remote
+		return Route{}, behindRouter
 	}
 	if !p.input.Options.VXLAN {
-		return Route{}, remote + ", and reach.vxlan is off"
+		return Route{}, behindRouter + ", and reach.vxlan is off"
 	}
 	tunnelEnd := object.Flannel.IPv4
 	if f == ipv6 {
 		tunnelEnd = object.Flannel.IPv6
 	}
-	_, h := p.hostRoutes.find(singleIPPrefix(tunnelEnd.PublicIP))
+	_, entry := p.hostRoutes.find(singleIPPrefix(tunnelEnd.PublicIP))
 	endIsValid := tunnelEnd.VNI != 0 && slices.Contains(allowed, tunnelEnd.PublicIP)
-	endIsRouted := h.usable() && h.Source.IsValid()
+	endIsRouted := entry.usable() && entry.Source.IsValid()
 	if !endIsValid || !endIsRouted {
-		return Route{}, remote + ", and flannel names no usable tunnel end"
+		return Route{}, behindRouter + ", and flannel names no usable tunnel end"
 	}
 	mac := strings.ReplaceAll(fmt.Sprintf("% x", tunnelEnd.MAC), " ", ":") // such as "a2:00:00:00:00:01"
 	return Route{
-		Via: tunnelEnd.PublicIP, Interface: h.Interface, Source: h.Source, Tunnel: Tunnel{tunnelEnd.VNI, p.input.Options.VXLANPort, mac},
+		Via: tunnelEnd.PublicIP, Interface: entry.Interface, Source: entry.Source, Tunnel: Tunnel{tunnelEnd.VNI, p.input.Options.VXLANPort, mac},
 	}, ""
 }
 
-// connectedPodNetworks matters if this host is itself a node. It returns the connected networks that contain one of the host's own
-// blocks. With some CNIs, such a network spans the blocks of all nodes.
+// connectedPodNetworks returns the connected networks that are really the cluster's pod network. They exist only if this host is itself
+// a node. For example, its block is 10.244.1.0/24, and its CNI gives it the address 10.244.1.1/16. The connected network 10.244.0.0/16
+// then already leads to the blocks of all other nodes.
 func (p *Planner) connectedPodNetworks() map[netip.Prefix]bool {
 	networks := map[netip.Prefix]bool{}
 	for _, n := range p.nodeList {
@@ -248,9 +261,9 @@ func (p *Planner) connectedPodNetworks() map[netip.Prefix]bool {
 			continue
 		}
 		for _, block := range n.blocks {
-			_, h := p.hostRoutes.find(block)
-			if h.connected && block.Contains(h.Source) { // h.Source is the host's address on that network
-				networks[h.To] = true
+			_, entry := p.hostRoutes.find(block)
+			if entry.connected && block.Contains(entry.Source) { // entry.Source is the host's address on that network
+				networks[entry.To] = true
 			}
 		}
 	}
@@ -276,10 +289,10 @@ func (p *Planner) assignBlocks() {
 				p.nodesByBlock.add(block, n)
 				continue
 			}
-			// Report the refusal only if headgate would otherwise add a route.
-			_, h := p.hostRoutes.find(block)
-			connectedToPodNetwork := podNetworks[h.To]
-			hasExactRoute := h.To == block && !h.connected && block.Bits() != 0 // a default route does not count
+			// Do not report the refusal if the host needs no route from headgate, because it reaches the block anyway.
+			_, entry := p.hostRoutes.find(block)
+			connectedToPodNetwork := podNetworks[entry.To]
+			hasExactRoute := entry.To == block && !entry.connected && block.Bits() != 0 // a default route does not count
 			if p.input.Options.Routes && !connectedToPodNetwork && !hasExactRoute {
 				n.addRefusal("", fmt.Sprintf("no route is added to the pod block %s (%s): %s; give the node another block",
 					block, n.blocksFrom, refusal))

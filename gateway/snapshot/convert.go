@@ -68,7 +68,7 @@ func FromService(in *corev1.Service) *Service {
 	for _, family := range in.Spec.IPFamilies {
 		out.Families = append(out.Families, Family(intern(string(family))))
 	}
-	if len(out.ClusterIPs) == 0 {
+	if len(out.ClusterIPs) == 0 { // A manifest may have only the older field clusterIP.
 		out.ClusterIPs = parseAddresses([]string{in.Spec.ClusterIP})
 	}
 	if out.Type == ServiceExternalName {
@@ -169,8 +169,8 @@ func copyIngressSpec(in *networkingv1.IngressSpec) networkingv1.IngressSpec {
 	return out
 }
 
-// copyPaths copies the paths of a rule. To save memory, all paths of an Ingress share one pointer for each path type, and consecutive
-// paths with the same Service share one backend.
+// copyPaths copies the paths of a rule, and saves memory in two ways. Consecutive paths with the same Service share one backend.
+// And PathType is a pointer, so all "Prefix" paths of an Ingress, for example, point to the same string in sharedPathTypes.
 func copyPaths(
 	in *networkingv1.HTTPIngressRuleValue, sharedPathTypes map[networkingv1.PathType]*networkingv1.PathType,
 ) *networkingv1.HTTPIngressRuleValue {
@@ -306,7 +306,10 @@ func podName(target *corev1.ObjectReference) string {
 // endpointAddresses parses the addresses of an endpoint. It returns nil if the first address is invalid, because only the first is
 // used, and a later one must not move into its place.
 func endpointAddresses(in []string) []netip.Addr {
-	if len(in) == 0 || len(parseAddresses(in[:1])) == 0 {
+	if len(in) == 0 {
+		return nil
+	}
+	if _, err := netip.ParseAddr(in[0]); err != nil {
 		return nil
 	}
 	return parseAddresses(in)

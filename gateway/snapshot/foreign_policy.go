@@ -71,26 +71,35 @@ func (k Kind) Foreign() bool { return k.Feature == ForeignPolicies || k.Feature 
 // BareName is the value of kind in a manifest.
 func (k Kind) BareName() string { return strings.TrimSuffix(k.Name, "."+k.Group) }
 
-// ForeignKind looks up the policy kind that a manifest is meant to be. It ignores the version and tolerates a misspelt group, but
-// not the group of another project: Linkerd has an AuthorizationPolicy, too.
+// ForeignKind looks up the policy kind that a manifest is meant to be. It ignores the version, and tolerates a misspelt group.
+// For example, an AuthorizationPolicy in "secruity.istio.io" is Istio's, but one in "policy.linkerd.io" is not.
 func ForeignKind(apiVersion, name string) (Kind, bool) {
 	group, _, _ := strings.Cut(apiVersion, "/")
-	// A group without a dot, or the group of Gateway API, is a mistake that points to no project.
-	namesProject := strings.Contains(group, ".") && group != GatewayGroup
-	kinds := slices.DeleteFunc(foreignKinds(), func(k Kind) bool {
-		parts := strings.Split(k.Group, ".")
-		project := parts[len(parts)-2] // such as "istio" in security.istio.io
-		otherProject := namesProject && !strings.Contains(strings.ToLower(group), project)
-		return otherProject || !strings.EqualFold(k.BareName(), name)
-	})
-	if len(kinds) == 0 {
+	var candidates []Kind
+	for _, k := range foreignKinds() {
+		if strings.EqualFold(k.BareName(), name) && mayMeanGroup(group, k.Group) {
+			candidates = append(candidates, k)
+		}
+	}
+	if len(candidates) == 0 {
 		return Kind{}, false
 	}
 	// Prefer the kind with exactly this group.
-	if at := slices.IndexFunc(kinds, func(k Kind) bool { return k.Group == group }); at >= 0 {
-		return kinds[at], true
+	if at := slices.IndexFunc(candidates, func(k Kind) bool { return k.Group == group }); at >= 0 {
+		return candidates[at], true
 	}
-	return kinds[0], true
+	return candidates[0], true
+}
+
+// mayMeanGroup reports whether the API group that a user has written may be a mistake for a known group, or is that group.
+func mayMeanGroup(written, known string) bool {
+	// A group without a dot, or the group of Gateway API, names no project, so it may stand for any.
+	if !strings.Contains(written, ".") || written == GatewayGroup {
+		return true
+	}
+	parts := strings.Split(known, ".")
+	project := parts[len(parts)-2] // such as "istio" in security.istio.io
+	return strings.Contains(strings.ToLower(written), project)
 }
 
 // foreignKinds returns a Kind for each kind of policy of each known gateway product. A PolicyKind describes such a policy: its API
@@ -117,12 +126,15 @@ func (k PolicyKind) asKind(read func(rawPolicy) *ForeignPolicy) Kind {
 	list := foreignList{name: name}
 	list.convert = func(in *rawPolicy) (*ForeignPolicy, error) { return read(*in), nil }
 	// A map entry has no address, so this accessor points to a copy and is only good for reading. foreignList.Patch does the writing.
-	list.field = func(s *Snapshot) *[]*ForeignPolicy { return new(s.ForeignPolicies[name]) }
+	list.field = func(s *Snapshot) *[]*ForeignPolicy {
+		policies := s.ForeignPolicies[name]
+		return &policies
+	}
 	return Kind{Name: name, Group: group, Version: version, Resource: k.Resource, Namespaced: !k.clusterWide, Custom: true, List: list}
 }
 
-// foreignList gives access to one entry of the map Snapshot.ForeignPolicies. The embedded typedList converts raw objects with its
-// function convert, and finds their list in a Snapshot with its function field.
+// foreignList stores the policies of one kind in a Snapshot. Other kinds have a slice of their own there, which typedList reads and
+// writes through the pointer that its function field returns. Foreign kinds share the map Snapshot.ForeignPolicies, with name as the key.
 type foreignList struct {
 	typedList[rawPolicy, ForeignPolicy, *ForeignPolicy]
 	name string
@@ -151,10 +163,8 @@ func (l foreignList) Patch(s *Snapshot, changes map[Key]Object) {
 // policy must not leave its targets unprotected.
 type rawPolicy map[string]any
 
-// readPolicy summarizes a policy. It tolerates a misspelt `spec`, and fields that are outside of the spec by mistake.
-func (k PolicyKind) readPolicy(product string, in rawPolicy) *ForeignPolicy {
-	meta := decodeLeniently[metav1.ObjectMeta](in["metadata"])
-	out := &ForeignPolicy{Meta: specMeta(&meta), Product: product, Kind: k.Kind, Ignored: IgnoresForeign(meta.Annotations)}
+// lenientSpec returns the policy's spec. It tolerates a misspelt `spec`, and fields that are outside of the spec by mistake.
+func (in rawPolicy) lenientSpec() map[string]any {
 	spec := map[string]any{}
 	for _, field := range slices.Sorted(maps.Keys(in)) {
 		if slices.Contains([]string{"apiVersion", "kind", "metadata", "status"}, field) {
@@ -170,6 +180,14 @@ func (k PolicyKind) readPolicy(product string, in rawPolicy) *ForeignPolicy {
 			spec[field] = in[field]
 		}
 	}
+	return spec
+}
+
+// readPolicy summarizes a policy.
+func (k PolicyKind) readPolicy(product string, in rawPolicy) *ForeignPolicy {
+	meta := decodeLeniently[metav1.ObjectMeta](in["metadata"])
+	out := &ForeignPolicy{Meta: specMeta(&meta), Product: product, Kind: k.Kind, Ignored: IgnoresForeign(meta.Annotations)}
+	spec := in.lenientSpec()
 	// Take the targets out of the spec, so that only the access rules remain.
 	out.Targets = k.targets(spec)
 	maps.DeleteFunc(spec, isTargetField)
@@ -200,7 +218,7 @@ func (k PolicyKind) targets(spec map[string]any) (found []PolicyTarget) {
 	return found
 }
 
-// selectedGateway returns the name of the Gateway whose pods a selector of workloads names, or "".
+// selectedGateway returns "web" for a pod selector such as {matchLabels: {istio.io/gateway-name: web}}, or "" if it names no Gateway.
 func selectedGateway(selector any) string {
 	s := decodeLeniently[struct{ MatchLabels, Labels map[string]string }](selector)
 	const standard, istio = GatewayGroup + "/gateway-name", "istio.io/gateway-name"
@@ -254,32 +272,35 @@ func (k PolicyKind) parseTarget(field string, entry any) (PolicyTarget, bool) {
 	ref := decodeLeniently[struct{ Group, Kind, Namespace, Name, SectionName string }](entry)
 	t := PolicyTarget{Kind: targetKind(ref.Kind), Namespace: ref.Namespace, Name: ref.Name, Section: ref.SectionName}
 	inGatewayAPIGroup := strings.HasPrefix(ref.Group, "gateway.net") // tolerates a typo in the rest of the group
-	// onIngresses and onServices tell whether the product enforces this kind of policy on such targets.
+	isOutsideGatewayAPI := ref.Kind != "" && t.Kind == "" && !inGatewayAPIGroup
+	isIstioResource := ref.Group == "networking.istio.io" // Istio has its own kind named Gateway.
 	switch {
 	case strings.EqualFold(ref.Kind, "Ingress") && k.onIngresses:
 		t.Kind = "Ingress"
 	case ref.Kind == "Service" && k.onServices:
 		t.Kind = ref.Kind
 		t.Section = ""
-	case t.Kind == "" && ref.Kind != "" && !inGatewayAPIGroup: // a kind outside Gateway API
-		return t, false
-	case ref.Group == "networking.istio.io": // Istio has its own kind named Gateway
+	case isOutsideGatewayAPI || isIstioResource:
 		return t, false
 	}
 	if t.Name != "" {
 		return t, true
 	}
+	return t.withSelector(field, entry)
+}
+
+// withSelector completes a target whose entry has no name. It returns false unless the entry is meant as a label selector.
+func (t PolicyTarget) withSelector(field string, entry any) (PolicyTarget, bool) {
 	// An invalid selector leaves t.Selector empty, which selects everything.
 	written := decodeLeniently[metav1.LabelSelector](entry)
 	if selector, err := metav1.LabelSelectorAsSelector(&written); err == nil {
 		t.Selector = selector.String()
 	}
-	if t.Kind == "" && t.Selector == "" {
+	if t.Kind == "" && t.Selector == "" { // The entry says nothing about what it selects.
 		return t, false
 	}
-	// An entry without a name counts only if it is a selector.
-	inSelectorField := strings.Contains(strings.ToLower(field), "sel") // such as targetSelectors
-	// Size is the encoded size, which is 0 without matchLabels and matchExpressions.
-	hasLabelConditions := written.Size() > 0
+	// Under targetSelectors, {kind: HTTPRoute} selects all HTTPRoutes. Under targetRefs, it is only a reference that lacks its name.
+	inSelectorField := strings.Contains(strings.ToLower(field), "sel")
+	hasLabelConditions := len(written.MatchLabels) > 0 || len(written.MatchExpressions) > 0
 	return t, inSelectorField || hasLabelConditions
 }

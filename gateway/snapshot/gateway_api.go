@@ -97,7 +97,8 @@ type ReferenceGrant struct {
 type BackendTLSPolicy struct {
 	Meta
 	Spec gatewayv1.BackendTLSPolicySpec `json:"Spec"`
-	// V1alpha2 is set if Spec was converted from that version. TargetNamespace is then spec.targetRef.namespace.
+	// V1alpha2 is set if Spec was converted from the API version v1alpha2. Only that version lets a target name a namespace, so Spec has
+	// no place for it, and TargetNamespace holds it.
 	V1alpha2        bool   `json:"V1alpha2,omitempty"`
 	TargetNamespace string `json:"TargetNamespace,omitempty"`
 	// Unreadable is set if the policy's manifest is invalid. Only its targets are known, and they fail closed.
@@ -123,11 +124,13 @@ func (k Kind) HasGatewayStatus() bool { return k.Group == GatewayGroup && k.Name
 // HasStatus reports whether headgate writes conditions to the objects of the kind.
 func (k Kind) HasStatus() bool { return k.HasGatewayStatus() || k.Name == KindEdgePolicy }
 
-// gatewayKinds describes the kinds of Gateway API, followed by the policies that other products attach to them. In each entry,
-// OlderVersions lists the fallback API versions, Why becomes a comment in the generated RBAC role, and List pairs the conversion function
-// with the field of Snapshot that stores the results.
+// gatewayKinds describes the kinds of Gateway API, followed by the policies that other products attach to them. In each entry:
+//   - OlderVersions lists the API versions to try if the cluster does not serve v1.
+//   - RBACComment becomes a comment in the generated RBAC role.
+//   - List takes two functions. The first converts an API object; infallible only adds a nil error to its result. The second points to
+//     the field of Snapshot that stores the converted objects.
 func gatewayKinds() []Kind {
-	policies := func(s *Snapshot) *[]*BackendTLSPolicy { return &s.BackendTLSPolicies }
+	backendTLSPoliciesField := func(s *Snapshot) *[]*BackendTLSPolicy { return &s.BackendTLSPolicies }
 	kinds := []Kind{{
 		Name: "GatewayClass", Resource: "gatewayclasses", OlderVersions: []string{"v1beta1"},
 		Why:  "Which Gateways are ours: the controller of their GatewayClass.",
@@ -167,20 +170,20 @@ func gatewayKinds() []Kind {
 	}, {
 		Name: "BackendTLSPolicy", Resource: "backendtlspolicies", Namespaced: true, OlderVersions: []string{"v1alpha3", "v1alpha2"},
 		Why:  "TLS to backends.",
-		List: listOf(infallible(fromBackendTLSPolicy), policies),
+		List: listOf(infallible(fromBackendTLSPolicy), backendTLSPoliciesField),
 		// v1alpha2 has different fields, so it needs its own conversion.
-		listsByOlderVersion: map[string]List{"v1alpha2": listOf(infallible(fromBackendTLSPolicyV1alpha2), policies)},
+		listsByOlderVersion: map[string]List{"v1alpha2": listOf(infallible(fromBackendTLSPolicyV1alpha2), backendTLSPoliciesField)},
 	}}
 	for i := range kinds {
 		k := &kinds[i]
 		k.Group = GatewayGroup
 		k.Version = "v1"
 		k.Custom = true // defined by a CRD
-		// A kind is watched only while its Feature is in use.
+		// A Feature is an optional capability of headgate, and a kind is watched only while its Feature is in use.
 		switch k.Name {
 		case "GatewayClass": // reveals whether the other kinds are needed
 			k.Feature = GatewayClasses
-		case "ReferenceGrant":
+		case "ReferenceGrant": // also needed without Gateways, for example for an ExternalName that leads into another namespace
 			k.Feature = ReferenceGrants
 		default:
 			k.Feature = GatewayAPI
