@@ -24,8 +24,10 @@ const (
 	minRSABits     = 2048 // the minimum at OpenSSL's usual security level 2
 )
 
-// ErrNoCertificate is wrapped by the error of ParsePair if tls.crt is missing or empty. Like most messages in this file, its text
-// has no subject, because the name of the input is put in front: "tls.crt is missing".
+// Most errors in this file are the second half of a sentence, such as "is missing". ParseLabelledPair puts the name of the input
+// in front, so that the user reads "tls.crt is missing".
+
+// ErrNoCertificate is wrapped by the error of ParsePair if tls.crt is missing or empty.
 var ErrNoCertificate = errors.New("is missing")
 
 var errUnsupportedKeyType = errors.New("holds a kind of key that cannot be served; write an RSA, ECDSA or Ed25519 key")
@@ -61,7 +63,8 @@ func ParseLabelledPair(chainPEM, keyPEM []byte, labels Labels) (Pair, error) {
 	return newPair(chain[0], certificatesDER(chain), key)
 }
 
-// ParseLenientPair reads tls.crt and tls.key as crypto/tls does: it skips other blocks in the chain, and accepts weak certificates.
+// ParseLenientPair reads tls.crt and tls.key as crypto/tls does. Unlike ParsePair, it ignores PEM blocks in tls.crt that are not
+// certificates, and accepts weak certificates.
 func ParseLenientPair(data map[string][]byte) (Pair, error) {
 	chain, chainErr := textfile.PEM(data["tls.crt"])
 	key, keyErr := textfile.PEM(data["tls.key"])
@@ -88,7 +91,11 @@ func parseChain(data []byte) ([]*x509.Certificate, error) {
 	case len(data) > maxChainBytes:
 		return nil, fmt.Errorf("has %d bytes; write at most %d", len(data), maxChainBytes)
 	}
-	rules := certListRules{maxCount: maxChainLength, adviceIfEmpty: expectedContent, adviceIfTooLong: "the leaf and its intermediates only"}
+	rules := certListRules{
+		maxCount: maxChainLength,
+		// These texts tell the user in an error message what to write instead.
+		adviceIfEmpty: expectedContent, adviceIfTooLong: "the leaf and its intermediates only",
+	}
 	chain, err := rules.parse(data)
 	if err != nil {
 		return nil, err
@@ -137,10 +144,12 @@ func ParsePrivateKey(data []byte) (crypto.Signer, error) {
 		return nil, err
 	}
 	for _, block := range blocks {
-		switch {
-		case block.Type == "ENCRYPTED PRIVATE KEY" || strings.Contains(block.Headers["Proc-Type"], "ENCRYPTED"):
+		isEncryptedPKCS8 := block.Type == "ENCRYPTED PRIVATE KEY"
+		isEncryptedLegacyPEM := strings.Contains(block.Headers["Proc-Type"], "ENCRYPTED")
+		if isEncryptedPKCS8 || isEncryptedLegacyPEM {
 			return nil, errors.New("is encrypted; write it without a pass phrase")
-		case strings.HasSuffix(block.Type, "PRIVATE KEY"):
+		}
+		if strings.HasSuffix(block.Type, "PRIVATE KEY") {
 			return parseKeyBlock(block)
 		}
 	}
@@ -175,6 +184,7 @@ func parseKeyBlock(block *pem.Block) (crypto.Signer, error) {
 
 // checkKeyMatchesLeaf returns an error unless the key belongs to the first certificate.
 func checkKeyMatchesLeaf(chain []*x509.Certificate, key crypto.Signer, labels Labels) error {
+	// crypto.PublicKey declares no methods, but the RSA, ECDSA and Ed25519 keys all have Equal.
 	public, ok := key.Public().(interface{ Equal(crypto.PublicKey) bool })
 	if !ok {
 		return fmt.Errorf("%s %w", labels.Key, errUnsupportedKeyType)

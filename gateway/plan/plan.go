@@ -23,14 +23,14 @@ const (
 	LuaVersion Reason = "lua-version"
 	// Listener: a listener was added, removed or changed, or the first host uses TLS passthrough.
 	Listener Reason = "listener"
-	// NewProfile: a route needs a profile (a location with its own proxy settings) that is not in nginx.conf, or the first Service has a
-	// concurrency limit.
+	// NewProfile: a route needs a profile that is not in nginx.conf. A profile is an nginx location with one combination of proxy
+	// settings, such as buffer sizes. This reason also applies when concurrency limits are used for the first time.
 	NewProfile Reason = "new-profile"
 	// NewIdentity: TLS to backends needs a certificate, CA, name or setting that is not in nginx.conf.
 	NewIdentity Reason = "new-identity"
 	// HostTLS: the client CAs or the ciphers of a host changed.
 	HostTLS Reason = "host-tls"
-	// LogPhase: the proxy must see the end of requests, to count them or for an upstream's balancing or health.
+	// LogPhase: nginx.conf has no Lua handler for the log phase yet, and metrics, load balancing or health tracking now need one.
 	LogPhase Reason = "log-phase"
 	// GlobalSetting: an nginx directive that applies to the whole proxy changed.
 	GlobalSetting Reason = "global-setting"
@@ -47,14 +47,15 @@ func Reasons() []Reason {
 type Applied struct {
 	// Config is the configuration that an nginx worker reported. Config.Generation is empty if the configuration is unknown.
 	Config nginxconf.Config
-	// Pointers maps each name in the dict, such as "host/shop.example", to the hash of its JSON body.
+	// The shared dict stores each configuration object as a JSON body under the hash of that body.
+	// Pointers maps the name of each object, such as "host/shop.example", to that hash.
 	Pointers map[string]string
 	// Bodies maps the hash of each body in the dict to its length in bytes, or to 0 if the length is unknown.
 	Bodies map[string]int
-	// Known is false when Pointers and Bodies may differ from what the dict holds.
+	// Known is true if Pointers and Bodies certainly match the dict.
 	Known bool
-	// State is the encoded configuration that Pointers and Bodies describe. It speeds up Diff, which then examines only the objects that
-	// differ from it. If State is the zero value, or if Known is false, Diff examines every object.
+	// State is the same content as Pointers and Bodies, in the form in which it was pushed. It is only an optimization: Diff can skip
+	// the objects that State shares with the desired state. If State is the zero value, or if Known is false, Diff examines every object.
 	State luastate.State
 	// Revision is the number of the last committed push.
 	Revision uint64
@@ -71,13 +72,14 @@ type Applied struct {
 
 // Desired is what the proxy should have.
 type Desired struct {
-	// Config was rendered for a dict of StateBytes.
+	// Config is the rendered nginx.conf. Changing it needs a reload.
 	Config nginxconf.Config
-	State  luastate.State
+	// State is the content of the shared dict, such as routes and endpoints. Changing it needs only a push.
+	State luastate.State
 	// LuaBuild is the build of the Lua files that Config loads.
 	LuaBuild string
-	// StateBytes is the size of the dict in Config: the configured one, or the applied one when that
-	// is larger (a dict never shrinks while its proxy lives).
+	// StateBytes is the size of the dict in Config. It is the configured size, or the size of the running proxy's dict if that is
+	// larger, because a dict never shrinks while its proxy runs.
 	StateBytes int64
 }
 
@@ -96,8 +98,8 @@ type Plan struct {
 // IsEmpty reports whether the proxy is already up to date.
 func (p Plan) IsEmpty() bool { return len(p.Reload) == 0 && !p.Push }
 
-// Diff plans the change from applied to desired. If Applied.Known is false, the delta is computed against whatever Applied holds,
-// and Push is set even for an empty delta, because its commit makes the state known.
+// Diff plans the change from applied to desired. If the content of the dict is uncertain, it plans a push even if it finds no
+// difference, because a committed push makes the content certain again.
 func Diff(applied Applied, desired Desired) Plan {
 	p := Plan{Delta: applied.changes(desired.State)}
 	p.StateBytes = desiredDictBytes(applied, desired, p.Delta)
@@ -109,41 +111,42 @@ func Diff(applied Applied, desired Desired) Plan {
 // reloadReasons lists the reasons for a reload, if there are any. neededBytes is the size that the shared dict should have.
 func reloadReasons(applied Applied, desired Desired, neededBytes int64) []Reason {
 	var reasons []Reason
-	add := func(r Reason, due bool) {
+	addIf := func(due bool, r Reason) {
 		if due {
 			reasons = append(reasons, r)
 		}
 	}
 	configUnknown := applied.Config.Generation == ""
-	add(FirstStart, configUnknown)
+	addIf(configUnknown, FirstStart)
 	if applied.LuaBuild != "" {
-		add(LuaVersion, applied.LuaBuild != desired.LuaBuild || applied.Schema != luastate.Schema)
+		addIf(applied.LuaBuild != desired.LuaBuild || applied.Schema != luastate.Schema, LuaVersion)
 	}
 	if !configUnknown {
 		listenersChanged := !slices.Equal(applied.Config.Listeners, desired.Config.Listeners)
 		firstPassthroughHost := desired.Config.Passthrough && !applied.Config.Passthrough
-		add(Listener, listenersChanged || firstPassthroughHost)
+		addIf(listenersChanged || firstPassthroughHost, Listener)
 		hasNewProfile, hasNewIdentity := newProfiles(applied.Config, desired.Config)
 		firstConcurrencyLimit := desired.Config.Limited && !applied.Config.Limited
-		add(NewProfile, hasNewProfile || firstConcurrencyLimit)
-		add(NewIdentity, hasNewIdentity)
-		add(HostTLS, len(ChangedHandshakes(applied.Config.HostTLS, desired.Config.HostTLS)) > 0)
+		addIf(hasNewProfile || firstConcurrencyLimit, NewProfile)
+		addIf(hasNewIdentity, NewIdentity)
+		addIf(len(ChangedHandshakes(applied.Config.HostTLS, desired.Config.HostTLS)) > 0, HostTLS)
 		// A log phase that is no longer needed stays until the next reload: it costs less than a reload.
-		add(LogPhase, desired.Config.LogPhase && !applied.Config.LogPhase)
-		add(GlobalSetting, applied.Config.Globals != desired.Config.Globals)
+		addIf(desired.Config.LogPhase && !applied.Config.LogPhase, LogPhase)
+		addIf(applied.Config.Globals != desired.Config.Globals, GlobalSetting)
 	}
 	// If a running proxy has not reported the size of its dict, assume the configured size.
 	currentBytes := applied.StateBytes
 	if currentBytes == 0 && !configUnknown {
 		currentBytes = desired.StateBytes
 	}
-	add(Resize, currentBytes > 0 && neededBytes > currentBytes)
+	hasDict := currentBytes > 0
+	addIf(hasDict && neededBytes > currentBytes, Resize)
 	return reasons
 }
 
-// newProfiles reports whether nginx.conf needs new profiles (locations with their own proxy settings). A profile with a new TLS
-// identity for backend connections sets the second result, and any other new profile sets the first. Profiles that are no longer used
-// are ignored, because they cost nothing until the next reload.
+// newProfiles looks for profiles that nginx.conf lacks, and reports why they are needed. A profile includes its identity, which is the
+// certificate, CA and name for TLS to the backend. So renewing such a certificate also creates a profile. That sets hasNewIdentity, and
+// any other new profile sets hasNewProfile. Profiles that are no longer used are no reason to reload.
 func newProfiles(applied, desired nginxconf.Config) (hasNewProfile, hasNewIdentity bool) {
 	// Profiles maps each profile's name to a hash of its text in nginx.conf, and ProfileList holds the profiles themselves.
 	if maps.Equal(applied.Profiles, desired.Profiles) {

@@ -21,9 +21,9 @@ const (
 // Each reload leaves a generation of old workers, which drains until its last connection, such as a WebSocket, has closed. The number of
 // generations is limited: each takes one slot, and if no slot is free, the oldest connections are cut.
 //
-// A namespace may reload at once as long as it has caused fewer reloads in the last hour than there are free slots. For example, with
-// 8 slots a single namespace can reload 4 times. It then occupies as many slots as are free, and has to wait.
-// Without long-lived connections, nothing waits. The zero value is ready to use.
+// A namespace may reload at once while it occupies fewer slots than are free. For example, with 8 slots a single namespace can reload
+// 4 times. It then occupies 4 slots, 4 are free, and it has to wait. Another namespace can still reload twice.
+// Without long-lived connections, the slots are freed at once, and nothing waits. The zero value is ready to use.
 type ReloadLimiter struct{ recentReloads []reloadRecord }
 
 type reloadRecord struct {
@@ -34,11 +34,12 @@ type reloadRecord struct {
 // Wait returns how long a reload for these namespaces must wait, given the number of draining generations and their limit. 0 means
 // now.
 func (l *ReloadLimiter) Wait(namespaces []string, draining, maxDraining int, now time.Time) time.Duration {
-	l.recentReloads = slices.DeleteFunc(l.recentReloads, func(c reloadRecord) bool { return now.Sub(c.at) >= reloadWindow })
+	l.recentReloads = slices.DeleteFunc(l.recentReloads, func(reload reloadRecord) bool { return now.Sub(reload.at) >= reloadWindow })
 	// Reload at once if any of the namespaces occupies fewer slots than are free. Each draining generation takes one slot.
 	freeSlots := maxDraining - draining
 	for _, namespace := range namespaces {
-		// Some of the namespace's generations may have finished, so it cannot occupy more slots than are in use.
+		// It is not known which generations are still draining. So assume that each recent reload of the namespace still occupies
+		// a slot, up to the number of slots in use.
 		occupiedSlots := min(l.countRecentReloads(namespace), draining)
 		if occupiedSlots < freeSlots {
 			return 0
@@ -54,8 +55,8 @@ func (l *ReloadLimiter) Wait(namespaces []string, draining, maxDraining int, now
 
 func (l *ReloadLimiter) countRecentReloads(namespace string) int {
 	n := 0
-	for _, c := range l.recentReloads {
-		if slices.Contains(c.namespaces, namespace) {
+	for _, reload := range l.recentReloads {
+		if slices.Contains(reload.namespaces, namespace) {
 			n++
 		}
 	}
@@ -65,7 +66,7 @@ func (l *ReloadLimiter) countRecentReloads(namespace string) int {
 // Record counts a reload against the namespaces that needed it.
 func (l *ReloadLimiter) Record(namespaces []string, now time.Time) {
 	if len(namespaces) > 0 {
-		l.recentReloads = append(l.recentReloads, reloadRecord{now, namespaces})
+		l.recentReloads = append(l.recentReloads, reloadRecord{at: now, namespaces: namespaces})
 	}
 }
 
@@ -88,51 +89,61 @@ type WaitingRoute struct {
 const waitingMessage = "its new settings wait for a reload of nginx"
 
 // Postpone returns a copy of m that can be served without a reload. A route whose profile is missing from nginx.conf keeps the profile
-// that it had in the previous model (before), and gets all its other changes. It responds with 503 if it is new, or if the old profile
-// cannot enforce its access control.
-func Postpone(m, before *model.Model, isMissing func(model.Profile) bool) (*model.Model, []WaitingRoute) {
+// that it had in previousModel, and gets all its other changes. For example, after an edit of a route's buffer size and its Service, the
+// new Service is used at once, with the old buffer size. The route responds with 503 if it is new, or if the old profile is not safe.
+func Postpone(m, previousModel *model.Model, isMissing func(model.Profile) bool) (*model.Model, []WaitingRoute) {
 	next := *m
 	next.Hosts = slices.Clone(m.Hosts)
 	next.Profiles = slices.DeleteFunc(slices.Clone(m.Profiles), isMissing)
 	var waiting []WaitingRoute
 	forEachRouteWithMissingProfile(m, isMissing, func(hostIndex, routeIndex int, r *model.Route) {
-		h := next.Hosts[hostIndex]
 		// Copy the host before its first change, because m must not be modified.
-		if h == m.Hosts[hostIndex] {
-			hostCopy := *h
-			hostCopy.Routes = slices.Clone(h.Routes)
-			h = &hostCopy
-			next.Hosts[hostIndex] = h
+		if original := m.Hosts[hostIndex]; next.Hosts[hostIndex] == original {
+			hostCopy := *original
+			hostCopy.Routes = slices.Clone(original.Routes)
+			next.Hosts[hostIndex] = &hostCopy
 		}
-		previous := previousRoute(before, h.Key(), r)
-		changed := *r
+		host := next.Hosts[hostIndex]
+		previous := previousRoute(previousModel, host.Key(), r)
+		interim := *r
 		served := previous != nil && !isMissing(previous.Profile) && canUsePreviousProfile(r, previous)
 		if served {
-			changed.Profile = previous.Profile
-			changed.PeerHost = previous.PeerHost // the Host header for the backend only works with its profile
-			if previous.Profile.Protocol != r.Profile.Protocol {
-				changed.Backends = previous.Backends // the new port may not speak the old protocol
-			}
+			usePreviousProfile(&interim, previous)
 		} else {
-			changed.Profile = m.Settings.DefaultProfile
-			changed.PeerHost = ""
-			changed.Backends = nil
-			changed.Unavailable = waitingMessage
+			makeUnavailable(&interim, m.Settings.DefaultProfile)
 		}
-		if !changed.Profile.RunsFilters { // this profile cannot run filters
-			changed.Filters = nil
+		// This drops no access control. Either all the filters are optional, or the route responds with 503 anyway.
+		if !interim.Profile.RunsFilters {
+			interim.Filters = nil
 		}
-		h.Routes[routeIndex] = &changed
-		waiting = append(waiting, WaitingRoute{Source: r.Source, Host: h.Key(), Served: served})
+		host.Routes[routeIndex] = &interim
+		waiting = append(waiting, WaitingRoute{Source: r.Source, Host: host.Key(), Served: served})
 	})
 	return &next, waiting
+}
+
+// usePreviousProfile gives a route the profile of its previous version, and the settings that depend on that profile.
+func usePreviousProfile(route, previous *model.Route) {
+	// If an edit has switched from HTTP on port 80 to HTTPS on port 443, the old protocol only works with the old port.
+	if previous.Profile.Protocol != route.Profile.Protocol {
+		route.Backends = previous.Backends
+	}
+	route.Profile = previous.Profile
+	route.PeerHost = previous.PeerHost // the Host header for the backend
+}
+
+// makeUnavailable makes a route respond with 503 until the reload.
+func makeUnavailable(route *model.Route, defaultProfile model.Profile) {
+	route.Profile = defaultProfile
+	route.PeerHost = ""
+	route.Backends = nil
+	route.Unavailable = waitingMessage
 }
 
 // canUsePreviousProfile reports whether a route can safely be served with the profile of its previous version.
 func canUsePreviousProfile(route, previous *model.Route) bool {
 	old, wanted := &previous.Profile, &route.Profile
-	runsLuaFilters := old.RunsFilters
-	if !runsLuaFilters && !model.AllOptional(route.Filters) {
+	if !old.RunsFilters && !model.AllOptional(route.Filters) { // for example, the edit has added a login
 		return false
 	}
 	_, usesModSecurity := model.FilterOf[inspection.Filter](route.Filters)
@@ -142,26 +153,27 @@ func canUsePreviousProfile(route, previous *model.Route) bool {
 	if wanted.BodyFilter && !old.BodyFilter { // the filter may remove secrets from the response body
 		return false
 	}
-	// In a supervised profile, Lua controls retries and backend TLS. That only works with a matching profile.
+	// In a supervised profile, Lua controls retries and backend TLS instead of nginx. The route's other settings are made for one way
+	// or the other, so both profiles must be supervised, and must use the same protocol.
 	protocolChanged := old.Protocol != wanted.Protocol
 	if old.Supervised || wanted.Supervised {
 		return old.Supervised == wanted.Supervised && !protocolChanged
 	}
-	// After a change of protocol, Postpone keeps the old backends. If the Service has changed too, allow that only within
-	// the route's namespace, because a backend in another namespace may have lost its ReferenceGrant.
+	// After a change of protocol, the route keeps its old backends. If it now names another Service, the old Service may be in a
+	// namespace that has since withdrawn its ReferenceGrant. So the old Service is only safe if it is in the route's own namespace.
 	if protocolChanged && previous.Source.Service != route.Source.Service {
-		namespace, _ := previous.Source.ServiceName()
-		return namespace == route.Source.Namespace
+		oldServiceNamespace, _ := previous.Source.ServiceName()
+		return oldServiceNamespace == route.Source.Namespace
 	}
 	return true
 }
 
 // previousRoute returns the route of the previous model for the same path of the same Ingress, or nil if that was not served.
-func previousRoute(before *model.Model, host model.HostKey, r *model.Route) *model.Route {
-	if before == nil {
+func previousRoute(previousModel *model.Model, host model.HostKey, r *model.Route) *model.Route {
+	if previousModel == nil {
 		return nil
 	}
-	for _, h := range before.Hosts {
+	for _, h := range previousModel.Hosts {
 		if h.Key() != host {
 			continue
 		}
@@ -170,7 +182,7 @@ func previousRoute(before *model.Model, host model.HostKey, r *model.Route) *mod
 			if !sameObject || old.Unavailable != "" {
 				continue
 			}
-			// Variant.Number is the route's position among the weighted backends of its rule.
+			// A rule with weighted backends can become several routes with the same match. Variant.Number tells them apart.
 			if old.Match.Equal(r.Match) && old.Variant.Number == r.Variant.Number {
 				return old
 			}
@@ -179,17 +191,20 @@ func previousRoute(before *model.Model, host model.HostKey, r *model.Route) *mod
 	return nil
 }
 
-func forEachRouteWithMissingProfile(m *model.Model, isMissing func(model.Profile) bool, visit func(host, route int, r *model.Route)) {
-	last := m.Settings.DefaultProfile // neighbouring routes usually share a profile, so reuse the last result
+func forEachRouteWithMissingProfile(
+	m *model.Model, isMissing func(model.Profile) bool, visit func(hostIndex, routeIndex int, r *model.Route),
+) {
+	// Neighbouring routes usually share a profile, so reuse the last result. The default profile is always in nginx.conf.
+	lastProfile := m.Settings.DefaultProfile
 	missing := false
-	for i, h := range m.Hosts {
-		for k, r := range h.Routes {
-			if r.Profile != last {
-				last = r.Profile
+	for hostIndex, h := range m.Hosts {
+		for routeIndex, r := range h.Routes {
+			if r.Profile != lastProfile {
+				lastProfile = r.Profile
 				missing = isMissing(r.Profile)
 			}
 			if missing {
-				visit(i, k, r)
+				visit(hostIndex, routeIndex, r)
 			}
 		}
 	}

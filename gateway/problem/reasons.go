@@ -1,9 +1,10 @@
 package problem
 
 // Reason is a machine-readable name for a problem in a Kubernetes object. It becomes the reason of the Event on that object.
+// A reason does not imply a severity: Problem.Warning says whether the object is still served.
 type Reason string
 
-// The values of Reason. A reason does not imply a severity: Problem.Warning says whether the object is still served.
+// Reasons that concern reading an object, its class and its annotations.
 const (
 	// UnreadableInput: an input is not an object at all, such as a broken YAML file.
 	UnreadableInput Reason = "UnreadableInput"
@@ -11,10 +12,10 @@ const (
 	DoubtfulInput Reason = "DoubtfulInput"
 	// ClassNotFound: spec.ingressClassName names headgate's class, but that IngressClass does not exist.
 	ClassNotFound Reason = "ClassNotFound"
+	// ClassMissing: an Ingress names no class, and no default IngressClass applies to it. It is served only because it was before.
+	ClassMissing Reason = "ClassMissing"
 	// NoMatchingParent: a route references no existing listener. Gateway API objects use the reason names from that specification.
 	NoMatchingParent Reason = "NoMatchingParent"
-	// ClassMissing: an Ingress has no class, and is only served because headgate was already serving it.
-	ClassMissing Reason = "ClassMissing"
 	// InvalidAnnotation: the value of an annotation cannot be read.
 	InvalidAnnotation Reason = "InvalidAnnotation"
 	// UnknownAnnotation: an annotation under headgate's prefix is unknown.
@@ -23,11 +24,49 @@ const (
 	UnusedAnnotation Reason = "UnusedAnnotation"
 	// Unsupported: an object asks for something that headgate does not serve, such as Lua in a snippet.
 	Unsupported Reason = "Unsupported"
-	// ForeignAccessControl: requests are rejected, because headgate cannot enforce some access control, such as another product's policy.
+	// PackageMissing: an object asks for a feature whose package is not installed on this edge host.
+	PackageMissing Reason = "PackageMissing"
+	// InvalidConfigMap: a ConfigMap that an object names is missing, cannot be read, or has a wrong entry.
+	InvalidConfigMap Reason = "InvalidConfigMap"
+)
+
+// Reasons that concern hosts and paths.
+const (
+	// NoRules: an Ingress has neither rules nor a default backend.
+	NoRules Reason = "NoRules"
+	// InvalidHost: a host is not a DNS name or a one-label wildcard.
+	InvalidHost Reason = "InvalidHost"
+	// InvalidPath: a path does not begin with "/", is too long or holds control bytes.
+	InvalidPath Reason = "InvalidPath"
+	// InvalidRegex: the proxy's PCRE does not accept the path as a regular expression.
+	InvalidRegex Reason = "InvalidRegex"
+	// HostConflict: an older object has already configured this setting for the same hostname.
+	HostConflict Reason = "HostConflict"
+	// PathConflict: an older object holds the same path of a host.
+	PathConflict Reason = "PathConflict"
+	// CanaryUnmatched: a canary Ingress has no main Ingress for its path in the same namespace.
+	CanaryUnmatched Reason = "CanaryUnmatched"
+)
+
+// Reasons that concern access control.
+const (
+	// ForeignAccessControl: requests are rejected, because they need access control that headgate does not implement,
+	// such as another product's policy.
 	ForeignAccessControl Reason = "ForeignAccessControl"
 	// MappingNotConfirmed: after a migration, access rules of the old gateway were changed or added, or can no longer be read.
 	// So the EdgePolicy or the converted route that replaces them may be out of date.
 	MappingNotConfirmed Reason = "MappingNotConfirmed"
+	// ClosedForProtection: requests fail closed, because headgate cannot apply their access control safely.
+	// For example, an Ingress has an IP allow-list, but the client IP is unknown.
+	ClosedForProtection Reason = "ClosedForProtection"
+	// ProtectionNotInForce: requests that one object is meant to protect are served by another object, without that protection.
+	ProtectionNotInForce Reason = "ProtectionNotInForce"
+	// InvalidUsers: a Secret for basic or digest authentication has invalid entries.
+	InvalidUsers Reason = "InvalidUsers"
+)
+
+// Reasons that concern an EdgePolicy, which is headgate's resource for features such as logins and rate limits.
+const (
 	// InvalidPolicy: a field of an EdgePolicy is unknown or has a wrong value.
 	InvalidPolicy Reason = "InvalidPolicy"
 	// PolicyNotFound: an object names an EdgePolicy that does not exist, or cannot be read.
@@ -42,44 +81,30 @@ const (
 	InvalidSecret Reason = "InvalidSecret"
 	// ProviderUnavailable: the identity provider of an EdgePolicy does not respond, or its response is unusable.
 	ProviderUnavailable Reason = "ProviderUnavailable"
-	// PluginNotFound: an EdgePolicy names a plugin that is not installed on this host.
+	// PluginNotFound: an EdgePolicy names a plugin that is not installed on this edge host.
 	PluginNotFound Reason = "PluginNotFound"
 	// InvalidPlugin: the file of a plugin cannot be used.
 	InvalidPlugin Reason = "InvalidPlugin"
-	// InvalidHost: a host is not a DNS name or a one-label wildcard.
-	InvalidHost Reason = "InvalidHost"
-	// InvalidPath: a path does not begin with "/", is too long or holds control bytes.
-	InvalidPath Reason = "InvalidPath"
-	// InvalidRegex: the proxy's PCRE does not accept the path as a regular expression.
-	InvalidRegex Reason = "InvalidRegex"
-	// InvalidBackend: a backend does not specify a valid Service and port.
-	InvalidBackend Reason = "InvalidBackend"
-	// InvalidConfigMap: a ConfigMap that an object names is missing, cannot be read, or has a wrong entry.
-	InvalidConfigMap Reason = "InvalidConfigMap"
+	// GeoIPUnavailable: an EdgePolicy names countries, and this edge host has no GeoIP database.
+	GeoIPUnavailable Reason = "GeoIPUnavailable"
+)
+
+// Reasons that concern the configuration of nginx.
+const (
 	// UnusedSetting: a key of the ConfigMap of ingress-nginx has no effect.
 	UnusedSetting Reason = "UnusedSetting"
 	// OverriddenSetting: headgate.yaml overrides a key of the ingress-nginx ConfigMap with a different value.
 	OverriddenSetting Reason = "OverriddenSetting"
 	// SharedSetting: the ConfigMap of one Ingress class asks for its own value of a setting that all classes share.
 	SharedSetting Reason = "SharedSetting"
-	// NoRules: an Ingress has neither rules nor a default backend.
-	NoRules Reason = "NoRules"
-	// HostConflict: an older object has already configured this setting for the same hostname.
-	HostConflict Reason = "HostConflict"
-	// PathConflict: an older object holds the same path of a host.
-	PathConflict Reason = "PathConflict"
-	// ClosedForProtection: requests are rejected, because their access control cannot be enforced.
-	ClosedForProtection Reason = "ClosedForProtection"
-	// ProtectionNotInForce: requests that one object is meant to protect are served by another object, without that protection.
-	ProtectionNotInForce Reason = "ProtectionNotInForce"
-	// StreamNotServed: this host's TCP proxy (headgate-stream) is not running, or cannot listen on the port.
-	StreamNotServed Reason = "StreamNotServed"
-	// CanaryUnmatched: a canary Ingress has no main Ingress for its path in the same namespace.
-	CanaryUnmatched Reason = "CanaryUnmatched"
-	// PackageMissing: an object asks for a feature whose package is not installed on this host.
-	PackageMissing Reason = "PackageMissing"
-	// GeoIPUnavailable: an EdgePolicy names countries, and this host has no GeoIP database.
-	GeoIPUnavailable Reason = "GeoIPUnavailable"
+	// ConfigRejected: nginx refuses the configuration that the routes need.
+	ConfigRejected Reason = "ConfigRejected"
+)
+
+// Reasons that concern backends.
+const (
+	// InvalidBackend: a backend does not specify a valid Service and port.
+	InvalidBackend Reason = "InvalidBackend"
 	// BackendNotFound: a backend's service does not exist.
 	BackendNotFound Reason = "BackendNotFound"
 	// PortNotFound: a backend's service has no such TCP port.
@@ -92,8 +117,14 @@ const (
 	UnresolvedExternalName Reason = "UnresolvedExternalName"
 	// AllPeersDown: the health check of an upstream fails for all of its endpoints; they are used anyway.
 	AllPeersDown Reason = "AllPeersDown"
-	// AddressRefused: an upstream address is on the deny-list.
+	// AddressRefused: an upstream address is one that the edge host's configuration forbids.
 	AddressRefused Reason = "AddressRefused"
+	// UnusedAddress: an endpoint lists more than one address; the first is used.
+	UnusedAddress Reason = "UnusedAddress"
+)
+
+// Reasons that concern the network between the edge host and the pods.
+const (
 	// PodsUnreachable: the pods of a Service can be reached neither directly nor through a NodePort.
 	PodsUnreachable Reason = "PodsUnreachable"
 	// PodsBlocked: a NetworkPolicy or a firewall blocks connections from the gateway to the pods of a Service.
@@ -104,14 +135,14 @@ const (
 	NoNodePort Reason = "NoNodePort"
 	// NodeUnreachable: a node is Ready, but does not respond on the local network.
 	NodeUnreachable Reason = "NodeUnreachable"
-	// RouteRefused: a node's address or pod CIDR is on the deny-list.
+	// RouteRefused: a node's address or pod CIDR is one that the edge host's configuration forbids.
 	RouteRefused Reason = "RouteRefused"
-	// UnusedAddress: an endpoint lists more than one address; the first is used.
-	UnusedAddress Reason = "UnusedAddress"
+)
+
+// Reasons that concern TLS certificates.
+const (
 	// SecretNotFound: a TLS Secret does not exist; the default certificate is served.
 	SecretNotFound Reason = "SecretNotFound"
-	// InvalidUsers: a Secret for basic or digest authentication has invalid entries.
-	InvalidUsers Reason = "InvalidUsers"
 	// InvalidCertificate: a TLS Secret holds no usable certificate and key.
 	InvalidCertificate Reason = "InvalidCertificate"
 	// CertificateMismatch: a certificate is not valid for the host; the default certificate is served.
@@ -126,6 +157,10 @@ const (
 	CertificateNotYetValid Reason = "CertificateNotYetValid"
 	// TLSHostUnused: spec.tls lists a host that no rule of the Ingress uses, or lists no hosts for a rule that matches every host.
 	TLSHostUnused Reason = "TLSHostUnused"
+)
+
+// Reasons that concern the limits that keep one namespace from exhausting the gateway.
+const (
 	// TooManySettings: the annotations of a namespace ask nginx for too many different combinations of settings.
 	TooManySettings Reason = "TooManySettings"
 	// SettingsWait: a namespace has caused many nginx reloads, so its new settings are delayed until the next reload.
@@ -136,6 +171,12 @@ const (
 	HealthChecksLate Reason = "HealthChecksLate"
 	// TooManyEndpoints: a Service exceeds its limit of endpoints; only those within the limit get requests.
 	TooManyEndpoints Reason = "TooManyEndpoints"
+	// TooManyPorts: a namespace exceeds its limit of TCP and UDP ports.
+	TooManyPorts Reason = "TooManyPorts"
+)
+
+// Reasons that concern load balancers (Services of type LoadBalancer), and TCP and UDP ports.
+const (
 	// AllocationFailed: a load balancer cannot get the addresses that it asks for.
 	AllocationFailed Reason = "AllocationFailed"
 	// AddressConflict: an older object has the same address, and the two do not agree to share it.
@@ -152,14 +193,13 @@ const (
 	InvalidBGP Reason = "InvalidBGP"
 	// InvalidSourceRange: a source range of a load balancer is not a CIDR.
 	InvalidSourceRange Reason = "InvalidSourceRange"
-	// NoDirectReturn: the pods of a load balancer with externalTrafficPolicy: Local do not see the addresses of clients.
+	// NoDirectReturn: a load balancer has externalTrafficPolicy: Local, but cannot use direct server return.
+	// Its pods therefore do not see the client IP.
 	NoDirectReturn Reason = "NoDirectReturn"
 	// NodeLeftOut: a node fails the probes for direct server return, so the load balancer sends it no new connections.
 	NodeLeftOut Reason = "NodeLeftOut"
-	// PortConflict: the port is already used by an older object, by the proxy, or by the host.
+	// PortConflict: the port is already used by an older object, by the proxy, or by the edge host.
 	PortConflict Reason = "PortConflict"
-	// TooManyPorts: a namespace exceeds its limit of TCP and UDP ports.
-	TooManyPorts Reason = "TooManyPorts"
-	// ConfigRejected: nginx refuses the configuration that the routes need.
-	ConfigRejected Reason = "ConfigRejected"
+	// StreamNotServed: this edge host's TCP proxy (headgate-stream) is not running, or cannot listen on the port.
+	StreamNotServed Reason = "StreamNotServed"
 )

@@ -20,8 +20,8 @@ type Backend struct {
 	// NeedsCompanion is set if this port can only be reached through a NodePort, but has none. A companion is an additional NodePort
 	// Service that headgate creates for the same pods.
 	NeedsCompanion bool
-	// HomeOnlyReason explains why only the home cluster (the cluster that defines the routes) serves the upstream, although other clusters are
-	// configured for its namespace.
+	// HomeOnlyReason is set if the namespace's traffic should be spread over several clusters, but this Service is served only by the
+	// home cluster, which is the cluster that defines the routes. It tells the user why.
 	HomeOnlyReason string
 }
 
@@ -33,7 +33,7 @@ type BackendSettings struct {
 	NodePort   uint16           // 0 if the port has no NodePort
 	Local      bool             // externalTrafficPolicy: Local
 	PreferIPv6 bool             // IPv6 is the Service's primary IP family
-	UDP        bool             // a UDP port; reachability probes use TCP, so the best response that they can get is a reset
+	UDP        bool             // false for a TCP port
 	// Companion is set if NodePort and Local come from the companion Service.
 	Companion bool
 	Port      uint16 // the Service's port number
@@ -109,41 +109,50 @@ type nodeEndpoint struct {
 	draining, manuallyWritten bool
 }
 
+func newNodeEndpoint(e Endpoint, settings *BackendSettings) nodeEndpoint {
+	return nodeEndpoint{address: e.Address, settings: settings, draining: e.Draining, manuallyWritten: e.ByHand}
+}
+
 // updateBackends updates the endpoint lists of the nodes whose endpoints have changed. The Planner decides for each Kubernetes node how
 // this host reaches its pods, so it needs the endpoints grouped by node instead of by backend.
-// p.backends is the argument of the previous call, and p.settings holds the settings of each backend by its ID.
 func (p *Planner) updateBackends(next sorted.List[*Backend]) {
-	// old is nil for an added backend, and current is nil for a removed backend.
 	for old, current := range p.backends.Changes(next) {
-		id := cmp.Or(current, old).ID()
-		var gone, added []Endpoint
-		if old != nil {
-			gone = old.Endpoints
-		}
-		if current != nil {
-			added = current.Endpoints
-		}
-		// Nodes reference a backend's settings by pointer. So if the settings have changed, replace all endpoints, and otherwise only those
-		// that differ.
-		oldSettings := p.settings[id]
 		switch {
+		case old == nil:
+			p.addBackend(current)
 		case current == nil:
-			delete(p.settings, id)
-		case old != nil && old.BackendSettings == current.BackendSettings:
-			gone, added = diffEndpoints(gone, added)
-		default:
-			p.settings[id] = new(current.BackendSettings) // copy, so that the old Backend's endpoints can be garbage collected
+			p.removeBackend(old)
+		case old.BackendSettings != current.BackendSettings: // Each nodeEndpoint points to the settings, so all must be replaced.
+			p.removeBackend(old)
+			p.addBackend(current)
+		default: // Only the endpoints may differ.
+			settings := p.settings[current.ID()]
+			removed, added := diffEndpoints(old.Endpoints, current.Endpoints)
+			p.removeEndpoints(settings, removed)
+			p.addEndpoints(settings, added)
 		}
-		p.removeEndpoints(oldSettings, gone)
-		p.addEndpoints(p.settings[id], added)
 	}
 	p.backends = next
+}
+
+func (p *Planner) addBackend(b *Backend) {
+	// Copy the settings. They outlive this version of the Backend, and a pointer into b would keep its list of endpoints in memory.
+	settings := new(b.BackendSettings)
+	p.settings[b.ID()] = settings
+	p.addEndpoints(settings, b.Endpoints)
+}
+
+func (p *Planner) removeBackend(b *Backend) {
+	id := b.ID()
+	settings := p.settings[id]
+	delete(p.settings, id)
+	p.removeEndpoints(settings, b.Endpoints)
 }
 
 func (p *Planner) addEndpoints(settings *BackendSettings, endpoints []Endpoint) {
 	for _, e := range endpoints {
 		if n := p.nodes[e.Node]; n != nil {
-			n.endpoints = append(n.endpoints, nodeEndpoint{e.Address, settings, e.Draining, e.ByHand})
+			n.endpoints = append(n.endpoints, newNodeEndpoint(e, settings))
 			n.destinationsStale = true // the node's routes and probes must be recomputed
 		}
 	}
@@ -151,17 +160,17 @@ func (p *Planner) addEndpoints(settings *BackendSettings, endpoints []Endpoint) 
 
 func (p *Planner) removeEndpoints(settings *BackendSettings, endpoints []Endpoint) {
 	// Count the removals per node, so that each node's list is filtered only once. A list may contain equal entries.
-	gone := map[*node]map[nodeEndpoint]int{}
+	removalsByNode := map[*node]map[nodeEndpoint]int{}
 	for _, e := range endpoints {
 		if n := p.nodes[e.Node]; n != nil {
-			if gone[n] == nil {
-				gone[n] = map[nodeEndpoint]int{}
+			if removalsByNode[n] == nil {
+				removalsByNode[n] = map[nodeEndpoint]int{}
 			}
-			gone[n][nodeEndpoint{e.Address, settings, e.Draining, e.ByHand}]++
+			removalsByNode[n][newNodeEndpoint(e, settings)]++
 			p.recordRemoval(n, settings, e) // so that its connections can be reset if the node is dead
 		}
 	}
-	for n, counts := range gone {
+	for n, counts := range removalsByNode {
 		n.destinationsStale = true
 		n.endpoints = slices.DeleteFunc(n.endpoints, func(endpoint nodeEndpoint) bool {
 			if counts[endpoint] == 0 {
@@ -174,19 +183,19 @@ func (p *Planner) removeEndpoints(settings *BackendSettings, endpoints []Endpoin
 }
 
 // diffEndpoints returns the endpoints that are only in old, and the endpoints that are only in next. Both lists must be sorted.
-func diffEndpoints(old, next []Endpoint) (gone, added []Endpoint) {
+func diffEndpoints(old, next []Endpoint) (removed, added []Endpoint) {
 	for len(old) > 0 && len(next) > 0 {
 		switch {
 		case old[0] == next[0]:
 			old = old[1:]
 			next = next[1:]
 		case old[0].Compare(next[0]) <= 0:
-			gone = append(gone, old[0])
+			removed = append(removed, old[0])
 			old = old[1:]
 		default:
 			added = append(added, next[0])
 			next = next[1:]
 		}
 	}
-	return append(gone, old...), append(added, next...)
+	return append(removed, old...), append(added, next...)
 }

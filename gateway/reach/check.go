@@ -14,31 +14,34 @@ import (
 //   - The targets are the (at most 3) candidates to which the prober opens TCP connections in the current round.
 //
 // This file opens no connections. The Planner chooses the targets, a separate prober tries them, and the results come back in
-// p.in.Probes. A key that is added to p.recheck asks the prober to repeat that probe at once.
+// p.input.Probes. A key that is added to p.recheck asks the prober to repeat that probe at once.
+//
+// There are two levels of success. The prober reports a probe as up if the targets respond at all, even with a TCP reset. But a firewall
+// on the way can send a reset too. Only an accepted connection proves that a pod was reached, so the search goes on until there is one.
 type probeCheck struct {
 	key        ProbeKey
-	candidates []netip.AddrPort // input the order in which they are tried
+	candidates []netip.AddrPort // in the order in which they are tried
 	targets    []netip.AddrPort // shared with the prober, so never modified in place
 	stale      bool             // the candidates may have changed
 	sampleSize int              // the sample is candidates[:sampleSize]
-	failed     []netip.AddrPort // the part of the sample that has failed since the last accepted connection
-	// everAccepted is set once a target has accepted a connection. A reset proves less, because a firewall on the way may send it.
+	failed     []netip.AddrPort // the part of the sample that has been tried since the last accepted connection
+	// everAccepted is set once a target has accepted a connection.
 	everAccepted bool
-	// rejected is set by an ICMP rejection, and stays set until the probe succeeds. A node sends only one ICMP error per second, so most
-	// rounds in between simply time out.
+	// rejected is set by an ICMP rejection, and stays set until the probe is up. The last round alone would not tell, because a node
+	// sends only one ICMP error per second, and the rounds in between time out.
 	rejected bool
 	// udpOnly is set if no target listens for TCP, so that a reset is the best possible result.
 	udpOnly      bool
-	nextRotation time.Time // the earliest time to rotate to other candidates; the prober tries new targets at once
+	nextRotation time.Time // limits how often the targets change after the whole sample has failed
 	result       Probe     // the prober's last result; it has no attempts before the first round
 }
 
-func (c *probeCheck) active() bool { return len(c.targets) > 0 }
+func (probe *probeCheck) active() bool { return len(probe.targets) > 0 }
 
 // acceptingTargets lists the targets that accepted a connection in the last round.
-func (c *probeCheck) acceptingTargets() []netip.AddrPort {
+func (probe *probeCheck) acceptingTargets() []netip.AddrPort {
 	var list []netip.AddrPort
-	for _, a := range c.result.Attempts {
+	for _, a := range probe.result.Attempts {
 		if a.Outcome == ProbeConnected {
 			list = append(list, a.Target)
 		}
@@ -46,19 +49,19 @@ func (c *probeCheck) acceptingTargets() []netip.AddrPort {
 	return list
 }
 
-func (c *probeCheck) acceptedInLastRound() bool { return c.hadOutcome(ProbeConnected) }
+func (probe *probeCheck) acceptedInLastRound() bool { return probe.hadOutcome(ProbeConnected) }
 
 // hadOutcome reports whether an attempt of the last round had the outcome.
-func (c *probeCheck) hadOutcome(outcome Outcome) bool {
-	return slices.ContainsFunc(c.result.Attempts, func(a Attempt) bool { return a.Outcome == outcome })
+func (probe *probeCheck) hadOutcome(outcome Outcome) bool {
+	return slices.ContainsFunc(probe.result.Attempts, func(a Attempt) bool { return a.Outcome == outcome })
 }
 
-// searching reports whether a failing probe may still succeed: a target has just accepted, or part of the sample is untried.
-func (c *probeCheck) searching() bool {
-	if c.acceptedInLastRound() {
-		return !c.result.Up // the prober has not marked the probe as up yet
+// searching reports whether it is too early to give up on a probe: a target has just accepted, or part of the sample is untried.
+func (probe *probeCheck) searching() bool {
+	if probe.acceptedInLastRound() {
+		return !probe.result.Up // The prober changes its verdict only after several rounds.
 	}
-	return len(c.failed) < c.sampleSize
+	return len(probe.failed) < probe.sampleSize
 }
 
 func without(list, others []netip.AddrPort) []netip.AddrPort {
@@ -69,45 +72,46 @@ func intersect(list, others []netip.AddrPort) []netip.AddrPort {
 	return slices.DeleteFunc(slices.Clone(list), func(a netip.AddrPort) bool { return !slices.Contains(others, a) })
 }
 
-// stopCheck discards the targets and results of a check.
-func (p *Planner) stopCheck(c *probeCheck) {
-	if c.active() {
+// stopCheck discards the targets and results of a probe.
+func (p *Planner) stopCheck(probe *probeCheck) {
+	if probe.active() {
 		p.targetsChanged = true
 	}
-	*c = probeCheck{stale: true}
+	*probe = probeCheck{stale: true}
 }
 
-// setCandidates sets the endpoints that a check may connect to. While the probe succeeds, it keeps the targets that are still candidates.
-func (p *Planner) setCandidates(c *probeCheck, key ProbeKey, endpoints []nodeEndpoint) {
-	if c.key != key || len(endpoints) == 0 {
-		p.stopCheck(c)
+// setCandidates sets the endpoints that a probe may connect to, and chooses its targets among them.
+func (p *Planner) setCandidates(probe *probeCheck, key ProbeKey, endpoints []nodeEndpoint) {
+	if probe.key != key || len(endpoints) == 0 {
+		p.stopCheck(probe)
 	}
 	// Probes use TCP, so use UDP endpoints only if there is no ready TCP endpoint.
 	isUDP := func(endpoint nodeEndpoint) bool { return endpoint.settings.UDP }
 	isReadyTCP := func(endpoint nodeEndpoint) bool { return !endpoint.settings.UDP && !endpoint.draining }
-	c.udpOnly = !slices.ContainsFunc(endpoints, isReadyTCP)
-	if !c.udpOnly && slices.ContainsFunc(endpoints, isUDP) {
+	probe.udpOnly = !slices.ContainsFunc(endpoints, isReadyTCP)
+	if !probe.udpOnly && slices.ContainsFunc(endpoints, isUDP) {
 		endpoints = slices.DeleteFunc(slices.Clone(endpoints), isUDP)
 	}
-	old := c.candidates
-	c.key = key
-	c.stale = false
-	c.candidates, c.sampleSize = candidatesOf(endpoints)
-	c.failed = intersect(c.failed, c.candidates[:c.sampleSize])
-	if slices.Equal(old, c.candidates) {
+	oldCandidates := probe.candidates
+	probe.key = key
+	probe.stale = false
+	probe.candidates, probe.sampleSize = candidatesOf(endpoints)
+	probe.failed = intersect(probe.failed, probe.candidates[:probe.sampleSize])
+	if slices.Equal(oldCandidates, probe.candidates) {
 		return
 	}
-	// Normally, keep the current targets. If they have been tried without a real success, prefer the new candidates, which may answer
-	// where the old ones did not, and have the prober run again at once.
-	preferred := intersect(c.targets, c.candidates)
-	succeeded := c.result.Up && c.everAccepted
-	if len(c.result.Attempts) > 0 && !succeeded {
-		newCandidates := without(c.candidates, old)
-		preferred = intersect(c.acceptingTargets(), c.candidates)
-		preferred = append(preferred, newCandidates...)
-		p.recheck = append(p.recheck, key)
+	wasTried := len(probe.result.Attempts) > 0
+	reachesPods := probe.result.Up && probe.everAccepted
+	if !wasTried || reachesPods {
+		remainingTargets := intersect(probe.targets, probe.candidates)
+		p.setTargets(probe, append(remainingTargets, probe.candidates...))
+		return
 	}
-	p.setTargets(c, append(preferred, c.candidates...))
+	// A new pod may accept connections where the old ones did not, so try the new candidates at once.
+	accepting := intersect(probe.acceptingTargets(), probe.candidates)
+	newCandidates := without(probe.candidates, oldCandidates)
+	p.recheck = append(p.recheck, key)
+	p.setTargets(probe, slices.Concat(accepting, newCandidates, probe.candidates))
 }
 
 // sampledBackends is the size of a sample, unless more namespaces than this have pods on the node. Trying it takes four rounds.
@@ -118,25 +122,27 @@ const sampledBackends = 4 * MaxProbeTargets
 // respond says nothing about the network.
 func candidatesOf(endpoints []nodeEndpoint) (candidates []netip.AddrPort, sampleSize int) {
 	var onePerNamespace, onePerBackend, rest []netip.AddrPort
-	listed := make(map[netip.AddrPort]bool, len(endpoints))
-	namespaces := map[string]bool{}
-	backends := make(map[*BackendSettings]bool, len(endpoints)) // the pointer endpoint.settings identifies a backend
+	seenAddresses := make(map[netip.AddrPort]bool, len(endpoints))
+	seenNamespaces := map[string]bool{}
+	seenBackends := make(map[*BackendSettings]bool, len(endpoints)) // the pointer endpoint.settings identifies a backend
 	for _, endpoint := range endpoints {
-		list := &rest
-		namespace := endpoint.settings.namespace()
-		switch {
-		case endpoint.draining || listed[endpoint.address]:
+		if endpoint.draining || seenAddresses[endpoint.address] {
 			continue
-		case !namespaces[namespace]:
+		}
+		var list *[]netip.AddrPort // the list to which the endpoint belongs
+		switch namespace := endpoint.settings.namespace(); {
+		case !seenNamespaces[namespace]:
 			list = &onePerNamespace
-			namespaces[namespace] = true
-		case !backends[endpoint.settings]:
+			seenNamespaces[namespace] = true
+		case !seenBackends[endpoint.settings]:
 			list = &onePerBackend
+		default:
+			list = &rest
 		}
 		if len(*list) < maxPerNode {
 			*list = append(*list, endpoint.address)
-			listed[endpoint.address] = true
-			backends[endpoint.settings] = true
+			seenAddresses[endpoint.address] = true
+			seenBackends[endpoint.settings] = true
 		}
 	}
 	// The sample covers all namespaces, and is filled with further backends up to sampledBackends.
@@ -145,8 +151,8 @@ func candidatesOf(endpoints []nodeEndpoint) (candidates []netip.AddrPort, sample
 	return slices.Concat(onePerNamespace, onePerBackend, rest), sampleSize
 }
 
-// setTargets makes the first MaxProbeTargets distinct addresses of a list the check's targets.
-func (p *Planner) setTargets(c *probeCheck, list []netip.AddrPort) {
+// setTargets makes the first MaxProbeTargets distinct addresses of a list the probe's targets.
+func (p *Planner) setTargets(probe *probeCheck, list []netip.AddrPort) {
 	var targets []netip.AddrPort
 	for _, a := range list {
 		if len(targets) < MaxProbeTargets && !slices.Contains(targets, a) {
@@ -154,37 +160,37 @@ func (p *Planner) setTargets(c *probeCheck, list []netip.AddrPort) {
 		}
 	}
 	// Probe a NodePort several times per round. A single failure means little, because kube-proxy may have chosen a pod on a dead node.
-	probesNodePort := strings.HasPrefix(c.key.Path, string(WayNodePort)) // Path begins with the name of the method
+	probesNodePort := strings.HasPrefix(probe.key.Path, string(WayNodePort)) // Path begins with the name of the method
 	for probesNodePort && len(targets) > 0 && len(targets) < MaxProbeTargets {
 		targets = append(targets, targets[0])
 	}
-	if !slices.Equal(targets, c.targets) {
-		c.targets = targets
+	if !slices.Equal(targets, probe.targets) {
+		probe.targets = targets
 		p.targetsChanged = true
 	}
 }
 
-// evaluateCheck reads the result of a check. If no target accepted a connection, the next round gets the next candidates.
-func (p *Planner) evaluateCheck(c *probeCheck) State {
-	if !c.active() {
-		c.result = Probe{}
+// evaluateCheck reads the result of a probe. If no target accepted a connection, the next round gets the next candidates.
+func (p *Planner) evaluateCheck(probe *probeCheck) State {
+	if !probe.active() {
+		probe.result = Probe{}
 		return Pending
 	}
-	result, known := p.input.Probes[c.key]
-	c.result = result
+	result, known := p.input.Probes[probe.key]
+	probe.result = result
 	if !known {
 		return Pending
 	}
 	if result.Up {
-		c.rejected = false
-	} else if c.hadOutcome(ProbeRejected) {
-		c.rejected = true
+		probe.rejected = false
+	} else if probe.hadOutcome(ProbeRejected) {
+		probe.rejected = true
 	}
-	if c.acceptedInLastRound() {
-		c.everAccepted = true
-		c.failed = nil
+	if probe.acceptedInLastRound() {
+		probe.everAccepted = true
+		probe.failed = nil
 	} else {
-		p.rotateTargets(c)
+		p.rotateTargets(probe)
 	}
 	if result.Up {
 		return Up
@@ -194,29 +200,37 @@ func (p *Planner) evaluateCheck(c *probeCheck) State {
 
 // rotateTargets chooses new targets after a failed round. It tries the rest of the sample at once, and then other candidates once per probe
 // interval.
-func (p *Planner) rotateTargets(c *probeCheck) {
-	sample := c.candidates[:c.sampleSize]
-	for _, a := range c.result.Attempts {
-		if slices.Contains(sample, a.Target) && !slices.Contains(c.failed, a.Target) {
-			c.failed = append(c.failed, a.Target)
+func (p *Planner) rotateTargets(probe *probeCheck) {
+	sample := probe.candidates[:probe.sampleSize]
+	for _, a := range probe.result.Attempts {
+		if slices.Contains(sample, a.Target) && !slices.Contains(probe.failed, a.Target) {
+			probe.failed = append(probe.failed, a.Target)
 		}
 	}
 	isAttemptOn := func(a Attempt, target netip.AddrPort) bool { return a.Target == target }
-	if !slices.EqualFunc(c.result.Attempts, c.targets, isAttemptOn) {
+	if !slices.EqualFunc(probe.result.Attempts, probe.targets, isAttemptOn) {
 		return // the result is for earlier targets, so wait for the next round
 	}
-	switch {
-	case c.searching():
-		untried := without(sample, c.failed)
-		p.setTargets(c, append(untried, c.candidates...))
-		// So far there were only TCP resets. The prober counts them as success, and would wait a whole interval before the next round.
-		if c.result.Up && !c.everAccepted {
-			p.recheck = append(p.recheck, c.key)
+	if probe.searching() {
+		untried := without(sample, probe.failed)
+		p.setTargets(probe, append(untried, probe.candidates...))
+		// While a probe is up, the prober waits a whole interval between rounds. That would slow down the search.
+		isUpOnlyByResets := probe.result.Up && !probe.everAccepted
+		if isUpOnlyByResets {
+			p.recheck = append(p.recheck, probe.key)
 		}
-	case len(c.candidates) > MaxProbeTargets && !p.waitingUntil(c.nextRotation): // waitingUntil also schedules a new plan for that time
-		// The whole sample has failed. Continue after the last target, and wrap around at the end of the candidates.
-		c.nextRotation = p.input.Now.Add(p.input.Options.ProbeInterval)
-		next := slices.Index(c.candidates, c.targets[len(c.targets)-1]) + 1
-		p.setTargets(c, slices.Concat(c.candidates[next:], c.candidates[:next]))
+		return
 	}
+	// The whole sample has failed.
+	if len(probe.candidates) <= MaxProbeTargets {
+		return // All candidates are targets already.
+	}
+	if p.waitingUntil(probe.nextRotation) { // also schedules a new plan for that time
+		return
+	}
+	// Continue after the last target, and wrap around at the end of the candidates.
+	probe.nextRotation = p.input.Now.Add(p.input.Options.ProbeInterval)
+	lastTarget := probe.targets[len(probe.targets)-1]
+	next := slices.Index(probe.candidates, lastTarget) + 1
+	p.setTargets(probe, slices.Concat(probe.candidates[next:], probe.candidates[:next]))
 }

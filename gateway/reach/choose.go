@@ -31,9 +31,9 @@ type Peer struct {
 	// Weight of a NodePort is the number of ready pods that it stands for.
 	Weight   uint16 `json:"weight"`
 	Draining bool   `json:"draining,omitempty"`
-	// OnlyPod is the address of the only pod to which kube-proxy can forward this NodePort, for session affinity. It is set only for
-	// NodePorts that headgate created (companions) and for clusters with overlapping pod networks. For all other NodePorts, sessions stay
-	// bound to the node's address, as in release 0.3.
+	// OnlyPod is the pod's address if this NodePort forwards to exactly one pod. Session affinity then binds sessions to the pod instead
+	// of the node. Release 0.3 bound them to the node, so OnlyPod is set only in two cases: for a NodePort that headgate has created
+	// itself, and in clusters with overlapping pod networks.
 	OnlyPod netip.AddrPort `json:"-"`
 
 	ambiguous bool // another cluster may have a pod at this address, so it must never be used
@@ -53,7 +53,7 @@ func (t *Table) Choose(b *Backend) Choice {
 	if len(choice.Unreached) > 0 && b.allowsNodePort() && !b.Local {
 		noReadyPeerWorks := t.bestReadyRank(peers) == Down.rank()
 		if noReadyPeerWorks {
-			peers = append(peers, t.sparePeers(b)...)
+			peers = append(peers, t.sparePeers(b)...) // the NodePorts of a few other nodes
 		}
 		isUsableNodePort := func(p Peer) bool { return p.Way == WayNodePort && p.State != Down && !p.Draining }
 		if slices.ContainsFunc(peers, isUsableNodePort) {
@@ -62,19 +62,23 @@ func (t *Table) Choose(b *Backend) Choice {
 	}
 	choice.Rejected = slices.ContainsFunc(choice.Unreached, func(name string) bool { return t.Nodes[name] != nil && t.Nodes[name].Rejects })
 
-	// Unless all peers are down, drop the peers that are down, and keep only the best-ranked ready peers.
 	anyUsable := slices.ContainsFunc(peers, func(p Peer) bool { return p.State != Down })
 	choice.AllDown = len(peers) > 0 && !anyUsable
 	if anyUsable {
-		best := t.bestReadyRank(peers)
-		peers = slices.DeleteFunc(peers, func(p Peer) bool {
-			outranked := !p.Draining && t.rank(p) < best
-			return p.State == Down || outranked
-		})
+		peers = t.keepBestPeers(peers)
 	}
 	peers = slices.DeleteFunc(peers, func(p Peer) bool { return p.ambiguous })
 	choice.Peers = mergeNodePorts(peers)
 	return choice
+}
+
+// keepBestPeers drops the peers that are down, and the ready peers that rank below another ready peer.
+func (t *Table) keepBestPeers(peers []Peer) []Peer {
+	best := t.bestReadyRank(peers)
+	return slices.DeleteFunc(peers, func(p Peer) bool {
+		outranked := !p.Draining && t.rank(p) < best
+		return p.State == Down || outranked
+	})
 }
 
 // liveNodesWithUnreachablePods returns the sorted names of the nodes that are not known to be dead, but have a ready peer that is down.
@@ -97,7 +101,7 @@ func (t *Table) liveNodesWithUnreachablePods(peers []Peer) []string {
 func (t *Table) podPeer(b *Backend, e Endpoint) Peer {
 	pod := Peer{Address: e.Address, Node: e.Node, Pod: e.Pod, Way: WayDirect, State: Up, Weight: 1, Draining: e.Draining}
 	if n := t.Nodes[e.Node]; n != nil {
-		pod.Way, pod.State = n.find(e.Address.Addr())
+		pod.Way, pod.State = n.find(e.Address.Addr()) // the probe result for the pod CIDR that contains the address
 	}
 	if t.isAmbiguous(b, pod) {
 		pod.State = Down
@@ -110,7 +114,8 @@ func (t *Table) podPeer(b *Backend, e Endpoint) Peer {
 func (t *Table) isPodUnlikelyToRespond(pod Peer, podNode *NodeState) bool {
 	// AllProbesFail means that no pod on any node has responded so far.
 	if podNode == nil {
-		return pod.Node != "" && t.AllProbesFail
+		isSurelyPod := pod.Node != "" // An endpoint without a node name may be any server.
+		return isSurelyPod && t.AllProbesFail
 	}
 	if pod.State != Pending {
 		return false
@@ -126,13 +131,12 @@ func (t *Table) peerFor(b *Backend, e Endpoint) Peer {
 		return pod
 	}
 	n := t.Nodes[e.Node]
-	// wantsPods is true unless the user has asked for NodePorts. n.NodePorts below has the probe result of the node for each IP family.
 	if b.wantsPods() && pod.State != Down && !t.isPodUnlikelyToRespond(pod, n) {
 		return pod
 	}
 	ipFamily := familyOf(e.Address.Addr())
-	// Without the node's address there is no NodePort. If spare nodes can forward instead, mark the pod as down, so that Choose uses them.
-	// Spare nodes are other nodes whose NodePorts stand in when a pod's own node is unreachable.
+	// Without the node's address, its NodePort cannot be used. If the NodePorts of other ("spare") nodes can forward to the pod,
+	// mark the pod as down, so that Choose adds them.
 	if n == nil || !n.Addresses[ipFamily].IsValid() {
 		if len(t.Spares) > 0 && !b.Local {
 			pod.State = Down
@@ -143,17 +147,23 @@ func (t *Table) peerFor(b *Backend, e Endpoint) Peer {
 	if b.wantsPods() && n.NodePorts[ipFamily] == Down && !pod.ambiguous {
 		return pod
 	}
-	nodePort := pod
-	nodePort.ambiguous = false
-	// With externalTrafficPolicy Local, the NodePort leads to this very pod.
-	bindsSessionsToPod := b.Companion || n.Unproven // see Peer.OnlyPod; Unproven marks overlapping pod networks
-	if b.Local && bindsSessionsToPod {
-		nodePort.OnlyPod = e.Address
+	return nodePortPeer(b, pod, n)
+}
+
+// nodePortPeer returns the peer that reaches a pod through the NodePort of its node n.
+func nodePortPeer(b *Backend, pod Peer, n *NodeState) Peer {
+	ipFamily := familyOf(pod.Address.Addr())
+	peer := Peer{
+		Address: netip.AddrPortFrom(n.Addresses[ipFamily], b.NodePort), Way: WayNodePort, State: n.NodePorts[ipFamily],
+		Node: pod.Node, Pod: pod.Pod, Weight: pod.Weight, Draining: pod.Draining,
 	}
-	nodePort.Address = netip.AddrPortFrom(n.Addresses[ipFamily], b.NodePort)
-	nodePort.Way = WayNodePort
-	nodePort.State = n.NodePorts[ipFamily]
-	return nodePort
+	// With externalTrafficPolicy Local, the NodePort leads to this very pod. mergeNodePorts clears OnlyPod if the node has more pods.
+	createdByHeadgate := b.Companion
+	podNetworksOverlap := n.Unproven
+	if b.Local && (createdByHeadgate || podNetworksOverlap) {
+		peer.OnlyPod = pod.Address
+	}
+	return peer
 }
 
 // BypassedNodePort returns the backend's NodePort on the node of a pod that is reached directly, if there is one.
@@ -207,8 +217,9 @@ func (t *Table) dedupeDualStack(b *Backend, peers []Peer) []Peer {
 		preference4 := t.preference(out[i])
 		preference6 := t.preference(v6)
 		tied := preference4 == preference6
+		familyIsGuesswork := tied && preference4 <= preferenceDefaultRoute && v6.Way == WayDirect // no probe or specific route decides
 		switch {
-		case tied && preference4 <= preferenceDefaultRoute && v6.Way == WayDirect:
+		case familyIsGuesswork:
 			out = append(out, v6) // it is unknown which family works, so keep both and rely on retries
 		case preference6 > preference4, tied && b.PreferIPv6:
 			out[i] = v6
@@ -230,8 +241,6 @@ const (
 
 // preference scores one address of a dual-stack pod. Unlike rank, it also considers how the address is reached.
 func (t *Table) preference(p Peer) int {
-	a := p.Address.Addr()
-	isSpecificRoute := func(destination netip.Prefix) bool { return destination.Bits() > 0 && destination.Contains(a) }
 	switch {
 	case p.State == Down:
 		return preferenceDown
@@ -243,16 +252,24 @@ func (t *Table) preference(p Peer) int {
 		return preferencePendingPod
 	case p.Way != WayDirect: // the pod's probe has succeeded
 		return preferencePod
-	case a.IsLoopback(), slices.ContainsFunc(t.Routed, isSpecificRoute): // t.Routed lists the destinations of the host's routes
+	}
+	return t.unprobedPreference(p.Address.Addr())
+}
+
+// unprobedPreference scores an address that is never probed, by the routes of this host. t.Routed lists their destinations.
+func (t *Table) unprobedPreference(address netip.Addr) int {
+	isSpecificRoute := func(destination netip.Prefix) bool { return destination.Bits() > 0 && destination.Contains(address) }
+	if address.IsLoopback() || slices.ContainsFunc(t.Routed, isSpecificRoute) {
 		return preferencePod
-	case contains(t.Routed, a): // only a default route leads there
+	}
+	if contains(t.Routed, address) {
 		return preferenceDefaultRoute
 	}
 	return preferenceNoRoute
 }
 
-// sparePeers returns the NodePorts of the spare nodes, which are used if a pod's own node is unreachable. The endpoints are sorted, so the
-// first and the last endpoint cover both IP families, and the better family is chosen.
+// sparePeers returns the NodePorts of the spare nodes, which are used if a pod's own node is unreachable. For each node, it chooses the
+// IP family of the backend that has the better probe result.
 func (t *Table) sparePeers(b *Backend) []Peer {
 	var peers []Peer
 	for _, name := range t.Spares {
@@ -261,9 +278,13 @@ func (t *Table) sparePeers(b *Backend) []Peer {
 		}
 		n := t.Nodes[name]
 		best := Peer{State: Down}
+		// IPv4 addresses sort before IPv6 addresses, so the first and the last endpoint cover all IP families of the backend.
 		for _, e := range []Endpoint{b.Endpoints[0], b.Endpoints[len(b.Endpoints)-1]} {
-			if f := familyOf(e.Address.Addr()); n.NodePorts[f].rank() > best.State.rank() {
-				best = Peer{Address: netip.AddrPortFrom(n.Addresses[f], b.NodePort), Node: name, Way: WayNodePort, State: n.NodePorts[f], Weight: 1}
+			ipFamily := familyOf(e.Address.Addr())
+			state := n.NodePorts[ipFamily]
+			if state.rank() > best.State.rank() {
+				address := netip.AddrPortFrom(n.Addresses[ipFamily], b.NodePort)
+				best = Peer{Address: address, Node: name, Way: WayNodePort, State: state, Weight: 1}
 			}
 		}
 		if best.State != Down {

@@ -10,14 +10,15 @@ import (
 // This file keeps the pod networks of several clusters apart. Two default installations have the same pod addresses, but a host has one
 // routing table. So the cluster that joined first keeps its addresses, and a later one that overlaps it is reached only through NodePorts.
 //
-// The Planner finds the overlaps when it plans the kernel routes to the pods. The Table holds the outcome, with the results of probing
-// those routes, and decides whether a pod's address is safe to use. The "home" cluster is the source of the Ingresses and HTTPRoutes. It
-// need not be the cluster that joined first.
+// For example, the clusters blue and green both use 10.244.0.0/16, and blue joined first. The routes for that network lead to blue's
+// nodes. A request for green's pod 10.244.1.7 would reach an unrelated pod of blue, so it must go to a NodePort of green instead.
+//
+// One of the clusters is the home cluster, which is the source of the Ingresses and HTTPRoutes. It need not have joined first.
 
-// cluster is the planner's state for one Kubernetes cluster. A "block" is a pod CIDR of a node.
+// cluster is the planner's state for one Kubernetes cluster.
 type cluster struct {
 	name      string // "" if only one cluster is configured
-	qualifier string // the prefix of its node names, and its key in podNetworks; "" for the home cluster
+	qualifier string // the name, except that it is "" for the home cluster; it prefixes node names, and is the key in podNetworks
 	objects   *snapshot.Snapshot
 	// joinedLater is set for every cluster but the one that joined first.
 	joinedLater bool
@@ -42,7 +43,7 @@ func clustersOf(s *snapshot.Snapshot) []*cluster {
 	return all
 }
 
-// sameNodes reports whether two snapshots have the same clusters, nodes and pod blocks.
+// sameNodes reports whether two snapshots have the same clusters, nodes and pod CIDRs.
 func sameNodes(a, b *snapshot.Snapshot) bool {
 	sameCluster := func(x, y *snapshot.Cluster) bool {
 		if x.Name != y.Name || x.Home != y.Home {
@@ -61,35 +62,37 @@ func HasNodes(s *snapshot.Snapshot) bool {
 	return len(s.Nodes) > 0 || slices.ContainsFunc(s.Clusters, func(c *snapshot.Cluster) bool { return !c.Home && HasNodes(c.Objects) })
 }
 
-// mayOverlap reports whether two clusters may share pod addresses. It assumes that they do if the earlier cluster's blocks are unknown.
+// mayOverlap reports whether two clusters may share pod addresses.
+// It assumes that they do if the earlier cluster's pod CIDRs are unknown.
 func (c *cluster) mayOverlap(earlier *cluster) bool {
 	if len(earlier.blocks.values) == 0 {
-		// Without known blocks, only a cluster that certainly has no nodes is safe. Unread lists the kinds of objects that could not be read.
+		// Without known pod CIDRs, only a cluster that certainly has no nodes is safe.
+		// Unread lists the kinds of objects that could not be read.
 		nodesUnread := slices.ContainsFunc(earlier.objects.Unread, func(u snapshot.Unread) bool { return u.Kind == "Node" })
 		return len(earlier.objects.Nodes) > 0 || nodesUnread
 	}
 	return c.hasBlockIn(earlier) || earlier.hasBlockIn(c)
 }
 
-// hasBlockIn reports whether a block of c equals a block of other, or lies within it.
+// hasBlockIn reports whether a pod CIDR of c equals a pod CIDR of other, or lies within it.
 func (c *cluster) hasBlockIn(other *cluster) bool {
-	for block := range c.blocks.values {
-		if _, covered := other.blocks.find(block); covered {
+	for cidr := range c.blocks.values {
+		if _, covered := other.blocks.find(cidr); covered {
 			return true
 		}
 	}
 	return false
 }
 
-// separateClusters clears the blocks of each cluster that overlaps an earlier cluster, so that no routes to them are added.
+// separateClusters clears the pod CIDRs of each cluster that overlaps an earlier cluster, so that no routes to them are added.
 func (p *Planner) separateClusters(clusters []*cluster) {
 	p.podNetworks = nil
 	if len(clusters) == 1 {
 		return
 	}
 	for _, n := range p.nodeList {
-		for _, block := range n.blocks {
-			n.cluster.blocks.add(block, true)
+		for _, cidr := range n.blocks {
+			n.cluster.blocks.add(cidr, true)
 		}
 	}
 	p.podNetworks = map[string]PodNetwork{}
@@ -108,7 +111,7 @@ func (p *Planner) separateClusters(clusters []*cluster) {
 	}
 }
 
-// recordPodNetworks collects the final blocks of all nodes by cluster, after assignBlocks has validated them.
+// recordPodNetworks collects the final pod CIDRs of all nodes by cluster, after they have been validated.
 func (p *Planner) recordPodNetworks() {
 	if p.podNetworks == nil { // there is only one cluster
 		return
@@ -123,7 +126,7 @@ func (p *Planner) recordPodNetworks() {
 // PodNetwork says which pod addresses belong to one of several clusters.
 type PodNetwork struct {
 	Blocks []netip.Prefix `json:"blocks,omitempty"`
-	// Overlaps names the cluster that has the same addresses and keeps them. Blocks is empty then.
+	// Overlaps names the cluster that has the same addresses and keeps them. This cluster then has no pod CIDRs.
 	Overlaps string `json:"overlaps,omitempty"`
 }
 
@@ -135,34 +138,48 @@ func (n PodNetwork) equal(o PodNetwork) bool {
 // Such an address is never used, not even as a last resort. b is the backend to which the pod belongs.
 func (t *Table) isAmbiguous(b *Backend, pod Peer) bool {
 	podIP := pod.Address.Addr()
-	n := t.Nodes[pod.Node]
-	switch {
-	case !podIP.IsGlobalUnicast(): // for example a loopback address, which belongs to no cluster
-		return false
-	case n == nil: // the pod's node is unknown
-		// Only the home cluster can be assumed to own its pod IPs, and only if it overlaps no earlier cluster.
-		const homeCluster = ""
-		ownsPodIPs := b.Cluster == homeCluster && t.PodNetworks[homeCluster].Overlaps == ""
-		isSurelyPod := pod.Node != "" // an endpoint without a node name may be any server
-		if isSurelyPod && !ownsPodIPs {
-			return true
-		}
-		return t.inOtherCluster(b.Cluster, podIP)
-	case slices.Contains(n.Addresses[:], podIP): // a pod in the host network
-		return false
-	case n.Unproven: // the pod networks overlap or did so earlier, so require a successful probe
-		probeSucceeded := pod.Way != WayDirect && pod.State == Up // WayDirect (plain kernel routing) counts as up without a probe
-		return !probeSucceeded
-	case len(t.PodNetworks) == 0: // there is only one cluster
-		return false
-	case slices.ContainsFunc(n.Pods, func(s PrefixState) bool { return s.To.Contains(podIP) }): // the address belongs to this node
+	if !podIP.IsGlobalUnicast() { // for example a loopback address, which belongs to no cluster
 		return false
 	}
-	// The address is outside its node's prefixes. Trust it only in the cluster that joined first, and only outside other clusters' blocks.
+	n := t.Nodes[pod.Node]
+	if n == nil {
+		return t.isAmbiguousOnUnknownNode(b, pod)
+	}
+	usesHostNetwork := slices.Contains(n.Addresses[:], podIP)
+	if usesHostNetwork {
+		return false
+	}
+	// If the pod networks overlap, or did so earlier, require a successful probe. With WayDirect (plain kernel routing), the pod
+	// is only assumed to be up.
+	if n.Unproven {
+		probeSucceeded := pod.Way != WayDirect && pod.State == Up
+		return !probeSucceeded
+	}
+	if len(t.PodNetworks) == 0 { // there is only one cluster
+		return false
+	}
+	belongsToNode := slices.ContainsFunc(n.Pods, func(s PrefixState) bool { return s.To.Contains(podIP) })
+	if belongsToNode {
+		return false
+	}
+	// The address is outside its node's prefixes.
+	// Trust it only in the cluster that joined first, and only outside other clusters' pod CIDRs.
 	return n.JoinedLater || t.inOtherCluster(b.Cluster, podIP)
 }
 
-// inOtherCluster reports whether the address lies in a block of any cluster except the one with the given qualifier.
+// isAmbiguousOnUnknownNode decides for an endpoint that names no node, or a node that is not in the table.
+func (t *Table) isAmbiguousOnUnknownNode(b *Backend, pod Peer) bool {
+	// Only the home cluster can be assumed to own its pod IPs, and only if it overlaps no earlier cluster.
+	const homeCluster = ""
+	ownsPodIPs := b.Cluster == homeCluster && t.PodNetworks[homeCluster].Overlaps == ""
+	isSurelyPod := pod.Node != "" // an endpoint without a node name may be any server
+	if isSurelyPod && !ownsPodIPs {
+		return true
+	}
+	return t.inOtherCluster(b.Cluster, pod.Address.Addr())
+}
+
+// inOtherCluster reports whether the address lies in a pod CIDR of any cluster except the one with the given qualifier.
 func (t *Table) inOtherCluster(qualifier string, a netip.Addr) bool {
 	for other, network := range t.PodNetworks {
 		if other != qualifier && contains(network.Blocks, a) {
