@@ -16,7 +16,7 @@ type level uint8
 const (
 	inHTTP level = 1 << iota
 	inServer
-	inPaths // the top level of a configuration-snippet, which applies to the Ingress's own paths
+	inPaths // the top level of the annotation configuration-snippet, which applies to the Ingress's own paths
 	inLocation
 	inIf
 	inLimitExcept
@@ -29,10 +29,10 @@ const (
 // block translates the directives of one block of an nginx snippet, such as a location or an if, into a model.Scope: the rules that
 // the proxy's Lua code interprets. For example, "location /admin { deny all; }" adds a Location whose Scope has one access rule.
 //
-// Some headgate.io annotations are converted into directives and translated here too. For those, src.typed is set, and errors mention
-// no line or directive, because the user has written neither.
+// Some headgate.io annotations are converted into directives and translated here too. Their errors mention no line or directive,
+// because the user has written neither.
 type block struct {
-	// the state of the whole translation: the Ingress (in), the current snippet (src), the supported directives (kinds) and the results
+	// the state of the whole translation: the Ingress, the current snippet (src), the supported directives (kinds) and the results
 	*translation
 	level level
 	scope *model.Scope
@@ -53,8 +53,8 @@ func (b block) translateAll(list []directive) {
 	}
 }
 
-// describeDirective names a directive in an error message. A single unknown word is not quoted, because it may be the rest of a secret that
-// contains ";".
+// describeDirective names a directive in an error message. A single unknown word is not quoted, because it may be part of a secret:
+// in `proxy_set_header X-Key abc;def;`, the parser takes "def" for a directive.
 func describeDirective(d directive, known bool) string { //nolint:revive // flag-parameter: a property of the directive
 	isSingleWord := len(d.Args) == 0 && !d.HasBlock && d.Lua == ""
 	if !known && isSingleWord {
@@ -82,7 +82,7 @@ func (b block) canDropDirective(d directive, err error) bool {
 	if !errors.As(err, new(harmlessError)) {
 		return false
 	}
-	if b.src.global { // in the administrator's snippet, a harmless error is enough
+	if b.src.global { // The administrator's snippet is spared the further checks.
 		return true
 	}
 	return b.containsNoOtherDirective(d) && !mayRejectClients(d)
@@ -141,8 +141,10 @@ func (b block) summaryLine(text string) string {
 	}, line)
 }
 
-// translateLocation translates a location block, and decides whether its requests go to the backend (Location.Proxies).
-// An error of type remark is only a warning.
+// translateLocation translates a location block, and decides whether its requests go to the backend.
+//
+// In ingress-nginx, a location without proxy_pass responds with 404. But the author of "location /admin { allow 10.0.0.0/8; deny all; }"
+// clearly wants the allowed clients to reach the backend. So such a location is proxied, with a warning.
 func (b block) translateLocation(d directive) error {
 	loc, err := b.parseLocationMatch(d.Args)
 	if err != nil {
@@ -155,24 +157,14 @@ func (b block) translateLocation(d directive) error {
 		inner.summaryPrefix = b.summaryPrefix
 	}
 	inner.translateAll(d.Block)
-	b.Rules.Routes = true // the snippet affects routing
+	b.Rules.Routes = true
 	// If part of a location cannot be translated, its requests go to the backend, as if the location did not exist.
-	incomplete := slices.ContainsFunc(b.failures[failuresBefore:], func(f failure) bool { return !errors.As(f.err, new(remark)) })
+	isError := func(f failure) bool { return !errors.As(f.err, new(remark)) }
+	incomplete := slices.ContainsFunc(b.failures[failuresBefore:], isError)
 	wantsBackend := incomplete || slices.ContainsFunc(d.Block, expectsBackend)
 	isNamed := loc.Match == "@" // as in "location @fallback"
 	loc.Proxies = wantsBackend && !isNamed && !respondsToAll(d.Block)
-	// The gateway has no files, so "try_files ... =403" always responds with its final status.
-	for _, child := range d.Block {
-		status := statusWithoutFiles(child)
-		if status == 0 { // any other directive
-			continue
-		}
-		loc.Proxies = false
-		// 404 needs no action: an ordinary location without a backend responds with 404 anyway, after its allow and deny rules.
-		if status != statusNotFound || isNamed {
-			inner.addAction(model.Action{Verb: model.DoAnswer, Status: status})
-		}
-	}
+	inner.respondForTryFiles(&loc, d.Block)
 	b.scope.Locations = append(b.scope.Locations, loc)
 	switch {
 	case b.isOutsideIngress(loc):
@@ -183,6 +175,23 @@ func (b block) translateLocation(d directive) error {
 			`add "proxy_pass http://upstream_balancer;" or "return 404;" to say which is meant`)
 	}
 	return nil
+}
+
+// respondForTryFiles handles a try_files among the directives of a location. The gateway has no files, so "try_files $uri =403" always
+// responds with its final status, and the backend gets no request.
+func (b block) respondForTryFiles(loc *model.Location, directives []directive) {
+	for _, d := range directives {
+		status := statusWithoutFiles(d)
+		if status == 0 { // d is not such a try_files.
+			continue
+		}
+		loc.Proxies = false
+		// An ordinary location without a backend responds with 404 anyway, after it has applied its allow and deny rules.
+		isNamed := loc.Match == "@"
+		if status != statusNotFound || isNamed {
+			b.addAction(model.Action{Verb: model.DoAnswer, Status: status})
+		}
+	}
 }
 
 func named(name string) func(directive) bool { return func(d directive) bool { return d.Name == name } }
@@ -196,7 +205,8 @@ func respondsToAll(list []directive) bool {
 	return slices.ContainsFunc(list, deniesAll) && !slices.ContainsFunc(list, named("allow"))
 }
 
-// expectsBackend reports whether a directive would be pointless in a location that answers 404.
+// expectsBackend reports whether a directive shows that its location is meant to reach the backend. For example, proxy_set_header or
+// allow would be pointless in a location that always responds with 404.
 func expectsBackend(d directive) bool {
 	usefulWithoutBackend := []string{
 		"location", "access_log", "log_not_found", "internal", "rewrite", "set", "break", "default_type", "error_page",

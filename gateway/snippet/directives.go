@@ -33,8 +33,10 @@ func skipDirective(block, directive) error { return nil }
 
 // requestKinds lists the directives that act on requests.
 //
-// Among the contexts, inPaths is the top level of configuration-snippet. inBlocks is http, server, inPaths and location.
-// inScript is server, inPaths, location and if.
+// The sets of contexts are:
+//   - inConfigSnippet: the top level of the annotation configuration-snippet
+//   - inBlocks: http, server, inConfigSnippet and location
+//   - inScript: server, inConfigSnippet, location and if, where nginx allows set, return and rewrite
 func requestKinds() []directiveKind {
 	const inLocations = inPaths | inLocation
 	return []directiveKind{
@@ -101,7 +103,7 @@ func requestKinds() []directiveKind {
 			names: "limit_req_status limit_conn_status", usage: "STATUS", minArgs: 1, maxArgs: 1,
 			levels: inBlocks, translate: block.limitStatus,
 		},
-		// The following definitions are translated when a limit or a variable refers to them.
+		// The following directives only define something. They are skipped here, and translated when a limit or a variable refers to them.
 		{
 			names: "limit_req_zone limit_conn_zone", usage: "KEY zone=NAME:SIZE [rate=RATE]", minArgs: 2, maxArgs: 3,
 			levels: inBlocks, translate: skipDirective,
@@ -117,7 +119,7 @@ func requestKinds() []directiveKind {
 // responseKinds lists the directives that act on responses. routeWide marks a directive that applies to a whole route, and is
 // therefore rejected inside a location or an if.
 func responseKinds() []directiveKind {
-	// flag describes an on/off directive. title names it in the summary that `headgate explain` shows.
+	// flag describes an on/off directive. title names it in the summary that `headgate explain` shows, and set stores its value.
 	flag := func(name, title string, set func(block, model.Toggle)) directiveKind {
 		return directiveKind{names: name, usage: "on|off", minArgs: 1, maxArgs: 1, levels: anywhere, translate: routeWide(toggle(title, set))}
 	}
@@ -324,7 +326,7 @@ type Support struct {
 	Name       string
 	Support    string // "translated", "no effect" or "reported"
 	Difference string // how it differs from ingress-nginx, or why it is unsupported
-	Test       string // the test that covers it
+	Test       string // the name of the Go test that covers it
 }
 
 // Directives lists all known directives, sorted by name. The names of unsupported ("reported") directives may have wildcards.
@@ -332,7 +334,7 @@ func Directives() []Support {
 	var all []Support
 	add := func(names, support, difference, test string) {
 		for name := range strings.FieldsSeq(names) {
-			all = append(all, Support{name, support, difference, test})
+			all = append(all, Support{Name: name, Support: support, Difference: difference, Test: test})
 		}
 	}
 	for _, k := range translatedKinds() {

@@ -10,7 +10,6 @@ import (
 // This file decides what happens if part of an nginx snippet cannot be translated. If the snippet may restrict access, its paths fail
 // closed with 503. Otherwise they are served without that part. Both cases are reported as a Finding.
 // For example, an invalid "deny" makes the paths fail closed, but an invalid "add_header" on its own is only left out.
-// The translation x holds the state for one Ingress. x.Rules.Restricts is set if any of its snippets may restrict access.
 
 // harmlessError is the error of a directive that cannot affect access control, so the paths do not fail closed.
 type harmlessError string
@@ -41,28 +40,36 @@ const (
 func (x *translation) reportFailures() {
 	reportedFailClosed := false
 	for _, failed := range x.failures {
-		src := failed.src
-		f := Finding{Source: src.name, Global: src.global, Message: failed.err.Error(), Cause: failed.err.Error()}
-		affectsOtherRestriction := failed.affectsOtherSnippets && x.Rules.Restricts
-		mayAffectAccess := src.restricts || affectsOtherRestriction
-		switch {
-		case errors.As(failed.err, new(remark)):
-			f.IsWarning = true
-		case src.typed: // a headgate.io annotation, not a snippet
-			f.Invalid = true // the last good version of the Ingress is served instead
-			f.FailsClosed = src.restricts
-		case mayAffectAccess && !failed.dispensable:
-			f.FailsClosed = true
-			f.Message += failClosedSuffix
-		default:
-			f.Message += servedWithoutSuffix
-		}
+		f := x.findingFor(failed)
 		firstToFailClosed := f.FailsClosed && !reportedFailClosed
 		if len(x.Findings) < maxFindings || f.Invalid || firstToFailClosed {
 			x.Findings = append(x.Findings, f)
 			reportedFailClosed = reportedFailClosed || f.FailsClosed
 		}
 	}
+}
+
+// findingFor decides what a failure means for the paths of the Ingress.
+func (x *translation) findingFor(failed failure) Finding {
+	src := failed.src
+	f := Finding{Source: src.name, Global: src.global, Message: failed.err.Error(), Cause: failed.err.Error()}
+	// A failure can also weaken another snippet of the Ingress. For example, server-snippet sets $blocked, and configuration-snippet
+	// returns 403 if $blocked is set.
+	anySnippetRestrictsAccess := x.Rules.Restricts
+	mayAffectAccess := src.restricts || (failed.affectsOtherSnippets && anySnippetRestrictsAccess)
+	switch {
+	case errors.As(failed.err, new(remark)):
+		f.IsWarning = true
+	case src.typed: // a headgate.io annotation, not a snippet
+		f.Invalid = true // the last good version of the Ingress is served instead
+		f.FailsClosed = src.restricts
+	case mayAffectAccess && !failed.dispensable:
+		f.FailsClosed = true
+		f.Message += failClosedSuffix
+	default:
+		f.Message += servedWithoutSuffix
+	}
+	return f
 }
 
 // ignoreSnippet is called for each source while snippets are turned off. For a snippet, it adds a Finding and returns true.
@@ -102,13 +109,15 @@ var (
 // mayRejectClients reports whether a directive may reject some clients. It must also work for invalid directives.
 func mayRejectClients(d directive) bool {
 	switch {
-	case d.Name == "server", d.Name == "map", d.Name == "geo", passesSplitCookie(d):
+	case d.Name == "server", d.Name == "map", d.Name == "geo":
 		return false // Whatever these blocks contain, it is not an access rule for the Ingress's paths.
+	case passesSplitCookie(d):
+		return false
 	case strings.EqualFold(d.Name, "return"):
 		// A return restricts access unless it is clearly a success or a redirect.
 		return len(d.Args) == 0 || !harmlessReturn.MatchString(d.Args[0]) || swallowedDirective(d) != ""
-	case d.Name == "if" && !routingCondition.MatchString(strings.Join(d.Args, " ")) && slices.ContainsFunc(d.Block, diverts):
-		return true // It diverts only certain clients, for example to a login page.
+	case divertsSomeClients(d):
+		return true
 	case swallowedDirective(d) != "": // a missing semicolon hides an access rule
 		return true
 	case strings.Contains(d.Lua, "ngx.exit"): // Lua code can end the request
@@ -120,6 +129,15 @@ func mayRejectClients(d directive) bool {
 		return true
 	}
 	return slices.ContainsFunc(d.Block, mayRejectClients)
+}
+
+// divertsSomeClients reports whether d is an "if" that keeps only certain clients from the backend, such as
+// `if ($cookie_session = "") { return 302 /login; }`. A condition on the kind of request, such as its host, is just routing.
+func divertsSomeClients(d directive) bool {
+	if d.Name != "if" || routingCondition.MatchString(strings.Join(d.Args, " ")) {
+		return false
+	}
+	return slices.ContainsFunc(d.Block, diverts)
 }
 
 // notASCII finds invisible or typographic characters that were pasted in around a name.
@@ -144,11 +162,13 @@ func swallowedDirective(d directive) string {
 		return ""
 	}
 	for i, arg := range d.Args {
-		// "internal" has no arguments, so it counts if it comes after a header's name and value.
+		// "internal" has no arguments. It may be an ordinary value, as in "add_header X-Zone internal", so it counts only from the third
+		// argument on.
 		if arg == "internal" && i >= 2 {
 			return arg
 		}
-		// Another word counts as a directive if a block or an argument follows it, except for the "always" of add_header.
+		// The other directives need a block or an argument. So "deny" is just a value in "add_header X-Frame-Options deny", and also if
+		// the "always" of add_header follows.
 		argumentFollows := i+1 < len(d.Args) && d.Args[i+1] != "always"
 		looksLikeDirective := d.HasBlock || argumentFollows
 		if looksLikeDirective && swallowedName.MatchString(arg) {

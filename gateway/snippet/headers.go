@@ -15,11 +15,8 @@ import (
 // This file translates the directives of nginx snippets that change headers, cookies and response bodies. Each method adds a rule to
 // b.scope, and a line to the summary that `headgate explain` shows. b is the nginx block that is being translated.
 //
-// Request headers have two lists of rules. scope.Input edits the client's headers before authentication, as more_set_input_headers
-// does. scope.Send edits the headers that go to the backend, as proxy_set_header does.
-//
-// b.template validates the variables in a value. A harmlessError is a mistake that cannot affect access control, so it does not make the
-// paths fail closed.
+// b.parseTemplate validates the variables in a value. A harmlessError is a mistake that cannot affect access control, so it does not
+// make the paths fail closed.
 
 var (
 	lineBreak = regexp.MustCompile(`\s*[\r\n]\s*`)
@@ -39,8 +36,10 @@ var (
 		`)$`)
 )
 
-// headerRule validates a header's name and value. If only the variables in the value are invalid, it returns both an error
-// and a rule that has the name.
+// headerRule validates a header's name and value. A rule with an empty value removes the header.
+//
+// If only the variables in the value are invalid, it returns the error together with a rule that has the name. Callers still add such
+// a rule for a request header. For example, if "X-User $unknown" were simply dropped, the backend would get the X-User of the client.
 func (b block) headerRule(name, value string) (model.HeaderRule, error) {
 	b.headerCount++
 	if b.headerCount > maxHeaders {
@@ -57,17 +56,31 @@ func (b block) headerRule(name, value string) (model.HeaderRule, error) {
 	return model.HeaderRule{Name: name, Value: text}, err
 }
 
-// addRequestRule appends a rule for a request header to list. If nginx.conf sets that header from a variable, as for Host, the rule goes to
-// scope.Send instead. The summary omits the value, which may be a token.
-func (b block) addRequestRule(list *[]model.HeaderRule, rule model.HeaderRule) {
+// addBackendHeaderRule adds a rule that edits a header on its way to the backend, after authentication, as proxy_set_header does.
+func (b block) addBackendHeaderRule(rule model.HeaderRule) {
+	// nginx.conf itself sets some headers, such as Host. A rule can change such a header only through an nginx variable.
 	rule.Variable = model.HeaderVariable(rule.Name)
-	// A removal stays in scope.Input, because it must happen before authentication.
-	removesInputHeader := rule.Value == "" && list != &b.scope.Send
-	if rule.Variable != "" && !removesInputHeader {
-		list = &b.scope.Send
+	if rule.Variable != "" {
 		b.Tuning.Headers = true // makes nginx.conf read these headers from the variables
 	}
-	*list = append(*list, rule)
+	b.scope.Send = append(b.scope.Send, rule)
+	b.summarizeRequestRule(rule)
+}
+
+// addClientHeaderRule adds a rule that edits a header of the client before authentication, as more_set_input_headers does.
+func (b block) addClientHeaderRule(rule model.HeaderRule) {
+	rule.Variable = model.HeaderVariable(rule.Name)
+	isSetByNginxConf := rule.Variable != ""
+	if isSetByNginxConf && rule.Value != "" {
+		b.addBackendHeaderRule(rule) // nginx.conf would overwrite a value that is set this early.
+		return
+	}
+	b.scope.Input = append(b.scope.Input, rule)
+	b.summarizeRequestRule(rule)
+}
+
+// summarizeRequestRule omits the header's value, which may be a token.
+func (b block) summarizeRequestRule(rule model.HeaderRule) {
 	if rule.Value == "" {
 		b.summarize("remove request header %s", rule.Name)
 	} else {
@@ -77,7 +90,7 @@ func (b block) addRequestRule(list *[]model.HeaderRule, rule model.HeaderRule) {
 
 // proxySetHeader translates `proxy_set_header NAME VALUE` and grpc_set_header.
 func (b block) proxySetHeader(d directive) error {
-	// In a snippet (unlike in a typed headgate.io annotation), skip a header that the gateway sends anyway. Also skip the
+	// In a snippet (unlike in a headgate.io annotation), skip a header that the gateway sends anyway. Also skip the
 	// directive for the other protocol, such as proxy_set_header for a gRPC backend.
 	if !b.src.typed {
 		forGRPC := d.Name == "grpc_set_header"
@@ -87,19 +100,18 @@ func (b block) proxySetHeader(d directive) error {
 		}
 	}
 	atHTTPOrServerLevel := b.level < inPaths
-	if atHTTPOrServerLevel { // a remark is only a warning
+	if atHTTPOrServerLevel {
 		return remark("as in ingress-nginx it has no effect here; move it to configuration-snippet")
 	}
 	rule, err := b.headerRule(d.Args[0], d.Args[1])
 	if err == nil {
-		b.addRequestRule(&b.scope.Send, rule)
+		b.addBackendHeaderRule(rule)
 		return nil
 	}
-	// If only the value is invalid, add the rule anyway. It then removes the header, so the backend cannot get the client's value instead.
-	// That is unnecessary for a header that nginx.conf sets from a variable.
+	// Remove the client's header, as headerRule explains. That is unnecessary for a header that nginx.conf overwrites anyway.
 	onlyValueInvalid := rule.Name != ""
 	if onlyValueInvalid && model.HeaderVariable(rule.Name) == "" {
-		b.addRequestRule(&b.scope.Send, rule)
+		b.addBackendHeaderRule(rule)
 	}
 	return err
 }
@@ -180,37 +192,48 @@ func (b block) moreHeaders(d directive) error {
 	if err != nil {
 		return err
 	}
+	// An invalid line does not stop the others from being translated.
+	var firstErr error
 	for _, line := range lines {
-		parts := headerLine.FindStringSubmatch(strings.TrimSpace(line))
-		name := parts[1]
-		value := parts[2]
-		if strings.EqualFold(name, "Content-Length") && value == "0" {
-			continue // unnecessary, as in addHeader
-		}
-		// A removal may end in a wildcard, as in "X-Debug-*". Validate the name without the "*", but keep it in the rule.
-		if strings.HasPrefix(d.Name, "more_clear") || value == "" {
-			name = strings.TrimSuffix(name, "*")
-			value = ""
-		}
-		parsed, parseErr := b.headerRule(name, value)
-		rule := options
-		rule.Name = parts[1]
-		rule.Value = parsed.Value
-		err = cmp.Or(err, parseErr)
-		switch {
-		case strings.Contains(d.Name, "input") && parsed.Name != "":
-			// Even with an invalid value, add the rule. It then removes the header, so the backend cannot get the client's value.
-			b.addRequestRule(&b.scope.Input, rule)
-		case parseErr != nil: // Skip this line. The error is returned at the end.
-		case value == "":
-			b.scope.Set = append(b.scope.Set, rule)
-			b.summarize("remove response header %s", rule.Name)
-		default:
-			b.scope.Set = append(b.scope.Set, rule)
-			b.summarize("set response header %s", displayHeader(rule))
-		}
+		lineErr := b.translateHeadersMoreLine(d.Name, line, options)
+		firstErr = cmp.Or(firstErr, lineErr)
 	}
-	return err
+	return firstErr
+}
+
+// translateHeadersMoreLine adds the rule for one argument of a headers-more directive, such as "X-A: b".
+func (b block) translateHeadersMoreLine(directiveName, line string, options model.HeaderRule) error {
+	parts := headerLine.FindStringSubmatch(strings.TrimSpace(line))
+	name, value := parts[1], parts[2]
+	if strings.EqualFold(name, "Content-Length") && value == "0" {
+		return nil // common in responses to CORS preflights, and unnecessary
+	}
+	isRemoval := strings.HasPrefix(directiveName, "more_clear") || value == ""
+	nameToValidate := name
+	if isRemoval {
+		nameToValidate = strings.TrimSuffix(name, "*") // A removal may end in a wildcard, as in "X-Debug-*".
+		value = ""
+	}
+	validated, err := b.headerRule(nameToValidate, value)
+	rule := options
+	rule.Name = name
+	rule.Value = validated.Value
+
+	isRequestHeader := strings.Contains(directiveName, "input")
+	if isRequestHeader && validated.Name != "" {
+		b.addClientHeaderRule(rule) // even if its value is invalid, as headerRule explains
+		return err
+	}
+	if err != nil {
+		return err
+	}
+	b.scope.Set = append(b.scope.Set, rule)
+	if isRemoval {
+		b.summarize("remove response header %s", rule.Name)
+	} else {
+		b.summarize("set response header %s", displayHeader(rule))
+	}
+	return nil
 }
 
 func (b block) hideHeader(d directive) error {
@@ -262,13 +285,14 @@ func (b block) cookieFlags(d directive) (err error) {
 	if len(d.Args) == 1 {
 		return nil // "proxy_cookie_flags off"
 	}
+	attributeByFlag := map[string]string{
+		"secure": "; Secure", "httponly": "; HttpOnly", "nosecure": "", "nohttponly": "", "nosamesite": "",
+		"samesite=strict": "; SameSite=Strict", "samesite=lax": "; SameSite=Lax", "samesite=none": "; SameSite=None",
+	}
 	var rule model.CookieRule
 	for _, flag := range d.Args[1:] {
 		flag = strings.ToLower(flag)
-		attribute, known := map[string]string{
-			"secure": "; Secure", "httponly": "; HttpOnly", "nosecure": "", "nohttponly": "", "nosamesite": "",
-			"samesite=strict": "; SameSite=Strict", "samesite=lax": "; SameSite=Lax", "samesite=none": "; SameSite=None",
-		}[flag]
+		attribute, known := attributeByFlag[flag]
 		if !known {
 			return fmt.Errorf("%.20q is not a flag; write secure, httponly, or samesite= with strict, lax or none", flag)
 		}

@@ -12,7 +12,7 @@ import (
 // This file translates the annotation modsecurity-snippet. It supports choosing the engine mode, enabling the OWASP Core Rule Set and
 // disabling rules by ID. Custom rules are never run.
 //
-// The translation x has the Ingress's annotations in x.in, the current snippet in x.src, and that snippet's errors in x.failures.
+// The translation x has the Ingress's annotations in x.ingress, the current snippet in x.src, and that snippet's errors in x.failures.
 // Its results are x.Engine, x.CoreRules and x.Tuning. x.Rules.Summary describes them for `headgate explain`. A block embeds the
 // translation, so b.Engine is the same field as x.Engine.
 
@@ -37,7 +37,11 @@ var (
 )
 
 // parseModSecurity parses ModSecurity's syntax into directives with lower-case arguments.
-// Continued lines and chained rules become one directive.
+// Continued lines and chained rules become one directive, so the following three lines give one:
+//
+//	SecRule REQUEST_URI "@beginsWith /admin" \
+//	    "id:1,deny,chain"
+//	SecRule REMOTE_ADDR "!@ipMatch 10.0.0.0/8"
 func parseModSecurity(text string) []directive {
 	var list []directive
 	afterBackslash := false // the previous line ended in a backslash
@@ -55,9 +59,9 @@ func parseModSecurity(text string) []directive {
 		} else {
 			list = append(list, directive{Name: strings.Fields(line)[0], Args: words[1:], Line: i + 1})
 		}
-		// A continued line inherits "chain" from the start of its rule. The added comma lets the pattern match at the start of a line.
-		inheritsChain := afterBackslash && afterChain
-		afterChain = inheritsChain || chainedRule.MatchString(","+line)
+		// The action "chain" can be on any line of a rule. chainedRule expects a separator before it, so add one for the start of the line.
+		chainOnEarlierLine := afterBackslash && afterChain
+		afterChain = chainOnEarlierLine || chainedRule.MatchString(","+line)
 		afterBackslash = endsInBackslash
 	}
 	return list
@@ -71,42 +75,53 @@ func (x *translation) readModSecurity() {
 	}
 	x.src = &source{name: ModSecurity}
 	x.failures = nil
-	b := block{translation: x}
 	summaryLenBefore := len(x.Rules.Summary)
-	if err := checkText(x.in.ModSecurity); err != nil {
-		x.failures = []failure{{src: x.src, err: err}}
-	} else {
-		for _, d := range parseModSecurity(x.in.ModSecurity) {
-			if err := b.translateSecDirective(d); err != nil {
-				b.recordFailure(d, err)
-			}
-		}
-	}
+	// Translate the snippet even if it will not be used, because the result tells whether the paths are safe without it.
+	x.translateModSecurityText()
 	// Protection is lost only if the engine would block requests, and a line that is not harmless could not be translated.
-	// "restricts" means that the snippet may restrict access, so that the Ingress's paths must reject all requests without it.
 	engineBlocks := x.Engine != "off" && x.Engine != "detectiononly"
 	isSerious := func(f failure) bool { return !errors.As(f.err, new(harmlessError)) }
 	x.src.restricts = engineBlocks && slices.ContainsFunc(x.failures, isSerious)
 
 	modSecurityEnabled := x.in.Firewall
-	if x.in.SnippetsDisabled {
-		// Even "SecRuleEngine On" is lost now, so it also makes the paths fail closed.
+	switch {
+	case x.in.SnippetsDisabled:
+		// The whole snippet is ignored. If it has "SecRuleEngine On", that protection is lost too, and the paths fail closed.
 		turnsEngineOn := modSecurityEnabled && x.Engine == "on"
 		x.ignoreSnippet(source{name: ModSecurity, restricts: x.src.restricts || turnsEngineOn})
-	} else {
-		if !modSecurityEnabled && x.Engine != "off" {
-			// A remark is only a warning.
-			x.failures = append(x.failures, failure{src: x.src, err: remark(`ModSecurity is off; add the annotation enable-modsecurity: "true"`)})
+		x.discardModSecurityResults(summaryLenBefore)
+	case !modSecurityEnabled:
+		if x.Engine != "off" {
+			warning := remark(`ModSecurity is off; add the annotation enable-modsecurity: "true"`)
+			x.failures = append(x.failures, failure{src: x.src, err: warning})
 		}
 		x.reportFailures()
+		x.discardModSecurityResults(summaryLenBefore)
+	default:
+		x.reportFailures()
 	}
-	// If snippets or ModSecurity are turned off, undo the translation.
-	if x.in.SnippetsDisabled || !modSecurityEnabled {
-		x.Engine = ""
-		x.CoreRules = false
-		x.Tuning.SkippedRules = ""
-		x.Rules.Summary = x.Rules.Summary[:summaryLenBefore]
+}
+
+// translateModSecurityText translates each directive of the snippet, and collects the errors in x.failures.
+func (x *translation) translateModSecurityText() {
+	if err := checkText(x.in.ModSecurity); err != nil {
+		x.failures = []failure{{src: x.src, err: err}}
+		return
 	}
+	b := block{translation: x}
+	for _, d := range parseModSecurity(x.in.ModSecurity) {
+		if err := b.translateSecDirective(d); err != nil {
+			b.recordFailure(d, err)
+		}
+	}
+}
+
+// discardModSecurityResults undoes translateModSecurityText, and cuts the summary back to its earlier length.
+func (x *translation) discardModSecurityResults(summaryLen int) {
+	x.Engine = ""
+	x.CoreRules = false
+	x.Tuning.SkippedRules = ""
+	x.Rules.Summary = x.Rules.Summary[:summaryLen]
 }
 
 // repeatsModSecurityDefault reports whether a lower-case directive only repeats one of the gateway's own settings.
@@ -122,34 +137,45 @@ func repeatsModSecurityDefault(name, value string) bool {
 	return false
 }
 
-// translateSecDirective translates one ModSecurity directive. A harmlessError is reported, but the paths are still served.
+// translateSecDirective translates one ModSecurity directive.
 func (b block) translateSecDirective(d directive) error {
-	const customRulesAdvice = "rules of an Ingress are not run; write SecRuleRemoveById to turn a rule off, " +
-		"or headgate.io/require-headers and headgate.io/deny-paths to refuse requests"
 	name := strings.ToLower(d.Name)
-	text := strings.Join(d.Args, " ")
-	switch value := strings.Trim(text, `"'`); {
+	value := strings.Trim(strings.Join(d.Args, " "), `"'`)
+	switch {
 	case name == "secruleengine" && slices.Contains([]string{"on", "off", "detectiononly"}, value):
 		b.Engine = value
 		b.summarize("rule engine: %s", value)
+		return nil
 	case name == "secruleremovebyid":
 		return b.skipRules(strings.Fields(value))
 	case name == "include" && value == "/etc/nginx/owasp-modsecurity-crs/nginx-modsecurity.conf":
 		b.CoreRules = true
 		b.summarize("OWASP Core Rule Set: on")
+		return nil
 	case repeatsModSecurityDefault(name, value):
 		return nil
-	case blockingRule.MatchString(text) || slices.Contains(d.Args, "secruleengine"):
-		// The rule can block requests, or a missing line break has turned SecRuleEngine into an argument.
+	default:
+		return explainUnsupportedSecDirective(d)
+	}
+}
+
+// explainUnsupportedSecDirective returns the error for a directive that is not translated. It is a harmlessError, with which the paths
+// are still served, only if the directive clearly cannot block a request.
+func explainUnsupportedSecDirective(d directive) error {
+	const customRulesAdvice = "rules of an Ingress are not run; write SecRuleRemoveById to turn a rule off, " +
+		"or headgate.io/require-headers and headgate.io/deny-paths to refuse requests"
+	text := strings.Join(d.Args, " ")
+	swallowsRuleEngine := slices.Contains(d.Args, "secruleengine") // A missing line break has turned that directive into an argument.
+	switch {
+	case blockingRule.MatchString(text) || swallowsRuleEngine:
 		return errors.New(customRulesAdvice)
-	case engineOption.MatchString(name):
+	case engineOption.MatchString(strings.ToLower(d.Name)):
 		return harmlessError("the gateway's settings of ModSecurity hold for all paths; remove it")
 	case passingRule.MatchString(text):
 		return harmlessError(customRulesAdvice)
 	default:
 		return errors.New(customRulesAdvice)
 	}
-	return nil
 }
 
 // skipRules adds rule IDs to Tuning.SkippedRules. That string has ranges that each end with a space, such as "100-199 942100-942100 ".

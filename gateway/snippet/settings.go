@@ -15,8 +15,8 @@ import (
 // This file translates the directives of nginx snippets that change proxy settings, such as timeouts, buffers and compression. A
 // harmlessError is reported to the user, but the route is still served.
 //
-// A snippet is an annotation with raw nginx directives. The receiver b is the nginx block that is being translated. b.in describes the
-// Ingress, and b.src the snippet, which is "global" if it applies to all Ingresses. The results go into b.Settings and b.Tuning.
+// A snippet is an annotation with raw nginx directives. The receiver b is the nginx block that is being translated. b.src is its
+// snippet, which is "global" if it applies to all Ingresses. The results go into b.Settings and b.Tuning.
 // b.summarize adds a line to the summary that `headgate explain` shows.
 
 const day = 24 * time.Hour
@@ -50,13 +50,14 @@ func parseTime(text string) (time.Duration, error) {
 }
 
 // routeWide wraps the translation of a directive that applies to a whole route, and rejects it inside a location or an if.
-func routeWide(read translateFunc) translateFunc {
+func routeWide(translateDirective translateFunc) translateFunc {
 	return func(b block, d directive) error {
+		isAtTopLevel := b.summaryPrefix == "" // The prefix names the enclosing blocks. "location /" has none, as it covers all paths.
+		if isAtTopLevel {
+			return translateDirective(b, d)
+		}
 		const advice = "it cannot depend on a location or condition; move it out of the block, or write an Ingress of its own for that path"
-		switch {
-		case b.summaryPrefix == "": // The directive is at the top level of the snippet.
-			return read(b, d)
-		case mayRejectClients(d) || d.Name == "satisfy": // Dropping the directive could weaken access control, so the error is not harmless.
+		if mayRejectClients(d) || d.Name == "satisfy" { // Dropping the directive could weaken access control.
 			return errors.New(advice)
 		}
 		return harmlessError(advice)
@@ -84,37 +85,49 @@ func sameAsAnnotation(names, annotation, title string) directiveKind {
 	return directiveKind{
 		names: names, usage: "VALUE", minArgs: 1, maxArgs: maxListItems, levels: anywhere,
 		difference: "As the annotation " + annotation + ", which takes precedence.",
-		translate: routeWide(func(b block, d directive) error {
-			value := strings.Join(d.Args, " ")
-			switch {
-			case strings.HasSuffix(d.Name, "_timeout"):
-				duration, err := parseTime(value)
-				if err != nil {
-					return err
-				}
-				value = duration.String()
-			case annotation == "proxy-next-upstream" && value != "off":
-				// Always retry after errors and timeouts, in addition to the listed conditions.
-				conditions := strings.Fields("error timeout " + value)
-				slices.Sort(conditions)
-				value = strings.Join(slices.Compact(conditions), " ")
-			case annotation == "proxy-ssl-verify" && value == "off":
-				return nil // This is the default.
-			case annotation == "proxy-ssl-verify":
-				if value != "on" || !b.in.HasProxySSLSecret {
-					return errors.New(`it needs "on" and certificate authorities; name their Secret in the annotation proxy-ssl-secret`)
-				}
-			case annotation == "proxy-cookie-path" && flagsInPath.MatchString(value):
-				// Translate the idiom as proxy_cookie_flags for all cookies: "/ /; Secure" becomes "~ Secure".
-				flags := strings.TrimPrefix(value, "/ /")
-				args := "~" + strings.ReplaceAll(flags, ";", " ")
-				return b.cookieFlags(directive{Args: strings.Fields(args)})
-			case annotation == "satisfy" && value != "any" && value != "all":
-				return errors.New("the value is wrong; write any or all")
-			}
-			b.addSetting(d, annotation, value, title)
-			return nil
-		}),
+		translate:  routeWide(func(b block, d directive) error { return b.translateAsAnnotation(d, annotation, title) }),
+	}
+}
+
+func (b block) translateAsAnnotation(d directive, annotation, title string) error {
+	args := strings.Join(d.Args, " ")
+	if annotation == "proxy-ssl-verify" && args == "off" {
+		return nil // This is the default.
+	}
+	if annotation == "proxy-cookie-path" && flagsInPath.MatchString(args) {
+		// Translate `proxy_cookie_path / "/; Secure"` as `proxy_cookie_flags ~ Secure`, where the empty regex "~" matches all cookies.
+		flags := strings.ReplaceAll(strings.TrimPrefix(args, "/ /"), ";", " ")
+		return b.cookieFlags(directive{Args: strings.Fields("~" + flags)})
+	}
+	value, err := b.annotationValue(d, annotation)
+	if err != nil {
+		return err
+	}
+	b.addSetting(d, annotation, value, title)
+	return nil
+}
+
+// annotationValue converts the arguments of a directive to the value of the equivalent annotation. Most need no conversion.
+func (b block) annotationValue(d directive, annotation string) (string, error) {
+	args := strings.Join(d.Args, " ")
+	switch {
+	case strings.HasSuffix(d.Name, "_timeout"):
+		duration, err := parseTime(args)
+		if err != nil {
+			return "", err
+		}
+		return duration.String(), nil
+	case annotation == "proxy-next-upstream" && args != "off":
+		// Always retry after errors and timeouts, in addition to the listed conditions.
+		conditions := strings.Fields("error timeout " + args)
+		slices.Sort(conditions)
+		return strings.Join(slices.Compact(conditions), " "), nil
+	case annotation == "proxy-ssl-verify" && (args != "on" || !b.in.HasProxySSLSecret):
+		return "", errors.New(`it needs "on" and certificate authorities; name their Secret in the annotation proxy-ssl-secret`)
+	case annotation == "satisfy" && args != "any" && args != "all":
+		return "", errors.New("the value is wrong; write any or all")
+	default:
+		return args, nil
 	}
 }
 
