@@ -20,17 +20,17 @@ const maxForeignProblems = 16
 // foreignIndex finds the "foreign" settings of an object: policies and annotations that were written for other gateway products.
 // Each setting is a foreign.Finding. headgate does not enforce them. So if one restricts access, the affected routes are closed
 // (they reject all requests) until the user replaces the setting or accepts the risk. For example, an Envoy Gateway SecurityPolicy
-// that requires a JWT closes the HTTPRoute that it targets. In this file, "marks" are an object's labels and annotations.
+// that requires a JWT closes the HTTPRoute that it targets.
 //
 // A finding's Section names the listener or rule that it affects, and "" stands for the whole object. A claim is the translated form
-// of an object, and carries its problems. After dependOn(x), an object is translated again whenever markChanged(x) is called.
+// of an object, and carries its problems.
 type foreignIndex struct {
 	annotations *foreign.Reader
 	ignore      bool // the administrator accepts that risk for all objects
 	// policies is keyed by the namespace and name of each target. A target with a label selector has an empty name.
 	policies relation[snapshot.Key, *snapshot.ForeignPolicy]
 	mappings foreign.Mappings // the replacements that headgate.yaml defines
-	// objects is nil unless headgate serves objects that were written for another controller (mappings.Adopting).
+	// objects is nil unless headgate serves objects that were written for another controller.
 	objects *foreign.Objects
 }
 
@@ -42,7 +42,7 @@ func (index *index) updateForeignObjects(s *snapshot.Snapshot) {
 	var changed bool
 	index.foreign.objects, changed = index.foreign.objects.Update(s)
 	if changed {
-		index.markChanged(foreignObjects, snapshot.Key{})
+		index.markChanged(foreignObjects, snapshot.Key{}) // Every object that has read this index is translated again.
 	}
 }
 
@@ -79,9 +79,10 @@ func foreignTargets(p *snapshot.ForeignPolicy) (keys []snapshot.Key) {
 }
 
 // foreignPolicies returns a finding for each foreign policy that targets the given kind and name, or that selects the labels.
+// The target is usually the affected object itself, but a Gateway is also affected by the policies for its GatewayClass.
 // Only policies in the object's own namespace count. Otherwise any tenant could close another tenant's routes.
 func (l *lookup) foreignPolicies(affected claim.Key, kind, name string, labels map[string]string) (findings []foreign.Finding) {
-	l.dependOn(foreignPoliciesInNamespace, snapshot.Key{Name: affected.Namespace})
+	l.dependOn(foreignPoliciesInNamespace, snapshot.Key{Name: affected.Namespace}) // Translate the object again when they change.
 	// Look at the targets that name the object, and then at the targets with a label selector, which have no name.
 	for _, targetName := range []string{name, ""} {
 		for p := range l.index.foreign.policies[snapshot.Key{Namespace: affected.Namespace, Name: targetName}] {
@@ -107,12 +108,12 @@ func (l *lookup) foreignPolicies(affected claim.Key, kind, name string, labels m
 // The caller must attach the returned replacement policies.
 // class is the GatewayClass of a Gateway, whose replacements apply too. For other objects, it is the zero value.
 func (l *lookup) collectForeignFindings(
-	affected, class claim.Key, marks snapshot.Marks, findings []foreign.Finding,
+	affected, class claim.Key, metadata snapshot.Marks, findings []foreign.Finding,
 ) (remaining []foreign.Finding, replacements []claim.PolicyRef) {
-	findings = append(findings, l.foreignPolicies(affected, affected.Kind, affected.Name, marks.Labels)...)
-	findings = foreign.RemoveReplaced(findings, marks.Annotations[snapshot.Replaces])
+	findings = append(findings, l.foreignPolicies(affected, affected.Kind, affected.Name, metadata.Labels)...)
+	findings = foreign.RemoveReplaced(findings, metadata.Annotations[snapshot.Replaces])
 	findings, replacements = l.replaceForeign(findings, foreign.TargetAliases{Class: class})
-	if l.index.foreign.ignore || snapshot.IgnoresForeign(marks.Annotations) {
+	if l.index.foreign.ignore || snapshot.IgnoresForeign(metadata.Annotations) {
 		foreign.AcceptRisk(findings)
 	}
 	// Sort for stable output. Findings that fail closed come first, so that the limit on problems does not hide them.
@@ -140,17 +141,17 @@ func (g *gateway) readForeign(l *lookup) {
 		infrastructureFindings[i].Field = strings.Replace(infrastructureFindings[i].Field, "metadata.", "spec.infrastructure.", 1)
 	}
 	classFindings := l.foreignPolicies(g.key(), KindGatewayClass, string(obj.Spec.GatewayClassName), nil)
-	marks := marksOf(obj)
-	gatewayFindings, replacements := l.collectForeignFindings(g.key(), classKey(obj), marks,
-		slices.Concat(findInAnnotations(g.key(), marks.Annotations), infrastructureFindings, classFindings))
+	metadata := marksOf(obj)
+	gatewayFindings, replacements := l.collectForeignFindings(g.key(), classKey(obj), metadata,
+		slices.Concat(findInAnnotations(g.key(), metadata.Annotations), infrastructureFindings, classFindings))
 	g.replacementPolicies = replacements
 	// The members are the Gateway itself (g.parent) and its ListenerSets.
 	for _, p := range g.members {
 		memberFindings := gatewayFindings
 		if p != g.parent {
-			marks := marksOf(find(l.index.latestSnapshot.ListenerSets, p.key().Key))
-			memberFindings, p.replacementPolicies = l.collectForeignFindings(p.key(), claim.Key{}, marks,
-				findInAnnotations(p.key(), marks.Annotations))
+			metadata := marksOf(find(l.index.latestSnapshot.ListenerSets, p.key().Key))
+			memberFindings, p.replacementPolicies = l.collectForeignFindings(p.key(), claim.Key{}, metadata,
+				findInAnnotations(p.key(), metadata.Annotations))
 		}
 		for _, lis := range p.listeners {
 			onListener := foreign.FirstFailClosed(memberFindings, string(lis.spec.Name))
@@ -187,20 +188,24 @@ func toStringMap[K, V ~string](in map[K]V) map[string]string {
 	return out
 }
 
-// marksOf returns the labels and annotations ("marks") of a Gateway, ListenerSet or route. If the object has a draft, which is a newer
-// version whose manifest has a mistake, the draft's marks are merged in. Foreign settings are ignored only if both versions ask for that.
+// marksOf returns the labels and annotations of a Gateway, ListenerSet or route. Suppose that an edit adds a foreign annotation for a
+// login, but also has a mistake. The old version is then still served, and the new one is kept as its draft. The login must not be
+// missed, so the result combines both versions.
 func marksOf(o snapshot.Object) snapshot.Marks {
-	marks := labelsAndAnnotationsOf(o)
-	if draft := o.Metadata().Draft; draft != nil {
-		newest := labelsAndAnnotationsOf(draft)
-		marks = snapshot.Marks{
-			Labels: mergeStringMaps(marks.Labels, newest.Labels), Annotations: mergeStringMaps(marks.Annotations, newest.Annotations),
-		}
-		if !snapshot.IgnoresForeign(labelsAndAnnotationsOf(o).Annotations) || !snapshot.IgnoresForeign(newest.Annotations) {
-			delete(marks.Annotations, snapshot.IgnoreForeign)
-		}
+	served := labelsAndAnnotationsOf(o)
+	draft := o.Metadata().Draft
+	if draft == nil {
+		return served
 	}
-	return marks
+	newest := labelsAndAnnotationsOf(draft)
+	combined := snapshot.Marks{
+		Labels: mergeStringMaps(served.Labels, newest.Labels), Annotations: mergeStringMaps(served.Annotations, newest.Annotations),
+	}
+	bothAcceptRisk := snapshot.IgnoresForeign(served.Annotations) && snapshot.IgnoresForeign(newest.Annotations)
+	if !bothAcceptRisk {
+		delete(combined.Annotations, snapshot.IgnoreForeign)
+	}
+	return combined
 }
 
 // labelsAndAnnotationsOf returns the labels and annotations of this version of the object, without its draft.
@@ -209,8 +214,8 @@ func labelsAndAnnotationsOf(o snapshot.Object) snapshot.Marks {
 		return snapshot.Marks{Labels: g.Labels, Annotations: g.Annotations}
 	}
 	// ListenerSets and all kinds of routes have this method.
-	withMarks := o.(interface{ Marked() *snapshot.Marks })
-	return *withMarks.Marked()
+	withMetadata := o.(interface{ Marked() *snapshot.Marks })
+	return *withMetadata.Marked()
 }
 
 func mergeStringMaps(base, overrides map[string]string) map[string]string {
@@ -223,12 +228,12 @@ func mergeStringMaps(base, overrides map[string]string) map[string]string {
 // rules, because the name may be mistyped, and because older CRDs drop rule names.
 // The labels and annotations come from r. version, which may be another version of the same route, supplies only the rule names.
 func (r *route) foreignOnRules(version *route) ([]foreign.Finding, []claim.PolicyRef) {
-	marks := marksOf(r.object)
-	ofAnnotations := r.lookup.index.foreign.annotations.Read(r.key(), marks.Annotations)
-	findings, replacements := r.lookup.collectForeignFindings(r.key(), claim.Key{}, marks, ofAnnotations)
+	metadata := marksOf(r.object)
+	ofAnnotations := r.lookup.index.foreign.annotations.Read(r.key(), metadata.Annotations)
+	findings, replacements := r.lookup.collectForeignFindings(r.key(), claim.Key{}, metadata, ofAnnotations)
+	isStreamRoute := r.translatePaths == nil // TCP, UDP and TLS routes are always affected as a whole.
 	for i := range findings {
-		// An empty Section means all rules. r.paths is nil for TCP, UDP and TLS routes, which are always affected as a whole.
-		if r.translatePaths == nil || !slices.Contains(version.ruleNames(), findings[i].Section) {
+		if isStreamRoute || !slices.Contains(version.ruleNames(), findings[i].Section) {
 			findings[i].Section = ""
 		}
 	}
@@ -265,15 +270,15 @@ func (f *ruleFaults) recordFailClosed(finding *foreign.Finding, c *claim.Claim) 
 func (c *routeContext) foreignOnBackend(field string, backend claim.Backend) string {
 	key := snapshot.Key{Namespace: backend.Namespace, Name: backend.Service}
 	service := c.service(key)
-	// Discard the replacements: only mappings that target the Service itself can apply, and gateway/compose attaches their policies.
-	marks := snapshot.Marks{Annotations: service.Annotations}
-	findings, _ := c.collectForeignFindings(keyOf(kindService, key), claim.Key{}, marks, foreign.OfService(service))
+	// The second result lists the policies that replace the Service's settings. gateway/compose attaches those itself.
+	metadata := snapshot.Marks{Annotations: service.Annotations}
+	findings, _ := c.collectForeignFindings(keyOf(kindService, key), claim.Key{}, metadata, foreign.OfService(service))
 	// The route's own annotations can declare a finding as replaced, or accept the risk.
 	if key.Namespace == c.meta.Namespace {
 		findings = foreign.RemoveReplaced(findings, c.replaces)
-	}
-	if c.ignoresForeign && key.Namespace == c.meta.Namespace {
-		foreign.AcceptRisk(findings)
+		if c.ignoresForeign {
+			foreign.AcceptRisk(findings)
+		}
 	}
 	reportForeign(c.claim, findings, field)
 	return c.faults.recordFailClosed(foreign.FirstFailClosed(findings, ""), c.claim)

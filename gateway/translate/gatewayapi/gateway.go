@@ -48,7 +48,6 @@ func (p *parent) sameForRoutes(other *parent) bool {
 	if !reflect.DeepEqual(newestOf(p.gatewayObject).Spec.TLS, newestOf(other.gatewayObject).Spec.TLS) {
 		return false
 	}
-	// A listener's field foreign is an access rule for another gateway product, which makes the listener's routes fail closed.
 	return slices.EqualFunc(p.listeners, other.listeners, func(a, b *listener) bool {
 		return reflect.DeepEqual(a.spec, b.spec) && reflect.DeepEqual(a.foreign, b.foreign) && slices.Equal(a.policies, b.policies)
 	})
@@ -56,7 +55,7 @@ func (p *parent) sameForRoutes(other *parent) bool {
 
 // gateway is a Gateway together with its ListenerSets.
 type gateway struct {
-	*parent
+	*parent // the Gateway itself
 	// members lists the Gateway and then its ListenerSets, in order of precedence.
 	members []*parent
 	// clientCertFault is set if the client certificate for connections to backends cannot be used.
@@ -152,7 +151,7 @@ func (r *reader) readGateway(key snapshot.Key) (g *gateway, warning *claim.Claim
 		firstControllerName := cmp.Or(r.ControllerNames...)
 		message := fmt.Sprintf("headgate has no GatewayClass %s; create it with the controllerName %s",
 			problem.Quote(className.Name), firstControllerName)
-		// orphanWarning warns only about manifest files, because a Gateway in a cluster may be meant for another controller.
+		// The warning is nil unless the Gateway comes from a manifest file, because one in a cluster may be meant for another controller.
 		return nil, orphanWarning(KindGateway, &obj.Meta, newFault("spec.gatewayClassName", problem.ClassNotFound, message))
 	}
 	gatewayClaim := newClaim(KindGateway, &obj.Meta)
@@ -160,25 +159,7 @@ func (r *reader) readGateway(key snapshot.Key) (g *gateway, warning *claim.Claim
 	g = &gateway{parent: &parent{claim: gatewayClaim, gatewayObject: obj, controller: r.controllerOf(class, adopted)}}
 	g.clientValidations = map[gatewayv1.PortNumber]*clientValidation{}
 	g.members = []*parent{g.parent}
-	var addresses *claim.Addresses
-	// An adopted Gateway was taken over from another controller. Its addresses and parameters were meant for that controller, so skip them.
-	if adopted != nil {
-		addresses = g.adoptAddresses(adopted)
-	} else {
-		addresses, g.refused = g.readAddresses()
-		g.refused = cmp.Or(g.refused, checkParameters(class, obj)) // cmp.Or keeps the first fault.
-	}
-	g.refused = cmp.Or(g.refused, checkListenerCount(obj.Spec.Listeners))
-	// An invalid edit must not take down a Gateway that is already in service.
-	inService := obj.Status.WrittenByHeadgate && len(obj.Status.Addresses) > 0
-	if g.refused == nil || inService {
-		gatewayClaim.Addresses = addresses
-		gatewayClaim.Gateway = &claim.Gateway{} // A non-nil value means that the Gateway is served.
-		if g.refused != nil {
-			g.refused.message += "; until then the Gateway goes on serving on its addresses"
-			g.refused.stillServed = true
-		}
-	}
+	g.decideAcceptance(class, adopted)
 	_, g.clientCertFault = objects.checkClientCertificate(obj)
 	addProblems(gatewayClaim, g.clientCertFault)
 	// Translate all listeners. If a newer but invalid version of the Gateway allows fewer namespaces, that restriction applies too.
@@ -199,6 +180,32 @@ func (r *reader) readGateway(key snapshot.Key) (g *gateway, warning *claim.Claim
 		}
 	}
 	return g, nil
+}
+
+// decideAcceptance validates the settings of the Gateway as a whole. If the Gateway is to be served, it sets g.claim.Gateway, along with
+// the requested addresses.
+func (g *gateway) decideAcceptance(class *snapshot.GatewayClass, adopted *ADOPTED) {
+	obj := g.gatewayObject
+	var addresses *claim.Addresses
+	// An adopted Gateway was taken over from another controller. Its addresses and parameters were meant for that controller, so skip them.
+	if adopted != nil {
+		addresses = g.adoptAddresses(adopted)
+	} else {
+		addresses, g.refused = g.readAddresses()
+		g.refused = cmp.Or(g.refused, checkParameters(class, obj)) // cmp.Or keeps the first fault.
+	}
+	g.refused = cmp.Or(g.refused, checkListenerCount(obj.Spec.Listeners))
+	if g.refused != nil {
+		isAlreadyInService := obj.Status.WrittenByHeadgate && len(obj.Status.Addresses) > 0
+		if !isAlreadyInService {
+			return
+		}
+		// An invalid edit must not take down a running Gateway.
+		g.refused.message += "; until then the Gateway goes on serving on its addresses"
+		g.refused.stillServed = true
+	}
+	g.claim.Addresses = addresses
+	g.claim.Gateway = &claim.Gateway{}
 }
 
 // checkParameters rejects a parametersRef on the Gateway or on its class, because headgate supports neither.

@@ -1,7 +1,6 @@
 package gatewayapi
 
 import (
-	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -54,13 +53,12 @@ func parseAddressRequest(field string, a gatewayv1.GatewaySpecAddress) addressRe
 // readAddresses returns the addresses that a Gateway requests. Besides spec.addresses, it reads the annotations with which
 // LoadBalancer Services choose an address or a pool. They may be in spec.infrastructure or on the Gateway itself.
 //
-// g.gateway is the Kubernetes object, and g.claim is its translation, which also collects its problems. The result is the input of the
-// address allocation, which Gateways share with Services.
+// The result is the input of the address allocation, which Gateways share with Services.
 func (g *gateway) readAddresses() (out *claim.Addresses, unsupported *fault) {
 	obj := g.gatewayObject
 	out = &claim.Addresses{Field: "spec.addresses", Labels: obj.Labels, Status: obj.Status}
-	// On a Service, a host name in the status points to another load balancer. On a Gateway, it was only copied from the spec, so the
-	// allocation must ignore it.
+	// The allocation takes a host name in the status as a sign that another load balancer serves the object. That only holds for
+	// Services. On a Gateway, headgate itself has copied the name from the spec.
 	out.Status.HasHostname = false
 	if infrastructureLabels := infrastructureOf(obj).Labels; len(infrastructureLabels) > 0 {
 		out.Labels = mergeStringMaps(obj.Labels, infrastructureLabels)
@@ -78,12 +76,13 @@ func (g *gateway) readAddresses() (out *claim.Addresses, unsupported *fault) {
 	out.AddressWish = values.Addresses // the addresses or the pool that the annotations ask for
 	for i, a := range obj.Spec.Addresses {
 		request := parseAddressRequest(fmt.Sprintf("spec.addresses[%d]", i), a)
-		// Only one error is returned, so report any further errors here.
-		if unsupported != nil {
+		g.requestedAddresses = append(g.requestedAddresses, request)
+		// The caller reports the returned fault. Any further fault is added to the Gateway's problems here.
+		if unsupported == nil {
+			unsupported = request.fault
+		} else {
 			addProblems(g.claim, request.fault)
 		}
-		g.requestedAddresses = append(g.requestedAddresses, request)
-		unsupported = cmp.Or(unsupported, request.fault)
 		if request.ip.IsValid() && !slices.Contains(out.Wanted, request.ip) {
 			out.Wanted = append(out.Wanted, request.ip)
 		}
@@ -134,19 +133,27 @@ type AddressVerdict struct {
 func (g *gateway) addressVerdicts(placement *claim.Placement) []AddressVerdict {
 	var verdicts []AddressVerdict
 	for i, request := range g.requestedAddresses {
-		v := AddressVerdict{Value: g.gatewayObject.Spec.Addresses[i].Value}
-		switch {
-		case request.fault != nil:
-			v.Refused = request.fault.message
-		case g.claim.Gateway == nil:
-			v.Refused = "the Gateway is not accepted"
-		case request.name == "" && !slices.Contains(placement.Addresses, request.ip):
-			// This includes a request for any free address. AddressError is "" if the allocation has succeeded.
-			v.Refused = placement.AddressError
-		}
-		verdicts = append(verdicts, v)
+		verdicts = append(verdicts, AddressVerdict{
+			Value: g.gatewayObject.Spec.Addresses[i].Value, Refused: g.whyAddressNotGranted(request, placement),
+		})
 	}
 	return verdicts
+}
+
+// whyAddressNotGranted returns "" if the Gateway has got the requested address.
+func (g *gateway) whyAddressNotGranted(request addressRequest, placement *claim.Placement) string {
+	if request.fault != nil {
+		return request.fault.message
+	}
+	if g.claim.Gateway == nil {
+		return "the Gateway is not accepted"
+	}
+	isDNSName := request.name != "" // needs no allocation
+	if isDNSName || slices.Contains(placement.Addresses, request.ip) {
+		return ""
+	}
+	// A request for any free address gets here too. It was granted if the allocation has no error.
+	return placement.AddressError
 }
 
 func (g *gateway) statusAddresses(placement *claim.Placement) []gatewayv1.GatewayStatusAddress {

@@ -11,7 +11,7 @@ import (
 // index holds the latest snapshot of the Kubernetes objects, together with reverse lookups and caches for it.
 // Each reverse lookup is a relation, which maps a key to a set of values.
 //
-// The embedded dependencies record in index.reads what the translation of each object has read. They also track which objects are
+// The embedded dependencies record which other objects the translation of each object has read. They also track which objects are
 // stale, meaning that they must be translated again:
 //   - stale.add(kind, key) marks that object itself.
 //   - markChanged(kind, key) marks all objects that have read it. For example, a changed Service makes its HTTPRoutes stale.
@@ -102,13 +102,14 @@ func (index *index) applySnapshot(s *snapshot.Snapshot) {
 	eachChange(last.Secrets, s.Secrets, func(key snapshot.Key, old, next *snapshot.Secret) {
 		delete(index.keyPairErrors, key)
 		index.markChanged(kindSecret, key)
-		index.markChanged(queryLoadedSecret, key) // for readers that use the Secret only if it is already loaded
+		// Depending on kindSecret makes the daemon fetch a Secret. This query is for translations that only use it if it is there anyway.
+		index.markChanged(queryLoadedSecret, key)
 		addedOrRemoved := old == nil || next == nil
 		if key.Namespace == claim.IssuedNamespace && addedOrRemoved { // This namespace holds the ACME certificates.
 			index.markChanged(queryACMENames, snapshot.Key{})
 		}
 	})
-	// Something has changed in what headgate can read: the unreadable kinds, or the namespaces whose Secrets it may access.
+	// Check for changes in the kinds that headgate fails to read, and in the namespaces whose Secrets it may read.
 	if !slices.Equal(last.Unread, s.Unread) || last.SecretGrants != s.SecretGrants {
 		index.markChanged(queryUnreadKinds, snapshot.Key{})
 	}

@@ -24,8 +24,8 @@ const (
 
 // listener is one entry of spec.listeners of a Gateway or ListenerSet.
 type listener struct {
-	// The code that translates routes may read only this first group of fields. A route is translated again only when one of them
-	// changes, so it can hold an older copy of the listener in which the second group is outdated.
+	// The translation of routes may read only this first group of fields. If any other field changes, for example the certificate, the
+	// routes are not translated again. They then keep pointing to the previous listener struct, whose other fields are outdated.
 	id         model.ListenerID
 	spec       gatewayv1.Listener
 	host       model.HostName
@@ -87,7 +87,8 @@ func (g *gateway) readListeners(objects *lookup, p *parent, specs []gatewayv1.Li
 			l.readAllowedRoutes(parentClaim)
 			// An unknown field might restrict access, so it makes the listener fail closed.
 			l.refused = cmp.Or(l.refused, g.checkUnknownListenerFields(p, l))
-			// A closed listener serves nothing, but keeps its host name, so that no less specific listener gets its requests.
+			// A closed listener serves nothing, but keeps its host name. Otherwise a broken listener for admin.example.com would leave its
+			// requests to the listener for *.example.com.
 			if l.refused != nil {
 				l.translated.Closed = true
 			}
@@ -131,7 +132,7 @@ func (l *listener) validateIdentity(earlier []*listener) *fault {
 	return nil
 }
 
-// readAllowedRoutes sets l.namespaces and l.kinds from allowedRoutes. c is the translated Gateway or ListenerSet of the listener.
+// readAllowedRoutes sets the allowed namespaces and kinds from allowedRoutes. c is the translated Gateway or ListenerSet of the listener.
 func (l *listener) readAllowedRoutes(c *claim.Claim) {
 	allowed := valueOr(l.spec.AllowedRoutes, gatewayv1.AllowedRoutes{})
 	possible := l.possibleKinds()

@@ -23,45 +23,41 @@ import (
 // or for the host names of its routes if the listener has a wildcard or no host name. It also lists the matching certificates that
 // were already issued and stored. It reports whether the listener works without Secrets of its own.
 //
-// Even a listener that orders nothing may use stored certificates, unless its Gateway opts out of ACME. So it keeps its
-// certificates when the annotation is removed, when its domain is removed from the configuration, or when ACME is turned off.
-//
 // preference says whether the Gateway's annotation asks for ACME (ACMEWanted), opts out (ACMERefused), or is absent (ACMEUnset).
-// The results go into these fields of l.translated:
-//   - ACMEOrderName: the name to order a certificate for, or "".
-//   - OrdersForRoutes: each route's host name gets its own certificate.
-//   - OrdersOnlyListedNames: those orders are limited to the domains and namespaces that the administrator has listed.
-//   - Stored: the certificates that were already issued for the listener's own name.
-//   - NeverOrders: nothing is ordered, even with OrdersForRoutes, but stored certificates are used.
 func (l *listener) useACME(objects *lookup, c *claim.Claim, preference claim.ACMEPreference) bool {
-	acme := objects.index.acme
-	hasNoSecrets := l.spec.TLS == nil || len(l.spec.TLS.CertificateRefs) == 0
 	if preference == claim.ACMERefused {
 		return false
 	}
+	acme := objects.index.acme
+	isRequested := preference == claim.ACMEWanted
+	hasNoSecrets := l.spec.TLS == nil || len(l.spec.TLS.CertificateRefs) == 0
 	ordersByDefault := preference == claim.ACMEUnset && hasNoSecrets && acme.On
-	mayOrder := preference == claim.ACMEWanted || ordersByDefault
-	if !mayOrder {
+	if !isRequested && !ordersByDefault {
+		// The listener orders nothing, but it may have done so earlier, for example before its annotation was removed. Let it keep
+		// those certificates, so that the change does not break TLS at once.
 		l.fallBackToStoredCertificates(objects)
 		return false
 	}
+
+	// Without the annotation, a certificate is ordered only if the administrator has listed the namespace or the domain.
 	if l.servesManyNames() {
 		l.translated.OrdersForRoutes = true
-		l.translated.OrdersOnlyListedNames = preference != claim.ACMEWanted
+		l.translated.OrdersOnlyListedNames = !isRequested
 	}
-	// Without the annotation, a certificate is ordered only if the administrator has listed the namespace or the domain.
-	if preference == claim.ACMEWanted || acme.AppliesByDefault(c.Meta.Namespace, l.host) {
+	if isRequested || acme.AppliesByDefault(c.Meta.Namespace, l.host) {
 		name, whyNotOrdered := acme.NameFor(l.host)
 		l.translated.ACMEOrderName = name
 		if whyNotOrdered != "" && !l.translated.OrdersForRoutes {
 			c.Problems = append(c.Problems, c.Warning(l.field+".hostname", problem.CertificateNotIssued, whyNotOrdered))
 		}
 	}
-	if l.translated.OrdersForRoutes && l.translated.ACMEOrderName == "" {
+
+	ordersForOwnName := l.translated.ACMEOrderName != ""
+	if l.translated.OrdersForRoutes && !ordersForOwnName {
 		return true // gateway/compose later finds the stored certificates for each route
 	}
 	l.addStoredCertificates(objects)
-	return l.translated.ACMEOrderName != "" || len(l.translated.Stored) > 0
+	return ordersForOwnName || len(l.translated.Stored) > 0
 }
 
 // servesManyNames reports whether the routes of a listener can have host names that each need a certificate of their own.
@@ -73,7 +69,6 @@ func (l *listener) servesManyNames() bool {
 // fallBackToStoredCertificates lets a listener that orders no certificates fall back to stored certificates, if there are any.
 func (l *listener) fallBackToStoredCertificates(objects *lookup) {
 	if l.servesManyNames() {
-		// Together with NeverOrders, this flag orders nothing. It only makes each route look for a stored certificate.
 		l.translated.OrdersForRoutes = objects.hasStoredCertificateUnder(l.host)
 	} else {
 		l.addStoredCertificates(objects)
@@ -100,7 +95,7 @@ func (l *lookup) hasStoredCertificateUnder(host model.HostName) bool {
 	return false
 }
 
-// addStoredCertificates adds the stored certificates for the listener's own host name to l.translated.Stored.
+// addStoredCertificates gives the listener the stored certificates for its own host name.
 func (l *listener) addStoredCertificates(objects *lookup) {
 	for _, key := range objects.index.acme.StoredFor(l.host) {
 		objects.dependOn(queryLoadedSecret, key)

@@ -13,9 +13,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// This file translates the TLS settings of a Gateway listener, from l.spec into l.translated. There, Certificates lists the usable
-// Secrets, Stored lists the certificates that headgate has obtained through ACME, and ACMEOrderName is set if it
-// orders one for the listener.
+// This file translates the TLS settings of a Gateway listener, from l.spec into l.translated. A listener's certificates come from the
+// Secrets that it names, or are "stored" certificates, which headgate has obtained through ACME.
 //
 // A fault is an error for the listener's status: l.refused makes the condition Accepted false, and l.unresolved makes ResolvedRefs
 // false. Assignments such as "l.refused = cmp.Or(l.refused, ...)" keep the first fault.
@@ -43,10 +42,11 @@ func (l *listener) readTLS(objects *lookup, c *claim.Claim, acme claim.ACMEPrefe
 			"headgate has no TLS options for a listener, and admits the clients that they would refuse; "+
 				"write spec.tls.frontend for client certificates, and set versions and ciphers in headgate.yaml"))
 	}
-	switch mode := valueOr(tls.Mode, gatewayv1.TLSModeTerminate); {
-	case mode == gatewayv1.TLSModePassthrough && l.spec.Protocol == gatewayv1.TLSProtocolType:
-		return
-	case mode != gatewayv1.TLSModeTerminate:
+	mode := valueOr(tls.Mode, gatewayv1.TLSModeTerminate)
+	if mode == gatewayv1.TLSModePassthrough && l.spec.Protocol == gatewayv1.TLSProtocolType {
+		return // The backend terminates TLS, so the listener needs no certificate.
+	}
+	if mode != gatewayv1.TLSModeTerminate {
 		l.refused = l.unsupported(".tls.mode",
 			problem.Quote(string(mode))+" is not supported here; write Terminate, or Passthrough with the protocol TLS")
 		return
@@ -65,19 +65,20 @@ func (l *listener) readTLS(objects *lookup, c *claim.Claim, acme claim.ACMEPrefe
 	if len(tls.CertificateRefs) == 0 {
 		l.reportUnresolved(c, newFault(field, invalidRefReason, "the listener has no certificate; name a Secret of type kubernetes.io/tls"))
 	}
-	// A missing Secret is an error unless the listener has a stored certificate that ACME keeps renewing.
-	// NeverOrders means that the listener can use stored certificates, but orders no new ones.
-	needsSecrets := len(l.translated.Stored) == 0 || l.translated.NeverOrders
+	// A broken reference is no error if the listener has a stored certificate that ACME keeps renewing. A certificate that it only falls
+	// back to is not renewed.
+	hasRenewedCertificate := len(l.translated.Stored) > 0 && !l.translated.NeverOrders
 	for i, ref := range tls.CertificateRefs {
 		key, f := objects.tlsSecret(c.Key(), fmt.Sprintf("%s[%d]", field, i), ref, invalidRefReason)
 		switch {
-		case f != nil && needsSecrets:
+		case f != nil && !hasRenewedCertificate:
 			l.reportUnresolved(c, f)
 		case f == nil && !slices.Contains(l.translated.Certificates, key):
 			l.translated.Certificates = append(l.translated.Certificates, key)
 		}
 	}
-	l.translated.Closed = len(l.translated.Certificates) == 0 && !l.translated.NeverOrders // A closed listener serves nothing.
+	// Without a usable Secret and without a fallback, the listener serves nothing.
+	l.translated.Closed = len(l.translated.Certificates) == 0 && !l.translated.NeverOrders
 }
 
 // clientValidation is the client certificate validation for one port, from spec.tls.frontend.
@@ -165,7 +166,6 @@ func (g *gateway) readClientValidation(objects *lookup, field string, settings *
 }
 
 // loadClientCABundle loads the CA certificates for verifying clients from the key ca.crt of a ConfigMap or Secret.
-// An object with a Draft has an invalid newer version, and is rejected because its CAs may be outdated.
 func (l *lookup) loadClientCABundle(field, namespace string, ref gatewayv1.ObjectReference) (claim.Bundle, *fault) {
 	key := keyOf(string(ref.Kind), refKey(namespace, ref.Namespace, ref.Name))
 	bundle := claim.Bundle{From: key.String()}
@@ -176,27 +176,11 @@ func (l *lookup) loadClientCABundle(field, namespace string, ref gatewayv1.Objec
 	if why := l.whyNotPermitted(KindGateway, namespace, key.Kind, key.Key); why != "" {
 		return bundle, newFault(field, gatewayv1.ListenerReasonRefNotPermitted, why)
 	}
-	var why string // stays empty if the object is missing or has no ca.crt
+	var why string
 	if key.Kind == kindSecret {
-		switch secret := l.secret(key.Key); {
-		case secret == nil: // reported below
-		case secret.Draft != nil:
-			why = snapshot.DraftMessage
-		default:
-			bundle.PEM = string(secret.Data["ca.crt"])
-		}
+		bundle.PEM, why = clientCAsInSecret(l.secret(key.Key))
 	} else {
-		switch configMap := l.configMap(key.Key); {
-		case configMap == nil: // reported below
-		case configMap.Draft != nil:
-			why = snapshot.DraftMessage
-		default:
-			bundle.PEM = configMap.Data["ca.crt"]
-			why = configMap.Unreadable // the error from reading the ConfigMap, or ""
-			if configMap.TooLarge {
-				why = "it is too large; write only the authorities of the clients into ca.crt"
-			}
-		}
+		bundle.PEM, why = clientCAsInConfigMap(l.configMap(key.Key))
 	}
 	if bundle.PEM != "" {
 		return bundle, nil
@@ -207,4 +191,30 @@ func (l *lookup) loadClientCABundle(field, namespace string, ref gatewayv1.Objec
 		f = f.causedByMissing(key.Kind, key.Key) // Record which object is missing.
 	}
 	return bundle, f
+}
+
+// clientCAsInSecret returns the key ca.crt of a Secret, or the reason why it cannot be used. Both are "" if the Secret or key is missing.
+func clientCAsInSecret(secret *snapshot.Secret) (certificates, whyUnusable string) {
+	if secret == nil {
+		return "", ""
+	}
+	if secret.Draft != nil { // The Secret has an invalid edit, which may have been meant to remove a CA.
+		return "", snapshot.DraftMessage
+	}
+	return string(secret.Data["ca.crt"]), ""
+}
+
+// clientCAsInConfigMap is like clientCAsInSecret. The reason only matters if there are no certificates.
+func clientCAsInConfigMap(configMap *snapshot.ConfigMap) (certificates, whyUnusable string) {
+	if configMap == nil {
+		return "", ""
+	}
+	if configMap.Draft != nil {
+		return "", snapshot.DraftMessage
+	}
+	whyUnusable = configMap.Unreadable
+	if configMap.TooLarge {
+		whyUnusable = "it is too large; write only the authorities of the clients into ca.crt"
+	}
+	return configMap.Data["ca.crt"], whyUnusable
 }
