@@ -41,9 +41,10 @@ type Ingress struct {
 	Server, Configuration, ModSecurity string // the texts of the three snippet annotations
 	// Annotations are all annotations of the Ingress. Only the typed annotations are read.
 	Annotations map[string]string
-	// SnippetsDisabled turns the translation of the three snippets off. Typed annotations may then set only AllowedHeaders on responses.
+	// SnippetsDisabled turns the translation of the three snippets off.
 	SnippetsDisabled bool
-	AllowedHeaders   []string
+	// AllowedHeaders lists the only response headers that typed annotations may set while snippets are disabled.
+	AllowedHeaders []string
 	// Paths lists the paths of the Ingress, or is nil if any of them is a regular expression.
 	Paths []string
 	// These flags describe the other annotations of the Ingress.
@@ -57,11 +58,12 @@ type Ingress struct {
 
 // Finding reports a part of a snippet that is not served as written.
 type Finding struct {
-	// Source names the snippet or the typed annotation. If Global is set, it is a key of ingress-nginx's ConfigMap.
-	Source  string
-	Global  bool
-	Message string
-	// Cause is Message without the part that says what is served meanwhile.
+	// Source names the snippet or the typed annotation.
+	Source string
+	// Global is set for a snippet of the administrator. Source is then a key of ingress-nginx's ConfigMap, such as "http-snippet".
+	Global bool
+	// Message says what is wrong, and what is served until it is fixed. Cause is only the first of these two parts.
+	Message     string
 	Cause       string
 	FailsClosed bool // the paths must fail closed with 503
 	Invalid     bool // the last good version of the Ingress should be served
@@ -81,17 +83,17 @@ type Setting struct {
 
 // Result is the translation of the snippets of one Ingress.
 type Result struct {
-	// MaySelectClients is set if the Ingress's own rules may limit all paths to certain clients. It is not set for rules that only block
-	// some locations, methods or user agents.
+	// MaySelectClients is set if the Ingress's own rules may admit only certain clients, on all its paths, as with "allow 10.0.0.0/8;
+	// deny all;". That is stronger protection than rules that only block some locations, methods or user agents.
 	MaySelectClients bool
 
 	Rules    model.Rules
 	Tuning   model.Tuning // proxy settings that have no equivalent annotation, such as compression
 	Settings []Setting
-	// ErrorPageStatuses lists the statuses that have an error_page. Intercept is proxy_intercept_errors: whether the backend's errors get
-	// these pages.
+	// ErrorPageStatuses lists the statuses that have an error_page.
 	ErrorPageStatuses []int
-	Intercept         model.Toggle
+	// Intercept is proxy_intercept_errors: whether the backend's errors get these pages too.
+	Intercept model.Toggle
 	// AuthHeaders lists the headers of the auth-url response that auth_request_set reads.
 	AuthHeaders []string
 	// Patterns maps each regular expression to the name of its snippet, or to "" for a global snippet. They use PCRE syntax, so only
@@ -222,14 +224,16 @@ type translation struct {
 // translates only the global snippets.
 func (t *Translator) translate(in Ingress, ingressSources []source) *Result {
 	program := &model.Program{
-		OwnAdd:        in.HasAuthURL, // With auth-url, the paths do not inherit the server's add_header directives.
-		OwnErrorPages: in.ErrorPages, // With custom error pages, they do not inherit its error_page directives.
+		// In nginx, a location that has an add_header or error_page directive inherits none from the server. ingress-nginx writes
+		// such directives for auth-url and for custom error pages, so the same must happen here.
+		OwnAdd:        in.HasAuthURL,
+		OwnErrorPages: in.ErrorPages,
 	}
 	x := &translation{in: in, program: program, definitions: newDefinitions()}
 	x.Rules.Program = program
 	x.Patterns = map[string]string{}
 	if in.SnippetsDisabled {
-		ingressSources = slices.DeleteFunc(ingressSources, x.ignoreSnippet) // also reports each ignored snippet
+		ingressSources = slices.DeleteFunc(ingressSources, x.ignoreSnippet) // Only the typed annotations remain.
 	}
 	// Order the sources from the outermost nginx context inwards. Collect all definitions first, because a directive may use a
 	// variable that a later snippet defines.
@@ -264,9 +268,13 @@ func (x *translation) translateSource(s *source) {
 	if s.restricts {
 		x.Rules.Restricts = true
 	}
-	if s.global { // the remaining flags describe only the Ingress's own rules
-		return
+	if !s.global {
+		x.classifyRestrictions(s)
 	}
+}
+
+// classifyRestrictions records how far the access restrictions in one of the Ingress's own sources reach.
+func (x *translation) classifyRestrictions(s *source) {
 	if s.restricts && s.name == Server {
 		x.HostWide = true
 	}
@@ -276,7 +284,8 @@ func (x *translation) translateSource(s *source) {
 		return
 	}
 	x.Rules.Everywhere = true
-	// Among the typed annotations, only require-headers selects clients. The others block things such as methods or paths.
+	// A snippet may test anything, so assume that it admits only certain clients. Among the typed annotations, only require-headers
+	// does that. The others block things such as methods or paths.
 	if !s.typed || s.name == TypedPrefix+"require-headers" {
 		x.MaySelectClients = true
 	}

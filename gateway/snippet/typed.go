@@ -64,8 +64,8 @@ func withList(name string, leadingArgs ...string) func([]string) []directive {
 // Typed lists the annotations, without their prefix, in the order in which they apply.
 // The level inServer is nginx's server block, and inPaths stands for the locations of the Ingress's paths.
 func Typed() []Annotation {
-	const headers = "one `Name: value` per line; values may contain variables"
-	const names = "header names; `*` at the end matches any rest"
+	const headerLinesHelp = "one `Name: value` per line; values may contain variables"
+	const headerNamesHelp = "header names; `*` at the end matches any rest"
 	return []Annotation{
 		{
 			Name: "allow-methods", Values: "methods", Example: "GET, POST",
@@ -109,7 +109,8 @@ func Typed() []Annotation {
 		},
 		{
 			Name: "redirects", Values: "one `REGEX TARGET STATUS` per line", Example: "^/old/(.*) /new/$1 308",
-			Doc:   "Redirects paths that match. The query is kept unless the target ends in `?`.",
+			Doc: "Redirects paths that match. The query is kept unless the target ends in `?`.",
+			// Unlike nginx, headgate's rewrite accepts a status such as 308 as its flag.
 			level: inPaths, linePattern: redirectLine, build: withGroups("rewrite"),
 		},
 		{
@@ -118,22 +119,22 @@ func Typed() []Annotation {
 			level: inPaths, linePattern: rewriteLine, build: withGroups("rewrite", "break"),
 		},
 		{
-			Name: "remove-request-headers", Values: names, Example: "X-Internal-*",
+			Name: "remove-request-headers", Values: headerNamesHelp, Example: "X-Internal-*",
 			Doc:   "Removes headers that the client sent.",
 			level: inPaths, RestrictsAccess: true, linePattern: headerList, build: withList("more_clear_input_headers"),
 		},
 		{
-			Name: "request-headers", Values: headers, Example: "X-Tenant: north",
+			Name: "request-headers", Values: headerLinesHelp, Example: "X-Tenant: north",
 			Doc:   "Sets headers for the backend.",
 			level: inPaths, linePattern: nameAndValue, build: withGroups("proxy_set_header"),
 		},
 		{
-			Name: "remove-response-headers", Values: names, Example: "X-Powered-By",
+			Name: "remove-response-headers", Values: headerNamesHelp, Example: "X-Powered-By",
 			Doc:   "Removes headers from every response.",
 			level: inServer, linePattern: headerList, build: withList("more_clear_headers"),
 		},
 		{
-			Name: "response-headers", Values: headers, Example: "X-Frame-Options: DENY",
+			Name: "response-headers", Values: headerLinesHelp, Example: "X-Frame-Options: DENY",
 			Doc:   "Sets headers of every response. With `snippets: ignore`, only allowedResponseHeaders can be set.",
 			level: inServer, linePattern: nameAndValue,
 			build: func(groups []string) []directive {
@@ -220,11 +221,13 @@ func typedSources(in Ingress) []source {
 	return sources
 }
 
+// directives converts the value of the annotation into nginx directives, line by line.
 func (a Annotation) directives(value string, in Ingress) ([]directive, error) {
 	if err := checkText(value); err != nil {
 		return nil, err
 	}
-	// Join all methods into one line. Otherwise each line would reject the methods of the other lines.
+	// In allow-methods, each line becomes a rule that rejects all other methods. With GET and POST on two lines, every request would be
+	// rejected, so join the lines.
 	if a.linePattern == methodList {
 		value = strings.Join(strings.Fields(value), " ")
 	}
@@ -233,18 +236,25 @@ func (a Annotation) directives(value string, in Ingress) ([]directive, error) {
 	}
 	var list []directive
 	for i, line := range strings.Split(value, "\n") {
-		groups := a.linePattern.FindStringSubmatch(strings.TrimSpace(line))
-		switch {
-		case strings.TrimSpace(line) == "":
+		line = strings.TrimSpace(line)
+		if line == "" {
 			continue
-		case i >= maxListItems:
-			return nil, fmt.Errorf("there are too many lines; write at most %d", maxListItems)
-		case groups == nil:
-			return nil, fmt.Errorf("line %d is not valid; write %s, for example %q", i+1, a.Values, a.Example)
-		case a.Name == "response-headers" && in.SnippetsDisabled && !isAllowedHeader(groups[1]):
-			return nil, fmt.Errorf("header %.40s is not allowed; remove it, or have the administrator add it to allowedResponseHeaders", groups[1])
 		}
-		list = append(list, a.build(groups[1:])...)
+		if i >= maxListItems {
+			return nil, fmt.Errorf("there are too many lines; write at most %d", maxListItems)
+		}
+		match := a.linePattern.FindStringSubmatch(line)
+		if match == nil {
+			return nil, fmt.Errorf("line %d is not valid; write %s, for example %q", i+1, a.Values, a.Example)
+		}
+		groups := match[1:]
+		// An administrator who disables snippets also decides which response headers an Ingress may set.
+		if a.Name == "response-headers" && in.SnippetsDisabled {
+			if header := groups[0]; !isAllowedHeader(header) {
+				return nil, fmt.Errorf("header %.40s is not allowed; remove it, or have the administrator add it to allowedResponseHeaders", header)
+			}
+		}
+		list = append(list, a.build(groups)...)
 	}
 	if list == nil && a.RestrictsAccess {
 		return nil, errors.New("the value is empty; write " + a.Values + "; removing the annotation lets in what it would keep out")

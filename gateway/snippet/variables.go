@@ -11,11 +11,12 @@ import (
 	"headgate/gateway/model"
 )
 
-// This file resolves the variables and regular expressions in nginx snippets. A "table" is a map or geo block, which defines a variable.
+// This file resolves the variables and regular expressions in nginx snippets. A snippet is nginx configuration in an Ingress annotation,
+// or a global one from the administrator. A translation turns the snippets for one Ingress into a program that the proxy's Lua code
+// interprets.
 //
-// A snippet is nginx configuration in an Ingress annotation, or a global one from the administrator. It is translated into a program
-// that the proxy's Lua code interprets. A translation (x) holds the state for one Ingress: it embeds the definitions below, x.src is
-// the current snippet, and x.program is the output. A block (b) embeds the translation while one { } block is being translated.
+// A variable has one of three origins. It is built in, such as $host. Or a directive declares it, as in "set $tier gold". Or it is
+// looked up in a table, which is a map or geo block such as "map $host $tier { ... }".
 
 const maxVariablesInValue = 32
 
@@ -43,7 +44,7 @@ type definitions struct {
 	declared      map[string]bool          // the variables that snippets set
 	locationNames map[string]bool
 	tables, zones map[string]directive // map and geo blocks; limit_req_zone and limit_conn_zone
-	// tableErrors has an entry for each table that was read. The entry is nil if the table is valid.
+	// tableErrors caches the result of translating a table, which happens when its variable is first used. nil means that it is valid.
 	tableErrors map[string]error
 }
 
@@ -142,20 +143,24 @@ func (x *translation) parseTemplate(text string) (model.Template, error) {
 // useVariable checks that a variable exists, and adds its definition to the program that the proxy runs.
 func (x *translation) useVariable(written string) error {
 	name := variableName(written)
+	if name == "" {
+		return errors.New(`a "$" has no name behind it; remove it`)
+	}
+	// A table may redefine a built-in variable only if that is shadowable, as in "map $http_upgrade $connection_upgrade".
 	_, isTable := x.tables[name]
 	shadowedByTable := isTable && shadowable.MatchString(name)
-	switch {
-	case name == "":
-		return errors.New(`a "$" has no name behind it; remove it`)
-	case isBuiltIn(name) && !shadowedByTable:
-		// Warn if the variable is a header that clients can forge.
-		x.recordForgeableHeader(name)
-	case isTable:
+	if isBuiltIn(name) && !shadowedByTable {
+		x.recordForgeableHeader(name) // Warn if the variable is a header that clients can forge.
+		return nil
+	}
+	if isTable {
 		return x.useTable(name)
-	case !x.declared[name]:
+	}
+	if !x.declared[name] {
 		return fmt.Errorf("%s is not a known variable; give it a value with set, or have the administrator define it in globalSnippets.http",
 			model.QuoteVariable(written))
-	case !slices.Contains(x.program.Variables, name):
+	}
+	if !slices.Contains(x.program.Variables, name) {
 		x.program.Variables = append(x.program.Variables, name)
 	}
 	return nil
@@ -168,12 +173,14 @@ func (x *translation) registerPattern(operator, text string) (string, error) {
 		return "", fmt.Errorf("the regular expressions are too many or too long; write at most %d of %d bytes",
 			maxPatterns, model.MaxTemplateBytes)
 	}
+	// A named group sets a variable, so it must not overwrite one such as $host.
 	for _, group := range namedGroup.FindAllStringSubmatch(text, -1) {
 		if _, err := x.settableName("$" + group[1]); err != nil {
 			return "", err
 		}
 	}
-	// "~*" ignores letter case, which the flag (?i) expresses. An empty expression gets the flag too, only so that the result is never "".
+	// "~*" ignores letter case, which the flag (?i) expresses. An empty expression gets the flag too. It still matches everything, but
+	// is no longer "", which in the program would mean that there is no expression.
 	if operator == "~*" || text == "" {
 		text = "(?i)" + text
 	}
@@ -188,7 +195,7 @@ func (x *translation) registerPattern(operator, text string) (string, error) {
 var authHeader = regexp.MustCompile(`\$\{upstream_http_(\w+)\}`)
 
 // authRequestSet translates a directive such as "auth_request_set $user $upstream_http_x_user". It also records which headers
-// must be kept from the authentication server's response.
+// must be kept from the authentication server's response. b is the enclosing { } block, which embeds the translation.
 func (b block) authRequestSet(d directive) error {
 	name, err := b.settableName(d.Args[0])
 	if err != nil {

@@ -16,8 +16,8 @@ import (
 // This file decides which listeners serve a route. For example, an HTTPRoute for "shop.example.org" that names a Gateway in parentRefs
 // attaches to that Gateway's listener for "*.example.org", provided that the listener allows the route's kind and namespace.
 //
-// A fault is an error in one field of the route, together with the reason for its status condition. The reader holds the state of
-// the translation: r.last is the latest snapshot of the cluster's objects, and r.parents has the parents that headgate serves.
+// A fault is an error in one field of the route, together with the reason for its status condition. The reader is the translator for
+// all Gateway API objects.
 
 // Size limits for one route. The limits of the CRDs alone would allow a route to expand to 67 million paths.
 const (
@@ -37,7 +37,8 @@ type binding struct {
 	// matched lists the listeners that accept the route. If there are none, matchFault says why.
 	matched    []attachment
 	matchFault *fault
-	// attached lists the matched listeners that remain after the size limits are applied. If there are none, attachFault says why.
+	// attached lists the listeners that finally serve the route. A later step fills it in from matched, once the rules are translated and
+	// their size is known. If there are none, attachFault says why.
 	attached    []attachment
 	attachFault *fault
 	ruleFaults  // the errors in the route's rules, as translated for this Gateway
@@ -57,49 +58,66 @@ func countHosts(list []attachment) int {
 	return n
 }
 
-// bindParents adds a binding to the route for each parent that headgate serves, including default Gateways.
-func (r *reader) bindParents(rt *route) {
+// routeBinder creates the bindings of one route.
+type routeBinder struct {
+	route     *route
+	hostnames []model.HostName
 	// routeFault is an error of the whole route. Every parent that would otherwise accept the route reports it.
-	names, routeFault := readHostnames(rt.hostnames)
-	maxHosts := maxRouteHosts
+	routeFault *fault
+	// All bindings together may have maxHosts host names.
+	maxHosts, usedHosts int
+}
+
+func newRouteBinder(rt *route) *routeBinder {
+	binder := &routeBinder{route: rt, maxHosts: maxRouteHosts}
 	if rt.kind == KindTLSRoute {
-		maxHosts = maxTLSRouteHosts
+		binder.maxHosts = maxTLSRouteHosts
 	}
-	remainingHosts := maxHosts
-	newBinding := func(field string, ref gatewayv1.ParentReference, p *parent) binding {
-		b := binding{field: field, ref: ref, gateway: p.gatewayObject, controller: p.controller}
-		b.matched, b.matchFault = rt.matchListeners(&b, p, names)
-		if routeFault != nil && b.matchFault == nil {
-			b.matched = nil
-			b.matchFault = routeFault
-		}
-		return b
-	}
-	// add records a binding, unless it is a duplicate or the status is full. All bindings share one budget of host names.
-	add := func(b binding) {
-		hasSameRef := func(other binding) bool { return reflect.DeepEqual(other.ref, b.ref) }
-		if len(rt.bindings) == maxParents || slices.ContainsFunc(rt.bindings, hasSameRef) {
-			return
-		}
-		if countHosts(b.matched) > remainingHosts {
-			b.matched = nil
-			b.matchFault = newFault(b.field, gatewayv1.RouteReasonUnsupportedValue, fmt.Sprintf(
-				"listeners × host names of the route exceed %d; split it, or select listeners with sectionName", maxHosts))
-		}
-		rt.bindings = append(rt.bindings, b)
-		remainingHosts -= countHosts(b.matched)
-	}
+	binder.hostnames, binder.routeFault = readHostnames(rt.hostnames)
 	if len(rt.common.ParentRefs) > maxParents {
-		routeFault = newFault("spec.parentRefs", gatewayv1.RouteReasonUnsupportedValue,
+		binder.routeFault = newFault("spec.parentRefs", gatewayv1.RouteReasonUnsupportedValue,
 			fmt.Sprintf("there are too many parents; write at most %d", maxParents))
 	}
-	// Bind the parents that the route names, and then the default Gateways if it asks for them.
+	return binder
+}
+
+// match returns a binding with the listeners of a parent that accept the route.
+func (rb *routeBinder) match(field string, ref gatewayv1.ParentReference, p *parent) binding {
+	b := binding{field: field, ref: ref, gateway: p.gatewayObject, controller: p.controller}
+	b.matched, b.matchFault = rb.route.matchListeners(&b, p, rb.hostnames)
+	return b
+}
+
+// add records a binding in the route, unless it is a duplicate or status.parents is full. The binding loses its listeners if the whole
+// route is invalid, or if it has too many host names.
+func (rb *routeBinder) add(b binding) {
+	hasSameRef := func(other binding) bool { return reflect.DeepEqual(other.ref, b.ref) }
+	if len(rb.route.bindings) == maxParents || slices.ContainsFunc(rb.route.bindings, hasSameRef) {
+		return
+	}
+	if rb.routeFault != nil && b.matchFault == nil {
+		b.matched = nil
+		b.matchFault = rb.routeFault
+	}
+	if rb.usedHosts+countHosts(b.matched) > rb.maxHosts {
+		b.matched = nil
+		b.matchFault = newFault(b.field, gatewayv1.RouteReasonUnsupportedValue, fmt.Sprintf(
+			"listeners × host names of the route exceed %d; split it, or select listeners with sectionName", rb.maxHosts))
+	}
+	rb.route.bindings = append(rb.route.bindings, b)
+	rb.usedHosts += countHosts(b.matched)
+}
+
+// bindParents adds a binding to the route for each parent that headgate serves: first for those in parentRefs, and then for the default
+// Gateways, if the route asks for them.
+func (r *reader) bindParents(rt *route) {
+	binder := newRouteBinder(rt)
 	var explicit []*parent
 	for i, ref := range rt.common.ParentRefs {
 		field := fmt.Sprintf("spec.parentRefs[%d]", i)
 		if p := r.parentOf(rt, field, ref); p != nil {
 			explicit = append(explicit, p)
-			add(newBinding(field, ref, p))
+			binder.add(binder.match(field, ref, p))
 		}
 	}
 	if rt.common.UseDefaultGateways != gatewayv1.GatewayDefaultScopeAll {
@@ -114,13 +132,10 @@ func (r *reader) bindParents(rt *route) {
 			continue
 		}
 		// A default Gateway that does not accept the route gets no binding, and so no entry in the route's status.
-		b := newBinding(field, ref, p)
-		listenersAccept := b.matchFault == nil || b.matchFault == routeFault
-		if listenersAccept {
-			add(b)
+		if b := binder.match(field, ref, p); b.matchFault == nil {
+			binder.add(b)
 		}
 	}
-	// rt.missing holds the error for the first parent that does not exist.
 	if len(rt.bindings) == 0 && rt.missingParent == nil {
 		rt.missingParent = newFault(field, gatewayv1.RouteReasonNoMatchingParent,
 			"no default Gateway admits the route; write defaultScope: All into one, or name it in parentRefs")
@@ -166,21 +181,22 @@ func (r *reader) parentOf(rt *route, field string, ref gatewayv1.ParentReference
 func (r *route) matchListeners(b *binding, p *parent, names []model.HostName) ([]attachment, *fault) {
 	var matched []attachment
 	// Each flag records that at least one listener has passed that check.
-	var sectionMatched, kindAllowed, namespaceAllowed bool
+	var anySectionMatches, anyAllowsKind, anyAllowsNamespace bool
 	for _, l := range p.listeners {
-		// A sectionName or port that the parentRef omits matches every listener.
-		if valueOr(b.ref.SectionName, l.spec.Name) != l.spec.Name || valueOr(b.ref.Port, l.spec.Port) != l.spec.Port {
+		sectionMatches := b.ref.SectionName == nil || *b.ref.SectionName == l.spec.Name
+		portMatches := b.ref.Port == nil || *b.ref.Port == l.spec.Port
+		if !sectionMatches || !portMatches {
 			continue
 		}
-		sectionMatched = true
+		anySectionMatches = true
 		if !slices.Contains(l.kinds, r.kind) {
 			continue
 		}
-		kindAllowed = true
+		anyAllowsKind = true
 		if !r.lookup.admits(l.namespaces, r.meta) {
 			continue
 		}
-		namespaceAllowed = true
+		anyAllowsNamespace = true
 		if hosts := intersectHostnames(l.host, names); len(hosts) > 0 {
 			matched = append(matched, attachment{listener: l, hosts: hosts})
 		}
@@ -194,13 +210,13 @@ func (r *route) matchListeners(b *binding, p *parent, names []model.HostName) ([
 	switch {
 	case len(matched) > 0:
 		return matched, nil
-	case namespaceAllowed:
+	case anyAllowsNamespace:
 		return fail(gatewayv1.RouteReasonNoMatchingListenerHostname,
 			" has no listener for any of spec.hostnames; write a name that the hostname of a listener covers")
-	case kindAllowed:
+	case anyAllowsKind:
 		return fail(gatewayv1.RouteReasonNotAllowedByListeners,
 			" does not admit routes of namespace %s; have it added to allowedRoutes.namespaces of the listener", r.meta.Namespace)
-	case sectionMatched:
+	case anySectionMatches:
 		return fail(gatewayv1.RouteReasonNotAllowedByListeners,
 			" does not admit the kind %s there; name a listener that has it in supportedKinds", r.kind)
 	case len(p.listeners) == 0:

@@ -33,10 +33,12 @@ var absoluteURI = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9+.-]*:[!-~]+$`)
 // It is cached and shared by all routes, because parsing is slow.
 type parsedTLSPolicy struct {
 	bundles []caBundle
-	// If refused is set, the condition Accepted is false and the backends get no requests. If unresolved is set, ResolvedRefs is false.
-	refused, unresolved *fault
-	tls                 *model.BackendTLS
-	byClientSecret      map[snapshot.Key]policyClient // keyed by the client certificate's Secret
+	// refused makes the condition Accepted false. The backends then get no requests.
+	refused *fault
+	// unresolved makes the condition ResolvedRefs false. It describes a CA bundle that cannot be used.
+	unresolved     *fault
+	tls            *model.BackendTLS
+	byClientSecret map[snapshot.Key]policyClient // keyed by the client certificate's Secret
 }
 
 // policyClient holds a policy's TLS settings combined with a Gateway's client certificate. tls is nil if the certificate is unusable.
@@ -70,33 +72,40 @@ func backendTLS(ctx *routeContext, backend claim.Backend, port *snapshot.Service
 	if secretKey.Name == "" {
 		return parsed.tls, ""
 	}
-	// Objects are immutable, so a different pointer means that the Secret has changed and must be parsed again.
-	secret := ctx.secret(secretKey)
-	if parsed.byClientSecret[secretKey].secret != secret {
-		parsed.byClientSecret[secretKey] = policyClient{secret, withClientCertificate(*parsed.tls, secret)}
-	}
-	if parsed.byClientSecret[secretKey].tls == nil {
-		whyInvalid = fmt.Sprintf("the client certificate of Gateway %s cannot be used; write a chain of at most %d KiB",
+	tls := parsed.withClientSecret(secretKey, ctx.secret(secretKey))
+	if tls == nil {
+		return nil, fmt.Sprintf("the client certificate of Gateway %s cannot be used; write a chain of at most %d KiB",
 			ctx.gateway.Key, maxClientChainBytes/1024)
 	}
-	return parsed.byClientSecret[secretKey].tls, whyInvalid
+	return tls, ""
 }
 
-// oldestPolicy returns the policy that applies to a named port of a Service, or to the whole Service if section is "".
+// withClientSecret returns the policy's TLS settings plus the client certificate in a Secret, or nil if that certificate is unusable.
+func (p *parsedTLSPolicy) withClientSecret(key snapshot.Key, secret *snapshot.Secret) *model.BackendTLS {
+	cached := p.byClientSecret[key]
+	// Objects are immutable, so a different pointer means that the Secret has changed and must be parsed again.
+	if cached.secret != secret {
+		cached = policyClient{secret: secret, tls: withClientCertificate(*p.tls, secret)}
+		p.byClientSecret[key] = cached
+	}
+	return cached.tls
+}
+
+// oldestPolicy returns the policy that applies to a named port of a Service, or to the whole Service if portName is "".
 // If several policies have that target, the oldest wins.
-func (l *lookup) oldestPolicy(service snapshot.Key, section string) *snapshot.BackendTLSPolicy {
+func (l *lookup) oldestPolicy(service snapshot.Key, portName string) *snapshot.BackendTLSPolicy {
 	for _, p := range l.backendTLSPolicies(service) { // oldest first
-		if !isCrossNamespace(p) && targetsService(p, service, section) {
+		if !isCrossNamespace(p) && targetsService(p, service, portName) {
 			return p
 		}
 	}
 	return nil
 }
 
-func targetsService(p *snapshot.BackendTLSPolicy, service snapshot.Key, section string) bool {
+func targetsService(p *snapshot.BackendTLSPolicy, service snapshot.Key, portName string) bool {
 	return slices.ContainsFunc(p.Spec.TargetRefs, func(ref gatewayv1.LocalPolicyTargetReferenceWithSectionName) bool {
 		isService := ref.Group == "" && ref.Kind == kindService
-		return isService && string(ref.Name) == service.Name && string(valueOr(ref.SectionName, "")) == section
+		return isService && string(ref.Name) == service.Name && string(valueOr(ref.SectionName, "")) == portName
 	})
 }
 
@@ -143,7 +152,9 @@ func readValidation(validation *gatewayv1.BackendTLSPolicyValidation) (model.Bac
 	}
 	name, ok := parseCertificateName(string(validation.Hostname))
 	wellKnownCAs := valueOr(validation.WellKnownCACertificates, "")
-	hasExactlyOneCASource := (wellKnownCAs != "") != (len(validation.CACertificateRefs) > 0)
+	usesSystemCAs := wellKnownCAs != ""
+	usesOwnCAs := len(validation.CACertificateRefs) > 0
+	hasExactlyOneCASource := usesSystemCAs != usesOwnCAs
 	switch {
 	case !ok || strings.HasPrefix(name, "*"):
 		return refuse("hostname", problem.Quote(string(validation.Hostname))+" is not a host name; write a DNS name without a wildcard")
@@ -154,15 +165,15 @@ func readValidation(validation *gatewayv1.BackendTLSPolicyValidation) (model.Bac
 	case len(validation.SubjectAltNames) > maxPolicyNames:
 		return refuse("subjectAltNames", fmt.Sprintf("there are too many; write at most %d", maxPolicyNames))
 	}
-	tls := model.BackendTLS{ServerName: model.HostName(name), SystemCA: wellKnownCAs != ""}
+	tls := model.BackendTLS{ServerName: model.HostName(name), SystemCA: usesSystemCAs}
 	if len(validation.SubjectAltNames) == 0 {
 		tls.DNSNames = []string{name}
 	}
 	for i, san := range validation.SubjectAltNames {
-		name, ok := parseCertificateName(string(san.Hostname))
+		dnsName, isDNSName := parseCertificateName(string(san.Hostname))
 		switch {
-		case san.Type == gatewayv1.HostnameSubjectAltNameType && ok:
-			tls.DNSNames = append(tls.DNSNames, name)
+		case san.Type == gatewayv1.HostnameSubjectAltNameType && isDNSName:
+			tls.DNSNames = append(tls.DNSNames, dnsName)
 		case san.Type == gatewayv1.URISubjectAltNameType && len(san.URI) <= maxURIBytes && absoluteURI.MatchString(string(san.URI)):
 			tls.URIs = append(tls.URIs, string(san.URI))
 		default:
@@ -193,12 +204,12 @@ func policyConditions(l *lookup, p *snapshot.BackendTLSPolicy) ([]metav1.Conditi
 			targetFaults = append(targetFaults, withOriginalFieldNames(p, f))
 		}
 	}
-	// If no target is usable, the first target's fault becomes the reason for Accepted=False.
-	refused := parsed.refused
-	if len(targetFaults) > 0 && len(targetFaults) == len(p.Spec.TargetRefs) {
-		refused = targetFaults[0]
+	// If no target is usable, the policy has no effect at all. The first target's fault then replaces any fault in its settings.
+	notAccepted := parsed.refused
+	if noTargetIsUsable := len(targetFaults) > 0 && len(targetFaults) == len(p.Spec.TargetRefs); noTargetIsUsable {
+		notAccepted = targetFaults[0]
 	} else {
-		addProblems(c, refused) // skips a nil fault
+		addProblems(c, parsed.refused) // skips a nil fault
 	}
 	addProblems(c, append(targetFaults, parsed.unresolved)...)
 	if len(p.Spec.Options) > 0 {
@@ -206,7 +217,7 @@ func policyConditions(l *lookup, p *snapshot.BackendTLSPolicy) ([]metav1.Conditi
 			c.Warning("spec.options", problem.DoubtfulInput, "headgate has no options and ignores these; remove them"))
 	}
 	return []metav1.Condition{
-		conditionTrueUnless(&p.Meta, gatewayv1.PolicyConditionAccepted, refused),
+		conditionTrueUnless(&p.Meta, gatewayv1.PolicyConditionAccepted, notAccepted),
 		conditionTrueUnless(&p.Meta, gatewayv1.BackendTLSPolicyConditionResolvedRefs, parsed.unresolved),
 	}, c.Problems
 }
@@ -223,17 +234,17 @@ func (l *lookup) checkPolicyTarget(
 			"in the namespace of the Service; until it has one, the routes and Gateways of this namespace send nothing to it")
 	}
 	key := snapshot.Key{Namespace: p.Namespace, Name: safeName(ref.Name)} // safeName quotes an invalid name, for the messages
-	section := string(valueOr(ref.SectionName, ""))
+	portName := string(valueOr(ref.SectionName, ""))
 	service := l.service(key)
 	if service == nil {
 		message := fmt.Sprintf("there is no Service %s; create it, or name another one", key)
 		return newFault(field, gatewayv1.PolicyReasonTargetNotFound, message).causedByMissing(kindService, key) // records the missing object
 	}
-	if section != "" && !slices.ContainsFunc(service.Ports, func(port snapshot.ServicePort) bool { return port.Name == section }) {
+	if portName != "" && !slices.ContainsFunc(service.Ports, func(port snapshot.ServicePort) bool { return port.Name == portName }) {
 		return newFault(field, gatewayv1.PolicyReasonTargetNotFound,
-			fmt.Sprintf("Service %s has no port named %s; write the name of a port in sectionName, or leave it out", key, problem.Quote(section)))
+			fmt.Sprintf("Service %s has no port named %s; write the name of a port in sectionName, or leave it out", key, problem.Quote(portName)))
 	}
-	if winner := l.oldestPolicy(key, section); winner != p {
+	if winner := l.oldestPolicy(key, portName); winner != p {
 		return newFault(field, gatewayv1.PolicyReasonConflicted,
 			fmt.Sprintf("the older BackendTLSPolicy %s has the same target; delete one of them", winner.Key))
 	}

@@ -18,8 +18,10 @@ import (
 // generation 1, and reports the typo twice: as a fault, for the route's status conditions, and as a problem, for Events and headgate
 // status.
 type history struct {
-	// valid holds the newest fully valid version of each route. outdated holds the subset that a newer, invalid version has replaced.
-	valid, outdated map[claim.Key]snapshot.Object
+	// valid holds the newest fully valid version of each route.
+	valid map[claim.Key]snapshot.Object
+	// outdated holds those of these versions that an invalid edit has replaced. The cluster no longer has them, so they must be saved.
+	outdated map[claim.Key]snapshot.Object
 }
 
 func (h history) drop(key claim.Key) {
@@ -48,10 +50,10 @@ func ServedRules(o snapshot.Object) string {
 // so it cannot keep using something that has been revoked since, such as a ReferenceGrant.
 func (r *reader) chooseRules(rt *route, newest *claim.Claim, paths []claim.Path) *claim.Claim {
 	key := rt.key()
-	// A binding holds the route's status for one of its parentRefs. Read the errors of the rules from the first binding: unresolved is
-	// a broken reference, such as a missing Service, and invalid lists the invalid rules.
-	unresolved := rt.bindings[0].unresolved
-	regexFaults, rejected := r.validateRegexes(rt, newest, paths)
+	// A binding holds the route's status for one of its parentRefs, including the errors of the rules. An invalid rule causes a fallback.
+	// A broken reference, such as a missing Service, does not.
+	brokenReference := rt.bindings[0].unresolved
+	regexFaults, regexProblems := r.validateRegexes(rt, newest, paths)
 	faults := slices.Concat(rt.bindings[0].invalid, regexFaults)
 	if len(faults) == 0 {
 		r.history.valid[key] = rt.object
@@ -61,7 +63,8 @@ func (r *reader) chooseRules(rt *route, newest *claim.Claim, paths []claim.Path)
 	lastValid := r.history.valid[key]
 	// A route with another UID was deleted and recreated, so it is not an earlier version.
 	hasEarlierVersion := lastValid != nil && lastValid != rt.object && lastValid.Metadata().UID == rt.meta.UID
-	isStreamWithoutBackends := rt.translatePaths == nil && lacksBackends(rt.backends) // TCP, UDP and TLS routes have no paths.
+	// The Gateway API demands that a TCP, UDP or TLS route without backends rejects connections, so it must not fall back.
+	isStreamWithoutBackends := rt.isStreamRoute() && lacksBackends(rt.backends)
 	if !hasEarlierVersion || isStreamWithoutBackends {
 		r.history.drop(key)
 		return newest
@@ -72,6 +75,7 @@ func (r *reader) chooseRules(rt *route, newest *claim.Claim, paths []claim.Path)
 	if !earlier.isSafeFallbackFor(rt, faults) {
 		return newest
 	}
+	// Translate the earlier rules for the newest version's parents. This overwrites the errors in the bindings.
 	earlierClaim, _ := rt.buildClaim(earlier)
 	rt.fallback = &fallback{served: lastValid, faults: faults}
 	// The newest version still matters: its regexes must be validated, it decides which paths must be protected, and its
@@ -79,9 +83,9 @@ func (r *reader) chooseRules(rt *route, newest *claim.Claim, paths []claim.Path)
 	earlierClaim.UnvalidatedRegexes = newest.UnvalidatedRegexes
 	earlierClaim.Newest = newest
 	for i := range rt.bindings {
-		rt.bindings[i].unresolved = cmp.Or(rt.bindings[i].unresolved, unresolved)
+		rt.bindings[i].unresolved = cmp.Or(rt.bindings[i].unresolved, brokenReference)
 	}
-	earlierClaim.Problems = rt.fallback.mergeProblems(earlierClaim.Problems, append(newest.Problems, rejected...))
+	earlierClaim.Problems = rt.fallback.mergeProblems(earlierClaim.Problems, append(newest.Problems, regexProblems...))
 	return earlierClaim
 }
 
@@ -110,18 +114,18 @@ func (f *fallback) mergeProblems(served, newest []problem.Problem) []problem.Pro
 	return all
 }
 
-// validateRegexes returns a fault for each regular expression that the proxy has not yet accepted, and a problem for each that it has
-// rejected. It adds patterns that the proxy has not seen yet to c.UnvalidatedRegexes, which requests their validation.
+// validateRegexes looks up whether the proxy can compile the regular expressions of the paths, because the daemon has no PCRE. A regex
+// that the proxy has rejected gives a fault and a problem. A regex that it has not checked yet gives only a fault, so that the earlier
+// version stays in use for the moment. That regex is also added to c.UnvalidatedRegexes, which requests the check.
 func (r *reader) validateRegexes(rt *route, c *claim.Claim, paths []claim.Path) (faults []*fault, rejected []problem.Problem) {
 	for i := range paths {
 		for _, pattern := range paths[i].Regexes() {
-			// why is "" for an accepted pattern. known is false until the proxy has checked the pattern.
-			why, known := r.regexVerdict(pattern)
+			why, isChecked := r.regexVerdict(pattern)
 			if why == "" {
-				continue
+				continue // The proxy has accepted it.
 			}
 			field := c.Object.PathFields(paths[i].Position).Match
-			if known {
+			if isChecked {
 				why += "; write a PCRE"
 				rejected = append(rejected, c.Problem(field, problem.InvalidRegex, why))
 			} else {
@@ -191,6 +195,6 @@ func (r *reader) Inherit(from claim.Reader) {
 func (r *reader) remember(o snapshot.Object) {
 	key := routeOf(o).key()
 	r.history.valid[key] = o
-	r.history.outdated[key] = o
+	r.history.outdated[key] = o // Keep saving it until that Read shows that the current version is valid.
 	r.stale.add(key.Kind, key.Key)
 }

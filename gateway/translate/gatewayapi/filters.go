@@ -24,8 +24,9 @@ var noFilters = &claim.Filters{} //nolint:gochecknoglobals // never changed, and
 // httpFilters translates the HTTPRoute filters of a rule or a backend, for one match of the rule.
 // If the filters cannot be served, the result's Invalid field has the reason, and the requests fail.
 //
-// A rule can have many matches, so ctx caches both the whole list ("spec.rules[0].filters") and each single filter
-// ("spec.rules[0].filters[1]"). Rewrites and redirects depend on the matched path, so they and their lists are not cached.
+// A rule can have many matches, and this function runs for each of them. So ctx caches the results by their field path, both for the whole
+// list ("spec.rules[0].filters") and for each filter ("spec.rules[0].filters[1]"). A rewrite or redirect may replace the matched prefix,
+// so it differs for each match. Such a filter is not cached, and neither is a list that contains one.
 func httpFilters(ctx *routeContext, field string, filters []gatewayv1.HTTPRouteFilter, match claim.Match) *claim.Filters {
 	if cached := ctx.filtersByField[field]; cached != nil {
 		return cached
@@ -112,13 +113,13 @@ func (c *routeContext) readFilter(r *filter.Rule, f gatewayv1.HTTPRouteFilter) {
 	case kind != nil:
 		kind.GatewayAPI.Read(r, &f)
 	case f.Type == gatewayv1.HTTPRouteFilterExtensionRef:
-		// Reads wraps readExtension in a reader that extracts the filter's settings, like the readers of the other types.
+		// The result of filter.Reads checks that f.ExtensionRef is set, and passes it to readExtension.
 		extensionReader := filter.Reads(f.Type, c.readExtension)
 		extensionReader.Read(r, &f)
 	default:
 		r.Refuse(".type", "%.40q is not a known filter; write a type of Gateway API v1.6", f.Type)
 	}
-	// Read clears the settings that it has consumed, so any remaining settings belong to another filter type.
+	// Each Read sets the field of f that it has consumed to nil, such as f.RequestMirror. So only the type should be left.
 	if f != (gatewayv1.HTTPRouteFilter{Type: f.Type}) {
 		r.Refuse("", "the filter also has the settings of another type; write a filter for each")
 	}
@@ -131,9 +132,8 @@ func (c *routeContext) readExtension(r *filter.Rule, ref *gatewayv1.LocalObjectR
 		r.Filters.Policies = []claim.PolicyRef{edgepolicy.ParseRef(c.claim.Key(), r.Field, string(ref.Name))}
 		return
 	}
-	// The filter names an object of another product, such as a Traefik Middleware. A foreign.Finding records that this route (Target) uses
-	// that object. headgate.yaml can map it to EdgePolicies for the whole route, or for the current rule, whose name and index are in
-	// c.sections. replaceForeign returns the findings without a mapping, and the policies that replace the others.
+	// The filter names an object of another ("foreign") product, such as the Traefik Middleware "login". Ask whether headgate.yaml
+	// replaces that object with EdgePolicies, either for the whole route or for the current rule. c.sections has that rule's name and index.
 	object := keyOf(string(ref.Kind), snapshot.Key{Namespace: c.meta.Namespace, Name: string(ref.Name)})
 	finding := foreign.Finding{Target: c.claim.Key(), Object: object}
 	unmapped, replacements := c.replaceForeign([]foreign.Finding{finding}, foreign.TargetAliases{Sections: c.sections})
@@ -179,11 +179,12 @@ func mergeFilters(first, second *claim.Filters) *claim.Filters {
 	merged.List = slices.Clone(first.List)
 	merged.Callees = slices.Concat(first.Callees, second.Callees)
 	merged.Policies = slices.Concat(first.Policies, second.Policies)
-	if rewritten, found := model.FilterOf[rewrite.Filter](first.List); found && len(second.Callees) > 0 {
-		merged.Bytes += len(second.Callees) * filter.Size(rewritten) // each call stores its own copy of the rewritten path
+	// If a rewrite comes before a filter that calls a backend, such as a mirror, that call stores its own copy of the rewrite.
+	if rewriteFilter, found := model.FilterOf[rewrite.Filter](first.List); found && len(second.Callees) > 0 {
+		merged.Bytes += len(second.Callees) * filter.Size(rewriteFilter)
 	}
-	// The list has one filter of each kind, so a later filter replaces an earlier one. If the later filter is a Merger, the replacement
-	// is a combined filter with the effect of running it after the earlier filters.
+	// The list has one filter of each kind, so a later filter replaces an earlier one. A Merger first absorbs the earlier filters. For
+	// example, if the rule sets the header A and its backend sets B, the one remaining header filter sets both.
 	for _, f := range second.List {
 		if merger, ok := f.(filter.Merger); ok {
 			f = merger.MergeAfter(first.List)
