@@ -30,17 +30,17 @@ type hop struct {
 func (entry hop) usable() bool { return entry.To.IsValid() && !entry.Discards }
 
 // hopsOf builds the host's routing table. The first entry for a prefix wins, so connected networks go first, and then routes by metric.
-func hopsOf(entry Host) prefixMap[hop] {
+func hopsOf(host Host) prefixMap[hop] {
 	var table prefixMap[hop]
 	for _, down := range []bool{false, true} { // working links come first, so they win if two links lead to one network
-		for _, n := range entry.Networks {
+		for _, n := range host.Networks {
 			if n.Down == down {
 				route := ForeignRoute{To: n.Prefix, Interface: n.Interface, Source: n.Source}
 				table.add(n.Prefix, hop{ForeignRoute: route, connected: true, down: down})
 			}
 		}
 	}
-	routes := slices.Concat(entry.Routes, entry.Defaults)
+	routes := slices.Concat(host.Routes, host.Defaults)
 	slices.SortStableFunc(routes, func(a, b ForeignRoute) int { return cmp.Compare(a.Metric, b.Metric) })
 	for _, r := range routes {
 		table.add(r.To, hop{ForeignRoute: r})

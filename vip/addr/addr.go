@@ -69,10 +69,7 @@ type Config struct {
 
 // Set manages the owned addresses. It is safe for concurrent use.
 //
-// Its methods compare three lists of addresses:
-//   - wanted: the addresses that the caller asks for, each a resolvedAddress.
-//   - owned: the addresses in the state file, each an entry. The list is a ledger.
-//   - existing: the addresses that the kernel has now, each a kernelAddress. The list is an inventory.
+// Its methods compare three lists of addresses: the caller's (wanted), the state file's (owned) and the kernel's (existing).
 type Set struct {
 	statePath string
 	log       *slog.Logger
@@ -167,16 +164,8 @@ func (s *Set) Apply(desired []Address) error {
 	wanted, err = s.recordOwnership(wanted)
 	errs = append(errs, err)
 	s.yield()
-	// The kernel drops the routes of an interface that loses its last IPv4 address. So an interface whose only IPv4 addresses are VIPs
-	// gets a permanent link-local placeholder address.
 	foreign := s.findForeign(existing)
-	placeholderSynced := map[int]bool{} // by interface index
-	for _, target := range wanted {
-		if target.IP.Is4() && !placeholderSynced[target.linkIndex] {
-			placeholderSynced[target.linkIndex] = true
-			errs = append(errs, s.syncPlaceholder(s.links[target.Interface], foreign))
-		}
-	}
+	errs = append(errs, s.syncPlaceholders(wanted, foreign)...)
 	// Add the new addresses before removing the old ones.
 	var changed changeLog
 	errs = append(errs, s.addOrRefresh(wanted, existing, &changed))
@@ -188,6 +177,20 @@ func (s *Set) Apply(desired []Address) error {
 	return errors.Join(errs...)
 }
 
+// syncPlaceholders visits each interface that gets an IPv4 VIP. The kernel drops the routes of an interface that loses its last IPv4
+// address. So an interface whose only IPv4 addresses are VIPs gets a permanent link-local address as a placeholder.
+func (s *Set) syncPlaceholders(wanted []resolvedAddress, foreign foreignAddresses) []error {
+	var errs []error
+	visited := map[int]bool{} // by interface index
+	for _, target := range wanted {
+		if target.IP.Is4() && !visited[target.linkIndex] {
+			visited[target.linkIndex] = true
+			errs = append(errs, s.syncPlaceholder(s.links[target.Interface], foreign))
+		}
+	}
+	return errs
+}
+
 const (
 	// routeTimeout bounds the wait until the kernel accepts packets for new IPv6 addresses, and routePoll is the polling period. The wait
 	// is usually shorter than one period. With 8 busy processes on the host, it was measured at 2.7 ms.
@@ -197,9 +200,9 @@ const (
 
 // waitUntilReachable waits until the kernel accepts packets for newly added addresses. The kernel adds the local route of an IPv6
 // address asynchronously. If the caller announced the address before that, the first packets would be lost.
-func (s *Set) waitUntilReachable(fresh []resolvedAddress) {
+func (s *Set) waitUntilReachable(newAddresses []resolvedAddress) {
 	var pending []resolvedAddress
-	for _, target := range fresh {
+	for _, target := range newAddresses {
 		if target.IP.Is6() {
 			pending = append(pending, target)
 		}
@@ -243,10 +246,11 @@ func (s *Set) unreachable(addresses []resolvedAddress) []resolvedAddress {
 func (s *Set) Add(addresses []Address) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	// Without a listing (the empty inventory), assume that no address is foreign, and record them all. NLM_F_EXCL then makes the kernel
-	// reject the addresses that already exist.
+	// Without a listing, a foreign address cannot be recognized in advance. So Add records every address as owned, and adds it with
+	// NLM_F_EXCL, which fails if the address exists. If such an address turns out to be foreign, Add takes it out of the state file again.
+	var noListing inventory
 	ownedBefore := s.owned
-	wanted, errs := s.resolveAll(addresses, inventory{})
+	wanted, errs := s.resolveAll(addresses, noListing)
 	wanted, err := s.recordOwnership(wanted)
 	errs = append(errs, err)
 	var changed changeLog
@@ -278,10 +282,12 @@ func (s *Set) handleAddResult(target resolvedAddress, err error, ownedBefore led
 	if !errors.Is(err, unix.EEXIST) {
 		return addError(target, err)
 	}
-	// An owned IPv4 address only needs a refresh, which is not logged. An IPv6 address may exist with another prefix length, so it needs
-	// the listing below.
+	// For IPv4, EEXIST means that exactly this address exists, so an owned one only needs a refresh. For IPv6, the existing address may
+	// have another prefix length, which only the listing below shows.
 	if ownedBefore.has(target.entry()) && target.IP.Is4() {
-		return s.replace([]resolvedAddress{target}, inventory{}, &changeLog{})
+		var noListing inventory
+		var notLogged changeLog // A refresh is no change.
+		return s.replace([]resolvedAddress{target}, noListing, &notLogged)
 	}
 	existing, err := listAddresses(s.kernel)
 	if err != nil {
@@ -402,7 +408,8 @@ func (s *Set) resolveAll(desired []Address, existing inventory) ([]resolvedAddre
 		if err == nil {
 			err = s.owned.checkNotForeign(target, existing)
 		}
-		if bits, duplicate := seenBits[addressKey{target.linkIndex, target.IP}]; err == nil && duplicate {
+		key := addressKey{linkIndex: target.linkIndex, ip: target.IP}
+		if bits, duplicate := seenBits[key]; err == nil && duplicate {
 			err = fmt.Errorf("address %s on %s is asked for twice (prefix lengths %d and %d): leave one out",
 				target.IP, target.Interface, bits, target.Bits)
 		}
@@ -410,7 +417,7 @@ func (s *Set) resolveAll(desired []Address, existing inventory) ([]resolvedAddre
 			errs = append(errs, err)
 			continue
 		}
-		seenBits[addressKey{target.linkIndex, target.IP}] = target.Bits
+		seenBits[key] = target.Bits
 		wanted = append(wanted, target)
 	}
 	return wanted, errs
@@ -446,7 +453,8 @@ func normalize(a Address) (Address, error) {
 		return a, fmt.Errorf("address %s: prefix length %d, want 1 to %d, or none", a.IP, a.Bits, a.IP.BitLen())
 	case a.Lifetime < 0 || a.Lifetime > maxLifetime:
 		return a, fmt.Errorf("address %s: lifetime %s, want 0 to %s", a.IP, a.Lifetime, maxLifetime)
-	case a.Bits == 0:
+	}
+	if a.Bits == 0 {
 		a.Bits = a.IP.BitLen()
 	}
 	return a, nil
@@ -455,26 +463,26 @@ func normalize(a Address) (Address, error) {
 // recordOwnership writes new addresses to the state file, and returns the addresses that may now be sent to the kernel. If the write
 // fails, it returns only the addresses that were already owned.
 func (s *Set) recordOwnership(wanted []resolvedAddress) ([]resolvedAddress, error) {
-	var alreadyOwned, fresh []resolvedAddress
+	var alreadyOwned, newAddresses []resolvedAddress
 	for _, target := range wanted {
 		if s.owned.has(target.entry()) {
 			alreadyOwned = append(alreadyOwned, target)
 		} else {
-			fresh = append(fresh, target)
+			newAddresses = append(newAddresses, target)
 		}
 	}
-	if len(fresh) == 0 {
+	if len(newAddresses) == 0 {
 		return wanted, nil
 	}
-	claimed := s.owned.clone()
-	for _, target := range fresh {
-		claimed.add(target.entry())
+	updated := s.owned.clone()
+	for _, target := range newAddresses {
+		updated.add(target.entry())
 	}
 	s.yield()
-	if err := saveState(s.statePath, claimed); err != nil {
+	if err := saveState(s.statePath, updated); err != nil {
 		return alreadyOwned, fmt.Errorf("nothing is added while the state file cannot be written: %w", err)
 	}
-	s.owned = claimed
+	s.owned = updated
 	return wanted, nil
 }
 
@@ -509,7 +517,8 @@ func (s *Set) isUpToDate(target resolvedAddress, existing inventory) bool {
 	last := s.lastRefresh[target.entry()]
 	age := time.Since(last.refreshedAt)
 	refreshedRecently := last.lifetime == target.Lifetime && age < target.Lifetime/refreshDivisor
-	shortenedByOtherProgram := actual.lifetime < target.Lifetime-age-time.Second // One second allows for the kernel's rounding.
+	expectedRemaining := target.Lifetime - age
+	shortenedByOtherProgram := actual.lifetime < expectedRemaining-time.Second // One second allows for the kernel's rounding.
 	return refreshedRecently && !shortenedByOtherProgram
 }
 
@@ -601,11 +610,13 @@ func (s *Set) removeUnwanted(wanted []resolvedAddress, existing inventory, chang
 
 // removeEntries removes the addresses of the stale entries from the kernel. It returns one error per entry, which is nil on success.
 func (s *Set) removeEntries(stale []entry, wantedEntries map[entry]bool, existing inventory, changed *changeLog) []error {
+	// The addresses are removed in two groups: those that the kernel has listed, and those that may exist although it has not.
+	// Only the first group is logged.
 	var listed, unlisted []kernelAddress
-	var listedEntries, unlistedEntries []int // for each address above, the index of its entry in stale
+	var listedEntries, unlistedEntries []int // for each address of a group, the index of its entry in stale
 	for i, e := range stale {
 		for _, actual := range existing.byIP[e.IP] {
-			// After an interface was renamed or recreated, a stale entry can match an address that is still wanted under a new entry.
+			// Suppose that eth0 was renamed to lan0. The entry for eth0 is stale, but matches the address that is now wanted on lan0.
 			if e.matches(actual) && !wantedEntries[actual.entry()] {
 				listed = append(listed, actual)
 				listedEntries = append(listedEntries, i)
@@ -618,12 +629,13 @@ func (s *Set) removeEntries(stale []entry, wantedEntries map[entry]bool, existin
 		}
 	}
 	errs := make([]error, len(stale))
-	for i, err := range s.remove(listed, changed) {
-		errs[listedEntries[i]] = errors.Join(errs[listedEntries[i]], err)
+	addErrors := func(entryIndexes []int, results []error) {
+		for k, entryIndex := range entryIndexes {
+			errs[entryIndex] = errors.Join(errs[entryIndex], results[k])
+		}
 	}
-	for i, err := range removeAll(s.batch, unlisted, s.yield) {
-		errs[unlistedEntries[i]] = errors.Join(errs[unlistedEntries[i]], err)
-	}
+	addErrors(listedEntries, s.remove(listed, changed))
+	addErrors(unlistedEntries, removeAll(s.batch, unlisted, s.yield))
 	return errs
 }
 

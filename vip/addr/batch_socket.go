@@ -18,8 +18,8 @@ import (
 const batchSize = 32
 
 // batchSocket is a netlink socket that sends many requests in one system call. netlink.Handle would need a system call and a 64 KiB
-// allocation for each request. That matters because this process runs at real-time priority, so its garbage collector would keep other
-// processes off all cores.
+// allocation for each request. Those allocations would cause garbage collections. This process runs at real-time priority, so a
+// collection would keep other processes off all cores.
 type batchSocket struct {
 	mu     sync.Mutex // guards the fields below
 	fd     int        // -1 after close
@@ -68,11 +68,11 @@ func (b *batchSocket) sendAll(requests []*nl.NetlinkRequest, yield func()) []res
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	responses := make([]response, len(requests))
-	for from := 0; from < len(requests); from += batchSize {
-		to := min(from+batchSize, len(requests))
-		if err := b.sendBatch(requests[from:to], responses[from:to]); err != nil {
-			for i := range responses[from:] {
-				responses[from+i].err = err
+	for start := 0; start < len(requests); start += batchSize {
+		end := min(start+batchSize, len(requests))
+		if err := b.sendBatch(requests[start:end], responses[start:end]); err != nil {
+			for i := start; i < len(responses); i++ {
+				responses[i].err = err
 			}
 			return responses
 		}
@@ -81,8 +81,10 @@ func (b *batchSocket) sendAll(requests []*nl.NetlinkRequest, yield func()) []res
 	return responses
 }
 
-// sendBatch sends the requests in one system call and fills in responses. Only the last request asks for an acknowledgement, because
-// the kernel reports failures anyway. sendBatch itself returns an error only if the socket fails.
+// sendBatch sends the requests in one system call and fills in responses. It returns an error only if the socket fails.
+//
+// Only the last request asks for an acknowledgement. The kernel handles the requests in order, and always reports a failure. So once the
+// last request is answered, every earlier request without an error has succeeded.
 func (b *batchSocket) sendBatch(requests []*nl.NetlinkRequest, responses []response) error {
 	var payload []byte
 	indexBySeq := make(map[uint32]int, len(requests))
@@ -111,15 +113,16 @@ func (b *batchSocket) sendBatch(requests []*nl.NetlinkRequest, responses []respo
 		}
 		for _, m := range messages {
 			i, known := indexBySeq[m.Header.Seq]
-			switch {
-			case !known: // a late response to an earlier batch that failed
-			case m.Header.Type != unix.NLMSG_ERROR:
+			if !known { // a late response to an earlier batch that failed
+				continue
+			}
+			if m.Header.Type != unix.NLMSG_ERROR { // the result of a query; copy it, because the buffer is reused
 				responses[i].data = append([]byte{}, m.Data...)
-			default: // NLMSG_ERROR carries either an error or the acknowledgement
-				responses[i].err = parseNetlinkError(m.Data)
-				if i == len(requests)-1 {
-					return nil
-				}
+				continue
+			}
+			responses[i].err = parseNetlinkError(m.Data) // NLMSG_ERROR carries either an error or the acknowledgement.
+			if i == len(requests)-1 {
+				return nil
 			}
 		}
 	}
@@ -130,8 +133,8 @@ func parseNetlinkError(data []byte) error {
 	if len(data) < 4 {
 		return unix.EBADMSG
 	}
-	if number := int32(binary.NativeEndian.Uint32(data)); number != 0 { // the kernel's field is signed
-		return unix.Errno(-number)
+	if negativeErrno := int32(binary.NativeEndian.Uint32(data)); negativeErrno != 0 {
+		return unix.Errno(-negativeErrno)
 	}
 	return nil
 }
@@ -146,11 +149,11 @@ func addressRequest(messageType, flags int, a *netlink.Addr) *nl.NetlinkRequest 
 		family = nl.FAMILY_V6
 	}
 	bits, _ := a.Mask.Size()
-	head := nl.NewIfAddrmsg(family)
-	head.Index = uint32(a.LinkIndex)
-	head.Prefixlen = uint8(bits)
-	head.Scope = uint8(a.Scope)
-	r.AddData(head)
+	header := nl.NewIfAddrmsg(family)
+	header.Index = uint32(a.LinkIndex)
+	header.Prefixlen = uint8(bits)
+	header.Scope = uint8(a.Scope)
+	r.AddData(header)
 	r.AddData(nl.NewRtAttr(unix.IFA_LOCAL, ip))
 	r.AddData(nl.NewRtAttr(unix.IFA_ADDRESS, ip))
 	if family == nl.FAMILY_V4 && bits < 31 { // /31 (RFC 3021) and /32 have no broadcast address
@@ -164,15 +167,15 @@ func addressRequest(messageType, flags int, a *netlink.Addr) *nl.NetlinkRequest 
 	}
 	if a.ValidLft > 0 {
 		//nolint:misspell // maxLifetime keeps the values within 32 bits, and the field names come from the kernel
-		life := nl.IfaCacheInfo{IfaCacheinfo: unix.IfaCacheinfo{Valid: uint32(a.ValidLft), Prefered: uint32(a.PreferedLft)}}
-		r.AddData(nl.NewRtAttr(unix.IFA_CACHEINFO, life.Serialize()))
+		lifetimes := nl.IfaCacheInfo{IfaCacheinfo: unix.IfaCacheinfo{Valid: uint32(a.ValidLft), Prefered: uint32(a.PreferedLft)}}
+		r.AddData(nl.NewRtAttr(unix.IFA_CACHEINFO, lifetimes.Serialize()))
 	}
 	return r
 }
 
 // routeQuery builds a route lookup for ip. The lookup is limited to the interface with the given index, because the loopback interface
 // may have the same address.
-func routeQuery(ip netip.Addr, index int) *nl.NetlinkRequest {
+func routeQuery(ip netip.Addr, linkIndex int) *nl.NetlinkRequest {
 	r := nl.NewNetlinkRequest(unix.RTM_GETROUTE, 0)
 	family := unix.AF_INET
 	if ip.Is6() {
@@ -180,7 +183,7 @@ func routeQuery(ip netip.Addr, index int) *nl.NetlinkRequest {
 	}
 	r.AddData(&nl.RtMsg{RtMsg: unix.RtMsg{Family: uint8(family), Dst_len: uint8(ip.BitLen())}}) // both fit in a byte
 	r.AddData(nl.NewRtAttr(unix.RTA_DST, ip.AsSlice()))
-	r.AddData(nl.NewRtAttr(unix.RTA_OIF, binary.NativeEndian.AppendUint32(nil, uint32(index)))) // an index fits in 32 bits
+	r.AddData(nl.NewRtAttr(unix.RTA_OIF, binary.NativeEndian.AppendUint32(nil, uint32(linkIndex)))) // an index fits in 32 bits
 	return r
 }
 

@@ -53,8 +53,11 @@ func (a foreignAddresses) hasSubnetOf(vip resolvedAddress) bool {
 // PrepareInterface makes sure that an interface keeps its routes when its IPv4 VIPs are removed. Apply does this automatically.
 //
 // When an interface loses its last IPv4 address, the kernel removes all its routes, including the administrator's (see
-// fib_disable_ip). So an interface that has only VIPs gets a link-local placeholder address. After a VIP has moved away, its new
-// owner also uses that address to forward the packets of connections that are still open on this host.
+// fib_disable_ip). So an interface that has only VIPs gets a link-local placeholder address.
+//
+// The placeholder has a second use. When a VIP moves from this host to host B, some connections are still open here. B forwards their
+// packets to this host, and needs an address to send them to.
+//
 // The error wraps [ErrNoLink] if there is no such interface.
 func (s *Set) PrepareInterface(iface string) error {
 	s.mu.Lock()
@@ -74,31 +77,38 @@ func (s *Set) PrepareInterface(iface string) error {
 // interface has a routable address again.
 func (s *Set) syncPlaceholder(link Link, foreign foreignAddresses) error {
 	placeholder := netip.PrefixFrom(placeholderAddress(link.HardwareAddr), linkLocalBits)
+	// The placeholder is no VIP, so it is listed among the foreign addresses.
 	hasPlaceholder := slices.Contains(foreign[link.Index], placeholder)
-	// Add the placeholder, unless one of the cases below applies. The placeholder is no VIP, so it counts as a foreign address itself.
-	messageType := unix.RTM_NEWADDR
-	flags := unix.NLM_F_CREATE | unix.NLM_F_EXCL
-	switch {
-	case hasPlaceholder && foreign.hasRoutableIPv4(link.Index): // the placeholder is no longer needed
-		messageType = unix.RTM_DELADDR
-		flags = 0
-	case link.Name == loopback || foreign.hasIPv4(link.Index): // no placeholder is needed, or it is already there
+	if hasPlaceholder && foreign.hasRoutableIPv4(link.Index) {
+		if err := s.sendPlaceholderRequest(unix.RTM_DELADDR, 0, link, placeholder); err != nil {
+			return err
+		}
+		s.log.Info("the interface has an IPv4 address of the host again: the link-local one is off", "iface", link.Name,
+			"address", placeholder.Addr().String())
 		return nil
 	}
+	if link.Name == loopback || foreign.hasIPv4(link.Index) { // No placeholder is needed, or it is already there.
+		return nil
+	}
+	if err := s.sendPlaceholderRequest(unix.RTM_NEWADDR, unix.NLM_F_CREATE|unix.NLM_F_EXCL, link, placeholder); err != nil {
+		return err
+	}
+	s.log.Info("the interface has no IPv4 address but VIPs: a link-local one keeps its routes when they go", "iface", link.Name,
+		"address", placeholder.Addr().String())
+	return nil
+}
+
+// sendPlaceholderRequest adds or removes the placeholder address, depending on the netlink message type.
+func (s *Set) sendPlaceholderRequest(messageType, flags int, link Link, placeholder netip.Prefix) error {
 	request := addressRequest(messageType, flags, &netlink.Addr{
-		IPNet: &net.IPNet{IP: placeholder.Addr().AsSlice(), Mask: net.CIDRMask(placeholder.Bits(), 32)}, LinkIndex: link.Index,
-		Scope: unix.RT_SCOPE_LINK, Flags: unix.IFA_F_NOPREFIXROUTE,
+		IPNet:     &net.IPNet{IP: placeholder.Addr().AsSlice(), Mask: net.CIDRMask(placeholder.Bits(), 32)},
+		LinkIndex: link.Index,
+		Scope:     unix.RT_SCOPE_LINK,
+		Flags:     unix.IFA_F_NOPREFIXROUTE,
 	})
 	results := s.batch.sendAll([]*nl.NetlinkRequest{request}, s.yield)
 	if err := results[0].err; err != nil {
 		return fmt.Errorf("%s on %s, which keeps the routes there when VIPs go: %w", placeholder.Addr(), link.Name, err)
-	}
-	if hasPlaceholder {
-		s.log.Info("the interface has an IPv4 address of the host again: the link-local one is off", "iface", link.Name,
-			"address", placeholder.Addr().String())
-	} else {
-		s.log.Info("the interface has no IPv4 address but VIPs: a link-local one keeps its routes when they go", "iface", link.Name,
-			"address", placeholder.Addr().String())
 	}
 	return nil
 }
@@ -174,10 +184,10 @@ func (s *Set) UnreachableReason(iface string, vip netip.Addr) (string, error) {
 		return "", nil
 	}
 	// With arp_ignore=2, the kernel ignores ARP requests from outside the subnet of the VIP, which for a /32 means all requests.
-	// hasStricterValue reports whether the administrator has set that value.
-	if r := arpIgnoreRule(iface); r.hasStricterValue() {
+	arpIgnore := arpIgnoreRule(iface)
+	if isSetTo2 := arpIgnore.hasStricterValue(); isSetTo2 {
 		return fmt.Sprintf("%s has no address in the network of %s, and with %s=2 it answers nobody who asks for it",
-			iface, vip, sysctlKey(r.path)), nil
+			iface, vip, sysctlKey(arpIgnore.path)), nil
 	}
 	if foreign.hasRoutableIPv4(link.Index) {
 		return "", nil

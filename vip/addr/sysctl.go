@@ -110,7 +110,7 @@ func sysctlRules(iface string) []sysctlRule {
 }
 
 // enforce reads the setting and corrects it if needed. It returns false if the kernel has no such setting.
-func (r sysctlRule) enforce() (Sysctl, bool) {
+func (r sysctlRule) enforce() (_ Sysctl, exists bool) {
 	result := Sysctl{Key: sysctlKey(r.path), Want: r.want, why: r.why, path: r.path}
 	have, err := r.effectiveValue()
 	if errors.Is(err, fs.ErrNotExist) {
@@ -133,7 +133,8 @@ func (r sysctlRule) enforce() (Sysctl, bool) {
 	// Read the value back, to see whether the write has taken effect.
 	result.Have, result.Err = r.effectiveValue()
 	if result.Err == nil && !slices.Contains(r.acceptable, result.Have) {
-		// The value for all interfaces overrides the value that was just written. Lowering it is left to the administrator.
+		// For example, all/arp_ignore=3 overrides the 1 that was just written for the interface. Lowering it would affect the other
+		// interfaces too, so that is left to the administrator. Make the warning name the global setting.
 		result.Key = sysctlKey(r.globalPath)
 		result.path = r.globalPath
 		result.Changed = false
@@ -142,6 +143,7 @@ func (r sysctlRule) enforce() (Sysctl, bool) {
 	return result, true
 }
 
+// effectiveValue returns the value that the kernel applies: the higher of the interface's and the global one, if there are both.
 func (r sysctlRule) effectiveValue() (string, error) {
 	value, err := readNumber(r.path)
 	if err != nil || r.globalPath == "" {

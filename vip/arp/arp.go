@@ -27,7 +27,7 @@ type Conflict = addrconflict.Conflict
 var ErrNotIPv4 = errors.New("ARP is for IPv4 addresses")
 
 const (
-	// probeCount and probeWait are much shorter than the schedule of RFC 5227. A neighbour replies in about 0.1 ms, and waiting the RFC's
+	// probeCount and probeWait make probing much faster than in RFC 5227. A neighbour replies in about 0.1 ms, and waiting the RFC's
 	// 4 to 7 s during a failover would be an outage.
 	probeCount = 2
 	probeWait  = 20 * time.Millisecond
@@ -75,7 +75,7 @@ func (l *Link) Close() error {
 // The packet is a request, because some neighbours ignore unsolicited replies. Announce does not repeat the packet, and does not check
 // that this host has the VIP.
 func (l *Link) Announce(vip netip.Addr) error {
-	return l.sendRequest(vip, vip)
+	return l.sendRequest(vip, vip) // In a gratuitous ARP packet, the sender and the target are the same address.
 }
 
 // Probe checks whether another host uses the VIP. It sends up to two ARP probes (RFC 5227 section 2.1.1), and waits 20 ms after each.
@@ -86,6 +86,7 @@ func (l *Link) Probe(ctx context.Context, vip netip.Addr) (net.HardwareAddr, boo
 	timer := time.NewTimer(probeWait)
 	defer timer.Stop()
 	for range probeCount {
+		// A probe has the sender 0.0.0.0, so that it changes no neighbour's ARP cache.
 		if err := l.sendRequest(netip.IPv4Unspecified(), vip); err != nil {
 			return nil, false, err
 		}
@@ -181,7 +182,8 @@ func parseSender(frame []byte) (netip.Addr, net.HardwareAddr, bool) {
 	}
 	// The rest of the frame is padding.
 	payload := frame[headerBytes : headerBytes+packetBytes]
-	if payload[4] != macBytes || payload[5] != ipv4Bytes { // the packet's two address length fields
+	const macLengthOffset, ipLengthOffset = 4, 5
+	if payload[macLengthOffset] != macBytes || payload[ipLengthOffset] != ipv4Bytes {
 		return netip.Addr{}, nil, false
 	}
 	var packet arp.Packet

@@ -79,8 +79,10 @@ func Open(ctx context.Context, local netip.Addr, peer bgpconfig.Peer) (*Link, er
 func socketFilter(router netip.AddrPort) []unix.SockFilter {
 	const networkHeader = 0xfff00000 // SKF_NET_OFF: makes an offset relative to the start of the IP header
 	const ipv6HopLimitOffset, ipv4TTLOffset = 7, 8
-	// The first instruction loads the offset of the UDP header. With IPv6 that offset is 0, because a raw socket's data begins after the
-	// IP header. With IPv4, the data includes the IP header, and BPF_MSH loads that header's length.
+	const destinationPortOffset = 2 // within the UDP header
+	const wholePacket = 0xffff
+	// The first instruction loads the offset of the UDP header into the register X. With IPv6 that offset is 0, because a raw socket's
+	// data begins after the IP header. With IPv4, the data includes the IP header, and BPF_MSH loads that header's length.
 	loadUDPOffset := unix.SockFilter{Code: unix.BPF_LDX | unix.BPF_IMM}
 	hopLimitOffset := uint32(networkHeader + ipv6HopLimitOffset)
 	if router.Addr().Is4() {
@@ -91,15 +93,15 @@ func socketFilter(router netip.AddrPort) []unix.SockFilter {
 	if router.Port() == MultihopPort {
 		minHopLimit = 0
 	}
-	// K is an instruction's operand. Jf is the number of instructions to skip if a comparison is false.
+	// K is an instruction's operand. Jf is the number of instructions to skip if a comparison is false; both jumps go to the last one.
 	return []unix.SockFilter{
 		loadUDPOffset,
-		{Code: unix.BPF_LD | unix.BPF_H | unix.BPF_IND, K: 2},                             // load the destination port
-		{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: uint32(router.Port()), Jf: 3}, // drop if it differs
+		{Code: unix.BPF_LD | unix.BPF_H | unix.BPF_IND, K: destinationPortOffset},         // load the 16 bits at X+K
+		{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: uint32(router.Port()), Jf: 3}, // drop if the port differs
 		{Code: unix.BPF_LD | unix.BPF_B | unix.BPF_ABS, K: hopLimitOffset},                // load the hop limit
 		{Code: unix.BPF_JMP | unix.BPF_JGE | unix.BPF_K, K: minHopLimit, Jf: 1},           // drop if it is too low
-		{Code: unix.BPF_RET | unix.BPF_K, K: 0xffff},                                      // accept
-		{Code: unix.BPF_RET | unix.BPF_K},                                                 // drop
+		{Code: unix.BPF_RET | unix.BPF_K, K: wholePacket},                                 // accept this many bytes
+		{Code: unix.BPF_RET | unix.BPF_K, K: 0},                                           // drop
 	}
 }
 
@@ -112,10 +114,11 @@ func openSender(ctx context.Context, local netip.Addr) (*net.UDPConn, error) {
 	for tries := 1; ; tries++ {
 		source := netip.AddrPortFrom(local, firstPort+rand.N[uint16](portCount))
 		conn, err := config.ListenPacket(ctx, "udp", source.String())
-		if !errors.Is(err, unix.EADDRINUSE) || tries == maxTries {
-			udp, _ := conn.(*net.UDPConn)
-			return udp, err
+		if errors.Is(err, unix.EADDRINUSE) && tries < maxTries {
+			continue
 		}
+		udp, _ := conn.(*net.UDPConn) // nil after an error
+		return udp, err
 	}
 }
 
@@ -133,14 +136,15 @@ func SocketOptionsHook(set func(fd int) error) func(string, string, syscall.RawC
 // with TTL security require (GTSM, RFC 5082).
 func MarkAsNetworkControl(fd int, local netip.Addr) error {
 	level := unix.IPPROTO_IPV6
-	hopLimit := unix.IPV6_UNICAST_HOPS
-	class := unix.IPV6_TCLASS
+	hopLimitOption := unix.IPV6_UNICAST_HOPS
+	classOption := unix.IPV6_TCLASS
 	if local.Is4() {
 		level = unix.IPPROTO_IP
-		hopLimit = unix.IP_TTL
-		class = unix.IP_TOS
+		hopLimitOption = unix.IP_TTL
+		classOption = unix.IP_TOS
 	}
-	return errors.Join(unix.SetsockoptInt(fd, level, hopLimit, 255), unix.SetsockoptInt(fd, level, class, 0xc0)) // 0xc0 is CS6
+	const maxHopLimit, classCS6 = 255, 0xc0
+	return errors.Join(unix.SetsockoptInt(fd, level, hopLimitOption, maxHopLimit), unix.SetsockoptInt(fd, level, classOption, classCS6))
 }
 
 // Status returns the current state of the session. It may be called from any goroutine.
@@ -163,11 +167,12 @@ func (l *Link) Run(ctx context.Context, onFailure, onChange func()) error {
 		if now := time.Now(); !now.Before(s.nextPacketTime()) {
 			l.send(s.periodicPacket(now))
 		}
-		// If this process was paused, a read can time out even though packets are waiting. The router is therefore declared down only if a
-		// read that started after the detection time still finds nothing. The minimum of 1 ms ensures that the read is really attempted.
+		// The session fails if the router is silent for the detection time. But suppose that this process is paused for a second. Its read
+		// then times out, although the router's packets are waiting. So the silence is measured up to the start of a read, not its end.
+		// After a pause, the next read finds the packets.
 		readStart := time.Now()
-		timeout := max(time.Until(s.nextWakeup()), time.Millisecond)
-		_ = l.receiver.SetReadDeadline(time.Now().Add(timeout)) // fails only after ctx is canceled
+		timeout := max(time.Until(s.nextWakeup()), time.Millisecond) // With a deadline in the past, the read would not even be attempted.
+		_ = l.receiver.SetReadDeadline(time.Now().Add(timeout))      // fails only after ctx is canceled
 		n, err := in.Read(buffer)
 		// The path has failed if a packet from the router says so, or if the read has timed out and the detection time is over. Other errors
 		// are ignored, because they stem from ICMP messages about earlier packets.
@@ -193,7 +198,9 @@ func (l *Link) Run(ctx context.Context, onFailure, onChange func()) error {
 
 // handlePacket processes a packet from the raw socket, and reports whether it signals a failure of the path.
 func (l *Link) handlePacket(data []byte) (failed bool) {
-	headerBytes := 8 // UDP
+	// Skip the UDP header. With IPv4, the data also begins with the IP header.
+	const udpHeaderBytes = 8
+	headerBytes := udpHeaderBytes
 	if l.router.Addr().Is4() && len(data) > 0 {
 		headerBytes += int(data[0]&0xf) * 4 // the low four bits hold the length of the IPv4 header, in 32-bit words
 	}
