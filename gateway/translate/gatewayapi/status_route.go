@@ -1,10 +1,14 @@
 package gatewayapi
 
-// This file computes the status of routes. A route has one binding, and one status entry, for each of its parents.
-// A fault holds the reason and the message for one condition, and nil means that all is well.
+// This file computes the status of routes. A route has one binding, and one status entry, for each of its parentRefs.
+// Each entry has up to three conditions:
 //
-// A binding's faults are attachFault (no listener takes the route), invalid (errors in its rules) and unresolved (a missing reference).
-// "Later stages" are the steps of the build after this translation. route.fallback is set while an earlier, valid version is served.
+//   - Accepted is false if no listener takes the route (attachFault), or if the whole route is invalid.
+//   - ResolvedRefs is false if the route references something that is missing, such as a Service or a policy.
+//   - PartiallyInvalid is added if the route is accepted, but some of its rules are invalid.
+//
+// A fault holds the reason and the message for one condition, and nil means that all is well. The binding has the faults that this
+// package has found. More come from the later stages of the build, in gateway/compose.
 
 import (
 	"cmp"
@@ -70,7 +74,7 @@ func (r *reader) updateRouteStatuses() {
 	attachedDelta := map[model.ListenerID]int32{}
 	for key := range cache.staleRoutes {
 		statusesOfKind := cache.routes[key.Kind]
-		// On lists the listeners that a route is attached to. Subtract the old list, and add the new list.
+		// Count the route out of the listeners that it was attached to, and then into its current listeners.
 		if old := find(statusesOfKind.list, key.Key); old != nil {
 			for _, id := range old.AttachedListeners {
 				attachedDelta[id]--
@@ -107,7 +111,8 @@ func (r *route) status(laterFaults []*fault, policyFault *fault) *Status[gateway
 		b := &r.bindings[i]
 		routeFault, partialFault := r.classifyRuleFaults(slices.Concat(b.invalid, laterFaults))
 		accepted := conditionTrueUnless(r.meta, gatewayv1.RouteConditionAccepted, cmp.Or(b.attachFault, routeFault))
-		// If the last valid version is served instead, report that, unless the parent or a later stage rejects the whole route.
+		// r.fallback is set if an edit has made the route invalid, and its last valid version is served instead.
+		// Report that, unless the parent or a later stage rejects the whole route anyway.
 		_, routeWideFault := invalidRules(laterFaults)
 		if r.fallback != nil && b.attachFault == nil && routeWideFault == nil {
 			s.Fallback = r.fallback.served
@@ -144,9 +149,9 @@ func (r *route) classifyRuleFaults(faults []*fault) (routeFault, partialFault *f
 	if len(faults) == 0 {
 		return nil, nil
 	}
-	invalid, outside := invalidRules(faults)
-	if outside != nil {
-		return outside, nil
+	invalid, routeWideFault := invalidRules(faults)
+	if routeWideFault != nil {
+		return routeWideFault, nil
 	}
 	if len(invalid) >= r.ruleCount {
 		return faults[0], nil
@@ -155,20 +160,22 @@ func (r *route) classifyRuleFaults(faults []*fault) (routeFault, partialFault *f
 }
 
 // fallbackConditions returns the Accepted condition and the reason for PartiallyInvalid, for an invalid route whose last valid
-// rules are served. The route stays accepted, because external-dns would otherwise delete its DNS records. If no new rule is valid,
-// the specification forbids PartiallyInvalid, so the Accepted condition carries the message.
+// rules are served. The route stays accepted, because external-dns would otherwise delete its DNS records.
 func (r *route) fallbackConditions() (accepted metav1.Condition, partialFault *fault) {
 	first := r.fallback.faults[0]
-	served := r.fallback.served.Metadata()
+	servedMeta := r.fallback.served.Metadata()
 	message := fmt.Sprintf("Fall Back: %s: %s", r.fallback, first)
 	if routeFault, _ := r.classifyRuleFaults(r.fallback.faults); routeFault != nil {
-		return conditionTrue(served, gatewayv1.RouteConditionAccepted, newFault("", "FallBack", message)), nil
+		// No rule of the new version is valid. The specification forbids PartiallyInvalid then, so Accepted carries the message.
+		return conditionTrue(servedMeta, gatewayv1.RouteConditionAccepted, newFault("", "FallBack", message)), nil
 	}
-	return conditionTrueUnless(served, gatewayv1.RouteConditionAccepted, nil), newFault("", first.reason, message)
+	accepted = conditionTrueUnless(servedMeta, gatewayv1.RouteConditionAccepted, nil) // no fault, so plainly true
+	return accepted, newFault("", first.reason, message)
 }
 
-// invalidRules returns the indexes of the rules with faults, or the first fault outside of a rule.
-func invalidRules(faults []*fault) (invalid map[int]struct{}, outside *fault) {
+// invalidRules returns the indexes of the rules with faults, such as 2 for a fault in "spec.rules[2].matches[0]".
+// If a fault is in no rule, as in "spec.hostnames", it returns that fault instead.
+func invalidRules(faults []*fault) (invalid map[int]struct{}, routeWideFault *fault) {
 	invalid = map[int]struct{}{}
 	for _, f := range faults {
 		var rule int

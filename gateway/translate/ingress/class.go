@@ -12,8 +12,10 @@ import (
 )
 
 // This file decides which Ingresses headgate serves. The reader embeds the configuration (Source), such as ControllerNames and
-// IngressClass. Two records list the Ingresses that have been served without a class: r.classless is this host's own record, and
-// Classless in the last cluster snapshot is the record that all gateway hosts share.
+// IngressClass. A "listed" class is one that headgate.yaml names in ingressClasses, and is served whichever controller it has.
+//
+// Two records list the Ingresses that have been served without a class: r.classless is this host's own record, and
+// r.lastSnapshot.Classless is the record that all edge hosts (the machines that run headgate) share.
 
 // The default controller name and class name of ingress-nginx. With Source.TakeOver, headgate serves them too.
 const (
@@ -51,7 +53,6 @@ func (r *reader) readClasses(list []*snapshot.IngressClass) classes {
 
 // Owns reports whether headgate serves an Ingress. c is its translation, and lastGood is the version that was served before, or nil.
 // It checks spec.ingressClassName first, then the class annotation, and then the rules for Ingresses without a class.
-// A "listed" class is one that headgate.yaml names in ingressClasses.
 func (r *reader) Owns(c, lastGood *claim.Claim) (bool, []problem.Problem) {
 	src := ingressOf(c)
 	if hasClass(src) {
@@ -62,19 +63,7 @@ func (r *reader) Owns(c, lastGood *claim.Claim) (bool, []problem.Problem) {
 		return false, nil
 	}
 	if name := src.Spec.IngressClassName; name != nil && *name != "" {
-		if c.ListedClass != "" { // The class is listed in headgate.yaml.
-			return true, nil
-		}
-		ours, exists := r.classes.isOursByName[*name]
-		if !exists && r.isOurClassName(*name) {
-			if c.Meta.Applied() { // objects from `headgate apply` need no IngressClass
-				return true, nil
-			}
-			return true, []problem.Problem{c.Warning("spec.ingressClassName", problem.ClassNotFound, fmt.Sprintf(
-				"there is no IngressClass %q; the Ingress is served because the configuration names that class; create it with spec.controller %q",
-				*name, r.anyController()))}
-		}
-		return ours, nil
+		return r.ownsByClassName(c, *name)
 	}
 	if value := src.Annotations[annotations.IngressClass]; value != "" {
 		return c.ListedClass != "" || r.isOurClassName(value), nil
@@ -89,6 +78,26 @@ func (r *reader) Owns(c, lastGood *claim.Claim) (bool, []problem.Problem) {
 	return r.ownsByDefault(c, lastGood)
 }
 
+// ownsByClassName decides whether headgate serves an Ingress with the given spec.ingressClassName.
+func (r *reader) ownsByClassName(c *claim.Claim, className string) (bool, []problem.Problem) {
+	if c.ListedClass != "" {
+		return true, nil
+	}
+	if isOurs, exists := r.classes.isOursByName[className]; exists {
+		return isOurs, nil
+	}
+	// The cluster has no such IngressClass.
+	if !r.isOurClassName(className) {
+		return false, nil
+	}
+	if c.Meta.Applied() { // objects from `headgate apply` need no IngressClass
+		return true, nil
+	}
+	return true, []problem.Problem{c.Warning("spec.ingressClassName", problem.ClassNotFound, fmt.Sprintf(
+		"there is no IngressClass %q; the Ingress is served because the configuration names that class; create it with spec.controller %q",
+		className, r.anyController()))}
+}
+
 func hasClass(in *snapshot.Ingress) bool {
 	hasClassName := in.Spec.IngressClassName != nil && *in.Spec.IngressClassName != ""
 	return hasClassName || in.Annotations[annotations.IngressClass] != ""
@@ -97,22 +106,18 @@ func hasClass(in *snapshot.Ingress) bool {
 // ownsByDefault decides whether the default IngressClass makes headgate serve an Ingress that has no class.
 // In a cluster, the API server writes the default class into each new Ingress. So an Ingress without a class predates the default or has
 // lost its class, and may belong to another controller. headgate serves it only if it has served it before.
-// An Ingress from a manifest file (it has no UID) never passed an API server, so the default always applies to it.
 func (r *reader) ownsByDefault(c, lastGood *claim.Claim) (bool, []problem.Problem) {
 	defaultClass := r.classes.defaultClass
-	switch {
-	case defaultClass == nil && r.defaultWasDeleted() && r.servedWithoutClass(c.Meta.Key):
-		r.classless.add(c.Meta.Key)
-		return true, []problem.Problem{c.Warning("spec.ingressClassName", problem.ClassMissing, fmt.Sprintf(
-			"the Ingress names no class, and the default IngressClass is gone; it is served because it was before; write ingressClassName: %s",
-			r.IngressClass))}
-	case defaultClass == nil:
-		return false, nil
-	case c.Meta.UID == "":
+	if defaultClass == nil {
+		return r.ownsAfterDefaultWasDeleted(c)
+	}
+	// An Ingress from a manifest file has never passed an API server, so the default always applies to it.
+	if isFromManifest := c.Meta.UID == ""; isFromManifest {
 		r.classless.add(c.Meta.Key)
 		return true, nil
-	case lastGood == nil && !r.classless.has(c.Meta.Key) && !r.lastSnapshot.Classless.Has(c.Meta.Key):
-		// The Ingress is neither in this host's record (r.classless) nor in the record that all edge hosts share.
+	}
+	wasServed := lastGood != nil || r.classless.has(c.Meta.Key) || r.lastSnapshot.Classless.Has(c.Meta.Key)
+	if !wasServed {
 		return false, nil
 	}
 	r.classless.add(c.Meta.Key)
@@ -121,9 +126,22 @@ func (r *reader) ownsByDefault(c, lastGood *claim.Claim) (bool, []problem.Proble
 			"write ingressClassName: %s", defaultClass.Name))}
 }
 
+// ownsAfterDefaultWasDeleted keeps serving an Ingress without a class, so that deleting the default IngressClass causes no outage.
+func (r *reader) ownsAfterDefaultWasDeleted(c *claim.Claim) (bool, []problem.Problem) {
+	if !r.defaultWasDeleted() || !r.servedWithoutClass(c.Meta.Key) {
+		return false, nil
+	}
+	r.classless.add(c.Meta.Key)
+	return true, []problem.Problem{c.Warning("spec.ingressClassName", problem.ClassMissing, fmt.Sprintf(
+		"the Ingress names no class, and the default IngressClass is gone; it is served because it was before; write ingressClassName: %s",
+		r.IngressClass))}
+}
+
 // defaultWasDeleted reports whether headgate's default IngressClass seems to have been deleted: no class is the default, and headgate's
-// class does not exist. It returns false if a listed class is missing too. That class may have been the default,
-// and its Ingresses must not move from its own addresses to the shared addresses.
+// class does not exist.
+//
+// It returns false if a listed class is missing too. Suppose that the listed class "internal", which has a private address, was the
+// default. Without it, its Ingresses would be served on the shared addresses, which may be public.
 func (r *reader) defaultWasDeleted() bool {
 	missing := func(name string) bool {
 		_, exists := r.classes.isOursByName[name]
@@ -143,8 +161,8 @@ func (r *reader) defaultWasDeleted() bool {
 
 // servedWithoutClass reports whether this or another edge host has served the Ingress because of a default class.
 func (r *reader) servedWithoutClass(key snapshot.Key) bool {
-	// The edge hosts share this record. An older headgate release does not list its Ingresses, in which case All is set and the record
-	// covers every Ingress. That does not prove that this particular Ingress has been served.
+	// An older headgate release does not record its Ingresses. The shared record then has All set, and Has is true for every key.
+	// That is good enough while our class is the default, but without a default we require that this very Ingress was recorded.
 	shared := r.lastSnapshot.Classless
 	listedByAnyHost := shared.Has(key) && !shared.All
 	return r.classless.has(key) || listedByAnyHost

@@ -27,7 +27,7 @@ type Source struct {
 	IngressClass string `json:"IngressClass"`
 	// ControllerNames lists the values of an IngressClass's spec.controller that select headgate.
 	ControllerNames []string `json:"ControllerNames"`
-	// Classes lists additional classes that are served by name, whichever controller they have.
+	// Classes holds the "listed" classes from ingressClasses in headgate.yaml. They are served by name, whichever controller they have.
 	Classes []Class `json:"IngressClasses,omitempty"`
 	// TakeOver also serves the Ingresses of ingress-nginx: the controller "k8s.io/ingress-nginx" and the annotation value "nginx".
 	TakeOver bool `json:"TakeOver"`
@@ -48,11 +48,13 @@ type Source struct {
 	LimitInFlightStatus int `json:"LimitInFlightStatus"`
 	// LimitForGroup makes limit-rps and limit-rpm apply to all edge hosts together, instead of to each host.
 	LimitForGroup bool `json:"LimitForGroup,omitzero"`
-	// FirewallBlocks is set for a class whose own ConfigMap has "SecRuleEngine On", which makes ModSecurity block requests.
+	// FirewallBlocks makes ModSecurity block requests instead of only logging them. A listed class can have its own ingress-nginx
+	// ConfigMap, and this is set for a class whose ConfigMap has "SecRuleEngine On".
 	FirewallBlocks bool `json:"FirewallBlocks,omitzero"`
-	// IgnoreSnippets turns the translation of snippet annotations off. The headgate.io annotations that replace snippets can then set
-	// only the response headers in TypedResponseHeaders.
-	IgnoreSnippets       bool     `json:"IgnoreSnippets"`
+	// IgnoreSnippets turns the translation of snippet annotations off.
+	IgnoreSnippets bool `json:"IgnoreSnippets"`
+	// TypedResponseHeaders applies with IgnoreSnippets. Only these response headers can then be set by the headgate.io annotations
+	// that are offered in place of snippets.
 	TypedResponseHeaders []string `json:"TypedResponseHeaders"`
 	// IgnoreForeign serves paths even if they have access rules for other products, which headgate does not enforce.
 	IgnoreForeign bool       `json:"IgnoreForeign,omitempty"`
@@ -81,7 +83,9 @@ func (s Source) newReader() *reader {
 		FirewallBlocks: s.FirewallBlocks,
 	}
 	if values, errs := annotationReader.Parse(s.GlobalAuth); len(errs) > 0 {
-		options.GlobalAuth = &annotations.Values{} // fail closed; validating the configuration should have caught this
+		// Validating the configuration should have caught this. Non-nil but empty values mean that authentication is required
+		// but has no server, so the paths fail closed.
+		options.GlobalAuth = &annotations.Values{}
 	} else if len(s.GlobalAuth) > 0 {
 		options.GlobalAuth = values
 	}
@@ -120,7 +124,8 @@ func (r *reader) Read(s *snapshot.Snapshot, onChange func(claim.Key, *claim.Clai
 	r.lastSnapshot = s
 	classesChanged := !slices.Equal(last.IngressClasses, s.IngressClasses)
 	if classesChanged {
-		// A new default IngressClass can move the Ingresses without a class to a class with other settings.
+		// Suppose that the listed class "internal" becomes the default. The Ingresses without a class then get its settings,
+		// so they must be translated again although they have not changed.
 		before := r.listedClassForClassless()
 		r.classes = r.readClasses(s.IngressClasses)
 		if r.listedClassForClassless() != before {
@@ -134,7 +139,8 @@ func (r *reader) Read(s *snapshot.Snapshot, onChange func(claim.Key, *claim.Clai
 		if next == nil {
 			onChange(claim.Key{Kind: Kind, Key: key}, nil)
 		} else {
-			// If the Ingress's manifest has a mistake, the readable part of its new version (the draft) decides which paths fail closed.
+			// While a manifest is invalid, next is its last good version, and next.Draft is the readable part of the new version.
+			// If the draft adds access control, for example, the claim makes those paths fail closed.
 			onChange(claim.Key{Kind: Kind, Key: key}, r.parseWithDraft(next))
 		}
 	})
@@ -142,7 +148,8 @@ func (r *reader) Read(s *snapshot.Snapshot, onChange func(claim.Key, *claim.Clai
 	return classesChanged || !last.Classless.Equal(s.Classless)
 }
 
-// Keep exports the state that must survive a restart: the given versions of Ingresses, and the Ingresses served without a class.
+// Keep exports the state that must survive a restart: the Ingresses that are served without a class, and the given last good versions,
+// which the cluster no longer has after an invalid edit.
 func (r *reader) Keep(versions []*claim.Claim, into *snapshot.Kept) {
 	for _, c := range versions {
 		into.Ingresses = append(into.Ingresses, ingressOf(c))

@@ -58,8 +58,8 @@ func (in *parser) readRules() {
 	slices.SortFunc(in.Hosts, func(a, b claim.Host) int { return a.Compare(b.HostKey) })
 }
 
-// restrictsAccess reports whether the Ingress already fails closed (FailClosedReason), limits client IPs (IPAllowList), has other access
-// checks (AccessFingerprint), or references an EdgePolicy.
+// restrictsAccess reports whether the Ingress may be meant to keep some clients out.
+// AccessFingerprint is non-empty if it has an access check such as a login, and Policies lists the EdgePolicies that it references.
 func (in *parser) restrictsAccess() bool {
 	return in.FailClosedReason != "" || in.IPAllowList != nil || in.AccessFingerprint != "" || len(in.Policies) > 0
 }
@@ -84,23 +84,32 @@ func (in *parser) newPath(at claim.Position, value string) claim.Path {
 	return p
 }
 
-// readPath translates one path, and returns false if it is dropped. If the Ingress restricts access, an invalid path fails closed instead.
+// handleInvalidPath reports an invalid path, and returns false if it is dropped.
+//
+// Suppose that an Ingress requires a login for "/admin\n", with a stray line feed. If that path were dropped, requests for /admin might
+// reach the same backend through an unprotected path "/". So everything that begins with "/admin" returns 503 instead.
+func (in *parser) handleInvalidPath(p claim.Path, why string) (claim.Path, bool) {
+	field := pathField(p.Position) + ".path"
+	hasUsablePrefix := p.Value[0] == '/'
+	if !hasUsablePrefix || !in.restrictsAccess() {
+		in.addProblem(in.Problem(field, problem.InvalidPath, why+"; the path is not served").WithEffect(problem.LeftOut))
+		return claim.Path{}, false
+	}
+	in.addProblem(in.Problem(field, problem.InvalidPath,
+		why+"; until then 503 answers whatever begins as the path does, for it is not open to everybody"))
+	// Mark the path as an invalid regex, because such a path matches every request that begins with its literal prefix.
+	p.Value = validPathPrefix(p.Value)
+	p.Regex = true
+	p.Unreadable = why
+	p.Backend.Invalid = why
+	return p, true
+}
+
+// readPath translates spec.rules[rule].http.paths[index], and returns false if that path is dropped.
 func (in *parser) readPath(rule, index int, src *networkingv1.HTTPIngressPath) (claim.Path, bool) {
 	p := in.newPath(claim.Position{Rule: rule, Index: index}, cmp.Or(src.Path, "/"))
 	if why := invalidPathReason(p.Value); why != "" {
-		if p.Value[0] != '/' || !in.restrictsAccess() {
-			in.addProblem(in.Problem(pathField(p.Position)+".path", problem.InvalidPath, why+"; the path is not served").WithEffect(problem.LeftOut))
-			return claim.Path{}, false
-		}
-		in.addProblem(in.Problem(pathField(p.Position)+".path", problem.InvalidPath,
-			why+"; until then 503 answers whatever begins as the path does, for it is not open to everybody"))
-		// Reuse the handling of regexes that cannot be parsed (Unreadable): such a path matches every request that begins with its
-		// literal prefix. For example, "/admin" followed by a control character returns 503 for everything that begins with "/admin".
-		p.Value = validPathPrefix(p.Value)
-		p.Regex = true
-		p.Unreadable = why
-		p.Backend.Invalid = why
-		return p, true
+		return in.handleInvalidPath(p, why)
 	}
 	p.Exact = src.PathType != nil && *src.PathType == networkingv1.PathTypeExact
 	if src.PathType != nil && !knownPathType(*src.PathType) {
@@ -115,9 +124,10 @@ func (in *parser) readPath(rule, index int, src *networkingv1.HTTPIngressPath) (
 }
 
 // isRegexPath reports whether a path is a regular expression. As in ingress-nginx, that is so with use-regex, or with a rewrite-target that
-// differs from the path. If those annotations are invalid, a path that looks like a regex is treated as one.
-// As a literal it would match nothing, and another path would serve its requests.
+// differs from the path.
 func (in *parser) isRegexPath(m *claim.Match) bool {
+	// With an invalid value such as use-regex: "maybe", the path "/admin/.*" is still treated as a regex. As a literal it would match no real
+	// request, and another path, perhaps without access control, would serve /admin/users.
 	if in.perhapsRegex && !m.HasOnlyPlainCharacters() {
 		return true
 	}

@@ -20,14 +20,14 @@ import (
 )
 
 // A snippet is raw nginx configuration in an annotation, as in ingress-nginx. headgate never pastes it into nginx.conf, but translates it
-// into settings and rules. The translator reports each difficulty as a finding. A finding that "closes" makes all paths of the Ingress
+// into settings and rules. The translator reports each difficulty as a finding. A finding with FailsClosed makes all paths of the Ingress
 // fail closed, because an untranslated directive may restrict access.
 //
 // A parser translates one Ingress (in.src). in.values has its parsed annotations, in.reader has the gateway's configuration, and the
 // embedded Claim receives the result.
 
-// snippetsOf returns the snippet annotations of the original Ingress.
-// The result also carries the "typed" annotations, which are headgate's structured replacements for common snippets.
+// snippetsOf returns the snippet annotations of the original Ingress. The result also carries all other annotations, because the
+// translator handles the headgate.io annotations that replace common snippets, such as headgate.io/deny-paths, too.
 func (in *parser) snippetsOf() snippet.Ingress {
 	all := ingressOf(in.Claim).Annotations
 	prefix := in.reader.annotations.Prefix()
@@ -52,7 +52,22 @@ func (in *parser) translateSnippets() {
 	if in.isCanary {
 		return
 	}
-	// First tell the translator about the other annotations, because they change the meaning of some directives.
+	in.snippets = in.reader.snippets.Translate(in.snippetTranslatorInput())
+	if in.snippets == nil {
+		return
+	}
+	for _, f := range in.snippets.Findings {
+		in.reportSnippetFinding(f)
+	}
+	for _, s := range in.snippets.Settings {
+		in.applySnippetSetting(s)
+	}
+	in.applyModSecuritySnippet()
+}
+
+// snippetTranslatorInput returns the snippets together with facts about the other annotations, which change the meaning of some
+// directives. For example, "allow" has no effect beside allowlist-source-range.
+func (in *parser) snippetTranslatorInput() snippet.Ingress {
 	values := &in.values
 	src := in.snippetsOf()
 	src.SnippetsDisabled = in.reader.IgnoreSnippets
@@ -69,23 +84,18 @@ func (in *parser) translateSnippets() {
 	src.HasAllowlist = in.hasAnnotation("allowlist-source-range") || in.hasAnnotation("whitelist-source-range")
 	src.HasProxySSLSecret = values.PeerTLS != nil && values.PeerTLS.Secret != ""
 	src.Firewall = annotations.Get[model.Firewall](values).Enabled
-	in.snippets = in.reader.snippets.Translate(src)
-	if in.snippets == nil {
-		return
-	}
-	for _, f := range in.snippets.Findings {
-		in.reportSnippetFinding(f)
-	}
-	for _, s := range in.snippets.Settings {
-		in.applySnippetSetting(s)
-	}
-	// Apply modsecurity-snippet to the ModSecurity settings. Engine is the value of its SecRuleEngine.
+	return src
+}
+
+// applyModSecuritySnippet merges modsecurity-snippet into the ModSecurity settings. Engine is the value of its SecRuleEngine.
+func (in *parser) applyModSecuritySnippet() {
+	values := &in.values
 	firewall := annotations.Get[model.Firewall](values)
 	firewall.Enabled = firewall.Enabled && in.snippets.Engine != "off"
 	firewall.CoreRules = firewall.CoreRules || in.snippets.CoreRules
 	if in.snippets.Engine == "on" {
 		firewall.Block = true
-		in.AccessFingerprint += " blocking" // Guards is a fingerprint of all access checks of the Ingress
+		in.AccessFingerprint += " blocking" // A firewall that blocks is an access check; see addSnippetsToFingerprint.
 	}
 	annotations.Put(values, firewall)
 }
@@ -118,7 +128,7 @@ func (in *parser) literalPaths() []string {
 }
 
 // annotationName returns the full name of the annotation that a finding comes from. A source such as "server-snippet" gets the
-// configured prefix, whereas a typed annotation already starts with "headgate.io/".
+// configured prefix, whereas a name that starts with "headgate.io/" is complete.
 func (in *parser) annotationName(source string) string {
 	if strings.HasPrefix(source, snippet.TypedPrefix) {
 		return source
@@ -151,7 +161,7 @@ func (in *parser) reportSnippetFinding(f snippet.Finding) {
 }
 
 // applySnippetSetting applies a directive that is equivalent to an annotation. If the Ingress also has that annotation,
-// the annotation wins, except for proxy-ssl-verify.
+// the annotation wins. The exception is proxy_ssl_verify, where the directive wins.
 func (in *parser) applySnippetSetting(setting snippet.Setting) {
 	f := snippet.Finding{Source: setting.Source, Global: setting.Global}
 	if in.hasAnnotation(setting.Annotation) && setting.Annotation != proxySSLVerify {
@@ -192,9 +202,9 @@ func (in *parser) applySnippetSetting(setting snippet.Setting) {
 	}
 }
 
-// resolveBackendServerName resolves a variable such as "$host" in proxy_ssl_name to the first host of the Ingress. That works only if
-// every rule has a fixed host name, because each backend server name needs its own connection pool.
-// Otherwise the value is returned unchanged.
+// resolveBackendServerName handles "proxy_ssl_name $host". The name cannot vary by request, because each name needs its own
+// connection pool. But if every rule has a fixed host, $host is known for each rule. The result is then usesRuleHost, which later gives
+// each rule its own host, and the first host as a valid placeholder. Otherwise the value is returned unchanged.
 func (in *parser) resolveBackendServerName(value string) (name string, usesRuleHost bool) {
 	rules := in.src.Spec.Rules
 	hostVariables := []string{"$host", "$http_host", "$best_http_host", "$server_name", "$ssl_server_name"}
@@ -224,7 +234,8 @@ func (in *parser) addSnippets() {
 	httpBlock.RateStatus = cmp.Or(httpBlock.RateStatus, in.reader.LimitRateStatus)
 	httpBlock.InFlightStatus = cmp.Or(httpBlock.InFlightStatus, in.reader.LimitInFlightStatus)
 	f := snippetfilter.New(snippets)
-	// In ingress-nginx, a restriction in server-snippet applied to the whole host. Record its field, since the author may expect that.
+	// In ingress-nginx, a restriction in server-snippet also covers the paths of other Ingresses on the host, and its author may rely on
+	// that. Name the annotation in the filter, for the later step that sees all Ingresses of the host.
 	if snippets.HostWide {
 		f.HostWideField = annotations.Field(in.annotationName(snippet.Server))
 	}
@@ -232,32 +243,44 @@ func (in *parser) addSnippets() {
 	if f.Restricts {
 		in.filters.Checks = append(in.filters.Checks, f)
 	}
-	// The rules also count as an access check if they can bypass other checks, by sending a response or through "satisfy any".
-	isAccessCheck := snippets.Rules.Restricts
-	hasOtherChecks := in.AccessFingerprint != ""
-	if !isAccessCheck && hasOtherChecks {
-		isAccessCheck = snippets.Rules.Routes || basicauth.SatisfiesAny(&in.values)
-	}
-	if isAccessCheck {
-		guard := " rules " + f.ID
-		in.AccessFingerprint += guard
-		// Rules that only block some paths, methods or user agents are recorded separately, because they are no substitute for a login.
-		if snippets.Rules.Restricts && !snippets.MaySelectClients {
-			in.DenyRulesFingerprint = guard
-		}
-	}
-	// List the regular expressions, so that nginx validates them. Those of the administrator's global snippets have no field.
-	for _, text := range slices.Sorted(maps.Keys(snippets.Patterns)) {
-		pattern := claim.Pattern{Text: text}
-		if source := snippets.Patterns[text]; source != "" {
-			pattern.Field = annotations.Field(in.annotationName(source))
-		}
-		in.SnippetPatterns = append(in.SnippetPatterns, pattern)
-	}
-	// With auth-url, keep the headers of the authentication response that auth_request_set reads, and count their memory. One filter
-	// holds both basic and external authentication.
+	in.addSnippetsToFingerprint(" rules " + f.ID)
+	in.listSnippetPatterns()
+	// With auth-url, keep the headers of the authentication response that auth_request_set reads, and count their memory.
+	// Despite its name, basicauth.Filter also holds the settings of auth-url, in External.
 	if auth, _ := model.FilterOf[basicauth.Filter](in.filters.List); auth.External != nil {
 		auth.External.SnippetHeaders = snippets.AuthHeaders
 		in.filters.Bytes += len(filter.Encode(snippets.AuthHeaders))
+	}
+}
+
+// addSnippetsToFingerprint appends rulesFingerprint to AccessFingerprint if the snippets' rules affect access.
+// AccessFingerprint is a text that identifies all access checks of the Ingress. After an invalid edit, the last good version is only
+// served if that text is unchanged.
+func (in *parser) addSnippetsToFingerprint(rulesFingerprint string) {
+	if in.snippets.Rules.Restricts {
+		in.AccessFingerprint += rulesFingerprint
+		// Rules that only block some paths, methods or user agents are also recorded separately, because they are no substitute for a login.
+		if !in.snippets.MaySelectClients {
+			in.DenyRulesFingerprint = rulesFingerprint
+		}
+		return
+	}
+	if hasOtherChecks := in.AccessFingerprint != ""; !hasOtherChecks {
+		return
+	}
+	// The rules reject nobody, but may let a request past the other checks: by responding or rerouting, or through "satisfy any".
+	if in.snippets.Rules.Routes || basicauth.SatisfiesAny(&in.values) {
+		in.AccessFingerprint += rulesFingerprint
+	}
+}
+
+// listSnippetPatterns lists the snippets' regular expressions, so that nginx validates them.
+func (in *parser) listSnippetPatterns() {
+	for _, text := range slices.Sorted(maps.Keys(in.snippets.Patterns)) {
+		pattern := claim.Pattern{Text: text}
+		if source := in.snippets.Patterns[text]; source != "" { // The administrator's global snippets have no annotation.
+			pattern.Field = annotations.Field(in.annotationName(source))
+		}
+		in.SnippetPatterns = append(in.SnippetPatterns, pattern)
 	}
 }

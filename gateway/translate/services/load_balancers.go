@@ -40,15 +40,15 @@ type serviceReader struct {
 	last []*snapshot.Service // the Services of the previous Read
 }
 
-// Read calls change for each LoadBalancer Service that has changed, with a nil claim if it was deleted or has changed its type.
+// Read calls onChange for each LoadBalancer Service that has changed, with a nil claim if it was deleted or has changed its type.
 // It returns false, because the ownership of an unchanged Service never changes.
-func (r *serviceReader) Read(s *snapshot.Snapshot, change func(claim.Key, *claim.Claim)) bool {
+func (r *serviceReader) Read(s *snapshot.Snapshot, onChange func(claim.Key, *claim.Claim)) bool {
 	snapshot.EachChange(r.last, s.Services, func(o *snapshot.Service) snapshot.Key { return o.Key },
 		func(key snapshot.Key, old, next *snapshot.Service) {
 			if next != nil && next.LoadBalancer != nil {
-				change(claim.Key{Kind: Kind, Key: key}, claimOf(next))
+				onChange(claim.Key{Kind: Kind, Key: key}, claimOf(next))
 			} else if old != nil && old.LoadBalancer != nil {
-				change(claim.Key{Kind: Kind, Key: key}, nil)
+				onChange(claim.Key{Kind: Kind, Key: key}, nil)
 			}
 		})
 	r.last = s.Services
@@ -82,16 +82,18 @@ func claimOf(s *snapshot.Service) *claim.Claim {
 		Kind: Kind, Meta: &s.Meta, Object: object{plural: "Services", portsField: "spec.ports", class: lb.Class},
 		Addresses: &claim.Addresses{Labels: lb.Labels, Status: lb.Status, AnyFamily: !lb.RequireDualStack},
 	}
-	// If the Service has no class, another installation of headgate may have written its status, so the status does not count as ours.
+	// A status only shows that some headgate has written it. If the Service has no class, two installations may both feel responsible,
+	// so treat the status like that of any other controller.
 	c.Addresses.Status.WrittenByHeadgate = lb.Status.WrittenByHeadgate && lb.Class != ""
 	readAddressRequest(c, s)
 	c.Addresses.Families = dropOptionalFamily(familiesOf(s, c.Addresses.Wanted), lb, c.Addresses.Wanted)
 	readSourceRanges(c, lb)
-	// A draft is a newer manifest of the Service that has a mistake. Allow only the clients that both versions allow.
+	// While a manifest is invalid, s is its last good version, and s.Draft is the readable part of the new version. The author may have
+	// meant to remove a client, so allow only the clients that both versions allow.
 	if draft, has := s.Draft.(*snapshot.Service); has && draft.LoadBalancer != nil {
-		newest := &claim.Claim{Kind: Kind, Meta: &s.Meta}
-		readSourceRanges(newest, draft.LoadBalancer)
-		c.IPAllowList = c.IPAllowList.Intersect(newest.IPAllowList)
+		draftClaim := &claim.Claim{Kind: Kind, Meta: &s.Meta}
+		readSourceRanges(draftClaim, draft.LoadBalancer)
+		c.IPAllowList = c.IPAllowList.Intersect(draftClaim.IPAllowList)
 	}
 	for i, port := range s.Ports {
 		field := fmt.Sprintf("spec.ports[%d]", i)
@@ -123,8 +125,9 @@ func familiesOf(s *snapshot.Service, wanted []netip.Addr) []snapshot.Family {
 	return []snapshot.Family{snapshot.IPv4}
 }
 
-// dropOptionalFamily handles a Service that has one address from another controller. If the second IP family is only preferred, and not
-// required or explicitly requested, it is dropped, so that headgate need not overwrite that controller's status.
+// dropOptionalFamily narrows the IP families of a Service that already has one address from another controller.
+// Suppose that MetalLB has given a PreferDualStack Service only an IPv4 address. Adding an IPv6 address would mean overwriting MetalLB's
+// status. So the Service stays with IPv4, unless it requires both families or asks for a specific IPv6 address.
 func dropOptionalFamily(families []snapshot.Family, lb *snapshot.LoadBalancer, wanted []netip.Addr) []snapshot.Family {
 	if lb.Status.WrittenByHeadgate || lb.RequireDualStack || len(lb.Status.Addresses) != 1 {
 		return families
@@ -141,7 +144,7 @@ func dropOptionalFamily(families []snapshot.Family, lb *snapshot.LoadBalancer, w
 func readAddressRequest(c *claim.Claim, s *snapshot.Service) {
 	request := c.Addresses
 	fail := func(field string, err error) {
-		request.Unreadable = true
+		request.Unreadable = true // The allocator then leaves the Service's current addresses alone, and assigns no new ones.
 		p := c.Problem(field, problem.AllocationFailed, err.Error())
 		c.Problems = append(c.Problems, p.UntilThen(problem.LastGood, "its addresses stay as they are"))
 	}
@@ -175,6 +178,7 @@ func readAddressRequest(c *claim.Claim, s *snapshot.Service) {
 // findAddressAnnotation returns the full name and the value of an annotation.
 // It looks under our prefix, and then under those of MetalLB and Cilium.
 func findAddressAnnotation(s *snapshot.Service, name string) (string, string) {
+	// The snapshot keeps headgate's annotations in s.Annotations, and those of other load balancers in s.LoadBalancer.Annotations.
 	for _, full := range snapshot.AddressAnnotations(name) {
 		if value := cmp.Or(s.Annotations[full], s.LoadBalancer.Annotations[full]); value != "" {
 			return full, value

@@ -21,7 +21,8 @@ import (
 type PortMaps struct {
 	TCP snapshot.Key `json:"TCP"`
 	UDP snapshot.Key `json:"UDP"`
-	// Classes has the ConfigMaps whose ports are served only on the addresses of one Ingress class. No ConfigMap is named twice.
+	// Classes has the ConfigMaps whose ports are served only on the addresses of one Ingress class.
+	// A ConfigMap belongs to only one pair of TCP and UDP, but may be named for both protocols of that pair.
 	Classes []ClassPortMaps `json:"Classes,omitempty"`
 }
 
@@ -41,7 +42,8 @@ func (p PortMaps) keys() []snapshot.Key {
 	for _, class := range p.Classes {
 		keys = append(keys, class.TCP, class.UDP)
 	}
-	return slices.DeleteFunc(slices.Compact(keys), func(k snapshot.Key) bool { return k.Name == "" })
+	keys = slices.Compact(keys) // Duplicates come from one pair, so they are adjacent.
+	return slices.DeleteFunc(keys, func(k snapshot.Key) bool { return k.Name == "" })
 }
 
 // pairOf returns the TCP and UDP pair that contains the given ConfigMap.
@@ -66,24 +68,25 @@ type portReader struct {
 	lastGood map[snapshot.Key]*snapshot.ConfigMap
 }
 
-// Read calls change for each configured ConfigMap that has changed. A missing ConfigMap gets a claim with only a warning.
+// Read calls onChange for each configured ConfigMap that has changed. A missing ConfigMap gets a claim with only a warning.
 // It returns false, because the ownership of these ConfigMaps never changes.
-func (r *portReader) Read(s *snapshot.Snapshot, change func(claim.Key, *claim.Claim)) bool {
+func (r *portReader) Read(s *snapshot.Snapshot, onChange func(claim.Key, *claim.Claim)) bool {
 	for _, key := range r.keys() {
 		next := s.ConfigMap(key)
 		last, seen := r.last[key]
 		r.last[key] = next
-		switch {
-		case seen && next == last: // unchanged
-		case next != nil:
-			change(claim.Key{Kind: r.Kind(), Key: key}, r.claimOf(next))
-		default:
-			delete(r.lastGood, key)
-			c := r.emptyClaim(&snapshot.Meta{Key: key})
-			c.Problems = append(c.Problems,
-				c.Warning("", problem.InvalidConfigMap, "it does not exist; create it, or remove it from compat.ingressNginx"))
-			change(claim.Key{Kind: r.Kind(), Key: key}, c)
+		if seen && next == last {
+			continue
 		}
+		if next != nil {
+			onChange(claim.Key{Kind: r.Kind(), Key: key}, r.claimOf(next))
+			continue
+		}
+		delete(r.lastGood, key)
+		c := r.emptyClaim(&snapshot.Meta{Key: key})
+		c.Problems = append(c.Problems,
+			c.Warning("", problem.InvalidConfigMap, "it does not exist; create it, or remove it from compat.ingressNginx"))
+		onChange(claim.Key{Kind: r.Kind(), Key: key}, c)
 	}
 	return false
 }
@@ -129,22 +132,21 @@ func (r *portReader) claimOf(in *snapshot.ConfigMap) *claim.Claim {
 	}
 	good := map[string]string{}
 	for _, port := range slices.Sorted(maps.Keys(data)) {
-		value := data[port]
-		stream, err := parseEntry(port, value)
-		if err != nil {
-			p := c.Problem(stream.Field, problem.InvalidConfigMap, err.Error()).WithEffect(problem.LeftOut)
-			// Try again with the entry's last valid value. If there is none, err stays set and the port is left out.
-			value = lastGoodData[port]
-			stream, err = parseEntry(port, value)
-			if err == nil {
-				p = p.UntilThen(problem.LastGood, "its last good value holds")
-			}
-			c.Problems = append(c.Problems, p)
-		}
+		stream, err := parseEntry(port, data[port])
 		if err == nil {
-			good[port] = value
+			good[port] = data[port]
 			r.addStream(c, stream)
+			continue
 		}
+		p := c.Problem(stream.Field, problem.InvalidConfigMap, err.Error()).WithEffect(problem.LeftOut)
+		lastGoodStream, lastGoodErr := parseEntry(port, lastGoodData[port])
+		if lastGoodErr != nil { // The entry has never been valid, so its port is left out.
+			c.Problems = append(c.Problems, p)
+			continue
+		}
+		c.Problems = append(c.Problems, p.UntilThen(problem.LastGood, "its last good value holds"))
+		good[port] = lastGoodData[port]
+		r.addStream(c, lastGoodStream)
 	}
 	r.lastGood[in.Key] = &snapshot.ConfigMap{Meta: snapshot.Meta{Key: in.Key}, Data: good}
 	return c
@@ -154,13 +156,16 @@ func (r *portReader) claimOf(in *snapshot.ConfigMap) *claim.Claim {
 func (r *portReader) addStream(c *claim.Claim, stream claim.Stream) {
 	pair := r.pairOf(c.Meta.Key)
 	stream.Class = pair.Class
-	if c.Meta.Key == pair.TCP {
-		stream.Transport = model.TCP
-		c.Streams = append(c.Streams, stream)
-	} else if stream.Options != (claim.StreamOptions{}) {
+	isTCP, isUDP := c.Meta.Key == pair.TCP, c.Meta.Key == pair.UDP
+	usesProxyProtocol := stream.Options != (claim.StreamOptions{})
+	if usesProxyProtocol && !isTCP {
 		c.Problems = append(c.Problems, c.Warning(stream.Field, problem.InvalidConfigMap, "PROXY has no effect for UDP; remove it"))
 	}
-	if c.Meta.Key == pair.UDP {
+	if isTCP {
+		stream.Transport = model.TCP
+		c.Streams = append(c.Streams, stream)
+	}
+	if isUDP {
 		stream.Transport = model.UDP
 		stream.Options = claim.StreamOptions{}
 		c.Streams = append(c.Streams, stream)
@@ -168,7 +173,11 @@ func (r *portReader) addStream(c *claim.Claim, stream claim.Stream) {
 }
 
 // entryForm matches values such as "shop/db:5432" and "shop/db:sql::PROXY". It captures the namespace, Service, port and each PROXY.
-var entryForm = regexp.MustCompile(`^([a-z0-9-]{1,63})/([a-z0-9.-]{1,253}):([a-z0-9-]{1,63})(?i::(PROXY)?(?::(PROXY)?)?)?$`)
+var entryForm = regexp.MustCompile(`^([a-z0-9-]{1,63})/([a-z0-9.-]{1,253}):([a-z0-9-]{1,63})` + // namespace/service:port
+	`(?i:` + // an optional ending, in any case:
+	`:(PROXY)?` + // ":" or ":PROXY",
+	`(?::(PROXY)?)?` + // and optionally another
+	`)?$`)
 
 // parseEntry parses a value of the form "namespace/service:port[:PROXY[:PROXY]]". The first PROXY accepts the PROXY protocol from clients,
 // and the second sends it to the backend. The result's Field is set even after an error.
