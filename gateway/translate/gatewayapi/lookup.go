@@ -31,7 +31,7 @@ func (index *index) newLookup(dependent claim.Key) *lookup {
 // dependOn records a dependency. kind is a Kubernetes kind, or one of these queries:
 //   - queryGrantsInNamespace: all ReferenceGrants of the namespace key.Name.
 //   - queryTLSPoliciesOfService: all BackendTLSPolicies of a Service.
-//   - queryLoadedSecret: a Secret that is in the snapshot without being requested.
+//   - queryLoadedSecret: a Secret. Unlike kindSecret, this does not make the daemon fetch the Secret.
 //   - queryUnreadKinds: the list of what headgate cannot read in the cluster. Its key is empty.
 func (l *lookup) dependOn(kind string, key snapshot.Key) {
 	l.index.record(l.dependent, keyOf(kind, key))
@@ -42,7 +42,8 @@ func (l *lookup) service(key snapshot.Key) *snapshot.Service {
 	return find(l.index.latestSnapshot.Services, key)
 }
 
-// secret returns a Secret. Secrets and ConfigMaps are fetched on demand, so recording the dependency also asks the watcher for it.
+// secret returns a Secret. The snapshot has all Secrets of the type kubernetes.io/tls, but other Secrets and ConfigMaps only on demand.
+// Recording the dependency makes the daemon fetch the object, so that a later snapshot has it.
 func (l *lookup) secret(key snapshot.Key) *snapshot.Secret {
 	l.dependOn(kindSecret, key)
 	return find(l.index.latestSnapshot.Secrets, key)
@@ -93,8 +94,8 @@ func (l *lookup) whyNotPermitted(fromKind, fromNamespace, toKind string, to snap
 		return fmt.Sprintf(
 			"%s %s is in another namespace, and headgate cannot read ReferenceGrants; have the administrator run `headgate doctor`", toKind, to)
 	}
-	return fmt.Sprintf("%s %s is in another namespace; create a ReferenceGrant in namespace %s from %s in namespace %s to this %[1]s",
-		toKind, to, to.Namespace, fromKind, fromNamespace)
+	return fmt.Sprintf("%s %s is in another namespace; create a ReferenceGrant in namespace %s from %s in namespace %s to this %s",
+		toKind, to, to.Namespace, fromKind, fromNamespace, toKind)
 }
 
 // wrongKind returns the error message for a reference to an unsupported kind.
@@ -103,7 +104,8 @@ func wrongKind(group gatewayv1.Group, kind gatewayv1.Kind, wanted string) string
 		problem.Quote(string(kind)), problem.Quote(string(group)), wanted)
 }
 
-// tlsSecret resolves a reference to a certificate Secret. All errors get invalidReason, except for a missing ReferenceGrant.
+// tlsSecret resolves a reference to a certificate Secret. A fault is an error for the object's status. Its reason is RefNotPermitted
+// for a missing ReferenceGrant, and otherwise invalidReason, such as "InvalidCertificateRef".
 func (l *lookup) tlsSecret(from claim.Key, field string, ref gatewayv1.SecretObjectReference, invalidReason string) (snapshot.Key, *fault) {
 	key := refKey(from.Namespace, ref.Namespace, ref.Name)
 	group := valueOr(ref.Group, "")
@@ -114,27 +116,33 @@ func (l *lookup) tlsSecret(from claim.Key, field string, ref gatewayv1.SecretObj
 	if why := l.whyNotPermitted(from.Kind, from.Namespace, kindSecret, key); why != "" {
 		return key, newFault(field, gatewayv1.ListenerReasonRefNotPermitted, why)
 	}
-	l.dependOn(queryLoadedSecret, key) // Unlike l.secret, this does not ask the watcher for the Secret.
-	// Secrets of the TLS type are already in the snapshot. Only a Secret of another type has to be requested with l.secret.
-	secret := find(l.index.latestSnapshot.Secrets, key)
-	if secret == nil || secret.Type != string(corev1.SecretTypeTLS) {
-		secret = l.secret(key)
-	}
-	if secret == nil {
-		message := fmt.Sprintf("there is no Secret %s; create it with type kubernetes.io/tls", problem.SecretName(key))
-		// The Secret may exist in a namespace whose Secrets headgate is not allowed to read. Say so instead.
-		l.dependOn(queryUnreadKinds, snapshot.Key{})
-		if grants := l.index.latestSnapshot.SecretGrants; grants.Forbids(key.Namespace) {
-			message = problem.ForbiddenSecret(grants, key)
-		}
-		return key, newFault(field, invalidReason, message).causedByMissing(kindSecret, key)
+	if l.certificateSecret(key) == nil {
+		return key, newFault(field, invalidReason, l.missingSecretMessage(key)).causedByMissing(kindSecret, key)
 	}
 	return key, nil
 }
 
+// certificateSecret is like secret, but avoids the on-demand fetch in the usual case that the Secret has the type kubernetes.io/tls.
+func (l *lookup) certificateSecret(key snapshot.Key) *snapshot.Secret {
+	l.dependOn(queryLoadedSecret, key)
+	if secret := find(l.index.latestSnapshot.Secrets, key); secret != nil && secret.Type == string(corev1.SecretTypeTLS) {
+		return secret
+	}
+	return l.secret(key)
+}
+
+// missingSecretMessage explains why the snapshot lacks a Secret: RBAC forbids headgate to read its namespace, or it does not exist.
+func (l *lookup) missingSecretMessage(key snapshot.Key) string {
+	l.dependOn(queryUnreadKinds, snapshot.Key{})
+	if permissions := l.index.latestSnapshot.SecretGrants; permissions.Forbids(key.Namespace) {
+		return problem.ForbiddenSecret(permissions, key)
+	}
+	return fmt.Sprintf("there is no Secret %s; create it with type kubernetes.io/tls", problem.SecretName(key))
+}
+
 // clientCertificate returns the Secret with the certificate that a Gateway presents to backends, or the zero key if there is none.
-// invalid says why the Secret cannot be used.
-func (l *lookup) clientCertificate(g *snapshot.Gateway) (secret snapshot.Key, invalid string) {
+// failure is a short message for the Gateway's routes if the Secret cannot be used, and is "" otherwise.
+func (l *lookup) clientCertificate(g *snapshot.Gateway) (secret snapshot.Key, failure string) {
 	secret, f := l.checkClientCertificate(g)
 	if f != nil {
 		return snapshot.Key{}, fmt.Sprintf("the client certificate of Gateway %s cannot be used", g.Key)

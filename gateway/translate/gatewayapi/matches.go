@@ -28,10 +28,11 @@ var (
 	matchMethod = regexp.MustCompile(`^(GET|HEAD|POST|PUT|DELETE|CONNECT|OPTIONS|TRACE|PATCH)$`)
 )
 
-// matchReader translates one entry of a route rule's matches. An invalid match fails closed: the invalid conditions are dropped,
-// so that it matches every request that the author may have meant, and Unreadable is set, so that those requests get an error.
+// matchReader translates one entry of a route rule's matches. An invalid match fails closed. For example, a match for the path /admin
+// and the invalid method "post" loses its method, and so covers every request that the author may have meant. It is also marked as
+// invalid, so that all requests for /admin get an error, instead of falling through to a less protected rule.
 type matchReader struct {
-	// Match is the result. Its Value is the path, which is a prefix unless Exact or Regex is set. Unreadable holds the first error.
+	// Match is the result. Its Value is the path, which is a prefix unless Exact or Regex is set.
 	claim.Match
 	conditions model.Conditions // the conditions on the method, headers and query; they become Match.When
 	ctx        *routeContext    // the route that is being translated, which collects the errors
@@ -88,21 +89,19 @@ func (m *matchReader) result() claim.Match {
 	return m.Match
 }
 
-// reportInvalid reports an invalid field, and marks the match as unreadable.
+// reportInvalid reports an invalid field, and marks the match as invalid. The match keeps the first message as the reason.
 func (m *matchReader) reportInvalid(field, format string, args ...any) {
 	message := fmt.Sprintf(format, args...)
 	m.ctx.reportUnsupported(m.field+"."+field, message)
 	m.Unreadable = cmp.Or(m.Unreadable, message)
 }
 
-// readPath sets the path of the match. A path that is too long or of an unknown type is marked as a regex, because a later stage
-// reduces an invalid regex to its literal prefix, and rejects all requests that start with that prefix.
+// readPath sets the path of the match.
 func (m *matchReader) readPath(kind gatewayv1.PathMatchType, text string) {
 	switch {
 	case len(text) > maxMatchPathBytes:
 		m.reportInvalid("path.value", "the path has %d bytes; write at most %d", len(text), maxMatchPathBytes)
-		m.Value = text[:maxMatchPathBytes]
-		m.Regex = true
+		m.setUnparsedPath(text[:maxMatchPathBytes])
 	case kind == gatewayv1.PathMatchRegularExpression:
 		m.Value = text
 		m.Regex = true
@@ -111,9 +110,15 @@ func (m *matchReader) readPath(kind gatewayv1.PathMatchType, text string) {
 		m.readPlainPath(text)
 	default:
 		m.reportInvalid("path.type", "%s is not a type of path; write Exact, PathPrefix or RegularExpression", problem.Quote(string(kind)))
-		m.Value = text
-		m.Regex = true
+		m.setUnparsedPath(text)
 	}
+}
+
+// setUnparsedPath stores the text of an invalid path, which may be meant as a plain path or as a regex. Treating it as a regex covers
+// both cases, because a later stage widens an invalid regex match to all requests that start with its literal prefix.
+func (m *matchReader) setUnparsedPath(text string) {
+	m.Value = text
+	m.Regex = true
 }
 
 // readPlainPath decodes and normalizes an Exact or PathPrefix path in the way that nginx treats request paths.
@@ -124,14 +129,16 @@ func (m *matchReader) readPlainPath(text string) {
 		m.reportInvalid("path.value", "%s has a %% that begins no escape; write %%25 for it", problem.Quote(text))
 		decoded = text
 	}
-	m.Value = path.Clean("/" + decoded)
-	normalized := m.Value
+	withoutTrailingSlash := path.Clean("/" + decoded)
+	normalized := withoutTrailingSlash
 	if strings.HasSuffix(decoded, "/") && normalized != "/" {
 		normalized += "/"
 	}
 	// A trailing slash is significant only in an exact match.
 	if m.Exact {
 		m.Value = normalized
+	} else {
+		m.Value = withoutTrailingSlash
 	}
 	if decoded != normalized {
 		m.reportInvalid("path.value", "no request has the path %s; write %s", problem.Quote(text), problem.Quote(normalized))
@@ -148,26 +155,37 @@ func (m *matchReader) readGRPCMethod(kind gatewayv1.GRPCMethodMatchType, service
 	case kind == gatewayv1.GRPCMethodMatchRegularExpression:
 		m.Value = segmentPattern(service) + segmentPattern(method)
 		m.Regex = true
-	case kind != gatewayv1.GRPCMethodMatchExact:
+	case kind == gatewayv1.GRPCMethodMatchExact:
+		m.readExactGRPCMethod(service, method)
+	default:
 		m.reportInvalid("method.type", "%s is not a type of match; write Exact or RegularExpression", problem.Quote(string(kind)))
-	case strings.Contains(service+method, "/"):
+	}
+}
+
+// readExactGRPCMethod handles a match of the type Exact. An empty service or method stands for any.
+func (m *matchReader) readExactGRPCMethod(service, method string) {
+	if strings.Contains(service+method, "/") {
 		m.reportInvalid("method", "service or method holds a slash; write them apart, such as service: shop.Cart and method: Add")
-		m.Value = path.Clean("/" + service + "/" + method)
-	case service == "":
+		m.Value = path.Clean("/" + service + "/" + method) // Reject the calls that the author has probably meant.
+		return
+	}
+	// A fully qualified service name may start with a dot, which is not part of the path.
+	servicePath := "/" + strings.TrimPrefix(service, ".")
+	switch {
+	case service == "": // the regex "/[^/]+/Add"
 		m.Value = segmentPattern("") + "/" + regexp.QuoteMeta(method)
 		m.Regex = true
-	case method == "":
-		// Match all methods by prefix. A fully qualified service name may start with a dot, which is not part of the path.
-		m.Value = "/" + strings.TrimPrefix(service, ".")
-	default:
-		m.Value = "/" + strings.TrimPrefix(service, ".") + "/" + method
+	case method == "": // the prefix "/shop.Cart"
+		m.Value = servicePath
+	default: // exactly "/shop.Cart/Add"
+		m.Value = servicePath + "/" + method
 		m.Exact = true
 	}
 }
 
-// segmentPattern turns a regex for a service or method into a regex for a slash and one path segment.
-// An empty pattern matches any segment.
-// "^" and "$" would anchor to the whole path, so they are replaced by lookarounds for the segment's start and end.
+// segmentPattern turns a regex for a service or method into a regex for a slash and one path segment. An empty pattern matches any
+// segment. "^" and "$" would anchor to the whole path, so they are replaced by lookarounds for the segment's start and end.
+// For example, "^Add$" becomes "/(?:(?<=/)Add(?![^/]))".
 func segmentPattern(pattern string) string {
 	if pattern == "" {
 		return "/[^/]+"
@@ -194,7 +212,6 @@ func segmentPattern(pattern string) string {
 }
 
 // readValues translates header or query parameter matches. Only the first entry for each name counts.
-// An entry with an invalid value or type matches whenever the name is present.
 func (m *matchReader) readValues(listField string, entries []rawValueMatch) []model.ValueMatch {
 	if len(entries) > maxMatchValues {
 		m.reportInvalid(listField, "there are %d entries; write at most %d", len(entries), maxMatchValues)
@@ -203,25 +220,31 @@ func (m *matchReader) readValues(listField string, entries []rawValueMatch) []mo
 	var matches []model.ValueMatch
 	for i, entry := range entries {
 		field := fmt.Sprintf("%s[%d]", listField, i)
-		v := model.ValueMatch{Name: entry.name, Type: model.ValuePresent}
-		switch {
-		case slices.ContainsFunc(matches, func(other model.ValueMatch) bool { return other.Name == entry.name }):
+		if slices.ContainsFunc(matches, func(other model.ValueMatch) bool { return other.Name == entry.name }) {
 			continue
-		case !matchName.MatchString(entry.name):
+		}
+		if !matchName.MatchString(entry.name) {
 			m.reportInvalid(field+".name", "%s is not a name; write letters, digits and \"-\"", model.QuoteWord(entry.name))
 			continue
-		case entry.value == "" || len(entry.value) > maxMatchValueBytes:
-			m.reportInvalid(field+".value", "the value has %d bytes; write 1 to %d", len(entry.value), maxMatchValueBytes)
-		case entry.kind == string(gatewayv1.HeaderMatchExact):
-			v.Type = model.ValueExact
-			v.Value = entry.value
-		case entry.kind == string(gatewayv1.HeaderMatchRegularExpression):
-			v.Type = model.ValueRegex
-			v.Value = entry.value
-		default:
-			m.reportInvalid(field+".type", "%s is not a type of match; write Exact or RegularExpression", problem.Quote(entry.kind))
 		}
-		matches = append(matches, v)
+		matches = append(matches, m.readValue(field, entry))
 	}
 	return matches
+}
+
+// readValue translates one entry with a valid name. If its value or type is invalid, the result matches whenever the name is present.
+func (m *matchReader) readValue(field string, entry rawValueMatch) model.ValueMatch {
+	anyValue := model.ValueMatch{Name: entry.name, Type: model.ValuePresent}
+	if entry.value == "" || len(entry.value) > maxMatchValueBytes {
+		m.reportInvalid(field+".value", "the value has %d bytes; write 1 to %d", len(entry.value), maxMatchValueBytes)
+		return anyValue
+	}
+	switch entry.kind { // The match types of query parameters have the same names as those of headers.
+	case string(gatewayv1.HeaderMatchExact):
+		return model.ValueMatch{Name: entry.name, Type: model.ValueExact, Value: entry.value}
+	case string(gatewayv1.HeaderMatchRegularExpression):
+		return model.ValueMatch{Name: entry.name, Type: model.ValueRegex, Value: entry.value}
+	}
+	m.reportInvalid(field+".type", "%s is not a type of match; write Exact or RegularExpression", problem.Quote(entry.kind))
+	return anyValue
 }

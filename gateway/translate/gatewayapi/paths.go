@@ -44,8 +44,8 @@ type ruleBackend struct {
 	ref     gatewayv1.BackendRef
 	filters filterReader
 	field   string
-	path    claim.Path
-	// closedReason says why the backend must get no requests, or is "".
+	path    claim.Path // has the backend, its settings and its weight; each match completes a copy
+	// closedReason is set if the Service has access control of another gateway product. The backend must then get no requests.
 	closedReason string
 }
 
@@ -101,32 +101,30 @@ func atLeastOne[T any](list []T) []T {
 
 // paths returns one path for each match and backend. For example, two matches and three backends give six paths. Without a usable
 // backend, a match gets one path with an invalid backend.
-// A rule is "broken" if its own settings are invalid, and "closed" if it must reject requests because a check cannot be enforced.
 func (r *requestRule) paths(ctx *routeContext) []claim.Path {
 	settings, ok := ruleSettings(ctx, r.field, r.timeouts, r.retry, r.session)
-	brokenReason := r.resolveBackends(ctx, settings)
+	invalidReason := r.resolveBackends(ctx, settings)
 	if !ok {
-		brokenReason = "the timeouts, retry or sessionPersistence of the rule are invalid"
+		invalidReason = "the timeouts, retry or sessionPersistence of the rule are invalid"
 	}
-	// Fail closed if another gateway product's access rule applies, or if an unknown field might be an access check.
-	unenforced := foreign.FirstFailClosed(ctx.foreign, r.name)
-	closedReason := ctx.faults.recordFailClosed(unenforced, ctx.claim) // updates the route's status; "" if unenforced is nil
-	closedReason = cmp.Or(closedReason, ctx.checkUnknownRuleFields(r.field))
-	ctx.sections = []string{r.name, strconv.Itoa(r.index)} // the names by which headgate.yaml can select this rule
-	// headgate.yaml can attach policies to a rule by its name or index.
-	configured := noFilters
+	unenforceableReason := r.findUnenforceableCheck(ctx)
+	// headgate.yaml can attach policies to a rule by its name or by its index.
+	ctx.sections = []string{r.name, strconv.Itoa(r.index)}
+	configuredFilters := noFilters
 	if refs := ctx.configuredSectionPolicies(ctx.claim.Key(), ctx.sections...); refs != nil {
-		configured = &claim.Filters{Policies: refs}
+		configuredFilters = &claim.Filters{Policies: refs}
 	}
 	var paths []claim.Path
 	for i, match := range r.matches {
-		filters := mergeFilters(configured, r.filters(r.field+".filters", match))
-		filters = failClosedFilters(filters, closedReason) // changes nothing if closedReason is ""
+		filters := mergeFilters(configuredFilters, r.filters(r.field+".filters", match))
+		if unenforceableReason != "" {
+			filters = failClosedFilters(filters, unenforceableReason)
+		}
 		variants := r.variants(match, filters)
-		// The match must still exist, so that its requests get an error instead of reaching another rule.
-		if len(variants) == 0 || brokenReason != "" {
-			none := claim.Backend{Invalid: "the rule has no backendRefs with a weight above 0"}
-			variants = []claim.Path{{Filters: filters, Settings: settings, Backend: none, UnservableReason: brokenReason}}
+		// Even an unusable rule keeps its match, so that its requests get an error instead of reaching another rule.
+		if len(variants) == 0 || invalidReason != "" {
+			noBackend := claim.Backend{Invalid: "the rule has no backendRefs with a weight above 0"}
+			variants = []claim.Path{{Filters: filters, Settings: settings, Backend: noBackend, UnservableReason: invalidReason}}
 		}
 		for _, p := range variants {
 			p.Position = claim.Position{Rule: r.index, Index: i}
@@ -138,11 +136,22 @@ func (r *requestRule) paths(ctx *routeContext) []claim.Path {
 	return paths
 }
 
-// resolveBackends looks up the backends. It returns why the rule as a whole is broken, or "".
-func (r *requestRule) resolveBackends(ctx *routeContext, settings *claim.Settings) (brokenReason string) {
+// findUnenforceableCheck looks for access control on the rule that headgate cannot enforce, and reports it in the route's status.
+// It returns the reason why the rule must therefore reject all requests, or "".
+func (r *requestRule) findUnenforceableCheck(ctx *routeContext) string {
+	// An access rule that was written for another gateway product may apply to this rule.
+	foreignCheck := foreign.FirstFailClosed(ctx.foreign, r.name)
+	foreignReason := ctx.faults.recordFailClosed(foreignCheck, ctx.claim) // "" if foreignCheck is nil
+	// A field that this release does not know might be an access check too.
+	unknownFieldReason := ctx.checkUnknownRuleFields(r.field)
+	return cmp.Or(foreignReason, unknownFieldReason)
+}
+
+// resolveBackends looks up the backends. It returns why the rule as a whole is invalid, or "".
+func (r *requestRule) resolveBackends(ctx *routeContext, settings *claim.Settings) (invalidReason string) {
 	if len(r.backends) > maxRuleBackends {
-		brokenReason = fmt.Sprintf("the rule has %d backendRefs; write at most %d", len(r.backends), maxRuleBackends)
-		ctx.reportUnsupported(r.field+".backendRefs", brokenReason)
+		invalidReason = fmt.Sprintf("the rule has %d backendRefs; write at most %d", len(r.backends), maxRuleBackends)
+		ctx.reportUnsupported(r.field+".backendRefs", invalidReason)
 		r.backends = nil
 	}
 	for i := range r.backends {
@@ -160,11 +169,11 @@ func (r *requestRule) resolveBackends(ctx *routeContext, settings *claim.Setting
 		if weight := valueOr(b.ref.Weight, 1); weight >= 0 && weight <= maxRuleWeight {
 			b.path.Variant.Weight = uint32(weight)
 		} else {
-			brokenReason = fmt.Sprintf("the weight %d is out of range; write 0 to %d", weight, maxRuleWeight)
-			ctx.reportUnsupported(b.field+".weight", brokenReason)
+			invalidReason = fmt.Sprintf("the weight %d is out of range; write 0 to %d", weight, maxRuleWeight)
+			ctx.reportUnsupported(b.field+".weight", invalidReason)
 		}
 	}
-	return brokenReason
+	return invalidReason
 }
 
 // variants returns one weighted path for each backend that can receive requests.

@@ -23,42 +23,44 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// httpChecksFingerprint returns a fingerprint of the filters of a rule that may restrict access ("guards"), or "" if there are none.
+// httpChecksFingerprint returns a fingerprint of the filters of a rule that may restrict access, or "" if there are none.
 // Comparing fingerprints shows whether an edit has changed the rule's protection.
 func httpChecksFingerprint(rule *gatewayv1.HTTPRouteRule) string {
-	guards := guardsOf(0, rule.Filters)
+	fingerprint := guardsOf(0, rule.Filters)
 	for i := range rule.BackendRefs {
-		guards += guardsOf(i+1, rule.BackendRefs[i].Filters)
+		fingerprint += guardsOf(i+1, rule.BackendRefs[i].Filters)
 	}
-	return guards
+	return fingerprint
 }
 
 func grpcChecksFingerprint(rule *gatewayv1.GRPCRouteRule) string {
-	guards := guardsOf(0, asHTTPFilters(rule.Filters))
+	fingerprint := guardsOf(0, asHTTPFilters(rule.Filters))
 	for i := range rule.BackendRefs {
-		guards += guardsOf(i+1, asHTTPFilters(rule.BackendRefs[i].Filters))
+		fingerprint += guardsOf(i+1, asHTTPFilters(rule.BackendRefs[i].Filters))
 	}
-	return guards
+	return fingerprint
 }
 
 // guardsOf hashes the filters that may restrict access. An unknown filter is assumed to do so.
 // position is 0 for the filters of the rule itself, and n for the filters of its nth backend.
-func guardsOf(position int, filters []gatewayv1.HTTPRouteFilter) (guards string) {
+func guardsOf(position int, filters []gatewayv1.HTTPRouteFilter) (fingerprint string) {
 	for _, f := range filters {
 		kind := filterKindFor(f.Type)
 		typeMayRestrict := kind == nil || kind.Access != filter.Open // Open means that the filter is no access check
 		// Test the settings too, in case the filter's type is wrong.
 		if typeMayRestrict || f.ExternalAuth != nil || f.ExtensionRef != nil {
 			text, _ := json.Marshal(f) // cannot fail, because f was decoded from JSON
-			guards += fmt.Sprintf("%d:%.16x ", position, sha256.Sum256(text))
+			fingerprint += fmt.Sprintf("%d:%.16x ", position, sha256.Sum256(text))
 		}
 	}
-	return guards
+	return fingerprint
 }
 
 // readDraft translates the draft of a route, or returns nil if there is none. A draft is the readable part of a manifest that has a
 // mistake. It is never served and wins no conflicts. It only shows which paths the author wanted to protect, so that they can fail closed.
-// A route with an invalid host name is treated as its own draft.
+//
+// A route with an invalid host name, such as "https://shop.example/", needs the same care, although its manifest can be parsed.
+// Its author wanted to protect paths on shop.example, so the route is also translated as a draft, with the corrected name.
 func (r *reader) readDraft(rt *route) *claim.Claim {
 	if rt.isStreamRoute() { // A TCP, UDP or TLS route has no paths to protect.
 		return nil
@@ -86,7 +88,7 @@ func (r *reader) readDraft(rt *route) *claim.Claim {
 	// Translate the draft like a normal route. It shares the route's lookup, which records the objects that the translation depends on.
 	draft.lookup = rt.lookup
 	r.bindParents(draft)
-	// The receiver supplies the parents, and the argument supplies the rules. Here the draft supplies both.
+	// buildClaim can combine the parents of one version with the rules of another. Here both come from the draft.
 	c, _ := draft.buildClaim(draft)
 	if rt.meta.OnlyDraft() { // The route has never had a valid version.
 		draft.guardVerifiedHosts(c)
@@ -94,8 +96,10 @@ func (r *reader) readDraft(rt *route) *claim.Claim {
 	return c
 }
 
-// guardVerifiedHosts marks a route's paths as protected on listeners that require a client certificate. It is needed when no version
-// of the route is served, because an Ingress for the same host could otherwise receive those requests.
+// guardVerifiedHosts marks the paths of a route as protected on the listeners that require a client certificate.
+//
+// Suppose that a new route for admin.example relies only on its listener's client certificates, and has a mistake, so that it is not
+// served. If an Ingress has the same host, it would get those requests, without any certificate check. Marked paths fail closed instead.
 func (r *route) guardVerifiedHosts(c *claim.Claim) {
 	// Find the listeners that accept the route and require a valid client certificate. There is one binding for each parent of the route.
 	verifiesClients := map[model.ListenerID]bool{}
@@ -114,14 +118,15 @@ func (r *route) guardVerifiedHosts(c *claim.Claim) {
 		if !verifiesClients[host.Listener] || len(host.Paths) == 0 {
 			continue
 		}
-		first := &host.Paths[0]
-		if protectedCopies[first] == nil {
-			protectedCopies[first] = slices.Clone(host.Paths)
-			for k := range protectedCopies[first] {
-				protectedCopies[first][k].AccessFingerprint += "client certificate" // Any non-empty fingerprint marks a path as protected.
+		sliceID := &host.Paths[0]
+		if protectedCopies[sliceID] == nil {
+			paths := slices.Clone(host.Paths)
+			for k := range paths {
+				paths[k].AccessFingerprint += "client certificate" // Any non-empty fingerprint marks a path as protected.
 			}
+			protectedCopies[sliceID] = paths
 		}
-		host.Paths = protectedCopies[first]
+		host.Paths = protectedCopies[sliceID]
 	}
 }
 
@@ -140,37 +145,53 @@ func listenersWithNewestRestrictions(g *snapshot.Gateway) []gatewayv1.Listener {
 	if draft == g {
 		return g.Spec.Listeners
 	}
-	namespaces := func(l *gatewayv1.Listener) (gatewayv1.FromNamespaces, *metav1.LabelSelector) {
-		allowed := valueOr(l.AllowedRoutes, gatewayv1.AllowedRoutes{})
-		n := valueOr(allowed.Namespaces, gatewayv1.RouteNamespaces{})
-		return valueOr(n.From, gatewayv1.NamespacesFromSame), n.Selector
-	}
 	listeners := g.Spec.DeepCopy().Listeners
 	for i := range listeners {
 		draftIndex := slices.IndexFunc(draft.Spec.Listeners, func(l gatewayv1.Listener) bool { return l.Name == listeners[i].Name })
-		from, selector := namespaces(&listeners[i])
-		if draftIndex < 0 || from == gatewayv1.NamespacesFromSame {
-			continue
-		}
-		draftFrom, draftSelector := namespaces(&draft.Spec.Listeners[draftIndex])
-		draftAddsSelector := draftFrom == gatewayv1.NamespacesFromSelector && from == gatewayv1.NamespacesFromAll
-		switch {
-		case draftFrom == gatewayv1.NamespacesFromSame || draftAddsSelector:
-			// The draft is stricter, so use its setting.
-			listeners[i].AllowedRoutes.Namespaces = &gatewayv1.RouteNamespaces{From: &draftFrom, Selector: draftSelector}
-		case draftFrom == gatewayv1.NamespacesFromSelector && selector != nil && draftSelector != nil:
-			// Both versions have a selector, so a namespace must match both.
-			selector.MatchExpressions = append(selector.MatchExpressions, draftSelector.MatchExpressions...)
-			for _, key := range slices.Sorted(maps.Keys(draftSelector.MatchLabels)) {
-				selector.MatchExpressions = append(selector.MatchExpressions,
-					metav1.LabelSelectorRequirement{Key: key, Operator: metav1.LabelSelectorOpIn, Values: []string{draftSelector.MatchLabels[key]}})
-			}
+		if draftIndex >= 0 {
+			narrowRouteNamespaces(&listeners[i], &draft.Spec.Listeners[draftIndex])
 		}
 	}
 	return listeners
 }
 
-// unattachedClaim returns the translation of a route that is not served: the optional warning, plus the draft if that protects any path.
+// narrowRouteNamespaces changes allowedRoutes.namespaces of the served listener in place, if its draft is stricter.
+// From the most to the least strict, the settings are Same, Selector and All.
+func narrowRouteNamespaces(served, draft *gatewayv1.Listener) {
+	from, selector := routeNamespacesOf(served)
+	if from == gatewayv1.NamespacesFromSame {
+		return
+	}
+	draftFrom, draftSelector := routeNamespacesOf(draft)
+	draftAddsSelector := draftFrom == gatewayv1.NamespacesFromSelector && from == gatewayv1.NamespacesFromAll
+	if draftFrom == gatewayv1.NamespacesFromSame || draftAddsSelector {
+		served.AllowedRoutes.Namespaces = &gatewayv1.RouteNamespaces{From: &draftFrom, Selector: draftSelector}
+		return
+	}
+	if draftFrom == gatewayv1.NamespacesFromSelector && selector != nil && draftSelector != nil {
+		addSelectorRequirements(selector, draftSelector)
+	}
+}
+
+// routeNamespacesOf returns allowedRoutes.namespaces of a listener. The selector points into the listener.
+func routeNamespacesOf(l *gatewayv1.Listener) (gatewayv1.FromNamespaces, *metav1.LabelSelector) {
+	allowed := valueOr(l.AllowedRoutes, gatewayv1.AllowedRoutes{})
+	namespaces := valueOr(allowed.Namespaces, gatewayv1.RouteNamespaces{})
+	return valueOr(namespaces.From, gatewayv1.NamespacesFromSame), namespaces.Selector
+}
+
+// addSelectorRequirements changes selector so that it matches only what extra matches too. The labels of extra become expressions,
+// because both selectors may have the same key in their MatchLabels.
+func addSelectorRequirements(selector, extra *metav1.LabelSelector) {
+	selector.MatchExpressions = append(selector.MatchExpressions, extra.MatchExpressions...)
+	for _, key := range slices.Sorted(maps.Keys(extra.MatchLabels)) {
+		selector.MatchExpressions = append(selector.MatchExpressions,
+			metav1.LabelSelectorRequirement{Key: key, Operator: metav1.LabelSelectorOpIn, Values: []string{extra.MatchLabels[key]}})
+	}
+}
+
+// unattachedClaim returns the claim of a route that is attached to no parent. It serves nothing, but carries the draft if that protects
+// any path. warning is a claim that holds only a problem about a missing parent, or nil.
 func (r *route) unattachedClaim(warning *claim.Claim) *claim.Claim {
 	if r.draft == nil || !r.draft.ProtectsAny() {
 		return warning

@@ -37,7 +37,7 @@ type route struct {
 	backends       [][]gatewayv1.BackendRef
 
 	lookup   *lookup   // reads other objects, and records them as dependencies
-	bindings []binding // one for each parent that headgate serves
+	bindings []binding // one for each parentRef that headgate serves, with the parent's listeners that accept the route
 	// missingParent is the error for the first parent that does not exist.
 	missingParent *fault
 	serviceUses   []serviceUse // the Services that the route reaches from each Gateway
@@ -123,8 +123,7 @@ func streamRules[R gatewayv1.TLSRouteRule | gatewayv1.TCPRouteRule | gatewayv1.U
 	return backends
 }
 
-// readRoutes attaches and translates the routes that have changed, or whose dependencies have changed. The reader collects their
-// keys in r.stale, and r.last is the latest snapshot of all objects.
+// readRoutes attaches and translates the routes that have changed, or whose dependencies have changed. r.stale has their keys.
 func (r *reader) readRoutes() {
 	for _, kind := range RouteKinds() {
 		for key := range r.stale.take(kind) {
@@ -171,8 +170,10 @@ func (r *reader) reattach(key claim.Key) *route {
 func (r *reader) translateRoute(rt *route) {
 	currentVersion := rt
 	c, paths := rt.buildClaim(currentVersion)
-	c = r.chooseRules(rt, c, paths)        // If this version is invalid, the last valid rules may be served instead.
-	c.Newest = cmp.Or(rt.draft, c.Newest)  // The newest version decides which paths must be protected.
+	// If this version is invalid, the last valid rules may be served instead. c.Newest then describes the invalid version.
+	c = r.chooseRules(rt, c, paths)
+	// Later stages read from c.Newest which paths the author wants to protect. A draft is newer still, so it takes precedence.
+	c.Newest = cmp.Or(rt.draft, c.Newest)
 	r.updateServiceUses(rt.serviceUses, 1) // Add one to the reference count of each Service.
 	r.publish(rt.key(), c)
 }
@@ -193,27 +194,35 @@ func (r *route) buildClaim(version *route) (c *claim.Claim, paths []claim.Path) 
 		_, replacements := r.foreignOnRules(version)
 		c.Policies = slices.Concat(r.lookup.configuredPolicies(r.key(), version.ruleNamesAndIndexes()), replacements, c.Policies)
 	}
-	// A Gateway is shadowed if headgate serves it while another controller still writes its status.
+	// During a migration, headgate can serve a Gateway as a "shadow", while another controller still writes its status.
+	// Record whether all parents of the route are served in that way.
 	c.Shadow = r.onlyShadowed()
 	if warning := orphanWarning(r.kind, r.meta, r.missingParent); warning != nil {
 		c.Problems = warning.Problems
 	}
-	// Several parents can belong to one Gateway, for example its ListenerSets. Translate them together.
-	byGateway := map[snapshot.Key][]*binding{}
-	for i := range r.bindings {
-		b := &r.bindings[i]
-		byGateway[b.gateway.Key] = append(byGateway[b.gateway.Key], b)
-	}
 	var previous *translation
-	for i := range r.bindings {
-		b := &r.bindings[i]
-		if group := byGateway[b.gateway.Key]; group[0] == b { // once for each Gateway
-			previous = r.translateForGateway(group, version, c, previous)
-			paths = previous.paths
-		}
+	for _, bindings := range r.bindingsByGateway() {
+		previous = r.translateForGateway(bindings, version, c, previous)
+		paths = previous.paths
 	}
 	slices.SortFunc(c.Hosts, func(a, b claim.Host) int { return a.Compare(b.HostKey) })
 	return c, paths
+}
+
+// bindingsByGateway groups the route's bindings by Gateway, in the order of their first appearance. Several parents can belong to one
+// Gateway, for example its ListenerSets.
+func (r *route) bindingsByGateway() (groups [][]*binding) {
+	groupIndex := map[snapshot.Key]int{}
+	for i := range r.bindings {
+		b := &r.bindings[i]
+		if at, found := groupIndex[b.gateway.Key]; found {
+			groups[at] = append(groups[at], b)
+		} else {
+			groupIndex[b.gateway.Key] = len(groups)
+			groups = append(groups, []*binding{b})
+		}
+	}
+	return groups
 }
 
 // translation holds the translated rules of a route for one Gateway. The number of paths is the same for every Gateway.
@@ -247,22 +256,14 @@ func (r *route) translateRules(version *route, gateway *snapshot.Gateway, c *cla
 	return &translation{routeContext: ctx, paths: version.translatePaths(ctx)}
 }
 
-// translateForGateway adds the route's hosts or streams on one Gateway to the claim.
-// rules is the translation for the previous Gateway, or nil. The result is the translation to pass in for the next Gateway.
-//
-// All hosts of a route together may have maxRoutePaths paths. Any Gateway's translation is good enough for counting them. So HTTP and
-// gRPC rules are translated again only after that check, if a listener has attached and the result can differ for this Gateway.
-func (r *route) translateForGateway(bindings []*binding, version *route, c *claim.Claim, rules *translation) *translation {
-	gateway := bindings[0].gateway
-	if rules == nil || r.isStreamRoute() {
-		rules = r.translateRules(version, gateway, c)
-	}
+// attachWithinPathLimit attaches a route to the listeners that accept it, and returns those listeners with their host names.
+// All hosts of a route together may have maxRoutePaths paths. A parent that would exceed that limit is rejected as a whole.
+func attachWithinPathLimit(c *claim.Claim, bindings []*binding, pathsPerHost int) []attachment {
 	remainingPaths := maxRoutePaths
 	for i := range c.Hosts {
 		remainingPaths -= len(c.Hosts[i].Paths)
 	}
-	// Attach the listeners that each parent offers, as far as the budget of paths allows. A listener counts only once, even if
-	// several parentRefs select it.
+	// A listener counts only once, even if several parentRefs select it.
 	var attachments []attachment
 	isAlreadyAttached := func(a attachment) bool {
 		return slices.ContainsFunc(attachments, func(known attachment) bool { return known.listener.id == a.listener.id })
@@ -272,7 +273,7 @@ func (r *route) translateForGateway(bindings []*binding, version *route, c *clai
 		b.attached = b.matched
 		b.attachFault = b.matchFault
 		newAttachments := slices.DeleteFunc(slices.Clone(b.attached), isAlreadyAttached)
-		if needed := countHosts(newAttachments) * len(rules.paths); needed <= remainingPaths {
+		if needed := countHosts(newAttachments) * pathsPerHost; needed <= remainingPaths {
 			attachments = append(attachments, newAttachments...)
 			remainingPaths -= needed
 		} else {
@@ -282,6 +283,20 @@ func (r *route) translateForGateway(bindings []*binding, version *route, c *clai
 		}
 		addProblems(c, b.attachFault)
 	}
+	return attachments
+}
+
+// translateForGateway adds the route's hosts or streams on one Gateway to the claim. previous is the translation of the rules for the
+// previous Gateway, or nil. It is reused if possible. The result is the translation to pass in for the next Gateway.
+func (r *route) translateForGateway(bindings []*binding, version *route, c *claim.Claim, previous *translation) *translation {
+	gateway := bindings[0].gateway
+	rules := previous
+	if rules == nil || r.isStreamRoute() {
+		rules = r.translateRules(version, gateway, c)
+	}
+	// rules may still belong to another Gateway. That is fine for counting, because the number of paths is the same for all Gateways.
+	attachments := attachWithinPathLimit(c, bindings, len(rules.paths))
+	// Translate the rules again only if they will be served here, and can differ for this Gateway.
 	if len(attachments) > 0 && !rules.isReusableFor(gateway) {
 		rules = r.translateRules(version, gateway, c)
 	}

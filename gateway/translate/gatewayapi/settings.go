@@ -88,7 +88,7 @@ func (r *settingsReader) retries(in *gatewayv1.HTTPRouteRetry) *model.Retries {
 	}
 	out := &model.Retries{Attempts: valueOr(in.Attempts, defaultAttempts), Backoff: r.duration("retry.backoff", in.Backoff, defaultBackoff)}
 	switch {
-	case out.Attempts < 0: // 0 is accepted, because older CRDs allow it.
+	case out.Attempts < 0: // The message follows the current CRD, whose minimum is 1. Older CRDs allow 0, so that is accepted too.
 		r.reportInvalid("retry.attempts", fmt.Sprintf("it is negative; write 1 to %d", model.MaxRetries))
 	case out.Attempts > model.MaxRetries:
 		out.Attempts = model.MaxRetries
@@ -118,8 +118,8 @@ func (r *settingsReader) session(in *gatewayv1.SessionPersistence) *model.Sessio
 		Name:     cmp.Or(valueOr(in.SessionName, ""), "headgate-session-"+hex.EncodeToString(ruleHash[:4])),
 		Lifetime: r.duration(fieldPrefix+"absoluteTimeout", in.AbsoluteTimeout, 0),
 	}
-	// Derive the session key from the route's UID, which all edge hosts know and clients do not. Without a UID, use the route's name.
-	// FormerUID is the UID before a move to another cluster, and lets sessions survive that move.
+	// Derive the secret that signs session tokens from the route's UID, which all edge hosts know and clients do not. A route from
+	// a manifest file has no UID, so use its name. FormerUID is the UID before a move to another cluster, and lets sessions survive it.
 	seed := cmp.Or(r.ctx.meta.FormerUID, r.ctx.meta.UID, route)
 	key := sha256.Sum256([]byte("headgate session " + seed + " " + out.Name))
 	out.Key = hex.AppendEncode(nil, key[:16])
@@ -142,7 +142,7 @@ func (r *settingsReader) session(in *gatewayv1.SessionPersistence) *model.Sessio
 	cookieConfig := valueOr(in.CookieConfig, gatewayv1.CookieConfig{})
 	lifetime := valueOr(cookieConfig.LifetimeType, gatewayv1.SessionCookieLifetimeType)
 	switch lifetime {
-	case gatewayv1.SessionCookieLifetimeType:
+	case gatewayv1.SessionCookieLifetimeType: // The cookie ends with the browser session, which is the default.
 	case gatewayv1.PermanentCookieLifetimeType:
 		out.Permanent = true
 		if out.Lifetime == 0 {
@@ -172,8 +172,10 @@ func backendSettings(
 		if tls == nil {
 			tls = model.NewBackendTLS(model.BackendTLS{Unverified: true})
 		}
+	case "kubernetes.io/ws": // WebSockets work over plain HTTP/1.1.
 	default:
-		if strings.HasPrefix(app, "kubernetes.io/") && app != "kubernetes.io/ws" {
+		// Any other custom value is treated as HTTP/1.1, but a standard protocol that headgate does not know is an error.
+		if strings.HasPrefix(app, "kubernetes.io/") {
 			invalidReason = fmt.Sprintf(
 				"port %d of Service %s/%s has appProtocol %s; write kubernetes.io/h2c, kubernetes.io/ws, kubernetes.io/wss, http or https",
 				port.Number, backend.Namespace, backend.Service, problem.Quote(port.AppProtocol))
@@ -188,16 +190,19 @@ func backendSettings(
 	settings := *rule
 	proxying := valueOr(rule.Proxying, claim.Proxying{})
 	settings.Proxying = &proxying
-	// A backend without TLS only gets here if it uses HTTP/2. nginx uses its gRPC module for any HTTP/2 backend.
-	proxying.Protocol = model.ProtocolGRPC
+	// nginx speaks HTTP/2 to backends through its gRPC module, so the two gRPC protocols stand for any HTTP/2.
+	switch {
+	case http2 && tls != nil:
+		proxying.Protocol = model.ProtocolGRPCS
+	case http2:
+		proxying.Protocol = model.ProtocolGRPC
+	default:
+		proxying.Protocol = model.ProtocolHTTPS
+	}
 	if tls != nil {
 		delivery := valueOr(rule.Delivery, model.Delivery{})
-		settings.Delivery = &delivery
 		delivery.TLS = tls
-		proxying.Protocol = model.ProtocolHTTPS
-		if http2 {
-			proxying.Protocol = model.ProtocolGRPCS
-		}
+		settings.Delivery = &delivery
 	}
 	return &settings, ""
 }

@@ -29,10 +29,18 @@ type gatewayOutcome struct {
 }
 
 // listenerVerdict combines the errors in a listener's spec with the errors that gateway/compose has found.
+// Each field holds the fault for one status condition, or nil.
 type listenerVerdict struct {
-	refused, unresolved, conflict *fault // for the conditions Accepted, ResolvedRefs and Conflicted
-	// invalid says why the listener could not serve traffic even if its Gateway had a usable address.
+	notAccepted *fault
+	unresolved  *fault // for ResolvedRefs
+	conflict    *fault
+	// invalid says why the listener could not serve traffic even if its Gateway had a usable address. It makes Programmed false.
 	invalid *fault
+}
+
+// conditionFalse builds a condition that is False for a reason that needs no message.
+func conditionFalse[T, R ~string](meta *snapshot.Meta, name T, reason R) metav1.Condition {
+	return metav1.Condition{Type: string(name), Status: metav1.ConditionFalse, ObservedGeneration: meta.Generation, Reason: string(reason)}
 }
 
 // faultIfMessage returns a fault, or nil if the message is empty.
@@ -44,8 +52,7 @@ func faultIfMessage[R ~string](field string, reason R, message string) *fault {
 }
 
 func (o *gatewayOutcome) evaluateListener(l *listener) listenerVerdict {
-	// placementErrors has a message for each kind of error that gateway/compose has found, or "". Authority is about the CAs for client
-	// certificates, and NoAuthority means that none of them is usable.
+	// placementErrors has a message for each kind of error that gateway/compose has found, or "".
 	placementErrors := o.Faults[l.id]
 	verdict := listenerVerdict{
 		conflict: cmp.Or(l.conflict,
@@ -55,29 +62,28 @@ func (o *gatewayOutcome) evaluateListener(l *listener) listenerVerdict {
 			faultIfMessage(l.field, gatewayv1.ListenerReasonInvalidCertificateRef, placementErrors.Certificate),
 			faultIfMessage("", gatewayv1.ListenerReasonInvalidCACertificateRef, placementErrors.Authority)),
 	}
-	verdict.refused = cmp.Or(verdict.conflict, l.refused,
+	verdict.notAccepted = cmp.Or(verdict.conflict, l.refused,
 		faultIfMessage(l.field, gatewayv1.ListenerReasonPortUnavailable, placementErrors.Port))
 	if placementErrors.NoAuthority {
-		verdict.refused = cmp.Or(verdict.refused, newFault("", gatewayv1.ListenerReasonNoValidCACertificate, placementErrors.Authority))
+		verdict.notAccepted = cmp.Or(verdict.notAccepted, newFault("", gatewayv1.ListenerReasonNoValidCACertificate, placementErrors.Authority))
 	}
+	// A listener with an unresolved reference may still work, for example if only one of its two certificates is missing.
+	servesNothing := l.translated.Closed || placementErrors.Closed || l.lacksCertificate()
 	switch {
 	case verdict.conflict != nil:
 		verdict.invalid = verdict.conflict
-	case verdict.refused != nil:
-		verdict.invalid = newFault(verdict.refused.field, gatewayv1.ListenerReasonInvalid, verdict.refused.message)
-	case verdict.unresolved != nil:
-		// An unresolved reference makes the listener invalid only if it leaves the listener without a certificate, or closed,
-		// which means that the listener serves nothing.
-		if l.translated.Closed || placementErrors.Closed || l.lacksCertificate() {
-			verdict.invalid = newFault(verdict.unresolved.field, gatewayv1.ListenerReasonInvalid, verdict.unresolved.message)
-		}
+	case verdict.notAccepted != nil:
+		verdict.invalid = newFault(verdict.notAccepted.field, gatewayv1.ListenerReasonInvalid, verdict.notAccepted.message)
+	case verdict.unresolved != nil && servesNothing:
+		verdict.invalid = newFault(verdict.unresolved.field, gatewayv1.ListenerReasonInvalid, verdict.unresolved.message)
 	}
 	return verdict
 }
 
 // listenerSummary sums up the state of all listeners of a Gateway or ListenerSet.
 type listenerSummary struct {
-	accepted, valid     int    // numbers of listeners
+	// A valid listener can serve traffic. An accepted listener may still be invalid, for example because its certificate is missing.
+	accepted, valid     int
 	invalid, unresolved *fault // each names the affected listeners, or is nil
 }
 
@@ -86,7 +92,7 @@ func (o *gatewayOutcome) summarize(p *parent) listenerSummary {
 	var invalid, unresolved []string
 	for _, l := range p.listeners {
 		verdict := o.evaluateListener(l)
-		if verdict.refused == nil {
+		if verdict.notAccepted == nil {
 			s.accepted++
 		}
 		if verdict.invalid != nil {
@@ -108,12 +114,15 @@ func (o *gatewayOutcome) summarize(p *parent) listenerSummary {
 	return s
 }
 
-// pendingReason returns the reason why valid listeners are still pending, or nil.
-// A Gateway that cannot get a new address is not pending, because it keeps serving on its old address.
+// pendingReason returns the fault for valid listeners that wait for their Gateway to get an address, or nil.
 func (o *gatewayOutcome) pendingReason() *fault {
+	if o.addressProblem == nil {
+		return nil
+	}
+	// A Gateway that cannot get the address it asks for keeps serving on the address it has, so its listeners are not pending.
 	hasAddress := o.OnHosts || len(o.Addresses) > 0 // OnHosts means that the Gateway uses the addresses of the edge hosts.
-	serving := hasAddress && !o.Pending             // Pending addresses must first be written to the status.
-	if o.addressProblem == nil || serving {
+	awaitsStatusWrite := o.Pending                  // A new address is served only after it has been written to the status.
+	if hasAddress && !awaitsStatusWrite {
 		return nil
 	}
 	return newFault("", gatewayv1.ListenerReasonPending, o.addressProblem.message)
@@ -122,6 +131,7 @@ func (o *gatewayOutcome) pendingReason() *fault {
 // updateParentStatuses recomputes the statuses of the Gateways and ListenerSets that are stale, or whose placement has changed.
 func (r *reader) updateParentStatuses(placements map[snapshot.Key]*claim.Placement) {
 	cache := &r.statuses
+	// First compute a new outcome for each changed Gateway. That makes the statuses of the Gateway and of its ListenerSets stale.
 	for key := range cache.staleGateways {
 		delete(cache.outcomes, key)
 	}
@@ -141,6 +151,7 @@ func (r *reader) updateParentStatuses(placements map[snapshot.Key]*claim.Placeme
 			}
 		}
 	}
+	// Then rebuild the stale statuses. The status of a deleted object is nil.
 	for key := range cache.staleParents {
 		if key.Kind == KindGateway {
 			cache.gateways.set(key.Key, cache.gatewayStatus(r.gateways[key.Key]))
@@ -151,13 +162,13 @@ func (r *reader) updateParentStatuses(placements map[snapshot.Key]*claim.Placeme
 	clear(cache.staleParents)
 }
 
-// acceptedCondition builds the Accepted condition of a Gateway, ListenerSet or listener. It is False if refused is set.
-// If only invalid is set, the object is partly served, and the condition is True with that reason.
-func acceptedCondition(meta *snapshot.Meta, refused, invalid *fault) metav1.Condition {
-	if refused == nil && invalid != nil {
-		return conditionTrue(meta, gatewayv1.GatewayConditionAccepted, invalid)
+// acceptedCondition builds the Accepted condition of a Gateway, ListenerSet or listener. It is False if rejection is set.
+// If only partialFailure is set, the object is partly served, and the condition is True with that reason.
+func acceptedCondition(meta *snapshot.Meta, rejection, partialFailure *fault) metav1.Condition {
+	if rejection == nil && partialFailure != nil {
+		return conditionTrue(meta, gatewayv1.GatewayConditionAccepted, partialFailure)
 	}
-	return conditionTrueUnless(meta, gatewayv1.GatewayConditionAccepted, refused)
+	return conditionTrueUnless(meta, gatewayv1.GatewayConditionAccepted, rejection)
 }
 
 func (c *statusCache) gatewayStatus(g *gateway) *Status[gatewayv1.GatewayStatus] {
@@ -181,6 +192,7 @@ func (c *statusCache) gatewayStatus(g *gateway) *Status[gatewayv1.GatewayStatus]
 		conditionTrueUnless(meta, gatewayv1.GatewayConditionProgrammed, unprogrammed),
 		conditionTrueUnless(meta, gatewayv1.GatewayConditionResolvedRefs, cmp.Or(g.clientCertFault, summary.unresolved)),
 	}
+	// The next two conditions report no errors. Their faults only supply a reason and a message.
 	if g.allowsInsecureFallback() {
 		conditions = append(conditions, conditionTrue(meta, gatewayv1.GatewayConditionInsecureFrontendValidationMode,
 			newFault("spec.tls.frontend", gatewayv1.GatewayReasonConfigurationChanged,
@@ -236,22 +248,21 @@ func (c *statusCache) listenerSetStatus(p *parent) *Status[gatewayv1.ListenerSet
 
 func (c *statusCache) listenerStatus(meta *snapshot.Meta, l *listener, outcome *gatewayOutcome) gatewayv1.ListenerStatus {
 	verdict := outcome.evaluateListener(l)
-	// Conflicted is a negative condition: it is normally False, with the reason NoConflicts. Passing a fault makes it False.
-	conflicted := conditionTrueUnless(meta, gatewayv1.ListenerConditionConflicted, newFault("", gatewayv1.ListenerReasonNoConflicts, ""))
+	conflicted := conditionFalse(meta, gatewayv1.ListenerConditionConflicted, gatewayv1.ListenerReasonNoConflicts)
 	if verdict.conflict != nil {
 		conflicted = conditionTrue(meta, gatewayv1.ListenerConditionConflicted, verdict.conflict)
 	}
+	portPartlyUnavailable := faultIfMessage(l.field, gatewayv1.ListenerReasonPortUnavailable, outcome.Faults[l.id].PortOnSomeAddresses)
 	s := gatewayv1.ListenerStatus{
-		Name: l.spec.Name, AttachedRoutes: c.attached[l.id], SupportedKinds: []gatewayv1.RouteGroupKind{}, Conditions: []metav1.Condition{
-			// If the port is unavailable on only some addresses (PortOnSomeAddresses), the listener stays accepted.
-			acceptedCondition(meta, verdict.refused,
-				faultIfMessage(l.field, gatewayv1.ListenerReasonPortUnavailable, outcome.Faults[l.id].PortOnSomeAddresses)),
+		Name: l.spec.Name, AttachedRoutes: c.attached[l.id], SupportedKinds: []gatewayv1.RouteGroupKind{},
+		Conditions: []metav1.Condition{
+			acceptedCondition(meta, verdict.notAccepted, portPartlyUnavailable),
 			conditionTrueUnless(meta, gatewayv1.ListenerConditionProgrammed, cmp.Or(verdict.invalid, outcome.pendingReason())),
 			conditionTrueUnless(meta, gatewayv1.ListenerConditionResolvedRefs, verdict.unresolved),
 			conflicted,
 		},
 	}
-	// l.overlap is about host names. Overlapping certificates take precedence over it.
+	// OverlappingTLSConfig can have only one reason. Overlapping certificates take precedence over overlapping host names (l.overlap).
 	overlap := l.overlap
 	if outcome.Overlapping[l.id] {
 		overlap = newFault("", gatewayv1.ListenerReasonOverlappingCertificates,
