@@ -28,17 +28,18 @@ type session struct {
 	remote        packet.BFDHeader      // the last packet from the router
 	lastReceived  time.Time             // zero once the detection time is over
 	lastSent      time.Time             // zero if a packet is due immediately
-	jitterPercent time.Duration         // the next pause, in percent of the transmit interval; a plain number despite its type
+	jitterPercent int                   // the pause before the next packet, in percent of the transmit interval
 }
 
-// newSession returns a session in the state Down. Section 6.8.1 requires a non-zero discriminator, and an initial value of 1 for the
-// router's receive interval.
+// newSession returns a session in the state Down.
 func newSession(timers bgpconfig.BFD) *session {
-	discriminator := rand.Uint32() | 1 // the lowest bit keeps it from being zero
-	return &session{
-		timers: timers, discriminator: discriminator, state: packet.StateDown, remote: packet.BFDHeader{RequiredMinRxInterval: 1},
-	}
+	discriminator := rand.Uint32() | 1 // must not be zero, so the lowest bit is set
+	return &session{timers: timers, discriminator: discriminator, state: packet.StateDown, remote: initialRemoteHeader()}
 }
+
+// initialRemoteHeader returns the values that are assumed until a packet of the router arrives (section 6.8.1). The receive interval
+// is 1 microsecond, because 0 would mean that the router wants no packets.
+func initialRemoteHeader() packet.BFDHeader { return packet.BFDHeader{RequiredMinRxInterval: 1} }
 
 func micros(n uint32) time.Duration { return time.Duration(n) * time.Microsecond }
 
@@ -59,10 +60,11 @@ func (s *session) nextPacketTime() time.Time {
 	if s.remote.RequiredMinRxInterval == 0 {
 		return s.lastSent.Add(time.Hour)
 	}
-	return s.lastSent.Add(s.transmitInterval() * s.jitterPercent / 100)
+	return s.lastSent.Add(s.transmitInterval() * time.Duration(s.jitterPercent) / 100)
 }
 
-// expiry is the end of the detection time (section 6.8.4).
+// expiry returns when the session goes down unless another packet arrives. With a multiplier of 3 and an interval of 100 ms, that
+// detection time is 300 ms (section 6.8.4).
 func (s *session) expiry() time.Time {
 	receiveInterval := max(s.timers.Receive, micros(s.remote.DesiredMinTxInterval))
 	detectionTime := time.Duration(s.remote.DetectTimeMultiplier) * receiveInterval
@@ -90,7 +92,7 @@ func (s *session) header() packet.BFDHeader {
 func (s *session) periodicPacket(now time.Time) packet.BFDHeader {
 	s.lastSent = now
 	const minPercent, maxPercent = 75, 90
-	s.jitterPercent = minPercent + rand.N[time.Duration](maxPercent-minPercent+1)
+	s.jitterPercent = minPercent + rand.N(maxPercent-minPercent+1)
 	h := s.header()
 	h.Poll = s.polling
 	return h
@@ -113,39 +115,53 @@ func (s *session) accepts(h packet.BFDHeader) bool {
 
 // receive applies an accepted packet to the state machine, and reports whether the path has failed. AdminDown, by which the router
 // turns BFD off, does not count as a failure (RFC 5882 section 3.2).
-func (s *session) receive(h packet.BFDHeader, now time.Time) (failed bool) {
+func (s *session) receive(h packet.BFDHeader, now time.Time) (justFailed bool) {
 	s.remote = h
 	s.lastReceived = now
 	s.polling = s.polling && !h.Final // the Final bit ends the poll sequence
 	s.disabled = h.State == packet.StateAdminDown
-	// These are the transitions of section 6.8.6. A session comes up in a three-way handshake: Down, Init, Up.
-	switch {
-	case h.State == packet.StateAdminDown:
+	// These are the transitions of section 6.8.6, by the router's state. A session comes up in a three-way handshake: Down means that
+	// a side hears nothing, Init that it hears the other side, and Up that both sides hear each other.
+	switch h.State {
+	case packet.StateAdminDown:
 		s.setState(packet.StateDown, packet.DiagnosticNeighborSignaledSessionDown)
-	case s.state == packet.StateUp && h.State == packet.StateDown:
-		s.setState(packet.StateDown, packet.DiagnosticNeighborSignaledSessionDown)
-		s.failed = true
-		return true
-	case s.state == packet.StateDown && h.State == packet.StateDown:
-		s.setState(packet.StateInit, s.diagnostic)
-	case h.State == packet.StateInit, s.state == packet.StateInit && h.State == packet.StateUp:
-		s.setState(packet.StateUp, packet.DiagnosticNoDiagnostic)
-		s.failed = false
+	case packet.StateDown:
+		if s.state == packet.StateUp {
+			s.setState(packet.StateDown, packet.DiagnosticNeighborSignaledSessionDown)
+			s.failed = true
+			return true
+		}
+		if s.state == packet.StateDown {
+			s.setState(packet.StateInit, s.diagnostic)
+		}
+	case packet.StateInit:
+		s.markUp()
+	case packet.StateUp:
+		if s.state == packet.StateInit {
+			s.markUp()
+		}
 	}
 	return false
 }
 
+func (s *session) markUp() {
+	s.setState(packet.StateUp, packet.DiagnosticNoDiagnostic)
+	s.failed = false
+}
+
 // expire takes the session down if no packet has arrived within the detection time. It returns true if the session was up until then.
-func (s *session) expire(now time.Time) (failed bool) {
+func (s *session) expire(now time.Time) (justFailed bool) {
 	if s.lastReceived.IsZero() || now.Before(s.expiry()) {
 		return false
 	}
-	failed = s.state == packet.StateUp
-	s.failed = s.failed || failed
+	wasUp := s.state == packet.StateUp
+	if wasUp {
+		s.failed = true
+	}
 	s.lastReceived = time.Time{}
-	s.remote = packet.BFDHeader{RequiredMinRxInterval: 1} // forget the router's values, as in a new session
+	s.remote = initialRemoteHeader()
 	s.setState(packet.StateDown, packet.DiagnosticControlDetectionTimeExpired)
-	return failed
+	return wasUp
 }
 
 // broken reports whether the path has failed and has not recovered since. It is false for a session that was never up, because the

@@ -36,13 +36,12 @@ func (s *session) offeredFamilies() []bgpconfig.Family {
 // name. RFC 6286 allows identifiers that are not real addresses.
 func (s *session) routerID() netip.Addr {
 	hash := sha256.Sum256([]byte(s.peer.speaker.host))
-	fromHostName := netip.AddrFrom4([4]byte{10, hash[0], hash[1], hash[2]})
+	fromHostName := netip.AddrFrom4([4]byte{10, hash[0], hash[1], hash[2]}) // in the private range 10.0.0.0/8
 	return cmp.Or(s.peer.RouterID, s.peerPath.localAddresses[bgpconfig.IPv4], fromHostName)
 }
 
 // handshake establishes the BGP session by exchanging OPEN and KEEPALIVE messages with the router.
 func (s *session) handshake() error {
-	const unspecifiedSubcode = 0
 	localOpen, err := s.buildOpen()
 	if err != nil {
 		return err
@@ -73,8 +72,8 @@ func (s *session) handshake() error {
 	return nil
 }
 
-// buildOpen returns this host's OPEN message with its capabilities.
-func (s *session) buildOpen() (*packet.BGPMessage, error) {
+// localCapabilities lists the capabilities that this host offers in its OPEN.
+func (s *session) localCapabilities() []packet.ParameterCapabilityInterface {
 	p := s.peer
 	capabilities := []packet.ParameterCapabilityInterface{packet.NewCapFourOctetASNumber(p.LocalASN), packet.NewCapRouteRefresh()}
 	var restartFamilies []*packet.CapGracefulRestartTuple
@@ -94,12 +93,18 @@ func (s *session) buildOpen() (*packet.BGPMessage, error) {
 		capabilities = append(capabilities,
 			packet.NewCapGracefulRestart(restarting, keepRoutesAfterNotification, uint16(p.GracefulRestart/time.Second), restartFamilies))
 	}
-	// The OPEN has only 16 bits for the ASN. A larger ASN is sent in the capability, with AS_TRANS as a placeholder here (RFC 6793).
+	return capabilities
+}
+
+// buildOpen returns this host's OPEN message.
+func (s *session) buildOpen() (*packet.BGPMessage, error) {
+	p := s.peer
+	// The OPEN has only 16 bits for the ASN. A larger ASN is sent in a capability, with AS_TRANS as a placeholder here (RFC 6793).
 	asn := uint16(packet.AS_TRANS)
 	if p.LocalASN <= math.MaxUint16 {
 		asn = uint16(p.LocalASN)
 	}
-	options := []packet.OptionParameterInterface{packet.NewOptionParameterCapability(capabilities)}
+	options := []packet.OptionParameterInterface{packet.NewOptionParameterCapability(s.localCapabilities())}
 	message, err := packet.NewBGPOpenMessage(asn, uint16(p.openOptions.holdTime/time.Second), s.routerID(), options)
 	// Use the extended format for optional parameters (RFC 9072) if an earlier attempt has shown that the router needs it.
 	if err == nil && p.openOptions.sendExtended {
@@ -122,18 +127,13 @@ func (s *session) negotiate(open *packet.BGPOpen) (err error) {
 	if err != nil {
 		return s.rejectMessage(err)
 	}
-	// The router must have the configured ASN. If none is configured (0), it may have any ASN but this host's.
-	validASN := s.routerASN == p.ASN
-	if p.ASN == 0 {
-		validASN = s.routerASN != p.LocalASN
-	}
-	if !validASN {
+	if !s.routerHasExpectedASN() {
 		s.sendNotification(packet.BGP_ERROR_OPEN_MESSAGE_ERROR, packet.BGP_ERROR_SUB_BAD_PEER_AS, nil)
 		return newFault(bgpconfig.WrongPeerASN, "the router has ASN %d, which is not the peer's asn: write asn: %d if this is the right router",
 			s.routerASN, s.routerASN)
 	}
 	// Use the address families that both sides support.
-	routerFamilies, takesIPv6NextHop := s.readCapabilities(open)
+	routerFamilies, acceptsIPv6NextHop := s.readCapabilities(open)
 	s.families = slices.DeleteFunc(slices.Clone(s.offeredFamilies()), func(f bgpconfig.Family) bool {
 		return !slices.Contains(routerFamilies, wireFamily(f))
 	})
@@ -141,24 +141,39 @@ func (s *session) negotiate(open *packet.BGPOpen) (err error) {
 		s.sendNotification(packet.BGP_ERROR_OPEN_MESSAGE_ERROR, packet.BGP_ERROR_SUB_UNSUPPORTED_CAPABILITY, nil)
 		return newFault(bgpconfig.WrongLocalASN, "the router knows no ASNs above 65535, such as %d: write a smaller one", p.LocalASN)
 	}
-	// By default, the next hop of each family is this host's address on the interface of the session.
-	s.nextHops = map[bgpconfig.Family][]netip.Addr{}
-	for family, a := range s.peerPath.localAddresses {
-		s.nextHops[family] = []netip.Addr{a}
-	}
-	// A link-local address is sent as the second IPv6 next hop, after the global address (RFC 2545 section 3).
-	if local := s.peerPath.source.WithZone(""); local.Is6() && local.IsLinkLocalUnicast() {
-		s.nextHops[bgpconfig.IPv6] = []netip.Addr{cmp.Or(s.peerPath.localAddresses[bgpconfig.IPv6], local), local}
-	}
-	if s.prefersIPv6NextHop() && takesIPv6NextHop { // RFC 8950
+	s.nextHops = s.nextHopsByFamily()
+	if s.prefersIPv6NextHop() && acceptsIPv6NextHop { // RFC 8950
 		s.nextHops[bgpconfig.IPv4] = s.nextHops[bgpconfig.IPv6]
 	}
 	return nil
 }
 
+// routerHasExpectedASN reports whether the router has the configured ASN. If none is configured, it may have any ASN but this host's.
+func (s *session) routerHasExpectedASN() bool {
+	if s.peer.ASN == 0 {
+		return s.routerASN != s.peer.LocalASN
+	}
+	return s.routerASN == s.peer.ASN
+}
+
+// nextHopsByFamily returns the next hops that this host announces, which are its addresses on the interface of the session.
+func (s *session) nextHopsByFamily() map[bgpconfig.Family][]netip.Addr {
+	nextHops := map[bgpconfig.Family][]netip.Addr{}
+	for family, address := range s.peerPath.localAddresses {
+		nextHops[family] = []netip.Addr{address}
+	}
+	// A session on a link-local address sends two IPv6 next hops, such as 2001:db8::5 and fe80::5 (RFC 2545 section 3).
+	// If the interface has no global address, the link-local address takes both places.
+	if source := s.peerPath.source.WithZone(""); source.Is6() && source.IsLinkLocalUnicast() {
+		first := cmp.Or(s.peerPath.localAddresses[bgpconfig.IPv6], source)
+		nextHops[bgpconfig.IPv6] = []netip.Addr{first, source}
+	}
+	return nextHops
+}
+
 // readCapabilities returns the router's address families, and whether it accepts IPv6 next hops for IPv4 routes. It also records
 // whether the router supports four-octet ASNs.
-func (s *session) readCapabilities(open *packet.BGPOpen) (families []packet.Family, takesIPv6NextHop bool) {
+func (s *session) readCapabilities(open *packet.BGPOpen) (families []packet.Family, acceptsIPv6NextHop bool) {
 	for _, parameter := range open.OptParams {
 		list, ok := parameter.(*packet.OptionParameterCapability)
 		if !ok {
@@ -173,7 +188,7 @@ func (s *session) readCapabilities(open *packet.BGPOpen) (families []packet.Fami
 			case *packet.CapExtendedNexthop:
 				ipv4ViaIPv6 := packet.NewCapExtendedNexthopTuple(packet.RF_IPv4_UC, packet.AFI_IP6)
 				if slices.ContainsFunc(c.Tuples, func(t *packet.CapExtendedNexthopTuple) bool { return *t == *ipv4ViaIPv6 }) {
-					takesIPv6NextHop = true
+					acceptsIPv6NextHop = true
 				}
 			}
 		}
@@ -181,5 +196,5 @@ func (s *session) readCapabilities(open *packet.BGPOpen) (families []packet.Fami
 	if families == nil { // a router without multiprotocol extensions (RFC 4760) supports only IPv4
 		families = []packet.Family{packet.RF_IPv4_UC}
 	}
-	return families, takesIPv6NextHop
+	return families, acceptsIPv6NextHop
 }

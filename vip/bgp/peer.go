@@ -27,9 +27,6 @@ const (
 const routerPenaltyTime = 5 * time.Minute
 
 // peer maintains the BGP session with one router. It reconnects after each failure, and runs BFD (fast failure detection) if configured.
-//
-// A router can turn this host away in two ways. It can refuse the OPEN message and give a reason, such as a wrong AS number. Or it can
-// reject the connection without a reason, which often follows the first case. The status then keeps showing the earlier reason.
 type peer struct {
 	bgpconfig.Peer
 	speaker        *Speaker
@@ -38,11 +35,11 @@ type peer struct {
 	routesChanged  chan struct{} // capacity 1; tells the session to update its announcements
 	bfdFailed      chan struct{} // capacity 1; tells the session that BFD has failed
 	stopBFD        func()
-	bfdEndpoints   [2]netip.Addr // the local and the router's address of the BFD session
-	openRefusedAt  time.Time     // when the last OPEN was refused
-	refusalMessage string        // explains rejected connections until a session is established
-	openOptions    openOptions   // adjusted if the router rejects this host's OPEN
-	link           linkState     // for unnumbered BGP, in which neighbors find each other by IPv6 router advertisements
+	addresses      sessionAddresses // of the last connection attempt
+	openRefusedAt  time.Time        // when the exchange of OPEN messages last failed
+	refusalMessage string           // why the router rejects connections, if it has said so since the last session was established
+	openOptions    openOptions      // adjusted if the router rejects this host's OPEN
+	link           linkState        // for unnumbered BGP, in which neighbors find each other by IPv6 router advertisements
 
 	mu              sync.Mutex         // guards the fields below
 	state           bgpconfig.Session  // the status that operators see
@@ -51,8 +48,11 @@ type peer struct {
 	conn            *net.TCPConn                          // nil unless established
 	usableFamilies  []bgpconfig.Family                    // the negotiated families that have a next hop
 	announcedRoutes map[netip.Prefix]bgpconfig.Attributes // the announced routes; the map is replaced, never modified
-	revision        uint64                                // the version of the speaker's desired state that sent reflects
+	revision        uint64                                // the revision of the speaker's desired state that announcedRoutes reflects
 }
+
+// sessionAddresses are the two ends of a BGP session, which BFD uses too.
+type sessionAddresses struct{ local, router netip.Addr }
 
 func newPeer(s *Speaker, settings bgpconfig.Peer) *peer {
 	p := &peer{
@@ -132,37 +132,44 @@ func (p *peer) runSession(ctx context.Context) error {
 	return s.run(ctx)
 }
 
-// ensureBFD starts BFD if it is configured, and restarts it if either address has changed. BFD keeps running between BGP sessions,
-// because some routers accept a session only while BFD is up. With or without BFD, ensureBFD records both addresses in the status.
-//
-// BFD also ignores the cancellation of ctx, and stops only when run returns. Otherwise FRR would treat the end of BFD as a failure,
-// and drop the routes before the BGP session has been closed properly.
+// ensureBFD records the addresses of the next session in the status. If they are new and BFD is configured, it restarts BFD for them.
+// Otherwise BFD keeps running between BGP sessions, because some routers accept a session only while BFD is up.
 func (p *peer) ensureBFD(ctx context.Context, router bgpconfig.Peer, path peerPath) error {
-	endpoints := [2]netip.Addr{path.source, router.Address.Addr()}
-	if endpoints == p.bfdEndpoints {
+	addresses := sessionAddresses{local: path.source, router: router.Address.Addr()}
+	if addresses == p.addresses {
 		return nil
 	}
 	if p.BFD != (bgpconfig.BFD{}) {
-		router.Multihop = router.Multihop || path.viaGateway // an iBGP peer may be several hops away without that setting
-		link, err := bfd.Open(ctx, path.source, router)
-		if err != nil {
+		if err := p.restartBFD(ctx, router, path); err != nil {
 			return err
 		}
-		p.stopBFD()
-		p.stopBFD = startGoroutine(context.WithoutCancel(ctx), func(ctx context.Context) {
-			onFailure := func() { wakeup.Send(p.bfdFailed) }
-			err := link.Run(ctx, onFailure, p.speaker.recomputeAllRoutes)
-			if err != nil && ctx.Err() == nil {
-				p.log.Error("BFD has stopped", "err", err)
-			}
-		})
-		p.withLock(func() { p.bfd = link })
 	}
-	p.bfdEndpoints = endpoints
+	p.addresses = addresses
 	p.withLock(func() {
-		p.state.Source = path.source
-		p.state.Address = router.Address.Addr()
+		p.state.Source = addresses.local
+		p.state.Address = addresses.router
 	})
+	return nil
+}
+
+// restartBFD starts BFD with the router, and stops the previous BFD session if there is one.
+func (p *peer) restartBFD(ctx context.Context, router bgpconfig.Peer, path peerPath) error {
+	router.Multihop = router.Multihop || path.viaGateway // an iBGP peer may be several hops away without that setting
+	bfdLink, err := bfd.Open(ctx, path.source, router)
+	if err != nil {
+		return err
+	}
+	p.stopBFD()
+	// BFD ignores the cancellation of ctx, and stops only when run returns. Otherwise FRR would treat the end of BFD as a failure,
+	// and drop the routes before the BGP session has been closed properly.
+	p.stopBFD = startGoroutine(context.WithoutCancel(ctx), func(ctx context.Context) {
+		onFailure := func() { wakeup.Send(p.bfdFailed) }
+		err := bfdLink.Run(ctx, onFailure, p.speaker.recomputeAllRoutes)
+		if err != nil && ctx.Err() == nil {
+			p.log.Error("BFD has stopped", "err", err)
+		}
+	})
+	p.withLock(func() { p.bfd = bfdLink })
 	return nil
 }
 
@@ -197,26 +204,14 @@ func (p *peer) markDown(ctx context.Context, err error, level slog.Level) {
 	f := &fault{kind: bgpconfig.LocalError, message: err.Error()}
 	errors.As(err, &f) // replaces f if err is a fault
 	previous := p.status()
-	// A bare rejection says nothing about its cause. If the router has given a reason earlier, such as a prefix limit, keep showing it.
-	switch {
-	case f.refusalMessage != "": // The router will reject later connections for the same reason.
+	if f.refusalMessage != "" {
+		// For example, the router has closed the session at its prefix limit. It will reject later connections for the same reason.
 		p.refusalMessage = f.refusalMessage
-	case f.kind == bgpconfig.Rejected && p.refusalMessage != "":
-		f = &fault{kind: bgpconfig.Rejected, message: p.refusalMessage}
-	case f.kind == bgpconfig.Rejected && p.Interface() != "":
-		// The router may know this host only by its interface. Send IPv6 router advertisements, so that it learns the address.
-		p.link.advertising = true
+	} else if f.kind == bgpconfig.Rejected {
+		f = p.handleRejection(f)
 	}
-	// After a refused OPEN, keep that fault in the status while the router rejects connections as a penalty.
-	switch f.kind {
-	case bgpconfig.WrongPeerASN, bgpconfig.WrongLocalASN, bgpconfig.WrongHoldTime, bgpconfig.ProtocolError:
-		p.openRefusedAt = time.Now()
-	case bgpconfig.Rejected, bgpconfig.PortClosed:
-		if !p.openRefusedAt.IsZero() && time.Since(p.openRefusedAt) < routerPenaltyTime {
-			return
-		}
-	default:
-		p.openRefusedAt = time.Time{}
+	if isPenalty := p.trackOpenPenalty(f); isPenalty {
+		return // The status keeps showing the original error.
 	}
 	p.withLock(func() {
 		p.conn, p.usableFamilies, p.announcedRoutes = nil, nil, nil
@@ -236,6 +231,33 @@ func (p *peer) markDown(ctx context.Context, err error, level slog.Level) {
 	}
 	if previous.Fault != f.kind {
 		p.log.Log(ctx, level, "BGP session down", "address", previous.Address, "reason", f.kind, "err", f.message)
+	}
+}
+
+// handleRejection handles a connection that the router has closed without giving a reason. It returns the fault to show.
+func (p *peer) handleRejection(f *fault) *fault {
+	if p.refusalMessage != "" {
+		return &fault{kind: bgpconfig.Rejected, message: p.refusalMessage}
+	}
+	// The router may know this host only by its interface. Send IPv6 router advertisements, so that it learns the address.
+	if p.Interface() != "" {
+		p.link.advertising = true
+	}
+	return f
+}
+
+// trackOpenPenalty remembers when an OPEN has failed, and reports whether f is just a consequence of that. For example, BIRD answers
+// an OPEN with "wrong ASN", and then rejects all connections for a while. Only the first error tells the operator what to fix.
+func (p *peer) trackOpenPenalty(f *fault) (isPenalty bool) {
+	switch f.kind {
+	case bgpconfig.WrongPeerASN, bgpconfig.WrongLocalASN, bgpconfig.WrongHoldTime, bgpconfig.ProtocolError:
+		p.openRefusedAt = time.Now()
+		return false
+	case bgpconfig.Rejected, bgpconfig.PortClosed:
+		return !p.openRefusedAt.IsZero() && time.Since(p.openRefusedAt) < routerPenaltyTime
+	default:
+		p.openRefusedAt = time.Time{}
+		return false
 	}
 }
 

@@ -23,9 +23,13 @@ const (
 	openTimeout = 10 * time.Second
 	// closeTimeout is how long the router gets to read the last message.
 	closeTimeout = 300 * time.Millisecond
-	// endOfRIBDelay is how long a newly started process delays the End-of-RIB marker if it has nothing to announce yet. On that marker, a
-	// router with graceful restart drops the routes that it has kept from the previous process.
+	// endOfRIBDelay gives a restarted process time to learn which addresses it should announce. During a graceful restart, the router
+	// keeps the routes of the previous process until it gets the End-of-RIB marker. Sending that marker too early would drop them.
 	endOfRIBDelay = 5 * time.Second
+
+	readBufferBytes = 64 << 10
+	// unspecifiedSubcode is the subcode of a NOTIFICATION whose error code says everything.
+	unspecifiedSubcode = 0
 )
 
 // session is one BGP connection to a router, from the OPEN message until the connection closes. It only sends routes, and discards the
@@ -49,7 +53,7 @@ type session struct {
 }
 
 func newSession(p *peer, conn *net.TCPConn, path peerPath) *session {
-	return &session{peer: p, conn: conn, reader: bufio.NewReaderSize(conn, 1<<16), peerPath: path, holdTime: openTimeout}
+	return &session{peer: p, conn: conn, reader: bufio.NewReaderSize(conn, readBufferBytes), peerPath: path, holdTime: openTimeout}
 }
 
 // run establishes the session and keeps it running. It returns the reason why the session has ended.
@@ -80,12 +84,14 @@ func (s *session) run(ctx context.Context) error {
 // sendLoop sends route updates and keepalives until the session ends. readErr delivers the error that ends readLoop, and refresh
 // signals that the router has requested all routes again.
 func (s *session) sendLoop(ctx context.Context, readErr <-chan error, refresh <-chan struct{}) error {
-	// A ticker needs a positive period. With a hold time of 0, it ticks once a minute, and no keepalive is sent.
+	// Send three keepalives per hold time. A hold time of 0 disables them, but a ticker needs a positive period, so its ticks are ignored.
 	keepalive := time.NewTicker(cmp.Or(s.holdTime/3, time.Minute))
 	defer keepalive.Stop()
-	endOfRIBDue := time.After(time.Until(s.peer.speaker.started.Add(endOfRIBDelay)))
-	advertise := s.peer.link.timer() // repeats the IPv6 router advertisement for unnumbered BGP
-	err := s.syncRoutes()            // sends the difference between the desired routes and s.sent
+	// syncRoutes sends End-of-RIB after the first routes. This timer sends it if the process still has no routes after the delay.
+	endOfRIBDeadline := s.peer.speaker.started.Add(endOfRIBDelay)
+	endOfRIBDue := time.After(time.Until(endOfRIBDeadline))
+	advertisementDue := s.peer.link.timer() // for the IPv6 router advertisements by which unnumbered BGP finds its neighbors
+	err := s.syncRoutes()                   // sends the difference between the desired routes and s.sent
 	for err == nil {
 		select {
 		case reason := <-readErr:
@@ -100,9 +106,9 @@ func (s *session) sendLoop(ctx context.Context, readErr <-chan error, refresh <-
 			if s.holdTime > 0 {
 				err = s.write(packet.NewBGPKeepAliveMessage())
 			}
-		case <-advertise:
+		case <-advertisementDue:
 			s.peer.repeatAdvertisement()
-			advertise = s.peer.link.timer()
+			advertisementDue = s.peer.link.timer()
 		case <-s.peer.bfdFailed:
 			const bfdDown = 10 // the subcode "BFD Down" of RFC 9384
 			s.sendNotification(packet.BGP_ERROR_CEASE, bfdDown, nil)
@@ -144,42 +150,39 @@ func (s *session) readLoop(refresh chan struct{}) error {
 		case *packet.BGPRouteRefresh:
 			wakeup.Send(refresh)
 		case *packet.BGPOpen:
-			return s.rejectMessage(packet.NewMessageError(packet.BGP_ERROR_FSM_ERROR, 0, nil, "a second OPEN"))
+			return s.rejectMessage(packet.NewMessageError(packet.BGP_ERROR_FSM_ERROR, unspecifiedSubcode, nil, "a second OPEN"))
 		}
 	}
 }
 
 // read returns the next message. An UPDATE is skipped unread and yields nil, and a NOTIFICATION is an error.
 func (s *session) read() (packet.BGPBody, error) {
-	// Renew the hold timer only if the read may block. This avoids setting a timer for each message of a full routing table.
-	if s.reader.Buffered() < packet.BGP_MAX_MESSAGE_LENGTH {
-		deadline := time.Time{}
-		if s.holdTime > 0 {
-			deadline = time.Now().Add(s.holdTime)
-		}
-		_ = s.conn.SetReadDeadline(deadline) // the read reports a closed connection
-	}
-	data, err := s.reader.Peek(packet.BGP_HEADER_LENGTH)
+	s.renewHoldTimer()
+	headerBytes, err := s.reader.Peek(packet.BGP_HEADER_LENGTH)
 	if err != nil {
 		return nil, s.explainIOError(err)
 	}
 	var header packet.BGPHeader
-	if err := header.DecodeFromBytes(data); err != nil {
+	if err := header.DecodeFromBytes(headerBytes); err != nil {
 		return nil, s.rejectMessage(err)
 	}
 	if header.Len > packet.BGP_MAX_MESSAGE_LENGTH {
+		lengthField := headerBytes[16:18] // follows the marker of 16 bytes; the NOTIFICATION must quote it
 		return nil, s.rejectMessage(packet.NewMessageError(packet.BGP_ERROR_MESSAGE_HEADER_ERROR, packet.BGP_ERROR_SUB_BAD_MESSAGE_LENGTH,
-			data[16:18], "too long")) // the NOTIFICATION quotes the header's length field
+			lengthField, "too long"))
 	}
 	if header.Type == packet.BGP_MSG_UPDATE {
-		_, err := s.reader.Discard(int(header.Len))
-		return nil, s.explainIOError(err)
+		if _, err := s.reader.Discard(int(header.Len)); err != nil {
+			return nil, s.explainIOError(err)
+		}
+		return nil, nil
 	}
-	data = make([]byte, header.Len)
+	data := make([]byte, header.Len) // includes the header, which Peek has not consumed
 	if _, err := io.ReadFull(s.reader, data); err != nil {
 		return nil, s.explainIOError(err)
 	}
-	if body := data[packet.BGP_HEADER_LENGTH:]; header.Type == packet.BGP_MSG_OPEN {
+	if header.Type == packet.BGP_MSG_OPEN {
+		body := data[packet.BGP_HEADER_LENGTH:]
 		// Note whether the router uses the extended format of RFC 9072, so that a later attempt can match it.
 		s.peer.openOptions.routerSentExtended = isExtended(body)
 		open, err := parseOpen(body)
@@ -198,15 +201,29 @@ func (s *session) read() (packet.BGPBody, error) {
 	return message.Body, nil
 }
 
-// explainIOError converts a read or write error into a fault for the operator. It returns nil for nil.
+// renewHoldTimer gives the router another hold time in which to send its next message.
+func (s *session) renewHoldTimer() {
+	// If a whole message is buffered, the read cannot block. This avoids setting a timer for each message of a full routing table.
+	if s.reader.Buffered() >= packet.BGP_MAX_MESSAGE_LENGTH {
+		return
+	}
+	deadline := time.Time{}
+	if s.holdTime > 0 {
+		deadline = time.Now().Add(s.holdTime)
+	}
+	_ = s.conn.SetReadDeadline(deadline) // the read reports a closed connection
+}
+
+// explainIOError converts a read or write error into a fault, which is an error with a category and a message for the operator.
+// After a timeout, it also tells the router that the hold timer has expired. It returns nil for nil.
 func (s *session) explainIOError(err error) error {
 	switch {
 	case err == nil:
 		return nil
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		s.sendNotification(packet.BGP_ERROR_HOLD_TIMER_EXPIRED, 0, nil)
+		s.sendNotification(packet.BGP_ERROR_HOLD_TIMER_EXPIRED, unspecifiedSubcode, nil)
 		return newFault(bgpconfig.Lost, "the router has not answered for %s", s.holdTime)
-	case !s.established:
+	case !s.established: // The router has closed the connection during the handshake, without giving a reason.
 		return rejectedFault(s.peerPath)
 	}
 	return newFault(bgpconfig.Lost, "the connection to the router has ended: %v", err)

@@ -119,19 +119,20 @@ func (s *Speaker) Reachability(a netip.Addr) Reachability {
 	desired, peers := s.snapshot()
 	best := Unreachable
 	for _, p := range peers {
-		switch {
-		case !p.canAnnounce(bgpconfig.FamilyOf(a)) || !desired.plan.Announces(s.host, p.Name, a): // this peer would not get the route
-		case p.pathIsBroken():
-			best = Doubtful
-		default:
+		wouldGetRoute := p.canAnnounce(bgpconfig.FamilyOf(a)) && desired.plan.Announces(s.host, p.Name, a)
+		if !wouldGetRoute {
+			continue
+		}
+		if !p.pathIsBroken() {
 			return Reachable
 		}
+		best = Doubtful
 	}
 	return best
 }
 
-// recomputeAllRoutes makes all sessions recompute their routes. This is needed because the routes that are sent to a peer with failed BFD
-// depend on the state of the other peers.
+// recomputeAllRoutes makes all sessions recompute their routes after the state of one session has changed. For example, router A gets
+// no routes while its BFD is broken and router B is healthy. If the session with B then goes down, A gets the routes as a last resort.
 func (s *Speaker) recomputeAllRoutes() {
 	s.updateDesired(func(*desiredState) {}) // changes nothing, but increases the revision and wakes the sessions
 	wakeup.Send(s.changed)
@@ -163,8 +164,9 @@ func (s *Speaker) Routes() []bgpconfig.Route {
 	routes := map[key]bgpconfig.Route{}
 	for _, p := range peers {
 		for prefix, attributes := range p.routes() {
-			k := key{prefix, attributes.String()}
-			routes[k] = bgpconfig.Route{Prefix: prefix, Attributes: attributes, Peers: append(routes[k].Peers, p.Name)}
+			k := key{prefix: prefix, attributes: attributes.String()}
+			peerNames := routes[k].Peers
+			routes[k] = bgpconfig.Route{Prefix: prefix, Attributes: attributes, Peers: append(peerNames, p.Name)}
 		}
 	}
 	return slices.SortedFunc(maps.Values(routes), func(a, b bgpconfig.Route) int {
@@ -190,24 +192,26 @@ func (s *Speaker) Run(ctx context.Context) error {
 // one session from each address.
 func (s *Speaker) setPeers(ctx context.Context, settings []bgpconfig.Peer) {
 	_, old := s.snapshot()
-	var next, added []*peer
+	var kept, added []*peer
 	for _, peerSettings := range settings {
-		peerSettings.Hosts = nil // a change in the list of hosts must not restart this host's session
+		// Hosts lists the edge hosts that talk to this router. Adding another host there must not restart this host's session.
+		peerSettings.Hosts = nil
 		// Keep a running peer if neither its settings nor its password file have changed.
 		isUnchanged := func(p *peer) bool { return reflect.DeepEqual(p.Peer, peerSettings) && !p.passwordChanged() }
 		if i := slices.IndexFunc(old, isUnchanged); i >= 0 {
-			next = append(next, old[i])
+			kept = append(kept, old[i])
 		} else {
 			added = append(added, newPeer(s, peerSettings))
 		}
 	}
-	gone := slices.DeleteFunc(slices.Clone(old), func(p *peer) bool { return slices.Contains(next, p) })
 	var stopping sync.WaitGroup
-	for _, p := range gone {
-		stopping.Go(p.stop)
+	for _, p := range old {
+		if !slices.Contains(kept, p) {
+			stopping.Go(p.stop)
+		}
 	}
 	stopping.Wait()
-	next = append(next, added...)
+	next := slices.Concat(kept, added)
 	slices.SortFunc(next, func(a, b *peer) int { return cmp.Compare(a.Name, b.Name) })
 	s.mu.Lock()
 	s.peers = next

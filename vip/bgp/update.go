@@ -55,8 +55,7 @@ func (s *session) syncRoutes() error {
 	return nil
 }
 
-// dropUnsendable removes the routes of address families that the session cannot carry, and returns a warning for the operator. There
-// is no warning if this looks intended: the family is not configured for this peer, or a separate peer handles it.
+// dropUnsendable removes the routes of address families that the session cannot carry. It returns a warning for the operator, or "".
 func (s *session) dropUnsendable(routes map[netip.Prefix]bgpconfig.Attributes, plan bgpconfig.Plan) (warning string) {
 	for _, family := range []bgpconfig.Family{bgpconfig.IPv4, bgpconfig.IPv6} {
 		if s.peer.canAnnounce(family) {
@@ -66,23 +65,35 @@ func (s *session) dropUnsendable(routes map[netip.Prefix]bgpconfig.Attributes, p
 		maps.DeleteFunc(routes, func(prefix netip.Prefix, _ bgpconfig.Attributes) bool {
 			return bgpconfig.FamilyOf(prefix.Addr()) == family
 		})
-		hasSeparatePeer := slices.ContainsFunc(plan.PeersOf(s.peer.speaker.host), func(other bgpconfig.Peer) bool {
-			return other.Name != s.peer.Name && bgpconfig.FamilyOf(other.Address.Addr()) == family
-		})
-		// peerPath.source is the local address of the session.
-		switch {
-		case len(routes) == before: // nothing was dropped
-		case !slices.Contains(s.offeredFamilies(), family): // the family is turned off for this peer
-		case hasSeparatePeer && bgpconfig.FamilyOf(s.peerPath.source) != family: // the family has its own session
-		case slices.Contains(s.families, family): // the router accepts the family, so only a next hop can be missing
-			warning = fmt.Sprintf("%s routes have no next hop: give the interface of %s an %s address, or add a peer of that family",
-				family, s.peerPath.source, family)
-		default:
-			warning = fmt.Sprintf(
-				"the router takes no %s routes: activate that family for this neighbor there, or leave it out of the peer's families", family)
+		droppedAny := len(routes) < before
+		if droppedAny && !s.omitsFamilyOnPurpose(family, plan) {
+			warning = s.whyFamilyIsUnsendable(family)
 		}
 	}
 	return warning
+}
+
+// omitsFamilyOnPurpose reports whether the operator seems to intend that this session carries no routes of a family. Either the family
+// is turned off for this peer, or it has its own session. For example, a session over IPv4 needs no IPv6 routes if there is an IPv6 peer.
+func (s *session) omitsFamilyOnPurpose(family bgpconfig.Family, plan bgpconfig.Plan) bool {
+	if !slices.Contains(s.offeredFamilies(), family) {
+		return true
+	}
+	if sessionFamily := bgpconfig.FamilyOf(s.peerPath.source); sessionFamily == family {
+		return false
+	}
+	return slices.ContainsFunc(plan.PeersOf(s.peer.speaker.host), func(other bgpconfig.Peer) bool {
+		return other.Name != s.peer.Name && bgpconfig.FamilyOf(other.Address.Addr()) == family
+	})
+}
+
+func (s *session) whyFamilyIsUnsendable(family bgpconfig.Family) string {
+	if routerAcceptsFamily := slices.Contains(s.families, family); routerAcceptsFamily {
+		return fmt.Sprintf("%s routes have no next hop: give the interface of %s an %s address, or add a peer of that family",
+			family, s.peerPath.source, family)
+	}
+	return fmt.Sprintf(
+		"the router takes no %s routes: activate that family for this neighbor there, or leave it out of the peer's families", family)
 }
 
 // sendEndOfRIB sends the End-of-RIB markers, once per session. They tell the router that the initial routes are complete (RFC 4724
@@ -110,26 +121,30 @@ func (s *session) announcements(routes, alreadySent map[netip.Prefix]bgpconfig.A
 		}
 	}
 	for _, prefixes := range prefixesByAttributes {
-		family := bgpconfig.FamilyOf(prefixes[0].Addr())
 		for chunk := range slices.Chunk(prefixes, prefixesPerUpdate) {
-			attributes := s.pathAttributes(routes[chunk[0]])
-			prefixList := nlri(chunk)
-			// With an IPv6 next hop, the prefixes move into the attribute MP_REACH_NLRI. The constructors' errors are ignored, because they
-			// occur only for invalid addresses and empty lists.
-			if hops := s.nextHops[family]; hops[0].Is4() {
-				nextHop, _ := packet.NewPathAttributeNextHop(hops[0])
-				attributes = append(attributes, nextHop)
-			} else {
-				reach, _ := packet.NewPathAttributeMpReachNLRI(wireFamily(family), prefixList, hops...)
-				attributes = append(attributes, reach)
-				prefixList = nil
-			}
-			slices.SortFunc(attributes, func(a, b packet.PathAttributeInterface) int { return cmp.Compare(a.GetType(), b.GetType()) })
-			// An UPDATE has three parts: withdrawn prefixes, path attributes, and announced prefixes.
-			messages = append(messages, packet.NewBGPUpdateMessage(nil, attributes, prefixList))
+			messages = append(messages, s.newAnnouncement(chunk, routes[chunk[0]]))
 		}
 	}
 	return messages
+}
+
+// newAnnouncement returns one UPDATE that announces prefixes of the same family. An UPDATE has three parts: withdrawn prefixes, path
+// attributes, and announced prefixes. The constructors' errors are ignored, because they occur only for invalid addresses and empty lists.
+func (s *session) newAnnouncement(prefixes []netip.Prefix, routeAttributes bgpconfig.Attributes) *packet.BGPMessage {
+	family := bgpconfig.FamilyOf(prefixes[0].Addr())
+	attributes := s.pathAttributes(routeAttributes)
+	var announced []packet.PathNLRI
+	if hops := s.nextHops[family]; hops[0].Is4() {
+		nextHop, _ := packet.NewPathAttributeNextHop(hops[0])
+		attributes = append(attributes, nextHop)
+		announced = nlri(prefixes)
+	} else {
+		// With an IPv6 next hop, the attribute MP_REACH_NLRI holds both the next hops and the prefixes.
+		multiprotocol, _ := packet.NewPathAttributeMpReachNLRI(wireFamily(family), nlri(prefixes), hops...)
+		attributes = append(attributes, multiprotocol)
+	}
+	slices.SortFunc(attributes, func(a, b packet.PathAttributeInterface) int { return cmp.Compare(a.GetType(), b.GetType()) })
+	return packet.NewBGPUpdateMessage(nil, attributes, announced)
 }
 
 // withdrawals returns the UPDATE messages that withdraw the announced prefixes which are no longer in routes.
@@ -200,14 +215,13 @@ func (s *session) pathAttributes(a bgpconfig.Attributes) []packet.PathAttributeI
 
 // asPath returns an AS_PATH that has the local ASN 1+prepend times. It is empty for an iBGP peer, which would treat its own ASN as a loop.
 func (s *session) asPath(prepend int) []packet.AsPathParamInterface {
-	switch asn := s.peer.LocalASN; {
-	case s.peer.Internal():
+	if s.peer.Internal() {
 		return nil
-	case s.fourOctetASNs:
-		return []packet.AsPathParamInterface{packet.NewAs4PathParam(packet.BGP_ASPATH_ATTR_TYPE_SEQ, slices.Repeat([]uint32{asn}, 1+prepend))}
-	default:
-		return []packet.AsPathParamInterface{
-			packet.NewAsPathParam(packet.BGP_ASPATH_ATTR_TYPE_SEQ, slices.Repeat([]uint16{uint16(asn)}, 1+prepend)),
-		}
 	}
+	if s.fourOctetASNs {
+		asns := slices.Repeat([]uint32{s.peer.LocalASN}, 1+prepend)
+		return []packet.AsPathParamInterface{packet.NewAs4PathParam(packet.BGP_ASPATH_ATTR_TYPE_SEQ, asns)}
+	}
+	asns := slices.Repeat([]uint16{uint16(s.peer.LocalASN)}, 1+prepend)
+	return []packet.AsPathParamInterface{packet.NewAsPathParam(packet.BGP_ASPATH_ATTR_TYPE_SEQ, asns)}
 }

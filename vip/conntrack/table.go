@@ -3,6 +3,7 @@ package conntrack
 import (
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 
 	"golang.org/x/sys/unix"
@@ -16,9 +17,12 @@ const noFlags = 0
 // Table gives access to the kernel's connection tracking table. Its main use is to store copies of flows that another host forwards,
 // so that this host can take them over. It is not safe for concurrent use.
 //
-// A flow has two sides. On the client's side, packets go from Flow.Client to Flow.Service, and these two form its Key. After NAT, on the
-// backend's side, they go from Flow.Source to Flow.Peer. A Key can describe any other direction too: Client is then the sender, and
-// Service the receiver. The constants named cta... are the kernel's netlink attributes CTA_....
+// A flow has two sides, because this host translates both addresses:
+//
+//	the client's side:   Client 198.51.100.7:5000 -> Service 192.0.2.10:443
+//	the backend's side:  Source 10.0.0.2:61000    -> Backend 10.244.1.7:8443
+//
+// The client's side is the flow's Key. The constants whose names start with cta are the kernel's netlink attributes, such as CTA_MARK.
 type Table struct {
 	socket     *nfnetlink.Socket
 	yield      func()
@@ -95,19 +99,30 @@ func (t *Table) request(messageType, flags uint16, k Key, onResponse func(nfnetl
 	}, onResponse)
 }
 
+// tupleKey returns the key of the packets that travel from one address to another, on either side of a flow and in either direction.
+func tupleKey(protocol uint8, from, to netip.AddrPort) Key {
+	return Key{Protocol: protocol, Client: from, Service: to}
+}
+
+// encodeTCPFlag returns an attribute that sets one of the kernel's flags for a TCP entry, and leaves the other flags unchanged.
+func encodeTCPFlag(attributeType uint16, flag byte) nfnetlink.Attributes {
+	mask := flag
+	return nfnetlink.Attribute(attributeType, flag, mask)
+}
+
 // Add creates an established entry for a flow. It returns unix.EEXIST if another entry has the same addresses on the client's side or
 // on the backend's side.
 func (t *Table) Add(f Flow) error {
 	const liberal = 0x08 // IP_CT_TCP_FLAG_BE_LIBERAL: skip window checks, because sequence numbers are not copied
 	var tcp nfnetlink.Attributes
 	if f.Protocol == unix.IPPROTO_TCP {
-		// Each flags attribute has two bytes: the flags and their mask.
-		tcp = nfnetlink.Nested(ctaProtoInfo, nfnetlink.Nested(infoTCP, nfnetlink.Attribute(tcpState, Established),
-			nfnetlink.Attribute(tcpFlagsOriginal, liberal, liberal), nfnetlink.Attribute(tcpFlagsReply, liberal, liberal)))
+		tcp = nfnetlink.Nested(ctaProtoInfo, nfnetlink.Nested(infoTCP,
+			nfnetlink.Attribute(tcpState, Established),
+			encodeTCPFlag(tcpFlagsOriginal, liberal),
+			encodeTCPFlag(tcpFlagsReply, liberal)))
 	}
-	// The reply tuple is given as the plain reverse of the original. The kernel then rewrites it according to the two NAT attributes:
-	// f.Peer is the backend, and f.Source is the source address that the backend sees.
-	reply := Key{Protocol: f.Protocol, Client: f.Service, Service: f.Client}
+	// The reply tuple is given as the plain reverse of the original. The kernel then rewrites it according to the two NAT attributes.
+	reply := tupleKey(f.Protocol, f.Service, f.Client)
 	return t.request(msgNew, unix.NLM_F_CREATE|unix.NLM_F_EXCL, f.Key, nil,
 		reply.encodeTuple(ctaReply),
 		encodeNAT(ctaDestinationNAT, f.Peer),
@@ -118,8 +133,9 @@ func (t *Table) Add(f Flow) error {
 		tcp)
 }
 
-// Put adds a copy of a flow, or renews the timeout of an identical entry. It replaces conflicting entries, with one exception: if the
-// flow passes through this host untranslated (see isTransit), Put changes nothing.
+// Put adds a copy of a flow, or renews the timeout of an identical entry. It replaces conflicting entries, with one exception.
+// Suppose that the client runs on this host, and connects to a VIP that another host serves. This host already tracks those packets,
+// without NAT. If a copy replaced that transit entry, both hosts would translate the packets. So Put then changes nothing.
 func (t *Table) Put(f Flow) error {
 	if err := t.Add(f); !errors.Is(err, unix.EEXIST) {
 		return err
@@ -138,13 +154,13 @@ func (t *Table) Put(f Flow) error {
 		}
 	}
 	// The flow may also pass through this host on the backend's side, after another host has translated it.
-	toBackend := Key{Protocol: f.Protocol, Client: f.Source, Service: f.Peer}
+	toBackend := tupleKey(f.Protocol, f.Source, f.Peer)
 	backendSide, _ := t.Find(toBackend)
 	if backendSide.isTransit(toBackend) {
 		return nil
 	}
 	// Remove the conflicting entries of both sides, and try again.
-	fromBackend := Key{Protocol: f.Protocol, Client: f.Peer, Service: f.Source}
+	fromBackend := tupleKey(f.Protocol, f.Peer, f.Source)
 	return errors.Join(t.Delete(f.Key), t.Delete(fromBackend), t.Add(f))
 }
 
@@ -170,7 +186,7 @@ func (t *Table) setClosingState(k Key, state byte) error {
 	const closeInitiated = 0x04 // IP_CT_TCP_FLAG_CLOSE_INIT
 	const timeoutSeconds = 120
 	tcp := nfnetlink.Nested(infoTCP, nfnetlink.Attribute(tcpState, state),
-		nfnetlink.Attribute(tcpFlagsOriginal, closeInitiated, closeInitiated))
+		encodeTCPFlag(tcpFlagsOriginal, closeInitiated))
 	return t.request(msgNew, noFlags, k, nil,
 		nfnetlink.Nested(ctaProtoInfo, tcp),
 		encodeUint32(ctaTimeout, timeoutSeconds),
@@ -192,6 +208,6 @@ func (t *Table) Find(k Key) (f Flow, found bool) {
 }
 
 // isTransit reports whether the entry tracks packets that this host sees but that another host translates. This happens if the client
-// or the backend is on this host, or is routed through it. Replacing such an entry with a copy would translate the packets twice.
+// or the backend is on this host, or is routed through it.
 // Such an entry lacks headgate's mark, and k is its original tuple. The result is false for the zero Flow of a failed Find.
 func (f Flow) isTransit(k Key) bool { return !f.Marked && f.Key == k }

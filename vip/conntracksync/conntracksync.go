@@ -3,8 +3,8 @@
 // in the VIP process, and never decides which host serves a virtual IP address (VIP).
 //
 // A VIP usually has one owner, which sends its flows to all other hosts. A "spread" VIP is served by all hosts at once, and each host
-// sends its flows to all others. The hosts divide the NAT source ports of a spread VIP among themselves, and the host that allocates a
-// port is called its "home".
+// sends its flows to all others. Two hosts must then not choose the same NAT source port, so each port is assigned to one host,
+// which is the port's home.
 package conntracksync
 
 import (
@@ -24,24 +24,25 @@ import (
 	"headgate/vip/conntrack"
 )
 
-// Edge gives a Copier information about the group of hosts. Its methods must be safe for concurrent use.
+// Edge gives a Replicator information about the group of hosts. Its methods must be safe for concurrent use.
 type Edge interface {
 	// Members returns the IP addresses of the other live hosts, by name.
 	Members() map[string]netip.Addr
 	// Addresses returns all VIPs of the group.
 	Addresses() []netip.Addr
-	// Owner returns the host that owns a VIP. carried is true if this host forwards the VIP's flows: it is the owner, or was the owner
-	// until a planned move a moment ago.
-	Owner(a netip.Addr) (host string, carried bool)
+	// Owner returns the host that owns a VIP, and whether this host forwards the VIP's flows. This host does so if it is the owner, or
+	// was the owner until a planned move a moment ago.
+	Owner(a netip.Addr) (host string, forwardedHere bool)
 	// Keys returns the shared keys, of 32 bytes each. This host authenticates with the first key, and accepts any of them.
 	Keys() [][]byte
-	// Bindings returns the session affinity entries of the VIPs that this host carries, as flows with client port 0.
+	// Bindings returns the session affinity bindings of the VIPs that this host forwards. A binding ties a client IP to a backend.
+	// It applies to all ports of the client, so it is represented as a flow with the client port 0.
 	Bindings() ([]conntrack.Flow, error)
-	// Bind stores session affinity entries that other hosts have sent. The map values are the backends.
-	Bind(peers map[conntrack.Key]netip.AddrPort) error
+	// Bind stores the bindings that other hosts have sent.
+	Bind(backends map[conntrack.Key]netip.AddrPort) error
 }
 
-// Config holds the settings and dependencies of a Copier.
+// Config holds the settings and dependencies of a Replicator.
 type Config struct {
 	// Listen is this host's address as the others know it; all hosts use the same port.
 	Listen netip.AddrPort
@@ -59,19 +60,25 @@ type Config struct {
 // Copier sends this host's flows to the other hosts, and receives their flows. Its methods are safe for concurrent use.
 type Copier struct {
 	Config
-	flush, tookOver, connected chan struct{}  // capacity 1; these wake up the sender, the loop that sends conntrack events to the hosts
-	sentFlows                  atomic.Int64   // the open flows of owned VIPs that have been sent
-	refused, overruns          atomic.Uint64  // the counters of the same names in Status
-	resendBindings             atomic.Bool    // all session affinity entries must be sent again
-	portsReassigned            atomic.Bool    // the results of Home have changed
-	spreadFlows                spreadRegistry // the flows of spread VIPs
+
+	// These channels have capacity 1. They wake up the sender, which is the loop that sends conntrack events to the other hosts.
+	flush     chan struct{} // the pending flows should be sent at once
+	tookOver  chan struct{} // this host has become the owner of a VIP
+	connected chan struct{} // a link to another host is up, and that host needs all flows
+
+	sentFlows       atomic.Int64   // the open flows of owned VIPs that have been sent
+	refused         atomic.Uint64  // the received flows that this host's kernel has refused
+	overruns        atomic.Uint64  // how often conntrack events were lost
+	resendBindings  atomic.Bool    // all session affinity bindings must be sent again
+	portsReassigned atomic.Bool    // the results of HomeOfPort have changed
+	spreadFlows     spreadRegistry // the flows of spread VIPs
 
 	mu              sync.Mutex                       // guards the fields below
 	links           map[string]*link                 // outgoing connections, by host name
 	pendingBindings map[conntrack.Key]netip.AddrPort // received, but not yet written to the kernel
 }
 
-// New returns a Copier, which does nothing until Run is called.
+// New returns a Replicator, which does nothing until Run is called.
 func New(c Config) *Copier {
 	if c.Spread == nil {
 		c.Spread = func(netip.Addr) bool { return false }
@@ -84,10 +91,10 @@ func New(c Config) *Copier {
 // Flush makes the sender skip its usual short delay for new flows. Call it when a VIP may be about to move. It does not block.
 func (c *Copier) Flush() { wakeup.Send(c.flush) }
 
-// NotifyTakeover tells the Copier that this host has become the owner of a VIP. It does not block.
+// NotifyTakeover tells the Replicator that this host has become the owner of a VIP. It does not block.
 func (c *Copier) NotifyTakeover() { wakeup.Send(c.tookOver) }
 
-// NotifyPortsReassigned tells the Copier that the results of Config.Home have changed. It does not block.
+// NotifyPortsReassigned tells the Replicator that the results of Config.HomeOfPort have changed. It does not block.
 func (c *Copier) NotifyPortsReassigned() {
 	c.portsReassigned.Store(true)
 	wakeup.Send(c.flush)
@@ -163,30 +170,38 @@ func (c *Copier) Run(ctx context.Context) error {
 func (c *Copier) maintainLinks(ctx context.Context) {
 	var running sync.WaitGroup
 	defer running.Wait()
-	// Run once at the start, and then after every retryInterval. Sleep returns false when ctx has ended.
-	for more := true; more; more = retry.Sleep(ctx, retryInterval) {
-		members := c.Edge.Members()
-		c.mu.Lock()
-		for host, l := range c.links {
-			if members[host] != l.address.Addr() {
-				l.stop()
-				delete(c.links, host)
-			}
+	for {
+		c.reconcileLinks(ctx, &running)
+		if !retry.Sleep(ctx, retryInterval) {
+			break // ctx has ended.
 		}
-		for host, a := range members {
-			if c.links[host] == nil {
-				ctx, stop := context.WithCancel(ctx)
-				l := &link{
-					Config: c.Config, host: host, address: netip.AddrPortFrom(a, c.Listen.Port()), stop: stop,
-					wake: make(chan struct{}, 1), connected: c.connected, lastAck: time.Now(),
-				}
-				c.links[host] = l
-				running.Go(func() { l.run(ctx) })
-			}
-		}
-		c.mu.Unlock()
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	clear(c.links)
+}
+
+// reconcileLinks makes the links match the current members. Each new link runs in a goroutine, which is added to running.
+func (c *Copier) reconcileLinks(ctx context.Context, running *sync.WaitGroup) {
+	members := c.Edge.Members()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for host, l := range c.links {
+		if members[host] != l.address.Addr() { // A host that is gone has the zero address.
+			l.stop()
+			delete(c.links, host)
+		}
+	}
+	for host, address := range members {
+		if c.links[host] != nil {
+			continue
+		}
+		linkCtx, stop := context.WithCancel(ctx)
+		l := &link{
+			Config: c.Config, host: host, address: netip.AddrPortFrom(address, c.Listen.Port()), stop: stop,
+			wake: make(chan struct{}, 1), connected: c.connected, lastAck: time.Now(),
+		}
+		c.links[host] = l
+		running.Go(func() { l.run(linkCtx) })
+	}
 }
