@@ -15,8 +15,8 @@ import (
 // These are the nftables objects that keep TCP connections alive after a virtual IP address (VIP) has moved to another host. This
 // package owns the whole table.
 //
-// For example, a VIP moves from edge1 to edge2. edge2 maps the VIP to the "target" edge1, and sends it the packets of connections that
-// edge2 does not know. edge1 lists the VIP as "kept", and goes on serving those connections. Both entries expire at a deadline.
+// For example, a VIP moves from edge1 to edge2. On edge2, the target map says that packets of unknown connections to this VIP go to the
+// old owner, edge1. edge1 lists the VIP in the set "kept", and goes on serving those connections. Both entries expire at a deadline.
 const (
 	tableName     = "headgate_flows"
 	probeName     = "headgate_flows_probe" // a temporary table for feature tests
@@ -89,17 +89,18 @@ func familyOf(ip netip.Addr) (family, error) {
 	case ip.Is6():
 		return ipv6(), nil
 	}
-	return family{}, errors.New("flows of no address cannot be kept")
+	return family{}, errors.New("flows of no address cannot be keptUntil")
 }
 
 func (fam family) keptSet(table *nftables.Table) *nftables.Set {
 	return &nftables.Set{Table: table, ID: keptID, Name: keptName, HasTimeout: true, KeyType: fam.addressType}
 }
 
-// openedSet defines the set "opened". Its key has both addresses, both ports in one word, and the takeover ID, which identifies the
-// VIP's latest move to this host. TypeMark merely stands for a 32-bit word.
+// openedSet defines the set "opened". Its key includes an ID of the VIP's latest move to this host, so that entries from before
+// another move no longer match.
 func (fam family) openedSet(table *nftables.Table) (*nftables.Set, error) {
-	flow, err := nftables.ConcatSetType(fam.addressType, fam.addressType, nftables.TypeMark, nftables.TypeMark)
+	bothPorts, takeoverID := nftables.TypeMark, nftables.TypeMark // TypeMark merely stands for a 32-bit word.
+	flow, err := nftables.ConcatSetType(fam.addressType, fam.addressType, bothPorts, takeoverID)
 	if err != nil {
 		return nil, err
 	}
@@ -108,10 +109,11 @@ func (fam family) openedSet(table *nftables.Table) (*nftables.Set, error) {
 	}, nil
 }
 
-// targetMap defines the map "old_owner". Its value has the target's address and interface, and three 32-bit words: the hop limit for
-// forwarded packets, the hop limit for packet copies, and the takeover ID.
+// targetMap defines the map from a VIP to its target. Besides the target's address and interface, a value has the hop limits (TTLs) that
+// packets get when they are forwarded or copied to it.
 func (fam family) targetMap(table *nftables.Table) (*nftables.Set, error) {
-	value, err := nftables.ConcatSetType(fam.addressType, nftables.TypeIFIndex, nftables.TypeMark, nftables.TypeMark, nftables.TypeMark)
+	forwardHopLimit, copyHopLimit, takeoverID := nftables.TypeMark, nftables.TypeMark, nftables.TypeMark
+	value, err := nftables.ConcatSetType(fam.addressType, nftables.TypeIFIndex, forwardHopLimit, copyHopLimit, takeoverID)
 	if err != nil {
 		return nil, err
 	}
@@ -122,7 +124,7 @@ func (fam family) targetMap(table *nftables.Table) (*nftables.Set, error) {
 
 // writeTable atomically replaces the table with a new one that holds the given targets and kept VIPs. If both are empty, it only
 // removes the table.
-func (fam family) writeTable(targets map[netip.Addr]target, kept map[netip.Addr]time.Time, now time.Time) error {
+func (fam family) writeTable(targets map[netip.Addr]target, keptUntil map[netip.Addr]time.Time, now time.Time) error {
 	conn, err := nftables.New()
 	if err != nil {
 		return fmt.Errorf("nftables: %w", err)
@@ -133,8 +135,8 @@ func (fam family) writeTable(targets map[netip.Addr]target, kept map[netip.Addr]
 	if fam.tableExists() {
 		conn.DelTable(table)
 	}
-	if len(targets)+len(kept) > 0 {
-		if err := fam.populateTable(conn, conn.AddTable(table), targets, kept, now); err != nil {
+	if len(targets)+len(keptUntil) > 0 {
+		if err := fam.populateTable(conn, conn.AddTable(table), targets, keptUntil, now); err != nil {
 			return err
 		}
 	}
@@ -150,9 +152,9 @@ func (fam family) flush(conn *nftables.Conn) error {
 
 // populateTable adds the map, the sets, their elements and the rules to a new table.
 func (fam family) populateTable(
-	conn *nftables.Conn, table *nftables.Table, targets map[netip.Addr]target, kept map[netip.Addr]time.Time, now time.Time,
+	conn *nftables.Conn, table *nftables.Table, targets map[netip.Addr]target, keptUntil map[netip.Addr]time.Time, now time.Time,
 ) error {
-	owners, err := fam.targetMap(table)
+	targetMap, err := fam.targetMap(table)
 	if err != nil {
 		return err
 	}
@@ -161,15 +163,15 @@ func (fam family) populateTable(
 	if err != nil {
 		return err
 	}
-	for _, s := range []*nftables.Set{owners, keptVIPs, opened} {
+	for _, s := range []*nftables.Set{targetMap, keptVIPs, opened} {
 		if err := conn.AddSet(s, nil); err != nil {
 			return fmt.Errorf("nftables set %s: %w", s.Name, err)
 		}
 	}
-	if err := changeInChunks(conn.SetAddElements, owners, targetElements(targets, now)); err != nil {
+	if err := changeInChunks(conn.SetAddElements, targetMap, targetElements(targets, now)); err != nil {
 		return err
 	}
-	if err := changeInChunks(conn.SetAddElements, keptVIPs, keptSetElements(kept, now)); err != nil {
+	if err := changeInChunks(conn.SetAddElements, keptVIPs, keptSetElements(keptUntil, now)); err != nil {
 		return err
 	}
 	fam.addRules(conn, table)
@@ -189,17 +191,17 @@ func changeInChunks(change func(*nftables.Set, []nftables.SetElement) error, set
 // replaceTargets replaces the old targets of some VIPs in an existing table, atomically. It fails if there is no table, or if an old
 // target has just expired.
 func (fam family) replaceTargets(s *socket, old, targets map[netip.Addr]target, now time.Time) error {
-	owners, err := fam.targetMap(&nftables.Table{Family: fam.tableFamily, Name: tableName})
+	targetMap, err := fam.targetMap(&nftables.Table{Family: fam.tableFamily, Name: tableName})
 	if err != nil {
 		return err
 	}
-	return fam.replaceElements(s, owners, targetElements(old, now), targetElements(targets, now))
+	return fam.replaceElements(s, targetMap, targetElements(old, now), targetElements(targets, now))
 }
 
 // replaceKept atomically replaces some elements of the set "kept", under the same conditions as replaceTargets.
-func (fam family) replaceKept(s *socket, old, kept map[netip.Addr]time.Time, now time.Time) error {
+func (fam family) replaceKept(s *socket, old, keptUntil map[netip.Addr]time.Time, now time.Time) error {
 	set := fam.keptSet(&nftables.Table{Family: fam.tableFamily, Name: tableName})
-	return fam.replaceElements(s, set, keptSetElements(old, now), keptSetElements(kept, now))
+	return fam.replaceElements(s, set, keptSetElements(old, now), keptSetElements(keptUntil, now))
 }
 
 // replaceElements deletes the old elements of a set and adds the new ones, in one transaction. s is a netlink connection that stays
@@ -225,17 +227,17 @@ func (fam family) replaceElements(s *socket, set *nftables.Set, old, elements []
 }
 
 // keptSetElements converts VIPs and their deadlines into elements of the set "kept".
-func keptSetElements(kept map[netip.Addr]time.Time, now time.Time) []nftables.SetElement {
+func keptSetElements(keptUntil map[netip.Addr]time.Time, now time.Time) []nftables.SetElement {
 	var all []nftables.SetElement
-	for _, vip := range slices.SortedFunc(maps.Keys(kept), netip.Addr.Compare) {
-		if left := kept[vip].Sub(now); left >= time.Millisecond {
+	for _, vip := range slices.SortedFunc(maps.Keys(keptUntil), netip.Addr.Compare) {
+		if left := keptUntil[vip].Sub(now); left >= time.Millisecond {
 			all = append(all, nftables.SetElement{Key: vip.AsSlice(), Timeout: left})
 		}
 	}
 	return all
 }
 
-// targetElements converts targets into elements of the map "old_owner", which the kernel removes at their deadlines.
+// targetElements converts targets into elements of the target map, which the kernel removes at their deadlines.
 func targetElements(targets map[netip.Addr]target, now time.Time) []nftables.SetElement {
 	var all []nftables.SetElement
 	for _, vip := range slices.SortedFunc(maps.Keys(targets), netip.Addr.Compare) {
@@ -256,11 +258,11 @@ func (fam family) readTargets(now time.Time) (map[netip.Addr]target, error) {
 		return nil, fmt.Errorf("nftables: %w", err)
 	}
 	table := &nftables.Table{Family: fam.tableFamily, Name: tableName}
-	owners, err := fam.targetMap(table)
+	targetMap, err := fam.targetMap(table)
 	if err != nil {
 		return nil, err
 	}
-	list, err := conn.GetSetElements(owners)
+	list, err := conn.GetSetElements(targetMap)
 	if errors.Is(err, unix.ENOENT) {
 		return nil, nil
 	}
@@ -298,11 +300,11 @@ func (fam family) checkKernelSupport() error {
 	}{
 		{"the kernel has no nf_tables, or the process lacks CAP_NET_ADMIN", nil},
 		{"nftables has no maps with timeouts", func(c *nftables.Conn, t *nftables.Table) error {
-			owners, err := fam.targetMap(t)
+			targetMap, err := fam.targetMap(t)
 			if err != nil {
 				return err
 			}
-			return c.AddSet(owners, nil)
+			return c.AddSet(targetMap, nil)
 		}},
 		{"nftables has no socket expressions (module nft_socket)", func(c *nftables.Conn, t *nftables.Table) error {
 			chain := c.AddChain(&nftables.Chain{Table: t, Name: "probe"})

@@ -111,9 +111,9 @@ func (t *Tunnel) Set(p Plan) {
 	}
 }
 
-// ExpectRehash tells the Tunnel that routers are about to rehash, or have just done so. For some minutes, this host then also sends
-// ambiguous packets around the ring: packets of unknown UDP flows, and TCP packets that match only a socket in TIME_WAIT or in its
-// handshake. It does not block.
+// ExpectRehash tells the Tunnel that routers are about to rehash, or have just done so. Some packets are ambiguous: for example, a UDP
+// packet of an unknown flow may start a new flow, or belong to another host. Normally this host keeps such packets. For some minutes
+// after a rehash, it sends them around the ring first. The call does not block.
 func (t *Tunnel) ExpectRehash() {
 	t.rehashes.Add(1)
 	t.wakeUp()
@@ -212,7 +212,7 @@ func (t *Tunnel) reconcile(now time.Time) time.Time {
 		t.applyPlan(plan, now)
 	}
 	t.publishStatus(now)
-	// Without a socket, setting up the interface has failed, and notBefore is the time of the next attempt.
+	// Without a socket, setting up the interface has failed. Run again for the next attempt.
 	if t.socket == nil {
 		return t.notBefore
 	}
@@ -259,8 +259,7 @@ func (t *Tunnel) syncPeers(hosts []Host, now time.Time) {
 		if t.peers[id] == nil {
 			t.peers[id] = &peer{since: now, joinStarted: now}
 		}
-		// A host that is alive again is treated like a new one. Resetting since delays reporting it as unreachable, and resetting
-		// joinStarted makes its probes more frequent for a moment.
+		// A host that is alive again is treated like a new one: it is probed quickly, and is not reported as unreachable at first.
 		if p := t.peers[id]; h.Alive && !p.Alive {
 			p.since, p.joinStarted = now, now
 		}
@@ -273,19 +272,24 @@ func (t *Tunnel) syncPeers(hosts []Host, now time.Time) {
 	})
 }
 
-// applyPlan computes the layout from the plan and the current ring, and writes it to the kernel if it has changed.
-func (t *Tunnel) applyPlan(plan *Plan, now time.Time) {
+// desiredLayout computes the layout from the plan and from the peers that reply to probes.
+func (t *Tunnel) desiredLayout(plan *Plan) *layout {
 	next := &layout{
 		listen: t.Listen, self: t.self, members: map[hostID]netip.Addr{}, ring: []hostID{t.self}, routed: plan.Routed, spread: plan.Spread,
 	}
 	for id, p := range t.peers {
 		next.members[id] = p.Address
-		// inRing means that the peer replies to probes.
 		if p.inRing && len(next.ring) < MaxTunnelHosts {
 			next.ring = append(next.ring, id)
 		}
 	}
 	slices.SortFunc(next.ring, func(a, b hostID) int { return bytes.Compare(a[:], b[:]) })
+	return next
+}
+
+// applyPlan writes the desired layout to the kernel if it has changed.
+func (t *Tunnel) applyPlan(plan *Plan, now time.Time) {
+	next := t.desiredLayout(plan)
 	var err error
 	rehashes := t.rehashes.Load()
 	rehashPending := rehashes != t.appliedRehashes.Load()
@@ -310,18 +314,22 @@ func (t *Tunnel) applyPlan(plan *Plan, now time.Time) {
 	t.err = nil
 	t.written = next
 	t.appliedRehashes.Store(rehashes)
-	shares := make(Shares, len(next.ring)) // the host names in ring order
-	for at, id := range next.ring {
+	t.reportRingIfChanged(next.ring)
+}
+
+func (t *Tunnel) reportRingIfChanged(ring []hostID) {
+	hostNames := make(Shares, len(ring))
+	for i, id := range ring {
 		if id == t.self {
-			shares[at] = t.Host
+			hostNames[i] = t.Host
 		} else {
-			shares[at] = t.peers[id].Name
+			hostNames[i] = t.peers[id].Name
 		}
 	}
-	if !slices.Equal(shares, t.shares) {
-		t.shares = shares
-		t.Log.Info("the ring of hosts has changed", "hosts", shares)
-		t.OnRingChange(shares)
+	if !slices.Equal(hostNames, t.shares) {
+		t.shares = hostNames
+		t.Log.Info("the ring of hosts has changed", "hosts", hostNames)
+		t.OnRingChange(hostNames)
 	}
 }
 

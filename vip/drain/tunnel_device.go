@@ -31,13 +31,13 @@ const (
 	// The tunnel sends from privileged ports, so that an unprivileged user on a gateway host cannot inject packets into it.
 	firstSourcePort, lastSourcePort = 992, 1023
 	// verifiedMark is the packet mark that nftables sets on a VXLAN packet after checking its sender. The decapsulated packet inherits
-	// it. The mark is the bit Exempt, which also tells this package's other nftables rules that the packet needs no local socket.
+	// it. The mark reuses the bit Exempt, so that this package's other rules do not look for a local socket for the packet.
 	verifiedMark = Exempt
 )
 
-// tunnelAddress returns the IP address of the tunnel interface. It is the same on all hosts, and lies in a block that RFC 3927
-// reserves. The hosts send ARP probes for it to test the tunnel. Also, without an address, even a loose reverse path filter would drop
-// everything that the interface receives.
+// tunnelAddress returns the IP address of the tunnel interface, a reserved link-local address that is the same on all hosts. The
+// interface needs one for two reasons. The hosts test the tunnel by sending ARP probes for it. And the kernel's reverse path filter
+// drops all packets on an interface without an address.
 func tunnelAddress() netip.Addr { return netip.AddrFrom4([4]byte{169, 254, 255, 171}) }
 
 // hostID identifies a host in the tunnel. It is a hash of the host's name, so all hosts compute the same ID without coordination. The
@@ -52,8 +52,9 @@ func hostIDOf(name string) hostID {
 // macAddress returns the MAC address of the host's tunnel interface: a locally administered prefix of two bytes, followed by the ID.
 func (id hostID) macAddress() net.HardwareAddr { return append([]byte{0x02, 0x68}, id[:]...) }
 
-// nextHop returns a placeholder address by which nftables rules and routes refer to the host. It never appears in a packet, and lies
-// in the reserved range 240.0.0.0/4 or in the discard prefix 100::/64. For example, the ID 01 02 03 04 gives 241.2.3.4 and 100::102:304.
+// nextHop returns a made-up IP address for the host. nftables can only send a packet to an IP next hop, and the host's real address
+// would lead past the tunnel. The address never appears in a packet, and lies in the reserved range 240.0.0.0/4 or in the discard
+// prefix 100::/64. For example, the ID 01 02 03 04 gives 241.2.3.4 and 100::102:304.
 func (id hostID) nextHop(fam family) netip.Addr {
 	if fam.isIPv4() {
 		firstOctet := 240 + id[0]%8 // 240 to 247, so the result is never the broadcast address
@@ -87,10 +88,14 @@ func ensureDevice(self hostID, listen netip.AddrPort, usedFamilies []family) (in
 	if err := dropUnverified(link.Attrs().Index); err != nil {
 		return 0, fmt.Errorf("%s: %w", TunnelName, err)
 	}
-	// Client packets arrive on this interface although the route back to the client uses another one, so the reverse path filter must be
-	// loose (2). That is safe, because the nftables rules admit only packets for the virtual IP addresses.
 	settings := map[string]string{
-		"ipv4/conf/%s/rp_filter": "2", "ipv4/conf/%s/forwarding": "1", "ipv6/conf/%s/force_forwarding": "1", "ipv6/conf/%s/accept_ra": "0",
+		// Client packets arrive on this interface although the route back to the client uses another one, so the reverse path filter
+		// must be loose (2). That is safe, because the nftables rules admit only packets for the virtual IP addresses.
+		"ipv4/conf/%s/rp_filter": "2",
+		// A packet from the tunnel may have to be forwarded to a pod.
+		"ipv4/conf/%s/forwarding":       "1",
+		"ipv6/conf/%s/force_forwarding": "1",
+		"ipv6/conf/%s/accept_ra":        "0",
 	}
 	for _, fam := range usedFamilies {
 		if !fam.isIPv4() {
@@ -146,7 +151,7 @@ func readRemotes() map[hostID]netip.Addr {
 	if err != nil {
 		return found
 	}
-	entries, _ := netlink.NeighList(link.Attrs().Index, unix.AF_BRIDGE) // on an error, the hosts are learned later through gossip
+	entries, _ := netlink.NeighList(link.Attrs().Index, unix.AF_BRIDGE) // on an error, the hosts become known later from their heartbeats
 	for _, e := range entries {
 		// The host's ID is its MAC address without the two-byte prefix.
 		if a, ok := netip.AddrFromSlice(e.IP); ok && len(e.HardwareAddr) == macAddressBytes {
@@ -156,7 +161,7 @@ func readRemotes() map[hostID]netip.Addr {
 	return found
 }
 
-// remote describes the kernel entries that lead through the tunnel to another host. A route sends its placeholder address into the
+// remote describes the kernel entries that lead through the tunnel to another host. A route sends its nextHop address into the
 // interface, a neighbor entry maps that address to the host's MAC address, and an FDB entry maps the MAC address to its real IP
 // address.
 type remote struct {

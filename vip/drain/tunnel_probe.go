@@ -13,9 +13,11 @@ import (
 // such packets on in a ring, through a VXLAN tunnel. They probe each other through that tunnel, and only the hosts that reply are part
 // of the ring. Independently of the probes, a host counts as alive while its heartbeats arrive.
 const (
-	// A host is probed every probeInterval. fastProbeInterval applies while it is joining, or while it is in the ring but not alive.
+	// A host is probed every probeInterval. fastProbeInterval applies for joinPeriod after a sign that it is about to join the ring, and
+	// also while it is in the ring but its heartbeats have stopped.
 	probeInterval     = time.Second
 	fastProbeInterval = 50 * time.Millisecond
+	joinPeriod        = time.Second
 	// A host leaves the ring after maxProbeMisses unanswered probes. If it is alive, its last reply must also be older than aliveGrace.
 	maxProbeMisses = 3
 	aliveGrace     = 3 * time.Second
@@ -31,7 +33,7 @@ type peer struct {
 	inRing      bool      // its kernel replies to probes
 	includesUs  bool      // its last probe said that this host is in its ring
 	since       time.Time // when it became known, or became alive again
-	joinStarted time.Time // starts a second of fast probing; set with since, and by each of its probes while it is outside the ring
+	joinStarted time.Time // the latest sign that it is about to join: it became known or alive, or has sent us a probe
 	lastReply   time.Time
 	lastProbe   time.Time // zero if a probe is due immediately
 	misses      int       // probes sent since the last reply
@@ -43,7 +45,7 @@ type peer struct {
 
 func (p *peer) nextProbeTime() time.Time {
 	mayHaveFailed := p.inRing && !p.Alive
-	isJoining := !p.inRing && p.lastProbe.Sub(p.joinStarted) < probeInterval
+	isJoining := !p.inRing && p.lastProbe.Sub(p.joinStarted) < joinPeriod
 	if mayHaveFailed || isJoining {
 		return p.lastProbe.Add(fastProbeInterval)
 	}
@@ -62,10 +64,10 @@ func (p *peer) isLost(now time.Time) bool {
 // running there. ARP ignores the target hardware address, so this field serves as a flag: it is non-zero if the receiver is in the
 // sender's ring.
 //
-// A small probe also crosses a network that drops IP fragments, but a client's full-size packet does not. So once a second, a host
-// sends a second probe that is padded to full size, and announces it with one extra byte in the small probe. The kernel's replies to
-// both probes look the same, so it is the receiver that counts the missing full-size probes. A host that still runs release 0.3
-// announces no full-size probes, so none of them count as missing.
+// A network that drops IP fragments passes a small probe, but not a client's full-size packet. To detect that, a host sends a second
+// probe once a second, which is padded to full size. The sender cannot tell whether it has arrived, because the replies to both probes
+// look the same. So the small probe announces the full-size one with one extra byte, and the receiver counts those that are missing.
+// A host that still runs release 0.3 announces none, so none count as missing.
 const (
 	headerBytes        = 14     // the Ethernet header
 	macAddressBytes    = 6      // a MAC address
@@ -152,14 +154,22 @@ func (t *Tunnel) handleProbeMessage(message probeMessage, now time.Time) {
 			p.inRing = true
 			p.lastProbe = time.Time{} // probe at once, because the peer waits to learn that it is in the ring
 		}
-	case !p.inRing: // a small probe from a host outside the ring: probe it more often, so that it joins quickly
-		p.includesUs = message.includesUs
-		p.joinStarted = now
-	default: // a small probe from a host in the ring
-		p.includesUs = message.includesUs
-		if !p.includesUs && p.misses == 0 { // the peer's process has restarted, so probe it at once
-			p.lastProbe = time.Time{}
-		}
+	default:
+		p.handleSmallProbe(message, now)
+	}
+}
+
+func (p *peer) handleSmallProbe(message probeMessage, now time.Time) {
+	p.includesUs = message.includesUs
+	if !p.inRing {
+		p.joinStarted = now // Probe the peer more often, so that it joins quickly.
+		return
+	}
+	// We have the peer in our ring, but it does not have us in its ring. That is typical after its process has restarted. It then waits
+	// for our probe to learn that we still include it. So send one at once, unless our last probe still awaits its reply.
+	awaitsReply := p.misses != 0
+	if !p.includesUs && !awaitsReply {
+		p.lastProbe = time.Time{}
 	}
 }
 

@@ -23,9 +23,9 @@ const MaxTunnelHosts = 31
 const (
 	// searchHops+n marks a search with n hosts still to visit, including the host that started it.
 	searchHops = 64
-	// copiedHops+n marks a copy of a searched packet. nftables cannot tell a socket in its handshake from one in TIME_WAIT, so a host
-	// with such a socket accepts the packet, and also passes a copy on. Each later host accepts the copy only if it has the connection.
-	// That includes the host that started the search, whose own socket may be the one in its handshake.
+	// copiedHops+n marks a copy of a searched packet. A host makes one if it is unsure whether the packet is its own. That happens if its
+	// socket is either in the handshake (the packet is its own) or in TIME_WAIT (it may not be), because nftables cannot tell the two
+	// apart. The host then accepts the packet, and lets a copy continue the search, all the way back to the host that started it.
 	copiedHops = 96
 	// directHops marks a packet that is sent straight to the host where its flow was found.
 	directHops = 128
@@ -35,9 +35,9 @@ const (
 	noticeHops = 160
 )
 
-// These packet marks classify a packet to a BGP-announced address between the chains "arriving" and "late". If connection tracking
-// knows more than the socket lookup, the rules of vip/nat replace Unclassified with one of the other marks, or with 0 for a flow of
-// this host. Exempt and Foreign are the two bits of the packet mark that this package uses.
+// These packet marks carry what is known about a packet from entryChain to decisionChain. In between, the NAT rules (vip/nat) may
+// recognize the packet through connection tracking. They then replace Unclassified with one of the other marks, or with 0 for a flow of
+// this host. Here, Exempt and Foreign are just the names of the two available bits of the mark.
 const (
 	// Unclassified is the initial mark. It leaves the decision to the socket lookup.
 	Unclassified = Exempt | Foreign
@@ -54,9 +54,40 @@ const (
 	ambiguousRate, ambiguousBurst = 2_000, 20_000
 )
 
+// The names of the chains, as "nft list ruleset" shows them.
+const (
+	// These run before connection tracking.
+	entryChain         = "arriving"
+	fromTunnelChain    = "tunneled"
+	newConnectionChain = "opening"
+	markChain          = "sort"
+	recordNoticeChain  = "learn"
+	failedSearchChain  = "unclaimed"
+
+	// These run after it, and decide whether a packet belongs to this host.
+	decisionChain     = "late"
+	socketLookupChain = "sockets"
+	localFlowChain    = "known"
+	unsureSocketChain = "remembered"
+	unknownFlowChain  = "unknown"
+	podReplyChain     = "stray"
+	newUDPFlowChain   = "datagram"
+	othersSearchChain = "passing"
+
+	// These send packets to other hosts.
+	startSearchChain   = "search"
+	sendDirectlyChain  = "direct"
+	sendToNextChain    = "onward"
+	sendNoticeChain    = "tell"
+	acceptAndCopyChain = "share"
+)
+
 // ringRules writes the chains of the tunnel's nftables table. All of them can be saved with "nft list ruleset", and loaded before the
-// tunnel exists. A packet passes the chain "arriving", connection tracking, and the chain "late", which sends it to "known" or
-// "unknown". docs/design/ecmp-rehashing.md has the details.
+// tunnel exists. docs/design/ecmp-rehashing.md has the details. For example, host A receives a packet of a TCP connection of host B:
+//
+//  1. On A, it passes entryChain and decisionChain. No socket has the connection, so unknownFlowChain leads to startSearchChain.
+//  2. On B, it passes fromTunnelChain and decisionChain. socketLookupChain finds the connection, and sendNoticeChain informs A.
+//  3. On A, recordNoticeChain notes that B has the flow. Later packets take sendDirectlyChain.
 //
 // The rules use these sets:
 //
@@ -64,7 +95,7 @@ const (
 //   - routedSet has the addresses that are announced over BGP, and spreadSet those that all hosts announce at once.
 //   - foundSet(n) has the flows that were found on the host n steps ahead in the ring.
 //   - remoteFlowsSet has the flows that were found on any other host. Its entries live longer than those of foundSet.
-//   - deliveredSet has the UDP flows of local processes.
+//   - localUDPFlowsSet has the UDP flows of local processes.
 //   - The set openedSet has the TCP connections that began on this host since the routers last redistributed (rehashed) the flows.
 //
 // Addresses and set keys are loaded into the registers from regVIP on, and other values into regValue.
@@ -103,7 +134,7 @@ func (r ringRules) write() {
 	}
 	// If this host is alone, or announces no address of this family, there is nothing to search for. Only block the tunnel.
 	if len(r.ring) == 1 || len(r.addressElements(r.routed)) == 0 {
-		add := r.addBaseChain("arriving", nftables.ChainHookPrerouting, Priority)
+		add := r.addBaseChain(entryChain, nftables.ChainHookPrerouting, Priority)
 		add(fromTunnel(), drop())
 		return
 	}
@@ -111,13 +142,13 @@ func (r ringRules) write() {
 	r.writeArriving()
 	r.writeUnknown()
 	r.writeKnown()
-	// "late" runs after connection tracking, and decides whether a packet belongs to this host. A search that has returned is accepted.
-	add := r.addBaseChain("late", nftables.ChainHookPrerouting, LatePriority)
+	// decisionChain decides whether a packet belongs to this host. A search that has come back without success is accepted here.
+	add := r.addBaseChain(decisionChain, nftables.ChainHookPrerouting, LatePriority)
 	add(r.loadDestination(), notInSet(routedSet), accept())
-	add(markIs(0), goTo("known"))
-	add(r.tunneledWithHops(searchHops, searchHops), goTo("known"))
-	add(notFromLoopback(), markIs(Unclassified), verdict(expr.VerdictJump, "sockets"))
-	add(notFromLoopback(), goTo("unknown"))
+	add(markIs(0), goTo(localFlowChain))
+	add(r.tunneledWithHops(searchHops, searchHops), goTo(localFlowChain))
+	add(notFromLoopback(), markIs(Unclassified), verdict(expr.VerdictJump, socketLookupChain))
+	add(notFromLoopback(), goTo(unknownFlowChain))
 }
 
 // writeGuard adds the chain that admits VXLAN packets only from the kernels of group members, and marks them. The tunnel interface
@@ -126,13 +157,7 @@ func (r ringRules) write() {
 func (r ringRules) writeGuard() {
 	add := r.addBaseChain("guard", nftables.ChainHookInput, Priority)
 	toTunnelPort := slices.Concat(protocol(unix.IPPROTO_UDP), portBetween(destinationPort, r.listen.Port(), r.listen.Port()))
-	// The source address directly precedes the destination address in the IP header.
-	loadSource := []expr.Any{
-		&expr.Payload{
-			DestRegister: regVIP, Base: expr.PayloadBaseNetworkHeader, Offset: r.destination.offset - r.destination.length,
-			Len: r.destination.length,
-		},
-	}
+	loadSource := []expr.Any{r.loadSourceAddress()}
 	toHost := append(r.loadDestination(), &expr.Cmp{Op: expr.CmpOpEq, Register: regVIP, Data: r.listen.Addr().AsSlice()})
 	// The range of source ports is privileged, so an unprivileged user on a member cannot send such packets.
 	add(toTunnelPort, toHost, portBetween(sourcePort, firstSourcePort, lastSourcePort), loadSource, inSet(membersSet),
@@ -147,22 +172,22 @@ func (r ringRules) hostAhead(steps int) hostID {
 
 // writeSending adds the chains that send a packet to other hosts.
 func (r ringRules) writeSending() {
-	// "search" starts a search, unless the rate limit is exceeded.
-	add := r.addRegularChain("search")
+	// startSearchChain starts a search, unless the rate limit is exceeded.
+	add := r.addRegularChain(startSearchChain)
 	add(setMark(0))
 	add([]expr.Any{&expr.Limit{Type: expr.LimitTypePkts, Rate: searchRate, Burst: searchBurst, Unit: expr.LimitTimeSecond, Over: true}},
 		count(limitedCounter), drop())
 	add(r.send(searchHops+len(r.ring)-1, r.hostAhead(1)), count(searchedCounter), drop())
 
-	// "direct" sends a packet to the host where its flow was last found, or searches again if that entry has expired.
-	add = r.addRegularChain("direct")
+	// sendDirectlyChain sends a packet to the host where its flow was last found, or searches again if that entry has expired.
+	add = r.addRegularChain(sendDirectlyChain)
 	for steps := 1; steps < len(r.ring); steps++ {
 		add(r.loadFlow(), inSet(foundSet(steps)), setMark(0), r.send(directHops, r.hostAhead(steps)), count(forwardedCounter), drop())
 	}
-	add(goTo("search"))
+	add(goTo(startSearchChain))
 
-	// "onward" passes another host's search or copy to the next host.
-	add = r.addRegularChain("onward")
+	// sendToNextChain passes another host's search or copy to the next host.
+	add = r.addRegularChain(sendToNextChain)
 	add(setMark(0))
 	add(r.hopLimitBetween(searchHops+1, searchHops+MaxTunnelHosts), r.dup(r.hostAhead(1)))
 	add(r.hopLimitBetween(copiedHops+1, copiedHops+MaxTunnelHosts), r.dup(r.hostAhead(1)))
@@ -172,8 +197,8 @@ func (r ringRules) writeSending() {
 func (r ringRules) writeArriving() {
 	opensConnection := firstSYN(expr.CmpOpEq) // matches the SYN that opens a TCP connection
 
-	// "learn" handles a notice: it records which host has the flow.
-	add := r.addRegularChain("learn")
+	// recordNoticeChain handles a notice: it records which host has the flow.
+	add := r.addRegularChain(recordNoticeChain)
 	add(protocol(r.icmp), drop()) // an ICMP error has no ports, and so no flow to record
 	add(r.recordFlow(remoteFlowsSet, foundTimeout+udpIdleTimeout))
 	for steps := 1; steps < len(r.ring); steps++ {
@@ -181,48 +206,48 @@ func (r ringRules) writeArriving() {
 	}
 	add(drop())
 
-	// "sort" marks the packets that may need a search: TCP, UDP and ICMP errors.
-	add = r.addRegularChain("sort")
+	// markChain marks the packets that may need a search: TCP, UDP and ICMP errors.
+	add = r.addRegularChain(markChain)
 	add(protocol(unix.IPPROTO_TCP), setMark(Unclassified), accept())
 	add(protocol(unix.IPPROTO_UDP), setMark(Unclassified), accept())
 	add(protocol(r.icmp), r.isICMPError(), setMark(Unclassified), accept())
 	add(fromTunnel(), drop())
 	add(setMark(0), accept())
 
-	// "unclaimed" accepts a packet that has gone around the whole ring without finding its flow.
-	add = r.addRegularChain("unclaimed")
+	// failedSearchChain accepts a packet that has gone around the whole ring without finding its flow.
+	add = r.addRegularChain(failedSearchChain)
 	add(protocol(unix.IPPROTO_UDP), r.recordFlow(deliveredSet, udpIdleTimeout))
 	add(setMark(0), count(unclaimedCounter), accept())
 
-	// "tunneled" handles packets from the tunnel. They may not open a TCP connection, and are delivered only to BGP-announced addresses
-	// that this host has.
-	add = r.addRegularChain("tunneled")
-	add(r.hopLimitBetween(noticeHops, noticeHops), goTo("learn"))
+	// fromTunnelChain handles packets from the tunnel. They may not open a TCP connection, and are delivered only to BGP-announced
+	// addresses that this host has.
+	add = r.addRegularChain(fromTunnelChain)
+	add(r.hopLimitBetween(noticeHops, noticeHops), goTo(recordNoticeChain))
 	add(protocol(unix.IPPROTO_TCP), opensConnection, drop())
 	toLocalVIP := slices.Concat(r.loadDestination(), inSet(routedSet), toLocal())
-	add(toLocalVIP, r.hopLimitBetween(searchHops, searchHops), goTo("unclaimed"))
-	add(toLocalVIP, goTo("sort"))
-	add(verdict(expr.VerdictJump, "onward"))
+	add(toLocalVIP, r.hopLimitBetween(searchHops, searchHops), goTo(failedSearchChain))
+	add(toLocalVIP, goTo(markChain))
+	add(verdict(expr.VerdictJump, sendToNextChain))
 	add(drop())
 
-	// "opening" accepts a new TCP connection. Shortly after a rehash by the routers, it also records the connection as local.
-	add = r.addRegularChain("opening")
+	// newConnectionChain accepts a new TCP connection. Shortly after a rehash by the routers, it also records the connection as local.
+	add = r.addRegularChain(newConnectionChain)
 	add(rehashIsRecent(), r.recordFlow(openedSet, openedTimeout))
 	add(setMark(0), accept())
 
-	// "arriving" is the entry point.
-	add = r.addBaseChain("arriving", nftables.ChainHookPrerouting, Priority)
-	add(fromTunnel(), goTo("tunneled"))
+	// entryChain is the entry point.
+	add = r.addBaseChain(entryChain, nftables.ChainHookPrerouting, Priority)
+	add(fromTunnel(), goTo(fromTunnelChain))
 	add(r.loadDestination(), notInSet(routedSet), accept())
-	add(notFromLoopback(), protocol(unix.IPPROTO_TCP), opensConnection, goTo("opening"))
-	add(notFromLoopback(), goTo("sort"))
+	add(notFromLoopback(), protocol(unix.IPPROTO_TCP), opensConnection, goTo(newConnectionChain))
+	add(notFromLoopback(), goTo(markChain))
 }
 
 // writeUnknown adds the chains for packets that belong to no flow of this host. These chains may accept a UDP packet locally, but
 // never one that is marked PossibleReply, because vip/nat has not checked such a packet against a service's allowed source ranges.
 func (r ringRules) writeUnknown() {
-	// "stray" sends a pod's reply to the host whose NAT port range contains the destination port.
-	add := r.addRegularChain("stray")
+	// podReplyChain sends a pod's reply to the host whose NAT port range contains the destination port.
+	add := r.addRegularChain(podReplyChain)
 	shares := make(Shares, len(r.ring)) // divides the ports equally; only the number of hosts matters here
 	for at, id := range r.ring {
 		if id != r.self {
@@ -231,72 +256,81 @@ func (r ringRules) writeUnknown() {
 				r.send(portOwnerHops, id), count(forwardedCounter), drop())
 		}
 	}
-	add(r.loadFlow(), inSet(remoteFlowsSet), goTo("direct"))
-	add(goTo("search"))
+	// If this host owns the port, or the packet has already come through the tunnel, look for its flow in the usual way.
+	add(r.loadFlow(), inSet(remoteFlowsSet), goTo(sendDirectlyChain))
+	add(goTo(startSearchChain))
 
-	// "passing" forwards another host's search. ICMP errors are also accepted here, so every host gets those that connection tracking has
-	// not matched to a flow.
-	add = r.addRegularChain("passing")
-	add(verdict(expr.VerdictJump, "onward"))
+	// othersSearchChain forwards another host's search. An ICMP error is also accepted here: nobody can tell which host it concerns,
+	// so every host gets it.
+	add = r.addRegularChain(othersSearchChain)
+	add(verdict(expr.VerdictJump, sendToNextChain))
 	add(protocol(r.icmp), accept())
 	add(drop())
 
-	// "datagram" accepts a new UDP flow. Shortly after a rehash it searches first, because another host may already have the flow.
-	add = r.addRegularChain("datagram")
-	add(rehashIsRecent(), withinAmbiguousRate(), goTo("search"))
+	// newUDPFlowChain accepts a new UDP flow. Shortly after a rehash it searches first, because another host may already have the flow.
+	add = r.addRegularChain(newUDPFlowChain)
+	add(rehashIsRecent(), withinAmbiguousRate(), goTo(startSearchChain))
 	add(markIs(Unclassified), r.recordFlow(deliveredSet, udpIdleTimeout))
 	add(setMark(0), accept())
 
-	// "unknown" chooses among the chains above. If a packet was sent here directly, the sender's record is outdated, so search again.
-	add = r.addRegularChain("unknown")
-	add(r.tunneledWithHops(searchHops, copiedHops+MaxTunnelHosts), goTo("passing"))
-	add(r.tunneledWithHops(directHops, directHops), goTo("search"))
-	add(markIs(PossibleReply), goTo("stray"))
-	add(r.loadFlow(), inSet(remoteFlowsSet), goTo("direct"))
-	add(protocol(unix.IPPROTO_UDP), goTo("datagram"))
-	add(goTo("search"))
+	// unknownFlowChain chooses among the chains above. If a packet was sent here directly, the sender's record is outdated, so search.
+	add = r.addRegularChain(unknownFlowChain)
+	add(r.isSearchOrCopy(), goTo(othersSearchChain))
+	add(r.tunneledWithHops(directHops, directHops), goTo(startSearchChain))
+	add(markIs(PossibleReply), goTo(podReplyChain))
+	add(r.loadFlow(), inSet(remoteFlowsSet), goTo(sendDirectlyChain))
+	add(protocol(unix.IPPROTO_UDP), goTo(newUDPFlowChain))
+	add(goTo(startSearchChain))
+}
+
+// writeNoticeAndCopyChains adds the two chains that accept a searched packet. Sending changes the packet's hop limit, so writeHops restores
+// it afterwards.
+func (r ringRules) writeNoticeAndCopyChains() {
+	addNoticeRule := r.addRegularChain(sendNoticeChain)
+	addCopyRule := r.addRegularChain(acceptAndCopyChain)
+
+	// The notice goes to the host that has started the search. With n hosts left to visit, that host is n steps ahead.
+	for hostsLeft := 1; hostsLeft < len(r.ring); hostsLeft++ {
+		for _, hops := range []int{searchHops + hostsLeft, copiedHops + hostsLeft} {
+			addNoticeRule(r.hopsAre(hops), r.send(noticeHops, r.hostAhead(hostsLeft)), r.writeHops(hops), accept())
+		}
+	}
+	addNoticeRule(accept())
+
+	// A search continues as a copy at the next host. A packet that is already a copy is simply passed on.
+	for hostsLeft := 1; hostsLeft < len(r.ring); hostsLeft++ {
+		hops := searchHops + hostsLeft
+		addCopyRule(r.hopsAre(hops), r.send(copiedHops+hostsLeft-1, r.hostAhead(1)), r.writeHops(hops), accept())
+	}
+	addCopyRule(r.hopLimitBetween(copiedHops+1, copiedHops+MaxTunnelHosts), r.dup(r.hostAhead(1)))
+	addCopyRule(accept())
 }
 
 // writeKnown adds the chains for packets that may belong to this host.
 func (r ringRules) writeKnown() {
-	// "tell" accepts a searched packet and sends the notice. The hop limit reveals which host has started the search.
-	// "share" accepts a searched packet, but also passes a copy to the next host.
-	addToTell := r.addRegularChain("tell")
-	addToShare := r.addRegularChain("share")
-	// With n hosts left to visit, the host that started the search is n steps ahead. writeHops restores the packet's hop limit after send.
-	for hostsLeft := 1; hostsLeft < len(r.ring); hostsLeft++ {
-		for _, hops := range []int{searchHops + hostsLeft, copiedHops + hostsLeft} {
-			addToTell(r.hopsAre(hops), r.send(noticeHops, r.hostAhead(hostsLeft)), r.writeHops(hops), accept())
-		}
-	}
-	addToTell(accept())
-	for hostsLeft := 1; hostsLeft < len(r.ring); hostsLeft++ {
-		addToShare(r.hopsAre(searchHops+hostsLeft), r.send(copiedHops+hostsLeft-1, r.hostAhead(1)), r.writeHops(searchHops+hostsLeft), accept())
-	}
-	addToShare(r.hopLimitBetween(copiedHops+1, copiedHops+MaxTunnelHosts), r.dup(r.hostAhead(1)))
-	addToShare(accept())
+	r.writeNoticeAndCopyChains()
 
-	// "known" accepts a packet of a local flow. If the packet came through the tunnel, it goes through "tell" first.
-	add := r.addRegularChain("known")
-	add(setMark(0), fromTunnel(), goTo("tell"))
+	// localFlowChain accepts a packet of a local flow. If the packet came through the tunnel, it goes through sendNoticeChain first.
+	add := r.addRegularChain(localFlowChain)
+	add(setMark(0), fromTunnel(), goTo(sendNoticeChain))
 	add(accept())
 
-	// "remembered" handles packets whose socket is in its handshake or in TIME_WAIT, which nftables cannot distinguish. In TIME_WAIT, the
-	// client may have reused its port for a connection on another host.
-	add = r.addRegularChain("remembered")
-	add(setMark(0), r.tunneledWithHops(searchHops, copiedHops+MaxTunnelHosts), goTo("share"))
-	add(r.tunneledWithHops(directHops, directHops), goTo("search"))
-	add(r.loadFlow(), inSet(remoteFlowsSet), goTo("direct"))
-	add(rehashIsRecent(), r.loadFlow(), notInSet(openedSet), withinAmbiguousRate(), goTo("search"))
+	// unsureSocketChain handles packets whose socket is in its handshake or in TIME_WAIT, which nftables cannot distinguish.
+	// In TIME_WAIT, the client may have reused its port for a connection on another host.
+	add = r.addRegularChain(unsureSocketChain)
+	add(setMark(0), r.isSearchOrCopy(), goTo(acceptAndCopyChain))
+	add(r.tunneledWithHops(directHops, directHops), goTo(startSearchChain))
+	add(r.loadFlow(), inSet(remoteFlowsSet), goTo(sendDirectlyChain))
+	add(rehashIsRecent(), r.loadFlow(), notInSet(openedSet), withinAmbiguousRate(), goTo(startSearchChain))
 	add(accept())
 
-	// "sockets" classifies a packet by the local socket that it matches. A packet that matches only a listening socket returns to
-	// "late", which treats it as unknown.
-	add = r.addRegularChain("sockets")
-	add(protocol(unix.IPPROTO_TCP), connectedSocket(), goTo("known"))
+	// socketLookupChain classifies a packet by the local socket that it matches. A packet that matches only a listening socket
+	// returns to decisionChain, which treats it as unknown.
+	add = r.addRegularChain(socketLookupChain)
+	add(protocol(unix.IPPROTO_TCP), connectedSocket(), goTo(localFlowChain))
 	add(protocol(unix.IPPROTO_TCP), onlyListener(), verdict(expr.VerdictReturn, ""))
-	add(protocol(unix.IPPROTO_TCP), anySocket(), goTo("remembered"))
-	add(protocol(unix.IPPROTO_UDP), r.loadFlow(), inSet(deliveredSet), r.recordFlow(deliveredSet, udpIdleTimeout), goTo("known"))
+	add(protocol(unix.IPPROTO_TCP), anySocket(), goTo(unsureSocketChain))
+	add(protocol(unix.IPPROTO_UDP), r.loadFlow(), inSet(deliveredSet), r.recordFlow(deliveredSet, udpIdleTimeout), goTo(localFlowChain))
 }
 
 // recordFlow adds the packet's flow to a set, or renews its timeout there.
@@ -307,6 +341,11 @@ func (r ringRules) recordFlow(set string, timeout time.Duration) []expr.Any {
 // tunneledWithHops matches packets from the tunnel whose hop limit is in the given range.
 func (r ringRules) tunneledWithHops(lowest, highest byte) []expr.Any {
 	return append(fromTunnel(), r.hopLimitBetween(lowest, highest)...)
+}
+
+// isSearchOrCopy matches the packets from the tunnel that are on their way around the ring.
+func (r ringRules) isSearchOrCopy() []expr.Any {
+	return r.tunneledWithHops(searchHops, copiedHops+MaxTunnelHosts)
 }
 
 func (r ringRules) hopsAre(hops int) []expr.Any { return r.hopLimitBetween(byte(hops), byte(hops)) }
@@ -328,14 +367,19 @@ func (r ringRules) dup(to hostID) []expr.Any {
 
 func (r ringRules) loadDestination() []expr.Any { return []expr.Any{r.loadVIP()} }
 
+// loadSourceAddress loads the source address, which directly precedes the destination address in the IP header.
+func (r ringRules) loadSourceAddress() *expr.Payload {
+	return &expr.Payload{
+		DestRegister: regVIP, Base: expr.PayloadBaseNetworkHeader, Offset: r.destination.offset - r.destination.length,
+		Len: r.destination.length,
+	}
+}
+
 // loadFlow loads both addresses, the protocol and both ports, each into registers of its own.
 func (r ringRules) loadFlow() []expr.Any {
 	addressWords := r.destination.length / wordBytes // registers have 4 bytes, so an IPv4 address takes one, and an IPv6 address four
 	return []expr.Any{
-		&expr.Payload{
-			DestRegister: regVIP, Base: expr.PayloadBaseNetworkHeader, Offset: r.destination.offset - r.destination.length,
-			Len: r.destination.length,
-		},
+		r.loadSourceAddress(),
 		&expr.Payload{
 			DestRegister: regVIP + addressWords, Base: expr.PayloadBaseNetworkHeader, Offset: r.destination.offset, Len: r.destination.length,
 		},

@@ -184,7 +184,7 @@ func (r *reader) readGateway(key snapshot.Key) (g *gateway, warning *claim.Claim
 
 // decideAcceptance validates the settings of the Gateway as a whole. If the Gateway is to be served, it sets g.claim.Gateway, along with
 // the requested addresses.
-func (g *gateway) decideAcceptance(class *snapshot.GatewayClass, adopted *ADOPTED) {
+func (g *gateway) decideAcceptance(class *snapshot.GatewayClass, adopted *Adopted) {
 	obj := g.gatewayObject
 	var addresses *claim.Addresses
 	// An adopted Gateway was taken over from another controller. Its addresses and parameters were meant for that controller, so skip them.
