@@ -8,7 +8,7 @@ import (
 
 // Kind is the type of an Event.
 //
-// Events are about members, which are the other hosts of the failover group. Each member is watched through several detectors at once:
+// Events are about members, which are the other hosts of the failover group. Each member is watched through several channels at once:
 // a TCP session, UDP heartbeats, and Ethernet broadcasts. The kinds Up, Crashed, Silent and Left also serve as the verdict on whether
 // the member is alive.
 type Kind int
@@ -20,19 +20,19 @@ const (
 	// State means that the host has published a new state.
 	State
 	// Crashed means that the process is almost certainly dead. Its TCP session was closed, a new connection was refused, and it did not
-	// respond on any other detector.
+	// respond on any other channel.
 	Crashed
-	// Silent means that all detectors have timed out. The host may be dead, unreachable or stalled.
+	// Silent means that all channels have timed out. The host may be dead, unreachable or stalled.
 	Silent
 	// Left means that the process has announced its shutdown.
 	Left
-	// Lost means that one detector receives nothing while another still receives heartbeats. The verdict does not change.
+	// Lost means that one channel receives nothing while another still receives heartbeats. The verdict does not change.
 	Lost
-	// Regained means that a lost detector receives heartbeats again.
+	// Regained means that a lost channel receives heartbeats again.
 	Regained
 	// Clash means that two processes use the same host name, which may be the name of this host or of a member.
 	Clash
-	// Quiet is an early warning that all detectors are about to time out. It is reported once per gap in the heartbeats.
+	// Quiet is an early warning that all channels are about to time out. It is reported once per gap in the heartbeats.
 	Quiet
 )
 
@@ -79,10 +79,10 @@ type Event struct {
 	Reason string
 }
 
-// DetectorName names the detector through which heartbeats arrive: Session, UDP, or an Ethernet interface such as "link:eth0".
+// DetectorName names the channel through which heartbeats arrive: Session, UDP, or an Ethernet interface such as "link:eth0".
 type DetectorName string
 
-// The detectors that every member has.
+// The channels that every member has.
 const (
 	Session DetectorName = "session"
 	UDP     DetectorName = "udp"
@@ -114,12 +114,12 @@ type MemberStatus struct {
 	Detectors           []DetectorStatus `json:"detectors"`
 }
 
-// DetectorStatus holds the statistics of one detector for one member.
+// DetectorStatus holds the statistics of one channel for one member.
 type DetectorStatus struct {
 	Detector DetectorName `json:"detector"`
-	// LastReceived is when this detector last accepted a packet from the member. It is zero if that has never happened.
+	// LastReceived is when this channel last accepted a packet from the member. It is zero if that has never happened.
 	LastReceived time.Time `json:"heard,omitzero"`
-	// Lost is true while this detector receives nothing, although another detector receives heartbeats.
+	// Lost is true while this channel receives nothing, although another channel receives heartbeats.
 	Lost bool `json:"lost"`
 	// Heartbeats counts the accepted packets.
 	Heartbeats uint64 `json:"heartbeats"`

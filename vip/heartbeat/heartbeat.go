@@ -2,7 +2,7 @@
 // with the other hosts of the group (the members), and reports whether they are alive. Heartbeats also carry a small opaque state for
 // vip/speaker, which decides how to react to a failure.
 //
-// One Detector watches all members over three channels side by side. Logs and events call each channel a "detector", too:
+// One Detector watches all members over three channels side by side. In log messages and JSON, a channel is named "detector":
 //   - a TCP session with each member;
 //   - unicast UDP heartbeats;
 //   - Ethernet broadcasts on the link (EtherType 0x88B5, IEEE 802 local experimental), which need no ARP and pass host firewalls.
@@ -124,7 +124,7 @@ type Detector struct {
 	stateChanged      chan struct{} // signals that state has changed
 	interfacesChanged chan struct{} // signals that extraInterfaces has changed
 	eventsQueued      chan struct{} // signals that the monitor has new events
-	events            chan Event    // unbuffered, so that events wait in the monitor, where a newer state replaces an older state
+	events            chan Event    // unbuffered: undelivered events stay in the monitor's queue, which drops outdated State events
 	closeOnce         sync.Once
 
 	// mu guards the fields below and responseLimiter. Each receiving goroutine processes its packets itself under this lock, because
@@ -157,16 +157,21 @@ func New(cfg Config) (*Detector, error) {
 	_, _ = rand.Read(random[:])                           // never fails (crypto/rand)
 	incarnation := binary.BigEndian.Uint64(random[:]) | 1 // Setting the lowest bit rules out 0, which means "unknown".
 	d := &Detector{
-		cfg: cfg, incarnation: incarnation,
-		rejected: newRejectionLog(cfg.Log), stateChanged: make(chan struct{}, 1), interfacesChanged: make(chan struct{}, 1),
-		eventsQueued: make(chan struct{}, 1), events: make(chan Event), dialLoops: map[string]*dialLoop{}, sessions: map[*session]struct{}{},
+		cfg:               cfg,
+		incarnation:       incarnation,
+		rejected:          newRejectionLog(cfg.Log),
+		stateChanged:      make(chan struct{}, 1),
+		interfacesChanged: make(chan struct{}, 1),
+		eventsQueued:      make(chan struct{}, 1),
+		events:            make(chan Event),
+		dialLoops:         map[string]*dialLoop{},
+		sessions:          map[*session]struct{}{},
 	}
 	d.keys.Store(&ring)
 	d.state.Store(&[]byte{})
-	d.monitor = newMonitor(
-		monitorConfig{
-			self: cfg.Host, incarnation: d.incarnation, interval: cfg.Interval, misses: cfg.Misses, crashConfirmTimeout: cfg.CrashConfirmTimeout,
-		}, time.Now())
+	d.monitor = newMonitor(monitorConfig{
+		self: cfg.Host, incarnation: d.incarnation, interval: cfg.Interval, misses: cfg.Misses, crashConfirmTimeout: cfg.CrashConfirmTimeout,
+	}, time.Now())
 	for _, name := range cfg.Interfaces {
 		d.links = append(d.links, &link{name: name})
 		d.monitor.detectors = append(d.monitor.detectors, linkDetectorName(name)) // Each interface is a heartbeat channel, such as "link:eth0".
@@ -279,7 +284,7 @@ func (d *Detector) Run(ctx context.Context) error {
 	d.mu.Lock()
 	d.monitor.start(time.Now())
 	d.checkTimer = time.AfterFunc(d.cfg.Interval, func() { d.runMonitorStep(d.checkMembers) })
-	d.syncMembers = func() { d.reconcileMembers(ctx, &running) }
+	d.syncMembers = func() { d.reconcileMembers(ctx, &running) } // lets SetMembers start goroutines that end with this call of Run
 	d.syncMembers()
 	d.mu.Unlock()
 	failed := make(chan error, 3) // one slot for each of the next three goroutines, so that none blocks
@@ -322,8 +327,8 @@ func (d *Detector) serve(ctx context.Context, failed <-chan error, running *sync
 		case <-d.interfacesChanged:
 			d.runMonitorStep(func(time.Time) { d.addLinks(ctx, running) })
 		}
-		// The monitor queues its events, and m.logged is the number of queued events that were logged already. Log the new ones at once,
-		// even if the reader is slow, and take the oldest event for delivery.
+		// Log all new events in the monitor's queue at once, even if the reader of Events is slow. If no event is waiting for that reader,
+		// take the oldest one out of the queue.
 		d.mu.Lock()
 		m := d.monitor
 		unlogged := slices.Clone(m.events[m.loggedCount:])

@@ -22,6 +22,7 @@ const (
 	// etherType is IEEE 802 local experimental 1 (RFC 9542 section B.2).
 	etherType           = 0x88B5
 	ethernetHeaderBytes = 14
+	macBytes            = 6
 	// reopenDelay is the wait before a missing or unusable interface is tried again. A link event from the kernel ends it early.
 	reopenDelay = time.Second
 )
@@ -35,7 +36,7 @@ type link struct {
 }
 
 // AddInterfaces starts Ethernet heartbeats on additional interfaces, without blocking. They continue until Run returns. Other hosts
-// need not use these interfaces, so missing heartbeats on them never make a host count as lost.
+// need not use these interfaces, so the Detector does not warn with a Lost event if no heartbeats arrive there.
 func (d *Detector) AddInterfaces(interfaces []string) {
 	names := slices.Clone(interfaces)
 	d.extraInterfaces.Store(&names)
@@ -57,13 +58,19 @@ func (d *Detector) addLinks(ctx context.Context, running *sync.WaitGroup) {
 
 // runLink runs the heartbeats on one interface until ctx ends. It retries if the interface is missing, renamed or recreated.
 func (d *Detector) runLink(ctx context.Context, l *link) {
-	changes := make(chan struct{}, 1) // signals coalesce, because the receiver reads the interface's current state
+	interfaceEvents := make(chan struct{}, 1) // signals coalesce, because the receiver reads the interface's current state
 	var watching sync.WaitGroup
-	watching.Go(func() { d.watchLinks(ctx, changes) })
+	watching.Go(func() { d.watchLinks(ctx, interfaceEvents) })
 	defer watching.Wait()
-	loggedError := ""
+	loggedError := "" // the last error in the log, or "" while the link works
+	onOpen := func() {
+		if loggedError != "" {
+			loggedError = ""
+			d.cfg.Log.Info("heartbeat on the link again", "iface", l.name)
+		}
+	}
 	for ctx.Err() == nil {
-		err := d.serveLink(ctx, l, changes, &loggedError)
+		err := d.serveLink(ctx, l, interfaceEvents, onOpen)
 		if ctx.Err() != nil {
 			return
 		}
@@ -71,19 +78,18 @@ func (d *Detector) runLink(ctx context.Context, l *link) {
 			loggedError = err.Error()
 			d.cfg.Log.Warn("no heartbeat on the link: relying on the other detectors", "iface", l.name, "err", err)
 		}
-		retry.SleepOrWake(ctx, reopenDelay, changes)
+		retry.SleepOrWake(ctx, reopenDelay, interfaceEvents)
 	}
 }
 
-// serveLink opens a packet socket on the interface, and uses it until ctx ends or the interface disappears or is replaced. Once the
-// socket is open, it clears loggedError.
-func (d *Detector) serveLink(ctx context.Context, l *link, changes <-chan struct{}, loggedError *string) error {
+// serveLink opens a packet socket on the interface, calls onOpen, and uses the socket until the interface disappears or is replaced.
+// It returns nil only if ctx has ended.
+func (d *Detector) serveLink(ctx context.Context, l *link, interfaceEvents <-chan struct{}, onOpen func()) error {
 	iface, err := net.InterfaceByName(l.name)
 	if err != nil {
 		return fmt.Errorf("find the interface: %w", err)
 	}
-	const macLength = 6
-	if len(iface.HardwareAddr) != macLength {
+	if len(iface.HardwareAddr) != macBytes {
 		return errors.New("the interface has no Ethernet address")
 	}
 	conn, err := rawpacket.Listen(iface, rawpacket.Raw, etherType, nil)
@@ -97,20 +103,17 @@ func (d *Detector) serveLink(ctx context.Context, l *link, changes <-chan struct
 	if err != nil {
 		return errors.Join(err, conn.Close())
 	}
-	if *loggedError != "" {
-		*loggedError = ""
-		d.cfg.Log.Info("heartbeat on the link again", "iface", l.name)
-	}
+	onOpen()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var running sync.WaitGroup
-	// Enable sending and start receiving. Undo both when the interface goes away.
+	// Enable sending and start receiving. Undo both when the interface goes away. withMonitor runs its argument while holding d.mu.
 	d.runMonitorStep(func(time.Time) {
 		l.mac = iface.HardwareAddr
 		l.conn = raw
 	})
 	running.Go(func() { d.receiveLink(ctx, l, raw) })
-	err = d.waitUntilReplaced(ctx, iface, changes)
+	err = d.waitUntilReplaced(ctx, iface, interfaceEvents)
 	d.runMonitorStep(func(time.Time) { l.mac = nil })
 	cancel()
 	closeErr := conn.Close()
@@ -119,12 +122,12 @@ func (d *Detector) serveLink(ctx context.Context, l *link, changes <-chan struct
 }
 
 // waitUntilReplaced returns an error once the interface is gone, recreated or has another MAC address. It returns nil when ctx ends.
-func (d *Detector) waitUntilReplaced(ctx context.Context, opened *net.Interface, changes <-chan struct{}) error {
+func (d *Detector) waitUntilReplaced(ctx context.Context, opened *net.Interface, interfaceEvents <-chan struct{}) error {
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-changes:
+		case <-interfaceEvents:
 		}
 		current, err := net.InterfaceByName(opened.Name)
 		switch {
@@ -156,7 +159,7 @@ func ethernetFrame(to, from net.HardwareAddr, payload []byte) []byte {
 
 // receiveLink passes each received frame to the Detector, which verifies it and may respond through reply.
 func (d *Detector) receiveLink(ctx context.Context, l *link, conn rawio.Conn) {
-	via := linkDetectorName(l.name) // names this interface in events and logs
+	channelName := linkDetectorName(l.name) // names this interface in events and logs
 	reply := func(message outgoing) { d.sendLink(l, message) }
 	buffer := make([]byte, ethernetHeaderBytes+maxPacketBytes+1) // the extra byte reveals an oversized packet
 	for ctx.Err() == nil {
@@ -172,23 +175,23 @@ func (d *Detector) receiveLink(ctx context.Context, l *link, conn rawio.Conn) {
 		if n < ethernetHeaderBytes {
 			continue
 		}
-		senderMAC := net.HardwareAddr(buffer[6:12]) // the source address follows the 6-byte destination address
+		senderMAC := net.HardwareAddr(buffer[macBytes : 2*macBytes]) // the source address follows the destination address
 		payload := buffer[ethernetHeaderBytes:n]
-		d.receive(via, overLink, payload, senderMAC, reply)
+		d.receive(channelName, overLink, payload, senderMAC, reply) // overLink rejects a packet that was signed for TCP or UDP
 	}
 }
 
 // watchLinks signals each link event of the kernel (rtnetlink(7), RTNLGRP_LINK). If that fails, it signals at intervals.
-func (d *Detector) watchLinks(ctx context.Context, changes chan struct{}) {
+func (d *Detector) watchLinks(ctx context.Context, interfaceEvents chan struct{}) {
 	conn, err := netlink.Dial(unix.NETLINK_ROUTE, &netlink.Config{Groups: unix.RTMGRP_LINK})
 	if err != nil {
 		d.cfg.Log.Warn("changes of interfaces are seen late", "err", err)
 		for retry.Sleep(ctx, reopenDelay) {
-			wakeup.Send(changes)
+			wakeup.Send(interfaceEvents)
 		}
 		return
 	}
-	wakeup.Send(changes) // covers a change that happened before the subscription
+	wakeup.Send(interfaceEvents) // covers a change that happened before the subscription
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
 	defer stop()
 	for ctx.Err() == nil {
@@ -199,7 +202,7 @@ func (d *Detector) watchLinks(ctx context.Context, changes chan struct{}) {
 				break
 			}
 		}
-		wakeup.Send(changes)
+		wakeup.Send(interfaceEvents)
 	}
 	// stop returns true if the AfterFunc above has not started, in which case the socket is still open.
 	if stop() {

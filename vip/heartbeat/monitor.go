@@ -12,7 +12,7 @@ import (
 const (
 	// nonceLifetime is how long the response to a challenge is accepted as proof that the member is alive.
 	nonceLifetime = time.Second
-	// lostMisses is the number of intervals without packets after which a single detector is reported as Lost. It allows enough time for
+	// lostMisses is the number of intervals without packets after which a single channel is reported as Lost. It allows enough time for
 	// a TCP retransmission.
 	lostMisses = 10
 	// keptIncarnations is how many earlier processes of a host are remembered. If one of them responds again, two processes are using the
@@ -25,25 +25,24 @@ const (
 )
 
 // monitor is the state machine that decides whether the other hosts of the group (the members) are alive. It does no I/O: the caller
-// passes in packets and the current time, and takes the queued events and challenges. It uses these terms:
+// passes in packets and the current time, and takes the queued events and challenges.
 //
-//   - A detector is one path for heartbeats: the TCP session, UDP, or an Ethernet interface.
-//   - An incarnation is the random ID that a member's process picks when it starts.
-//   - A challenge is a fresh nonce that a member must echo. Unlike a heartbeat, the response cannot be a replay.
-//   - The verdict on a member is Up, Crashed, Silent (timed out) or Left (shut down).
+// Heartbeats arrive over several channels: the TCP session, UDP, and Ethernet interfaces. A heartbeat could be a replay, so a member is
+// Up only after it has responded to a challenge, by echoing a fresh nonce. The other verdicts are Crashed, Silent (timed out) and Left
+// (shut down). Each process of a member has a random ID, its incarnation, which reveals a restart.
 //
 // For example, with an interval of 100 ms and 3 misses, a member that stops sending is challenged and reported as Quiet after 200 ms.
 // After 300 ms it is declared Silent. If it responds to a later challenge, it is Up again.
 type monitor struct {
 	monitorConfig
 	detectors     []DetectorName
-	optional      []DetectorName // the detectors that members need not use, and that are never reported as Lost
+	optional      []DetectorName // the channels that members need not use, and that are never reported as Lost
 	members       map[string]*member
 	lastTick      time.Time
 	nextTick      time.Time // the latest time for the next tick
-	graceUntil    time.Time // no member is declared Silent before this time
+	graceUntil    time.Time // after this process has started or was stalled, no member is declared Silent before this time
 	stalls        uint64    // how often this process was stalled
-	duplicateSelf member    // holds the challenge for another process that uses this host's name
+	duplicateSelf member    // stands for another process that uses this host's name, so that it can be challenged like a member
 
 	events      []Event           // undelivered events, oldest first
 	loggedCount int               // how many of the undelivered events have been logged
@@ -71,8 +70,8 @@ func (c monitorConfig) quietLeadTime() time.Duration {
 	return min(c.interval, c.memberTimeout()/3)
 }
 
-// stallThreshold is how late a tick must be to count as a stall of this process. It is at most the gap between quietThreshold and
-// memberTimeout, so an unnoticed stall cannot make a member time out without being challenged first.
+// stallThreshold is how late a tick must be to count as a stall of this process. A shorter delay goes unnoticed. It must not skip the
+// whole time between Quiet and Silent, in which the member is challenged, so the threshold is at most quietLeadTime.
 func (c monitorConfig) stallThreshold() time.Duration {
 	return min(c.interval*3/4, c.quietLeadTime())
 }
@@ -111,7 +110,7 @@ type member struct {
 	crashes, silences, falseCrashes, falseSilences, disprovedSuspicions uint64
 }
 
-// detectorState is the state of one detector for a member.
+// detectorState is the state of one channel for a member.
 type detectorState struct {
 	DetectorStatus
 	highestSequence uint64 // the highest sequence number received
@@ -138,8 +137,8 @@ func (m *monitor) setMembers(members []Member) {
 		known := m.members[p.Host]
 		if known == nil {
 			known = &member{detectors: map[DetectorName]*detectorState{}}
-			for _, d := range m.detectors {
-				known.detectors[d] = &detectorState{DetectorStatus: DetectorStatus{Detector: d}}
+			for _, name := range m.detectors {
+				known.detectors[name] = &detectorState{DetectorStatus: DetectorStatus{Detector: name}}
 			}
 			m.members[p.Host] = known
 		}
@@ -152,50 +151,50 @@ func (m *monitor) setMembers(members []Member) {
 	}
 }
 
-func (m *monitor) addOptionalDetector(d DetectorName) {
-	m.detectors = append(m.detectors, d)
-	m.optional = append(m.optional, d)
+func (m *monitor) addOptionalDetector(name DetectorName) {
+	m.detectors = append(m.detectors, name)
+	m.optional = append(m.optional, name)
 	for _, peer := range m.members {
-		peer.detectors[d] = &detectorState{DetectorStatus: DetectorStatus{Detector: d}}
+		peer.detectors[name] = &detectorState{DetectorStatus: DetectorStatus{Detector: name}}
 	}
 }
 
 // handlePacket processes an authenticated packet. If the sending process has not proved to be alive, the packet only triggers a
-// challenge. A packet that is not newer than the last packet on the same detector is counted and dropped.
+// challenge. A packet that is not newer than the last packet on the same channel is counted and dropped.
 func (m *monitor) handlePacket(now time.Time, via DetectorName, p packet) {
 	peer := m.members[p.from]
 	if peer == nil || peer.detectors[via] == nil {
 		return
 	}
-	detector := peer.detectors[via]
+	ch := peer.detectors[via]
 	if p.kind == kindResponse && m.isValidResponse(now, peer, p) {
 		m.markAlive(now, peer, p.incarnation)
-		detector.recordPacket(now, p.counter)
+		ch.recordPacket(now, p.counter)
 		m.updateState(now, peer, p)
 		return
 	}
 	// The packet comes from an unknown process, or from a process that was declared dead. It may be a replay.
 	if p.incarnation != peer.incarnation || peer.verdict != Up {
-		detector.Unproven++
+		ch.Unproven++
 		m.challenge(now, peer)
 		return
 	}
-	if p.counter <= detector.highestSequence {
-		detector.StalePackets++
+	if p.counter <= ch.highestSequence {
+		ch.StalePackets++
 		return
 	}
 	if p.kind == kindFarewell {
 		m.handleFarewell(now, peer)
 		return
 	}
-	detector.recordPacket(now, p.counter)
+	ch.recordPacket(now, p.counter)
 	m.updateState(now, peer, p)
 }
 
-func (s *detectorState) recordPacket(now time.Time, counter uint64) {
+func (s *detectorState) recordPacket(now time.Time, sequence uint64) {
 	s.LastReceived = now
 	s.Heartbeats++
-	s.highestSequence = max(s.highestSequence, counter)
+	s.highestSequence = max(s.highestSequence, sequence)
 }
 
 // isValidResponse reports whether the packet responds to the outstanding challenge in time.
@@ -215,21 +214,24 @@ func (m *monitor) handleHandshake(now time.Time, host string, incarnation uint64
 // markAlive records that the given process of a member has just proved to be alive.
 func (m *monitor) markAlive(now time.Time, peer *member, incarnation uint64) {
 	peer.nonceCreated = time.Time{}
-	if incarnation == peer.incarnation {
-		peer.sessionClosed = false
-	}
 	switch {
-	case incarnation == peer.incarnation && peer.verdict == Up: // the known process, which was considered alive
-		m.clearSuspicion(peer)
-		return
-	case incarnation == peer.incarnation: // the known process, which was declared dead
-		m.revokeVerdict(now, peer)
-		return
-	case slices.Contains(peer.pastIncarnations, incarnation): // a process that a newer one seemed to have replaced
+	case incarnation == peer.incarnation:
+		peer.sessionClosed = false
+		if peer.verdict == Up {
+			m.clearSuspicion(peer)
+		} else {
+			m.revokeVerdict(now, peer)
+		}
+	case slices.Contains(peer.pastIncarnations, incarnation):
+		// Process A answered, then process B, and now A again. So B was no restart of A: both are running under the same host name.
 		m.reportClash(now, peer, "two processes answer to this name by turns: give each host a name of its own")
-		return
+	default:
+		m.acceptNewProcess(now, peer, incarnation)
 	}
-	// The process is new. Remember its predecessor, and reset everything that belonged to it.
+}
+
+// acceptNewProcess declares a member Up with a new incarnation. It remembers the previous one, and resets the state that belonged to it.
+func (m *monitor) acceptNewProcess(now time.Time, peer *member, incarnation uint64) {
 	reason := "first heard"
 	restarted := peer.incarnation != 0
 	if restarted {
@@ -244,8 +246,8 @@ func (m *monitor) markAlive(now time.Time, peer *member, incarnation uint64) {
 	peer.suspected = false
 	peer.state = nil
 	peer.stateSequence = 0
-	for _, detector := range peer.detectors {
-		detector.highestSequence = 0
+	for _, ch := range peer.detectors {
+		ch.highestSequence = 0
 	}
 	m.declareUp(now, peer, Event{Kind: Up, Reason: reason, Restarted: restarted})
 }
@@ -259,7 +261,7 @@ func (m *monitor) clearSuspicion(peer *member) {
 
 // revokeVerdict marks a process as Up after it was declared Crashed, Silent or Left.
 func (m *monitor) revokeVerdict(now time.Time, peer *member) {
-	reason := "it came back after it had left"
+	var reason string
 	switch peer.verdict {
 	case Crashed:
 		peer.falseCrashes++
@@ -268,6 +270,7 @@ func (m *monitor) revokeVerdict(now time.Time, peer *member) {
 		peer.falseSilences++
 		reason = fmt.Sprintf("heard again after %v: its death is taken back", now.Sub(peer.since).Round(time.Millisecond))
 	default:
+		reason = "it came back after it had left"
 	}
 	m.declareUp(now, peer, Event{Kind: Up, Reason: reason})
 }
@@ -276,13 +279,13 @@ func (m *monitor) declareUp(now time.Time, peer *member, e Event) {
 	peer.verdict = Up
 	peer.since = now
 	peer.reason = e.Reason
-	for _, detector := range peer.detectors {
-		detector.Lost = false
+	for _, ch := range peer.detectors {
+		ch.Lost = false
 	}
 	m.emit(now, peer, e)
 }
 
-// updateState stores the payload of a packet, unless a newer packet has already arrived through another detector.
+// updateState stores the payload of a packet, unless a newer packet has already arrived through another channel.
 func (m *monitor) updateState(now time.Time, peer *member, p packet) {
 	if peer.verdict != Up || p.incarnation != peer.incarnation || p.counter <= peer.stateSequence {
 		return
@@ -326,15 +329,17 @@ func (m *monitor) nextDeadline() (time.Time, bool) {
 		if peer.verdict != Up {
 			continue
 		}
-		at := later(peer.lastHeard().Add(m.memberTimeout()+1), m.graceUntil) // +1 ns, because the timeout must be exceeded
+		timeoutExceededAt := peer.lastHeard().Add(m.memberTimeout() + time.Nanosecond)
+		silentAt := later(timeoutExceededAt, m.graceUntil)
+		deadline := silentAt
 		if !peer.quietReported {
-			at = at.Add(-m.quietLeadTime()) // Quiet is due before Silent
+			deadline = silentAt.Add(-m.quietLeadTime()) // Quiet is due before Silent
 		}
-		if peer.suspected && peer.crashDeadline.Before(at) {
-			at = peer.crashDeadline
+		if peer.suspected && peer.crashDeadline.Before(deadline) {
+			deadline = peer.crashDeadline
 		}
-		if next.IsZero() || at.Before(next) {
-			next = at
+		if next.IsZero() || deadline.Before(next) {
+			next = deadline
 		}
 	}
 	return next, !next.IsZero()
@@ -342,7 +347,7 @@ func (m *monitor) nextDeadline() (time.Time, bool) {
 
 // advanceNextTick brings the next tick forward if a verdict or another challenge is due before it, and reports whether it did.
 func (m *monitor) advanceNextTick(now time.Time) bool {
-	at, ok := m.nextDeadline()
+	deadline, ok := m.nextDeadline()
 	if !ok {
 		return false
 	}
@@ -350,15 +355,15 @@ func (m *monitor) advanceNextTick(now time.Time) bool {
 	nextChallenge := m.lastTick.Add(m.interval / challengesPerInterval)
 	for _, peer := range m.members {
 		isOverdue := peer.verdict == Up && now.Sub(peer.lastHeard()) > m.quietThreshold()
-		if isOverdue && nextChallenge.Before(at) {
-			at = nextChallenge
+		if isOverdue && nextChallenge.Before(deadline) {
+			deadline = nextChallenge
 		}
 	}
-	at = later(at, now)
-	if !at.Before(m.nextTick) {
+	deadline = later(deadline, now)
+	if !deadline.Before(m.nextTick) {
 		return false
 	}
-	m.nextTick = at
+	m.nextTick = deadline
 	return true
 }
 
@@ -411,7 +416,7 @@ func (m *monitor) tick(now time.Time) {
 	}
 }
 
-// checkTimeouts reports a member as Quiet or Silent if its heartbeats are overdue, and then checks each of its detectors.
+// checkTimeouts reports a member as Quiet or Silent if its heartbeats are overdue, and then checks each of its channels.
 func (m *monitor) checkTimeouts(now time.Time, peer *member) {
 	heard := peer.lastHeard()
 	memberIdle := now.Sub(heard)
@@ -437,49 +442,51 @@ func (m *monitor) checkTimeouts(now time.Time, peer *member) {
 	if now.Before(m.graceUntil) {
 		return
 	}
-	for _, d := range m.detectors {
-		if !slices.Contains(m.optional, d) {
-			m.checkDetector(now, peer, peer.detectors[d], memberIdle)
+	for _, name := range m.detectors {
+		if !slices.Contains(m.optional, name) {
+			m.checkDetector(now, peer, peer.detectors[name], memberIdle)
 		}
 	}
 }
 
-// checkDetector reports Lost if one detector receives nothing while the member is otherwise alive, and Regained when it recovers.
-// memberIdle is the time since the last packet on any detector.
-func (m *monitor) checkDetector(now time.Time, peer *member, detector *detectorState, memberIdle time.Duration) {
-	detectorIdle := now.Sub(later(detector.LastReceived, peer.since))
-	detectorTimedOut := detectorIdle > lostMisses*m.interval
+// checkDetector reports Lost if one channel receives nothing while the member is otherwise alive, and Regained when it recovers.
+// memberIdle is the time since the last packet on any channel.
+func (m *monitor) checkDetector(now time.Time, peer *member, ch *detectorState, memberIdle time.Duration) {
+	channelIdle := now.Sub(later(ch.LastReceived, peer.since))
+	channelTimedOut := channelIdle > lostMisses*m.interval
 	memberIsAlive := memberIdle <= m.memberTimeout()
-	receivedRecently := !detector.LastReceived.IsZero() && now.Sub(detector.LastReceived) <= m.memberTimeout()
+	receivedRecently := !ch.LastReceived.IsZero() && now.Sub(ch.LastReceived) <= m.memberTimeout()
 	switch {
-	case !detector.Lost && detectorTimedOut && memberIsAlive:
-		detector.Lost = true
-		detector.Losses++
-		reason := "quiet for " + detectorIdle.Round(time.Millisecond).String()
-		if detector.LastReceived.IsZero() {
+	case !ch.Lost && channelTimedOut && memberIsAlive:
+		ch.Lost = true
+		ch.Losses++
+		reason := "quiet for " + channelIdle.Round(time.Millisecond).String()
+		if ch.LastReceived.IsZero() {
 			reason = "never heard there"
 		}
-		m.emit(now, peer, Event{Kind: Lost, Detector: detector.Detector, Reason: reason})
-	case detector.Lost && receivedRecently:
-		detector.Lost = false
-		detector.Regains++
-		m.emit(now, peer, Event{Kind: Regained, Detector: detector.Detector, Reason: "heard again"})
+		m.emit(now, peer, Event{Kind: Lost, Detector: ch.Detector, Reason: reason})
+	case ch.Lost && receivedRecently:
+		ch.Lost = false
+		ch.Regains++
+		m.emit(now, peer, Event{Kind: Regained, Detector: ch.Detector, Reason: "heard again"})
 	}
 }
 
 // udpSuffices reports whether most TCP heartbeats to a member can be skipped, because the group is large and the member's UDP
-// heartbeats arrive. TCP heartbeats are most of the work in a large group. Skipping them is safe even if this host's UDP packets are
-// lost, because the member sends a challenge over TCP before it declares this host Silent.
+// heartbeats arrive. TCP heartbeats are most of the work in a large group.
+//
+// UDP may work in only one direction, so that the member now hears nothing from this host. That is safe: before the member declares
+// this host Silent, it sends a challenge over TCP too, and this host responds there.
 func (m *monitor) udpSuffices(now time.Time, host string) bool {
 	peer := m.members[host]
 	return len(m.members) >= largeGroupSize && peer != nil && now.Sub(peer.detectors[UDP].LastReceived) < m.quietThreshold()
 }
 
-// lastHeard returns the time of the member's last packet on any detector, or the time of its verdict if that is later.
+// lastHeard returns the time of the member's last packet on any channel, or the time of its verdict if that is later.
 func (m *member) lastHeard() time.Time {
 	last := m.since
-	for _, detector := range m.detectors {
-		last = later(last, detector.LastReceived)
+	for _, ch := range m.detectors {
+		last = later(last, ch.LastReceived)
 	}
 	return last
 }
@@ -545,18 +552,22 @@ func (m *monitor) emit(now time.Time, peer *member, e Event) {
 // replaces the old one.
 func (m *monitor) enqueue(e Event) {
 	if e.Kind == State {
-		for i := len(m.events) - 1; i >= 0; i-- {
-			if m.events[i].Host != e.Host {
-				continue
-			}
-			if m.events[i].Kind == State {
-				m.events[i] = e
-				return
-			}
-			break
+		if i := m.indexOfLastEvent(e.Host); i >= 0 && m.events[i].Kind == State {
+			m.events[i] = e
+			return
 		}
 	}
 	m.events = append(m.events, e)
+}
+
+// indexOfLastEvent returns the position of a host's newest event in the queue, or -1.
+func (m *monitor) indexOfLastEvent(host string) int {
+	for i := len(m.events) - 1; i >= 0; i-- {
+		if m.events[i].Host == host {
+			return i
+		}
+	}
+	return -1
 }
 
 // popEvent removes the oldest event after the caller has taken it.
@@ -576,8 +587,8 @@ func (m *monitor) sortedMembers() []*member {
 
 func (m *monitor) detectorNames() string {
 	words := make([]string, 0, len(m.detectors))
-	for _, d := range m.detectors {
-		words = append(words, string(d))
+	for _, name := range m.detectors {
+		words = append(words, string(name))
 	}
 	return strings.Join(words, ", ")
 }
@@ -594,8 +605,8 @@ func (m *monitor) status() []MemberStatus {
 		if peer.verdict != 0 { // 0 means that the member has never responded.
 			s.VerdictName = peer.verdict.String()
 		}
-		for _, d := range m.detectors {
-			s.Detectors = append(s.Detectors, peer.detectors[d].DetectorStatus)
+		for _, name := range m.detectors {
+			s.Detectors = append(s.Detectors, peer.detectors[name].DetectorStatus)
 		}
 		list = append(list, s)
 	}

@@ -18,7 +18,7 @@ import (
 //	channel      1    the intended channel, so that a packet cannot be replayed on another channel
 //	keyID        4    identifies the key that signed the packet
 //	incarnation  8    the random ID of the sending process
-//	counter      8    the sequence number
+//	sequence     8    the sequence number
 //	nonce        16   used by challenges and their responses
 //	from         1+n  the sender's host name, preceded by its length
 //	to           1+n  the recipient's host name, which may be empty
@@ -34,11 +34,12 @@ const (
 	hmacBytes  = 16
 	// MaxHost and MaxState are the maximum lengths of a host name and of the state, in bytes. The largest packet has 1,188 bytes, so with
 	// its UDP and IPv6 headers it fits into the minimum IPv6 MTU of 1,280.
-	MaxHost        = 63
-	MaxState       = 1000
-	maxPacketBytes = fixedBytes + 1 + MaxHost + 1 + MaxHost + 2 + MaxState + hmacBytes
-	minKeyBytes    = 16
-	minPacketBytes = fixedBytes + 1 + 1 + 2 + hmacBytes // with empty names and no state
+	MaxHost           = 63
+	MaxState          = 1000
+	lengthPrefixBytes = 1 + 1 + 2                                  // of from, to and state
+	minPacketBytes    = fixedBytes + lengthPrefixBytes + hmacBytes // with empty names and no state
+	maxPacketBytes    = minPacketBytes + 2*MaxHost + MaxState
+	minKeyBytes       = 16
 )
 
 type kind byte
@@ -100,8 +101,7 @@ func (k key) sign(b []byte) []byte {
 
 // seal encodes and signs a packet. The caller ensures that from, to and state are within their length limits.
 func (k key) seal(p packet) []byte {
-	// The three length prefixes take 4 bytes.
-	b := make([]byte, 0, fixedBytes+4+len(p.from)+len(p.to)+len(p.state)+hmacBytes)
+	b := make([]byte, 0, minPacketBytes+len(p.from)+len(p.to)+len(p.state))
 	b = append(b, magic...)
 	b = append(b, byte(p.kind), byte(p.channel))
 	b = append(b, k.id[:]...)
@@ -158,20 +158,20 @@ func (ring keyring) open(b []byte, receivedOn channel) (packet, error) {
 }
 
 // parsePacket decodes a packet without verifying it. It also returns the key ID, and the number of bytes that the HMAC covers.
-func parsePacket(b []byte) (packet, [keyIDBytes]byte, int, error) {
-	var p packet
-	var id [keyIDBytes]byte
+func parsePacket(b []byte) (p packet, id [keyIDBytes]byte, signedLen int, err error) {
 	if len(b) < minPacketBytes || string(b[:len(magic)]) != magic {
 		return p, id, 0, errMalformed
 	}
+	// The fields up to the nonce have a fixed size, so the length check above covers them.
 	offset := len(magic)
 	p.kind = kind(b[offset])
 	p.channel = channel(b[offset+1])
 	offset += 2
 	offset += copy(id[:], b[offset:])
 	p.incarnation = binary.BigEndian.Uint64(b[offset:])
-	p.counter = binary.BigEndian.Uint64(b[offset+8:])
-	offset += 16
+	offset += 8
+	p.counter = binary.BigEndian.Uint64(b[offset:])
+	offset += 8
 	offset += copy(p.nonce[:], b[offset:])
 	var ok bool
 	p.from, offset, ok = readHostName(b, offset)
@@ -185,16 +185,16 @@ func parsePacket(b []byte) (packet, [keyIDBytes]byte, int, error) {
 	if len(b) < offset+2 {
 		return p, id, 0, errMalformed
 	}
-	length := int(binary.BigEndian.Uint16(b[offset:]))
+	stateLen := int(binary.BigEndian.Uint16(b[offset:]))
 	offset += 2
-	if length > MaxState || len(b) < offset+length+hmacBytes {
+	if stateLen > MaxState || len(b) < offset+stateLen+hmacBytes {
 		return p, id, 0, errMalformed
 	}
-	p.state = append([]byte(nil), b[offset:offset+length]...)
+	p.state = append([]byte(nil), b[offset:offset+stateLen]...)
 	if p.kind < kindHeartbeat || p.kind > kindFarewell {
 		return p, id, 0, errMalformed
 	}
-	return p, id, offset + length, nil
+	return p, id, offset + stateLen, nil
 }
 
 // readHostName reads a length-prefixed host name. It returns the name, the offset after it, and whether it is valid or empty.
@@ -216,9 +216,9 @@ func validHost(text string) bool {
 		return false
 	}
 	for _, c := range []byte(text) {
-		switch {
-		case c >= 'a' && c <= 'z', c >= 'A' && c <= 'Z', c >= '0' && c <= '9', c == '.', c == '-', c == '_':
-		default:
+		isLetter := (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z')
+		isDigit := c >= '0' && c <= '9'
+		if !isLetter && !isDigit && c != '.' && c != '-' && c != '_' {
 			return false
 		}
 	}

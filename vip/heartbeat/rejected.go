@@ -9,7 +9,7 @@ import (
 
 // RejectedSender is a source of heartbeat packets that this host has rejected, for example because they were signed with another key.
 type RejectedSender struct {
-	// Detector is the path on which the packets arrived, for example "udp".
+	// Detector is where the packets arrived, for example "udp".
 	Detector DetectorName `json:"detector"`
 	// From is the sender's IP or MAC address.
 	From string `json:"from"`

@@ -21,15 +21,16 @@ import (
 	"headgate/internal/wakeup"
 )
 
-// A session is a TCP connection that carries heartbeats between this host and another host of the group (a member). If a member closes
-// its session and refuses a new connection, it has probably crashed. Each frame consists of a two-byte length and one packet.
+// A session is a TCP connection that carries heartbeats between this host and another host of the group (a member). Each host dials the
+// other, so two hosts normally have two sessions. If a member closes a session and refuses a new connection, it has probably crashed.
 //
-// In the handshake, each side proves that it is alive by echoing a nonce from the other side (a challenge). The accepting side sends
-// its challenge first, as the greeting. The kernel of a dying process may still accept a connection, but cannot send a greeting. The
-// dialer then responds, and sends its own challenge.
+// Each frame consists of a two-byte length and one packet. seal encodes and signs a packet, and open verifies and decodes it. Their
+// argument overSession ties the packet to TCP, so that it cannot be replayed over UDP or Ethernet.
 //
-// Heartbeats also travel over UDP and as Ethernet broadcasts. The constants Session and overSession tell the shared code that a packet
-// belongs to this TCP channel. seal encodes and signs a packet, and open verifies and decodes it.
+// In the handshake, each side proves that it is alive by echoing a nonce from the other side (a challenge):
+//  1. The accepting side sends its challenge, the greeting. The kernel of a dying process may still accept a connection, but cannot greet.
+//  2. The dialer responds, and sends its own challenge.
+//  3. The accepting side responds in runSession, as it does to any later challenge.
 
 const (
 	dialTimeout      = 250 * time.Millisecond
@@ -77,9 +78,9 @@ func newSession(conn net.Conn) (*session, error) {
 // list to the monitor, which decides whether the members are alive. The caller holds d.mu.
 func (d *Detector) reconcileMembers(ctx context.Context, running *sync.WaitGroup) {
 	d.monitor.setMembers(d.wantedMembers)
-	keep := map[string]bool{}
+	isWanted := map[string]bool{}
 	for _, remote := range d.wantedMembers {
-		keep[remote.Host] = true
+		isWanted[remote.Host] = true
 		if known := d.dialLoops[remote.Host]; known != nil {
 			if known.address == remote.Address {
 				continue
@@ -92,7 +93,7 @@ func (d *Detector) reconcileMembers(ctx context.Context, running *sync.WaitGroup
 		running.Go(func() { d.keepSession(dialCtx, remote, loop.redialNow) })
 	}
 	for host, loop := range d.dialLoops {
-		if !keep[host] {
+		if !isWanted[host] {
 			loop.stop()
 			delete(d.dialLoops, host)
 		}
@@ -110,11 +111,13 @@ func (d *Detector) keepSession(ctx context.Context, remote Member, redialNow <-c
 			wait = d.cfg.Interval
 			begun := time.Now()
 			end := d.runSession(ctx, s)
-			// A session that ended within one interval gets the normal backoff, so that the loop cannot spin.
-			if end == endedByMember && time.Since(begun) > wait {
-				continue // redial at once, because the result shows whether the member has crashed
+			// If the member has closed the session, redial at once, because the result shows whether it has crashed. But back off if the
+			// session was very short, so that the loop cannot spin.
+			if end == endedByMember && time.Since(begun) > d.cfg.Interval {
+				continue
 			}
 		case indicatesCrash(err):
+			// withMonitor runs its argument while holding d.mu, and then sends any challenge that the monitor has queued.
 			d.runMonitorStep(func(now time.Time) { d.monitor.handleDialRefused(now, remote.Host, err.Error()) })
 		}
 		select {
@@ -141,8 +144,8 @@ func (d *Detector) dial(ctx context.Context, remote Member) (*session, error) {
 	dialer.SetMultipathTCP(false)
 	// Connect from the listen address if there is a specific one. The kernel might otherwise choose a virtual IP address, which can move
 	// away.
-	if own := d.cfg.Listen.Addr(); !own.IsUnspecified() && own.Is4() == remote.Address.Addr().Is4() {
-		dialer.LocalAddr = net.TCPAddrFromAddrPort(netip.AddrPortFrom(own, 0))
+	if listenIP := d.cfg.Listen.Addr(); !listenIP.IsUnspecified() && listenIP.Is4() == remote.Address.Addr().Is4() {
+		dialer.LocalAddr = net.TCPAddrFromAddrPort(netip.AddrPortFrom(listenIP, 0))
 	}
 	conn, err := dialer.DialContext(ctx, "tcp", remote.Address.String())
 	if err != nil {
@@ -248,24 +251,27 @@ func (d *Detector) greet(s *session, nonce [nonceBytes]byte) error {
 	return s.write(d.seal(outgoing{kind: kindChallenge, nonce: nonce}, overSession))
 }
 
+// serverHandshake greets the dialer, and waits for its response.
+func (d *Detector) serverHandshake(s *session) error {
+	var nonce [nonceBytes]byte
+	_, _ = rand.Read(nonce[:]) // never fails (crypto/rand)
+	if err := d.greet(s, nonce); err != nil {
+		return err
+	}
+	return d.awaitResponse(s, nonce)
+}
+
 // serveSession performs the accepting side of the handshake, and then runs the session. It calls releaseSlot once, when the handshake
 // has succeeded or failed.
 func (d *Detector) serveSession(ctx context.Context, s *session, releaseSlot func()) {
-	release := sync.OnceFunc(releaseSlot)
-	defer release()
 	stop := context.AfterFunc(ctx, func() { _ = s.conn.Close() })
 	defer stop()
-	var nonce [nonceBytes]byte
-	_, _ = rand.Read(nonce[:]) // never fails (crypto/rand)
-	err := d.greet(s, nonce)
-	if err == nil {
-		err = d.awaitResponse(s, nonce)
-	}
-	if err != nil {
+	if err := d.serverHandshake(s); err != nil {
 		_ = s.conn.Close() // readPacket has already recorded any rejected packet
+		releaseSlot()
 		return
 	}
-	release()
+	releaseSlot()
 	if s.host == d.cfg.Host {
 		d.runMonitorStep(d.monitor.reportOwnNameClash)
 		_ = s.conn.Close() // the monitor reports the duplicate host name
