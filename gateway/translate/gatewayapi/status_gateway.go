@@ -67,15 +67,17 @@ func (o *gatewayOutcome) evaluateListener(l *listener) listenerVerdict {
 	if placementErrors.NoAuthority {
 		verdict.notAccepted = cmp.Or(verdict.notAccepted, newFault("", gatewayv1.ListenerReasonNoValidCACertificate, placementErrors.Authority))
 	}
-	// A listener with an unresolved reference may still work, for example if only one of its two certificates is missing.
-	servesNothing := l.translated.Closed || placementErrors.Closed || l.lacksCertificate()
 	switch {
 	case verdict.conflict != nil:
 		verdict.invalid = verdict.conflict
 	case verdict.notAccepted != nil:
 		verdict.invalid = newFault(verdict.notAccepted.field, gatewayv1.ListenerReasonInvalid, verdict.notAccepted.message)
-	case verdict.unresolved != nil && servesNothing:
-		verdict.invalid = newFault(verdict.unresolved.field, gatewayv1.ListenerReasonInvalid, verdict.unresolved.message)
+	case verdict.unresolved != nil:
+		// A listener with an unresolved reference may still work. It is invalid only if it serves nothing, or is left without a certificate.
+		servesNothing := l.translated.Closed || placementErrors.Closed
+		if servesNothing || l.lacksCertificate() {
+			verdict.invalid = newFault(verdict.unresolved.field, gatewayv1.ListenerReasonInvalid, verdict.unresolved.message)
+		}
 	}
 	return verdict
 }
