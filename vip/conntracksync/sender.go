@@ -20,8 +20,8 @@ const (
 	// While conntrack events keep arriving, up to maxEvents of them are read every drainInterval.
 	drainInterval = 10 * time.Millisecond
 	maxEvents     = 4096
-	// minAge delays the replication of a new flow, so that very short connections are never sent. Most younger flows survive a failover
-	// anyway, because all hosts choose the backend with the same hash.
+	// minAge delays the replication of a new flow, so that very short connections are never sent. A flow that is younger than this at a
+	// failover usually survives without a copy, because all hosts choose the backend with the same hash.
 	minAge = 50 * time.Millisecond
 	// sweepInterval is the time between sweeps. A sweep lists the conntrack table, to catch missed events and to renew expiring copies.
 	sweepInterval = 10 * time.Second
@@ -74,6 +74,7 @@ func newSender(c *Copier, table *conntrack.Table, events *conntrack.Events) *sen
 func (s *sender) run(ctx context.Context) {
 	var waiter sync.WaitGroup
 	defer waiter.Wait()
+	// When the loop has nothing to do, it signals idle. The goroutine then blocks on the kernel's event socket, and signals eventsReady.
 	idle, eventsReady := make(chan struct{}, 1), make(chan struct{}, 1)
 	waiter.Go(func() { s.awaitEvents(ctx, idle, eventsReady) })
 	timer := time.NewTimer(0)
@@ -158,30 +159,36 @@ func (s *sender) processEvents(lookahead time.Duration) (busy bool) {
 
 // handleEvent schedules the copy of a new flow, or queues the deletion of the copies of a flow that has ended.
 func (s *sender) handleEvent(change conntrack.Change, f conntrack.Flow, now time.Time) {
-	if s.Spread(f.Service.Addr()) {
+	switch {
+	case s.Spread(f.Service.Addr()):
 		s.handleSpreadEvent(change, f, now)
+	case change == conntrack.Opened:
+		s.scheduleCopy(f, now)
+	case change != conntrack.HalfClosed: // A half-closed connection still carries data in one direction, so its copies stay.
+		s.deleteCopiesOfEndedFlow(change, f)
+	}
+}
+
+// scheduleCopy adds a new flow to the pending flows.
+func (s *sender) scheduleCopy(f conntrack.Flow, now time.Time) {
+	if !s.shouldReplicate(f) {
 		return
 	}
-	if change == conntrack.HalfClosed { // data can still flow in one direction, so the copies stay
-		return
+	due := now.Add(minAge)
+	if natChangedPort := f.Source.Port() != f.Client.Port(); natChangedPort {
+		due = now // No other host could guess the new source port, so the flow cannot survive a failover without a copy.
 	}
-	if change == conntrack.Opened {
-		// If NAT has changed the source port, send the flow without delay, because no other host could guess that port.
-		due := now
-		if f.Source.Port() == f.Client.Port() {
-			due = now.Add(minAge)
-		}
-		if s.shouldReplicate(f) {
-			s.pending[f.Key] = pendingFlow{f, due}
-		}
-		return
-	}
-	// The flow was closed, or the kernel has destroyed its entry.
+	s.pending[f.Key] = pendingFlow{f, due}
+}
+
+// deleteCopiesOfEndedFlow handles a flow that was closed, or whose entry the kernel has destroyed.
+func (s *sender) deleteCopiesOfEndedFlow(change conntrack.Change, f conntrack.Flow) {
 	_, wasPending := s.pending[f.Key]
 	_, copied := s.copyExpiry[f.Key]
 	delete(s.pending, f.Key)
 	delete(s.copyExpiry, f.Key)
-	// A closed connection that is neither copied nor pending may have been replicated by the previous owner, so delete its copies too.
+	// A flow can have copies that this host has never sent. For example, host A sends a copy to B and C, and then the address moves
+	// to B. When the connection closes, B must delete the copy on C.
 	mayBeInherited := !wasPending && change == conntrack.Closed
 	mayHaveCopies := copied || mayBeInherited
 	if mayHaveCopies && s.shouldReplicate(f) {
@@ -195,8 +202,9 @@ func (s *sender) queueCopy(f conntrack.Flow, now time.Time) {
 		s.queueSpreadCopy(f, now)
 		return
 	}
-	// While data is unacknowledged, the kernel shows a timeout of only five minutes, although the connection may be idle for hours
-	// afterwards. So give the copy at least a day.
+	// A busy TCP connection often has unacknowledged data, and the kernel then shows a timeout of only five minutes. Once the data is
+	// acknowledged, the local entry gets its long timeout back, and may be idle for hours. The copy must last as long, so a timeout of
+	// nearly five minutes or more is raised to at least a day.
 	const day = 24 * 60 * 60
 	const nearlyFiveMinutes = 4 * 60
 	if f.Protocol == unix.IPPROTO_TCP && f.State == conntrack.Established && f.TimeoutSeconds > nearlyFiveMinutes {
@@ -216,26 +224,31 @@ func (s *sender) broadcast() {
 	}
 }
 
-// sweepIfDue runs a sweep if one is due. The sweep becomes a snapshot if that is due, or if a link has just connected.
-func (s *sender) sweepIfDue(now time.Time) {
-	isSnapshot := now.After(s.snapshotAt)
-	var newLinks []*link
+// takeLinksNeedingSnapshot returns the links that have connected since the last call.
+func (s *sender) takeLinksNeedingSnapshot() (links []*link) {
 	s.eachLink(func(l *link) {
 		l.withLock(func() {
 			if l.needsSnapshot {
-				newLinks = append(newLinks, l)
-				isSnapshot = true
+				links = append(links, l)
 				l.needsSnapshot = false
 			}
 		})
 	})
+	return links
+}
+
+// sweepIfDue runs a sweep if one is due. The sweep becomes a snapshot if that is due, or if a link has just connected.
+func (s *sender) sweepIfDue(now time.Time) {
+	newLinks := s.takeLinksNeedingSnapshot()
+	isSnapshot := now.After(s.snapshotAt) || len(newLinks) > 0
 	if !isSnapshot && now.Before(s.sweepAt) {
 		return
 	}
 	s.sweepAt = now.Add(sweepInterval)
 	// Find the addresses that this host is responsible for. A snapshot begins with one opCover record for each.
 	isLocal := map[netip.Addr]bool{}
-	for _, a := range slices.DeleteFunc(s.Edge.Addresses(), s.Spread) {
+	singleOwnerAddresses := slices.DeleteFunc(s.Edge.Addresses(), s.Spread)
+	for _, a := range singleOwnerAddresses {
 		_, isLocal[a] = s.Edge.Owner(a)
 		if isLocal[a] && isSnapshot {
 			s.records = appendRecord(s.records, opCover, conntrack.Flow{Key: conntrack.Key{Service: netip.AddrPortFrom(a, 0)}})
@@ -266,42 +279,43 @@ func (s *sender) sweepIfDue(now time.Time) {
 
 // sweep sends the flows whose copies are missing or about to expire, and deletes the copies of flows that have ended.
 func (s *sender) sweep(isLocal map[netip.Addr]bool, now time.Time) error {
-	old := s.copyExpiry
+	// s.copyExpiry is built again, from the flows that are still open.
+	previousExpiry := s.copyExpiry
 	mark := conntrack.Mark | conntrack.Active
 	if s.listInactive {
 		mark = conntrack.Mark
 	}
-	s.copyExpiry = make(map[conntrack.Key]time.Time, len(old))
+	s.copyExpiry = make(map[conntrack.Key]time.Time, len(previousExpiry))
 	s.listInactive = false
 	// Skip the listing if this host has no address. Even an empty listing takes 20 ms, because the kernel visits every hash bucket.
 	hasLocalAddress := slices.Contains(slices.Collect(maps.Values(isLocal)), true)
 	if !hasLocalAddress {
 		return nil
 	}
-	renew := func(f conntrack.Flow) {
+	keepOrRenewCopy := func(f conntrack.Flow) {
 		if !f.IsOpen() || !f.Movable() || !isLocal[f.Service.Addr()] {
 			return
 		}
-		// A copy is good enough if it outlasts half of the local entry's remaining time, plus two sweeps.
+		// To save traffic, a copy is renewed only when it has less than half of the local entry's time left, plus a margin of two sweeps.
 		minRemaining := timeoutOf(f)/2 + 2*sweepInterval
-		expires := old[f.Key]
+		expires := previousExpiry[f.Key]
 		if expires.Sub(now) > minRemaining {
 			s.copyExpiry[f.Key] = expires
 		} else {
 			s.queueCopy(f, now)
 		}
 	}
-	if err := s.table.List(mark, renew); err != nil {
+	if err := s.table.List(mark, keepOrRenewCopy); err != nil {
 		return err
 	}
 	// Check the flows that were sent earlier, but were not in the listing.
-	for key := range old {
+	for key := range previousExpiry {
 		if _, listed := s.copyExpiry[key]; listed || !isLocal[key.Service.Addr()] {
 			continue
 		}
 		// The listing skips flows without the mark Active. Such a flow may still be alive: half closed, or added as a copy by release 0.2.
 		if f, found := s.table.Find(key); found && f.Marked {
-			renew(f)
+			keepOrRenewCopy(f)
 		}
 		if _, open := s.copyExpiry[key]; !open {
 			s.records = appendRecord(s.records, opDelete, conntrack.Flow{Key: key})

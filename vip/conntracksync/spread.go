@@ -111,8 +111,9 @@ func withTimeout(f conntrack.Flow, d time.Duration) conntrack.Flow {
 func (c *Copier) applySpreadRecord(table *conntrack.Table, op byte, f conntrack.Flow) error {
 	now := time.Now()
 	if op == opPut {
+		// The snapshots of all hosts contain the flow, so the same record arrives several times. Skip one that does not extend the entry.
 		if e, known := c.spreadFlows.find(f); known && e.expires.Sub(now) > timeoutOf(f)-timeoutTolerance {
-			return nil // a duplicate, because the snapshots of all hosts contain the flow
+			return nil
 		}
 		err := table.Put(f)
 		if err == nil {
@@ -156,8 +157,8 @@ func (s *sender) handleSpreadEvent(change conntrack.Change, f conntrack.Flow, no
 	e, copied := s.spreadFlows.find(f)
 	switch change {
 	case conntrack.Opened:
-		// Send the flow unless the other hosts already have it. A closing entry belongs to an earlier connection. A UDP flow is always sent,
-		// because UDP has no close that would mark an earlier entry as outdated.
+		// Send the flow unless the other hosts already have it. The registry may instead describe an earlier connection with the same
+		// ports. For TCP, that entry is marked as closing. UDP has no such mark, so a UDP flow is always sent.
 		othersHaveIt := copied && !e.closing && f.Protocol != unix.IPPROTO_UDP
 		if worthCopying(f) && !othersHaveIt {
 			s.pending[f.Key] = pendingFlow{f, now.Add(minAge)}
@@ -204,11 +205,15 @@ func (s *sender) handOverToHome(f conntrack.Flow, now time.Time) {
 	// Finally update this host's own entry.
 	switch {
 	case handedOver:
-		op = opDelete
-	case op == opFIN: // the local kernel has already seen this FIN
+		s.endLocalEntry(opDelete, f)
+	case op == opClosed:
+		s.endLocalEntry(opClosed, f)
+	default: // The local kernel has seen the FIN itself, so its entry needs no change.
 		s.spreadFlows.markClosing(f, now)
-		return
 	}
+}
+
+func (s *sender) endLocalEntry(op byte, f conntrack.Flow) {
 	if err := s.applySpreadRecord(s.table, op, f); err != nil {
 		s.Log.Debug("a closed connection stays until it expires", "err", err)
 	}
@@ -272,53 +277,77 @@ func (s *sender) sweepSpread(newLinks []*link, now time.Time) error {
 // renewSpread sends a flow again if its copies are missing or would expire too soon. It returns true if the local entry's timeout must
 // be set to match the copies.
 func (s *sender) renewSpread(f conntrack.Flow, now time.Time) bool {
-	e, known := s.spreadFlows.find(f)
-	// copyTimeout and localTimeout are the remaining times of the copies and of the local entry. A renewal would give the copies about
-	// wantedTimeout. The local entry is extended if it falls below minLocalTimeout.
-	copyTimeout := e.expires.Sub(now)
-	localTimeout := timeoutOf(f)
-	wantedTimeout := localTimeout
-	minLocalTimeout := time.Minute
+	entry, isRegistered := s.spreadFlows.find(f)
+	if !isRegistered {
+		if s.isUnusedCopyFromBeforeRestart(f) {
+			return false // Its connection may have ended since, so it must not be sent to the other hosts.
+		}
+		s.queueSpreadCopy(f, now)
+		return true
+	}
+	copiesTimeLeft := entry.expires.Sub(now)
+	localTimeLeft := timeoutOf(f)
+	// The local entry and the copies count down together, until a packet makes the kernel reset the local timeout.
+	sawNoPacket := (copiesTimeLeft - localTimeLeft).Abs() < timeoutTolerance
+	if entry.closing || sawNoPacket {
+		return false
+	}
+	if copiesTimeLeft <= copyRenewalThreshold(f) {
+		s.queueSpreadCopy(f, now)
+		return true
+	}
+	// The copies last long enough, but the packet may have shortened the local timeout. For example, a host that sees only one direction
+	// of a TCP connection gives it five minutes. If the connection then falls idle, the local entry would expire long before the copies.
+	return localTimeLeft < min(localRenewalThreshold(f), copiesTimeLeft)
+}
+
+// isUnusedCopyFromBeforeRestart examines a flow that is not in the registry. After a restart of this process, the registry is empty,
+// while the kernel still has the copies from other hosts. A copy that has seen no packet still counts down from spreadLifetime, whereas
+// the first packet would have given it one of the kernel's own timeouts.
+func (s *sender) isUnusedCopyFromBeforeRestart(f conntrack.Flow) bool {
+	hasTimeoutOfCopy := timeoutOf(f) > unacknowledgedTimeout && timeoutOf(f) <= spreadLifetime
+	return hasTimeoutOfCopy && s.Home(f.Source.Port()) != s.Host
+}
+
+// copyRenewalThreshold returns the remaining time at which the copies of a flow are renewed: half of their lifetime, plus a margin of
+// two sweeps.
+func copyRenewalThreshold(f conntrack.Flow) time.Duration {
+	lifetime := timeoutOf(f)
 	if f.Protocol == unix.IPPROTO_TCP {
-		wantedTimeout = spreadLifetime
-		minLocalTimeout = unacknowledgedTimeout - time.Minute
+		lifetime = spreadLifetime
 	}
-	if known {
-		idle := (copyTimeout - localTimeout).Abs() < timeoutTolerance // a packet would have changed the local timeout
-		if e.closing || idle {
-			return false
-		}
-		// The copies are renewed before half of their lifetime is over, with a margin of two sweeps.
-		renewalThreshold := wantedTimeout/2 + 2*sweepInterval
-		if copyTimeout > renewalThreshold {
-			return localTimeout < min(minLocalTimeout, copyTimeout) // the copies last long enough, but the local entry may not
-		}
+	return lifetime/2 + 2*sweepInterval
+}
+
+// localRenewalThreshold returns the remaining time below which the local entry of a flow is extended.
+func localRenewalThreshold(f conntrack.Flow) time.Duration {
+	if f.Protocol == unix.IPPROTO_TCP {
+		return unacknowledgedTimeout - time.Minute // The connection has been idle for a minute.
 	}
-	// The registry is empty after a restart, while the kernel still has the copies from other hosts. An unused copy is recognized by
-	// its timeout, which the kernel would have replaced at the first packet.
-	hasTimeoutOfCopy := localTimeout > unacknowledgedTimeout && localTimeout <= spreadLifetime
-	if !known && hasTimeoutOfCopy && s.Home(f.Source.Port()) != s.Host {
-		return false // an unused copy from before a restart, whose connection may have ended since
-	}
-	s.queueSpreadCopy(f, now)
-	return true
+	return time.Minute
 }
 
 // purgeIfDue runs after the source ports have been reassigned. It deletes the closed connections whose source ports now belong to
 // another host, because their entries would mistranslate the replies to new connections on these ports. A second pass after
 // settleDelay catches connections that were still closing. The result says whether that second pass is still to come.
 func (s *sender) purgeIfDue(now time.Time) (secondPassPending bool) {
-	reassigned := s.portsReassigned.Swap(false)
-	switch {
-	case reassigned: // the first pass
+	if reassigned := s.portsReassigned.Swap(false); reassigned {
 		s.purgeAt = now.Add(settleDelay)
-	case s.purgeAt.IsZero(): // no pass is scheduled
-		return false
-	case now.Before(s.purgeAt): // the second pass is not due yet
+		s.purgeClosedFlowsOfOtherHomes()
 		return true
-	default: // the second pass
-		s.purgeAt = time.Time{}
 	}
+	if s.purgeAt.IsZero() {
+		return false
+	}
+	if now.Before(s.purgeAt) {
+		return true
+	}
+	s.purgeAt = time.Time{}
+	s.purgeClosedFlowsOfOtherHomes()
+	return false
+}
+
+func (s *sender) purgeClosedFlowsOfOtherHomes() {
 	err := s.table.DeleteFunc(conntrack.Mark, func(f conntrack.Flow) bool {
 		closed := f.State > conntrack.Established && !f.IsOpen()
 		if !closed || !f.Movable() {
@@ -329,5 +358,4 @@ func (s *sender) purgeIfDue(now time.Time) (secondPassPending bool) {
 	if err != nil {
 		s.Log.Warn("closed connections may block the source ports of new ones for two minutes", "err", err)
 	}
-	return !s.purgeAt.IsZero()
 }

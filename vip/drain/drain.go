@@ -154,11 +154,13 @@ func (d *Drainer) Available(vip netip.Addr) error {
 // The zero value means a chain instead, in which each host forwards to the previous owner, over at most [MaxHops] hosts.
 type Ring struct {
 	Hosts int // the number of hosts including this one, at most [MaxHosts]
-	// Copies allows packet copies. A host that is unsure whether a packet is its own then processes the packet, and also sends a marked
-	// copy around the ring. Set it only if all hosts except the owner have called Keep, because other hosts would reset the connection.
+	// Copies allows packet copies. A host with a socket in TIME_WAIT cannot tell whether a packet belongs to that socket, or to a newer
+	// connection on another host. With Copies, it processes the packet, and also sends a marked copy around the ring. Set it only if all
+	// hosts except the owner have called Keep. Other hosts do not recognize the mark, and would respond to a copy with a reset.
 	Copies bool
-	// TakeoverID is a new number for each planned move to this host. It distinguishes the connections opened since that move from older
-	// ones in TIME_WAIT. It is 0 if this host does not own the VIPs, or did not receive them from another host.
+	// TakeoverID is a new number for each planned move to this host. The host records each new connection together with this number, so
+	// it knows which connections began since the move, and are certainly its own. It is 0 if this host does not own the VIPs, or did not
+	// receive them from another host.
 	TakeoverID uint32
 }
 
@@ -201,31 +203,31 @@ func (d *Drainer) ForwardInRing(vips []netip.Addr, oldOwner netip.Addr, ring Rin
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	updated := d.updateTargets(fam, targets)
-	if updated {
+	// Try to update the existing table first, because that is faster than rewriting it.
+	if updated := d.updateTargets(fam, targets); updated {
 		return nil
 	}
-	next := d.activeTargets(fam)
-	maps.Copy(next, targets)
-	return d.rewriteTable(fam, next)
+	allTargets := d.activeTargets(fam)
+	maps.Copy(allTargets, targets)
+	return d.rewriteTable(fam, allTargets)
 }
 
 // updateTargets changes the targets of some VIPs in the existing table, without touching the other entries. If it returns false, the
 // caller must rewrite the whole table.
 func (d *Drainer) updateTargets(fam family, targets map[netip.Addr]target) bool {
-	// Unless this process has written the table or has adopted targets from it, there may be no table to update.
+	// The table is known to exist only if this process has written it, or has found targets in it at startup.
 	if !d.tableWritten[fam.name] && len(d.activeTargets(fam)) == 0 {
 		return false
 	}
-	// Only the unexpired entries must be deleted. The kernel has already removed the others.
-	old := map[netip.Addr]target{}
+	// The old entries of these VIPs must be deleted, except for expired entries, which the kernel has already removed.
+	toDelete := map[netip.Addr]target{}
 	now := time.Now()
 	for vip := range targets {
 		if t := d.forwarded[vip]; t.until.After(now) {
-			old[vip] = t
+			toDelete[vip] = t
 		}
 	}
-	if err := fam.replaceTargets(&d.socket, old, targets, now); err != nil {
+	if err := fam.replaceTargets(&d.socket, toDelete, targets, now); err != nil {
 		d.log.Debug("rewrite the table", "family", fam.name, "err", err)
 		return false
 	}
@@ -268,22 +270,22 @@ func (d *Drainer) activeTargets(fam family) map[netip.Addr]target {
 }
 
 // rewriteTable rewrites the family's table with these targets and the kept VIPs. If there are none, it removes the table.
-func (d *Drainer) rewriteTable(fam family, next map[netip.Addr]target) error {
+func (d *Drainer) rewriteTable(fam family, targets map[netip.Addr]target) error {
 	keptElements := d.desiredKeptElements(fam)
-	if err := fam.writeTable(next, keptElements, time.Now()); err != nil {
+	if err := fam.writeTable(targets, keptElements, time.Now()); err != nil {
 		return err
 	}
-	d.tableWritten[fam.name] = len(next)+len(keptElements) > 0
+	d.tableWritten[fam.name] = len(targets)+len(keptElements) > 0
 	// Record the table's new contents. The entries of the other IP family stay.
 	maps.DeleteFunc(d.keptElements, func(vip netip.Addr, _ time.Time) bool { return vip.Is4() == fam.isIPv4() })
 	maps.Copy(d.keptElements, keptElements)
 	maps.DeleteFunc(d.forwarded, func(vip netip.Addr, _ target) bool { return vip.Is4() == fam.isIPv4() })
-	maps.Copy(d.forwarded, next)
+	maps.Copy(d.forwarded, targets)
 	d.wakeUp()
 	return nil
 }
 
-// interfaceTo returns the index of the interface that leads to the old owner.
+// interfaceTo returns the index of the interface that leads to the old owner. For a link-local IPv4 address, it also adds a route.
 func (d *Drainer) interfaceTo(oldOwner netip.Addr) (int, error) {
 	if zone := oldOwner.Zone(); zone != "" {
 		l, err := d.routes.LinkByName(zone)
@@ -401,33 +403,42 @@ func (d *Drainer) desiredKeptElements(fam family) map[netip.Addr]time.Time {
 	return list
 }
 
-// keptElementExpiry returns a time well after the address expires, so that the next move need not update the set element.
-// The element gets twice the address's remaining lifetime, plus expiryMargin.
-func keptElementExpiry(until time.Time) time.Time { return until.Add(expiryMargin + time.Until(until)) }
+// keptElementExpiry returns when the set element of a VIP expires, given the VIP's deadline on the loopback. The element lives twice as
+// long as needed. For example, a VIP that is kept for 10 minutes gets an element for 20. If Keep is called again 5 minutes later, the
+// element still lasts long enough, and nftables need not be updated.
+func keptElementExpiry(deadline time.Time) time.Time {
+	remaining := time.Until(deadline)
+	return deadline.Add(remaining + expiryMargin)
+}
 
 // updateKeptSet makes sure that the nftables set "kept" contains the addresses for at least as long as they are on the loopback.
 func (d *Drainer) updateKeptSet(fam family, addresses []addr.Address) error {
-	old := map[netip.Addr]time.Time{}          // the elements to delete from the set, because they would expire too early
-	keptElements := map[netip.Addr]time.Time{} // the elements to add, with their new expiry
+	// An element is extended by deleting it and adding it again. Both maps hold the expiry of each element.
+	toDelete := map[netip.Addr]time.Time{}
+	toAdd := map[netip.Addr]time.Time{}
 	for _, a := range addresses {
-		minExpiry := d.loopbackDeadlines[a.IP].Add(expiryMargin)
-		// Skip addresses of the other IP family, and addresses whose set element already lives long enough.
-		if a.IP.Is4() != fam.isIPv4() || !d.keptElements[a.IP].Before(minExpiry) {
+		if a.IP.Is4() != fam.isIPv4() {
 			continue
 		}
-		keptElements[a.IP] = keptElementExpiry(d.loopbackDeadlines[a.IP])
-		if until, known := d.keptElements[a.IP]; known && until.After(time.Now()) {
-			old[a.IP] = until
+		deadline := d.loopbackDeadlines[a.IP]
+		currentExpiry := d.keptElements[a.IP] // the zero time if there is no element
+		expiresTooEarly := currentExpiry.Before(deadline.Add(expiryMargin))
+		if !expiresTooEarly {
+			continue
+		}
+		toAdd[a.IP] = keptElementExpiry(deadline)
+		if currentExpiry.After(time.Now()) {
+			toDelete[a.IP] = currentExpiry
 		}
 	}
-	if len(keptElements) == 0 {
+	if len(toAdd) == 0 {
 		return nil
 	}
 	// Try to update the existing table first, because that is faster than rewriting it.
 	if d.tableWritten[fam.name] {
-		err := fam.replaceKept(&d.socket, old, keptElements, time.Now())
+		err := fam.replaceKept(&d.socket, toDelete, toAdd, time.Now())
 		if err == nil {
-			maps.Copy(d.keptElements, keptElements)
+			maps.Copy(d.keptElements, toAdd)
 			return nil
 		}
 		d.log.Debug("rewrite the table", "family", fam.name, "err", err)
@@ -472,13 +483,13 @@ func (d *Drainer) syncLoopback() error {
 func (d *Drainer) stopForwarding(vips []netip.Addr) error {
 	var errs []error
 	for _, fam := range families() {
-		next := d.activeTargets(fam)
-		before := len(next)
+		targets := d.activeTargets(fam)
+		before := len(targets)
 		for _, vip := range vips {
-			delete(next, vip.Unmap())
+			delete(targets, vip.Unmap())
 		}
-		if len(next) < before {
-			errs = append(errs, d.rewriteTable(fam, next))
+		if len(targets) < before {
+			errs = append(errs, d.rewriteTable(fam, targets))
 		}
 	}
 	return errors.Join(errs...)
@@ -508,9 +519,9 @@ func (d *Drainer) sweep() error {
 	now := time.Now()
 	maps.DeleteFunc(d.forwarded, func(_ netip.Addr, t target) bool { return !t.until.After(now) })
 	for _, fam := range families() {
-		next := d.activeTargets(fam)
-		if len(next)+len(d.desiredKeptElements(fam)) == 0 && fam.tableExists() {
-			errs = append(errs, d.rewriteTable(fam, next)) // with nothing to write, this removes the table
+		targets := d.activeTargets(fam)
+		if len(targets)+len(d.desiredKeptElements(fam)) == 0 && fam.tableExists() {
+			errs = append(errs, d.rewriteTable(fam, targets)) // with nothing to write, this removes the table
 		}
 	}
 	return errors.Join(errs...)

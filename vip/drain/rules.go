@@ -14,11 +14,10 @@ import (
 // The nftables rules in this file keep TCP connections alive while a virtual IP address (VIP) moves. For example, a VIP moves from host A
 // to B, and then to C. A client that is still connected to A now sends its packets to C. C forwards them to B, and B to A.
 //
-// The hosts form either a chain of previous owners, as in that example, or a Ring of all hosts that may have connections. Each host
-// knows only its next host, the "target". A family holds the header offsets of IPv4 or IPv6. The comment of addRules shows the rules in
-// nft syntax, and each function after it builds one match or statement.
+// The hosts form either a line of previous owners, as in that example, or a Ring of all hosts that may have connections. Each host
+// knows only its next host, the "target". A family holds the header offsets of IPv4 or IPv6.
 
-// MaxHops limits how many hosts may forward a packet along the chain of a VIP's previous owners, in search of
+// MaxHops limits how many hosts may forward a packet along the line of a VIP's previous owners, in search of
 // the host that has the packet's TCP connection.
 const MaxHops = 4
 
@@ -32,8 +31,8 @@ const MaxHosts = 5
 // For example, in a ring of three hosts, the first host sets the hop limit to 4. The packet arrives at the second host with 3, at the
 // third with 2, and back at the first with 1. A copy starts with 12 instead, and arrives with 11 and then 10.
 //
-// A client's packet usually starts with 64, so it arrives with more than 15 unless the client is about fifty hops away. Such a client
-// may get no reset for an unknown connection.
+// A client's packet usually starts with 64, so it arrives with more than 15. The packets of a client that is about fifty hops away are
+// mistaken for labelled packets, so such a client may get no reset for an unknown connection.
 const (
 	// maxForwardedHops is the highest hop limit of a forwarded packet. At 1 the packet is back at the first host, which processes it.
 	maxForwardedHops = 7
@@ -43,6 +42,10 @@ const (
 	lastCopyHops = copyHopsOffset + 2
 	// maxCopyHops is the highest hop limit of a copy.
 	maxCopyHops = copyHopsOffset + maxForwardedHops
+	// minHopsToForward is the lowest hop limit with which a packet is forwarded. A packet with 1 has reached its last host.
+	minHopsToForward = 2
+	// minHopsToCopy is the lowest hop limit of a forwarded packet that has another host to visit before it returns to the first host.
+	minHopsToCopy = 3
 )
 
 // Priority is the priority of the main prerouting chain. The chain runs before notrack rules (-300), and before connection tracking
@@ -119,124 +122,123 @@ func parseTarget(b []byte, addressBytes int) (target, bool) {
 	return t, ok
 }
 
-// addRules adds the chains that forward the packets of other hosts' connections to the table of an IP family. The listing shows them
-// in nft syntax for IPv4. The set kept holds the VIPs that this host has given up, but for which it still serves connections. For each
-// VIP, the map old_owner holds the next host, its interface, and three values that the listing uses by name:
+// The names of the nftables chains that rules go to.
+const (
+	chainForwardAndDrop      = "away"
+	chainForwardAndKeep      = "copy"
+	chainHandshakeOrTimeWait = "remembered"
+	chainReceivedCopy        = "copied"
+	chainSocketLookup        = "unknown"
+)
+
+// appendRuleFunc appends a rule to one chain. The parts are the rule's matches and statements, in order.
+type appendRuleFunc func(parts ...[]expr.Any)
+
+// addRules adds the chains that forward the packets of other hosts' connections to the table of an IP family. Each chain has a function
+// below, in the order in which a packet meets them. The rules use three sets of the table:
 //
-//   - limit is the hop limit for forwarded packets.
-//   - copies is the hop limit for copies, or 0 if the other hosts do not recognize copies.
-//   - take is the takeover ID: a number for the VIP's latest planned move to this host, or 0 if there was none.
-//
-// The chains are:
-//
-//	chain arriving {
-//	    type filter hook prerouting priority -305
-//	    meta mark & Exempt != 0 accept
-//	    iif != lo meta l4proto tcp ip daddr @kept ip ttl 9-15 tcp flags & (syn|ack) != syn goto copied
-//	    iif != lo meta l4proto tcp ip daddr @old_owner take != 0 tcp flags & (syn|ack) == syn \
-//	        update @opened { connection . take timeout 30s }
-//	    iif != lo meta l4proto tcp ip daddr @old_owner tcp flags & (syn|ack) != syn goto unknown
-//	    iif != lo meta l4proto icmp ip daddr @old_owner icmp type destination-unreachable jump copy
-//	}
-//	chain unknown {
-//	    socket wildcard 1 goto away               # only a listener
-//	    socket wildcard 0 accept                  # a local connection
-//	    socket transparent <= 1 goto remembered   # a socket in its handshake or in TIME_WAIT
-//	    goto away                                 # no socket
-//	}
-//	chain remembered {
-//	    take != 0 connection . take @opened accept
-//	    take != 0 copies == 0 goto away
-//	    ip ttl > 7 copies != 0 dup with ip ttl set copies
-//	    ip ttl 3-7 copies != 0 dup with ip ttl set ip ttl | 8
-//	    accept
-//	}
-//	chain copied {
-//	    socket wildcard 0 accept
-//	    ip ttl > 10 copies != 0 dup
-//	    socket wildcard 1 drop
-//	    socket transparent <= 1 accept
-//	    drop
-//	}
-//	chain copy { ip ttl > 7 ip ttl set limit;  ip ttl > 1 dup to ip daddr map @old_owner }
-//	chain away { ip ttl > 7 ip ttl set limit;  ip ttl > 1 dup to ip daddr map @old_owner drop }
-//
-// The chain "remembered" exists because nftables cannot distinguish a socket in its handshake from a socket in TIME_WAIT. A TIME_WAIT
-// socket may be left over from an old connection, while the client has reused the port for a connection on another host. So each host
-// records in the set "opened" the connections that began since it took over the VIP, and accepts their packets as its own.
-//
-// For any other packet in this chain, the host processes it and also sends a copy to the other hosts. That is harmless, because a
-// TIME_WAIT socket responds only with an ACK that the client ignores. If the other hosts do not recognize copies, the packet is
-// forwarded instead.
-//
-// Handshakes of new connections are never copied, because a host whose nftables rules were flushed would reset all of these connections.
+//   - The map old_owner has the target of each VIP; see target.encode.
+//   - The set kept has the VIPs that this host has given up, but for which it still serves connections.
+//   - The set opened has the connections that have recently begun on this host. Its keys include the takeover ID, a number for the VIP's
+//     latest planned move to this host, so that entries from before that move do not match.
 func (fam family) addRules(conn *nftables.Conn, table *nftables.Table) {
-	// A rule may only go to a chain that the transaction has added already.
-	chain := func(name string) *nftables.Chain { return conn.AddChain(&nftables.Chain{Table: table, Name: name}) }
-	away := chain("away")
-	copyChain := chain("copy")
-	remembered := chain("remembered")
-	copied := chain("copied")
-	unknown := chain("unknown")
-	priority := Priority
-	arriving := conn.AddChain(&nftables.Chain{
-		Table: table, Name: "arriving", Type: nftables.ChainTypeFilter,
-		Hooknum: nftables.ChainHookPrerouting, Priority: &priority,
-	})
-	add := func(chain *nftables.Chain, parts ...[]expr.Any) {
-		conn.AddRule(&nftables.Rule{Table: table, Chain: chain, Exprs: slices.Concat(parts...)})
+	addChain := func(chain *nftables.Chain) appendRuleFunc {
+		chain.Table = table
+		conn.AddChain(chain)
+		return func(parts ...[]expr.Any) {
+			conn.AddRule(&nftables.Rule{Table: table, Chain: chain, Exprs: slices.Concat(parts...)})
+		}
 	}
-	accept := accept()
-	drop := drop()
+	addPreroutingChain := func(name string, priority nftables.ChainPriority) appendRuleFunc {
+		return addChain(&nftables.Chain{Name: name, Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookPrerouting, Priority: &priority})
+	}
+	// A rule may only go to a chain that the transaction has added already.
+	forwardAndDrop := addChain(&nftables.Chain{Name: chainForwardAndDrop})
+	forwardAndKeep := addChain(&nftables.Chain{Name: chainForwardAndKeep})
+	handshakeOrTimeWait := addChain(&nftables.Chain{Name: chainHandshakeOrTimeWait})
+	receivedCopy := addChain(&nftables.Chain{Name: chainReceivedCopy})
+	socketLookup := addChain(&nftables.Chain{Name: chainSocketLookup})
+	arriving := addPreroutingChain("arriving", Priority)
+
+	fam.fillForwardAndDrop(forwardAndDrop)
+	fam.fillForwardAndKeep(forwardAndKeep)
+	fam.fillHandshakeOrTimeWait(handshakeOrTimeWait)
+	fam.fillReceivedCopy(receivedCopy)
+	fillSocketLookup(socketLookup)
+	// The chain "late" has a single rule, which forwards the packets that another table has marked as Foreign.
+	addLateRule := addPreroutingChain("late", LatePriority)
+	addLateRule(hasMark(Foreign), notFromLoopback(), fam.lookupTarget(), verdict(expr.VerdictGoto, chainForwardAndDrop))
+	fam.fillArriving(arriving)
+}
+
+// fillArriving writes the entry point, which dispatches packets to the other chains.
+func (fam family) fillArriving(add appendRuleFunc) {
+	add(hasMark(Exempt), accept())
+	// A copy from another host is recognized by its hop limit.
+	add(notFromLoopback(), protocol(unix.IPPROTO_TCP), fam.toKeptVIP(), fam.hopLimitBetween(copyHopsOffset+1, maxCopyHops),
+		noFirstSYN(), verdict(expr.VerdictGoto, chainReceivedCopy))
+	// A new connection always stays on this host. Record it in the set opened.
+	recordAsOpened := []expr.Any{
+		&expr.Dynset{SrcRegKey: regVIP, SetName: openedSet, SetID: openedID, Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: openedTimeout},
+	}
+	add(notFromLoopback(), protocol(unix.IPPROTO_TCP), firstSYN(expr.CmpOpEq), fam.lookupTarget(), fam.hasTakeoverID(),
+		fam.loadOpenedKey(), recordAsOpened)
+	// Any other TCP packet may belong to a connection of another host.
+	add(notFromLoopback(), protocol(unix.IPPROTO_TCP), fam.lookupTarget(), noFirstSYN(), verdict(expr.VerdictGoto, chainSocketLookup))
+	// An ICMP error may concern a connection of any host, so all hosts get it.
+	add(notFromLoopback(), protocol(fam.icmp), fam.lookupTarget(), fam.isICMPError(), verdict(expr.VerdictJump, chainForwardAndKeep))
+}
+
+// fillSocketLookup writes the chain that decides by the packet's socket whether the connection is local.
+func fillSocketLookup(add appendRuleFunc) {
+	add(onlyListener(), verdict(expr.VerdictGoto, chainForwardAndDrop))
+	add(connectedSocket(), accept())
+	add(anySocket(), verdict(expr.VerdictGoto, chainHandshakeOrTimeWait))
+	add(verdict(expr.VerdictGoto, chainForwardAndDrop)) // There is no socket.
+}
+
+// fillHandshakeOrTimeWait writes the chain for a packet whose local socket is either in its handshake or in TIME_WAIT. nftables cannot
+// tell the two apart, but the difference matters. For example, a client closes a connection to host A, which keeps a socket in TIME_WAIT.
+// The VIP moves to B, and the client connects again from the same port. When the VIP moves back to A, the packets of B's connection
+// match the old socket on A.
+func (fam family) fillHandshakeOrTimeWait(add appendRuleFunc) {
 	copiesOn := fam.compareCopyLimitWithZero(expr.CmpOpNeq)
 	copiesOff := fam.compareCopyLimitWithZero(expr.CmpOpEq)
-	const (
-		minHopsToForward = 2                                 // a packet with 1 has reached its last host
-		minHopsToCopy    = lastCopyHops - copyHopsOffset + 1 // 3: a forwarded packet that has another host ahead of it, besides the first
-	)
-	// "away" hands a packet to the next host, by sending a duplicate and dropping the original.
-	add(away, fam.lowerHopLimit())
-	add(away, fam.hopLimitBetween(minHopsToForward, maxForwardedHops), fam.lookupTarget(), []expr.Any{&expr.Counter{}}, fam.duplicate(), drop)
-	// "copy" does the same but keeps the original. It is used for ICMP errors, which may concern a connection of any host.
-	add(copyChain, fam.lowerHopLimit())
-	add(copyChain, fam.hopLimitBetween(minHopsToForward, maxForwardedHops), fam.lookupTarget(), fam.duplicate())
-	// "remembered" handles packets whose local socket is in its handshake or in TIME_WAIT.
-	add(remembered, fam.lookupTarget(), fam.hasTakeoverID(), fam.loadOpenedKey(),
-		[]expr.Any{&expr.Lookup{SourceRegister: regVIP, SetName: openedSet, SetID: openedID}}, accept)
-	add(remembered, fam.lookupTarget(), fam.hasTakeoverID(), copiesOff, verdict(expr.VerdictGoto, away.Name))
-	// A packet that comes straight from the client starts a copy on its way around the ring.
-	add(remembered, fam.hopLimitBetween(maxForwardedHops+1, math.MaxUint8), fam.lookupTarget(), copiesOn,
-		fam.copyWith(fam.regCopyLimit()))
-	// A forwarded packet is copied only if there is another host to visit before it would return to the first host.
-	add(remembered, fam.hopLimitBetween(minHopsToCopy, maxForwardedHops), fam.lookupTarget(),
-		copiesOn, computeCopyHops(), fam.copyWith(regCopyHops))
-	add(remembered, accept)
-	// "copied" handles a copy from another host. A copy that matches no connection is dropped, so that it causes no reset.
-	add(copied, connectedSocket(), accept)
-	add(copied, fam.hopLimitBetween(lastCopyHops+1, maxCopyHops), fam.lookupTarget(), copiesOn, fam.duplicate())
-	add(copied, onlyListener(), drop)
-	add(copied, anySocket(), accept)
-	add(copied, drop)
-	// "unknown" looks up the packet's socket to decide whether the connection is local.
-	add(unknown, onlyListener(), verdict(expr.VerdictGoto, away.Name))
-	add(unknown, connectedSocket(), accept)
-	add(unknown, anySocket(), verdict(expr.VerdictGoto, remembered.Name))
-	add(unknown, verdict(expr.VerdictGoto, away.Name))
-	// "late", which the listing omits, forwards the packets that another table has marked as Foreign.
-	late := conn.AddChain(&nftables.Chain{
-		Table: table, Name: "late", Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookPrerouting, Priority: new(LatePriority),
-	})
-	add(late, hasMark(Foreign), notFromLoopback(), fam.lookupTarget(), verdict(expr.VerdictGoto, away.Name))
-	// "arriving" is the entry point, which dispatches packets to the other chains.
-	add(arriving, hasMark(Exempt), accept)
-	add(arriving, notFromLoopback(), protocol(unix.IPPROTO_TCP), fam.toKeptVIP(), fam.hopLimitBetween(copyHopsOffset+1, maxCopyHops),
-		noFirstSYN(), verdict(expr.VerdictGoto, copied.Name))
-	add(arriving, notFromLoopback(), protocol(unix.IPPROTO_TCP), firstSYN(expr.CmpOpEq), fam.lookupTarget(), fam.hasTakeoverID(),
-		fam.loadOpenedKey(), []expr.Any{
-			&expr.Dynset{SrcRegKey: regVIP, SetName: openedSet, SetID: openedID, Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: openedTimeout},
-		})
-	add(arriving, notFromLoopback(), protocol(unix.IPPROTO_TCP), fam.lookupTarget(), noFirstSYN(), verdict(expr.VerdictGoto, unknown.Name))
-	add(arriving, notFromLoopback(), protocol(fam.icmp), fam.lookupTarget(), fam.isICMPError(), verdict(expr.VerdictJump, copyChain.Name))
+	// A connection that has begun here since the takeover is certainly local. Its handshake is not copied, because a host whose nftables
+	// rules were flushed would respond to the copies with resets, and so break all new connections.
+	isInOpenedSet := []expr.Any{&expr.Lookup{SourceRegister: regVIP, SetName: openedSet, SetID: openedID}}
+	add(fam.lookupTarget(), fam.hasTakeoverID(), fam.loadOpenedKey(), isInOpenedSet, accept())
+	// Any other packet may belong to another host. If the other hosts do not recognize copies, the new owner forwards it.
+	add(fam.lookupTarget(), fam.hasTakeoverID(), copiesOff, verdict(expr.VerdictGoto, chainForwardAndDrop))
+	// Otherwise the other hosts get a copy. A packet that comes straight from the client starts a copy on its way around the whole ring.
+	add(fam.hopLimitBetween(maxForwardedHops+1, math.MaxUint8), fam.lookupTarget(), copiesOn, fam.copyWith(fam.regCopyLimit()))
+	// The copy of a forwarded packet goes only to the hosts that the packet has not visited yet.
+	add(fam.hopLimitBetween(minHopsToCopy, maxForwardedHops), fam.lookupTarget(), copiesOn, computeCopyHops(), fam.copyWith(regCopyHops))
+	// This host processes the packet too. That is harmless, because a TIME_WAIT socket responds only with an ACK that the client ignores.
+	add(accept())
+}
+
+// fillReceivedCopy writes the chain for a copy from another host. A copy that matches no connection is dropped, so that it causes no reset.
+func (fam family) fillReceivedCopy(add appendRuleFunc) {
+	copiesOn := fam.compareCopyLimitWithZero(expr.CmpOpNeq)
+	add(connectedSocket(), accept())
+	// Pass the copy on, unless this is the last host of the ring.
+	add(fam.hopLimitBetween(lastCopyHops+1, maxCopyHops), fam.lookupTarget(), copiesOn, fam.duplicate())
+	add(onlyListener(), drop())
+	add(anySocket(), accept()) // in its handshake or in TIME_WAIT
+	add(drop())
+}
+
+// fillForwardAndDrop writes the chain that hands a packet to the target, by sending a duplicate and dropping the original.
+func (fam family) fillForwardAndDrop(add appendRuleFunc) {
+	add(fam.lowerHopLimit())
+	add(fam.hopLimitBetween(minHopsToForward, maxForwardedHops), fam.lookupTarget(), []expr.Any{&expr.Counter{}}, fam.duplicate(), drop())
+}
+
+// fillForwardAndKeep writes the chain that sends a duplicate to the target, and lets this host process the original.
+func (fam family) fillForwardAndKeep(add appendRuleFunc) {
+	add(fam.lowerHopLimit())
+	add(fam.hopLimitBetween(minHopsToForward, maxForwardedHops), fam.lookupTarget(), fam.duplicate())
 }
 
 func verdict(kind expr.VerdictKind, chain string) []expr.Any {
