@@ -89,7 +89,7 @@ func familyOf(ip netip.Addr) (family, error) {
 	case ip.Is6():
 		return ipv6(), nil
 	}
-	return family{}, errors.New("flows of no address cannot be keptUntil")
+	return family{}, errors.New("flows of no address cannot be kept")
 }
 
 func (fam family) keptSet(table *nftables.Table) *nftables.Set {
