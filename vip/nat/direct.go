@@ -42,8 +42,9 @@ const (
 	openTimeout  = 3 * time.Hour    // for an open TCP connection; longer than TCP's default keepalive time
 	briefTimeout = dsr.BriefTimeout // for a TCP connection that is opening or closing
 	udpTimeout   = 2 * time.Minute
-	// directHops caps the hop limit, because a node that does not serve the address sends the packet back. The number is even, so that
-	// this host finally drops the looping packet. The node would instead send an ICMP error, which aborts the client's handshake.
+	// directHops caps the hop limit (TTL) of a duplicate. A node that does not serve the address routes the packet back to this host,
+	// and the packet then loops between the two. The cap ends that loop early. It is even, so that the limit runs out on this host, which
+	// drops the packet silently. The node would send an ICMP error instead, which aborts the client's handshake.
 	directHops = 16
 	// These priorities label a duplicate on its way out. The kernel sets the DF flag in every duplicate, so mayFragmentPriority records
 	// that the original did not have that flag.
@@ -51,9 +52,11 @@ const (
 	mayFragmentPriority = 0x68680001
 )
 
-// directChains lists the chains of a DSR port. Each chain jumps only to chains that come earlier in the list. A client's packet enters
-// at "known" if its flow already has a node, and otherwise at "direct". Both lead to "send", and then to "hand_over". An ICMP error
-// enters at "error".
+// directChains lists the chains of a DSR port. Each chain jumps only to chains that come earlier in the list. The paths are:
+//
+//	packet of a flow in the flow table:  known  -> send -> hand_over
+//	any other packet of a client:        direct -> send -> hand_over
+//	ICMP error:                          error  -> hand_over
 func directChains() []string { return []string{"hand_over", "send", "known", "direct", "error"} }
 
 // directPort writes the rules of one port.
@@ -91,6 +94,7 @@ func (t *table) writeDirect(s *forward.Service, addFilterRule func(...part)) []s
 		slotCount: len(slots),
 	}
 	sets := append(p.writeSets(slots), p.objectName(nodesMap), p.objectName(pinsMap))
+	p.writeHandOver()
 	p.writeSend()
 	p.writeKnown()
 	p.writeUnknown()
@@ -191,8 +195,8 @@ func (p directPort) changeClosingSet(operation uint32, timeout time.Duration) pa
 	})
 }
 
-// writeSend writes the chains for a packet whose node and hash are known. "send" records the flow, and "hand_over" sends the duplicate.
-func (p directPort) writeSend() {
+// writeHandOver writes the chain that sends a duplicate of the packet to the chosen node.
+func (p directPort) writeHandOver() {
 	addRule := p.newChain("hand_over")
 	// Drop a packet whose hop limit is used up, and cap the limit of all others.
 	hops := part{&expr.Payload{DestRegister: regFirst, Base: expr.PayloadBaseNetworkHeader, Offset: p.hopLimitOffset(), Len: 1}}
@@ -214,8 +218,11 @@ func (p directPort) writeSend() {
 	// Send the duplicate to the node's address, and drop the original.
 	addRule(lookupInMap(loadNodeNumber(regFirst), p.objectName(nodesMap), regFirst), part{&expr.Dup{RegAddr: regFirst}})
 	addRule(drop())
+}
 
-	addRule = p.newChain("send")
+// writeSend writes the chain that records the chosen node in the flow table, and then continues at "hand_over".
+func (p directPort) writeSend() {
+	addRule := p.newChain("send")
 	handOver := goTo(p.objectName("hand_over"))
 	addRule(count(p.objectName("in")))
 	if p.Affinity > 0 {
@@ -224,8 +231,9 @@ func (p directPort) writeSend() {
 		addRule(p.flowHash(p.sender()))
 	}
 	if p.Transport == model.TCP {
-		// A closing connection and a new one get only the brief timeout. Their entry is created with the long timeout, and only then
-		// shortened, because nft cannot load a saved entry whose remaining time exceeds its initial timeout.
+		// A closing connection and a new one get only the brief timeout, but their rules record the flow twice. The kernel remembers the
+		// timeout with which an entry was created. If that were the brief one, an established connection would later have more time left
+		// than its timeout, and nft would refuse to load a saved rule set. So create the entry with the long timeout, and then shorten it.
 		hasFINOrReset := tcpFlags(finFlag|resetFlag, expr.CmpOpNeq, 0)
 		isClosing := inSet(loadHash(), p.objectName("closing"))
 		addRule(hasFINOrReset, p.changeClosingSet(unix.NFT_DYNSET_OP_UPDATE, briefTimeout))
@@ -269,8 +277,9 @@ func (p directPort) writeKnown() {
 	}
 }
 
-// writeUnknown writes the chain that picks a node. It tries the flow table, then the pins (flows that the gateway hosts have tied to a
-// node), and then the hash. The chain returns for clients on this host, and for connections that began with NAT.
+// writeUnknown writes the chain "direct", which picks a node. It tries the flow table, then the pins, and then the hash.
+// Two kinds of packets return to the calling chain and use NAT instead: those of connections that began with NAT, and those of clients
+// on this host.
 func (p directPort) writeUnknown() {
 	const confirmed = 1 << 3 // IPS_CONFIRMED: conntrack already tracks the connection, so it began with NAT.
 	addRule := p.newChain("direct")
@@ -279,21 +288,21 @@ func (p directPort) writeUnknown() {
 	addRule(anyBit(ct(expr.CtKeySTATUS), confirmed), returnToCaller)
 	addRule(isLocal(source, expr.CmpOpEq), returnToCaller)
 	addRule(p.flowHash(p.sender()))
-	var isFirstSYN part // stays empty for UDP, and then matches every packet
+	var startsFlow part // stays empty for UDP, and then matches every packet
 	if p.Transport == model.TCP {
-		isFirstSYN = syn(expr.CmpOpEq)
+		startsFlow = syn(expr.CmpOpEq)
 		// An existing connection stays on its node, even if that node is not ready.
 		for _, table := range []string{p.objectName(flowsMap), p.objectName(pinsMap)} {
 			addRule(syn(expr.CmpOpNeq), lookupNode(table), send)
 		}
-		addRule(isFirstSYN, p.changeClosingSet(dynsetDelete, 0)) // a new connection may reuse the port of a closed one
+		addRule(startsFlow, p.changeClosingSet(dynsetDelete, 0)) // a new connection may reuse the port of a closed one
 	}
 	// Without ready nodes, forget the flow, and let the packet return to the service's filter chain.
 	if len(p.Direct.Nodes) == 0 {
 		addRule(p.deleteFlow())
 		return
 	}
-	addRule(isFirstSYN, count(p.objectName("connections")))
+	addRule(startsFlow, count(p.objectName("connections")))
 	// With session affinity, forget the flow's own entry, and do the following lookups with the client's hash.
 	if p.Affinity > 0 {
 		addRule(p.deleteFlow(), p.clientHash(p.sender()))

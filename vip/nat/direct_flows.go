@@ -81,10 +81,12 @@ func (t *table) writePins(s *forward.Service) {
 		}
 	}
 	t.deleteElements(name, deleted...)
+	// Many pins need several transactions. But on a port that is new to DSR, the maps must be committed together with their chains.
+	written := t.services[s.Key]
+	mayCommitEarly := written.Service != nil && written.Direct != nil
 	for batch := range slices.Chunk(added, maxWeight) { // maxWeight is the size limit of one transaction
 		t.addElements(name, batch...)
-		// Commit in between only if the port already has DSR. New maps must be committed together with their chains.
-		if t.services[s.Key].Service != nil && t.services[s.Key].Direct != nil {
+		if mayCommitEarly {
 			t.err = cmp.Or(t.err, t.commitIfFull())
 		}
 	}
@@ -104,7 +106,7 @@ func (t *table) initDirectState(k forward.Key) *directState {
 		Name: serviceObjectName(k, nodesMap), KeyType: nftables.TypeMark, KeyByteOrder: binaryutil.NativeEndian,
 		IsMap: true, DataType: t.addressType,
 	})
-	// A flow hash is a 32-bit number, and is declared with the type of a packet priority (TypeClassID).
+	// The rules keep the flow hash in the packet's priority field, so the key has the type of that field (TypeClassID).
 	t.addSet(&nftables.Set{
 		Name: serviceObjectName(k, pinsMap), KeyType: nftables.TypeClassID, KeyByteOrder: binaryutil.NativeEndian, IsMap: true,
 		DataType: nftables.TypeMark,
@@ -115,15 +117,20 @@ func (t *table) initDirectState(k forward.Key) *directState {
 
 // ensureMark returns the mark of a node, and assigns a new one if necessary. When all marks are taken it returns 0, which matches no node.
 //
-// Each mark is a palindrome of four bytes, so that byte order does not matter: node 1 gets 0x01000001, and node 2 gets 0x02000002.
-// The nftables library cannot declare the byte order of a map's values, so nft reverses their bytes when it saves the rule set.
+// The nftables library cannot declare the byte order of a map's values. If an administrator saves the rule set with nft and loads it
+// again, their bytes are reversed. So each mark reads the same in both directions: node 1 gets 0x01000001, and node 2 gets 0x02000002.
 func (t *table) ensureMark(k forward.Key, node netip.Addr) uint32 {
 	marks := t.direct[k].marks
-	if n := len(marks) + 1; marks[node] == 0 && n <= math.MaxUint16 {
-		mirrored := bits.ReverseBytes16(uint16(n))
-		marks[node] = uint32(mirrored)<<16 | uint32(n)
-		t.addElements(serviceObjectName(k, nodesMap), nftables.SetElement{Key: nativeEndian(marks[node]), Val: node.AsSlice()})
+	if marks[node] != 0 {
+		return marks[node]
 	}
+	nodeNumber := len(marks) + 1
+	if nodeNumber > math.MaxUint16 {
+		return 0
+	}
+	mirrored := bits.ReverseBytes16(uint16(nodeNumber))
+	marks[node] = uint32(mirrored)<<16 | uint32(nodeNumber)
+	t.addElements(serviceObjectName(k, nodesMap), nftables.SetElement{Key: nativeEndian(marks[node]), Val: node.AsSlice()})
 	return marks[node]
 }
 
@@ -169,7 +176,7 @@ func DirectFlows(k forward.Key, yieldCPU func()) ([]dsr.Flow, error) {
 
 // IsOpen reports whether an entry of the flow table is an established connection or a UDP flow.
 func IsOpen(k forward.Key, f dsr.Flow) bool {
-	// An entry with ClientBit records a client's session affinity, and is no flow.
+	// With session affinity, the flow table also has an entry for each client IP. Such an entry has ClientBit in its hash, and is no flow.
 	isUDPFlow := k.Transport == model.UDP && f.Hash&dsr.ClientBit == 0
 	return f.Established() || isUDPFlow
 }
@@ -208,7 +215,7 @@ func CheckDupSupport(address netip.Addr) error {
 		Table: t, Chain: conn.AddChain(&nftables.Chain{Table: t, Name: "trial"}),
 		Exprs: append(constant(address.AsSlice()...), &expr.Dup{RegAddr: regFirst}),
 	})
-	conn.DelTable(t)
+	conn.DelTable(t) // All changes form one transaction, so the kernel checks the rule, but nothing remains of it.
 	if err := conn.Flush(); err != nil {
 		return fmt.Errorf("nftables has no statement dup: %w", err)
 	}

@@ -24,24 +24,24 @@ import (
 // directHooks returns the base chains, which exist only while some port uses DSR:
 //   - known is the fast path for known flows, and runs after the reassembly of fragments.
 //   - errors passes ICMP errors to the right node.
-//   - copies cleans up the duplicates of client packets that are sent to the nodes.
-func directHooks() (known, errors, copies *nftables.Chain) {
+//   - duplicates cleans up the duplicates of client packets that are sent to the nodes.
+func directHooks() (known, errors, duplicates *nftables.Chain) {
 	baseChain := func(name string, hook *nftables.ChainHook, priority nftables.ChainPriority) *nftables.Chain {
 		return &nftables.Chain{Name: name, Type: nftables.ChainTypeFilter, Hooknum: hook, Priority: &priority}
 	}
-	// known runs just before the chains that pass draining connections to other hosts. copies runs before all other output chains.
+	// known runs just before the chains that pass draining connections to other hosts. duplicates runs before all other output chains.
 	known = baseChain("direct_known", nftables.ChainHookPrerouting, drain.Priority-2)
 	errors = baseChain("direct_errors", nftables.ChainHookPrerouting, afterConntrack)
-	copies = baseChain("direct_copies", nftables.ChainHookOutput, math.MinInt16)
-	return known, errors, copies
+	duplicates = baseChain("direct_copies", nftables.ChainHookOutput, math.MinInt16)
+	return known, errors, duplicates
 }
 
 // unhookDirect removes the jumps from the base chains to the ports' chains, so that those chains can be deleted. Until
 // writeDirectHooks restores the jumps, all packets take the slower path through each service's filter chain.
 func (t *table) unhookDirect() {
-	t.directChanged = true
+	t.directChanged = true // makes writeDirectHooks restore the jumps
 	if t.directUnhooked {
-		return
+		return // The removal of another port has already done this.
 	}
 	t.directUnhooked = true
 	known, errors, _ := directHooks()
@@ -60,19 +60,35 @@ func (t *table) writeDirectHooks() {
 	if !t.directChanged {
 		return
 	}
-	t.unhookDirect()
+	t.unhookDirect() // Start from scratch. This sets both of the following flags.
 	t.directChanged = false
 	t.directUnhooked = false
-	known, errors, copies := directHooks()
+	known, errors, duplicates := directHooks()
 	if len(t.direct) == 0 { // no port uses DSR
 		t.conn.DelSet(t.set(directMap))
-		t.removeChain(copies)
+		t.removeChain(duplicates)
 		return
 	}
 	t.writeKnownHook(t.resetChain(known))
 	t.writeErrorHook(t.resetChain(errors))
+	t.fillDirectMap()
+	t.writeDuplicatesHook(t.resetChain(duplicates))
+}
 
-	addRule := t.resetChain(copies)
+// fillDirectMap makes directMap lead from each DSR port to its fast path, the chain "known".
+func (t *table) fillDirectMap() {
+	var elements []nftables.SetElement
+	for k := range t.direct {
+		key, _ := serviceSetKey(k)
+		elements = append(elements, nftables.SetElement{
+			Key: key, VerdictData: &expr.Verdict{Kind: expr.VerdictGoto, Chain: serviceObjectName(k, "known")},
+		})
+	}
+	t.addElements(directMap, elements...)
+}
+
+// writeDuplicatesHook writes the chain that makes an outgoing duplicate look like the client's original packet again.
+func (t *table) writeDuplicatesHook(addRule func(...part)) {
 	// The ports' chains label each duplicate through its "meta priority", which has nothing to do with the priority of a chain. The label
 	// is mayFragmentPriority if the original lacked the "don't fragment" (DF) flag, and otherwise duplicatePriority.
 	// The first rule skips all packets without a label.
@@ -95,8 +111,9 @@ func (t *table) writeDirectHooks() {
 // writeKnownHook writes the chain that sends each packet for a DSR port to that port's fast path.
 func (t *table) writeKnownHook(addRule func(...part)) {
 	addRule(dispatch(t.loadServiceKey(destination), directMap))
-	// Drop the SYN-ACK with which a node responds to this host's probe. vip/pathprobe has already read it. Its source is the service
-	// address, so the host that has this address would drop it later anyway, but would log it if log_martians is on.
+	// vip/pathprobe tests a node by sending it a SYN for the service address. The node's SYN-ACK comes from that address, which this
+	// host has too. The kernel would drop such a packet as a "martian", and log it if log_martians is on.
+	// The prober has already read it at this point, so drop it quietly.
 	synAck := tcpFlags(synFlag|ackFlag, expr.CmpOpEq, synFlag|ackFlag)
 	notLoopback := compare(meta(expr.MetaKeyIIF, regFirst), expr.CmpOpNeq, nativeEndian(loopbackIndex)...)
 	fromForwardedService := inSet(t.loadServiceKey(source), kernelSet)
@@ -107,7 +124,7 @@ func (t *table) writeKnownHook(addRule func(...part)) {
 // loopbackIndex is the index of the interface lo in every network namespace.
 const loopbackIndex = 1
 
-// writeErrorHook writes the chain that dispatches ICMP errors to the DSR ports, and also fills directMap. The chain skips errors that
+// writeErrorHook writes the chain that dispatches ICMP errors to the DSR ports. The chain skips errors that
 // belong to a tracked connection, because DSR connections are not tracked.
 func (t *table) writeErrorHook(addRule func(...part)) {
 	lowestICMPType, highestICMPType := byte(3), byte(3) // "destination unreachable", which includes "fragmentation needed"

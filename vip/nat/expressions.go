@@ -165,6 +165,7 @@ func isServiceFlow() part {
 	return append(anyBit(ct(expr.CtKeyMARK), conntrack.Mark), anyBit(ct(expr.CtKeySTATUS), destinationNAT)...)
 }
 
+// markFlow sets one bit of the connection's conntrack mark, and unmarkFlow clears it.
 func markFlow(bit uint32) part { return setFlowMark(bit, bit) }
 
 func unmarkFlow(bit uint32) part { return setFlowMark(bit, 0) }
@@ -183,8 +184,9 @@ func isLocal(e packetEnd, op expr.CmpOp) part {
 	return compare(addressType, op, nativeEndian(unix.RTN_LOCAL)...)
 }
 
-// bridged matches frames that a bridge passes from port to port, and that br_netfilter also sends through the forward hook. They have
-// the packet type "host" like routed packets, so only their destination MAC address distinguishes them.
+// bridged matches frames that only cross a bridge on this host, for example between two virtual machines. With br_netfilter, they
+// pass the forward hook just like packets that this host routes, and even have the same packet type. The only difference is that
+// their destination MAC address is not one of this host's.
 func bridged() part {
 	const oifKind = 27      // NFT_META_OIFKIND, the kind of the outgoing interface
 	const hardwareBytes = 6 // the size of a MAC address
@@ -205,7 +207,8 @@ func interfaceText(text string) []byte {
 
 // hasSocket matches packets that a socket of this host would get.
 func hasSocket() part {
-	// The socket expression ends the rule if there is no socket. Otherwise it yields 0 or 1, so the comparison is always true.
+	// nftables has no plain test for a socket. But loading any property of the socket ends the rule if there is none.
+	// So load the flag "transparent", and accept both of its values, 0 and 1.
 	return compare(part{&expr.Socket{Key: expr.SocketKeyTransparent, Register: regFirst}}, expr.CmpOpLte, 1)
 }
 

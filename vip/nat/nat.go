@@ -55,12 +55,12 @@ type ReplyPath struct {
 // next Apply write it from scratch.
 //
 // Rules changes two kinds of sysctls: IP forwarding, and conntrack's "liberal" mode, which relaxes the check of TCP sequence numbers.
-// The numbers may have advanced while another host forwarded the connection.
+// That mode is needed when this host takes over a connection, whose numbers have advanced while another host forwarded it.
 type Rules struct {
 	stateFile string
 	reader    *nfnetlink.Socket
 	tables    []*table
-	anchors   []*table      // helper tables that keep connections alive through a "flush ruleset"
+	anchors   []*table      // helper tables that keep connections alive when a firewall runs "nft flush ruleset"
 	changes   sysctlChanges // the sysctls that were changed and must be restored
 	// These fields hold the Network of the last Apply, and whether IP forwarding was needed then.
 	network  [2]*Network
@@ -79,7 +79,8 @@ func Open(stateFile string, yield func()) (*Rules, error) {
 	if err != nil {
 		return nil, err
 	}
-	// A previous process may have left addresses whose connections are still being passed to another host. Keep allowing that.
+	// After an address has moved, vip/drain passes the packets of existing connections on to the host that serves them ("draining").
+	// Our rules must let those packets through, also for the addresses that a previous process has left in that state.
 	inherited := drain.Addresses()
 	for _, f := range families() {
 		t := &table{family: f, yieldCPU: yield, reader: r.reader, drainable: map[string]bool{}}
@@ -166,12 +167,13 @@ func (r *Rules) applyFamily(i int, services map[forward.Key]*forward.Service, n 
 	needsSetup := r.network[i] != n || r.forwards[i] != forwards || needsTable != hasTable
 	r.network[i] = n
 	r.forwards[i] = forwards
-	switch {
-	case !needsTable && !needsSetup:
-		return nil
-	case !needsTable:
+	if !needsTable {
+		if !needsSetup {
+			return nil // The table has already been removed.
+		}
 		return r.removeFamily(i, n)
-	case needsSetup:
+	}
+	if needsSetup {
 		if err := r.configure(i, n); err != nil {
 			return err
 		}
@@ -216,11 +218,12 @@ func (r *Rules) configure(i int, n *Network) error {
 		t.writeMovable()            // the chains that use a shared address as the NAT source
 		t.writeSource(n.ReplyPaths) // the chain that chooses between a shared address and the host's own
 	}
-	// Find out where IP forwarding must be turned on, and which of the host's source routing rules need adapting.
+	// Find out on which interfaces IP forwarding must be turned on. Also plan additions to the host's routing rules that select by source
+	// address, such as "ip rule from 192.0.2.0/24 lookup 100", so that they also apply to the packets of translated connections.
 	routing := sourceRouting{networks: t.sourceRouted}
 	if r.forwards[i] {
 		nextChanges.Forwarding[i] = t.forwardingSysctls().neededScope(nextChanges.Forwarding[i], n.Links)
-		if plan, err := t.planSourceRouting(n); err == nil { // after an error, SettingsChanged later detects the difference
+		if plan, err := t.planSourceRouting(n); err == nil { // After an error, the rules stay as they are until SettingsChanged notices.
 			routing = plan
 		}
 	}
@@ -240,7 +243,13 @@ func (r *Rules) configure(i int, n *Network) error {
 	if !r.forwards[i] {
 		return nil
 	}
-	// Finally change the sysctls. Record them in the state file first, so that they can be restored after a crash.
+	return r.enableForwarding(i, n, nextChanges, routing)
+}
+
+// enableForwarding sets the sysctls and the routing rules for the family with index i. It records the sysctls in the state file first,
+// so that they can be restored after a crash.
+func (r *Rules) enableForwarding(i int, n *Network, nextChanges sysctlChanges, routing sourceRouting) error {
+	t := r.tables[i]
 	if !nextChanges.Liberal && sysctl(liberalKey) == "0" {
 		nextChanges.Liberal = true // The mode is off now, so this package must turn it off again later.
 	}

@@ -19,7 +19,11 @@ import (
 // An nftables rule is built from parts, each of which is a match or an action. A part loads its value into the register regFirst, where
 // the next part finds it, and regSpare holds further values. For example, ct(expr.CtKeyDST) loads a connection's original destination
 // from conntrack. t.routed and t.spread list the two kinds of addresses as ranges.
-const sortChain, spreadChain = "sort", "spread"
+
+const (
+	sortChain   = "sort"   // see writeClassification
+	spreadChain = "spread" // the source NAT for spread addresses
+)
 
 // addrRange is an inclusive range of IP addresses. The rules compare a connection's original destination with ranges, because they
 // cannot look it up in a set.
@@ -33,6 +37,7 @@ func (r addrRange) matches(address part) part {
 }
 
 // coveringRanges returns the fewest ranges that contain the selected VIPs of this family, and no other VIP.
+// For example, if the VIPs end in .1, .5, .7 and .9, and all but .7 are selected, the ranges are .1 to .5, and .9 to .9.
 func (f family) coveringRanges(n *Network, selected []netip.Addr) (list []addrRange) {
 	wanted := make(map[netip.Addr]bool, len(selected))
 	for _, a := range selected {
@@ -63,9 +68,9 @@ func (t *table) returnRanges(r ReplyPath) []addrRange {
 	return nil
 }
 
-// SetPorts sets the range of NAT source ports that this host uses on spread addresses. No other host may use the same ports. Until a
-// range is set, the host uses its own address as the NAT source, because replies to the VIP would not find this host. If SetPorts
-// fails, the next Apply writes the range.
+// SetPorts sets the range of NAT source ports that this host uses on spread addresses. A backend's reply to such an address may arrive
+// at any host, so each host needs its own ports, or two connections could look the same. Until a range is set, the host uses its own
+// address as the NAT source. If SetPorts fails, the next Apply writes the range.
 func (r *Rules) SetPorts(lowest, highest uint16) error {
 	var errs []error
 	for _, t := range r.tables {
@@ -124,30 +129,36 @@ func hasDrainMark(kind uint32) part {
 	return compare(masked(mark, mask, xor), expr.CmpOpEq, nativeEndian(kind)...)
 }
 
-// writeClassification writes the chain that classifies a packet to a routed address by its conntrack state. vip/drain reads the resulting
-// mark, and passes unknown packets to the other hosts. The mark is 0 for a local flow, UnknownFlow for an unknown packet to a service
-// port, and PossibleReply for a possible reply from a backend.
+// writeClassification writes the chain that classifies a packet to a routed address. A router may deliver such a packet here although
+// its connection is on another host. vip/drain passes it on in that case, and decides by the mark that this chain leaves:
 //
-// Possible replies are accepted here, so that the filter rules do not drop them. That is safe, because vip/drain delivers such a packet
-// locally only after it has returned from all other hosts, and it then passes the filter rules.
+//   - localFlow: conntrack knows the connection, so the packet stays here.
+//   - Unclassified, the initial mark: vip/drain decides by looking for a local socket.
+//   - UnknownFlow: a packet to a service port, for a connection that this host does not know.
+//   - PossibleReply: perhaps a backend's reply to a connection that another host has forwarded.
+//
+// A possible reply goes to no service port, so our filter rules would drop it. It is accepted here instead. That opens no port:
+// the packet is first offered to the other hosts, and if it comes back, it has to pass the filter rules after all.
 func (t *table) writeClassification() {
 	const confirmed = 1 << 3 // IPS_CONFIRMED
+	const localFlow = 0
 	addRule := t.resetChain(&nftables.Chain{Name: sortChain})
 	returnToCaller := part{&expr.Verdict{Kind: expr.VerdictReturn}}
 	tracked := anyBit(ct(expr.CtKeySTATUS), confirmed)
 	// Flows that this host knows: forwarded ones, and then any other tracked ones.
-	addRule(isServiceFlow(), setDrainMark(0), returnToCaller)
+	addRule(isServiceFlow(), setDrainMark(localFlow), returnToCaller)
 	addRule(tracked, protocol(unix.IPPROTO_TCP), returnToCaller) // leave the decision to the socket lookup
-	addRule(tracked, setDrainMark(0), returnToCaller)
+	addRule(tracked, setDrainMark(localFlow), returnToCaller)
 	// Conntrack says nothing about ICMP and untracked packets, so leave their mark alone.
 	addRule(protocol(t.icmp), returnToCaller)
 	addRule(ctState(expr.CtStateBitUNTRACKED), returnToCaller)
-	// An unknown packet to a service port. Services on the wildcard address do not apply to addresses from a pool (pooledSet).
-	// serviceSet lists the services by address and port, and the set kernelSet+wildcardSuffix lists the forwarded wildcard services by port.
-	wildcardService := slices.Concat(notInSet(t.loadIP(destination, regFirst), pooledSet),
-		inSet(loadPortKey(destination, regFirst), kernelSet+wildcardSuffix))
-	for _, service := range []part{inSet(t.loadServiceKey(destination), serviceSet), wildcardService} {
-		addRule(service, setDrainMark(drain.UnknownFlow), returnToCaller) // continue with the source ranges and direct server return
+	// A service listens on one address, or on the wildcard address, which covers every VIP except those from a pool.
+	isToServiceAddress := inSet(t.loadServiceKey(destination), serviceSet)
+	isToWildcardPort := inSet(loadPortKey(destination, regFirst), kernelSet+wildcardSuffix)
+	isToWildcardService := slices.Concat(notInSet(t.loadIP(destination, regFirst), pooledSet), isToWildcardPort)
+	for _, isToService := range []part{isToServiceAddress, isToWildcardService} {
+		// The calling chain still applies the service's allow-list of client IPs, and direct server return.
+		addRule(isToService, setDrainMark(drain.UnknownFlow), returnToCaller)
 	}
 	// On a configured VIP, a local socket takes precedence. Any other packet to a port in the NAT source range may be a backend's reply.
 	addRule(notInSet(t.loadIP(destination, regFirst), pooledSet), hasSocket(), returnToCaller)
