@@ -22,15 +22,21 @@ import (
 // tunnel until it reaches A. That is a "search". C remembers how many steps ahead A is, and sends later packets straight there.
 const ringTable = "headgate_ring"
 
-// These are the table's sets. The rules themselves fill the last two, which are keyed by flow. They also fill the set "opened"
-// (openedSet) with the TCP connections that began on this host since the last rehash.
+// headgate fills these sets of the table.
 const (
-	membersSet      = "members"   // the addresses of the other hosts
-	routedSet       = "routed"    // the addresses that are announced over BGP
-	spreadSet       = "spread"    // the subset that all hosts announce at once
-	recentRehashSet = "unsettled" // the protocol numbers of TCP and UDP; they are added at a rehash and expire by themselves
-	remoteFlowsSet  = "strangers" // flows that were recently found on another host
-	deliveredSet    = "delivered" // UDP flows of local processes that connection tracking does not know
+	membersSet = "members" // the addresses of the other hosts
+	routedSet  = "routed"  // the addresses that are announced over BGP
+	spreadSet  = "spread"  // those of them that all hosts announce at once, for ECMP
+	// recentRehashSet serves as a timer. At a rehash, the protocol numbers of TCP and UDP are added, each with a timeout. A rule that
+	// finds a packet's protocol in the set thus knows that a rehash was recent.
+	recentRehashSet = "unsettled"
+)
+
+// The rules themselves fill these sets with flows. They also fill openedSet, with the TCP connections that began on this host since the
+// last rehash.
+const (
+	remoteFlowsSet = "strangers" // flows that were recently found on another host
+	deliveredSet   = "delivered" // UDP flows of local processes that connection tracking does not know
 )
 
 // foundSet returns the name of the set of flows that were found on the host at the given distance in the ring. One map would be
@@ -110,24 +116,28 @@ func (fam family) ringSets(hosts int) []*nftables.Set {
 
 // transact calls build for each family, and commits all changes in one transaction.
 func (r *ringTables) transact(build func(*nftables.Conn, family) error) error {
-	conn, err := r.open()
-	for _, fam := range families() {
-		if err == nil {
-			err = build(conn, fam)
-		}
-	}
-	if err == nil {
-		err = conn.Flush()
-	}
-	if err != nil {
+	if err := r.buildAndFlush(build); err != nil {
 		r.close() // it may still hold unsent messages or unread responses
 		return fmt.Errorf("change the nftables tables %s (kernel modules nft_socket, nft_dup_ipv4, nft_dup_ipv6): %w", ringTable, err)
 	}
 	return nil
 }
 
+func (r *ringTables) buildAndFlush(build func(*nftables.Conn, family) error) error {
+	conn, err := r.open()
+	if err != nil {
+		return err
+	}
+	for _, fam := range families() {
+		if err := build(conn, fam); err != nil {
+			return err
+		}
+	}
+	return conn.Flush()
+}
+
 // write replaces the rules and the address sets according to the layout l, which lists the ring's hosts and the announced addresses.
-// It keeps the counters and the dynamic sets. old is the previously written layout, or nil if that is unknown.
+// It keeps the counters and the sets of flows. old is the previously written layout, or nil if that is unknown, as after a restart.
 func (r *ringTables) write(l, old *layout) error {
 	r.stamp = userdata.AppendString(nil, userdata.TypeComment, rand.Text())
 	build := func(conn *nftables.Conn, fam family) error {
@@ -168,15 +178,16 @@ func (r *ringTables) write(l, old *layout) error {
 	if err == nil || old != nil {
 		return err
 	}
-	// Another release may have left incompatible tables. Remove them, and try again.
+	// We do not know what is in the kernel, and another release may have left incompatible tables. Remove them, and try again.
 	if removeErr := removeRingTables(); removeErr != nil {
 		return err
 	}
 	return r.transact(build)
 }
 
-// markRehash records that a rehash has just happened. Until the entries expire, the rules also ask the other hosts about packets that
-// might be local: TCP packets for a socket in TIME_WAIT, and packets of UDP flows that look new.
+// markRehash records that a rehash has just happened. For a while, the rules then search for two more kinds of packets, which they
+// normally take for local ones. A UDP packet that looks like the start of a new flow may belong to a flow on another host. So may a TCP
+// packet for which this host has only an old socket in TIME_WAIT.
 func (r *ringTables) markRehash() error {
 	return r.transact(func(conn *nftables.Conn, fam family) error {
 		recentRehash := &nftables.Set{Table: fam.ringTable(), Name: recentRehashSet, HasTimeout: true}

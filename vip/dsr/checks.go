@@ -24,14 +24,14 @@ const (
 	retryInterval = 500 * time.Millisecond
 	// confirmFailures is the number of consecutive failures after which a node is excluded.
 	confirmFailures = 3
-	// An excluded node is used again when a check passes and none has failed for the hold time. The hold time starts at minHold, and
-	// doubles with each new exclusion up to maxHold. After maxHold without a failure, an inconclusive check is enough.
+	// The hold time keeps an unstable node from flapping: an excluded node must not fail for this long before it is used again. The time
+	// starts at minHold, and doubles with each new exclusion up to maxHold.
 	minHold, maxHold = 15 * time.Second, 10 * time.Minute
 	// However many ports and nodes there are, a host starts at most checksPerSecond checks, and tracks at most maxChecks.
 	checksPerSecond = 8
 	maxChecks       = 8192
-	// routinePerSecond is the lower limit that applies to checks which are neither new nor suspicious. Each check costs about 1 ms of CPU
-	// time, and routine checks run forever, even on an idle host.
+	// routinePerSecond is a stricter limit for routine checks, which are neither new nor about to confirm a failure. Each check costs about
+	// 1 ms of CPU time, and routine checks run forever, even on an idle host.
 	routinePerSecond = 4
 )
 
@@ -73,10 +73,10 @@ type check struct {
 	hold        time.Duration // the current hold time; see minHold
 }
 
-// urgent reports whether the check has never run, or is suspicious.
+// urgent reports whether the check has never run, or has an unconfirmed failure.
 func (c *check) urgent() bool { return c.nextRun.IsZero() || c.suspicious() }
 
-// suspicious reports whether the check has failed, but not often enough to leave the node out.
+// suspicious reports whether the check has failed, but not often enough to exclude the node.
 func (c *check) suspicious() bool { return c.failures > 0 && !c.excluded }
 
 // recordOutcome updates the check's state with the result of a run, and schedules the next run.
@@ -87,28 +87,39 @@ func (c *check) recordOutcome(result outcome, now time.Time) {
 	} else {
 		c.failures = 0
 	}
-	sinceFailure := now.Sub(c.lastFailure)
-	switch {
-	case c.excluded && result == failed:
-		c.lastFailure = now
-	case c.excluded:
-		// The node stays excluded until a check passes after the hold time, or until maxHold has gone by without a failure.
-		recovered := result == passed && sinceFailure >= c.hold
-		if recovered || sinceFailure >= maxHold {
-			c.excluded = false
-		}
-	case c.failures >= confirmFailures:
-		if sinceFailure > 2*maxHold {
-			c.hold = 0 // the last fault was long ago, so start again at minHold
-		}
-		c.hold = retry.Backoff{Initial: minHold, Max: maxHold}.Next(c.hold)
-		c.excluded = true
-		c.lastFailure = now
+	if c.excluded {
+		c.reconsiderExclusion(result, now)
+	} else if c.failures >= confirmFailures {
+		c.exclude(now)
 	}
 	if c.suspicious() {
 		c.nextRun = now.Add(retryInterval)
 	} else {
 		c.nextRun = now.Add(checkInterval)
+	}
+}
+
+// exclude starts an exclusion of the node, and lengthens the hold time.
+func (c *check) exclude(now time.Time) {
+	if now.Sub(c.lastFailure) > 2*maxHold {
+		c.hold = 0 // the last exclusion was long ago, so start again at minHold
+	}
+	c.hold = retry.Backoff{Initial: minHold, Max: maxHold}.Next(c.hold)
+	c.excluded = true
+	c.lastFailure = now
+}
+
+// reconsiderExclusion ends the exclusion if the check passes after the hold time. A check may stay inconclusive forever, so the
+// exclusion also ends after maxHold without a failure.
+func (c *check) reconsiderExclusion(result outcome, now time.Time) {
+	if result == failed {
+		c.lastFailure = now
+		return
+	}
+	sinceFailure := now.Sub(c.lastFailure)
+	recovered := result == passed && sinceFailure >= c.hold
+	if recovered || sinceFailure >= maxHold {
+		c.excluded = false
 	}
 }
 
@@ -120,7 +131,8 @@ type checks struct {
 	lastBatch time.Time // the second in which checks were last started
 }
 
-// dueChecks returns the jobs that should start now. Suspicious checks go first, and then those that have waited longest.
+// dueChecks returns the jobs that should start now. Checks with an unconfirmed failure go first. New checks follow, because their
+// nextRun is zero, and then the routine checks that have waited longest.
 func (manager *Manager) dueChecks(now time.Time) (jobs []job) {
 	manager.mu.Lock()
 	defer manager.mu.Unlock()
@@ -133,23 +145,22 @@ func (manager *Manager) dueChecks(now time.Time) (jobs []job) {
 	if manager.nodeChecks.stale {
 		manager.planChecks()
 	}
-	var suspicious, others []*check
+	var unconfirmed, others []*check
 	for _, c := range manager.nodeChecks.all {
 		if c.running || c.nextRun.After(now) {
 			continue
 		}
 		if c.suspicious() {
-			suspicious = append(suspicious, c)
+			unconfirmed = append(unconfirmed, c)
 		} else {
 			others = append(others, c)
 		}
 	}
 	slices.SortFunc(others, func(a, b *check) int { return a.nextRun.Compare(b.nextRun) })
-	due := append(suspicious, others...)
+	due := append(unconfirmed, others...)
 	for i, c := range due[:min(len(due), checksPerSecond)] {
-		// The urgent checks are sorted first, because a new check has a zero nextRun. So all remaining checks are routine checks.
 		if i >= routinePerSecond && !c.urgent() {
-			break
+			break // Only routine checks are left.
 		}
 		c.running = true
 		jobs = append(jobs, c.job)
@@ -205,8 +216,8 @@ func (manager *Manager) addJobs(jobs map[checkKey]job, p *port) {
 		admitted := !s.Restricted || slices.ContainsFunc(s.Sources, func(r netip.Prefix) bool { return r.Contains(network.Source) })
 		if s.Transport == model.TCP && admitted {
 			j := job{checkKey: checkKey{node: node, port: s.Address}, network: network}
-			// Controls names a pod or NodePort on each node. Use it only if it is among the service's endpoints, because only those were
-			// checked for forbidden addresses.
+			// Controls names a pod or NodePort on each node. A probe must never go to a forbidden address, such as a loopback address. The
+			// service's endpoints have been validated for that, so use the target only if it is one of them.
 			if control := p.requestedDSR.Controls[node]; s.Has(control) {
 				j.controlTarget = control
 			}
@@ -262,7 +273,7 @@ func (manager *Manager) updateFaults() {
 	}
 	slices.SortFunc(faults, fault.compare)
 	faults = slices.Compact(faults)
-	// Setting changed makes the Manager's main loop update the kernel's rules.
+	// needsAdapt makes the Manager's main loop have the kernel's rules updated.
 	manager.needsAdapt = manager.needsAdapt || !slices.Equal(faults, manager.nodeChecks.faults)
 	manager.nodeChecks.faults = faults
 }

@@ -18,7 +18,7 @@ import (
 
 // This file has the protocol by which gateway hosts coordinate direct server return (DSR). They share pins, each of which ties a flow
 // to its Kubernetes node, and offers, which list the ports that a host can serve with DSR. Each host publishes a checksum of this
-// state, the marker, in its gossip metadata. When a marker changes, the other hosts fetch the changes page by page.
+// state in its gossip metadata. When that checksum changes, the other hosts fetch the changes page by page.
 const (
 	// markerPrefix precedes the checksum in the metadata.
 	markerPrefix = "direct="
@@ -26,7 +26,7 @@ const (
 	maxPageBytes = 28 << 10
 	listBytes    = 256 // an upper bound for the JSON size of an empty pinList
 	pinBytes     = 18  // an upper bound for the JSON size of one pin
-	// fingerprintBytes is the size of a port's ID in offer.Able.
+	// fingerprintBytes is the size of a port's ID in an offer.
 	fingerprintBytes = 4
 	// An offer gives at most maxObstacles reasons why ports cannot use DSR, each cut to maxObstacleBytes.
 	maxObstacles     = 32
@@ -43,7 +43,8 @@ const (
 type syncRequest struct {
 	Boot  string `json:"boot"`
 	After uint64 `json:"after"`
-	// All also requests the pins that the host has learned from other hosts, which may have failed since.
+	// All also requests the pins that the host has learned from third hosts. Normally each host sends only its own. But at the first
+	// exchange, the creator of a pin may already be gone, so the copies are needed.
 	All bool `json:"all,omitempty"`
 }
 
@@ -63,13 +64,13 @@ type pinList struct {
 	Seconds []uint32    `json:"seconds"`
 }
 
-// offer lists the ports that a host can serve with DSR (Able). For a limited number of other ports, it gives the reason why the host
-// cannot (Obstacles). Ports are identified by their fingerprints.
+// offer lists the ports that a host can serve with DSR. Ports are identified by their fingerprints.
 type offer struct {
-	Able      []byte            `json:"able,omitempty"` // the concatenated fingerprints, big-endian
+	Able []byte `json:"able,omitempty"` // the concatenated fingerprints of these ports, big-endian
+	// Obstacles says, for a limited number of other ports, why the host cannot serve them.
 	Obstacles map[uint32]string `json:"obstacles,omitempty"`
-	// Faults lists the nodes that fail the host's probes. They are not sent as obstacles, because a host of release 0.3 would then turn
-	// DSR off for the whole Service (ipMode: Proxy in its status). That would stop the probes that detect a node's recovery.
+	// Faults lists the nodes that fail the host's probes. They have a field of their own for the sake of hosts of release 0.3. On seeing
+	// an obstacle, such a host turns DSR off for the whole Service. The probes would then stop, and never notice the node's recovery.
 	Faults []fault `json:"faults,omitempty"`
 	// Draining lists the ports for which DSR was turned off, but to which the host still has open DSR connections.
 	Draining []uint32 `json:"draining,omitempty"`
@@ -80,12 +81,13 @@ func fingerprint(port forward.Key) uint32 { return crc32.ChecksumIEEE([]byte(por
 
 // member holds the last known offer of another host, and the state of the exchange with it.
 type member struct {
-	// marker is the current marker in the host's metadata, and syncedMarker is the marker at the last complete exchange. A host without a
-	// marker offers no ports.
-	marker, syncedMarker string
-	syncing              bool // an exchange is in progress
-	lastError            string
-	nextRequest          syncRequest
+	// marker is the current checksum in the host's metadata. It is "" if the host has no DSR state, and so offers no ports.
+	marker string
+	// syncedMarker is the checksum at the last complete exchange.
+	syncedMarker string
+	syncing      bool // an exchange is in progress
+	lastError    string
+	nextRequest  syncRequest
 	// These four fields hold the host's offer.
 	offeredPorts map[uint32]bool
 	obstacles    map[uint32]string
@@ -143,6 +145,15 @@ func (manager *Manager) HandleRequest(text []byte) ([]byte, error) {
 	if request.Boot != manager.bootID { // the caller's sequence number is from another process, so start over
 		request = syncRequest{All: true}
 	}
+	response := manager.pageOfPins(request)
+	if len(response.Pins) == 0 { // The caller has all pins, so this is the final page.
+		response.Offer = new(manager.buildOffer())
+	}
+	return json.Marshal(response)
+}
+
+// pageOfPins returns the next pins for a request, grouped by port and node. The caller must hold the lock.
+func (manager *Manager) pageOfPins(request syncRequest) syncResponse {
 	type listKey struct {
 		port forward.Key
 		node netip.Addr
@@ -151,7 +162,7 @@ func (manager *Manager) HandleRequest(text []byte) ([]byte, error) {
 	listIndexes := map[listKey]int{}
 	size := 0
 	now := time.Now()
-	// The log lists the pins in the order of their sequence numbers. Fill one page, grouping the pins by port and node.
+	// The log lists the pins in the order of their sequence numbers.
 	for _, entry := range manager.pinStore.logAfter(request.After) {
 		if size+listBytes+pinBytes > maxPageBytes {
 			break
@@ -176,10 +187,7 @@ func (manager *Manager) HandleRequest(text []byte) ([]byte, error) {
 		list.Seconds = append(list.Seconds, uint32(p.until.Sub(now)/time.Second))
 		size += pinBytes
 	}
-	if len(response.Pins) == 0 {
-		response.Offer = new(manager.buildOffer())
-	}
-	return json.Marshal(response)
+	return response
 }
 
 // updateMembers updates the known hosts from their gossip metadata, and returns the hosts whose changes must be fetched. The caller
@@ -207,9 +215,9 @@ func (manager *Manager) updateMembers(metadata map[string]string, now time.Time)
 			manager.members[name] = m
 		}
 		hasReturned := !m.leftAt.IsZero()
-		hadMarker := m.marker != ""
-		hasMarker := marker != ""
-		if hasReturned || hadMarker != hasMarker {
+		hadChecksum := m.marker != ""
+		hasChecksum := marker != ""
+		if hasReturned || hadChecksum != hasChecksum {
 			manager.needsAdapt = true
 		}
 		m.marker = marker
@@ -338,35 +346,47 @@ func (manager *Manager) mergePins(lists []pinList) {
 // blocker describes why another host prevents DSR for a port.
 type blocker struct {
 	message string
-	// explicit is set if the host has reported an obstacle. confirmed is set if the host is known not to offer the port, as opposed to
-	// not having responded.
-	explicit, confirmed bool
+	// confirmed is set if the host is known not to offer the port, as opposed to not having responded.
+	confirmed bool
+	// explicit is set if the host has even reported the reason.
+	explicit bool
 }
 
-// blockerOf returns the most definite blocker of a port, or the zero value if all other hosts offer the port.
+// blockerOf returns the most definite blocker of a port, or the zero value if all other hosts offer the port. An explicit blocker goes
+// before a confirmed one, and that before a host that has not responded.
 func (manager *Manager) blockerOf(port forward.Key) (found blocker) {
 	id := fingerprint(port)
 	for _, name := range slices.Sorted(maps.Keys(manager.members)) {
-		m := manager.members[name]
-		usesDSR := m.marker != ""
-		leftWhileUsingDSR := usesDSR && !m.leftAt.IsZero()
-		offerIsKnown := m.syncedMarker != "" && m.lastError == ""
-		switch {
-		case m.obstacles[id] != "":
-			return blocker{message: m.obstacles[id], explicit: true, confirmed: true}
-		case m.offeredPorts[id] || leftWhileUsingDSR: // this host does not block the port
-			continue
-		case found.confirmed: // only an explicit obstacle is more definite than the blocker found so far
-			continue
-		case !usesDSR || offerIsKnown: // the host certainly does not offer the port
-			found = blocker{
-				message: fmt.Sprintf("edge host %s does not offer it: upgrade that host, give it the same loadBalancer.directReturn, "+
-					"and see 'headgate services' there", name),
-				confirmed: true,
-			}
-		default: // the host's offer has not been fetched
-			found = blocker{message: fmt.Sprintf("edge host %s does not say whether it can do it: see 'headgate gossip status'", name)}
+		b := manager.members[name].asBlocker(name, id)
+		if b.explicit {
+			return b
+		}
+		if b.message != "" && !found.confirmed {
+			found = b
 		}
 	}
 	return found
+}
+
+// asBlocker says how the host blocks DSR for the port with this fingerprint. It returns the zero value if it does not.
+func (m *member) asBlocker(name string, port uint32) blocker {
+	if obstacle := m.obstacles[port]; obstacle != "" {
+		return blocker{message: obstacle, explicit: true, confirmed: true}
+	}
+	if m.offeredPorts[port] {
+		return blocker{}
+	}
+	usesDSR := m.marker != ""
+	if hasLeft := !m.leftAt.IsZero(); usesDSR && hasLeft {
+		return blocker{} // The host supports DSR, but cannot offer new ports while it is away.
+	}
+	offerIsKnown := m.syncedMarker != "" && m.lastError == ""
+	if usesDSR && !offerIsKnown {
+		return blocker{message: fmt.Sprintf("edge host %s does not say whether it can do it: see 'headgate gossip status'", name)}
+	}
+	return blocker{
+		message: fmt.Sprintf("edge host %s does not offer it: upgrade that host, give it the same loadBalancer.directReturn, "+
+			"and see 'headgate services' there", name),
+		confirmed: true,
+	}
 }

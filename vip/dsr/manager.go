@@ -28,8 +28,8 @@ import (
 const (
 	// MaxPorts limits the ports with DSR, because every ICMP error has to pass one rule for each port.
 	MaxPorts = 2048
-	// gracePeriod is how long another host may fail to offer a port, that is, to announce that it can serve the port with DSR, before
-	// that is reported. The host may be restarting, or may not have read the Service yet.
+	// Each host "offers" the ports that it can serve with DSR to the other hosts. If a host does not offer a port, that is reported only
+	// after gracePeriod, because the host may be restarting, or may not have read the Service yet.
 	gracePeriod = 10 * time.Second
 	// The flow tables of ports with pins are scanned every scanInterval. After a slow scan, the pause grows to scanPauseFactor times its
 	// duration, to limit the CPU load.
@@ -137,15 +137,14 @@ func (manager *Manager) Inherit(ports map[forward.Key]*Pins) {
 	}
 }
 
-// Adapt replaces the requested services in the map with the versions to install in the kernel, and returns their pins. In the result,
-// Direct is set only if the service needs DSR rules, and has nodes only if new connections should use DSR.
+// Adapt replaces the requested services in the map with the versions to install in the kernel, and returns their pins.
 func (manager *Manager) Adapt(
 	services map[forward.Key]*forward.Service, attachmentOf func(*forward.Service) NetworkAttachment,
 ) map[forward.Key]*Pins {
 	manager.mu.Lock()
 	defer manager.mu.Unlock()
-	// Track each port that requests DSR (Direct), or that may still have DSR connections: it has pins, or Masquerade is set. The daemon
-	// sets Masquerade after DSR was turned off, while the nodes still accept the service address.
+	// Track each port that requests DSR (Direct), or that may still have DSR connections. The signs of the latter are pins and the flag
+	// Masquerade, which the daemon sets for a transition period after DSR was turned off.
 	maps.DeleteFunc(manager.ports, func(key forward.Key, _ *port) bool { return services[key] == nil })
 	for key, s := range services {
 		needsTracking := s.Direct != nil || s.Masquerade || len(manager.pinStore.pinsByPort[key]) > 0
@@ -168,46 +167,61 @@ func (manager *Manager) Adapt(
 				p.Obstacle = fmt.Sprintf("the limit is %d ports with direct return: turn it off for some Services", MaxPorts)
 			}
 		}
-		dsrEnabled := manager.shouldEnableDSR(key, p)
-		if p.dsrEnabled && !dsrEnabled {
-			p.pendingScans = scansAfterChange
-			p.drain = drainState{turnedOffAt: time.Now()}
-		}
-		// DSR was turned off before this process started, and other hosts may still have DSR connections.
-		if s.Masquerade && p.drain.turnedOffAt.IsZero() {
-			p.drain.turnedOffAt = time.Now()
-		}
-		// Choose the nodes that get new connections.
-		var nodes []forward.Peer
-		if dsrEnabled {
-			nodes = p.choice.choose(key.Address.Addr(), p.requestedDSR.Nodes, probes, time.Now())
-		} else {
-			p.choice = nodeChoice{}
-		}
-		// If no node is usable, new connections fall back to NAT. They need this host's own address as their source (Masquerade), because
-		// nodes may drop packets from the service address.
-		s.Masquerade = s.Masquerade || p.choice.fallback
-		p.dsrEnabled = dsrEnabled
-		p.adapted = &s // p.adapted also sees the changes to s below
-		s.Direct = nil
-		mayHaveConnections := dsrEnabled || p.pendingScans > 0 || len(manager.pinStore.pinsByPort[key]) > 0
-		switch {
-		case len(nodes) > 0:
-			s.Direct = &forward.Direct{On: true, Nodes: nodes}
-		case key.Transport == model.TCP && mayHaveConnections:
-			// No new connections use DSR, but existing TCP connections may still need the rules.
-			s.Direct = &forward.Direct{}
-		case p.requestedDSR == nil && !s.Masquerade: // nothing is left to track
-			delete(manager.ports, key)
-		default: // the port stays tracked, but needs no DSR rules
-			p.adapted = nil
-			p.drain.hasConnections = false
-		}
+		manager.switchDSR(key, p)
+		manager.adaptService(key, p, &s, probes)
 		p.adaptedPins = manager.pinStore.pins(key)
 		services[key] = &s
 		pins[key] = p.adaptedPins
 	}
 	return pins
+}
+
+// switchDSR turns DSR on or off for a port, and starts to drain its connections if it goes off. The caller must hold the lock.
+func (manager *Manager) switchDSR(key forward.Key, p *port) {
+	enable := manager.shouldEnableDSR(key, p)
+	if p.dsrEnabled && !enable {
+		p.pendingScans = scansAfterChange
+		p.drain = drainState{turnedOffAt: time.Now()}
+	}
+	p.dsrEnabled = enable
+	// The port is in its transition period, but we have not seen DSR go off. So that happened before this process started. Other hosts may
+	// still have DSR connections, so drain from now on.
+	if p.service.Masquerade && p.drain.turnedOffAt.IsZero() {
+		p.drain.turnedOffAt = time.Now()
+	}
+}
+
+// adaptService edits s, a copy of the port's service, into the version for the kernel. The caller must hold the lock.
+func (manager *Manager) adaptService(key forward.Key, p *port, s *forward.Service, probes probeResults) {
+	// Choose the nodes that get new connections.
+	var nodes []forward.Peer
+	if p.dsrEnabled {
+		nodes = p.choice.choose(key.Address.Addr(), p.requestedDSR.Nodes, probes, time.Now())
+	} else {
+		p.choice = nodeChoice{}
+	}
+	// If no node is usable, new connections fall back to NAT. They need this host's own address as their source (Masquerade), because
+	// nodes may drop packets from the service address.
+	s.Masquerade = s.Masquerade || p.choice.fallback
+
+	if len(nodes) > 0 {
+		s.Direct = &forward.Direct{On: true, Nodes: nodes}
+		p.adapted = s
+		return
+	}
+	mayHaveConnections := p.dsrEnabled || p.pendingScans > 0 || len(manager.pinStore.pinsByPort[key]) > 0
+	if key.Transport == model.TCP && mayHaveConnections {
+		s.Direct = &forward.Direct{} // DSR rules without nodes serve only the existing connections.
+		p.adapted = s
+		return
+	}
+	// The port needs no DSR rules.
+	s.Direct = nil
+	p.adapted = nil
+	p.drain.hasConnections = false
+	if p.requestedDSR == nil && !s.Masquerade {
+		delete(manager.ports, key) // Nothing is left to track.
+	}
 }
 
 // shouldEnableDSR decides whether DSR is on for a port. The caller must hold the lock.
@@ -348,21 +362,28 @@ func (manager *Manager) scanFlows(services []*forward.Service) {
 			manager.needsAdapt = manager.needsAdapt || pinsChanged
 			manager.mu.Unlock()
 		}
-		hasOpenConnections := s.Transport == model.TCP && slices.ContainsFunc(flows, Flow.Established)
-		manager.mu.Lock()
-		p := manager.ports[s.Key]
-		if p != nil {
-			p.drain.hasConnections = hasOpenConnections
-		}
-		// If scanNow is set, the nodes have changed again, so this scan does not count.
-		if p != nil && p.pendingScans > 0 && !p.scanNow {
-			p.pendingScans--
-			// After the last scan of a port whose DSR is off, Adapt may be able to remove its rules.
-			if p.pendingScans == 0 && !p.dsrEnabled {
-				manager.needsAdapt = true
-			}
-		}
-		manager.mu.Unlock()
+		manager.finishScan(s, flows)
+	}
+}
+
+// finishScan records that a port's flows have been scanned.
+func (manager *Manager) finishScan(s *forward.Service, flows []Flow) {
+	hasOpenConnections := s.Transport == model.TCP && slices.ContainsFunc(flows, Flow.Established)
+	manager.mu.Lock()
+	defer manager.mu.Unlock()
+	p := manager.ports[s.Key]
+	if p == nil {
+		return // The port was removed during the scan.
+	}
+	p.drain.hasConnections = hasOpenConnections
+	// If scanNow is set, the nodes have changed again during the scan, so it does not count.
+	if p.pendingScans == 0 || p.scanNow {
+		return
+	}
+	p.pendingScans--
+	// After the last scan of a port whose DSR is off, Adapt may be able to remove its rules.
+	if p.pendingScans == 0 && !p.dsrEnabled {
+		manager.needsAdapt = true
 	}
 }
 

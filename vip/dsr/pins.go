@@ -15,12 +15,13 @@ import (
 // address would break the connection. To prevent that, the first host creates a "pin" from the hash to node A, which all hosts apply.
 
 const (
-	// ClientBit is set in the hash of a session affinity entry, which stands for a client instead of a flow. The remaining bits of a hash
-	// are the upper 31 bits of the kernel's hash.
+	// ClientBit is the highest bit of Flow.Hash. It marks an entry for session affinity, which stands for a client IP instead of a flow.
+	// To make room for it, the kernel's 32-bit hash is shifted right by one bit before it is stored.
 	ClientBit = 1 << 31
 	// MaxFlows is how many flows the kernel records for one port, and how many of them can be pinned.
 	MaxFlows = 1 << 18
-	// pinMargin makes a pin outlast its flow until the next scan. The flow may be in its handshake, after which its timeout becomes longer.
+	// pinMargin is added to the lifetime of a pin, so that it lasts until the next scan renews it. For example, a scan sees a connection in
+	// its handshake, with only a few seconds left. A moment later the connection is established, and lives much longer.
 	pinMargin = 30 * time.Second
 )
 
@@ -60,9 +61,10 @@ type logEntry struct {
 	hash     uint32
 }
 
-// pinStore holds the pins of all hosts. If a flow has two pins, the one that expires later wins. Pins are never withdrawn, they only
-// expire. A new connection from the same client port follows the old pin, so the hosts agree without knowing when a connection has
-// ended.
+// pinStore holds the pins of all hosts. If a flow has two pins, the one that expires later wins.
+//
+// Pins are never withdrawn, they only expire, so hosts need not tell each other when a connection ends. A pin that outlives its connection
+// does no harm: a new connection with the same hash goes to the pinned node, and does so on every host.
 type pinStore struct {
 	pinsByPort map[forward.Key]map[uint32]pin
 	// snapshots caches the results of the method pins. A port's entry is removed when its pins change.
@@ -95,7 +97,7 @@ func (ps *pinStore) put(port forward.Key, hash uint32, p pin) bool {
 		ps.lastLocalSequence = ps.sequence
 	}
 	ps.pinsByPort[port][hash] = p
-	ps.log = append(ps.log, logEntry{ps.sequence, port, hash})
+	ps.log = append(ps.log, logEntry{sequence: ps.sequence, port: port, hash: hash})
 	// The pin was only renewed, so the kernel's copy, which maps hashes to nodes, is still correct.
 	if old.node == p.node {
 		return false
@@ -109,12 +111,13 @@ func (ps *pinStore) pinFlows(s *forward.Service, flows []Flow, now time.Time) (c
 	slots := s.Direct.Slots() // the table in which a flow's hash selects a node
 	for _, f := range flows {
 		old, pinned := ps.pinsByPort[s.Key][f.Hash]
-		pinIsFresh := pinned && old.node == f.Node && old.until.Sub(now) > (f.ExpiresIn+pinMargin)/2
+		lifetime := f.ExpiresIn + pinMargin
+		pinIsFresh := pinned && old.node == f.Node && old.until.Sub(now) > lifetime/2
 		if pinIsFresh {
 			continue
 		}
 		if pinned || needsPin(s, slots, f) {
-			pinChanged := ps.put(s.Key, f.Hash, pin{node: f.Node, until: now.Add(f.ExpiresIn + pinMargin), createdLocally: true})
+			pinChanged := ps.put(s.Key, f.Hash, pin{node: f.Node, until: now.Add(lifetime), createdLocally: true})
 			changed = changed || pinChanged
 		}
 	}
@@ -124,13 +127,19 @@ func (ps *pinStore) pinFlows(s *forward.Service, flows []Flow, now time.Time) (c
 // needsPin reports whether a flow must stay on its node although a host that has not seen the flow would choose another node.
 func needsPin(s *forward.Service, slots []netip.AddrPort, f Flow) bool {
 	isAffinityEntry := f.Hash&ClientBit != 0
-	switch {
-	case !s.Direct.Has(f.Node): // the node gets no new flows, and only TCP connections stay on such a node
+	if !s.Direct.Has(f.Node) {
+		// The node no longer gets new flows. A TCP connection would break if it moved, but a UDP flow or a client can go to another node.
 		return s.Transport == model.TCP && !isAffinityEntry
-	case s.Affinity > 0 && !isAffinityEntry: // the flow follows the affinity entry of its client
-		return false
 	}
-	// The lowest bit of the kernel's hash was not stored, so try both values. The hash is scaled to a slot as hash * len(slots) / 2^32.
+	if s.Affinity > 0 && !isAffinityEntry {
+		return false // The flow follows the affinity entry of its client, which gets a pin if it needs one.
+	}
+	return mayHashToOtherNode(f, slots)
+}
+
+// mayHashToOtherNode repeats the kernel's choice of a slot, hash * len(slots) / 2^32, and compares the slot's node with the flow's.
+func mayHashToOtherNode(f Flow, slots []netip.AddrPort) bool {
+	// The lowest bit of the kernel's hash was lost when it was stored, so try both values.
 	for lowestBit := range uint32(2) {
 		kernelHash := uint64(f.Hash<<1 | lowestBit) // the shift also discards ClientBit
 		slot := (kernelHash * uint64(len(slots))) >> 32

@@ -58,7 +58,7 @@ func mergeIntoRanges(openings []Opening) (list []portRange) {
 		if previous >= 0 && list[previous].canAbsorb(o) {
 			list[previous].last = o.Port
 		} else {
-			list = append(list, portRange{o, o.Port})
+			list = append(list, portRange{Opening: o, last: o.Port})
 		}
 	}
 	return list
@@ -102,8 +102,8 @@ func (s *script) insertAcceptRule(c Chain, nftMatch, iptablesMatch string) {
 // iptablesCommand returns the command that edits the table, such as "ip6tables-legacy". It names the backend explicitly, because plain
 // "iptables" may use the other backend.
 func (t *table) iptablesCommand() string {
-	// The family is "ip" or "ip6", and the program is "iptables-nft" or "iptables-legacy". So this joins, say, "ip6" and "tables-nft".
-	command := t.family + strings.TrimPrefix(string(t.program), "ip")
+	backendSuffix := strings.TrimPrefix(string(t.program), "ip") // "tables-nft" or "tables-legacy"
+	command := t.family + backendSuffix                          // The family is "ip" or "ip6".
 	if t.name != "filter" {
 		command += " -t " + t.name
 	}
@@ -127,38 +127,56 @@ func (all Chains) OpenCommand(openings []Opening) string {
 
 // addOpenCommand adds the command that opens a port range, in the syntax of the tool that manages the chain.
 func (s *script) addOpenCommand(chain Chain, opening portRange) {
-	anyClient := opening.From.IsUnspecified()
-	nftFamily := ipv4
-	richFamily := "ipv4" // as firewalld's rich rules name it
-	if opening.From.Is6() {
-		nftFamily = ipv6
-		richFamily = "ipv6"
+	switch chain.table.program {
+	case ufw:
+		s.openWithUFW(opening)
+	case firewalld:
+		s.openWithFirewalld(opening, chain.table.zones[opening.Interface])
+	case nft, iptables, iptablesLegacy:
+		s.openWithAcceptRule(chain, opening)
 	}
+}
+
+func (s *script) openWithUFW(opening portRange) {
+	if opening.From.IsUnspecified() {
+		s.add("ufw allow %s/%s", opening.ports(":"), opening.Protocol)
+		return
+	}
+	s.add("ufw allow from %s to any port %s proto %s", opening.From, opening.ports(":"), opening.Protocol)
+}
+
+// openWithFirewalld opens the ports in a zone. "" stands for the default zone.
+func (s *script) openWithFirewalld(opening portRange, zone string) {
+	s.reloads = appendNew(s.reloads, "firewall-cmd --reload")
+	zoneOption := ""
+	if zone != "" {
+		zoneOption = " --zone=" + shell.Quote(zone)
+	}
+	if opening.From.IsUnspecified() {
+		s.add("firewall-cmd --permanent%s --add-port=%s/%s", zoneOption, opening.ports("-"), opening.Protocol)
+		return
+	}
+	family := "ipv4"
+	if opening.From.Is6() {
+		family = "ipv6"
+	}
+	s.add("firewall-cmd --permanent%s --add-rich-rule='rule family=%s source address=%s port port=%s protocol=%s accept'",
+		zoneOption, family, opening.From, opening.ports("-"), opening.Protocol)
+}
+
+// openWithAcceptRule opens the ports in a chain that is managed with plain nft or iptables.
+func (s *script) openWithAcceptRule(chain Chain, opening portRange) {
 	nftMatch := opening.Protocol + " dport " + opening.ports("-")
 	iptablesMatch := "-p " + opening.Protocol + " --dport " + opening.ports(":")
-	zone := "" // firewalld's option for the interface's zone; empty for the default zone
-	if name := chain.table.zones[opening.Interface]; name != "" {
-		zone = " --zone=" + shell.Quote(name)
+	if !opening.From.IsUnspecified() {
+		nftFamily := ipv4 // "ip"
+		if opening.From.Is6() {
+			nftFamily = ipv6 // "ip6"
+		}
+		nftMatch = fmt.Sprintf("%s saddr %s %s", nftFamily, opening.From, nftMatch)
+		iptablesMatch = fmt.Sprintf("-s %s %s", opening.From, iptablesMatch)
 	}
-	switch tool := chain.table.program; {
-	case tool == ufw && anyClient:
-		s.add("ufw allow %s/%s", opening.ports(":"), opening.Protocol)
-	case tool == ufw:
-		s.add("ufw allow from %s to any port %s proto %s", opening.From, opening.ports(":"), opening.Protocol)
-	case tool == firewalld && anyClient:
-		s.add("firewall-cmd --permanent%s --add-port=%s/%s", zone, opening.ports("-"), opening.Protocol)
-	case tool == firewalld:
-		s.add("firewall-cmd --permanent%s --add-rich-rule='rule family=%s source address=%s port port=%s protocol=%s accept'",
-			zone, richFamily, opening.From, opening.ports("-"), opening.Protocol)
-	case anyClient:
-		s.insertAcceptRule(chain, nftMatch, iptablesMatch)
-	default:
-		s.insertAcceptRule(chain, fmt.Sprintf("%s saddr %s %s", nftFamily, opening.From, nftMatch),
-			fmt.Sprintf("-s %s %s", opening.From, iptablesMatch))
-	}
-	if chain.table.program == firewalld {
-		s.reloads = appendNew(s.reloads, "firewall-cmd --reload")
-	}
+	s.insertAcceptRule(chain, nftMatch, iptablesMatch)
 }
 
 // AllowForwardingCommand returns a command line, in the format of OpenCommand, that makes these forward chains accept the connections
@@ -169,7 +187,8 @@ func (all Chains) AllowForwardingCommand() string {
 		switch c.table.program {
 		case ufw: // add the rule after those of 'ufw route', so that they still take precedence
 			familySuffix := strings.TrimPrefix(c.table.family, ipv4) // "" for the family "ip", and "6" for "ip6", as in after6.rules
-			// sed appends the rule below the line that declares the chain ufw-after-forward.
+			// sed's command "/pattern/a text" appends the rule below the line ":ufw-after-forward ...", which declares that chain.
+			// %[1]s repeats the suffix.
 			s.add("sed -i '/^:ufw%s-after-forward /a -A ufw%[1]s-after-forward %s -j ACCEPT' /etc/ufw/after%[1]s.rules",
 				familySuffix, iptablesMarkMatch())
 			s.reloads = appendNew(s.reloads, "ufw reload")

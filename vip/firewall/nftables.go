@@ -26,17 +26,20 @@ func ReadNFTables(yield func()) (chains Chains, err error) {
 	}
 	defer s.Close()
 	families := map[uint8]string{unix.NFPROTO_INET: inet, unix.NFPROTO_IPV4: ipv4, unix.NFPROTO_IPV6: ipv6}
-	tables := map[[2]string]*table{} // by family and name
-	// dump lists all chains or all rules, and calls visit for each of them with its table.
+	type tableKey struct{ family, name string }
+	tables := map[tableKey]*table{}
+	// dump lists all chains or all rules, and calls visit for each of them with its table. Netlink attributes form a tree, in which
+	// At(kind) returns a child, or nil.
 	dump := func(messageType uint16, visit func(*table, nfnetlink.Attributes)) error {
-		return s.Do(nfnetlink.Message{Type: unix.NFNL_SUBSYS_NFTABLES<<8 | messageType, Flags: unix.NLM_F_DUMP}, func(m nfnetlink.Message) {
+		request := nfnetlink.Message{Type: unix.NFNL_SUBSYS_NFTABLES<<8 | messageType, Flags: unix.NLM_F_DUMP} // high byte: the subsystem
+		return s.Do(request, func(m nfnetlink.Message) {
 			yield()
 			family := families[m.Family]
 			name := m.Attributes.At(unix.NFTA_CHAIN_TABLE).Text() // NFTA_RULE_TABLE has the same number
 			if family == "" || strings.HasPrefix(name, "headgate_") {
 				return
 			}
-			key := [2]string{family, name}
+			key := tableKey{family: family, name: name}
 			if tables[key] == nil { // Assume that plain nft manages the table, until detectProgram finds signs of another tool.
 				tables[key] = &table{family: family, name: name, program: nft, zones: map[string]string{}}
 			}
@@ -84,8 +87,11 @@ func (t *table) detectProgram(chain string) {
 // rule summarizes the properties of a firewall rule that show whether it could block headgate.
 type rule struct {
 	drops, accepts bool
-	// conditional is set if the rule has any condition. matchesServices refers to the connections that headgate forwards in the kernel.
-	conditional, matchesPorts, matchesAddresses, matchesServices bool
+	// conditional is set if the rule has any condition.
+	conditional                    bool
+	matchesPorts, matchesAddresses bool
+	// matchesServices is set if the rule selects the connections that headgate forwards in the kernel.
+	matchesServices bool
 	// iface is the incoming interface that the rule matches, and target is the chain to which it jumps.
 	iface, target string
 }
@@ -99,7 +105,7 @@ func (all Chains) recordRule(t *table, chain string, r rule) {
 	if r.accepts && r.matchesServices {
 		t.acceptsServices = true
 	}
-	// firewalld assigns an interface to a zone with a jump to the chain filter_IN_<zone>.
+	// firewalld assigns an interface to a zone with a jump to the chain filter_IN_<zone>. The chains filter_IN_policy_* are no zones.
 	zone, hasPrefix := strings.CutPrefix(r.target, "filter_IN_")
 	jumpsToZone := hasPrefix && !strings.HasPrefix(zone, "policy_")
 	if jumpsToZone && t.program == firewalld && r.iface != "" {
@@ -113,60 +119,75 @@ func (all Chains) recordRule(t *table, chain string, r rule) {
 	}
 }
 
-// parseExpressions summarizes an nftables rule. Any test of "ct status" counts as matching headgate's connections, because firewalld
-// accepts them with "ct status dnat". The cases that end with continue are actions, and all other expressions are conditions.
+// parseExpressions summarizes an nftables rule, which is a list of expressions. For example, "tcp dport 22 drop" includes a "payload"
+// that loads the port, a "cmp" that compares it with 22, and an "immediate" with the verdict.
 func parseExpressions(expressions nfnetlink.Attributes) (r rule) {
-	mark := binary.NativeEndian.AppendUint32(nil, conntrack.Mark) // the conntrack mark of the connections that headgate forwards
 	loadedInterfaceName := false
 	for _, e := range expressions.All {
+		kind := e.At(unix.NFTA_EXPR_NAME).Text()
 		data := e.At(unix.NFTA_EXPR_DATA)
-		switch e.At(unix.NFTA_EXPR_NAME).Text() {
-		case "counter", "log":
-			continue
-		case "reject":
-			r.drops = true
-			continue
-		case "target": // an iptables target
-			r.drops = data.At(unix.NFTA_TARGET_NAME).Text() == "REJECT"
-			continue
-		case "immediate": // a verdict: accept, drop or jump
-			verdict := data.At(unix.NFTA_IMMEDIATE_DATA).At(unix.NFTA_DATA_VERDICT)
-			code := verdict.At(unix.NFTA_VERDICT_CODE)
-			r.target = verdict.At(unix.NFTA_VERDICT_CHAIN).Text()
-			r.drops = code != nil && code.Number() == verdictDrop
-			r.accepts = code.Number() == verdictAccept
-			continue
-		case "meta": // loads packet metadata, which the next "cmp" compares
-			loadedInterfaceName = data.At(unix.NFTA_META_KEY).Number() == unix.NFT_META_IIFNAME
-		case "cmp":
-			if loadedInterfaceName {
-				r.iface = data.At(unix.NFTA_CMP_DATA).At(unix.NFTA_DATA_VALUE).Text()
-				loadedInterfaceName = false
-			}
-		case "ct":
-			key := data.At(unix.NFTA_CT_KEY).Number()
-			r.matchesServices = r.matchesServices || key == unix.NFT_CT_STATUS || key == unix.NFT_CT_MARK
-		case "payload":
-			base := data.At(unix.NFTA_PAYLOAD_BASE).Number()
-			size := data.At(unix.NFTA_PAYLOAD_LEN).Number()
-			// Guess the field from its size: ports have 2 bytes, and a field of the IP header with more than 1 byte is taken for an address.
-			isPort := base == unix.NFT_PAYLOAD_TRANSPORT_HEADER && size == 2
-			isAddress := base == unix.NFT_PAYLOAD_NETWORK_HEADER && size > 1
-			r.matchesPorts = r.matchesPorts || isPort
-			r.matchesAddresses = r.matchesAddresses || isAddress
-		case "match": // an iptables match extension
-			switch data.At(unix.NFTA_MATCH_NAME).Text() {
-			case "comment":
-				continue
-			case "connmark":
-				r.matchesServices = r.matchesServices || bytes.HasPrefix(data.At(unix.NFTA_MATCH_INFO), mark)
-			case "tcp", "udp", "multiport":
-				r.matchesPorts = true
-			case "set":
-				r.matchesAddresses = true
-			}
+		isComment := kind == "match" && data.At(unix.NFTA_MATCH_NAME).Text() == "comment"
+		if isComment || kind == "counter" || kind == "log" {
+			continue // These have no effect on the packet.
 		}
-		r.conditional = true
+		if kind == "reject" || kind == "target" || kind == "immediate" {
+			r.recordAction(kind, data)
+			continue
+		}
+		r.recordCondition(kind, data)
+		// A test of the incoming interface takes two expressions: "meta" loads its name, and the next "cmp" holds the expected value.
+		if kind == "meta" {
+			loadedInterfaceName = data.At(unix.NFTA_META_KEY).Number() == unix.NFT_META_IIFNAME
+		} else if kind == "cmp" && loadedInterfaceName {
+			r.iface = data.At(unix.NFTA_CMP_DATA).At(unix.NFTA_DATA_VALUE).Text()
+			loadedInterfaceName = false
+		}
 	}
 	return r
+}
+
+// recordAction notes what the rule does with a packet.
+func (r *rule) recordAction(kind string, data nfnetlink.Attributes) {
+	switch kind {
+	case "reject":
+		r.drops = true
+	case "target": // an iptables target
+		r.drops = data.At(unix.NFTA_TARGET_NAME).Text() == "REJECT"
+	case "immediate": // a verdict: accept, drop or jump
+		verdict := data.At(unix.NFTA_IMMEDIATE_DATA).At(unix.NFTA_DATA_VERDICT)
+		code := verdict.At(unix.NFTA_VERDICT_CODE)
+		r.target = verdict.At(unix.NFTA_VERDICT_CHAIN).Text()
+		r.drops = code != nil && code.Number() == verdictDrop // A missing code would read as 0, which is verdictDrop.
+		r.accepts = code.Number() == verdictAccept
+	}
+}
+
+// recordCondition notes which property of a packet the rule tests.
+func (r *rule) recordCondition(kind string, data nfnetlink.Attributes) {
+	r.conditional = true
+	switch kind {
+	case "ct":
+		// headgate's forwarded connections have a conntrack mark, and firewalld accepts them with "ct status dnat". We assume that any
+		// test of the mark or the status is meant for them.
+		key := data.At(unix.NFTA_CT_KEY).Number()
+		r.matchesServices = r.matchesServices || key == unix.NFT_CT_STATUS || key == unix.NFT_CT_MARK
+	case "payload":
+		base := data.At(unix.NFTA_PAYLOAD_BASE).Number()
+		size := data.At(unix.NFTA_PAYLOAD_LEN).Number()
+		// Guess the field from its size: ports have 2 bytes, and a field of the IP header with more than 1 byte is taken for an address.
+		isPort := base == unix.NFT_PAYLOAD_TRANSPORT_HEADER && size == 2
+		isAddress := base == unix.NFT_PAYLOAD_NETWORK_HEADER && size > 1
+		r.matchesPorts = r.matchesPorts || isPort
+		r.matchesAddresses = r.matchesAddresses || isAddress
+	case "match": // an iptables match extension
+		switch data.At(unix.NFTA_MATCH_NAME).Text() {
+		case "connmark": // Its settings begin with the mark to test for.
+			headgateMark := binary.NativeEndian.AppendUint32(nil, conntrack.Mark)
+			r.matchesServices = r.matchesServices || bytes.HasPrefix(data.At(unix.NFTA_MATCH_INFO), headgateMark)
+		case "tcp", "udp", "multiport":
+			r.matchesPorts = true
+		case "set": // an ipset
+			r.matchesAddresses = true
+		}
+	}
 }
