@@ -22,8 +22,10 @@ import (
 )
 
 // Paths are the files of one daemon and its proxy (docs/reference/files.md).
-// The first block is mostly the state that the daemon keeps across restarts. The second block has the files that nginx runs with.
 type Paths struct {
+	// These files hold the state that the daemon keeps across restarts. With several Kubernetes clusters, the "home" cluster is the one
+	// that the routes come from.
+
 	StateLog             string // the state that was pushed to nginx; contains private keys
 	AppliedConf          string // which nginx.conf was applied last
 	Streams              string // the routing table of the stream process
@@ -34,19 +36,21 @@ type Paths struct {
 	Gateways             string // folder with the most recently read Gateway API objects
 	Countries            string // the IP-to-country table built from geoipDatabase; must be next to StateLog
 	ACME                 string // folder of accounts and certificates
-	ACMESocket           string // the proxy forwards TLS-ALPN-01 challenge connections to this socket
 	Includes             string // the last working version of the administrator's custom nginx directives
 	ServedCluster        string // which cluster the group of edge hosts serves, and a digest of the served state
 	ExpectedFiles        string // names of the files that a new host still has to fetch from the other hosts
 	APIServers           string // the cluster's API servers, as they were last listed
-	Handover             string // addresses and keys carried over from the previous home cluster (the source of routes)
+	Handover             string // addresses and keys carried over from the previous home cluster
 	HomeCopy             string // copy of the home cluster's objects, if there are several clusters
 	WebhookKeys          string // copy of the Secret of the admission webhook
 
+	// nginx runs with the following files.
+
+	ACMESocket     string // the proxy forwards TLS-ALPN-01 challenge connections to this socket
 	Conf           string // nginx.conf
 	PID            string
-	Temp           string // nginx's folder for bodies that exceed its buffers; see PlaceBodies
-	Bodies         string // folder on disk to which the symlinks in Temp point
+	Temp           string // the folder, in memory, that nginx.conf names for large bodies and cached responses
+	Bodies         string // the folder on disk that really holds them; Temp contains symlinks to it
 	ErrorQueue     string // queue for nginx's error messages about requests, before they reach ErrorLog
 	ProxyDir       string // 0750 folder of the proxy's sockets
 	ControlSocket  string
@@ -139,10 +143,15 @@ type MissingFeature struct {
 func LossGuard(c config.Config) lossguard.Limits {
 	g := c.LossGuard
 	return lossguard.Limits{
-		// If more than Share percent of the objects, and at least Minimum, vanish within Window, they are served for up to Hold.
-		Percent: g.Share, Minimum: g.Minimum, Window: time.Duration(g.Window), MaxHoldTime: time.Duration(g.Hold),
+		// If more than Percent of the objects, and at least Minimum, vanish within Window, they are served for up to MaxHoldTime.
+		Percent:     g.Share,
+		Minimum:     g.Minimum,
+		Window:      time.Duration(g.Window),
+		MaxHoldTime: time.Duration(g.Hold),
 		// These fields select the routes that headgate serves, because only those routes are counted.
-		Controllers: c.ControllerNames, Gateways: routing.AdoptedGatewayKeys(c), Class: c.IngressClass,
+		Controllers: c.ControllerNames,
+		Gateways:    routing.AdoptedGatewayKeys(c), // Gateways of another controller's class that headgate serves too
+		Class:       c.IngressClass,
 	}
 }
 

@@ -33,11 +33,12 @@ func defaultWorkerUsers() []string { return []string{"www-data", "nginx", "nobod
 
 // LookupWorkerAccount returns the account of nginx's workers: proxy.user if it is set, or else the distribution's user for nginx.
 //
-// If the daemon is not root, the result is the zero value, unless proxy.user is set and the proxy is external. An external proxy is
-// started by systemd, and a managed proxy by the daemon.
+// Only an nginx that starts as root can switch users. A managed proxy is started by the daemon, so if the daemon is not root, the
+// result is the zero value. An external proxy is started by systemd, so an explicit proxy.user counts for it in any case.
 func LookupWorkerAccount(c config.Config) (Account, error) {
-	namesExternalUser := c.Proxy.Mode != config.Managed && c.Proxy.User != ""
-	if os.Geteuid() != 0 && !namesExternalUser {
+	isRoot := os.Geteuid() == 0
+	isExternalWithUser := c.Proxy.Mode != config.Managed && c.Proxy.User != ""
+	if !isRoot && !isExternalWithUser {
 		return Account{}, nil
 	}
 	names := defaultWorkerUsers()
@@ -65,16 +66,18 @@ func LookupWorkerAccount(c config.Config) (Account, error) {
 	return Account{}, fmt.Errorf("none of the users %v exists on this host: write proxy.user", names)
 }
 
+// folderSpec describes a folder that MakeFolders creates.
+type folderSpec struct {
+	key           string // the configuration key to name in errors
+	path          string
+	mode          fs.FileMode
+	ownedByWorker bool
+}
+
 // MakeFolders creates the state and runtime folders. Their permissions let nginx's workers use their own folders, and keep other users
 // away from the sockets. Existing folders keep their contents.
 func MakeFolders(c config.Config, p Paths, worker Account) error {
-	type folder struct {
-		key           string // the configuration key to name in errors
-		path          string
-		mode          fs.FileMode
-		ownedByWorker bool
-	}
-	folders := []folder{
+	folders := []folderSpec{
 		{key: "stateDir", path: c.StateDir, mode: 0o750},
 		{key: "runtimeDir", path: c.RuntimeDir, mode: 0o755}, // the workers must be able to traverse it
 		{key: "runtimeDir", path: p.Lua, mode: 0o755},
@@ -84,32 +87,39 @@ func MakeFolders(c config.Config, p Paths, worker Account) error {
 	}
 	if c.Proxy.Mode == config.External {
 		// nginx buffers request bodies in this folder. For a managed proxy, Prepare creates it by calling PlaceBodies.
-		folders = append(folders, folder{key: "stateDir", path: p.Bodies, mode: 0o750, ownedByWorker: true})
+		folders = append(folders, folderSpec{key: "stateDir", path: p.Bodies, mode: 0o750, ownedByWorker: true})
 	}
 	for _, f := range folders {
 		if err := os.MkdirAll(f.path, f.mode); err != nil {
 			return fmt.Errorf("%s: the folder %s cannot be made: %w: write the path of a folder that this user may make and write",
 				f.key, f.path, err)
 		}
-		if os.Geteuid() != 0 {
-			if f.ownedByWorker && c.Proxy.Mode == config.External {
-				if err := makeGroupWritable(f.path); err != nil {
-					return fmt.Errorf("%s: open the folder to the proxy: %w", f.key, err)
-				}
+		isRoot := os.Geteuid() == 0
+		if isRoot {
+			if err := f.setModeAndOwner(worker); err != nil {
+				return err
 			}
-			continue // without root, keep the mode and the owner of the folder
-		}
-		err := os.Chmod(f.path, f.mode)
-		if errors.Is(err, unix.EROFS) {
-			continue // the file system is read-only; each component reports its own write errors
-		}
-		if err != nil {
-			return fmt.Errorf("%s: protect the folder: %w", f.key, err)
-		}
-		if f.ownedByWorker && worker.User != "" {
-			if err := os.Chown(f.path, worker.UID, os.Getegid()); err != nil {
-				return fmt.Errorf("%s: give the folder to %s: %w", f.key, worker.User, err)
+		} else if f.ownedByWorker && c.Proxy.Mode == config.External {
+			// Only root can give the folder to the workers' user, so they get access through the group instead.
+			if err := makeGroupWritable(f.path); err != nil {
+				return fmt.Errorf("%s: open the folder to the proxy: %w", f.key, err)
 			}
+		}
+	}
+	return nil
+}
+
+func (f folderSpec) setModeAndOwner(worker Account) error {
+	err := os.Chmod(f.path, f.mode)
+	if errors.Is(err, unix.EROFS) {
+		return nil // The file system is read-only. Each component reports its own write errors.
+	}
+	if err != nil {
+		return fmt.Errorf("%s: protect the folder: %w", f.key, err)
+	}
+	if f.ownedByWorker && worker.User != "" {
+		if err := os.Chown(f.path, worker.UID, os.Getegid()); err != nil {
+			return fmt.Errorf("%s: give the folder to %s: %w", f.key, worker.User, err)
 		}
 	}
 	return nil
@@ -118,8 +128,8 @@ func MakeFolders(c config.Config, p Paths, worker Account) error {
 // makeGroupWritable gives a folder's group full access if the folder has inherited the set-group-ID bit. That is the case in a
 // packaged installation, where nginx and the daemon are different users of one group.
 //
-// systemd must not create these folders (RuntimeDirectory=, StateDirectory=). The daemon's user could replace a folder with a symlink,
-// and systemd would then chown the link's target as root.
+// It would be simpler to let systemd create these folders for nginx, with RuntimeDirectory= and StateDirectory=, but that is not safe.
+// The daemon's user could replace a folder with a symlink to /etc, and systemd, which runs as root, would then give /etc to nginx.
 func makeGroupWritable(path string) error {
 	const groupRWX = 0o070
 	info, err := os.Stat(path)
@@ -131,8 +141,8 @@ func makeGroupWritable(path string) error {
 	}
 	err = os.Chmod(path, info.Mode()|groupRWX)
 	if errors.Is(err, fs.ErrPermission) {
-		// Either nginx owns the folder, or RestrictSUIDSGID= forbids the chmod in the daemon's unit.
-		// In the second case, `headgate proxy bootstrap` sets the mode.
+		// There are two harmless causes. nginx may already own the folder. Or the daemon's systemd unit forbids a chmod with the
+		// set-group-ID bit (RestrictSUIDSGID=), and `headgate proxy bootstrap` sets the mode instead.
 		return nil
 	}
 	return err
@@ -160,7 +170,7 @@ func CheckBinary(path string) error {
 // has recorded since the last boot, because a different binary would not understand the running configuration.
 func NginxSearch(c config.Config) nginxproc.Search {
 	s := nginxproc.Search{Binary: c.Proxy.Binary, Modules: c.Proxy.Modules, LuaPath: c.Proxy.LuaPath, LuaCPath: c.Proxy.LuaCPath}
-	// Read the record with the permissions of the folder's owner, because this process may be root.
+	// This process may be root, and the folder's owner could have replaced the file with a symlink. So read it with that owner's rights.
 	if text, err := account.ReadAsFolderOwner(PathsOf(c).BinaryPathFile); err == nil {
 		s.Current = strings.TrimSpace(string(text))
 	}

@@ -47,7 +47,8 @@ func StatusWithoutCertificates(base admin.Status, reports Reports) admin.Status 
 	loop := reports.Loop
 	status.Source.Synced = loop.Synced
 	status.Revision = admin.Revision{Desired: loop.Desired, Applied: loop.Applied}
-	if loop.LastKnownGood { // nothing has been built yet, so the proxy serves the contents of the state log
+	// After a restart, the proxy serves the last known good state from the state log until the first build has finished.
+	if loop.LastKnownGood {
 		status.Revision = admin.Revision{Desired: loop.Proxy.Revision, Applied: loop.Proxy.Revision}
 		status.LastKnownGoodState = &admin.LastKnownGoodState{Revision: loop.Proxy.Revision, Pushed: reports.StoredState.Pushed}
 		status.Counts = admin.Counts{
@@ -112,8 +113,13 @@ func upstreamsAllDown(list sorted.List[*compose.Check]) []string {
 }
 
 func lossGuardStatus(c lossguard.Condition) admin.LossGuard {
-	out := admin.LossGuard{AgeSeconds: c.Age.Seconds(), MaxAgeSeconds: c.MaxAge.Seconds(), TooOld: c.TooOld, Holds: c.Holds}
-	if !c.Since.IsZero() { // the guard is holding deletions back now
+	out := admin.LossGuard{
+		AgeSeconds:    c.Age.Seconds(), // for how long the served state has been out of date
+		MaxAgeSeconds: c.MaxAge.Seconds(),
+		TooOld:        c.TooOld,
+		Holds:         c.Holds, // how often the guard has held deletions back
+	}
+	if isHoldingNow := !c.Since.IsZero(); isHoldingNow {
 		out.Held = Held(c.Report)
 	}
 	return out
@@ -122,7 +128,12 @@ func lossGuardStatus(c lossguard.Condition) admin.LossGuard {
 // Held converts a report of the loss guard for the status. The loss guard holds back deletions when many objects vanish at once.
 func Held(r lossguard.Report) *admin.Held {
 	return &admin.Held{
-		Since: r.Since, Until: r.Until, Why: r.Why, Withheld: r.Withheld, Before: admin.Amount(r.Before), Now: admin.Amount(r.Now),
+		Since:    r.Since,
+		Until:    r.Until,
+		Why:      r.Why,
+		Withheld: r.Withheld,             // true if the guard has passed on nothing at all since the daemon started
+		Before:   admin.Amount(r.Before), // the numbers of objects before and after the deletions
+		Now:      admin.Amount(r.Now),
 	}
 }
 
@@ -199,11 +210,11 @@ func countModel(m *model.Model) admin.Counts {
 	return c
 }
 
-// withCertificates returns existing plus the model's certificates. It skips entries marked Keep, which have no certificate data: their
-// Secret is invalid, and the proxy keeps its previous certificate.
+// withCertificates returns existing plus the model's certificates.
 func withCertificates(existing []admin.Certificate, m *model.Model) []admin.Certificate {
 	out := slices.Grow(slices.Clip(existing), len(m.Certificates)) // Clip keeps append from modifying the caller's array
 	for _, c := range m.Certificates {
+		// If the Secret is invalid, the proxy keeps its previous certificate, and the model has no dates for it.
 		if !c.Keep {
 			out = append(out, admin.Certificate{ID: string(c.ID), NotAfter: c.NotAfter, NotBefore: c.NotBefore})
 		}

@@ -27,15 +27,21 @@ func BuildOptions(c config.Config) compose.Options {
 	if c.GeoIPDatabase == "" {
 		whyNoCountryLookup = "the edge host has no GeoIP database; have the administrator set geoipDatabase"
 	}
-	// withServices adds the options for TCP and UDP traffic, such as Services of type LoadBalancer.
+	gatewayAPISource := gatewayapi.Source{
+		ACME:             acme,
+		ControllerNames:  c.ControllerNames,
+		AnnotationPrefix: c.AnnotationsPrefix,
+		Adopted:          adoptedGateways(c), // Gateways of another controller's class that headgate serves too
+		// A route may use the access control of another controller, such as a Traefik middleware. The administrator can have it ignored,
+		// or map it to a headgate policy.
+		IgnoreForeign: c.IgnoreForeignAccessControl,
+		Mappings:      foreignMappings(c),
+	}
+	// withStreamOptions adds the options for TCP and UDP traffic, such as Services of type LoadBalancer.
 	return withServices(c, compose.Options{
 		ACME: acme,
-		// Each source translates one API into routes. "Foreign" access control belongs to another controller, such as Traefik, and a mapping
-		// replaces it with a headgate policy. An "adopted" Gateway has another controller's class, but headgate serves it.
-		Sources: []claim.Source{ingressSource(c, acme), gatewayapi.Source{
-			ACME: acme, ControllerNames: c.ControllerNames, AnnotationPrefix: c.AnnotationsPrefix, IgnoreForeign: c.IgnoreForeignAccessControl,
-			Adopted: adoptedGateways(c), Mappings: foreignMappings(c),
-		}},
+		// Each source translates one Kubernetes API into routes.
+		Sources:             []claim.Source{ingressSource(c, acme), gatewayAPISource},
 		Dashboard:           dashboard(c.Dashboard),
 		AllowLoopback:       c.Upstreams.AllowLoopback,
 		Deny:                c.Upstreams.Deny,
@@ -59,9 +65,9 @@ func BuildOptions(c config.Config) compose.Options {
 		SharedConfigMaps:       parseObjectKeys(c.SharedConfigMaps...),
 		Policies:               topLevelPolicies(c),
 		Mappings:               foreignMappings(c),
-		ExclusiveAddresses:     exclusiveAddresses(c),
+		ExclusiveAddresses:     exclusiveAddresses(c), // addresses that are reserved for certain Gateways
 		ClassPolicies:          classPolicies(c),
-		OwnNamespace:           c.Status.LeaseNamespace,
+		OwnNamespace:           c.Status.LeaseNamespace,            // the namespace of headgate itself
 		ErrorBackend:           parseObjectKeys(c.ErrorBackend)[0], // the default Service for error pages; the zero key if none is configured
 		NoCountries:            whyNoCountryLookup,
 	})
@@ -125,11 +131,11 @@ func upstreamDefaults(c config.Config) compose.Defaults {
 		},
 		Retry: model.Retry{Tries: upstreams.NextUpstreamTries, Total: time.Duration(upstreams.NextUpstreamTimeout)},
 
-		// Two settings behave differently if the administrator has written the default value explicitly. An explicit read timeout also
-		// applies to streamed responses of Gateway API routes.
+		// Two settings are stricter if the administrator has written them, even with the default value:
+		//   - A read timeout that was written also applies to streamed responses of Gateway API routes, which otherwise get more time.
+		//   - If request buffering was written, an Ingress rejects a body that does not fit on the disk, instead of streaming it.
 		ExplicitReadTimeout: c.IsExplicitDefault(config.ReadTimeoutKey),
-		// With explicit buffering, an Ingress rejects a request body that does not fit on the disk. Otherwise, it streams that body.
-		ExplicitBuffering: c.IsExplicitDefault(config.RequestBufferingKey),
+		ExplicitBuffering:   c.IsExplicitDefault(config.RequestBufferingKey),
 	}
 	if upstreams.NextUpstreamTries == 0 {
 		result.Retry.Tries = annotations.UnlimitedTries

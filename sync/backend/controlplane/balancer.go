@@ -37,9 +37,9 @@ const (
 	rise     = 3 // consecutive successes that mark it as healthy again
 )
 
-// slowTimeout replaces timeout for a server that is marked as down but accepts connections. A late response still counts as a failure,
-// but its content is useful. If a slow etcd delays all servers, selectPeers can prefer a server that reports "ready" late over a server
-// that reports its shutdown.
+// slowTimeout replaces timeout for a server that is marked as down but accepts connections. Suppose that a slow etcd makes all API
+// servers miss the normal timeout, and one of them is also shutting down. All are marked as down, but some must still get the traffic.
+// Waiting longer reveals which servers say "ready", and selectPeers prefers those. A late response still counts as a failure.
 const slowTimeout = 2 * time.Second
 
 var errSlow = errors.New("it takes more than " + timeout.String() + " to respond")
@@ -128,7 +128,7 @@ func (b *Balancer) selectPeers(port uint16) []forward.Peer {
 		switch {
 		case !b.isDown(endpoint):
 			healthy = append(healthy, peer)
-		case last.alive(): // the last check succeeded, or was merely late
+		case last.alive():
 			slowOrRecovering = append(slowOrRecovering, peer)
 		case last.connected:
 			listening = append(listening, peer)
@@ -191,7 +191,7 @@ func (b *Balancer) probe(ctx context.Context, endpoint netip.AddrPort) error {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	start := time.Now()
-	result := b.check(ctx, endpoint)
+	result := b.check(ctx, endpoint) // connects, and asks an API server for /readyz
 	if result.err == nil && time.Since(start) > timeout {
 		result.err = errSlow
 	}

@@ -123,8 +123,11 @@ func (c *client) lookupFamily(ctx context.Context, name string, qtype uint16) fa
 			return familyResult{addresses: addresses, ttl: time.Duration(ttl) * time.Second}
 		case reply.Rcode == dns.RcodeNameError:
 			return familyResult{err: errNoSuchName}
-		case dns.CanonicalName(chainEnd) == dns.CanonicalName(name), hasSOA(reply):
-			// The name exists, but has no record of this type (NODATA, RFC 2308 section 2.2). After a CNAME, an SOA record signals that.
+		}
+		// The reply has no address. If it ends in a CNAME, the server may just not have followed the chain to its end. Otherwise, or if
+		// an SOA record marks the reply as final, the name has no record of this type (NODATA, RFC 2308 section 2.2).
+		followedCNAME := dns.CanonicalName(chainEnd) != dns.CanonicalName(name)
+		if !followedCNAME || hasSOA(reply) {
 			return familyResult{}
 		}
 		name = chainEnd

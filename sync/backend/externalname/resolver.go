@@ -187,8 +187,8 @@ func (r *Resolver) Run(ctx context.Context) error {
 		case <-timer.C:
 		case found := <-results:
 			runningLookups--
-			// Drop the result if the name was removed during the lookup. If the name has been added again since, it has a new state, which
-			// accepts a result only while it is waiting for one.
+			// Drop the result if the name was removed during the lookup. If it was removed and added again, it has a new state, which is
+			// not running until its own lookup has started.
 			if s := states[found.name]; s != nil && s.running {
 				r.recordResult(s, found)
 				r.publish(states)
@@ -257,16 +257,20 @@ func scheduleNextLookup(timer *time.Timer, states map[string]*nameState) {
 // recordResult updates a name's state after a lookup. An address family whose query failed keeps its last good addresses.
 func (r *Resolver) recordResult(s *nameState, found completedLookup) {
 	s.running = false
-	v4 := found.result.v4
-	v6 := found.result.v6
-	wait, err := r.evaluateLookup(s, v4, v6)
+	ttl, err := found.result.lowestTTL()
+	var wait time.Duration
 	if err == nil {
-		if v4.err == nil {
+		if v4 := found.result.v4; v4.err == nil {
 			s.v4 = v4.addresses
 		}
-		if v6.err == nil {
+		if v6 := found.result.v6; v6.err == nil {
 			s.v6 = v6.addresses
 		}
+		s.failures = 0
+		wait = min(max(ttl, r.config.MinTTL), r.config.MaxTTL)
+	} else {
+		wait = retry.Backoff{Initial: r.config.MinRetry, Max: r.config.MaxRetry}.Delay(s.failures)
+		s.failures++
 	}
 	s.due = time.Now().Add(wait)
 	next := &snapshot.Resolution{Name: found.name, Addresses: mergeAddresses(s.v4, s.v6)}
@@ -282,28 +286,24 @@ func (r *Resolver) recordResult(s *nameState, found completedLookup) {
 	}
 }
 
-// evaluateLookup updates the failure count, and returns the delay until the next lookup. It returns an error unless at least one
-// address family has addresses. One is enough, because many servers fail AAAA queries for names that have no such records.
-func (r *Resolver) evaluateLookup(s *nameState, v4, v6 familyResult) (time.Duration, error) {
+// lowestTTL returns the lowest TTL of the addresses that were found, or an error if there are none. Addresses in one family are enough,
+// because many servers fail AAAA queries for names that have no such records.
+func (l lookupResult) lowestTTL() (time.Duration, error) {
 	var ttls []time.Duration
-	for _, f := range []familyResult{v4, v6} {
-		if f.err == nil && len(f.addresses) > 0 {
-			ttls = append(ttls, f.ttl)
+	for _, family := range []familyResult{l.v4, l.v6} {
+		if family.err == nil && len(family.addresses) > 0 {
+			ttls = append(ttls, family.ttl)
 		}
 	}
-	if len(ttls) > 0 {
-		s.failures = 0
-		return min(max(slices.Min(ttls), r.config.MinTTL), r.config.MaxTTL), nil
-	}
-	s.failures++
-	wait := retry.Backoff{Initial: r.config.MinRetry, Max: r.config.MaxRetry}.Delay(s.failures - 1)
 	switch {
-	case v4.err != nil:
-		return wait, v4.err
-	case v6.err != nil:
-		return wait, v6.err
+	case len(ttls) > 0:
+		return slices.Min(ttls), nil
+	case l.v4.err != nil:
+		return 0, l.v4.err
+	case l.v6.err != nil:
+		return 0, l.v6.err
 	}
-	return wait, errNoAddresses
+	return 0, errNoAddresses
 }
 
 func (r *Resolver) logTransition(before, after *snapshot.Resolution) {
@@ -377,9 +377,9 @@ func hasValidLabels(name string) bool {
 			return false
 		}
 		for _, c := range []byte(label) {
-			switch {
-			case 'a' <= c && c <= 'z', 'A' <= c && c <= 'Z', '0' <= c && c <= '9', c == '-', c == '_':
-			default:
+			isLetter := ('a' <= c && c <= 'z') || ('A' <= c && c <= 'Z')
+			isDigit := '0' <= c && c <= '9'
+			if !isLetter && !isDigit && c != '-' && c != '_' {
 				return false
 			}
 		}
