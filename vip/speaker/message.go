@@ -53,8 +53,8 @@ type entry struct {
 	CanServe bool   // the link is up, the kernel accepts the address, and the administrator has not released the VIP
 	Priority uint8  // 1–254
 	Term     uint32 // rises with each change of owner; a host that is not the owner sends the highest term that it has seen
-	// OfferedTo is the hostID of the successor that the owner asks to take over, or 0. A host that names itself without owning the VIP is
-	// draining its old connections.
+	// OfferedTo is the hostID of the successor that the owner asks to take over, or 0.
+	// It has a second meaning after a handover: the former owner puts its own hostID here while it still serves its old connections.
 	OfferedTo uint32
 	Manual    bool // the administrator ordered the move, so a better candidate does not preempt the successor
 
@@ -65,7 +65,7 @@ type entry struct {
 func (e *entry) claiming() bool { return e.Claim == claimProbing || e.Claim == claimAdopting }
 
 // moveRequest asks the current owner of a VIP to hand it to the host with the ID To. Nonce identifies the request, so that it is
-// handled only once. The same 12 bytes also carry other data in "fake requests" (see below). A "record" is a real or a fake request.
+// handled only once.
 type moveRequest struct {
 	Nonce, VIP, To uint32
 }
@@ -95,77 +95,102 @@ type message struct {
 	LoadedConfig served.Summary
 }
 
-// Older releases reject a message with additional bytes, but ignore a request for an unknown VIP. So the health grade is sent as a
-// fake request with the reserved VIP ID reservedVIPID. Its field Nonce holds Level and two flags, and its field To holds Facts.
+// A message ends with a list of 12-byte records, each in the form of a moveRequest. That list also carries the fields that later releases
+// have added, because older releases reject additional bytes, but ignore a request for an unknown VIP. Such an extension record has the
+// VIP ID reservedVIPID, and uses Nonce and To as two 32-bit slots. The order of the records is:
+//
+//  1. The real move requests.
+//  2. Six extension records with LoadedConfig, if it is known. A later release may add more after them.
+//  3. One extension record with the health grade. It must stay last, because release 0.4 reads the last one as the grade.
+const reservedVIPID = 0
+
+// These are the bits in the first slot of the grade's record.
 const (
-	reservedVIPID  = 0
 	gradeLevelMask = 0xff
 	gradeHoldsBack = 1 << 8
 	gradeImpeded   = 1 << 9
 )
 
-// records returns the real requests, followed by the fake requests that carry LoadedConfig and the grade.
+func extensionRecord(first, second uint32) moveRequest {
+	return moveRequest{Nonce: first, VIP: reservedVIPID, To: second}
+}
+
+// extensionRecord64 stores a 64-bit value in both slots, with the high half first.
+func extensionRecord64(value uint64) moveRequest {
+	return extensionRecord(uint32(value>>32), uint32(value))
+}
+
+// slots is the inverse of extensionRecord.
+func (r moveRequest) slots() (first, second uint32) { return r.Nonce, r.To }
+
+// value64 is the inverse of extensionRecord64.
+func (r moveRequest) value64() uint64 { return uint64(r.Nonce)<<32 | uint64(r.To) }
+
+// records returns the move requests, followed by the extension records.
 func (m *message) records() []moveRequest {
 	if !m.Graded {
 		return m.Requests
 	}
-	r := moveRequest{Nonce: uint32(m.Level), VIP: reservedVIPID, To: m.Facts} // a level is 0 to 3
+	levelAndFlags := uint32(m.Level) // a level is 0 to 3
 	if m.HoldsBack {
-		r.Nonce |= gradeHoldsBack
+		levelAndFlags |= gradeHoldsBack
 	}
 	if m.Impeded {
-		r.Nonce |= gradeImpeded
+		levelAndFlags |= gradeImpeded
 	}
-	return slices.Concat(m.Requests, summaryRecords(m.LoadedConfig), []moveRequest{r})
+	gradeRecord := extensionRecord(levelAndFlags, m.Facts)
+	return slices.Concat(m.Requests, summaryRecords(m.LoadedConfig), []moveRequest{gradeRecord})
 }
 
-// summaryRecords packs a summary into six more fake requests with the VIP ID reservedVIPID. They precede the grade, because release 0.4
-// reads the last fake request as the grade. A later release may add records between the summary and the grade.
+// summaryRecords packs all fields of a summary into six extension records. It returns none for an unknown summary.
 func summaryRecords(s served.Summary) []moveRequest {
 	if s == (served.Summary{}) {
 		return nil
 	}
-	// Nonce and To merely serve as two 32-bit slots, and 64-bit values use both. The field VIP stays 0, which is reservedVIPID.
 	return []moveRequest{
-		{Nonce: s.Scope, To: s.Digest},
-		{Nonce: uint32(s.AsOf >> 32), To: uint32(s.AsOf)},
-		{Nonce: s.Cluster, To: s.Routes},
-		{Nonce: s.Unread, To: uint32(s.Flags)},
-		{Nonce: uint32(s.Shift >> 32), To: uint32(s.Shift)},
-		{Nonce: s.Shares},
+		extensionRecord(s.Scope, s.Digest),
+		extensionRecord64(uint64(s.AsOf)),
+		extensionRecord(s.Cluster, s.Routes),
+		extensionRecord(s.Unread, uint32(s.Flags)),
+		extensionRecord64(s.Shift),
+		extensionRecord(s.Shares, 0),
 	}
 }
 
-// summaryOf is the inverse of summaryRecords. It gets all requests for the VIP reservedVIPID.
-func summaryOf(r []moveRequest) served.Summary {
+// summaryOf is the inverse of summaryRecords. It gets all extension records of a message.
+func summaryOf(records []moveRequest) served.Summary {
 	const minRecords = 7 // six for the summary, and one for the grade
-	if len(r) < minRecords {
+	if len(records) < minRecords {
 		return served.Summary{}
 	}
-	return served.Summary{
-		Scope: r[0].Nonce, Digest: r[0].To,
-		AsOf:    time.Duration(r[1].Nonce)<<32 | time.Duration(r[1].To),
-		Cluster: r[2].Nonce, Routes: r[2].To,
-		Unread: r[3].Nonce, Flags: served.Flags(r[3].To),
-		Shift:  uint64(r[4].Nonce)<<32 | uint64(r[4].To),
-		Shares: r[5].Nonce,
-	}
+	var s served.Summary
+	var flags uint32
+	s.Scope, s.Digest = records[0].slots()
+	s.AsOf = time.Duration(records[1].value64())
+	s.Cluster, s.Routes = records[2].slots()
+	s.Unread, flags = records[3].slots()
+	s.Flags = served.Flags(flags)
+	s.Shift = records[4].value64()
+	s.Shares, _ = records[5].slots()
+	return s
 }
 
-// addRecord stores a decoded request. Each fake request overwrites the grade, so the last one wins.
+// addRecord stores a decoded record. It reads every extension record as the grade. That gives nonsense for the records of the summary,
+// but the real grade comes last, and overwrites it.
 func (m *message) addRecord(r moveRequest) {
 	if r.VIP != reservedVIPID {
 		m.Requests = append(m.Requests, r)
 		return
 	}
+	levelAndFlags, causes := r.slots()
 	m.Graded = true
-	m.Level = int(r.Nonce & gradeLevelMask)
-	m.Facts = r.To
-	m.HoldsBack = r.Nonce&gradeHoldsBack != 0
-	m.Impeded = r.Nonce&gradeImpeded != 0
+	m.Level = int(levelAndFlags & gradeLevelMask)
+	m.Facts = causes
+	m.HoldsBack = levelAndFlags&gradeHoldsBack != 0
+	m.Impeded = levelAndFlags&gradeImpeded != 0
 }
 
-// assessment is the grade that the host has sent, without the state of its proxy. It is empty for an older release.
+// assessment returns the health grade that the host has sent. It does not take Ready into account, and is empty for an older release.
 func (m *message) assessment() grade.Assessment {
 	if m == nil || !m.Graded {
 		return grade.Assessment{}
@@ -218,9 +243,9 @@ func (m *message) encode() []byte {
 	b := append(make([]byte, 0, 256), version, m.flags())
 	b = binary.BigEndian.AppendUint64(b, m.BootID)
 	b = binary.AppendUvarint(b, m.Sequence)
-	hardware := m.MACAddresses[:min(len(m.MACAddresses), maxMACAddresses)]
-	b = append(b, byte(len(hardware)))
-	for _, a := range hardware {
+	macs := m.MACAddresses[:min(len(m.MACAddresses), maxMACAddresses)]
+	b = append(b, byte(len(macs)))
+	for _, a := range macs {
 		var fixed [6]byte
 		copy(fixed[:], a)
 		b = append(b, fixed[:]...)
@@ -261,7 +286,8 @@ func (m *message) flags() byte {
 	return f
 }
 
-// successors lists the hosts to which the entries offer VIPs. Offers to hosts beyond maxSuccessors are left out of this message.
+// successors lists the hosts to which the entries offer VIPs. To save space, an entry refers to its successor by its position in this
+// list. Offers to hosts beyond maxSuccessors are left out of this message.
 func (m *message) successors() []uint32 {
 	var ids []uint32
 	for _, e := range m.Entries {
@@ -351,15 +377,15 @@ func decode(encoded []byte) (*message, error) {
 	for n := r.count(); n > 0 && !r.failed(); n-- {
 		m.Entries = append(m.Entries, r.entry(successors))
 	}
-	var fakeRequests []moveRequest
+	var extensionRecords []moveRequest
 	for n := r.count(); n > 0 && !r.failed(); n-- {
 		record := moveRequest{Nonce: r.u32(), VIP: r.u32(), To: r.u32()}
 		m.addRecord(record)
 		if record.VIP == reservedVIPID {
-			fakeRequests = append(fakeRequests, record)
+			extensionRecords = append(extensionRecords, record)
 		}
 	}
-	m.LoadedConfig = summaryOf(fakeRequests)
+	m.LoadedConfig = summaryOf(extensionRecords)
 	malformed := r.failed() || len(r.rest) > 0
 	overLimits := len(m.MACAddresses) > maxMACAddresses || len(m.Entries) > MaxVIPs
 	if malformed || overLimits {

@@ -46,9 +46,10 @@ func (m *machine) memberHost(peer *member, peerEntry *entry) served.Host {
 func (m *machine) compareMember(vip *vipState, peer *member, peerEntry *entry) served.Verdict {
 	own, other := m.ownHost(vip), m.memberHost(peer, peerEntry)
 	verdict := served.Compare(&own, &other)
-	// A "blind" member does not probe the cluster's nodes, so it would not notice that it cannot reach them. If a third host has lost
-	// the nodes, the blind member may have the same fault, and only seem better. It could also pass the VIP on to that third host, which
-	// would pass it back here. So lower the verdict to Preferred, which causes no move.
+	// A member that does not probe the cluster's nodes would not notice that it cannot reach them, so it may only seem better.
+	// Suppose that this host A is slightly impaired, B does not probe, and C has lost the nodes. B may have the same fault as C. And if A
+	// gave the VIP to B, B could pass it on to C, and C back to A, forever. So lower the verdict to Preferred, which causes no move.
+	// The exception is a host whose configuration does not match its group, because almost any other host serves better.
 	mayOnlySeemBetter := verdict > served.Preferred && other.IsNotProbingNodes() && !own.IsNotProbingNodes()
 	if mayOnlySeemBetter && !m.mismatchesGroup() && m.onlyOthersLostNodes() {
 		return served.Preferred
@@ -58,9 +59,12 @@ func (m *machine) compareMember(vip *vipState, peer *member, peerEntry *entry) s
 
 // onlyOthersLostNodes reports whether a live member cannot reach most nodes of the cluster, while this host can.
 func (m *machine) onlyOthersLostNodes() bool {
+	if m.grade.Has(grade.NodesUnreachable) {
+		return false
+	}
 	for _, peer := range m.members {
 		if peer.alive && peer.grade.Has(grade.NodesUnreachable) {
-			return !m.grade.Has(grade.NodesUnreachable)
+			return true
 		}
 	}
 	return false
@@ -105,7 +109,7 @@ func (m *machine) updateHandoverTimers(vip *vipState, best served.Verdict, now t
 // isHandoverDue reports whether a member has been better for long enough. The delay gives other hosts time to notice a fault that
 // affects them too. It is skipped for an impeded VIP, which this host cannot fully serve because of its own settings.
 func (m *machine) isHandoverDue(vip *vipState, now time.Time) bool {
-	if vip.longDelayStart.IsZero() {
+	if vip.longDelayStart.IsZero() { // No member is better. This timer runs whenever the short one does.
 		return false
 	}
 	if now.Sub(vip.longDelayStart) >= steadierHandoverDelay {
@@ -120,48 +124,64 @@ func (m *machine) isHandoverDue(vip *vipState, now time.Time) bool {
 
 // preferredOwner names the host that should own a VIP that this host owns now.
 func (m *machine) preferredOwner(vip *vipState, policy election.Policy, candidates []election.Candidate, now time.Time) election.Host {
-	// A VIP is pinned after the administrator has moved it here. pinnedLevel is this host's best health level since then.
+	// A VIP is pinned after the administrator has moved it here. The pin holds until this host's health becomes worse than the best
+	// level that it has had since then. A lower level is better.
 	vip.pinnedLevel = min(vip.pinnedLevel, m.level(vip))
-	// Health is not compared if this host is draining, or if the administrator has moved the VIP here and this host's health has not
-	// become worse since.
-	pinned := vip.pinned && m.level(vip) == vip.pinnedLevel
-	if pinned || m.draining {
-		m.updateHandoverTimers(vip, served.Equal, now)
-		return election.Owner(policy, candidates, m.Host) // The last argument is the current owner.
+	pinHolds := vip.pinned && m.level(vip) == vip.pinnedLevel
+	currentOwner := m.Host
+	if pinHolds || m.draining { // The administrator has decided, so health is not compared.
+		m.updateHandoverTimers(vip, served.Equal, now) // stops both timers
+		return election.Owner(policy, candidates, currentOwner)
 	}
-	best := served.Equal
-	// healthier may get the VIP after a delay. rivals are this host and the members that may preempt it by priority.
-	var healthier, rivals []election.Candidate
+	rated := m.rateCandidates(vip, candidates)
+	m.updateHandoverTimers(vip, rated.bestVerdict, now)
+	if m.isHandoverDue(vip, now) {
+		return election.Rank(vip.Name, rated.healthier)[0].Host
+	}
+	handoverIsPending := !vip.longDelayStart.IsZero()
+	onlyThisHostCompetes := len(rated.byPriority) == 1
+	if handoverIsPending || onlyThisHostCompetes {
+		return currentOwner
+	}
+	return election.Owner(policy, rated.byPriority, currentOwner)
+}
+
+// ratedCandidates groups the candidates for a VIP by the reason for which they may get it from this host.
+type ratedCandidates struct {
+	bestVerdict served.Verdict       // the highest verdict about any member, and at least Equal
+	healthier   []election.Candidate // the members that get the VIP once the handover delay is over
+	byPriority  []election.Candidate // this host, and the members that may preempt it
+}
+
+func (m *machine) rateCandidates(vip *vipState, candidates []election.Candidate) ratedCandidates {
+	rated := ratedCandidates{bestVerdict: served.Equal}
+	competeByPriority := func(c election.Candidate) {
+		c.Level = 0 // With equal health levels, the election goes by priority.
+		rated.byPriority = append(rated.byPriority, c)
+	}
 	for _, c := range candidates {
-		if peer := m.members[c.Host]; peer != nil { // nil for this host's own candidate
-			if !c.Ready || c.Draining {
-				continue
-			}
-			if !vip.Independent && awaitsGroupCheck(peer.lastMessage.LoadedConfig, m.loadedConfig) {
-				continue
-			}
-			peerEntry := peer.lastMessage.find(vip.id)
-			verdict := m.compareMember(vip, peer, peerEntry)
-			best = max(best, verdict)
-			if verdict >= served.Steadier {
-				healthier = append(healthier, c)
-			}
-			if verdict < served.Equal || !m.mayPreempt(vip, peer, m.levelOf(peer, peerEntry)) {
-				continue
-			}
+		peer := m.members[c.Host]
+		if isThisHost := peer == nil; isThisHost {
+			competeByPriority(c)
+			continue
 		}
-		c.Level = 0 // among the rivals, only the priority counts
-		rivals = append(rivals, c)
+		if !c.Ready || c.Draining {
+			continue
+		}
+		if !vip.Independent && awaitsGroupCheck(peer.lastMessage.LoadedConfig, m.loadedConfig) {
+			continue
+		}
+		peerEntry := peer.lastMessage.find(vip.id)
+		verdict := m.compareMember(vip, peer, peerEntry)
+		rated.bestVerdict = max(rated.bestVerdict, verdict)
+		if verdict >= served.Steadier {
+			rated.healthier = append(rated.healthier, c)
+		}
+		if verdict >= served.Equal && m.mayPreempt(vip, peer, m.levelOf(peer, peerEntry)) {
+			competeByPriority(c)
+		}
 	}
-	m.updateHandoverTimers(vip, best, now)
-	switch {
-	case m.isHandoverDue(vip, now):
-		return election.Rank(vip.Name, healthier)[0].Host
-	// a handover is still waiting for its delay, or no member may preempt this host
-	case !vip.longDelayStart.IsZero() || len(rivals) == 1:
-		return m.Host
-	}
-	return election.Owner(policy, rivals, m.Host)
+	return rated
 }
 
 // mayPreempt reports whether a member that serves no worse may get the VIP by its priority. The member must be healthy (level 0), so
@@ -226,8 +246,8 @@ func (m *machine) buildECMPView(vip *vipState) ecmpView {
 			view.best = max(view.best, verdict)
 		}
 	}
-	// An impaired host withdraws only if it is in the worse half of the group, and the better half announces. All hosts compute the
-	// same order, so they cannot withdraw too many at the same moment.
+	// A partial fault must not cost more than half of the capacity. Suppose that the disks of three of four hosts are full. All hosts rank
+	// each other in the same order, so only the last two withdraw, and only while the first two announce the VIP.
 	canBeSpared := view.ahead >= view.half() && view.asGood >= view.half()
 	if view.best == served.LessImpaired && !canBeSpared {
 		view.best = served.Equal

@@ -12,8 +12,8 @@
 //     gives it up at once. With equal terms, the rank in the election decides.
 //   - If the owner's heartbeats stop, another host takes the VIP only if nobody responds to an ARP probe for it (RFC 5227). The probe
 //     starts before the owner counts as failed, so it adds no delay. No probe is needed after a proven crash or a release.
-//   - Addresses expire in the kernel unless this goroutine refreshes them. While no other member could take over, their lifetime is a
-//     minute, and a stopping process leaves them for the next start.
+//   - Addresses expire in the kernel unless this goroutine refreshes them, so a host whose process hangs soon stops answering for them.
+//     If no other member could take over, that would only do harm. Their lifetime is then a minute, and they survive a restart.
 //   - A host whose health level ("grade") is worse than a member's hands its VIPs over, and takes none (see moves.go).
 //   - With BGP, the owner or all healthy hosts (see Mode) announce the VIP to routers, but only while their proxy can serve it.
 package speaker
@@ -120,7 +120,7 @@ type NotReady int
 // The reasons why a proxy is not ready.
 const (
 	MustNotServe      NotReady = iota // this host must not serve: the VIP is given up
-	ProxyDead                         // the proxy is down: the VIP stays, unless a member without heartbeats might serve it
+	ProxyDead                         // the proxy is down: the VIP stays, unless a member whose heartbeats do not arrive might serve it
 	ProxyUnresponsive                 // the proxy's health check times out, but it may only be busy: the VIP stays
 )
 
@@ -148,8 +148,8 @@ type VIP struct {
 type Config struct {
 	Host election.Host
 	VIPs []VIP // at most MaxVIPs
-	// Groups are VIPs whose addresses SetGroups can change at run time. They count towards MaxVIPs. A group that has the name of an entry
-	// in VIPs is not elected separately, but adds routed addresses to that VIP.
+	// Groups are address groups, not groups of hosts: VIPs whose addresses SetGroups can change at run time. They count towards MaxVIPs.
+	// A group that has the name of an entry in VIPs is not elected separately, but adds routed addresses to that VIP.
 	Groups []VIP
 	// Impeded names the VIPs and groups that this host cannot fully serve. In their elections, it has the worst health grade.
 	Impeded []string
@@ -174,13 +174,14 @@ type Config struct {
 	DrainTime time.Duration
 	// DrainDeadlines holds, by VIP name, when that time ends for the VIPs that the previous process has handed over.
 	DrainDeadlines map[string]time.Time
-	// OnHoldersChange is told which other hosts may hold connections of a VIP, so that their packets can be forwarded. It is called from
-	// the goroutine of Run when the list changes, before any resulting transition. The hosts pass such packets from one to the next,
-	// in a ring. holders is nil if a member runs a version of headgate that is too old for that. The function may be nil.
+	// OnHoldersChange is told which other hosts may still hold connections of a VIP. For example, after the VIP has moved from host A to
+	// this host, the packets of A's open connections arrive here, and must be forwarded to A. With several such hosts, each passes the
+	// packets that are not its own to the next. holders is nil if a member runs a version of headgate that is too old for that.
+	// The function is called from the goroutine of Run when the list changes, before any resulting transition. It may be nil.
 	OnHoldersChange func(vip string, holders []Holder)
 	// OnServersChange is the counterpart of OnHoldersChange for BGP VIPs. A Server is a host that has connections of such a VIP, or is
-	// about to get some. The function is called from the goroutine of Run when a VIP's servers
-	// change, before anything is announced, withdrawn or published. It may be nil.
+	// about to get some. The function is called from the goroutine of Run when a VIP's servers change, before anything is announced,
+	// withdrawn or published. It may be nil.
 	OnServersChange func(vip string, servers []Server)
 	// Resumed is set if a previous process has served the BGP VIPs, so that this host may still have their connections.
 	Resumed bool
@@ -205,20 +206,16 @@ type Timing struct {
 }
 
 func (t Timing) withDefaults() Timing {
-	for _, d := range []struct {
-		value    *time.Duration
-		fallback time.Duration
-	}{
-		{&t.Lifetime, 2 * time.Second},
-		{&t.LongLifetime, time.Minute},
-		{&t.Settle, 400 * time.Millisecond},
-		{&t.OfferTimeout, time.Second},
-		{&t.StopTimeout, 3 * time.Second},
-	} {
-		if *d.value <= 0 {
-			*d.value = d.fallback
+	setDefault := func(value *time.Duration, fallback time.Duration) {
+		if *value <= 0 {
+			*value = fallback
 		}
 	}
+	setDefault(&t.Lifetime, 2*time.Second)
+	setDefault(&t.LongLifetime, time.Minute)
+	setDefault(&t.Settle, 400*time.Millisecond)
+	setDefault(&t.OfferTimeout, time.Second)
+	setDefault(&t.StopTimeout, 3*time.Second)
 	return t
 }
 
@@ -261,7 +258,7 @@ func (c Config) validate() error {
 	if c.Host == "" || c.Log == nil || lacksDependency {
 		return errors.New("a speaker needs a host, a kernel, a wire, a publisher and a log")
 	}
-	configured, separateGroups := mergeIntoVIPs(c.VIPs, c.Groups)
+	configured, separateGroups := mergeIntoVIPs(c.VIPs, c.Groups) // separateGroups do not have the name of a configured VIP
 	c.VIPs = slices.Concat(configured, separateGroups)
 	if len(c.VIPs) > MaxVIPs {
 		return fmt.Errorf("%d VIPs are too many, at most %d are elected one by one: let addresses move together", len(c.VIPs), MaxVIPs)
@@ -340,7 +337,7 @@ func (s *Speaker) Run(ctx context.Context) error {
 		case <-s.config.KernelChanged:
 			s.machine.kernelChanged()
 		case <-s.config.RoutersChanged:
-			s.machine.linksStale = true
+			s.machine.linksStale = true // The next step reads the state of the links and the BGP sessions again.
 		case r := <-s.probeResults:
 			s.machine.handleProbeResult(time.Now(), r)
 		case c := <-s.commands:

@@ -116,7 +116,11 @@ type MemberStatus struct {
 // snapshot builds the Status.
 func (m *machine) snapshot(now time.Time) Status {
 	s := Status{
-		Host: m.Host, Time: now, Ready: m.proxyHealth.Ready, Health: m.proxyHealth.Reason, Draining: m.draining,
+		Host:            m.Host,
+		Time:            now,
+		Ready:           m.proxyHealth.Ready,
+		Health:          m.proxyHealth.Reason,
+		Draining:        m.draining,
 		Grade:           m.assessment(),
 		Recovering:      m.grade.Grade == grade.Current && now.Before(m.recovery.until), // Current is the grade of a healthy host.
 		DegradedReason:  m.degradedReason(),
@@ -124,42 +128,72 @@ func (m *machine) snapshot(now time.Time) Status {
 		HasLongLifetime: m.appliedLifetime >= m.Timing.LongLifetime,
 		Stalls:          m.stalls,
 		Recent:          m.recentTransitions,
-		VIPs:            []VIPStatus{}, Members: []MemberStatus{},
+		VIPs:            []VIPStatus{},
+		Members:         []MemberStatus{},
 	}
 	for _, vip := range m.vipStates {
 		s.VIPs = append(s.VIPs, m.vipStatus(vip, now))
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.members)) {
-		peer := m.members[name]
-		status := MemberStatus{
-			Host: peer.host, Alive: peer.alive, Since: peer.aliveChangedAt, Reason: peer.downReason, Crashed: peer.crashed, Error: peer.decodeError,
-		}
-		status.Grade = peer.assessment()
-		if peer.lastMessage != nil {
-			status.Ready = peer.lastMessage.Ready
-			status.Draining = peer.lastMessage.Draining
-			status.Leaving = peer.lastMessage.Leaving
-			thisHost := served.Host{Grade: m.grade, Level: m.grade.Grade.Level(), State: m.loadedConfig}
-			other := served.Host{Grade: peer.grade, Level: peer.lastMessage.Level, State: peer.lastMessage.LoadedConfig}
-			// Old releases send no grade (Graded), so they cannot be compared. Compare rates the member's advantage over this host.
-			// Steadier (same routes, but the member can read a source that this host cannot) is the least that justifies moving a VIP.
-			canCompare := peer.alive && peer.lastMessage.Ready && peer.lastMessage.Graded
-			status.ServesBetter = canCompare && served.Compare(&thisHost, &other) >= served.Steadier
-		}
-		s.Members = append(s.Members, status)
+		s.Members = append(s.Members, m.memberStatus(m.members[name]))
 	}
 	return s
+}
+
+func (m *machine) memberStatus(peer *member) MemberStatus {
+	status := MemberStatus{
+		Host:    peer.host,
+		Alive:   peer.alive,
+		Since:   peer.aliveChangedAt,
+		Reason:  peer.downReason,
+		Crashed: peer.crashed,
+		Error:   peer.decodeError,
+		Grade:   peer.assessment(),
+	}
+	if peer.lastMessage != nil {
+		status.Ready = peer.lastMessage.Ready
+		status.Draining = peer.lastMessage.Draining
+		status.Leaving = peer.lastMessage.Leaving
+		status.ServesBetter = m.memberServesBetter(peer)
+	}
+	return status
+}
+
+// memberServesBetter reports whether a member's health or configuration is so much better than this host's that VIPs should move there.
+func (m *machine) memberServesBetter(peer *member) bool {
+	if !peer.alive || !peer.lastMessage.Ready || !peer.lastMessage.Graded { // Old releases send no grade.
+		return false
+	}
+	thisHost := served.Host{Grade: m.grade, Level: m.grade.Grade.Level(), State: m.loadedConfig}
+	other := served.Host{Grade: peer.grade, Level: peer.lastMessage.Level, State: peer.lastMessage.LoadedConfig}
+	const weakestReasonToMove = served.Steadier
+	return served.Compare(&thisHost, &other) >= weakestReasonToMove
 }
 
 func (m *machine) vipStatus(vip *vipState, now time.Time) VIPStatus {
 	obstacle := m.obstacle(vip, now)
 	s := VIPStatus{
-		Name: vip.Name, State: vip.state, Term: vip.highestTerm(), Since: vip.since, Reason: vip.reason, Priority: vip.priority(),
-		Able: obstacle == "", Obstacle: obstacle, Intent: m.describeIntent(vip, now), Successor: vip.offer.to,
-		Occupant:  macString(vip.occupantMAC),
-		Conflicts: vip.conflicts, Rival: macString(vip.rivalMAC), Manual: vip.pinned, Released: vip.releasedByAdmin, Moves: vip.takeovers,
-		Addresses: vip.addressStrings,
-		Mode:      vip.Mode, Servers: vip.bgp.servers, Excluded: vip.bgp.path.Excluded, Converging: vip.converging(now),
+		Name:       vip.Name,
+		Addresses:  vip.addressStrings,
+		State:      vip.state,
+		Term:       vip.highestTerm(),
+		Since:      vip.since,
+		Reason:     vip.reason,
+		Priority:   vip.priority(),
+		Able:       obstacle == "",
+		Obstacle:   obstacle,
+		Intent:     m.describeIntent(vip, now),
+		Successor:  vip.offer.to,
+		Occupant:   macString(vip.occupantMAC),
+		Conflicts:  vip.conflicts,
+		Rival:      macString(vip.rivalMAC),
+		Manual:     vip.pinned,
+		Released:   vip.releasedByAdmin,
+		Moves:      vip.takeovers,
+		Mode:       vip.Mode,
+		Servers:    vip.bgp.servers,
+		Excluded:   vip.bgp.path.Excluded,
+		Converging: vip.converging(now),
 	}
 	if vip.Mode.BGP() && vip.state == Active {
 		s.Unrouted = !vip.bgp.path.Connected
@@ -186,31 +220,46 @@ func (m *machine) vipStatus(vip *vipState, now time.Time) VIPStatus {
 	return s
 }
 
-// describeIntent says in a few words what this host does about the VIP. The state is Active if this host owns the VIP, and Init during
-// the start-up wait.
+// describeIntent says in a few words what this host does about the VIP.
 func (m *machine) describeIntent(vip *vipState, now time.Time) string {
-	owner, _ := m.strongestLiveOwner(vip)
 	switch {
-	case vip.state == Init:
+	case vip.state == Init: // This host has just started, and waits to hear from the members.
 		return "looks around"
 	case vip.Mode == ByAll:
 		return m.describeECMPIntent(vip, now)
-	case vip.state == Active && vip.Mode == ByOwner && vip.bgp.scope != announceAll:
-		return "keeps it, but has withdrawn what needs the proxy: " + m.proxyHealth.Reason
-	case vip.state == Active && vip.offer.to != "":
-		return "gives it to " + string(vip.offer.to)
-	case vip.state == Active && !m.healthFor(vip).Ready:
-		return "keeps it although its proxy is not ready, for no other host can serve it"
-	case vip.state == Active && vip.defendAt.IsZero() && vip.conflictSince.IsZero(): // no other machine contests the VIP
-		return "serves it"
 	case vip.state == Active:
+		return m.describeOwnerIntent(vip)
+	}
+	return m.describeBackupIntent(vip, now)
+}
+
+// describeOwnerIntent is describeIntent for a VIP that this host owns.
+func (m *machine) describeOwnerIntent(vip *vipState) string {
+	hasWithdrawnRoutes := vip.Mode == ByOwner && vip.bgp.scope != announceAll
+	hasConflict := !vip.defendAt.IsZero() || !vip.conflictSince.IsZero() // Another machine announces or owns the VIP too.
+	switch {
+	case hasWithdrawnRoutes:
+		return "keeps it, but has withdrawn what needs the proxy: " + m.proxyHealth.Reason
+	case vip.offer.to != "":
+		return "gives it to " + string(vip.offer.to)
+	case !m.healthFor(vip).Ready:
+		return "keeps it although its proxy is not ready, for no other host can serve it"
+	case hasConflict:
 		return "serves it and defends it against " + macString(vip.rivalMAC)
-	case owner != nil:
+	}
+	return "serves it"
+}
+
+// describeBackupIntent is describeIntent for a VIP that another host owns, or nobody.
+func (m *machine) describeBackupIntent(vip *vipState, now time.Time) string {
+	if owner, _ := m.strongestLiveOwner(vip); owner != nil {
 		// An independent VIP needs no proxy, so this host's health does not matter for it.
 		if !vip.Independent && m.proxyHealth.Ready && m.degradedReason() != "" {
 			return "stands by, because this host is " + string(m.grade.Grade)
 		}
 		return "stands by"
+	}
+	switch {
 	case !m.healthFor(vip).Ready:
 		return "waits for the proxy: " + m.proxyHealth.Reason
 	case m.obstacle(vip, now) != "":

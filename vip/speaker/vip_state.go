@@ -10,14 +10,12 @@ import (
 	"headgate/vip/election"
 )
 
-// vipState is this host's state for one virtual IP (VIP). The comments in this file use these terms:
+// vipState is this host's state for one virtual IP (VIP). As in VRRP, the state is Init while this host waits to hear from the others,
+// Active while it owns the VIP, and otherwise Backup.
 //
-//   - As in VRRP, the state is Init while this host waits to hear from the others, Active while it owns the VIP, and otherwise Backup.
-//   - An offer starts a planned handover: the owner asks another host to take the VIP.
-//   - The VIP's "term" is a counter that rises with each change of owner, like a term in Raft.
-//   - An announcement is a gratuitous ARP or NDP packet that directs the VIP's traffic to this host.
-//   - A probe is an ARP or NDP query that shows whether another machine uses the VIP.
-//   - A host is silent if its heartbeats have timed out.
+// In a planned move, the owner offers the VIP to another host, which then takes it. In a failover, the owner's heartbeats time out, so it
+// is silent. A backup then probes the VIP with an ARP or NDP query, and takes it only if no machine responds. In both cases the new owner
+// announces the VIP with gratuitous ARP or NDP packets, which direct the traffic to it.
 type vipState struct {
 	VIP
 	interfaces      []string      // the distinct interfaces of the addresses
@@ -30,25 +28,29 @@ type vipState struct {
 	state             State
 	since             time.Time // when state last changed
 	reason            Reason    // why state last changed
-	term              uint32    // the term with which this host last took the VIP
+	term              uint32    // as in Raft, a counter that rises with each change of owner; its value when this host last took the VIP
 	highestMemberTerm uint32    // the highest term that any other host has reported
 	takeovers         uint64    // how often this host has taken the VIP
 	adoptable         bool      // the previous process has left all addresses in the kernel; only used in Init
 
-	impeded         bool      // this host cannot fully serve the VIP
-	priorityLowered bool      // this host publishes the lowest priority, so that it is not offered the VIP
-	shortDelayStart time.Time // when another host became healthier than this owner; zero if none is
-	// longDelayStart is like shortDelayStart, with a wider meaning of "healthier". It is also set if the other host's only advantage is
-	// that it can still read configuration updates.
+	impeded         bool // this host cannot fully serve the VIP
+	priorityLowered bool // this host publishes the lowest priority, so that it is not offered the VIP
+	takenAlone      bool // this host took the VIP before it had heard from any other host
+
+	// The owner hands the VIP to a healthier host after a delay. The short delay applies if that host serves better now. The long one
+	// also applies if its only advantage is that it can still read configuration updates. A time is zero while there is no such host.
+	shortDelayStart time.Time
 	longDelayStart  time.Time
-	takenAlone      bool          // this host took the VIP before it had heard from any other host
-	pinnedLevel     int           // while pinned is set, the VIP stays here unless this host's health becomes worse than this level
-	releasedByAdmin bool          // the administrator has told this host to give the VIP up
-	pinned          bool          // the administrator has moved the VIP to this host
-	moveTarget      election.Host // the target of a move that the administrator ordered; only while Active
+
+	// These fields hold the administrator's orders.
+	releasedByAdmin bool          // this host was told to give the VIP up
+	pinned          bool          // the VIP was moved to this host
+	pinnedLevel     int           // a pinned VIP stays here unless this host's health becomes worse than this level
+	moveTarget      election.Host // the host to which this owner was told to move the VIP
 	moveRequestedAt time.Time
-	unreadySince    time.Time  // when the proxy became unable to serve; zero while it can
-	evacuation      evacuation // the progress of the handover after the proxy has failed
+
+	unreadySince time.Time  // when the proxy became unable to serve; zero while it can
+	evacuation   evacuation // the progress of the handover after the proxy has failed
 
 	drainUntil      time.Time // the end of connection draining after a handover
 	lastHolders     []Holder  // the other hosts with connections, as last passed to Config.OnHoldersChange
@@ -156,10 +158,10 @@ const (
 	conflictAnnounceFor = 5 * time.Second
 	// rivalProbeDelay is the minimum time from an announcement to the probe that a conflict triggers.
 	rivalProbeDelay = 500 * time.Millisecond
-	// conflictTimeout is how long an owner waits for a second owner with a lower term to give way. After that, it assumes that its own
-	// heartbeats are being lost, and gives way if the other owner ranks better in the election.
+	// conflictTimeout applies if two hosts own the VIP. The one with the lower term should give way as soon as it hears from the other.
+	// If it has not after this time, it probably gets no heartbeats from this host. So this host gives way, if the other ranks better.
 	conflictTimeout = time.Second
-	// unheardTimeout is how long such a conflict may last before an owner gives way even though it ranks better.
+	// unheardTimeout is how long such a conflict may last before this host gives way even though it ranks better.
 	unheardTimeout = 3 * time.Second
 	// evacuationTimeout is how long an owner whose proxy has failed waits for a successor to take the VIP.
 	evacuationTimeout = 100 * time.Millisecond
