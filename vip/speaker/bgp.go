@@ -28,7 +28,8 @@ type Routers interface {
 	Path(address netip.Addr) Path
 }
 
-// Path describes whether this host can announce and serve an address by BGP. In the mode ByARP, only WithARP and Impeded are used.
+// Path describes whether this host can announce and serve an address by BGP. An address in the mode ByARP may be announced by BGP in
+// addition, for clients behind a router. For it, only WithARP and Impeded are used.
 type Path struct {
 	Refusal    string // why the kernel does not accept packets for the address; "" if it does
 	Excluded   bool   // the configured advertisements select only other hosts
@@ -106,20 +107,24 @@ func (m *machine) updateImpeded(vip *vipState) {
 	vip.impeded = slices.Contains(m.Impeded, vip.Name) || vip.bgp.path.Impeded
 }
 
-// bgpObstacle returns why this host cannot announce the VIP, or "" if it can. A missing BGP session is tolerated if this host runs
-// alone, or if it has the VIP and no other host could take it. A router that restarts gracefully then gets the routes back as soon as
-// the session returns.
+// bgpObstacle returns why this host cannot announce the VIP, or "" if it can.
 func (m *machine) bgpObstacle(vip *vipState) string {
 	p := vip.bgp.path
-	runsAlone := m.ExpectedMembers == 0 && len(m.members) == 0
 	switch {
 	case p.Excluded:
 		return "its advertisements name other hosts"
 	case p.Refusal != "":
 		return p.Refusal
-	case p.Connected || runsAlone:
+	case p.Connected:
 		return ""
-	case vip.state == Active && !m.anotherHostCanServe(vip):
+	}
+	// There is no BGP session, for example because the router restarts. Giving the VIP up only helps if another host can take it.
+	// Otherwise keep it, so that the router gets the route back as soon as the session returns.
+	runsAlone := m.ExpectedMembers == 0 && len(m.members) == 0
+	if runsAlone {
+		return ""
+	}
+	if vip.state == Active && !m.anotherHostCanServe(vip) {
 		return ""
 	}
 	return "no BGP session carries it: see 'headgate bgp status'"
@@ -190,8 +195,10 @@ func (m *machine) advertise(now time.Time) {
 func (m *machine) announcedAddresses() []netip.Addr {
 	list := []netip.Addr{}
 	for _, vip := range m.vipStates {
+		if vip.bgp.scope == announceNone {
+			continue
+		}
 		switch {
-		case vip.bgp.scope == announceNone:
 		case !vip.Mode.BGP():
 			list = append(list, vip.bgp.withARP...)
 		case vip.bgp.scope == announceAll:

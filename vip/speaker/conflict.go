@@ -13,13 +13,15 @@ import (
 // that shows whether another machine responds for the address. While it owns a VIP (the state Active), it defends the VIP against
 // conflicting announcements.
 //
-// A member is another host of the group. A member becomes "quiet" when its heartbeats are overdue, and "silent" when they time out.
+// A member is another host of the group. Its heartbeats first become overdue, and a little later time out. It is then "silent".
 //
 // machine is the state machine of all VIPs, and a vipState is the state of one VIP. Probes run in the background. Each gets a new token,
-// which the vipState keeps until the result arrives, so the token 0 means that no probe is running. The main kinds of probes are:
+// which the vipState keeps until the result arrives, and then sets to 0. The main kinds of probes are:
 //   - takeoverProbe: is the VIP free, so that this host can take it?
-//   - earlyProbe: the same question, asked in advance while the owner is only quiet.
+//   - earlyProbe: the same question, asked in advance while the owner's heartbeats are only overdue.
 //   - rivalProbe: does another machine really respond for a VIP that this host owns?
+
+func (p runningProbe) awaitsResult() bool { return p.token != 0 }
 
 // startProbe probes the VIP's addresses in the background. The returned token identifies the result in handleProbeResult.
 func (m *machine) startProbe(vip *vipState) runningProbe {
@@ -50,11 +52,12 @@ func (m *machine) handleProbeResult(now time.Time, result probeResult) {
 	}
 }
 
-// probeEarly probes a VIP once when its owner becomes quiet, if this host is next in rank. If the owner then becomes silent, the
+// probeEarly probes a VIP once when its owner's heartbeats become overdue, if this host is next in rank. If they then time out, the
 // failover need not wait for a probe.
 func (m *machine) probeEarly(vip *vipState, owner *member, now time.Time) {
-	// Do nothing if a probe has already started since the owner became quiet, or if it became quiet too long ago.
-	if !owner.quietSince.After(vip.earlyProbe.began) || now.Sub(owner.quietSince) >= earlyProbeValidity {
+	isNewGap := owner.quietSince.After(vip.earlyProbe.began)
+	isRecentGap := now.Sub(owner.quietSince) < earlyProbeValidity
+	if !isNewGap || !isRecentGap {
 		return
 	}
 	successors := slices.DeleteFunc(m.candidates(vip, now), func(c election.Candidate) bool { return c.Host == owner.host })
@@ -128,20 +131,14 @@ func (m *machine) isOwnMAC(hardware net.HardwareAddr) bool {
 	return false
 }
 
-// mayStillTake repeats the checks for taking the VIP, because the situation may have changed during the probe.
+// mayStillTake ends the probing, and repeats the checks for taking the VIP, because the situation may have changed meanwhile.
 func (m *machine) mayStillTake(vip *vipState, now time.Time) bool {
 	liveOwner, _ := m.strongestLiveOwner(vip)
 	_, isCandidate := m.claimDelay(vip, now)
-	// If two hosts probe at once, the better-ranked host proceeds. The temporary token makes claimedByOther treat this host as still
-	// probing, so that it compares the ranks.
-	vip.takeoverProbe.token = m.lastProbeID
-	hasPrecedence := !m.claimedByOther(vip, now)
-	vip.takeoverProbe.token = 0
-	if liveOwner != nil || !isCandidate || !hasPrecedence {
-		return false
-	}
-	// This host must be able to serve, have no obstacle such as a link that is down, and not be shutting down.
-	return m.healthFor(vip).Ready && m.obstacle(vip, now) == "" && m.stoppingSince.IsZero()
+	// If two hosts have probed at once, the better-ranked host proceeds.
+	mustGiveWay := m.isMemberAdopting(vip, now) || m.isBetterMemberProbing(vip, now)
+	vip.takeoverProbe = runningProbe{}
+	return liveOwner == nil && isCandidate && !mustGiveWay && m.isFitToTake(vip, now)
 }
 
 // postponeTakeover leaves a VIP to the machine that responds for it, and schedules another probe with backoff.
@@ -176,40 +173,44 @@ func (m *machine) memberWithMAC(hardware net.HardwareAddr) *member {
 	return nil
 }
 
-// handleConflict defends a VIP that another machine announces (RFC 5227 section 2.4 (b)). It never gives the VIP up, because a forged
-// announcement must not move the VIP. If the sender may be a silent member, it schedules a probe for handleRivalProbe.
+// handleConflict handles another machine's announcement of an address that this host may own.
 func (m *machine) handleConflict(now time.Time, c Conflict) {
 	for _, vip := range m.vipStates {
-		if vip.state != Active || !vip.hasIP(c.IP) || m.isOwnMAC(c.HardwareAddr) {
-			continue
+		if vip.state == Active && vip.hasIP(c.IP) && !m.isOwnMAC(c.HardwareAddr) {
+			m.defendVIP(vip, now, c.HardwareAddr)
 		}
-		peer := m.memberWithMAC(c.HardwareAddr)
-		fromLiveMember := peer != nil && peer.alive
-		if fromLiveMember {
-			wasOfferedVIP := peer.host == vip.offer.to // this host is moving the VIP to that member
-			if wasOfferedVIP || m.hasNewerClaim(vip, peer) {
-				continue // a normal handover: the new owner's announcement may arrive before its heartbeat
-			}
+	}
+}
+
+// defendVIP responds to a conflicting announcement with one of this host (RFC 5227 section 2.4 (b)). It never gives the VIP up, because
+// a forged announcement must not move the VIP. If the sender may be a silent member, it schedules a probe for handleRivalProbe.
+func (m *machine) defendVIP(vip *vipState, now time.Time, sender net.HardwareAddr) {
+	peer := m.memberWithMAC(sender)
+	fromLiveMember := peer != nil && peer.alive
+	if fromLiveMember {
+		wasOfferedVIP := peer.host == vip.offer.to // this host is moving the VIP to that member
+		if wasOfferedVIP || m.hasNewerClaim(vip, peer) {
+			return // a normal handover: the new owner's announcement may arrive before its heartbeat
 		}
-		vip.conflicts++
-		vip.rivalMAC = bytes.Clone(c.HardwareAddr)
-		// Do not warn about a member whose process has just crashed. Its kernel responds until the address expires, at contestedUntil.
-		fromCrashedOwner := peer != nil && peer.crashed && now.Before(vip.contestedUntil)
-		if !fromCrashedOwner {
-			m.logConflict(vip, now, peer)
-		}
-		// Schedule this host's own announcement in response, at least defenceGap after the previous one.
-		vip.defendAt = later(now, vip.lastAnnounced.Add(defenceGap))
-		if fromLiveMember {
-			continue // The heartbeats resolve the conflict.
-		}
-		if peer == nil && m.healthFor(vip).Ready {
-			continue // A host that can serve never gives way to an unknown machine.
-		}
-		vip.markContested(now, conflictAnnounceFor)                 // repeat the announcements until one host gives way, in case frames are lost
-		if vip.rivalProbeAt.IsZero() && vip.rivalProbe.token == 0 { // no probe is scheduled or running
-			vip.rivalProbeAt = later(now, vip.lastAnnounced.Add(rivalProbeDelay))
-		}
+	}
+	vip.conflicts++
+	vip.rivalMAC = bytes.Clone(sender)
+	// Do not warn about a member whose process has just crashed. Its kernel responds until the address expires, at contestedUntil.
+	fromCrashedOwner := peer != nil && peer.crashed && now.Before(vip.contestedUntil)
+	if !fromCrashedOwner {
+		m.logConflict(vip, now, peer)
+	}
+	// Schedule this host's own announcement, at least defenceGap after the previous one.
+	vip.defendAt = later(now, vip.lastAnnounced.Add(defenceGap))
+	if fromLiveMember {
+		return // The heartbeats resolve the conflict.
+	}
+	if peer == nil && m.healthFor(vip).Ready {
+		return // A host that can serve never gives way to an unknown machine.
+	}
+	vip.markContested(now, conflictAnnounceFor) // repeat the announcements until one host gives way, in case frames are lost
+	if vip.rivalProbeAt.IsZero() && !vip.rivalProbe.awaitsResult() {
+		vip.rivalProbeAt = later(now, vip.lastAnnounced.Add(rivalProbeDelay))
 	}
 }
 

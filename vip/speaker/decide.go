@@ -7,22 +7,15 @@ import (
 	"headgate/vip/election"
 )
 
-// This file decides when this host takes a virtual IP (VIP) and when it gives the VIP up. It uses these terms:
+// This file decides when this host takes a virtual IP (VIP) and when it gives the VIP up. A VIP is Active on its owner, and Backup on
+// the other hosts of the group (the members). Their heartbeats have an entry for each VIP. As in Raft, a term counts the changes of owner.
 //
-//   - A member is another host of the group. It is silent if its heartbeats have timed out.
-//   - A VIP is Active on its owner, and Backup on the other hosts.
-//   - The term is a counter that rises with each change of owner, so the owner with the higher term is the newer owner.
-//   - The rank is a host's position in the election for the VIP.
-//   - An offer starts a planned handover. The owner names a successor, and keeps the VIP until the successor has taken it.
-//   - A probe is an ARP or NDP query that shows whether another machine still responds for the VIP. A running probe has a token
-//     other than 0.
-//   - A VIP is contested while another machine may respond for it too. The owner then repeats its ARP or NDP announcements.
-//   - A member's entry is its published state for one VIP.
-//   - A host is stalled if its process has not run for a while, so that its view of the group is outdated.
-//   - A host adopts a VIP if its process restarts, finds the address still in the kernel, and keeps it.
+// In a planned handover, host A owns a VIP with term 4, and offers it to B, which ranks best in the election. B takes it with term 5.
+// A gives it up only when it sees that term.
 //
-// For example, host A owns a VIP with term 4, and is drained. A offers the VIP to B. B takes it with term 5, and A gives it up when it
-// sees that term. If A had become silent instead, B would probe, and take the VIP only if no machine responded.
+// In a failover, A's heartbeats time out, which makes it "silent". B then sends a probe, an ARP or NDP query for the VIP, and takes the
+// VIP only if no machine responds. As long as A's kernel might still respond, the VIP is contested, and B keeps repeating its
+// announcements.
 
 // noCurrentOwner makes election.Owner choose as if no host owned the VIP.
 const noCurrentOwner election.Host = ""
@@ -63,7 +56,7 @@ func (m *machine) decideActive(vip *vipState, now time.Time) {
 	}
 	// Start a scheduled probe for another machine that uses the VIP.
 	rivalProbeIsDue := !vip.rivalProbeAt.IsZero() && !now.Before(vip.rivalProbeAt)
-	if rivalProbeIsDue && vip.rivalProbe.token == 0 {
+	if rivalProbeIsDue && !vip.rivalProbe.awaitsResult() {
 		vip.rivalProbeAt = time.Time{}
 		vip.rivalProbe = m.startProbe(vip)
 	}
@@ -82,9 +75,9 @@ func (m *machine) decideActive(vip *vipState, now time.Time) {
 
 // reasonToYield resolves a conflict between two owners. It returns why this host gives up the VIP, or "" if it keeps the VIP.
 //
-// The owner with the lower term gives up at once; with equal terms, the rank decides. If the rival should give up but does not, it is
-// not receiving this host's heartbeats. After conflictTimeout, the rank decides regardless of the term. If the rival still stays, it
-// may not know of this host at all, so this host gives up after unheardTimeout.
+// Normally the owner with the lower term gives up at once; with equal terms, the rank decides. But heartbeats may get through in only
+// one direction. This host then sees a rival with a lower term, which never learns that it should give up. To end the conflict, this
+// host gives up instead: after conflictTimeout if the rival has the better rank, and in any case after unheardTimeout.
 func (m *machine) reasonToYield(vip *vipState, rival *member, rivalEntry *entry, now time.Time) Reason {
 	rivalRanksFirst := ranksBefore(vip, rival, rivalEntry, m.Host, vip.priority())
 	rivalAcceptedOffer := rivalEntry.Term > vip.term && vip.offer.to == rival.host
@@ -144,12 +137,12 @@ func (m *machine) evacuate(vip *vipState, now time.Time) {
 	if vip.evacuation.successorSince.IsZero() {
 		vip.evacuation.successorSince = now
 	}
-	waited := now.Sub(vip.evacuation.successorSince)
-	if vip.evacuation.hadNoSuccessor && m.proxyHealth.Why == ProxyUnresponsive {
-		waited -= commonStallGrace // all proxies were stalled and another has recovered, so give this host's proxy time to recover too
+	// If all proxies were unresponsive, they probably had a common cause. Now that one has recovered, give this host's proxy a moment too.
+	mayRecoverToo := vip.evacuation.hadNoSuccessor && m.proxyHealth.Why == ProxyUnresponsive
+	if mayRecoverToo && now.Sub(vip.evacuation.successorSince) < commonStallGrace {
+		return
 	}
 	switch {
-	case waited < 0: // still within that grace period
 	case vip.offer.to != successor: // always make an offer before giving up
 		vip.offer = offer{to: successor, at: now}
 	case now.Sub(vip.offer.at) >= evacuationTimeout && !m.isHeartbeatOverdue(successor, now):
@@ -188,8 +181,8 @@ func (m *machine) isHeartbeatOverdue(host election.Host, now time.Time) bool {
 	return peer != nil && !peer.quietSince.IsZero() && now.Sub(peer.quietSince) < earlyProbeValidity
 }
 
-// updateOffer offers the VIP to the host that the election or the administrator has chosen.
-func (m *machine) updateOffer(vip *vipState, now time.Time) {
+// chooseNextOwner returns the host that should own the VIP, according to the election or the administrator. That may be this host.
+func (m *machine) chooseNextOwner(vip *vipState, now time.Time) election.Host {
 	candidates := m.candidates(vip, now)
 	// A VIP is pinned after the administrator has moved it here. A host with a higher priority then does not preempt this one.
 	policy := election.Policy{VIP: vip.Name, NoPreempt: vip.NoPreempt || vip.pinned}
@@ -208,6 +201,12 @@ func (m *machine) updateOffer(vip *vipState, now time.Time) {
 			vip.moveTarget = ""
 		}
 	}
+	return successor
+}
+
+// updateOffer makes, keeps or withdraws the offer to hand the VIP to another host.
+func (m *machine) updateOffer(vip *vipState, now time.Time) {
+	successor := m.chooseNextOwner(vip, now)
 	switch {
 	case successor == m.Host || successor == "":
 		vip.offer = offer{}
@@ -235,8 +234,8 @@ func isReadyCandidate(candidates []election.Candidate, host election.Host) bool 
 
 // giveUp ends this host's ownership of a VIP.
 func (m *machine) giveUp(vip *vipState, now time.Time, c stateChange) {
-	// If no member has taken the VIP, record that it is free, so that it can be taken again without a probe. A host that was stalled or
-	// whose link was down cannot know that it is free.
+	// If no member has taken the VIP, record that it is free, so that it can be taken again without a probe. But if this process has not
+	// run for a while (Stalled), or its link was down, a member may have taken the VIP unnoticed.
 	if c.member == "" && c.reason != Stalled && c.reason != LinkDown {
 		vip.lastRelease = releaseNotice{term: vip.term, at: now, host: m.Host}
 	}
@@ -244,43 +243,54 @@ func (m *machine) giveUp(vip *vipState, now time.Time, c stateChange) {
 	m.changeState(vip, now, c)
 }
 
+// isFitToTake reports whether this host can serve the VIP, has no obstacle such as a link that is down, and is not shutting down.
+func (m *machine) isFitToTake(vip *vipState, now time.Time) bool {
+	return m.healthFor(vip).Ready && m.obstacle(vip, now) == "" && m.stoppingSince.IsZero()
+}
+
 // decideBackup takes the VIP when it is offered, or when it is free and this host is the best one for it.
 func (m *machine) decideBackup(vip *vipState, now time.Time) {
-	owner, ownerEntry := m.strongestLiveOwner(vip)
-	canServe := m.healthFor(vip).Ready && m.obstacle(vip, now) == "" && m.stoppingSince.IsZero()
-	if owner != nil {
-		// The VIP has an owner, so cancel any attempt to take it as a free VIP.
-		vip.freeSince = time.Time{}
-		vip.takeoverProbe = runningProbe{}
-		vip.nextProbe = time.Time{}
-		vip.occupantMAC = nil
-		if !canServe {
-			return
-		}
-		// Accept an offer to this host, or take the VIP from an owner that cannot serve it and makes no offer. An offer is declined
-		// only if an owner of an older release has made it without knowing that this host has lowered its priority.
-		if ownerEntry.OfferedTo == hostID(m.Host) && !declinesOffer(vip, owner, ownerEntry) {
-			c := stateChange{to: Active, reason: HandedOver, member: owner.host}
-			if !owner.readyFor(ownerEntry) {
-				c.reason = OwnerUnready
-			}
-			m.takeOwnership(vip, now, c)
-			if ownerEntry.Manual { // the administrator has ordered the move
-				m.pin(vip)
-			}
-		} else if m.isOfferOverdue(vip, owner, now) {
-			m.takeOwnership(vip, now, stateChange{to: Active, reason: OwnerUnready, member: owner.host, detail: "it offers it to nobody"})
-		} else if !vip.Mode.BGP() && !now.Before(m.stallGraceUntil) {
-			m.probeEarly(vip, owner, now) // prepares a fast failover if the owner's heartbeats are overdue
-		}
+	if owner, ownerEntry := m.strongestLiveOwner(vip); owner != nil {
+		m.decideWithLiveOwner(vip, owner, ownerEntry, now)
+	} else {
+		m.decideWithoutOwner(vip, now)
+	}
+}
+
+func (m *machine) decideWithLiveOwner(vip *vipState, owner *member, ownerEntry *entry, now time.Time) {
+	isFit := m.isFitToTake(vip, now)
+	// Cancel any attempt to take the VIP as a free one.
+	vip.freeSince = time.Time{}
+	vip.takeoverProbe = runningProbe{}
+	vip.nextProbe = time.Time{}
+	vip.occupantMAC = nil
+	if !isFit {
 		return
 	}
-	// No live host owns the VIP.
+	switch {
+	case ownerEntry.OfferedTo == hostID(m.Host) && !declinesOffer(vip, owner, ownerEntry):
+		c := stateChange{to: Active, reason: HandedOver, member: owner.host}
+		if !owner.readyFor(ownerEntry) {
+			c.reason = OwnerUnready
+		}
+		m.takeOwnership(vip, now, c)
+		if ownerEntry.Manual { // the administrator has ordered the move
+			m.pin(vip)
+		}
+	case m.isOfferOverdue(vip, owner, now):
+		m.takeOwnership(vip, now, stateChange{to: Active, reason: OwnerUnready, member: owner.host, detail: "it offers it to nobody"})
+	case !vip.Mode.BGP() && !now.Before(m.stallGraceUntil):
+		m.probeEarly(vip, owner, now) // prepares a fast failover if the owner's heartbeats are overdue
+	}
+}
+
+func (m *machine) decideWithoutOwner(vip *vipState, now time.Time) {
+	isFit := m.isFitToTake(vip, now)
 	if vip.freeSince.IsZero() {
 		vip.freeSince = now
 	}
 	// After this process was stalled, it takes nothing for a moment, because the owner's heartbeats may still be queued.
-	if !canServe || now.Before(m.stallGraceUntil) {
+	if !isFit || now.Before(m.stallGraceUntil) {
 		vip.takeoverProbe = runningProbe{}
 		return
 	}
@@ -302,7 +312,7 @@ func (m *machine) decideBackup(vip *vipState, now time.Time) {
 		m.takeOwnership(vip, now, free.stateChange)
 	case m.claimedByOther(vip, now):
 		vip.takeoverProbe = runningProbe{}
-	case vip.takeoverProbe.token == 0 && !now.Before(vip.nextProbe):
+	case !vip.takeoverProbe.awaitsResult() && !now.Before(vip.nextProbe):
 		vip.takeoverProbe = m.startProbe(vip)
 	}
 }
@@ -351,8 +361,8 @@ func (m *machine) assessVacancy(vip *vipState, now time.Time) vacancy {
 	case ownerEntry.Term < highestTerm: // a later owner may still have it
 		return vacancy{stateChange: stateChange{to: Active, reason: Vacant}, needsProbe: true, contestFor: m.Timing.LongLifetime}
 	}
-	// The kernel removes a VIP's addresses when their lifetime ends. Assume the long lifetime unless the owner crashed with the short
-	// one. An owner that is cut off from the group switches to the long lifetime, and cannot report that.
+	// The old owner's kernel responds until the lifetime of its addresses ends. That lifetime is normally short. But an owner that is cut
+	// off from the group switches to a long one, and cannot tell us. So trust its last heartbeat only if it is known to have crashed.
 	lifetime := m.Timing.LongLifetime
 	if owner.crashed && !owner.lastMessage.LongLifetime {
 		lifetime = m.Timing.Lifetime
@@ -370,24 +380,36 @@ func (m *machine) assessVacancy(vip *vipState, now time.Time) vacancy {
 	return result
 }
 
-// claimedByOther reports whether a member is about to take the VIP and has precedence. That is the case if the member is adopting the
-// VIP, if only the member is probing, or if both hosts are probing and the member has the better rank.
+// claimedByOther reports whether a member is about to take the VIP and has precedence. A member that has begun to probe before this
+// host goes first. If both are probing, the rank decides.
 func (m *machine) claimedByOther(vip *vipState, now time.Time) bool {
 	if m.isMemberAdopting(vip, now) {
 		return true
 	}
+	if vip.takeoverProbe.awaitsResult() {
+		return m.isBetterMemberProbing(vip, now)
+	}
 	for _, peer := range m.members {
-		e := peer.lastMessage.find(vip.id)
-		// Consider only live members that report probing, and ignore a member that has been doing so for too long.
-		isProbing := peer.alive && e != nil && e.Claim == claimProbing
-		if !isProbing || now.Sub(peer.claimingSince[vip.id]) > claimTimeout {
-			continue
-		}
-		if vip.takeoverProbe.token == 0 || ranksBefore(vip, peer, e, m.Host, vip.priority()) {
+		if isProbingFor(peer, vip, now) {
 			return true
 		}
 	}
 	return false
+}
+
+func (m *machine) isBetterMemberProbing(vip *vipState, now time.Time) bool {
+	for _, peer := range m.members {
+		if isProbingFor(peer, vip, now) && ranksBefore(vip, peer, peer.lastMessage.find(vip.id), m.Host, vip.priority()) {
+			return true
+		}
+	}
+	return false
+}
+
+// isProbingFor reports whether a live member says that it is probing for the VIP. After claimTimeout, it no longer holds others up.
+func isProbingFor(peer *member, vip *vipState, now time.Time) bool {
+	e := peer.lastMessage.find(vip.id)
+	return peer.alive && e != nil && e.Claim == claimProbing && now.Sub(peer.claimingSince[vip.id]) <= claimTimeout
 }
 
 // isMemberAdopting reports whether a member has just restarted with the VIP still in its kernel, and may keep it.
@@ -405,16 +427,16 @@ func (m *machine) isMemberAdopting(vip *vipState, now time.Time) bool {
 // takeOwnership makes this host the owner, with a higher term than any that it has seen.
 func (m *machine) takeOwnership(vip *vipState, now time.Time, c stateChange) {
 	// Without an orderly handover, the old owner's kernel may still respond. Find out for how long.
-	free := vacancy{}
+	var contestFor time.Duration
 	if c.reason == OwnerCrashed || c.reason == OwnerSilent || c.reason == Vacant {
-		free = m.assessVacancy(vip, now)
+		contestFor = m.assessVacancy(vip, now).contestFor
 	}
 	vip.reset()
 	vip.term = nextTerm(vip.highestTerm())
 	vip.takenAlone = m.isAlone() // no member has been heard from yet
 	vip.takeovers++
 	vip.lastAnnounced = now
-	vip.scheduleAnnouncements(now, free.contestFor)
+	vip.scheduleAnnouncements(now, contestFor)
 	takenWithoutProbe := c.reason == OwnerCrashed || c.reason == Adopted
 	if takenWithoutProbe && !vip.Mode.BGP() {
 		vip.rivalProbeAt = now // check now that no silent host responds for the VIP

@@ -77,12 +77,9 @@ type recovery struct {
 func (m *machine) setGrade(now time.Time, assessment grade.Assessment) {
 	old := m.grade
 	m.grade = assessment
-	switch {
-	case assessment.Grade == old.Grade && assessment.Bits() == old.Bits(): // the same grade for the same causes
-	case assessment.IsFault(): // worse than current, and not merely because the host is starting
-		m.Log.Warn("the health grade of this host changed: healthier hosts are preferred", "grade", assessment.Grade, "reason", assessment.Why())
-	default:
-		m.Log.Info("the health grade of this host changed", "grade", assessment.Grade, "reason", assessment.Why())
+	hasSameCauses := assessment.Bits() == old.Bits()
+	if assessment.Grade != old.Grade || !hasSameCauses {
+		m.logGradeChange(assessment)
 	}
 	r := &m.recovery
 	if !r.faultSince.IsZero() && now.Sub(r.faultSince) >= handoverDelayFor(old.Grade.Level()) {
@@ -94,6 +91,14 @@ func (m *machine) setGrade(now time.Time, assessment grade.Assessment) {
 	case assessment.Grade == grade.Current && !r.faultSince.IsZero():
 		r.endFault(now)
 	}
+}
+
+func (m *machine) logGradeChange(assessment grade.Assessment) {
+	if assessment.IsFault() { // worse than current, and not merely because the host is starting
+		m.Log.Warn("the health grade of this host changed: healthier hosts are preferred", "grade", assessment.Grade, "reason", assessment.Why())
+		return
+	}
+	m.Log.Info("the health grade of this host changed", "grade", assessment.Grade, "reason", assessment.Why())
 }
 
 // endFault records that the host is healthy again. If the fault lasted long enough to move VIPs, a recovery delay begins.
@@ -185,22 +190,23 @@ func (m *machine) level(vip *vipState) int {
 }
 
 // levelOf returns a member's health level for the VIP that the entry e describes.
-//
-// An older release sends no grade (Graded is false), and can only signal that it is down, by publishing the lowest priority. If this
-// host is stale or impaired, such a member is assumed to have the same fault. Otherwise an outage of the API server would move all
-// VIPs to the hosts with the older release.
 func (m *machine) levelOf(peer *member, e *entry) int {
-	// The lowest priority means "down" if it comes from an older release, or from a member that reports impeded VIPs.
-	signalsByPriority := !peer.lastMessage.Graded || peer.lastMessage.Impeded
-	switch {
-	case e.Priority == election.MinPriority && signalsByPriority:
+	sendsGrade := peer.lastMessage.Graded // false for an older release
+	// An older release signals that it is down by publishing the lowest priority. A current release does the same for a single impeded
+	// VIP, because its grade applies to the whole host.
+	signalsByPriority := !sendsGrade || peer.lastMessage.Impeded
+	if signalsByPriority && e.Priority == election.MinPriority {
 		return grade.Down.Level()
-	case e.independent:
-		return grade.Current.Level()
-	case !peer.lastMessage.Graded:
-		return min(m.grade.Grade.Level(), grade.Stale.Level())
 	}
-	return peer.lastMessage.Level
+	if e.independent {
+		return grade.Current.Level()
+	}
+	if sendsGrade {
+		return peer.lastMessage.Level
+	}
+	// Suppose that the API server fails. All hosts become stale, but an older release cannot say so. If it counted as healthy, all VIPs
+	// would move to it. So assume that it has this host's level, but at worst stale.
+	return min(m.grade.Grade.Level(), grade.Stale.Level())
 }
 
 // lowersPriority reports whether this host publishes the lowest priority for the VIP. That is the only signal that older releases
@@ -241,7 +247,7 @@ func (m *machine) lowersPriority(vip *vipState, now time.Time) bool {
 // offer only because it has not yet received this host's lowered priority.
 func declinesOffer(vip *vipState, owner *member, offer *entry) bool {
 	// An offer is never declined if the owner cannot keep the VIP, or if the administrator has ordered the move (Manual).
-	ownerCanServe := owner.lastMessage.Ready && offer.CanServe // Able: the owner can hold the address; for example, its link is up.
+	ownerCanServe := owner.lastMessage.Ready && offer.CanServe // Its proxy is ready, and its link is up.
 	ownerIsLeaving := owner.lastMessage.Draining || owner.lastMessage.Leaving
 	if !ownerCanServe || ownerIsLeaving || offer.Manual {
 		return false

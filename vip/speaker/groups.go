@@ -57,8 +57,16 @@ func mergeIntoVIPs(vips, groups []VIP) (extended, others []VIP) {
 
 // setGroups adds, updates and removes address groups. A new address for which needsProbe is true stays pending until it is probed.
 func (m *machine) setGroups(now time.Time, groups []VIP, needsProbe func(Address) bool) {
-	vips, groups := mergeIntoVIPs(m.VIPs, groups)
-	// Update the addresses of the configured VIPs.
+	configuredVIPs, separateGroups := mergeIntoVIPs(m.VIPs, groups)
+	m.updateConfiguredVIPs(now, configuredVIPs)
+	m.removeUnlistedGroups(now, separateGroups)
+	for _, spec := range separateGroups {
+		m.addOrUpdateGroup(now, spec, needsProbe)
+	}
+	slices.SortFunc(m.vipStates, func(a, b *vipState) int { return cmp.Compare(a.Name, b.Name) })
+}
+
+func (m *machine) updateConfiguredVIPs(now time.Time, vips []VIP) {
 	for _, spec := range vips {
 		vip := m.findOrAddVIP(spec, now)
 		if !slices.Equal(vip.Addresses, spec.Addresses) {
@@ -69,36 +77,38 @@ func (m *machine) setGroups(now time.Time, groups []VIP, needsProbe func(Address
 			m.linksStale = true
 		}
 	}
-	// Remove the groups that are no longer listed. This host first gives up those that it owns (the state Active).
+}
+
+func (m *machine) removeUnlistedGroups(now time.Time, groups []VIP) {
 	m.vipStates = slices.DeleteFunc(m.vipStates, func(vip *vipState) bool {
-		gone := vip.group != nil && !slices.ContainsFunc(groups, func(spec VIP) bool { return spec.Name == vip.Name })
-		if gone && vip.state == Active {
+		isConfiguredVIP := vip.group == nil
+		if isConfiguredVIP || slices.ContainsFunc(groups, func(spec VIP) bool { return spec.Name == vip.Name }) {
+			return false
+		}
+		if vip.state == Active {
 			m.giveUp(vip, now, stateChange{to: Backup, reason: Released, detail: "it has no address left"})
 		}
-		if gone {
-			// In case the group was announced by BGP, report that no host serves it, and update the announced routes.
-			m.setServers(vip, nil)
-			m.readvertise = true
-		}
-		return gone
+		// In case the group was announced by BGP, report that no host serves it, and update the announced routes.
+		m.setServers(vip, nil)
+		m.readvertise = true
+		return true
 	})
-	// Add or update the listed groups.
-	for _, spec := range groups {
-		vip := m.findOrAddVIP(spec, now)
-		old := vip.group
-		if slices.Equal(old.wanted, spec.Addresses) {
-			continue
-		}
-		vip.group = &addressGroup{wanted: spec.Addresses, pending: map[Address]net.HardwareAddr{}}
-		isNew := missingFrom(vip.Addresses)
-		for _, a := range spec.Addresses {
-			if !spec.Mode.BGP() && isNew(a) && needsProbe(a) { // addresses that are announced by BGP are never probed
-				vip.group.pending[a] = old.pending[a]
-			}
-		}
-		m.updateGroupAddresses(vip)
+}
+
+func (m *machine) addOrUpdateGroup(now time.Time, spec VIP, needsProbe func(Address) bool) {
+	vip := m.findOrAddVIP(spec, now)
+	old := vip.group
+	if slices.Equal(old.wanted, spec.Addresses) {
+		return
 	}
-	slices.SortFunc(m.vipStates, func(a, b *vipState) int { return cmp.Compare(a.Name, b.Name) })
+	vip.group = &addressGroup{wanted: spec.Addresses, pending: map[Address]net.HardwareAddr{}}
+	isNotAdmitted := missingFrom(vip.Addresses)
+	for _, a := range spec.Addresses {
+		if !spec.Mode.BGP() && isNotAdmitted(a) && needsProbe(a) { // addresses that are announced by BGP are never probed
+			vip.group.pending[a] = old.pending[a] // If the address was pending before, remember who has responded for it.
+		}
+	}
+	m.updateGroupAddresses(vip)
 }
 
 // findOrAddVIP returns the state of the VIP with the name of spec. If there is none, it adds an address group without addresses.
@@ -156,8 +166,7 @@ func (m *machine) probeNewAddresses(vip *vipState, now time.Time) {
 	if g == nil || len(g.pending) == 0 { // g is nil for a configured VIP
 		return
 	}
-	isProbing := g.probe.token != 0
-	if isProbing || now.Before(g.probeAt) {
+	if g.probe.awaitsResult() || now.Before(g.probeAt) {
 		return
 	}
 	m.lastProbeID++ // the token matches the result, which arrives later, to this probe
@@ -183,7 +192,7 @@ func (m *machine) handlePendingProbe(vip *vipState, now time.Time, result probeR
 	for _, a := range result.failed {
 		g.pending[a] = nil
 	}
-	m.excludeOccupied(vip, result)
+	m.excludeOccupied(vip, result) // also updates vip.Addresses
 	// If this host owns the VIP, announce the new addresses with ARP or NDP.
 	if vip.state == Active && len(vip.Addresses) > admittedBefore {
 		const noContest = 0 // no previous owner may still respond for these addresses, so no extra announcements are needed

@@ -43,17 +43,22 @@ type machine struct {
 
 	// The fields below track the VIPs' addresses in the kernel. Kernel.Apply installs them with a limited lifetime and must refresh them
 	// regularly, so that they disappear by themselves if this process dies or stalls (does not get to run).
-	nothingApplied          bool          // the kernel may still have the addresses of the previous process
-	appliedLifetime         time.Duration // the address lifetime in the last successful Kernel.Apply
-	appliedAt               time.Time
-	triedAddresses          []Address // the addresses in the last Kernel.Apply; nil before the first call
-	applyFailed             bool
+	nothingApplied          bool      // the kernel may still have the addresses of the previous process
 	desiredCache            []Address // the result of desiredAddresses; nil if it is outdated
 	addressesMayHaveChanged bool      // another program may have changed the addresses
-	retryAt                 time.Time // the earliest time to repeat Kernel.Apply with the same addresses
-	// triedLifetime is the address lifetime in the last Kernel.Apply, whether or not it succeeded.
-	triedLifetime   time.Duration
-	linksStale      bool // the links must be read again
+	linksStale              bool      // the links must be read again
+
+	// The last call of Kernel.Apply, whether or not it succeeded.
+	triedAddresses []Address // nil before the first call
+	triedLifetime  time.Duration
+	applyFailed    bool
+	retryAt        time.Time // the earliest time to repeat it with the same addresses
+
+	// The last successful call of Kernel.Apply.
+	appliedLifetime time.Duration
+	appliedAt       time.Time
+
+	// These fields deal with stalls of this process.
 	lastStep        time.Time
 	stallGraceUntil time.Time // after a stall, no unowned VIP is taken before this time, because events may still be queued
 	stalls          uint64    // how often this process was stalled
@@ -67,8 +72,7 @@ func newMachine(c Config, bootID uint64) *machine {
 		Config: c, bootID: bootID, members: map[election.Host]*member{}, links: map[string]Link{}, draining: c.Draining, nothingApplied: true,
 	}
 	m.grade = c.Grade
-	// The assessment's Grade field rates the host's health. If it is unset, use Current, which is the grade of a healthy host.
-	m.grade.Grade = cmp.Or(c.Grade.Grade, grade.Current)
+	m.grade.Grade = cmp.Or(c.Grade.Grade, grade.Current) // Without a configured grade, the host starts as fully healthy.
 	for _, v := range c.VIPs {
 		vip := newVIPState(v)
 		vip.drainUntil = c.DrainDeadlines[v.Name]        // the previous process may have left connections to drain
@@ -117,8 +121,8 @@ func (m *machine) step(now time.Time) time.Time {
 	}
 	m.endStartupWaitIfDue(now)
 	for _, vip := range m.vipStates {
-		// The ring forwards the packets of open connections to the VIP's previous owners, which still have those connections.
-		// Update it first, so that it works as soon as this host takes the VIP.
+		// After a VIP has moved, its previous owners still have open connections, and the hosts forward their packets in a ring.
+		// Update that ring first, so that it works as soon as this host takes the VIP.
 		m.updateRing(vip, now)
 		m.decide(vip, now)
 		m.probeNewAddresses(vip, now) // check that newly added addresses are free
