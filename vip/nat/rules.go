@@ -11,31 +11,32 @@ import (
 	"headgate/vip/drain"
 )
 
-// These are the sets and maps of the table that forwards TCP and UDP services. Each service has two chains: "screen" filters and
-// counts every packet, and "pick" chooses the backend for a new connection.
+// This file writes the parts of the nftables table that all forwarded TCP and UDP services share. Each service has two chains of its
+// own: "screen" filters and counts every packet, and "pick" chooses the backend for a new connection. The base chains here find the
+// service of a packet, and go to those chains.
 //
-// The four names from serviceSet to pickMap are keyed by address, protocol and port. With the suffix wildcardSuffix, they hold the
-// services on the wildcard address, keyed by protocol and port.
+// A rule is a list of parts, which are nftables matches and actions. For example, addRule(t.destinationIn(pooledSet), goTo("closed")) is
+// "ip daddr @service_addresses goto closed". isServiceFlow() matches the connections that these rules have translated.
 //
-// A rule is a list of parts, which are nftables matches and actions. syn(CmpOpEq) matches a first SYN, and syn(CmpOpNeq) any other TCP
-// packet. isServiceFlow matches the connections that these rules have translated.
-// For example, addRule(inSet(t.loadIP(destination, regFirst), pooledSet), goTo("closed")) is "ip daddr @service_addresses goto closed".
-// regFirst is the nftables register that carries the loaded value to the match.
-//
-// The package vip/drain has its own table, which passes the packets of unknown connections to another host, such as a VIP's previous
-// owner. The rules here guide it by two bits of the packet mark:
-//   - drain.Exempt: the kernel forwards the packet, so it needs no local socket.
-//   - drain.Foreign: the packet belongs to no connection of this host.
-//   - drain.Unclassified (both bits): nothing is decided yet.
+// The rules also cooperate with the package vip/drain. When a virtual IP address (VIP) has moved to this host, its old connections still
+// live on the previous host. vip/drain has its own table, which sends a packet there if it finds no local socket for it. That test is
+// sometimes wrong, so the rules here correct it with the packet marks drain.Exempt (keep the packet) and drain.Foreign (pass it on).
+
+// These sets hold addresses.
 const (
-	pooledSet      = "service_addresses"  // virtual IP addresses (VIPs) that services got from a pool
-	sharedSet      = "shared_addresses"   // all VIPs, pooled or configured
-	drainableSet   = "kept_addresses"     // VIPs whose packets vip/drain may send to another host
-	hardwareSet    = "hardware_addresses" // the MAC addresses of the host's interfaces
-	serviceSet     = "services"           // the keys of both maps; before Linux 6.5, a rule cannot use a map as a set
-	kernelSet      = "in_kernel"          // services that the kernel forwards, as opposed to a local process
-	screenMap      = "screens"            // jumps to a service's chain "screen"
-	pickMap        = "picks"              // jumps to a service's chain "pick"
+	pooledSet    = "service_addresses"  // VIPs that services got from a pool
+	sharedSet    = "shared_addresses"   // all VIPs, pooled or configured
+	drainableSet = "kept_addresses"     // VIPs whose packets vip/drain may send to another host
+	hardwareSet  = "hardware_addresses" // the MAC addresses of the host's interfaces
+)
+
+// These sets and maps hold services, by address, protocol and port.
+const (
+	serviceSet = "services"  // the keys of both maps; before Linux 6.5, a rule cannot use a map as a set
+	kernelSet  = "in_kernel" // services that the kernel forwards, as opposed to a local process
+	screenMap  = "screens"   // jumps to a service's chain "screen"
+	pickMap    = "picks"     // jumps to a service's chain "pick"
+	// Each of the four has a counterpart with this suffix, which holds the services on the wildcard address by protocol and port.
 	wildcardSuffix = "_any"
 )
 
@@ -54,6 +55,23 @@ const (
 	// afterConntrack is the first priority after connection tracking, which distinguishes requests from replies to the same port.
 	afterConntrack = -199
 )
+
+// destinationIn matches if the destination IP is in a set. regFirst is the nftables register that carries the value to the lookup.
+func (t *table) destinationIn(set string) part {
+	destinationIP := t.loadIP(destination, regFirst)
+	return inSet(destinationIP, set)
+}
+
+func (t *table) destinationNotIn(set string) part {
+	destinationIP := t.loadIP(destination, regFirst)
+	return notInSet(destinationIP, set)
+}
+
+// opensTCP matches the SYN that opens a TCP connection.
+func opensTCP() part { return syn(expr.CmpOpEq) }
+
+// continuesTCP matches all other TCP packets.
+func continuesTCP() part { return syn(expr.CmpOpNeq) }
 
 // resetChain creates a chain or empties it, and returns the function that adds its rules.
 func (t *table) resetChain(c *nftables.Chain) func(...part) {
@@ -78,15 +96,16 @@ func (t *table) writeBase() {
 	t.addSet(&nftables.Set{Name: sharedSet, KeyType: t.addressType})
 	t.addSet(&nftables.Set{Name: drainableSet, KeyType: t.addressType})
 	t.addSet(&nftables.Set{Name: hardwareSet, KeyType: nftables.TypeEtherAddr})
-	fields := []nftables.SetDatatype{t.addressType, nftables.TypeInetProto, nftables.TypeInetService}
-	for i, suffix := range []string{"", wildcardSuffix} {
-		key := nftables.MustConcatSetType(fields[i:]...) // the wildcard variant has no address field
+	addServiceSets := func(suffix string, keyFields ...nftables.SetDatatype) {
+		key := nftables.MustConcatSetType(keyFields...)
 		t.addSet(&nftables.Set{Name: serviceSet + suffix, KeyType: key})
-		t.conn.FlushSet(t.set(serviceSet + suffix))
+		t.conn.FlushSet(t.set(serviceSet + suffix)) // addInheritedServices refills it.
 		t.addSet(&nftables.Set{Name: kernelSet + suffix, KeyType: key})
 		t.addSet(&nftables.Set{Name: screenMap + suffix, KeyType: key, IsMap: true, DataType: nftables.TypeVerdict})
 		t.addSet(&nftables.Set{Name: pickMap + suffix, KeyType: key, IsMap: true, DataType: nftables.TypeVerdict})
 	}
+	addServiceSets("", t.addressType, nftables.TypeInetProto, nftables.TypeInetService)
+	addServiceSets(wildcardSuffix, nftables.TypeInetProto, nftables.TypeInetService)
 	t.addInheritedServices()
 	for _, name := range []string{unprotectedCounter, uncopiedCounter, unrecordedCounter, beforeFirewallCounter, afterFirewallCounter} {
 		t.conn.AddObj(&nftables.CounterObj{Table: t.table, Name: name})
@@ -115,8 +134,10 @@ func (t *table) addInheritedServices() {
 func (t *table) dispatchToService(addRule func(...part), end packetEnd, mapName string, condition part) {
 	addRule(condition, dispatch(t.loadServiceKey(end), mapName))
 
-	// In the IP header, the destination address (end is 1) follows the source address (end is 0).
-	ipOffset := t.sourceOffset + uint32(end)*t.addressType.Bytes
+	ipOffset := t.sourceOffset
+	if end == destination {
+		ipOffset += t.addressType.Bytes // In the IP header, the destination address follows the source address.
+	}
 	// t.loopback holds the leading bytes of every loopback address, such as 127 for IPv4. Load only that many bytes.
 	startOfIP := part{&expr.Payload{
 		DestRegister: regFirst, Base: expr.PayloadBaseNetworkHeader, Offset: ipOffset, Len: uint32(len(t.loopback)),
@@ -134,12 +155,13 @@ func (t *table) preferLocalListeners(addRule func(...part)) {
 	for _, inKernel := range []part{
 		inSet(t.loadServiceKey(destination), kernelSet), inSet(loadPortKey(destination, regFirst), kernelSet+wildcardSuffix),
 	} {
-		notToVIP := notInSet(t.loadIP(destination, regFirst), sharedSet)
+		notToVIP := t.destinationNotIn(sharedSet)
 		addRule(inKernel, notToVIP, hasSocket(), accept())
 	}
 }
 
-// mayBeReply matches TCP packets to a port in the NAT source range. If they are addressed to a VIP, they may be replies from a backend.
+// mayBeReply matches TCP packets to a port in the NAT source range. A forwarded connection reaches its backend from the VIP and such a
+// port, so these packets may be the backend's replies.
 func mayBeReply() part {
 	inNATRange := compare(loadPort(destination, regFirst), expr.CmpOpGte, bigEndian(lowestPort)...)
 	return append(protocol(unix.IPPROTO_TCP), inNATRange...)
@@ -149,7 +171,7 @@ func mayBeReply() part {
 // would otherwise send them to the VIP's previous owner.
 func (t *table) writeExemption() {
 	addRule := t.resetBaseChain("exempt", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, drain.Priority-1)
-	addRule(notInSet(t.loadIP(destination, regFirst), drainableSet), accept())
+	addRule(t.destinationNotIn(drainableSet), accept())
 	// Exempt requests to forwarded services. A wildcard service counts only if the address has no service of its own on that port.
 	addRule(inSet(t.loadServiceKey(destination), kernelSet), setDrainMark(drain.Exempt), accept())
 	addRule(inSet(loadPortKey(destination, regFirst), kernelSet+wildcardSuffix), notInSet(t.loadServiceKey(destination), serviceSet),
@@ -163,7 +185,7 @@ func (t *table) writeExemption() {
 func (t *table) writeMarks() {
 	addRule := t.resetBaseChain("unmark", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, drain.LatePriority+1)
 	isMarked := anyBit(meta(expr.MetaKeyMARK, regFirst), markBits)
-	addRule(isMarked, inSet(t.loadIP(destination, regFirst), drainableSet), setDrainMark(0))
+	addRule(isMarked, t.destinationIn(drainableSet), setDrainMark(0))
 	t.writeRoutingMarks()
 }
 
@@ -180,43 +202,53 @@ func setDrainMark(bits uint32) part {
 
 // writeScreen writes the base chains that pass each packet to its service's chain "screen", and that handle packets without a service.
 func (t *table) writeScreen() {
-	// After a failover, a backend's packet may arrive before the connection's conntrack entry has been replicated. Drop it, because the
-	// host would otherwise respond with a reset.
-	addRule := t.resetChain(&nftables.Chain{Name: "stray"})
-	addRule(hasSocket(), accept())
-	addRule(drop())
-
+	// The base chains jump to these three chains, which must therefore exist first.
+	t.writeStrayReplies()
 	t.writeClosed()
 	t.writeClassification()
 
-	// The chain for incoming packets. Packets to VIPs that are announced over BGP are first classified for vip/drain.
-	addRule = t.resetBaseChain("screen", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, afterConntrack)
-	addRule(hasDrainMark(drain.Unclassified), part{&expr.Verdict{Kind: expr.VerdictJump, Chain: sortChain}})
-	addRule(isReply(), accept())
-	addRule(isServiceFlow(), dispatch(t.loadServiceKey(destination), screenMap)) // the common case: a flow that is forwarded already
-	t.preferLocalListeners(addRule)
-	isUnknownFlow := ctState(expr.CtStateBitNEW | expr.CtStateBitINVALID)
-	// vip/drain cannot detect an unknown connection by socket lookup if a process listens on the VIP itself, so mark such packets
-	// Foreign. A process may listen on any port of a pooled address, and on a service's port of a configured VIP.
-	for _, mayHaveListener := range []part{
-		inSet(t.loadIP(destination, regFirst), pooledSet), inSet(t.loadServiceKey(destination), serviceSet),
-	} {
-		notForwardedByKernel := notInSet(t.loadServiceKey(destination), kernelSet)
-		toDrainableVIP := inSet(t.loadIP(destination, regFirst), drainableSet)
-		addRule(isUnknownFlow, syn(expr.CmpOpNeq), mayHaveListener, notForwardedByKernel, toDrainableVIP, setDrainMark(drain.Foreign))
-	}
-	t.dispatchToService(addRule, destination, screenMap, nil)
-	// No service has matched. All other ports of a pooled address are closed, but a configured VIP may serve any local program.
-	addRule(inSet(t.loadIP(destination, regFirst), pooledSet), goTo("closed"))
-	addRule(isUnknownFlow, mayBeReply(), inSet(t.loadIP(destination, regFirst), sharedSet), syn(expr.CmpOpNeq), goTo("stray"))
+	t.writeIncomingScreen()
 
 	// Connections from this host itself do not pass prerouting, so screen them on output.
-	addRule = t.resetBaseChain("screen_local", nftables.ChainTypeFilter, nftables.ChainHookOutput, afterConntrack)
+	addRule := t.resetBaseChain("screen_local", nftables.ChainTypeFilter, nftables.ChainHookOutput, afterConntrack)
 	t.dispatchToService(addRule, destination, screenMap, ctState(expr.CtStateBitNEW))
 
 	// Count replies after NAT has restored the service's address as their source.
 	addRule = t.resetBaseChain("count_replies", nftables.ChainTypeFilter, nftables.ChainHookPostrouting, *nftables.ChainPriorityNATSource+1)
 	t.dispatchToService(addRule, source, screenMap, isReply())
+}
+
+// writeStrayReplies writes the chain "stray". After a failover, a backend's packet may arrive before the connection's conntrack entry has
+// been replicated to this host. The chain drops that packet, because the host would otherwise end the connection with a reset.
+func (t *table) writeStrayReplies() {
+	addRule := t.resetChain(&nftables.Chain{Name: "stray"})
+	addRule(hasSocket(), accept())
+	addRule(drop())
+}
+
+// writeIncomingScreen writes the base chain for the packets that arrive from the network.
+func (t *table) writeIncomingScreen() {
+	addRule := t.resetBaseChain("screen", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, afterConntrack)
+	// vip/drain marks the packets to VIPs that are announced over BGP as Unclassified. Tell it whether conntrack knows their flow.
+	addRule(hasDrainMark(drain.Unclassified), part{&expr.Verdict{Kind: expr.VerdictJump, Chain: sortChain}})
+	addRule(isReply(), accept())
+	addRule(isServiceFlow(), dispatch(t.loadServiceKey(destination), screenMap)) // the common case: a flow that is forwarded already
+	t.preferLocalListeners(addRule)
+
+	// If a process listens on the VIP itself, vip/drain finds its listening socket even for a packet of the previous host's connection.
+	// Conntrack can tell the difference: the packet is no SYN, but its flow is unknown. Mark such a packet as Foreign.
+	isUnknownFlow := ctState(expr.CtStateBitNEW | expr.CtStateBitINVALID)
+	markForeign := func(mayHaveListener part) {
+		notForwardedByKernel := notInSet(t.loadServiceKey(destination), kernelSet)
+		addRule(isUnknownFlow, continuesTCP(), mayHaveListener, notForwardedByKernel, t.destinationIn(drainableSet), setDrainMark(drain.Foreign))
+	}
+	markForeign(t.destinationIn(pooledSet))                       // any port of a pooled VIP
+	markForeign(inSet(t.loadServiceKey(destination), serviceSet)) // a service's port on a configured VIP
+
+	t.dispatchToService(addRule, destination, screenMap, nil)
+	// No service has matched. All other ports of a pooled VIP are closed, but a configured VIP may serve any local program.
+	addRule(t.destinationIn(pooledSet), goTo("closed"))
+	addRule(isUnknownFlow, mayBeReply(), t.destinationIn(sharedSet), continuesTCP(), goTo("stray"))
 }
 
 // writeClosed writes the chain for the closed ports of pooled addresses. While the services are still being loaded, it drops a SYN
@@ -225,7 +257,7 @@ func (t *table) writeClosed() {
 	addRule := t.resetChain(&nftables.Chain{Name: "closed"})
 	addRule(protocol(t.icmp), accept())
 	if !t.loading {
-		addRule(syn(expr.CmpOpEq), reset())
+		addRule(opensTCP(), reset())
 	}
 	addRule(drop())
 }
@@ -234,7 +266,7 @@ func (t *table) writeClosed() {
 func (t *table) writeTranslation() {
 	// The priority lets the host's own port forwarding rules run first.
 	addRule := t.resetBaseChain("pick", nftables.ChainTypeNAT, nftables.ChainHookPrerouting, *nftables.ChainPriorityNATDest+20)
-	addRule(isLocal(destination, expr.CmpOpNeq), accept())
+	addRule(isLocal(destination, expr.CmpOpNeq), accept()) // Ignore packets that are not addressed to this host.
 	t.preferLocalListeners(addRule)
 	t.dispatchToService(addRule, destination, pickMap, nil)
 
@@ -249,29 +281,31 @@ func (t *table) writeTranslation() {
 	addRule(ctState(expr.CtStateBitNEW), isServiceFlow(), count(afterFirewallCounter))
 }
 
-// writeSource writes the chain that chooses the NAT source. It uses the VIP where backends can reply to it, and the host's address
-// otherwise. It runs before any masquerade rule of the host, which would tie all connections to this host.
+// writeSource writes the chain that chooses the source address with which a connection reaches its backend.
+//
+// The VIP is preferred. After a failover, the backend's replies then follow the VIP to the new host, and the connection survives.
+// Where backends cannot reply to the VIP, the connection gets this host's address (masquerade), and a failover breaks it.
+// The chain runs before any masquerade rule of the host.
 func (t *table) writeSource(returns []ReplyPath) {
 	addRule := t.resetBaseChain("source", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, *nftables.ChainPriorityNATSource-10)
 	serviceAddress := ct(expr.CtKeyDST) // the connection's original destination, from conntrack
 	masquerade := part{&expr.Masq{}}
-	t.addEventMaskRule(addRule, openEvents, isServiceFlow(), syn(expr.CmpOpEq)) // avoids needless conntrack events
-	addRule(isServiceFlow(), isLocal(source, expr.CmpOpEq), masquerade)         // the client is this host itself
-	// Only a connection to a VIP may get that VIP as its source. Such connections have the bit Active in their conntrack mark. Looking up
-	// the original destination in a set would be more direct, but the nftables library encodes that in a form that crashes "nft list".
+	t.addEventMaskRule(addRule, openEvents, isServiceFlow(), opensTCP()) // avoids needless conntrack events
+	addRule(isServiceFlow(), isLocal(source, expr.CmpOpEq), masquerade)  // the client is this host itself
+	// The service's chain "pick" sets the bit Active in the conntrack mark if the connection is to a VIP and may use it as its source.
+	// Looking up the VIP in a set here would be more direct, but the nftables library encodes that in a form that crashes "nft list".
 	activeBit := masked(ct(expr.CtKeyMARK), nativeEndian(conntrack.Active), nativeEndian(0))
 	notActive := compare(activeBit, expr.CmpOpEq, nativeEndian(0)...)
 	addRule(isServiceFlow(), notActive, masquerade)
 	// A NAT chain sees only a connection's first packet. If that is no SYN, the connection has arrived without its replicated entry.
-	addRule(isServiceFlow(), syn(expr.CmpOpNeq), count(uncopiedCounter))
+	addRule(isServiceFlow(), continuesTCP(), count(uncopiedCounter))
 	// Backends cannot reply to VIPs for which no host answers ARP.
 	for _, addresses := range t.unanswered {
 		addRule(isServiceFlow(), addresses.matches(serviceAddress), count(unprotectedCounter), masquerade)
 	}
-	// Each entry names an interface and the VIPs to which its backends can reply; the zero value means all. The chain "movable" makes
-	// the VIP the source, so that the connection can move to another host with the VIP.
+	// Each reply path names an interface, and the VIPs to which its backends can reply. The chain "movable" makes the VIP the source.
 	for _, r := range returns {
-		if r == (ReplyPath{}) {
+		if coversEverything := r == (ReplyPath{}); coversEverything {
 			addRule(isServiceFlow(), goTo("movable"))
 		}
 		for _, addresses := range t.returnRanges(r) {

@@ -30,8 +30,8 @@ const (
 	// hashSeed is the seed of the hash that chooses a backend. It must be the same on all hosts and in all releases, so that they choose
 	// alike.
 	hashSeed = 0x68676c34
-	// firstSlot is the number of the first slot. A slot is a hash bucket that maps to one backend. The rules keep the slot in the
-	// packet's priority field, so the numbers start at a traffic control class that is unlikely to be in use.
+	// A slot is a hash bucket that maps to one backend, and firstSlot is the number of the first. The rules borrow the packet's priority
+	// field to hold the slot. Traffic control reads that field as a class ID, so the numbers start at a class that is unlikely to be in use.
 	firstSlot = 0x68670000
 	// maxClients limits the session affinity entries of a service. Further clients get a backend by the hash of their address.
 	maxClients = 1 << 16
@@ -97,7 +97,7 @@ func (t *table) writeService(s *forward.Service) {
 	// If only the backends (peers) have changed, the rules stay, and only the slots are updated.
 	if s.EqualExceptPeers(old.Service) && s.SlotCount() == old.SlotCount() {
 		t.writeSlots(s, old.Slots())
-		t.services[s.Key] = installedService{s, old.sets}
+		t.services[s.Key] = installedService{Service: s, sets: old.sets}
 		return
 	}
 	// The shared session affinity chain refers to the service's maps, so empty it first. It is refilled after the last service.
@@ -117,7 +117,7 @@ func (t *table) writeService(s *forward.Service) {
 		key, suffix := serviceSetKey(s.Key)
 		t.deleteElements(kernelSet+suffix, nftables.SetElement{Key: key})
 	}
-	t.services[s.Key] = installedService{s, sets}
+	t.services[s.Key] = installedService{Service: s, sets: sets}
 }
 
 // registerService adds a service to the table's sets and maps. Adding an existing element is harmless, but deleting a missing one
@@ -169,7 +169,7 @@ func (t *table) writeServiceScreen(s *forward.Service) (sets []string) {
 		addRule(notInSet(t.loadIP(source, regFirst), set), count(serviceObjectName(s.Key, "denied")), drop())
 		sets = append(sets, set)
 	}
-	// With direct server return, jump to its chains, which normally take the packet.
+	// With direct server return, packets are passed to a node without NAT. This adds the jump to the chains that do so, if the service uses it.
 	sets = append(sets, t.writeDirect(s, addRule)...)
 	if !s.Local {
 		// Invalid and untracked packets are not translated, and would reach the host itself, so drop them. The exception is a TCP packet
@@ -213,44 +213,26 @@ func (t *table) writePick(s *forward.Service) []string {
 		addRule(count(serviceObjectName(s.Key, "connections")), accept())
 		return nil
 	}
-	// Create and fill the map from slots to backends.
-	slots := slotsName(s)
-	backendType := nftables.MustConcatSetType(t.addressType, nftables.TypeInetService)
-	sets := []string{slots}
-	t.addSet(&nftables.Set{
-		Name: slots, KeyType: nftables.TypeClassID, KeyByteOrder: binaryutil.NativeEndian, IsMap: true, DataType: backendType,
-		Size: 2 * uint32(s.SlotCount()),
-	})
-	t.conn.FlushSet(t.set(slots))
-	t.writeSlots(s, nil)
+	slotMap := t.createSlotMap(s)
+	sets := []string{slotMap}
 
-	loadClientIP := t.loadIP(source, regFirst)
-	// Hash the client's address and port to a slot number, which slotHash leaves in the packet's priority field. Then load that field.
-	loadSlot := append(t.slotHash(s, t.sender(), s.SlotCount()), meta(expr.MetaKeyPRIORITY, regFirst)...)
-	transport := protocol(protocolOf(s.Key))
-	// The lookup in the slot map leaves the backend's address in regFirst, and its port in the register after the address.
-	dnat := part{&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(t.table.Family), RegAddrMin: regFirst, RegProtoMin: t.regAfterAddress()}}
-	// Mark the connection as headgate's. The bit Active lets it use the virtual IP address (sharedSet) as its NAT source. Without that
-	// bit, it gets the host's own address.
+	// Mark the connection as headgate's. The bit Active lets it use the virtual IP address as its NAT source. Without that bit, it gets
+	// the host's own address.
 	addRule(count(serviceObjectName(s.Key, "connections")), markFlow(conntrack.Mark))
 	if !s.Masquerade {
-		addRule(inSet(t.loadIP(destination, regFirst), sharedSet), markFlow(conntrack.Active))
+		addRule(t.destinationIn(sharedSet), markFlow(conntrack.Active))
 	}
 	if s.Affinity > 0 {
-		// Two maps hold each known client's backend: clients[0] has its address, and clients[1] its port.
-		clients := affinityMaps(s)
-		for i, value := range []nftables.SetDatatype{t.addressType, nftables.TypeInetService} {
-			t.addSet(&nftables.Set{
-				Name: clients[i], KeyType: t.addressType, IsMap: true, DataType: value, Dynamic: true, HasTimeout: true, Size: maxClients,
-			})
-		}
-		sets = append(sets, clients[:]...)
-		loadBackendPort := lookupInMap(loadClientIP, clients[1], regSpare)
-		loadBackendIP := lookupInMap(loadClientIP, clients[0], regFirst)
-		addRule(transport, loadBackendPort, loadBackendIP,
-			part{&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(t.table.Family), RegAddrMin: regFirst, RegProtoMin: regSpare}})
+		sets = append(sets, t.pickByAffinity(s, addRule)...)
 	}
-	addRule(transport, lookupInMap(loadSlot, slots, regFirst), dnat)
+
+	// Hash the client's address and port to a slot number, which slotHash leaves in the packet's priority field. Then load that field.
+	loadSlot := append(t.slotHash(s, t.sender(), s.SlotCount()), meta(expr.MetaKeyPRIORITY, regFirst)...)
+	// The lookup leaves the backend's address in regFirst, and its port in the register after the address.
+	loadBackend := lookupInMap(loadSlot, slotMap, regFirst)
+	transport := protocol(protocolOf(s.Key))
+	addRule(transport, loadBackend, t.dnatFromRegisters(regFirst, t.regAfterAddress()))
+
 	// The last rule is reached only if the slot has no backend. It responds with a TCP reset, or with an ICMP error for UDP.
 	refuse := reset()
 	if s.Transport == model.UDP {
@@ -258,6 +240,45 @@ func (t *table) writePick(s *forward.Service) []string {
 	}
 	addRule(transport, count(serviceObjectName(s.Key, "refused")), refuse)
 	return sets
+}
+
+// createSlotMap creates and fills the service's map from slots to backends, and returns its name.
+func (t *table) createSlotMap(s *forward.Service) string {
+	name := slotsName(s)
+	backendType := nftables.MustConcatSetType(t.addressType, nftables.TypeInetService)
+	t.addSet(&nftables.Set{
+		Name: name, KeyType: nftables.TypeClassID, KeyByteOrder: binaryutil.NativeEndian, IsMap: true, DataType: backendType,
+		Size: 2 * uint32(s.SlotCount()), // During a transaction, the old and the new element of a slot exist side by side.
+	})
+	t.conn.FlushSet(t.set(name))
+	t.writeSlots(s, nil)
+	return name
+}
+
+// pickByAffinity adds the rule that sends a known client to its previous backend. Two maps, keyed by client IP, hold that backend's
+// address and port. pickByAffinity creates them, and returns their names.
+func (t *table) pickByAffinity(s *forward.Service, addRule func(...part)) []string {
+	names := affinityMaps(s)
+	addressMap, portMap := names[0], names[1]
+	createMap := func(name string, valueType nftables.SetDatatype) {
+		t.addSet(&nftables.Set{
+			Name: name, KeyType: t.addressType, IsMap: true, DataType: valueType, Dynamic: true, HasTimeout: true, Size: maxClients,
+		})
+	}
+	createMap(addressMap, t.addressType)
+	createMap(portMap, nftables.TypeInetService)
+
+	// Load the port first, because each lookup overwrites regFirst with the client IP.
+	loadClientIP := t.loadIP(source, regFirst)
+	loadBackendPort := lookupInMap(loadClientIP, portMap, regSpare)
+	loadBackendIP := lookupInMap(loadClientIP, addressMap, regFirst)
+	addRule(protocol(protocolOf(s.Key)), loadBackendPort, loadBackendIP, t.dnatFromRegisters(regFirst, regSpare))
+	return []string{addressMap, portMap}
+}
+
+// dnatFromRegisters translates the destination of a connection to the address and the port in two registers.
+func (t *table) dnatFromRegisters(addressRegister, portRegister uint32) part {
+	return part{&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(t.table.Family), RegAddrMin: addressRegister, RegProtoMin: portRegister}}
 }
 
 // writeSlots updates the slots whose backend has changed. A slot without a backend has no element, so its connections are rejected.

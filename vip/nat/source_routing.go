@@ -25,8 +25,8 @@ import (
 const (
 	// twinProtocol is the protocol number that identifies the twins and jumps as headgate's. The IP routes of headgate use it too.
 	twinProtocol = 171
-	// A reply's mark consists of markBits, the two bits that headgate reserves in the packet mark, and the index of its network. The
-	// index is shifted above the bits that other programs commonly use. Requests use the highest index, which no network gets.
+	// The marks have the form 0x3NN00000. The 3 is markBits, the two bits that headgate reserves in the packet mark. In a reply's mark,
+	// NN is the index of its network, from 0x00 to 0xfe. Requests use 0xff. The low 20 bits stay clear, because other programs use them.
 	networkShift = 20
 	maxNetworks  = 255
 	networkBits  = maxNetworks << networkShift
@@ -52,7 +52,8 @@ func (f family) planSourceRouting(n *Network) (sourceRouting, error) {
 		return plan, err
 	}
 	allVIPs := slices.Concat(n.Pooled, n.VIPs) // the VIPs from the address pools of services, and those from the configuration
-	// Find the source networks that contain a VIP. headgate's own rules start as stale, until planRule finds that they are still needed.
+	// Find the source networks that contain a VIP. Also put all existing twins and jumps on the list for deletion. The steps below take
+	// the rules that are still needed off that list again.
 	for _, r := range rules {
 		if r.Protocol == twinProtocol {
 			plan.stale = append(plan.stale, r)
@@ -66,7 +67,8 @@ func (f family) planSourceRouting(n *Network) (sourceRouting, error) {
 	}
 	slices.SortFunc(plan.networks, func(a, b netip.Prefix) int { return cmp.Or(b.Bits()-a.Bits(), a.Addr().Compare(b.Addr())) })
 	plan.networks = plan.networks[:min(len(plan.networks), maxNetworks)]
-	// A reply carries the mark of its most specific network. So a rule needs one twin for each network that it covers.
+	// A reply carries only one mark, that of its most specific network. With rules for 10.0.0.0/16 and 10.0.1.0/24, a reply from 10.0.1.5
+	// has the mark of the /24, but both rules must apply to it. So a rule needs one twin for each network that it covers.
 	for _, r := range rules {
 		for number, network := range plan.networks {
 			if from := sourceOf(r); from.Bits() <= network.Bits() && from.Contains(network.Addr()) {
@@ -79,12 +81,14 @@ func (f family) planSourceRouting(n *Network) (sourceRouting, error) {
 	return plan, nil
 }
 
-// planJumps plans a jump over each sequence of rules that match only by a source in s.networks. rules must be sorted by priority. A
-// jump can only skip whole priorities, so a rule is not skipped if an unrelated rule has the same priority.
+// planJumps plans a jump over each sequence of rules that match only by a source in s.networks. rules must be sorted by priority.
+// For example, such rules have the priorities 100 and 101, and the next rule has 32766. The jump then gets the priority 99, and goes
+// to 32766. A jump can only skip whole priorities, so a rule is not skipped if an unrelated rule has the same priority.
 func (s *sourceRouting) planJumps(rules []netlink.Rule) {
 	mustNotSkip := map[int]bool{0: true} // there is no room for a jump before priority 0
 	for _, r := range rules {
-		if r.Dst != nil || !slices.ContainsFunc(s.networks, sourceOf(r).Overlaps) {
+		matchesOnlyVIPNetwork := r.Dst == nil && slices.ContainsFunc(s.networks, sourceOf(r).Overlaps)
+		if !matchesOnlyVIPNetwork {
 			mustNotSkip[r.Priority] = true
 		}
 	}
@@ -119,7 +123,8 @@ func sourceOf(r netlink.Rule) netip.Prefix {
 	return netip.PrefixFrom(ip, bits).Masked()
 }
 
-// planRule plans a copy of a rule that matches mark instead of the source. If the kernel already has that copy, it is no longer stale.
+// planRule makes sure that the kernel will have a twin or a jump: the given rule, with a match on mark in place of its source.
+// If that rule exists already, it is taken off the list for deletion. Otherwise it is added.
 func (s *sourceRouting) planRule(twin netlink.Rule, mark uint32) {
 	twin.Src = nil
 	twin.Mark = mark

@@ -37,11 +37,13 @@ type table struct {
 	reader       *nfnetlink.Socket // for queries; changes go through conn
 	limitsEvents bool              // suppress unneeded conntrack events
 
-	conn            *nftables.Conn // nil while the kernel's state is unknown
-	socket          *netlink.Conn  // the socket of conn, for setting deadlines
-	weight          int            // the size of the pending transaction
-	addAffinityRule func(...part)  // set while the session affinity chain waits to be refilled
-	err             error          // the first error in the pending transaction
+	conn   *nftables.Conn // nil while the kernel's state is unknown
+	socket *netlink.Conn  // the socket of conn, for setting deadlines
+	weight int            // the size of the pending transaction
+	// addAffinityRule appends to the chain that records the session affinity of all services. A change to a service empties that chain.
+	// The field is set from then on, until the chain has been refilled at the end of the update.
+	addAffinityRule func(...part)
+	err             error // the first error in the pending transaction
 
 	handle      uint64                           // the kernel's handle of the table that this process has written
 	loading     bool                             // the base chains exist, but not all services yet
@@ -54,17 +56,19 @@ type table struct {
 	replyPaths []ReplyPath     // the interfaces whose backends can reply to a virtual IP, so that it can be the NAT source
 
 	routed     []addrRange // the virtual IP addresses that are announced over BGP
-	spread     []addrRange // the routed addresses that all hosts serve at once
-	unanswered []addrRange // the routed addresses for which no host answers ARP
-	ports      [2]uint16   // the lowest and highest NAT source port that this host uses on the spread addresses
+	spread     []addrRange // the BGP addresses that all hosts serve at once (ECMP)
+	unanswered []addrRange // the BGP addresses for which no host answers ARP
+	// ports holds the lowest and highest NAT source port that this host uses on the addresses that all hosts serve at once.
+	ports [2]uint16
 	// sourceRouted lists the networks whose packets are marked for source routing rules.
 	sourceRouted []netip.Prefix
 	drops        dropDetector // notices connections that a firewall drops
 
-	pins   map[forward.Key]*dsr.Pins    // the desired flow-to-node overrides of direct server return
-	direct map[forward.Key]*directState // the overrides and node numbers that are in the kernel
-	// directChanged is set if direct server return was turned on or off for a port. directUnhooked is set while its base chains are removed.
-	directChanged, directUnhooked bool
+	// With direct server return (DSR), a hash picks a node for each flow, and the node replies to the client without passing this host.
+	pins           map[forward.Key]*dsr.Pins    // the flows that should go to another node than the hash says
+	direct         map[forward.Key]*directState // the pins and node numbers that are in the kernel
+	directChanged  bool                         // DSR was turned on or off for a port, so its base chains must be rewritten
+	directUnhooked bool                         // the base chains for DSR are currently removed
 }
 
 // open reads which services the kernel already has, and starts the transaction that writes the base chains and sets.
@@ -74,19 +78,19 @@ func (t *table) open() error {
 	t.direct = map[forward.Key]*directState{}
 	t.directChanged = false
 	t.directUnhooked = false
-	// The names of a service's chains and sets contain its address and port, which parseName extracts.
-	err := errors.Join(
-		t.list(unix.NFT_MSG_GETCHAIN, func(a nfnetlink.Attributes) {
-			if key, _, ok := parseName(a.At(unix.NFTA_CHAIN_NAME).Text()); ok {
-				t.services[key] = installedService{}
-			}
-		}),
-		t.list(unix.NFT_MSG_GETSET, func(a nfnetlink.Attributes) {
-			set := a.At(unix.NFTA_SET_NAME).Text()
-			if key, _, ok := parseName(set); ok {
-				t.services[key] = installedService{sets: append(t.services[key].sets, set)}
-			}
-		}))
+	// Chains and sets with names such as "tcp/192.0.2.10/5432/pick" show which services a previous process has left in the kernel.
+	chainsErr := t.list(unix.NFT_MSG_GETCHAIN, func(a nfnetlink.Attributes) {
+		if key, _, ok := parseName(a.At(unix.NFTA_CHAIN_NAME).Text()); ok {
+			t.services[key] = installedService{}
+		}
+	})
+	setsErr := t.list(unix.NFT_MSG_GETSET, func(a nfnetlink.Attributes) {
+		set := a.At(unix.NFTA_SET_NAME).Text()
+		if key, _, ok := parseName(set); ok {
+			t.services[key] = installedService{sets: append(t.services[key].sets, set)}
+		}
+	})
+	err := errors.Join(chainsErr, setsErr)
 	if err != nil {
 		return err
 	}
@@ -116,8 +120,11 @@ func (t *table) close() {
 	t.addAffinityRule = nil
 }
 
-// tableAttribute is the attribute that holds the table's name in every kind of message. tableHandle is NFTA_TABLE_HANDLE.
-const tableAttribute, tableHandle = 1, 4
+// These are types of netlink attributes.
+const (
+	tableAttribute = 1 // the table's name; it has this type in messages about tables, chains, rules and sets alike
+	tableHandle    = 4 // NFTA_TABLE_HANDLE
+)
 
 // request builds a netlink message about this table. Its type has the netfilter subsystem in the high byte, and the operation in the
 // low byte. attributes are further netlink attributes, already encoded.
@@ -233,7 +240,7 @@ func (t *table) updateServices(services map[forward.Key]*forward.Service) error 
 		if !t.hasFamilyOf(key.Address.Addr()) { // the other address family
 			continue
 		}
-		t.writePins(s) // the overrides of direct server return can change even if the service does not
+		t.writePins(s) // The pins of direct server return can change even if the service does not.
 		if s.Equal(old.Service) {
 			continue
 		}
@@ -253,11 +260,11 @@ func (t *table) updateServices(services map[forward.Key]*forward.Service) error 
 			return err
 		}
 	}
-	// Finish the chains that all services share. The rules that respond with a reset on ports without a service are written only now,
-	// because until all services are loaded, they would also reject connections to valid ports.
+	// Finish the chains that all services share.
 	t.refillAffinityChain()
 	t.writeDirectHooks()
 	if t.loading {
+		// Until now, a SYN to a port without a service was dropped, because the service might still be loaded. From now on it gets a reset.
 		t.loading = false
 		t.writeClosed()
 	}

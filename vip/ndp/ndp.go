@@ -45,14 +45,15 @@ const (
 // Link sends and receives Neighbor Discovery messages on one interface. It identifies the interface by name, so it keeps working if
 // the interface is deleted and created again. It is safe for concurrent use.
 type Link struct {
-	log       *slog.Logger
-	sender    *ether.Socket
-	messages  *ipv6.PacketConn      // receives ICMPv6 messages
-	conflicts *addrconflict.Tracker // turns other hosts' messages into conflicts and probe responses
+	log      *slog.Logger
+	sender   *ether.Socket
+	messages *ipv6.PacketConn // receives ICMPv6 messages
+	// conflicts is told whenever another host claims an address. It passes that on to a running Probe, and to the channel Conflicts.
+	conflicts *addrconflict.Tracker
 	closed    chan struct{}
 	closeOnce sync.Once
-	reader    sync.WaitGroup
-	linkLocal *linkLocalCache
+	reader    sync.WaitGroup  // waits for the goroutine that runs listen
+	linkLocal *linkLocalCache // the interface's own link-local address
 }
 
 // Open starts listening on an interface in the network namespace of the calling thread. It needs CAP_NET_RAW, and the caller must
@@ -137,9 +138,9 @@ func (l *Link) Announce(vip netip.Addr) error {
 }
 
 // Probe checks whether another host uses the VIP. It sends up to two neighbor solicitations (RFC 4861 section 7.2.2), and waits 20 ms
-// after each. It returns the hardware address of the first host that responds and true, or false if no host responds.
-func (l *Link) Probe(ctx context.Context, vip netip.Addr) (net.HardwareAddr, bool, error) {
-	replies, stop := l.conflicts.Probe(vip)
+// after each. It returns the hardware address of the first host that responds.
+func (l *Link) Probe(ctx context.Context, vip netip.Addr) (ownerMAC net.HardwareAddr, inUse bool, _ error) {
+	replies, stop := l.conflicts.Probe(vip) // Subscribe before sending, so that no reply is missed.
 	defer stop()
 	from := l.probeSource(time.Now())
 	timer := time.NewTimer(probeWait)
@@ -207,10 +208,14 @@ func (l *Link) listen() {
 		if errors.Is(err, net.ErrClosed) {
 			return
 		}
-		if err != nil || control == nil || control.HopLimit != ndp.HopLimit {
-			// A hop limit below 255 means that the message has crossed a router, and must be ignored (RFC 4861 section 7.1).
+		if err != nil || control == nil {
 			continue
 		}
+		// A hop limit below 255 means that the message has crossed a router, and must be ignored (RFC 4861 section 7.1).
+		if control.HopLimit != ndp.HopLimit {
+			continue
+		}
+		// A host claims an address by advertising it, or by using it as the source of a solicitation.
 		ip, senderMAC, ok := parseClaim(buffer[:length], sourceIP(from))
 		if ok && l.conflicts.IsWatched(ip) && l.isOwnInterface(control.IfIndex) {
 			l.reportIfForeign(ip, senderMAC)

@@ -88,7 +88,8 @@ func (s *Socket) Drain(limit int, handle func(Message)) error {
 
 // Wait blocks until events are pending, or returns an error when ctx is canceled. It may run concurrently with Drain, but not with Close.
 func (s *Socket) Wait(ctx context.Context) error {
-	// Go's poller wakes up for every event on a registered descriptor. So register a duplicate, and only for the duration of this call.
+	// Go's network poller would wake up for every event on a descriptor that it knows, even while nobody waits. So the socket itself is
+	// never wrapped in an os.File. Only this duplicate is, and closing it at the end of the call takes it out of the poller again.
 	fd, err := unix.FcntlInt(uintptr(s.fd), unix.F_DUPFD_CLOEXEC, 0)
 	if err != nil {
 		return err
@@ -101,26 +102,19 @@ func (s *Socket) Wait(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// raw.Read sleeps until the descriptor is readable whenever the callback returns false. The callback only checks for pending
-	// events, with a timeout of 0, and leaves them for Drain.
-	return raw.Read(func(uintptr) bool {
-		n, _ := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0) // an error yields -1, which also ends the wait
-		return n != 0
-	})
+	// raw.Read calls hasEvents, and as long as that returns false, sleeps until the descriptor is readable and calls it again.
+	// hasEvents reads nothing, so the events are left for Drain.
+	hasEvents := func(uintptr) bool {
+		const noWait = 0
+		readyCount, _ := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, noWait)
+		return readyCount != 0 // An error yields -1, which also ends the wait.
+	}
+	return raw.Read(hasEvents)
 }
 
 // Do sends a request, and calls handle, which may be nil, for each response. If the kernel rejects the request, the error is a unix.Errno.
 func (s *Socket) Do(m Message, handle func(Message)) error {
-	order := binary.NativeEndian
-	s.sequence++
-	// Write struct nlmsghdr (length, type, flags, sequence number, port ID 0), and then struct nfgenmsg (family, version, resource ID 0).
-	b := order.AppendUint32(s.buffer[:0], uint32(HeaderBytes+len(m.Attributes)))
-	b = order.AppendUint16(b, m.Type)
-	b = order.AppendUint16(b, m.Flags|unix.NLM_F_REQUEST|unix.NLM_F_ACK)
-	b = order.AppendUint32(b, s.sequence)
-	b = order.AppendUint32(b, 0)
-	b = append(b, m.Family, unix.NFNETLINK_V0, 0, 0)
-	if _, err := unix.Write(s.fd, append(b, m.Attributes...)); err != nil {
+	if err := s.send(m); err != nil {
 		return err
 	}
 	for {
@@ -129,30 +123,56 @@ func (s *Socket) Do(m Message, handle func(Message)) error {
 			return err
 		}
 		for raw := range splitMessages(s.buffer[:n]) {
-			switch response := parseMessage(raw); {
-			case order.Uint32(raw[sequenceOffset:]) != s.sequence: // skip the responses to earlier requests
-			case response.Type == unix.NLMSG_ERROR || response.Type == unix.NLMSG_DONE:
-				// Either message ends the response. Its payload starts with a negative errno, or with 0 for success.
-				if code := int32(order.Uint32(raw[unix.NLMSG_HDRLEN:])); code < 0 {
-					return unix.Errno(-code)
-				}
-				return nil
-			case handle != nil:
+			if binary.NativeEndian.Uint32(raw[sequenceOffset:]) != s.sequence {
+				continue // a leftover response to an earlier request
+			}
+			response := parseMessage(raw)
+			if response.Type == unix.NLMSG_ERROR || response.Type == unix.NLMSG_DONE {
+				return errorInFinalMessage(raw)
+			}
+			if handle != nil {
 				handle(response)
 			}
 		}
 	}
 }
 
+// send writes a request with the next sequence number.
+func (s *Socket) send(m Message) error {
+	order := binary.NativeEndian
+	s.sequence++
+	// struct nlmsghdr
+	b := order.AppendUint32(s.buffer[:0], uint32(HeaderBytes+len(m.Attributes)))
+	b = order.AppendUint16(b, m.Type)
+	b = order.AppendUint16(b, m.Flags|unix.NLM_F_REQUEST|unix.NLM_F_ACK)
+	b = order.AppendUint32(b, s.sequence)
+	b = order.AppendUint32(b, 0) // the port ID
+	// struct nfgenmsg
+	b = append(b, m.Family, unix.NFNETLINK_V0)
+	b = order.AppendUint16(b, 0) // the resource ID
+	_, err := unix.Write(s.fd, append(b, m.Attributes...))
+	return err
+}
+
+// errorInFinalMessage decodes the NLMSG_ERROR or NLMSG_DONE that ends a response. Its payload starts with a negative errno, or with 0
+// for success.
+func errorInFinalMessage(raw []byte) error {
+	if code := int32(binary.NativeEndian.Uint32(raw[unix.NLMSG_HDRLEN:])); code < 0 {
+		return unix.Errno(-code)
+	}
+	return nil
+}
+
 // splitMessages iterates over the messages of one datagram. Each message starts with its length.
 func splitMessages(b []byte) iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {
 		for len(b) >= HeaderBytes {
-			n := int(binary.NativeEndian.Uint32(b))
-			if n < HeaderBytes || n > len(b) || !yield(b[:n]) {
+			length := int(binary.NativeEndian.Uint32(b))
+			isMalformed := length < HeaderBytes || length > len(b)
+			if isMalformed || !yield(b[:length]) {
 				return
 			}
-			b = b[min(aligned(n), len(b)):]
+			b = b[min(aligned(length), len(b)):] // The last message may lack its padding.
 		}
 	}
 }
@@ -171,7 +191,8 @@ func parseMessage(b []byte) Message {
 // aligned rounds a length up to a multiple of 4, as netlink requires.
 func aligned(n int) int { return (n + 3) &^ 3 }
 
-// Attributes is a list of netlink attributes, or the value of one.
+// Attributes is an encoded list of netlink attributes. The value of an attribute has the same type, because it may be a nested list.
+// That lets calls be chained: a.At(outer).At(inner).Number() reads a number from a nested attribute.
 type Attributes []byte
 
 // Attribute encodes one attribute: two bytes of length, two bytes of type, and the padded value.
