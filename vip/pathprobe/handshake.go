@@ -20,8 +20,8 @@ import (
 )
 
 // handshake plays the client in one TCP handshake, to probe a service address through a particular Kubernetes node. It uses a packet
-// socket to bypass the host's network stack. That stack would apply NAT to the SYN, and would drop the response because its source is
-// one of the host's own addresses.
+// socket to bypass the host's network stack, because the service address is also one of this host's own addresses. The stack would apply
+// NAT to the SYN, and would drop the response for having a local source address.
 type handshake struct {
 	conn            *packet.Conn
 	nodeMAC         *packet.Addr // the node's hardware address
@@ -35,11 +35,11 @@ func openHandshake(ctx context.Context, path Path) (*handshake, error) {
 	if err != nil {
 		return nil, fmt.Errorf("interface %s: %w", path.Interface, err)
 	}
-	hardware, err := resolveMAC(ctx, link.Attrs().Index, path.Node)
+	mac, err := resolveMAC(ctx, link.Attrs().Index, path.Node)
 	if err != nil {
 		return nil, err
 	}
-	port, from, err := reservePort(path.Source)
+	reservation, from, err := reservePort(path.Source)
 	if err != nil {
 		return nil, fmt.Errorf("reserve a TCP port on %s: %w", path.Source, err)
 	}
@@ -49,15 +49,15 @@ func openHandshake(ctx context.Context, path Path) (*handshake, error) {
 	}
 	filter, err := bpf.Assemble(responseFilter(from))
 	if err != nil {
-		return nil, errors.Join(err, port.Close())
+		return nil, errors.Join(err, reservation.Close())
 	}
 	iface := &net.Interface{Index: link.Attrs().Index, Name: path.Interface}
 	conn, err := packet.Listen(iface, packet.Datagram, etherType, &packet.Config{Filter: filter})
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("open a packet socket on %s: %w", path.Interface, err), port.Close())
+		return nil, errors.Join(fmt.Errorf("open a packet socket on %s: %w", path.Interface, err), reservation.Close())
 	}
 	syn := segment{from: from, to: path.To, sequence: rand.Uint32(), flags: synFlag}
-	return &handshake{conn: conn, nodeMAC: &packet.Addr{HardwareAddr: hardware}, portReservation: port, syn: syn}, nil
+	return &handshake{conn: conn, nodeMAC: &packet.Addr{HardwareAddr: mac}, portReservation: reservation, syn: syn}, nil
 }
 
 // close resets the handshake, so that the server does not repeat its SYN-ACK.
@@ -114,21 +114,23 @@ func (h *handshake) sendSYN(ctx context.Context, wanted func(segment) bool) (seg
 	}
 }
 
-// responseFilter returns a BPF filter that keeps nearly all unrelated traffic out of the socket. It compares the destination port and
-// the last four bytes of the destination address, which are the last four bytes of the IP header in both families.
+// responseFilter returns a BPF filter that keeps nearly all unrelated traffic out of the socket. The filter sees packets from their
+// IP header on. In IPv4 and IPv6, that header ends with the destination address, so one program can compare its last four bytes in both.
 func responseFilter(to netip.AddrPort) []bpf.Instruction {
 	ipHeaderBytes := uint32(ipv6HeaderBytes)
 	if to.Addr().Is4() {
 		ipHeaderBytes = ipv4HeaderBytes
 	}
 	address := to.Addr().As16()
+	addressEnd := binary.BigEndian.Uint32(address[len(address)-4:])
+	portOffset := ipHeaderBytes + 2 // In the TCP header, the destination port follows the source port.
 	return []bpf.Instruction{
-		bpf.LoadAbsolute{Off: ipHeaderBytes + 2, Size: 2},                                           // the TCP destination port
-		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: uint32(to.Port()), SkipTrue: 3},                     // another port: jump to "drop"
-		bpf.LoadAbsolute{Off: ipHeaderBytes - 4, Size: 4},                                           // the end of the destination address
-		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: binary.BigEndian.Uint32(address[12:]), SkipTrue: 1}, // another address: jump to "drop"
-		bpf.RetConstant{Val: maxHeadersBytes},                                                       // accept, and keep only the headers
-		bpf.RetConstant{Val: 0},                                                                     // drop
+		bpf.LoadAbsolute{Off: portOffset, Size: 2},
+		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: uint32(to.Port()), SkipTrue: 3}, // another port: jump to "drop"
+		bpf.LoadAbsolute{Off: ipHeaderBytes - 4, Size: 4},
+		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: addressEnd, SkipTrue: 1}, // another address: jump to "drop"
+		bpf.RetConstant{Val: maxHeadersBytes},                            // accept, and keep only the headers
+		bpf.RetConstant{Val: 0},                                          // drop
 	}
 }
 
@@ -146,34 +148,44 @@ func reservePort(source netip.Addr) (*os.File, netip.AddrPort, error) {
 		return nil, netip.AddrPort{}, err
 	}
 	file := os.NewFile(uintptr(fd), "reserved port")
-	// This BPF program is the single instruction "return 0".
-	discardAll := &unix.SockFprog{Len: 1, Filter: &unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K}}
-	err = errors.Join(unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, discardAll), unix.Bind(fd, address))
-	if err == nil {
-		err = unix.Listen(fd, 0)
-	}
-	if err == nil {
-		address, err = unix.Getsockname(fd)
-	}
+	port, err := listenAndDiscard(fd, address)
 	if err != nil {
 		return nil, netip.AddrPort{}, errors.Join(err, file.Close())
 	}
-	port := 0
-	switch bound := address.(type) {
-	case *unix.SockaddrInet4:
-		port = bound.Port
-	case *unix.SockaddrInet6:
-		port = bound.Port
+	return file, netip.AddrPortFrom(source, port), nil
+}
+
+// listenAndDiscard makes a socket listen with a filter that drops every packet. It returns the port that the kernel has chosen.
+func listenAndDiscard(fd int, address unix.Sockaddr) (port uint16, err error) {
+	// This BPF program is the single instruction "return 0".
+	discardAll := &unix.SockFprog{Len: 1, Filter: &unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K}}
+	filterErr := unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, discardAll)
+	if err := errors.Join(filterErr, unix.Bind(fd, address)); err != nil {
+		return 0, err
 	}
-	return file, netip.AddrPortFrom(source, uint16(port)), nil
+	const backlog = 0
+	if err := unix.Listen(fd, backlog); err != nil {
+		return 0, err
+	}
+	boundAddress, err := unix.Getsockname(fd)
+	if err != nil {
+		return 0, err
+	}
+	switch bound := boundAddress.(type) {
+	case *unix.SockaddrInet4:
+		port = uint16(bound.Port)
+	case *unix.SockaddrInet6:
+		port = uint16(bound.Port)
+	}
+	return port, nil
 }
 
 // resolveMAC returns a node's hardware address from the kernel's neighbor table. Sending through a packet socket neither creates nor
 // refreshes the entry there. So resolveMAC marks the entry as used, which makes the kernel resolve it as for normal traffic.
 func resolveMAC(ctx context.Context, linkIndex int, node netip.Addr) (net.HardwareAddr, error) {
 	const (
-		fixed  = netlink.NUD_PERMANENT | netlink.NUD_NOARP
-		usable = fixed | netlink.NUD_REACHABLE | netlink.NUD_STALE | netlink.NUD_DELAY | netlink.NUD_PROBE
+		staticStates = netlink.NUD_PERMANENT | netlink.NUD_NOARP
+		usableStates = staticStates | netlink.NUD_REACHABLE | netlink.NUD_STALE | netlink.NUD_DELAY | netlink.NUD_PROBE
 	)
 	family := unix.AF_INET6
 	if node.Is4() {
@@ -184,13 +196,13 @@ func resolveMAC(ctx context.Context, linkIndex int, node netip.Addr) (net.Hardwa
 		if err != nil {
 			return nil, fmt.Errorf("read the neighbor table: %w", err)
 		}
-		var entry netlink.Neigh
+		var entry netlink.Neigh // has no state if the node is not in the table
 		for _, e := range entries {
 			if e.IP.Equal(node.AsSlice()) {
 				entry = e
 			}
 		}
-		isStaticOrConfirmed := entry.State&(fixed|netlink.NUD_REACHABLE) != 0
+		isStaticOrConfirmed := entry.State&(staticStates|netlink.NUD_REACHABLE) != 0
 		isManagedByOtherProgram := entry.Flags&netlink.NTF_EXT_LEARNED != 0
 		if !isStaticOrConfirmed && !isManagedByOtherProgram { // Trigger a resolution.
 			use := &netlink.Neigh{LinkIndex: linkIndex, Family: family, IP: node.AsSlice(), Flags: netlink.NTF_USE}
@@ -198,7 +210,7 @@ func resolveMAC(ctx context.Context, linkIndex int, node netip.Addr) (net.Hardwa
 				return nil, fmt.Errorf("resolve %s: %w", node, err)
 			}
 		}
-		if entry.State&usable != 0 {
+		if entry.State&usableStates != 0 { // An old address is used while the kernel confirms it.
 			return entry.HardwareAddr, nil
 		}
 		if !retry.Sleep(ctx, attemptTimeout) {

@@ -32,7 +32,7 @@ type Summary struct {
 	Shares uint32 `json:"shares"`
 	// Shift is the serial number of the last change of that division that the host has applied. `headgate clusters` makes such changes.
 	Shift uint64 `json:"shift"`
-	// Unread has one bit set for each source that the host cannot read. HomeBit is the bit of the main source.
+	// Unread has one bit set for each source that the host cannot read. MainSourceBit is the bit of the main source.
 	Unread uint32 `json:"unread"`
 	Flags  Flags  `json:"flags"`
 }
@@ -57,9 +57,9 @@ func (s Summary) Known() bool { return s.Scope != 0 }
 
 // Host is a candidate for owning an address, with its health grade and its state.
 type Host struct {
-	// Grade holds the host's known faults. The levels, from best to worst, are Current, Impaired, Stale and Down.
+	// Grade holds the host's known faults, and rates them as Current, Impaired, Stale or Down, from best to worst.
 	Grade grade.Assessment
-	// Level is the numeric level of Grade, where higher is worse. It is the level of grade.Down if the host cannot serve this address.
+	// Level is that rating as a number, where higher is worse. A host that cannot serve this particular address has the level of Down.
 	Level int
 	State Summary
 }
@@ -84,22 +84,32 @@ const (
 // only Steadier. Once other has received a change, it is Better.
 func Compare(own, other *Host) Verdict {
 	ownUnfit, otherUnfit := own.UnfitComparedTo(other), other.UnfitComparedTo(own)
-	ownDown, otherDown := own.downComparedTo(other), other.downComparedTo(own)
-	otherHasNotReported := other.IsNotProbingNodes() && !other.State.Known()
-	switch {
-	case ownUnfit && !otherUnfit && otherHasNotReported:
-		// The other host only looks fit because its daemon has not reported any state. That does not justify a move.
-		return Preferred
-	case ownUnfit != otherUnfit:
-		return verdictIfOwnFault(ownUnfit, Better)
-	case own.State.Cluster != other.State.Cluster && own.State.Cluster != 0 && other.State.Cluster != 0:
-		return Unrelated // the hosts read different clusters
-	case ownDown != otherDown:
-		return verdictIfOwnFault(ownDown, Better)
-	case !own.State.Known() || own.State.Scope != other.State.Scope:
-		return compareGrades(own, other) // the digests cannot be compared
+	if otherUnfit && !ownUnfit {
+		return Worse
 	}
-	// Both states are comparable.
+	if ownUnfit && !otherUnfit {
+		// The other host may only look fit because its daemon has not reported any state. That does not justify a move.
+		if other.IsNotProbingNodes() && !other.State.Known() {
+			return Preferred
+		}
+		return Better
+	}
+	bothClustersKnown := own.State.Cluster != 0 && other.State.Cluster != 0
+	if bothClustersKnown && own.State.Cluster != other.State.Cluster {
+		return Unrelated
+	}
+	if ownDown, otherDown := own.downComparedTo(other), other.downComparedTo(own); ownDown != otherDown {
+		return verdictIfOwnFault(ownDown, Better)
+	}
+	digestsAreComparable := own.State.Known() && own.State.Scope == other.State.Scope
+	if !digestsAreComparable {
+		return compareGrades(own, other)
+	}
+	return compareStates(own, other)
+}
+
+// compareStates compares hosts whose digests are comparable. The newer state normally wins.
+func compareStates(own, other *Host) Verdict {
 	freshness := compareFreshness(own.State, other.State)
 	ownIsOlder := freshness < 0
 	ownIsNewer := freshness > 0
@@ -107,7 +117,7 @@ func Compare(own, other *Host) Verdict {
 	case freshness == 0:
 		return compareFaults(own, other)
 	case ownIsOlder && other.lacksFilesOf(own), ownIsNewer && own.lacksFilesOf(other):
-		return Unrelated // the host with the newer state lacks files, so each host is better in one respect
+		return Unrelated // the host with the newer state has an incomplete installation, so each host is better in one respect
 	case ownIsNewer:
 		return Worse
 	case own.Level < grade.Stale.Level():
@@ -150,8 +160,8 @@ func compareGrades(own, other *Host) Verdict {
 	case own.Level == other.Level:
 		return Equal
 	case max(own.Level, other.Level) >= grade.Down.Level():
-		// Compare has already handled an ordinary difference in being down. Here, one host cannot reach the nodes, and the other host
-		// does not probe them, so it may have the same problem.
+		// Exactly one host is down. Compare only gets here if downComparedTo has excused it, because the other host may have the same
+		// fault without knowing it.
 		return Unrelated
 	case own.Level < other.Level:
 		return Worse
@@ -164,21 +174,21 @@ func compareGrades(own, other *Host) Verdict {
 // compareFaults compares hosts that serve the same state. It examines each kind of fault separately, so that a fault which both hosts
 // have does not hide a fault that only one has.
 func compareFaults(own, other *Host) Verdict {
-	ownUnread, otherUnread := own.unreadSources(), other.unreadSources()
-	onlyOwnUnread := ownUnread &^ otherUnread
-	onlyOtherUnread := otherUnread &^ ownUnread
+	ownFailing, otherFailing := own.unreadSources(), other.unreadSources()
+	onlyOwnFailing := ownFailing &^ otherFailing
+	onlyOtherFailing := otherFailing &^ ownFailing
 	switch {
 	case own.lacksFilesOf(other):
 		return Better
 	case other.lacksFilesOf(own):
 		return Worse
-	case own.withoutDaemon() && otherUnread == 0:
+	case own.withoutDaemon() && otherFailing == 0:
 		return Better // without its daemon, this host also runs no health checks
-	case onlyOwnUnread != 0 && onlyOtherUnread != 0:
+	case onlyOwnFailing != 0 && onlyOtherFailing != 0:
 		return Equal // each host misses a source that the other can read
-	case ownUnread != otherUnread:
+	case ownFailing != otherFailing:
 		// one host misses all the sources that the other misses, and more
-		return verdictIfOwnFault(onlyOwnUnread != 0, Steadier)
+		return verdictIfOwnFault(onlyOwnFailing != 0, Steadier)
 	case own.Grade.Has(grade.DiskUnwritable) != other.Grade.Has(grade.DiskUnwritable): // only one host has a full or unwritable disk
 		return verdictIfOwnFault(own.Grade.Has(grade.DiskUnwritable), LessImpaired)
 	}
@@ -187,11 +197,13 @@ func compareFaults(own, other *Host) Verdict {
 
 // unreadSources returns one bit for each source whose next change would not reach the host's proxy.
 func (h *Host) unreadSources() uint32 {
-	switch {
-	case h.withoutDaemon():
+	if h.withoutDaemon() {
 		return ^uint32(0) // all sources
-	case h.Grade.Has(grade.Starting), h.Grade.Has(grade.ProxyOutdated), h.Grade.Has(grade.SourceUnreadable) && h.State.Unread == 0:
-		// The daemon has not finished its first sync, the proxy lags behind, or an unspecified source fails. Count that against the main source.
+	}
+	// These faults name no particular source, so they count against the main source.
+	isBehind := h.Grade.Has(grade.Starting) || h.Grade.Has(grade.ProxyOutdated)
+	unnamedSourceFails := h.Grade.Has(grade.SourceUnreadable) && h.State.Unread == 0
+	if isBehind || unnamedSourceFails {
 		return h.State.Unread | HomeBit
 	}
 	return h.State.Unread
@@ -209,9 +221,9 @@ func (h *Host) lacksFilesOf(other *Host) bool {
 	return h.Grade.Has(grade.FilesMissing) && !other.Grade.Has(grade.FilesMissing)
 }
 
-// downComparedTo reports whether h counts as down when it is compared with other. There is one exception for a host that is down: if
-// it cannot reach the nodes (grade.NodesUnreachable), and other looks healthier but is IsNotProbingNodes, then other may have the same
-// problem without knowing it. The exception does not apply if the daemon of h has never responded (grade.NoDaemon).
+// downComparedTo reports whether h counts as down when it is compared with other. One case is excused. Suppose that the cluster's nodes
+// become unreachable for both hosts, while the daemon of other is stopped. Only h notices, and is down. other looks healthier, but
+// moving the address there would not help. A host whose daemon has never responded (grade.NoDaemon) is not excused.
 func (h *Host) downComparedTo(other *Host) bool {
 	if h.Level < grade.Down.Level() {
 		return false
@@ -234,13 +246,14 @@ func (h *Host) UnfitComparedTo(other *Host) bool {
 		return false
 	}
 	sameCluster := ours.Cluster == theirs.Cluster
-	// h has missed a command that changed the division of traffic.
-	if sameCluster && ours.Shift < theirs.Shift && ours.Shares != theirs.Shares {
+	hasOutdatedShares := sameCluster && ours.Shift < theirs.Shift && ours.Shares != theirs.Shares
+	if hasOutdatedShares {
 		return true
 	}
-	// If the other host cannot read the cluster, its extra routes may have been deleted in the meantime.
-	mayHaveMissedDeletion := sameCluster && ours.Cluster != 0 && theirs.Unread&HomeBit != 0
-	return ours.Is(Newcomer) && isLessThanHalf(ours.Routes, theirs.Routes) && !mayHaveMissedDeletion
+	// A new host with 3 routes is unfit next to a host with 200. But if that host can no longer read their common cluster, its extra
+	// routes may have been deleted in the meantime.
+	otherCannotReadCluster := sameCluster && ours.Cluster != 0 && theirs.Unread&HomeBit != 0
+	return ours.Is(Newcomer) && isLessThanHalf(ours.Routes, theirs.Routes) && !otherCannotReadCluster
 }
 
 func isLessThanHalf(count, reference uint32) bool { return 2*count < reference }

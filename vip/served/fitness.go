@@ -8,15 +8,8 @@ import (
 // This file decides whether a gateway host is fit to serve, by comparing it with the other hosts of its group, its partners. For
 // example, a reinstalled host that sees 3 routes while its partner serves 200 is unfit, and must not take the virtual IP addresses.
 //
-// t.memory holds the facts about this host that survive a restart:
-//   - State is the routing state that it serves. State.Sums, its checksums, are nil while no state is known.
-//   - Group is the cluster that the group has agreed on.
-//   - Established is set once the host has served the routes of its group. Lacking is set while it is known to lack most of them.
-//   - MostRoutes is the highest number of routes that it has ever served.
-//
-// A host reads its routes from a main source: a Kubernetes cluster, called its home, or folders of manifests.
-// t.observed.ChangingHome is set during a deliberate move to another home cluster, when differences between hosts are expected.
-// t.partners holds the latest report of each partner that has sent one.
+// The Tracker has the latest report of each partner in t.partners. It keeps the facts about this host in t.memory, which survives a
+// restart. A host reads its routes from a main source, which is either a Kubernetes cluster (its home cluster) or folders of manifests.
 
 // establishedAfter is how long a new host must serve routes, if it has no other host to compare with, before it no longer counts as new.
 const establishedAfter = time.Minute
@@ -63,19 +56,23 @@ func (t *Tracker) confirmCluster() {
 func (t *Tracker) allReadOurCluster() bool {
 	agreeing := 0
 	for _, p := range t.partners {
-		if t.isAlive(p) && knownToDiffer(p.State.Cluster, t.memory.State.Cluster) {
+		if !t.isAlive(p) {
+			continue
+		}
+		if knownToDiffer(p.State.Cluster, t.memory.State.Cluster) {
 			return false
 		}
-		if t.isAlive(p) && p.State.Cluster == t.memory.State.Cluster {
+		if p.State.Cluster == t.memory.State.Cluster {
 			agreeing++
 		}
 	}
 	if t.memory.Group.Identity == "" {
 		return agreeing > 0 // one partner suffices at first, because older releases report no cluster
 	}
-	// To replace a confirmed cluster, all other hosts must agree, whether they are configured or merely alive. t.checked is false
-	// right after a start, until a partner has reported or the wait for that has ended.
-	return agreeing >= max(t.expectedMembers, len(t.aliveMembers)) && t.checked
+	// To replace a confirmed cluster, all other hosts must agree. That includes configured hosts that are down, and live hosts that are
+	// not configured. Right after a start, this host may not know all of them yet.
+	otherHosts := max(t.expectedMembers, len(t.aliveMembers))
+	return agreeing >= otherHosts && t.checked
 }
 
 // updateFitness determines whether this host is unfit. It also confirms a cluster that all hosts read, and records when a new host has
@@ -91,7 +88,7 @@ func (t *Tracker) updateFitness(now time.Time) {
 		t.unfitSince = t.Clock(now) // the time on the clock that the group shares
 	}
 	t.unfitReason = found
-	// Lacking stays set until the routes have arrived, even if the partner that revealed the fault disappears.
+	// Remember the lack of routes until they have arrived, even if the partner that revealed it disappears.
 	memory.Lacking = memory.Lacking || found.Fault == MissingRoutes
 	awaitsRoutes := memory.Lacking || !memory.Established
 	if found.Fault == "" && awaitsRoutes && t.hasRoutesOfGroup(now) {
@@ -103,16 +100,23 @@ func (t *Tracker) updateFitness(now time.Time) {
 // findFault returns the first reason why this host is unfit, or the zero Finding.
 func (t *Tracker) findFault() Finding {
 	localState := &t.memory.State
-	if knownToDiffer(localState.Cluster, t.memory.Group.Identity) && !t.observed.ChangingHome {
+	differencesAreExpected := t.observed.ChangingHome // The operator is moving the group to another home cluster.
+	if knownToDiffer(localState.Cluster, t.memory.Group.Identity) && !differencesAreExpected {
 		return Finding{Fault: OtherCluster}
 	}
+	if !localState.isKnown() {
+		return Finding{}
+	}
 	for _, p := range t.partners {
-		switch {
-		case localState.Sums == nil || !t.isReference(p): // nothing to compare
-		case p.State.Shift > localState.Shift && p.State.Shares != localState.Shares && !t.observed.ChangingHome:
-			// The partner has applied a later `headgate clusters` command (Shift), and now divides the traffic differently (Shares).
+		if !t.isReference(p) {
+			continue
+		}
+		// For example, `headgate clusters` has changed the shares from 90:10 to 50:50, and only the partner has applied that.
+		hasOutdatedShares := p.State.Shift > localState.Shift && p.State.Shares != localState.Shares
+		if hasOutdatedShares && !differencesAreExpected {
 			return Finding{Fault: OutdatedShares, Partner: p.name}
-		case t.lacksRoutesOf(p):
+		}
+		if t.lacksRoutesOf(p) {
 			return Finding{Fault: MissingRoutes, Partner: p.name}
 		}
 	}
@@ -121,7 +125,7 @@ func (t *Tracker) findFault() Finding {
 
 // isReference reports whether a partner's state is a valid standard for this host: the partner is alive, fit and on the group's cluster.
 func (t *Tracker) isReference(p *partner) bool {
-	if p.State.Sums == nil || p.Unfit {
+	if !p.State.isKnown() || p.Unfit {
 		return false
 	}
 	readsOtherCluster := knownToDiffer(p.State.Cluster, t.memory.Group.Identity)
@@ -131,14 +135,15 @@ func (t *Tracker) isReference(p *partner) bool {
 // lacksRoutesOf reports whether this host lacks most of a partner's routes. It uses the highest number of routes that this host has
 // ever served, not the current number.
 //
-// The reason is the loss guard, which keeps serving routes after a suspicious mass deletion. If this host went from 200 routes to 3,
-// its loss guard has let the deletion through. A partner that still has 200 routes is then outdated, and this host is not at fault.
+// Suppose that a mass deletion leaves 3 of 200 routes. Each host's loss guard keeps serving the 200 for as long as the deletion looks
+// suspicious. If this host once had 200 routes and now has 3, it has seen and accepted the deletion. A partner that still has 200
+// routes is then outdated, and this host is not at fault.
 func (t *Tracker) lacksRoutesOf(p *partner) bool {
 	memory := &t.memory
 	switch {
 	case !isLessThanHalf(memory.MostRoutes, p.State.Routes):
 		return false
-	case p.Holding: // The partner's loss guard is holding on to the routes.
+	case p.Holding: // The partner's loss guard still serves vanished routes, which this host never had.
 		return true
 	case memory.Lacking: // The fault is already known.
 		return true
@@ -146,8 +151,8 @@ func (t *Tracker) lacksRoutesOf(p *partner) bool {
 		return false
 	}
 	// This host is new. It ignores an outdated partner on the same cluster, whose extra routes may have been deleted since.
-	canReadMainSource := p.Unread&HomeBit == 0 // Unread has one bit for each source that the partner cannot read.
-	isCurrent := p.Live && canReadMainSource   // Live is false while the partner reports a state from before its restart.
+	canReadMainSource := p.Unread&HomeBit == 0
+	isCurrent := p.Live && canReadMainSource
 	sameCluster := memory.State.Cluster != "" && memory.State.Cluster == p.State.Cluster
 	return isCurrent || !sameCluster
 }
@@ -186,37 +191,45 @@ func (t *Tracker) Accept(now time.Time) (Fault, error) {
 	memory := &t.memory
 	fault := t.unfitReason.Fault
 	mostRoutes := memory.MostRoutes
-	// Find the highest number of routes, and refuse if a partner on another cluster suggests that this host is misconfigured.
 	for _, p := range t.partners {
 		if !t.isReference(p) {
 			continue
 		}
 		mostRoutes = max(mostRoutes, p.State.Routes)
-		if !knownToDiffer(memory.State.Cluster, p.State.Cluster) {
-			continue
+		if knownToDiffer(memory.State.Cluster, p.State.Cluster) {
+			if err := t.checkClusterIsIntended(p); err != nil {
+				return "", err
+			}
+			fault = OtherCluster
 		}
-		if isLessThanHalf(memory.State.Routes, p.State.Routes) {
-			return "", fmt.Errorf("this host reads another cluster than %s, and has only %d routes instead of %d: "+
-				"correct its kubeconfig, or give all hosts the new kubeconfig and reload them", p.name, memory.State.Routes, p.State.Routes)
-		}
-		if p.State.Home != "" && p.State.Home != memory.State.Home {
-			return "", fmt.Errorf("the group has made %s its home, and accepting this host's cluster would undo that move: "+
-				"copy the key clusters and its kubeconfigs from %s, and run `headgate reload`; "+
-				"to move back on purpose, use `headgate clusters home`", p.State.Home, p.name)
-		}
-		fault = OtherCluster
 	}
-	switch {
-	case fault == OtherCluster && memory.State.Routes == 0:
+	if fault != OtherCluster && fault != MissingRoutes {
+		return "", nil
+	}
+	if fault == OtherCluster && memory.State.Routes == 0 {
 		return "", fmt.Errorf("this host reads the cluster %s, which is not its group's and has no routes: "+
 			"correct its kubeconfig, or create the routes first", memory.State.Cluster)
-	case fault == OtherCluster:
+	}
+	if fault == OtherCluster {
 		t.confirmCluster()
-	case fault == MissingRoutes:
-		memory.MostRoutes = mostRoutes // act as if this host had once served them
-	default:
-		return "", nil
+	} else {
+		memory.MostRoutes = mostRoutes // act as if this host had once served the partners' routes
 	}
 	t.evaluate(now) // recompute the fitness
 	return fault, nil
+}
+
+// checkClusterIsIntended is for a partner that reads another cluster. It returns an error if this host's cluster looks like a mistake.
+func (t *Tracker) checkClusterIsIntended(p *partner) error {
+	localState := &t.memory.State
+	if isLessThanHalf(localState.Routes, p.State.Routes) {
+		return fmt.Errorf("this host reads another cluster than %s, and has only %d routes instead of %d: "+
+			"correct its kubeconfig, or give all hosts the new kubeconfig and reload them", p.name, localState.Routes, p.State.Routes)
+	}
+	if p.State.Home != "" && p.State.Home != localState.Home {
+		return fmt.Errorf("the group has made %s its home, and accepting this host's cluster would undo that move: "+
+			"copy the key clusters and its kubeconfigs from %s, and run `headgate reload`; "+
+			"to move back on purpose, use `headgate clusters home`", p.State.Home, p.name)
+	}
+	return nil
 }

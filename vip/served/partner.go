@@ -12,18 +12,10 @@ const maxMissed = 32
 //
 // States are compared by bucket. Each Kubernetes object belongs to one of 256 buckets, and a bucket's "sum" is the checksum of its
 // objects. A "listing" is a complete re-read of the cluster, which proves that a host's state was current at that time. All times are
-// durations on the clock that the hosts share.
+// durations on the clock that the hosts share. A host's AsOf is the last time at which its state was known to be up to date.
 //
 // For example, both hosts have the sum A in a bucket. An Ingress is edited, and the partner reports the sum B. This host records B as a
 // missed change, and forgets it when its own sum becomes B. If that takes too long, it asks for a new listing.
-//
-// The comparison uses these fields of the partner p, and of this host's Tracker t:
-//   - p.AsOf, t.memory.AsOf: the last time at which the state was known to be up to date
-//   - p.Listed, t.listedAt: the start of the last listing
-//   - p.Live: the partner has read its source since it started
-//   - p.Waiting: the partner itself lacks a change that another host has
-//   - t.history: the sums that this host had recently, and until when it had each
-//   - t.busyAt: the last time at which this host was busy applying a state, which excuses a delay
 type partner struct {
 	Report
 	name         string
@@ -65,7 +57,7 @@ func (t *Tracker) isAlive(p *partner) bool { return slices.Contains(t.aliveMembe
 // Unfit partner, which should not serve traffic, for example because it reads the wrong cluster.
 func (t *Tracker) canCompare(p *partner) bool {
 	own := &t.memory.State
-	bothKnown := own.Sums != nil && p.State.Sums != nil
+	bothKnown := own.isKnown() && p.State.isKnown()
 	return bothKnown && own.Scope == p.State.Scope && !p.Unfit
 }
 
@@ -105,19 +97,7 @@ func (t *Tracker) compareBucket(p *partner, bucket int, now time.Duration) {
 	}
 	p.differences[bucket] = diff
 
-	missed := p.missed[bucket]
-	// Find the newest missed change that this host no longer waits for.
-	for i, change := range slices.Backward(missed) {
-		hasItsSum := change.sum == ours
-		listedSince := change.asOf <= t.listedAt
-		// This host has overtaken the partner if it had the partner's current sum after the change was reported, and has moved on since.
-		hadPartnerSumUntil := t.history[bucketSum{bucket, theirs}] // 0 if this host did not have that sum recently
-		passedPartner := hadPartnerSumUntil > change.receivedAt
-		if hasItsSum || listedSince || passedPartner {
-			missed = missed[i+1:] // this host has caught up with that change, and so with the earlier ones
-			break
-		}
-	}
+	missed := t.stillMissedChanges(p, bucket)
 	isRecorded := len(missed) > 0 && missed[len(missed)-1].sum == theirs
 	canRecord := !isRecorded && len(missed) < maxMissed
 	ownSumIsProven := t.listedAt > diff.since // This host has made a listing since the difference appeared.
@@ -131,17 +111,35 @@ func (t *Tracker) compareBucket(p *partner, bucket int, now time.Duration) {
 	}
 }
 
+// stillMissedChanges returns the missed changes of a bucket without the ones that this host has caught up with.
+func (t *Tracker) stillMissedChanges(p *partner, bucket int) []missedChange {
+	ours, theirs := t.memory.State.Sums[bucket], p.State.Sums[bucket]
+	missed := p.missed[bucket]
+	// Search from the newest change, because catching up with one change includes all earlier changes.
+	for i, change := range slices.Backward(missed) {
+		hasItsSum := change.sum == ours
+		listedSince := change.asOf <= t.listedAt
+		// Suppose that the partner reported B and then C, while this host went from A to C and on to D. It has overtaken the partner,
+		// although it never had B.
+		hadPartnerSumUntil := t.history[bucketSum{bucket: bucket, sum: theirs}] // 0 if this host did not have that sum recently
+		overtookPartner := hadPartnerSumUntil > change.receivedAt
+		if hasItsSum || listedSince || overtookPartner {
+			return missed[i+1:]
+		}
+	}
+	return missed
+}
+
 // partnerIsAhead reports whether the partner's sum for a bucket is newer than this host's sum.
 func (t *Tracker) partnerIsAhead(p *partner, bucket int) bool {
 	theirs := p.State.Sums[bucket]
 	justChanged := p.previousSums != nil && p.previousSums[bucket] != theirs
-	hadUntil, hadSameSum := t.history[bucketSum{bucket, theirs}]
-	switch {
-	case p.AsOf <= t.listedAt:
+	if p.AsOf <= t.listedAt {
 		return false // this host's listing is at least as recent
-	case hadSameSum:
-		// This host had the partner's sum earlier, so usually the partner is behind. The exception is a state that has gone back, because
-		// etcd was restored or a new object was deleted again.
+	}
+	if hadUntil, hadSameSum := t.history[bucketSum{bucket: bucket, sum: theirs}]; hadSameSum {
+		// This host went from A to B, and the partner reports A, so usually the partner is behind. But the cluster may have gone back to A,
+		// because etcd was restored or a new object was deleted again. Either of two observations shows that.
 		provenByListing := p.Listed > hadUntil // The partner has re-read the cluster since this host left that sum.
 		// The partner had this host's current sum in its previous report, so its new sum must be the later one.
 		justLeftOurSum := justChanged && p.previousSums[bucket] == t.memory.State.Sums[bucket]
@@ -154,7 +152,8 @@ func (t *Tracker) partnerIsAhead(p *partner, bucket int) bool {
 	if !p.Live || p.Waiting {
 		return false
 	}
-	// A live partner that misses nothing is also ahead if it has just changed the bucket, or if both states have the same time.
+	// The partner reads its source and misses nothing itself. So it is also ahead if it has just changed the bucket, or if both states
+	// have the same time.
 	return justChanged || p.AsOf == t.memory.AsOf
 }
 
@@ -167,7 +166,7 @@ func (t *Tracker) hasMissedChanges() bool {
 func (t *Tracker) completeUntil(limit time.Duration) time.Duration {
 	for _, p := range t.partners {
 		for _, missed := range p.missed {
-			limit = min(limit, missed[0].asOf-1)
+			limit = min(limit, missed[0].asOf-time.Nanosecond)
 		}
 	}
 	return limit
@@ -176,7 +175,7 @@ func (t *Tracker) completeUntil(limit time.Duration) time.Duration {
 // missedFor returns how long this host has been waiting for a change that a partner has.
 func (t *Tracker) missedFor(p *partner, now time.Duration) (longest time.Duration) {
 	for _, missed := range p.missed {
-		waitingSince := max(missed[0].receivedAt, t.busyAt)
+		waitingSince := max(missed[0].receivedAt, t.busyAt) // A delay does not count while the daemon is busy applying a state.
 		longest = max(longest, now-waitingSince)
 	}
 	return longest

@@ -14,10 +14,11 @@ import (
 // change after 6 s, it counts as stale, and the VIP process, which manages the virtual IPs, can move B's addresses to A.
 
 const (
-	// relistAfter is how long a difference from another host may last before this host makes a new listing: a complete re-read of its sources.
+	// relistAfter is how long a difference from another host may last before this host makes a new listing.
+	// A listing is a complete re-read of the host's sources.
 	relistAfter = 3 * time.Second
-	// staleAfter is how long the host may miss a change before it counts as stale. The VIP process waits another 5 s before it moves the
-	// host's addresses. A new listing thus has 8 s to finish, and the handover still takes less than 15 s.
+	// staleAfter is how long the host may miss a change before it counts as stale. The VIP process moves the host's addresses 5 s later,
+	// which is 11 s after the change. A listing that began after 3 s thus has 8 s in which to prevent the move.
 	staleAfter = 6 * time.Second
 	// The pause between two listings doubles from firstListingPause to maxListingPause, because a listing is expensive for the API server.
 	firstListingPause = 30 * time.Second
@@ -63,12 +64,15 @@ type State struct {
 	// Sums is shared between copies of the State, and must not be modified.
 	Sums   *Sums  `json:"sums,omitempty"`
 	Routes uint32 `json:"routes"` // the number of routes
-	// Shares describes how the host divides traffic among clusters. Shift is the number of the last `headgate clusters` command applied.
+	// Shares describes how the host divides traffic among clusters.
 	Shares string `json:"shares,omitempty"`
-	Shift  uint64 `json:"shift,omitempty"`
+	// Shift is the serial number of the last `headgate clusters` command that the host has applied.
+	Shift uint64 `json:"shift,omitempty"`
 	// Home is the name of the home cluster, if `headgate clusters home` has chosen it.
 	Home string `json:"home,omitempty"`
 }
+
+func (s *State) isKnown() bool { return s.Sums != nil }
 
 // Observation is the daemon's current view of its own state and sources.
 type Observation struct {
@@ -91,9 +95,10 @@ type Memory struct {
 	State State         `json:"state"`
 	AsOf  time.Duration `json:"asOf"`
 	Group GroupCluster  `json:"group"` // the cluster that all hosts should read
-	// Established is set once the host has served the routes of its group. Lacking is set while it is known to lack most of them.
+	// Established is set once the host has served the routes of its group.
 	Established bool `json:"established,omitempty"`
-	Lacking     bool `json:"lacking,omitempty"`
+	// Lacking is set while the host is known to lack most of those routes.
+	Lacking bool `json:"lacking,omitempty"`
 	// MostRoutes is the highest number of routes that the host has served.
 	MostRoutes uint32 `json:"mostRoutes"`
 }
@@ -105,9 +110,9 @@ type Report struct {
 	Listed time.Duration `json:"listed"`           // when the last listing began; like AsOf, on the clock that Tracker describes
 	Group  GroupCluster  `json:"group"`            // the cluster that all hosts should read
 	Unread uint32        `json:"unread,omitempty"` // the bits of the failing sources
-	// Live is false while State comes from the host's Memory.
+	// Live is false after a restart, while State still comes from the host's Memory.
 	Live    bool `json:"live,omitempty"`
-	Holding bool `json:"holding,omitempty"` // see Observation.Holding
+	Holding bool `json:"holding,omitempty"` // as in Observation
 	Unfit   bool `json:"unfit,omitempty"`   // the host should not serve, for example because it reads the wrong cluster
 	Waiting bool `json:"waiting,omitempty"` // another host has a change that this host lacks
 }
@@ -151,9 +156,10 @@ type bucketSum struct {
 
 // NewTracker returns a Tracker that continues from the Memory that the previous process has saved. A new host passes the zero Memory.
 func NewTracker(now time.Time, m Memory) *Tracker {
-	// Resume the clock shortly after the saved time. usualLag is the normal delay between two healthy hosts.
-	t := &Tracker{memory: m, epoch: now.Add(-m.AsOf - usualLag), history: map[bucketSum]time.Duration{}}
-	if m.State.Sums != nil {
+	// Resume the group's clock shortly after the saved time. usualLag is the normal delay between two healthy hosts.
+	clock := m.AsOf + usualLag
+	t := &Tracker{memory: m, epoch: now.Add(-clock), history: map[bucketSum]time.Duration{}}
+	if m.State.isKnown() {
 		t.digest = m.State.Sums.fold()
 	}
 	t.clusterHash = crc32.ChecksumIEEE([]byte(m.State.Cluster))
@@ -235,14 +241,14 @@ func (t *Tracker) setState(clock time.Duration, next State) (changed bool) {
 	t.digest = next.Sums.fold()
 	for bucket, sum := range next.Sums {
 		if old.Sums != nil && old.Sums[bucket] != sum {
-			t.history[bucketSum{bucket, old.Sums[bucket]}] = clock
+			t.history[bucketSum{bucket: bucket, sum: old.Sums[bucket]}] = clock
 		}
 	}
 	return true
 }
 
-// updateListingTime records the time of the oldest listing among the sources. It skips a source that no host can read, which would
-// otherwise make all sources look old. A listing does not count while the loss guard keeps its result from being served.
+// updateListingTime records when all sources had last been listed, which is the time of the oldest listing among them.
+// A source that no host can read is skipped. Otherwise one dead cluster would hold that time back on every host.
 func (t *Tracker) updateListingTime() {
 	failingEverywhere := t.failingSources // the bits of the sources that fail here and on every live partner
 	for _, p := range t.partners {
@@ -260,7 +266,10 @@ func (t *Tracker) updateListingTime() {
 			oldest = s
 		}
 	}
-	if oldest != nil && oldest.Listed.After(t.listedAtLocalTime) && !t.observed.Holding {
+	if oldest == nil || t.observed.Holding { // A listing does not count while the loss guard keeps its result from being served.
+		return
+	}
+	if oldest.Listed.After(t.listedAtLocalTime) {
 		t.listedAtLocalTime = oldest.Listed
 		t.listedAt = t.Clock(oldest.Listed)
 		t.memory.AsOf = max(t.memory.AsOf, t.listedAt)
@@ -272,7 +281,10 @@ func (t *Tracker) ReceiveReport(now time.Time, host string, clock time.Duration,
 	// Advance the clock if the partner's is ahead.
 	if ahead := clock - t.Clock(now); ahead > 0 {
 		t.epoch = t.epoch.Add(-ahead)
-		if len(t.partners) == 0 && t.listedAt > 0 { // the listing was timed before this daemon knew the group's clock
+		// Suppose that this daemon has just started, and made a listing when its own clock showed 5 s. The first report then says that
+		// the group's clock shows 10 h. Move the listing forward with the clock, or it would look 10 h old.
+		isFirstReport := len(t.partners) == 0
+		if isFirstReport && t.listedAt > 0 {
 			t.listedAt += ahead
 			t.memory.AsOf += ahead
 		}
@@ -366,7 +378,7 @@ func (t *Tracker) StartListing(now time.Time) bool {
 	if now.Before(t.nextListing) || !t.needsListing(t.Clock(now)) {
 		return false
 	}
-	// Reset the backoff after a quiet period.
+	// Reset the backoff if no listing was needed for a whole further pause after the last pause had ended.
 	if now.Sub(t.nextListing) > t.listingPause {
 		t.listingPause = 0
 	}

@@ -21,12 +21,9 @@ func (m *machine) reconcileKernelAddresses(now time.Time) {
 	if m.nothingApplied && slices.ContainsFunc(m.vipStates, func(vip *vipState) bool { return vip.state == Init }) {
 		return // just started: keep the previous process's addresses until it is clear who owns them
 	}
-	const passes = 2 // if the kernel refuses part of a VIP, the second pass removes the rest of that VIP
-	for range passes {
-		applied := m.applyIfNeeded(now)
-		if !applied {
-			return
-		}
+	// If the kernel refuses one address of a VIP, this host gives that VIP up. A second pass then removes the VIP's other addresses.
+	if applied := m.applyIfNeeded(now); applied {
+		m.applyIfNeeded(now)
 	}
 }
 
@@ -36,22 +33,26 @@ func (m *machine) applyIfNeeded(now time.Time) bool {
 	lifetime := m.wantedLifetime()
 	// triedAddresses and triedLifetime are the arguments of the last attempt, whether or not it succeeded.
 	changed := m.triedAddresses == nil || !sameAddresses(desired, m.triedAddresses) || lifetime != m.triedLifetime
-	// The addresses must be refreshed well before they expire. Dividing by one more makes the refresh due slightly early, so that it can
-	// happen while another event is handled, which saves a wake-up.
+	// The addresses must be refreshed well before they expire. A timer wakes the machine for that after a sixth of the lifetime.
+	// If another event wakes it when a seventh has passed, it refreshes early, which saves the timer's wake-up.
 	refreshAt := m.appliedAt.Add(lifetime / (refreshesPerLifetime + 1))
 	refreshDue := len(desired) > 0 && !now.Before(refreshAt)
-	// The flag says that another program may have changed the addresses. Clear the flag unless an address is really missing.
-	m.addressesMayHaveChanged = m.addressesMayHaveChanged && m.isAnyAddressMissing(desired)
-	// Apply a change at once. A refresh, retry or repair waits for retryAt, which limits their rate.
-	if !changed {
-		mustReapply := refreshDue || m.applyFailed || m.addressesMayHaveChanged
-		if !mustReapply || now.Before(m.retryAt) {
-			return false
-		}
+	// Another program may have changed the addresses. That only needs a repair if one of ours is really missing.
+	if m.addressesMayHaveChanged && !m.isAnyAddressMissing(desired) {
+		m.addressesMayHaveChanged = false
 	}
-	removedExternally := m.addressesMayHaveChanged && !changed
+	needsRepair := m.addressesMayHaveChanged
+	if changed {
+		m.applyAddresses(now, desired, lifetime)
+		return true
+	}
+	// Unlike a change, a refresh, retry or repair waits for retryAt, which limits their rate.
+	mustReapply := refreshDue || m.applyFailed || needsRepair
+	if !mustReapply || now.Before(m.retryAt) {
+		return false
+	}
 	m.applyAddresses(now, desired, lifetime)
-	if removedExternally {
+	if needsRepair {
 		m.handleExternalRemoval(now)
 	}
 	return true
@@ -195,22 +196,13 @@ func (m *machine) finishStop(now time.Time) {
 	if m.stoppingSince.IsZero() || m.stopped {
 		return
 	}
-	moving := slices.ContainsFunc(m.vipStates, func(vip *vipState) bool {
-		if vip.state != Active {
-			return vip.converging(now) // BGP routers may not have processed its withdrawal yet.
-		}
-		if vip.offer.to != "" { // It is offered to a successor.
-			return true
-		}
-		// In the mode ByAll, all hosts announce the VIP by BGP. If another host can serve it, wait until this host has withdrawn its route.
-		return vip.Mode == ByAll && m.anotherHostCanServe(vip)
-	})
+	moving := slices.ContainsFunc(m.vipStates, func(vip *vipState) bool { return m.delaysShutdown(vip, now) })
 	if moving && now.Sub(m.stoppingSince) < m.Timing.StopTimeout {
 		return
 	}
 	m.stopped = true
-	// The long lifetime means that no member could take over.
-	if m.wantedLifetime() >= m.Timing.LongLifetime {
+	noMemberCanTakeOver := m.wantedLifetime() >= m.Timing.LongLifetime
+	if noMemberCanTakeOver {
 		if desired := m.desiredAddresses(); len(desired) > 0 {
 			m.applyAddresses(now, desired, m.Timing.LongLifetime)
 			m.Log.Info("stopped; no other host could take the VIPs: the kernel keeps them for a while", "lifetime", m.Timing.LongLifetime.String())
@@ -228,10 +220,22 @@ func (m *machine) finishStop(now time.Time) {
 	m.reconcileKernelAddresses(now)
 }
 
+// delaysShutdown reports whether a VIP is still on its way to another host.
+func (m *machine) delaysShutdown(vip *vipState, now time.Time) bool {
+	if vip.state != Active {
+		return vip.converging(now) // BGP routers may not have processed its withdrawal yet.
+	}
+	if vip.offer.to != "" { // It is offered to a successor.
+		return true
+	}
+	// In the mode ByAll, all hosts announce the VIP by BGP. If another host can serve it, wait until this host has withdrawn its route.
+	return vip.Mode == ByAll && m.anotherHostCanServe(vip)
+}
+
 // publish sends this host's state to the members if it has changed.
 func (m *machine) publish(now time.Time) {
 	// The message also carries the administrator's requests to move a VIP, until they expire.
-	m.moveRequests = slices.DeleteFunc(m.moveRequests, func(o pendingRequest) bool { return !now.Before(o.expires) })
+	m.moveRequests = slices.DeleteFunc(m.moveRequests, func(request pendingRequest) bool { return !now.Before(request.expires) })
 	// Encode the message without its sequence number first, so that an unchanged state gives the same bytes.
 	msg := m.buildMessage(now)
 	encoded := msg.encode()
@@ -265,44 +269,55 @@ func (m *machine) buildMessage(now time.Time) *message {
 		// Impeded says that this host cannot fully serve some VIPs. Their entries below have the lowest priority.
 		Impeded:      len(m.Impeded) > 0,
 		LoadedConfig: m.loadedConfig, // lets the members compare whose proxy has the newer configuration
+		MACAddresses: m.publishedMACAddresses(),
 	}
-	// The members use the MAC addresses to recognize this host's ARP and NDP packets.
-	for _, l := range m.links {
-		if len(l.HardwareAddr) == macAddressBytes {
-			msg.MACAddresses = append(msg.MACAddresses, l.HardwareAddr)
-		}
-	}
-	slices.SortFunc(msg.MACAddresses, func(a, b net.HardwareAddr) int { return bytes.Compare(a, b) })
-	msg.MACAddresses = msg.MACAddresses[:min(len(msg.MACAddresses), maxMACAddresses)]
 	for _, vip := range m.vipStates {
 		// A host whose configuration does not match the group's, for example because it reads another cluster, also counts as impeded.
 		isMismatched := vip.priorityLowered && m.mismatchesGroup()
 		if vip.impeded || isMismatched {
 			msg.Impeded = true
 		}
-		// The term rises with each change of owner. The owner sends its own term, and other hosts send the highest that they have seen.
-		e := entry{
-			ID:       vip.id,
-			Claim:    m.claimOf(vip),
-			CanServe: m.canOwn(vip, m.obstacle(vip, now)), // an obstacle is, for example, an interface that is down
-			Priority: vip.priority(),
-			Term:     vip.highestTerm(),
-		}
-		if vip.state == Active {
-			e.Term = vip.term
-			e.Manual = vip.offer.manual // the administrator has ordered the handover
-			if vip.offer.to != "" {
-				e.OfferedTo = hostID(vip.offer.to)
-			}
-		} else if m.drainsConnections(vip, now) {
-			e.OfferedTo = hostID(m.Host) // in the wire format, an offer to itself means that the host drains old connections
-		}
-		msg.Entries = append(msg.Entries, e)
+		msg.Entries = append(msg.Entries, m.buildEntry(vip, now))
 	}
-	for _, o := range m.moveRequests {
-		msg.Requests = append(msg.Requests, o.moveRequest)
+	for _, request := range m.moveRequests {
+		msg.Requests = append(msg.Requests, request.moveRequest)
 	}
 	return msg
+}
+
+// buildEntry describes this host's relation to one VIP.
+func (m *machine) buildEntry(vip *vipState, now time.Time) entry {
+	// The term rises with each change of owner. The owner sends its own term, and other hosts send the highest that they have seen.
+	e := entry{
+		ID:       vip.id,
+		Claim:    m.claimOf(vip),
+		CanServe: m.canOwn(vip, m.obstacle(vip, now)), // an obstacle is, for example, an interface that is down
+		Priority: vip.priority(),
+		Term:     vip.highestTerm(),
+	}
+	if vip.state == Active {
+		e.Term = vip.term
+		e.Manual = vip.offer.manual // the administrator has ordered the handover
+		if vip.offer.to != "" {
+			e.OfferedTo = hostID(vip.offer.to)
+		}
+	} else if m.drainsConnections(vip, now) {
+		// The wire format has no field for a former owner that still serves old connections. An offer to itself stands for that.
+		e.OfferedTo = hostID(m.Host)
+	}
+	return e
+}
+
+// publishedMACAddresses returns the addresses by which the members recognize this host's ARP and NDP packets.
+func (m *machine) publishedMACAddresses() []net.HardwareAddr {
+	var addresses []net.HardwareAddr
+	for _, l := range m.links {
+		if len(l.HardwareAddr) == macAddressBytes {
+			addresses = append(addresses, l.HardwareAddr)
+		}
+	}
+	slices.SortFunc(addresses, func(a, b net.HardwareAddr) int { return bytes.Compare(a, b) })
+	return addresses[:min(len(addresses), maxMACAddresses)]
 }
 
 // macAddressBytes is the length of an Ethernet address.
@@ -310,13 +325,14 @@ const macAddressBytes = 6
 
 // claimOf tells the members whether this host owns the VIP, still has it from its previous process, or is about to take it.
 func (m *machine) claimOf(vip *vipState) claimState {
+	isProbing := vip.takeoverProbe.token != 0 // An ARP or NDP probe is checking that no other machine has the VIP.
+	isAboutToAnnounceByBGP := !vip.bgp.joiningSince.IsZero()
 	switch {
 	case vip.state == Active:
 		return claimActive
 	case vip.state == Init && vip.adoptable:
 		return claimAdopting
-	// an ARP or NDP probe is running, or a BGP announcement is about to start
-	case vip.takeoverProbe.token != 0, !vip.bgp.joiningSince.IsZero():
+	case isProbing, isAboutToAnnounceByBGP:
 		return claimProbing
 	}
 	return claimNone
@@ -325,45 +341,44 @@ func (m *machine) claimOf(vip *vipState) claimState {
 // nextWakeup returns when the state machine must run again if no event arrives.
 func (m *machine) nextWakeup(now time.Time) time.Time {
 	next := now.Add(maxSleep)
+	// wakeBy is for work that stays due until it is done. If t has passed, the machine runs again at once.
 	wakeBy := func(t time.Time) {
 		if !t.IsZero() && t.Before(next) {
 			next = later(t, now)
 		}
 	}
+	// wakeIfUpcoming is for the end of a waiting period, which needs no wake-up once it has passed.
+	wakeIfUpcoming := func(t time.Time) {
+		if t.After(now) {
+			wakeBy(t)
+		}
+	}
 	if !m.startupWaitOver {
 		wakeBy(m.startupWaitEnd)
 	}
-	// After this process was stalled, it takes no VIP until a grace period ends.
-	if now.Before(m.stallGraceUntil) {
-		wakeBy(m.stallGraceUntil)
-	}
+	wakeIfUpcoming(m.stallGraceUntil) // After this process was stalled, it takes no VIP until a grace period ends.
 	// The addresses must be refreshed before they expire.
 	if len(m.triedAddresses) > 0 {
-		wakeBy(later(m.appliedAt.Add(m.appliedLifetime/refreshesPerLifetime), m.retryAt))
+		refreshAt := m.appliedAt.Add(m.appliedLifetime / refreshesPerLifetime)
+		wakeBy(later(refreshAt, m.retryAt))
 	}
 	if m.addressesMayHaveChanged || m.applyFailed {
 		wakeBy(m.retryAt)
 	}
 	for _, vip := range m.vipStates {
 		for _, at := range vip.bgp.deadlines() {
-			if at.After(now) {
-				wakeBy(at)
-			}
+			wakeIfUpcoming(at)
 		}
 		if vip.isActiveOnLink() {
 			wakeBy(vip.nextAnnounce(now))
 			wakeBy(vip.rivalProbeAt) // the next check whether another machine also responds for the VIP
 		}
 		if vip.state == Backup && !vip.freeSince.IsZero() {
-			// Candidates try to take an unowned VIP in the order of their rank, one claimStep apart.
-			for rank := range time.Duration(MaxHosts) {
-				if at := vip.freeSince.Add(rank * claimStep); at.After(now) {
-					wakeBy(at)
-				}
+			// Candidates try to take an unowned VIP in the order of their rank, one claimStep apart. Wake up at each of these turns.
+			for rank := range MaxHosts {
+				wakeIfUpcoming(vip.freeSince.Add(time.Duration(rank) * claimStep))
 			}
-			if vip.nextProbe.After(now) {
-				wakeBy(vip.nextProbe)
-			}
+			wakeIfUpcoming(vip.nextProbe)
 		}
 	}
 	return next
