@@ -137,19 +137,13 @@ func (t *table) writeErrorHook(addRule func(...part)) {
 	addRule(protocol(t.icmp), compare(icmpType, expr.CmpOpLt, lowestICMPType), accept())
 	addRule(protocol(t.icmp), compare(icmpType, expr.CmpOpGt, highestICMPType), accept())
 	addRule(ctState(expr.CtStateBitRELATED), accept())
-	var elements []nftables.SetElement
 	for k := range t.direct {
-		key, _ := serviceSetKey(k)
-		elements = append(elements, nftables.SetElement{
-			Key: key, VerdictData: &expr.Verdict{Kind: expr.VerdictGoto, Chain: serviceObjectName(k, "known")},
-		})
 		// An ICMP error belongs to this port if it is addressed to the service, and quotes a packet that the port has sent.
 		for _, q := range t.quotedPackets(k) {
 			addRule(compare(t.loadIP(destination, regFirst), expr.CmpOpEq, k.Address.Addr().AsSlice()...), q.matches,
 				goTo(serviceObjectName(k, "error")))
 		}
 	}
-	t.addElements(directMap, elements...)
 }
 
 // quotedPacket describes one possible header layout of the original packet inside an ICMP error.
