@@ -42,8 +42,8 @@ const (
 // Config configures a Checker. The zero value is valid.
 type Config struct {
 	// Concurrency limits the concurrent checks of one namespace; the default is 512. All namespaces together may run twice as many.
-	// Checks beyond the limit are delayed. For example, 10,000 peers with an interval of 10 s need 1,000 slots if every check times out
-	// after 1 s.
+	// Each running check takes one "slot", and checks beyond the limit are delayed. For example, 10,000 peers with an interval of 10 s
+	// need 1,000 slots if every check times out after 1 s.
 	Concurrency int
 	// Logger gets a line when a peer goes down or comes up; nil discards it.
 	Logger *slog.Logger
@@ -134,19 +134,19 @@ type outcome struct {
 }
 
 // scheduler holds the state of Run, and is accessed only by its goroutine. It works with three related things:
-//   - A compose.Check asks for all peers of one upstream (a Service port) to be checked.
+//   - A compose.Check is the request to check all peers of one upstream (a Service port). Variables of that type are called spec.
 //   - A policy holds the validated settings, such as "GET /healthz every 10 s".
-//   - A probe applies one policy to one peer, such as 10.244.1.7:8080, again and again.
+//   - A probe applies one policy to one peer, such as 10.244.1.7:8080, again and again. Each of these attempts is one check.
 //
-// Upstreams with the same peer and policy share one probe, and are called its users.
+// Upstreams with the same peer and policy share one probe.
 type scheduler struct {
 	*Checker
-	applied         sorted.List[*compose.Check] // the wanted checks that probes currently reflects
+	applied         sorted.List[*compose.Check] // the value of wanted from which the probes were made
 	probes          map[probeKey]*probe
 	upstreams       map[model.UpstreamID]*checkedUpstream
 	queue           queue              // the probes that are not running, ordered by due time
 	tenants         map[string]*tenant // namespaces that have a running or waiting check
-	stalls          stallDetector      // measures how long this process itself did not run
+	stalls          stallDetector      // measures how long this process itself did not run, for example while its VM was paused
 	running         int                // the number of checks in progress
 	results         chan outcome
 	counters        Stats
@@ -261,26 +261,31 @@ func (sched *scheduler) handleOutcome(done outcome) {
 	}
 	now := time.Now()
 	sched.stalls.observe(now)
-	switch {
-	case done.failure == nil:
-		sched.counters.Succeeded++
-		sched.applyResult(p, nil)
-	case sched.stalls.mayExplainTimeout(done.stallTotalAtStart, p.policy.Timeout), sched.lacksResources(done.failure):
-		// The failure may be this host's fault, so it does not count against the peer. Retry soon.
+	if done.failure != nil && sched.isInconclusive(done) {
+		// The failure does not count against the peer. Retry soon.
 		sched.counters.Inconclusive++
 		p.due = now.Add(randomDelay(min(inconclusiveRetryDelay, p.policy.Interval)))
 		sched.queue.add(p)
 		return
-	default:
-		sched.counters.Failed++
-		sched.applyResult(p, done.failure)
 	}
+	if done.failure == nil {
+		sched.counters.Succeeded++
+	} else {
+		sched.counters.Failed++
+	}
+	sched.applyResult(p, done.failure)
 	p.due = now.Add(p.nextDelay())
 	sched.queue.add(p)
 }
 
-// nextDelay returns the time until the probe's next check. First checks all run within maxFirstDelay. If the interval is longer than
-// that, the second check gets a random delay, which spreads the peers evenly over the interval.
+// isInconclusive reports whether a failed check may be this host's fault. For example, if this process was stalled for 2 s during
+// a check with a timeout of 1 s, the check has timed out even if the peer responded at once.
+func (sched *scheduler) isInconclusive(failed outcome) bool {
+	return sched.stalls.mayExplainTimeout(failed.stallTotalAtStart, failed.probe.policy.Timeout) || sched.lacksResources(failed.failure)
+}
+
+// nextDelay returns the time until the probe's next check. With an interval of 60 s, all first checks still run within 10 s
+// (maxFirstDelay), and would then stay bunched together. So the second check gets a random delay, which spreads them over the interval.
 func (p *probe) nextDelay() time.Duration {
 	if p.checkCount == 1 && p.policy.Interval > maxFirstDelay {
 		return randomDelay(p.policy.Interval)
@@ -343,12 +348,12 @@ func (sched *scheduler) applyWantedChecks(ticker *time.Ticker) {
 	sched.mu.Unlock()
 	idle := len(sched.probes) == 0
 	var removed []model.UpstreamID
-	// Changes yields the old and the new version of each check that differs. The new version is nil if the check was removed.
-	for old, check := range sched.applied.Changes(wanted) {
-		if check == nil {
+	// Changes yields the old and the new version of each spec that differs. The new version is nil if the spec was removed.
+	for old, spec := range sched.applied.Changes(wanted) {
+		if spec == nil {
 			removed = append(removed, old.Upstream)
 		} else {
-			sched.applyCheck(*check)
+			sched.applyCheck(*spec)
 		}
 	}
 	for _, id := range removed { // remove last, so that a probe which moves to another upstream keeps its state
@@ -393,7 +398,7 @@ func (sched *scheduler) applyCheck(check compose.Check) {
 	}
 }
 
-// acquireProbes finds or creates a probe for each peer, in order, and registers the upstream as its user. If the check's settings have
+// acquireProbes finds or creates a probe for each peer, in order, and adds the upstream to the probe. If the check's settings have
 // changed, the new probe starts with the state of the old one.
 func (sched *scheduler) acquireProbes(check compose.Check, checkPolicy *policy, old *checkedUpstream) []*probe {
 	now := time.Now()
@@ -447,7 +452,7 @@ func (sched *scheduler) releaseUnused(id model.UpstreamID, before, after []*prob
 	sched.releaseProbes(id, unused)
 }
 
-// releaseProbes removes an upstream from the users of the probes, and deletes each probe that has no user left.
+// releaseProbes removes an upstream from the probes, and deletes each probe that has no upstream left.
 func (sched *scheduler) releaseProbes(id model.UpstreamID, probes []*probe) {
 	for _, p := range probes {
 		delete(p.upstreams, id)

@@ -19,7 +19,7 @@ import (
 	"headgate/gateway/model"
 )
 
-// These limits keep a faulty peer from using up the daemon's memory or time.
+// These limits keep a faulty endpoint from using up the daemon's memory or time.
 const (
 	readBufferBytes = 4 << 10 // enough for a status line
 	maxHeaderBytes  = 64 << 10
@@ -59,8 +59,9 @@ func (c *checkClient) check(ctx context.Context, address netip.AddrPort, p *poli
 }
 
 func (c *checkClient) connectAndCheck(ctx context.Context, address netip.AddrPort, p *policy, deadline time.Time) error {
-	dialer := net.Dialer{Deadline: deadline, KeepAlive: -1}
-	conn, err := dialer.DialTCP(ctx, "tcp", netip.AddrPort{}, address)
+	dialer := net.Dialer{Deadline: deadline, KeepAlive: -1} // -1 turns TCP keepalives off
+	anyLocalAddress := netip.AddrPort{}
+	conn, err := dialer.DialTCP(ctx, "tcp", anyLocalAddress, address)
 	if err != nil {
 		return StableError(err)
 	}
@@ -95,7 +96,7 @@ func (c *checkClient) exchange(conn io.ReadWriter, address netip.AddrPort, p *po
 	reader, _ := c.readers.Get().(*bufio.Reader)
 	reader.Reset(conn)
 	status, err := readStatus(reader)
-	reader.Reset(nil)
+	reader.Reset(nil) // so that the pooled reader does not keep the connection in memory
 	c.readers.Put(reader)
 	if err != nil {
 		return StableError(err)
@@ -139,7 +140,9 @@ func skipHeaders(reader *bufio.Reader, bytesLeft *int) error {
 			return err
 		}
 		// A line must either continue the previous header (folding), or have a name followed by a colon.
-		if folded := line[0] == ' ' || line[0] == '\t'; !folded && bytes.IndexByte(line, ':') <= 0 {
+		isFolded := line[0] == ' ' || line[0] == '\t'
+		hasName := bytes.IndexByte(line, ':') > 0
+		if !isFolded && !hasName {
 			return errNotHTTP
 		}
 	}
@@ -153,6 +156,7 @@ func readLine(reader *bufio.Reader, bytesLeft *int) ([]byte, error) {
 	if errors.Is(err, bufio.ErrBufferFull) {
 		line = bytes.Clone(line) // the next read overwrites the buffer
 	}
+	// Read and discard the rest of a long line.
 	for errors.Is(err, bufio.ErrBufferFull) && *bytesLeft > 0 {
 		var more []byte
 		more, err = reader.ReadSlice('\n')
@@ -169,32 +173,38 @@ func readLine(reader *bufio.Reader, bytesLeft *int) ([]byte, error) {
 
 // parseStatusLine reads "HTTP/1.1 200 OK" (RFC 9112 section 4); the reason and the space before it may be missing.
 func parseStatusLine(line []byte) (int, bool) {
-	const form = "HTTP/1.x 200"
-	// The indexes are positions in form: 7 is the minor version, 8 the space, and 9 to 11 the status.
-	if len(line) < len(form) || string(line[:7]) != "HTTP/1." {
+	version, afterVersion, _ := bytes.Cut(line, []byte(" "))
+	statusText, _, _ := bytes.Cut(afterVersion, []byte(" "))
+	minorVersion, isHTTP1 := bytes.CutPrefix(version, []byte("HTTP/1."))
+	if !isHTTP1 || !consistsOfDigits(minorVersion, 1) || !consistsOfDigits(statusText, 3) {
 		return 0, false
 	}
-	if line[7] < '0' || line[7] > '9' || line[8] != ' ' {
-		return 0, false
-	}
-	if len(line) > len(form) && line[len(form)] != ' ' {
-		return 0, false
-	}
-	digits := line[9:len(form)]
-	for _, d := range digits {
-		if d < '0' || d > '9' {
-			return 0, false
+	status, err := strconv.Atoi(string(statusText))
+	return status, err == nil && status >= 100
+}
+
+// consistsOfDigits reports whether text is exactly count decimal digits.
+func consistsOfDigits(text []byte, count int) bool {
+	for _, c := range text {
+		if c < '0' || c > '9' {
+			return false
 		}
 	}
-	status, err := strconv.Atoi(string(digits))
-	return status, err == nil && status >= 100
+	return len(text) == count
+}
+
+func isTimeout(err error) bool {
+	if errors.Is(err, os.ErrDeadlineExceeded) || errors.Is(err, context.DeadlineExceeded) {
+		return true
+	}
+	var timeoutErr interface{ Timeout() bool }
+	return errors.As(err, &timeoutErr) && timeoutErr.Timeout()
 }
 
 // StableError converts a network error into an error without varying details, so that a repeated failure always has the same message.
 func StableError(err error) error {
-	var timeoutErr interface{ Timeout() bool }
 	switch {
-	case errors.Is(err, os.ErrDeadlineExceeded), errors.Is(err, context.DeadlineExceeded), errors.As(err, &timeoutErr) && timeoutErr.Timeout():
+	case isTimeout(err):
 		return errTimeout
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return errRefused

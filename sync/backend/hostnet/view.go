@@ -31,7 +31,7 @@ func newStateBuilder(links []netlink.Link, vips map[netip.Addr]bool) *stateBuild
 func (s *stateBuilder) addAddresses(addresses []netlink.Addr) {
 	const (
 		unusable   = unix.IFA_F_TENTATIVE | unix.IFA_F_DADFAILED
-		lastResort = unix.IFA_F_SECONDARY | unix.IFA_F_DEPRECATED // in IPv6 the first flag means "temporary"
+		lastResort = unix.IFA_F_SECONDARY | unix.IFA_F_DEPRECATED // IPv6 uses the bit of IFA_F_SECONDARY for temporary addresses.
 	)
 	// Move the last-resort addresses to the end, so that the others are preferred as sources.
 	slices.SortStableFunc(addresses, func(a, b netlink.Addr) int { return cmp.Compare(a.Flags&lastResort, b.Flags&lastResort) })
@@ -105,21 +105,34 @@ func (s *stateBuilder) addForeignRoute(to netip.Prefix, r netlink.Route) {
 	switch {
 	case to.Bits() == 0:
 		s.Defaults = append(s.Defaults, foreign)
-	case foreign.Via.IsValid() || foreign.Discards: // All later cases are routes that lead directly onto a link.
+	case foreign.Via.IsValid() || foreign.Discards:
 		s.Routes = append(s.Routes, foreign)
-	case s.hasNetwork(to, foreign.Interface): // already known as a connected network
-	case to.Contains(foreign.Source):
-		// This is a connected network that no address shows: DHCPv6 assigns a /128, and a router advertisement adds the network.
-		if !to.IsSingleIP() {
-			s.addNetwork(to, r.LinkIndex, foreign.Source)
+	default:
+		s.addOnLinkRoute(foreign, r)
+	}
+}
+
+// addOnLinkRoute classifies a route without a gateway, such as "192.0.2.0/24 dev eth0".
+func (s *stateBuilder) addOnLinkRoute(foreign reach.ForeignRoute, r netlink.Route) {
+	if s.hasNetwork(foreign.To, foreign.Interface) {
+		return // The usual case: an address such as 192.0.2.5/24 has already revealed this network.
+	}
+	if foreign.To.Contains(foreign.Source) {
+		// The host has an address in this network, but with another prefix length. For example, DHCPv6 assigns 2001:db8::5/128,
+		// and a router advertisement adds the route to 2001:db8::/64.
+		if !foreign.To.IsSingleIP() {
+			s.addNetwork(foreign.To, r.LinkIndex, foreign.Source)
 		}
-	case !s.belongsToSkippedAddress(foreign, r):
+		return
+	}
+	if !s.belongsToSkippedAddress(foreign, r) {
 		s.Routes = append(s.Routes, foreign)
 	}
 }
 
-// belongsToSkippedAddress reports whether a route without a gateway leads to the network of a VIP, or of an address that is not usable
-// yet. Either the route names a VIP as its source, or the kernel has added it for an address that addAddresses has skipped.
+// belongsToSkippedAddress reports whether an on-link route exists only because of an address that addAddresses has skipped: a VIP, or an
+// address that is not usable yet. For example, the VIP 198.51.100.7/24 makes the kernel add a route to 198.51.100.0/24, which
+// disappears when the VIP moves.
 func (s *stateBuilder) belongsToSkippedAddress(foreign reach.ForeignRoute, r netlink.Route) bool {
 	if s.vips[Addr(r.Src)] {
 		return true
@@ -127,8 +140,8 @@ func (s *stateBuilder) belongsToSkippedAddress(foreign reach.ForeignRoute, r net
 	if r.Protocol != unix.RTPROT_KERNEL {
 		return false
 	}
-	// The caller has already handled the networks of usable addresses. Any other IPv6 route of the kernel counts as skipped.
-	// An IPv4 route counts only if the host has no usable source address for it.
+	// The kernel has added this route for some address, and the caller has ruled out the usable ones. An IPv6 route does not name that
+	// address, so assume that it was skipped. An IPv4 route does, so it is kept if a usable source address was found for it.
 	return foreign.To.Addr().Is6() || !foreign.Source.IsValid()
 }
 

@@ -33,7 +33,9 @@ const (
 type fetchAttempt struct {
 	cache    *Cache
 	settings *provider.Fetch // such as the provider's issuer and trusted CAs
-	origins  []string        // the servers that this attempt has needed so far
+	// origins lists the servers, such as https://login.example.com, that this attempt has needed so far. newTransport appends to it.
+	// The daemon resolves only the listed servers, so they are reported even after a failure.
+	origins []string
 }
 
 // fetchResult is the outcome of an attempt. After a failure, only origins is meaningful.
@@ -105,26 +107,27 @@ func (a *fetchAttempt) discover(ctx context.Context) (endpoints snapshot.Provide
 		return endpoints, errorAtURL(found.url,
 			fmt.Errorf("the provider calls itself %s; write exactly that as issuer", problem.Quote(discovered.Issuer)))
 	}
-	// Both helpers validate a URL from the document. required stores the first failure in err, and optional drops an invalid URL.
-	required := func(name, url string) string {
-		if _, cause := parseReferencedURL(found.url, url); cause != nil && err == nil {
-			err = errorAtURL(found.url, fmt.Errorf("its %s cannot be used: %w", name, cause))
+	// requireURL validates a URL from the document. Only the first invalid URL is reported.
+	var firstURLErr error
+	requireURL := func(name, url string) string {
+		if _, cause := parseReferencedURL(found.url, url); cause != nil && firstURLErr == nil {
+			firstURLErr = errorAtURL(found.url, fmt.Errorf("its %s cannot be used: %w", name, cause))
 		}
 		return url
 	}
-	optional := func(url string) string {
+	validOrEmpty := func(url string) string {
 		if _, cause := parseReferencedURL(found.url, url); cause != nil {
 			return ""
 		}
 		return url
 	}
-	endpoints.JWKS = required("jwks_uri", discovered.Keys)
+	endpoints.JWKS = requireURL("jwks_uri", discovered.Keys)
 	if a.settings.Login {
-		endpoints.Authorization = required("authorization_endpoint", discovered.Authorization)
-		endpoints.Token = required("token_endpoint", discovered.Token)
-		endpoints.UserInfo = optional(discovered.UserInfo)
-		endpoints.Revocation = optional(discovered.Revocation)
-		endpoints.EndSession = optional(discovered.EndSession)
+		endpoints.Authorization = requireURL("authorization_endpoint", discovered.Authorization)
+		endpoints.Token = requireURL("token_endpoint", discovered.Token)
+		endpoints.UserInfo = validOrEmpty(discovered.UserInfo)
+		endpoints.Revocation = validOrEmpty(discovered.Revocation)
+		endpoints.EndSession = validOrEmpty(discovered.EndSession)
 		endpoints.SupportsOfflineAccess = slices.Contains(discovered.Scopes, "offline_access")
 		for _, method := range []string{"client_secret_basic", "client_secret_post", "client_secret_jwt", "private_key_jwt", "none"} {
 			if slices.Contains(discovered.AuthMethods, method) {
@@ -132,44 +135,48 @@ func (a *fetchAttempt) discover(ctx context.Context) (endpoints snapshot.Provide
 			}
 		}
 	}
-	return endpoints, err
+	return endpoints, firstURLErr
 }
 
 // parseReferencedURL parses target, a URL that was found in the response from referrer. It rejects a downgrade from https to http.
 func parseReferencedURL(referrer, target string) (provider.URL, error) {
 	u, err := provider.ParseURL(target)
-	switch {
-	case target == "":
+	if target == "" {
 		return u, errors.New("it is missing")
-	case err == nil && !u.Server.TLS && strings.HasPrefix(strings.ToLower(referrer), "https:"):
+	}
+	if err != nil {
+		return u, err
+	}
+	referrerUsesTLS := strings.HasPrefix(strings.ToLower(referrer), "https:")
+	if referrerUsesTLS && !u.Server.TLS {
 		return u, errors.New("it leads from https to http")
 	}
-	return u, err
+	return u, nil
 }
 
 // get fetches a URL, following up to maxRedirects redirects.
 func (a *fetchAttempt) get(ctx context.Context, url string) (document, error) {
-	referrer := url
+	referrer := url // The first request has no referrer. A URL is never a downgrade from itself.
 	for range maxRedirects + 1 {
 		u, err := parseReferencedURL(referrer, url)
 		if err != nil {
 			return document{}, errorAtURL(referrer, fmt.Errorf("its redirect cannot be followed: %w", err))
 		}
-		found, next, err := a.getOnce(ctx, url, u)
+		found, redirectURL, err := a.getOnce(ctx, url, u)
 		if err != nil {
 			return document{}, errorAtURL(url, err)
 		}
-		if next == "" {
+		if redirectURL == "" {
 			return found, nil
 		}
 		referrer = url
-		url = next
+		url = redirectURL
 	}
 	return document{}, errorAtURL(referrer, fmt.Errorf("it is redirected more than %d times", maxRedirects))
 }
 
-// getOnce sends one request. It returns either the document, or the target of a redirect in next.
-func (a *fetchAttempt) getOnce(ctx context.Context, url string, u provider.URL) (_ document, next string, err error) {
+// getOnce sends one request. It returns either the document, or the target of a redirect in redirectURL.
+func (a *fetchAttempt) getOnce(ctx context.Context, url string, u provider.URL) (_ document, redirectURL string, err error) {
 	transport, err := a.newTransport(ctx, u)
 	if err != nil {
 		return document{}, "", err
@@ -179,8 +186,8 @@ func (a *fetchAttempt) getOnce(ctx context.Context, url string, u provider.URL) 
 		return document{}, "", sanitizeError(err)
 	}
 	request.Header = http.Header{"Accept": {"application/json"}, "User-Agent": {"headgate"}}
-	// With the setting internalURL, the request bypasses the provider's public address. Many providers derive their issuer URL from the
-	// request, so tell them the public scheme. Otherwise they could report an issuer with http://, which would not match.
+	// With the setting internalURL, a request for https://login.example.com may really go to http://keycloak.auth.svc. Many providers
+	// derive their issuer URL from the request. Tell them the public scheme, or they report an issuer with http://, which does not match.
 	if a.settings.IsInternal(u) {
 		request.Header.Set("X-Forwarded-Proto", "https")
 	}

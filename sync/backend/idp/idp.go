@@ -1,8 +1,8 @@
 // Package idp fetches and refreshes the signing keys and endpoints of identity providers, and stores the last good ones on disk.
 //
-// It resolves no hostnames itself. It connects only to endpoints in the routing model, which have been checked against the list of
-// forbidden addresses. If discovery or a redirect names a new server, the fetch publishes that server and waits for the next build of
-// the model to resolve it.
+// It resolves no hostnames itself, so that a provider cannot direct it to a forbidden address. Suppose that discovery names a new
+// server, keys.example.com. The fetch adds that server to the provider's Origins, and waits. The daemon's next "build" of the routing
+// model resolves the name, checks its addresses, and provides them as an upstream. The fetch then connects to that upstream.
 //
 // The daemon calls Cache.Want after each build, and passes Cache.Known as input to the next build.
 package idp
@@ -70,8 +70,8 @@ func New(file string, log *slog.Logger) *Cache {
 	return c
 }
 
-// Want sets the providers to refresh, and the upstreams through which they are reached. Both come from the same build. Each element of
-// shared must wrap a provider.Provider. Want never blocks.
+// Want sets the providers to refresh, and the upstreams through which they are reached. Both come from the same build.
+// model.Shared is the model's wrapper for any value that several routes use. Here, each must hold a provider.Provider. Want never blocks.
 func (c *Cache) Want(shared []*model.Shared, upstreams sorted.List[*model.Upstream]) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -105,36 +105,41 @@ func (c *Cache) Known() []*snapshot.Provider {
 
 // Run refreshes the providers until ctx is cancelled. It then saves any pending changes and returns nil.
 func (c *Cache) Run(ctx context.Context) error {
-	defer func() {
-		select {
-		case <-c.saveNeeded:
-			c.save()
-		default:
-		}
-	}()
+	defer c.saveIfNeeded()
 	var running sync.WaitGroup
 	defer running.Wait()
 	jobs := map[string]refreshJob{}
 	unusedSince := map[string]time.Time{}
-	var sweep <-chan time.Time // fires when unused providers may be due for eviction
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-c.saveNeeded:
-			c.save()
-			continue
-		case <-c.wantedChanged:
-		case <-sweep:
-		}
+	var evictionTimer <-chan time.Time // fires when unused providers may be due for eviction
+	applyWanted := func() {
 		c.mu.Lock()
 		wanted := c.wanted
 		c.mu.Unlock()
 		c.syncJobs(ctx, &running, jobs, wanted)
 		c.evictUnused(wanted, unusedSince)
 		if len(unusedSince) > 0 {
-			sweep = time.After(unusedRetention)
+			evictionTimer = time.After(unusedRetention)
 		}
+	}
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-c.saveNeeded:
+			c.save()
+		case <-c.wantedChanged:
+			applyWanted()
+		case <-evictionTimer:
+			applyWanted()
+		}
+	}
+}
+
+func (c *Cache) saveIfNeeded() {
+	select {
+	case <-c.saveNeeded:
+		c.save()
+	default:
 	}
 }
 
@@ -168,9 +173,9 @@ func (c *Cache) syncJobs(ctx context.Context, running *sync.WaitGroup, jobs map[
 	}
 }
 
-// needsImmediateRefresh reports whether the trusted CAs have changed, or a previously refused server is now allowed. Fetch.Servers
-// gives each server of the provider either an Upstream to connect to or a RefusalReason, such as a forbidden address. Other changes of
-// Servers are caused by a fetch itself, and must not trigger another fetch.
+// needsImmediateRefresh reports whether the trusted CAs have changed, or a previously refused server is now allowed.
+// Each of the provider's Servers has either an Upstream to connect to, or a RefusalReason such as a forbidden address.
+// A newly added server does not count: a running fetch has asked for it, so fetching again could go on forever.
 func needsImmediateRefresh(before, after *provider.Fetch) bool {
 	for origin, server := range before.Servers {
 		if server.RefusalReason != "" && after.Servers[origin].Upstream != "" {
@@ -250,10 +255,12 @@ func (c *Cache) recordResult(settings *provider.Fetch, found fetchResult, err er
 		p.Err = ""
 	})
 	keysChanged := !slices.Equal(before.Keys, after.Keys)
+	hasStartedFailing := before.Err == "" && after.Err != ""
+	hasRecovered := before.Err != "" && after.Err == ""
 	switch {
-	case after.Err != "" && before.Err == "":
+	case hasStartedFailing:
 		c.log.Warn("identity provider is unavailable", "issuer", settings.Issuer, "err", err, "kept", len(after.Keys))
-	case after.Err == "" && (before.Err != "" || keysChanged):
+	case hasRecovered || keysChanged:
 		c.log.Info("keys of identity provider fetched", "issuer", settings.Issuer, "keys", len(after.Keys))
 	}
 	if keysChanged || !reflect.DeepEqual(before.Endpoints, after.Endpoints) {

@@ -34,8 +34,9 @@ const (
 	stragglerGrace = 200 * time.Millisecond
 )
 
-// Prober periodically tests the network paths to nodes. A key identifies one such path, and has a few target addresses behind it. In
-// each round, the Prober connects to all targets of a key. The round succeeds if any target responds.
+// Prober periodically tests the network paths to nodes. A key identifies one such path, for example the path to the pods of node-1.
+// Its targets are a few addresses behind it, such as the pod 10.244.1.7:8080. In each round, the Prober makes one connection attempt
+// to every target of a key. The round succeeds if any target responds, even with a TCP reset.
 // Its methods are safe for concurrent use.
 type Prober struct {
 	config  Config
@@ -193,8 +194,8 @@ func (p *Prober) dequeue() (*entry, []netip.AddrPort) {
 	return e, e.targets
 }
 
-// runRound connects to all targets in parallel. An attempt is inconclusive if it says nothing about the path, for example because it
-// was cancelled. runRound returns nil if no target responded and at least one attempt was inconclusive.
+// runRound connects to all targets in parallel, and returns the conclusive attempts. An attempt is inconclusive if it says nothing
+// about the path, for example because it was cancelled. The result is nil if the whole round is inconclusive.
 func (p *Prober) runRound(ctx context.Context, targets []netip.AddrPort) []reach.Attempt {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -210,8 +211,9 @@ func (p *Prober) runRound(ctx context.Context, targets []netip.AddrPort) []reach
 	}
 	wg.Wait()
 	attempts = slices.DeleteFunc(attempts, func(a reach.Attempt) bool { return a.Outcome == inconclusive })
-	if len(attempts) < len(targets) && !slices.ContainsFunc(attempts, succeeded) {
-		return nil
+	someWereInconclusive := len(attempts) < len(targets)
+	if someWereInconclusive && !slices.ContainsFunc(attempts, succeeded) {
+		return nil // The target of an inconclusive attempt might have responded, so the round must not count as a failure.
 	}
 	return attempts
 }

@@ -25,7 +25,8 @@ const (
 
 // Services detects Services whose pods this host cannot reach, for example because of a NetworkPolicy.
 // It probes paths. A path is a Service port together with the source address of its traffic, which is either the host's own address or
-// a shared load balancer address. One round of probes connects to a small sample of the Service's endpoints.
+// a shared address (VIP), which moves between the edge hosts. One round of probes connects to a small sample of the Service's endpoints.
+// After a failed round, a path is "suspicious". It is "failing" once further rounds have confirmed that.
 // Its methods are safe for concurrent use.
 type Services struct {
 	config  Config
@@ -107,17 +108,19 @@ func (s *Services) collect(keep func(reach.ServiceVerdict) bool) []reach.Service
 func (s *Services) Run(ctx context.Context) error {
 	var current *reach.ServiceProbes
 	for {
-		var next <-chan time.Time
-		wake := s.wake
+		// Wait for the next batch if there are paths, and otherwise for Set. The other channel stays nil, and never fires.
+		var nextBatchDue <-chan time.Time
+		var pathsAdded <-chan struct{}
 		if len(s.entries) > 0 {
-			wake = nil // changes wait for the next batch
-			next = tick.After(s.config.Interval / 2)
+			nextBatchDue = tick.After(s.config.Interval / 2)
+		} else {
+			pathsAdded = s.wake
 		}
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-wake:
-		case <-next:
+		case <-pathsAdded:
+		case <-nextBatchDue:
 		}
 		if wanted := s.wanted.Load(); wanted != current {
 			current = wanted
@@ -154,11 +157,12 @@ func (s *Services) syncEntries(wanted *reach.ServiceProbes) {
 func (s *Services) nextBatch(now time.Time) []*pathEntry {
 	var suspects, others []*pathEntry
 	for _, e := range s.entries {
-		switch {
-		case e.due.After(now): // not due
-		case e.monitor.Suspicious():
+		if e.due.After(now) {
+			continue
+		}
+		if e.monitor.Suspicious() {
 			suspects = keepOldest(suspects, e, batchSize/2)
-		default:
+		} else {
 			others = keepOldest(others, e, batchSize)
 		}
 	}
@@ -204,14 +208,14 @@ func (s *Services) prepareRound(
 		return round, false
 	}
 	defaultSource := s.network.sourceFor(round.Sample[0].Address)
-	// Probe from the same source address as the real traffic. If that is the shared address, source.Interface names its interface. known
-	// is false if the replies might reach another host.
-	source, known := wanted.SNAT.Source(wanted.Host, path.VIP, defaultSource)
-	if !defaultSource.IsValid() || !known {
+	// Probe from the same source address as the real traffic, because a NetworkPolicy may allow one address and block the other.
+	source, repliesReturnHere := wanted.SNAT.Source(wanted.Host, path.VIP, defaultSource)
+	if !defaultSource.IsValid() || !repliesReturnHere {
 		return round, false
 	}
 	round.Source = source
-	if source.Interface == "" {
+	isHostAddress := source.Interface == "" // Only a shared address comes with the name of its interface.
+	if isHostAddress {
 		return round, true
 	}
 	// The replies to the shared address arrive here only while this host has that address.
@@ -222,8 +226,9 @@ func (s *Services) prepareRound(
 }
 
 // runRound probes a path and schedules its next round. If the first target responds, that usually takes a single connection.
-// Otherwise it tries the other targets, and also an unused "control" port on each pod, so at most 2 × reach.MaxProbeTargets
-// connections. A reset from the control port shows that the pod is reachable, and only its application port is not responding.
+//
+// Otherwise it tries the other targets, and also a port on each pod on which nothing listens, as a control experiment. If that
+// "control" port responds with a TCP reset, packets do reach the pod, and only its application port is not responding.
 func (s *Services) runRound(ctx context.Context, entry *pathEntry, round reach.ServiceRound, started time.Time) {
 	var targets, controls []netip.AddrPort
 	for _, p := range round.Sample {
