@@ -89,8 +89,8 @@ func (p *Proxy) runConfigTest(ctx context.Context, path string) error {
 		}
 	}
 	testedPath := path
-	// nginx -t creates files, and nginx's user could have planted symlinks in the proxy's folder. So test a copy of the configuration
-	// whose paths avoid that folder.
+	// nginx -t creates the files that the configuration names. Some are in ProxyDir, which nginx's user can write. That user could put a
+	// symlink there, and so have a file created elsewhere with this process's rights. So test a copy whose paths avoid that folder.
 	if p.cfg.ProxyDir != "" {
 		var err error
 		if testedPath, err = p.isolatedCopy(path); err != nil {
@@ -108,21 +108,22 @@ func (p *Proxy) runConfigTest(ctx context.Context, path string) error {
 	cmd := exec.CommandContext(ctx, p.cfg.Binary, p.arguments(testedPath, flags...)...)
 	cmd.Env = nginxEnv()
 	cmd.SysProcAttr = processAttributes(p.cfg.RunAs)
-	out, err := cmd.CombinedOutput()
+	out, runErr := cmd.CombinedOutput()
 	// Even a failed test may have created log files. They belong to this process's user, but nginx's user must be able to write them.
 	if err := makeLogsGroupWritable(p.cfg.LogDir); err != nil {
 		return fmt.Errorf("let the proxy write its log files: %w", err)
 	}
 	var exit *exec.ExitError
 	switch {
-	case err == nil:
+	case runErr == nil:
 		return nil
 	case ctx.Err() != nil:
 		return fmt.Errorf("run nginx -t: %w", ctx.Err())
-	case errors.As(err, &exit) && exit.Exited(): // nginx has rejected the configuration, rather than being killed by a signal
-		return parseTestOutput(strings.ReplaceAll(string(out), testedPath, path), path)
+	case errors.As(runErr, &exit) && exit.Exited(): // nginx has rejected the configuration, rather than being killed by a signal
+		output := strings.ReplaceAll(string(out), testedPath, path) // The messages must name the real file, not the copy.
+		return parseTestOutput(output, path)
 	}
-	return fmt.Errorf("run nginx -t: %w: %.200s", err, out)
+	return fmt.Errorf("run nginx -t: %w: %.200s", runErr, out)
 }
 
 // errorLine matches an error message of nginx. The line begins with "nginx:", or with a timestamp once nginx has read error_log.

@@ -255,45 +255,55 @@ func checkModules(files []string) error {
 
 // findLuaPaths fills in the search paths that are not set.
 func (s Search) findLuaPaths(inst *Installation, info buildInfo) error {
-	searchDirs := luaDirs()
-	cSearchDirs := luaCDirs()
-	if !info.openResty {
-		// Both lists begin with OpenResty's lualib. It needs OpenResty's version of the Lua module, so search it last for any other nginx.
-		moveFirstToEnd := func(l []string) []string { return append(slices.Clone(l[1:]), l[0]) }
-		searchDirs, cSearchDirs = moveFirstToEnd(searchDirs), moveFirstToEnd(cSearchDirs)
-	} else if filepath.IsAbs(info.prefix) {
-		// Wherever OpenResty is installed, its libraries lie beside the folder of its nginx.
-		lualib := filepath.Join(info.prefix, "..", "lualib")
-		searchDirs = slices.Compact(slices.Insert(searchDirs, 0, lualib))
-		cSearchDirs = slices.Compact(slices.Insert(cSearchDirs, 0, lualib))
-	}
-	var errs []error
+	var pathErr, cPathErr error
 	if inst.LuaPath == "" {
-		var dirs []string
-		for _, file := range []string{"resty/core.lua", "resty/lrucache.lua"} {
-			dir := s.findFolderWith(searchDirs, file)
-			if dir == "" {
-				errs = append(errs, fmt.Errorf("%s is in none of %s: install lua-resty-core and lua-resty-lrucache, or set proxy.luaPath",
-					file, strings.Join(searchDirs, ", ")))
-			} else if !slices.Contains(dirs, dir) {
-				dirs = append(dirs, dir)
-			}
-		}
-		var patterns []string
-		for _, d := range dirs {
-			patterns = append(patterns, d+"/?.lua", d+"/?/init.lua")
-		}
-		inst.LuaPath = strings.Join(patterns, ";")
+		inst.LuaPath, pathErr = s.findLuaPath(orderLibraryDirs(luaDirs(), info))
 	}
 	if inst.LuaCPath == "" {
-		dir := s.findFolderWith(cSearchDirs, "cjson.so")
-		if dir == "" {
-			errs = append(errs, fmt.Errorf("cjson.so is in none of %s: install lua-cjson, or set proxy.luaCPath",
-				strings.Join(cSearchDirs, ", ")))
-		}
-		inst.LuaCPath = dir + "/?.so"
+		inst.LuaCPath, cPathErr = s.findLuaCPath(orderLibraryDirs(luaCDirs(), info))
 	}
-	return errors.Join(errs...)
+	return errors.Join(pathErr, cPathErr)
+}
+
+// orderLibraryDirs adapts the result of luaDirs or luaCDirs to the chosen nginx. Both lists begin with OpenResty's usual folder.
+func orderLibraryDirs(dirs []string, info buildInfo) []string {
+	if !info.openResty {
+		// OpenResty's libraries need OpenResty's version of the Lua module, so they are the last resort for any other nginx.
+		openRestyDir, otherDirs := dirs[0], dirs[1:]
+		return append(slices.Clone(otherDirs), openRestyDir)
+	}
+	if !filepath.IsAbs(info.prefix) {
+		return dirs
+	}
+	// OpenResty may be installed anywhere. With the prefix /opt/openresty/nginx, its libraries are in /opt/openresty/lualib.
+	lualib := filepath.Join(info.prefix, "..", "lualib")
+	return slices.Compact(slices.Insert(dirs, 0, lualib))
+}
+
+// findLuaPath returns the lua_package_path for lua-resty-core and lua-resty-lrucache.
+func (s Search) findLuaPath(searchDirs []string) (string, error) {
+	var foundDirs, patterns []string
+	var errs []error
+	for _, file := range []string{"resty/core.lua", "resty/lrucache.lua"} {
+		dir := s.findFolderWith(searchDirs, file)
+		if dir == "" {
+			errs = append(errs, fmt.Errorf("%s is in none of %s: install lua-resty-core and lua-resty-lrucache, or set proxy.luaPath",
+				file, strings.Join(searchDirs, ", ")))
+		} else if !slices.Contains(foundDirs, dir) {
+			foundDirs = append(foundDirs, dir)
+			patterns = append(patterns, dir+"/?.lua", dir+"/?/init.lua")
+		}
+	}
+	return strings.Join(patterns, ";"), errors.Join(errs...)
+}
+
+// findLuaCPath returns the lua_package_cpath for lua-cjson.
+func (s Search) findLuaCPath(searchDirs []string) (string, error) {
+	dir := s.findFolderWith(searchDirs, "cjson.so")
+	if dir == "" {
+		return "", fmt.Errorf("cjson.so is in none of %s: install lua-cjson, or set proxy.luaCPath", strings.Join(searchDirs, ", "))
+	}
+	return dir + "/?.so", nil
 }
 
 // installRootOf returns the root folder for searching a binary's modules and libraries. For example, if Debian's packages were
@@ -313,17 +323,19 @@ func (s Search) installRootOf(binary string) string {
 // chooseBinary sets inst.Binary, inst.Reason and inst.Others.
 func (s Search) chooseBinary(inst *Installation) {
 	installed := s.installedBinaries()
+	if s.Binary == "" && len(installed) == 0 {
+		return
+	}
 	switch {
 	case s.Binary != "":
 		inst.Binary = s.Binary
 		inst.Reason = IsConfigured
-	case len(installed) == 0:
-		return
-	case slices.Contains(installed, s.Current) && s.Current != installed[0]:
+	case slices.Contains(installed[1:], s.Current): // The search order would now choose another binary than the one in use.
 		inst.Binary = s.Current
 		inst.Reason = IsCurrent
 	default:
-		inst.Binary = installed[0] // the Reason keeps its zero value, IsFirst
+		inst.Binary = installed[0]
+		inst.Reason = IsFirst
 	}
 	for _, path := range installed {
 		if !SameProgram(path, inst.Binary) {

@@ -17,8 +17,8 @@ import (
 )
 
 // inheritedSockets holds copies of the listening sockets of orphans: nginx workers whose master process has died.
-// A new master inherits the sockets, so that no connection is refused while the workers are replaced. Without this, connections were
-// refused for 20–60 ms. The descriptors are passed in the environment variable NGINX, as in a binary upgrade
+// A new master inherits the sockets, so that no connection is refused while the workers are replaced. Binding the addresses anew would
+// leave a gap of 20–60 ms. The descriptors are passed in the environment variable NGINX, as in a binary upgrade
 // (https://nginx.org/en/docs/control.html#upgrade).
 type inheritedSockets struct {
 	files   []*os.File
@@ -50,8 +50,7 @@ func (p *Proxy) copyOrphanSockets() inheritedSockets {
 	return sockets
 }
 
-// copyFrom copies a worker's listening sockets, except for the addresses in seen. One TCP socket per address is enough.
-// But all UDP sockets are needed: each worker has its own, and the kernel keeps delivering packets to it while the old worker has it open.
+// copyFrom copies a worker's listening sockets. It skips the sockets whose key (see inheritanceKey) is in seen, and adds the other keys.
 func (s *inheritedSockets) copyFrom(worker process, seen map[string]bool) error {
 	dir := filepath.Join("/proc", strconv.Itoa(worker.pid), "fd")
 	entries, err := os.ReadDir(dir)
@@ -82,22 +81,31 @@ func (s *inheritedSockets) copyFrom(worker process, seen map[string]bool) error 
 		if err != nil {
 			return fmt.Errorf("copy descriptor %d of process %d: %w", fd, worker.pid, err)
 		}
-		address := listeningAddressOf(copied)
-		if address == "" && isUDPListener(copied) {
-			address = "udp " + link // the link has the socket's inode number, so each UDP socket gets its own key
-		}
-		socket, isUnix := strings.CutPrefix(address, "unix:")
-		// Also skip a Unix socket whose file was deleted, because nginx does not recreate the file of an inherited socket.
-		fileDeleted := isUnix && isMissing(socket)
-		if address == "" || seen[address] || fileDeleted {
+		key := inheritanceKey(copied, link)
+		if key == "" || seen[key] {
 			_ = unix.Close(copied)
 			continue
 		}
-		seen[address] = true
-		// The file description is shared with a worker that still accepts, so it must stay non-blocking. os.File does not change that.
-		s.files = append(s.files, os.NewFile(uintptr(copied), address))
+		seen[key] = true
+		// The worker still accepts connections on this socket, so it must stay non-blocking. os.NewFile leaves that mode as it is.
+		s.files = append(s.files, os.NewFile(uintptr(copied), key))
 	}
 	return nil
+}
+
+// inheritanceKey returns "" for a socket that the new master must not inherit. Of the sockets with the same key, it needs only one.
+// procLink is the target of the descriptor's link in /proc, such as "socket:[4711]".
+func inheritanceKey(fd int, procLink string) string {
+	address := listeningAddressOf(fd)
+	if address == "" && isUDPListener(fd) {
+		// Each worker has its own UDP socket for the same address, and the kernel keeps delivering packets to all of them. So all must
+		// be inherited, and the inode number in the link makes their keys differ.
+		return "udp " + procLink
+	}
+	if path, isUnix := strings.CutPrefix(address, "unix:"); isUnix && isMissing(path) {
+		return "" // nginx would not recreate the deleted file of an inherited socket.
+	}
+	return address
 }
 
 // listeningAddressOf returns the address of a listening socket, or "" if fd is not listening.
@@ -163,33 +171,34 @@ func (s *inheritedSockets) close() {
 	}
 }
 
-// replaceOrphans waits until the new master has a worker that accepts connections, and then stops the orphans. If the new master fails
-// to start a worker, the orphans keep serving. Only the previously known orphans are stopped, so the new workers also keep serving if
-// the new master dies at this moment. logs has nginx's messages since the new master was started.
-func (p *Proxy) replaceOrphans(ctx context.Context, logs *logTails, newMaster process, inherited inheritedSockets) error {
-	// Poll until the callback returns true: when the new master has a worker, has exited, or has logged a fatal error.
+// waitForFirstWorker polls until a new master has a worker that accepts connections. It fails if the master exits or logs a fatal error.
+func (p *Proxy) waitForFirstWorker(ctx context.Context, logs *logTails, master process) error {
 	var startErr error
-	err := p.pollMaster(ctx, newMaster, 5*time.Millisecond, func() bool {
-		switch {
-		case !newMaster.alive():
+	pollErr := p.pollMaster(ctx, master, 5*time.Millisecond, func() (done bool) {
+		if !master.alive() {
 			startErr = errExited
-		case hasFatalError(logs.text()):
+		} else if hasFatalError(logs.text()) {
 			startErr = errGaveUp
-		default:
-			return hasActiveWorker(newMaster)
 		}
-		return true
+		return startErr != nil || hasActiveWorker(master)
 	})
-	if err := errors.Join(startErr, err); err != nil {
+	return errors.Join(startErr, pollErr)
+}
+
+// replaceOrphans stops the orphans once the new master serves. If the new master fails to start a worker, the orphans keep serving.
+// logs has nginx's messages since the new master was started.
+func (p *Proxy) replaceOrphans(ctx context.Context, logs *logTails, newMaster process, inherited inheritedSockets) error {
+	if err := p.waitForFirstWorker(ctx, logs, newMaster); err != nil {
 		return err
 	}
 	orphans := inherited.workers
 	// If the old master is still alive, kill it first, because it would restart the workers.
 	if old := inherited.master; old.pid != 0 {
-		orphans = append(orphans, children(old.pid)...)        // the old master may have started another worker since
-		if err := old.kill(ctx, maxRestartDelay); err != nil { // sends SIGKILL, and waits at most this long for the exit
+		orphans = append(orphans, children(old.pid)...) // the old master may have started another worker since
+		if err := old.kill(ctx, killedMasterTimeout); err != nil {
 			return err
 		}
 	}
+	// Stop only the old workers. If the new master dies at this moment, its workers become orphans too, and they must keep serving.
 	return p.stopOrphansIf(ctx, func(worker process) bool { return containsProcess(orphans, worker) })
 }

@@ -124,7 +124,8 @@ func (p *Proxy) isOwnNginx(h Holder) bool {
 	if p.cfg.Unit != "" && h.Unit == p.cfg.Unit {
 		return true
 	}
-	if h.PID == 0 { // the process is hidden, so only a different unit proves that it is another program
+	if h.PID == 0 {
+		// The process is hidden. If its unit is known, it is not nginx's unit, as tested above. Otherwise the holder is unknown.
 		return h.Unit == ""
 	}
 	holderProcess, ok := inspectProcess(h.PID)
@@ -196,18 +197,17 @@ type listeningSocket struct {
 
 // conflictsWith reports whether the socket prevents nginx from binding the address (ip(7), ipv6(7)). It ignores SO_REUSEPORT.
 func (l listeningSocket) conflictsWith(a listenAddress) bool {
-	have := l.address.Addr()
-	want := a.Addr()
-	switch {
-	case l.udp != a.udp, l.address.Port() != a.Port():
+	if l.udp != a.udp || l.address.Port() != a.Port() {
 		return false
-	case have.Is4() == want.Is4():
-		return have == want || have.IsUnspecified() || want.IsUnspecified()
-	case have.Is6():
-		return have.IsUnspecified() && !l.v6Only // a dual-stack [::] also occupies the IPv4 port
 	}
-	// An IPv4 socket never conflicts with nginx's IPv6 sockets, because nginx sets IPV6_V6ONLY.
-	return false
+	bound := l.address.Addr()
+	wanted := a.Addr()
+	if sameFamily := bound.Is4() == wanted.Is4(); sameFamily {
+		return bound == wanted || bound.IsUnspecified() || wanted.IsUnspecified()
+	}
+	// Across families, only a dual-stack socket on [::] conflicts, because it also occupies the IPv4 port. nginx's own IPv6 sockets are
+	// never dual-stack.
+	return bound.Is6() && bound.IsUnspecified() && !l.v6Only
 }
 
 // These constants belong to the kernel's netlink interface for listing sockets (include/uapi/linux/inet_diag.h).
@@ -288,10 +288,11 @@ func parseListener(b []byte) (listeningSocket, bool) {
 		uidOffset    = 64
 		inodeOffset  = 68
 	)
-	ip, ok := netip.AddrFromSlice(b[ipOffset : ipOffset+net.IPv6len])
+	ipLength := net.IPv6len
 	if b[familyOffset] == unix.AF_INET {
-		ip, ok = netip.AddrFromSlice(b[ipOffset : ipOffset+net.IPv4len])
+		ipLength = net.IPv4len
 	}
+	ip, ok := netip.AddrFromSlice(b[ipOffset : ipOffset+ipLength])
 	l := listeningSocket{
 		address: netip.AddrPortFrom(ip, binary.BigEndian.Uint16(b[portOffset:])),
 		uid:     binary.NativeEndian.Uint32(b[uidOffset:]),

@@ -78,8 +78,8 @@ type Config struct {
 	// PIDFile is passed on nginx's command line. Leave it empty if nginx.conf has a pid directive. Using the command line lets nginx -t
 	// use another PID file, so that users without write access to the real file can test a configuration.
 	PIDFile string
-	// ProxyDir is a folder that nginx's user can write. Set it only if this process runs as a different user.
-	// nginx -t then avoids the folder, so that it follows no symlinks planted there.
+	// ProxyDir is a folder that nginx's user can write. Set it only if this process runs as a different user. nginx -t then avoids the
+	// folder, because it would follow that user's symlinks with this process's rights.
 	ProxyDir string
 	// BeforeTest runs before each nginx -t, and so before each reload. It may be nil.
 	BeforeTest func() error
@@ -337,7 +337,7 @@ func (p *Proxy) findUsableMaster(ctx context.Context) (bool, error) {
 	}
 	p.cfg.Log.Warn("the control socket of the proxy is gone: another master takes over",
 		"socket", p.controlSocketPath(), "formerPid", p.master.pid)
-	if err := p.master.kill(ctx, maxRestartDelay); err != nil {
+	if err := p.master.kill(ctx, killedMasterTimeout); err != nil {
 		return false, err
 	}
 	p.forgetMaster()
@@ -425,7 +425,7 @@ func (p *Proxy) forgetMaster() {
 func (p *Proxy) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
 		master, watchCtx, cancel := p.beginWatch(ctx)
-		if master.pid == 0 {
+		if master.pid == 0 { // There is nothing to watch until a master is started or adopted.
 			select {
 			case <-ctx.Done():
 			case <-p.wake:
@@ -465,7 +465,10 @@ func (p *Proxy) handleExit(master process) {
 	wakeup.Send(p.changed)
 }
 
-// These are the bounds of the backoff between restarts. maxRestartDelay also limits the wait for a killed master.
+// killedMasterTimeout is how long to wait for a master to exit after SIGKILL.
+const killedMasterTimeout = 10 * time.Second
+
+// These are the bounds of the backoff between restarts.
 const (
 	initialRestartDelay = 50 * time.Millisecond
 	maxRestartDelay     = 10 * time.Second
