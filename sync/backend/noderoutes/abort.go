@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// For activePeriod after the set of unreachable addresses has changed, stuck connections are searched twice per second. After that,
-	// they are searched only every idleScanInterval, because the proxy opens no new connections to these addresses.
+	// For activePeriod after the set of unreachable networks has changed, the sockets are scanned twice per second. By then the proxy has
+	// stopped sending requests there, so a scan every idleScanInterval is enough.
 	activePeriod     = 30 * time.Second
 	idleScanInterval = 10 * time.Second
 	// pausePerSocket lengthens the time between scans on a host with many sockets. With 100,000 sockets, a scan runs every 2 s.
@@ -23,8 +23,9 @@ const (
 )
 
 // connectionAborter destroys the proxy's TCP connections to unreachable nodes, like `ss --kill`. The proxy then retries on another
-// endpoint at once, instead of waiting for its read timeout. Only connections that are retransmitting are aborted, so little harm is
-// done if a node is wrongly considered unreachable.
+// endpoint at once, instead of waiting for its read timeout. It handles two cases:
+//   - A node seems unreachable. Only "stuck" connections, which are retransmitting, are aborted, so a false alarm does little harm.
+//   - An endpoint is "abandoned": its node is dead, and the cluster has removed it too. All its connections are aborted.
 type connectionAborter struct {
 	config          Config
 	socket          *nl.SocketHandle
@@ -33,7 +34,7 @@ type connectionAborter struct {
 	lastUnreachable []netip.Prefix
 	changedAt       time.Time // when lastUnreachable changed
 	nextScan        time.Time
-	// abandoned are the endpoints whose connections have been reset already.
+	// abandoned are the abandoned endpoints whose connections have been aborted already.
 	abandoned []netip.AddrPort
 }
 
@@ -68,7 +69,7 @@ func (a *connectionAborter) abortStuck(unreachable []netip.Prefix) {
 }
 
 // resetAbandoned aborts all connections to the endpoints that were added to the list since the last call. That includes idle
-// connections, such as a quiet WebSocket. An endpoint is abandoned if the cluster has removed it and its node is dead.
+// connections, such as a quiet WebSocket.
 func (a *connectionAborter) resetAbandoned(abandoned []netip.AddrPort) {
 	added := map[netip.AddrPort]bool{}
 	for _, endpoint := range abandoned {
@@ -81,25 +82,27 @@ func (a *connectionAborter) resetAbandoned(abandoned []netip.AddrPort) {
 	if len(added) == 0 {
 		return
 	}
-	stuck, _, err := a.findSockets(func(s tcpSocket) bool { return added[netip.AddrPortFrom(s.remote(), s.remotePort())] })
-	a.destroySockets(stuck, err)
+	sockets, _, err := a.findSockets(func(s tcpSocket) bool { return added[netip.AddrPortFrom(s.remote(), s.remotePort())] })
+	a.destroySockets(sockets, err)
 	// Connections that the kernel forwards have no socket, and must be reset separately.
 	if a.config.ResetForwarded != nil {
 		a.config.ResetForwarded(added)
 	}
 }
 
-// destroySockets destroys the sockets that findSockets has returned, and logs the result. err is the error of findSockets.
-func (a *connectionAborter) destroySockets(stuck []tcpSocket, err error) {
-	for _, s := range stuck {
+// destroySockets takes the results of findSockets, destroys the sockets, and logs the outcome of both steps.
+func (a *connectionAborter) destroySockets(sockets []tcpSocket, findErr error) {
+	const anyResponseType = 0
+	err := findErr
+	for _, s := range sockets {
 		a.config.Yield() // this process has real-time priority, so it must pause during long loops
 		request := a.newDiagRequest(nl.SOCK_DESTROY, unix.NLM_F_ACK, s.family(), s.id())
-		_, failure := request.Execute(unix.NETLINK_SOCK_DIAG, 0)
-		err = cmp.Or(err, ignoreNotFound(failure))
+		_, destroyErr := request.Execute(unix.NETLINK_SOCK_DIAG, anyResponseType)
+		err = cmp.Or(err, ignoreNotFound(destroyErr))
 	}
 	switch {
-	case err == nil && len(stuck) > 0:
-		a.config.Log.Info("aborted connections to unreachable nodes", "count", len(stuck), "example", stuck[0].remote())
+	case err == nil && len(sockets) > 0:
+		a.config.Log.Info("aborted connections to unreachable nodes", "count", len(sockets), "example", sockets[0].remote())
 	case err != nil && !a.warned:
 		a.warned = true
 		a.config.Log.Warn("cannot abort connections to unreachable nodes (CONFIG_INET_DIAG_DESTROY); their requests wait for a time-out",
@@ -107,8 +110,8 @@ func (a *connectionAborter) destroySockets(stuck []tcpSocket, err error) {
 	}
 }
 
-// findSockets returns the proxy's outgoing connections for which isStuck is true, and the number of sockets that it has examined.
-func (a *connectionAborter) findSockets(isStuck func(tcpSocket) bool) (stuck []tcpSocket, examinedCount int, err error) {
+// findSockets returns the proxy's outgoing connections for which shouldAbort is true, and the number of sockets that it has examined.
+func (a *connectionAborter) findSockets(shouldAbort func(tcpSocket) bool) (stuck []tcpSocket, examinedCount int, err error) {
 	if a.openErr != nil {
 		return nil, 0, a.openErr
 	}
@@ -128,7 +131,7 @@ func (a *connectionAborter) findSockets(isStuck func(tcpSocket) bool) (stuck []t
 		}
 		// Spare connections to other edge hosts, because an aborted heartbeat connection would look like a crash.
 		mayAbort := a.config.IsProxy(s.uid()) && !slices.Contains(edgeHosts, s.remote())
-		if mayAbort && isStuck(s) {
+		if mayAbort && shouldAbort(s) {
 			stuck = append(stuck, s)
 		}
 		return true

@@ -106,7 +106,8 @@ func (c *Client) Run(ctx context.Context) error {
 			connected = true
 			continue
 		}
-		// The connection has just been lost. Start a new session, and do not report the failure yet.
+		// If the connection has just been lost, the VIP process is probably restarting. Forget what it knew, and wait for restartGrace
+		// before reporting the failure. If there never was a connection, nextReport is zero, so the failure is reported at once.
 		if connected {
 			s = session{}
 			connected = false
@@ -132,7 +133,9 @@ func (c *Client) exchange(ctx context.Context, s *session) error {
 	c.mu.Lock()
 	desired := c.desired
 	alreadySent := desired == s.sent // Set stores a new pointer for each new state
-	if alreadySent {                 // only a GET may be interrupted: a cancelled PUT could still be applied after the next one
+	// Let Set interrupt a long poll, but never a PUT. The VIP process might still apply a cancelled PUT after the next one, and would
+	// then be left with the older state.
+	if alreadySent {
 		c.interrupt = cancel
 	}
 	c.mu.Unlock()
@@ -148,16 +151,17 @@ func (c *Client) exchange(ctx context.Context, s *session) error {
 		}
 	}
 	observed, header, err := c.call(ctx, method, query, body)
-	switch {
-	case err != nil:
-		return errors.Join(err, ctx.Err())
-	case desired != nil && header.Get(inheritedHeader) == "true":
-		// The VIP process has restarted: it has received no desired state, and only has its predecessor's routes. Send the state again.
-		*s = session{}
-	default:
-		*s = session{sent: desired, version: header.Get(versionHeader)}
-		c.publish(observed)
+	if err != nil {
+		return errors.Join(err, ctx.Err()) // ctx.Err() tells Run if the call was only interrupted.
 	}
+	// The VIP process can restart between two calls without any error here. The header then says that it has received no desired state,
+	// and has only inherited its predecessor's routes. Reset the session, so that the next exchange sends the state again.
+	if desired != nil && header.Get(inheritedHeader) == "true" {
+		*s = session{}
+		return nil
+	}
+	*s = session{sent: desired, version: header.Get(versionHeader)}
+	c.publish(observed)
 	return nil
 }
 
@@ -224,7 +228,8 @@ func (c *Client) publish(o reach.Observed) {
 	if !same {
 		c.onChange()
 	}
-	if old.UnavailableReason != o.UnavailableReason && o.UnavailableReason != "" && len(o.Routes) > 0 {
+	hasNewFailure := o.UnavailableReason != "" && o.UnavailableReason != old.UnavailableReason
+	if hasNewFailure && len(o.Routes) > 0 {
 		c.log.Warn("the routes to pods stay, but are not updated", "err", o.UnavailableReason)
 	}
 }

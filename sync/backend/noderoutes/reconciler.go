@@ -31,8 +31,8 @@ type Config struct {
 	OtherEdgeHosts func() []netip.Addr
 	// IsProxy reports whether the proxy may run as this user. Connections of other users are never aborted.
 	IsProxy func(uid int) bool
-	// LowerPriority makes this host a less preferred owner of VIPs, at the daemon's request. It is called whenever the reason, why,
-	// changes. An empty reason restores the normal priority.
+	// LowerPriority makes this host a less preferred owner of VIPs. The daemon asks for that if the host cannot reach most nodes. The
+	// function is called whenever the reason, why, changes. An empty reason restores the normal priority.
 	LowerPriority func(ctx context.Context, why string)
 	// ResetForwarded ends the connections that the kernel forwards to these endpoints. It may be nil.
 	ResetForwarded func(abandoned map[netip.AddrPort]bool)
@@ -41,8 +41,8 @@ type Config struct {
 	Log   *slog.Logger
 }
 
-// desiredStateTTL is how long the desired state stays valid after the daemon's last request, because a dead daemon cannot withdraw it.
-// The routes themselves never expire.
+// desiredStateTTL is how long the daemon's requests to watch nodes, abort connections and lower the priority stay in force after its last
+// contact. Without a limit, a dead daemon would leave them in force forever. The desired routes never expire.
 const desiredStateTTL = time.Minute
 
 // Reconciler manages the routes marked with hostnet.Protocol in the network namespace in which it was created. In each pass, it
@@ -163,8 +163,9 @@ func (reconciler *Reconciler) reconcile(stored []reach.Route) error {
 	return err
 }
 
-// inheritedRoutes returns the routes to keep until the daemon sends a desired state. An installed route takes precedence over a stored
-// one, because the previous process may have been killed before it saved a change that the proxy relies on.
+// inheritedRoutes returns the routes to keep until the daemon sends a desired state. After a reboot, only the stored routes exist. After a
+// mere restart, the kernel still has its routes, and they take precedence: the previous process may have installed a new route, and been
+// killed before it could store it.
 func inheritedRoutes(stored []reach.Route, installed map[netip.Prefix]reach.RouteState) []reach.Route {
 	var routes []reach.Route
 	for _, s := range installed {
@@ -178,7 +179,7 @@ func inheritedRoutes(stored []reach.Route, installed map[netip.Prefix]reach.Rout
 	return routes
 }
 
-// publish records the result of a pass.
+// publish records the result of a pass, which has tried to install these routes for this generation.
 func (reconciler *Reconciler) publish(
 	routes []reach.Route, generation uint64, host hostnet.State, states map[netip.Prefix]reach.RouteState,
 ) {
@@ -203,8 +204,9 @@ func (reconciler *Reconciler) notifyWaiters() {
 	reconciler.updated = make(chan struct{})
 }
 
-// timeUntilNextCheck returns the time until the next tick of the neighbour check. It skips a tick that is very close: a node is
-// declared dead after several checks without a reply, so it needs time to reply between them.
+// timeUntilNextCheck returns the time until the next neighbour check, which runs at each multiple of checkInterval. After a late check,
+// the next multiple may be only milliseconds away. A node could not reply that fast, and would be charged with a missed reply. So such a
+// tick is skipped.
 func timeUntilNextCheck() time.Duration {
 	wait := tick.Until(checkInterval)
 	if wait < checkInterval/2 {
@@ -233,16 +235,21 @@ func (reconciler *Reconciler) monitor(ctx context.Context) {
 			lowerPriorityReason = desired.LowerPriorityReason
 			reconciler.config.LowerPriority(ctx, lowerPriorityReason)
 		}
-		verdicts := reconciler.neighbours.check(desired.Watch, host)
-		reconciler.mu.Lock()
-		if !maps.Equal(reconciler.observed.Neighbours, verdicts) {
-			reconciler.observed.Neighbours = verdicts
-			reconciler.version = rand.Text()
-			reconciler.notifyWaiters()
-		}
-		reconciler.mu.Unlock()
+		reconciler.checkNeighbours(desired, host)
 		// Unreachable lists the networks of unreachable nodes. Abandoned lists the removed endpoints whose nodes are dead.
 		reconciler.aborter.abortStuck(desired.Unreachable)
 		reconciler.aborter.resetAbandoned(desired.Abandoned)
+	}
+}
+
+// checkNeighbours tests whether the watched nodes respond to ARP or neighbour discovery, and publishes any change.
+func (reconciler *Reconciler) checkNeighbours(desired reach.Desired, host hostnet.State) {
+	states := reconciler.neighbours.check(desired.Watch, host)
+	reconciler.mu.Lock()
+	defer reconciler.mu.Unlock()
+	if !maps.Equal(reconciler.observed.Neighbours, states) {
+		reconciler.observed.Neighbours = states
+		reconciler.version = rand.Text()
+		reconciler.notifyWaiters()
 	}
 }

@@ -15,7 +15,7 @@ import (
 	"headgate/sync/backend/hostnet"
 )
 
-// This file lets the gateway host reach pods through flannel's VXLAN network. A route such as "10.244.1.0/24 on the node 10.0.0.21" needs
+// This file lets this host reach pods through flannel's VXLAN network. A route such as "10.244.1.0/24 on the node 10.0.0.21" needs
 // a VXLAN device and two table entries (see tunnelEntries). A reconcilePass is one run that makes the kernel match the desired routes:
 // it calls prepareTunnel for each such route, which fills p.tunnels, and then removeUnusedTunnels.
 
@@ -38,8 +38,9 @@ func (id tunnelID) name() string {
 	return fmt.Sprintf("%s%08x", hostnet.TunnelPrefix, hash)
 }
 
-// tunnelEntries are the two tables through which a VXLAN device finds the node for a route. The route's gateway maps to the MAC
-// address of the node's own VXLAN device, and that maps to the node's IP address.
+// tunnelEntries are the two tables through which a VXLAN device finds the node for a route. For example, a packet for the pod 10.244.1.7
+// matches the route "10.244.1.0/24 via 10.244.1.0". The neighbour table maps that gateway address to the MAC address of the node's own
+// VXLAN device. The forwarding database maps that MAC address to 10.0.0.21, the node to which the encapsulated packet is sent.
 type tunnelEntries struct {
 	macByGateway map[netip.Addr]string // the neighbour table
 	nodeByMAC    map[string]netip.Addr // the forwarding database
@@ -49,7 +50,7 @@ func newEntries() tunnelEntries {
 	return tunnelEntries{macByGateway: map[netip.Addr]string{}, nodeByMAC: map[string]netip.Addr{}}
 }
 
-// device is the current state of one of our VXLAN devices. Its alias holds the name of the underlying interface.
+// device is the current state of one of our VXLAN devices in the kernel.
 type device struct {
 	*netlink.Vxlan
 	tunnelEntries
@@ -64,7 +65,7 @@ type tunnel struct {
 
 // readDevice reads a device's neighbour table (AF_UNSPEC) and its forwarding database (AF_BRIDGE).
 func (k *kernel) readDevice(link *netlink.Vxlan) (*device, error) {
-	d := &device{link, newEntries()}
+	d := &device{Vxlan: link, tunnelEntries: newEntries()}
 	for _, family := range []int{unix.AF_UNSPEC, unix.AF_BRIDGE} {
 		list, err := k.Netlink.NeighList(link.Index, family)
 		if err != nil {
@@ -86,7 +87,7 @@ func (k *kernel) readDevice(link *netlink.Vxlan) (*device, error) {
 }
 
 // prepareTunnel sets up the device and its entries for a route to the pod network r.To, on the node with the address r.Via. It returns
-// the device's index and the gateway address for the kernel route.
+// the device's index and the gateway address for the kernel route. underlay is the interface through which the node is reached.
 func (p *reconcilePass) prepareTunnel(r reach.Route, underlay *netlink.LinkAttrs) (int, netip.Addr, error) {
 	mac, err := checkTunnel(r.Tunnel)
 	if err != nil {
@@ -105,16 +106,20 @@ func (p *reconcilePass) prepareTunnel(r reach.Route, underlay *netlink.LinkAttrs
 	if t.err != nil {
 		return 0, netip.Addr{}, t.err
 	}
-	// The gateway address only serves as a key in the neighbour table. For IPv6, derive a link-local address from the MAC address,
-	// because the kernel rejects a global gateway that another route covers.
-	gateway := r.To.Addr()
-	if id.ipv6 {
-		// For example, the MAC address a6:5e:01:02:03:04 gives fe80::a65e:102:304.
-		linkLocal := [16]byte{0xfe, 0x80}
-		copy(linkLocal[len(linkLocal)-len(mac):], mac)
-		gateway = netip.AddrFrom16(linkLocal)
-	}
+	gateway := gatewayAddress(r, mac)
 	return t.device.Index, gateway, p.addEntries(t, gateway, mac.String(), r.Via)
+}
+
+// gatewayAddress chooses the "via" address of a tunnelled route. No packet is addressed to it: it is only the key in the neighbour table.
+func gatewayAddress(r reach.Route, mac net.HardwareAddr) netip.Addr {
+	if !r.Via.Is6() {
+		return r.To.Addr() // the first address of the pod network
+	}
+	// For IPv6, the kernel rejects a global gateway address that another route covers. So derive a link-local address from the node's MAC
+	// address. For example, a6:5e:01:02:03:04 gives fe80::a65e:102:304.
+	linkLocal := [16]byte{0xfe, 0x80}
+	copy(linkLocal[len(linkLocal)-len(mac):], mac)
+	return netip.AddrFrom16(linkLocal)
 }
 
 // checkTunnel validates the VXLAN parameters from a Node object. It returns the MAC address of the node's VXLAN device (its VtepMAC).
@@ -171,6 +176,7 @@ func (d *device) neighbourEntry(ip netip.Addr, mac string) *netlink.Neigh {
 	return &netlink.Neigh{LinkIndex: d.Index, State: unix.NUD_PERMANENT, IP: ip.AsSlice(), HardwareAddr: hardware}
 }
 
+// forwardingEntry returns an entry for the device's own forwarding database. Netlink treats that as a neighbour of the bridge family.
 func (d *device) forwardingEntry(mac string, node netip.Addr) *netlink.Neigh {
 	n := d.neighbourEntry(node, mac)
 	n.Family = unix.AF_BRIDGE
@@ -187,8 +193,8 @@ func (p *reconcilePass) removeUnusedTunnels() error {
 	var firstErr error
 	for name, d := range p.current.devices {
 		var err error
-		if keep, used := wanted[name]; used {
-			err = p.removeUnusedEntries(d, keep)
+		if wantedEntries, used := wanted[name]; used {
+			err = p.removeUnusedEntries(d, wantedEntries)
 		} else {
 			err = ignoreNotFound(p.Netlink.LinkDel(d.Vxlan))
 		}
@@ -199,17 +205,17 @@ func (p *reconcilePass) removeUnusedTunnels() error {
 	return firstErr
 }
 
-func (p *reconcilePass) removeUnusedEntries(d *device, keep tunnelEntries) error {
+func (p *reconcilePass) removeUnusedEntries(d *device, wantedEntries tunnelEntries) error {
 	var firstErr error
 	for gateway, mac := range d.macByGateway {
-		if keep.macByGateway[gateway] == "" {
+		if wantedEntries.macByGateway[gateway] == "" {
 			p.yield()
 			err := p.Netlink.NeighDel(d.neighbourEntry(gateway, mac))
 			firstErr = cmp.Or(firstErr, ignoreNotFound(err))
 		}
 	}
 	for mac, node := range d.nodeByMAC {
-		if !keep.nodeByMAC[mac].IsValid() {
+		if !wantedEntries.nodeByMAC[mac].IsValid() {
 			p.yield()
 			err := p.Netlink.NeighDel(d.forwardingEntry(mac, node))
 			firstErr = cmp.Or(firstErr, ignoreNotFound(err))

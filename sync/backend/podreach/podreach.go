@@ -21,7 +21,8 @@ import (
 	"headgate/sync/backend/noderoutes"
 )
 
-// With these values, a blocked network path is noticed 3.4 s after its next probe is due. The timeout allows for one retransmitted SYN.
+// The timeout allows for one retransmitted SYN, which the kernel sends after 1 s. Two timeouts and the pause between the probes add up
+// to 3.4 s, after which a blocked network path is marked as down.
 const (
 	probeTimeout = 1200 * time.Millisecond
 	probeFall    = 2 // consecutive failed probes that mark a path as down
@@ -43,7 +44,7 @@ type Manager struct {
 	nodeProber    *nodeprobe.Prober   // probes the path to each node
 	serviceProber *nodeprobe.Services // probes the pods of each Service
 	changed       chan struct{}       // capacity 1: changes coalesce
-	// noNodes is set while the cluster has no Nodes. Reports of the VIP process then trigger a new plan only if routes are still installed.
+	// noNodes is set while the input has no Kubernetes Nodes, so that there is nothing to route to.
 	noNodes atomic.Bool
 
 	mu                 sync.Mutex // guards all below
@@ -95,6 +96,7 @@ func (m *Manager) Changed() <-chan struct{} { return m.changed }
 
 func (m *Manager) signal() { wakeup.Send(m.changed) }
 
+// routesChanged asks for a new plan after a report from the VIP process. Without Nodes, that is needed only to deal with leftover routes.
 func (m *Manager) routesChanged() {
 	hasNodes := !m.noNodes.Load()
 	if hasNodes || len(m.routes.Observed().Routes) > 0 {
@@ -126,10 +128,19 @@ func (m *Manager) Plan(input reach.Input) reach.Plan {
 	previousTable := m.plan.Table
 	m.plan = m.planner.Plan(input)
 	m.plan.Waiting = m.plan.Waiting || awaitingRoutes
-	// Carry out the plan: request its routes, start its probes, and schedule the next plan.
+	m.executePlan()
+	if m.plan.Table != previousTable {
+		m.changeLog.logWayChanges(m.planner) // a "way" is how pods are reached, such as by IP route or by NodePort
+	}
+	return m.plan
+}
+
+// executePlan requests the plan's routes, starts its probes, and schedules the next plan. The caller must hold the lock.
+func (m *Manager) executePlan() {
 	if desired := m.plan.Desired; desired != nil {
 		m.routes.Set(restrictUnreachable(*desired, m.appliedUnreachable))
-		// If most nodes become unreachable at once, this host is probably at fault. The planner is then "frozen", and sets this reason.
+		// If most nodes become unreachable at once, this host is probably at fault. The planner then "freezes" its decisions, and asks
+		// that other hosts be preferred for the VIPs. Log when that begins and ends.
 		m.changeLog.logFreeze(desired.LowerPriorityReason)
 	}
 	m.nodeProber.Set(m.plan.Targets)
@@ -140,15 +151,13 @@ func (m *Manager) Plan(input reach.Input) reach.Plan {
 	if !m.plan.Next.IsZero() {
 		m.timer = time.AfterFunc(time.Until(m.plan.Next), m.signal)
 	}
-	if m.plan.Table != previousTable {
-		m.changeLog.logWayChanges(m.planner) // a "way" is how pods are reached, such as by IP route or by NodePort
-	}
-	return m.plan
 }
 
 // ProbeServices sets the Services to probe, and returns those that are currently failing. It probes nothing if there are no Nodes, or
-// while this host cannot reach most of them, because every Service would then look blocked. paths lists the Services with the
-// way in which traffic enters each, such as an Ingress. snat says how the kernel chooses the source address of forwarded connections.
+// while this host cannot reach most of them, because every Service would then look blocked.
+//
+// A firewall may block one source address but not another, so each probe uses the same source as the real traffic. paths tells whether
+// nginx or the kernel connects to each Service, and snat tells which source address the kernel uses.
 func (m *Manager) ProbeServices(paths func() []reach.ServicePath, snat reach.SNAT) []reach.ServiceVerdict {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -175,9 +184,9 @@ func (m *Manager) Applied() {
 	}
 }
 
-// restrictUnreachable keeps only those networks in d.Unreachable that are in the sorted list knownToProxy. The VIP process aborts all
-// stuck connections to these networks. If it did so before the proxy had the new endpoints, the proxy would retry on the old
-// endpoints.
+// restrictUnreachable keeps only those networks in d.Unreachable that are in the sorted list knownToProxy. Suppose that a node dies. The
+// VIP process aborts the stuck connections to it, and the proxy retries them. If the proxy still had that node's endpoints, it could
+// retry on the same dead node. So a newly unreachable network is held back until the proxy has the new endpoints.
 func restrictUnreachable(d reach.Desired, knownToProxy []netip.Prefix) reach.Desired {
 	d.Unreachable = slices.DeleteFunc(slices.Clone(d.Unreachable), func(p netip.Prefix) bool {
 		_, found := slices.BinarySearchFunc(knownToProxy, p, netip.Prefix.Compare)

@@ -27,25 +27,25 @@ type Validator struct {
 
 // Result is the outcome of Accept. A Set is a sorted list of files.
 //
-// A file is called "missing" if it is still on disk, but nginx rejects both its current and its last good version. That happens, for
-// example, when the nginx module for one of its directives has been uninstalled.
+// A file is "unusable" if nginx rejects both its current and its last good version. That happens, for example, when the nginx module for
+// one of its directives has been uninstalled.
 type Result struct {
-	// Files are the files to include in nginx.conf. A missing file that restricts access is replaced by a safe fallback.
+	// Files are the files to include in nginx.conf. An unusable file that restricts access is replaced by a fallback that fails closed.
 	Files Set
-	// LastGood has the last good version of each file, including the missing files. Store it, and pass it to the next Accept.
+	// LastGood has the last good version of each file, including the unusable files. Store it, and pass it to the next Accept.
 	LastGood Set
 	// Refused has one message per rejected file, with the path and, if known, the line number.
 	Refused []string
-	// Missing lists the previously active files of which nginx now rejects every version. Each entry says what applies instead.
+	// Missing has one message per unusable file, which says what applies instead.
 	Missing []string
 }
 
 // Accept reads the files in Dir, and returns a set of them that nginx accepts together. A rejected file falls back to its version in
-// lastGood. If nginx rejects that version too, the file counts as missing, and its access control fails closed.
+// lastGood. If nginx rejects that version too, the file counts as unusable, and its access control fails closed.
 func (v Validator) Accept(ctx context.Context, lastGood Set) Result {
-	wanted, refused := readAll(v.Dir, lastGood)
-	if len(wanted) == 0 || v.Validate(ctx, wanted) == nil {
-		return Result{Files: wanted, LastGood: wanted, Refused: refused}
+	onDisk, refused := readAll(v.Dir, lastGood)
+	if len(onDisk) == 0 || v.Validate(ctx, onDisk) == nil {
+		return Result{Files: onDisk, LastGood: onDisk, Refused: refused}
 	}
 	// Some file is invalid. Start from the last good set, and then try the changes one by one.
 	accepted := lastGood
@@ -58,16 +58,12 @@ func (v Validator) Accept(ctx context.Context, lastGood Set) Result {
 		}
 		accepted = nil // the old files are now invalid too, for example because a module was removed
 	}
-	accepted, reasons := v.applyChanges(ctx, accepted, changedFiles(accepted, wanted))
-	// This function lists the last good versions of the files that still exist on disk but have no accepted version.
-	missingFiles := func() Set {
-		return slices.DeleteFunc(slices.Clone(lastGood), func(file nginxconf.Include) bool { return accepted.has(file) || !wanted.has(file) })
-	}
-	// Try the last good version of each missing file. This helps if the old set as a whole was invalid.
-	accepted, _ = v.applyChanges(ctx, accepted, missingFiles())
+	accepted, reasons := v.applyChanges(ctx, accepted, changedFiles(accepted, onDisk))
+	// If we had to start from an empty set, a file with a rejected edit has no version yet. Its last good version may still work.
+	accepted, _ = v.applyChanges(ctx, accepted, withoutAcceptedVersion(lastGood, onDisk, accepted))
 	result := Result{Files: accepted, LastGood: accepted, Refused: append(refused, reasons...)}
-	// Replace the files that are still missing with their fallbacks.
-	for _, file := range missingFiles() {
+	unusable := withoutAcceptedVersion(lastGood, onDisk, accepted)
+	for _, file := range unusable {
 		replacement, effect, needed := fallbackFor(file)
 		if needed {
 			result.Files = result.Files.with(replacement)
@@ -78,15 +74,21 @@ func (v Validator) Accept(ctx context.Context, lastGood Set) Result {
 	return result
 }
 
+// withoutAcceptedVersion returns those files of lastGood that still exist on disk, but of which no version is accepted.
+func withoutAcceptedVersion(lastGood, onDisk, accepted Set) Set {
+	return slices.DeleteFunc(slices.Clone(lastGood), func(file nginxconf.Include) bool { return accepted.has(file) || !onDisk.has(file) })
+}
+
 // AcceptFirst is Accept for a host that has no last good versions, such as a new host. The files on disk are then the only record of
-// the intended access control, so any file that nginx rejects counts as missing.
+// the intended access control, so any file that nginx rejects counts as unusable.
 func (v Validator) AcceptFirst(ctx context.Context) Result {
 	onDisk, _ := readAll(v.Dir, nil) // Accept reports the files that cannot be read
 	return v.Accept(ctx, onDisk)
 }
 
 // applyChanges adds the pending changes to accepted one by one, and returns the new set and a message per rejected change.
-// A change may depend on a later change, so the rejected changes are retried until a round makes no progress.
+// A change may depend on a later one: a.conf may use a variable that the new b.conf defines. So the rejected changes are retried until a
+// round makes no progress.
 func (v Validator) applyChanges(ctx context.Context, accepted, pending Set) (Set, []string) {
 	for {
 		var failed Set
@@ -146,13 +148,13 @@ var (
 // describeError explains why nginx rejected the set after the file `changed` was changed. nginx reads copies of the files under
 // generated names, so the message is rewritten to name the administrator's original file.
 func (v Validator) describeError(changed nginxconf.Include, files Set, err error) string {
-	path := pathOf(v.Dir, changed)
-	if changed.Hash == "" {
-		path += " stays although it was removed"
+	subject := pathOf(v.Dir, changed)
+	if wasRemoved := changed.Hash == ""; wasRemoved { // Another file still needs it.
+		subject += " stays although it was removed"
 	}
 	confErr, ok := errors.AsType[*nginxproc.ConfError](err)
 	if !ok {
-		return fmt.Sprintf("%s: %v", path, err)
+		return fmt.Sprintf("%s: %v", subject, err)
 	}
 	message := confErr.Message
 	if match := errorLocation.FindStringSubmatch(message); match != nil {
@@ -162,9 +164,9 @@ func (v Validator) describeError(changed nginxconf.Include, files Set, err error
 				continue
 			}
 			if compareByContextAndName(file, changed) != 0 { // the change has caused an error in another file, so name both
-				path += ": " + pathOf(v.Dir, file)
+				subject += ": " + pathOf(v.Dir, file)
 			}
-			return fmt.Sprintf("%s: line %s: %s%s", path, line, strings.TrimSuffix(message, location), fixHint(file, message))
+			return fmt.Sprintf("%s: line %s: %s%s", subject, line, strings.TrimSuffix(message, location), fixHint(file, message))
 		}
 	}
 	// For an unknown variable, nginx gives no line number, so search for the variable in the changed file.
@@ -172,10 +174,10 @@ func (v Validator) describeError(changed nginxconf.Include, files Set, err error
 		reference := regexp.MustCompile(`\$\{?` + variable[1] + `\b`) // $name or ${name}
 		if position := reference.FindIndex(changed.Text); position != nil {
 			line := 1 + bytes.Count(changed.Text[:position[0]], []byte("\n"))
-			return fmt.Sprintf("%s: line %d: %s", path, line, message)
+			return fmt.Sprintf("%s: line %d: %s", subject, line, message)
 		}
 	}
-	return path + ": " + message
+	return subject + ": " + message
 }
 
 func fixHint(file nginxconf.Include, message string) string {

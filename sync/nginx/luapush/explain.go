@@ -34,7 +34,7 @@ type Probe struct {
 	// TLS selects HTTPS. ServerName is the SNI; if it is empty, no SNI is sent.
 	TLS        bool
 	ServerName string
-	// Client and Listener are the simulated source and destination addresses. Both must be of the same IP family.
+	// Client and Listener are the simulated source and destination addresses. If only one is IPv6, the other is sent as ::ffff:a.b.c.d.
 	Client, Listener netip.AddrPort
 	Method, Target   string
 	// Header has the header lines ("Name: value") in order, including Host.
@@ -67,10 +67,11 @@ type BackendRequest struct {
 
 // RouterView is how the router handled one request.
 type RouterView struct {
+	// Revision is the version of the pushed configuration that the worker has used.
 	Revision uint64 `json:"revision"`
 	// Name is the hostname that nginx parsed from the request.
 	Name string `json:"name"`
-	// Host is the virtual host that matches Name, or nil if there is none. "" is the catch-all host.
+	// Host is the virtual host that matches that hostname, or nil if there is none. "" is the catch-all host.
 	Host *string `json:"host"`
 	// Listener is the model.ListenerID of the Gateway listener that accepted the request, if any. Host belongs to that listener.
 	Listener string `json:"listener"`
@@ -107,8 +108,8 @@ type RouteView struct {
 	Source [5]string `json:"Source"`
 	// Unavailable is true if the route's Kubernetes objects are invalid.
 	Unavailable bool `json:"Unavailable"`
-	// Protected is true if the proxy rejects the request to keep it from bypassing an access check. The object in Source restricts access
-	// to the path, but the request matches another object's route, which lacks that check.
+	// Protected is true if the proxy rejects the request to keep it from bypassing an access check. For example, an HTTPRoute requires a
+	// login for /admin, but a public Ingress has won the hostname. A request for /admin is then rejected, and Source names the HTTPRoute.
 	Protected bool `json:"Protected"`
 	// MaxBody is the body size limit in bytes that the router enforces. If it is 0, the limit of the nginx location applies.
 	MaxBody int64 `json:"MaxBody"`
@@ -163,8 +164,8 @@ func (e Explainer) Explain(ctx context.Context, p Probe) (ProbeResult, error) {
 	return result, nil
 }
 
-// requestHead formats the request line and the headers. It appends the client IP as the last X-Forwarded-For hop, because the explain
-// sockets take the client IP from that header if trusted proxies are configured.
+// requestHead formats the request line and the headers. The simulated client IP normally reaches nginx in the PROXY header. But if
+// trusted proxies are configured, nginx reads it from X-Forwarded-For instead, so it is also appended there, as the last hop.
 func (p Probe) requestHead() (string, error) {
 	var b strings.Builder
 	requestLine := p.Method + " " + p.Target + " HTTP/1.1"

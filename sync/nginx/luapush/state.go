@@ -37,8 +37,8 @@ type State struct {
 	Loaded  Loaded   `json:"loaded"`
 	// Pusher identifies the process that committed the last push, or is empty.
 	Pusher string `json:"pusher"`
-	// StoredChecks reports a capability of the Lua code that release 0.3 lacks. If it is true, the daemon may push large access control
-	// settings as objects of their own, to which routes refer, instead of including them in each route.
+	// StoredChecks is true if the Lua code accepts large access control settings as objects of their own, to which routes refer by name.
+	// The Lua code of release 0.3 does not, so the daemon must then include those settings in each route.
 	StoredChecks bool `json:"storedChecks"`
 	// WorkerCrashes counts the workers that nginx has had to replace. LastCrashMs is the time since the last one.
 	WorkerCrashes uint64 `json:"workerCrashes,omitempty"`
@@ -69,7 +69,7 @@ type Dict struct {
 
 // Loaded describes the initial contents of the shared dict.
 type Loaded struct {
-	// From is "log" if the proxy restored the state from the state log on disk, and otherwise "empty".
+	// From is "log" if the proxy has restored the earlier pushes from their log on disk when it started, and otherwise "empty".
 	From     string `json:"from"`
 	Revision uint64 `json:"revision"`
 	Error    string `json:"error"`
@@ -128,8 +128,8 @@ func (c *Client) State(ctx context.Context) (State, error) {
 	return s, err
 }
 
-// Keys lists the contents of the shared dict. Each pushed object takes two entries. Its data, the "body", is stored under the data's
-// hash. Its name, the "pointer", refers to that hash. An example of a pointer is "host/shop.example.com".
+// Keys lists the contents of the shared dict. Each pushed object takes two entries. For example, the "pointer" host/shop.example.com holds
+// the hash 3fa9, and the "body" body/3fa9 holds the host's data.
 type Keys struct {
 	// Pointers maps each pointer to the hash of its body.
 	Pointers map[string]string
@@ -214,7 +214,7 @@ func compileErrorText(text *string) string {
 	switch {
 	case text == nil:
 		return ""
-	case *text == "":
+	case *text == "": // An error without a text must not look like success.
 		return "does not compile"
 	}
 	return *text
