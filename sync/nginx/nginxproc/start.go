@@ -19,7 +19,7 @@ import (
 	"headgate/sync/nginx/luapush"
 )
 
-// ReloadError means that a configuration passed nginx -t, but that no worker came up with it.
+// ReloadError means that a configuration passed nginx -t, but that no worker came up with it. It also covers starts and upgrades.
 type ReloadError struct {
 	// Operation is "start", "reload" or "upgrade".
 	Operation string
@@ -51,9 +51,9 @@ func (e *ReloadError) Error() string {
 func (e *ReloadError) Unwrap() error { return e.Cause }
 
 // newReloadError describes a failed operation, with nginx's recent log lines and any port conflicts.
-func (p *Proxy) newReloadError(operation string, logs *logTails, cause error) *ReloadError {
-	tail := logs.text()
-	e := &ReloadError{Operation: operation, LogTail: tail, Taken: p.findAddressesInUse(logs.binds), Cause: cause}
+func (p *Proxy) newReloadError(operation string, diagnosis *logTails, cause error) *ReloadError {
+	tail := diagnosis.text()
+	e := &ReloadError{Operation: operation, LogTail: tail, Taken: p.findAddressesInUse(diagnosis.binds), Cause: cause}
 	for _, address := range parseBindFailures(tail) {
 		if !slices.ContainsFunc(e.Taken, func(t TakenAddress) bool { return t.Address == address }) {
 			e.Taken = append(e.Taken, TakenAddress{Address: address}) // the conflicting process has since released the address
@@ -87,13 +87,13 @@ const anyGeneration = ""
 
 // reload reloads nginx, and waits until a worker reports the generation. binds lists the listen addresses that the new configuration adds.
 func (p *Proxy) reload(ctx context.Context, generation string, binds []listenAddress) error {
-	logs := p.openTails(binds)
+	diagnosis := p.openTails(binds)
 	if err := p.triggerReload(ctx); err != nil {
 		return err
 	}
 	isReady := func(s luapush.State) bool { return hasWorkerOf(s, generation) }
-	if err := p.awaitState(ctx, logs, isReady, p.master); err != nil {
-		return p.newReloadError("reload", logs, err)
+	if err := p.awaitState(ctx, diagnosis, isReady, p.master); err != nil {
+		return p.newReloadError("reload", diagnosis, err)
 	}
 	return nil
 }
@@ -139,7 +139,7 @@ func (p *Proxy) startWith(ctx context.Context, generation string, inherited inhe
 		return fmt.Errorf("open the output of nginx: %w", err)
 	}
 	defer func() { _ = out.Close() }() // nginx has its own copy of the descriptor
-	logs := p.openTails(p.configuredAddresses())
+	diagnosis := p.openTails(p.configuredAddresses())
 	cmd := exec.CommandContext(context.WithoutCancel(ctx), p.cfg.Binary, p.arguments(p.cfg.Conf)...)
 	cmd.Env = append(nginxEnv(), inherited.environment()...)
 	cmd.ExtraFiles = inherited.files
@@ -152,20 +152,20 @@ func (p *Proxy) startWith(ctx context.Context, generation string, inherited inhe
 	inherited.close() // if nginx exited, open copies would make new connections hang
 	pid := cmd.Process.Pid
 	master, ok := inspectProcess(pid) // reads /proc
-	if !ok {                          // nginx has already exited; the waits below report that
-		master = process{pid: pid}
+	if !ok {
+		master = process{pid: pid} // nginx has already exited; the waits below report that
 	}
 	// Stop the orphaned workers as soon as a new worker accepts connections.
 	if !inherited.isEmpty() {
-		if err := p.replaceOrphans(ctx, logs, master, inherited); err != nil {
-			return errors.Join(p.newReloadError("start", logs, err), p.abortStart(ctx, cmd.Process, master))
+		if err := p.replaceOrphans(ctx, diagnosis, master, inherited); err != nil {
+			return errors.Join(p.newReloadError("start", diagnosis, err), p.abortStart(ctx, cmd.Process, master))
 		}
 	}
 	// Wait until the control socket shows the new master with the expected configuration.
 	isReady := func(s luapush.State) bool { return s.MasterPID == pid && hasWorkerOf(s, generation) }
-	err = p.awaitState(ctx, logs, isReady, master)
+	err = p.awaitState(ctx, diagnosis, isReady, master)
 	if err != nil {
-		return errors.Join(p.newReloadError("start", logs, err), p.abortStart(ctx, cmd.Process, master))
+		return errors.Join(p.newReloadError("start", diagnosis, err), p.abortStart(ctx, cmd.Process, master))
 	}
 	master, _ = inspectProcess(pid) // read /proc again, because nginx has changed its process title by now
 	p.cfg.Log.Info("proxy started", "pid", pid)
@@ -200,7 +200,7 @@ const bindTimeout = 3 * time.Second
 
 // awaitState polls the proxy's state until done returns true. It fails at the deadline, when nginx logs that it gave up, when another
 // program holds an address, or when the master ends.
-func (p *Proxy) awaitState(ctx context.Context, logs *logTails, done func(luapush.State) bool, master process) error {
+func (p *Proxy) awaitState(ctx context.Context, diagnosis *logTails, done func(luapush.State) bool, master process) error {
 	var failure error
 	nextPortCheck := time.Now().Add(bindTimeout)
 	// pollMaster calls the function until it returns true. It extends its deadline while nginx is busy starting workers.
@@ -216,13 +216,13 @@ func (p *Proxy) awaitState(ctx context.Context, logs *logTails, done func(luapus
 		if err == nil && done(s) {
 			return true
 		}
-		if hasFatalError(logs.text()) {
+		if hasFatalError(diagnosis.text()) {
 			failure = errGaveUp
 			return true
 		}
 		if time.Now().After(nextPortCheck) {
 			nextPortCheck = nextPortCheck.Add(bindTimeout)
-			if len(p.findAddressesInUse(logs.binds)) > 0 {
+			if len(p.findAddressesInUse(diagnosis.binds)) > 0 {
 				failure = errGaveUp
 				return true
 			}
@@ -272,18 +272,25 @@ func removeDeadSocket(ctx context.Context, path string) error {
 
 // stop ends the master, by force if necessary, and removes its files.
 func (p *Proxy) stop(ctx context.Context) error {
+	errs := []error{p.stopProcesses(ctx)}
+	for _, f := range p.filesToRemoveOnStop() {
+		errs = append(errs, statefile.Remove(f))
+	}
+	return errors.Join(errs...)
+}
+
+// stopProcesses ends every master and every orphaned worker.
+func (p *Proxy) stopProcesses(ctx context.Context) error {
 	var errs []error
 	// During a binary upgrade there are two masters, and the old one resumes when the new one is gone.
-	for range 2 {
-		if !p.findMaster(ctx) {
+	const maxMasters = 2
+	for range maxMasters {
+		if found := p.findMaster(ctx); !found { // findMaster sets p.master.
 			break
 		}
 		errs = append(errs, p.stopMaster(ctx))
 	}
 	errs = append(errs, p.stopOrphans(ctx))
-	for _, f := range p.filesToRemoveOnStop() {
-		errs = append(errs, statefile.Remove(f))
-	}
 	return errors.Join(errs...)
 }
 
@@ -314,7 +321,7 @@ func (p *Proxy) stopMaster(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// logTails reads the lines that nginx has appended to its logs since openTails was called.
+// logTails holds what is needed to explain a failed start or reload: where nginx's new log lines begin, and which ports it needs.
 type logTails struct {
 	paths   []string
 	offsets []int64 // the size of each file in paths when openTails was called
@@ -333,7 +340,7 @@ func (p *Proxy) configuredAddresses() []listenAddress {
 }
 
 // openTails records the current size of nginx's error log and of the file that receives its stdout and stderr. Call it before an
-// operation, so that text returns only the lines of that operation.
+// operation, so that newLogLines returns only the lines of that operation.
 func (p *Proxy) openTails(binds []listenAddress) *logTails {
 	t := &logTails{binds: binds}
 	for _, path := range []string{p.cfg.ErrorLog, p.cfg.Output} {
@@ -350,24 +357,31 @@ func (p *Proxy) openTails(binds []listenAddress) *logTails {
 	return t
 }
 
-// text returns the new lines, joined by " | ". It reads at most the last 2 KiB of each log, and skips unreadable logs.
+// text returns the new lines of all logs, joined by " | ".
 func (t *logTails) text() string {
-	const maxBytes = 2048
 	var lines []string
 	for i, path := range t.paths {
-		f, err := os.Open(path)
-		if err != nil {
-			continue
-		}
-		info, err := f.Stat()
-		if err == nil && info.Size() > t.offsets[i] {
-			from := max(t.offsets[i], info.Size()-maxBytes)
-			b, err := io.ReadAll(io.NewSectionReader(f, from, info.Size()-from))
-			if err == nil {
-				lines = append(lines, strings.Split(strings.TrimSpace(string(b)), "\n")...)
-			}
-		}
-		_ = f.Close()
+		lines = append(lines, readLinesAfter(path, t.offsets[i])...)
 	}
 	return strings.Join(lines, " | ")
+}
+
+// readLinesAfter returns the lines of a file from an offset on, but at most the last 2 KiB. It returns nil for an unreadable file.
+func readLinesAfter(path string, offset int64) []string {
+	const maxBytes = 2048
+	f, err := os.Open(path)
+	if err != nil {
+		return nil
+	}
+	defer func() { _ = f.Close() }()
+	info, err := f.Stat()
+	if err != nil || info.Size() <= offset {
+		return nil
+	}
+	start := max(offset, info.Size()-maxBytes)
+	text, err := io.ReadAll(io.NewSectionReader(f, start, info.Size()-start))
+	if err != nil {
+		return nil
+	}
+	return strings.Split(strings.TrimSpace(string(text)), "\n")
 }

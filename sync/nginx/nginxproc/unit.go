@@ -78,18 +78,18 @@ func (p *Proxy) Launch(ctx context.Context) error {
 	if err := statefile.Remove(p.cfg.PIDFile); err != nil {
 		return err
 	}
-	// nginx logs to standard error here, so there is no log file to follow. With the listen addresses in binds, an error
-	// can still name a port that another program occupies.
-	logs := &logTails{binds: p.configuredAddresses()}
-	child, err := p.startDetached(ctx, &inherited)
+	// nginx logs to standard error here, so a failure cannot quote a log file. With the listen addresses, it can still name a port
+	// that another program occupies.
+	diagnosis := &logTails{binds: p.configuredAddresses()}
+	knownMaster, err := p.startDetached(ctx, &inherited)
 	if err != nil {
-		return p.newReloadError("start", logs, err)
+		return p.newReloadError("start", diagnosis, err)
 	}
 	// Close our copies of the listeners now. If nginx exited, they would keep the ports open, and new connections would hang.
 	inherited.close()
-	master, err := p.awaitLaunch(ctx, child)
+	master, err := p.awaitLaunch(ctx, knownMaster)
 	if err != nil {
-		return p.newReloadError("start", logs, err)
+		return p.newReloadError("start", diagnosis, err)
 	}
 	// The new master has a worker now. Stop the orphans, and then wait until the control socket shows the new master.
 	isOldWorker := func(orphan process) bool { return containsProcess(inherited.workers, orphan) }
@@ -98,11 +98,11 @@ func (p *Proxy) Launch(ctx context.Context) error {
 	}
 	// A generation is a version of nginx.conf. Here, a worker with any version will do.
 	isReady := func(s luapush.State) bool { return s.MasterPID == master.pid && hasWorkerOf(s, anyGeneration) }
-	if err := p.awaitState(ctx, logs, isReady, master); err != nil {
+	if err := p.awaitState(ctx, diagnosis, isReady, master); err != nil {
 		// Stop the failed master so that it releases the ports. systemd does not know its PID yet.
-		return errors.Join(p.newReloadError("start", logs, err), master.signal(unix.SIGTERM))
+		return errors.Join(p.newReloadError("start", diagnosis, err), master.signal(unix.SIGTERM))
 	}
-	p.setMaster(master, nil) // nil: the master is not supervised as a child of this process
+	p.setMaster(master, nil) // nil: this process is about to exit, and does not supervise the master as its child
 	return nil
 }
 
@@ -140,21 +140,22 @@ func (p *Proxy) startDetached(ctx context.Context, inherited *inheritedSockets) 
 	return master, nil
 }
 
-// awaitLaunch waits until the master in the PID file has an active worker. child is the result of startDetached.
-func (p *Proxy) awaitLaunch(ctx context.Context, child process) (process, error) {
+// awaitLaunch waits until the master in the PID file has an active worker. knownMaster is the result of startDetached: the master if its
+// PID is already known, so that an early exit is noticed, and otherwise the zero process.
+func (p *Proxy) awaitLaunch(ctx context.Context, knownMaster process) (process, error) {
 	var master process
-	var died error
+	var exitErr error
 	// pollMaster calls the function at the given interval, until it returns true or the timeout for starting nginx has passed.
-	err := p.pollMaster(ctx, child, 5*time.Millisecond, func() bool {
-		if child.pid != 0 && !child.alive() {
-			died = errExited
+	err := p.pollMaster(ctx, knownMaster, 5*time.Millisecond, func() bool {
+		if knownMaster.pid != 0 && !knownMaster.alive() {
+			exitErr = errExited
 			return true
 		}
 		var ok bool
 		master, ok = p.masterByPIDFile()
 		return ok && hasActiveWorker(master)
 	})
-	return master, errors.Join(died, err)
+	return master, errors.Join(exitErr, err)
 }
 
 // masterByPIDFile returns the running master that PIDFile names. It returns false if another program has reused the PID.
@@ -201,16 +202,7 @@ func (p *Proxy) CheckAndReload(ctx context.Context) error {
 func (p *Proxy) Quit(ctx context.Context) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	var errs []error
-	// During a binary upgrade there are two masters, and the old one resumes when the new one is gone.
-	for range 2 {
-		if !p.findMaster(ctx) {
-			break
-		}
-		errs = append(errs, p.stopMaster(ctx))
-	}
-	errs = append(errs, p.stopOrphans(ctx))
-	return errors.Join(errs...)
+	return p.stopProcesses(ctx)
 }
 
 // KillMaster kills only the master, for a restart without downtime. Its workers keep serving, and the master that Launch starts next
@@ -230,7 +222,7 @@ func (p *Proxy) KillMaster(ctx context.Context) error {
 
 // Upgrade switches the running nginx to the binary and modules on disk, without refusing a connection
 // (https://nginx.org/en/docs/control.html#upgrade). The new master starts on the same listeners, and loads the routes from the state
-// log, their copy on disk. The old master exits when its last connection closes.
+// log, which is their copy on disk. The old master exits when its last connection closes.
 //
 // Upgrade returns as soon as the new master is the only one that accepts connections.
 // stillDraining reports whether the old master still has open connections.
@@ -300,13 +292,14 @@ func (p *Proxy) completeUpgrade(ctx context.Context, oldMaster, newMaster proces
 	if err := oldMaster.signal(unix.SIGWINCH); err != nil {
 		return err
 	}
+	noDiagnosis := &logTails{} // There is no log file to quote, and an upgrade binds no new ports.
 	err := p.pollMaster(ctx, newMaster, 5*time.Millisecond, func() bool { return !hasActiveWorker(oldMaster) })
 	if err == nil {
 		isReady := func(s luapush.State) bool { return s.MasterPID == newMaster.pid && hasWorkerOf(s, anyGeneration) }
-		err = p.awaitState(ctx, &logTails{}, isReady, newMaster)
+		err = p.awaitState(ctx, noDiagnosis, isReady, newMaster)
 	}
 	if err != nil {
-		upgradeErr := p.newReloadError("upgrade", &logTails{}, err)
+		upgradeErr := p.newReloadError("upgrade", noDiagnosis, err)
 		resumeErr := oldMaster.signal(unix.SIGHUP)
 		quitErr := newMaster.signal(unix.SIGQUIT)
 		return errors.Join(upgradeErr, resumeErr, quitErr)

@@ -64,8 +64,8 @@ const (
 	dueCompaction
 )
 
-// nextTask decides which maintenance is needed. A "detached" log does not append to its file, for example after a write error.
-// It keeps new pushes in memory until a compaction writes a new file.
+// nextTask decides which maintenance is needed. After a write error, appending is suspended. The log then keeps new pushes in memory
+// until a compaction writes a new file.
 func (l *Log) nextTask() maintenanceTask {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -120,27 +120,24 @@ func (l *Log) checkStillAtPath(f *os.File) error {
 }
 
 // compact replaces the log with a new file that contains the current state as a single push.
-// Pushes that arrive meanwhile are collected in l.tail, and appended to the new file before it replaces the log.
+// Pushes that arrive meanwhile are collected in l.pendingPushes, and appended to the new file before it replaces the log.
 func (l *Log) compact() error {
 	state, err := l.beginCompaction()
 	if err != nil {
 		return err
 	}
 	path := l.cfg.Path + ".new"
-	f, bodyOffsets, size, err := l.writeSnapshot(path, state)
+	f, bodyOffsets, snapshotSize, err := l.writeSnapshot(path, state)
 	if err != nil {
 		l.mu.Lock()
 		l.pendingPushes = nil
 		l.mu.Unlock()
 		return errors.Join(err, statefile.Remove(path))
 	}
-	if err := l.switchToFile(f, path, bodyOffsets, size); err != nil {
+	if err := l.switchToFile(f, path, bodyOffsets, snapshotSize); err != nil {
 		return errors.Join(err, f.Close(), statefile.Remove(path))
 	}
-	if err := statefile.SyncFolder(filepath.Dir(l.cfg.Path)); err != nil {
-		return err
-	}
-	return nil
+	return statefile.SyncFolder(filepath.Dir(l.cfg.Path)) // makes the rename durable
 }
 
 // stateSnapshot is the state at the start of a compaction.
@@ -151,7 +148,7 @@ type stateSnapshot struct {
 	file     *os.File
 }
 
-// beginCompaction takes a snapshot, and starts collecting later pushes in l.tail.
+// beginCompaction takes a snapshot, and starts collecting later pushes in l.pendingPushes.
 func (l *Log) beginCompaction() (stateSnapshot, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -162,16 +159,15 @@ func (l *Log) beginCompaction() (stateSnapshot, error) {
 	return stateSnapshot{revision: l.revision, pointers: maps.Clone(l.pointers), bodies: maps.Clone(l.bodies), file: l.file}, nil
 }
 
-// writeSnapshot writes and syncs a new file at path. It returns the open file, the offset of each body by hash, and the file's size.
-func (l *Log) writeSnapshot(path string, state stateSnapshot) (*os.File, map[string]int64, int64, error) {
-	// Encode the file's magic bytes and one push: the schema version, all bodies, all pointers, and the commit record with the revision.
+// encode returns a whole log file with one push: the schema version, all bodies, all pointers, and the commit record with the revision.
+func (state stateSnapshot) encode() (encodedPush, error) {
 	expectedSize := int(liveBytes(state.pointers, state.bodies))
 	w := newWriter(magic, state.revision, expectedSize, len(state.bodies))
 	w.add(schemaRecord())
 	for _, hash := range slices.Sorted(maps.Keys(state.bodies)) {
 		data, err := state.bodies[hash].read(state.file)
 		if err != nil {
-			return nil, nil, 0, err
+			return encodedPush{}, err
 		}
 		w.add(luastate.Record{Op: luastate.OpBody, Key: hash, Value: data})
 	}
@@ -179,8 +175,15 @@ func (l *Log) writeSnapshot(path string, state stateSnapshot) (*os.File, map[str
 		w.add(luastate.Record{Op: luastate.OpPointer, Key: name, Value: []byte(state.pointers[name])})
 	}
 	w.add(luastate.Record{Op: luastate.OpRevision, Value: strconv.AppendUint(nil, state.revision, 10)})
-	encoded := w.finish()
+	return w.finish(), nil
+}
 
+// writeSnapshot writes and syncs a new file at path. It returns the open file, the offset of each body by hash, and the file's size.
+func (l *Log) writeSnapshot(path string, state stateSnapshot) (*os.File, map[string]int64, int64, error) {
+	encoded, err := state.encode()
+	if err != nil {
+		return nil, nil, 0, err
+	}
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, fileMode)
 	if err != nil {
 		return nil, nil, 0, fmt.Errorf("make the new state log: %w", err)
@@ -198,13 +201,13 @@ func (l *Log) writeSnapshot(path string, state stateSnapshot) (*os.File, map[str
 }
 
 // switchToFile appends the collected pushes to the new file, and renames that file over the log.
-func (l *Log) switchToFile(f *os.File, path string, bodyOffsets map[string]int64, size int64) error {
+func (l *Log) switchToFile(f *os.File, path string, bodyOffsets map[string]int64, snapshotSize int64) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	collected := l.pendingPushes
+	pending := l.pendingPushes
 	l.pendingPushes = nil
-	if len(collected.bytes) > 0 {
-		if _, err := f.WriteAt(collected.bytes, size); err != nil {
+	if len(pending.bytes) > 0 {
+		if _, err := f.WriteAt(pending.bytes, snapshotSize); err != nil {
 			return fmt.Errorf("write the new state log: %w", err)
 		}
 	}
@@ -218,13 +221,13 @@ func (l *Log) switchToFile(f *os.File, path string, bodyOffsets map[string]int64
 	for hash, location := range l.bodies {
 		offset, ok := bodyOffsets[hash]
 		if !ok {
-			offset = size + collected.bodyOffsets[hash]
+			offset = snapshotSize + pending.bodyOffsets[hash]
 		}
 		l.bodies[hash] = bodyLocation{offset: offset, size: location.size}
 	}
 	l.file = f
-	l.size = size + int64(len(collected.bytes))
-	l.needsSync = len(collected.bytes) > 0
+	l.size = snapshotSize + int64(len(pending.bytes))
+	l.needsSync = len(pending.bytes) > 0
 	l.liveSize = liveBytes(l.pointers, l.bodies)
 	if l.detached {
 		l.cfg.Log.Info("state log written again", "revision", l.revision)

@@ -51,11 +51,12 @@ func (e *IncompatibleError) Error() string {
 	return "not a state log of this version: " + e.Reason
 }
 
-// bodyBytes and pointerBytes return the size of a record in the file.
+// bodyBytes returns the size of a body's record in the file.
 func bodyBytes(hash string, size int) int64 {
 	return int64(luastate.RecordHeaderBytes + len(hash) + size)
 }
 
+// pointerBytes returns the size of a pointer's record in the file.
 func pointerBytes(name string) int64 {
 	return int64(luastate.RecordHeaderBytes + len(name) + hashBytes)
 }
@@ -139,7 +140,7 @@ func (w *writer) add(r luastate.Record) {
 	w.out = luastate.AppendRecord(w.out, r)
 	if r.Op == luastate.OpBody {
 		if _, exists := w.bodyOffsets[r.Key]; !exists {
-			w.bodyOffsets[r.Key] = int64(len(w.out) - len(r.Value))
+			w.bodyOffsets[r.Key] = int64(len(w.out) - len(r.Value)) // The value is the last part of the record.
 		}
 	}
 }
@@ -199,19 +200,19 @@ func readFrom(r io.ReaderAt, fileSize int64) (contents, error) {
 	c.end = int64(len(magic))
 	for {
 		p, err := readPush(r, c.end, fileSize)
-		if errors.Is(err, errCorruptPush) {
+		if errors.Is(err, errCorruptPush) { // This is also how the regular end of the file shows.
 			return c, nil
 		}
 		if err != nil {
 			return c, err
 		}
-		if !c.apply(p) {
+		if applied := c.apply(p); !applied {
 			return c, nil
 		}
 	}
 }
 
-// errCorruptPush means that a push is truncated or corrupt.
+// errCorruptPush means that no complete push follows: the file ends there, or the push is truncated or corrupt.
 var errCorruptPush = errors.New("no whole push")
 
 // parsedPush is a push that was read from the file. It has only the locations of the bodies, not their data.
@@ -231,6 +232,7 @@ type parsedRecord struct {
 	size   int
 }
 
+// readPush reads the batches of the push that begins at offset. They must all have the same revision, and contain one commit record.
 func readPush(r io.ReaderAt, offset, fileSize int64) (parsedPush, error) {
 	var p parsedPush
 	for first := true; ; first = false {
@@ -284,6 +286,17 @@ func readBatch(r io.ReaderAt, offset, fileSize int64) (payload []byte, flags uin
 	return batch[batchHeaderBytes:], flags, binary.BigEndian.Uint64(header[batchRevisionOffset:]), nil
 }
 
+// checkSchemaRecord verifies that the first record of a push names this version's schema.
+func checkSchemaRecord(rec luastate.Record) error {
+	if rec.Op != luastate.OpBody || rec.Key != luastate.SchemaKey {
+		return &IncompatibleError{Reason: "a push does not begin with its schema"}
+	}
+	if string(rec.Value) != strconv.Itoa(luastate.Schema) {
+		return &IncompatibleError{Reason: fmt.Sprintf("its schema is %.20q, this version's is %d", rec.Value, luastate.Schema)}
+	}
+	return nil
+}
+
 // parseBatch adds the records of one batch to p. offset is the position of the payload in the file.
 func (p *parsedPush) parseBatch(payload []byte, offset int64) error {
 	rest := payload
@@ -294,11 +307,8 @@ func (p *parsedPush) parseBatch(payload []byte, offset int64) error {
 		}
 		rest = after
 		if !p.hasSchema {
-			if rec.Op != luastate.OpBody || rec.Key != luastate.SchemaKey {
-				return &IncompatibleError{Reason: "a push does not begin with its schema"}
-			}
-			if string(rec.Value) != strconv.Itoa(luastate.Schema) {
-				return &IncompatibleError{Reason: fmt.Sprintf("its schema is %.20q, this version's is %d", rec.Value, luastate.Schema)}
+			if err := checkSchemaRecord(rec); err != nil {
+				return err
 			}
 			p.hasSchema = true
 			continue
@@ -306,10 +316,11 @@ func (p *parsedPush) parseBatch(payload []byte, offset int64) error {
 		parsed := parsedRecord{op: rec.Op, key: rec.Key, size: len(rec.Value)}
 		switch rec.Op {
 		case luastate.OpBody:
-			parsed.offset = offset + int64(len(payload)-len(rest)-len(rec.Value)) // the value is the last part of the record
+			recordEnd := offset + int64(len(payload)-len(rest))
+			parsed.offset = recordEnd - int64(len(rec.Value)) // The value is the last part of the record.
 		case luastate.OpPointer:
 			parsed.hash = string(rec.Value)
-		case luastate.OpRevision:
+		case luastate.OpRevision: // the commit record
 			if string(rec.Value) != strconv.FormatUint(p.revision, 10) {
 				return errCorruptPush
 			}
@@ -320,7 +331,7 @@ func (p *parsedPush) parseBatch(payload []byte, offset int64) error {
 		}
 		p.records = append(p.records, parsed)
 	}
-	if !p.hasSchema {
+	if !p.hasSchema { // The first batch is empty.
 		return &IncompatibleError{Reason: "a push does not begin with its schema"}
 	}
 	return nil

@@ -103,11 +103,11 @@ func Open(cfg Config) (*Log, Recovery) {
 		pointers: make(map[string]string),
 		bodies:   make(map[string]bodyLocation),
 	}
-	rec, err := l.loadFile()
+	recovery, err := l.loadFile()
 	if err != nil {
 		l.detach(err)
 	}
-	return l, rec
+	return l, recovery
 }
 
 // loadFile loads the state from the file, and repairs or creates the file. After an error, l is still usable in memory.
@@ -143,15 +143,16 @@ func (l *Log) loadFile() (Recovery, error) {
 	l.bodies = loaded.bodies
 	l.revision = loaded.revision
 	l.liveSize = liveBytes(l.pointers, l.bodies)
-	rec := Recovery{Revision: loaded.revision, CutBytes: loaded.fileSize - loaded.end}
+	recovery := Recovery{Revision: loaded.revision, CutBytes: loaded.fileSize - loaded.end}
 	if lockErr != nil {
-		return rec, lockErr
+		return recovery, lockErr
 	}
-	return rec, l.truncateCorruptTail(loaded)
+	return recovery, l.truncateCorruptTail(loaded)
 }
 
 // replaceIncompatibleFile moves a file of an unknown format aside, and creates an empty log.
 func (l *Log) replaceIncompatibleFile(incompatible *IncompatibleError) (Recovery, error) {
+	// SetAside always returns an error that describes what it has done. Only ErrStillThere means that the file could not be moved.
 	err := statefile.SetAside(l.cfg.Path, incompatible)
 	if errors.Is(err, statefile.ErrStillThere) {
 		return Recovery{FormatErr: incompatible}, err
@@ -160,18 +161,20 @@ func (l *Log) replaceIncompatibleFile(incompatible *IncompatibleError) (Recovery
 	return Recovery{FormatErr: incompatible}, l.createEmptyFile()
 }
 
-// truncateCorruptTail removes all bytes after the last complete push. c.end is where that push ends, and c.fileSize is the file's size.
+// truncateCorruptTail prepares a loaded file for appending: it sets the permissions, and removes all bytes after the last complete push.
 func (l *Log) truncateCorruptTail(c contents) error {
 	if err := l.setPermissions(l.file); err != nil {
 		return err
 	}
-	if c.fileSize == c.end && c.end > 0 { // the file ends exactly after its header or its last complete push
+	hasCorruptTail := c.fileSize > c.end
+	lacksHeader := c.end == 0 // The file is empty, or has only a part of the magic.
+	if !hasCorruptTail && !lacksHeader {
 		return nil
 	}
-	if c.fileSize > c.end {
+	if hasCorruptTail {
 		l.cfg.Log.Warn("state log had a broken tail", "cutBytes", c.fileSize-c.end, "revision", c.revision)
 	}
-	if c.end == 0 { // even the file header (magic) is incomplete
+	if lacksHeader {
 		if err := l.file.Truncate(0); err != nil {
 			return fmt.Errorf("cut the state log: %w", err)
 		}
@@ -215,7 +218,7 @@ func (l *Log) Append(revision uint64, records []luastate.Record) error {
 	offset, err := l.write(data.bytes)
 	l.appended = true
 	l.applyInMemory(revision, records, data, offset)
-	if l.pendingPushes != nil {
+	if isCompacting := l.pendingPushes != nil; isCompacting {
 		l.pendingPushes.add(data)
 	}
 	l.wakeRun()
