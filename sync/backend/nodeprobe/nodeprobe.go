@@ -189,7 +189,7 @@ func (p *Prober) dequeue() (*entry, []netip.AddrPort) {
 	}
 	e := p.queue[0]
 	p.queue = p.queue[1:]
-	e.rerun = false
+	e.rerun = false // A request that has arrived while the entry was queued is served by this round.
 	p.running++
 	return e, e.targets
 }

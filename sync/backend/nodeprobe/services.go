@@ -72,7 +72,7 @@ func NewServices(c Config) *Services {
 // Set replaces the paths to probe, starting with the next batch. It only stores its argument, so it is cheap to call often.
 func (s *Services) Set(wanted reach.ServiceProbes) {
 	s.wanted.Store(&wanted)
-	if wanted.Paths != nil {
+	if wanted.Paths != nil { // Paths is a function that lists the paths, and is nil if there is nothing to probe.
 		wakeup.Send(s.wake)
 	}
 }

@@ -12,8 +12,10 @@ import (
 // tables stores the objects that one session (a Kubernetes client with its informers) has read, and builds immutable snapshots from
 // them. Changes are collected, and applied when the next snapshot is requested.
 //
-// An "optional" kind is one without which headgate can run, such as a CRD that is not installed or that RBAC forbids. Its objects are
-// "known" once headgate can be sure that it is not simply missing them. Routes are kept out of snapshots until their policies are known.
+// An "optional" kind is one without which headgate can run, such as a CRD that is not installed or that RBAC forbids. An empty list of
+// such a kind is ambiguous: there may be no objects, or they may not have arrived yet. The kind is "known" once that doubt is gone.
+// This matters because an HTTPRoute may arrive before the policy that protects it. So the Gateway API kinds are "withheld" from
+// snapshots until the kinds of their policies are known.
 type tables struct {
 	kinds []snapshot.Kind
 
@@ -24,7 +26,7 @@ type tables struct {
 	faults         map[objectID]snapshot.Fault                 // the objects that could not be converted
 	unread         map[string]snapshot.Unread                  // for each optional kind that cannot be read, the reason
 	classless      *snapshot.Classless                         // the served Ingresses without a class, as recorded on the Lease
-	cachedSnapshot *snapshot.Snapshot                          // the cached snapshot; nil after a change
+	cachedSnapshot *snapshot.Snapshot                          // nil after a change
 
 	knownKinds    map[string]bool                 // optional kinds that were listed, found absent, or inherited
 	controllers   []string                        // the controller names of headgate's GatewayClasses
@@ -65,16 +67,17 @@ func (t *tables) remove(id objectID) { t.put(&cachedObject{id: id}) }
 func (t *tables) set(id objectID, o snapshot.Object) {
 	t.cachedSnapshot = nil
 	delete(t.faults, id)
-	switch o {
-	case t.objects[id]: // unchanged
+	if o == t.objects[id] {
 		return
-	case nil:
+	}
+	if o == nil {
 		delete(t.objects, id)
-	default:
+	} else {
 		t.objects[id] = o
 	}
 	if id.kind == secretKind || id.kind == secretByNameKind {
-		// TLS Secrets are listed, and other Secrets are watched by name. If both watches have a Secret, it was recreated with another type
+		// Secrets come from two watches, whose objects are stored under different kinds: all TLS Secrets (secretKind), and other Secrets
+		// that are referenced by name. A snapshot has one list for both. If both watches have a Secret, it was recreated with another type
 		// and one watch has not noticed yet. Until it does, the TLS Secret wins.
 		id.kind = secretKind
 		o = cmp.Or(t.objects[id], t.objects[objectID{kind: secretByNameKind, key: id.key}])
@@ -99,7 +102,7 @@ func (t *tables) setLeaseRecords(c *snapshot.Classless, freedAddresses string) b
 	return true
 }
 
-// setSecretGrants stores the namespaces whose Secrets may not be read, and reports whether they changed.
+// setSecretGrants stores in which namespaces RBAC lets headgate read Secrets. It reports whether the forbidden namespaces have changed.
 func (t *tables) setSecretGrants(grants *snapshot.SecretGrants) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -111,7 +114,7 @@ func (t *tables) setSecretGrants(grants *snapshot.SecretGrants) bool {
 	return true
 }
 
-// keepSecrets drops the listed Secrets for which keep returns false.
+// keepSecrets drops the TLS Secrets for which keep returns false.
 func (t *tables) keepSecrets(keep func(snapshot.Key) bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -139,7 +142,8 @@ func (t *tables) markUnread(u snapshot.Unread) bool {
 	return true
 }
 
-// markOverdue turns a kind that is still waiting for its initial list into a reported failure. It returns false for any other kind.
+// markOverdue is called when a kind's initial list takes too long. While that list is awaited, the kind has the placeholder notListedYet
+// in t.unread, which is not reported as a fault. markOverdue changes the entry, so that it is. It returns false for any other entry.
 func (t *tables) markOverdue(kind snapshot.Kind) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -147,7 +151,7 @@ func (t *tables) markOverdue(kind snapshot.Kind) bool {
 	if u != notListedYet(kind) {
 		return false
 	}
-	u.Message += ": check its health" // the entry now differs from notListedYet, so it counts as a fault
+	u.Message += ": check its health"
 	t.unread[kind.Name] = u
 	t.cachedSnapshot = nil
 	return true
@@ -241,7 +245,6 @@ func (t *tables) snapshotLocked() *snapshot.Snapshot {
 		return t.cachedSnapshot
 	}
 	for _, kind := range t.kinds {
-		// The changes of a Gateway API kind stay pending until it and its policies are fully listed, so that no route appears unprotected.
 		if !t.isWithheld(kind) {
 			kind.Patch(&t.lists, t.pendingChanges[kind.Name])
 			delete(t.pendingChanges, kind.Name)

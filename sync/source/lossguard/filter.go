@@ -135,7 +135,8 @@ type Filter struct {
 	withheldSince        time.Time // zero unless that snapshot is being withheld
 }
 
-// checkpoint is an earlier output of the filter, against which losses are measured.
+// checkpoint is an earlier output of the filter, against which losses are measured. A drop from 40 Ingresses to 25 and then to 15 is
+// no mass deletion in either step, but it is one compared with the checkpoint that has 40.
 type checkpoint struct {
 	at         time.Time
 	replacedAt time.Time // when the output was replaced, or zero if it is still current
@@ -167,12 +168,12 @@ func (f *Filter) Pass(now time.Time, s *snapshot.Snapshot, health SourceHealth) 
 		return f.passFirst(now, s, health)
 	}
 	f.dropOldCheckpoints(now)
-	released := f.release(now, s, health)
+	acceptedDeletions := f.release(now, s, health) // true if some held objects now count as really deleted
 	peak := f.peakSizes()
 	unstable, why := health.isUnstable(now)
 	heldMore := false
 	// Check even without a change, because the fault may be reported after the loss.
-	if unstable && !released && f.limits.isMassDeletion(peak, f.sourceSizes) {
+	if unstable && !acceptedDeletions && f.limits.isMassDeletion(peak, f.sourceSizes) {
 		heldMore = f.holdLostObjects(now, s, why)
 	}
 	if inputChanged || heldMore || f.needsRebuild {
@@ -180,7 +181,7 @@ func (f *Filter) Pass(now time.Time, s *snapshot.Snapshot, health SourceHealth) 
 		f.served = f.withHeldObjects(s)
 		f.servedSizes = f.outputCounter.measure(f.served)
 	}
-	if released {
+	if acceptedDeletions {
 		f.checkpoints = nil // released objects must not count as lost again
 	}
 	f.addCheckpoint(now)
@@ -190,27 +191,13 @@ func (f *Filter) Pass(now time.Time, s *snapshot.Snapshot, health SourceHealth) 
 // passFirst decides whether to serve the first snapshot of this process. Only the counts of the previous process are known, not its
 // objects, so the snapshot is either served or withheld as a whole.
 func (f *Filter) passFirst(now time.Time, s *snapshot.Snapshot, health SourceHealth) *snapshot.Snapshot {
-	unstable, why := health.isUnstable(now)
-	if !unstable && health.IsRemote {
-		unstable = true
-		why = "the daemon has just started"
-	}
-	isMassDeletion := f.limits.isMassDeletion(f.previousProcessSizes, f.sourceSizes)
-	isWithholding := !f.withheldSince.IsZero()
-	if isWithholding {
-		switch {
-		case !isMassDeletion:
-			f.lastRelease = CameBack
-		case now.Sub(f.withheldSince) >= f.limits.MaxHoldTime:
-			f.lastRelease = HoldExpired
-		case !f.previousProcessSizes.isTotalLoss(f.sourceSizes) && health.confirmsLoss(now, f.withheldSince):
-			// A second listing confirms the loss. That is not enough for a total loss, in which all Ingress routes, all Gateway routes or
-			// all endpoints are gone. A total loss waits for the timeout or the administrator.
-			f.lastRelease = Confirmed
-		default:
-			return nil // Keep withholding.
+	if isWithholding := !f.withheldSince.IsZero(); isWithholding {
+		releaseReason := f.reasonToStopWithholding(now, health)
+		if releaseReason == "" {
+			return nil
 		}
-	} else if isMassDeletion && unstable { // Start withholding.
+		f.lastRelease = releaseReason
+	} else if suspicious, why := f.isFirstSnapshotSuspicious(now, health); suspicious {
 		f.withheldSince = now
 		f.holdReason = why
 		f.sizesBeforeLoss = f.previousProcessSizes
@@ -223,6 +210,36 @@ func (f *Filter) passFirst(now time.Time, s *snapshot.Snapshot, health SourceHea
 	f.servedSizes = f.outputCounter.measure(s)
 	f.addCheckpoint(now)
 	return s
+}
+
+// isFirstSnapshotSuspicious reports whether the source has far fewer objects than the previous process served, and may be wrong about that.
+func (f *Filter) isFirstSnapshotSuspicious(now time.Time, health SourceHealth) (suspicious bool, why string) {
+	if !f.limits.isMassDeletion(f.previousProcessSizes, f.sourceSizes) {
+		return false, ""
+	}
+	if unstable, faultReason := health.isUnstable(now); unstable {
+		return true, faultReason
+	}
+	if health.IsRemote { // A cluster may have had a fault while no process was watching it.
+		return true, "the daemon has just started"
+	}
+	return false, ""
+}
+
+// reasonToStopWithholding returns why the source's snapshot may be served after all, or "" if it must still be withheld.
+func (f *Filter) reasonToStopWithholding(now time.Time, health SourceHealth) ReleaseReason {
+	if !f.limits.isMassDeletion(f.previousProcessSizes, f.sourceSizes) {
+		return CameBack
+	}
+	if now.Sub(f.withheldSince) >= f.limits.MaxHoldTime {
+		return HoldExpired
+	}
+	// In a total loss, all Ingress routes, all Gateway routes or all endpoints are gone. A second listing is not enough to confirm that,
+	// so it waits for the timeout or the administrator.
+	if !f.previousProcessSizes.isTotalLoss(f.sourceSizes) && health.confirmsLoss(now, f.withheldSince) {
+		return Confirmed
+	}
+	return ""
 }
 
 // holdLostObjects starts holding the objects that s lacks compared with any recent output. It reports whether it added any.
@@ -267,11 +284,12 @@ func (f *Filter) release(now time.Time, s *snapshot.Snapshot, health SourceHealt
 		f.needsRebuild = true
 	}
 	if f.heldCount() == 0 {
-		f.lastRelease = CameBack
 		switch {
-		case dropped > 0 && confirmed:
+		case dropped == 0:
+			f.lastRelease = CameBack
+		case confirmed:
 			f.lastRelease = Confirmed
-		case dropped > 0:
+		default:
 			f.lastRelease = HoldExpired
 		}
 	}
@@ -378,9 +396,12 @@ type Report struct {
 	Before, Now Sizes
 }
 
+// isHolding reports whether the report describes a hold.
+func (r Report) isHolding() bool { return !r.Since.IsZero() }
+
 // Held returns by how much each count has dropped, or zero if nothing is held.
 func (r Report) Held() Sizes {
-	if r.Since.IsZero() {
+	if !r.isHolding() {
 		return Sizes{}
 	}
 	return r.Before.minus(r.Now)

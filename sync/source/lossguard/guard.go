@@ -36,7 +36,7 @@ type Config struct {
 	MaxAge time.Duration
 	// File stores the counts of the served objects, so that a loss during a restart is noticed too. "" disables that.
 	File string
-	// Identity names the source. The counts in File are ignored if they were saved under another identity.
+	// Identity names the source, such as a particular cluster. The counts in File are ignored if they were saved under another identity.
 	Identity string
 	// IdentityOf, if set, names the source of a snapshot. When the name changes, the guard starts over, so that it never serves objects
 	// of one cluster among those of another.
@@ -155,10 +155,10 @@ func (g *Guard) resetIfSourceChanged(s *snapshot.Snapshot) {
 	}
 }
 
-// logChanges logs when a hold begins, grows or ends. A Report's Since is zero while nothing is held.
+// logChanges logs when a hold begins, grows or ends.
 func (g *Guard) logChanges(now time.Time, before, after Report) {
-	wasHolding := !before.Since.IsZero()
-	isHolding := !after.Since.IsZero()
+	wasHolding := before.isHolding()
+	isHolding := after.isHolding()
 	growth := after.Held().minus(g.loggedSizes) // A count that has shrunk gives 0, not a negative number.
 	hasGrown := growth != Sizes{}
 	switch {
@@ -206,7 +206,7 @@ func (g *Guard) Accept() Report {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	before := g.filter.Report()
-	if before.Since.IsZero() {
+	if !before.isHolding() {
 		return Report{}
 	}
 	g.filter.Accept()
@@ -223,7 +223,7 @@ func (g *Guard) EndpointsListedDuringHold() (Owners, Report) {
 	report := g.filter.Report()
 	listing := g.filter.latest
 	g.mu.Unlock()
-	if report.Since.IsZero() {
+	if !report.isHolding() {
 		return nil, report
 	}
 	return OwnersIn(listing), report
@@ -264,7 +264,7 @@ func (g *Guard) Condition() Condition {
 	if !healthy || !g.wasUpToDate {
 		c.Age = max(0, now.Sub(g.upToDateAt))
 	}
-	if !c.Since.IsZero() { // During a hold, the served state has been out of date at least since the first object was lost.
+	if c.isHolding() { // During a hold, the served state has been out of date at least since the first object was lost.
 		c.Age = max(c.Age, now.Sub(c.Since))
 	}
 	return c
@@ -282,6 +282,7 @@ func (g *Guard) Run(ctx context.Context) error {
 			wakeup.Send(g.changed)
 		case now := <-nextCheck:
 			nextCheck = tick.After(checkPeriod)
+			// The output can change without a change of the source, for example when a hold expires.
 			if out, _ := g.filterLatest(now); out != g.lastReturned() {
 				wakeup.Send(g.changed)
 			}

@@ -10,8 +10,10 @@ import (
 
 // Sizes counts the objects that traffic depends on. If one of the counts drops sharply during a connection fault, the guard keeps
 // serving the deleted objects of every kind.
-// RBAC may forbid optional kinds, such as Nodes. They are not counted, because losing access to them must not look like a mass
-// deletion. Gateway API's kinds are the exception, because their saved copies stay in use.
+//
+// Kinds that headgate can run without, such as Nodes, are not counted. An administrator may take away the permission to read them, and
+// that must not look like a mass deletion. The routes of Gateway API are counted nevertheless, because headgate keeps using its saved
+// copies of them if it loses that permission.
 type Sizes struct {
 	// Routes are paths of Ingresses whose class exists or is the configured one, default backends included.
 	Routes int `json:"routes"`
@@ -115,9 +117,14 @@ type counter struct {
 func (c *counter) setClass(name string) {
 	if c.class != name {
 		c.class = name
-		c.sizes.Routes = 0
-		c.last.Ingresses = nil
+		c.resetRouteCount()
 	}
+}
+
+// resetRouteCount forgets the previous Ingresses, so that measure sees every Ingress as added, and counts it again.
+func (c *counter) resetRouteCount() {
+	c.sizes.Routes = 0
+	c.last.Ingresses = nil
 }
 
 // gatewayRoutes counts the Gateway API routes. It returns 0 if headgate serves no Gateway, so that losing the Gateway or its class
@@ -137,6 +144,8 @@ func (c *counter) gatewayRoutes(s *snapshot.Snapshot) int {
 	return len(s.HTTPRoutes) + len(s.GRPCRoutes) + len(s.TLSRoutes) + len(s.TCPRoutes) + len(s.UDPRoutes)
 }
 
+// countRoutes counts the paths of an Ingress. It returns 0 if the Ingress names a class that does not exist, so that losing an
+// IngressClass counts as losing its routes.
 func (c *counter) countRoutes(ingress *snapshot.Ingress) int {
 	if ingress == nil {
 		return 0

@@ -43,12 +43,13 @@ func (e *syntaxError) Error() string { return e.text }
 // documents, and salvaged versions of the others.
 func parseDocuments(name string, content []byte) ([]document, error) {
 	content, err := textfile.Decode(content) // converts the text to UTF-8
-	var firstErr, jsonErr *syntaxError
 	if encodingErr, ok := errors.AsType[*textfile.Error](err); ok {
 		// The encoding is broken. Remove zero bytes, as in UTF-16 text, so that the rest can still be salvaged.
-		firstErr = notYAML(encodingErr, rawDocument{})
-		content = bytes.ReplaceAll(content, []byte{0}, nil)
-	} else if looksLikeJSON(content) {
+		salvaged, _ := yamlDocuments(bytes.ReplaceAll(content, []byte{0}, nil))
+		return salvaged, notYAML(encodingErr, rawDocument{})
+	}
+	var jsonErr *syntaxError
+	if looksLikeJSON(content) {
 		var list []document
 		list, jsonErr = jsonDocuments(content)
 		if jsonErr == nil {
@@ -56,7 +57,20 @@ func parseDocuments(name string, content []byte) ([]document, error) {
 		}
 	}
 	// Invalid JSON gets here too, because it may be valid YAML.
+	list, yamlErr := yamlDocuments(content)
+	if yamlErr == nil {
+		return list, nil
+	}
+	if jsonErr != nil && meantAsJSON(name, content) {
+		return list, jsonErr // The JSON parser gives the more precise line.
+	}
+	return list, yamlErr
+}
+
+// yamlDocuments parses the documents of a YAML file, and salvages those with a syntax error. It also returns the first such error.
+func yamlDocuments(content []byte) ([]document, *syntaxError) {
 	var list []document
+	var firstErr *syntaxError
 	reader := newYAMLReader(content)
 	for _, part := range splitDocuments(content) {
 		d, err := reader.parseDocument(part)
@@ -66,12 +80,6 @@ func parseDocuments(name string, content []byte) ([]document, error) {
 		} else if d != nil {
 			list = append(list, *d)
 		}
-	}
-	switch {
-	case firstErr == nil:
-		return list, nil
-	case jsonErr != nil && meantAsJSON(name, content):
-		return list, jsonErr // The JSON parser gives the more precise line.
 	}
 	return list, firstErr
 }
@@ -135,11 +143,13 @@ func splitDocuments(content []byte) []rawDocument {
 		switch {
 		case mayBeMarker && documentMarker.Match(raw):
 			parts = append(parts, rawDocument{text: text, linesBefore: linesBefore})
-			// Text after a marker on the same line belongs to the new document. Spaces replace the marker to preserve the columns.
+			// In "--- {a: 1}", the text after the marker belongs to the new document. Spaces replace the marker to preserve the columns.
+			// Tabs after it are dropped, because they would now be indentation, where YAML forbids them.
 			afterMarker := bytes.TrimLeft(raw[len("---"):], "\t")
 			text = append([]byte("   "), afterMarker...)
 			linesBefore = line
-		case raw[0] == '%' && versionDirective.Match(raw): // The directive belongs to the next document, so blank it out here.
+		case raw[0] == '%' && versionDirective.Match(raw):
+			// "%YAML 1.2" comes before the "---" of its document, so it would end up in the previous one. An empty line keeps the line numbers.
 			text = append(text, '\n')
 		default:
 			text = append(text, raw...)

@@ -33,20 +33,24 @@ type draftSet map[objectID]*draft
 // add adds a draft, and ignores nil. An object can have only one draft. A second draft of an Ingress or route is added under another
 // name, so that its paths fail closed too.
 func (s draftSet) add(d *draft) {
-	switch {
-	case d == nil:
-	case s[d.id] == nil:
-		s[d.id] = d
-	case roleOf(d.id.kind) == roleProtectsPaths:
-		if d.renamed == nil {
-			o := &object{id: d.id, value: copyOfObject(d.value)}
-			// The name stays below Kubernetes' limit, and is made unique by the start of the document's hash.
-			o.id.key.Name = fmt.Sprintf("%.200s-duplicate-%.4x", d.id.key.Name, d.sum.content)
-			o.meta().Key = o.id.key
-			d.renamed = &draft{object: o}
-		}
-		s[d.renamed.id] = d.renamed
+	if d == nil {
+		return
 	}
+	if s[d.id] == nil {
+		s[d.id] = d
+		return
+	}
+	if roleOf(d.id.kind) != roleProtectsPaths {
+		return
+	}
+	if d.renamed == nil {
+		o := &object{id: d.id, value: copyOfObject(d.value)}
+		// The name, such as "shop-duplicate-1a2b3c4d", stays below Kubernetes' limit, and ends with the start of the document's hash.
+		o.id.key.Name = fmt.Sprintf("%.200s-duplicate-%.4x", d.id.key.Name, d.sum.content)
+		o.meta().Key = o.id.key
+		d.renamed = &draft{object: o}
+	}
+	s[d.renamed.id] = d.renamed
 }
 
 // draftRole says how a kind fails closed while its manifest is invalid.
@@ -106,8 +110,9 @@ func (r *parseResult) addDraft(fileName string, d document) {
 	if items := guessListItems(d); items != nil {
 		for _, item := range items {
 			r.addDraft(fileName, item)
+			// Do not save the item's text. After a restart it would be parsed without its invalid list, and might pass as a valid object.
 			if n := len(r.drafts); n > 0 {
-				r.drafts[n-1].text.json = nil // Do not save the item: outside its invalid list, it might parse as a valid object.
+				r.drafts[n-1].text.json = nil
 			}
 		}
 		return
@@ -144,7 +149,7 @@ func (r *parseResult) readBroken(name string, documents []document) {
 			fromBrokenFile.addDocument(name, d, header{}) // no enclosing list supplies a default apiVersion and kind
 		}
 	}
-	// Leave out the texts of the drafts, so that they are not saved.
+	// Leave out the texts of the drafts, so that they are not saved. A repaired text could pass as a valid object after a restart.
 	for _, d := range fromBrokenFile.drafts {
 		r.drafts = append(r.drafts, &draft{object: d.object, unknownNamespace: d.unknownNamespace})
 	}
@@ -156,7 +161,8 @@ func (r *parseResult) mergeDrafts(before parsed, served []*object) []*draft {
 	drafts := r.drafts
 	handled := map[objectID]bool{} // the objects that already have a draft, or need none
 	// r.objects starts with the valid objects of the new content, one for each entry of r.texts. Last good versions follow them.
-	for _, o := range r.objects[:len(r.texts)] {
+	validObjects := r.objects[:len(r.texts)]
+	for _, o := range validObjects {
 		handled[o.id] = true
 	}
 	for _, d := range drafts {
@@ -180,14 +186,16 @@ func (r *parseResult) mergeDrafts(before parsed, served []*object) []*draft {
 		}
 		handled[o.id] = true
 	}
-	// Keep an earlier draft if its object may still be in the file, although it can no longer be recognized.
+	// Suppose that one edit has produced a draft, and a second edit garbles the document so badly that its name is unreadable.
+	// The object may still be in the file, so keep its earlier draft.
 	for _, d := range before.drafts {
 		if !handled[d.id] && r.mayStillHave(d.id) {
 			drafts = append(drafts, d)
 			handled[d.id] = true
 		}
 	}
-	// An object that grants access and can no longer be found in the file gets a draft too, so that it fails closed.
+	// Likewise, a Secret with passwords may be garbled beyond recognition, and its last good version is still served. The edit may have
+	// removed a user. So an object that grants access gets a copy of itself as its draft, which makes it fail closed.
 	for _, o := range served {
 		role := roleOf(o.id.kind)
 		grantsAccess := role == roleCredentials || role == roleEdgePolicy || role == roleGrant
@@ -227,31 +235,40 @@ func (o *object) asDraftOf(first snapshot.Object) *draft {
 // The same base gives the same pointer, so that the object does not look changed.
 func (d *draft) join(base snapshot.Object) snapshot.Object {
 	role := roleOf(d.id.kind)
-	hasEffectAlone := role == roleProtectsPaths || role == roleBackendTLS || role == roleForeignPolicy
-	switch {
-	case role == roleGrant:
+	if role == roleGrant {
 		return nil
-	case base == nil && !hasEffectAlone:
-		return nil
-	case role == roleBackendTLS:
+	}
+	if role == roleBackendTLS {
 		return cmp.Or(base, d.value)
-	case d.joined != nil && d.base == base: // cached
-		return d.joined
-	case role == roleForeignPolicy:
-		d.base = base
-		d.joined = withTargetsOf(base, d.value)
+	}
+	hasEffectAlone := role == roleProtectsPaths || role == roleForeignPolicy
+	if base == nil && !hasEffectAlone {
+		return nil
+	}
+	if isCached := d.joined != nil && d.base == base; isCached {
 		return d.joined
 	}
-	// Attach the draft to a copy of the last good version. Without such a version, the draft stands in for it and points to itself.
-	newest := copyOfObject(d.value)
 	d.base = base
-	d.joined = newest
-	if base != nil {
-		d.joined = copyOfObject(base)
-		newest.Metadata().Created = base.Metadata().Created
+	if role == roleForeignPolicy {
+		d.joined = withTargetsOf(base, d.value)
+	} else {
+		d.joined = d.attachTo(base)
 	}
-	d.joined.Metadata().Draft = newest
 	return d.joined
+}
+
+// attachTo returns a copy of the last good version whose Meta.Draft is this draft.
+// If lastGood is nil, the draft stands in for it, and points to itself.
+func (d *draft) attachTo(lastGood snapshot.Object) snapshot.Object {
+	draftCopy := copyOfObject(d.value)
+	if lastGood == nil {
+		draftCopy.Metadata().Draft = draftCopy
+		return draftCopy
+	}
+	draftCopy.Metadata().Created = lastGood.Metadata().Created // Age decides conflicts, and an edit does not make an object younger.
+	withDraft := copyOfObject(lastGood)
+	withDraft.Metadata().Draft = draftCopy
+	return withDraft
 }
 
 // copyOfObject returns a shallow copy.
