@@ -109,9 +109,8 @@ type Control interface {
 type StateLog interface {
 	Append(revision uint64, records []luastate.Record) error
 	Revision() uint64
-	// PointersAndSizes lists the stored objects. pointers maps each object's name to the hash of its content (its "body"), and bodies
-	// maps each hash to the size in bytes.
-	PointersAndSizes() (pointers map[string]string, bodies map[string]int)
+	// PointersAndSizes lists the stored objects. A name such as "host/shop.test" points to the hash of the object's content, its body.
+	PointersAndSizes() (hashByName map[string]string, sizeByHash map[string]int)
 	Body(hash string) ([]byte, error)
 	// Condition returns the error that currently prevents writing, or nil.
 	Condition() error
@@ -149,9 +148,9 @@ type Config struct {
 	ObservePeriod time.Duration
 	// Applied is called after each successful pass, on the loop's goroutine. It must not block, and may use the Builder. May be nil.
 	Applied func(Pass)
-	// Forward passes each build to the kernel's TCP and UDP forwarding, before nginx gets it.
-	// Forwarded signals that the state of that forwarding has changed in a way that requires a new build. Both may be nil.
-	Forward   func(context.Context, *compose.Result)
+	// Forward passes each build to the kernel's TCP and UDP forwarding, before nginx gets it. May be nil.
+	Forward func(context.Context, *compose.Result)
+	// Forwarded signals that the state of that forwarding has changed in a way that requires a new build. May be nil.
 	Forwarded <-chan struct{}
 	// Corrections is called instead of a build while the source is incomplete. It returns replacements for outdated objects in the state
 	// log, keyed by their names there. May be nil.
@@ -224,7 +223,8 @@ type Loop struct {
 	storedConfig     storedConfig       // the contents of Config.AppliedFile
 	rejectedProfiles map[string]bool    // names of the profiles that nginx does not accept
 	failedReload     reloadBackoff      // delays another attempt after a failed reload
-	search           *profileSearch     // the running search for profiles that nginx rejects, or nil
+	// If nginx -t rejects a configuration, a search tests the new profiles to find the faulty ones. It is nil unless one is running.
+	search *profileSearch
 	// passedSearch names the profiles that a search has found valid, and that nginx does not run yet.
 	passedSearch     map[string]bool
 	unreachableCause error                                   // the known cause of nginx not responding, or nil
@@ -238,8 +238,8 @@ type Loop struct {
 	ports            portTracker    // which listener ports this host can open
 	// wantedSecrets caches the last request for Secrets, so that a changed endpoint does not repeat it.
 	wantedSecrets wantedSecrets
-	// copyChecksUntil is the time until which large access checks are copied into the routes instead of being referenced. It is zero
-	// unless workers of release 0.3, which need that, may still route requests.
+	// Routes normally refer to large access checks by name. Workers of release 0.3 do not understand that, so during an upgrade, the
+	// checks are copied into the routes until this time. It is zero otherwise.
 	copyChecksUntil time.Time
 	// certificatesChanged is the last Result.NextCertificateChange for which a pass was requested.
 	certificatesChanged time.Time
@@ -413,22 +413,25 @@ func (l *Loop) runPass(ctx context.Context, now time.Time) error {
 		return nil
 	}
 	l.nextStatus.Failures++
+	l.scheduleRetryOfPass(err)
+	l.nextStatus.Err = err
+	return err
+}
+
+// scheduleRetryOfPass decides when a failed pass is tried again. It logs the error unless the previous pass had the same one.
+func (l *Loop) scheduleRetryOfPass(err error) {
 	if errors.Is(err, errPanic) { // no retry, because the same input would panic again
-		l.nextStatus.Err = err
-		return err
+		return
 	}
 	l.appliedIsStale = true
 	if errors.Is(err, errOtherDaemon) {
 		// The conflict has been logged, and has a back-off of its own.
 		l.retry.scheduleAfter(time.Now(), time.Until(l.conflict.until()))
-		l.nextStatus.Err = err
-		return err
+		return
 	}
 	wait := l.retry.noteFailure(time.Now())
 	repeated := l.nextStatus.Err != nil && l.nextStatus.Err.Error() == err.Error()
 	if !repeated {
 		l.log.Error("pass failed", "err", err, "retryIn", wait)
 	}
-	l.nextStatus.Err = err
-	return err
 }

@@ -15,8 +15,8 @@ import (
 // observe polls the state of nginx (the proxy). It schedules a reconciliation pass if that state is not the state that the loop has
 // applied, for example because nginx was restarted.
 //
-// l.applied is the loop's record of nginx's state. Setting l.appliedIsStale makes the next pass read that state again, and clearing
-// l.applied.Known makes it read the list of stored objects too. l.debounce.noteChange schedules a pass.
+// l.applied is the loop's record of nginx's state. Setting l.appliedIsStale makes the next pass read that state again.
+// l.debounce.noteChange schedules that pass.
 //
 // A push is an update of the routes in nginx's shared memory. nginx remembers the ID of the daemon that has pushed last, the "pusher".
 // Each push is also written to the state log on disk. l.nextStatus collects the status that the loop will publish next.
@@ -57,7 +57,7 @@ func (l *Loop) handOver(ctx context.Context) {
 	}
 	if switched {
 		l.appliedIsStale = true
-		l.applied.Known = false
+		l.applied.Known = false // The next pass must also list the objects in the shared memory again.
 		l.debounce.noteChange(time.Now())
 	}
 }
@@ -116,18 +116,18 @@ func (l *Loop) fetchProxyState(ctx context.Context) (luapush.State, error) {
 		// nginx has no free connection. Stay ready, or a load balancer in front would shift the overload to the other edge hosts.
 		return observed, err
 	}
-	if err != nil && l.unreachableCause != nil {
-		l.nextStatus.ProxyErr = l.unreachableCause // The known cause says more than the connection error.
-	}
-	if err == nil {
-		l.nextStatus.Proxy = observed
-		l.unreachableCause = nil
-		l.adaptToOldWorkers(observed, time.Now())
-	} else {
+	if err != nil {
+		if l.unreachableCause != nil {
+			l.nextStatus.ProxyErr = l.unreachableCause // The known cause says more than the connection error.
+		}
 		l.nextStatus.Proxy.Workers = nil
 		l.nextStatus.Ready = false
+		return observed, err
 	}
-	return observed, err
+	l.nextStatus.Proxy = observed
+	l.unreachableCause = nil
+	l.adaptToOldWorkers(observed, time.Now())
+	return observed, nil
 }
 
 // resync sets l.applied to nginx's actual state. If nginx is unreachable, it clears l.applied.
@@ -201,8 +201,10 @@ func (l *Loop) readKeys(ctx context.Context, observed luapush.State, actual *pla
 
 // configOf looks up the nginx.conf that nginx runs, by its ID (the generation). The result is empty if the ID is unknown.
 func (l *Loop) configOf(observed luapush.State) nginxconf.Config {
+	if observed.Generation == "" {
+		return nginxconf.Config{}
+	}
 	switch observed.Generation {
-	case "": // must not match the empty ID of a missing configuration
 	case l.applied.Config.Generation:
 		return l.applied.Config
 	case l.storedConfig.Generation: // the configuration that was saved on disk
@@ -211,8 +213,9 @@ func (l *Loop) configOf(observed luapush.State) nginxconf.Config {
 	return nginxconf.Config{}
 }
 
-// restoreKeptObjects handles objects that are marked Keep, such as a certificate whose Secret has become invalid.
-// nginx should keep its last good version of them. If nginx has lost that version, it is restored from the state log.
+// restoreKeptObjects handles objects that are marked Keep. Suppose that a certificate's Secret becomes invalid. The desired state then
+// has no content for it, and only says to keep what nginx has. If nginx has lost that, for example in a restart, the last good version
+// is taken from the state log.
 func (l *Loop) restoreKeptObjects(desired luastate.State) luastate.State {
 	isLost := func(o *luastate.Object) bool {
 		if !o.Keep {

@@ -23,12 +23,7 @@ import (
 // proxy) if nginx.conf has changed, and push the changed routes and endpoints into nginx's shared memory.
 // Each push is first appended to the state log on disk, from which nginx can restart without the daemon.
 //
-// l.applied is the loop's record of nginx's state, which resync reads from nginx:
-//   - BootID is empty if nginx does not respond.
-//   - Pointers maps the name of each object in the shared memory, such as "host/shop.test", to the hash of its content. Bodies maps each
-//     such hash to the size of the content.
-//   - Known is true if Pointers and Bodies have been read.
-//
+// l.applied is the loop's record of nginx's state, which resync reads from nginx.
 // l.nextStatus collects the loop's status, and publish makes it visible to other goroutines.
 
 // errRebuild makes the pass build and apply again, because it has learned of a new constraint.
@@ -161,7 +156,7 @@ func (l *Loop) build(ctx context.Context, snap *snapshot.Snapshot) (*compose.Res
 	if err := l.refreshApplied(ctx); err != nil {
 		return nil, err
 	}
-	if !l.applied.Known {
+	if isProxyUsable := l.applied.Known; !isProxyUsable {
 		// Only a running nginx can validate the expressions, so start it without the rules that use them.
 		if err := l.startForRegexCheck(ctx, result); err != nil {
 			return nil, err
@@ -260,7 +255,7 @@ func (l *Loop) refreshApplied(ctx context.Context) error {
 	if err := l.resync(ctx); err != nil {
 		return err
 	}
-	if l.applied.BootID != "" { // nginx responds
+	if nginxResponds := l.applied.BootID != ""; nginxResponds {
 		return nil
 	}
 	running, err := l.cfg.Proxy.Resume(ctx)
@@ -276,7 +271,7 @@ func (l *Loop) refreshApplied(ctx context.Context) error {
 // apply reloads nginx and pushes changes as the build result requires. changed reports whether it did either.
 // If the reload fails, it still pushes the changes that do not depend on the reload.
 func (l *Loop) apply(ctx context.Context, result *compose.Result) (changed bool, err error) {
-	l.handOver(ctx) // completes a binary upgrade of nginx, if one is in progress
+	l.handOver(ctx)
 	if err := l.refreshApplied(ctx); err != nil {
 		return false, err
 	}
@@ -296,26 +291,14 @@ func (l *Loop) apply(ctx context.Context, result *compose.Result) (changed bool,
 		}
 		diff = plan.Diff(l.applied, desired)
 	}
-	var reloadErr error
+	var outcome reloadOutcome
 	if len(diff.Reload) > 0 { // it lists the reasons for a reload
-		reloadErr = l.reload(ctx, served, diff)
-		switch {
-		case errors.Is(reloadErr, errRebuild):
-			return false, errRebuild
-		case errors.Is(reloadErr, errSearching):
-			reloadErr = nil // the reload waits for a search for faulty profiles; push the other changes
-		default:
-			changed = reloadErr == nil
-			err := l.verifyAfterReload(ctx, diff)
-			if reloadErr != nil && errors.Is(err, luapush.ErrUnreachable) {
-				return false, l.recordUnreachableCause(reloadErr) // the failed reload is the root cause
-			}
-			if err != nil {
-				return changed, errors.Join(reloadErr, err)
-			}
+		if outcome, err = l.reloadAndVerify(ctx, served, diff); err != nil {
+			return outcome.reloaded, err
 		}
-		// While a search for faulty profiles runs, virtual hosts that need a new profile keep their previous version, except hosts with
-		// access control. Without a search, these two calls change nothing.
+		// If nginx -t has rejected the configuration, a search for the faulty profiles may now be running. Meanwhile, a host that needs
+		// a new profile keeps its previous version, unless it has access control, which must not lag behind.
+		// Without a search, these two calls change nothing.
 		served = l.updateProtectedHosts(served)
 		state := l.freezeWaitingHosts(served, l.encoder.Encode(served))
 
@@ -328,17 +311,48 @@ func (l *Loop) apply(ctx context.Context, result *compose.Result) (changed bool,
 		l.syncStateLog(desired.State)
 		l.applied.State = desired.State
 	} else if err := l.push(ctx, desired.State, diff.Delta); err != nil {
-		return changed, errors.Join(reloadErr, err)
+		return outcome.reloaded, errors.Join(outcome.err, err)
 	}
-	// Remember which profiles the served routes use, so that the next nginx.conf keeps them.
+	l.rememberServedProfiles(desired)
+	l.reloadLimiter.lastServed = served
+	return outcome.reloaded || diff.Push, outcome.err
+}
+
+// reloadOutcome says how an attempt to reload nginx has ended. The zero value means that no reload was needed, or that it has to wait.
+type reloadOutcome struct {
+	reloaded bool
+	err      error // why the reload has failed
+}
+
+// reloadAndVerify reloads nginx. It returns an error only if the pass cannot go on to push. After a failed reload, nginx usually keeps
+// running with its old configuration, and can still take pushes.
+func (l *Loop) reloadAndVerify(ctx context.Context, m *model.Model, diff plan.Plan) (reloadOutcome, error) {
+	reloadErr := l.reload(ctx, m, diff)
+	if errors.Is(reloadErr, errRebuild) {
+		return reloadOutcome{}, errRebuild
+	}
+	if errors.Is(reloadErr, errSearching) { // The reload waits for a search for faulty profiles.
+		return reloadOutcome{}, nil
+	}
+	outcome := reloadOutcome{reloaded: reloadErr == nil, err: reloadErr}
+	err := l.verifyAfterReload(ctx, diff)
+	if reloadErr != nil && errors.Is(err, luapush.ErrUnreachable) {
+		return outcome, l.recordUnreachableCause(reloadErr) // the failed reload is the root cause
+	}
+	if err != nil {
+		return outcome, errors.Join(reloadErr, err)
+	}
+	return outcome, nil
+}
+
+// rememberServedProfiles records which profiles the pushed routes use, so that the next nginx.conf keeps them.
+func (l *Loop) rememberServedProfiles(desired plan.Desired) {
 	confInUse := desired.Config
 	if l.search != nil {
 		confInUse = l.applied.Config // during a search, routes use only the profiles that nginx already has
 	}
 	l.servedProfiles = confInUse.ProfileList
-	l.servedDeps = profileDeps{confInUse.Identities, confInUse.FastCGI}
-	l.reloadLimiter.lastServed = served
-	return changed || diff.Push, reloadErr
+	l.servedDeps = profileDeps{identities: confInUse.Identities, fastcgi: confInUse.FastCGI}
 }
 
 // recordUnreachableCause makes Status report a port conflict or a deleted control socket, instead of the resulting connection error.
@@ -405,7 +419,7 @@ func (l *Loop) push(ctx context.Context, state luastate.State, delta plan.Delta)
 	if err != nil {
 		return l.handlePushError(err)
 	}
-	delta.Apply(l.applied.Pointers, l.applied.Bodies)
+	delta.Apply(l.applied.Pointers, l.applied.Bodies) // updates the loop's record of the objects in the shared memory
 	l.applied.Revision = committed
 	l.applied.MemoryRefused = false
 	l.applied.State = state
@@ -419,8 +433,8 @@ func (l *Loop) push(ctx context.Context, state luastate.State, delta plan.Delta)
 // instead of using records.
 func (l *Loop) appendToStateLog(revision uint64, state luastate.State, records []luastate.Record) {
 	if !l.stateLogInSync {
-		pointers, bodies := l.cfg.StateLog.PointersAndSizes()
-		records = plan.Changes(pointers, bodies, state).Records(revision)
+		hashByName, sizeByHash := l.cfg.StateLog.PointersAndSizes()
+		records = plan.Changes(hashByName, sizeByHash, state).Records(revision)
 	}
 	_ = l.cfg.StateLog.Append(revision, records) // a disk error must not block the push; Status reports it
 }
@@ -431,8 +445,8 @@ func (l *Loop) syncStateLog(state luastate.State) {
 		return
 	}
 	l.stateLogInSync = true
-	pointers, bodies := l.cfg.StateLog.PointersAndSizes()
-	changes := plan.Changes(pointers, bodies, state)
+	hashByName, sizeByHash := l.cfg.StateLog.PointersAndSizes()
+	changes := plan.Changes(hashByName, sizeByHash, state)
 	if changes.Empty() && l.cfg.StateLog.Revision() == l.applied.Revision {
 		return
 	}

@@ -24,13 +24,13 @@ import (
 
 // Ports finds out whether other programs on this host occupy a port. *nginxproc.Proxy implements it.
 type Ports interface {
-	// Unavailable says why nginx cannot listen on the address, or returns "". supervised is true if a systemd service has the port, and
+	// Unavailable says why nginx cannot listen on the address, or returns "". heldByService is true if a systemd service has the port, and
 	// so will want it again after a restart.
-	Unavailable(netip.AddrPort) (reason string, supervised bool)
+	Unavailable(netip.AddrPort) (reason string, heldByService bool)
 	// Free is a cheaper check. Unlike Unavailable, it also treats nginx's own sockets as occupied.
 	Free(netip.AddrPort) bool
 	// InUse is like Unavailable, for a TCP port that the kernel forwards to pods without nginx.
-	InUse(netip.AddrPort) (reason string, supervised bool)
+	InUse(netip.AddrPort) (reason string, heldByService bool)
 	// UDPInUse finds the sockets of other programs on the ports of UDP listeners.
 	UDPInUse([]netip.AddrPort) map[netip.AddrPort]nginxproc.UDPSocket
 }
@@ -115,17 +115,7 @@ func (l *Loop) checkPorts(result *compose.Result) *compose.Result {
 		mustWait = l.throttlePortChanges(slices.Concat(added, removed))
 	}
 	if mustWait {
-		// Keep the old listeners. Refuse each new listener for now, unless an open socket already covers it.
-		adjusted.Listeners = slices.DeleteFunc(adjusted.Listeners, func(listener model.Listener) bool { return slices.Contains(added, listener) })
-		adjusted.Listeners = append(adjusted.Listeners, removed...)
-		for _, listener := range added {
-			coversListener := func(open model.Listener) bool {
-				return open.Covers(listener.Address) && open.Scheme == listener.Scheme && open.ProxyProtocol == listener.ProxyProtocol
-			}
-			if !slices.ContainsFunc(adjusted.Listeners, coversListener) {
-				refused[listener.Address] = throttledPortMessage()
-			}
-		}
+		adjusted.Listeners = postponeListenerChanges(adjusted.Listeners, added, removed, refused)
 	}
 	l.ports.refused = refused
 	l.cfg.Builder.RefusePorts(refused)
@@ -135,6 +125,22 @@ func (l *Loop) checkPorts(result *compose.Result) *compose.Result {
 	next := *result
 	next.Model = &adjusted
 	return &next
+}
+
+// postponeListenerChanges undoes the additions and removals in the wanted listeners, so that no reload is needed. It marks the added
+// listeners as refused for now, except for those that an open socket already covers.
+func postponeListenerChanges(wanted, added, removed []model.Listener, refused map[netip.AddrPort]string) []model.Listener {
+	open := slices.DeleteFunc(wanted, func(listener model.Listener) bool { return slices.Contains(added, listener) })
+	open = append(open, removed...)
+	for _, listener := range added {
+		coversListener := func(other model.Listener) bool {
+			return other.Covers(listener.Address) && other.Scheme == listener.Scheme && other.ProxyProtocol == listener.ProxyProtocol
+		}
+		if !slices.ContainsFunc(open, coversListener) {
+			refused[listener.Address] = throttledPortMessage()
+		}
+	}
+	return open
 }
 
 // unavailableReason says why the listener cannot be opened, or returns "". A listener needs no socket of its own if a wildcard
@@ -167,8 +173,8 @@ func (l *Loop) checkForwarded(wanted []netip.AddrPort, refused map[netip.AddrPor
 
 // checkPort runs a check of the Ports interface and returns its message. If a systemd service has the port, it also records the time.
 func (l *Loop) checkPort(a netip.AddrPort, check func(netip.AddrPort) (string, bool)) string {
-	reason, supervised := check(a)
-	if !supervised {
+	reason, heldByService := check(a)
+	if !heldByService {
 		return reason
 	}
 	if l.ports.serviceLastSeenAt == nil {
@@ -180,11 +186,11 @@ func (l *Loop) checkPort(a netip.AddrPort, check func(netip.AddrPort) (string, b
 
 // shouldRetryPort reports whether a refused port may be usable now: it is free, or one of nginx's configured listeners covers it.
 func (l *Loop) shouldRetryPort(a netip.AddrPort) bool {
-	lastSeen, supervised := l.ports.serviceLastSeenAt[a]
+	lastSeen, heldByService := l.ports.serviceLastSeenAt[a]
 	if l.cfg.Ports.Free(a) {
-		return !supervised || time.Since(lastSeen) >= serviceRestartGrace
+		return !heldByService || time.Since(lastSeen) >= serviceRestartGrace
 	}
-	if supervised {
+	if heldByService {
 		l.ports.serviceLastSeenAt[a] = time.Now()
 	}
 	return !l.appliedIsStale && slices.ContainsFunc(l.cfg.Listeners, func(configured model.Listener) bool { return configured.Covers(a) })
@@ -207,8 +213,8 @@ func subtractGatewayListeners(listeners, others []model.Listener) []model.Listen
 	})
 }
 
-// keepWildcards keeps an open wildcard listener, such as 0.0.0.0:8080, while a specific address on that port is wanted.
-// nginx opens new sockets before it closes old ones, so it could not replace the wildcard without an interruption.
+// keepWildcards adds the open wildcard listeners that cannot be closed. Suppose that nginx listens on 0.0.0.0:8080, and a Gateway now
+// wants only 192.0.2.1:8080. A reload opens new sockets before it closes old ones, so the two would collide. The wildcard therefore stays.
 func keepWildcards(wanted, open []model.Listener) []model.Listener {
 	all := slices.Clone(wanted)
 	for _, listener := range open {
@@ -300,16 +306,19 @@ func (l *Loop) storedListeners() (all []model.Listener, lost bool) {
 	all = slices.Clone(l.cfg.Listeners)
 	opened := slices.SortedFunc(slices.Values(l.storedConfig.Opened), func(a, b model.Listener) int { return a.Address.Compare(b.Address) })
 	for _, listener := range opened {
-		i := slices.IndexFunc(l.cfg.Listeners, func(c model.Listener) bool { return listener.Covers(c.Address) })
-		switch {
-		case i >= 0: // a configured listener has this address; restore the cleartext HTTP/2 that a Gateway has enabled on it
+		// If a configured listener has this address, it was stored because a Gateway has enabled cleartext HTTP/2 on it. Restore that.
+		if i := slices.IndexFunc(l.cfg.Listeners, func(c model.Listener) bool { return listener.Covers(c.Address) }); i >= 0 {
 			all[i].HTTP2 = all[i].HTTP2 || all[i].Scheme == model.HTTP
-		case listener.OpenedBy == "": // a configured listener that has since been removed
-		case l.unavailableReason(listener, all) != "":
-			lost = true
-		default:
-			all = append(all, listener)
+			continue
 		}
+		if listener.OpenedBy == "" { // a configured listener that has since been removed from headgate.yaml
+			continue
+		}
+		if l.unavailableReason(listener, all) != "" {
+			lost = true
+			continue
+		}
+		all = append(all, listener)
 	}
 	return all, lost
 }

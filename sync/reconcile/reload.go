@@ -84,10 +84,11 @@ func (l *Loop) layout(keep []model.Profile) nginxconf.Layout {
 	kept := l.keptDeps()
 	layout.KeepIdentities = kept.identities
 	layout.KeepFastCGI = kept.fastcgi
-	// Until this daemon's first push, nginx serves a previous daemon's state, which needs the optional features in storedConfig: Lua code
-	// in the log phase, concurrency limits (Limited), and TLS passthrough.
-	layout.KeepLogPhase = l.servedProfiles == nil && l.storedConfig.LogPhase
-	layout.KeepLimited = l.servedProfiles == nil && l.storedConfig.Limited
+	// Until this daemon's first push, nginx serves the routes of the previous daemon. So keep the optional features that those may need:
+	// Lua code in the log phase, concurrency limits (Limited), and TLS passthrough.
+	hasNotPushedYet := l.servedProfiles == nil
+	layout.KeepLogPhase = hasNotPushedYet && l.storedConfig.LogPhase
+	layout.KeepLimited = hasNotPushedYet && l.storedConfig.Limited
 	layout.KeepPassthrough = l.lastBuild == nil && l.storedConfig.Passthrough
 	return layout
 }
@@ -126,16 +127,15 @@ func (l *Loop) startFromLog(ctx context.Context) error {
 		m.Settings.DefaultProfile = l.storedConfig.Default
 	}
 	// The previous nginx may have had an enlarged dict. Start with the configured size again, unless the stored state needs more.
-	pointers, bodies := l.cfg.StateLog.PointersAndSizes() // the names of the stored objects, and the sizes of their contents
-	dictBytes := plan.DictSizeFor(pointers, bodies, m.Settings.StateMemoryBytes)
+	hashByName, sizeByHash := l.cfg.StateLog.PointersAndSizes()
+	dictBytes := plan.DictSizeFor(hashByName, sizeByHash, m.Settings.StateMemoryBytes)
 	return l.reload(ctx, m, plan.Plan{Reload: []plan.Reason{plan.FirstStart}, StateBytes: dictBytes})
 }
 
-// reload makes nginx run the configuration for m. If nginx -t rejects it, reload searches for the profiles that are at fault:
-//   - If nginx is running, the search runs in the background so that pushes can continue. reload returns errSearching, unless the
-//     reload is also needed for a reason other than new profiles.
-//   - Otherwise, the search runs immediately and rejects the faulty profiles, and reload returns errRebuild, so that the loop builds
-//     the model again without them.
+// reload makes nginx run the configuration for m. If nginx -t rejects it, the cause is usually the profile of a single route, so reload
+// searches for that profile. Two special errors tell the caller how to go on:
+//   - errSearching: the search runs in the background. The reload has to wait, but pushes can continue.
+//   - errRebuild: the faulty profiles were found and rejected. The model must be built again without them.
 func (l *Loop) reload(ctx context.Context, m *model.Model, p plan.Plan) error {
 	if !l.proxyRunsKnownConfig() {
 		l.cancelSearch() // the search was started for an nginx that has since exited
@@ -158,8 +158,10 @@ func (l *Loop) reload(ctx context.Context, m *model.Model, p plan.Plan) error {
 	}
 	if l.proxyRunsKnownConfig() {
 		l.startSearch(ctx, m, p, config, confErr)
+		// This still reloads if there is a reason other than the new profiles. Otherwise it returns errSearching.
 		return l.reloadDuringSearch(ctx, m, p, config)
 	}
+	// Without a working nginx, there are no pushes to keep going, so wait for the search.
 	err = l.searchSynchronously(ctx, m, p.StateBytes, config, confErr)
 	if !errors.Is(err, errRebuild) {
 		l.recordRejectedConfig(config.Generation, p.Reload, err)
@@ -244,8 +246,9 @@ func (l *Loop) awaitNewWorkers(ctx context.Context, config nginxconf.Config) err
 	if err := l.pollProxyState(ctx, newWorkersTimeout, isNewWorker); err != nil {
 		return err
 	}
+	isAcceptingOldWorker := func(w luapush.Worker) bool { return w.Generation != config.Generation && !w.Leaving }
 	return l.pollProxyState(ctx, oldWorkersTimeout, func(s luapush.State) bool {
-		return !slices.ContainsFunc(s.Workers, func(w luapush.Worker) bool { return w.Generation != config.Generation && !w.Leaving })
+		return !slices.ContainsFunc(s.Workers, isAcceptingOldWorker)
 	})
 }
 
