@@ -23,13 +23,7 @@ import (
 // endpoint updates continue. Until it ends, nginx.conf gets no untested profile, and virtual hosts that need one keep their previous
 // version.
 //
-// The search belongs to the Loop, which keeps nginx in line with the Kubernetes objects. In the Loop's methods below:
-//   - m is the desired routing model, and fullConf is the nginx.conf with all of its profiles.
-//   - l.applied describes what nginx runs now.
-//   - A plan.Plan says why a reload is needed (Reload), and how large nginx's shared dict must be (StateBytes).
-//   - A layout holds the options for rendering nginx.conf. Its Keep fields add profiles and features that the rendered model does not
-//     use. Rendering a model without hosts is therefore a way to choose the profiles.
-//   - Identities (TLS settings for backends) and FastCGI are settings that profiles refer to.
+// The search belongs to the Loop, which keeps nginx in line with the Kubernetes objects. Loop.applied describes what nginx runs now.
 type profileSearch struct {
 	generation string        // ID of the rejected nginx.conf
 	reasons    []plan.Reason // why the reload was needed
@@ -56,13 +50,15 @@ func (l *Loop) proxyRunsKnownConfig() bool {
 	return l.applied.Known && l.applied.Config.Generation != ""
 }
 
-// startSearch starts a background search for the cause of confErr. fullConf is the rejected nginx.conf.
+// startSearch starts a background search for the cause of confErr. fullConf is the rejected nginx.conf, which has all profiles of the
+// desired model m.
 func (l *Loop) startSearch(ctx context.Context, m *model.Model, p plan.Plan, fullConf nginxconf.Config, confErr *nginxproc.ConfError) {
 	ctx, cancel := context.WithCancel(ctx)
 	s := &profileSearch{generation: fullConf.Generation, reasons: p.Reload, confErr: confErr, done: make(chan searchResult, 1), cancel: cancel}
 	suspects, others := l.splitSuspects(fullConf)
-	test := l.newProfileTester(ctx, m, p.StateBytes, fullConf)
-	searchServers := l.newServerSearch(ctx, m, p.StateBytes, fullConf)
+	dictBytes := p.StateBytes // the size of nginx's shared dict for the routes, which is needed to render nginx.conf
+	test := l.newProfileTester(ctx, m, dictBytes, fullConf)
+	searchServers := l.newServerSearch(ctx, m, dictBytes, fullConf) // tests the TLS servers, and adds them to a result
 	go func() {
 		profileResult := searchProfiles(suspects, others, test)
 		s.done <- searchServers(profileResult)
@@ -95,8 +91,8 @@ func (l *Loop) finishSearch(result searchResult) {
 	s := l.search
 	l.search = nil
 	s.cancel()
-	// errRebuild means success: the cause was found, and the next build leaves it out.
-	if err := l.rejectFaulty(result, s.confErr); !errors.Is(err, errRebuild) {
+	err := l.rejectFaulty(result, s.confErr)
+	if foundCause := errors.Is(err, errRebuild); !foundCause {
 		l.recordRejectedConfig(s.generation, s.reasons, err)
 	}
 	for _, p := range result.validProfiles {
@@ -123,14 +119,14 @@ func (l *Loop) searchSynchronously(
 	return l.rejectFaulty(result, confErr)
 }
 
-// rejectFaulty tells the builder to leave out the faulty profiles and servers. It returns errRebuild if there are any, and otherwise
-// the error of the search or the original confErr.
+// rejectFaulty tells the builder of the model to leave out the faulty profiles and TLS servers. The reload has failed in any case, so
+// the result is never nil. It is errRebuild if the cause was found and a new build will fix it, and otherwise the error to report.
 func (l *Loop) rejectFaulty(result searchResult, confErr *nginxproc.ConfError) error {
 	for _, faulty := range result.faultyProfiles {
 		l.rejectProfile(nginxconf.ProfileName(faulty.profile), faulty.reason)
 	}
 	for _, faulty := range result.faultyTLSServers {
-		l.rejectProfile(faulty.id, faulty.reason)
+		l.rejectProfile(faulty.id, faulty.reason) // The builder takes the ID of a TLS server like the name of a profile.
 	}
 	switch {
 	case result.err != nil:
@@ -167,8 +163,10 @@ func (l *Loop) splitSuspects(fullConf nginxconf.Config) (suspects, others []mode
 func (l *Loop) newProfileTester(
 	ctx context.Context, m *model.Model, dictBytes int64, fullConf nginxconf.Config,
 ) func([]model.Profile) error {
+	// A model without hosts needs no profiles, so nginx.conf gets exactly the profiles in layout.KeepProfiles. The model still supplies
+	// the settings that profiles refer to: Identities (TLS settings for backends) and FastCGI.
 	withoutHosts := &model.Model{Settings: m.Settings, Listeners: m.Listeners, Identities: fullConf.Identities, FastCGI: fullConf.FastCGI}
-	layout := l.layout(nil) // Each test sets its own profiles.
+	layout := l.layout(nil) // the options for rendering nginx.conf, without profiles so far
 	proxy := l.cfg.Proxy
 	return func(profiles []model.Profile) error {
 		layout.KeepProfiles = profiles
@@ -242,6 +240,7 @@ func withoutTenantReasons(reasons []plan.Reason) []plan.Reason {
 // reloadDuringSearch reloads nginx with only the profiles that are known to be valid: the running profiles, and new profiles that an
 // earlier search has validated. So a steady stream of faulty profiles cannot delay valid profiles forever.
 func (l *Loop) reloadDuringSearch(ctx context.Context, m *model.Model, p plan.Plan, fullConf nginxconf.Config) error {
+	// As in newProfileTester, the model below has no hosts, and the layout's Keep fields choose what nginx.conf contains.
 	// Keep everything that the running nginx.conf has, and add the optional features that the new one needs.
 	running := l.applied.Config
 	layout := l.layout(slices.Clone(running.ProfileList))
@@ -258,8 +257,9 @@ func (l *Loop) reloadDuringSearch(ctx context.Context, m *model.Model, p plan.Pl
 	}
 	// Likewise, a hostname gets its new client CAs and ciphers only if nginx is known to accept them.
 	hostTLS := l.hostTLSDuringSearch(m.HostTLS)
-	// If neither profiles nor TLS settings would change, only the other reasons justify a reload.
-	if len(layout.KeepProfiles) == len(running.ProfileList) && len(plan.ChangedHandshakes(running.HostTLS, hostTLS)) == 0 {
+	addsProfiles := len(layout.KeepProfiles) != len(running.ProfileList)
+	// If this reload would bring neither new profiles nor new TLS settings, remove those from its reasons. Others may remain.
+	if !addsProfiles && len(plan.ChangedHandshakes(running.HostTLS, hostTLS)) == 0 {
 		p.Reload = withoutTenantReasons(p.Reload)
 	}
 	if len(p.Reload) == 0 {
@@ -283,9 +283,14 @@ func (l *Loop) reloadDuringSearch(ctx context.Context, m *model.Model, p plan.Pl
 	return err
 }
 
-// updateProtectedHosts exempts some virtual hosts from keeping their previous version during a search, because that would be unsafe.
-// The previous version of a host with access control may admit more clients, and a Gateway's host may still have a detached route.
-// These hosts are updated at once, but without their new profiles.
+// updateProtectedHosts and freezeWaitingHosts handle the virtual hosts that need a new profile while a search is running.
+// Normally such a host is frozen: nginx keeps its previous version. That is unsafe in two cases:
+//
+//   - The host has access control. The same edit may have added a login, which the previous version lacks.
+//   - The host belongs to a Gateway. The previous version may have a route that the Gateway no longer allows.
+//
+// updateProtectedHosts returns a model in which these hosts have all their changes except the new profiles. They then need no missing
+// profile, and so are not frozen.
 func (l *Loop) updateProtectedHosts(m *model.Model) *model.Model {
 	if l.search == nil {
 		return m
@@ -296,9 +301,10 @@ func (l *Loop) updateProtectedHosts(m *model.Model) *model.Model {
 	}
 	// Postpone copies the model. In the copy, a route whose profile is missing keeps its previous profile, or else responds with 503.
 	next, _ := plan.Postpone(m, l.reloadLimiter.lastServed, func(p model.Profile) bool { return l.isProfileMissing(m, p) })
-	// Undo that for the unprotected hosts, which freezeWaitingHosts handles.
+	// Restore all other hosts, so that they are frozen later.
 	for i, h := range m.Hosts {
-		if h.Listener == "" && !slices.ContainsFunc(h.Routes, restrictsAccess) { // only the hosts of Gateways have a Listener
+		belongsToGateway := h.Listener != ""
+		if !belongsToGateway && !slices.ContainsFunc(h.Routes, restrictsAccess) {
 			next.Hosts[i] = h
 		}
 	}
@@ -307,12 +313,11 @@ func (l *Loop) updateProtectedHosts(m *model.Model) *model.Model {
 
 // freezeWaitingHosts makes nginx keep its current version of each virtual host that needs a profile that nginx.conf does not have yet.
 // It also keeps removed objects, such as upstreams and certificates, because a frozen host may still refer to them.
-// A "pointer" is the name of an object in nginx's shared memory.
 func (l *Loop) freezeWaitingHosts(m *model.Model, desired luastate.State) luastate.State {
 	if l.search == nil {
 		return desired
 	}
-	frozen := map[string]bool{}
+	frozen := map[string]bool{} // by the host's key in nginx's shared memory
 	for _, h := range m.Hosts {
 		if slices.ContainsFunc(h.Routes, func(r *model.Route) bool { return l.isProfileMissing(m, r.Profile) }) {
 			frozen[luastate.HostPointer(h)] = true
@@ -321,19 +326,19 @@ func (l *Loop) freezeWaitingHosts(m *model.Model, desired luastate.State) luasta
 	if len(frozen) == 0 {
 		return desired
 	}
-	// Find the removed objects that a frozen host may need. Start with all objects in nginx. Drop those that refer to other objects, such
-	// as hosts, and then those that are still desired. The flag Keep makes nginx leave an object unchanged.
+	// Find the removed objects that a frozen host may need. Start with the keys of all objects in nginx. Objects that themselves refer to
+	// others, such as hosts, are no candidates. The loop then takes out the objects that are still desired.
 	removedDeps := maps.Clone(l.applied.Pointers)
-	maps.DeleteFunc(removedDeps, func(pointer, _ string) bool { return luastate.HasReferences(pointer) })
+	maps.DeleteFunc(removedDeps, func(key, _ string) bool { return luastate.HasReferences(key) })
 	objects := desired.Objects()
 	for i, o := range objects {
 		delete(removedDeps, o.Pointer)
 		if frozen[o.Pointer] {
-			objects[i] = &luastate.Object{Pointer: o.Pointer, Keep: true}
+			objects[i] = &luastate.Object{Pointer: o.Pointer, Keep: true} // Keep makes nginx leave the object unchanged.
 		}
 	}
-	for pointer := range removedDeps {
-		objects = append(objects, &luastate.Object{Pointer: pointer, Keep: true})
+	for key := range removedDeps {
+		objects = append(objects, &luastate.Object{Pointer: key, Keep: true})
 	}
 	slices.SortFunc(objects, func(a, b *luastate.Object) int { return strings.Compare(a.Pointer, b.Pointer) })
 	return luastate.NewState(objects...)

@@ -169,7 +169,7 @@ func (t *table) writeServiceScreen(s *forward.Service) (sets []string) {
 		addRule(notInSet(t.loadIP(source, regFirst), set), count(serviceObjectName(s.Key, "denied")), drop())
 		sets = append(sets, set)
 	}
-	// With direct server return, packets are passed to a node without NAT. This adds the jump to the chains that do so, if the service uses it.
+	// With direct server return, packets are passed to a node without NAT. If the service uses it, add the jump to its chains.
 	sets = append(sets, t.writeDirect(s, addRule)...)
 	if !s.Local {
 		// Invalid and untracked packets are not translated, and would reach the host itself, so drop them. The exception is a TCP packet
@@ -248,7 +248,7 @@ func (t *table) createSlotMap(s *forward.Service) string {
 	backendType := nftables.MustConcatSetType(t.addressType, nftables.TypeInetService)
 	t.addSet(&nftables.Set{
 		Name: name, KeyType: nftables.TypeClassID, KeyByteOrder: binaryutil.NativeEndian, IsMap: true, DataType: backendType,
-		Size: 2 * uint32(s.SlotCount()), // During a transaction, the old and the new element of a slot exist side by side.
+		Size: 2 * uint32(s.SlotCount()),
 	})
 	t.conn.FlushSet(t.set(name))
 	t.writeSlots(s, nil)

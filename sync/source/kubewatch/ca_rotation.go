@@ -23,12 +23,12 @@ import (
 
 // This file follows a rotation of the cluster's CA. Kubernetes publishes the new CA in a ConfigMap of every namespace before the API
 // servers begin to use it, so a host can learn it over a connection that the old CA still verifies.
-// "Authorities" means that bundle of CA certificates. knownServers, which also remembers the cluster's API servers, saves it to disk.
+// knownServers, which also remembers the cluster's API servers, saves that CA bundle to disk.
 
 // maxConfigMapBytes is twice Kubernetes' size limit for a ConfigMap, which leaves room for the JSON encoding.
 const maxConfigMapBytes = 2 << 20
 
-// ReadAuthorities returns these errors if the API server works, but the ConfigMap with the CA bundle cannot be used.
+// These errors mean that the API server works, but the ConfigMap with the CA bundle cannot be used.
 var (
 	ErrAuthoritiesForbidden = errors.New("the roles do not allow reading it")
 	ErrAuthoritiesMissing   = errors.New("it does not exist")
@@ -37,11 +37,12 @@ var (
 
 // learnedAuthorities is the last CA bundle that this host has accepted from the cluster. It is saved across restarts.
 type learnedAuthorities struct {
-	// Anchor is a hash of the server URL and CA in the kubeconfig with which Bundle was fetched. Bundle is trusted only together with a
-	// kubeconfig that has the same anchor.
+	// Anchor identifies the cluster that Bundle belongs to. It is a hash of the server URL and the CA in the kubeconfig. If the
+	// administrator installs a kubeconfig for another cluster, the hash differs, and Bundle is no longer trusted.
 	Anchor string `json:"anchor"`
 	Bundle string `json:"bundle"`
-	// RotatedUnder is the hash of the kubeconfig that was in use when the cluster added a CA.
+	// RotatedUnder is the hash of the whole kubeconfig that was in use when the cluster added a CA. The connection's health reports the
+	// rotation until that kubeconfig has been replaced.
 	RotatedUnder string `json:"rotatedUnder,omitempty"`
 }
 
@@ -104,10 +105,10 @@ func verifiesConnection(bundle string, connection *tls.ConnectionState) bool {
 	return certchain.Verify(connection.PeerCertificates, x509.VerifyOptions{Roots: roots}) == nil
 }
 
-// addsAuthority reports whether a bundle has a certificate that trusted lacks.
-func addsAuthority(bundle, trusted []byte) bool {
-	offered, _ := cert.ParseCertsPEM(bundle) // an invalid bundle adds nothing
-	known, _ := cert.ParseCertsPEM(trusted)
+// addsAuthority reports whether a bundle has a certificate that the other bundle lacks.
+func addsAuthority(bundle, other []byte) bool {
+	offered, _ := cert.ParseCertsPEM(bundle) // An invalid bundle has no certificates.
+	known, _ := cert.ParseCertsPEM(other)
 	return slices.ContainsFunc(offered, func(c *x509.Certificate) bool { return !slices.ContainsFunc(known, c.Equal) })
 }
 
@@ -129,13 +130,14 @@ func (k *knownServers) withAuthorities(file loadedKubeconfig) loadedKubeconfig {
 	return file
 }
 
-// acceptAuthorities stores a bundle that ReadAuthorities has returned.
+// acceptAuthorities stores a bundle that ReadCABundle has returned.
 func (k *knownServers) acceptAuthorities(file loadedKubeconfig, bundle string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	before := k.stored.Authorities
 	next := learnedAuthorities{Anchor: file.anchor(), Bundle: bundle}
-	// Detect a rotation only by comparing with an earlier bundle, because some distributions always publish several CAs.
+	// A CA that the kubeconfig lacks proves no rotation, because some distributions always publish several CAs. So a rotation is
+	// detected only if there is an earlier bundle of the same cluster, and that bundle lacks the CA too.
 	if before.Anchor == next.Anchor {
 		next.RotatedUnder = before.RotatedUnder
 		trustedBefore := slices.Concat(file.fileCA, []byte("\n"+before.Bundle))
@@ -169,20 +171,21 @@ func (s *Source) followAuthorities(ctx context.Context, sess *session) {
 	}
 	poll := time.NewTicker(s.config.Recheck)
 	defer poll.Stop()
-	renewing := false
+	renewalRequested := false
 	for {
 		if bundle, err := ReadAuthorities(ctx, sess.restConfig, sess.httpClient, namespace); err != nil {
 			sess.log.Debug("a rotation of the cluster's CA cannot be followed", "err", err) // `headgate doctor` reports this to the user.
 		} else {
 			s.servers.acceptAuthorities(sess.kubeconfig, bundle)
 		}
-		trusted := s.servers.withAuthorities(sess.kubeconfig).config.CAData
-		trustedAtStart := sess.restConfig.CAData
-		authoritiesChanged := addsAuthority(trusted, trustedAtStart) || addsAuthority(trustedAtStart, trusted)
-		if authoritiesChanged && !renewing {
+		trustedNow := s.servers.withAuthorities(sess.kubeconfig).config.CAData
+		trustedBySession := sess.restConfig.CAData
+		caAdded := addsAuthority(trustedNow, trustedBySession)
+		caRemoved := addsAuthority(trustedBySession, trustedNow)
+		if (caAdded || caRemoved) && !renewalRequested {
 			sess.log.Info("the cluster's CA bundle has changed: connecting again with it")
-			sess.requestRenewal(relist) // relist says that the cause is not a fault of the connection
-			renewing = true
+			sess.requestRenewal(relist) // With the reason relist, the reconnect does not count as a fault of the connection.
+			renewalRequested = true
 		}
 		select {
 		case <-ctx.Done():

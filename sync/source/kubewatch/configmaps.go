@@ -17,7 +17,8 @@ import (
 
 const configMapKind = "ConfigMap"
 
-// ConfigMaps selects the ConfigMaps that a Source reads.
+// ConfigMaps lets the caller choose which ConfigMaps a Source reads. headgate does not list all ConfigMaps of the cluster, but watches
+// only those that an object or the configuration refers to by name.
 type ConfigMaps struct{ source *Source }
 
 // ConfigMaps returns the selector of this Source.
@@ -47,7 +48,7 @@ func (c ConfigMaps) Want(keys []snapshot.Key) bool {
 type configMaps struct {
 	session *session
 	pinned  []snapshot.Key // from Config.ConfigMaps; always watched, and exempt from the limit on watches
-	warned  sync.Once
+	warned  sync.Once      // logs the warning about denied access only once
 
 	mu sync.Mutex // guards the fields below, and the ConfigMaps in the tables
 	// runCtx is nil until the session's initial lists are complete, and again after the session ends.
@@ -60,9 +61,10 @@ type configMaps struct {
 
 type configMapWatch struct {
 	cancel context.CancelFunc
-	// settled is closed when the ConfigMap has been read or found missing, or when access to it is denied.
+	// synced is done when the ConfigMap has been read or found missing.
+	synced cache.DoneChecker
+	// settled is closed at that time too, but also if access is denied. There is then no point in waiting any longer.
 	settled chan struct{}
-	synced  cache.DoneChecker
 }
 
 // start starts the watches, and waits up to namedTimeout for their first results.
@@ -70,6 +72,7 @@ func (c *configMaps) start(ctx context.Context) {
 	c.mu.Lock()
 	// optionalRequest keeps a failure of these watches from counting as a fault of the connection.
 	c.runCtx = context.WithValue(ctx, optionalRequest{}, true)
+	// Until a pinned ConfigMap has been read, a placeholder keeps it from looking deleted.
 	for _, key := range c.pinned {
 		c.put(&snapshot.ConfigMap{Meta: snapshot.Meta{Key: key}, Unreadable: "the API server has not sent it yet"})
 	}
@@ -184,8 +187,8 @@ func (c *configMaps) startWatch(key snapshot.Key) *configMapWatch {
 			c.session.changed()
 		}
 	}
-	// Every event has the same handler. It ignores the event's object, and copies the informer's current state instead.
-	copyStore := func(any) { update(func() { c.copyFromStore(key, informer.GetStore()) }) }
+	// Every event has the same effect: the informer's current state of the ConfigMap is copied to the tables.
+	refresh := func() { update(func() { c.copyFromStore(key, informer.GetStore()) }) }
 	onWatchError := func(_ context.Context, _ *cache.Reflector, err error) {
 		c.session.log.Debug("a watch ended", "err", err)
 		if apierrors.IsForbidden(err) && !cache.IsDone(w.synced) {
@@ -193,9 +196,11 @@ func (c *configMaps) startWatch(key snapshot.Key) *configMapWatch {
 		}
 	}
 	registration, err := informer.AddEventHandler(cache.ResourceEventHandlerFuncs{
-		AddFunc: copyStore, DeleteFunc: copyStore, UpdateFunc: func(_, o any) { copyStore(o) },
+		AddFunc:    func(any) { refresh() },
+		UpdateFunc: func(_, _ any) { refresh() },
+		DeleteFunc: func(any) { refresh() },
 	})
-	// These three calls fail only if the informer has already been started.
+	// AddEventHandler and the two setters fail only if the informer has already been started.
 	if err := errors.Join(err, informer.SetTransform(c.trim), informer.SetWatchErrorHandlerWithContext(onWatchError)); err != nil {
 		panic(fmt.Sprintf("kubewatch: a new informer on ConfigMap %s: %v", key, err))
 	}
@@ -203,7 +208,7 @@ func (c *configMaps) startWatch(key snapshot.Key) *configMapWatch {
 	c.running.Go(func() { informer.RunWithContext(ctx) })
 	c.running.Go(func() {
 		if await(ctx, w.synced.Done()) {
-			copyStore(nil) // a missing object causes no event
+			refresh() // A missing ConfigMap causes no event, but must settle the watch too.
 		}
 	})
 	return w
@@ -222,14 +227,16 @@ func (c *configMaps) markForbidden(key snapshot.Key) {
 	c.warned.Do(func() {
 		c.session.log.Warn("named ConfigMaps cannot be read", "err", resourceRead{verb: "watch", resource: "configmaps"}.advice())
 	})
-	stored := c.session.tables.snapshot().ConfigMap(key)
-	isPlaceholderWithOtherReason := stored != nil && stored.Unreadable != "" && !stored.Forbidden
-	if stored == nil || isPlaceholderWithOtherReason {
-		c.put(&snapshot.ConfigMap{
-			Meta: snapshot.Meta{Key: key}, Forbidden: true,
-			Unreadable: "headgate may not list and watch configmaps in its namespace; have the administrator apply the output of 'headgate rbac'",
-		})
+	if stored := c.session.tables.snapshot().ConfigMap(key); stored != nil {
+		hasContent := stored.Unreadable == ""
+		if hasContent || stored.Forbidden {
+			return
+		}
 	}
+	c.put(&snapshot.ConfigMap{
+		Meta: snapshot.Meta{Key: key}, Forbidden: true,
+		Unreadable: "headgate may not list and watch configmaps in its namespace; have the administrator apply the output of 'headgate rbac'",
+	})
 }
 
 // trim is the informer's transform. It keeps only the fields that headgate needs, and limits the size of ConfigMaps that are not pinned.

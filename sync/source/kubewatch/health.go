@@ -44,7 +44,8 @@ type healthMonitor struct {
 	log        *slog.Logger
 	kubeconfig string        // its path, for messages
 	pollNow    chan struct{} // capacity 1; triggers an immediate poll after a failed request
-	// recordFault is called for each sign of an unstable connection.
+	// recordFault is called for each sign of an unstable connection, such as a single failed request. That is weaker than being
+	// unhealthy, which takes failuresToReport failed polls in a row.
 	recordFault func(reason string)
 	synced      atomic.Bool // true once the informers have finished their initial lists
 	// onRecovery is called when the server responds again after a failure, and after each further poll until it returns true.
@@ -92,7 +93,7 @@ func (h *healthMonitor) run(ctx context.Context, client rest.Interface) {
 		case <-ctx.Done():
 			return
 		case <-timer.C:
-		case <-h.pollNow:
+		case <-h.pollNow: // An informer's request has failed, so onRecovery is due even if the poll succeeds.
 			recovering = true
 		}
 		err := checkReady(ctx, client)
@@ -159,7 +160,7 @@ func (h *healthMonitor) recordPoll(err error) bool {
 		h.healthy = false
 		h.since = time.Now()
 		h.log.Warn("the API server cannot be used: what was read last stays", "err", h.lastError)
-	case !h.healthy && isFirstFailure:
+	case !h.healthy && isFirstFailure: // The monitor starts as unhealthy, so this is a failure of its very first poll.
 		h.log.Warn("the API server cannot be used: retrying", "err", h.lastError)
 	}
 	return false
@@ -217,18 +218,19 @@ func (o *observer) RoundTrip(request *http.Request) (*http.Response, error) {
 		}
 		return response, err
 	}
-	switch {
-	case err == nil:
-		o.health.recordResponse(request, response.StatusCode)
-		if response.Body != nil {
-			canceled := func() bool { return request.Context().Err() != nil }
-			response.Body = &observedBody{response.Body, o.health, canceled}
+	canceled := func() bool { return request.Context().Err() != nil }
+	if err != nil {
+		if !canceled() {
+			o.health.recordFault("a request to the API server failed")
+			o.health.requestPoll()
 		}
-	case request.Context().Err() == nil: // The request failed, and we did not cancel it.
-		o.health.recordFault("a request to the API server failed")
-		o.health.requestPoll()
+		return response, err
 	}
-	return response, err
+	o.health.recordResponse(request, response.StatusCode)
+	if response.Body != nil {
+		response.Body = &observedBody{ReadCloser: response.Body, health: o.health, canceled: canceled}
+	}
+	return response, nil
 }
 
 // WrappedRoundTripper lets client-go find the transport, to close its connections.
@@ -279,17 +281,18 @@ func (h *healthMonitor) recordResponse(request *http.Request, status int) {
 	if !ok || isExpectedDenial {
 		return
 	}
-	// After the initial lists, an informer lists again only if it has lost its watch.
-	if status < 300 && h.synced.Load() && isFullList(request, read) {
-		h.recordFault("the " + read.resource + " were listed again")
+	if succeeded := status < http.StatusMultipleChoices; succeeded {
+		// After the initial lists, an informer lists again only if it has lost its watch.
+		if h.synced.Load() && isFullList(request, read) {
+			h.recordFault("the " + read.resource + " were listed again")
+		}
+		h.clearForbidden(read)
+		return
 	}
-	switch {
-	case status == http.StatusForbidden && h.forbidden[read] == "":
+	if isNewDenial := status == http.StatusForbidden && h.forbidden[read] == ""; isNewDenial {
 		h.forbidden[read] = read.advice()
 		h.log.Warn("the API server refuses a read", "verb", read.verb, "resource", read.resource, "group", read.group,
 			"namespace", read.namespace, "advice", read.advice())
-	case status < 300:
-		h.clearForbidden(read)
 	}
 }
 
@@ -339,38 +342,38 @@ func parseResourceRead(request *http.Request) (resourceRead, bool) {
 	if request.Method != http.MethodGet || request.URL.Query().Get("limit") == strconv.Itoa(probeLimit) {
 		return resourceRead{}, false
 	}
-	r := resourceRead{verb: "list"}
+	group, segments := cutAPIPrefix(request.URL.Path)
+	r := resourceRead{verb: "list", group: group}
 	if watch := request.URL.Query().Get("watch"); watch == "true" || watch == "1" {
 		r.verb = "watch"
 	}
-	// If the server is behind a proxy, the path may have an additional prefix.
-	parts := strings.Split(strings.Trim(request.URL.Path, "/"), "/")
 	switch {
-	case slices.Contains(parts, "apis"):
-		parts = parts[slices.Index(parts, "apis")+1:]
-		if len(parts) < 3 {
-			return resourceRead{}, false
-		}
-		r.group = parts[0]
-		parts = parts[2:] // skip GROUP and VERSION
-	case slices.Contains(parts, "api"):
-		parts = parts[slices.Index(parts, "api")+1:]
-		if len(parts) < 2 {
-			return resourceRead{}, false
-		}
-		parts = parts[1:] // skip v1
+	case len(segments) == 1:
+		r.resource = segments[0]
+	case len(segments) == 3 && segments[0] == "namespaces":
+		r.namespace, r.resource = segments[1], segments[2]
 	default:
 		return resourceRead{}, false
 	}
-	if len(parts) == 3 && parts[0] == "namespaces" {
-		r.namespace = parts[1]
-		parts = parts[2:]
-	}
-	if len(parts) != 1 {
-		return resourceRead{}, false
-	}
-	r.resource = parts[0]
 	return r, true
+}
+
+// cutAPIPrefix returns the API group of a path, and the segments after the API version. There are none if the path has no API prefix.
+// Anything before that prefix is ignored, because a proxy in front of the server may add segments there.
+func cutAPIPrefix(path string) (group string, remaining []string) {
+	segments := strings.Split(strings.Trim(path, "/"), "/")
+	if at := slices.Index(segments, "apis"); at >= 0 {
+		const prefixLength = 3 // apis/GROUP/VERSION
+		if len(segments) < at+prefixLength {
+			return "", nil
+		}
+		return segments[at+1], segments[at+prefixLength:]
+	}
+	const corePrefixLength = 2 // api/v1
+	if at := slices.Index(segments, "api"); at >= 0 && len(segments) >= at+corePrefixLength {
+		return "", segments[at+corePrefixLength:]
+	}
+	return "", nil
 }
 
 // advice returns a message with the RBAC rule that would allow the request.

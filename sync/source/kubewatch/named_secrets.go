@@ -39,7 +39,7 @@ func isNeededSecretEntry(key string, value []byte) bool {
 
 // Want sets the referenced Secrets that must be read even if their type is not kubernetes.io/tls, such as an Opaque Secret in the
 // annotation proxy-ssl-secret. Up to maxNamedWatches of them are watched individually; within a namespace, earlier entries come first.
-// It reports whether all have been read or found missing. If not, Changed signals when they have.
+// Want does not block. It reports whether all have been read or found missing. If not, the channel Source.Changed signals when they have.
 func (s *Source) Want(secrets []snapshot.Key) bool {
 	s.mu.Lock()
 	s.wantedSecrets = slices.Clone(secrets)
@@ -146,7 +146,7 @@ func (n *namedSecrets) syncWatches() bool {
 	if n.runCtx == nil {
 		return false
 	}
-	// Keep the Secrets that RBAC allows reading. The second result is false while that is undecided for any of them.
+	// Keep the Secrets that RBAC allows reading. allSettled is false while the permission for some namespace is still being checked.
 	readable, allSettled := n.grants.setWantedSecrets(n.wanted)
 	watched, overLimit := n.toWatch(readable)
 	n.setOverLimit(overLimit)
@@ -174,7 +174,8 @@ func (n *namedSecrets) toWatch(keys []snapshot.Key) (watched map[snapshot.Key]st
 	return shareWatches(slices.DeleteFunc(slices.Clone(keys), listed))
 }
 
-// shareWatches gives each namespace a fair share of maxNamedWatches watches.
+// shareWatches gives each namespace a fair share of maxNamedWatches watches. For example, if three namespaces want 100, 400 and 900 of
+// the 600 watches, they get 100, 250 and 250.
 func shareWatches(keys []snapshot.Key) (watched map[snapshot.Key]struct{}, overLimit []snapshot.Key) {
 	counts := make(map[string]int64)
 	for _, key := range keys {
@@ -219,15 +220,22 @@ func (n *namedSecrets) setOverLimit(overLimit []snapshot.Key) {
 	n.notifyChanged()
 }
 
-// startWatch runs an informer on one Opaque Secret, until the Secret is no longer wanted or the session ends. The caller holds n.mu.
-func (n *namedSecrets) startWatch(key snapshot.Key) *namedWatch {
+// selectorFor returns the field selector for one Secret. It normally matches only the type Opaque, so that naming a Secret cannot make
+// headgate read, for example, the token of a ServiceAccount.
+func (n *namedSecrets) selectorFor(key snapshot.Key) fields.Selector {
 	ofType := fields.OneTermEqualSelector("type", string(corev1.SecretTypeOpaque))
-	// MetalLB's BGP passwords have the type kubernetes.io/basic-auth. A field selector cannot allow two types, so exclude others instead.
+	// headgate can take over MetalLB's BGP settings, whose passwords have the type kubernetes.io/basic-auth. A field selector cannot
+	// say "Opaque or basic-auth", so in MetalLB's namespace it excludes tokens and TLS Secrets instead.
 	if key.Namespace == n.metalLBNamespace {
 		ofType = fields.AndSelectors(fields.OneTermNotEqualSelector("type", string(corev1.SecretTypeServiceAccountToken)),
 			fields.OneTermNotEqualSelector("type", string(corev1.SecretTypeTLS)))
 	}
-	selector := fields.AndSelectors(fields.OneTermEqualSelector("metadata.name", key.Name), ofType)
+	return fields.AndSelectors(fields.OneTermEqualSelector("metadata.name", key.Name), ofType)
+}
+
+// startWatch runs an informer on one Secret, until the Secret is no longer wanted or the session ends. The caller holds n.mu.
+func (n *namedSecrets) startWatch(key snapshot.Key) *namedWatch {
+	selector := n.selectorFor(key)
 	listWatch := cache.NewListWatchFromClient(n.client.CoreV1().RESTClient(), "secrets", key.Namespace, selector)
 	w := &namedWatch{informer: cache.NewSharedIndexInformerWithOptions(listWatch, &corev1.Secret{}, cache.SharedIndexInformerOptions{})}
 	h := &namedHandler{
@@ -242,9 +250,9 @@ func (n *namedSecrets) startWatch(key snapshot.Key) *namedWatch {
 	w.synced = registration.HasSyncedChecker()
 	ctx, cancel := context.WithCancel(n.runCtx)
 	w.cancel = cancel
-	if len(n.namespaces) == 0 || slices.Contains(n.namespaces, key.Namespace) {
-		// Mark the requests, so that a 403 does not count as a connection fault. In a watched namespace, the periodic permission check
-		// handles a revoked permission.
+	if inWatchedNamespace := len(n.namespaces) == 0 || slices.Contains(n.namespaces, key.Namespace); inWatchedNamespace {
+		// The administrator may revoke access to this namespace's Secrets on purpose. The periodic permission check then ends the watch.
+		// Mark its requests, so that a 403 in the meantime is not reported as a missing permission.
 		ctx = context.WithValue(ctx, refusalExpected{}, true)
 	}
 	n.running.Go(func() { w.informer.RunWithContext(ctx) })

@@ -67,7 +67,7 @@ func (c *objectCache) transform(kind snapshot.Kind) cache.TransformFunc {
 	return func(in any) (any, error) {
 		o, ok := in.(metav1.Object)
 		if !ok {
-			return in, nil
+			return in, nil // A *cachedObject is no metav1.Object.
 		}
 		if custom, ok := in.(*unstructured.Unstructured); ok && kind.HasStatus() {
 			return c.convertWithStatus(kind, custom)
@@ -82,7 +82,8 @@ func (c *objectCache) convertWithStatus(kind snapshot.Kind, in *unstructured.Uns
 	if err != nil {
 		return nil, err
 	}
-	if kind.Name != "Gateway" { // Only a Gateway's conversion needs these fields, which make up two thirds of a route.
+	// The status and managedFields make up two thirds of a route, so drop them before the conversion. Only Gateways need them there.
+	if kind.Name != "Gateway" {
 		delete(in.Object, "status")
 		in.SetManagedFields(nil)
 	}
@@ -109,7 +110,7 @@ func trim(kind snapshot.Kind, in any) (snapshot.Object, error) {
 	return kind.DecodeFromCluster(text)
 }
 
-// transformNamed is a cache.TransformFunc for Secrets that are read by their names.
+// transformNamed is the cache.TransformFunc for Secrets that are watched by name. It keeps only the entries that headgate reads.
 func (c *objectCache) transformNamed(in any) (any, error) {
 	o, ok := in.(*corev1.Secret)
 	if !ok {
@@ -142,8 +143,9 @@ func (c *objectCache) getOrConvert(kind string, in metav1.Object, convert func()
 	if fresh.value, err = convert(); err != nil {
 		fresh.fault = &snapshot.Fault{Kind: kind, Key: id.key, Message: err.Error()}
 	}
+	// If only unused fields have changed, such as a Node's heartbeat, keep the old pointer, so that the object does not look changed.
 	if before != nil && reflect.DeepEqual(before.value, fresh.value) {
-		fresh.value = before.value // Only fields that are trimmed away have changed, such as a Node's heartbeat.
+		fresh.value = before.value
 	}
 	c.mu.Lock()
 	c.known[id] = fresh
@@ -205,11 +207,12 @@ func (h *handler) OnUpdate(before, in any) {
 // key.
 func (h *handler) OnDelete(in any) {
 	id := objectID{kind: h.kind}
-	if unknown, ok := in.(cache.DeletedFinalStateUnknown); ok {
-		id.key = splitKey(unknown.Key)
-		in = unknown.Obj
+	lastState := in
+	if tombstone, ok := in.(cache.DeletedFinalStateUnknown); ok {
+		id.key = splitKey(tombstone.Key)
+		lastState = tombstone.Obj
 	}
-	if o, ok := in.(*cachedObject); ok {
+	if o, ok := lastState.(*cachedObject); ok {
 		id = o.id
 		h.objects.drop(o)
 	}
