@@ -47,7 +47,7 @@ func (s *session) newOptionalKind(kind snapshot.Kind, config Config) *optionalKi
 	return o
 }
 
-// markPending marks the kind as unread until it is listed.
+// markPending marks the kind as unread until it is listed. Without the mark, a snapshot would claim that it has no objects.
 func (o *optionalKind) markPending() { o.session.tables.markUnread(notListedYet(o.kind)) }
 
 func notListedYet(kind snapshot.Kind) snapshot.Unread {
@@ -116,6 +116,16 @@ func await(ctx context.Context, done <-chan struct{}) bool {
 	}
 }
 
+// awaitAll waits until all channels are closed. It returns false if ctx ends first.
+func awaitAll(ctx context.Context, channels []<-chan struct{}) bool {
+	for _, done := range channels {
+		if !await(ctx, done) {
+			return false
+		}
+	}
+	return true
+}
+
 // run watches the kind until ctx ends. Whenever that fails, it records the reason and tries again later.
 func (o *optionalKind) run(ctx context.Context) {
 	ctx = context.WithValue(ctx, optionalRequest{}, true)
@@ -143,27 +153,27 @@ func (o *optionalKind) run(ctx context.Context) {
 
 // watchUntilFailure watches the kind for as long as possible, and returns the reason why it had to stop.
 func (o *optionalKind) watchUntilFailure(ctx context.Context) (cause snapshot.Cause, message string) {
-	absent := fmt.Sprintf("the cluster has no %s in %s", o.kind.Resource, o.kind.APIVersion())
-	kind := o.kind
-	kind.Version = o.versionToWatch(ctx)
-	for kind.Version != "" {
-		kind.List = o.kind.ListAt(kind.Version) // converts the objects of this API version
+	version := o.versionToWatch(ctx)
+	for version != "" {
+		kind := o.kind
+		kind.Version = version
+		kind.List = o.kind.ListAt(version) // converts the objects of this API version
 		err := o.runInformers(ctx, kind)
-		version := o.versionToWatch(ctx)
-		switch {
-		case version != kind.Version: // the CRD was upgraded or removed
-			kind.Version = version
-		case apierrors.IsForbidden(err):
-			return snapshot.Forbidden, resourceRead{verb: "watch", group: o.kind.Group, resource: o.kind.Resource}.advice()
-		default:
-			return snapshot.Failed, err.Error()
+		// The informers also fail if the CRD was upgraded or removed. Continue with the new version then, if there is one.
+		if newVersion := o.versionToWatch(ctx); newVersion != version {
+			version = newVersion
+			continue
 		}
+		if apierrors.IsForbidden(err) {
+			denied := resourceRead{verb: "watch", group: o.kind.Group, resource: o.kind.Resource}
+			return snapshot.Forbidden, denied.advice()
+		}
+		return snapshot.Failed, err.Error()
 	}
-	return snapshot.NotInstalled, absent
+	return snapshot.NotInstalled, fmt.Sprintf("the cluster has no %s in %s", o.kind.Resource, o.kind.APIVersion())
 }
 
-// versionToWatch returns the API version to watch, or "" if the kind is not installed. An API server that is starting does not know its
-// CRDs yet. So if routes depend on the kind, its absence counts only when a ready server confirms it.
+// versionToWatch returns the API version to watch, or "" if the kind is not installed.
 func (o *optionalKind) versionToWatch(ctx context.Context) string {
 	client := o.session.client
 	// For another product's kind (Foreign), the cached list of API groups usually shows at once that it is not installed.
@@ -175,12 +185,10 @@ func (o *optionalKind) versionToWatch(ctx context.Context) string {
 	if version != "" {
 		return version
 	}
-	// The kind seems to be missing. Ingresses can use EdgePolicies and other products' middlewares (ForeignFilters) at any time. All other
-	// kinds matter to routes only while Gateway API is in use.
-	inUse := o.session.readsGateways() || o.kind.Name == snapshot.KindEdgePolicy || o.kind.Feature == snapshot.ForeignFilters
-	routesDependOnIt := inUse && affectsRoutes(o.kind)
+	// The kind seems to be missing. But an API server that is starting does not know its CRDs yet, and believing it could remove
+	// routes or their policies. So if such a kind disappears, a ready server must confirm that.
 	wasAbsentBefore := o.session.tables.unreadCause(o.kind.Name) == snapshot.NotInstalled
-	if !routesDependOnIt || wasAbsentBefore {
+	if wasAbsentBefore || !o.routesDependOnKind() {
 		return ""
 	}
 	if checkReady(ctx, client.Discovery().RESTClient()) != nil {
@@ -189,6 +197,14 @@ func (o *optionalKind) versionToWatch(ctx context.Context) string {
 	return ServedVersion(ctx, client, o.kind) // Ask again, now that the server is known to be ready.
 }
 
+// routesDependOnKind reports whether the kind can affect the routes that headgate serves at present. Ingresses can use EdgePolicies and
+// other products' middlewares (ForeignFilters). The remaining kinds matter only while Gateway API is in use.
+func (o *optionalKind) routesDependOnKind() bool {
+	usableByIngresses := o.kind.Name == snapshot.KindEdgePolicy || o.kind.Feature == snapshot.ForeignFilters
+	return affectsRoutes(o.kind) && (usableByIngresses || o.session.readsGateways())
+}
+
+// affectsRoutes reports whether objects of a kind can define routes or their policies.
 func affectsRoutes(kind snapshot.Kind) bool {
 	return kind.Group == snapshot.GatewayGroup || kind.Foreign() || kind.Name == snapshot.KindEdgePolicy
 }
@@ -200,8 +216,15 @@ func (o *optionalKind) reportUnreadable(cause snapshot.Cause, message string) {
 	if !isNew {
 		return
 	}
+	if cause != snapshot.NotInstalled { // A missing CRD is normal.
+		o.logUnreadable(cause, message)
+	}
+	o.session.changed()
+}
+
+// logUnreadable tells the operator what the failure means for this kind.
+func (o *optionalKind) logUnreadable(cause snapshot.Cause, message string) {
 	switch {
-	case cause == snapshot.NotInstalled: // This is normal, and is not logged.
 	case o.kind.Name == gatewayClassKind && !o.session.readsGateways(): // the CRDs may be there for another controller
 		o.session.log.Info("Gateway API is not read; to use it, apply the output of headgate rbac --gateway-api", "why", message)
 	case o.kind.Foreign() && cause == snapshot.Failed:
@@ -215,11 +238,22 @@ func (o *optionalKind) reportUnreadable(cause snapshot.Cause, message string) {
 		o.session.log.Warn("an optional kind cannot be read: serving without it", "resource", o.kind.Resource,
 			"neededFor", o.kind.Why, "err", message)
 	}
-	o.session.changed()
 }
 
-// runInformers runs an informer for each namespace until the API server responds with 403 or 404, and returns that error. It also
-// gives up on a 500 for a kind that routes depend on and that is still unread. The informers retry after all other errors.
+// shouldStopInformers reports whether an error must be reported to the user. The informers silently retry after all other errors.
+func (o *optionalKind) shouldStopInformers(err error) bool {
+	if apierrors.IsForbidden(err) || apierrors.IsNotFound(err) {
+		return true
+	}
+	// A 500, for example from a broken conversion webhook, counts only if it keeps routes from being read at all.
+	if !apierrors.IsInternalError(err) || !affectsRoutes(o.kind) {
+		return false
+	}
+	isStillUnread := o.session.tables.unreadCause(o.kind.Name) != ""
+	return isStillUnread
+}
+
+// runInformers runs an informer for each namespace, and returns the error that has stopped them.
 func (o *optionalKind) runInformers(ctx context.Context, kind snapshot.Kind) error {
 	var listWatches []*cache.ListWatch
 	for _, namespace := range o.namespaces {
@@ -233,10 +267,8 @@ func (o *optionalKind) runInformers(ctx context.Context, kind snapshot.Kind) err
 	defer cancel(nil)
 	onWatchError := func(_ context.Context, _ *cache.Reflector, err error) {
 		o.session.log.Debug("a watch ended", "err", err)
-		if apierrors.IsForbidden(err) || apierrors.IsNotFound(err) {
+		if o.shouldStopInformers(err) {
 			cancel(err)
-		} else if affectsRoutes(kind) && apierrors.IsInternalError(err) && o.session.tables.unreadCause(kind.Name) != "" {
-			cancel(err) // The cause, such as a broken conversion webhook, should be reported to the user.
 		}
 	}
 	var (
@@ -252,15 +284,7 @@ func (o *optionalKind) runInformers(ctx context.Context, kind snapshot.Kind) err
 		readySignals = append(readySignals, watching, listed.Done())
 		running.Go(func() { informer.RunWithContext(ctx) })
 	}
-	// Wait for each signal in turn. The kind is listed unless ctx ends first.
-	allReady := true
-	for _, ready := range readySignals {
-		allReady = await(ctx, ready)
-		if !allReady {
-			break
-		}
-	}
-	if allReady {
+	if awaitAll(ctx, readySignals) {
 		o.markListed(stores)
 	}
 	running.Wait()

@@ -50,9 +50,9 @@ func (s *session) startGrants(ctx context.Context) *secretGrants {
 		session: s, account: AccountOf(s.restConfig), listDenied: map[string]bool{}, wake: make(chan struct{}, 1),
 		forbidden: map[snapshot.Key]bool{}, watched: map[snapshot.Key]func(){},
 	}
-	for _, l := range s.requiredInformers {
-		if l.secrets.isGivenUp() { // RBAC has denied this list of Secrets.
-			g.listDenied[l.secrets.scope.Namespace] = true
+	for _, informer := range s.requiredInformers {
+		if informer.secrets.isGivenUp() { // RBAC has denied this list of Secrets.
+			g.listDenied[informer.secrets.scope.Namespace] = true
 		}
 	}
 	if len(g.listDenied) == 0 {
@@ -61,7 +61,9 @@ func (s *session) startGrants(ctx context.Context) *secretGrants {
 	s.log.Info("Secrets are read only in the namespaces that are granted")
 	ctx = context.WithValue(ctx, optionalRequest{}, true) // Failures of these requests do not count as a fault of the connection.
 	// Begin with the namespaces in which the previous session had Secrets, the Secrets that are requested now, and the likely ones.
-	g.setWantedSecrets(slices.Concat(s.previousSecretNamespaces, s.namedSecrets.wantedNow(), likelySecretNamespaces(s.tables.snapshot())))
+	// setWantedSecrets looks only at the namespace of a key, so it also accepts keys without a name.
+	likelyNamespaces := likelySecretNamespaces(s.tables.snapshot())
+	g.setWantedSecrets(slices.Concat(s.previousSecretNamespaces, s.namedSecrets.wantedNow(), likelyNamespaces))
 	// Check again and again until every scope is either watched or forbidden.
 	for {
 		g.check(ctx, g.undecided())
@@ -115,7 +117,7 @@ func (g *secretGrants) setWantedSecrets(secrets []snapshot.Key) (readable []snap
 			readable = append(readable, key)
 			continue
 		}
-		// Accept only valid names, because the namespace later appears in a shell command that an administrator copies.
+		// Accept only valid names. If the grant is missing, headgate suggests a shell command with this namespace to the administrator.
 		if nameErrors := validation.IsDNS1123Label(key.Namespace); len(nameErrors) > 0 {
 			continue
 		}
@@ -145,26 +147,35 @@ func (g *secretGrants) undecided() []snapshot.Key {
 func (g *secretGrants) run(ctx context.Context) {
 	newGrantsTicker := time.NewTicker(g.session.recheck)
 	defer newGrantsTicker.Stop()
-	withdrawalsTicker := time.NewTicker(rechecksPerReview * g.session.recheck)
+	withdrawalsTicker := time.NewTicker(rechecksPerReview * g.session.recheck) // once a minute by default
 	defer withdrawalsTicker.Stop()
 	for {
 		var scopes []snapshot.Key
 		select {
 		case <-ctx.Done():
 			return
-		case <-g.wake:
-		case <-newGrantsTicker.C: // Look for new grants.
-			g.mu.Lock()
-			maps.DeleteFunc(g.forbidden, func(scope snapshot.Key, _ bool) bool { return !g.wanted[scope] })
-			scopes = slices.Collect(maps.Keys(g.forbidden))
-			g.mu.Unlock()
-		case <-withdrawalsTicker.C: // Less often, look for withdrawn grants.
-			g.mu.Lock()
-			scopes = slices.Collect(maps.Keys(g.watched))
-			g.mu.Unlock()
+		case <-g.wake: // Only the undecided scopes need a check.
+		case <-newGrantsTicker.C:
+			scopes = g.pruneAndListForbidden()
+		case <-withdrawalsTicker.C:
+			scopes = g.watchedScopes()
 		}
 		g.check(ctx, append(scopes, g.undecided()...))
 	}
+}
+
+// pruneAndListForbidden forgets the forbidden scopes that are no longer wanted, and returns the others.
+func (g *secretGrants) pruneAndListForbidden() []snapshot.Key {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	maps.DeleteFunc(g.forbidden, func(scope snapshot.Key, _ bool) bool { return !g.wanted[scope] })
+	return slices.Collect(maps.Keys(g.forbidden))
+}
+
+func (g *secretGrants) watchedScopes() []snapshot.Key {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return slices.Collect(maps.Keys(g.watched))
 }
 
 // check asks the API server about the scopes, and starts or stops their watches. A scope keeps its state if a request fails.
@@ -282,9 +293,10 @@ func (g *secretGrants) forgetSecrets(scope snapshot.Key) {
 	// The tables hold the objects from which the session makes its snapshots.
 	g.session.tables.keepSecrets(func(key snapshot.Key) bool {
 		inScope := key == scope || namespaceScope(key) == scope
-		return !inScope || g.watched[key] != nil || g.watched[namespaceScope(key)] != nil
+		isStillWatched := g.watched[key] != nil || g.watched[namespaceScope(key)] != nil
+		return !inScope || isStillWatched
 	})
-	// Drop them from the cache of converted objects too.
+	// The session also caches converted objects. Of this namespace, keep only the ones that are still in the tables.
 	g.session.objects.retain(func(id objectID) bool { return id.key.Namespace != scope.Namespace || g.session.tables.has(id) })
 }
 
@@ -294,7 +306,7 @@ func (g *secretGrants) publish() bool {
 	defer g.mu.Unlock()
 	grants := &snapshot.SecretGrants{Account: g.account}
 	for scope := range g.forbidden {
-		if scope.Name == "" {
+		if isWholeNamespace := scope.Name == ""; isWholeNamespace {
 			grants.Forbidden = append(grants.Forbidden, scope.Namespace)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	discoveryv1 "k8s.io/api/discovery/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
@@ -31,7 +32,7 @@ const (
 )
 
 // ListServers returns the sorted addresses of the cluster's API servers. Each API server publishes its address in the EndpointSlice
-// default/kubernetes. It lists that object by name, because headgate's RBAC roles do not include "get".
+// default/kubernetes. ListServers uses a list request with a name selector, because headgate's RBAC roles do not include "get".
 func ListServers(ctx context.Context, client kubernetes.Interface) ([]netip.AddrPort, error) {
 	// optionalRequest keeps a failure from counting against the health of the connection.
 	ctx, cancel := context.WithTimeout(context.WithValue(ctx, optionalRequest{}, true), pollTimeout)
@@ -42,26 +43,33 @@ func ListServers(ctx context.Context, client kubernetes.Interface) ([]netip.Addr
 		return nil, fmt.Errorf("read the EndpointSlice default/kubernetes: %w", err)
 	}
 	var servers []netip.AddrPort
-	for _, slice := range list.Items {
-		for _, port := range slice.Ports {
-			if port.Port == nil || port.Name == nil || *port.Name != "https" {
-				continue
-			}
-			for _, endpoint := range slice.Endpoints {
-				for _, text := range endpoint.Addresses {
-					if address, err := netip.ParseAddr(text); err == nil {
-						servers = append(servers, netip.AddrPortFrom(address, uint16(*port.Port))) // validated by the API server
-					}
-				}
-			}
-		}
+	for i := range list.Items {
+		servers = append(servers, httpsAddressesOf(&list.Items[i])...)
 	}
 	slices.SortFunc(servers, netip.AddrPort.Compare)
 	return slices.Compact(servers), nil
 }
 
-// canFailOver reports whether the kubeconfig can verify other API servers. That takes the cluster's own CA. A server URL with a path
-// belongs to a proxy, such as Rancher's, whose credentials are not meant for the API servers.
+// httpsAddressesOf combines each address of an EndpointSlice with its port "https".
+func httpsAddressesOf(slice *discoveryv1.EndpointSlice) (addresses []netip.AddrPort) {
+	for _, port := range slice.Ports {
+		if port.Port == nil || port.Name == nil || *port.Name != "https" {
+			continue
+		}
+		portNumber := uint16(*port.Port) // The API server has validated its range.
+		for _, endpoint := range slice.Endpoints {
+			for _, text := range endpoint.Addresses {
+				if ip, err := netip.ParseAddr(text); err == nil {
+					addresses = append(addresses, netip.AddrPortFrom(ip, portNumber))
+				}
+			}
+		}
+	}
+	return addresses
+}
+
+// canFailOver reports whether the kubeconfig also works for the cluster's other API servers. It must contain the cluster's CA, which
+// verifies them. And it must not lead to a proxy, such as https://rancher.test/k8s/clusters/c-1, whose credentials are valid only there.
 func canFailOver(config *rest.Config) bool {
 	server, err := url.Parse(config.Host)
 	if err != nil || server.Scheme != "https" {
@@ -90,7 +98,7 @@ type knownServers struct {
 
 	mu             sync.Mutex // guards the fields below
 	stored         storedServers
-	lastSaveFailed bool // the last save failed
+	lastSaveFailed bool
 }
 
 // storedServers is the content of the file.
@@ -131,21 +139,23 @@ func (k *knownServers) failoverServers(config *rest.Config) []netip.AddrPort {
 }
 
 // add puts the listed servers first, and keeps earlier ones behind them. The cluster stops listing a server while it is down, and that
-// server may be the first to come back. cluster is the server URL in the kubeconfig. If it has changed, the earlier servers are dropped.
-func (k *knownServers) add(cluster string, listed []netip.AddrPort) {
+// server may be the first to come back. If the kubeconfig's URL has changed, the earlier servers are dropped.
+func (k *knownServers) add(kubeconfigURL string, listed []netip.AddrPort) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	sameCluster := k.stored.Cluster == kubeconfigURL
 	servers := slices.Clone(listed)
 	for _, earlier := range k.stored.Servers {
-		if k.stored.Cluster == cluster && !slices.Contains(servers, earlier) {
+		if sameCluster && !slices.Contains(servers, earlier) {
 			servers = append(servers, earlier)
 		}
 	}
 	servers = servers[:min(len(servers), maxServers)]
-	if k.stored.Cluster == cluster && slices.Equal(servers, k.stored.Servers) && !k.lastSaveFailed {
+	unchanged := sameCluster && slices.Equal(servers, k.stored.Servers)
+	if unchanged && !k.lastSaveFailed {
 		return
 	}
-	k.stored.Cluster = cluster
+	k.stored.Cluster = kubeconfigURL
 	k.stored.Servers = servers
 	k.save()
 }

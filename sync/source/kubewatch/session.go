@@ -59,9 +59,10 @@ type session struct {
 	changed func()       // called when the tables change
 	lease   snapshot.Key // the Lease on which the hosts share records
 
-	// These kinds are watched only once they are needed: Gateway API's kinds, and other products' middlewares and plugins.
-	gateways, filters onDemand
-	groups            apiGroups // caches which API groups the cluster has
+	// These kinds are watched only once they are needed.
+	gateways onDemand  // the kinds of Gateway API
+	filters  onDemand  // other products' middlewares and plugins
+	groups   apiGroups // caches which API groups the cluster has
 
 	optionals         []*optionalKind    // kinds that may be forbidden or not installed
 	requiredInformers []requiredInformer // the informers that the first snapshot waits for
@@ -82,6 +83,7 @@ type requiredInformer struct {
 	run  func(context.Context)
 	done cache.DoneChecker // done when the initial list is stored
 	// seenVersion returns the newest resourceVersion that the informer has seen. serverVersion fetches the API server's current one.
+	// If the server's version is the older one, etcd was restored from a backup.
 	seenVersion   func() string
 	serverVersion func(context.Context) (string, error)
 	permission    Permission
@@ -108,11 +110,16 @@ func newSession(
 
 		gateways: onDemand{demanded: make(chan struct{})},
 		filters:  onDemand{demanded: make(chan struct{})},
+
+		restConfig:        restConfig,
+		objects:           objects,
+		changed:           callbacks.changed,
+		lease:             config.Lease,
+		recheck:           config.Recheck,
+		writePermissions:  config.Writes,
+		configuredSecrets: config.Secrets,
 	}
-	changed := callbacks.changed
-	s.changed = changed
 	s.tables.lists.Kubeconfig = kubeconfig.path // Each snapshot names the kubeconfig that it comes from.
-	s.lease = config.Lease
 	s.health = newHealthMonitor(s.log, kubeconfig.path)
 	s.health.onRecovery = s.detectRewind // After a failure, check whether etcd was restored from a backup.
 	s.health.recordFault = func(reason string) {
@@ -121,35 +128,37 @@ func newSession(
 		}
 	}
 	s.credential.Store(new(credentialOf(restConfig)))
-	s.addresses = newServerAddresses(s.host, changed)
-	restConfig.Dial = s.addresses.dial
-	restConfig.Wrap(s.health.wrap)
-	s.restConfig = restConfig
-	s.objects = objects
-	var err error
-	if s.httpClient, err = rest.HTTPClientFor(restConfig); err != nil {
-		return nil, fmt.Errorf("building an HTTP client from the kubeconfig %s: %w", config.Kubeconfig, err)
+	s.addresses = newServerAddresses(s.host, s.changed)
+	if err := s.createClients(config.Kubeconfig); err != nil {
+		return nil, err
 	}
-	if s.client, err = kubernetes.NewForConfigAndClient(restConfig, s.httpClient); err != nil {
-		return nil, fmt.Errorf("building a client from the kubeconfig %s: %w", config.Kubeconfig, err)
-	}
-	unlimited := rest.CopyConfig(restConfig)
-	unlimited.QPS = -1 // Access reviews must not queue behind status updates in the rate limiter. Their callers limit them.
-	if s.reviews, err = authorizationclient.NewForConfigAndClient(unlimited, s.httpClient); err != nil {
-		return nil, fmt.Errorf("building a client from the kubeconfig %s: %w", config.Kubeconfig, err)
-	}
-	s.recheck = config.Recheck
-	s.writePermissions = config.Writes
-	s.configuredSecrets = config.Secrets
 	s.configMaps = &configMaps{session: s, pinned: config.ConfigMaps, watches: map[snapshot.Key]*configMapWatch{}}
 	s.namedSecrets = &namedSecrets{
-		client: s.client, log: s.log, tables: s.tables, objects: objects, notifyChanged: changed, onWatchError: s.watchFailed,
+		client: s.client, log: s.log, tables: s.tables, objects: objects, notifyChanged: s.changed, onWatchError: s.watchFailed,
 		watches: map[snapshot.Key]*namedWatch{}, metalLBNamespace: config.MetalLBNamespace, namespaces: config.Namespaces,
 	}
 	if err := s.addInformers(config); err != nil {
 		return nil, err
 	}
 	return s, nil
+}
+
+// createClients builds the Kubernetes clients, which share one HTTP client. kubeconfigPath is only for error messages.
+func (s *session) createClients(kubeconfigPath string) (err error) {
+	s.restConfig.Dial = s.addresses.dial // records the IP address of each connection
+	s.restConfig.Wrap(s.health.wrap)     // shows each response to the health monitor
+	if s.httpClient, err = rest.HTTPClientFor(s.restConfig); err != nil {
+		return fmt.Errorf("building an HTTP client from the kubeconfig %s: %w", kubeconfigPath, err)
+	}
+	if s.client, err = kubernetes.NewForConfigAndClient(s.restConfig, s.httpClient); err != nil {
+		return fmt.Errorf("building a client from the kubeconfig %s: %w", kubeconfigPath, err)
+	}
+	unlimited := rest.CopyConfig(s.restConfig)
+	unlimited.QPS = -1 // Access reviews must not queue behind status updates in the rate limiter. Their callers limit them.
+	if s.reviews, err = authorizationclient.NewForConfigAndClient(unlimited, s.httpClient); err != nil {
+		return fmt.Errorf("building a client from the kubeconfig %s: %w", kubeconfigPath, err)
+	}
+	return nil
 }
 
 // addInformers creates the informers for required kinds, and registers the optional kinds.
@@ -191,7 +200,7 @@ func secretKindFor(scope snapshot.Key) snapshot.Kind {
 
 // addRequiredInformer adds an informer that the first snapshot waits for. An empty namespace or name in scope means all of them.
 func (s *session) addRequiredInformer(kind snapshot.Kind, scope snapshot.Key) error {
-	requests, err := s.listWatch(kind, scope.Namespace)
+	listWatch, err := s.listWatch(kind, scope.Namespace)
 	if err != nil {
 		return err
 	}
@@ -199,14 +208,14 @@ func (s *session) addRequiredInformer(kind snapshot.Kind, scope snapshot.Key) er
 	if kind.Name == secretKind {
 		secrets = newSecretList(scope)
 	}
-	informer, listed := s.newInformer(kind, requests, func(ctx context.Context, r *cache.Reflector, err error) {
+	informer, listed := s.newInformer(kind, listWatch, func(ctx context.Context, r *cache.Reflector, err error) {
 		s.watchFailed(ctx, r, err)
 		secrets.noteFailure(err) // does nothing if secrets is nil
 	})
 	name := strings.TrimRight(kind.Name+" "+scope.String(), " /") // such as "Service", "Service shop" or "Secret shop/tls"
 	s.requiredInformers = append(s.requiredInformers, requiredInformer{
 		name: name, run: informer.RunWithContext, done: listed,
-		seenVersion: informer.LastSyncResourceVersion, serverVersion: newVersionProbe(requests),
+		seenVersion: informer.LastSyncResourceVersion, serverVersion: newVersionProbe(listWatch),
 		permission: watchPermission(kind, scope), secrets: secrets,
 	})
 	return nil
@@ -242,8 +251,8 @@ func (s *session) watchFailed(_ context.Context, _ *cache.Reflector, err error) 
 // start runs the informers and background tasks.
 func (s *session) start(ctx context.Context) {
 	ctx, s.cancel = context.WithCancel(ctx)
-	for _, l := range s.requiredInformers {
-		s.running.Go(func() { s.runList(ctx, l) })
+	for _, informer := range s.requiredInformers {
+		s.running.Go(func() { s.runList(ctx, informer) })
 	}
 	for _, o := range s.optionals {
 		s.running.Go(func() { o.run(ctx) })
@@ -269,30 +278,17 @@ func (s *session) stop() {
 // awaitSync closes s.synced once everything for the first snapshot has been read: the required kinds, the optional kinds, the
 // individually watched Secrets and ConfigMaps, the Lease, and the cluster's identity.
 func (s *session) awaitSync(ctx context.Context) {
-	slow := time.NewTimer(slowSync)
-	defer slow.Stop()
-	for _, l := range s.requiredInformers {
-		for !l.settled() { // A list is settled once it is complete, or has been given up.
-			select {
-			case <-ctx.Done():
-				return
-			case <-l.done.Done():
-			case <-l.secrets.refusals(): // Listing Secrets got a 403. That may be deliberate, and the list is then given up.
-				s.confirmRefusal(ctx, l.secrets)
-			case <-slow.C:
-				errAttr := slog.Any("err", nil)
-				if err := s.lastFailure.Load(); err != nil {
-					errAttr = slog.Any("err", *err)
-				}
-				s.log.Warn("the cluster is not read completely yet", slog.Any("waitingFor", s.unsynced()), errAttr)
-			}
-		}
+	if !s.awaitRequiredKinds(ctx) {
+		return
 	}
+	// Read the cluster's UID in the background. It shows whether a new kubeconfig leads to another cluster.
 	identified := make(chan struct{})
 	markIdentified := sync.OnceFunc(func() { close(identified) })
 	s.running.Go(func() { s.followIdentity(ctx, markIdentified) })
 	s.awaitOptionals(ctx, s.optionals)
-	s.startNeededWatches() // A GatewayClass event usually triggers this, but Gateways adopted from another controller need no class.
+	// Start the on-demand watches that the objects read so far call for. Usually the arrival of a GatewayClass has done that already,
+	// but headgate may also serve the Gateways of another controller, without a class of its own.
+	s.startNeededWatches()
 	if s.readsGateways() {
 		s.awaitOptionals(ctx, s.gateways.kinds)
 	}
@@ -318,11 +314,41 @@ func (s *session) awaitSync(ctx context.Context) {
 	s.running.Go(func() { s.reviewPermissions(ctx) })
 }
 
+// awaitRequiredKinds waits until each required informer has its initial list, or has been given up. It returns false if ctx ends first.
+func (s *session) awaitRequiredKinds(ctx context.Context) bool {
+	slow := time.NewTimer(slowSync)
+	defer slow.Stop()
+	for _, informer := range s.requiredInformers {
+		for !informer.settled() {
+			select {
+			case <-ctx.Done():
+				return false
+			case <-informer.done.Done():
+			case <-informer.secrets.refusals(): // never fires for other kinds than Secret
+				// Listing all Secrets got a 403. If an access review confirms that RBAC forbids it, the list is given up.
+				s.confirmRefusal(ctx, informer.secrets)
+			case <-slow.C:
+				s.warnOfSlowSync()
+			}
+		}
+	}
+	return true
+}
+
+func (s *session) warnOfSlowSync() {
+	var lastErr error
+	if stored := s.lastFailure.Load(); stored != nil {
+		lastErr = *stored
+	}
+	s.log.Warn("the cluster is not read completely yet", slog.Any("waitingFor", s.unsynced()), slog.Any("err", lastErr))
+}
+
+// unsynced returns the names of the required informers that the session still waits for.
 func (s *session) unsynced() []string {
 	var names []string
-	for _, l := range s.requiredInformers {
-		if !l.settled() {
-			names = append(names, l.name)
+	for _, informer := range s.requiredInformers {
+		if !informer.settled() {
+			names = append(names, informer.name)
 		}
 	}
 	return names

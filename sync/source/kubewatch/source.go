@@ -101,7 +101,7 @@ type Source struct {
 	path                string         // the kubeconfig to use; Run copies it to config
 	candidate           *session       // the session that is still listing objects, or nil
 	promotedAt          time.Time      // when the current session took over
-	renewing            bool           // candidate has the same credentials as the current session
+	renewing            bool           // false if the candidate tries a new kubeconfig
 	plannedRelist       bool           // candidate was started by Relist, not by a fault
 	wantedSecrets       []snapshot.Key // the Secrets that the daemon has asked for by name
 	wantedConfigMaps    []snapshot.Key
@@ -215,8 +215,8 @@ func (s *Source) Health() Health {
 	s.mu.Lock()
 	kubeconfigProblem := s.kubeconfigError
 	candidate := s.candidate
-	renewing := s.renewing
-	since := s.kubeconfigChangedAt
+	candidateHasSameKubeconfig := s.renewing
+	kubeconfigChangedAt := s.kubeconfigChangedAt
 	s.mu.Unlock()
 	var h Health
 	switch {
@@ -224,28 +224,36 @@ func (s *Source) Health() Health {
 		h = s.healthOf(current)
 		h.Synced = true
 		h.Listed = current.began
-		if h.Healthy && since.After(h.Since) {
-			h.Since = since
+		if h.Healthy && kubeconfigChangedAt.After(h.Since) {
+			h.Since = kubeconfigChangedAt
 		}
-		// Report a replaced kubeconfig whose session has not synced yet. A mere reconnect is no problem, and neither is a switch with
-		// UseKubeconfig that is going well.
-		triesNewKubeconfig := candidate != nil && !renewing
-		if triesNewKubeconfig && kubeconfigProblem == "" && !candidate.isPlannedSwitch(current) {
-			kubeconfigProblem = "the new kubeconfig is being tried; the previous connection stays until it works"
-			if tried := candidate.health.currentHealth(); tried.LastError != "" {
-				kubeconfigProblem += ": " + tried.LastError
-			}
+		triesNewKubeconfig := candidate != nil && !candidateHasSameKubeconfig
+		if triesNewKubeconfig && kubeconfigProblem == "" {
+			kubeconfigProblem = whyKubeconfigIsPending(candidate, current)
 		}
 	case candidate != nil:
 		h = s.healthOf(candidate)
 	default:
-		h = Health{Since: since, LastError: kubeconfigProblem}
+		h = Health{Since: kubeconfigChangedAt, LastError: kubeconfigProblem}
 	}
 	h.KubeconfigError = kubeconfigProblem
 	metUnknownCA := h.UnknownCA || s.failoverFoundUnknownCA.Load()
 	h.UnknownCA = metUnknownCA && !h.Healthy
 	h.LastFault, h.FaultReason = s.callbacks.lastFault()
 	return h
+}
+
+// whyKubeconfigIsPending explains that a new kubeconfig is not in use, because its candidate session has not synced yet.
+// It returns "" if the daemon itself has switched to that kubeconfig a moment ago, and there has been no error since.
+func whyKubeconfigIsPending(candidate, current *session) string {
+	if candidate.isPlannedSwitch(current) {
+		return ""
+	}
+	message := "the new kubeconfig is being tried; the previous connection stays until it works"
+	if lastError := candidate.health.currentHealth().LastError; lastError != "" {
+		message += ": " + lastError
+	}
+	return message
 }
 
 func (s *Source) healthOf(sess *session) Health {
@@ -296,9 +304,9 @@ func (s *Source) Run(ctx context.Context) error {
 	defer s.stopAll()
 	var background sync.WaitGroup
 	defer background.Wait()
-	background.Go(func() { s.store.run(ctx, s.current.Load) })
+	background.Go(func() { s.store.run(ctx, s.current.Load) }) // saves the current session's Gateway API objects
 	failovers := make(chan failoverRequest)
-	background.Go(func() { s.searchServers(ctx, failovers) })
+	background.Go(func() { s.searchServers(ctx, failovers) }) // looks for a working API server after a failed health check
 	// lastTried identifies the kubeconfig of the newest session. Clearing it forces a new session.
 	var lastTried fingerprint
 	for {
@@ -364,6 +372,7 @@ func (s *Source) connectIfChanged(ctx context.Context, fileWatch *folderwatch.Wa
 			sess.credential.Store(new(credentialOf(file.config))) // a token file may have been renewed
 		}
 	}
+	// A new token in a token file does not change the kubeconfig's hash. It needs a new session only if the old token gets 401.
 	rejectedTokenRenewed := file.token != s.tokenFingerprint && s.credentialsRejected()
 	if file.contentHash == lastTried && !rejectedTokenRenewed {
 		return lastTried
@@ -396,27 +405,26 @@ func (s *Source) connect(ctx context.Context, kubeconfig loadedKubeconfig, serve
 	// If Secrets are readable only in some namespaces, the candidate must read the namespaces of the known Secrets before it takes over.
 	// A session's tables hold the objects that it has read.
 	if current != nil {
-		for _, secret := range current.tables.snapshot().Secrets {
-			candidate.previousSecretNamespaces = append(candidate.previousSecretNamespaces, namespaceScope(secret.Key))
-		}
-		candidate.previousSecretNamespaces = slices.Clone(slices.Compact(candidate.previousSecretNamespaces)) // Clone frees the large array.
+		candidate.previousSecretNamespaces = secretNamespacesOf(current.tables.snapshot())
 	}
 	s.mu.Lock()
-	old := s.candidate
+	replacedCandidate := s.candidate
 	s.candidate = candidate
 	s.renewing = current != nil && current.kubeconfig.contentHash == kubeconfig.contentHash
-	triedBefore := old != nil && old.kubeconfig.contentHash == kubeconfig.contentHash
+	triedBefore := replacedCandidate != nil && replacedCandidate.kubeconfig.contentHash == kubeconfig.contentHash
 	if !s.renewing && !triedBefore {
 		s.kubeconfigChangedAt = time.Now()
 	}
 	candidate.tables.setControllers(s.controllers)
 	candidate.tables.setAdoption(s.adoption)
-	s.plannedRelist = s.plannedRelist && s.renewing
+	if !s.renewing { // With a new kubeconfig, this is no longer just a relist.
+		s.plannedRelist = false
+	}
 	candidate.configMaps.want(s.wantedConfigMaps)     //nolint:contextcheck // as below
 	candidate.namedSecrets.setWanted(s.wantedSecrets) //nolint:contextcheck // its watches live as long as its session
 	s.mu.Unlock()
-	if old != nil {
-		old.stop()
+	if replacedCandidate != nil {
+		replacedCandidate.stop()
 	}
 	// If headgate served Gateways before, watch their kinds at once, without waiting for a GatewayClass.
 	previous := s.previousState(candidate, func(kind string) bool { return kind == gatewayClassKind })
@@ -425,6 +433,15 @@ func (s *Source) connect(ctx context.Context, kubeconfig loadedKubeconfig, serve
 	}
 	candidate.start(ctx)
 	return nil
+}
+
+// secretNamespacesOf returns a key without a name for each namespace in which a snapshot has Secrets.
+func secretNamespacesOf(objects *snapshot.Snapshot) []snapshot.Key {
+	var namespaces []snapshot.Key
+	for _, secret := range objects.Secrets {
+		namespaces = append(namespaces, namespaceScope(secret.Key))
+	}
+	return slices.Clone(slices.Compact(namespaces)) // Clone frees the array that had room for every Secret.
 }
 
 // previousState returns the objects that are already known about a candidate's cluster, at least for the wanted kinds. They come from
@@ -498,6 +515,8 @@ func (s *Source) promoteCandidate() {
 	s.candidate = nil
 	s.plannedRelist = false
 	s.mu.Unlock()
+	// Objects that are missing after an unplanned reconnect may not really be deleted, so record it for Health.LastFault.
+	// A planned relist is meant to confirm such deletions, so it must not cast doubt on them again.
 	if !plannedRelist && s.current.Load() != nil {
 		s.callbacks.recordFault("everything was read over a new connection")
 	}
