@@ -51,7 +51,7 @@ func (p *Proxy) killPreviousMaster(ctx context.Context, current process) error {
 	if err := p.retireWorkers(ctx, parent); err != nil {
 		return fmt.Errorf("finish the previous upgrade: %w", err)
 	}
-	return parent.kill(ctx, maxRestartDelay) // the duration only limits the wait for the exit
+	return parent.kill(ctx, killedMasterTimeout)
 }
 
 // WithoutReloads calls f, and makes Apply and Reload wait until it returns. f must not call the methods of p.

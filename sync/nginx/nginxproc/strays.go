@@ -63,7 +63,7 @@ func (p *Proxy) stopStrays(ctx context.Context) error {
 		}
 		p.cfg.Log.Warn("ending a second master of the proxy", "pid", candidate.pid, "keptPid", p.master.pid)
 		// kill ends only the master, and waits up to the given time for its exit. Its workers become orphans, which are stopped below.
-		if err := candidate.kill(ctx, maxRestartDelay); err != nil {
+		if err := candidate.kill(ctx, killedMasterTimeout); err != nil {
 			return err
 		}
 	}

@@ -28,8 +28,10 @@ type folder struct {
 	fault         *snapshot.Fault // why the last scan failed, or nil
 	faultWithPath string          // the message of fault with the folder's path in it, for the log and Health
 	diskIdentity  identityOnDisk  // detects that the folder was replaced
-	suspicion     string          // why deletions in the last scan may be accidental, or ""
-	saved         *lastGood       // the last good objects of each file, saved across restarts
+	// suspicion says why deletions in the last scan may be accidental, for example because the folder is suddenly empty. It is "" if
+	// there is no such reason.
+	suspicion string
+	saved     *lastGood // the last good objects of each file, saved across restarts
 	// misnamed warns about skipped files that were probably meant as manifests, such as "app.yaml.txt".
 	misnamed []snapshot.Fault
 
@@ -58,9 +60,10 @@ type file struct {
 
 // fileContent is the result of reading a file.
 type fileContent struct {
-	text   []byte // nil when the file is known to be the same as before
-	stamp  fileStamp
-	writer writerState // whether another program has the file open for writing
+	unchanged bool // the stamp proves that the file is the same as before, so it was not read
+	text      []byte
+	stamp     fileStamp
+	writer    writerState // whether another program has the file open for writing
 }
 
 // parsed holds the objects and errors of a file. drafts are best-effort readings of its invalid objects.
@@ -148,13 +151,8 @@ func (f *folder) scanFiles(now time.Time) error {
 		if entry.IsDir() {
 			continue
 		}
-		if name := entry.Name(); !isManifest(name) {
-			// Windows editors produce names such as APP.YAML or app.yaml.txt.
-			intendedName := strings.TrimSuffix(strings.ToLower(name), ".txt")
-			if isManifest(intendedName) && len(f.misnamed) < maxFiles {
-				f.misnamed = append(f.misnamed, snapshot.Fault{Origin: f.origin(name), Warning: true,
-					Message: "the file is not read: give it a name that ends in .yaml, .yml or .json, in lower case"})
-			}
+		if !isManifest(entry.Name()) {
+			f.warnIfMisnamed(entry.Name())
 			continue
 		}
 		if len(names) == maxFiles {
@@ -172,6 +170,16 @@ func (f *folder) scanFiles(now time.Time) error {
 	f.detectLostMount(root, names)
 	maps.DeleteFunc(f.files, func(name string, _ *file) bool { return !names[name] })
 	return nil
+}
+
+// warnIfMisnamed warns about a skipped file that was probably meant as a manifest. Windows editors produce names such as APP.YAML or
+// app.yaml.txt.
+func (f *folder) warnIfMisnamed(name string) {
+	intendedName := strings.TrimSuffix(strings.ToLower(name), ".txt")
+	if isManifest(intendedName) && len(f.misnamed) < maxFiles {
+		f.misnamed = append(f.misnamed, snapshot.Fault{Origin: f.origin(name), Warning: true,
+			Message: "the file is not read: give it a name that ends in .yaml, .yml or .json, in lower case"})
+	}
 }
 
 func isManifest(name string) bool {
@@ -208,7 +216,7 @@ func (f *folder) refreshFile(root *os.Root, name string, now time.Time) {
 		}
 		*known = file{parsed: known.parsed} // Keep the objects, but read the file again next time.
 		known.faults = []snapshot.Fault{{Origin: f.origin(name), Message: whyUnreadable(err)}}
-	case read.text == nil: // unchanged
+	case read.unchanged: // The objects are up to date.
 	case f.beingWritten(path, known, read):
 		if isNew {
 			known.parsed = f.saved.restore(path, f.origin(name))
@@ -216,7 +224,7 @@ func (f *folder) refreshFile(root *os.Root, name string, now time.Time) {
 		f.postpone(name, known, now) // Keep the previous objects, and scan again later.
 	default:
 		f.applyContent(name, known, read, now)
-		// A file that changed a moment ago could change again within one tick of the clock of the file system.
+		// File timestamps are coarse. If the file has only just changed, a second write could leave it with the same stamp.
 		known.stampIsReliable = started.Sub(read.stamp.ctime) > time.Second
 	}
 	if !known.keepMissingUntil.IsZero() {
@@ -227,23 +235,24 @@ func (f *folder) refreshFile(root *os.Root, name string, now time.Time) {
 // applyContent parses a completely written file, and merges the result with the file's previous objects.
 func (f *folder) applyContent(name string, known *file, read fileContent, now time.Time) {
 	path := filepath.Join(f.path, name)
-	keepsMissing := !known.keepMissingUntil.IsZero()
-	if keepsMissing && read.stamp == known.stamp {
+	hadGracePeriod := !known.keepMissingUntil.IsZero()
+	if hadGracePeriod && read.stamp == known.stamp {
 		return // The grace period continues as long as the file does not change.
 	}
-	// A file has no stamp if it is new, but also if the stamp was cleared to force another parse.
+	// refreshFile clears the stamp of a known file to force another parse. So a file is new only if nothing else is known about it.
 	hasStamp := known.stamp != fileStamp{}
 	isNew := !hasStamp && known.content == nil && len(known.objects)+len(known.drafts) == 0
-	unchanged := hasStamp && bytes.Equal(known.content, read.text) && !keepsMissing
+	// After a grace period, even the same content must be parsed again, to drop the objects that were kept.
+	canSkipParsing := hasStamp && bytes.Equal(known.content, read.text) && !hadGracePeriod
 	*known = file{stamp: read.stamp, content: read.text, parsed: known.parsed}
 	if len(read.text) == 0 && len(known.objects) > 0 {
 		f.suspicion = "the file " + path + " has become empty"
 	}
-	if unchanged {
+	if canSkipParsing {
 		return
 	}
 	result := parse(f.origin(name), read.text)
-	// At startup, a program may still be writing the file without the watch having seen that.
+	// At startup, a program may have opened the file before the folder was watched, and may still be writing it.
 	mayBeIncomplete := !f.everRead && f.watch != nil && mayHaveEarlierWriter(read, now)
 	hasInvalidObjects := len(result.invalid) > 0 || result.hasUnnamedObject || len(result.namesOfUnknownKind) > 0
 	needsPreviousObjects := mayBeIncomplete || result.hasSyntaxError || hasInvalidObjects
@@ -255,7 +264,7 @@ func (f *folder) applyContent(name string, known *file, read fileContent, now ti
 		f.keepMissing(name, known, result) // starts the grace period if previous objects are missing
 	}
 	known.parsed = result.mergeWith(known.parsed)
-	f.saved.enqueue(path, result)
+	f.saved.enqueue(path, result) // saves the valid objects for the next restart
 }
 
 // origin returns the name by which messages refer to a file.
@@ -289,7 +298,7 @@ func (f *folder) readFile(root *os.Root, name string, known *file) (fileContent,
 	}
 	current := stampOf(info)
 	if known.stampIsReliable && current == known.stamp {
-		return fileContent{stamp: current}, nil
+		return fileContent{unchanged: true, stamp: current}, nil
 	}
 	text, err := io.ReadAll(io.LimitReader(opened, maxFileBytes+1))
 	if err != nil {
@@ -298,8 +307,8 @@ func (f *folder) readFile(root *os.Root, name string, known *file) (fileContent,
 	if len(text) > maxFileBytes {
 		return fileContent{}, errTooLarge
 	}
-	nonNilText := append([]byte{}, text...) // even for an empty file, because nil means unchanged
-	return fileContent{text: nonNilText, stamp: current, writer: f.checkWriter(opened)}, nil
+	// The text is kept for a long time, so drop the spare capacity of the read buffer.
+	return fileContent{text: bytes.Clone(text), stamp: current, writer: f.checkWriter(opened)}, nil
 }
 
 func stampOf(info fs.FileInfo) fileStamp {

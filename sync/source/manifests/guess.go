@@ -39,26 +39,12 @@ var (
 )
 
 // guessObject reads an invalid document as its author probably meant it. It returns nil if the kind is unknown or needs no draft.
+//
+// d.json is the document as far as it could be parsed or repaired. d.text is its raw text if it had a syntax error.
 func guessObject(d document) (_ snapshot.Object, kind string) {
-	var manifest map[string]any
-	if json.Unmarshal(d.json, &manifest) != nil || manifest == nil {
-		manifest = map[string]any{}
-	}
-	// d.json is the document as far as it could be parsed or repaired. d.text is its raw text if it had a syntax error.
 	text := yamlComment.ReplaceAll(d.text, nil)
-	fromText := map[string]any{}
-	for _, entry := range slices.Backward(textEntry.FindAllSubmatch(text, -1)) { // Go backwards, so that the first occurrence wins.
-		key, value := entry[1], entry[2]
-		fromText[string(key)] = string(bytes.Trim(value, `"', `))
-	}
-	// Fill the gaps from the raw text. If the manifest has metadata, take only the kind from there.
-	_, hasMetadata := manifest["metadata"]
-	for _, key := range []string{"apiVersion", "kind", "name", "namespace"} {
-		mayFill := !hasMetadata || key == "kind"
-		if mayFill && manifest[key] == nil && fromText[key] != nil {
-			manifest[key] = fromText[key]
-		}
-	}
+	textEntries := identifyingEntriesOf(text)
+	manifest := completeManifest(d.json, textEntries)
 	liftSpec(manifest)
 	if policy, kind := guessForeign(d, manifest); policy != nil { // a policy of another gateway product
 		return policy, kind
@@ -67,59 +53,104 @@ func guessObject(d document) (_ snapshot.Object, kind string) {
 	if !known {
 		return nil, ""
 	}
-	// The reader fits the manifest to a Go type, and collects the entries that fit nowhere in reader.strays.
-	var reader tolerantDecoder
 	if guessedKind.Name == snapshot.KindEdgePolicy { // Only the name is needed: routes that reference an invalid policy fail closed.
 		var header metav1.PartialObjectMetadata
-		raw, _ := json.Marshal(reader.fit(manifest, reflect.TypeOf(&header)))
-		_ = json.Unmarshal(raw, &header) // A partial result is good enough.
+		decodeWhatFits(manifest, &header)
 		return &snapshot.EdgePolicy{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: header.Namespace, Name: header.Name}}}, guessedKind.Name
 	}
 	api := guessedKind.New()
-	raw, _ := json.Marshal(reader.fit(manifest, reflect.TypeOf(api)))
-	_ = json.Unmarshal(raw, api)                  // A partial result is good enough.
-	if guessedKind.Name == backendTLSPolicyKind { // A placeholder makes its Services fail closed, instead of getting plain text.
+	decodedJSON, strays := decodeWhatFits(manifest, api)
+	if guessedKind.Name == backendTLSPolicyKind {
+		// Without the policy, its Services would get unencrypted requests. A placeholder makes them fail closed instead.
 		return unreadablePolicy(api.(metav1.Object), d.json), guessedKind.Name
 	}
-	unplaced := append(reader.strays, fromText)
-	addAnnotations(api.(metav1.Object), reader.strays, text)
-	// If the fitted object (raw) mentions fewer access filters than the original, the mistake has swallowed one.
-	countAccessFilters := func(text []byte) int { return len(accessFilter.FindAll(text, -1)) }
-	filtersInOriginal := max(countAccessFilters(text), countAccessFilters(d.json))
-	lostAccessFilter := countAccessFilters(raw) < filtersInOriginal
+	addAnnotations(api.(metav1.Object), strays, text)
 	switch api := api.(type) {
 	case *networkingv1.Ingress:
 		if d.json == nil { // Nothing could be parsed.
 			specFromText(&api.Spec, text)
 		}
-		recoverPaths(api, reader.strays)
+		recoverPaths(api, strays)
 	case *gatewayv1.Gateway:
-		eachEntry(reader.strays, func(key string, _ any) {
-			// Assume client certificate validation, which older Gateway API versions had in another place.
-			if strings.Contains(strings.ToLower(key), "validation") {
-				api.Spec.TLS = &gatewayv1.GatewayTLSConfig{
-					Frontend: &gatewayv1.FrontendTLSConfig{Default: gatewayv1.TLSConfig{Validation: &gatewayv1.FrontendTLSValidation{}}},
-				}
-			}
-		})
+		recoverClientValidation(api, strays)
 	case *gatewayv1.HTTPRoute:
-		recoverHostnames(&api.Spec.Hostnames, unplaced)
-		// It is unknown which rule the lost filter belongs to, so add an invalid filter to each, which makes them fail closed.
-		if lostAccessFilter {
-			for i := range api.Spec.Rules {
-				api.Spec.Rules[i].Filters = append(api.Spec.Rules[i].Filters, gatewayv1.HTTPRouteFilter{})
-			}
-		}
+		recoverHostnames(&api.Spec.Hostnames, append(strays, textEntries))
 	case *gatewayv1.GRPCRoute:
-		recoverHostnames(&api.Spec.Hostnames, unplaced)
-		if lostAccessFilter {
-			for i := range api.Spec.Rules {
-				api.Spec.Rules[i].Filters = append(api.Spec.Rules[i].Filters, gatewayv1.GRPCRouteFilter{})
-			}
-		}
+		recoverHostnames(&api.Spec.Hostnames, append(strays, textEntries))
+	}
+	// If the decoded object mentions fewer access filters than the original, the mistake has swallowed one. It is unknown which rule
+	// that filter belongs to.
+	if countAccessFilters(decodedJSON) < max(countAccessFilters(text), countAccessFilters(d.json)) {
+		makeAllRulesFailClosed(api)
 	}
 	o, _ := guessedKind.Trim(api) // converts the API object to the snapshot's form
 	return o, guessedKind.Name
+}
+
+// identifyingEntriesOf finds the kind, the name and similar entries in raw text, such as {"kind": "Ingress", "name": "web"}.
+func identifyingEntriesOf(text []byte) map[string]any {
+	entries := map[string]any{}
+	for _, match := range slices.Backward(textEntry.FindAllSubmatch(text, -1)) { // Go backwards, so that the first occurrence wins.
+		key, value := match[1], match[2]
+		entries[string(key)] = string(bytes.Trim(value, `"', `))
+	}
+	return entries
+}
+
+// completeManifest decodes a document, and fills in the identifying entries that it lacks from textEntries. If the document has
+// metadata, only a missing kind is filled in.
+func completeManifest(documentJSON []byte, textEntries map[string]any) map[string]any {
+	var manifest map[string]any
+	if json.Unmarshal(documentJSON, &manifest) != nil || manifest == nil {
+		manifest = map[string]any{}
+	}
+	keys := []string{"apiVersion", "kind", "name", "namespace"}
+	if _, hasMetadata := manifest["metadata"]; hasMetadata {
+		keys = []string{"kind"}
+	}
+	for _, key := range keys {
+		if manifest[key] == nil && textEntries[key] != nil {
+			manifest[key] = textEntries[key]
+		}
+	}
+	return manifest
+}
+
+// decodeWhatFits decodes as much of a manifest as fits the Go type of target. It returns that part as JSON, and the entries that fit
+// nowhere.
+func decodeWhatFits(manifest map[string]any, target any) (decodedJSON []byte, strays []any) {
+	var decoder tolerantDecoder
+	decodedJSON, _ = json.Marshal(decoder.fit(manifest, reflect.TypeOf(target)))
+	_ = json.Unmarshal(decodedJSON, target) // A partial result is good enough.
+	return decodedJSON, decoder.strays
+}
+
+func countAccessFilters(text []byte) int { return len(accessFilter.FindAll(text, -1)) }
+
+// makeAllRulesFailClosed adds an empty, and therefore invalid, filter to each rule of a route. It ignores other kinds of objects.
+func makeAllRulesFailClosed(api any) {
+	switch route := api.(type) {
+	case *gatewayv1.HTTPRoute:
+		for i := range route.Spec.Rules {
+			route.Spec.Rules[i].Filters = append(route.Spec.Rules[i].Filters, gatewayv1.HTTPRouteFilter{})
+		}
+	case *gatewayv1.GRPCRoute:
+		for i := range route.Spec.Rules {
+			route.Spec.Rules[i].Filters = append(route.Spec.Rules[i].Filters, gatewayv1.GRPCRouteFilter{})
+		}
+	}
+}
+
+// recoverClientValidation assumes that a Gateway asks for client certificates if a stray has a key such as "frontendValidation". Older
+// versions of the Gateway API had that setting in another place.
+func recoverClientValidation(gateway *gatewayv1.Gateway, strays []any) {
+	eachEntry(strays, func(key string, _ any) {
+		if strings.Contains(strings.ToLower(key), "validation") {
+			gateway.Spec.TLS = &gatewayv1.GatewayTLSConfig{
+				Frontend: &gatewayv1.FrontendTLSConfig{Default: gatewayv1.TLSConfig{Validation: &gatewayv1.FrontendTLSValidation{}}},
+			}
+		}
+	})
 }
 
 // liftSpec repairs an indentation mistake: it moves the spec or its fields from metadata to the top level.
@@ -176,7 +207,8 @@ func guessKind(manifest map[string]any) (snapshot.Kind, bool) {
 }
 
 // closestKind finds the supported kind that a name was meant to be. Ingresses and HTTP or gRPC routes may have up to two typos. The
-// API group must be plausible too, because other projects use the same kind names.
+// API group must be plausible too, because other projects use the same kind names. For example, "networking.k8s.io/v1 Ingres" is taken
+// for an Ingress, but "serving.knative.dev/v1 Service" is not taken for a Service.
 func closestKind(apiVersion, name string) (snapshot.Kind, bool) {
 	const maxNameLength = 40 // limits the cost of computing edit distances
 	group, _, grouped := strings.Cut(apiVersion, "/")
@@ -217,9 +249,10 @@ func addAnnotations(to metav1.Object, strays []any, text []byte) {
 		}
 	}
 	eachEntry(strays, add)
-	raw, _ := json.Marshal(strays)
+	// An annotation may also be hidden inside the value of a stray, so search the strays as text too.
+	straysAsText, _ := json.Marshal(strays)
 	policyMatches := textPolicies.FindAllSubmatch(text, -1)
-	annotationMatches := textAnnotation.FindAllSubmatch(append(raw, text...), -1)
+	annotationMatches := textAnnotation.FindAllSubmatch(append(straysAsText, text...), -1)
 	for _, found := range slices.Concat(policyMatches, annotationMatches) {
 		add(string(found[1]), string(found[2]))
 	}
@@ -280,22 +313,24 @@ func recoverPaths(in *networkingv1.Ingress, strays []any) {
 		if rule.HTTP == nil {
 			rule.HTTP = &networkingv1.HTTPIngressRuleValue{}
 		}
-		originalCount := len(rule.HTTP.Paths)
-		if misplacedPaths != nil {
-			rule.HTTP.Paths = slices.DeleteFunc(rule.HTTP.Paths, func(p networkingv1.HTTPIngressPath) bool { return p.Path == "" })
-		}
-		hadEmptyPath := len(rule.HTTP.Paths) < originalCount
-		if originalCount == 0 || hadEmptyPath || len(in.Spec.Rules) == 1 {
-			rule.HTTP.Paths = append(rule.HTTP.Paths, misplacedPaths...)
+		isEmpty := func(p networkingv1.HTTPIngressPath) bool { return p.Path == "" }
+		lacksPath := len(rule.HTTP.Paths) == 0 || slices.ContainsFunc(rule.HTTP.Paths, isEmpty)
+		isOnlyRule := len(in.Spec.Rules) == 1
+		if len(misplacedPaths) > 0 && (lacksPath || isOnlyRule) {
+			rule.HTTP.Paths = append(slices.DeleteFunc(rule.HTTP.Paths, isEmpty), misplacedPaths...)
 		}
 		for k := range rule.HTTP.Paths {
-			p := &rule.HTTP.Paths[k]
-			pathType := networkingv1.PathTypePrefix
-			if p.PathType != nil && strings.EqualFold(string(*p.PathType), string(networkingv1.PathTypeExact)) {
-				pathType = networkingv1.PathTypeExact
-			}
-			p.Path = "/" + strings.TrimPrefix(strings.TrimPrefix(p.Path, "^"), "/")
-			p.PathType = &pathType
+			makePathValid(&rule.HTTP.Paths[k])
 		}
 	}
+}
+
+// makePathValid turns "admin" and "^/admin" into "/admin". Any path type other than Exact becomes Prefix.
+func makePathValid(p *networkingv1.HTTPIngressPath) {
+	pathType := networkingv1.PathTypePrefix
+	if p.PathType != nil && strings.EqualFold(string(*p.PathType), string(networkingv1.PathTypeExact)) {
+		pathType = networkingv1.PathTypeExact
+	}
+	p.Path = "/" + strings.TrimPrefix(strings.TrimPrefix(p.Path, "^"), "/")
+	p.PathType = &pathType
 }

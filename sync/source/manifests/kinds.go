@@ -31,16 +31,16 @@ func newKind(k snapshot.Kind) *kind {
 // kindOf looks up a manifest's kind. For an unsupported kind it returns nil, plus an error message if the kind looks like a typo.
 func kindOf(apiVersion, name string) (*kind, string) {
 	group, version, _ := strings.Cut(apiVersion, "/")
-	known, ok := snapshot.KindNamed(name)
-	// If two supported kinds have the same name, one is registered as NAME.GROUP. The policies of other gateway products (Foreign) are
-	// named that way too, and are handled below.
-	if other, found := snapshot.KindNamed(name + "." + group); found && !other.Foreign() {
-		known = other
+	known, isKnownName := snapshot.KindNamed(name)
+	// Two API groups can have a kind of the same name. The second is then registered as NAME.GROUP, and is the better match. The policies
+	// of other gateway products ("foreign" kinds) have such names too, but they are accepted in any version, further below.
+	if qualified, found := snapshot.KindNamed(name + "." + group); found && !qualified.Foreign() {
+		known = qualified
 	}
 	isOlderVersion := group == known.Group && slices.Contains(known.OlderVersions, version)
 	versionSupported := apiVersion == known.APIVersion() || isOlderVersion
-	if ok && versionSupported {
-		known.List = known.ListAt(version) // List provides New and Trim, which must match this API version.
+	if isKnownName && versionSupported {
+		known.List = known.ListAt(version) // Make known.New and known.Trim use the Go types of this API version.
 		return newKind(known), ""
 	}
 	if policy, ok := foreignKind(apiVersion, name); ok {

@@ -29,8 +29,8 @@ type object struct {
 	id    objectID
 	value snapshot.Object
 	sum   checksum
-	// duplicate is set only on the second of two different definitions of an object. That definition is not served, but is treated as a
-	// draft (see parseResult). The field caches that draft.
+	// If two files define the same object differently, only the first definition is served. The second may ask for access control, so
+	// it is treated as a draft (see parseResult). duplicate caches that draft, and is nil for all other objects.
 	duplicate *draft
 }
 
@@ -112,22 +112,28 @@ func (r *parseResult) mergeWith(before parsed) parsed {
 		}
 		present[o.id] = true
 		r.objects = append(r.objects, o)
-		for i := range r.faults {
-			f := &r.faults[i]
-			if f.Kind == o.id.kind && f.Key == o.id.key && !f.Warning {
-				role := roleOf(o.id.kind)         // determines how an invalid object of this kind is treated
-				f.Message += role.messageSuffix() // such as "; its last good version is still served"
-				// An invalid ReferenceGrant or EdgePolicy fails closed, so its last good version has no effect.
-				f.LastGood = role != roleGrant && role != roleEdgePolicy
-			}
-		}
+		r.noteLastGoodInFaults(o.id)
 	}
 	r.drafts = r.mergeDrafts(before, r.objects)
 	return r.parsed
 }
 
+// noteLastGoodInFaults adds to the errors of an invalid object what happens with its last good version.
+func (r *parseResult) noteLastGoodInFaults(id objectID) {
+	role := roleOf(id.kind) // determines how an invalid object of this kind is treated
+	// An invalid ReferenceGrant or EdgePolicy fails closed, so its last good version has no effect.
+	lastGoodIsServed := role != roleGrant && role != roleEdgePolicy
+	for i := range r.faults {
+		f := &r.faults[i]
+		if f.Kind == id.kind && f.Key == id.key && !f.Warning {
+			f.Message += role.messageSuffix() // such as "; its last good version is still served"
+			f.LastGood = lastGoodIsServed
+		}
+	}
+}
+
 // mayStillHave reports whether an object might be one of the file's invalid documents. An object counts as deleted only if that is
-// ruled out.
+// ruled out. For example, if a document has lost its name, any object that is now missing from the file could be that document.
 func (r *parseResult) mayStillHave(id objectID) bool {
 	return r.hasSyntaxError || r.hasUnnamedObject || slices.Contains(r.invalid, id) || slices.Contains(r.namesOfUnknownKind, id.key.Name)
 }
@@ -294,8 +300,9 @@ type finding struct {
 	field, text string
 }
 
-// typeErrorSeparator marks a finding as a type error. Its field is then a path without list indexes, this separator, and the offending
-// JSON type, as in "spec.ports.port\x00string".
+// typeErrorSeparator joins two facts in the field of a finding about a wrong type, as in "spec.ports.port\x00string". The JSON decoder
+// reports the path without list indexes, so the path alone does not say which port is wrong. The offending JSON type lets addFault find
+// the right line.
 const typeErrorSeparator = "\x00"
 
 // addFault records a finding as a fault, with the line of its field.

@@ -22,7 +22,7 @@ import (
 // asked for, so that the affected paths can reject requests until the file is fixed.
 //
 // For example, an author adds the line `auth-secret users` and forgets the colon. The repair tries several corrections of the lines
-// near the error, and keeps `auth-secret: users`, with which the parser gets furthest. Each try uses up some of y.salvageBudget, the
+// near the error, and keeps `auth-secret: users`, with which the parser gets furthest. Each try uses up some of y.repairBudget, the
 // number of bytes that may still be parsed for the file.
 
 const (
@@ -68,10 +68,10 @@ func splitUnmarked(whole rawDocument) []rawDocument {
 	number := whole.linesBefore
 	for line := range lines(whole.text) {
 		if start := objectStart(line); start != "" && !bytes.HasPrefix(line, []byte("{{")) { // "{{" begins a Helm template action.
-			// A repeated start begins a new object. But a second "kind:" before any "apiVersion:", or the reverse, is more likely a
-			// duplicated line.
-			likelyDuplicate := len(seen) <= 1 && start != "{"
-			if seen[start] && !likelyDuplicate {
+			// In "apiVersion: ..., kind: ..., apiVersion: ...", the repeated start begins a new object. But "kind: ..., kind: ..." with
+			// no other start so far is more likely a duplicated line. A repeated "{" always begins a new JSON object.
+			beginsNewObject := seen[start] && (len(seen) > 1 || start == "{")
+			if beginsNewObject {
 				parts = append(parts, rawDocument{linesBefore: number})
 				clear(seen)
 			}
@@ -118,6 +118,7 @@ func makeJSONCompatible(node *yaml.Node) {
 			}
 			first := values[key.Value]
 			repeatsCollection := first != nil && first.Kind == value.Kind && len(value.Content) > 0
+			// An alias may refer to a node with an anchor, so such a node must stay as it is.
 			if repeatsCollection && value.Anchor == "" && first.Anchor == "" {
 				first.Content = append(first.Content, value.Content...)
 			} else {
@@ -137,7 +138,7 @@ type repairLines []string
 
 func (l repairLines) bytes() []byte { return []byte(strings.Join(l, "\n")) }
 
-// noMistake is the result of firstMistake for a document that parses.
+// noMistake is the result of firstErrorLine for a document that parses.
 const noMistake = math.MaxInt
 
 // repair edits one line at a time, always choosing the edit that lets the parser get furthest. It returns nil if the text still does
@@ -186,7 +187,8 @@ func (y *yamlReader) bestEdit(d repairLines, errorLine int) (repairLines, int) {
 		}
 	}
 	if best == nil {
-		best = withLine(d.neighbour(errorLine+1, searchUp), "") // the last line with content, up to the error
+		lastLineWithContent := d.neighbour(errorLine+1, searchUp) // the error line itself, unless that is blank
+		best = withLine(lastLineWithContent, "")
 		furthest = y.firstMistake(best)
 	}
 	return best, furthest
@@ -277,19 +279,25 @@ func (l repairLines) neighbour(i, step int) int {
 
 // likelyIndent guesses the right indentation of line i from the lines around it.
 func (l repairLines) likelyIndent(i int) int {
-	before, after := l[l.neighbour(i, searchUp)], l[l.neighbour(i, searchDown)]
-	afterUsesSpaces := !strings.Contains(after[:indentOf(after)], "\t")
-	afterContinuesBlock := afterUsesSpaces && !opensBlock(l[i]) && indentOf(after) > keyIndent(before)
-	switch {
-	case opensBlock(before) && afterContinuesBlock:
-		// The line is the first of a block that the next line continues. Align its key with that line, allowing for a list's dash.
-		return indentOf(after) - (keyIndent(l[i]) - indentOf(l[i]))
-	case opensBlock(before): // One level deeper than the line that opens the block.
-		return keyIndent(before) + 2
-	case opensBlock(l[i]) && afterUsesSpaces: // One level above the block that the line opens.
-		return indentOf(after) - 2
+	above, line, below := l[l.neighbour(i, searchUp)], l[i], l[l.neighbour(i, searchDown)]
+	belowHasNoTabs := !strings.Contains(below[:indentOf(below)], "\t") // Otherwise its indentation says nothing.
+	if opensBlock(above) {
+		belowIsSibling := belowHasNoTabs && !opensBlock(line) && indentOf(below) > keyIndent(above)
+		if !belowIsSibling {
+			return keyIndent(above) + 2 // one level deeper than the line above
+		}
+		// Align the line's key with the line below. In this example, the line starts two columns earlier because of its dash:
+		//
+		//	paths:
+		//	  - path: /
+		//	    pathType: Prefix
+		dashWidth := keyIndent(line) - indentOf(line)
+		return indentOf(below) - dashWidth
 	}
-	return keyIndent(before)
+	if opensBlock(line) && belowHasNoTabs {
+		return indentOf(below) - 2 // one level less than the block that the line opens
+	}
+	return keyIndent(above)
 }
 
 // suspects returns the lines that may have caused an error, most likely first. Lines with unbalanced quotes or brackets come first.
@@ -355,12 +363,17 @@ func (l repairLines) corrections(i int) []string {
 	for _, other := range []int{l.likelyIndent(i), indent + 1, indent - 1, indent - 2, indent + 2} {
 		list = append(list, indented(line, other))
 	}
-	// Try closing brackets, a comma, and a closing quote. Then try quoting the whole value, and finally removing a line without a key.
-	list = append(list, line+closers(line), line+",", lineTail.ReplaceAllString(line, `"$1`), lineTail.ReplaceAllString(line, `'$1`))
-	if m := keyAndValue.FindStringSubmatch(line); m != nil {
-		list = append(list, m[1]+": "+strconv.Quote(strings.Trim(m[2], `"' `)))
+	list = append(list,
+		line+closers(line),
+		line+",",
+		lineTail.ReplaceAllString(line, `"$1`), // add a closing double quote
+		lineTail.ReplaceAllString(line, `'$1`), // add a closing single quote
+	)
+	if m := keyAndValue.FindStringSubmatch(line); m != nil { // Quote the whole value.
+		key, value := m[1], m[2]
+		list = append(list, key+": "+strconv.Quote(strings.Trim(value, `"' `)))
 	}
-	if !strings.Contains(line, ":") {
+	if !strings.Contains(line, ":") { // Remove a line that has no key.
 		list = append(list, "")
 	}
 	return list
