@@ -127,11 +127,16 @@ func isOwnCondition(name string) bool {
 // mergeConditions sets the wanted conditions, and removes our other ones. It preserves the order and other controllers' conditions. A
 // condition keeps its transition time if its status is unchanged.
 func (m statusMerger) mergeConditions(have, want []metav1.Condition) []metav1.Condition {
-	out := slices.DeleteFunc(append([]metav1.Condition{}, have...), func(c metav1.Condition) bool {
-		return isOwnCondition(c.Type) && apimeta.FindStatusCondition(want, c.Type) == nil
-	})
+	out := []metav1.Condition{} // An empty list must be encoded as [], not as null.
+	for _, c := range have {
+		isObsolete := isOwnCondition(c.Type) && apimeta.FindStatusCondition(want, c.Type) == nil
+		if !isObsolete {
+			out = append(out, c)
+		}
+	}
 	for _, c := range want {
-		c.LastTransitionTime, c.Message = m.now, truncate(c.Message, maxMessage)
+		c.LastTransitionTime = m.now // SetStatusCondition uses this only if the condition is new or its status changes.
+		c.Message = truncate(c.Message, maxMessage)
 		apimeta.SetStatusCondition(&out, c)
 	}
 	// Stay within the CRD's limit. If the object already has more conditions, its CRD evidently allows that many.
@@ -159,28 +164,28 @@ func conditionsOfListener(listeners []listenerStatus, name gatewayv1.SectionName
 // mergeEntries updates our entries in place, removes those that are no longer wanted, and appends new ones up to limit.
 func (m statusMerger) mergeEntries(have, want []statusEntry, limit int) (out []statusEntry, changed bool) {
 	out = []statusEntry{}
-	want = slices.Clone(want)
+	unmatched := slices.Clone(want) // the wanted entries that have no counterpart in have so far
 	for _, e := range have {
 		if !slices.Contains(m.controllers, string(e.Controller)) {
 			out = append(out, e)
 			continue
 		}
-		at := slices.IndexFunc(want, func(w statusEntry) bool {
+		at := slices.IndexFunc(unmatched, func(w statusEntry) bool {
 			return w.Controller == e.Controller && reflect.DeepEqual(w.normalizedRef(), e.normalizedRef())
 		})
 		if at < 0 { // our entry is no longer wanted
 			changed = true
 			continue
 		}
-		if next := m.mergeConditions(e.Conditions, want[at].Conditions); !equality.Semantic.DeepEqual(next, e.Conditions) {
+		if next := m.mergeConditions(e.Conditions, unmatched[at].Conditions); !equality.Semantic.DeepEqual(next, e.Conditions) {
 			e.Conditions = next
 			e.raw = nil // so that the changed fields are encoded
 			changed = true
 		}
 		out = append(out, e)
-		want = slices.Delete(want, at, at+1) // the entries that remain in want are new
+		unmatched = slices.Delete(unmatched, at, at+1)
 	}
-	for _, e := range want {
+	for _, e := range unmatched {
 		if len(out) < limit {
 			e.Conditions = m.mergeConditions(nil, e.Conditions)
 			out = append(out, e)

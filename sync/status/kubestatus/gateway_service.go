@@ -26,7 +26,7 @@ import (
 )
 
 const (
-	// kindInfrastructure is the pseudo-kind with which a Gateway's Service is put into the work queue.
+	// kindInfrastructure is a made-up kind for the work queue. An item with this kind and a Gateway's key stands for that Gateway's Service.
 	kindInfrastructure = "Service of Gateway"
 	serviceSuffix      = "-headgate"
 	servicesDenied     = "the Service of a Gateway with spec.infrastructure needs the roles of headgate rbac --gateway-services"
@@ -57,8 +57,7 @@ func serviceKey(gateway snapshot.Key) snapshot.Key {
 // enqueueServiceChanges queues a sync of a Gateway's Service if the Gateway, the Service or its EndpointSlices have changed. The
 // caller must hold g.lock.
 func (g *gatewayWriter) enqueueServiceChanges(old, next *snapshot.Snapshot) {
-	// g.owners maps a Service's key to its Gateway. g.services maps a Gateway to its last written Service, or to nil if it must be
-	// checked again. A Gateway without a Service has no entry.
+	// invalidate queues a sync if the Service belongs to a Gateway.
 	invalidate := func(service snapshot.Key) {
 		if gateway, found := g.gatewayByService[service]; found {
 			if g.services[gateway] != nil {
@@ -76,7 +75,7 @@ func (g *gatewayWriter) enqueueServiceChanges(old, next *snapshot.Snapshot) {
 			delete(g.gatewayByService, service)
 		}
 	})
-	if len(g.services) == 0 {
+	if len(g.services) == 0 { // No Gateway has a Service, so changes of Services do not matter.
 		return
 	}
 	g.kinds["Service"].EachChange(old, next, func(key snapshot.Key, _, _ snapshot.Object) { invalidate(key) })
@@ -92,8 +91,8 @@ func (g *gatewayWriter) enqueueServiceChanges(old, next *snapshot.Snapshot) {
 // wantedService returns the desired Service of a Gateway. It returns nil unless the Gateway is accepted, has spec.infrastructure, and
 // has an accepted listener.
 //
-// status is headgate's result for the Gateway: Gateway is the object, Listeners has the specs of its listeners, and Status is the
-// computed status. all has the same for every Gateway API object.
+// computed holds the Gateway, the specs of its listeners, and the Status that headgate has computed for it. all has the same for every
+// Gateway API object.
 func (g *gatewayWriter) wantedService(all *gatewayapi.Statuses, status *gatewayapi.Status[gatewayv1.GatewayStatus]) *gatewayService {
 	if status == nil || status.Shadow { // Shadow means that another controller still serves the Gateway
 		return nil
@@ -175,45 +174,58 @@ func (g *gatewayWriter) syncService(ctx context.Context, d *Desired, key snapsho
 	}
 	status := gatewayapi.FindStatus(d.Gateways.Gateways, key)
 	want := g.wantedService(d.Gateways, status)
+	// g.writtenServices has an entry for each Gateway for which we maintain a Service. It holds the version that was written last, or nil if
+	// the cluster may differ from that. Store the new version before writing it, so that a concurrent change can still reset it to nil.
 	g.lock.Lock()
-	last, wasOurs := g.services[key]
-	g.services[key] = want
+	lastWritten, hadService := g.services[key]
 	if want == nil {
 		delete(g.services, key)
+	} else {
+		g.services[key] = want
 	}
 	g.lock.Unlock()
 
-	var err error
+	noProblem := problem.Problem{} // clears an earlier problem
 	gateway := g.kinds[gatewayapi.KindGateway].Find(d.Snapshot, key)
-	switch {
-	case gateway == nil: // Kubernetes deletes the Service through its owner reference
-	case want != nil && !reflect.DeepEqual(want, last):
-		err = g.writeService(ctx, serviceKey(key), want)
-	case want == nil:
-		// No Service is wanted, but one may be left over, even from before a restart. It is deleted only if the Gateway owns it.
-		mayBeLeftOver := status != nil && g.kinds["Service"].Find(d.Snapshot, serviceKey(key)) != nil
-		if wasOurs || mayBeLeftOver {
-			err = g.removeService(ctx, serviceKey(key), types.UID(gateway.Metadata().UID))
-		}
-	}
-	if err == nil {
-		g.setGatewayProblem(key, problem.Problem{}) // clears an earlier problem
+	if gateway == nil { // The Gateway was deleted, and Kubernetes deletes the Service through its owner reference.
+		g.setGatewayProblem(key, noProblem)
 		return nil
 	}
-	g.lock.Lock()
-	g.services[key] = nil // the retry must compare with the cluster again
-	g.lock.Unlock()
-	if errors.Is(err, errNotOwned) || apierrors.IsInvalid(err) || apierrors.IsForbidden(err) {
-		message := err.Error()
-		if apierrors.IsForbidden(err) {
-			message += "; " + servicesDenied
+	var err error
+	if want == nil {
+		// No Service is wanted, but one may be left over, even from before a restart. It is deleted only if the Gateway owns it.
+		mayBeLeftOver := status != nil && g.kinds["Service"].Find(d.Snapshot, serviceKey(key)) != nil
+		if hadService || mayBeLeftOver {
+			err = g.removeService(ctx, serviceKey(key), types.UID(gateway.Metadata().UID))
 		}
-		g.setGatewayProblem(key, problem.Problem{
-			Object: problem.ObjectOf(gatewayapi.KindGateway, gateway.Metadata()), Field: "spec.infrastructure", Reason: serviceNotWritten,
-			Message: message, Warning: true,
-		})
+	} else if !reflect.DeepEqual(want, lastWritten) {
+		err = g.writeService(ctx, serviceKey(key), want)
 	}
-	return err
+	if err != nil {
+		g.recordServiceFailure(key, gateway, err)
+		return err
+	}
+	g.setGatewayProblem(key, noProblem)
+	return nil
+}
+
+// recordServiceFailure makes the retry compare with the cluster again. It also reports the error on the Gateway if a retry will not help.
+func (g *gatewayWriter) recordServiceFailure(key snapshot.Key, gateway snapshot.Object, err error) {
+	g.lock.Lock()
+	g.services[key] = nil
+	g.lock.Unlock()
+	isPermanent := errors.Is(err, errNotOwned) || apierrors.IsInvalid(err) || apierrors.IsForbidden(err)
+	if !isPermanent {
+		return
+	}
+	message := err.Error()
+	if apierrors.IsForbidden(err) {
+		message += "; " + servicesDenied
+	}
+	g.setGatewayProblem(key, problem.Problem{
+		Object: problem.ObjectOf(gatewayapi.KindGateway, gateway.Metadata()), Field: "spec.infrastructure", Reason: serviceNotWritten,
+		Message: message, Warning: true,
+	})
 }
 
 func sliceName(service string, family snapshot.Family) string {

@@ -94,10 +94,7 @@ func (g *gatewayWriter) updateStatus(
 	if err := json.Unmarshal(observed.Status, have); err != nil {
 		return 0, fmt.Errorf("decoding the status: %w", err)
 	}
-	// A Gateway's address allocation is stored in its status, so do not write a status that was computed from outdated addresses.
-	// The exception is Carried: after a move from another cluster, the addresses are not in this cluster's status until we write them.
-	gateway, isGateway := snapshotObject.(*snapshot.Gateway)
-	if isGateway && !gateway.Status.Carried && !slices.Equal(gateway.Status.Addresses, ipAddresses(have.Addresses)) {
+	if hasOutdatedAddresses(snapshotObject, have) {
 		return 0, nil
 	}
 	want := g.desiredStatus(desired, item)
@@ -111,22 +108,10 @@ func (g *gatewayWriter) updateStatus(
 			return 0, nil
 		}
 	}
-	// The condition Programmed may be True only when the host that has the Gateway's address confirms that it serves this generation.
-	// Otherwise confirmProgrammed changes the condition in want to Pending, and the host is asked again later.
 	query := programmed.Request{Kind: item.kind, Key: item.key, UID: observed.UID, Generation: observed.Generation}
-	confirmed := g.confirmProgrammed(ctx, query, have, want)
-	if confirmed {
-		history.pendingSince = time.Time{}
-	} else {
-		if history.pendingSince.IsZero() {
-			history.pendingSince = time.Now()
-		}
-		waited := time.Since(history.pendingSince)
-		requeueAfter = min(shortestPoll+waited/4, longestPoll) // poll less often the longer the wait lasts
-		// Wait briefly instead of writing Pending. But write new addresses at once, because no host serves an address until it is in the status.
-		if waited < pendingGrace && equality.Semantic.DeepEqual(have.Addresses, want.Addresses) {
-			return requeueAfter, nil
-		}
+	requeueAfter, postponeWrite := g.pollProgrammed(ctx, query, have, want, history)
+	if postponeWrite {
+		return requeueAfter, nil
 	}
 	merger := statusMerger{controllers: desired.Gateways.Controllers, now: metav1.Now()}
 	fields := merger.changedFields(have, want)
@@ -135,6 +120,39 @@ func (g *gatewayWriter) updateStatus(
 	}
 	delay, err := g.writeStatus(ctx, item, observed, want, fields, history)
 	return max(requeueAfter, delay), err
+}
+
+// hasOutdatedAddresses reports whether a Gateway's addresses in the cluster differ from those in the snapshot. The status is where the
+// allocation of an address is stored. A status that was computed from the older copy could overwrite a newer allocation.
+func hasOutdatedAddresses(snapshotObject snapshot.Object, have *gatewayStatus) bool {
+	gateway, isGateway := snapshotObject.(*snapshot.Gateway)
+	if !isGateway {
+		return false
+	}
+	if gateway.Status.Carried {
+		return false // The addresses were carried over from another cluster. This cluster lacks them until we write them.
+	}
+	return !slices.Equal(gateway.Status.Addresses, ipAddresses(have.Addresses))
+}
+
+// pollProgrammed asks the host that has the Gateway's address whether it serves this generation. Until that host confirms it, the
+// condition Programmed in want is changed to Pending, and the caller must ask again after pollAfter.
+func (g *gatewayWriter) pollProgrammed(
+	ctx context.Context, query programmed.Request, have, want *gatewayStatus, history *statusHistory,
+) (pollAfter time.Duration, postponeWrite bool) {
+	if g.confirmProgrammed(ctx, query, have, want) {
+		history.pendingSince = time.Time{}
+		return 0, false
+	}
+	if history.pendingSince.IsZero() {
+		history.pendingSince = time.Now()
+	}
+	waited := time.Since(history.pendingSince)
+	pollAfter = min(shortestPoll+waited/4, longestPoll) // poll less often the longer the wait lasts
+	// The confirmation usually comes at once, so wait briefly instead of writing Pending. New addresses cannot wait, because no host
+	// serves an address until it is in the status.
+	hasNewAddresses := !equality.Semantic.DeepEqual(have.Addresses, want.Addresses)
+	return pollAfter, waited < pendingGrace && !hasNewAddresses
 }
 
 // writeStatus patches the changed fields. It skips the write if it is known to have no effect, and returns a delay if it must back off.
@@ -148,15 +166,17 @@ func (g *gatewayWriter) writeStatus(
 	hash := sha256.Sum256(text)
 	rewrites := 0
 	now := time.Now()
-	// The same status was written before, yet the object differs from it.
+	// We have written this very status before, yet the object differs from it. There are two possible reasons.
 	if hash == history.statusHash {
+		// If nobody has changed the object since, the API server has dropped fields that its older CRD lacks. It would do so again.
 		if observed.ResourceVersion == history.versionAfter {
-			return 0, nil // unchanged since our write, so an older CRD must have pruned the differing fields
+			return 0, nil
 		}
+		// Otherwise another writer has overwritten our status. Count how often that happens in quick succession, and back off.
 		if delay := history.rewriteDelay(now); delay > 0 {
 			return delay, nil
 		}
-		if now.Sub(history.writtenAt) < 2*longestRetry { // another writer has changed it again soon, so count this as a conflict
+		if now.Sub(history.writtenAt) < 2*longestRetry {
 			rewrites = history.rewrites + 1
 		}
 	}

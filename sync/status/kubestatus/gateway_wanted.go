@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/netip"
 	"slices"
+	"sync"
 
 	"k8s.io/apimachinery/pkg/api/equality"
 	apimeta "k8s.io/apimachinery/pkg/api/meta"
@@ -88,13 +89,13 @@ func (g *gatewayWriter) gatewayAddresses(s *gatewayapi.Status[gatewayv1.GatewayS
 			addresses = append(addresses, gatewayv1.GatewayStatusAddress{Type: &kind, Value: value})
 		}
 	}
-	published, _ := g.published()
+	published, _ := g.published() // the addresses in the status of Ingresses
 	for _, p := range published {
 		add(gatewayv1.IPAddressType, p.IP)
 		add(gatewayv1.HostnameAddressType, p.Hostname)
 	}
-	if hosts := g.current.Load().HostAddresses; len(published) == 0 && hosts != nil {
-		for _, a := range hosts() {
+	if listHostAddresses := g.current.Load().HostAddresses; len(published) == 0 && listHostAddresses != nil {
+		for _, a := range listHostAddresses() {
 			add(gatewayv1.IPAddressType, a.String())
 		}
 	}
@@ -128,6 +129,7 @@ func (g *gatewayWriter) withdrawnStatus(
 		if !wasOurs || g.hasController(s, o.Key) {
 			return nil
 		}
+		return waitingForController(o, have)
 	case *snapshot.ListenerSet:
 		parent := snapshot.Key{Namespace: o.Namespace, Name: string(o.Spec.ParentRef.Name)}
 		if namespace := o.Spec.ParentRef.Namespace; namespace != nil {
@@ -136,9 +138,14 @@ func (g *gatewayWriter) withdrawnStatus(
 		if !history.wasOurs || g.hasController(s, parent) {
 			return nil
 		}
+		return waitingForController(o, have)
 	default: // a route or a BackendTLSPolicy
-		return &gatewayStatus{}
+		return &gatewayStatus{} // Merging an empty status removes our entries.
 	}
+}
+
+// waitingForController returns the status that a Gateway or ListenerSet has before any controller takes it.
+func waitingForController(o snapshot.Object, have *gatewayStatus) *gatewayStatus {
 	// Keep the addresses, so that the Gateway gets them back if its GatewayClass was deleted by mistake and is restored.
 	want := &gatewayStatus{Addresses: have.Addresses}
 	for _, name := range []string{conditionAccepted, conditionProgrammed} {
@@ -173,34 +180,41 @@ func parentKindsUnreadable(s *snapshot.Snapshot) bool {
 // It does not ask again about a condition that is already True for this generation and these addresses, so a failover causes no status
 // writes.
 func (g *gatewayWriter) confirmProgrammed(ctx context.Context, query programmed.Request, have, want *gatewayStatus) bool {
-	var response *programmed.Response
-	confirmed := true
+	askHostsOnce := sync.OnceValue(func() *programmed.Response { return new(g.config.Programmed(ctx, query)) })
 	addressesChanged := !equality.Semantic.DeepEqual(have.Addresses, want.Addresses)
-	// check handles the conditions of one listener, given by its index, or those of the whole object. The hosts are asked at most once.
-	check := func(currentConditions []metav1.Condition, wantedConditions *[]metav1.Condition, listener int) {
-		if !apimeta.IsStatusConditionTrue(*wantedConditions, conditionProgrammed) {
-			return
+	// pendingReason returns "" if there is nothing to confirm for a listener (given by its index), or if the hosts confirm it.
+	pendingReason := func(current, wanted []metav1.Condition, listener int) string {
+		if !apimeta.IsStatusConditionTrue(wanted, conditionProgrammed) {
+			return ""
 		}
-		previous := apimeta.FindStatusCondition(currentConditions, conditionProgrammed)
+		previous := apimeta.FindStatusCondition(current, conditionProgrammed)
 		confirmedEarlier := previous != nil && previous.Status == metav1.ConditionTrue && previous.ObservedGeneration == query.Generation
 		if confirmedEarlier && !addressesChanged {
-			return
+			return ""
 		}
-		if response == nil {
-			response = new(g.config.Programmed(ctx, query))
-		}
-		if why := response.PendingReason(listener); why != "" {
-			confirmed = false
-			*wantedConditions = slices.Clone(*wantedConditions) // copy the conditions, because they are shared with the desired state
-			c := apimeta.FindStatusCondition(*wantedConditions, conditionProgrammed)
-			c.Status = metav1.ConditionFalse
-			c.Reason = reasonPending
-			c.Message = why
-		}
+		return askHostsOnce().PendingReason(listener)
 	}
-	check(have.Conditions, &want.Conditions, programmed.WholeObject)
+	confirmed := true
+	if why := pendingReason(have.Conditions, want.Conditions, programmed.WholeObject); why != "" {
+		want.Conditions = withProgrammedPending(want.Conditions, why)
+		confirmed = false
+	}
 	for i := range want.Listeners {
-		check(conditionsOfListener(have.Listeners, want.Listeners[i].Name), &want.Listeners[i].Conditions, i)
+		l := &want.Listeners[i]
+		if why := pendingReason(conditionsOfListener(have.Listeners, l.Name), l.Conditions, i); why != "" {
+			l.Conditions = withProgrammedPending(l.Conditions, why)
+			confirmed = false
+		}
 	}
 	return confirmed
+}
+
+// withProgrammedPending returns a copy of the conditions in which Programmed is False. The original is shared with the desired state.
+func withProgrammedPending(conditions []metav1.Condition, message string) []metav1.Condition {
+	conditions = slices.Clone(conditions)
+	c := apimeta.FindStatusCondition(conditions, conditionProgrammed)
+	c.Status = metav1.ConditionFalse
+	c.Reason = reasonPending
+	c.Message = message
+	return conditions
 }

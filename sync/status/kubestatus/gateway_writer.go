@@ -25,15 +25,15 @@ const (
 	longestGatewayRetry = 30 * time.Second
 )
 
-// workItem identifies an object whose status must be synced. With the kind kindInfrastructure, it stands instead for the Service
+// workItem identifies an object whose status must be synced. With the kind kindGatewayService, it stands instead for the Service
 // that headgate creates for the Gateway with that key.
 type workItem struct {
 	kind string
 	key  snapshot.Key
 }
 
-// isParentKind reports whether the item is a Gateway, GatewayClass or ListenerSet. These have a separate queue, because no traffic
-// flows until a Gateway's address is in its status.
+// isParentKind reports whether the item is a Gateway, GatewayClass or ListenerSet. These have a separate queue, so that they do not wait
+// behind thousands of routes: no traffic flows until a Gateway's address is in its status.
 func (w workItem) isParentKind() bool {
 	return w.kind == gatewayapi.KindGateway || w.kind == gatewayapi.KindGatewayClass || w.kind == gatewayapi.KindListenerSet
 }
@@ -53,8 +53,9 @@ type gatewayWriter struct {
 	resyncAll atomic.Bool              // the next dispatch must queue every object
 	limiter   flowcontrol.RateLimiter
 	logged    *writeTracker // only used to log each warning once
-	// current is the desired state that the workers use. They must not read Writer.latest, because dispatch may skip a state.
-	// If a status went from A to B and back to A, a worker could write B, while dispatch sees no difference and never corrects it.
+	// current is the last desired state that dispatch has seen. The workers use it, and must not read Writer.latest. Suppose that a desired
+	// status goes from A to B and quickly back to A. A worker that read latest could write B. dispatch, which may have missed B, would
+	// compare A with A, and never queue the correction.
 	current atomic.Pointer[Desired]
 
 	// These fields belong to the dispatch goroutine.
@@ -128,7 +129,7 @@ func (g *gatewayWriter) dispatch(ctx context.Context) {
 // applyLatest makes the latest desired state the current one, and queues the objects that it affects.
 func (g *gatewayWriter) applyLatest() {
 	next := g.latest.Load()
-	if next.Gateways == nil {
+	if next.Gateways == nil { // No statuses of Gateway API objects were computed.
 		return
 	}
 	empty := &Desired{Snapshot: &snapshot.Snapshot{}, Gateways: &gatewayapi.Statuses{}}
@@ -186,11 +187,12 @@ func (g *gatewayWriter) enqueueDifferences(old, next *Desired) {
 // enqueueChanges queues the objects of one kind whose desired status has changed.
 func enqueueChanges[T any](g *gatewayWriter, kind string, old, next []*gatewayapi.Status[T]) {
 	keyOf := func(s *gatewayapi.Status[T]) snapshot.Key { return s.Key }
-	snapshot.EachChange(old, next, keyOf, func(key snapshot.Key, old, next *gatewayapi.Status[T]) {
+	snapshot.EachChange(old, next, keyOf, func(key snapshot.Key, oldStatus, newStatus *gatewayapi.Status[T]) {
 		g.enqueue(workItem{kind, key})
-		// A change of a Gateway or ListenerSet (only these have Parent set) can also affect the Gateway's Service.
-		for _, s := range []*gatewayapi.Status[T]{old, next} {
-			if s != nil && s.Parent != nil && s.Gateway != nil {
+		// Changed listeners also change the ports of the Gateway's Service. A ListenerSet may have moved, so queue both its Gateways.
+		for _, s := range []*gatewayapi.Status[T]{oldStatus, newStatus} {
+			isGatewayOrListenerSet := s != nil && s.Parent != nil
+			if isGatewayOrListenerSet && s.Gateway != nil {
 				g.enqueue(workItem{kindInfrastructure, s.Gateway.Key})
 			}
 		}
@@ -232,20 +234,27 @@ func (g *gatewayWriter) syncItem(ctx context.Context, item workItem) (requeueAft
 
 // logFailure logs a missing permission once, and any other error at the third consecutive failure.
 func (g *gatewayWriter) logFailure(item workItem, err error, previousFailures int) {
-	switch {
-	case apierrors.IsConflict(err): // the watch will soon deliver the newer version
-	case apierrors.IsForbidden(err):
-		advice := "may not patch " + g.kinds[item.kind].Resource + "/status: run headgate rbac --gateway-api | kubectl apply -f -"
-		switch item.kind {
-		case kindInfrastructure:
-			advice = servicesDenied
-		case snapshot.KindEdgePolicy:
-			advice = "may not patch edgepolicies/status: run headgate rbac | kubectl apply -f -"
-		}
-		if g.logged.firstTime(advice) {
+	if apierrors.IsConflict(err) {
+		return // the watch will soon deliver the newer version
+	}
+	if apierrors.IsForbidden(err) {
+		if advice := g.forbiddenAdviceFor(item.kind); g.logged.firstTime(advice) {
 			g.log.Warn("the API server refuses a write", "advice", advice, "err", err)
 		}
-	case previousFailures == 2:
+		return
+	}
+	if previousFailures == 2 {
 		g.log.Warn("a write to the cluster failed: retrying", "what", item.kind+" "+item.key.String(), "err", err)
 	}
+}
+
+// forbiddenAdviceFor tells the administrator how to grant the permission to write this kind.
+func (g *gatewayWriter) forbiddenAdviceFor(kind string) string {
+	switch kind {
+	case kindInfrastructure:
+		return servicesDenied
+	case snapshot.KindEdgePolicy:
+		return "may not patch edgepolicies/status: run headgate rbac | kubectl apply -f -"
+	}
+	return "may not patch " + g.kinds[kind].Resource + "/status: run headgate rbac --gateway-api | kubectl apply -f -"
 }

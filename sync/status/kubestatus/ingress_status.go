@@ -27,8 +27,10 @@ import (
 const statusDenied = `may not patch ingresses/status: add to the ClusterRole of headgate's ServiceAccount: ` +
 	`{apiGroups: ["networking.k8s.io"], resources: [ingresses/status], verbs: [patch]}`
 
-// servedHistory tracks by UID the Ingresses whose status headgate manages. The value is true while an Ingress is served, and false
-// from when it stops being served until its status has been cleared.
+// servedHistory tracks by UID the Ingresses whose status headgate manages. An Ingress is in one of three states:
+//   - true: it is served, so its status must have our addresses.
+//   - false: it is no longer served, for example because its class has changed, and our addresses must still be cleared.
+//   - no entry: its status is none of our business.
 type servedHistory map[string]bool
 
 // sameServed reports whether two desired states have the same Ingresses, served in the same way. That is the usual case, and cheap to
@@ -52,7 +54,7 @@ func (h servedHistory) update(d *Desired) {
 		// An Ingress without a UID comes from a manifest file, and has no status in the cluster.
 		isServed := len(served) > 0 && served[0] == ingress.Key && ingress.UID != ""
 		wasServed, known := h[ingress.UID]
-		if isServed != wasServed {
+		if isServed != wasServed { // An Ingress that was never served gets no entry.
 			h[ingress.UID] = isServed
 		}
 		if isServed || known {
@@ -78,12 +80,13 @@ func ingressUIDs(ingresses []*snapshot.Ingress) map[string]bool {
 	return all
 }
 
-func findIngress(sorted []*snapshot.Ingress, key snapshot.Key) *snapshot.Ingress {
-	at, ok := slices.BinarySearchFunc(sorted, key, func(o *snapshot.Ingress, key snapshot.Key) int { return o.Compare(key) })
+// findIngress searches a list that is sorted by key.
+func findIngress(ingresses []*snapshot.Ingress, key snapshot.Key) *snapshot.Ingress {
+	at, ok := slices.BinarySearchFunc(ingresses, key, func(o *snapshot.Ingress, key snapshot.Key) int { return o.Compare(key) })
 	if !ok {
 		return nil
 	}
-	return sorted[at]
+	return ingresses[at]
 }
 
 // statusJobs returns a write for each Ingress whose status lacks our addresses, or still has them although it should not. The caller
@@ -107,20 +110,22 @@ func (w *Writer) statusJobs(d *Desired, tracker *writeTracker) []job {
 		}
 		delete(tracker.ingressWrites, ingress.UID)
 		wanted := w.addressesOf(d.Classes[ingress.Key])
-		switch {
-		case isServed && len(wanted) > 0:
-			if !sameAddresses(ingress.Published, wanted) { // Published is the current status
+		current := ingress.Published
+		if isServed && len(wanted) > 0 {
+			if !sameAddresses(current, wanted) {
 				jobs = append(jobs, w.statusJob(ingress, wanted, tracker))
 			}
-		case w.isOurs(ingress.Published):
-			// The status has our addresses, but the Ingress is no longer served, or its class has no addresses to publish. Clear it.
-			jobs = append(jobs, w.statusJob(ingress, nil, tracker))
-		case !isServed:
-			// Another controller writes the status now, or it is empty.
-			delete(w.served, ingress.UID)
+			continue
+		}
+		// The Ingress should not have our addresses: it is no longer served, or its class has none to publish.
+		if w.isOurs(current) {
+			jobs = append(jobs, w.statusJob(ingress, nil, tracker)) // clears the status
+		} else if !isServed {
+			delete(w.served, ingress.UID) // The status is empty, or another controller writes it now.
 		}
 	}
-	if len(tracker.ingressWrites) > 0 { // entries exist only briefly, until the snapshot shows the write
+	// Forget the writes to Ingresses that the loop no longer visits, because they were deleted or are no longer ours.
+	if len(tracker.ingressWrites) > 0 {
 		alive := ingressUIDs(d.Snapshot.Ingresses)
 		maps.DeleteFunc(tracker.ingressWrites, func(uid, _ string) bool {
 			_, known := w.served[uid]
@@ -148,8 +153,8 @@ func (w *Writer) statusJob(ingress *snapshot.Ingress, addresses []networkingv1.I
 				return err
 			}
 			w.mu.Lock()
-			// Forget a cleared Ingress now, instead of waiting to see its empty status. The watch may skip that version, and the next
-			// controller may publish the same addresses, which we must not clear again.
+			// Forget a cleared Ingress now, instead of waiting to see its empty status. Suppose that the next controller at once publishes the
+			// same addresses, and the watch skips the empty version. We would take those addresses for ours, and clear them again.
 			if len(addresses) == 0 && !w.served[ingress.UID] {
 				delete(w.served, ingress.UID)
 			}

@@ -20,9 +20,11 @@ import (
 
 // leadership tracks which edge host is the leader. The hosts elect it through a Lease, and it writes the statuses and Events.
 type leadership struct {
-	mu        sync.Mutex // guards the fields below
-	isLeader  bool
-	wasLeader bool   // like isLeader, but stays true when leadership ends because of a shutdown
+	mu       sync.Mutex // guards the fields below
+	isLeader bool
+	// wasLeader is like isLeader, but stays true if leadership ends because of a shutdown. Only a host that led until then may have to
+	// clear the statuses.
+	wasLeader bool
 	identity  string // of the current leader
 }
 
@@ -92,12 +94,14 @@ func (w *Writer) runElection(ctx context.Context) {
 
 // electionConfig returns a client-go election without callbacks. annotate is called on the Lease before each write. report is called
 // when access to the Lease fails in a new way, and with nil when it works again.
+//
+// client-go has no hooks for either, so we wrap two of its interfaces: reportingLock wraps the lock, and leaseGetter the API client.
 func electionConfig(c Config, annotate func(*coordinationv1.Lease), report func(error)) leaderelection.LeaderElectionConfig {
 	return leaderelection.LeaderElectionConfig{
 		Lock: &reportingLock{
 			LeaseLock: &resourcelock.LeaseLock{
 				LeaseMeta:  metav1.ObjectMeta{Namespace: c.LeaseNamespace, Name: c.LeaseName},
-				Client:     leaseGetter{c.Client, annotate},
+				Client:     leaseGetter{client: c.Client, annotate: annotate},
 				LockConfig: resourcelock.ResourceLockConfig{Identity: c.Identity},
 			},
 			report: report,
@@ -117,7 +121,7 @@ func (w *Writer) newElector(giveUp <-chan struct{}) (*leaderelection.LeaderElect
 	config.Callbacks = leaderelection.LeaderCallbacks{
 		OnStartedLeading: func(ctx context.Context) {
 			w.mu.Lock()
-			w.trackedEvents.forgetStoredState() // the previous leader may have changed the Events
+			w.trackedEvents.forgetStoredState() // The previous leader may have changed the Events in the cluster, so our copy is outdated.
 			w.mu.Unlock()
 			if w.leader.startLeading(ctx) {
 				w.log.Info("this host writes status and Events")
@@ -165,9 +169,10 @@ func apierrorReason(err error) string {
 	return "unreachable"
 }
 
-// annotateLease adds state to the Lease that hosts which join later need: the Ingresses that are served although they have no class,
-// and the previous owners of released addresses. The first annotation is always set, so a Lease without it comes from an older
-// release.
+// annotateLease uses the Lease to pass on two facts that a host which joins later cannot derive from the cluster's objects:
+//   - Which Ingresses without a class stay served because they were served before. This annotation is set even if there are none, so
+//     that its absence means that the leader runs an older release.
+//   - Which object last had each released address, so that the object gets it back if it is created again.
 func (w *Writer) annotateLease(lease *coordinationv1.Lease) {
 	desired := w.latest.Load() // the state that the daemon has most recently asked to write; nil before the first
 	if desired == nil {
