@@ -83,8 +83,7 @@ func (c *counter) measure(s *snapshot.Snapshot) Sizes {
 		for _, class := range s.IngressClasses {
 			c.classes[class.Name] = struct{}{}
 		}
-		c.sizes.Routes = 0
-		c.last.Ingresses = nil
+		c.resetRouteCount()
 	}
 	// In each change, old is nil for an added object, and next is nil for a deleted one.
 	snapshot.EachChange(c.last.Ingresses, s.Ingresses, ingressKey, func(_ snapshot.Key, old, next *snapshot.Ingress) {

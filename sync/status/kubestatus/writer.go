@@ -84,7 +84,7 @@ type Desired struct {
 	Classes map[snapshot.Key]string
 	// Classless lists the served Ingresses that have no class, sorted. It is stored on the election Lease for hosts that join later.
 	Classless []snapshot.Key
-	// Leases are the address allocations of LoadBalancer Services. They are unrelated to the election Lease.
+	// Leases are the addresses that have been allocated to LoadBalancer Services. An ipam.Lease is unrelated to the election Lease.
 	Leases []ipam.Lease
 	// Freed records the previous owners of released addresses. It is stored on the election Lease, so that every host gives a recreated
 	// Service the same address.
@@ -123,7 +123,7 @@ type Writer struct {
 	clearOnStop     bool
 	served          servedHistory // the Ingresses whose status headgate manages
 	trackedEvents   *eventTracker
-	gatewayProblems map[snapshot.Key]problem.Problem // by Gateway: the failure to write its Service
+	gatewayProblems map[snapshot.Key]problem.Problem // by Gateway: why the Service that headgate creates for it cannot be written
 	rewrites        map[string]*rewriteRecord        // by the UID of a Service: how often the same status had to be written
 	conflicts       []problem.Problem                // Services whose status another controller keeps overwriting, sorted
 	// ingressesUpToDate is set while no Ingress needs a write. It avoids comparing all Ingresses after each change of an endpoint.
@@ -209,7 +209,7 @@ func parseAddresses(list []string) ([]networkingv1.IngressLoadBalancerIngress, e
 func (w *Writer) Update(d Desired) {
 	w.mu.Lock()
 	before := w.latest.Swap(&d)
-	servedChanged := before == nil || !sameServed(before, &d)
+	servedChanged := before == nil || !sameServed(before, &d) // whether anything about the served Ingresses has changed
 	if servedChanged {
 		w.served.update(&d)
 		w.ingressesUpToDate = false
@@ -219,7 +219,7 @@ func (w *Writer) Update(d Desired) {
 		w.wakeLoop()
 	}
 	w.mu.Unlock()
-	w.gateways.wakeDispatcher()
+	w.gateways.wakeDispatcher() // The statuses of Gateway API objects have their own goroutine.
 }
 
 // onlyEndpointsChanged reports whether the EndpointSlices have changed, but nothing that affects Events or the statuses of Services.
@@ -237,6 +237,7 @@ func onlyEndpointsChanged(a, b *Desired) bool {
 
 // updateTrackedEvents tracks the problems in d together with those that the Writer has found itself. The caller must hold w.mu.
 func (w *Writer) updateTrackedEvents(d Desired) {
+	// Clip makes the append copy the slice, which the caller still uses.
 	d.Problems = slices.AppendSeq(slices.Clip(d.Problems), maps.Values(w.gatewayProblems))
 	d.Problems = append(d.Problems, w.conflicts...)
 	w.trackedEvents.update(&d, time.Now())
@@ -249,9 +250,10 @@ func (w *Writer) setGatewayProblem(gateway snapshot.Key, p problem.Problem) {
 	if w.gatewayProblems[gateway] == p {
 		return
 	}
-	w.gatewayProblems[gateway] = p
 	if p == (problem.Problem{}) {
 		delete(w.gatewayProblems, gateway)
+	} else {
+		w.gatewayProblems[gateway] = p
 	}
 	w.updateTrackedEvents(*w.latest.Load())
 	w.wakeLoop()
@@ -360,9 +362,10 @@ func (w *Writer) writeBatch(ctx context.Context, tracker *writeTracker) time.Tim
 	if isLeader {
 		jobs, moreJobsAt = w.leaderJobs(w.latest.Load(), tracker, now)
 	} else {
-		// A follower writes no statuses, so it has no conflicts. It writes only the Events that no other host would write.
+		// A follower writes no statuses, so it cannot be fighting with another controller. Withdraw any conflicts from its time as leader.
 		clear(w.rewrites)
 		w.reportConflicts()
+		// It writes only the Events that no other host would write.
 		jobs, moreJobsAt = w.eventJobsMatching(now, (*trackedEvent).isHostSpecific)
 	}
 	w.mu.Unlock()
@@ -374,7 +377,8 @@ func (w *Writer) writeBatch(ctx context.Context, tracker *writeTracker) time.Tim
 
 // leaderJobs returns the leader's pending writes, and the time at which more become due. The caller must hold w.mu.
 func (w *Writer) leaderJobs(d *Desired, tracker *writeTracker, now time.Time) ([]job, time.Time) {
-	services, nextService := w.serviceJobs(d, tracker, now) // first, because an address is served only once it is in the status
+	// The Services go first, because a load balancer address is served only once it is in the Service's status.
+	services, nextService := w.serviceJobs(d, tracker, now)
 	events, nextEvent := w.eventJobs(now)
 	return slices.Concat(services, w.statusJobs(d, tracker), events), earlier(nextService, nextEvent)
 }

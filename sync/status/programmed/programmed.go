@@ -48,10 +48,13 @@ const WholeObject = -1
 
 // PendingReason explains why the listener with this index is not programmed. It returns "" if the listener is programmed.
 func (r Response) PendingReason(listener int) string {
-	if r.Pending == "" && slices.Contains(r.UnservedListeners, listener) {
+	if r.Pending != "" {
+		return r.Pending
+	}
+	if slices.Contains(r.UnservedListeners, listener) {
 		return "the edge host that holds the address does not serve this listener: see headgate status there"
 	}
-	return r.Pending
+	return ""
 }
 
 // Applied is the state that this host currently serves.
@@ -81,7 +84,7 @@ func (h *Host) Query(ctx context.Context, request Request) Response {
 		var response Response
 		encoded, _ := json.Marshal(request) // cannot fail for these field types
 		host, text, err := h.CallHolder(ctx, request.Address, encoded)
-		if err == nil && text != nil {
+		if err == nil && text != nil { // Without text, this host holds the VIP, and combined already has its response.
 			err = json.Unmarshal(text, &response)
 		}
 		if err != nil {
@@ -112,20 +115,20 @@ func (h *Host) localResponse(request Request) (response Response, vips []netip.A
 	if applied == nil {
 		return Response{Pending: "the daemon has not applied anything since its start"}, nil
 	}
-	p := applied.findStatus(request)
-	known := p.Meta != nil && p.UID == request.UID
-	if !known || p.Generation != request.Generation {
+	status := applied.findStatus(request)
+	known := status.Meta != nil && status.UID == request.UID
+	if !known || status.Generation != request.Generation {
 		return Response{Pending: "this generation is not applied yet"}, nil
 	}
-	if !isProgrammed(p.conditions) {
+	if !isProgrammed(status.conditions) {
 		return Response{Pending: "it is not served: see headgate status"}, nil
 	}
-	vips, allServed := applied.vips(p.gateway)
+	vips, allServed := applied.vips(status.gateway)
 	lacksRequestedAddress := request.Address.IsValid() && !slices.Contains(vips, request.Address)
 	if !allServed || lacksRequestedAddress {
 		return Response{Pending: "the address is not served yet"}, nil
 	}
-	for i, conditions := range p.listeners {
+	for i, conditions := range status.listeners {
 		if !isProgrammed(conditions) {
 			response.UnservedListeners = append(response.UnservedListeners, i)
 		}
@@ -146,20 +149,20 @@ type objectStatus struct {
 }
 
 // findStatus returns the requested Gateway or ListenerSet, or the zero value if this host does not know it.
-func (a *Applied) findStatus(request Request) (p objectStatus) {
+func (a *Applied) findStatus(request Request) (status objectStatus) {
 	if s := gatewayapi.FindStatus(a.Statuses.Gateways, request.Key); s != nil && request.Kind == gatewayapi.KindGateway {
-		p = objectStatus{Meta: s.Meta, gateway: s.Key, conditions: s.Status.Conditions}
+		status = objectStatus{Meta: s.Meta, gateway: s.Key, conditions: s.Status.Conditions}
 		for _, l := range s.Status.Listeners {
-			p.listeners = append(p.listeners, l.Conditions)
+			status.listeners = append(status.listeners, l.Conditions)
 		}
 	}
 	if s := gatewayapi.FindStatus(a.Statuses.ListenerSets, request.Key); s != nil && request.Kind == gatewayapi.KindListenerSet {
-		p = objectStatus{Meta: s.Meta, gateway: s.Gateway.Key, conditions: s.Status.Conditions}
+		status = objectStatus{Meta: s.Meta, gateway: s.Gateway.Key, conditions: s.Status.Conditions}
 		for _, l := range s.Status.Listeners {
-			p.listeners = append(p.listeners, l.Conditions)
+			status.listeners = append(status.listeners, l.Conditions)
 		}
 	}
-	return p
+	return status
 }
 
 // vips returns the VIPs of a Gateway. served is false if the Gateway is unknown, or if one of its allocated addresses is not served yet.
@@ -177,6 +180,7 @@ func (a *Applied) vips(gateway snapshot.Key) (vips []netip.Addr, served bool) {
 			vips = append(vips, ip)
 		}
 	}
+	// An address from a pool is first Assigned, and is Served only once it has appeared in the Gateway's status.
 	for _, lease := range a.Leases {
 		if lease.Owner.Kind == gatewayapi.KindGateway && lease.Owner.Key == gateway {
 			for _, assigned := range lease.Assigned {

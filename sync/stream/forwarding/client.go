@@ -39,7 +39,7 @@ type Client struct {
 	wake    chan struct{} // tells Run that desired has changed; capacity 1
 	changed chan struct{} // returned by Changed; capacity 1
 
-	// The state that the VIP process has acknowledged, and its version. Only Run uses them.
+	// The base of the next PATCH: the state that the VIP process is known to have, or nil, and its version. Only Run uses them.
 	sent    *forward.Desired
 	version string
 
@@ -47,7 +47,7 @@ type Client struct {
 	desired        *forward.Desired                // nil before the first Set
 	attemptDone    chan struct{}                   // closed when the next attempt to send has finished
 	failureMessage string                          // result of FailureMessage
-	acked          *forward.Desired                // the state that the last attempt has delivered; nil if it failed
+	acked          *forward.Desired                // for IsAcknowledged: the state that is in effect; nil after a failed attempt
 	verdicts       map[forward.Key]forward.Verdict // whether each service can use direct server return
 }
 
@@ -111,6 +111,7 @@ func (c *Client) Run(ctx context.Context) error {
 		case <-c.wake:
 		case <-tick.After(checkInterval):
 		}
+		// Take the state together with the channel on which its Set waits. A later Set gets a new channel, and waits for the next attempt.
 		c.mu.Lock()
 		desired := c.desired
 		attemptDone := c.attemptDone
@@ -165,8 +166,8 @@ func (c *Client) send(ctx context.Context, d *forward.Desired) error {
 	}
 	c.sent = d
 	c.version = version
-	// The response has lines only if the verdicts on direct server return must be updated. The first line is then a marker, and
-	// each further line holds the verdict for one service.
+	// The VIP process tests for each service whether direct server return works, in which nodes reply to clients without passing the
+	// gateway. If these verdicts must be updated, the response has a marker line, followed by one line for each service.
 	if len(response) > 0 && response[0].StartsVerdicts {
 		c.storeVerdicts(response[1:])
 	}
@@ -219,7 +220,8 @@ func (c *Client) FetchStats(ctx context.Context) (map[forward.Key]forward.Stats,
 
 // call sends one request, and returns the lines and the version of the response.
 func (c *Client) call(ctx context.Context, method, version string, lines []line) ([]line, string, error) {
-	noPause := func() {} // Only the VIP process needs to pause while it reads or writes lines.
+	// writeLines and readLines call this regularly. The VIP process uses that to let more urgent work run, which the daemon need not.
+	noPause := func() {}
 	var body bytes.Buffer
 	if err := writeLines(&body, lines, noPause); err != nil {
 		return nil, "", err

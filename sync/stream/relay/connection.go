@@ -43,8 +43,9 @@ type connState struct {
 	Tried []netip.AddrPort `json:"Tried"`
 }
 
-// admit assigns the connection to a service and counts it. It returns outcomeServed if the source ranges and the connection limit allow it
-// to proceed. Any other outcome ends the connection, and appears in the access log.
+// admit assigns the connection to a service, counts it, and checks the source ranges and the connection limit.
+// An outcome is what the access log reports for a connection. Throughout this file, a step returns outcomeServed for "no failure so far",
+// and any other outcome ends the connection.
 func (c *connState) admit(s *service, sender netip.Addr) outcome {
 	c.service = s
 	s.acquire()
@@ -182,9 +183,12 @@ func (c *connection) parsePreface(l *loop) (outcome, error) {
 		return outcomeServed, nil
 	}
 	name, err := serverName(c.Front.Pending)
-	portListener := l.relay.listeners[c.service.port()]
-	if err != nil || portListener == nil || portListener.services.find(name) == nil {
+	if err != nil {
 		return badServerName, err
+	}
+	portListener := l.relay.listeners[c.service.port()] // nil if the port has been closed meanwhile
+	if portListener == nil || portListener.services.find(name) == nil {
+		return badServerName, nil
 	}
 	c.NeedsServerName = false
 	// Until now, the connection was counted in a placeholder service for the whole port. Move it to the service of its server name.
@@ -192,11 +196,12 @@ func (c *connection) parsePreface(l *loop) (outcome, error) {
 	return c.admit(portListener.services.find(name), c.Sender), nil
 }
 
-// route picks the backend, and then terminates TLS or connects. If the backend has no peers, the connection is rejected without a
-// handshake.
+// route picks the backend, and then terminates TLS or connects.
 func (c *connection) route(l *loop) {
 	c.pickBackend()
-	if len(c.service.Certificates) > 0 && len(c.backend.Peers) > 0 {
+	terminatesTLS := len(c.service.Certificates) > 0
+	// Without peers, a handshake would be wasted. forward then finds no peer, and rejects the connection.
+	if terminatesTLS && len(c.backend.Peers) > 0 {
 		c.beginHandshake(l, &handshake{}) // with the client
 		return
 	}
@@ -252,14 +257,25 @@ func (c *connection) advance(l *loop, s *side, events uint32) {
 		c.readHandshakeResult(l, s)
 	case s == &c.Front:
 		return // Still connecting, so the client's data must wait.
-	case events&unix.EPOLLERR != 0 && !hasData(s.FD): // Retry, unless the peer sent an error message before its reset.
-		c.connect(l)
-	case c.PeerTLS: // The connect has succeeded.
-		c.beginHandshake(l, &handshake{WithPeer: true})
 	default:
-		c.Connected = true
-		c.copy(l)
+		c.finishConnect(l, s, events)
 	}
+}
+
+// finishConnect handles the first event on the peer's socket, which means that the connect has succeeded or failed.
+func (c *connection) finishConnect(l *loop, peerSide *side, events uint32) {
+	// A server may accept the connection, send "too many connections", and reset it. The socket then has an error and also data.
+	// That counts as connected, so that the client gets the message.
+	if events&unix.EPOLLERR != 0 && !hasData(peerSide.FD) {
+		c.connect(l) // Try the next peer.
+		return
+	}
+	if c.PeerTLS {
+		c.beginHandshake(l, &handshake{WithPeer: true})
+		return
+	}
+	c.Connected = true
+	c.copy(l)
 }
 
 func hasData(fd int) bool {
@@ -270,13 +286,20 @@ func hasData(fd int) bool {
 // sweep is called periodically to enforce the deadline of the current step.
 func (c *connection) sweep(l *loop) {
 	switch {
-	case c.Connected: // enabling keepalive this late saves the system calls for short connections
+	case c.Connected:
+		// There is no deadline any more, and TCP keepalives take over. Enabling them only now saves the system calls for short connections.
 		keepAlive(c.Front.FD)
 		keepAlive(c.Back.FD)
 		delete(l.sweepers, c)
 	case c.Handshake != nil:
 		c.sweepHandshake(l)
-	case l.now.Before(c.Deadline): // There is still time.
+	case !l.now.Before(c.Deadline):
+		c.handleTimeout(l)
+	}
+}
+
+func (c *connection) handleTimeout(l *loop) {
+	switch {
 	case c.NeedsProxyHeader:
 		c.end(l, badProxyHeader)
 	case c.NeedsServerName:

@@ -43,14 +43,14 @@ type relay struct {
 	// The fields below change only while the loops are paused (see pause). To read them, hold either mu or the mutex of any loop.
 	mu               sync.Mutex
 	tableJSON        []byte                     // the current Table as JSON
-	hash             string                     // of encoded
+	hash             string                     // of tableJSON
 	trusted          []netip.Prefix             // proxies whose PROXY header is believed for handed-over connections
 	currentServices  []*service                 // the services of the current Table, in its order
 	services         map[Key]*service           // also includes removed services that linger or still have connections
 	shares           map[string]*namespaceShare // connection limits by namespace
 	listeners        map[port]*listener
 	handoverServices map[netip.AddrPort]servicesByName // TLS passthrough services whose port nginx listens on
-	routes           tlsRoutes
+	routes           tlsRoutes                         // the TLSRoutes of each Gateway listener
 	tls              map[tlsSettingsKey]*tlsSettings
 	child            tlsChild // the process that encrypts and decrypts TLS
 }
@@ -138,7 +138,8 @@ func (r *relay) updateServices(streams []Stream, now time.Time) {
 		s := r.ensureService(want.Key)
 		s.Stream = want
 		s.removedAt = time.Time{}
-		// Divide maxBindings equally among the namespaces with affinity, and then among the sticky streams of each.
+		// Divide maxBindings equally among the namespaces with affinity, and then among the sticky streams of each. With 2 such namespaces,
+		// each of 3 sticky streams in one of them gets a sixth. s.split chooses among the stream's weighted backends.
 		parts := len(stickyStreamsByNamespace) * stickyStreamsByNamespace[want.Namespace]
 		s.split.update(want.allBackends(), maxBindings/max(1, parts))
 		r.currentServices = append(r.currentServices, s)
@@ -159,20 +160,31 @@ func (r *relay) pruneServices(now time.Time) {
 		}
 		r.shares[k.Namespace] = s.share
 		// Index only the passthrough Ingresses. The TLSRoutes of a Gateway listener are found through r.routes.
-		if expired || !s.HandedOver || s.Listener != "" {
-			continue
-		}
-		if r.handoverServices[k.Address] == nil {
-			r.handoverServices[k.Address] = servicesByName{}
-		}
-		// If several services have the same address and server name, prefer a current one, and otherwise the most recently removed.
-		other := r.handoverServices[k.Address][k.ServerName]
-		isCurrent := s.removedAt.IsZero()
-		removedLater := other != nil && !other.removedAt.IsZero() && s.removedAt.After(other.removedAt)
-		if other == nil || isCurrent || removedLater {
-			r.handoverServices[k.Address][k.ServerName] = s
+		isPassthroughIngress := s.HandedOver && s.Listener == ""
+		if isPassthroughIngress && !expired {
+			r.indexForHandover(k, s)
 		}
 	}
+}
+
+// indexForHandover adds a service to handoverServices, unless a better one has its address and server name.
+func (r *relay) indexForHandover(k Key, s *service) {
+	if r.handoverServices[k.Address] == nil {
+		r.handoverServices[k.Address] = servicesByName{}
+	}
+	byName := r.handoverServices[k.Address]
+	if other := byName[k.ServerName]; other == nil || s.takesPrecedenceOver(other) {
+		byName[k.ServerName] = s
+	}
+}
+
+// takesPrecedenceOver decides between two services with the same address and server name, as after an Ingress was replaced by one
+// with another name. A current service wins, and otherwise the one that was removed last.
+func (s *service) takesPrecedenceOver(other *service) bool {
+	if s.removedAt.IsZero() {
+		return true
+	}
+	return !other.removedAt.IsZero() && s.removedAt.After(other.removedAt)
 }
 
 func (r *relay) ensureListener(p port) *listener {

@@ -37,8 +37,8 @@ type Config struct {
 	Version string
 	// TLSArgs are the arguments that start this binary as the TLS child process, which calls relaytls.Serve on its standard input.
 	TLSArgs []string
-	// StoreSockets, if not nil, is called when Run ends, to store copies of the relay's file descriptors outside the process. The map's values
-	// are the descriptors, and its keys identify them after a restart.
+	// StoreSockets, if not nil, is called when Run ends, to keep the relay's sockets open outside the process, as systemd's file
+	// descriptor store does. The map's values are the descriptors. Their numbers change across a restart, so the keys identify them.
 	StoreSockets func(map[int]int) error
 	// InheritedSockets holds the descriptors that the previous process has stored, under the same keys. With them, all connections continue.
 	InheritedSockets map[int]int
@@ -88,16 +88,20 @@ func Run(ctx context.Context, c Config) error {
 	r.accessLog.flush(r.log)
 	// If the sockets can be passed on to the next process, their files must stay. Otherwise remove them.
 	if err == nil && c.StoreSockets != nil {
-		keepErr := r.saveForRestart(c.StoreSockets)
-		if keepErr == nil {
+		storeErr := r.saveForRestart(c.StoreSockets)
+		if storeErr == nil {
 			return nil
 		}
-		r.log.Error("the connections are closed, even if this is a restart", "err", keepErr)
+		r.log.Error("the connections are closed, even if this is a restart", "err", storeErr)
 	}
 	return errors.Join(err, os.RemoveAll(filepath.Join(c.Dir, passthroughSocket)), os.RemoveAll(filepath.Join(c.Dir, controlSocket)))
 }
 
-// initState restores the state from before an upgrade or a restart. Without such a state, it starts afresh with the stored Table.
+// initState sets up the relay in one of three ways:
+//   - After an upgrade, the same process has executed a new binary. All descriptors are still open, and an environment variable names
+//     the one with the saved state.
+//   - After a restart, a new process gets the descriptors that the previous one has stored.
+//   - Otherwise it starts afresh with the stored Table.
 func (r *relay) initState(c Config) (err error) {
 	stateFD, upgraded := os.LookupEnv(stateFDEnvVar)
 	switch {
@@ -112,7 +116,7 @@ func (r *relay) initState(c Config) (err error) {
 		r.loadStoredTable(c.TableFile)
 	default:
 		nothingInherited := runtimeFiles{Lock: noFD, Control: noFD, Intake: noFD}
-		r.files, err = nothingInherited.open(c.Dir)
+		r.files, err = nothingInherited.open(c.Dir) // opens each file that is not inherited: the lock and both Unix sockets
 		if err != nil {
 			return err
 		}
@@ -145,20 +149,20 @@ func (r *relay) loadStoredTable(file string) {
 
 // maintain runs the periodic housekeeping and the upgrades until ctx is cancelled.
 func (r *relay) maintain(ctx context.Context, c Config, tableLoaded <-chan struct{}) {
-	second := time.NewTicker(time.Second)
-	minute := time.NewTicker(time.Minute)
-	defer second.Stop()
-	defer minute.Stop()
+	everySecond := time.NewTicker(time.Second)
+	everyMinute := time.NewTicker(time.Minute)
+	defer everySecond.Stop()
+	defer everyMinute.Stop()
 	binary, _ := os.Stat("/proc/self/exe") // after an error it is nil, which differs from every file
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-second.C:
+		case <-everySecond.C:
 			r.repair() // retries ports that could not be opened, and restarts a dead TLS child process
 			r.logTLSWarnings()
 			r.accessLog.flush(r.log)
-		case now := <-minute.C:
+		case now := <-everyMinute.C:
 			r.removeExpired(now) // services and session affinity bindings
 		case <-tableLoaded:
 			if onDisk, err := os.Stat(c.Binary); err == nil && !os.SameFile(binary, onDisk) {

@@ -43,17 +43,19 @@ type Stream struct {
 	Affinity    time.Duration  `json:"affinity,omitempty"` // how long a client IP sticks to its peer, or 0
 	// Peers are the endpoints that get new connections.
 	Peers []Peer `json:"peers,omitempty"`
-	// Clusters groups the peers by Kubernetes cluster, and is nil if there is only one. An older binary ignores it and uses Peers, which
-	// therefore omits clusters with weight 0.
+	// Clusters groups the peers by Kubernetes cluster, and is nil if there is only one. During an upgrade, a relay of an older release may
+	// read this Table. It ignores Clusters and uses Peers, which therefore omits the clusters with weight 0.
 	Clusters []Cluster `json:"clusters,omitempty"`
 	// BypassedNodePorts get no new traffic, but keep their existing UDP sessions. They lead to pods that the gateway used to
 	// reach through a NodePort, and now reaches directly.
 	BypassedNodePorts []netip.AddrPort `json:"bypassedNodePorts,omitempty"`
 
-	// If Backends is set, it replaces SendProxy, Affinity and Peers. An older binary that ignores it then finds no peers, and rejects
-	// connections.
-	Backends     []Backend             `json:"backends,omitempty"`
-	ServerNames  []model.HostName      `json:"serverNames,omitempty"`
+	// Backends is set for a route with weighted backends, and then replaces SendProxy, Affinity and Peers.
+	// A relay of an older release ignores it, finds no peers, and rejects connections (fail closed).
+	Backends []Backend `json:"backends,omitempty"`
+	// ServerNames lists the TLS server names (SNI) that select a TLSRoute.
+	ServerNames []model.HostName `json:"serverNames,omitempty"`
+	// If Certificates is set, the relay terminates the client's TLS instead of passing it through.
 	Certificates []model.CertificateID `json:"certificates,omitempty"`
 }
 
@@ -62,12 +64,13 @@ type Backend struct {
 	Upstream  model.UpstreamID   `json:"upstream,omitempty"`
 	Weight    uint32             `json:"weight"`
 	SendProxy uint8              `json:"sendProxy,omitempty"`
-	Identity  model.BackendTLSID `json:"identity,omitempty"`
+	Identity  model.BackendTLSID `json:"identity,omitempty"` // the key of its TLS settings in Table.Identities; "" for no TLS
 	Affinity  time.Duration      `json:"affinity,omitempty"`
 	Peers     []Peer             `json:"peers,omitempty"`
 	Clusters  []Cluster          `json:"clusters,omitempty"`
 }
 
+// allBackends returns the stream's backends. A stream without Backends counts as having one, made of its own fields.
 func (s *Stream) allBackends() []Backend {
 	if len(s.Backends) > 0 {
 		return s.Backends
