@@ -141,8 +141,8 @@ type Health struct {
 	Since   time.Time // when Healthy last changed
 	// Reason names the folders that cannot be read, and what to do; "" when there is none. Their objects stay.
 	Reason string
-	// LastFault is when a folder was last found unreadable, replaced or empty, or a file was emptied. FaultReason describes that event.
-	// Objects that vanish soon afterwards may not have been deleted on purpose.
+	// LastFault is when a folder was last found unreadable, replaced or empty, or a file was emptied, and FaultReason says which. These are
+	// not Faults of the snapshot. They warn that objects which vanish soon afterwards may not have been deleted on purpose.
 	LastFault   time.Time
 	FaultReason string
 	// Listed is when the last scan began.
@@ -152,7 +152,7 @@ type Health struct {
 // Health returns the result of the last scan. Before the first scan, the source counts as healthy.
 func (s *Source) Health() Health { return *s.health.Load() }
 
-// updateHealth updates Health, and logs each folder whose error has changed.
+// updateHealth updates Health, and logs each folder whose error has changed. previousReasons has each folder's error before the scan.
 func (s *Source) updateHealth(previousReasons []string, now time.Time) {
 	var reasons []string
 	for i, f := range s.folders {
@@ -213,8 +213,9 @@ func (s *Source) Run(ctx context.Context) error {
 		w.Follow(s.paths()) // Also watch the targets of links that the scan has found.
 		s.saveFirstSeenTimes()
 		s.lastGoodStore.save(s.folders)
-		// rescanAfter is set while a file may be incomplete. Calls of Rescan must wait for that to end.
-		if !slices.ContainsFunc(s.folders, func(f *folder) bool { return f.rescanAfter > 0 }) {
+		// A folder asks for an early rescan while one of its files may be incomplete. Calls of Rescan must wait for that to end.
+		hasIncompleteFile := slices.ContainsFunc(s.folders, func(f *folder) bool { return f.rescanAfter > 0 })
+		if !hasIncompleteFile {
 			for _, scanned := range waiting {
 				close(scanned)
 			}
@@ -256,7 +257,8 @@ func (s *Source) Rescan(ctx context.Context) error {
 func (s *Source) paths() []string {
 	var paths []string
 	for _, f := range s.folders {
-		paths = append(append(paths, f.path), f.links...)
+		paths = append(paths, f.path)
+		paths = append(paths, f.links...)
 	}
 	return paths
 }
@@ -283,16 +285,16 @@ func (s *Source) saveFirstSeenTimes() {
 
 // scan reads all folders, and publishes a new snapshot if anything has changed.
 func (s *Source) scan(now time.Time) {
-	complete := true
+	allFoldersRead := true
 	previousReasons := make([]string, len(s.folders))
 	for i, f := range s.folders {
 		previousReasons[i] = f.faultWithPath
 		f.scan(now)
-		complete = complete && f.everRead
+		allFoldersRead = allFoldersRead && f.everRead
 	}
 	s.updateHealth(previousReasons, now)
 	next := s.assemble(now)
-	if !complete {
+	if !allFoldersRead {
 		return
 	}
 	if before := s.latest.Load(); before != nil && sameSnapshot(before, next) {
@@ -303,10 +305,10 @@ func (s *Source) scan(now time.Time) {
 }
 
 // assemble merges all files into one snapshot. If an object is defined twice, the first definition by folder and file name is served.
-// The second becomes a draft, so that its access control fails closed.
+// The second is treated like an invalid edit of the first: it becomes a draft, so that any access control that it adds fails closed.
 func (s *Source) assemble(now time.Time) *snapshot.Snapshot {
 	next := &snapshot.Snapshot{}
-	definedAt := map[objectID]string{}
+	definedAt := map[objectID]string{} // the file and line of each object
 	byKind := map[string]map[snapshot.Key]snapshot.Object{}
 	add := func(o *object) {
 		definedAt[o.id] = o.meta().Origin
@@ -337,22 +339,29 @@ func (s *Source) assemble(now time.Time) *snapshot.Snapshot {
 			for _, o := range manifest.objects {
 				if firstOrigin, taken := definedAt[o.id]; taken {
 					next.Faults = append(next.Faults, o.duplicateOf(firstOrigin))
-					drafts.add(o.asDraftOf(byKind[o.id.kind][o.id.key]))
+					firstDefinition := byKind[o.id.kind][o.id.key]
+					drafts.add(o.asDraftOf(firstDefinition))
 					continue
 				}
 				add(o)
 			}
 		}
 	}
-	// Combine each draft with its object's last good version. Some kinds, such as a ReferenceGrant, fail closed by being removed.
+	// Combine each draft with its object's last good version. The result is nil for an object that only grants something, such as a
+	// ReferenceGrant. Such an object fails closed by being removed.
 	for id, d := range drafts {
-		if joined := d.join(byKind[id.kind][id.key]); joined != nil {
+		lastGoodVersion := byKind[id.kind][id.key] // nil if there is none
+		if joined := d.join(lastGoodVersion); joined != nil {
 			add(&object{id: id, value: joined})
 		} else {
 			delete(byKind[id.kind], id.key)
 		}
 	}
-	s.firstSeenTimes.pruneMissing(now, func(id objectID) bool { _, ok := definedAt[id]; return ok })
+	isDefined := func(id objectID) bool {
+		_, found := definedAt[id]
+		return found
+	}
+	s.firstSeenTimes.pruneMissing(now, isDefined)
 	if fault := ignored.fault(); fault != nil {
 		next.Faults = append(next.Faults, *fault)
 	}

@@ -72,11 +72,8 @@ func (o *Overlay) Rollback(r Request, to int) (*Draft, error) {
 	if err != nil {
 		return nil, err
 	}
-	for i, v := range history { // The newest version comes first, so index 0 is the current one.
-		isUsableEarlierVersion := i > 0 && !v.Deleted && !v.Damaged
-		if to == 0 && isUsableEarlierVersion {
-			to = v.Version
-		}
+	if to == 0 {
+		to = latestUsableEarlierVersion(history)
 	}
 	if to == 0 {
 		return nil, api.Errorf(http.StatusConflict, "%s has no earlier version: `headgate delete %[1]s` removes it", r.Name)
@@ -88,7 +85,18 @@ func (o *Overlay) Rollback(r Request, to int) (*Draft, error) {
 	return o.newDraft(r, record{Version: Version{RollbackTo: to, Plugin: old.Plugin}, Text: old.Text})
 }
 
-// newDraft validates the next version of a manifest, and computes the state that would result.
+// latestUsableEarlierVersion returns the number of the version to roll back to by default, or 0. history has the newest version first.
+func latestUsableEarlierVersion(history []Version) int {
+	for i, v := range history {
+		if isCurrent := i == 0; !isCurrent && !v.Deleted && !v.Damaged {
+			return v.Version
+		}
+	}
+	return 0
+}
+
+// newDraft validates the next version of a manifest, and computes the state that would result. A record is a version in the form in
+// which it is stored on disk. The caller sets only its content, and newDraft fills in the rest.
 func (o *Overlay) newDraft(r Request, next record) (*Draft, error) {
 	all := *o.state.Load()
 	current := all[r.Name]
@@ -107,10 +115,7 @@ func (o *Overlay) newDraft(r Request, next record) (*Draft, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Applying the same content again creates no version. Version.Version is the number in the embedded Version struct.
-	stored, err := o.disk.read(r.Name, current.Version.Version)
-	sameContent := stored.Deleted == next.Deleted && stored.Plugin == next.Plugin && stored.Text == next.Text
-	if err == nil && !stored.Damaged && sameContent {
+	if o.isStoredAs(r.Name, current.Version.Version, next) { // Applying the same content again creates no version.
 		return &Draft{Version: current.Version}, nil
 	}
 	next.Name = r.Name
@@ -126,16 +131,8 @@ func (o *Overlay) newDraft(r Request, next record) (*Draft, error) {
 	objectCount := len(parsed.objects)
 	parsed.Objects = objectCount
 	next.Objects = objectCount
-	if parsed.plugin != nil {
-		if other := base.Plugin(parsed.plugin.Name); other != nil && current.plugin == nil {
-			return nil, Refuse(http.StatusConflict, "the plugin is installed already", []string{
-				other.Origin + " defines it: change it there, or remove that file",
-			})
-		}
-	} else if !next.Deleted {
-		if err := checkParsed(parsed.objects, parsed.faults); err != nil {
-			return nil, err
-		}
+	if err := checkContent(parsed, current, base); err != nil {
+		return nil, err
 	}
 	// Objects that are new in this manifest must not exist in the cluster, the folders or another manifest.
 	existedBefore := func(object manifests.Object) bool { return !next.Created[object.ID()].IsZero() }
@@ -150,20 +147,56 @@ func (o *Overlay) newDraft(r Request, next record) (*Draft, error) {
 	return d, nil
 }
 
+// isStoredAs reports whether a version on disk has the same content as next.
+func (o *Overlay) isStoredAs(name string, version int, next record) bool {
+	stored, err := o.disk.read(name, version)
+	if err != nil || stored.Damaged {
+		return false
+	}
+	return stored.Deleted == next.Deleted && stored.Plugin == next.Plugin && stored.Text == next.Text
+}
+
+// checkContent rejects a manifest or plugin that could not be parsed, and a new plugin whose name the base already has.
+func checkContent(parsed, current manifest, base *snapshot.Snapshot) error {
+	if parsed.Deleted {
+		return nil
+	}
+	if parsed.plugin == nil {
+		return checkParsed(parsed.objects, parsed.faults)
+	}
+	isNewPlugin := current.plugin == nil
+	if other := base.Plugin(parsed.plugin.Name); other != nil && isNewPlugin {
+		return Refuse(http.StatusConflict, "the plugin is installed already", []string{
+			other.Origin + " defines it: change it there, or remove that file",
+		})
+	}
+	return nil
+}
+
+// matchesETags reports whether the manifest exists, and is named by the value of an If-Match or If-None-Match header.
+func (m manifest) matchesETags(header string) bool {
+	if !m.exists() {
+		return false
+	}
+	for tag := range strings.SplitSeq(header, ",") {
+		tag = strings.TrimPrefix(strings.TrimSpace(tag), "W/") // A proxy that compresses responses turns ETags into weak ones.
+		if tag == "*" || tag == m.ETag() {
+			return true
+		}
+	}
+	return false
+}
+
 func (r Request) checkPreconditions(current manifest) error {
 	if err := CheckName(r.Name); err != nil {
 		return err
 	}
-	matches := func(header string) bool {
-		return current.exists() && slices.ContainsFunc(strings.Split(header, ","), func(tag string) bool {
-			tag = strings.TrimPrefix(strings.TrimSpace(tag), "W/") // A proxy that compresses responses turns ETags into weak ones.
-			return tag == "*" || tag == current.ETag()
-		})
-	}
-	switch {
-	case r.IfMatch != "" && !current.exists():
+	if r.IfMatch != "" && !current.exists() {
 		return api.Errorf(http.StatusPreconditionFailed, "%s does not exist, so nothing is changed", r.Name)
-	case r.IfMatch != "" && !matches(r.IfMatch), matches(r.IfNoneMatch):
+	}
+	ifMatchFails := r.IfMatch != "" && !current.matchesETags(r.IfMatch)
+	ifNoneMatchFails := current.matchesETags(r.IfNoneMatch)
+	if ifMatchFails || ifNoneMatchFails {
 		return api.Errorf(http.StatusPreconditionFailed, "%s is at version %s, by %s, so nothing is changed: read it again",
 			r.Name, current.ETag(), current.By)
 	}
@@ -215,7 +248,8 @@ func Refuse(status int, why string, mistakes []string) error {
 		return nil
 	}
 	if len(mistakes) > maxListed {
-		mistakes = append(mistakes[:maxListed:maxListed], fmt.Sprintf("and %d more", len(mistakes)-maxListed))
+		listed := slices.Clip(mistakes[:maxListed]) // Clip keeps append from overwriting the caller's list.
+		mistakes = append(listed, fmt.Sprintf("and %d more", len(mistakes)-maxListed))
 	}
 	return &api.Error{Status: status, Message: "nothing is changed: " + why, Details: mistakes}
 }
@@ -227,18 +261,30 @@ func (o *Overlay) Commit(d *Draft) error {
 	}
 	// Ignore errors while removing old versions; a later change tries again.
 	_ = o.disk.prune(d.Version.Name, keptVersions)
-	// Keep the history of only the most recently deleted manifests.
-	const keepNoVersions = 0
-	deleted := slices.DeleteFunc(slices.Collect(maps.Values(d.next)), manifest.exists) // leaves only the deleted manifests
-	slices.SortFunc(deleted, func(a, b manifest) int { return b.Time.Compare(a.Time) })
-	for _, m := range deleted[min(keptDeleted, len(deleted)):] {
-		if err := o.disk.prune(m.Name, keepNoVersions); err == nil {
-			delete(d.next, m.Name)
-		}
-	}
+	o.forgetOldestDeleted(d.next)
 	o.state.Store(&d.next)
 	o.Notify()
 	return nil
+}
+
+// forgetOldestDeleted removes all but the most recently deleted manifests from the disk and from all. They can no longer be rolled back.
+func (o *Overlay) forgetOldestDeleted(all state) {
+	var deleted []manifest
+	for _, m := range all {
+		if !m.exists() {
+			deleted = append(deleted, m)
+		}
+	}
+	if len(deleted) <= keptDeleted {
+		return
+	}
+	slices.SortFunc(deleted, func(a, b manifest) int { return b.Time.Compare(a.Time) }) // newest first
+	const keepNoVersions = 0
+	for _, m := range deleted[keptDeleted:] {
+		if err := o.disk.prune(m.Name, keepNoVersions); err == nil {
+			delete(all, m.Name)
+		}
+	}
 }
 
 // Purge removes all but the current version from the disk.

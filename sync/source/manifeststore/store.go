@@ -2,7 +2,8 @@
 // objects to the objects from the cluster or the manifest folders. A change is validated as a whole, then written, and only then
 // served.
 //
-// The objects are added after the guard against accidental mass deletions, so a deliberate delete is never held back.
+// headgate holds back a sudden mass deletion of objects, because it may be an accident. That protection does not see the stored
+// manifests, so a deliberate `headgate delete` always takes effect at once.
 package manifeststore
 
 import (
@@ -63,7 +64,7 @@ type Version struct {
 // ETag is the entity tag of the version in HTTP.
 func (v Version) ETag() string { return strconv.Quote(strconv.Itoa(v.Version)) }
 
-// Manifest is a version with its objects.
+// Manifest is a version with its content, as the API returns it.
 type Manifest struct {
 	Version
 	// YAML is the content without comments and with Secret values redacted. For a plugin, it is the Lua source.
@@ -119,10 +120,16 @@ func Open(stateDir string) (*Store, error) {
 
 // parse parses a record, which is one version as it is stored on disk: its metadata, its Text, and in Created the creation times of
 // the objects that earlier versions already had. Any other object counts as created at the time of this version.
-func (r record) parse() (m manifest) {
-	defer func() { m.digest = sha256.Sum256([]byte(r.Text)) }() // sets the digest for every return below
-	origin := snapshot.AppliedOrigin + r.Name                   // such as "applied/shop"; it stands in for a file name in messages
-	if r.Damaged {                                              // Do not fall back to an older version, because it may lack access control.
+func (r record) parse() manifest {
+	m := r.parseText()
+	m.digest = sha256.Sum256([]byte(r.Text))
+	return m
+}
+
+func (r record) parseText() manifest {
+	origin := snapshot.AppliedOrigin + r.Name // such as "applied/shop"; it stands in for a file name in messages
+
+	if r.Damaged { // Do not fall back to an older version, because it may lack access control.
 		message := fmt.Sprintf("the stored version %d is damaged, so the manifest is not served: apply it again, or run `headgate rollback %s`",
 			r.Version.Version, r.Name)
 		return manifest{Version: r.Version, faults: []snapshot.Fault{{Origin: origin, Message: message}}}
@@ -179,13 +186,14 @@ func (s *Store) History(name string) ([]Version, error) {
 	}
 	var list []Version
 	for _, number := range numbers {
-		switch r, err := s.disk.read(name, number); {
-		case err == nil:
-			list = append(list, r.Version)
-		case errors.Is(err, fs.ErrNotExist): // skip a version that a concurrent change has removed
-		default:
+		r, err := s.disk.read(name, number)
+		if errors.Is(err, fs.ErrNotExist) { // A concurrent change has removed this version.
+			continue
+		}
+		if err != nil {
 			return nil, err
 		}
+		list = append(list, r.Version)
 	}
 	return list, nil
 }

@@ -41,8 +41,8 @@ func groupIntoRoles(o Options) []role {
 }
 
 // describeRole returns the comment for a role in the generated YAML.
-func describeRole(role string) string {
-	switch role {
+func describeRole(suffix string) string {
+	switch suffix {
 	case readRole:
 		return "What is served, in all namespaces."
 	case optionalRole:
@@ -73,7 +73,7 @@ func describeRole(role string) string {
 		return "Which host maintains the companion Services."
 	case edgeRole:
 		return "Everything that headgate does in this namespace."
-	default:
+	default: // the roles for a default certificate and for the webhook's keys
 		return "One Secret outside of the namespaces."
 	}
 }
@@ -110,6 +110,11 @@ func yamlStrings(names []string) string {
 	return strings.Join(quoted, ", ")
 }
 
+// admissionPolicies returns the YAML documents that restrict headgate's writes further than RBAC can.
+func (o Options) admissionPolicies() []string {
+	return slices.Concat(o.companionPolicy(), o.statusPolicies())
+}
+
 // YAML returns the namespaces, ServiceAccount, admission policies and roles, with a comment that explains each rule. command is the
 // command line to name in the header.
 func YAML(o Options, command string) []byte {
@@ -118,14 +123,14 @@ func YAML(o Options, command string) []byte {
 	if len(o.Namespaces) > 0 {
 		scope = "in the namespaces " + strings.Join(o.Namespaces, ", ")
 	}
-	never := "never writes a spec and never reads a pod"
+	guarantee := "never writes a spec and never reads a pod"
 	if o.GatewayServices || o.Companions { // Both features create Services, so headgate does write specs.
-		never = "never reads a pod"
+		guarantee = "never reads a pod"
 	}
 	fmt.Fprintf(&b, `# Made by: %s
 # What headgate may do %s, and nothing else: each rule is needed, and together
 # they are enough. It %s.
-`, command, scope, never)
+`, command, scope, guarantee)
 	for i, n := range namespacesToCreate(o) {
 		if i > 0 {
 			b.WriteString("---\n")
@@ -134,7 +139,7 @@ func YAML(o Options, command string) []byte {
 	}
 	fmt.Fprintf(&b, "---\napiVersion: v1\nkind: ServiceAccount\nmetadata: {namespace: %s, name: %s}\n",
 		yamlString(o.Account.Namespace), yamlString(o.Account.Name))
-	for _, document := range slices.Concat(o.companionPolicy(), o.statusPolicies()) {
+	for _, document := range o.admissionPolicies() {
 		b.WriteString("---\n" + document)
 	}
 	for _, r := range groupIntoRoles(o) {
@@ -158,6 +163,7 @@ func (r role) metadataYAML(name string) string {
 	return "{namespace: " + yamlString(r.namespace) + ", name: " + yamlString(name) + "}"
 }
 
+// writeYAML writes the role, followed by its binding to the account if it has one.
 func (r role) writeYAML(b *strings.Builder, account Account) {
 	fmt.Fprintf(b, "---\n# %s\napiVersion: rbac.authorization.k8s.io/v1\nkind: %s\nmetadata: %s\n", r.why, r.kind(), r.metadataYAML(r.name))
 	if len(r.rules) == 0 {
@@ -180,14 +186,9 @@ func (r role) writeYAML(b *strings.Builder, account Account) {
 	if r.binding == "" {
 		return
 	}
-	fmt.Fprintf(b, `---
-apiVersion: rbac.authorization.k8s.io/v1
-kind: %[1]sBinding
-metadata: %[2]s
-roleRef: {apiGroup: rbac.authorization.k8s.io, kind: %[1]s, name: %[3]s}
-subjects:
-  - {kind: ServiceAccount, namespace: %[4]s, name: %[5]s}
-`, r.kind(), r.metadataYAML(r.binding), yamlString(r.name), yamlString(account.Namespace), yamlString(account.Name))
+	fmt.Fprintf(b, "---\napiVersion: rbac.authorization.k8s.io/v1\nkind: %sBinding\nmetadata: %s\n", r.kind(), r.metadataYAML(r.binding))
+	fmt.Fprintf(b, "roleRef: {apiGroup: rbac.authorization.k8s.io, kind: %s, name: %s}\n", r.kind(), yamlString(r.name))
+	fmt.Fprintf(b, "subjects:\n  - {kind: ServiceAccount, namespace: %s, name: %s}\n", yamlString(account.Namespace), yamlString(account.Name))
 }
 
 // JSON returns the same objects as YAML does, as a single List.
@@ -202,7 +203,7 @@ func JSON(o Options) ([]byte, error) {
 		"apiVersion": "v1", "kind": "ServiceAccount",
 		"metadata": object{"namespace": o.Account.Namespace, "name": o.Account.Name},
 	})
-	for _, document := range slices.Concat(o.companionPolicy(), o.statusPolicies()) {
+	for _, document := range o.admissionPolicies() {
 		var item object
 		if err := yaml.Unmarshal([]byte(document), &item); err != nil {
 			return nil, fmt.Errorf("decode the admission policy: %w", err)

@@ -60,18 +60,25 @@ type Account struct{ Namespace, Name string }
 // From derives the options from a configuration, with the default ServiceAccount.
 func From(c config.Config) Options {
 	return Options{
-		Namespaces: c.Namespaces, DefaultCertificate: c.DefaultCertificate, Features: c.Features(), ConfigMaps: namedConfigMaps(c),
-		ClassCertificates: c.ClassCertificates(),
-		WritesStatus:      c.Status.Enabled, LeaseNamespace: c.Status.LeaseNamespace, LeaseName: c.Status.LeaseName,
-		LoadBalancers: c.LoadBalancer.Enabled(), WebhookSecret: c.Webhook.WatchedSecret(), ACMENamespace: c.ACME.StorageNamespace(),
-		GatewayAPI: len(c.Gateways) > 0,
-		Companions: c.Reach.Companions,
-		Account:    Account{Namespace: "headgate-system", Name: "headgate"},
+		Namespaces:         c.Namespaces,
+		DefaultCertificate: c.DefaultCertificate,
+		Features:           c.Features(),
+		ConfigMaps:         namedConfigMaps(c),
+		ClassCertificates:  c.ClassCertificates(),
+		WritesStatus:       c.Status.Enabled,
+		LeaseNamespace:     c.Status.LeaseNamespace,
+		LeaseName:          c.Status.LeaseName,
+		LoadBalancers:      c.LoadBalancer.Enabled(),
+		WebhookSecret:      c.Webhook.WatchedSecret(),
+		ACMENamespace:      c.ACME.StorageNamespace(),
+		GatewayAPI:         len(c.Gateways) > 0,
+		Companions:         c.Reach.Companions,
+		Account:            Account{Namespace: "headgate-system", Name: "headgate"},
 	}
 }
 
-// namedConfigMaps returns the ConfigMaps that the configuration references. If an ingress-nginx settings ConfigMap is in use, it adds
-// sharedConfigMaps, because those settings may refer to them for headers.
+// namedConfigMaps returns the ConfigMaps that the configuration references. One of them may hold ingress-nginx's settings, which can name
+// further ConfigMaps with headers. Those names are not known here, so all sharedConfigMaps are then included.
 func namedConfigMaps(c config.Config) []snapshot.Key {
 	keys := c.ConfigMaps()
 	if len(c.SettingsConfigMaps()) == 0 {
@@ -89,7 +96,7 @@ func namedConfigMaps(c config.Config) []snapshot.Key {
 type Rule struct {
 	// Why explains the rule's purpose. It is printed as a comment in the YAML.
 	Why string
-	// Kind names the entry of snapshot.Kinds that the rule allows watching, or that it depends on. It is "" for other rules.
+	// Kind is set if the rule watches a kind of snapshot.Kinds, or makes sense only where that kind exists, as writing its status does.
 	Kind string
 	// Namespace is where the rule applies, or "" for the whole cluster.
 	Namespace string
@@ -140,7 +147,8 @@ func Rules(o Options) []Rule {
 		}
 	}
 	if len(o.Namespaces) == 0 {
-		rules = append(rules, o.namespacedRules("")...)
+		const allNamespaces = ""
+		rules = append(rules, o.namespacedRules(allNamespaces)...)
 	} else {
 		for _, namespace := range o.Namespaces {
 			for _, r := range o.namespacedRules(namespace) {
@@ -182,6 +190,7 @@ func (o Options) watchRule(kind snapshot.Kind) Rule {
 	case kind.Name == "Secret":
 		r.role = secretsRole
 	case kind.Name == "Ingress" && o.WritesStatus:
+		// Before a stopping headgate removes its addresses from an Ingress's status, it reads the Ingress again. That needs "get".
 		r.Verbs = []string{"get", "list", "watch"}
 		r.Why += " get: publish.clearOnStop looks again before it takes the addresses out."
 	// With a list of namespaces there is no readRole, so cluster-scoped kinds need a ClusterRole of their own.

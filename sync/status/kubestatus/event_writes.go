@@ -41,9 +41,10 @@ func (t *eventTracker) forgetStoredState() {
 	}
 }
 
-// recordExpiredEvent is called when an Event has vanished before its refresh. If the Event is only about one refresh period old, the
-// API server's TTL must be too short for that period, so the period is halved, for example from 30 to 15 minutes. Other Events that
-// vanished with it are also about 30 minutes old. That is well above the new period, so they do not halve it again.
+// recordExpiredEvent is called when an Event has vanished before its refresh, and adapts the refresh period to the API server's TTL.
+//
+// Suppose that the TTL is 20 minutes. At its refresh after 30 minutes, an Event is gone, so the period is halved to 15 minutes. Many
+// other Events are then found missing too, but must not halve the period again. So only an Event counts that is about one period old.
 func (t *eventTracker) recordExpiredEvent(writtenAt, now time.Time) {
 	tolerance := t.refreshPeriod / 4
 	if now.Sub(writtenAt) <= t.refreshPeriod+tolerance {
@@ -100,11 +101,11 @@ func (w *Writer) eventJob(tracked *trackedEvent, occurrences int) job {
 	if tracked.jobName == "" {
 		tracked.jobName = "event " + tracked.namespace() + "/" + tracked.eventName()
 	}
-	// A recurrence increments the Event's count. Skip that for a Warning that this host has never written, because the previous leader
-	// has already counted it.
+	// A recurrence increments the Event's count. But suppose that a problem has begun three times while another host was the leader, and
+	// this host now takes over. The Event's count already includes those, so this host's first write of a Warning is no recurrence.
 	hasUnreportedRecurrence := occurrences > 1 && tracked.reportedOccurrences < occurrences
-	countedByThisHost := tracked.reportedOccurrences > 0 || tracked.eventType == corev1.EventTypeNormal
-	recurred := hasUnreportedRecurrence && countedByThisHost
+	isFirstWriteOfWarning := tracked.reportedOccurrences == 0 && tracked.eventType != corev1.EventTypeNormal
+	recurred := hasUnreportedRecurrence && !isFirstWriteOfWarning
 	known := tracked.stored
 	return job{
 		name:            tracked.jobName,
@@ -131,11 +132,12 @@ func (w *Writer) eventJob(tracked *trackedEvent, occurrences int) job {
 //
 //nolint:revive // flag-parameter: a property of the problem
 func (w *Writer) writeEvent(ctx context.Context, event *eventsv1.Event, known storedEvent, recurred bool) (storedEvent, error) {
-	if known.count > 0 {
+	if isKnownToExist := known.count > 0; isKnownToExist {
 		stored, err := w.refreshEvent(ctx, event, known.count+1)
 		if !apierrors.IsNotFound(err) {
 			return stored, err
 		}
+		// The Event has expired, so it is created again below.
 		w.mu.Lock()
 		w.trackedEvents.recordExpiredEvent(known.lastObserved, time.Now())
 		w.mu.Unlock()
@@ -145,7 +147,7 @@ func (w *Writer) writeEvent(ctx context.Context, event *eventsv1.Event, known st
 		return stored, err
 	}
 	// A previous leader created the Event, or this host did before a restart. Read it, and refresh it only if it is old or has recurred.
-	stored, err = w.patchEvent(ctx, event, map[string]any{})
+	stored, err = w.readEvent(ctx, event)
 	if apierrors.IsForbidden(err) {
 		return w.createPeriodicEvent(ctx, event, err)
 	}
@@ -188,8 +190,12 @@ func (w *Writer) refreshEvent(ctx context.Context, event *eventsv1.Event, count 
 	return stored, err
 }
 
-// patchEvent patches an Event and returns its new state. An empty patch serves to read the Event, because headgate's role does not
-// allow "get".
+// readEvent returns the state of an Event. headgate's role does not allow "get", so it sends an empty patch and reads the response.
+func (w *Writer) readEvent(ctx context.Context, event *eventsv1.Event) (storedEvent, error) {
+	return w.patchEvent(ctx, event, map[string]any{})
+}
+
+// patchEvent patches an Event and returns its new state.
 func (w *Writer) patchEvent(ctx context.Context, event *eventsv1.Event, change map[string]any) (storedEvent, error) {
 	if err := waitForRateLimit(ctx, w.eventLimiter); err != nil {
 		return storedEvent{}, err
@@ -220,7 +226,8 @@ func (w *Writer) createPeriodicEvent(ctx context.Context, event *eventsv1.Event,
 		w.log.Warn("events may not be patched: a lasting Problem gets a new Event each time instead", "advice", eventsDenied, "err", denied)
 	})
 	renamed := *event
-	renamed.Name = fmt.Sprintf("%s.%x", event.Name, event.EventTime.Truncate(w.refreshPeriod()).Unix())
+	periodStart := event.EventTime.Truncate(w.refreshPeriod())
+	renamed.Name = fmt.Sprintf("%s.%x", event.Name, periodStart.Unix())
 	stored, err := w.createEvent(ctx, &renamed)
 	if apierrors.IsAlreadyExists(err) {
 		return storedEvent{count: 1, lastObserved: event.EventTime.Time}, nil

@@ -39,6 +39,14 @@ type eventKey struct {
 	message string
 }
 
+// withoutMessage returns a key that is equal for all problems of one object that have the same reason.
+func (k eventKey) withoutMessage() eventKey { return eventKey{uid: k.uid, reason: k.reason} }
+
+// resolutionKey returns the key of the Event that reports the end of this problem.
+func (k eventKey) resolutionKey() eventKey {
+	return eventKey{uid: k.uid, reason: reasonResolved, message: fmt.Sprintf("%s is over: %s", k.reason, k.message)}
+}
+
 // trackedEvent is the local state of one Kubernetes Event. It is either a Warning about a problem (a mistake that headgate has found
 // in an object), or a Normal Event that reports the problem as resolved.
 type trackedEvent struct {
@@ -81,9 +89,9 @@ func (t *eventTracker) update(d *Desired, now time.Time) {
 		if p.Object.UID == "" {
 			continue // the object comes from a manifest file, so it cannot have Events
 		}
-		key := eventKey{p.Object.UID, p.Reason, problem.Text(p.Field, p.Message)}
+		key := eventKey{uid: p.Object.UID, reason: p.Reason, message: problem.Text(p.Field, p.Message)}
 		present[key] = true
-		presentReasons[eventKey{p.Object.UID, p.Reason, ""}] = true
+		presentReasons[key.withoutMessage()] = true
 		existing := t.warnings[key]
 		switch {
 		case existing == nil:
@@ -91,7 +99,7 @@ func (t *eventTracker) update(d *Desired, now time.Time) {
 		case !existing.resolvedAt.IsZero(): // a resolved problem has recurred
 			existing.occurrences++
 			existing.resolvedAt = time.Time{}
-			delete(t.resolutions, eventKey{key.uid, reasonResolved, resolutionMessage(existing)})
+			delete(t.resolutions, key.resolutionKey())
 		}
 	}
 	for key, tracked := range t.warnings {
@@ -99,9 +107,9 @@ func (t *eventTracker) update(d *Desired, now time.Time) {
 		case present[key]: // the problem lasts
 		case tracked.resolvedAt.IsZero(): // it has just ended
 			tracked.resolvedAt = now
-			// Report the resolution only if the problem itself was reported, and the object has no other problem with the same reason. If its
-			// Warning is being written right now, markReported adds the resolution later.
-			if tracked.reportedOccurrences > 0 && !presentReasons[eventKey{key.uid, key.reason, ""}] {
+			// Report the resolution only if the problem itself was reported. If its Warning is being written right now, markReported adds the
+			// resolution later. Also skip it if the object still has a problem with the same reason, as when only its message has changed.
+			if tracked.reportedOccurrences > 0 && !presentReasons[key.withoutMessage()] {
 				t.addResolution(tracked)
 			}
 		case now.Sub(tracked.resolvedAt) > retention:
@@ -114,9 +122,10 @@ func (t *eventTracker) update(d *Desired, now time.Time) {
 // markReported records that an Event has been written with this number of occurrences. If the problem was resolved while its first
 // Event was being written, it adds the resolution and returns true.
 func (t *eventTracker) markReported(tracked *trackedEvent, occurrences int) bool {
-	first := tracked.reportedOccurrences == 0
+	wasFirstWarning := tracked.reportedOccurrences == 0 && tracked.eventType == corev1.EventTypeWarning
 	tracked.reportedOccurrences = max(tracked.reportedOccurrences, occurrences)
-	if !first || tracked.eventType != corev1.EventTypeWarning || tracked.resolvedAt.IsZero() {
+	isResolved := !tracked.resolvedAt.IsZero()
+	if !wasFirstWarning || !isResolved {
 		return false
 	}
 	// As in update, there is no resolution while the object has another problem with the same reason.
@@ -143,15 +152,11 @@ func (t *eventTracker) pruneResolutions(s *snapshot.Snapshot, now time.Time) {
 }
 
 func (t *eventTracker) addResolution(tracked *trackedEvent) {
-	key := eventKey{tracked.key.uid, reasonResolved, resolutionMessage(tracked)}
+	key := tracked.key.resolutionKey()
 	t.resolutions[key] = &trackedEvent{
 		key: key, object: tracked.object, problemReason: tracked.problemReason, eventType: corev1.EventTypeNormal,
 		occurrences: tracked.occurrences, resolvedAt: tracked.resolvedAt,
 	}
-}
-
-func resolutionMessage(tracked *trackedEvent) string {
-	return fmt.Sprintf("%s is over: %s", tracked.key.reason, tracked.key.message)
 }
 
 func objectExists(kinds []snapshot.Kind, s *snapshot.Snapshot, o problem.Object) bool {
