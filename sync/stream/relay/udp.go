@@ -18,7 +18,7 @@ const (
 	maxResendBytes = 2048
 )
 
-// session is the UDP equivalent of a connection: it relays the datagrams between one client and one peer (a backend endpoint). FD is
+// session is the UDP equivalent of a connection: it relays the datagrams between one client and one peer (a backend endpoint). PeerFD is
 // its own socket, connected to the peer.
 //
 // A flow is a client's address together with the local address that it sends to. The embedded connState holds the fields that TCP
@@ -38,6 +38,9 @@ type session struct {
 	lastDatagram []byte // kept for a retry until the peer has replied
 }
 
+// udpService returns the only service of a UDP listener, or nil. Services are keyed by TLS server name, which UDP does not have.
+func (li *listener) udpService() *service { return li.services[""] }
+
 // receive reads the datagrams that are queued on a UDP listener, and forwards them.
 func (li *listener) receive(l *loop) {
 	var control [64]byte  // receives the control message with the datagram's destination address
@@ -46,10 +49,9 @@ func (li *listener) receive(l *loop) {
 		if err != nil {
 			return
 		}
-		// Services are keyed by TLS server name, which is always empty for UDP.
-		if s := li.services[""]; s != nil {
+		if svc := li.udpService(); svc != nil {
 			local := netip.AddrPortFrom(destinationAddr(control[:controlLength], li.Address.Addr()), li.Address.Port())
-			li.forward(l, s, flow{addrPort(from), local}, l.buffer[:n])
+			li.forward(l, svc, flow{Client: addrPort(from), Local: local}, l.buffer[:n])
 		}
 	}
 }
@@ -75,7 +77,7 @@ func (li *listener) forward(l *loop, svc *service, sender flow, data []byte) {
 		return
 	}
 	s := li.sessions[sender]
-	clientFlow := sender
+	clientFlow := sender // the original client, which differs from the sender if a PROXY header names it
 	if s != nil && !s.stillConfigured() {
 		s.end(l, outcomeServed)
 		s = nil
@@ -115,12 +117,13 @@ func (s *session) register(l *loop, li *listener) {
 
 // stillConfigured reports whether the session's service and peer are still in the relay's configuration.
 func (s *session) stillConfigured() bool {
-	if s.listener.services[""] != s.service {
+	if s.listener.udpService() != s.service {
 		return false
 	}
 	// Look the peer up in the session's backend. findOrNew returns an empty backend if that one has been removed.
 	stillInBackend := s.service.split.findOrNew(s.Upstream).balancer.has(s.peer())
-	// A bypassed NodePort gets no new sessions, but keeps its existing ones.
+	// A session may have begun through a NodePort while its pod was not directly reachable. Once the pod is, the NodePort leaves the
+	// backend. It gets no new sessions, but keeps the existing ones.
 	return stillInBackend || slices.Contains(s.service.BypassedNodePorts, s.peer())
 }
 
@@ -182,7 +185,7 @@ func (s *session) ready(l *loop, _ uint32) {
 	s.Deadline = l.now.Add(s.Timeout)
 	s.BytesOut += uint64(n)
 	s.service.bytesOut.Add(uint64(n))
-	var source []byte
+	var source []byte // a control message that sets the source address
 	if local := s.Sender.Local.Addr(); local.Is4() {
 		source = unix.PktInfo4(&unix.Inet4Pktinfo{Spec_dst: local.As4()})
 	} else {

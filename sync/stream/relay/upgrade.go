@@ -25,8 +25,9 @@ import (
 // writes the relay's state as JSON to an in-memory file, and calls execve with all sockets still open. The new binary then reads that
 // file in resumeAfterUpgrade.
 //
-// A Stream is the configuration of one TCP, UDP or TLS route, and a service is the runtime state of that route. The service's field
-// split distributes its connections over its backends.
+// A Stream is the configuration of one TCP, UDP or TLS route, and a service is the runtime state of that route.
+//
+// Some JSON keys differ from their field names. They must not change, because the state passes between different releases.
 
 // StateFormat is the version of the state that the relay passes to its new binary in an upgrade. When a binary is run with the flag
 // FormatFlag, it prints the versions that it can read.
@@ -171,7 +172,7 @@ func (s *service) save() *serviceState {
 		Stream: s.Stream, Removed: s.removedAt, Counters: s.status(),
 		StickyClientsByBackend: map[model.UpstreamID]map[netip.Addr]binding{},
 	}
-	for _, b := range s.split.backends {
+	for _, b := range s.split.backends { // the backends among which the service splits its connections
 		if b.Upstream == "" { // The stream has no Stream.Backends, but only its own endpoints.
 			out.StickyClients = b.balancer.bindingsByClient
 		} else {
@@ -214,35 +215,41 @@ func (r *relay) restore(previous *state) error {
 		d.register(r.loops[0])
 	}
 	for _, saved := range previous.Services {
-		s := r.ensureService(saved.Stream.Key)
-		s.Stream = saved.Stream
-		s.removedAt = saved.Removed
-		const maxStickyClients = 0 // a placeholder until loadTable below applies the configuration
-		s.split.update(s.allBackends(), maxStickyClients)
-		// Restore the session affinity.
-		for _, b := range s.split.backends {
-			maps.Copy(b.balancer.bindingsByClient, saved.StickyClients)
-			maps.Copy(b.balancer.bindingsByClient, saved.StickyClientsByBackend[b.Upstream])
-		}
-		s.restore(saved.Counters)
-		for i, c := range slices.Concat(saved.Connections, saved.AwaitingTLS) {
-			c.service = s
-			c.backend = s.split.findOrNew(c.Upstream)
-			s.acquire()                                              // counts the connection as open
-			errs = append(errs, c.register(r.loops[i%len(r.loops)])) // Spread the connections over the event loops.
-		}
-		for _, udpSession := range saved.Sessions {
-			l := r.loopsOf(s.port())[0] // A UDP port has exactly one event loop.
-			udpSession.service = s
-			udpSession.backend = s.split.findOrNew(udpSession.Upstream)
-			s.acquire()
-			udpSession.register(l, r.ensureListener(s.port()))
-			errs = append(errs, l.watch(udpSession.FD, unix.EPOLLIN, udpSession))
-		}
+		errs = append(errs, r.restoreService(saved)...)
 	}
 	r.setDescriptorFlags(unix.FD_CLOEXEC)
 	if previous.Table != nil {
 		errs = append(errs, r.loadTable(previous.Table))
 	}
 	return errors.Join(errs...)
+}
+
+// restoreService recreates one service with its session affinity, its counters, and its open connections and UDP sessions.
+func (r *relay) restoreService(saved *serviceState) (errs []error) {
+	s := r.ensureService(saved.Stream.Key)
+	s.Stream = saved.Stream
+	s.removedAt = saved.Removed
+	const maxStickyClients = 0 // a placeholder until the caller loads the configuration
+	s.split.update(s.allBackends(), maxStickyClients)
+	for _, b := range s.split.backends {
+		// Only one of these two maps is filled, depending on whether the stream has a list of backends.
+		maps.Copy(b.balancer.bindingsByClient, saved.StickyClients)
+		maps.Copy(b.balancer.bindingsByClient, saved.StickyClientsByBackend[b.Upstream])
+	}
+	s.restore(saved.Counters)
+	for i, c := range slices.Concat(saved.Connections, saved.AwaitingTLS) {
+		c.service = s
+		c.backend = s.split.findOrNew(c.Upstream)
+		s.acquire()                                              // counts the connection as open
+		errs = append(errs, c.register(r.loops[i%len(r.loops)])) // Spread the connections over the event loops.
+	}
+	for _, udpSession := range saved.Sessions {
+		l := r.loopsOf(s.port())[0] // A UDP port has exactly one event loop.
+		udpSession.service = s
+		udpSession.backend = s.split.findOrNew(udpSession.Upstream)
+		s.acquire()
+		udpSession.register(l, r.ensureListener(s.port()))
+		errs = append(errs, l.watch(udpSession.FD, unix.EPOLLIN, udpSession))
+	}
+	return errs
 }

@@ -4,7 +4,6 @@
 package relayproc
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -59,7 +58,7 @@ type Supervisor struct {
 	err          error                // the error of the last sync
 
 	// Only the goroutine of Run uses the fields below.
-	sent, stored *desiredTable // the tables that were last sent, and last written to the file
+	sent, stored *desiredTable // the tables of the last attempt to send, and of the last write to the file
 	storeFailed  bool
 	settledEmpty *desiredTable // an empty table that needs no more syncs, because the process has it or is not running
 }
@@ -107,11 +106,15 @@ func (supervisor *Supervisor) Apply(ctx context.Context, m *model.Model) {
 	}
 	supervisor.mu.Lock()
 	supervisor.startupTable = nil
-	// A missing table is treated like one from the file: both are always replaced.
-	before := cmp.Or(supervisor.desired, &desiredTable{fromDisk: true})
+	previous := supervisor.desired
+	var previousTable relay.Table
+	if previous != nil {
+		previousTable = previous.Table
+	}
 	// Add the certificates. If a Secret is broken, its certificate comes from the previous table.
-	addTLS(&t, m, before.Table)
-	if before.fromDisk || !reflect.DeepEqual(before.requested, t) { // cheaper than encoding: unchanged slices compare by pointer
+	addTLS(&t, m, previousTable)
+	isFirstApply := previous == nil || previous.fromDisk
+	if isFirstApply || !reflect.DeepEqual(previous.requested, t) { // cheaper than encoding: unchanged slices compare by pointer
 		supervisor.desired = newDesiredTable(t)
 		wakeup.Send(supervisor.wake)
 	}
@@ -178,18 +181,19 @@ func (supervisor *Supervisor) send(ctx context.Context, want *desiredTable) (rel
 	}
 	supervisor.cfg.Managed.createAccessLog(want.AccessLog)
 	status, err := relay.Load(ctx, supervisor.cfg.Dir, want.encoded)
-	loadedOrNotRunning := err == nil || relay.IsNotListening(err)
-	switch {
-	case want.Empty() && supervisor.stored == want && loadedOrNotRunning:
-		// Neither the file nor a process has any streams left, so later syncs of this table can be skipped.
-		supervisor.settledEmpty = want
+	isNotRunning := err != nil && relay.IsNotListening(err)
+	if want.Empty() {
+		processHasNoStreams := err == nil || isNotRunning
+		fileHasNoStreams := supervisor.stored == want
+		if processHasNoStreams && fileHasNoStreams {
+			supervisor.settledEmpty = want // Later syncs of this table can be skipped.
+		}
 		return status, nil
-	case err == nil || want.Empty():
-		return status, nil
-	case supervisor.cfg.Managed == nil || !relay.IsNotListening(err):
+	}
+	mustStartProcess := isNotRunning && supervisor.cfg.Managed != nil
+	if !mustStartProcess {
 		return status, err
 	}
-	// The process is needed but not running, and the daemon is responsible for starting it.
 	if err := supervisor.cfg.Managed.start(ctx, supervisor.cfg.Dir); err != nil {
 		return status, err
 	}
@@ -219,20 +223,30 @@ func (supervisor *Supervisor) store(want *desiredTable) {
 func (supervisor *Supervisor) recordResult(want *desiredTable, status relay.Status, err error) {
 	supervisor.mu.Lock()
 	defer supervisor.mu.Unlock()
-	streamErrors := map[relay.Key]string{}
-	supervisor.acked = nil
 	supervisor.err = err
-	supervisor.failures++
 	if err == nil {
 		supervisor.failures = 0
 		supervisor.acked = want
-	} else if supervisor.failures <= toleratedFailures {
-		return
+	} else {
+		supervisor.failures++
+		supervisor.acked = nil
+		if supervisor.failures <= toleratedFailures {
+			return
+		}
+		if supervisor.failures == toleratedFailures+1 { // log only once per outage
+			supervisor.cfg.Log.Error("the stream process does not answer", "err", err)
+		}
 	}
-	if supervisor.failures == toleratedFailures+1 { // log only once per outage
-		supervisor.cfg.Log.Error("the stream process does not answer", "err", err)
+	if streamErrors := collectStreamErrors(want, status, err); !maps.Equal(streamErrors, supervisor.streamErrors) {
+		supervisor.streamErrors = streamErrors
+		wakeup.Send(supervisor.changed)
 	}
-	if err != nil {
+}
+
+// collectStreamErrors returns the reason for each stream that is not served.
+func collectStreamErrors(want *desiredTable, status relay.Status, syncErr error) map[relay.Key]string {
+	streamErrors := map[relay.Key]string{}
+	if syncErr != nil {
 		for _, s := range want.Streams {
 			streamErrors[s.Key] = "the stream process does not answer; run 'headgate doctor' there"
 		}
@@ -247,10 +261,7 @@ func (supervisor *Supervisor) recordResult(want *desiredTable, status relay.Stat
 			"(together at most %d, where a stream counts as %d, and %d bytes of the last two as 1); remove some",
 			key.Namespace, maxEntries, entriesPerStream, bytesPerEntry)
 	}
-	if !maps.Equal(streamErrors, supervisor.streamErrors) {
-		supervisor.streamErrors = streamErrors
-		wakeup.Send(supervisor.changed)
-	}
+	return streamErrors
 }
 
 // Condition says whether the stream process serves the desired table.

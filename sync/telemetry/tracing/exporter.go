@@ -83,7 +83,7 @@ func (e *Exporter) Stats() Stats {
 // daemon's next start.
 func (e *Exporter) Run(ctx context.Context) error {
 	defer e.sender.close()
-	// Sending outlives ctx by flushTimeout, which gives the final drain time to finish.
+	// sendCtx is canceled only flushTimeout after ctx, by the goroutine below. That gives the final export time to finish.
 	sendCtx, cancelSend := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancelSend()
 	// Fetching has its own goroutine, so that it continues while an export is being retried.
@@ -117,7 +117,8 @@ func (e *Exporter) fetchIntoQueue(ctx context.Context) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.stats.DroppedByProxy += dropped
-	for rawRecord := range bytes.FieldsFuncSeq(rawRecords, func(r rune) bool { return r == 0 }) {
+	isNUL := func(r rune) bool { return r == 0 }
+	for rawRecord := range bytes.FieldsFuncSeq(rawRecords, isNUL) {
 		if len(e.queue) < settings.QueueSize {
 			e.queue = append(e.queue, bytes.Clone(rawRecord))
 		} else {

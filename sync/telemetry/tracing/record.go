@@ -12,21 +12,26 @@ import (
 
 // record describes one traced request, as written by tracing.lua.
 type record struct {
-	// Traceparent is a W3C traceparent with the trace ID and the span ID of the last attempt to reach a backend. Parent is the client's
-	// traceparent, if the proxy continued the client's trace. State is the tracestate header.
-	Traceparent, Parent, State string
-	Reason                     string // why the request was traced: "share" (random sampling), "parent", "error" or "slow"
-	StartMs, DurationMicros    int64  // the start in Unix milliseconds, and the duration in microseconds
-	// Picks holds the start and end of each call of the load balancer, in microseconds since the start of the request. It is usually
-	// empty if the request was not sampled on arrival.
-	Picks []int64
-	// Route is the metrics label of the matched route. MetricsLabel is the label under which the duration Seconds was actually counted,
-	// which may be the label of a canary route.
-	Route, MetricsLabel string
-	Seconds             float64
+	// Traceparent is the W3C header that the backend has received. It has the trace ID, and the span ID for the last attempt.
+	Traceparent string
+	Parent      string // the client's header; empty unless the proxy has continued the client's trace
+	State       string // the tracestate header
 
-	// Name is the route's template for the span name, if it has one. The other fields describe the HTTP request and its response.
-	Name, Method, Scheme, Host, Port, Path, Protocol       string
+	Reason                  string // why it was traced: "share" (random sampling), "parent", "error" or "slow"
+	StartMs, DurationMicros int64  // the start in Unix milliseconds, and the duration in microseconds
+	// Picks has two times for each attempt: when the load balancer began to choose an endpoint, and when it was done. They are
+	// microseconds since the start of the request. The list is usually empty if the request was not sampled on arrival.
+	Picks []int64
+	// Route identifies the matched route, in the format of a metrics label.
+	Route string
+	// The histogram of request durations has counted the request with these values. The label may be that of a canary route.
+	MetricsLabel string
+	Seconds      float64
+
+	Name string // the route's own template for span names, or ""
+
+	// These fields describe the HTTP request and its response.
+	Method, Scheme, Host, Port, Path, Protocol             string
 	Client, UserAgent, RequestID, BytesReceived, BytesSent string
 	Status                                                 int
 
@@ -39,7 +44,7 @@ type record struct {
 	// Failure is the reason why the request failed, or empty.
 	Failure string
 
-	traceID, lastAttemptID, parentID []byte // decoded from Traceparent and Parent
+	traceID, lastAttemptID, parentID []byte // decoded from the two traceparent headers
 }
 
 // parseRecord parses a record, in which each field ends with "\r". A field stays empty if it is missing or truncated, as it can be in
@@ -60,7 +65,7 @@ func parseRecord(line []byte) (*record, bool) {
 		}
 	}
 	// The field "numbers" is a list of integers: the status, the start time, the duration for the metrics (in nanoseconds), the duration
-	// of the span, and then the Picks.
+	// of the span, and then the PickTimes.
 	var values []int64
 	for word := range strings.FieldsSeq(numbers) {
 		value, err := strconv.ParseInt(word, 10, 64)
@@ -138,55 +143,63 @@ func (a attempt) errorType() string {
 		return "connect_timeout"
 	case !a.connected:
 		return "connect_failed"
-	case a.status != 502: // nginx records no header time for a response whose status triggers a retry
+	case a.status != 502:
+		// The backend has sent this status, such as 503, and nginx has retried because of it. nginx then records no header time, which is
+		// why the attempt does not count as responded.
 		return strconv.Itoa(a.status)
 	}
 	return "bad_response"
 }
 
-// splitUpstreamList splits an nginx list such as "502, 504 : 200". It returns a function that gives the value at an index ("-" past the
-// end), and the number of values.
-func splitUpstreamList(list string) (value func(int) string, n int) {
-	values := strings.Fields(strings.ReplaceAll(strings.ReplaceAll(list, " : ", " "), ",", " "))
-	return func(i int) string {
-		if i < len(values) {
-			return values[i]
-		}
-		return "-"
-	}, len(values)
+// perAttemptList holds the values of an nginx variable such as $upstream_status, one for each attempt.
+type perAttemptList []string
+
+// splitUpstreamList splits an nginx list such as "502, 504 : 200".
+func splitUpstreamList(list string) perAttemptList {
+	return strings.Fields(strings.ReplaceAll(strings.ReplaceAll(list, " : ", " "), ",", " "))
 }
 
-// attempts reconstructs the attempts from nginx's lists. It works backwards from the end of the request, because without Picks only the
-// duration of each attempt is known.
+// ofAttempt returns "-", as nginx writes a missing value, if the list is too short.
+func (l perAttemptList) ofAttempt(i int) string {
+	if i < len(l) {
+		return l[i]
+	}
+	return "-"
+}
+
+// attempts reconstructs the attempts from nginx's lists. Those give only durations, so it works backwards from the end of the request.
+// For example, if a request took 100 ms and its two attempts 30 and 50 ms, they ran from 20 to 50 and from 50 to 100.
 func (r *record) attempts() []attempt {
-	peer, n := splitUpstreamList(r.Peers)
-	status, _ := splitUpstreamList(r.Statuses)
-	connectTime, _ := splitUpstreamList(r.ConnectTimes)
-	headerTime, _ := splitUpstreamList(r.HeaderTimes)
-	responseTime, _ := splitUpstreamList(r.ResponseTimes)
-	attempts := make([]attempt, n)
+	peers := splitUpstreamList(r.Peers)
+	statuses := splitUpstreamList(r.Statuses)
+	connectTimes := splitUpstreamList(r.ConnectTimes)
+	headerTimes := splitUpstreamList(r.HeaderTimes)
+	responseTimes := splitUpstreamList(r.ResponseTimes)
+	hasExactStartTimes := len(r.Picks) == 2*len(peers)
+	attempts := make([]attempt, len(peers))
+	last := len(peers) - 1
 	end := r.DurationMicros
-	for i := n - 1; i >= 0; i-- {
-		t := attempt{connected: connectTime(i) != "-", responded: headerTime(i) != "-", end: end}
-		// Every attempt has an endpoint, except a last attempt that the load balancer refused.
-		if i < n-1 || !strings.HasSuffix(r.PeerMark, "-") {
-			t.peer, _ = netip.ParseAddrPort(peer(i)) // fails for the pool's fallback server, which responds with 503
+	for i := last; i >= 0; i-- {
+		a := attempt{connected: connectTimes.ofAttempt(i) != "-", responded: headerTimes.ofAttempt(i) != "-", end: end}
+		refusedByBalancer := i == last && strings.HasSuffix(r.PeerMark, "-")
+		if !refusedByBalancer {
+			a.peer, _ = netip.ParseAddrPort(peers[i]) // fails for the pool's fallback server, which responds with 503
 		}
-		t.status, _ = strconv.Atoi(status(i))                 // 0 for "-"
-		seconds, _ := strconv.ParseFloat(responseTime(i), 64) // 0 for "-"
+		a.status, _ = strconv.Atoi(statuses.ofAttempt(i))                // 0 for "-"
+		seconds, _ := strconv.ParseFloat(responseTimes.ofAttempt(i), 64) // 0 for "-"
 		durationMicros := int64(seconds * 1e6)
-		t.pickStart, t.begin = end-durationMicros, end-durationMicros
-		if len(r.Picks) == 2*n { // exact times were recorded for every attempt
-			t.pickStart, t.begin = r.Picks[2*i], r.Picks[2*i+1]
-			// A slow client may still be reading a buffered response long after the attempt has ended. A gap of up to 10 ms is ignored, because
-			// nginx's clock is that coarse.
+		a.pickStart, a.begin = end-durationMicros, end-durationMicros
+		if hasExactStartTimes {
+			a.pickStart, a.begin = r.Picks[2*i], r.Picks[2*i+1]
+			// A slow client may still be reading a buffered response long after the attempt has ended. A gap of up to 10 ms is ignored,
+			// because nginx's clock is that coarse.
 			const maxIgnoredGapMicros = 10_000
-			if gap := end - t.begin - durationMicros; gap > maxIgnoredGapMicros {
-				t.end = t.begin + durationMicros
+			if measuredEnd := a.begin + durationMicros; end-measuredEnd > maxIgnoredGapMicros {
+				a.end = measuredEnd
 			}
 		}
-		attempts[i] = t
-		end = t.pickStart // the previous attempt ended when this one started
+		attempts[i] = a
+		end = a.pickStart // the previous attempt ended when this one started
 	}
 	return attempts
 }

@@ -119,7 +119,7 @@ func (r *record) spans(m *model.Model, globalNameTemplate string) []span {
 	// thereby becomes the parent of the backend's spans.
 	if lastClientSpan > 0 {
 		spans[lastClientSpan].id = r.lastAttemptID
-	} else if len(spans) == 1 {
+	} else if len(attempts) == 0 {
 		spans[0].id = r.lastAttemptID // there was no attempt, but an auth server may have received the ID
 	}
 	return spans
@@ -135,13 +135,12 @@ func (r *record) method() (attribute, name string) {
 }
 
 func (r *record) requestSpan(m *model.Model, globalNameTemplate string) span {
-	// A label encodes a route's host, Kubernetes object and Service. MetricsLabel can differ from Route, for example for a canary.
+	// A label encodes a route's host, Kubernetes object and Service. Prefer MetricsLabel, which names the canary if one was chosen.
 	key := traffic.ParseLabel(cmp.Or(r.MetricsLabel, r.Route))
 	routePath := r.matchedPath(m)
-	method, name := r.method()
-	// r.DurationMicros is the request's duration.
-	s := r.newSpan(strings.TrimSpace(name+" "+routePath), kindServer, r.parentID, 0, r.DurationMicros)
-	// The route's own template for span names (r.Name) overrides the global template.
+	method, methodInName := r.method()
+	s := r.newSpan(strings.TrimSpace(methodInName+" "+routePath), kindServer, r.parentID, 0, r.DurationMicros)
+	// The route's own template for span names overrides the global template.
 	if template := cmp.Or(r.Name, globalNameTemplate); template != "" {
 		s.name = r.expandSpanName(template, routePath, key)
 	}
@@ -197,9 +196,10 @@ func (r *record) attemptSpan(try attempt, parent []byte) span {
 		a.addString(prefix+".address", try.peer.Addr().String())
 		a.addInt(prefix+".port", int(try.peer.Port()))
 	}
-	// Report the status only if the backend sent it, and not if nginx generated a 502 or 504 itself. A response that triggered a retry
-	// does not count as responded, but its error type is its status.
-	if try.responded || try.errorType() == strconv.Itoa(try.status) {
+	// Report the status only if the backend sent it, and not if nginx generated a 502 or 504 itself. errorType returns a number
+	// only for a status from the backend, also for one that made nginx retry.
+	failedWithBackendStatus := try.errorType() == strconv.Itoa(try.status)
+	if try.responded || failedWithBackendStatus {
 		a.addInt("http.response.status_code", try.status)
 	}
 	s.setError(try.errorType())
@@ -232,8 +232,7 @@ func (r *record) matchedPath(m *model.Model) string {
 		return ""
 	}
 	name := model.HostName(traffic.ParseLabel(r.Route).Host)
-	// Search the host of Ingresses first, and then the hosts with the same name on Gateway listeners.
-	// BeforeListeners returns a key that sorts directly before those hosts.
+	// The sorted list m.Hosts has this name in up to two places: the host of Ingresses, and the hosts on Gateway listeners. Search both.
 	for _, startKey := range []model.HostKey{{Name: name}, name.BeforeListeners()} {
 		at, _ := model.FindHost(m.Hosts, startKey) // m.Hosts is sorted, so this is the first host at or after the key
 		for _, h := range m.Hosts[at:] {

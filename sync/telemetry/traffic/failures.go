@@ -11,9 +11,10 @@ import (
 
 // The Meter polls nginx for traffic statistics, and this file holds its record of failed requests.
 //
-// Time is divided into "steps" of 10 seconds, and stepOf(t) is the number of the step that contains t. The "window" is the newest
-// windowSteps steps. nginx identifies a route by a "label" such as "a.test\nshop/web\nweb\n80", which ParseLabel splits into host,
-// object, Service and port.
+// Time is divided into "steps" of 10 seconds, and stepOf(t) is the number of the step that contains t. Failures are summed over two
+// periods: the last five minutes (recentSteps), and the last 30 to 40 seconds (windowSteps), for which the Meter also counts all requests.
+//
+// nginx identifies a route by a "label" such as "a.test\nshop/web\nweb\n80", which ParseLabel splits into host, object, Service and port.
 
 const (
 	// recentSteps is the number of 10-second steps for which failures are remembered. Five minutes give a user who has just seen an error
@@ -183,8 +184,9 @@ func (m *Meter) summarizeFailures(limit int) (list []failure.Summary) {
 			}
 		}
 		// Add the route's total number of requests in the current window, so that the share of failures can be computed.
-		if steps := m.routes[key.route]; steps != nil {
-			s.Requests = uint64(ring(steps[:]).window(currentStep).Requests)
+		if routeSteps := m.routes[key.route]; routeSteps != nil {
+			totalsInWindow := ring(routeSteps[:]).window(currentStep)
+			s.Requests = uint64(totalsInWindow.Requests)
 		}
 		s.Requests = max(s.Requests, s.Failed) // the two counts arrive in separate reports
 		if s.Recent > 0 {
@@ -254,7 +256,8 @@ func mergeFailures(hosts []*hostStats, routes map[string]*total) (list []failure
 			sums[k] = s
 		}
 	}
-	requests := map[RouteKey]uint64{} // these include the hosts on which the route has no failures
+	// The sums above count only the requests of hosts that have reported failures. Use the total of all hosts where it is known.
+	requests := map[RouteKey]uint64{}
 	for label, sum := range routes {
 		requests[ParseLabel(label)] = uint64(sum.Requests)
 	}
