@@ -164,7 +164,7 @@ func (r *Reader) Get(ctx context.Context, k framework.Kind, key snapshot.Key, ad
 }
 
 // tolerateUnreadable reports whether the migration can continue although a kind is unreadable. If so, it calls onUnreadable.
-// k.IfUnreadable describes the consequence for the user. If it is empty, a forbidden read is fatal.
+// k.IfUnreadable tells the user what the migration cannot check without the kind. It is empty for a kind that is required.
 func (r *Reader) tolerateUnreadable(k framework.Kind, err error) bool {
 	// The level Different tells the user that behaviour may change after the migration.
 	finding := report.Finding{Level: report.Different, Subject: kubectlNameOf(k)}
@@ -172,7 +172,8 @@ func (r *Reader) tolerateUnreadable(k framework.Kind, err error) bool {
 	case apierrors.IsForbidden(err) && k.IfUnreadable != "":
 		finding.Message = "not judged: the kubeconfig may not read them, so " + k.IfUnreadable + "; use one that may"
 	case k.OnlyForNetworkPolicies:
-		// This kind is only read to evaluate network policies. The generated files do not depend on it, so any error is tolerable.
+		// The migration reads this kind only to warn of network policies that would block headgate. The generated files do not depend
+		// on it, so any error is tolerable.
 		finding.Message = fmt.Sprintf("not judged: listing them has failed (%v), so %s; try again once 'kubectl get -A %s' works",
 			err, k.IfUnreadable, finding.Subject)
 		// Cause identifies the finding across runs, so it leaves out the text of the error, which may change.
@@ -187,10 +188,11 @@ func (r *Reader) tolerateUnreadable(k framework.Kind, err error) bool {
 	return true
 }
 
-// kubectlNameOf names a kind as kubectl accepts it. The network policies of other products get their API group, as in
-// networkpolicies.crd.antrea.io, because several groups use the same names. The built-in groups networking.k8s.io and apps are omitted.
+// kubectlNameOf names a kind as kubectl accepts it, usually just by its resource. Network plugins such as Antrea and Calico define their
+// own "networkpolicies", so their kinds also need the API group, as in networkpolicies.crd.antrea.io.
 func kubectlNameOf(k framework.Kind) string {
-	if k.OnlyForNetworkPolicies && k.Group != networkingv1.GroupName && k.Group != appsv1.GroupName {
+	isBuiltIn := k.Group == networkingv1.GroupName || k.Group == appsv1.GroupName
+	if k.OnlyForNetworkPolicies && !isBuiltIn {
 		return resourceOf(k).String()
 	}
 	return k.Resource

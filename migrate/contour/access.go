@@ -15,11 +15,10 @@ import (
 // authorization. The result is Gateway API route rules (framework.Rule) with filters and EdgePolicies, headgate's policy resource.
 // For example, ipAllowPolicy: [{cidr: 10.0.0.0/8}] becomes an EdgePolicy with clients: {allow: [10.0.0.0/8]}.
 //
-// A framework.Field is one field of an input object. It tracks whether it has been converted:
-//   - Reading its value, for example with Text or Bool, marks it as converted. Peek reads without marking.
-//   - AcceptText, AcceptInt, AcceptBool and Use mark a field whose value does not matter.
-//   - Note adds a remark to the migration report, and Differs adds a warning that the behavior changes.
-//   - Close makes the rules that list the field in Rule.From fail closed. An access setting that is never read has the same effect.
+// The conversion must never drop an access check silently. So each input field, a framework.Field, tracks whether it has been read, for
+// example with Text or Bool. If an access setting stays unread, the rules that depend on it (Rule.From) fail closed. A field whose value
+// does not matter must therefore be accepted explicitly. There are also three ways to put a field into the migration report:
+// Note makes a remark, Differs warns that the behavior changes, and Close makes the dependent rules fail closed.
 
 // convertAccessControl adds all checks to a rule. h.root is the root HTTPProxy, and r.field is the route's entry in spec.routes. A
 // route's settings override those of its virtual host, so each rule gets its own policies.
@@ -30,9 +29,10 @@ func (h *host) convertAccessControl(rule *framework.Rule, r *route) {
 	h.convertAuthorization(rule, h.virtualHost.Get("authorization"), r.field.Get("authPolicy"))
 }
 
-// noteOverriddenChecks marks the virtual host's checks that no route uses, so that they do not count as unconverted. If the HTTPProxy
-// also forwards raw TCP (spec.tcpproxy), the checks are left unmarked on purpose, so that the TCP route fails closed.
+// noteOverriddenChecks handles the virtual host's checks that no route has used, for example an IP list that every route overrides.
+// Such a check is still unread, and would look like one that the conversion has missed. A note in the report marks it as handled.
 func (h *host) noteOverriddenChecks() {
+	// The HTTPProxy also forwards raw TCP, which gets none of these checks. Leave them unread, so that the TCP route fails closed.
 	if h.root.Get("spec.tcpproxy").Exists() {
 		return
 	}
@@ -59,8 +59,10 @@ func (h *host) addSourceField(rule *framework.Rule, field framework.Field) {
 
 // convertIPFilters turns a route's IP lists into the `clients` block of an EdgePolicy. A route without lists inherits those of the
 // virtual host.
-func (h *host) convertIPFilters(rule *framework.Rule, section framework.Field) {
-	if len(section.Get("ipAllowPolicy").Items())+len(section.Get("ipDenyPolicy").Items()) == 0 {
+func (h *host) convertIPFilters(rule *framework.Rule, routeField framework.Field) {
+	section := routeField
+	routeEntryCount := len(routeField.Get("ipAllowPolicy").Items()) + len(routeField.Get("ipDenyPolicy").Items())
+	if routeEntryCount == 0 {
 		section = h.virtualHost
 	}
 	lists := []struct{ contourName, policyName string }{{"ipAllowPolicy", "allow"}, {"ipDenyPolicy", "deny"}}
@@ -234,7 +236,7 @@ func (c *converter) addExternalAuth(rule *framework.Rule, server framework.Field
 		auth.ExternalAuthProtocol = gatewayv1.HTTPRouteExternalAuthGRPCProtocol
 		auth.GRPCAuthConfig = &gatewayv1.GRPCAuthConfig{}
 	}
-	if body := server.Get("withRequestBody"); body.Peek() != nil {
+	if body := server.Get("withRequestBody"); body.Peek() != nil { // Peek returns the value without marking the field as read.
 		size := cmp.Or(body.Get("maxRequestBytes").Int(), 1024) // 1024 is Contour's default
 		auth.ForwardBody = &gatewayv1.ForwardBodyConfig{MaxSize: uint16(min(size, math.MaxUint16))}
 		if body.Get("packAsBytes").Bool() || body.Get("allowPartialMessage").Bool() || size > math.MaxUint16 {
@@ -264,29 +266,32 @@ func (c *converter) extensionBackend(spec, server framework.Field) gatewayv1.Bac
 	}
 	spec.Get("protocolVersion").AcceptText() // there is only v3
 	backend := c.backend(services[0])
-	// Translate the protocol to the terms of an HTTPProxy: "" is plain HTTP, "tls" is HTTPS, and "h2" and "h2c" are HTTP/2 with and
-	// without TLS.
-	protocol := cmp.Or(spec.Get("protocol").Text(), "h2")
-	switch {
-	case protocol == "http/1.1":
-		protocol = ""
-		if spec.Get("validation").Exists() {
-			protocol = "tls"
-		}
-	case server.Get("serviceType").Text() != "http":
-		// A gRPC server gets HTTP/2 anyway, so only TLS is left to choose.
-		if protocol == "h2" {
-			protocol = "tls"
-		} else {
-			protocol = ""
-		}
-	}
-	c.convertBackendProtocol(spec, backend, protocol)
+	c.convertBackendProtocol(spec, backend, extensionProtocol(spec, server))
 	return backend.BackendObjectReference
 }
 
-// exactNames returns the header names that are matched exactly. Patterns stay unread, so the route fails closed. Ignoring them would
-// let a client forge a header that the server is meant to set.
+// extensionProtocol expresses the protocol of an ExtensionService as the protocol of an HTTPProxy's service.
+func extensionProtocol(spec, server framework.Field) string {
+	const plainText, withTLS = "", "tls"
+	protocol := cmp.Or(spec.Get("protocol").Text(), "h2") // "h2" is HTTP/2 with TLS, and "h2c" without
+	if protocol == "http/1.1" {
+		if spec.Get("validation").Exists() {
+			return withTLS
+		}
+		return plainText
+	}
+	if server.Get("serviceType").Text() == "http" {
+		return protocol
+	}
+	// A gRPC server gets HTTP/2 anyway, so only TLS is left to choose.
+	if protocol == "h2" {
+		return withTLS
+	}
+	return plainText
+}
+
+// exactNames returns the header names that a list of matchers names exactly. Other matchers, such as the prefix "X-Auth-", cannot be
+// converted. They stay unread, so the route fails closed. Ignoring them would let a client forge a header that the server should set.
 func exactNames(field framework.Field) (names []string) {
 	for _, item := range field.Items() {
 		item.Get("ignoreCase").AcceptBool()

@@ -17,8 +17,8 @@ import (
 // cannot be converted, and makes its route fail closed.
 //
 // An HTTPProxy can include others. For example, if it includes one with the prefix /shop, and that one has a route with the prefix
-// /cart, the route matches /shop/cart. The type host is a virtual host, and its members are all HTTPProxies that contribute routes to
-// it. The type route embeds its combined conditions, and its field points to its entry in spec.routes.
+// /cart, the route matches /shop/cart. The type route embeds these combined conditions. The type host is a virtual host, with the routes
+// of all its HTTPProxies.
 
 // conditions combines the conditions of a route with the conditions of all includes that lead to it.
 type conditions struct {
@@ -54,8 +54,9 @@ func (c conditions) and(list framework.Field) conditions {
 	c.valueConditions = slices.Clone(c.valueConditions)
 	pathCount := 0
 	for _, item := range list.Items() {
-		for kind, key := range []string{byPrefix: "prefix", byExact: "exact", byRegex: "regex"} {
-			text := item.Get(key).Text()
+		fieldNameByKind := []string{byPrefix: "prefix", byExact: "exact", byRegex: "regex"}
+		for kind, fieldName := range fieldNameByKind {
+			text := item.Get(fieldName).Text()
 			if text == "" {
 				continue
 			}
@@ -128,46 +129,68 @@ func (c conditions) key() string {
 	return fmt.Sprint(c.kind, cmp.Or(c.path, "/"), slices.Compact(values))
 }
 
-// resolveRouteOverlaps resolves the interactions between the routes of a host. Of two routes with equal conditions, the later one wins. A
-// match on a missing header is only possible if another route takes the requests that have the header.
+// resolveRouteOverlaps adapts the routes of a host whose meaning depends on its other routes.
 func (h *host) resolveRouteOverlaps() {
 	routes := h.routes()
-	byKey := map[string]*route{}
-	// Find the routes with equal conditions, and mark the losers as replaced.
+	byConditions := replaceDuplicateRoutes(routes)
 	for _, r := range routes {
-		earlier := byKey[r.key()]
-		switch {
-		case earlier == nil: // the first route with these conditions
-		case r.invalidInclude: // r only stands in for an invalid include, to make its paths fail closed, so it never displaces a route
+		r.yieldToPrefixWithSlash(byConditions)
+		r.requireOppositeRoutes(byConditions)
+	}
+}
+
+// replaceDuplicateRoutes returns the route that wins for each conditions.key, and marks the others as replaced. As in Contour, the later
+// of two routes with equal conditions wins.
+func replaceDuplicateRoutes(routes []*route) map[string]*route {
+	winners := map[string]*route{}
+	for _, r := range routes {
+		earlier := winners[r.key()]
+		if earlier == nil {
+			winners[r.key()] = r
+			continue
+		}
+		// The placeholder for an invalid include exists only to make its paths fail closed, and never displaces another route.
+		if r.invalidInclude {
 			r.replaced = true
 			continue
-		default:
-			earlier.replaced = true
-			if !earlier.invalidInclude {
-				earlier.field.Note("%s of %s has the same conditions, and Contour serves that one", r.field.Path(), r.field.Object())
-			}
 		}
-		byKey[r.key()] = r
+		earlier.replaced = true
+		if !earlier.invalidInclude {
+			earlier.field.Note("%s of %s has the same conditions, and Contour serves that one", r.field.Path(), r.field.Object())
+		}
+		winners[r.key()] = r
 	}
-	for _, r := range routes {
-		withSlash := r.conditions
-		withSlash.path += "/"
-		if r.kind == byPrefix && r.path != "" && byKey[withSlash.key()] != nil {
-			// Another route has the prefix /a/, so this route's prefix /a keeps only the exact path.
-			r.kind = byExact
-			r.originalPrefix = r.path
+	return winners
+}
+
+// yieldToPrefixWithSlash turns the prefix /a into an exact match if another route has the prefix /a/. Gateway API does not distinguish
+// the two prefixes, but Contour sends all paths below /a/ to that other route.
+func (r *route) yieldToPrefixWithSlash(byConditions map[string]*route) {
+	withSlash := r.conditions
+	withSlash.path += "/"
+	if r.kind == byPrefix && r.path != "" && byConditions[withSlash.key()] != nil {
+		r.kind = byExact
+		r.originalPrefix = r.path
+	}
+}
+
+// requireOppositeRoutes checks the conditions that match a missing header, such as "X-Beta is not present". Gateway API cannot express
+// them, so they are left out of the match. That is correct only if there is also a route for "X-Beta is present", which is more specific
+// and takes the requests that have the header. Without such a route, this route fails closed.
+func (r *route) requireOppositeRoutes(byConditions map[string]*route) {
+	if r.replaced {
+		return
+	}
+	for i, v := range r.valueConditions {
+		if !v.matchesIfMissing {
+			continue
 		}
-		// A condition that matches a missing header is left out of the Gateway API match. That is only correct if a route with the opposite
-		// condition exists, because that route is more specific and takes the other requests. For example, the route for
-		// "X-Beta is not present" can match all requests, as long as a route for "X-Beta is present" goes first.
-		for i, v := range r.valueConditions {
-			opposite := r.conditions
-			opposite.valueConditions = slices.Clone(r.valueConditions)
-			opposite.valueConditions[i].negated = false
-			opposite.valueConditions[i].matchesIfMissing = false
-			if v.matchesIfMissing && !r.replaced && byKey[opposite.key()] == nil {
-				v.field.Close("Gateway API cannot match a missing header; add a route with the opposite condition, which then goes first")
-			}
+		opposite := r.conditions
+		opposite.valueConditions = slices.Clone(r.valueConditions)
+		opposite.valueConditions[i].negated = false
+		opposite.valueConditions[i].matchesIfMissing = false
+		if byConditions[opposite.key()] == nil {
+			v.field.Close("Gateway API cannot match a missing header; add a route with the opposite condition, which then goes first")
 		}
 	}
 }
@@ -207,8 +230,10 @@ func (h *host) keepBarePaths() {
 // return nil.
 func routeForPath(routes []*route, path string) (found *route) {
 	for _, r := range routes {
+		if r.valueConditions != nil {
+			continue
+		}
 		switch {
-		case r.valueConditions != nil: // skip routes with header or query conditions
 		case r.kind == byExact && r.path == path:
 			return r
 		case r.kind == byRegex:
@@ -236,26 +261,23 @@ func (r *route) accessKey() string {
 
 // match returns the Gateway API match for the conditions.
 func (c conditions) match() gatewayv1.HTTPRouteMatch {
-	m := framework.Prefix(cmp.Or(strings.TrimSuffix(c.path, "/"), "/"))
+	var m gatewayv1.HTTPRouteMatch
 	switch c.kind {
 	case byExact:
 		m = framework.Exact(c.path)
 	case byRegex:
 		m = framework.Regex(c.path)
-	case byPrefix: // already set above
+	case byPrefix:
+		m = framework.Prefix(cmp.Or(strings.TrimSuffix(c.path, "/"), "/"))
 	}
-	// Conditions that match a missing header are left out; see resolveRouteOverlaps.
+	// Conditions that match a missing header are left out; see requireOppositeRoutes.
 	values := slices.DeleteFunc(slices.Clone(c.valueConditions), func(v valueCondition) bool { return v.matchesIfMissing })
 	// Gateway API uses only the first match for each name, so all conditions on one name are merged into one regular expression.
 	for len(values) > 0 {
 		first := values[0]
 		var same, others []valueCondition
 		for _, v := range values {
-			hasSameName := v.name == first.name
-			if !v.isQuery { // Only header names are case-insensitive.
-				hasSameName = strings.EqualFold(v.name, first.name)
-			}
-			if hasSameName && v.isQuery == first.isQuery {
+			if v.hasSameName(first) {
 				same = append(same, v)
 			} else {
 				others = append(others, v)
@@ -267,41 +289,59 @@ func (c conditions) match() gatewayv1.HTTPRouteMatch {
 	return m
 }
 
-// addValueMatch adds the conditions on one header or query parameter to a match. Several or negated conditions become lookaheads. For
-// example, `notexact: a` becomes `(?!(?:a)$).*`.
+// hasSameName reports whether both conditions test the same header or the same query parameter.
+func (v valueCondition) hasSameName(other valueCondition) bool {
+	if v.isQuery != other.isQuery {
+		return false
+	}
+	if v.isQuery {
+		return v.name == other.name
+	}
+	return strings.EqualFold(v.name, other.name) // Only header names are case-insensitive.
+}
+
+// mergeValueConditions combines the conditions on one header or query parameter into one exact value or one regular expression.
+// Several or negated conditions become lookaheads. For example, `notexact: a` becomes `(?!(?:a)$).*`.
+func mergeValueConditions(same []valueCondition) string {
+	if first := same[0]; len(same) == 1 && !first.negated {
+		return cmp.Or(first.exact, first.pattern)
+	}
+	regex := ""
+	for _, v := range same {
+		lookahead := "(?="
+		if v.negated {
+			lookahead = "(?!"
+		}
+		regex += lookahead + "(?:" + v.pattern + ")$)"
+	}
+	return regex + ".*"
+}
+
+// addValueMatch adds the conditions on one header or query parameter to a match.
 func addValueMatch(m *gatewayv1.HTTPRouteMatch, same []valueCondition) {
 	first := same[0]
 	name := first.name
-	value := cmp.Or(first.exact, first.pattern)
-	isExact := first.exact != "" && len(same) == 1
-	if len(same) > 1 || first.negated {
-		value = ""
-		for _, v := range same {
-			lookahead := "(?="
-			if v.negated {
-				lookahead = "(?!"
-			}
-			value += lookahead + "(?:" + v.pattern + ")$)"
-		}
-		value += ".*"
-	}
 	if name == ":authority" {
 		name = "Host"
 	}
+	value := mergeValueConditions(same)
+	isExact := first.exact != "" && len(same) == 1
 	switch {
 	case first.isQuery:
-		m.QueryParams = append(m.QueryParams, gatewayv1.HTTPQueryParamMatch{Name: gatewayv1.HTTPHeaderName(name), Value: value})
+		parameter := gatewayv1.HTTPQueryParamMatch{Name: gatewayv1.HTTPHeaderName(name), Value: value}
 		if !isExact {
-			m.QueryParams[len(m.QueryParams)-1].Type = new(gatewayv1.QueryParamMatchRegularExpression)
+			parameter.Type = new(gatewayv1.QueryParamMatchRegularExpression)
 		}
+		m.QueryParams = append(m.QueryParams, parameter)
 	case name == ":method" && isExact:
 		m.Method = new(gatewayv1.HTTPMethod(value))
 	case strings.HasPrefix(name, ":"):
 		first.field.Close("of the pseudo-headers, a match can compare :authority, and :method exactly")
 	default:
-		m.Headers = append(m.Headers, gatewayv1.HTTPHeaderMatch{Name: gatewayv1.HTTPHeaderName(name), Value: value})
+		header := gatewayv1.HTTPHeaderMatch{Name: gatewayv1.HTTPHeaderName(name), Value: value}
 		if !isExact {
-			m.Headers[len(m.Headers)-1].Type = new(gatewayv1.HeaderMatchRegularExpression)
+			header.Type = new(gatewayv1.HeaderMatchRegularExpression)
 		}
+		m.Headers = append(m.Headers, header)
 	}
 }

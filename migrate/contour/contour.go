@@ -77,34 +77,42 @@ func convert(conversion *framework.Conversion) {
 	for _, delegation := range c.Objects(kindDelegation) {
 		delegation.Get("spec.delegations").Use() // mark as converted; the framework writes ReferenceGrants where needed
 	}
-	for _, r := range c.Routes() { // so far, these are the Gateway API routes that were copied from the input
+	c.addGlobalAuthToCopiedRoutes()
+	hosts := c.convertProxies()
+	for _, ingress := range c.Ingresses() {
+		c.convertIngress(ingress)
+	}
+	c.convertServiceAnnotations()
+	// If a root HTTPProxy includes the namespace blog at /blog, that namespace must not be able to serve other paths afterwards.
+	c.delegatePaths(hosts)
+	// Link each route to the Contour installation that serves its class.
+	c.Assign(func(r *framework.Route) string { return classOf(r.Source) })
+	if c.hasGlobalAuth() {
+		for _, installation := range c.OwnInstallations() {
+			// Contour applies this check to the whole installation, but ExternalAuth exists only for single rules. Tell the framework
+			// that every route of the installation needs it.
+			installation.AddCheck(&framework.Check{From: c.globalAuth})
+		}
+	}
+}
+
+// addGlobalAuthToCopiedRoutes applies Contour's globalExtAuth, which requires external authorization on all routes, to the Gateway API
+// routes that were copied from the input. It must run before other routes are added, because those get their authorization elsewhere.
+func (c *converter) addGlobalAuthToCopiedRoutes() {
+	for _, r := range c.Routes() {
 		for _, rule := range r.Rules {
 			if r.IsHTTP() {
-				c.addGlobalAuth(rule) // Contour's globalExtAuth, if set, requires external authorization on all routes.
+				c.addGlobalAuth(rule)
 			}
 		}
 		if r.Kind == "GRPCRoute" && c.hasGlobalAuth() {
 			r.Source.Get("spec.rules").Close("globalExtAuth applies to it, and a GRPCRoute has no ExternalAuth filter; write an HTTPRoute")
 		}
 	}
-	hosts := c.convertProxies()
-	for _, ingress := range c.Ingresses() {
-		c.convertIngress(ingress)
-	}
-	c.convertServiceAnnotations() // converts the annotations of the backends
-	c.delegatePaths(hosts)        // confines each namespace to the prefixes at which a root HTTPProxy includes it
-	// Link each route to the Contour installation that serves its class.
-	c.Assign(func(r *framework.Route) string { return classOf(r.Source) })
-	if c.hasGlobalAuth() {
-		for _, installation := range c.OwnInstallations() {
-			// Record that all routes need this check, because ExternalAuth cannot be set on a whole Gateway.
-			installation.AddCheck(&framework.Check{From: c.globalAuth})
-		}
-	}
 }
 
 // conversionTable returns the rows of the manual's table of conversions. "Listed" means that the migration report mentions a setting
-// instead of converting it.
+// instead of converting it, and "closes" that the affected routes fail closed.
 func conversionTable() []framework.Row {
 	return []framework.Row{
 		{

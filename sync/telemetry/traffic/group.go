@@ -17,12 +17,15 @@ import (
 	"headgate/group"
 )
 
+// Each edge host counts only its own requests, in steps of 10 seconds, which it keeps for an hour. The newest four steps are the
+// "window", from which the current rates are computed. To show the traffic of the whole group, a host fetches the steps and the top
+// routes of all other hosts, and adds them up. It caches their steps, so later fetches transfer only the newest ones.
+
 const (
 	// fetchTimeout is the longest that an unresponsive host can delay the result.
 	fetchTimeout = 1500 * time.Millisecond
-	// stepsPerResponse limits the history in one response to another host. A step holds the request counts of 10 seconds, and a host
-	// keeps hourSteps+2 steps, just over an hour. Sending at most half of them leaves more than half of the message for routes.
-	stepsPerResponse = (hourSteps + 2) / 2
+	// stepsPerResponse limits the history in one response to half an hour, which leaves more than half of the message for routes.
+	stepsPerResponse = hourRingSteps / 2
 	// spareRoutes is the number of extra routes to request from each host, because a top route of the group may rank lower on one host.
 	spareRoutes = 20
 )
@@ -63,7 +66,7 @@ type Group struct {
 // hostStats is a copy of one host's statistics: its last hour in 10-second steps, and the current counts of its top routes.
 type hostStats struct {
 	statsHeader
-	hour       [hourSteps + 2]step // a ring buffer of request counts, indexed by step number
+	hour       [hourRingSteps]step // a ring buffer of request counts, indexed by step number
 	newestStep uint32              // a step's number is its Unix time divided by 10
 	routes     map[string]counts   // by route label, a string that identifies the route
 }
@@ -100,32 +103,39 @@ func (m *Meter) statsResponse(request statsRequest) group.Message[statsHeader] {
 	firstStep := max(request.Since, currentStep-hourSteps)
 	for number := firstStep; number <= currentStep && response.Head.Steps < stepsPerResponse; number++ {
 		if c, found := hour.find(number); found {
-			response.Body, _ = binary.Append(response.Body, binary.LittleEndian, step{number, *c}) // cannot fail for a fixed-size type
+			// binary.Append cannot fail for a type of fixed size.
+			response.Body, _ = binary.Append(response.Body, binary.LittleEndian, step{Number: number, Counts: *c})
 			response.Head.Steps++
 		}
 	}
-	busiest, failing := m.rank(request.Routes)
-	var headBytes int
+	var headBytes int // the size of the variable parts of the JSON header
 	response.Head.Failures, headBytes = m.sharedFailures()
+	m.appendTopRoutes(&response, request.Routes, currentStep, headBytes)
+	return response
+}
+
+// appendTopRoutes adds up to limit of the busiest routes and of the routes with the most errors, until the message is full.
+// headBytes is how much of the message the header has used already.
+func (m *Meter) appendTopRoutes(response *group.Message[statsHeader], limit int, currentStep uint32, headBytes int) {
+	// A label looks like "a.test\nshop/web\nweb\n80". In JSON, it also needs quotes, a comma, and escapes for up to four newlines.
+	const jsonOverheadPerLabel = len(`"\n\n\n\n",`)
+	busiest, failing := m.rank(limit)
 	// Take routes from the two rankings in turn, so that both keep their top entries if the message fills up.
-	for i := range request.Routes {
+	for i := range limit {
 		for _, ranked := range [][]routeCount{busiest.best, failing.best} {
 			if i >= len(ranked) || slices.Contains(response.Head.Labels, ranked[i].label) {
 				continue
 			}
 			label := ranked[i].label
-			// Newlines separate the fields of a label, as in "a.test\nshop/web\nweb\n80". In JSON, a label also needs quotes, a comma, and
-			// escapes for up to four newlines.
-			headBytes += len(label) + len(`"\n\n\n\n",`)
+			headBytes += len(label) + jsonOverheadPerLabel
 			if len(response.Body)+headBytes > group.MaxBodyBytes {
-				return response
+				return
 			}
 			response.Head.Labels = append(response.Head.Labels, label)
 			window := ring(m.routes[label][:]).window(currentStep)
 			response.Body, _ = binary.Append(response.Body, binary.LittleEndian, window) // cannot fail
 		}
 	}
-	return response
 }
 
 // update calls fetch repeatedly until it has received the newest step. It starts a few steps before the newest known step, because
@@ -133,7 +143,7 @@ func (m *Meter) statsResponse(request statsRequest) group.Message[statsHeader] {
 func (s *hostStats) update(routeLimit int, fetch func(statsRequest) (group.Message[statsHeader], error)) {
 	since := max(s.newestStep, windowSteps) - windowSteps // max prevents an unsigned underflow
 	for {
-		response, err := fetch(statsRequest{since, routeLimit})
+		response, err := fetch(statsRequest{Since: since, Routes: routeLimit})
 		if err == nil {
 			err = s.applyResponse(response)
 		}
@@ -142,8 +152,9 @@ func (s *hostStats) update(routeLimit int, fetch func(statsRequest) (group.Messa
 			s.routes = nil
 			return
 		}
-		// Stop after a response that was not full, or that brought no newer step.
-		if s.Steps < stepsPerResponse || s.newestStep < since {
+		mayHaveMore := response.Head.Steps >= stepsPerResponse
+		madeProgress := s.newestStep >= since
+		if !mayHaveMore || !madeProgress {
 			return
 		}
 		since = s.newestStep + 1
@@ -152,7 +163,8 @@ func (s *hostStats) update(routeLimit int, fetch func(statsRequest) (group.Messa
 
 // applyResponse decodes a response and stores its content.
 func (s *hostStats) applyResponse(response group.Message[statsHeader]) error {
-	steps := make([]step, min(max(0, response.Head.Steps), stepsPerResponse))
+	stepCount := min(max(0, response.Head.Steps), stepsPerResponse) // The number comes from another host, so keep it in range.
+	steps := make([]step, stepCount)
 	routes := make([]counts, len(response.Head.Labels))
 	body := bytes.NewReader(response.Body)
 	if err := errors.Join(binary.Read(body, binary.LittleEndian, steps), binary.Read(body, binary.LittleEndian, routes)); err != nil {
@@ -196,7 +208,7 @@ func (g *Group) refresh(ctx context.Context, routeLimit int) {
 			others[name] = s
 		}
 	}
-	// The error means that the VIP process, which knows the group's members, is down. The status overview already reports that.
+	// CallAll fails only if the process that knows the group's members is down. Ignore that here, because the status overview reports it.
 	results, _ := group.CallAll(ctx, g.Channel, func(ctx context.Context, host string) (*hostStats, error) {
 		s := cmp.Or(others[host], new(hostStats))
 		s.update(routeLimit, func(request statsRequest) (group.Message[statsHeader], error) {
@@ -234,7 +246,7 @@ func (g *Group) Traffic(ctx context.Context, top int, onlyHost string) (*GroupTr
 	var counted []*hostStats
 	for _, name := range names {
 		s := cmp.Or(g.others[name], localStats) // only this host is missing from the map
-		t.Hosts = append(t.Hosts, HostTraffic{name, s.Window.figures(s.Seconds), s.Unavailable})
+		t.Hosts = append(t.Hosts, HostTraffic{Name: name, Now: s.Window.figures(s.Seconds), Unavailable: s.Unavailable})
 		if onlyHost == "" || onlyHost == name {
 			counted = append(counted, s)
 		}
@@ -262,11 +274,9 @@ func (t *total) figures() Figures {
 	return t.counts.figures(seconds)
 }
 
-// mergeHostStats merges the statistics of several hosts. The result is marked Unavailable only if all hosts are unavailable.
-func mergeHostStats(hosts []*hostStats, top int) (t Traffic) {
-	sum := &Meter{polledAt: time.Now()} // used only to add up the hosts' time series
-	window := total{}
-	routes := map[string]*total{}
+// mergeHourSeries adds up the last hour of several hosts. It collects their steps in a temporary Meter, which can build the series.
+func mergeHourSeries(hosts []*hostStats) Series {
+	sum := &Meter{polledAt: time.Now()}
 	for _, s := range hosts {
 		for i := range s.hour {
 			hostStep := &s.hour[i]
@@ -275,6 +285,16 @@ func mergeHostStats(hosts []*hostStats, top int) (t Traffic) {
 				slot.add(&hostStep.Counts)
 			}
 		}
+	}
+	return sum.series()
+}
+
+// mergeHostStats merges the statistics of several hosts. The result is marked Unavailable only if all hosts are unavailable.
+func mergeHostStats(hosts []*hostStats, top int) (t Traffic) {
+	t.Hour = mergeHourSeries(hosts)
+	window := total{}
+	routes := map[string]*total{}
+	for _, s := range hosts {
 		window.add(s.Window, s.Seconds)
 		for label, c := range s.routes {
 			routes[label] = cmp.Or(routes[label], new(total))
@@ -293,7 +313,6 @@ func mergeHostStats(hosts []*hostStats, top int) (t Traffic) {
 	}
 	figures := func(label string) Figures { return routes[label].figures() }
 	t.Now = window.figures()
-	t.Hour = sum.series()
 	t.Busiest = busiest.list(figures)
 	t.Failing = failing.list(figures)
 	t.Failures = mergeFailures(hosts, routes)

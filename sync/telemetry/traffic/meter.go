@@ -21,6 +21,8 @@ const (
 	// windowSteps is the length of the window from which the current figures are computed: the step in progress and the three before it.
 	windowSteps = 4
 	hourSteps   = 3600 / stepSeconds
+	// hourRingSteps is the size of a ring for one hour of complete steps, the step in progress, and one spare slot.
+	hourRingSteps = hourSteps + 2
 	// maxRoutes limits the memory use to about 50 MiB. Requests for further routes count only toward the host's totals.
 	maxRoutes = 100_000
 )
@@ -65,10 +67,11 @@ func stepOf(t time.Time) uint32 { return uint32(t.Unix() / stepSeconds) }
 // value is ready to use. It is safe for concurrent use.
 type Meter struct {
 	mu       sync.RWMutex
-	hour     [hourSteps + 2]step           // the host's totals, used as a ring
+	hour     [hourRingSteps]step           // the host's totals, used as a ring
 	routes   map[string]*[windowSteps]step // by route label; see AppendLabel
 	polledAt time.Time                     // when the proxy was last polled
-	// measuredSeconds is how much of the window has been measured. It is the divisor for rates.
+	// measuredSeconds is how much of the window has been measured, and is the divisor for rates. It is 30 to 40, depending on how far
+	// the current step has progressed, and less shortly after the start.
 	measuredSeconds float64
 	began           time.Time // when measuring began
 	pollErr         error     // the error of the last poll
@@ -103,32 +106,45 @@ func (m *Meter) Add(now time.Time, report []byte) {
 	currentStep := stepOf(now)
 	ring(m.hour[:]).getOrReset(currentStep) // creates the step, so that it shows as zero and not as unmeasured
 	m.pollErr = decodeReport(report, func(second uint32, label []byte, c *counts) {
-		stepNumber := min(second/stepSeconds, currentStep) // a timestamp in the future counts as now
-		if currentStep-stepNumber > hourSteps {
-			return
-		}
-		// The proxy may have queued records before the first poll. Extend the measured period back to them, or rates would be too high.
-		if begin := int64(second) - 1; begin < m.began.Unix() {
-			m.began = time.Unix(begin, 0)
-		}
-		ring(m.hour[:]).getOrReset(stepNumber).add(c)
-		// Counts per route are kept only for the current window. An overflow record sums up all routes, so it belongs to none.
-		if currentStep-stepNumber >= windowSteps || string(label) == overflowLabel {
-			return
-		}
-		steps := m.routes[string(label)]
-		if steps == nil {
-			if len(m.routes) >= maxRoutes {
-				return
-			}
-			steps = new([windowSteps]step)
-			m.routes[string(label)] = steps
-		}
-		ring(steps[:]).getOrReset(stepNumber).add(c)
+		m.addRecord(currentStep, second, label, c)
 	})
-	windowStart := time.Unix((int64(currentStep)-windowSteps+1)*stepSeconds, 0)
+	firstStepOfWindow := int64(currentStep) - windowSteps + 1
+	windowStart := time.Unix(firstStepOfWindow*stepSeconds, 0)
 	measured := min(m.polledAt.Sub(windowStart), m.polledAt.Sub(m.began))
 	m.measuredSeconds = max(1, measured.Seconds())
+}
+
+// addRecord adds the counts of one route in one second (a Unix time) to the host's totals and to the route. The caller holds m.mu.
+func (m *Meter) addRecord(currentStep, second uint32, label []byte, c *counts) {
+	stepNumber := min(second/stepSeconds, currentStep) // a timestamp in the future counts as now
+	ageInSteps := currentStep - stepNumber
+	if ageInSteps > hourSteps {
+		return
+	}
+	// The proxy may have queued records before the first poll. Extend the measured period back to them, or rates would be too high.
+	// A record covers the second before its timestamp.
+	if recordStart := int64(second) - 1; recordStart < m.began.Unix() {
+		m.began = time.Unix(recordStart, 0)
+	}
+	ring(m.hour[:]).getOrReset(stepNumber).add(c)
+
+	// Counts per route are kept only for the current window.
+	if ageInSteps >= windowSteps {
+		return
+	}
+	// If the proxy's queue overflows, it sends only the sum of all routes, under this label.
+	if string(label) == overflowLabel {
+		return
+	}
+	steps := m.routes[string(label)]
+	if steps == nil {
+		if len(m.routes) >= maxRoutes {
+			return
+		}
+		steps = new([windowSteps]step)
+		m.routes[string(label)] = steps
+	}
+	ring(steps[:]).getOrReset(stepNumber).add(c)
 }
 
 // recordFetchError records that fetching a report from the proxy has failed.
