@@ -19,8 +19,8 @@ import (
 // start in shadow mode, in which headgate writes no status. Routes that cannot be served unchanged are converted into new objects,
 // the "copies". m.Manifests holds all new objects, and m.Verdicts the report's entry for each of the old routes.
 //
-// The setting followOldGateway makes routes fail closed if somebody later edits access rules of the old gateway that headgate
-// cannot follow.
+// The setting followOldGateway guards against drift. For example, somebody tightens an allow-list of the old gateway after headgate has
+// converted it. headgate notices the edit, and makes the affected routes fail closed instead of serving them with the outdated list.
 
 // hasAdoption reports whether any class or Gateway is adopted.
 func (m *migration) hasAdoption() bool {
@@ -107,17 +107,7 @@ func (m *migration) validateAdopted(ctx context.Context, dependencies []lint.Fil
 			policiesByFile[fileName] = o
 		}
 	}
-	lintConfig := m.configFile.Config
-	lintConfig.FollowOldGateway = false // The converted copies are not among these files.
-	lintConfig.IngressClasses = slices.Clone(lintConfig.IngressClasses)
-	lintConfig.Gateways = slices.Clone(lintConfig.Gateways)
-	for i := range lintConfig.IngressClasses { // Turn shadow mode off, because it reduces all problems to warnings.
-		lintConfig.IngressClasses[i].Shadow = false
-	}
-	for i := range lintConfig.Gateways {
-		lintConfig.Gateways[i].Shadow = false
-	}
-	result := lint.Run(ctx, files, lint.Options{Config: lintConfig, GatewayClass: m.GatewayClass}, m.Now)
+	result := lint.Run(ctx, files, lint.Options{Config: m.lintConfigForAdopted(), GatewayClass: m.GatewayClass}, m.Now)
 	for _, f := range result.Findings {
 		if o := adoptedByFile[f.File]; o != nil {
 			m.addAdoptedFinding(o, f)
@@ -127,21 +117,39 @@ func (m *migration) validateAdopted(ctx context.Context, dependencies []lint.Fil
 	}
 }
 
+// lintConfigForAdopted returns a copy of the new configuration without shadow mode, which would reduce all problems to warnings.
+func (m *migration) lintConfigForAdopted() config.Config {
+	c := m.configFile.Config
+	c.FollowOldGateway = false // This check needs the converted routes, which validateAdopted does not lint.
+	c.IngressClasses = slices.Clone(c.IngressClasses)
+	for i := range c.IngressClasses {
+		c.IngressClasses[i].Shadow = false
+	}
+	c.Gateways = slices.Clone(c.Gateways)
+	for i := range c.Gateways {
+		c.Gateways[i].Shadow = false
+	}
+	return c
+}
+
 // addAdoptedFinding adds a lint finding about an unchanged object to the report.
 func (m *migration) addAdoptedFinding(o *framework.Object, f lint.Finding) {
-	finding := report.Finding{Level: report.NotServed, Subject: f.Field, Message: f.Message}
 	verdict := m.Verdicts[o]
 	hasClosedVerdict := verdict != nil && verdict.Verdict == report.Closed
 	// The converter makes a rule fail closed by referencing a policy that deliberately does not exist.
 	referencesBlockingPolicy := f.Missing.Key.Name == framework.ClosedPolicy
-	switch reason := problem.Reason(f.Reason); {
-	case hasClosedVerdict || referencesBlockingPolicy:
-		return // the converter has made it fail closed, and has already reported why
-	case reason == problem.ForeignAccessControl, reason == problem.MappingNotConfirmed:
-		// The object has access control that headgate cannot enforce, so it fails closed.
-		finding.Level = report.Closed
-	case f.Severity != lint.Error && reason != problem.PolicyNotShared:
+	if hasClosedVerdict || referencesBlockingPolicy {
+		return // The converter has made the object fail closed, and has already reported why.
+	}
+	reason := problem.Reason(f.Reason)
+	hasUnenforceableAccessControl := reason == problem.ForeignAccessControl || reason == problem.MappingNotConfirmed
+	requestsWouldFail := f.Severity == lint.Error || reason == problem.PolicyNotShared
+	if !hasUnenforceableAccessControl && !requestsWouldFail {
 		return // Skip warnings: the converter has already reported any difference in behaviour.
+	}
+	finding := report.Finding{Level: report.NotServed, Subject: f.Field, Message: f.Message}
+	if hasUnenforceableAccessControl {
+		finding.Level = report.Closed
 	}
 	// Only routes have a verdict. A finding about another object, such as a Gateway, goes into the general list.
 	if verdict != nil {

@@ -25,15 +25,8 @@ func (m *migration) writePlan() {
 	if m.PoolReason != "" {
 		m.addGeneralFinding(report.Alike, "headgate.yaml", "add the pool %s, as its last comment shows: %s", framework.Pool, m.PoolReason)
 	}
-	crds := "Install the CRDs of Gateway API, if the cluster lacks them"
-	if fields := m.experimentalFields(); fields != nil {
-		crds = "Install the experimental CRDs of Gateway API, for the standard ones lack " + strings.Join(fields, " and ")
-	}
-	crds += " (docs/start/first-gateway.md). "
-	if !m.usesGatewayAPI() {
-		crds = ""
-	}
-	m.addStep(crds+"Add the kind EdgePolicy and the roles, and make a kubeconfig with the token (docs/start/first-cluster.md).",
+	m.addStep(m.gatewayCRDsInstruction()+
+		"Add the kind EdgePolicy and the roles, and make a kubeconfig with the token (docs/start/first-cluster.md).",
 		"headgate crd | kubectl apply -f -", "kubectl apply -f rbac.yaml",
 		report.Kubectl("headgate-system", "create", "token", "headgate", "--duration=8760h"))
 	m.addStep("On each edge host, add your addresses to headgate.yaml, install it with the kubeconfig, and start headgate.",
@@ -42,13 +35,31 @@ func (m *migration) writePlan() {
 	m.report.Plan = append(m.report.Plan, m.Steps...) // the steps that the converters have asked for
 	m.planSecrets()
 	m.planServices()
-	// Do a dry run first. kubectl continues after a rejected object, and if that is a protected route, a public route would get its requests.
+	// Do a dry run first, because kubectl goes on after an object is rejected. If it rejected the protected route for /admin but applied
+	// the public route for /, then /admin would be public.
 	dryRun := report.Kubectl("", "apply", "--dry-run=server", "-f", "objects.yaml")
 	apply := dryRun + " && " + report.Kubectl("", "apply", "-f", "objects.yaml")
 	if m.hasAdoption() { // --in-place: the existing objects are served unchanged
 		m.planInPlace(apply)
-		return
+	} else {
+		m.planWithConvertedRoutes(apply)
 	}
+}
+
+// gatewayCRDsInstruction returns the sentence that says which CRDs of Gateway API to install, or "" if none are needed.
+func (m *migration) gatewayCRDsInstruction() string {
+	if !m.usesGatewayAPI() {
+		return ""
+	}
+	instruction := "Install the CRDs of Gateway API, if the cluster lacks them"
+	if fields := m.experimentalFields(); fields != nil {
+		instruction = "Install the experimental CRDs of Gateway API, for the standard ones lack " + strings.Join(fields, " and ")
+	}
+	return instruction + " (docs/start/first-gateway.md). "
+}
+
+// planWithConvertedRoutes lists the steps that follow the installation of headgate. apply is the command that applies objects.yaml.
+func (m *migration) planWithConvertedRoutes(apply string) {
 	// The user runs the command twice: first to try headgate beside the old gateway, and then with --take-over to move the clients.
 	// In both cases, planDetaching may add a step that stops headgate from watching the old gateway's objects before they are deleted.
 	if m.TakeOver {
@@ -93,17 +104,20 @@ func (m *migration) experimentalFields() (used []string) {
 // planSecrets adds the step that creates the new Secrets.
 func (m *migration) planSecrets() {
 	var lines []string
+	needsSecretsFile := false
 	for _, s := range m.Secrets {
-		switch line := copyCommand(s); {
-		case m.WithSecrets && s.Manifest(m.in) != nil:
-			// secrets.yaml contains this Secret. The command goes first, where slices.Compact merges its repetitions.
-			lines = append([]string{report.Kubectl("", "apply", "-f", "secrets.yaml")}, lines...)
-		case line == "":
+		isInSecretsFile := m.WithSecrets && s.Manifest(m.in) != nil // --with-secrets writes the Secrets whose values are in the input.
+		if isInSecretsFile {
+			needsSecretsFile = true
+		} else if command := copyCommand(s); command != "" {
+			lines = append(lines, command)
+		} else {
 			m.addGeneralFinding(report.Different, "Secret "+s.String(),
 				"it is made from values that no output shows; give --with-secrets, and apply secrets.yaml")
-		default:
-			lines = append(lines, line)
 		}
+	}
+	if needsSecretsFile {
+		lines = slices.Insert(lines, 0, report.Kubectl("", "apply", "-f", "secrets.yaml"))
 	}
 	if len(lines) > 0 {
 		m.addStep("Create the Secrets that headgate needs in another form; the commands are for bash. They are copies, "+
@@ -164,8 +178,9 @@ func (m *migration) planServices() {
 	}
 }
 
-// patchServices returns copies of the input's Services with the planned changes applied. A generated Service is changed directly, so
-// it needs no command in the plan.
+// patchServices applies the planned changes in m.Services. There are two cases:
+//   - A Service that the migration has generated is changed in the output, and needs no command in the plan.
+//   - For a Service of the input, the function returns a changed copy, so that the output can be validated against it.
 func (m *migration) patchServices() (all []framework.Map) {
 	for _, key := range m.servicesToChange() {
 		change := m.Services[key]

@@ -93,13 +93,7 @@ func (m *migration) dependencyFiles() (files []lint.File) {
 	words := map[string]bool{}
 	secrets := map[snapshot.Key]bool{}
 	for _, o := range m.servedObjects() {
-		mapStrings(o.Copy(), func(text string) string { // only visits the strings, and changes nothing
-			for _, word := range strings.FieldsFunc(text, func(r rune) bool { return strings.ContainsRune("/,: ", r) }) {
-				first, _, _ := strings.Cut(word, ".") // "web" in a hostname such as web.shop.svc
-				words[word], words[first] = true, true
-			}
-			return text
-		})
+		collectPossibleNames(o.Copy(), words)
 		collectSecretRefs(o.Copy(), "", o.Namespace, secrets)
 	}
 	add := func(manifest framework.Map) {
@@ -142,6 +136,20 @@ func (m *migration) dependencyFiles() (files []lint.File) {
 	return files
 }
 
+// collectPossibleNames adds each word of a manifest that could name another object to names. For example, the URL
+// "http://auth.shop.svc:80" gives "auth.shop.svc" and "auth", among others.
+func collectPossibleNames(manifest framework.Map, names map[string]bool) {
+	isSeparator := func(r rune) bool { return strings.ContainsRune("/,: ", r) }
+	mapStrings(manifest, func(text string) string {
+		for _, word := range strings.FieldsFunc(text, isSeparator) {
+			firstLabel, _, _ := strings.Cut(word, ".")
+			names[word] = true
+			names[firstLabel] = true
+		}
+		return text // mapStrings is only used to visit the strings.
+	})
+}
+
 // collectSecretRefs adds the Secrets that a part of a manifest references to found. key is the name of the field that holds value.
 func collectSecretRefs(value any, key, namespace string, found map[snapshot.Key]bool) {
 	switch value := value.(type) {
@@ -166,43 +174,67 @@ func collectSecretRefs(value any, key, namespace string, found map[snapshot.Key]
 	}
 }
 
-// addFinding adds a lint finding about a generated object to the verdicts of the routes that depend on it. The level Alike makes it a
-// mere note.
-func (m *migration) addFinding(o *framework.Manifest, linted lint.Finding) {
-	finding := report.Finding{
-		Level: report.NotServed, Subject: fmt.Sprintf("the new %s %s/%s", o.Kind, o.Namespace, o.Name),
-		Message: problem.Text(linted.Field, linted.Message),
-	}
-	// Choose the level. linted.Missing is the referenced object that lint did not find, if that is the cause.
+// levelOfLintFinding returns the level with which a lint finding about a generated object is reported, or false to leave it out.
+// linted.Missing is the referenced object that lint did not find, if that is the cause.
+func (m *migration) levelOfLintFinding(linted lint.Finding) (level report.Level, isReported bool) {
 	reason := problem.Reason(linted.Reason)
 	lacksOtherThanPolicy := !linted.Missing.IsZero() && reason != problem.PolicyNotFound
 	switch {
 	case linted.Missing.Kind == "Gateway", linted.Missing.Kind == "ListenerSet":
-		return // That parent is linted in its own run.
+		return level, false // That parent is linted in its own run.
 	case linted.Severity == lint.Error, reason == "RefNotPermitted", reason == problem.PortNotFound, reason == problem.PolicyNotShared:
-		// Requests would fail, so the level stays NotServed.
+		return report.NotServed, true
 	case linted.Missing.Key.Name == framework.ClosedPolicy:
-		return // The migration references this missing policy on purpose, to make the route fail closed. That is already reported.
+		return level, false // The migration references this missing policy on purpose, to make the route fail closed, and has reported that.
 	case reason == problem.PolicyNotReady, reason == problem.CertificateNotIssued,
 		reason == "NoValidCACertificate", reason == problem.UnresolvedExternalName:
-		return // Only the running daemon can tell whether this is a real problem.
+		return level, false // Only the running daemon can tell whether this is a real problem.
 	case reason == problem.BackendNotFound, reason == problem.SecretNotFound, lacksOtherThanPolicy:
-		// A missing object other than a policy is only a note. With files as input, the object probably exists in the cluster.
-		finding.Level = report.Alike
-		if !m.in.Live { // The input was not read from a cluster.
-			m.addGeneralFinding(report.Alike, "the input", "it lacks Services, Secrets or ConfigMaps that routes name; they are assumed to exist")
-			return
-		}
-		isMissingSecret := func(s framework.Secret) bool { return linted.Missing == problem.Ref{Kind: "Secret", Key: s.Key} }
-		if slices.ContainsFunc(m.Secrets, isMissingSecret) {
-			return // A step of the plan creates this Secret.
-		}
-	case reason == problem.DoubtfulInput && linted.Field == "": // an old API version, which the input's cluster evidently serves
-		finding.Level = report.Alike
-	case reason == "NotAllowedByListeners": // Errors were handled above, so this is lint's warning that it lacks the namespace's labels.
-		finding.Level = report.Alike
+		return report.Alike, m.checkReallyMissing(linted.Missing)
+	case reason == problem.DoubtfulInput && linted.Field == "":
+		return report.Alike, true // The object has an old API version, which the input's cluster evidently serves.
+	case reason == "NotAllowedByListeners":
+		return report.Alike, true // This is not an error, so lint merely lacks the namespace's labels.
 	default:
-		finding.Level = report.Different
+		return report.Different, true
+	}
+}
+
+// checkReallyMissing reports whether an object that lint did not find will also be missing in the cluster. If the input comes from
+// files, the object is assumed to exist, and the report gets a general note about that.
+func (m *migration) checkReallyMissing(missing problem.Ref) bool {
+	if !m.in.Live {
+		m.addGeneralFinding(report.Alike, "the input", "it lacks Services, Secrets or ConfigMaps that routes name; they are assumed to exist")
+		return false
+	}
+	isMissingSecret := func(s framework.Secret) bool { return missing == problem.Ref{Kind: "Secret", Key: s.Key} }
+	isCreatedByPlan := slices.ContainsFunc(m.Secrets, isMissingSecret)
+	return !isCreatedByPlan
+}
+
+// inputRoutesAffectedBy returns the input routes that get a lint finding about the generated object o.
+func (m *migration) inputRoutesAffectedBy(o *framework.Manifest, linted lint.Finding) []*framework.Object {
+	// A Gateway's finding affects all its routes only if it is an error outside the listeners.
+	isErrorOutsideListeners := linted.Severity == lint.Error && !strings.HasPrefix(linted.Field, "spec.listeners[")
+	if o.Kind == "Gateway" && !isErrorOutsideListeners {
+		return nil
+	}
+	wasMadeFromRoute := m.Verdicts[o.From] != nil // Only routes have a verdict.
+	if len(o.Routes) == 0 && wasMadeFromRoute {
+		return []*framework.Object{o.From}
+	}
+	return o.Routes
+}
+
+// addFinding adds a lint finding about a generated object to the verdicts of the routes that depend on it.
+func (m *migration) addFinding(o *framework.Manifest, linted lint.Finding) {
+	level, isReported := m.levelOfLintFinding(linted)
+	if !isReported {
+		return
+	}
+	finding := report.Finding{
+		Level: level, Subject: fmt.Sprintf("the new %s %s/%s", o.Kind, o.Namespace, o.Name),
+		Message: problem.Text(linted.Field, linted.Message),
 	}
 	// If the finding rejects a listener, it affects the routes of that listener.
 	for _, l := range specOf(o).Key("listeners").Items() {
@@ -210,15 +242,7 @@ func (m *migration) addFinding(o *framework.Manifest, linted lint.Finding) {
 			m.reportRejectedListener(o, l, finding)
 		}
 	}
-	// Decide which input routes get the finding. A Gateway's finding affects all its routes only if it is an error outside the listeners.
-	// An object without dependent routes reports to the route that it was made from, if there is one.
-	routes := o.Routes
-	isErrorOutsideListeners := linted.Severity == lint.Error && !strings.HasPrefix(linted.Field, "spec.listeners[")
-	if o.Kind == "Gateway" && !isErrorOutsideListeners {
-		routes = nil
-	} else if len(routes) == 0 && m.Verdicts[o.From] != nil {
-		routes = []*framework.Object{o.From}
-	}
+	routes := m.inputRoutesAffectedBy(o, linted)
 	for _, source := range routes {
 		m.Verdicts[source].AddFindings(finding)
 	}

@@ -1,5 +1,5 @@
 // Package edits preserves the user's manual edits of objects.yaml when `headgate migrate` runs again. It is a three-way merge of the
-// file that the last run generated ("base"), the edited file ("theirs"), and the file that this run has generated ("ours").
+// file that the last run generated (the base), the file as the user has edited it, and the file that this run has generated.
 //
 // If the user and this run have changed the same field, this run wins. The old gateway may have gained an access check, which must not
 // be lost.
@@ -38,31 +38,36 @@ type Result struct {
 
 // Merge merges the three versions of a file. It fails if one of them is not a list of Kubernetes objects.
 //
-// withNewCause names the objects of the input, such as "IngressRoute shop/web", that fail closed for a cause that the last run did not
-// have. A converted route fails closed (rejects all requests) if its access control could not be converted. The files do not record
-// the cause. For example, the user may have replaced an unconverted login and reopened the route, which has since gained a second check.
-func Merge(lastGenerated, edited, generated []byte, withNewCause []string) (Result, error) {
-	baseDocuments, err := parseDocuments(lastGenerated)
+// A converted route fails closed (rejects all requests) if its access control could not be converted. An edit that reopens such a route
+// is only kept as long as the cause stays the same. For example:
+//
+//  1. The first run cannot convert the login of the IngressRoute shop/web, and makes its route fail closed.
+//  2. The user writes a policy for that login, and reopens the route.
+//  3. The IngressRoute gains a second check that cannot be converted. The next run generates the same closed route as before.
+//
+// The three files do not show the new cause, so the caller lists such objects in withNewCause, as in "IngressRoute shop/web".
+func Merge(baseFile, editedFile, generatedFile []byte, withNewCause []string) (Result, error) {
+	baseDocuments, err := parseDocuments(baseFile)
 	if err != nil {
 		return Result{}, err
 	}
-	theirDocuments, err := parseDocuments(edited)
+	editedDocuments, err := parseDocuments(editedFile)
 	if err != nil {
 		return Result{}, err
 	}
-	ourDocuments, err := parseDocuments(generated)
+	generatedDocuments, err := parseDocuments(generatedFile)
 	if err != nil {
 		return Result{}, err
 	}
-	base, theirs, ours := byName(baseDocuments), byName(theirDocuments), byName(ourDocuments)
+	base, edited, generated := byName(baseDocuments), byName(editedDocuments), byName(generatedDocuments)
 	var r Result
-	for _, name := range namesInOrder(theirDocuments, ourDocuments) {
+	for _, name := range namesInOrder(editedDocuments, generatedDocuments) {
 		// The user has reopened a route that now has a new reason to fail closed. Discard the edit.
-		if slices.Contains(withNewCause, ours[name].source()) && theirs[name].hasFewerClosedRulesThan(base[name]) {
+		if slices.Contains(withNewCause, generated[name].source()) && edited[name].hasFewerClosedRulesThan(base[name]) {
 			r.ClosedAgain = append(r.ClosedAgain, name)
-			theirs[name] = base[name]
+			edited[name] = base[name]
 		}
-		if err := r.merge(name, base[name], theirs[name], ours[name]); err != nil {
+		if err := r.merge(name, base[name], edited[name], generated[name]); err != nil {
 			return Result{}, err
 		}
 	}
@@ -70,20 +75,20 @@ func Merge(lastGenerated, edited, generated []byte, withNewCause []string) (Resu
 }
 
 // merge appends the merged version of one object to r.Text. If a file lacks the object, its document is the zero value.
-func (r *Result) merge(name string, base, theirs, ours document) error {
+func (r *Result) merge(name string, base, edited, generated document) error {
 	var text []byte
-	merged, clean := mergeValues(base.value, theirs.value, ours.value)
+	merged, clean := mergeValues(base.value, edited.value, generated.value)
 	switch {
-	case reflect.DeepEqual(theirs.value, ours.value):
-		text = theirs.text // it may have comments
-	case reflect.DeepEqual(theirs.value, base.value): // not edited
-		text = ours.text
+	case reflect.DeepEqual(edited.value, generated.value):
+		text = edited.text // it may have comments
+	case reflect.DeepEqual(edited.value, base.value): // not edited
+		text = generated.text
 	case !clean: // a conflict, so this run's version wins
 		r.Lost = append(r.Lost, name)
-		text = ours.text
-	case reflect.DeepEqual(merged, theirs.value): // this run adds nothing to the edits
+		text = generated.text
+	case reflect.DeepEqual(merged, edited.value): // this run adds nothing to the edits
 		r.Kept = append(r.Kept, name)
-		text = theirs.text
+		text = edited.text
 	default: // both have changed different fields
 		r.Kept = append(r.Kept, name)
 		var err error
@@ -99,24 +104,24 @@ func (r *Result) merge(name string, base, theirs, ours document) error {
 
 // mergeValues merges mappings key by key, and treats a list as one value. nil stands for a missing value.
 // clean is false if both sides have changed the same value differently.
-func mergeValues(base, theirs, ours any) (merged any, clean bool) {
+func mergeValues(base, edited, generated any) (merged any, clean bool) {
 	switch {
-	case reflect.DeepEqual(theirs, base), reflect.DeepEqual(theirs, ours):
-		return ours, true
-	case reflect.DeepEqual(ours, base):
-		return theirs, true
+	case reflect.DeepEqual(edited, base), reflect.DeepEqual(edited, generated):
+		return generated, true
+	case reflect.DeepEqual(generated, base):
+		return edited, true
 	}
 	baseMap, _ := base.(map[string]any)
-	theirMap, theirsIsMap := theirs.(map[string]any)
-	ourMap, oursIsMap := ours.(map[string]any)
-	if !theirsIsMap || !oursIsMap {
-		return ours, false
+	editedMap, editedIsMap := edited.(map[string]any)
+	generatedMap, generatedIsMap := generated.(map[string]any)
+	if !editedIsMap || !generatedIsMap {
+		return generated, false
 	}
 	result := map[string]any{}
-	for _, key := range slices.Concat(slices.Collect(maps.Keys(theirMap)), slices.Collect(maps.Keys(ourMap))) {
-		value, clean := mergeValues(baseMap[key], theirMap[key], ourMap[key])
+	for _, key := range slices.Concat(slices.Collect(maps.Keys(editedMap)), slices.Collect(maps.Keys(generatedMap))) {
+		value, clean := mergeValues(baseMap[key], editedMap[key], generatedMap[key])
 		if !clean {
-			return ours, false
+			return generated, false
 		}
 		if value != nil {
 			result[key] = value
@@ -202,14 +207,14 @@ func byName(documents []document) map[string]document {
 
 // namesInOrder returns the output order. Objects that the user has added come first, because they are mostly policies that the routes
 // refer to.
-func namesInOrder(theirs, ours []document) (names []string) {
-	generated := byName(ours)
-	for _, d := range theirs {
-		if _, isGenerated := generated[d.name]; !isGenerated {
+func namesInOrder(edited, generated []document) (names []string) {
+	generatedByName := byName(generated)
+	for _, d := range edited {
+		if _, isGenerated := generatedByName[d.name]; !isGenerated {
 			names = append(names, d.name)
 		}
 	}
-	for _, d := range ours {
+	for _, d := range generated {
 		names = append(names, d.name)
 	}
 	return names

@@ -44,6 +44,7 @@ var envoyVariable = regexp.MustCompile(`%[A-Z][A-Z_]+(\([^)]*\))?(:\d+)?%`)
 // reportHeaderVariables warns if a rule's filters use such a variable. It searches their JSON, which report.CompactJSON returns.
 func reportHeaderVariables(r *framework.Route, rule *framework.Rule) {
 	if found := envoyVariable.FindString(report.CompactJSON(rule.Filters)); found != "" {
+		// A finding about the route as a whole is attached to its name.
 		r.Source.Get("metadata.name").Differs("headgate sends %s as it is written; remove that header, or write a fixed value", found)
 	}
 }
@@ -95,10 +96,11 @@ func (c conversion) serviceFor(rule *framework.Rule, namespace, name string) (re
 		return ref, false
 	}
 	rule.From = append(rule.From, o.Field)
+	// An endpoint has either the field ip or the field fqdn.
 	endpoint := o.Get("spec.endpoints").Items()[0]
 	portNumber := cmp.Or(endpoint.Get("ip.port").Int(), endpoint.Get("fqdn.port").Int())
 	host := cmp.Or(endpoint.Get("ip.address").Text(), endpoint.Get("fqdn.hostname").Text())
-	// Any other type stays unread, and is reported as not converted.
+	// Only the type Endpoints is converted. Any other value is not marked as used, so the report lists it.
 	if f := o.Get("spec.type"); f.Peek() == "Endpoints" {
 		f.Use()
 	}
@@ -111,7 +113,8 @@ func (c conversion) serviceFor(rule *framework.Rule, namespace, name string) (re
 		spec["externalName"] = host
 	}
 	// c.Add adds an object to the output, and returns its final name.
-	service := snapshot.Key{Namespace: namespace, Name: c.Add(o, "v1", "Service", namespace, o.Name+"-backend", framework.Map{"spec": spec})}
+	serviceName := c.Add(o, "v1", "Service", namespace, o.Name+"-backend", framework.Map{"spec": spec})
+	service := snapshot.Key{Namespace: namespace, Name: serviceName}
 	if hostIsIP {
 		family := "IPv6"
 		if address.Is4() {
@@ -131,7 +134,7 @@ func (c conversion) serviceFor(rule *framework.Rule, namespace, name string) (re
 // comes from a BackendTLSPolicy instead.
 func appProtocol(spec framework.Field) string {
 	h2c := slices.Contains(spec.Key("appProtocols").Texts(), "gateway.envoyproxy.io/h2c")
-	if f := spec.Get("tls.insecureSkipVerify"); spec.Key("tls").Exists() && f.Bool() {
+	if spec.Key("tls").Exists() && spec.Get("tls.insecureSkipVerify").Bool() {
 		if sni := spec.Get("tls.sni"); sni.Exists() || h2c {
 			sni.Differs("a backend that is not verified gets HTTP/1.1, and no server name of your choice")
 		}
@@ -170,13 +173,14 @@ func (c conversion) addBackendTLSPolicy(backend *framework.Object, service snaps
 		refs[0].Decode(&ca)
 	}
 	if name := cmp.Or(f.Key("sni").Text(), host); name != "" {
-		c.BackendTLS(f, service, port, ca, name)
+		c.BackendTLS(f, service, port, ca, name) // generates a policy that verifies this server name with this CA
 	} else {
 		f.Close("headgate verifies a backend by its name; write sni")
 	}
 }
 
-// reportBackendTLS reports that backendTLS of an EnvoyProxy is not converted. It is a warning only for rules that may use TLS to a backend.
+// reportBackendTLS reports that backendTLS of an EnvoyProxy is not converted. The field itself gets a note. A route gets a warning only
+// if the rule may use TLS to a backend.
 func (c conversion) reportBackendTLS(r *framework.Route, rule *framework.Rule) {
 	for _, g := range r.Gateways {
 		for _, from := range g.From { // the input objects that configure the Gateway, including its EnvoyProxy

@@ -38,6 +38,7 @@ func (c conversion) tokenPolicy(spec framework.Field, r *framework.Route) framew
 		for _, pair := range provider.Key("claimToHeaders").Items() {
 			claimHeaders[pair.Key("header").Text()] = pair.Key("claim").Text()
 		}
+		// An EdgePolicy has one such mapping for all providers, so each provider must agree with the one before it.
 		if i > 0 && !maps.Equal(claimHeaders, claimByHeader) {
 			provider.Close("the claims of all providers go into the same headers; give them the same claimToHeaders")
 		}
@@ -149,7 +150,7 @@ func (c conversion) jwtMethods(provider framework.Field) (methods []framework.Ma
 		"issuer": provider.Key("issuer").Text(), "audiences": audiences, "optionalClaims": optional,
 		"jwksURL": provider.Get("remoteJWKS.uri").Text(),
 	})
-	skipTuningFields(provider, "remoteJWKS.cacheDuration remoteJWKS.failedRefetchDuration")
+	skipTuningFields(provider, "remoteJWKS.cacheDuration remoteJWKS.failedRefetchDuration") // These two do not affect who is admitted.
 	if keys := c.inlineOrConfigMap(provider.Key("localJWKS"), "jwks"); keys != "" {
 		method["secret"] = c.generateSecret(provider, "-keys", map[string][]framework.Value{"jwks.json": {keySetValue(keys)}})
 	}
@@ -158,9 +159,19 @@ func (c conversion) jwtMethods(provider framework.Field) (methods []framework.Ma
 		provider.Close("headgate needs issuer, and either remoteJWKS.uri or the keys of localJWKS")
 		return nil
 	}
-	// Collect the headers and cookies in which the token may be.
-	extractFrom := provider.Key("extractFrom")
-	var tokenSources []string
+	tokenSources := convertTokenSources(provider.Key("extractFrom"))
+	if len(tokenSources) == 0 {
+		return []framework.Map{{"jwt": method}} // The default source is the Authorization header.
+	}
+	for _, source := range tokenSources {
+		method["from"] = source
+		methods = append(methods, framework.Map{"jwt": maps.Clone(method)})
+	}
+	return methods
+}
+
+// convertTokenSources returns the headers and cookies in which the token may be, such as "X-Token" and "cookie:session".
+func convertTokenSources(extractFrom framework.Field) (tokenSources []string) {
 	for _, header := range extractFrom.Key("headers").Items() {
 		name := header.Key("name").Text()
 		prefix := header.Key("valuePrefix").Text()
@@ -179,25 +190,19 @@ func (c conversion) jwtMethods(provider framework.Field) (methods []framework.Ma
 	if extractFrom.Key("params").Exists() {
 		extractFrom.Key("params").Differs("a token in the query is not read, so such requests get 401")
 	}
-	if !extractFrom.Exists() {
+	if !extractFrom.Exists() { // By default, Envoy also looks in the query.
 		extractFrom.Note("a token in the query parameter access_token is not read")
-	}
-	if len(tokenSources) == 0 && extractFrom.Exists() {
+	} else if len(tokenSources) == 0 {
 		extractFrom.Close("headgate reads tokens from headers and cookies; name one")
 	}
-	if len(tokenSources) == 0 {
-		return []framework.Map{{"jwt": method}}
-	}
-	for _, place := range tokenSources {
-		method["from"] = place
-		methods = append(methods, framework.Map{"jwt": maps.Clone(method)})
-	}
-	return methods
+	return tokenSources
 }
 
 // convertAuthorization converts authorization rules into the blocks `clients` and `allow` of the policy `out`. `clients` allows or
-// denies networks, while an entry of `allow` can also require methods and claims. Envoy applies the first
-// matching rule, but headgate applies all deny rules first. That can only be stricter.
+// denies networks, while an entry of `allow` can also require methods and claims.
+//
+// Envoy applies the first matching rule, but headgate applies all deny rules first. That can only be stricter: with "allow 10.0.0.1,
+// deny 10.0.0.0/8", Envoy admits 10.0.0.1, and headgate does not.
 func (c conversion) convertAuthorization(authorization framework.Field, r *framework.Route, out framework.Map) {
 	var deniedNetworks, allowedNetworks []string
 	var allow []framework.Map
@@ -214,7 +219,7 @@ func (c conversion) convertAuthorization(authorization framework.Field, r *frame
 			entry := allowRule(rule, cidrs)
 			allow = append(allow, entry)
 			allowedNetworks = append(allowedNetworks, cidrs...)
-			hasOnlyCIDRs := len(cidrs) > 0 && len(entry) == 1
+			hasOnlyCIDRs := len(cidrs) > 0 && len(entry) == 1 // The entry's only key is "clients".
 			onlyNetworks = onlyNetworks && hasOnlyCIDRs
 			continue
 		}
@@ -275,10 +280,11 @@ func requiredClaims(principal framework.Field) map[string][]string {
 			continue
 		}
 		otherAudiences := other.Key("audiences").Texts()
-		claims["aud"] = audiences
 		// Another provider has the same issuer. The audiences only tell them apart if both have some, and none in common.
 		sharesAudience := slices.ContainsFunc(otherAudiences, func(a string) bool { return slices.Contains(audiences, a) })
-		if len(audiences) == 0 || len(otherAudiences) == 0 || sharesAudience {
+		if len(audiences) > 0 && len(otherAudiences) > 0 && !sharesAudience {
+			claims["aud"] = audiences
+		} else {
 			principal.Close("headgate tells providers apart by issuer and audiences; give those with the same issuer distinct audiences")
 			delete(claims, "aud")
 		}
