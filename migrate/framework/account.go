@@ -15,17 +15,20 @@ import (
 //
 // For example, an Ingress has an authentication annotation that no converter understands. The annotation gets a Closed finding,
 // the rules made from it are closed, and the report shows that as the verdict (the overall result) of the Ingress.
-// A finding on the field metadata.name applies to the whole object. A finding of level Alike is only a note.
+// A finding of level Alike ("behaves alike") is only a note.
 //
 // A Conversion converts the objects of one product, which is the old gateway, such as Traefik or Kong.
 
+// wholeObjectPath is the field to which a finding about an object as a whole is attached.
+const wholeObjectPath = "metadata.name"
+
 // checkRules closes the rules that Gateway API cannot express, such as a backend without a port. It also adds the product's
-// annotations on backend Services to From.
+// annotations on backend Services to From, so that an unconverted konghq.com/plugins on a Service, for example, closes its rules.
 func (c *Conversion) checkRules(r *Route) {
 	for _, rule := range r.Rules {
-		// The findings below go to the rule's backendRefs if the rule comes from the route's own source object, and otherwise to the whole
-		// object. Field.Close adds a finding of level Closed.
-		findingField := r.Source.Get("metadata.name")
+		// Choose the field for the findings below; Field.Close adds a finding of level Closed. A rule's first From is the rule in the input.
+		// If that lies in the route's source object, only this rule needs to be closed. Otherwise close the whole object.
+		findingField := r.Source.Get(wholeObjectPath)
 		if len(rule.From) > 0 && rule.From[0].object == r.Source {
 			findingField = rule.From[0].Key("backendRefs")
 		}
@@ -82,14 +85,14 @@ func (r *Rule) fields() []Field { return append(slices.Clone(r.From), fieldsOf(r
 
 func (g *Gateway) fields() []Field { return append(slices.Clone(g.From), fieldsOf(g.Policies)...) }
 
-// findingsAffecting returns the findings on the fields, on their children and parents, and on their objects as a whole (metadata.name).
+// findingsAffecting returns the findings on the fields, on their children and parents, and on their objects as a whole.
 func findingsAffecting(fields []Field) (all []*finding) {
 	for _, from := range fields {
 		if from.object == nil {
 			continue
 		}
 		for _, f := range from.object.findings {
-			if from.contains(f.field) || f.field.contains(from) || f.field.path == "metadata.name" {
+			if from.contains(f.field) || f.field.contains(from) || f.field.path == wholeObjectPath {
 				all = append(all, f)
 			}
 		}
@@ -105,7 +108,8 @@ func (c *Conversion) assignVerdicts() {
 		// Every route depends on the installation-wide settings that could not be converted.
 		r.From = slices.Concat(r.From, c.affectsAllRoutes)
 		c.checkRules(r)
-		if c.options.InPlace == nil { // An in-place migration does this later, only for the objects that it copies.
+		// An in-place migration serves the original objects where it can, and warns later about those that it has to copy.
+		if c.options.InPlace == nil {
 			warnIfManaged(r.Source) // The copy of an object that Helm or a controller manages will not follow its changes.
 		}
 		c.owners[r.Source] = c // Record that this product serves the object.
@@ -179,6 +183,7 @@ func (c *Conversion) reportSourcesWithoutRoutes(used map[*Object]bool) {
 		}
 		c.addToVerdict(o, o.findings)
 		v := c.Verdicts[o]
+		// An object needs no further explanation if it contributes to another object's route, or if a note already says why it has none.
 		hasOnlyNotes := len(o.findings) > 0 && v.Verdict == report.Alike
 		if !used[o] && !hasOnlyNotes {
 			v.AddFindings(report.Finding{Level: report.NotServed, Message: "no route is made from it"})
@@ -202,7 +207,8 @@ func isSourceOfAnyRule(field Field, routes []*Route) bool {
 }
 
 // closeRules closes the rules of r that a closing finding applies to. siblings are all routes that were made from the same source.
-// A finding on the source that belongs to none of their rules applies to the whole route.
+// Suppose that an Ingress with two hosts becomes two routes. A finding on one of its paths closes only the rule that was made from that
+// path, in whichever route it is. A finding on a field from which no rule was made closes both routes completely.
 func (c *Conversion) closeRules(r *Route, siblings []*Route) {
 	// First collect the findings that apply to the whole route.
 	findings := findingsAffecting(r.fields())
@@ -231,6 +237,7 @@ func (c *Conversion) closeRules(r *Route, siblings []*Route) {
 }
 
 // addToVerdict lists findings under a source object in the report, which updates its verdict.
+// A run is the state that the Conversions of all products share.
 func (r *run) addToVerdict(source *Object, findings []*finding) {
 	if r.Verdicts[source] == nil {
 		r.Verdicts[source] = &report.Route{Kind: source.Kind, Namespace: source.Namespace, Name: source.Name, Origin: source.Origin}
@@ -247,7 +254,7 @@ func (r *run) addToVerdict(source *Object, findings []*finding) {
 // withCause adds the ID by which the user can accept the finding with --accept.
 func (f *finding) toReport(listedUnder *Object) report.Finding {
 	at := f.field
-	if at.path == "metadata.name" {
+	if at.path == wholeObjectPath {
 		at.path = ""
 	}
 	if at.object == listedUnder {

@@ -109,11 +109,14 @@ type gatewayCheck struct {
 	coversAllHosts bool
 }
 
+// reachesBackend reports whether the rule forwards requests, as opposed to rejecting or redirecting all of them.
+func (r *Rule) reachesBackend() bool { return !r.closed && len(r.BackendRefs) > 0 }
+
 // sourcesWithout returns the objects with a rule that reaches a backend without the check.
 func (g *Gateway) sourcesWithout(check *Check) (sources []*Object) {
 	for _, r := range g.routes {
 		bypassesCheck := func(rule *Rule) bool {
-			return !rule.closed && len(rule.BackendRefs) > 0 && !check.appliesToRule(r, rule)
+			return rule.reachesBackend() && !check.appliesToRule(r, rule)
 		}
 		if slices.ContainsFunc(r.Rules, bypassesCheck) {
 			sources = appendUnique(sources, r.Source)
@@ -145,34 +148,39 @@ type policyAttachment struct {
 // attachChecksToGateways moves the checks of each installation to its Gateways, and closes the Gateways whose checks cannot be
 // converted. It runs after the routes have been converted, when it is known which rules are closed.
 func (c *Conversion) attachChecksToGateways() {
-	// exempt has an entry for each policy that was attached to a Gateway. The entry lists the hosts that the policy leaves out.
-	exempt := map[policyAttachment][]string{}
+	attachments := map[policyAttachment][]string{} // each with the hosts that are exempt from the policy
 	for _, installation := range c.installations {
 		for _, g := range installation.Gateways {
 			// Close the Gateway if its own settings, or settings that affect all routes, may restrict access and were not converted.
 			g.Closed = g.Closed || closesRoutes(slices.Concat(c.affectsAllRoutes, g.fields())...)
 			for _, check := range installation.Checks {
-				if _, attached := exempt[policyAttachment{g, check.Policy}]; attached || !check.appliesToGateway(g) {
-					continue
+				_, alreadyAttached := attachments[policyAttachment{g, check.Policy}] // Several checks may have the same policy.
+				if !alreadyAttached && check.appliesToGateway(g) {
+					result := c.moveCheckToGateway(g, check, attachments)
+					g.checks = append(g.checks, result)
 				}
-				onGateway := gatewayCheck{Check: check, sourcesWithoutCheck: g.sourcesWithout(check)}
-				if check.Policy == nil || check.failedToConvert() {
-					c.refuseNewHosts(g, check)
-				} else {
-					exemptHosts, attached := c.attachCheck(g, check)
-					if attached {
-						exempt[policyAttachment{g, check.Policy}] = exemptHosts
-						onGateway.coversAllHosts = len(exemptHosts) == 0
-					}
-				}
-				g.checks = append(g.checks, onGateway)
 			}
 			installation.Closed = installation.Closed || g.Closed
 		}
 	}
 	for _, r := range c.routes {
-		dropInheritedPolicies(r, exempt)
+		dropInheritedPolicies(r, attachments)
 	}
+}
+
+// moveCheckToGateway attaches the policy of a check to a Gateway, and records that in attachments.
+// If the check has no usable policy, the Gateway refuses new hosts instead.
+func (c *Conversion) moveCheckToGateway(g *Gateway, check *Check, attachments map[policyAttachment][]string) gatewayCheck {
+	result := gatewayCheck{Check: check, sourcesWithoutCheck: g.sourcesWithout(check)}
+	if check.Policy == nil || check.failedToConvert() {
+		c.refuseNewHosts(g, check)
+		return result
+	}
+	if exemptHosts, attached := c.attachCheck(g, check); attached {
+		attachments[policyAttachment{g, check.Policy}] = exemptHosts
+		result.coversAllHosts = len(exemptHosts) == 0
+	}
+	return result
 }
 
 // attachCheck attaches the policy of a check to a Gateway, and returns the hosts that it exempts. A Gateway's policy applies to all
@@ -186,6 +194,7 @@ func (c *Conversion) attachCheck(g *Gateway, check *Check) (exempt []string, att
 	}
 	policy := check.Policy
 	if len(exempt) > 0 {
+		// The routes on the exempt hosts may still need the original policy, so create a second one with the exceptions.
 		policy = c.PolicyIn(policy.Namespace, check.From, policy.Name+"-gateway", withExceptions(policy.Spec, exempt))
 		policy.exemptsHosts = true
 		c.deferGatewayWarning(g, check.From, "Gateway %s/%s applies it to all ports, but not to %s, where some rules do not have it; "+
@@ -214,8 +223,8 @@ func (g *Gateway) whyCannotAttach(exempt []string) string {
 
 // hostsWithout returns the hosts on which a rule lacks the check.
 func (g *Gateway) hostsWithout(check *Check) (hosts []string) {
-	// It is harmless to add an IP allow-list to a redirect, because its target rejects the same clients. A login must not be added,
-	// because it would ask for the password over plain HTTP.
+	// A rule without a backend is typically the redirect from HTTP to HTTPS, which often lacks the check. It needs no exemption from an
+	// IP allow-list, because its target rejects the same clients. It does from a login, which would ask for the password over plain HTTP.
 	checksOnlyClientIPs := len(check.Policy.Spec) == 1 && check.Policy.Spec["clients"] != nil
 	for _, r := range g.routes {
 		for _, rule := range r.Rules {
@@ -277,7 +286,7 @@ func (g *Gateway) servedHosts() (hosts []string) {
 // route that is added later would otherwise be public.
 func (c *Conversion) refuseNewHosts(g *Gateway, check *Check) {
 	anyRuleReachesBackend := slices.ContainsFunc(g.routes, func(r *Route) bool {
-		return slices.ContainsFunc(r.Rules, func(rule *Rule) bool { return !rule.closed && len(rule.BackendRefs) > 0 })
+		return slices.ContainsFunc(r.Rules, (*Rule).reachesBackend)
 	})
 	// If the check failed to convert and no rule reaches a backend anyway, close the whole Gateway. A closed Gateway needs no policy.
 	if !anyRuleReachesBackend && check.failedToConvert() {
@@ -320,15 +329,15 @@ func withExceptions(spec Map, hosts []string) Map {
 	return spec
 }
 
-// dropInheritedPolicies removes a policy from a route if all the route's Gateways already apply it to all the route's hosts. exempt lists
-// the exempt hosts of each policy on a Gateway.
-func dropInheritedPolicies(r *Route, exempt map[policyAttachment][]string) {
+// dropInheritedPolicies removes a policy from a route if all the route's Gateways already apply it to all the route's hosts.
+// attachments lists the exempt hosts of each policy on a Gateway.
+func dropInheritedPolicies(r *Route, attachments map[policyAttachment][]string) {
 	inherited := func(p *Policy) bool {
 		if !r.IsHTTP() {
 			return false
 		}
 		for _, g := range r.Gateways {
-			exemptHosts, attached := exempt[policyAttachment{g, p}]
+			exemptHosts, attached := attachments[policyAttachment{g, p}]
 			if !attached {
 				return false
 			}

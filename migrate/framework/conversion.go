@@ -25,7 +25,7 @@ type Conversion struct {
 	pendingSettings []*settingRequest // the settings of headgate.yaml that the converter has asked for
 	// servesClassless is set if this product serves the Ingresses that name no class.
 	servesClassless bool
-	// values caches the result of Values.
+	// values caches the values of the product's Helm releases; see Values.
 	values []Field
 	// replacementServices holds the Services that replace a Helm release's private Service, by the namespace and name of the release.
 	replacementServices map[string][]*Object
@@ -106,7 +106,7 @@ func (c *Conversion) ownsClass(kind, name string) (owns, known bool) {
 		controller := cmp.Or(class.Get("spec.controller").peekText(), class.Get("spec.controllerName").peekText())
 		return hasAnyPrefix(controller, c.product.Controllers), true
 	}
-	// Classes are words that are typical of the product's class names. For example, "traefik" matches the class "traefik-internal".
+	// The hints are words that are typical of the product's class names. For example, "traefik" matches the class "traefik-internal".
 	words := strings.Split(name, "-")
 	owns = slices.ContainsFunc(c.product.ClassNameHints, func(class string) bool { return class == name || slices.Contains(words, class) })
 	return owns, false
@@ -185,67 +185,69 @@ func (c *Conversion) Values() []Field {
 		return c.values
 	}
 	c.values = []Field{}
-	// addRelease adds the values of one release, if its chart is the product's or wraps it. values lists the fields that may hold them,
-	// and the first that exists is used. externalValues is the field that references further values in files or ConfigMaps.
-	addRelease := func(chart string, externalValues Field, values ...Field) {
-		// Reduce a URL or a path to the chart's name.
-		fileName := chart[strings.LastIndexByte(chart, '/')+1:]
-		chart, _, _ = strings.Cut(fileName, ".tgz")
-		// A wrapper includes the product's chart as a subchart, and has that chart's values under key.
-		key, wraps := c.product.ValuesKeyByParentChart[chart]
-		if wraps { // An unrelated chart may have the wrapper's name, so the release must also mention the product's chart.
-			releaseJSON := report.CompactJSON(externalValues.object.value) // the whole object that contains the field
-			wraps = containsAny(releaseJSON, c.product.Charts)
-		}
-		if !wraps && !slices.Contains(c.product.Charts, chart) {
-			return
-		}
-		// Values in other files may restrict access. That does not apply to a product without annotations, whose chart only installs its
-		// controller.
-		if len(externalValues.Items()) > 0 && !c.RunsInCluster() && len(c.product.Annotations) > 0 {
-			c.CloseAll(externalValues,
-				"these values of the chart are not read, and may restrict access; add their files or ConfigMaps to the input, "+
-					"or give the output of 'helm template' in place of the release")
-		}
-		written := values[0]
-		if at := slices.IndexFunc(values, Field.Exists); at >= 0 {
-			written = values[at]
-		}
-		productValues := written.YAML() // parses the values if they are written as a string
-		if wraps {
-			productValues = productValues.Key(key)
-		}
-		c.values = append(c.values, productValues)
-	}
 	for _, o := range c.Objects("HelmRelease") { // Flux
-		addRelease(c.chartOf(o), o.Get("spec.valuesFrom"), o.Get("spec.values"))
+		c.addReleaseValues(c.chartOf(o), o.Get("spec.valuesFrom"), o.Get("spec.values"))
 	}
 	for _, o := range append(c.Objects("HelmChart"), c.Objects("HelmChartConfig")...) { // k3s
 		chart := o.Get("spec.chart").peekText()
 		if chart == "" || strings.Contains(chart, "/static/charts/") { // k3s names its own charts with their versions
 			chart = o.Name
 		}
-		addRelease(chart, o.Get("spec.valuesSecrets"), o.Get("spec.valuesContent"), o.Get("spec.values"))
+		c.addReleaseValues(chart, o.Get("spec.valuesSecrets"), o.Get("spec.valuesContent"), o.Get("spec.values"))
 	}
 	for _, o := range c.Objects("Application") { // Argo CD
 		for _, source := range append(o.Get("spec.sources").Items(), o.Get("spec.source")) {
-			addRelease(source.Key("chart").peekText(), source.Get("helm.valueFiles"), source.Get("helm.valuesObject"), source.Get("helm.values"))
+			chart := source.Key("chart").peekText()
+			c.addReleaseValues(chart, source.Get("helm.valueFiles"), source.Get("helm.valuesObject"), source.Get("helm.values"))
 		}
 	}
 	return c.values
+}
+
+// addReleaseValues appends the values of one Helm release to c.helmValues, if the release installs the product.
+// externalValues is the field that references further values in files or ConfigMaps. inlineValues lists the fields that may hold the
+// values themselves, and the first that exists is used.
+func (c *Conversion) addReleaseValues(chartReference string, externalValues Field, inlineValues ...Field) {
+	// Reduce a URL or a path to the chart's name.
+	fileName := chartReference[strings.LastIndexByte(chartReference, '/')+1:]
+	chart, _, _ := strings.Cut(fileName, ".tgz")
+	// A parent chart includes the product's chart as a subchart, and has that chart's values under subchartKey.
+	// An unrelated chart may have the same name, so the release must also mention the product's chart somewhere.
+	release := externalValues.object
+	subchartKey, hasParentChartName := c.product.ValuesKeyByParentChart[chart]
+	isParentChart := hasParentChartName && containsAny(report.CompactJSON(release.value), c.product.Charts)
+	if !isParentChart && !slices.Contains(c.product.Charts, chart) {
+		return
+	}
+	// A product without annotations is configured only through custom resources. Its chart merely installs the controller.
+	valuesMayRestrictAccess := len(c.product.Annotations) > 0
+	if len(externalValues.Items()) > 0 && !c.RunsInCluster() && valuesMayRestrictAccess {
+		c.CloseAll(externalValues,
+			"these values of the chart are not read, and may restrict access; add their files or ConfigMaps to the input, "+
+				"or give the output of 'helm template' in place of the release")
+	}
+	written := inlineValues[0]
+	if at := slices.IndexFunc(inlineValues, Field.Exists); at >= 0 {
+		written = inlineValues[at]
+	}
+	productValues := written.YAML() // parses the values if they are written as a string
+	if isParentChart {
+		productValues = productValues.Key(subchartKey)
+	}
+	c.values = append(c.values, productValues)
 }
 
 // chartOf returns the name or the URL of a HelmRelease's chart.
 func (c *Conversion) chartOf(release *Object) string {
 	ref := release.Get("spec.chartRef")
 	name := ref.Key("name").peekText()
-	// A release either names its chart in spec.chart, or has a chartRef to another object, whose name is arbitrary. For a chartRef, try
-	// the URL of the referenced OCIRepository (unless its name already is the product's chart), then the name of the release, and
-	// finally the name in the reference.
+	// A release either names its chart in spec.chart, or has a chartRef to another object, whose name is arbitrary.
+	// If that name is not the product's chart, the URL of the referenced OCIRepository tells which chart it is.
 	source := c.Find("OCIRepository", cmp.Or(ref.Key("namespace").peekText(), release.Namespace), name)
 	if source != nil && !slices.Contains(c.product.Charts, name) {
 		return source.Get("spec.url").peekText()
 	}
+	// Without that object, a release that is named like the product's chart probably installs it.
 	if ref.Exists() && slices.Contains(c.product.Charts, release.Name) {
 		return release.Name
 	}
@@ -254,7 +256,7 @@ func (c *Conversion) chartOf(release *Object) string {
 
 // Installs reports whether the input is a cluster, or has a workload or a release of a product.
 func (in *Input) Installs(p Product) bool {
-	p.Annotations = nil // This keeps Values from adding findings.
+	p.Annotations = nil // This is only a query. Without annotations, addReleaseValues adds no findings to the input.
 	c := &Conversion{run: &run{in: in}, product: p}
 	return in.Live || len(c.Workloads())+len(c.Values()) > 0
 }
@@ -281,8 +283,8 @@ func (c *Conversion) RunsInCluster() bool { return c.in.Live && len(c.Workloads(
 // ReadsCluster reports whether the input is a cluster, so that a missing object does not exist.
 func (c *Conversion) ReadsCluster() bool { return c.in.Live }
 
-// OwnNamespace returns headgate's namespace. Only Gateways there can enforce path delegation, which reserves paths of a host for
-// certain namespaces, against older Ingresses.
+// OwnNamespace returns headgate's namespace. A converter needs it to reserve paths of a host for certain namespaces (path delegation):
+// only a Gateway in this namespace can enforce that even against Ingresses that are older than the Gateway.
 func (c *Conversion) OwnNamespace() string { return c.options.OwnNamespace }
 
 // CloseAll closes all routes of the product. It is for configuration that may restrict any of them, and cannot be read.

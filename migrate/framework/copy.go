@@ -14,9 +14,14 @@ import (
 )
 
 // This file copies the Gateways and routes of the old gateway product, so that headgate can serve the copies beside the originals.
-// Field.Close, Differs and Note add findings to the migration report; Close also makes the affected routes reject all requests.
-// The report also lists unread fields. Use and Decode mark a field as read, and peekText does not. c.owners records which product's
-// conversion serves an object.
+// A Field is a position in an input object. These of its methods add a finding to the migration report:
+//
+//   - Note: for information.
+//   - Differs: the copy behaves differently.
+//   - Close: access control may be lost, so the affected routes reject all requests.
+//
+// The report also lists unread fields. Use and Decode mark a field as read, and peekText does not.
+// Each product has its own Conversion, and c.owners records which of them is responsible for an object.
 
 // policyGroup is the API group of headgate's EdgePolicy.
 const policyGroup = "headgate.io"
@@ -75,6 +80,7 @@ func (c *Conversion) copyGatewayAPI() {
 		}
 	}
 	c.closeForOtherPolicies()
+	c.closeForUnreadablePolicies()
 }
 
 // dropCoreGroup removes "group: core" from references to Secrets. Traefik accepts that spelling, but Gateway API does not.
@@ -112,7 +118,7 @@ func (c *Conversion) copyRoute(o *Object) {
 	r := &Route{Source: o, Kind: o.Kind}
 	spec := o.Key("spec")
 	// Sort the parents into the product's Gateways, Gateways that are missing from the input, and all others.
-	var others, missing []Field
+	var otherParents, missing []Field
 	for _, f := range spec.Key("parentRefs").Items() {
 		var ref gatewayv1.ParentReference
 		switch g, parent := c.findParent(o, f); {
@@ -123,11 +129,11 @@ func (c *Conversion) copyRoute(o *Object) {
 		case parent == nil && cmp.Or(f.Key("kind").peekText(), "Gateway") == "Gateway":
 			missing = append(missing, f)
 		default:
-			others = append(others, f)
+			otherParents = append(otherParents, f)
 		}
 	}
-	// A route without a known Gateway of the product is copied only as a guess. For that, the input must be files rather than a live
-	// cluster, no product may have taken the route yet, the route must serve HTTP, and a missing parent must look like the product's.
+	// Suppose that the input files have a route for the Gateway "traefik-gateway", which only Traefik's Helm chart would create.
+	// Such a route is copied on the guess that its parent is the product's. In a live cluster, a missing Gateway really does not exist.
 	if len(r.Parents) == 0 {
 		mayGuess := !c.in.Live && c.owners[o] == nil && r.IsHTTP()
 		if !mayGuess || !c.ownsMissingParent(o, missing) {
@@ -135,7 +141,7 @@ func (c *Conversion) copyRoute(o *Object) {
 		}
 	}
 	c.owners[o] = c
-	for _, f := range others {
+	for _, f := range otherParents {
 		f.Note("this parent is not a Gateway of %s, so the copy leaves it out", c.product.Name)
 	}
 	for _, f := range missing {
@@ -327,8 +333,8 @@ func (c *Conversion) Targets(o *Object) (all []Target) {
 	return all
 }
 
-// closeForOtherPolicies reports the policies that this product's converter does not read, and those that cannot be parsed. They target
-// the original objects and would not protect the copies, so the copies fail closed if a policy may restrict access.
+// closeForOtherPolicies reports the policies that this product's converter does not read. They target the original objects and would
+// not protect the copies, so the copies fail closed if a policy may restrict access.
 func (c *Conversion) closeForOtherPolicies() {
 	for _, o := range c.in.all() {
 		policy := foreignPolicy(o)
@@ -349,13 +355,16 @@ func (c *Conversion) closeForOtherPolicies() {
 			}
 		}
 	}
-	// Unreadable holds the raw text of the policies whose targets could not be parsed. Treat an object as a target if the text mentions
-	// both its kind and its name.
+}
+
+// closeForUnreadablePolicies handles the policies whose targets could not be parsed. c.in.Unreadable holds their raw text.
+// An object counts as a target, and fails closed, if that text mentions both its kind and its name.
+func (c *Conversion) closeForUnreadablePolicies() {
 	for _, origin := range slices.Sorted(maps.Keys(c.in.Unreadable)) {
 		words := strings.FieldsFunc(c.in.Unreadable[origin], func(r rune) bool { return strings.ContainsRune(" \t\r\n\"',{}[]", r) })
 		for o, owner := range c.owners {
 			if owner == c && slices.Contains(words, o.Name) && slices.Contains(words, o.Kind) {
-				o.Get("metadata.name").Close("the policy in %s names it, and cannot be read", origin)
+				o.Get(wholeObjectPath).Close("the policy in %s names it, and cannot be read", origin)
 			}
 		}
 	}

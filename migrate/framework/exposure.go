@@ -67,6 +67,7 @@ func (c *Conversion) ReadExposure(proxy *Object) []*Object {
 }
 
 // ChartExposure is like ReadExposure, but reads the values of a Helm chart. service is the section that describes the proxy's Service.
+// It returns Services only if the chart's own Service is private, and others in the input expose the proxy instead.
 func (c *Conversion) ChartExposure(values, service Field) []*Object {
 	if c.RunsInCluster() { // The real Services are then in the input, and ReadExposure reads them.
 		return nil
@@ -101,15 +102,15 @@ func (c *Conversion) ReplaceService(values Field) []*Object {
 		"app.kubernetes.io/instance":  {release, cmp.Or(values.Key("instanceLabelOverride").peekText(), release+"-"+namespace)},
 		"app.kubernetes.io/component": {"app", "envoy"}, // of Kong and Contour
 	}
-	// Keep the public, non-admin Services of the namespace whose selector has the name label and matches those pods in every label.
-	services := slices.DeleteFunc(c.Objects("Service"), func(s *Object) bool {
-		if s.Namespace != namespace || isPrivateService(s) || adminService.MatchString(s.Name) {
-			return true
-		}
+	selectsProxy := func(s *Object) bool {
 		selector := s.Get("spec.selector")
 		hasNameLabel := selector.Key("app.kubernetes.io/name").Exists()
 		differsFromPods := func(key string) bool { return !slices.Contains(labels[key], selector.Key(key).peekText()) }
-		return !hasNameLabel || slices.ContainsFunc(selector.Keys(), differsFromPods)
+		return hasNameLabel && !slices.ContainsFunc(selector.Keys(), differsFromPods)
+	}
+	services := slices.DeleteFunc(c.Objects("Service"), func(s *Object) bool {
+		exposesProxy := s.Namespace == namespace && !isPrivateService(s) && !adminService.MatchString(s.Name) && selectsProxy(s)
+		return !exposesProxy
 	})
 	for _, s := range services {
 		c.markIfInternal(values.object, s.Get("metadata.annotations"))
@@ -147,6 +148,7 @@ func internalAnnotations(annotations Field) (all []Field) {
 	for _, name := range annotations.Keys() {
 		// Clouds put the word either in the name (azure-load-balancer-internal: "true") or in the value (load-balancer-type: Internal).
 		f := annotations.Key(name)
+		// external-dns has an annotation internal-hostname, which says nothing about the load balancer.
 		internalByName := strings.Contains(name, "internal") && !strings.HasPrefix(name, "external-dns") && f.peekText() != "false"
 		internalByValue := strings.EqualFold(f.peekText(), "internal")
 		if internalByName || internalByValue {
@@ -204,14 +206,20 @@ func listensOnNode(f Field, key string) bool {
 	case isAdminName(key), isAdminPort, boundToLocalhost:
 		return false
 	case key == "hostNetwork", key == "hostPort", key == "useHostPort":
-		// Depending on the chart, the value is a port number, a boolean, or a mapping of booleans such as {http: true}.
-		port, _ := f.value.(float64)
-		return port > 0 || f.value == true || slices.ContainsFunc(f.Keys(), func(name string) bool {
-			return name != "metrics" && f.Key(name).value == true
-		})
+		return enablesHostPort(f)
 	}
 	return slices.ContainsFunc(f.Keys(), func(name string) bool { return listensOnNode(f.Key(name), name) }) ||
 		slices.ContainsFunc(f.Items(), func(item Field) bool { return listensOnNode(item, unnamedField) })
+}
+
+// enablesHostPort interprets the value of hostNetwork, hostPort or useHostPort. Depending on the chart, that is a port number,
+// a boolean, or a mapping of booleans such as {http: true}.
+func enablesHostPort(f Field) bool {
+	port, _ := f.value.(float64) // JSON numbers are decoded as float64.
+	if port > 0 || f.value == true {
+		return true
+	}
+	return slices.ContainsFunc(f.Keys(), func(name string) bool { return name != "metrics" && f.Key(name).value == true })
 }
 
 // closeForParameters closes a Gateway whose settings are in an object that the converter cannot read. That object may give the Gateway
