@@ -72,18 +72,13 @@ func (p *classPlan) compareRequests(ingress *Object, mode redirectMode) comparis
 			result.conflict = fmt.Sprintf("its path %s may be a pattern", ownPath.path)
 			return result
 		}
-		// neighbors are the paths that all Ingresses of the class have on this host.
-		var neighbors []ingressPath
-		for _, other := range p.ingresses {
-			onSameHost := slices.DeleteFunc(pathsOf(other), func(path ingressPath) bool { return path.host != ownPath.host })
-			neighbors = append(neighbors, onSameHost...)
-		}
+		pathsOnHost := p.ingressPathsOnHost(ownPath.host)
 		redirects := mode == redirectAlways
 		if mode == redirectWithTLS {
 			redirects = len(p.secretsFor(ownPath.host)) > 0
 		}
-		for _, path := range p.samplePaths(ownPath.host, neighbors) {
-			inHeadgate := chooseIngressPath(neighbors, path)
+		for _, path := range p.samplePaths(ownPath.host, pathsOnHost) {
+			inHeadgate := chooseIngressPath(pathsOnHost, path)
 			oldHTTPRule := p.chooseRule(gatewayv1.HTTPProtocolType, ownPath.host, path)
 			oldHTTPSRule := p.chooseRule(gatewayv1.HTTPSProtocolType, ownPath.host, path)
 			// Add a note if no Ingress matches the request, but the old gateway sent it to another object, such as a catch-all route.
@@ -106,6 +101,14 @@ func (p *classPlan) compareRequests(ingress *Object, mode redirectMode) comparis
 	return result
 }
 
+// ingressPathsOnHost returns the paths that all Ingresses of the class have on a host.
+func (p *classPlan) ingressPathsOnHost(host string) (paths []ingressPath) {
+	for _, ingress := range p.ingresses {
+		paths = append(paths, slices.DeleteFunc(pathsOf(ingress), func(path ingressPath) bool { return path.host != host })...)
+	}
+	return paths
+}
+
 // sample is a request, and what headgate does with it if the Ingresses are served in place.
 type sample struct {
 	host, path string
@@ -116,20 +119,16 @@ type sample struct {
 // compareSchemes compares a sample with the old gateway's rules for HTTP and for HTTPS.
 func (p *classPlan) compareSchemes(result *comparison, s sample, oldHTTPRule, oldHTTPSRule matchedRule) {
 	wasServedOverHTTP := oldHTTPRule.rule != nil && !redirectsToHTTPS(oldHTTPRule.rule)
-	switch {
-	case s.inHeadgate.ingress == nil: // headgate returns 404, which compareBackends handles.
-	case wasServedOverHTTP && s.redirected:
-		result.conflict = "it is served over HTTP, and headgate would redirect that to HTTPS, as for the other Ingresses"
-		return
-	case !wasServedOverHTTP && !s.redirected:
-		result.conflict = "it is served only over HTTPS, and headgate would serve it over HTTP, too, as it does the other Ingresses"
-		return
-	case s.redirected && oldHTTPRule.rule == nil:
-		result.notes["requests over HTTP are redirected to HTTPS, instead of getting 404"] = true
-	case s.redirected:
-		result.notes["the redirect to HTTPS has the status 308; the key http.redirectCode changes that"] = true
-	case oldHTTPSRule.rule == nil:
-		result.notes["it is served over HTTPS, too"] = true
+	if isServedNow := s.inHeadgate.ingress != nil; isServedNow {
+		if wasServedOverHTTP && s.redirected {
+			result.conflict = "it is served over HTTP, and headgate would redirect that to HTTPS, as for the other Ingresses"
+			return
+		}
+		if !wasServedOverHTTP && !s.redirected {
+			result.conflict = "it is served only over HTTPS, and headgate would serve it over HTTP, too, as it does the other Ingresses"
+			return
+		}
+		result.noteSchemeDifferences(s, oldHTTPRule, oldHTTPSRule)
 	}
 	if wasServedOverHTTP {
 		p.compareBackends(result, s, oldHTTPRule)
@@ -137,6 +136,18 @@ func (p *classPlan) compareSchemes(result *comparison, s sample, oldHTTPRule, ol
 	// Compare HTTPS too, unless the old gateway served the request over HTTP only.
 	if oldHTTPSRule.rule != nil || !wasServedOverHTTP {
 		p.compareBackends(result, s, oldHTTPSRule)
+	}
+}
+
+// noteSchemeDifferences records the harmless differences that remain if both gateways agree on whether a sample is served over HTTP.
+func (c *comparison) noteSchemeDifferences(s sample, oldHTTPRule, oldHTTPSRule matchedRule) {
+	switch {
+	case s.redirected && oldHTTPRule.rule == nil:
+		c.notes["requests over HTTP are redirected to HTTPS, instead of getting 404"] = true
+	case s.redirected:
+		c.notes["the redirect to HTTPS has the status 308; the key http.redirectCode changes that"] = true
+	case oldHTTPSRule.rule == nil:
+		c.notes["it is served over HTTPS, too"] = true
 	}
 }
 
@@ -148,27 +159,31 @@ func (p *classPlan) compareBackends(result *comparison, s sample, oldRule matche
 	if !servedBefore && !servedNow { // Both return 404.
 		return
 	}
-	samePolicies := servedBefore && servedNow &&
-		oldRule.route.policySignature(oldRule.rule) == p.ingressPolicySignature(s.inHeadgate.ingress)
-	if samePolicies && oldRule.leadsTo(s.inHeadgate) { // Nothing changes.
+	isPrefixWithoutSlash := strings.TrimSuffix(s.inHeadgate.path, "/") == s.path // such as /app for the prefix /app/
+	if !servedBefore {
+		if isPrefixWithoutSlash {
+			result.notes[fmt.Sprintf("%s is served, too, because an Ingress ignores the slash at the end of a prefix", request)] = true
+		} else {
+			result.conflict = fmt.Sprintf("headgate would serve %s, which gets 404 today", request)
+		}
 		return
 	}
-	admitsNoNewClient := samePolicies || !servedNow
-	isPrefixWithoutSlash := strings.TrimSuffix(s.inHeadgate.path, "/") == s.path // such as /app for the prefix /app/
+	if servedNow && oldRule.route.policySignature(oldRule.rule) != p.ingressPolicySignature(s.inHeadgate.ingress) {
+		result.conflict = fmt.Sprintf("headgate would not apply the same policies to %s", request)
+		return
+	}
+	if servedNow && oldRule.leadsTo(s.inHeadgate) { // Nothing changes.
+		return
+	}
+	// The request now gets 404, or goes to another backend with the same policies. Two causes for that count as harmless.
 	switch {
-	case !servedBefore && isPrefixWithoutSlash:
-		result.notes[fmt.Sprintf("%s is served, too, because an Ingress ignores the slash at the end of a prefix", request)] = true
-	case !servedBefore:
-		result.conflict = fmt.Sprintf("headgate would serve %s, which gets 404 today", request)
-	case admitsNoNewClient && oldRule.matchedOnlyAsStringPrefix(s.path):
+	case oldRule.matchedOnlyAsStringPrefix(s.path):
 		const note = "a prefix of an Ingress matches whole segments, so a request such as %s no longer reaches this path"
 		result.notes[fmt.Sprintf(note, request)] = true
-	case samePolicies && isPrefixWithoutSlash:
+	case servedNow && isPrefixWithoutSlash:
 		result.notes[fmt.Sprintf("%s now goes to the path %s", request, s.inHeadgate.path)] = true
-	case admitsNoNewClient:
-		result.conflict = fmt.Sprintf("headgate would not send %s to the same backend", request)
 	default:
-		result.conflict = fmt.Sprintf("headgate would not apply the same policies to %s", request)
+		result.conflict = fmt.Sprintf("headgate would not send %s to the same backend", request)
 	}
 }
 
@@ -230,7 +245,7 @@ func (p *classPlan) chooseRule(protocol gatewayv1.ProtocolType, host, path strin
 	var bestRank []int
 	for _, r := range p.gateway.routes {
 		hostRank, serves := rankHost(r.Hostnames, host)
-		if !serves || !slices.ContainsFunc(r.On, isIngressListener) { // r.On lists the listeners of the route
+		if !serves || !slices.ContainsFunc(r.On, isIngressListener) {
 			continue
 		}
 		for _, rule := range r.Rules {

@@ -30,11 +30,11 @@ type Object struct {
 	Origin  string
 	Labels  map[string]string
 	Created time.Time
-	// UnreliableReason explains why the cluster's version of the object may differ from this one. It is used for general kinds, such as
-	// ConfigMap, and is reported only if a converter reads the object.
+	// UnreliableReason explains why the cluster's version of the object may differ from this one, for example because the input has two
+	// versions of a ConfigMap. Most ConfigMaps have nothing to do with the gateway, so it is reported only if a converter reads the object.
 	UnreliableReason string
 
-	// used holds the paths of the converted fields, and entered the paths of their parents. "" is the path of the whole object.
+	// These are sets of field paths. Converting spec.tls adds "spec.tls" to the first, and its parents "spec" and "" to the second.
 	used, entered map[string]bool
 	findings      []*finding      // messages about its fields, for the migration report
 	accepted      report.Accepted // the findings that the user has accepted with --accept
@@ -162,36 +162,45 @@ func (in *Input) Add(o *Object) {
 	}
 }
 
-// reportDuplicate reports a second, different version of an object. If the ignored version might restrict access, routes fail closed.
+// reportDuplicate reports a second, different version of an object, which is ignored.
 func (o *Object) reportDuplicate(other *Object, kind Kind) {
 	const message = "it is also in %s, with other content; give each object once, as the cluster has it"
-	at := Field{object: o, path: "metadata.name"} // A finding at this path applies to the whole object.
-	annotationsOf := func(x *Object) string { return report.CompactJSON(x.Get("metadata.annotations").value) }
-	_, isPolicy := snapshot.ForeignKind(o.APIVersion, o.Kind)
+	// Most objects of these kinds have nothing to do with the gateway, so report the duplicate only if it is read.
+	generalKinds := []string{"Namespace", "ConfigMap", "Certificate", "Application", "HelmRelease", "OCIRepository"}
+	isNetworkPolicy := netpol.Reads(o.Group, o.Kind)
+	if isNetworkPolicy || slices.Contains(generalKinds, o.Kind) {
+		o.UnreliableReason = fmt.Sprintf(message, other.Origin)
+		return
+	}
+	wholeObject := Field{object: o, path: "metadata.name"} // A finding at this path applies to the whole object.
+	if o.mayDifferInAccessControl(other, kind) {
+		wholeObject.Close(message, other.Origin) // The affected routes reject all requests.
+	} else {
+		wholeObject.Differs(message, other.Origin) // only a warning
+	}
+}
+
+// mayDifferInAccessControl reports whether another version of the object might restrict access in a way that this one does not.
+func (o *Object) mayDifferInAccessControl(other *Object, kind Kind) bool {
+	const anyPrefix = ""
+	allAnnotations := append(o.Annotations(anyPrefix), other.Annotations(anyPrefix)...)
 	productAnnotationDiffers := func(name string) bool {
 		return productOf(name) != nil && o.Annotation(name).peekText() != other.Annotation(name).peekText()
 	}
-	isNetworkPolicy := netpol.Reads(o.Group, o.Kind)
-	isGatewayAPINonRoute := o.Group == snapshot.GatewayGroup && !slices.Contains(RouteKinds(), o.Kind)
-	neverRestrictsAccess := slices.Contains(kind.Harmless, "spec") // The product has declared the whole spec of this kind harmless.
-	const anyPrefix = ""
-	allAnnotations := append(o.Annotations(anyPrefix), other.Annotations(anyPrefix)...)
-	// at.Close makes the affected routes reject all requests, whereas at.Differs only adds a warning.
-	switch {
-	case o.Kind == "Service" && slices.ContainsFunc(allAnnotations, productAnnotationDiffers):
-		// The versions differ in an annotation of a gateway product, which may restrict access.
-		at.Close(message, other.Origin)
-	case isNetworkPolicy,
-		slices.Contains([]string{"Namespace", "ConfigMap", "Certificate", "Application", "HelmRelease", "OCIRepository"}, o.Kind):
-		// Most objects of these kinds have nothing to do with the gateway, so report the duplicate only if it is read.
-		o.UnreliableReason = fmt.Sprintf(message, other.Origin)
-	case isGatewayAPINonRoute, neverRestrictsAccess:
-		at.Differs(message, other.Origin)
-	case isPolicy, annotationsOf(o) != annotationsOf(other), o.Kind != "Ingress":
-		at.Close(message, other.Origin)
-	default: // two versions of an Ingress with the same annotations
-		at.Differs(message, other.Origin)
+	if o.Kind == "Service" && slices.ContainsFunc(allAnnotations, productAnnotationDiffers) {
+		return true
 	}
+	isGatewayAPINonRoute := o.Group == snapshot.GatewayGroup && !slices.Contains(RouteKinds(), o.Kind)
+	specIsDeclaredHarmless := slices.Contains(kind.Harmless, "spec")
+	if isGatewayAPINonRoute || specIsDeclaredHarmless {
+		return false
+	}
+	if _, isPolicy := snapshot.ForeignKind(o.APIVersion, o.Kind); isPolicy || o.Kind != "Ingress" {
+		return true
+	}
+	// An Ingress has its access control in its annotations.
+	annotationsOf := func(x *Object) string { return report.CompactJSON(x.Get("metadata.annotations").value) }
+	return annotationsOf(o) != annotationsOf(other)
 }
 
 // Objects returns the objects of a kind, from all API groups, sorted.

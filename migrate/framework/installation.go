@@ -106,9 +106,9 @@ func (c *Conversion) InstallationOf(o *Object, class string) *Installation {
 	return nil
 }
 
-// SeparateGateway returns the label of the generated Gateway that should serve an object. label is the converter's choice for the
-// class. If several installations share that class, each one after the first gets its own Gateway, because it may be private.
-// A label is a text that tells the generated Gateways apart. With the label "", a second installation ops/internal gets "ops-internal".
+// SeparateGateway keeps two installations with the same class apart, because one of them may be private. Each generated Gateway is
+// identified by a label, and the converter passes the label that it would use for the object's class. An object of the first
+// installation keeps that label. For a second installation ops/internal, the label "web" becomes "web-ops-internal".
 func (c *Conversion) SeparateGateway(o *Object, class, label string) string {
 	installation := c.InstallationOf(o, class)
 	if installation == nil {
@@ -147,6 +147,15 @@ func (c *Conversion) LeaveUnwatched(o *Object) {
 
 // completeInstallations runs once the routes are attached. It finds the Gateways and the exposure of each installation.
 func (c *Conversion) completeInstallations() {
+	c.linkGatewaysToInstallations()
+	for _, installation := range c.installations {
+		// Forget the Gateways that were dropped from the output.
+		installation.Gateways = slices.DeleteFunc(installation.Gateways, func(g *Gateway) bool { return !slices.Contains(c.gateways, g) })
+		c.applyExposureOfProxies(installation)
+	}
+}
+
+func (c *Conversion) linkGatewaysToInstallations() {
 	for _, g := range c.gateways {
 		for _, r := range g.routes {
 			if installation := r.Installation; installation != nil && !slices.Contains(installation.Gateways, g) {
@@ -163,16 +172,16 @@ func (c *Conversion) completeInstallations() {
 			installation.Gateways = append(installation.Gateways, g)
 		}
 	}
-	for _, installation := range c.installations {
-		// Forget the Gateways that were dropped from the output.
-		installation.Gateways = slices.DeleteFunc(installation.Gateways, func(g *Gateway) bool { return !slices.Contains(c.gateways, g) })
-		for proxy, exposure := range c.exposures { // keyed by the input object that describes a proxy
-			// Kong and Contour run proxies and controllers as separate workloads, and the input does not show which belong together. So a proxy
-			// that is not an installation itself counts for all of them.
-			isInstallation := slices.ContainsFunc(c.installations, func(other *Installation) bool { return other.From.object == proxy })
-			if installation.From.object == proxy || !isInstallation {
-				installation.Exposure = max(installation.Exposure, exposure) // The higher value is the more private one.
-			}
+}
+
+// applyExposureOfProxies makes an installation as private as the most private proxy that may belong to it. With Traefik, the proxy is
+// the installation itself. But Kong and Contour run proxies and controllers as separate workloads, and the input does not show which
+// belong together. Such a separate proxy counts for all installations.
+func (c *Conversion) applyExposureOfProxies(installation *Installation) {
+	for proxy, exposure := range c.exposures {
+		isSeparateProxy := !slices.ContainsFunc(c.installations, func(other *Installation) bool { return other.From.object == proxy })
+		if installation.From.object == proxy || isSeparateProxy {
+			installation.Exposure = max(installation.Exposure, exposure) // The higher value is the more private one.
 		}
 	}
 }

@@ -84,21 +84,26 @@ func (c *Conversion) Add(from *Object, apiVersion, kind, namespace, name string,
 
 var invalidNameChars = regexp.MustCompile(`[^a-z0-9.-]+`)
 
+// validObjectName turns a text into a valid name for an object of the given kind, with room for suffixes.
+func validObjectName(kind, text string) string {
+	maxLength := 230 // The limit is 253.
+	name := invalidNameChars.ReplaceAllString(strings.ToLower(text), "-")
+	if kind == "Service" {
+		maxLength = 50 // A Service's name is a DNS label of at most 63 characters.
+		name = strings.ReplaceAll(name, ".", "-")
+	}
+	truncated := name[:min(len(name), maxLength)]
+	return cmp.Or(strings.Trim(truncated, ".-"), "converted")
+}
+
 // reserveName returns a valid name that neither the input nor the output uses. A second call with the same content returns the same
 // name, unless content is nil.
 func (r *run) reserveName(wanted objectID, content any) (name string, isNew bool) {
-	maxLength := 230 // The limit is 253; leave room for suffixes.
-	wanted.name = invalidNameChars.ReplaceAllString(strings.ToLower(wanted.name), "-")
-	if wanted.kind == "Service" {
-		maxLength = 50 // A Service's name is a DNS label of at most 63 characters.
-		wanted.name = strings.ReplaceAll(wanted.name, ".", "-")
-	}
-	truncated := wanted.name[:min(len(wanted.name), maxLength)]
-	wanted.name = cmp.Or(strings.Trim(truncated, ".-"), "converted")
+	wanted.name = validObjectName(wanted.kind, wanted.name)
 	if r.in.objects[wanted] != nil {
 		wanted.name += copySuffix
 	}
-	// Try name, name-2, name-3 and so on. r.names holds the content of each reserved name as JSON.
+	// Try name, name-2, name-3 and so on.
 	text := report.CompactJSON(content)
 	id := wanted
 	for n := 2; ; n++ {
@@ -191,7 +196,7 @@ func (c *Conversion) usePolicy(p *Policy, namespace string, routes []*Object) st
 	}
 	// Another namespace may use an EdgePolicy only if shareWith lists it.
 	if spec, ok := p.manifest.Body["spec"].(Map); ok {
-		shareWith := Field{value: ToMap(spec)["shareWith"]}
+		shareWith := Field{value: ToMap(spec)["shareWith"]} // The Field only serves to read the value as a list of strings.
 		namespaces := append(shareWith.Texts(), namespace)
 		slices.Sort(namespaces)
 		spec["shareWith"] = slices.Compact(namespaces)
@@ -213,8 +218,8 @@ func (m *Manifest) appendToAnnotation(annotation, entry string) {
 	}
 }
 
-// annotateReplaced lists the old gateway's policies and annotated Services that were converted into m. The daemon would otherwise
-// block m for access control that it cannot enforce.
+// annotateReplaced lists the old gateway's policies and annotated Services that were converted into m. These objects stay in the cluster.
+// Without the annotation, the daemon would take them for access control that it does not enforce, and make m fail closed.
 func (c *Conversion) annotateReplaced(m *Manifest, from []Field, policies []*Policy) {
 	for _, f := range append(slices.Clone(from), fieldsOf(policies)...) {
 		o := f.object

@@ -17,7 +17,9 @@ import (
 // An "obstacle" is a reason why the regex cannot reproduce the old behaviour. The migration report then lists the route as different.
 // If the rule restricts access, paths such as /admin.php get a 404, so that they cannot reach an unprotected rule.
 func (c *Conversion) expandStringPrefixes() {
-	extraByRule := map[*Rule]*Rule{} // Applied afterwards, so that the new regexes do not count as competing with each other.
+	// The rules are only changed afterwards, so that the new regexes do not count as competing with each other.
+	addedMatches := map[*Rule][]gatewayv1.HTTPRouteMatch{}
+	notFoundRules := map[*Rule]*Rule{}
 	for _, r := range c.routes {
 		for _, rule := range r.Rules {
 			// StringPrefix is set only for such products. A prefix that ends in "/" already stops at the end of a segment.
@@ -25,36 +27,47 @@ func (c *Conversion) expandStringPrefixes() {
 				continue
 			}
 			pattern, obstacle := c.continuationRegex(r, rule)
-			// extra matches the same requests as the rule, but with the regex as its path. It has no backends.
-			// It inherits the rule's position in the input (From), and whether the rule must reject all requests (closed).
-			extra := &Rule{HTTPRouteRule: gatewayv1.HTTPRouteRule{Matches: rule.DeepCopy().Matches}, From: rule.From, closed: rule.closed}
-			for i := range extra.Matches {
-				extra.Matches[i].Path = Regex(pattern).Path
-			}
+			matches := rule.matchesWithRegexPath(pattern)
 			if obstacle == "" {
-				extraByRule[rule] = extra
+				addedMatches[rule] = matches
+				delete(notFoundRules, rule) // If several routes share the rule, the last one decides.
 				continue
 			}
 			outcome := "go to other rules"
 			if r.restrictsAccess(rule) {
 				outcome = "get 404"
-				extraByRule[rule] = extra
-				// Generate an EdgePolicy named not-found. Its origin is the empty Field, because nothing in the input corresponds to it.
-				notFound := c.PolicyIn(r.Source.Namespace, Field{}, "not-found", Map{"respond": Map{"status": 404}})
-				extra.Policies = append(slices.Clone(rule.Policies), notFound)
+				notFoundRules[rule] = c.notFoundRuleFor(r, rule, matches)
 			}
 			c.Verdicts[r.Source].AddFindings(report.Finding{Level: report.Different, Message: PrefixDiffers(rule.StringPrefix, outcome, obstacle)})
 		}
 	}
-	// An extra rule with policies responds with 404, and must stay separate. Otherwise its matches join the original rule.
 	for _, r := range c.routes {
 		for _, rule := range slices.Clone(r.Rules) {
-			if extra := extraByRule[rule]; extra != nil && extra.Policies != nil {
-				r.Rules = append(r.Rules, extra)
-			} else if extra != nil {
-				rule.Matches = slices.Concat(rule.Matches, extra.Matches)
+			if notFoundRule := notFoundRules[rule]; notFoundRule != nil {
+				r.Rules = append(r.Rules, notFoundRule)
+			} else if matches, found := addedMatches[rule]; found {
+				rule.Matches = slices.Concat(rule.Matches, matches)
 			}
 		}
+	}
+}
+
+// matchesWithRegexPath returns copies of the rule's matches in which the regex replaces the path.
+func (r *Rule) matchesWithRegexPath(pattern string) []gatewayv1.HTTPRouteMatch {
+	matches := r.DeepCopy().Matches
+	for i := range matches {
+		matches[i].Path = Regex(pattern).Path
+	}
+	return matches
+}
+
+// notFoundRuleFor returns a rule that has the access control of the original rule, and responds to the matches with 404.
+func (c *Conversion) notFoundRuleFor(r *Route, original *Rule, matches []gatewayv1.HTTPRouteMatch) *Rule {
+	var noInputField Field
+	notFound := c.PolicyIn(r.Source.Namespace, noInputField, "not-found", Map{"respond": Map{"status": 404}})
+	return &Rule{
+		HTTPRouteRule: gatewayv1.HTTPRouteRule{Matches: matches}, Policies: append(slices.Clone(original.Policies), notFound),
+		From: original.From, closed: original.closed,
 	}
 }
 
@@ -87,7 +100,7 @@ func (c *Conversion) continuationRegex(r *Route, rule *Rule) (pattern, obstacle 
 		rest := strings.TrimPrefix(path, prefix)
 		hasConditions := m.Method != nil || len(m.Headers) > 0 || len(m.QueryParams) > 0
 		switch {
-		// The longer prefix takes only some of its requests, which a regex on the path cannot express.
+		// Suppose that /administrator has a rule only for POST. The regex would have to take its GET requests, but not its POST requests.
 		case hasConditions || !slices.Equal(r.Hostnames, other.Hostnames):
 			obstacle = "some requests for " + path + " belong to another rule"
 		case otherRule.StringPrefix == path && !strings.HasSuffix(path, "/"): // The longer prefix is compared as a string too.

@@ -151,13 +151,13 @@ func (c *Conversion) Routes() []*Route { return slices.Clone(c.routes) }
 // on those listeners to HTTPS.
 func (c *Conversion) RedirectToHTTPS(r *Route, status int) *Route {
 	redirect := &Route{Source: r.Source, Name: cmp.Or(r.Name, r.Source.Name) + "-to-https", Hostnames: r.Hostnames}
-	r.On = slices.DeleteFunc(slices.Clone(r.On), func(l Listener) bool {
-		isHTTP := l.Protocol == gatewayv1.HTTPProtocolType
-		if isHTTP {
+	isHTTP := func(l Listener) bool { return l.Protocol == gatewayv1.HTTPProtocolType }
+	for _, l := range r.On {
+		if isHTTP(l) {
 			redirect.On = append(redirect.On, l)
 		}
-		return isHTTP
-	})
+	}
+	r.On = slices.DeleteFunc(slices.Clone(r.On), isHTTP)
 	for _, rule := range r.Rules {
 		redirect.Rules = append(redirect.Rules, &Rule{
 			HTTPRouteRule: gatewayv1.HTTPRouteRule{Matches: rule.Matches, Filters: []gatewayv1.HTTPRouteFilter{ToHTTPS(status)}},
@@ -253,6 +253,33 @@ func (r *Rule) HasFilter(kind gatewayv1.HTTPRouteFilterType) bool {
 // grpcPath matches /package.Service/Method. Group 1 is the service and group 2 the method; both are optional.
 var grpcPath = regexp.MustCompile(`^/(?:([A-Za-z_]\w*(?:\.[A-Za-z_]\w*)*)(?:/([A-Za-z_]\w*)?)?)?$`)
 
+// grpcMatchOf converts a match for a path such as /shop.Cart/Add. It returns false if a GRPCRoute cannot express the match.
+func grpcMatchOf(m gatewayv1.HTTPRouteMatch) (gatewayv1.GRPCRouteMatch, bool) {
+	var match gatewayv1.GRPCRouteMatch
+	path := cmp.Or(m.Path, Prefix("/").Path)
+	value := cmp.Or(path.Value, new("/")) // Both the path and its value are optional.
+	parts := grpcPath.FindStringSubmatch(*value)
+	if parts == nil || m.Method != nil || len(m.QueryParams) > 0 {
+		return match, false
+	}
+	serviceName, methodName := parts[1], parts[2]
+	// An exact path must name a method, because a gRPC match without one would cover the whole service.
+	if path.Type != nil && *path.Type == gatewayv1.PathMatchExact && methodName == "" {
+		return match, false
+	}
+	if methodName != "" {
+		match.Method = &gatewayv1.GRPCMethodMatch{Service: &serviceName, Method: &methodName}
+	} else if serviceName != "" {
+		match.Method = &gatewayv1.GRPCMethodMatch{Service: &serviceName}
+	}
+	for _, h := range m.Headers {
+		match.Headers = append(match.Headers, gatewayv1.GRPCHeaderMatch{
+			Type: (*gatewayv1.GRPCHeaderMatchType)(h.Type), Name: gatewayv1.GRPCHeaderName(h.Name), Value: h.Value,
+		})
+	}
+	return match, true
+}
+
 // GRPCRules converts HTTPRoute rules to GRPCRoute rules. It returns nil if a rule has no equivalent.
 func GRPCRules(rules []gatewayv1.HTTPRouteRule) []gatewayv1.GRPCRouteRule {
 	var all []gatewayv1.GRPCRouteRule
@@ -260,31 +287,12 @@ func GRPCRules(rules []gatewayv1.HTTPRouteRule) []gatewayv1.GRPCRouteRule {
 		rule := gatewayv1.GRPCRouteRule{Name: r.Name, SessionPersistence: r.SessionPersistence}
 		matchesAll := false
 		for _, m := range r.Matches {
-			path := cmp.Or(m.Path, Prefix("/").Path)
-			value := cmp.Or(path.Value, new("/")) // Both the path and its value are optional.
-			parts := grpcPath.FindStringSubmatch(*value)
-			if parts == nil || m.Method != nil || len(m.QueryParams) > 0 {
+			match, ok := grpcMatchOf(m)
+			if !ok {
 				return nil
 			}
-			serviceName, methodName := parts[1], parts[2]
-			// An exact path must name a method, because a gRPC match without one would cover the whole service.
-			if path.Type != nil && *path.Type == gatewayv1.PathMatchExact && methodName == "" {
-				return nil
-			}
-			if serviceName == "" && len(m.Headers) == 0 {
+			if match.Method == nil && len(match.Headers) == 0 {
 				matchesAll = true
-			}
-			method := &gatewayv1.GRPCMethodMatch{Service: &serviceName}
-			if methodName != "" {
-				method.Method = &methodName
-			} else if serviceName == "" {
-				method = nil
-			}
-			match := gatewayv1.GRPCRouteMatch{Method: method}
-			for _, h := range m.Headers {
-				match.Headers = append(match.Headers, gatewayv1.GRPCHeaderMatch{
-					Type: (*gatewayv1.GRPCHeaderMatchType)(h.Type), Name: gatewayv1.GRPCHeaderName(h.Name), Value: h.Value,
-				})
 			}
 			rule.Matches = append(rule.Matches, match)
 		}
