@@ -34,10 +34,9 @@ type host struct {
 // member is an HTTPProxy at one place in the tree of includes.
 type member struct {
 	proxy *framework.Object
-	// via lists the includes that lead to this HTTPProxy, and conditions combines their conditions.
-	// "Conditions" is Contour's term for matches on the path, headers and query parameters.
+	// conditions combines the conditions of all includes that lead here. That is Contour's term for matches on the path, headers and query.
 	conditions conditions
-	via        []framework.Field
+	via        []framework.Field // the includes that lead from the root to this HTTPProxy
 	routes     []*route
 }
 
@@ -45,9 +44,9 @@ type member struct {
 type route struct {
 	field framework.Field
 	conditions
-	namespace string
-	// invalidInclude is set for the placeholder of an invalid include. replaced is set if another route with the same conditions wins.
-	invalidInclude, replaced bool
+	namespace      string
+	invalidInclude bool // this is the placeholder of an invalid include
+	replaced       bool // another route with the same conditions wins
 	// originalPrefix is the original prefix, if the route was changed from a prefix match to an exact match.
 	originalPrefix string
 }
@@ -65,7 +64,20 @@ func (c *converter) convertProxies() (hosts []*host) {
 			})
 		}
 	}
-	// Close the hosts that Contour refuses to serve, so that the migration does not publish them.
+	c.closeHostsThatContourRejects(hosts)
+	for _, h := range hosts {
+		if h.name == "" {
+			h.root.Get("spec").Close("the virtualhost has no fqdn, so Contour does not serve it")
+			continue
+		}
+		h.convert()
+	}
+	c.warnOfUnservedProxies()
+	return hosts
+}
+
+// closeHostsThatContourRejects makes the hosts fail closed that Contour does not serve, so that the migration does not publish them.
+func (c *converter) closeHostsThatContourRejects(hosts []*host) {
 	for _, h := range hosts {
 		duplicate := slices.IndexFunc(hosts, func(other *host) bool { return other != h && other.name == h.name && other.gateway == h.gateway })
 		fqdn := h.virtualHost.Get("fqdn")
@@ -76,26 +88,24 @@ func (c *converter) convertProxies() (hosts []*host) {
 			fqdn.Close("the namespace is not among Contour's root namespaces, so Contour does not serve the host")
 		}
 	}
-	for _, h := range hosts {
-		if h.name == "" {
-			h.root.Get("spec").Close("the virtualhost has no fqdn, so Contour does not serve it")
-			continue
-		}
-		h.convert()
-	}
-	// Warn about the HTTPProxies that are invalid or orphaned.
+}
+
+// warnOfUnservedProxies warns about the HTTPProxies that are invalid, or that no root includes.
+func (c *converter) warnOfUnservedProxies() {
 	for _, proxy := range c.Objects(kindProxy) {
 		if status := proxy.Get("status.currentStatus"); status.Peek() == "invalid" {
 			status.Differs("Contour calls it invalid, so the copy may serve what Contour does not; correct what its status says, or delete it")
 		}
 		if !c.included[proxy] && !proxy.Get("spec.virtualhost").Exists() {
-			classOf(proxy) // only marks the class as read
+			ignoreClass(proxy)
 			proxy.Get("spec").Differs(
 				"no root HTTPProxy in the input includes it, so it has no host name and is not converted; add its root to the input, or delete it")
 		}
 	}
-	return hosts
 }
+
+// ignoreClass marks the class of an included HTTPProxy as converted, by reading it. Only the root's class has an effect.
+func ignoreClass(proxy *framework.Object) { classOf(proxy) }
 
 // classOf returns the class that an HTTPProxy or an Ingress names, or "".
 func classOf(o *framework.Object) string {
@@ -116,27 +126,34 @@ func (c *converter) gatewayOf(o *framework.Object) string {
 	return c.SeparateGateway(o, class, label)
 }
 
-func (h *host) convert() {
-	// Routes can override these fields, so only the rules that really use them depend on them.
+// collectSharedFields finds the fields of the root that affect all routes. If one of them cannot be converted, the report says so for
+// every route of the host.
+func (h *host) collectSharedFields() {
+	// A route can override these fields, so they affect only the routes that do not.
 	overridable := []string{"authorization", "jwtProviders", "ipAllowPolicy", "ipDenyPolicy", "rateLimitPolicy"}
 	for _, key := range h.virtualHost.Keys() {
 		if !slices.Contains(overridable, key) {
 			h.sharedFields = append(h.sharedFields, h.virtualHost.Key(key))
 		}
 	}
+	convertedSeparately := []string{"virtualhost", "routes", "includes", "tcpproxy"}
 	for _, key := range h.root.Get("spec").Keys() {
-		if !slices.Contains([]string{"virtualhost", "routes", "includes", "tcpproxy"}, key) {
+		if !slices.Contains(convertedSeparately, key) {
 			h.sharedFields = append(h.sharedFields, h.root.Get("spec").Key(key))
 		}
 	}
+}
+
+func (h *host) convert() {
+	h.collectSharedFields()
 	if strings.HasPrefix(h.name, "*") {
 		h.virtualHost.Get("fqdn").Note("the wildcard also matches names with further labels")
 	}
 	tlsListener := h.secureListener()      // nil if the host has no TLS
 	h.include(&member{proxy: h.root}, nil) // the root has no ancestors
 	h.resolveRouteOverlaps()
-	// In Gateway API, the prefix /a/ also matches /a, but in Contour it does not. Where that would change the access checks for /a,
-	// give its original route an exact match.
+	// In Contour, a request for /a does not match the prefix /a/, and goes to another route, such as /. In Gateway API, it does match.
+	// If the two routes have different access checks, add an exact match for /a to the route that had the request in Contour.
 	h.keepBarePaths()
 	if h.root.Get("spec.tcpproxy").Exists() {
 		h.convertTCP(tlsListener)
@@ -152,36 +169,39 @@ func (h *host) convert() {
 func (h *host) include(m *member, ancestors []*framework.Object) {
 	h.included[m.proxy] = true
 	ancestors = append(slices.Clip(ancestors), m.proxy)
-	classOf(m.proxy) // only marks the class as read; the root's class applies
-	var includedKeys []string
+	ignoreClass(m.proxy)
+	var includedKeys []string // the conditions of the earlier includes, each as a string
 	for _, include := range m.proxy.Get("spec.includes").Items() {
 		namespace := cmp.Or(include.Get("namespace").Text(), m.proxy.Namespace)
 		name := include.Get("name").Text()
 		child := h.Find(kindProxy, namespace, name)
 		combined := m.conditions.and(include.Get("conditions"))
 		key := combined.key()
-		switch {
-		// Duplicates are only ignored if they add a condition. Several includes without conditions are normal.
-		case key != m.conditions.key() && slices.Contains(includedKeys, key):
+		addsCondition := key != m.conditions.key() // Several includes without conditions are normal.
+		if addsCondition && slices.Contains(includedKeys, key) {
 			include.Note("an earlier include has the same conditions, so Contour ignores this one")
 			continue
+		}
+		// An invalid include gets a placeholder route, so that its paths fail closed and do not fall through to another route.
+		reject := func(format string, args ...any) {
+			include.Close(format, args...)
+			m.routes = append(m.routes, &route{field: include, conditions: combined, namespace: m.proxy.Namespace, invalidInclude: true})
+		}
+		switch {
 		case combined.kind != m.conditions.kind: // kind is the type of the path match: prefix, exact or regex
-			include.Close("an include may have no exact or regex condition, so Contour ignores it")
+			reject("an include may have no exact or regex condition, so Contour ignores it")
 		case child == nil:
-			include.Close("HTTPProxy %s/%s is not in the input; add it, or remove the include", namespace, name)
+			reject("HTTPProxy %s/%s is not in the input; add it, or remove the include", namespace, name)
 		case slices.Contains(ancestors, child):
-			include.Close("%s includes itself this way; remove the include", child)
+			reject("%s includes itself this way; remove the include", child)
 		case child.Get("spec.virtualhost").Exists():
-			include.Close("%s has a virtualhost, and Contour includes no root; remove the include", child)
+			reject("%s has a virtualhost, and Contour includes no root; remove the include", child)
 		case len(h.members)+len(ancestors) > maxMembers:
-			include.Close("the host has more than %d includes; split it", maxMembers)
+			reject("the host has more than %d includes; split it", maxMembers)
 		default:
 			includedKeys = append(includedKeys, key)
 			h.include(&member{proxy: child, conditions: combined, via: append(slices.Clip(m.via), include)}, ancestors)
-			continue
 		}
-		// The include is invalid. Add a placeholder route, so that its paths fail closed and do not fall through to another route.
-		m.routes = append(m.routes, &route{field: include, conditions: combined, namespace: m.proxy.Namespace, invalidInclude: true})
 	}
 	for _, field := range m.proxy.Get("spec.routes").Items() {
 		m.routes = append(m.routes, &route{field: field, conditions: m.conditions.and(field.Get("conditions")), namespace: m.proxy.Namespace})
@@ -196,12 +216,13 @@ func (h *host) routes() (all []*route) {
 	return all
 }
 
-// addRoutes writes up to two routes for a member: one for the rules that redirect HTTP to HTTPS, and one for the other rules.
+// addRoutes writes up to two HTTPRoutes for a member: one for the rules that require HTTPS, and one for the rules that allow HTTP.
 func (h *host) addRoutes(m *member, tlsListener *framework.Listener) {
 	httpListener := framework.HTTP()
 	httpListener.Gateway = h.gateway
 	listeners := []framework.Listener{httpListener}
-	if tlsListener != nil && !h.root.Get("spec.tcpproxy").Exists() {
+	tcpProxyTakesTLS := h.root.Get("spec.tcpproxy").Exists()
+	if tlsListener != nil && !tcpProxyTakesTLS {
 		listeners = append(listeners, *tlsListener)
 	}
 	var httpsOnlyRules, httpRules []*framework.Rule
@@ -217,29 +238,34 @@ func (h *host) addRoutes(m *member, tlsListener *framework.Listener) {
 			httpRules = append(httpRules, h.convertRoute(m, r))
 		}
 	}
-	name := "" // the empty name stands for the name of the HTTPProxy
 	// On lists the listeners that the route attaches to. From lists the input fields that it depends on: closing one closes the route.
-	add := func(rules []*framework.Rule) *framework.Route {
+	addHTTPRoute := func(name string, rules []*framework.Rule) *framework.Route {
 		return h.AddRoute(&framework.Route{
 			Source: m.proxy, Name: name, Hostnames: []string{h.name}, On: slices.Clone(listeners), Rules: rules,
 			From: slices.Concat(h.sharedFields, m.via),
 		})
 	}
-	switch {
-	case httpsOnlyRules == nil: // there is nothing to redirect
-	case len(listeners) == 1: // the tcpproxy takes all TLS traffic, so these rules only redirect
+	if tcpProxyTakesTLS { // No HTTPS request reaches these rules, so all that remains of them is the redirect.
 		for _, rule := range httpsOnlyRules {
-			rule.Filters = append(rule.Filters[:0], framework.ToHTTPS(httpsRedirectStatus)) // replaces all other filters
-			rule.BackendRefs = nil
-			rule.Policies = nil
+			reduceToHTTPSRedirect(rule)
 		}
 		httpRules = append(httpRules, httpsOnlyRules...)
-	default:
-		secureRoute := add(httpsOnlyRules)
+		httpsOnlyRules = nil
+	}
+	const nameOfProxy = "" // A route without a name is named after its HTTPProxy.
+	httpRouteName := nameOfProxy
+	if httpsOnlyRules != nil {
+		secureRoute := addHTTPRoute(nameOfProxy, httpsOnlyRules)
 		h.RedirectToHTTPS(secureRoute, httpsRedirectStatus)
-		name = m.proxy.Name + "-insecure" // for the second route, which is added below
+		httpRouteName = m.proxy.Name + "-insecure"
 	}
 	if httpRules != nil {
-		add(httpRules)
+		addHTTPRoute(httpRouteName, httpRules)
 	}
+}
+
+func reduceToHTTPSRedirect(rule *framework.Rule) {
+	rule.Filters = append(rule.Filters[:0], framework.ToHTTPS(httpsRedirectStatus)) // replaces all other filters
+	rule.BackendRefs = nil
+	rule.Policies = nil
 }

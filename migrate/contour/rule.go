@@ -25,20 +25,23 @@ func (h *host) convertRoute(proxy *member, r *route) *framework.Rule {
 	if !r.invalidInclude { // the placeholder for an invalid include has no settings, and fails closed
 		h.convertRouteSettings(rule, r)
 	}
-	// In Contour, the prefix /app also matches /apple. StringPrefix preserves that, except for the prefix that is delegated to another
-	// namespace.
+	h.preserveStringPrefix(rule, proxy, r)
+	return rule
+}
+
+// preserveStringPrefix keeps Contour's prefix matching, in which /app also matches /apple. Gateway API matches only whole segments.
+func (h *host) preserveStringPrefix(rule *framework.Rule, proxy *member, r *route) {
 	wasPrefixInContour := r.kind == byPrefix || r.originalPrefix == r.path
 	if !wasPrefixInContour || strings.HasSuffix(r.path, "/") {
-		return rule // there is nothing to preserve
+		return
 	}
-	// The root HTTPProxy delegates a prefix by including an HTTPProxy of another namespace there.
+	// If the root includes an HTTPProxy of another namespace at /app, that namespace gets only /app and the paths below it, not /apple.
 	isDelegatedPrefix := r.namespace != h.root.Namespace && r.path == proxy.conditions.path
 	if isDelegatedPrefix {
 		r.field.Differs("%s", framework.PrefixDiffers(r.path, "go to other rules", "a namespace is confined to whole segments"))
-	} else {
-		rule.StringPrefix = r.path
+		return
 	}
-	return rule
+	rule.StringPrefix = r.path
 }
 
 func (h *host) convertRouteSettings(rule *framework.Rule, r *route) {
@@ -54,6 +57,7 @@ func (h *host) convertRouteSettings(rule *framework.Rule, r *route) {
 		if body := direct.Get("body").Text(); body != "" {
 			response["body"] = body
 		}
+		// h.Policy creates an EdgePolicy from a source field, a name and a spec.
 		rule.Policies = append(rule.Policies, h.Policy(direct, field.Object().Name+"-answer", framework.Map{"respond": response}))
 	default:
 		h.addBackends(rule, r)
@@ -65,7 +69,7 @@ func (h *host) convertRouteSettings(rule *framework.Rule, r *route) {
 	editHeaders(rule, h.requestHeaders, h.responseHeaders, variables)
 	editHeaders(rule, field.Get("requestHeadersPolicy"), field.Get("responseHeadersPolicy"), variables)
 	rule.From = append(rule.From, h.requestHeaders, h.responseHeaders) // From lists the input fields that the rule was made from
-	// The backend trusts this header, so remove the client's value.
+	// Envoy passed the client certificate in this header, so the backend trusts it. headgate does not, and must remove a forged value.
 	if h.virtualHost.Get("tls.clientValidation.forwardClientCertificate").Exists() {
 		framework.SetHeader(rule.RequestHeaders(), "X-Forwarded-Client-Cert", "")
 	}
@@ -74,15 +78,16 @@ func (h *host) convertRouteSettings(rule *framework.Rule, r *route) {
 // newPath returns a path modifier that replaces the route's original prefix.
 func (r *route) newPath(replacement string) *gatewayv1.HTTPPathModifier {
 	if r.kind != byPrefix {
-		// An exact match cannot replace a prefix, so compute the whole new path.
-		replaced := cmp.Or(r.originalPrefix, r.path)
-		return framework.ReplacePath(replacement + strings.TrimPrefix(r.path, replaced))
+		// An exact match cannot replace a prefix, so compute the whole new path. For the exact path /api/v1 with the original prefix
+		// /api, the replacement /internal gives /internal/v1.
+		oldPrefix := cmp.Or(r.originalPrefix, r.path)
+		return framework.ReplacePath(replacement + strings.TrimPrefix(r.path, oldPrefix))
 	}
 	return framework.ReplacePrefix(replacement)
 }
 
-// convertPrefixRewrite converts replacePrefix. It uses the entry for the route's full prefix, including the prefixes of its includes, or
-// else the entry without a prefix.
+// convertPrefixRewrite converts replacePrefix. That is a list, because an HTTPProxy can be included at several prefixes, such as /v1
+// and /v2. The entry for the route's full prefix applies, or else the entry without a prefix.
 func (r *route) convertPrefixRewrite(rule *framework.Rule) {
 	replacements := map[string]string{}
 	for _, item := range r.field.Get("pathRewritePolicy.replacePrefix").Items() {
@@ -90,13 +95,15 @@ func (r *route) convertPrefixRewrite(rule *framework.Rule) {
 	}
 	fullPrefix := cmp.Or(r.originalPrefix, r.path, "/")
 	replacement := cmp.Or(replacements[fullPrefix], replacements[""])
-	if replacement != "" {
-		rule.Rewrite().Path = r.newPath(replacement)
-		// When the prefix "/" is replaced, Envoy drops the slash after the replacement, and headgate keeps it.
-		if cmp.Or(r.path, "/") == "/" && !strings.HasSuffix(replacement, "/") {
-			r.field.Get("pathRewritePolicy").Differs("Envoy turns /a into %sa, and headgate into %[1]s/a; end the replacement with a slash",
-				replacement)
-		}
+	if replacement == "" {
+		return
+	}
+	rule.Rewrite().Path = r.newPath(replacement)
+	// When the prefix "/" is replaced, Envoy drops the slash after the replacement, and headgate keeps it.
+	matchesAllPaths := r.path == "" || r.path == "/"
+	if matchesAllPaths && !strings.HasSuffix(replacement, "/") {
+		r.field.Get("pathRewritePolicy").Differs("Envoy turns /a into %sa, and headgate into %[1]s/a; end the replacement with a slash",
+			replacement)
 	}
 }
 
@@ -120,7 +127,7 @@ func (r *route) redirectFilter(field framework.Field) gatewayv1.HTTPRouteFilter 
 	return gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterRequestRedirect, RequestRedirect: to}
 }
 
-// applyProxySettings converts the timeouts and retries of a route. h.Policy creates an EdgePolicy from a source field, a name and a spec.
+// applyProxySettings converts the session cookie, the timeouts and the retries of a route.
 func (h *host) applyProxySettings(rule *framework.Rule, field framework.Field) {
 	h.noteAffinityCookie(field)
 	setRequestTimeout(rule, field.Get("timeoutPolicy.response"))
@@ -133,17 +140,21 @@ func (h *host) applyProxySettings(rule *framework.Rule, field framework.Field) {
 		idleConnection.Note("upstreamKeepAlive.timeout sets that for all backends")
 	}
 	if policy := field.Get("retryPolicy"); policy.Exists() {
-		on := policy.Get("retryOn")
-		conditions := on.Texts()
-		if conditions == nil {
-			conditions = []string{"5xx"} // Contour's default
-		}
-		var statuses []int
-		for _, status := range policy.Get("retriableStatusCodes").Items() {
-			statuses = append(statuses, status.Int())
-		}
-		setRetries(rule, policy.Get("count"), policy.Get("perTryTimeout"), retriedCodes(on, conditions, statuses))
+		convertRetryPolicy(rule, policy)
 	}
+}
+
+func convertRetryPolicy(rule *framework.Rule, policy framework.Field) {
+	retryOn := policy.Get("retryOn")
+	retryConditions := retryOn.Texts()
+	if retryConditions == nil {
+		retryConditions = []string{"5xx"} // Contour's default
+	}
+	var statuses []int
+	for _, status := range policy.Get("retriableStatusCodes").Items() {
+		statuses = append(statuses, status.Int())
+	}
+	setRetries(rule, policy.Get("count"), policy.Get("perTryTimeout"), retriedCodes(retryOn, retryConditions, statuses))
 }
 
 // noteAffinityCookie accepts a cookie rewrite for Contour's session cookie if headgate's session cookie already has the same attributes.
@@ -208,8 +219,8 @@ func setRetries(rule *framework.Rule, count, perTry framework.Field, codes []int
 	if d, set := parseTimeout(perTry); set && d > 0 {
 		rule.Timeouts = cmp.Or(rule.Timeouts, &gatewayv1.HTTPRouteTimeouts{})
 		if requestTimeout := rule.Timeouts.Request; requestTimeout != nil {
-			limit, _ := time.ParseDuration(string(*requestTimeout)) // cannot fail, because setRequestTimeout has written the value
-			if limit != 0 {                                         // 0 means no timeout
+			// Parsing cannot fail, because setRequestTimeout has written the value. 0 means no timeout.
+			if limit, _ := time.ParseDuration(string(*requestTimeout)); limit != 0 {
 				d = min(d, limit)
 			}
 		}
@@ -243,7 +254,8 @@ func (h *host) convertCORS(rule *framework.Rule) {
 	for _, item := range field.Get("allowOrigin").Items() {
 		origin := item.Text()
 		if parts := anySubdomain.FindStringSubmatch(origin); parts != nil {
-			origin = parts[1] + "*." + strings.ReplaceAll(parts[2], `\`, "")
+			scheme, escapedDomain := parts[1], parts[2]
+			origin = scheme + "*." + strings.ReplaceAll(escapedDomain, `\`, "")
 		} else if !plainOrigin.MatchString(origin) {
 			item.Differs("an origin cannot be a regular expression, so this one is not allowed; list the origins, " +
 				"or write a wildcard such as https://*.example.com")

@@ -32,17 +32,21 @@ func (h *host) addBackends(rule *framework.Rule, r *route) {
 			rule.Filters = append(rule.Filters, gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterRequestMirror, RequestMirror: mirror})
 			continue
 		}
-		// Collect the backend's own header filters in a temporary rule. variablesOf expands Contour's variables in the header values, such
-		// as the Service's name.
-		var scratch framework.Rule
-		scratch.BackendRefs = []gatewayv1.HTTPBackendRef{backend}
-		editHeaders(&scratch, service.Get("requestHeadersPolicy"), service.Get("responseHeadersPolicy"),
-			variablesOf(r.namespace, scratch.BackendRefs))
-		backend.Filters = scratch.Filters
+		backend.Filters = backendHeaderFilters(service, backend, r.namespace)
 		backend.Weight = weightOf(service, services)
 		rule.BackendRefs = append(rule.BackendRefs, backend)
 	}
 	h.convertLoadBalancing(rule, r.field, "http")
+}
+
+// backendHeaderFilters converts the header policies that apply to a single Service of a route.
+func backendHeaderFilters(service framework.Field, backend gatewayv1.HTTPBackendRef, namespace string) []gatewayv1.HTTPRouteFilter {
+	// editHeaders writes to a rule, so give it a temporary one.
+	var scratch framework.Rule
+	scratch.BackendRefs = []gatewayv1.HTTPBackendRef{backend}
+	variables := variablesOf(namespace, scratch.BackendRefs) // expands Contour's variables, such as the Service's name
+	editHeaders(&scratch, service.Get("requestHeadersPolicy"), service.Get("responseHeadersPolicy"), variables)
+	return scratch.Filters
 }
 
 // backend converts one entry of a `services` list into a backend reference.
@@ -75,27 +79,37 @@ func (c *converter) convertBackendProtocol(section framework.Field, backend gate
 	if protocol == "" {
 		protocol, _ = c.annotatedProtocol(namespace, name, port)
 	}
-	validation := section.Get("validation")
-	switch {
-	case protocol != "tls" && protocol != "h2":
-		if validation.Exists() {
-			validation.Note("Contour ignores it for a backend without TLS")
-		}
-	case validation.Exists():
-		names := validation.Get("subjectNames").Texts()
-		if first := validation.Get("subjectName").Text(); first != "" && !slices.Contains(names, first) {
-			names = slices.Insert(names, 0, first)
-		}
-		c.VerifyBackend(validation, parseKey(namespace, name), port, c.secret(validation.Get("caSecret")), names...)
-		// VerifyBackend has added a BackendTLSPolicy, which turns TLS on. So the appProtocol only needs to select the HTTP version.
-		if protocol == "h2" {
-			protocol = "h2c"
+	if validation := section.Get("validation"); validation.Exists() {
+		if isTLSProtocol(protocol) {
+			names := subjectNamesOf(validation)
+			c.VerifyBackend(validation, parseKey(namespace, name), port, c.secret(validation.Get("caSecret")), names...)
+			// VerifyBackend has added a BackendTLSPolicy, which turns TLS on. So the appProtocol only needs to select the HTTP version.
+			protocol = protocolWithoutTLS(protocol)
 		} else {
-			protocol = ""
+			validation.Note("Contour ignores it for a backend without TLS")
 		}
 	}
 	c.portsWithProtocol[portKey(namespace, backend)] = true // keeps convertServiceAnnotations from applying the Service's annotation as well
 	c.setProtocol(section.Get("protocol"), namespace, name, port, protocol)
+}
+
+func isTLSProtocol(protocol string) bool { return protocol == "tls" || protocol == "h2" }
+
+// protocolWithoutTLS returns the cleartext form of "h2" or "tls". Plain HTTP/1.1 has no name.
+func protocolWithoutTLS(protocol string) string {
+	if protocol == "h2" {
+		return "h2c"
+	}
+	return ""
+}
+
+// subjectNamesOf merges the two fields that name the backend's certificate: the single subjectName and the list subjectNames.
+func subjectNamesOf(validation framework.Field) []string {
+	names := validation.Get("subjectNames").Texts()
+	if single := validation.Get("subjectName").Text(); single != "" && !slices.Contains(names, single) {
+		return slices.Insert(names, 0, single)
+	}
+	return names
 }
 
 // setProtocol adds a step to the migration plan that sets the appProtocol of a Service's port.
@@ -142,28 +156,33 @@ func (c *converter) convertServiceAnnotations() {
 	for _, r := range c.Routes() {
 		for _, rule := range r.Rules {
 			for _, backend := range rule.BackendRefs {
-				namespace := r.Source.Namespace
-				name := string(backend.Name)
-				if backend.Namespace != nil {
-					namespace = string(*backend.Namespace)
-				}
-				service := c.Find("Service", namespace, name)
-				if service == nil || backend.Port == nil {
-					continue
-				}
-				// The annotation only applies if no HTTPProxy has set the protocol of this port.
-				protocol, field := c.annotatedProtocol(namespace, name, int(*backend.Port))
-				if !c.portsWithProtocol[portKey(namespace, backend)] {
-					c.setProtocol(field, namespace, name, int(*backend.Port), protocol)
-				}
-				for _, annotation := range []struct{ contour, headgate string }{
-					{"max-requests", "max-requests"}, {"per-host-max-connections", "max-requests-per-peer"},
-				} {
-					if limit := service.Annotation(annotationPrefix + annotation.contour); limit.Int() > 0 {
-						c.AnnotateService(limit, namespace, name, "headgate.io/"+annotation.headgate, limit.Text())
-					}
-				}
+				c.convertAnnotationsOfBackend(backend, r.Source.Namespace)
 			}
+		}
+	}
+}
+
+func (c *converter) convertAnnotationsOfBackend(backend gatewayv1.HTTPBackendRef, routeNamespace string) {
+	namespace := routeNamespace
+	if backend.Namespace != nil {
+		namespace = string(*backend.Namespace)
+	}
+	name := string(backend.Name)
+	service := c.Find("Service", namespace, name)
+	if service == nil || backend.Port == nil {
+		return
+	}
+	// The annotation only applies if no HTTPProxy has set the protocol of this port.
+	protocol, field := c.annotatedProtocol(namespace, name, int(*backend.Port))
+	if !c.portsWithProtocol[portKey(namespace, backend)] {
+		c.setProtocol(field, namespace, name, int(*backend.Port), protocol)
+	}
+	for _, annotation := range []struct{ contour, headgate string }{
+		{contour: "max-requests", headgate: "max-requests"},
+		{contour: "per-host-max-connections", headgate: "max-requests-per-peer"},
+	} {
+		if limit := service.Annotation(annotationPrefix + annotation.contour); limit.Int() > 0 {
+			c.AnnotateService(limit, namespace, name, "headgate.io/"+annotation.headgate, limit.Text())
 		}
 	}
 }
@@ -187,6 +206,11 @@ func (c *converter) convertLoadBalancing(rule *framework.Rule, section framework
 		policy.Differs("a route cannot hash requests, so its pods take turns; to keep a client on one pod, write sessionPersistence, " +
 			"or sessionAffinity in the Service")
 	}
+	c.convertHealthCheck(section, checkType, annotate)
+}
+
+// convertHealthCheck converts a healthCheckPolicy. annotate sets an annotation on all Services of the route or tcpproxy.
+func (c *converter) convertHealthCheck(section framework.Field, checkType string, annotate func(from framework.Field, name, value string)) {
 	health := section.Get("healthCheckPolicy")
 	if !health.Exists() {
 		return
@@ -202,11 +226,11 @@ func (c *converter) convertLoadBalancing(rule *framework.Rule, section framework
 		}
 	}
 	annotate(health, "health-check", checkType)
-	// The defaults are an interval of 10 s and a timeout of 2 s. The timeout is capped at the interval, and at 60 s.
-	interval := cmp.Or(health.Get("intervalSeconds").Int(), 10)
+	const defaultIntervalSeconds, defaultTimeoutSeconds, maxTimeoutSeconds = 10, 2, 60
+	interval := cmp.Or(health.Get("intervalSeconds").Int(), defaultIntervalSeconds)
 	annotate(health, "health-check-interval", fmt.Sprint(interval, "s"))
-	timeout := cmp.Or(health.Get("timeoutSeconds").Int(), 2)
-	timeout = min(timeout, interval, 60)
+	timeout := cmp.Or(health.Get("timeoutSeconds").Int(), defaultTimeoutSeconds)
+	timeout = min(timeout, interval, maxTimeoutSeconds)
 	annotate(health, "health-check-timeout", fmt.Sprint(timeout, "s"))
 	// The default thresholds are the same in Contour and in headgate.
 	if n := health.Get("unhealthyThresholdCount").Int(); n > 0 {
@@ -220,7 +244,7 @@ func (c *converter) convertLoadBalancing(rule *framework.Rule, section framework
 func (c *converter) usesTLS(service framework.Field) bool {
 	annotated, _ := c.annotatedProtocol(service.Object().Namespace, service.Get("name").Text(), service.Get("port").Int())
 	protocol := cmp.Or(service.Get("protocol").Text(), annotated)
-	return protocol == "tls" || protocol == "h2"
+	return isTLSProtocol(protocol)
 }
 
 // expectedStatuses converts Contour's half-open status ranges into inclusive ranges such as "200-299".

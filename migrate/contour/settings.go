@@ -28,15 +28,27 @@ type settings struct {
 // A Field is one value of the input. Get follows a dotted path, and Key takes one literal key. Reading a Field, for example with Text or
 // Bool, marks it as converted, and so does Use. Peek returns the value without marking it, and Unread lists the unmarked fields.
 func (c *converter) readSettings() {
-	// Collect all versions of contour.yaml, from ConfigMaps and from the values of Helm releases.
-	var files []framework.Field
+	files := c.collectConfigFiles()
+	for _, file := range files {
+		c.readConfigFile(file)
+	}
+	specs := c.collectConfigResources()
+	for _, spec := range specs {
+		c.readConfigResource(spec)
+	}
+	c.readCommandLines(len(files) + len(specs))
+}
+
+// collectConfigFiles returns each contour.yaml of the input, from ConfigMaps and from the values of Helm releases.
+// It also reads the other Helm values that matter.
+func (c *converter) collectConfigFiles() (files []framework.Field) {
 	for _, configMap := range c.Objects("ConfigMap") {
 		if file := configMap.Get("data").Key("contour.yaml"); file.Exists() {
 			files = append(files, file.YAML())
 		}
 	}
 	for _, values := range c.Values() {
-		// The chart refers to a ConfigMap that the input files lack. If the input is a cluster that runs Contour, nothing can be missing.
+		// The chart may refer to a ConfigMap that the input lacks. That cannot happen if the input is the live cluster that runs Contour.
 		existingConfigMap := values.Get("existingConfigMap")
 		if existingConfigMap.Text() != "" && files == nil && !c.RunsInCluster() {
 			c.CloseAll(existingConfigMap, "this ConfigMap is not in the input, and its globalExtAuth may restrict access; add it")
@@ -47,20 +59,24 @@ func (c *converter) readSettings() {
 			c.addRelease(values)
 		}
 	}
-	for _, file := range files {
-		c.readConfiguration(file, func(inFile, _ string) framework.Field { return file.Get(inFile) })
-		// Report the unconverted settings.
-		for _, key := range file.Keys() {
-			if key == "policy" || key == "globalExtAuth" {
-				continue // These are read later, for each rule.
-			}
-			for _, field := range file.Key(key).Unread() {
-				field.Differs("it is not converted")
-			}
+	return files
+}
+
+// readConfigFile converts one contour.yaml, and reports its unconverted settings.
+func (c *converter) readConfigFile(file framework.Field) {
+	c.readConfiguration(file, func(inFile, _ string) framework.Field { return file.Get(inFile) })
+	for _, key := range file.Keys() {
+		if key == "policy" || key == "globalExtAuth" {
+			continue // These are read later, for each rule.
+		}
+		for _, field := range file.Key(key).Unread() {
+			field.Differs("it is not converted")
 		}
 	}
-	// Read the configuration in custom resources.
-	var specs []framework.Field
+}
+
+// collectConfigResources returns the configurations in Contour's custom resources.
+func (c *converter) collectConfigResources() (specs []framework.Field) {
 	for _, resource := range c.Objects(kindContourConfiguration) {
 		specs = append(specs, resource.Get("spec"))
 	}
@@ -71,14 +87,19 @@ func (c *converter) readSettings() {
 				"Contour is reachable only inside the cluster, and headgate is on the edge; leave this object out of the input, with its Gateways")
 		}
 	}
-	for _, spec := range specs {
-		c.readConfiguration(spec, func(_, inResource string) framework.Field { return spec.Get(inResource) })
-		c.rootNamespaces = append(c.rootNamespaces, spec.Get("httpproxy.rootNamespaces").Texts()...)
-		if proxyProtocol := spec.Get("envoy.listener.useProxyProtocol"); proxyProtocol.Bool() {
-			c.warnBehindLoadBalancer(proxyProtocol, "listeners.proxyProtocol")
-		}
+	return specs
+}
+
+func (c *converter) readConfigResource(spec framework.Field) {
+	c.readConfiguration(spec, func(_, inResource string) framework.Field { return spec.Get(inResource) })
+	c.rootNamespaces = append(c.rootNamespaces, spec.Get("httpproxy.rootNamespaces").Texts()...)
+	if proxyProtocol := spec.Get("envoy.listener.useProxyProtocol"); proxyProtocol.Bool() {
+		c.warnBehindLoadBalancer(proxyProtocol, "listeners.proxyProtocol")
 	}
-	// Read the command lines of Contour's Deployments and DaemonSets.
+}
+
+// readCommandLines reads the arguments of Contour's Deployments and DaemonSets.
+func (c *converter) readCommandLines(configurationsFound int) {
 	for _, workload := range c.Workloads() {
 		for _, container := range workload.Get("spec.template.spec.containers").Items() {
 			if strings.Contains(container.Get("image").Text(), "envoy") { // only Envoy's Service shows how Contour is exposed
@@ -89,8 +110,8 @@ func (c *converter) readSettings() {
 				c.addInstallation(container, framework.Flags(args))
 			}
 			c.readFlags(args)
-			// The flags name a configuration, but the input files contain none.
-			if len(files)+len(specs) == 0 && !c.RunsInCluster() && slices.ContainsFunc(args.Texts(), isConfigFlag) {
+			configurationMayBeMissing := configurationsFound == 0 && !c.RunsInCluster()
+			if configurationMayBeMissing && slices.ContainsFunc(args.Texts(), isConfigFlag) {
 				c.CloseAll(args, "the configuration that they name is not in the input, and its globalExtAuth may restrict access; add it")
 			}
 		}
@@ -147,6 +168,21 @@ func (c *converter) warnBehindLoadBalancer(field framework.Field, key string) {
 		"Envoy runs behind a load balancer; if headgate does too, set trustedProxies and %s, or address lists will check the load balancer", key)
 }
 
+// setGlobalAuth records the global authorization server. Only one can be converted, so a second one must equal the first.
+func (c *converter) setGlobalAuth(auth framework.Field) {
+	first := c.globalAuth
+	if !first.Exists() {
+		c.globalAuth = auth
+		return
+	}
+	auth.Use() // Nothing else reads this duplicate, so mark it as converted.
+	if !reflect.DeepEqual(first.Peek(), auth.Peek()) {
+		c.CloseAll(auth,
+			"%s has another server, and nothing says which routes each one checks; give the files of one installation at a time",
+			first.Object())
+	}
+}
+
 // readConfiguration converts one configuration. contour.yaml and the custom resource spell most keys differently, so get takes both
 // spellings and returns the right field.
 func (c *converter) readConfiguration(config framework.Field, get func(inFile, inResource string) framework.Field) {
@@ -154,18 +190,7 @@ func (c *converter) readConfiguration(config framework.Field, get func(inFile, i
 		c.disablePermitInsecure = true
 	}
 	if auth := config.Get("globalExtAuth"); len(auth.Keys()) > 0 {
-		// Only one global authorization server can be converted, so a second one must equal the first.
-		first := c.globalAuth
-		if !first.Exists() {
-			c.globalAuth = auth
-		} else {
-			auth.Use()
-			if !reflect.DeepEqual(first.Peek(), auth.Peek()) {
-				c.CloseAll(auth,
-					"%s has another server, and nothing says which routes each one checks; give the files of one installation at a time",
-					first.Object())
-			}
-		}
+		c.setGlobalAuth(auth)
 	}
 	if config.Get("policy").Exists() {
 		c.requestHeaders = get("policy.request-headers", "policy.requestHeaders")
@@ -182,11 +207,10 @@ func (c *converter) readConfiguration(config framework.Field, get func(inFile, i
 	if hops := get("network.num-trusted-hops", "envoy.network.numTrustedHops"); hops.Int() > 0 {
 		c.warnBehindLoadBalancer(hops, "useForwardedHeaders")
 	}
-	// Each row has the key in contour.yaml, in the custom resource, and in headgate.yaml.
 	for _, keys := range []struct{ inFile, inResource, inHeadgate string }{
-		{"connect-timeout", "connectTimeout", "upstreams.connectTimeout"},
-		{"stream-idle-timeout", "streamIdleTimeout", "upstreams.readTimeout"},
-		{"connection-idle-timeout", "connectionIdleTimeout", "http.keepAliveTimeout"},
+		{inFile: "connect-timeout", inResource: "connectTimeout", inHeadgate: "upstreams.connectTimeout"},
+		{inFile: "stream-idle-timeout", inResource: "streamIdleTimeout", inHeadgate: "upstreams.readTimeout"},
+		{inFile: "connection-idle-timeout", inResource: "connectionIdleTimeout", inHeadgate: "http.keepAliveTimeout"},
 	} {
 		field := get("timeouts."+keys.inFile, "envoy.timeouts."+keys.inResource)
 		if d, set := parseTimeout(field); set {

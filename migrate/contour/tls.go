@@ -75,7 +75,7 @@ func (h *host) secureListener() *framework.Listener {
 	if fallback := tls.Get("enableFallbackCertificate"); fallback.Bool() {
 		fallback.Differs("a client that sends no server name does not reach a listener with a host name")
 	}
-	// With a tcpproxy, clientValidation stays unread, so the host fails closed.
+	// Client certificates cannot be converted for a tcpproxy. Leaving the field unread makes the host fail closed.
 	if validation := tls.Get("clientValidation"); validation.Exists() && listener.Protocol == gatewayv1.HTTPSProtocolType {
 		h.verifyClients(validation)
 	}
@@ -125,28 +125,8 @@ func (h *host) convertTCP(tlsListener *framework.Listener) {
 		Source: h.root, Kind: "TLSRoute", Hostnames: []string{h.name}, On: []framework.Listener{*tlsListener},
 		From: []framework.Field{h.virtualHost},
 	}
+	tcpProxy := h.followTCPIncludes(tlsRoute)
 	rule := &framework.Rule{}
-	visited := []*framework.Object{}
-	tcpProxy := h.root.Get("spec.tcpproxy")
-	for tcpProxy.Get("services").Items() == nil {
-		visited = append(visited, tlsRoute.Source)
-		tlsRoute.From = append(tlsRoute.From, tcpProxy)
-		include := tcpProxy.Get("include")
-		if !include.Exists() {
-			include = tcpProxy.Get("includes") // Contour's deprecated spelling
-		}
-		namespace := cmp.Or(include.Get("namespace").Text(), tlsRoute.Source.Namespace)
-		child := h.Find(kindProxy, namespace, include.Get("name").Text())
-		if child == nil || slices.Contains(visited, child) || child.Get("spec.virtualhost").Exists() {
-			tcpProxy.Close("it has no services, and its include is missing from the input, a root, or part of a cycle")
-			break
-		}
-		classOf(child)           // Read the child's ingress class, only so that the report does not list it as unconverted.
-		h.included[child] = true // so that it is not reported as an orphan
-		// The route moves to the child, whose namespace has the Services.
-		tlsRoute.Source = child
-		tcpProxy = child.Get("spec.tcpproxy")
-	}
 	services := tcpProxy.Get("services").Items()
 	for _, service := range services {
 		backend := h.backend(service)
@@ -164,4 +144,34 @@ func (h *host) convertTCP(tlsListener *framework.Listener) {
 	rule.From = []framework.Field{tcpProxy}
 	tlsRoute.Rules = []*framework.Rule{rule}
 	h.AddRoute(tlsRoute)
+}
+
+// followTCPIncludes follows the chain of includes from the root's tcpproxy, and returns the tcpproxy that lists Services.
+// It makes that HTTPProxy the source of the route, so that the route is created in the namespace of the Services.
+// If the chain is broken, the route fails closed, and the result is the last tcpproxy that was reached.
+func (h *host) followTCPIncludes(tlsRoute *framework.Route) framework.Field {
+	var visited []*framework.Object
+	current := h.root
+	for {
+		tlsRoute.Source = current
+		tcpProxy := current.Get("spec.tcpproxy")
+		if len(tcpProxy.Get("services").Items()) > 0 {
+			return tcpProxy
+		}
+		visited = append(visited, current)
+		tlsRoute.From = append(tlsRoute.From, tcpProxy)
+		include := tcpProxy.Get("include")
+		if !include.Exists() {
+			include = tcpProxy.Get("includes") // Contour's deprecated spelling
+		}
+		namespace := cmp.Or(include.Get("namespace").Text(), current.Namespace)
+		child := h.Find(kindProxy, namespace, include.Get("name").Text())
+		if child == nil || slices.Contains(visited, child) || child.Get("spec.virtualhost").Exists() {
+			tcpProxy.Close("it has no services, and its include is missing from the input, a root, or part of a cycle")
+			return tcpProxy
+		}
+		ignoreClass(child)       // Only the root's ingress class has an effect.
+		h.included[child] = true // so that it is not reported as an orphan
+		current = child
+	}
 }

@@ -83,9 +83,9 @@ func (r *Report) Page() *report.Page {
 	if s.Others > 0 {
 		counts += fmt.Sprintf("; %d more of other controllers", s.Others)
 	}
-	share := fmt.Sprintf("%d of %d %s served whole (%d%%)", s.Alike, s.Total(), noun, r.ServedWhole)
+	headline := fmt.Sprintf("%d of %d %s served whole (%d%%)", s.Alike, s.Total(), noun, r.ServedWhole)
 	return &report.Page{
-		From: strings.Join(r.Products, ", "), Installation: share, Title: share, Noun: "Routes", Counts: counts,
+		From: strings.Join(r.Products, ", "), Installation: headline, Title: headline, Noun: "Routes", Counts: counts,
 		Summary: s, Findings: r.Findings, Routes: r.Routes, Settings: r.Settings, Plan: r.Plan, Rollback: r.WayBack,
 	}
 }
@@ -105,34 +105,10 @@ func Run(ctx context.Context, in *framework.Input, o Options) (*Report, error) {
 	o.GatewayClass = cmp.Or(o.GatewayClass, "headgate")
 	o.Gateway.Namespace = cmp.Or(o.Gateway.Namespace, "headgate-system")
 	m := &migration{Options: o, in: in, configFile: settings.New()}
-	// Begin headgate.yaml. The arguments of SetIfValid are a key, the reason for setting it, and the value.
-	m.configFile.SetIfValid("kubeconfig", "where 'headgate init' puts the credentials of the edge host", "/etc/headgate/kubeconfig")
-	whyStatus := "only the new objects have the class of headgate, so no status of the old gateway is overwritten"
-	if o.InPlace != nil {
-		whyStatus = "headgate writes no status for a class or a Gateway as long as it has shadow: true"
-	}
-	m.configFile.SetIfValid("status.enabled", whyStatus, "true")
-	if err := m.configFile.Override(o.Set); err != nil {
+	if err := m.initConfigFile(); err != nil {
 		return nil, err
 	}
-	// Run the converters. They need to know the ports that the edge hosts already use.
-	buildOptions := routing.BuildOptions(m.configFile.Config)
-	m.Result = framework.Convert(in, o.Products, framework.Options{
-		Gateway: o.Gateway, OwnNamespace: m.configFile.Status.LeaseNamespace, GatewayClass: o.GatewayClass,
-		Controller: cmp.Or(m.configFile.ControllerNames...), // the first name
-		TakeOver:   o.TakeOver, WithSecrets: o.WithSecrets, Listeners: buildOptions.Listeners, HostPorts: buildOptions.HostPorts,
-		Members: m.configFile.Gossip.Peers, Accepted: o.Accepted, IngressClass: m.configFile.IngressClass,
-		InPlace: o.InPlace,
-		// A converter may set a key of headgate.yaml, unless the user has set that key with --set.
-		// The result says whether the key is taken care of.
-		Set: func(key, origin string, values ...string) bool {
-			setByUser := slices.ContainsFunc(o.Set, func(pair string) bool { return strings.HasPrefix(pair, key+"=") })
-			if setByUser {
-				return true
-			}
-			return m.configFile.SetIfValid(key, origin, values...)
-		},
-	})
+	m.Result = framework.Convert(in, o.Products, m.converterOptions(o))
 	m.reviewInput()
 	if len(m.Result.Products) == 0 {
 		return nil, m.noProductError()
@@ -147,6 +123,47 @@ func Run(ctx context.Context, in *framework.Input, o Options) (*Report, error) {
 	m.writePlan()
 	m.summarize()
 	return m.renderOutput()
+}
+
+// initConfigFile begins headgate.yaml with the settings that every migration needs, and with the user's --set options.
+func (m *migration) initConfigFile() error {
+	// The arguments of SetIfValid are a key, the reason for setting it, and the value.
+	m.configFile.SetIfValid("kubeconfig", "where 'headgate init' puts the credentials of the edge host", "/etc/headgate/kubeconfig")
+	whyStatus := "only the new objects have the class of headgate, so no status of the old gateway is overwritten"
+	if m.InPlace != nil {
+		whyStatus = "headgate writes no status for a class or a Gateway as long as it has shadow: true"
+	}
+	m.configFile.SetIfValid("status.enabled", whyStatus, "true")
+	return m.configFile.Override(m.Set)
+}
+
+// converterOptions combines the command-line options with the values from headgate.yaml that the converters need.
+func (m *migration) converterOptions(o Options) framework.Options {
+	buildOptions := routing.BuildOptions(m.configFile.Config)
+	return framework.Options{
+		Gateway: o.Gateway, GatewayClass: o.GatewayClass, TakeOver: o.TakeOver, WithSecrets: o.WithSecrets,
+		Accepted: o.Accepted, InPlace: o.InPlace,
+
+		OwnNamespace: m.configFile.Status.LeaseNamespace,
+		Controller:   cmp.Or(m.configFile.ControllerNames...), // the first name
+		IngressClass: m.configFile.IngressClass,
+		Members:      m.configFile.Gossip.Peers, // the edge hosts
+		// These are the ports that the edge hosts already use.
+		Listeners: buildOptions.Listeners,
+		HostPorts: buildOptions.HostPorts,
+
+		Set: m.setUnlessOverridden,
+	}
+}
+
+// setUnlessOverridden lets a converter set a key of headgate.yaml. A value from --set wins, which counts as success.
+// It returns false if the converter's value is invalid.
+func (m *migration) setUnlessOverridden(key, origin string, values ...string) bool {
+	setByUser := slices.ContainsFunc(m.Set, func(pair string) bool { return strings.HasPrefix(pair, key+"=") })
+	if setByUser {
+		return true
+	}
+	return m.configFile.SetIfValid(key, origin, values...)
 }
 
 // addGeneralFinding adds a finding that belongs to no particular route, unless the report already has it.
@@ -171,13 +188,19 @@ func (m *migration) reviewInput() {
 			"ingress-nginx", "headgate serves its Ingresses as they are; run 'headgate migrate ingress-nginx' for them")
 	}
 	m.findSharedHosts()
-	// Count the Helm releases in files (o.Origin is the file) whose values configure routes. Only a live cluster has those routes.
+	m.reportRoutesInHelmValues()
+}
+
+// reportRoutesInHelmValues warns if the input files have Helm releases whose values configure routes, such as `ingress: {enabled: true}`.
+// The migration does not render charts, so it sees those routes only in a live cluster.
+func (m *migration) reportRoutesInHelmValues() {
 	configuresRoutes := func(key string) bool {
 		return slices.Contains([]string{"ingress", "route", "routes", "httproute", "ingressroute"}, strings.ToLower(key))
 	}
 	charts := 0
 	for _, o := range m.in.Objects("HelmRelease") {
-		if o.Origin != "" && slices.ContainsFunc(o.Get("spec.values").Keys(), configuresRoutes) {
+		isFromFile := o.Origin != ""
+		if isFromFile && slices.ContainsFunc(o.Get("spec.values").Keys(), configuresRoutes) {
 			charts++
 		}
 	}
@@ -190,8 +213,8 @@ func (m *migration) reviewInput() {
 // findSharedHosts reports the Ingresses that headgate may already serve, and that would conflict with a converted route on the same
 // address.
 func (m *migration) findSharedHosts() {
-	// PoolReason is the reason why each Gateway needs its own address from a pool. With separate addresses, there is no conflict.
-	if m.PoolReason != "" {
+	gatewaysHaveOwnAddresses := m.PoolReason != ""
+	if gatewaysHaveOwnAddresses {
 		return
 	}
 	convertedHosts := map[string]bool{}
@@ -241,7 +264,8 @@ func (m *migration) summarize() {
 		}
 		// The object does not count as a route, such as a Deployment that configures a redirect. Its findings become general findings.
 		for _, f := range v.Findings {
-			m.addGeneralFinding(f.Level, strings.TrimSuffix(source.String()+", "+f.Subject, ", "), "%s", f.Message)
+			subject := strings.TrimSuffix(source.String()+", "+f.Subject, ", ") // f.Subject may be empty.
+			m.addGeneralFinding(f.Level, subject, "%s", f.Message)
 		}
 	}
 	// Apply --accept before counting. At the end, add a note for each accepted ID that matches no finding.
@@ -259,7 +283,7 @@ func (m *migration) summarize() {
 // variables are restored.
 func (m *migration) renderOutput() (*Report, error) {
 	redactor := m.in.Redactor()
-	restore := cmp.Or(m.Restore, strings.NewReplacer()).Replace
+	restore := cmp.Or(m.Restore, strings.NewReplacer()).Replace // An empty Replacer changes nothing.
 	sanitize := func(text string) string { return restore(redactor.Replace(text)) }
 	// Convert the report to generic JSON and back, in order to sanitize every string in it.
 	var generic any
