@@ -87,8 +87,7 @@ func (f Field) Use() {
 	if f.object == nil {
 		return
 	}
-	// used holds the paths of the converted fields, and entered holds the paths of their parents. "" is the root of the object.
-	// For example, using spec.rules[0] enters "", "spec" and "spec.rules".
+	// For example, spec.rules[0] has the parents "" (the root of the object), "spec" and "spec.rules".
 	f.object.used[f.path] = true
 	f.object.entered[""] = true
 	for i, r := range f.path {
@@ -98,8 +97,8 @@ func (f Field) Use() {
 	}
 }
 
-// AcceptText marks a field as converted although the output does not depend on its value. Unlike Use, it still reports a value of the
-// wrong type. For example, a switch for WebSockets needs no counterpart, because headgate always allows them.
+// AcceptText marks a field as converted although the output does not depend on its value. Unlike MarkConverted, it still reports a
+// value of the wrong type. For example, a switch for WebSockets needs no counterpart, because headgate always allows them.
 func (f Field) AcceptText() { _ = f.Text() }
 
 // AcceptTexts is AcceptText for a list.
@@ -247,12 +246,12 @@ func (f Field) reportWrongType(expected string) {
 // access, as with a timeout.
 const undecided report.Level = ""
 
-// finding is a message about a field, for the migration report. listed is set once the report shows it under a route.
+// finding is a message about a field, for the migration report.
 type finding struct {
 	field   Field
 	level   report.Level
 	message string
-	listed  bool
+	listed  bool // the report already shows it under a route
 	// acceptedAs is the ID with which the user has accepted the finding (--accept), or "".
 	acceptedAs string
 }

@@ -44,8 +44,8 @@ type Gateway struct {
 	listenersBySet map[*Object][]gatewayv1.Listener
 	layout         gateways.Layout // builds the listeners of a generated Gateway
 	routes         []*Route        // the routes that are attached to it
-	// checks lists the gateway-wide access control that applies to it. warnings reports where that cannot be fully enforced.
-	checks   []gatewayCheck
+	checks         []gatewayCheck  // the gateway-wide access control that applies to it
+	// warnings holds functions that report later where those checks cannot be fully enforced.
 	warnings []func()
 	// addresses are the addresses that the user has chosen with --gateway-address.
 	addresses []netip.Addr
@@ -53,12 +53,15 @@ type Gateway struct {
 	secrets map[string]snapshot.Key
 }
 
+// isGenerated reports whether the Gateway is new, as opposed to a copy of an input Gateway.
+func (g *Gateway) isGenerated() bool { return g.Source == nil }
+
 // Gateway returns the generated Gateway with the given label; "" is the main one. It appears in the output only if it gets a route.
 func (c *Conversion) Gateway(label string) *Gateway { return c.ensureGateway(label) }
 
 // ensureGateway creates the Gateway with this label, unless it exists.
 func (c *Conversion) ensureGateway(label string) *Gateway {
-	at := slices.IndexFunc(c.gateways, func(g *Gateway) bool { return g.Source == nil && g.label == label })
+	at := slices.IndexFunc(c.gateways, func(g *Gateway) bool { return g.isGenerated() && g.label == label })
 	if at >= 0 {
 		return c.gateways[at]
 	}
@@ -108,15 +111,14 @@ func (c *Conversion) attachRoutes() {
 	// holds the parentRefs of a copied route.
 	c.routes = slices.DeleteFunc(c.routes, func(r *Route) bool { return len(r.Rules) == 0 || len(r.On)+len(r.Parents) == 0 })
 	c.createGateways()
-	// A copy may need another name than its original, because both will exist in the cluster. With nil as the object's content,
-	// reserveName always returns an unused name.
+	// A copy may need another name than its original, because both will exist in the cluster.
 	renamed := map[*Object]string{}
 	for _, g := range c.gateways {
-		g.Name, _ = c.reserveName(objectID{snapshot.GatewayGroup, "Gateway", g.Namespace, g.Name}, nil)
+		g.Name = c.reserveUnusedName(objectID{snapshot.GatewayGroup, "Gateway", g.Namespace, g.Name})
 		g.layout.Key = snapshot.Key{Namespace: g.Namespace, Name: g.Name}
 		renamed[g.Source] = g.Name
 		for _, set := range g.listenerSets {
-			renamed[set], _ = c.reserveName(objectID{set.Group, set.Kind, set.Namespace, set.Name}, nil)
+			renamed[set] = c.reserveUnusedName(objectID{set.Group, set.Kind, set.Namespace, set.Name})
 		}
 	}
 	for _, r := range c.routes {
@@ -128,6 +130,12 @@ func (c *Conversion) attachRoutes() {
 	}
 	maps.Copy(c.renamed, renamed)
 	c.generateListeners()
+}
+
+// reserveUnusedName returns the wanted name, or a variant of it, that no object of the input or the output has.
+func (c *Conversion) reserveUnusedName(wanted objectID) string {
+	name, _ := c.reserveName(wanted, nil) // Without content, the name is never shared with an equal object.
+	return name
 }
 
 // generateListeners makes the listeners of the generated Gateways, and attaches the routes to them.
@@ -151,10 +159,10 @@ func (c *Conversion) generateListeners() {
 			g.routes = append(g.routes, r)
 		}
 	}
-	c.gateways = slices.DeleteFunc(c.gateways, func(g *Gateway) bool { return g.Source == nil && len(g.routes) == 0 })
+	c.gateways = slices.DeleteFunc(c.gateways, func(g *Gateway) bool { return g.isGenerated() && len(g.routes) == 0 })
 }
 
-// forgetListeners undoes generateListeners.
+// forgetListeners undoes generateListeners. An in-place migration needs that, because the routes that stay in place need no listeners.
 func (c *Conversion) forgetListeners() {
 	// Remove the step of the migration plan that asks for a default certificate, unless another product may have added it.
 	c.Steps = slices.DeleteFunc(c.Steps, func(s report.Step) bool { return s.Text == createDefaultCertificate && len(c.Products) == 1 })
@@ -168,7 +176,7 @@ func (c *Conversion) forgetListeners() {
 	}
 	for _, r := range c.routes {
 		// r.Parents and r.Gateways are parallel lists, in which the generated Gateways follow the copied ones.
-		if first := slices.IndexFunc(r.Gateways, func(g *Gateway) bool { return g.Source == nil }); first >= 0 {
+		if first := slices.IndexFunc(r.Gateways, (*Gateway).isGenerated); first >= 0 {
 			r.Parents = r.Parents[:first]
 			r.Gateways = r.Gateways[:first]
 		}
@@ -239,10 +247,10 @@ func (c *Conversion) addListener(r *Route, l Listener, host string, g *Gateway) 
 	}
 }
 
-// ordersCertificates reports whether headgate.yaml has a valid acme.email, which enables ACME.
+// ordersCertificates writes acme.email into headgate.yaml, which enables ACME. It returns false if there is no valid address.
 func (c *Conversion) ordersCertificates() bool {
-	// options.Set reports whether the key ends up with a valid value. If no converter has found an address, try the invalid placeholder
-	// "missing". That succeeds only if the user has overridden the key with --set.
+	// The address comes from the old gateway's settings, or from the user's --set, which wins. options.Set reports whether the key ends up
+	// with a valid value. If the old gateway has no address, pass the invalid value "missing", so that only --set can make it succeed.
 	email := cmp.Or(c.settings["acme.email"], &settingRequest{values: []string{"missing"}})
 	return c.options.Set("acme.email", email.from.origin(), email.values...)
 }
@@ -278,10 +286,10 @@ func (c *Conversion) writeGateway(g *Gateway) {
 	g.Spec.GatewayClassName = gatewayv1.ObjectName(c.options.GatewayClass)
 	add := func(kind, namespace, name string, spec any) *Manifest {
 		if kind == "ReferenceGrant" {
-			name, _ = c.reserveName(objectID{snapshot.GatewayGroup, kind, namespace, name}, nil)
+			name = c.reserveUnusedName(objectID{snapshot.GatewayGroup, kind, namespace, name})
 		}
 		m := newManifest(g.Source, gatewayAPI, objectID{snapshot.GatewayGroup, kind, namespace, name}, Map{"spec": spec})
-		if g.Source == nil {
+		if g.isGenerated() {
 			m.Annotations[FromAnnotation] = c.product.Name
 		}
 		c.Manifests = append(c.Manifests, m)
@@ -289,7 +297,8 @@ func (c *Conversion) writeGateway(g *Gateway) {
 	}
 	// The Gateway itself is the first of the manifests that are added below.
 	gatewayIndex := len(c.Manifests)
-	if g.Source == nil {
+	if g.isGenerated() {
+		// The layout calls the function for the Gateway, and then for each further object that its listeners need.
 		g.layout.Write(g.Spec, func(kind, namespace, name string, spec any) { add(kind, namespace, name, spec) })
 	} else {
 		add("Gateway", g.Namespace, g.Name, g.Spec)
@@ -300,8 +309,8 @@ func (c *Conversion) writeGateway(g *Gateway) {
 	if g.Closed {
 		gatewayManifest.appendToAnnotation(policiesAnnotation, ClosedPolicy)
 	}
-	c.annotatePolicies(gatewayManifest, g.Policies, sourcesOf(g.routes))
-	c.annotateReplaced(gatewayManifest, g.From, g.Policies)
+	c.annotatePolicies(gatewayManifest, g.Policies, sourcesOf(g.routes)) // attaches the EdgePolicies
+	c.annotateReplaced(gatewayManifest, g.From, g.Policies)              // tells the daemon which policies of the old gateway they replace
 	c.withholdAddresses(gatewayManifest)
 	c.assignAddresses(gatewayManifest, g)
 	gatewayManifest.Routes = sourcesOf(g.routes)

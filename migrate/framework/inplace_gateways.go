@@ -2,7 +2,6 @@ package framework
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
@@ -20,9 +19,7 @@ import (
 // For example, an HTTPRoute with a foreign basic authentication policy stays, and headgate.yaml attaches an EdgePolicy to it.
 // An HTTPRoute that needs an additional CORS filter must be copied, and so must its Gateway and that Gateway's other routes.
 //
-// "Foreign" means that an object or annotation belongs to the old gateway product. The Source of a Gateway or Route is its original
-// object, and c.Adoption collects the settings for headgate.yaml. An attachment lists the policies that an object or one of its rules
-// needs, along with the foreign settings ("findings") that they replace. attachTo turns it into entries of headgate.yaml.
+// The Source of a Gateway or Route is its original object, and c.Adoption collects the settings for headgate.yaml.
 
 // describeGatewayAPI serializes each Gateway and route, without its policies. If the text is the same before and after the conversion,
 // the original needs only policies, and can be served in place. The keys of the result are *Gateway and *Route.
@@ -33,7 +30,7 @@ func (c *Conversion) describeGatewayAPI() map[any]string {
 		for _, set := range g.listenerSets {
 			parts = append(parts, g.listenersBySet[set])
 		}
-		texts[g] = report.CompactJSON(parts) // as JSON
+		texts[g] = report.CompactJSON(parts)
 	}
 	for _, r := range c.routes {
 		parts := []any{r.Hostnames, r.Annotations, r.On}
@@ -55,28 +52,14 @@ func (c *Conversion) describeGatewayAPI() map[any]string {
 func (c *Conversion) adoptGateways(originals map[any]string) {
 	converted := c.describeGatewayAPI()
 	changed := func(part any) bool { return originals[part] != converted[part] }
-	// A generated Gateway has no Source, and so no original to adopt.
-	candidates := slices.DeleteFunc(c.Gateways(), func(g *Gateway) bool { return g.Source == nil })
+	candidates := slices.DeleteFunc(c.Gateways(), (*Gateway).isGenerated) // A generated Gateway has no original to adopt.
 	copyReasons := map[*Gateway]string{}
 	for _, g := range candidates {
-		copyReasons[g] = c.whyGatewayIsCopied(g, changed)
-	}
-	maps.DeleteFunc(copyReasons, func(_ *Gateway, why string) bool { return why == "" })
-	// If a route has one copied Gateway, all its Gateways must be copied. Repeat until nothing changes.
-	for grew := true; grew; {
-		countBefore := len(copyReasons)
-		for _, r := range c.routes {
-			if !slices.ContainsFunc(r.Gateways, func(g *Gateway) bool { return copyReasons[g] != "" }) {
-				continue
-			}
-			for _, g := range r.Gateways {
-				if copyReasons[g] == "" {
-					copyReasons[g] = fmt.Sprintf("%s also belongs to a Gateway that is copied", r.Source)
-				}
-			}
+		if why := c.whyGatewayIsCopied(g, changed); why != "" {
+			copyReasons[g] = why
 		}
-		grew = len(copyReasons) > countBefore
 	}
+	c.spreadCopiesThroughRoutes(copyReasons)
 	for _, g := range candidates {
 		g.addresses = c.options.InPlace.GatewayAddresses[keyOf(g.Source).Key.String()]
 		if why := copyReasons[g]; why == "" {
@@ -84,8 +67,30 @@ func (c *Conversion) adoptGateways(originals map[any]string) {
 		} else if len(g.routes) == 0 {
 			reportCopied(g.Source, why) // only a note in the report, because no route is affected
 		} else {
-			// Unlike a note, this finding changes the command's exit code.
+			// Unlike a note, this changes the command's exit code.
 			c.requireReview(g.Source.Field, "it is copied with all its routes, and not served in place, because %s", why)
+		}
+	}
+}
+
+// spreadCopiesThroughRoutes adds the Gateways that share a route with a copied Gateway. Suppose that a route is attached to the Gateways
+// A and B, and A is copied. The route is then copied too, so B must be copied, and so on through B's other routes.
+func (c *Conversion) spreadCopiesThroughRoutes(copyReasons map[*Gateway]string) {
+	isCopied := func(g *Gateway) bool { return copyReasons[g] != "" }
+	for {
+		countBefore := len(copyReasons)
+		for _, r := range c.routes {
+			if !slices.ContainsFunc(r.Gateways, isCopied) {
+				continue
+			}
+			for _, g := range r.Gateways {
+				if !isCopied(g) {
+					copyReasons[g] = fmt.Sprintf("%s also belongs to a Gateway that is copied", r.Source)
+				}
+			}
+		}
+		if len(copyReasons) == countBefore {
+			return
 		}
 	}
 }
@@ -130,7 +135,8 @@ func (c *Conversion) whyRouteIsCopied(r *Route) string {
 		if !r.IsHTTP() && rule.closed {
 			return fmt.Sprintf("%s must fail closed, and cannot have a policy", r.Source)
 		}
-		// A policy needs the rule's name. Its index would not be safe, because a chart upgrade may insert a rule and so shift the protection.
+		// There are three ways to attach a rule's policies: by the rule's name, to the whole route, or through the rule's filters.
+		// The rule's index would not be safe, because a chart upgrade may insert a rule and so shift the protection.
 		if rule.Name == nil && !r.hasUniformChecks() && !c.policiesFollowFilters(r, rule) {
 			return fmt.Sprintf("the rules of %s have different policies, and no names by which to attach them", r.Source)
 		}
@@ -144,9 +150,14 @@ func (c *Conversion) whyRouteIsCopied(r *Route) string {
 	return ""
 }
 
-// hasUniformChecks reports whether all rules of the route have the same access control.
+// hasUniformChecks reports whether all rules of the route have the same policies.
 func (r *Route) hasUniformChecks() bool {
-	return !slices.ContainsFunc(r.Rules, func(rule *Rule) bool { return r.policySignature(rule) != r.policySignature(r.Rules[0]) })
+	for _, rule := range r.Rules {
+		if r.policySignature(rule) != r.policySignature(r.Rules[0]) {
+			return false
+		}
+	}
+	return true
 }
 
 // policiesFollowFilters reports whether all policies of a rule replace its ExtensionRef filters, so that they can be attached wherever
@@ -155,8 +166,8 @@ func (c *Conversion) policiesFollowFilters(r *Route, rule *Rule) bool {
 	return c.matchesFilterPolicies(attachment{policies: r.policiesOf(rule), closed: rule.closed, findings: filtersOf(r, rule)})
 }
 
-// filtersOf describes the product-specific ExtensionRef filters of a rule as the daemon does. A foreign.Finding is a setting of
-// another product that the daemon finds on an object.
+// filtersOf describes the ExtensionRef filters of a rule, such as Traefik Middlewares, as the daemon does. A foreign.Finding is a setting
+// of the old gateway that the daemon finds on an object, and cannot enforce.
 func filtersOf(r *Route, rule *Rule) (findings []foreign.Finding) {
 	for _, e := range rule.Extensions {
 		object := claim.Key{Kind: e.Kind, Key: snapshot.Key{Namespace: r.Source.Namespace, Name: e.Name}}
@@ -189,6 +200,7 @@ func (c *Conversion) adoptGateway(g *Gateway) {
 	c.Adoption.Gateways = append(c.Adoption.Gateways, entry)
 	c.Adoption.Objects = slices.Concat(c.Adoption.Objects, []*Object{g.Source}, g.listenerSets)
 	findings := append(c.foreignAnnotations(g.Source), c.foreignPolicies(g.Source)...)
+	// attachTo adds entries to headgate.yaml that attach the policies, and declare that they replace the findings.
 	c.attachTo(g.Source, attachment{policies: g.Policies, closed: g.Closed, findings: findings})
 	for _, r := range g.routes {
 		if !c.Adoption.Includes(r.Source) {
@@ -226,21 +238,26 @@ func (c *Conversion) adoptRoute(r *Route) {
 		c.attachTo(r.Source, attachment{policies: r.policiesOf(r.Rules[0]), closed: r.Rules[0].closed, findings: findings})
 		return
 	}
-	// Policies that all rules have go onto the route, so that they also cover a rule that is added later. That is skipped if a rule gets
-	// its policies through its filters.
-	common := r.policiesOf(r.Rules[0])
-	for _, rule := range r.Rules {
-		rulePolicies := r.policiesOf(rule)
-		common = slices.DeleteFunc(common, func(p *Policy) bool { return !slices.Contains(rulePolicies, p) })
-		if len(common) > 0 && len(rule.Extensions) > 0 && c.policiesFollowFilters(r, rule) {
-			common = nil
-		}
-	}
+	common := c.policiesForWholeRoute(r)
 	c.attachTo(r.Source, attachment{policies: common, findings: findings})
 	for _, rule := range r.Rules {
 		rulePolicies := slices.DeleteFunc(r.policiesOf(rule), func(p *Policy) bool { return slices.Contains(common, p) })
 		c.attachTo(r.Source, attachment{section: nameOf(rule.Name), policies: rulePolicies, closed: rule.closed, findings: filtersOf(r, rule)})
 	}
+}
+
+// policiesForWholeRoute returns the policies that all rules have. They are attached to the route, so that they also cover a rule that is
+// added later. The result is empty if a rule gets its policies through its filters, because such a rule must keep all of them.
+func (c *Conversion) policiesForWholeRoute(r *Route) []*Policy {
+	common := r.policiesOf(r.Rules[0])
+	for _, rule := range r.Rules {
+		rulePolicies := r.policiesOf(rule)
+		common = slices.DeleteFunc(common, func(p *Policy) bool { return !slices.Contains(rulePolicies, p) })
+		if len(common) > 0 && len(rule.Extensions) > 0 && c.policiesFollowFilters(r, rule) {
+			return nil
+		}
+	}
+	return common
 }
 
 func nameOf(section *gatewayv1.SectionName) string {

@@ -17,8 +17,8 @@ import (
 // the old gateway did. Annotations that restrict access then count as another product's, and fail closed.
 const unusedPrefix = "ingress.headgate.io"
 
-// classPlan decides which Ingresses of one installation of the old gateway headgate can serve unchanged ("in place", or "adopted").
-// The others are copied, which means converted to HTTPRoutes. A "check" is a piece of access control.
+// classPlan decides which Ingresses of one installation of the old gateway headgate can adopt, which means to serve them in place,
+// unchanged. The others are copied, which means converted to HTTPRoutes.
 //
 // For example, an Ingress with a basic authentication middleware stays in place, and headgate.yaml attaches an EdgePolicy to it. An
 // Ingress that needs a path rewrite is copied, and so are all other Ingresses of its host.
@@ -97,18 +97,24 @@ func (c *Conversion) planClass(installation *Installation) *classPlan {
 	for _, name := range p.classNames {
 		p.addresses = append(p.addresses, c.options.InPlace.ClassAddresses[name]...)
 	}
-	// Pick the main Gateway. Secondary Gateways have a longer label, such as "internal" for an internal load balancer.
+	p.gateway = mainGatewayOf(installation)
+	return p
+}
+
+// mainGatewayOf returns the generated Gateway that would serve an installation's ordinary Ingresses, or nil. That is the one with the
+// shortest label: the label of a secondary Gateway adds its purpose, such as "internal" for an internal load balancer.
+func mainGatewayOf(installation *Installation) *Gateway {
+	var best *Gateway
 	for _, g := range installation.Gateways {
-		isGenerated := g.Source == nil
 		asksForClientCertificates := g.Spec.TLS != nil
-		if !isGenerated || asksForClientCertificates {
+		if !g.isGenerated() || asksForClientCertificates {
 			continue
 		}
-		if p.gateway == nil || len(g.label) < len(p.gateway.label) {
-			p.gateway = g
+		if best == nil || len(g.label) < len(best.label) {
+			best = g
 		}
 	}
-	return p
+	return best
 }
 
 // whyNotAdopted returns why all Ingresses of the installation must be copied, or "".
@@ -130,7 +136,8 @@ func (p *classPlan) whyNotAdopted() string {
 	case p.gateway == nil:
 		return "all of them ask for client certificates"
 	}
-	// A Closed Gateway rejects all requests, so an unconverted check does no harm there.
+	// The Gateway's checks are the access control that the old gateway applies to all routes. A Closed Gateway rejects all requests,
+	// so an unconverted check does no harm there.
 	isUnconverted := func(k gatewayCheck) bool { return k.Policy == nil || k.failedToConvert() }
 	if !p.gateway.Closed && slices.ContainsFunc(p.gateway.checks, isUnconverted) {
 		return "no policy can express one of its gateway-wide checks, so a new or renamed Ingress would lack it"
@@ -156,8 +163,8 @@ func (c *Conversion) chooseRedirectMode(plans []*classPlan) redirectMode {
 		for _, p := range plans {
 			count += len(p.findCopies(mode))
 		}
-		// In a tie, follow the installation, so that an Ingress that is added later is redirected as it would have been.
-		// A "port redirect" is the route for an installation that redirects all of port 80 to HTTPS.
+		// In a tie, the earlier mode wins. The exception is an old gateway that redirects all of port 80 to HTTPS. redirectAlways then
+		// wins, so that an Ingress that is added later is redirected as it would have been.
 		matchesInstallation := mode == redirectAlways && slices.ContainsFunc(c.routes, c.isPortRedirect)
 		winsTie := count == fewest && matchesInstallation
 		if i == 0 || count < fewest || winsTie {
@@ -170,40 +177,46 @@ func (c *Conversion) chooseRedirectMode(plans []*classPlan) redirectMode {
 
 // findCopies returns the Ingresses that cannot be served in place, with the reasons.
 func (p *classPlan) findCopies(mode redirectMode) map[*Object]string {
-	copied := map[*Object]string{}
+	copyReasons := map[*Object]string{}
 	for _, o := range p.ingresses {
 		if why := p.whyCopied(o); why != "" {
-			copied[o] = why
+			copyReasons[o] = why
 		}
 	}
 	// compareRequests routes sample requests as the old gateway would, and as headgate would with the Ingress. A conflict between the
 	// results is another reason for a copy.
 	for _, o := range p.ingresses {
-		if copied[o] == "" {
+		if copyReasons[o] == "" {
 			if why := p.compareRequests(o, mode).conflict; why != "" {
-				copied[o] = why
+				copyReasons[o] = why
 			}
 		}
 	}
-	// A host is served either by Ingresses or by routes, so all Ingresses that share a host with a copy must be copied too. That can
-	// spread through their other hosts, so repeat until nothing changes.
-	for grew := true; grew; {
-		countBefore := len(copied)
-		copyByHost := p.hostsOfCopies(copied)
+	p.spreadCopiesThroughHosts(copyReasons)
+	return copyReasons
+}
+
+// spreadCopiesThroughHosts adds the Ingresses that share a host with a copy, because a host is served either by Ingresses or by routes.
+// Their other hosts may in turn affect further Ingresses, so it repeats until nothing changes.
+func (p *classPlan) spreadCopiesThroughHosts(copyReasons map[*Object]string) {
+	for {
+		countBefore := len(copyReasons)
+		copyByHost := p.hostsOfCopies(copyReasons)
 		for _, o := range p.ingresses {
 			for _, host := range p.hostsOfIngress(o) {
-				if other := copyByHost[host]; other != nil && copied[o] == "" {
-					copied[o] = fmt.Sprintf("%s is copied and has the same host, which Ingresses and routes cannot share", other)
+				if other := copyByHost[host]; other != nil && copyReasons[o] == "" {
+					copyReasons[o] = fmt.Sprintf("%s is copied and has the same host, which Ingresses and routes cannot share", other)
 				}
 			}
 		}
-		grew = len(copied) > countBefore
+		if len(copyReasons) == countBefore {
+			return
+		}
 	}
-	return copied
 }
 
-// hostsOfIngress returns the hosts of an Ingress and of its converted routes. An Ingress without a host can have routes for specific
-// hosts, where the old gateway gave it priority.
+// hostsOfIngress returns the hosts of an Ingress and of its converted routes. They can differ. Suppose that an Ingress without a host
+// won a path of shop.example in the old gateway. The converter has then given it an additional route for that host.
 func (p *classPlan) hostsOfIngress(o *Object) (hosts []string) {
 	for _, path := range pathsOf(o) {
 		hosts = append(hosts, path.host)
@@ -215,11 +228,11 @@ func (p *classPlan) hostsOfIngress(o *Object) (hosts []string) {
 }
 
 // hostsOfCopies maps each host that copies serve to one of their source objects. "" stands for the catch-all host.
-func (p *classPlan) hostsOfCopies(copied map[*Object]string) map[string]*Object {
+func (p *classPlan) hostsOfCopies(copyReasons map[*Object]string) map[string]*Object {
 	copyByHost := map[string]*Object{}
 	var redirects []*Route
 	for _, r := range p.routes {
-		inPlace := slices.Contains(p.ingresses, r.Source) && copied[r.Source] == ""
+		inPlace := slices.Contains(p.ingresses, r.Source) && copyReasons[r.Source] == ""
 		matchesByHostname := r.IsHTTP() || r.Kind == "TLSRoute"
 		if inPlace || !matchesByHostname || !slices.Contains(r.Gateways, p.gateway) {
 			continue
@@ -235,7 +248,9 @@ func (p *classPlan) hostsOfCopies(copied map[*Object]string) map[string]*Object 
 			}
 		}
 	}
-	if len(copyByHost) > 0 && len(redirects) > 0 { // The HTTPS redirect becomes a catch-all route, but only if there are other copies.
+	// Ingresses get their HTTPS redirect from a setting. As soon as there is any copy, the redirect of port 80 is needed as a route too,
+	// and that route takes the catch-all host.
+	if len(copyByHost) > 0 && len(redirects) > 0 {
 		copyByHost[""] = cmp.Or(copyByHost[""], redirects[0].Source)
 	}
 	return copyByHost
@@ -383,19 +398,22 @@ func (p *classPlan) writeClass() {
 // Ingress does not already inherit from its class.
 func (p *classPlan) adoptIngress(o *Object) {
 	p.Adoption.Objects = append(p.Adoption.Objects, o)
-	for _, note := range slices.Sorted(maps.Keys(p.compareRequests(o, p.redirects).notes)) {
+	differences := p.compareRequests(o, p.redirects).notes
+	for _, note := range slices.Sorted(maps.Keys(differences)) {
 		o.Get("metadata.name").Note("%s", note)
 	}
 	for _, r := range p.routesOf(o) {
-		if ruleIndex := slices.IndexFunc(r.Rules, func(rule *Rule) bool { return !redirectsToHTTPS(rule) }); ruleIndex >= 0 {
-			// whyCopied has checked that all other rules have the same policies.
-			inherited := p.classPolicies()
-			ingressPolicies := slices.DeleteFunc(r.policiesOf(r.Rules[ruleIndex]),
-				func(policy *Policy) bool { return slices.Contains(inherited, policy) })
-			// If the converted rule fails closed, the Ingress must do so too.
-			p.attachTo(o, attachment{policies: ingressPolicies, closed: r.Rules[ruleIndex].closed, findings: p.foreignAnnotations(o)})
-			return
+		// Find any rule that is no HTTPS redirect. whyCopied has checked that all such rules have the same policies.
+		ruleIndex := slices.IndexFunc(r.Rules, func(rule *Rule) bool { return !redirectsToHTTPS(rule) })
+		if ruleIndex < 0 {
+			continue
 		}
+		rule := r.Rules[ruleIndex]
+		inherited := p.classPolicies()
+		ingressPolicies := slices.DeleteFunc(r.policiesOf(rule), func(policy *Policy) bool { return slices.Contains(inherited, policy) })
+		// If the converted rule fails closed, the Ingress must do so too.
+		p.attachTo(o, attachment{policies: ingressPolicies, closed: rule.closed, findings: p.foreignAnnotations(o)})
+		return
 	}
 }
 

@@ -63,29 +63,20 @@ func (c *Conversion) matchesFilterPolicies(a attachment) bool {
 	return !a.closed && slices.Equal(expected, a.policies)
 }
 
+// targetList returns the "targets" of an entry for one rule of an object, or for the whole object if section is "".
+func targetList(o *Object, section string) []string {
+	return []string{claim.Target{Object: keyOf(o), Section: section}.String()}
+}
+
 // attachTo adds the entries that give an unchanged object its policies.
 func (c *Conversion) attachTo(o *Object, a attachment) {
-	const wholeObject = "" // the section that stands for all rules
-	target := func(section string) []string {
-		return []string{claim.Target{Object: keyOf(o), Section: section}.String()}
-	}
-	// headgate blocks an Ingress whose annotation selects a Traefik entry point with an unusual name, because that port may be private.
-	// The converter has already checked the port, so add an entry that marks the annotation as reviewed.
-	choosesEntryPoint := func(f foreign.Finding) bool { return f.Effect == foreign.MayExpose }
-	for _, f := range a.findings {
-		if choosesEntryPoint(f) {
-			annotation := c.mapper().RequiredMappings(&f)[0]
-			replaced := c.withFingerprint(o, annotation)
-			c.addEntry(config.DefaultPolicy{Targets: target(wholeObject), Replaces: []config.Replaced{replaced}})
-		}
-	}
-	a.findings = slices.DeleteFunc(slices.Clone(a.findings), choosesEntryPoint)
+	a.findings = c.markEntryPointsReviewed(o, a.findings)
 	switch {
 	case a.closed:
-		// Attach ClosedPolicy, which makes the object reject all requests. The unconverted foreign objects stay unmapped.
-		c.addEntry(config.DefaultPolicy{Use: o.Namespace + "/" + ClosedPolicy, Targets: target(a.section)})
+		// ClosedPolicy deliberately does not exist, so the object rejects all requests. The unconverted foreign objects stay unmapped.
+		c.addEntry(config.DefaultPolicy{Use: o.Namespace + "/" + ClosedPolicy, Targets: targetList(o, a.section)})
 		for _, p := range a.policies {
-			c.addEntry(c.entryFor(p, o, target(a.section)))
+			c.addEntry(c.entryFor(p, o, targetList(o, a.section)))
 		}
 	case c.matchesFilterPolicies(a):
 		// Each filter has fixed equivalents, so one mapping serves all objects that reference it.
@@ -95,24 +86,45 @@ func (c *Conversion) attachTo(o *Object, a attachment) {
 			}
 		}
 	default:
-		// Attach each policy to this object alone.
-		var mapped []config.Replaced
-		for _, p := range a.policies {
-			entry := c.entryFor(p, o, target(a.section))
-			mapped = append(mapped, entry.Replaces...)
-			c.addEntry(entry)
+		c.attachIndividually(o, a)
+	}
+}
+
+// markEntryPointsReviewed handles the annotations that select a Traefik entry point with an unusual name, and returns the other findings.
+// headgate would block such an Ingress, because that port may be private. But the converter has already checked the port.
+func (c *Conversion) markEntryPointsReviewed(o *Object, findings []foreign.Finding) (others []foreign.Finding) {
+	const wholeObject = ""
+	for _, f := range findings {
+		if f.Effect != foreign.MayExpose {
+			others = append(others, f)
+			continue
 		}
-		// The remaining foreign objects needed no policy. An entry without Use marks them as reviewed, so that they block nothing.
-		for _, f := range a.findings {
-			for _, needed := range c.mapper().RequiredMappings(&f) {
-				replaced := c.withFingerprint(o, needed)
-				if !slices.Contains(mapped, replaced) {
-					section := cmp.Or(f.Section, a.section)
-					c.addEntry(config.DefaultPolicy{Targets: target(section), Replaces: []config.Replaced{replaced}})
-				}
+		annotation := c.mapper().RequiredMappings(&f)[0]
+		c.markReviewed(targetList(o, wholeObject), c.withFingerprint(o, annotation))
+	}
+	return others
+}
+
+// attachIndividually attaches each policy to this object alone, and marks the foreign objects that needed no policy as reviewed.
+func (c *Conversion) attachIndividually(o *Object, a attachment) {
+	var mapped []config.Replaced
+	for _, p := range a.policies {
+		entry := c.entryFor(p, o, targetList(o, a.section))
+		mapped = append(mapped, entry.Replaces...)
+		c.addEntry(entry)
+	}
+	for _, f := range a.findings {
+		for _, needed := range c.mapper().RequiredMappings(&f) {
+			if replaced := c.withFingerprint(o, needed); !slices.Contains(mapped, replaced) {
+				c.markReviewed(targetList(o, cmp.Or(f.Section, a.section)), replaced)
 			}
 		}
 	}
+}
+
+// markReviewed adds an entry without a policy. It tells the daemon that a foreign object or annotation is no reason to block the targets.
+func (c *Conversion) markReviewed(targets []string, replaced config.Replaced) {
+	c.addEntry(config.DefaultPolicy{Targets: targets, Replaces: []config.Replaced{replaced}})
 }
 
 // mapEverywhere maps a filter without targets, so that its policies apply wherever it is referenced. referrer is an object that
@@ -176,8 +188,8 @@ func (c *Conversion) entryFor(p *Policy, referrer *Object, targets []string) con
 
 // usePolicyFor adds a policy to the output, makes it available to the given object, and returns its "namespace/name".
 func (c *Conversion) usePolicyFor(p *Policy, referrer *Object) string {
-	var dependents []*Object
-	if c.Verdicts[referrer] != nil { // Only objects that the report lists as routes have a verdict.
+	var dependents []*Object // the routes that the report lists as users of the policy
+	if isRouteInReport := c.Verdicts[referrer] != nil; isRouteInReport {
 		dependents = append(dependents, referrer)
 	}
 	c.usePolicy(p, referrer.Namespace, dependents)
