@@ -12,7 +12,8 @@ import (
 )
 
 // This file converts Envoy Gateway's ClientTrafficPolicy, mostly into settings of headgate.yaml. Reading a framework.Field, or
-// calling Use, marks it as converted; Peek does not. Note and Differs add a line to the migration report.
+// calling Use, marks it as converted; Peek does not. Note and Differs add a line to the migration report. A field that stays unmarked is
+// reported too, and makes its routes fail closed if it may restrict access.
 const (
 	// The paths of two fields in the policy's spec.
 	trustedCIDRsPath = "clientIPDetection.xForwardedFor.trustedCIDRs"
@@ -67,6 +68,7 @@ func acceptDefaultRequestSettings(spec framework.Field, g *framework.Gateway) {
 			header.Use()
 		}
 	}
+	// If Envoy would pass a client certificate to the backend in this header, the field stays unmarked, because the backend may rely on it.
 	verifiesClients := spec.Get("tls.clientValidation").Exists() || g.Spec.TLS != nil
 	f := spec.Get("headers.xForwardedClientCert")
 	if f.Exists() && !verifiesClients && f.Key("mode").Peek() != "AlwaysForwardOnly" {
@@ -103,7 +105,7 @@ func (c conversion) convertClientTimeouts(http framework.Field) {
 	}
 }
 
-// longestTimeout is the maximum for most timeouts in headgate.yaml.
+// longestTimeout, 24 days, is the maximum for most timeouts in headgate.yaml.
 const longestTimeout = 24 * 24 * time.Hour
 
 // setTimeout sets keys of headgate.yaml to a timeout, rounded up to whole seconds. Envoy's 0 (no limit) becomes the maximum.
@@ -121,9 +123,9 @@ func (c conversion) setTimeout(f framework.Field, longest time.Duration, keys ..
 	}
 }
 
-// trustedProxies chooses the value of trustedProxies in headgate.yaml, which applies to all Gateways. It prefers an explicit list of
-// networks. With numTrustedHops: 1, Envoy trusts any sender, which is approximated by the private networks. That approximation is
-// not used if it could undermine the IP rules of another Gateway or product.
+// trustedProxies chooses the value of trustedProxies in headgate.yaml: the networks whose X-Forwarded-For is believed. Envoy has such a
+// setting for each Gateway, but headgate has only one. We take the first explicit list of networks. Failing that, a Gateway may have
+// numTrustedHops: 1, with which Envoy believes any sender. The private networks come closest to that.
 func (c conversion) trustedProxies() []string {
 	var withOneHop []*framework.Gateway
 	for _, o := range c.Objects("ClientTrafficPolicy") {
@@ -136,6 +138,18 @@ func (c conversion) trustedProxies() []string {
 			}
 		}
 	}
+	if len(withOneHop) == 0 || c.hasIPRulesThatTrustNoProxy(withOneHop) {
+		return nil
+	}
+	return strings.Fields(privateNetworks)
+}
+
+// hasIPRulesThatTrustNoProxy reports whether some IP rule may so far have checked the connection's own address. If headgate trusted all
+// private networks, a client in one of them could pass such a rule with a forged X-Forwarded-For.
+func (c conversion) hasIPRulesThatTrustNoProxy(withOneHop []*framework.Gateway) bool {
+	if len(c.Products) > 1 {
+		return true // Another product is migrated too, and we do not know its rules.
+	}
 	// uses reports whether any object of a kind has a field of that name, at any depth.
 	uses := func(kind, field string) bool {
 		return slices.ContainsFunc(c.Objects(kind), func(o *framework.Object) bool {
@@ -143,52 +157,45 @@ func (c conversion) trustedProxies() []string {
 			return strings.Contains(objectJSON, `"`+field+`"`)
 		})
 	}
-	hasOtherGateways := slices.ContainsFunc(c.Gateways(), func(g *framework.Gateway) bool { return !slices.Contains(withOneHop, g) })
-	switch {
-	case len(withOneHop) == 0: // No Gateway trusts a proxy.
-		return nil
-	// In the other cases, a forged X-Forwarded-For could bypass an IP rule.
-	case len(c.Products) > 1: // a rule of another product
-		return nil
-	case uses("EnvoyProxy", "loadBalancerSourceRanges"):
-		return nil
-	case hasOtherGateways && uses("SecurityPolicy", "clientCIDRs"): // a rule on a Gateway that trusts no hop
-		return nil
+	if uses("EnvoyProxy", "loadBalancerSourceRanges") {
+		return true
 	}
-	return strings.Fields(privateNetworks)
+	hasOtherGateways := slices.ContainsFunc(c.Gateways(), func(g *framework.Gateway) bool { return !slices.Contains(withOneHop, g) })
+	return hasOtherGateways && uses("SecurityPolicy", "clientCIDRs")
 }
 
 // convertClientIPDetection converts the settings with which Envoy determines the client IP.
 func (c conversion) convertClientIPDetection(spec framework.Field) {
-	for _, f := range append(otherDetections(spec), spec.Get(trustedCIDRsPath)) {
-		networks := c.trustedProxyCIDRs // the result of trustedProxies
-		trustsPrivateNetworks := strings.Join(networks, " ") == privateNetworks
+	choseAllPrivateNetworks := strings.Join(c.trustedProxyCIDRs, " ") == privateNetworks // see trustedProxies
+	for _, f := range detectionsWithoutCIDRs(spec) {
+		trustsOneHop := strings.HasSuffix(f.Path(), trustedHopsPath) && f.Peek() == 1.0
 		switch {
-		case !f.Exists():
-			continue
-		case strings.HasSuffix(f.Path(), trustedCIDRsPath):
-			networks = f.Texts()
-			f.Note("a proxy inside the cluster may reach headgate from the address of its node; then add the nodes to trustedProxies")
-		case strings.HasSuffix(f.Path(), trustedHopsPath) && f.Peek() == 1.0 && trustsPrivateNetworks:
-			// One trusted hop, for which trustedProxies has chosen the private networks.
+		case trustsOneHop && choseAllPrivateNetworks:
 			f.Note("Envoy trusts any sender's X-Forwarded-For, and headgate that of private addresses, for all that it serves; " +
 				"write the networks of your proxy into trustedProxies")
+			c.requestTrustedProxies(f, c.trustedProxyCIDRs)
 		case strings.HasSuffix(f.Path(), "Protocol"): // proxyProtocol or enableProxyProtocol
 			f.Differs("connections with a PROXY header fail; if all have one, set listeners.proxyProtocol and trustedProxies, " +
 				"which is not possible on a Gateway's own address")
-			continue
 		default:
 			f.Differs("headgate sees the address of the proxy in front of it, until headgate.yaml names that in trustedProxies and says " +
 				"how it tells the client's")
-			continue
 		}
-		c.RequestSetting(f, "trustedProxies", networks...)
-		c.RequestSetting(f, "useForwardedHeaders", "true")
+	}
+	if f := spec.Get(trustedCIDRsPath); f.Exists() {
+		networks := f.Texts()
+		f.Note("a proxy inside the cluster may reach headgate from the address of its node; then add the nodes to trustedProxies")
+		c.requestTrustedProxies(f, networks)
 	}
 }
 
-// otherDetections returns the enabled settings that determine the client IP without listing trusted networks.
-func otherDetections(spec framework.Field) (all []framework.Field) {
+func (c conversion) requestTrustedProxies(from framework.Field, networks []string) {
+	c.RequestSetting(from, "trustedProxies", networks...)
+	c.RequestSetting(from, "useForwardedHeaders", "true")
+}
+
+// detectionsWithoutCIDRs returns the enabled settings that determine the client IP without listing trusted networks.
+func detectionsWithoutCIDRs(spec framework.Field) (all []framework.Field) {
 	for _, path := range []string{trustedHopsPath, "clientIPDetection.customHeader", "proxyProtocol", "enableProxyProtocol"} {
 		f := spec.Get(path)
 		isDisabled := f.Peek() == false || f.Peek() == 0.0
@@ -203,20 +210,20 @@ func otherDetections(spec framework.Field) (all []framework.Field) {
 
 // clientIPMayDiffer reports whether headgate may determine different client IPs on a Gateway than Envoy does.
 func (c conversion) clientIPMayDiffer(g *framework.Gateway) bool {
-	// headgate and Envoy agree if neither trusts a proxy, or if the Gateway lists the networks that trustedProxies has chosen.
-	agrees := c.trustedProxyCIDRs == nil
+	listsSameNetworks := false
 	for _, f := range g.From { // the input objects that configure the Gateway
 		if f.Object().Kind != "ClientTrafficPolicy" {
 			continue
 		}
 		gatewayCIDRs := f.Key("spec").Get(trustedCIDRsPath).Texts()
 		trustsOtherNetworks := gatewayCIDRs != nil && !slices.Equal(gatewayCIDRs, c.trustedProxyCIDRs)
-		if len(otherDetections(f.Key("spec"))) > 0 || trustsOtherNetworks {
+		if len(detectionsWithoutCIDRs(f.Key("spec"))) > 0 || trustsOtherNetworks {
 			return true
 		}
-		agrees = agrees || gatewayCIDRs != nil
+		listsSameNetworks = listsSameNetworks || gatewayCIDRs != nil
 	}
-	return !agrees
+	// If the Gateway lists no networks, Envoy trusts no proxy. headgate may still do so, for the sake of another Gateway.
+	return !listsSameNetworks && c.trustedProxyCIDRs != nil
 }
 
 // convertLateHeaders converts lateResponseHeaders, which override the rule's own response header filter.

@@ -14,8 +14,8 @@ import (
 	"headgate/migrate/report"
 )
 
-// Product tells the migration framework how to recognize and convert Envoy Gateway. Table is published in the manual. There, "closes"
-// means that the affected routes fail closed, and "listed" that the report mentions a setting instead of converting it.
+// Product tells the migration framework how to recognize and convert Envoy Gateway. FeatureTable is published in the manual. There,
+// "closes" means that the affected routes fail closed, and "listed" that the report mentions a setting instead of converting it.
 func Product() framework.Product {
 	// tuningFields lists the fields that cannot restrict access, so routes are still served if they are not converted.
 	kind := func(name, resource, tuningFields string) framework.Kind {
@@ -163,7 +163,7 @@ func convert(base *framework.Conversion) {
 	}
 }
 
-// attachment is a policy that covers a rule. A lower distance means a more specific target.
+// attachment is a policy that covers a rule. distance says how far from the rule the policy's target is. The nearest policy wins.
 type attachment struct {
 	spec     framework.Field
 	distance int
@@ -189,7 +189,7 @@ func (c conversion) attachPolicies(kind string) map[*framework.Rule][]attachment
 			o.Key("spec").Differs("the input has none of its targets, so it is not converted")
 		}
 		for _, t := range targets {
-			// A target is a route or a Gateway. Its From lists the input fields whose findings affect it.
+			// A target is a route or a Gateway. Adding the policy to its From makes the target fail closed if the policy does.
 			if t.Gateway == nil {
 				t.Route.From = append(t.Route.From, o.Field)
 			} else {
@@ -198,14 +198,7 @@ func (c conversion) attachPolicies(kind string) map[*framework.Rule][]attachment
 					c.convertClientTraffic(o.Key("spec"), t)
 				}
 			}
-			for _, r := range c.Routes() {
-				rules, distance := coveredRules(o, t, r)
-				for _, rule := range rules {
-					if !slices.ContainsFunc(byRule[rule], func(a attachment) bool { return a.spec.Object() == o }) {
-						byRule[rule] = append(byRule[rule], attachment{o.Key("spec"), distance})
-					}
-				}
-			}
+			c.attachToCoveredRules(byRule, o, t)
 		}
 	}
 	for _, list := range byRule {
@@ -217,24 +210,43 @@ func (c conversion) attachPolicies(kind string) map[*framework.Rule][]attachment
 	return byRule
 }
 
+// attachToCoveredRules adds a policy to each rule that one of its targets covers, unless an earlier target has covered that rule too.
+func (c conversion) attachToCoveredRules(byRule map[*framework.Rule][]attachment, policy *framework.Object, t framework.Target) {
+	for _, r := range c.Routes() {
+		rules, distance := coveredRules(policy, t, r)
+		for _, rule := range rules {
+			if !slices.ContainsFunc(byRule[rule], func(a attachment) bool { return a.spec.Object() == policy }) {
+				byRule[rule] = append(byRule[rule], attachment{spec: policy.Key("spec"), distance: distance})
+			}
+		}
+	}
+}
+
+const widerScopeMessage = "it holds for all of %s, and not only for the section %s"
+
 // coveredRules returns the rules of a route that a policy's target covers, and the distance of that target.
 func coveredRules(policy *framework.Object, t framework.Target, r *framework.Route) (rules []*framework.Rule, distance int) {
-	const widerScopeMessage = "it holds for all of %s, and not only for the section %s"
-	// The policy targets this route. t.Section, if set, names one of its rules.
-	if r == t.Route {
-		rules = slices.DeleteFunc(slices.Clone(r.Rules), func(rule *framework.Rule) bool {
-			return rule.Name == nil || string(*rule.Name) != t.Section
-		})
-		if len(rules) > 0 {
-			return rules, onRule
-		}
-		if t.Section != "" {
-			policy.Get("spec.targetRefs").Differs(widerScopeMessage, r.Source, t.Section)
-			return r.Rules, onMissingSection
-		}
-		return r.Rules, onRoute
+	if r != t.Route {
+		return rulesCoveredThroughGateway(policy, t, r)
 	}
-	// The policy may target a Gateway of the route, where t.Section names a listener. r.Parents[i] is the reference to r.Gateways[i].
+	// The policy targets this route. t.Section, if set, names one of its rules.
+	for _, rule := range r.Rules {
+		if rule.Name != nil && string(*rule.Name) == t.Section {
+			rules = append(rules, rule)
+		}
+	}
+	if len(rules) > 0 {
+		return rules, onRule
+	}
+	if t.Section != "" { // No rule has that name. The policy may restrict access, so apply it to all rules.
+		policy.Get("spec.targetRefs").Differs(widerScopeMessage, r.Source, t.Section)
+		return r.Rules, onMissingSection
+	}
+	return r.Rules, onRoute
+}
+
+// rulesCoveredThroughGateway is coveredRules for a target that may be a Gateway of the route. t.Section, if set, names a listener.
+func rulesCoveredThroughGateway(policy *framework.Object, t framework.Target, r *framework.Route) (rules []*framework.Rule, distance int) {
 	for i, g := range r.Gateways {
 		if g != t.Gateway {
 			continue
@@ -242,15 +254,16 @@ func coveredRules(policy *framework.Object, t framework.Target, r *framework.Rou
 		if t.Section == "" {
 			return r.Rules, onGateway
 		}
-		section := r.Parents[i].SectionName // nil attaches the route to all listeners
-		if section == nil || string(*section) == t.Section {
-			// The converted policy is attached to the rules, so it also applies on the route's other listeners.
-			mayUseOtherListeners := section == nil || len(r.Parents) > 1
-			if policy.Kind != "ClientTrafficPolicy" && mayUseOtherListeners {
-				policy.Get("spec.targetRefs").Differs(widerScopeMessage, "its routes", t.Section)
-			}
-			return r.Rules, onListener
+		routeListener := r.Parents[i].SectionName // from the route's reference to this Gateway; nil means all listeners
+		if routeListener != nil && string(*routeListener) != t.Section {
+			continue
 		}
+		// The converted policy is attached to the rules, so it also applies on the route's other listeners.
+		mayUseOtherListeners := routeListener == nil || len(r.Parents) > 1
+		if policy.Kind != "ClientTrafficPolicy" && mayUseOtherListeners {
+			policy.Get("spec.targetRefs").Differs(widerScopeMessage, "its routes", t.Section)
+		}
+		return r.Rules, onListener
 	}
 	return nil, 0
 }
@@ -262,8 +275,9 @@ type policyStack []framework.Field
 // mergeType merges it with the Gateway's policy.
 func effectivePolicies(all []attachment) (specs policyStack) {
 	for i, a := range all {
-		// The first policy is never merged with another policy on the same rule or route, so skip those.
-		if i > 0 && a.distance < onListener {
+		// A policy merges only with one on a listener or Gateway. Further policies on the rule or route have simply lost to the first.
+		isOnRuleOrRoute := a.distance < onListener
+		if i > 0 && isOnRuleOrRoute {
 			continue
 		}
 		specs = append(specs, a.spec)

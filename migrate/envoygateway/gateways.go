@@ -17,7 +17,6 @@ import (
 
 // convertClientValidation converts tls.clientValidation of a ClientTrafficPolicy into the Gateway's tls.frontend.
 func (c conversion) convertClientValidation(clientValidation framework.Field, target framework.Target) {
-	spec := &target.Gateway.Spec
 	validation := &gatewayv1.FrontendTLSValidation{}
 	// Mark only this mode as converted. With any other mode, the framework finds an unconverted field and makes the routes fail closed.
 	acceptIfValue(clientValidation.Key("mode"), "RequireAndVerify")
@@ -44,6 +43,12 @@ func (c conversion) convertClientValidation(clientValidation framework.Field, ta
 			Kind: gatewayv1.Kind(kind), Name: gatewayv1.ObjectName(name),
 		})
 	}
+	setFrontendValidation(clientValidation, target, validation)
+}
+
+// setFrontendValidation stores the converted validation in the target's Gateway, or fails closed if the Gateway API cannot express it.
+func setFrontendValidation(clientValidation framework.Field, target framework.Target, validation *gatewayv1.FrontendTLSValidation) {
+	spec := &target.Gateway.Spec
 	spec.TLS = cmp.Or(spec.TLS, &gatewayv1.GatewayTLSConfig{})
 	// The policy targets the listener that target.Section names. If there is none, it applies to the whole Gateway.
 	listenerIndex := slices.IndexFunc(spec.Listeners, func(l gatewayv1.Listener) bool { return string(l.Name) == target.Section })
@@ -105,8 +110,11 @@ func (c conversion) envoyProxySpecsOf(g *framework.Gateway) (specs policyStack) 
 	return specs
 }
 
-// convertEnvoyService converts the envoyService settings of a Gateway's EnvoyProxy: its exposure, source ranges, addresses and DNS
-// annotations.
+// envoyServicePath is where an EnvoyProxy configures the Kubernetes Service in front of Envoy.
+const envoyServicePath = "provider.kubernetes.envoyService."
+
+// convertEnvoyService converts the settings of that Service: its exposure, source ranges, addresses and DNS annotations. specs.get
+// returns each setting from the first EnvoyProxy that has it.
 func (c conversion) convertEnvoyService(g *framework.Gateway) {
 	specs := c.envoyProxySpecsOf(g)
 	if len(specs) == 0 {
@@ -115,14 +123,7 @@ func (c conversion) convertEnvoyService(g *framework.Gateway) {
 	for _, spec := range specs {
 		g.From = append(g.From, spec.Object().Field) // findings about the EnvoyProxy now affect this Gateway
 	}
-	// specs.get returns a field from the first EnvoyProxy that sets it.
-	const service = "provider.kubernetes.envoyService."
-	// Do not publish a Gateway whose Service is private, whether by a patch, by its type, or by its class.
-	const noDefaultType = "" // a patch without a type leaves the Service's type unchanged
-	isPrivate := framework.IsPrivate(specs.get(service+"patch").Get("value.spec"), noDefaultType) ||
-		specs.get(service+"type").Text() == "ClusterIP" ||
-		specs.get(service+"loadBalancerClass").Text() == "tailscale"
-	if isPrivate {
+	if hasPrivateService(specs) { // Do not publish such a Gateway.
 		// The "installation" is the deployment of Envoy that serves this Gateway. Its Exposure says who can reach it.
 		c.installations[g].Exposure = framework.Private
 		// Report this on the Gateway, not on the EnvoyProxy, because other Gateways may override these settings.
@@ -131,28 +132,40 @@ func (c conversion) convertEnvoyService(g *framework.Gateway) {
 				"keep its routes on Envoy Gateway, or write a plain LoadBalancer and the clients' loadBalancerSourceRanges into envoyService in the " +
 				"input, and convert again")
 	}
-	// A merge patch may set source ranges. A JSON patch, whose value is a list, is not analysed, and so may do the same.
-	patch := specs.get(service + "patch")
-	if patch.Get("value.spec.loadBalancerSourceRanges").Exists() || len(patch.Key("value").Items()) > 0 {
+	// A merge patch shows whether it sets source ranges. We do not analyse a JSON patch, so assume that it does.
+	patch := specs.get(envoyServicePath + "patch")
+	isJSONPatch := len(patch.Key("value").Items()) > 0
+	if patch.Get("value.spec.loadBalancerSourceRanges").Exists() || isJSONPatch {
 		patch.Close("this patch may restrict access; write loadBalancerSourceRanges in envoyService")
 	}
-	if f := specs.get(service + "loadBalancerSourceRanges"); len(f.Items()) > 0 {
+	if f := specs.get(envoyServicePath + "loadBalancerSourceRanges"); len(f.Items()) > 0 {
 		c.convertSourceRanges(f, g)
 	}
-	// An annotation may ask the cloud for an internal load balancer. Private is stricter and greater than Internal, so max keeps it.
-	annotations := specs.get(service + "annotations")
+	// An annotation may ask the cloud for an internal load balancer. max keeps the stricter exposure if it is Private already.
+	annotations := specs.get(envoyServicePath + "annotations")
 	internalAnnotations := framework.ReportInternal(annotations)
 	if len(internalAnnotations) > 0 {
 		c.installations[g].Exposure = max(c.installations[g].Exposure, framework.Internal)
 	}
 	// Copy the Service's addresses to the Gateway, unless the Gateway has its own.
-	loadBalancerIP := specs.get(service + "loadBalancerIP").Text()
+	loadBalancerIP := specs.get(envoyServicePath + "loadBalancerIP").Text()
 	annotatedIPs := convertServiceAnnotations(g, annotations)
-	if len(g.Spec.Addresses) > 0 {
-		return
+	if len(g.Spec.Addresses) == 0 {
+		addGatewayAddresses(g, loadBalancerIP+","+annotatedIPs)
 	}
-	// Split both texts at commas and spaces, and drop the empty entries.
-	addresses := strings.Fields(strings.ReplaceAll(loadBalancerIP+","+annotatedIPs, ",", " "))
+}
+
+// hasPrivateService reports whether Envoy's Service is unreachable from outside, because of a patch, its type, or its class.
+func hasPrivateService(specs policyStack) bool {
+	const noDefaultType = "" // a patch without a type leaves the Service's type unchanged
+	return framework.IsPrivate(specs.get(envoyServicePath+"patch").Get("value.spec"), noDefaultType) ||
+		specs.get(envoyServicePath+"type").Text() == "ClusterIP" ||
+		specs.get(envoyServicePath+"loadBalancerClass").Text() == "tailscale"
+}
+
+// addGatewayAddresses adds the distinct IP addresses in a list such as "192.0.2.1,, 192.0.2.2" to the Gateway's spec.
+func addGatewayAddresses(g *framework.Gateway, list string) {
+	addresses := strings.Fields(strings.ReplaceAll(list, ",", " "))
 	slices.Sort(addresses)
 	for _, text := range slices.Compact(addresses) {
 		if _, err := netip.ParseAddr(text); err == nil {
@@ -192,9 +205,11 @@ func (c conversion) convertSourceRanges(f framework.Field, g *framework.Gateway)
 	}
 	policy := c.PolicyIn(g.Namespace, f, f.Object().Name, framework.Map{"clients": framework.Map{"allow": f.Texts()}})
 	g.Policies = append(g.Policies, policy)
+	// The ranges have also protected the Gateway's TCP, UDP and TLS routes, which support no policies. Attach the policy anyway, because the
+	// framework then makes such a route fail closed.
 	for _, r := range c.Routes() {
 		if !r.IsHTTP() && slices.Contains(r.Gateways, g) {
-			r.Policies = append(r.Policies, policy) // Only HTTP routes support policies, so the framework makes this route fail closed.
+			r.Policies = append(r.Policies, policy)
 		}
 	}
 }

@@ -19,23 +19,20 @@ import (
 // grows in that order. In Envoy Gateway, the nearest policy wins. For example, a route's policy with jwt replaces its Gateway's policy
 // with basicAuth, unless it asks to be merged with it.
 
-// applySecurityPolicies converts the policies that cover a rule; `all` has the most specific first. Sometimes the winner depends on
-// the listener or on the policies' age, which manifest files do not show. To be safe, the checks of all candidates then apply.
+// applySecurityPolicies converts the policies that cover a rule; `all` has the nearest first.
+//
+// We cannot always tell which policy wins in Envoy Gateway. Of two policies on one route, the older wins, but manifest files show no age.
+// And a listener's policy beats the Gateway's only for the requests on that listener. To be safe, the checks of all candidates then apply.
 func (c conversion) applySecurityPolicies(all []attachment, r *framework.Route, rule *framework.Rule) {
-	specs := effectivePolicies(all) // the most specific policy, and any that it merges with
-	for i, a := range slices.Backward(all) {
+	specs := effectivePolicies(all)          // the most specific policy, and any that it merges with
+	for i, a := range slices.Backward(all) { // from the Gateway's policy inwards
 		isEffective := slices.ContainsFunc(specs, func(spec framework.Field) bool { return spec.Object() == a.spec.Object() })
-		// Skip a policy that is certainly overridden, such as a Gateway's policy if the route has its own.
-		// The winner is certain if it is attached to the rule or the route, and is nearer than this policy.
-		winner := all[0]
-		winnerIsCertain := winner.distance < onListener && winner.distance < a.distance
-		winnerMerges := len(specs) > 1
-		if !isEffective && winnerIsCertain && !winnerMerges {
+		if !isEffective && certainlyReplaces(all[0], a, specs) {
 			continue
 		}
 		c.appliedPolicies[a.spec.Object()] = true
-		// Warn if the result is stricter than in Envoy Gateway, where this policy would lose, or where the winner's block of the same kind
-		// would replace its block.
+		// Warn if the result is stricter than in Envoy Gateway. There, this policy either loses, or is merged with a nearer policy that
+		// replaces one of its blocks, such as jwt.
 		replacedInEnvoy := !isEffective || shareSecurityBlock(a.spec, specs[0])
 		if i > 0 && replacedInEnvoy {
 			r.Source.Get("metadata.name").Differs("the checks of %s apply beside those of %s", a.spec.Object(), specs[0].Object())
@@ -50,6 +47,13 @@ func (c conversion) applySecurityPolicies(all []attachment, r *framework.Route, 
 	if len(specs) > 0 && specs.get("cors").Exists() {
 		convertCORS(specs.get("cors"), r, rule)
 	}
+}
+
+// certainlyReplaces reports whether the nearest policy replaces another one for every request, as a route's policy replaces its Gateway's.
+func certainlyReplaces(nearest, other attachment, effective policyStack) bool {
+	isOnRuleOrRoute := nearest.distance < onListener
+	isMerged := len(effective) > 1
+	return isOnRuleOrRoute && nearest.distance < other.distance && !isMerged
 }
 
 // shareSecurityBlock reports whether two SecurityPolicy specs configure the same kind of access check.
@@ -74,7 +78,7 @@ func (c conversion) addGatewayWideChecks() {
 				installation.AddCheck(&framework.Check{From: spec, Policy: c.Policy(spec, o.Name, block)})
 			}
 			if server := spec.Key("extAuth"); server.Exists() { // ExternalAuth is a filter of a rule, so there is no policy for it
-				if !c.appliedPolicies[o] { // no existing rule has read these settings
+				if !c.appliedPolicies[o] { // No existing rule has read these settings, so keep them from being reported as unconverted.
 					server.Use()
 				}
 				installation.AddCheck(&framework.Check{From: server})
@@ -97,7 +101,7 @@ func (c conversion) accessPolicies(spec framework.Field, r *framework.Route) (po
 	if token := c.tokenPolicy(spec, r); token != nil {
 		policies = append(policies, token)
 	}
-	policies = slices.DeleteFunc(policies, func(p framework.Map) bool { return p == nil })
+	policies = slices.DeleteFunc(policies, func(p framework.Map) bool { return p == nil }) // apiKeyAuth may have yielded no method
 	// Authorization goes into the last policy. That is the one with jwt or oidc, if any, whose claims it may need.
 	if f := spec.Key("authorization"); f.Exists() {
 		if len(policies) == 0 {
@@ -189,28 +193,35 @@ func convertCORS(cors framework.Field, r *framework.Route, rule *framework.Rule)
 	}
 }
 
-// convertExtAuth converts the extAuth section into an ExternalAuth filter, which runs before the rule's other filters.
-func (c conversion) convertExtAuth(extAuth framework.Field, r *framework.Route, rule *framework.Rule) {
-	// The server speaks either HTTP or gRPC.
-	server := extAuth.Key("http")
-	headers := extAuth.Key("headersToExtAuth").Texts()
-	filter := &gatewayv1.HTTPExternalAuthFilter{ExternalAuthProtocol: "HTTP", HTTPAuthConfig: &gatewayv1.HTTPAuthConfig{
-		Path: server.Key("path").Text(), AllowedRequestHeaders: headers, AllowedResponseHeaders: server.Key("headersToBackend").Texts(),
-	}}
-	if !server.Exists() {
-		server = extAuth.Key("grpc")
-		filter = &gatewayv1.HTTPExternalAuthFilter{
-			ExternalAuthProtocol: "GRPC", GRPCAuthConfig: &gatewayv1.GRPCAuthConfig{AllowedRequestHeaders: headers},
+// newExternalAuthFilter returns a filter with the protocol and the header lists of an extAuth section. It also returns the section's
+// field "http" or "grpc", which describes the server.
+func (c conversion) newExternalAuthFilter(
+	extAuth framework.Field, r *framework.Route,
+) (filter *gatewayv1.HTTPExternalAuthFilter, server framework.Field) {
+	requestHeaders := extAuth.Key("headersToExtAuth").Texts()
+	httpServer := extAuth.Key("http")
+	path := httpServer.Key("path").Text()
+	responseHeaders := httpServer.Key("headersToBackend").Texts()
+	if httpServer.Exists() {
+		c.checkRecomputeRoute(extAuth, r, responseHeaders)
+		config := &gatewayv1.HTTPAuthConfig{
+			Path: path, AllowedRequestHeaders: requestHeaders,
+			// In Gateway API, an empty list would mean all headers. OnlyHeaders makes sure that the list is not empty.
+			AllowedResponseHeaders: framework.OnlyHeaders(responseHeaders),
 		}
+		return &gatewayv1.HTTPExternalAuthFilter{ExternalAuthProtocol: "HTTP", HTTPAuthConfig: config}, httpServer
 	}
-	if http := filter.HTTPAuthConfig; http != nil {
-		c.checkRecomputeRoute(extAuth, r, http.AllowedResponseHeaders)
-		// In Gateway API, an empty list would mean all headers. OnlyHeaders makes sure that the list is not empty.
-		http.AllowedResponseHeaders = framework.OnlyHeaders(http.AllowedResponseHeaders)
-	} else if field := extAuth.Key("recomputeRoute"); field.Bool() {
+	if field := extAuth.Key("recomputeRoute"); field.Bool() {
 		field.Close(
 			"headgate chooses the rule once, and a gRPC server may change any header and the query; remove it if no match depends on them")
 	}
+	config := &gatewayv1.GRPCAuthConfig{AllowedRequestHeaders: requestHeaders}
+	return &gatewayv1.HTTPExternalAuthFilter{ExternalAuthProtocol: "GRPC", GRPCAuthConfig: config}, extAuth.Key("grpc")
+}
+
+// convertExtAuth converts the extAuth section into an ExternalAuth filter, which runs before the rule's other filters.
+func (c conversion) convertExtAuth(extAuth framework.Field, r *framework.Route, rule *framework.Rule) {
+	filter, server := c.newExternalAuthFilter(extAuth, r)
 	if size := extAuth.Get("bodyToExtAuth.maxRequestBytes"); size.Int() > 0 {
 		filter.ForwardBody = &gatewayv1.ForwardBodyConfig{MaxSize: uint16(min(size.Int(), math.MaxUint16))}
 		if size.Int() > math.MaxUint16 {
@@ -294,9 +305,9 @@ func matchedHeaders(route *framework.Object) (names []string) {
 	return names
 }
 
-// closeUngrantedReferences prevents a side effect of the ReferenceGrant that is generated for an authentication server. That grant
-// covers all routes of a namespace, so it would also enable existing references to the server that had no grant.
-// These references fail closed.
+// closeUngrantedReferences prevents a side effect of the migration. Suppose that a SecurityPolicy in the namespace shop may use the server
+// auth/login. In headgate, the route itself refers to that server, so we generate a ReferenceGrant for the routes of shop. Another route
+// there may name auth/login as its backend, which had no grant and did not work. It would now start to work, so it must fail closed.
 func (c conversion) closeUngrantedReferences(routeNamespace, serverNamespace string, server gatewayv1.ObjectName) {
 	for _, r := range c.Routes() {
 		if r.Source.Namespace != routeNamespace || c.Granted(r.Source, "Service", serverNamespace, string(server)) {

@@ -30,12 +30,32 @@ func (c conversion) convertBackendTraffic(specs policyStack, r *framework.Route,
 	}
 	// specs.get returns a field from the most specific policy that sets it. This timeout goes into headgate.yaml, capped at an hour.
 	c.setTimeout(specs.get("timeout.tcp.connectTimeout"), time.Hour, "upstreams.connectTimeout")
-	// headgate reads load balancing and health checks from annotations of the Services.
-	annotate := func(from framework.Field, name, value string) {
-		// rule.From lists the input that the rule was made from, beginning with the rule itself. A Backend is Envoy Gateway's own
-		// kind of backend, which is no Service of the user's that could be annotated.
+	annotate := c.serviceAnnotator(r, rule) // headgate reads load balancing and health checks from annotations of the Services.
+	convertLoadBalancer(specs.get("loadBalancer"), r, rule, annotate)
+	convertHealthCheck(specs.get("healthCheck.active"), annotate)
+	if !r.IsHTTP() {
+		return
+	}
+	if r.Kind == "HTTPRoute" {
+		convertTimeoutsAndRetry(specs, rule)
+	}
+	// Aborting all requests is a way to block a route, so the route must not be opened. Without a percentage, Envoy aborts them all.
+	if f := specs.get("faultInjection.abort"); f.Exists() {
+		if percentage, isSet := f.Key("percentage").Peek().(float64); !isSet || percentage >= 100 {
+			f.Close("it refuses all requests; write respond in an EdgePolicy")
+		}
+	}
+	c.addTrafficEdgePolicies(specs, r, rule)
+}
+
+// serviceAnnotator returns the function that annotates the Services of a rule.
+func (c conversion) serviceAnnotator(r *framework.Route, rule *framework.Rule) annotator {
+	return func(from framework.Field, name, value string) {
+		// rule.From lists the input that the rule was made from. If that includes an object of Envoy Gateway's own kind Backend, the user
+		// has no Service that could be annotated.
 		if slices.ContainsFunc(rule.From, func(f framework.Field) bool { return f.Object().Kind == "Backend" }) {
-			rule.From[0].Key("backendRefs").Differs("balancing and health checks are not converted for a Backend")
+			originalRule := rule.From[0]
+			originalRule.Key("backendRefs").Differs("balancing and health checks are not converted for a Backend")
 			return
 		}
 		for _, b := range rule.BackendRefs {
@@ -47,20 +67,10 @@ func (c conversion) convertBackendTraffic(specs policyStack, r *framework.Route,
 			}
 		}
 	}
-	convertLoadBalancer(specs.get("loadBalancer"), r, rule, annotate)
-	convertHealthCheck(specs.get("healthCheck.active"), annotate)
-	if !r.IsHTTP() {
-		return
-	}
-	if r.Kind == "HTTPRoute" {
-		convertTimeoutsAndRetry(specs, rule)
-	}
-	if f := specs.get("faultInjection.abort"); f.Exists() {
-		if share, given := f.Key("percentage").Peek().(float64); !given || share >= 100 {
-			f.Close("it refuses all requests; write respond in an EdgePolicy")
-		}
-	}
-	// The remaining settings become blocks of an EdgePolicy.
+}
+
+// addTrafficEdgePolicies converts compression, buffering, rate limits and error pages into EdgePolicies of the rule.
+func (c conversion) addTrafficEdgePolicies(specs policyStack, r *framework.Route, rule *framework.Rule) {
 	policySpec := framework.Map{}
 	for _, name := range []string{"compression", "compressor"} {
 		if f := specs.get(name); len(f.Items()) > 0 {
@@ -149,6 +159,7 @@ func convertTimeoutsAndRetry(specs policyStack, rule *framework.Rule) {
 
 // convertRetry converts a retry policy, with Envoy Gateway's defaults made explicit. A rule's own retry setting takes precedence.
 func convertRetry(f framework.Field, rule *framework.Rule) {
+	// Read all fields before the early returns, so that they count as converted in every case.
 	codes := retriedStatuses(f.Key("retryOn"))
 	attempts := 2
 	if f.Key("numRetries").Exists() {
@@ -256,15 +267,16 @@ func convertRateLimits(f framework.Field, scope string) (all []framework.Map) {
 		selectors := rule.Key("clientSelectors").Items()
 		requests := rule.Get("limit.requests").Int()
 		per := strings.ToLower(rule.Get("limit.unit").Text())
-		switch {
-		case requests == 0 && rule.Get("limit.requests").Exists():
+		if requests == 0 && rule.Get("limit.requests").Exists() {
 			rule.Close("a limit of 0 refuses requests; write clients or allow in an EdgePolicy")
 			continue
-		case requests < 1 || per == "year" || !supportsClientSelectors(selectors):
-			// headgate supports no yearly limit, and no selector other than one counter per client IP.
+		}
+		// headgate supports no yearly limit, and no selector other than one counter per client IP.
+		if requests < 1 || per == "year" || !supportsClientSelectors(selectors) {
 			rule.Differs("this limit is left out; headgate counts the requests of each address or consumer, for a month at most")
 			continue
-		case len(selectors) == 0:
+		}
+		if len(selectors) == 0 {
 			rule.Key("limit").Differs("each address gets this many requests, and not all clients together")
 		}
 		all = append(all, withoutEmpty(framework.Map{"requests": requests, "per": per, "scope": scope}))
@@ -313,9 +325,11 @@ func (c conversion) errorPages(f framework.Field) map[string]string {
 				code.Differs("a page is for one status from 400 to 599, or for 400 to 499, or for 500 to 599")
 				continue
 			}
+			// headgate prefers 404.html to 4xx.html. So if an earlier override has produced 4xx.html, a later 404.html must be left out.
 			classPage := status[:1] + "xx" + extension
-			if pages[classPage] == "" { // no earlier override covers the whole class
-				pages[status+extension] = cmp.Or(pages[status+extension], body)
+			page := status + extension
+			if pages[classPage] == "" && pages[page] == "" {
+				pages[page] = body
 			}
 		}
 	}
