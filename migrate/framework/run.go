@@ -105,11 +105,19 @@ func Convert(in *Input, products []Product, o Options) *Result {
 	}
 	in.setAccepted(o.Accepted)
 	r.networkPolicies = in.NetworkPolicies(o.Members)
-	// First find the products that are in use, and let each claim the Ingresses that are clearly its own. A product serves
-	// Ingresses if it declares Ingress annotations. In this pass, it gets the Ingresses without a class only if there is no other product.
+	for _, c := range r.findProductsInUse(products) {
+		c.convertProduct()
+	}
+	r.finish()
+	return &r.Result
+}
+
+// findProductsInUse returns a Conversion for each product that appears in the input, and lets it claim the Ingresses of its classes.
+// If there are several candidate products, an Ingress without a class says nothing about which is in use. It is claimed only later.
+func (r *run) findProductsInUse(products []Product) []*Conversion {
 	var found []*Conversion
 	for _, p := range products {
-		servesIngresses := len(p.Annotations) > 0
+		servesIngresses := len(p.Annotations) > 0 // Only a product that serves Ingresses declares their annotations.
 		c := &Conversion{run: r, product: p, replacementServices: map[string][]*Object{}, exposures: map[*Object]Exposure{}}
 		c.servesClassless = servesIngresses && len(products) == 1
 		c.addChartObjects() // If the input comes from files, add the objects that the product's Helm chart would create.
@@ -119,42 +127,43 @@ func Convert(in *Input, products []Product, o Options) *Result {
 			c.claimIngresses()
 		}
 	}
-	for _, c := range found {
-		// Claim again, so that the remaining Ingresses without a class go to the first product that serves Ingresses.
-		c.servesClassless = len(c.product.Annotations) > 0
-		c.claimIngresses()
+	return found
+}
 
-		// Copy the product's Gateways and their routes, and then let the product's converter handle its own kinds and settings.
-		c.copyGatewayAPI()
-		c.reportUnreadHelmOverrides()
-		originals := c.describeGatewayAPI() // An in-place migration uses this to see what the converter changes.
-		c.product.Convert(c)
+// convertProduct converts all objects of one product, and adds the result to the output.
+func (c *Conversion) convertProduct() {
+	// Claim again, so that the remaining Ingresses without a class go to the first product that serves Ingresses.
+	c.servesClassless = len(c.product.Annotations) > 0
+	c.claimIngresses()
 
-		// Connect the routes to their Gateways, and add the settings and access control that apply to all routes.
-		c.attachRoutes()
-		c.completeInstallations()
-		if !c.product.ReadsSourceRanges {
-			c.convertSourceRanges() // turns loadBalancerSourceRanges into an IP allow-list
-		}
-		c.applySettings()
-		c.assignVerdicts()
-		c.attachChecksToGateways()
-		if o.InPlace != nil {
-			c.adopt(originals) // decides which existing objects can be served without a copy
-		}
+	// Copy the product's Gateways and their routes, and then let the product's converter handle its own kinds and settings.
+	c.copyGatewayAPI()
+	c.reportUnreadHelmOverrides()
+	originals := c.describeGatewayAPI() // An in-place migration uses this to see what the converter changes.
+	c.product.Convert(c)
 
-		// Write the output.
-		c.reportGatewayWarnings()
-		c.planCertificates()
-		for _, g := range c.gateways {
-			c.writeGateway(g)
-		}
-		for _, route := range c.routes {
-			c.writeRoute(route)
-		}
+	// Connect the routes to their Gateways, and add the settings and access control that apply to all routes.
+	c.attachRoutes()
+	c.completeInstallations()
+	if !c.product.ReadsSourceRanges {
+		c.convertSourceRanges() // turns loadBalancerSourceRanges into an IP allow-list
 	}
-	r.finish()
-	return &r.Result
+	c.applySettings()
+	c.assignVerdicts()
+	c.attachChecksToGateways()
+	if c.options.InPlace != nil {
+		c.adopt(originals) // decides which existing objects can be served without a copy
+	}
+
+	// Write the output.
+	c.reportGatewayWarnings()
+	c.planCertificates()
+	for _, g := range c.gateways {
+		c.writeGateway(g)
+	}
+	for _, route := range c.routes {
+		c.writeRoute(route)
+	}
 }
 
 func (c *Conversion) claimIngresses() {
@@ -181,7 +190,8 @@ func (r *run) reportRemainingFindings() {
 			r.recordUnconverted(o)
 			continue
 		}
-		// Warn if a converter has read (Touched) an object that may be different in the cluster.
+		// The input's version of an object may differ from the cluster's, for example if a Kustomize patch could not be applied.
+		// Warn about that if a converter has read the object.
 		if o.UnreliableReason != "" && o.Touched() && o.Kind != "Service" {
 			o.Get("metadata.name").Differs("%s", o.UnreliableReason)
 		}
@@ -194,7 +204,8 @@ func (r *run) reportRemainingFindings() {
 				continue
 			}
 			shown := f.toReport(nil) // nil, because the finding is not listed under any route
-			// These two levels say that routes do or may fail closed. That cannot happen here, because no route was made from the object.
+			// No route was made from this object, so nothing can fail closed because of it. Downgrade a finding that says so (Closed), or
+			// that leaves it open (undecided), to a warning about different behaviour.
 			if shown.Level == report.Closed || shown.Level == undecided {
 				shown.Level = report.Different
 			}
@@ -263,12 +274,12 @@ func (r *run) sortManifestsForApply() {
 	})
 }
 
-// recordUnconverted handles an Ingress or route that no product has converted. Usually it belongs to another controller. If the input
-// files lack its Gateway, it may belong to the product after all, and is reported as not served.
+// recordUnconverted handles an Ingress or route that no product has converted. Usually it belongs to another controller. But if the input
+// files lack the route's Gateway, its controller is unknown. The route may belong to the product after all, and is reported as not served.
 func (r *run) recordUnconverted(o *Object) {
 	parents := o.Get("spec.parentRefs").Items()
-	// A parent belongs to another controller if it is not a Gateway, or if it is in the input and no product has claimed the route.
-	// peekText reads a field without marking it as converted.
+	// If a parent Gateway is in the input and belonged to a product, that product would have claimed the route. So it belongs to another
+	// controller, as does a parent of another kind. peekText reads a field without marking it as converted.
 	isForeignParent := func(ref Field) bool {
 		kind := cmp.Or(ref.Key("kind").peekText(), "Gateway")
 		namespace := cmp.Or(ref.Key("namespace").peekText(), o.Namespace)

@@ -32,8 +32,11 @@ type routePart struct {
 	matches  int // the number of matches in all its rules
 }
 
-// split divides a route into parts that fit Gateway API's limits. Policies move from the rules to the part's annotation if all rules
-// share them, or if one is in another namespace, which a rule's filter cannot reference.
+// split divides a route into parts that fit Gateway API's limits.
+//
+// A policy can be attached to one rule with a filter, or to a whole object with an annotation. The annotation is used if all rules have
+// the same policies. It is also needed for a policy in another namespace, which a filter cannot reference. A rule with such a policy
+// can share its part only with rules that have the same policies.
 func (r *Route) split() (parts []*routePart) {
 	allRulesSharePolicies := !slices.ContainsFunc(r.Rules, func(rule *Rule) bool { return !slices.Equal(rule.Policies, r.Rules[0].Policies) })
 	for _, original := range r.Rules {
@@ -42,29 +45,35 @@ func (r *Route) split() (parts []*routePart) {
 		if allRulesSharePolicies || slices.ContainsFunc(original.Policies, isInOtherNamespace) {
 			routePolicies = original.Policies
 		}
-		// Split a rule with too many matches into several. The loop also runs once for a rule without matches.
-		for start := 0; start == 0 || start < len(original.Matches); start += maxMatches {
+		matchGroups := slices.Collect(slices.Chunk(original.Matches, maxMatches))
+		if len(matchGroups) == 0 {
+			matchGroups = append(matchGroups, original.Matches) // A rule without matches stays one rule.
+		}
+		for _, matches := range matchGroups {
 			rule := *original
-			rule.Matches = original.Matches[start:min(len(original.Matches), start+maxMatches)]
+			rule.Matches = matches
 			if routePolicies != nil {
 				rule.Policies = nil
 			}
-			// Put the rule into the first part that has room and the same policies, or else into a new part.
-			partIndex := slices.IndexFunc(parts, func(p *routePart) bool {
-				// A route may have 2*maxMatches matches. Reserve one per rule, because a rule without matches gets a default match.
-				const maxMatchesPerPart = 2*maxMatches - MaxRules
-				hasRoom := len(p.rules) < MaxRules && p.matches+len(rule.Matches) <= maxMatchesPerPart
-				return hasRoom && slices.Equal(p.policies, routePolicies)
-			})
-			if partIndex < 0 {
-				partIndex = len(parts)
-				parts = append(parts, &routePart{policies: routePolicies})
-			}
-			parts[partIndex].rules = append(parts[partIndex].rules, &rule)
-			parts[partIndex].matches += len(rule.Matches)
+			parts = addToFittingPart(parts, &rule, routePolicies)
 		}
 	}
 	return parts
+}
+
+// addToFittingPart puts a rule into the first part that has room and the same policies, or else into a new part.
+func addToFittingPart(parts []*routePart, rule *Rule, policies []*Policy) []*routePart {
+	// A route may have 2*maxMatches matches. Reserve one per rule, because a rule without matches gets a default match.
+	const maxMatchesPerPart = 2*maxMatches - MaxRules
+	for _, p := range parts {
+		hasRoom := len(p.rules) < MaxRules && p.matches+len(rule.Matches) <= maxMatchesPerPart
+		if hasRoom && slices.Equal(p.policies, policies) {
+			p.rules = append(p.rules, rule)
+			p.matches += len(rule.Matches)
+			return parts
+		}
+	}
+	return append(parts, &routePart{rules: []*Rule{rule}, policies: policies, matches: len(rule.Matches)})
 }
 
 // writeRoute adds a converted route to the migration's output, as one object for each part and each group of hostnames.
@@ -103,24 +112,14 @@ func (c *Conversion) writePart(r *Route, p *routePart, hosts []string) {
 		spec["rules"] = GRPCRules(rules)
 	case id.kind == "GRPCRoute": // The rules have no gRPC equivalent, so use an HTTPRoute with h2c backends.
 		id.kind = "HTTPRoute"
-		for _, rule := range p.rules {
-			for _, b := range rule.BackendRefs {
-				key := serviceOf(r, &b.BackendObjectReference)
-				port := 0
-				if b.Port != nil {
-					port = int(*b.Port)
-				}
-				// Ask for this appProtocol on the Service's port. A conflict is reported on the name of the input object.
-				c.RequestAppProtocol(r.Source.Get("metadata.name"), key.Namespace, key.Name, port, "kubernetes.io/h2c")
-			}
-		}
+		c.requestH2CBackends(r, p.rules)
 	case !r.IsHTTP(): // A TCP, UDP or TLS route has only backends.
 		spec["rules"] = []Map{{"backendRefs": rules[0].BackendRefs}}
 	}
 	if len(hosts) > 0 && id.kind != "TCPRoute" && id.kind != "UDPRoute" {
 		spec["hostnames"] = hosts
 	}
-	id.name, _ = c.reserveName(id, nil) // With nil as the content, every call gets an unused name.
+	id.name, _ = c.reserveName(id, nil) // Make the name unique. Only objects with equal content share a name, and nil equals nothing.
 	manifest := newManifest(r.Source, gatewayAPI, id, Map{"spec": spec})
 	if r.Source.Kind == id.kind {
 		manifest.APIVersion = r.Source.APIVersion
@@ -137,6 +136,21 @@ func (c *Conversion) writePart(r *Route, p *routePart, hosts []string) {
 	c.annotateOriginals(manifest, r)                    // adds fingerprints of the input objects, so that headgate notices when they change
 	manifest.Routes = sources                           // the input routes whose entries in the report depend on this object
 	c.Manifests = append(c.Manifests, manifest)
+}
+
+// requestH2CBackends asks for the appProtocol of cleartext HTTP/2 on the Service port of each backend.
+func (c *Conversion) requestH2CBackends(r *Route, rules []*Rule) {
+	for _, rule := range rules {
+		for _, b := range rule.BackendRefs {
+			key := serviceOf(r, &b.BackendObjectReference)
+			port := 0
+			if b.Port != nil {
+				port = int(*b.Port)
+			}
+			reportConflictAt := r.Source.Get("metadata.name")
+			c.RequestAppProtocol(reportConflictAt, key.Namespace, key.Name, port, "kubernetes.io/h2c")
+		}
+	}
 }
 
 // parentsFor returns the parentRefs for some of a route's hosts. It omits the generated listeners of its other hosts.
@@ -161,14 +175,16 @@ func policyFilter(name string) gatewayv1.HTTPRouteFilter {
 // finalizeRule returns a rule in its output form, and records the ReferenceGrants that it needs.
 func (c *Conversion) finalizeRule(r *Route, rule *Rule) gatewayv1.HTTPRouteRule {
 	out := &Rule{HTTPRouteRule: *rule.DeepCopy()}
-	// Drop invalid backends, which the API server would reject. rule.closed means that the rule must reject all requests.
+	// Drop invalid backends, which the API server would reject.
 	out.BackendRefs = slices.DeleteFunc(out.BackendRefs, func(b gatewayv1.HTTPBackendRef) bool {
 		hasValidPort := b.Port != nil && *b.Port >= 1 && *b.Port <= math.MaxUint16
 		return !isService(&b.BackendObjectReference) || !hasValidPort
 	})
 	rejectsAll := rule.closed || len(out.BackendRefs) == 0
-	if rejectsAll && !r.IsHTTP() { // The CRDs require a backend, so use port 1 of a Service that does not exist.
-		out.BackendRefs = []gatewayv1.HTTPBackendRef{c.Backend(r.Source.Namespace, ClosedPolicy, 1)}
+	if rejectsAll && !r.IsHTTP() {
+		// A TCP, UDP or TLS route has no filters, and its CRD requires a backend. It fails closed through a Service that does not exist.
+		const missingService, anyPort = ClosedPolicy, 1
+		out.BackendRefs = []gatewayv1.HTTPBackendRef{c.Backend(r.Source.Namespace, missingService, anyPort)}
 	}
 	out.eachBackend(func(b *gatewayv1.BackendObjectReference) {
 		key := serviceOf(r, b)
@@ -184,7 +200,7 @@ func (c *Conversion) finalizeRule(r *Route, rule *Rule) gatewayv1.HTTPRouteRule 
 		policyFilters = append(policyFilters, policyFilter(ClosedPolicy))
 	}
 	for _, p := range rule.Policies {
-		name := c.usePolicy(p, r.Source.Namespace, []*Object{r.Source})
+		name := c.usePolicy(p, r.Source.Namespace, []*Object{r.Source}) // adds the policy to the output
 		policyFilters = append(policyFilters, policyFilter(name))
 	}
 	out.Filters = append(policyFilters, out.Filters...)

@@ -59,28 +59,32 @@ func (layout *Layout) Listen(port int, protocol gatewayv1.ProtocolType, host str
 	if at := layout.find(port, protocol, host); at >= 0 && hostOf(layout.listeners[at]) == host {
 		return
 	}
-	l := gatewayv1.Listener{Port: gatewayv1.PortNumber(port), Protocol: protocol, TLS: tls}
+	l := gatewayv1.Listener{Name: layout.listenerName(port, protocol, host), Port: gatewayv1.PortNumber(port), Protocol: protocol, TLS: tls}
 	if host != "" {
 		l.Hostname = new(gatewayv1.Hostname(host))
 	}
-	// On the standard ports, the listener is called "http" or is named after its host. Otherwise, or if that name is taken, it gets a
-	// name such as "https-8443-a.test".
-	protocolAndPort := fmt.Sprintf("%s-%d", strings.ToLower(string(protocol)), port)
-	usesTLS := protocol == gatewayv1.HTTPSProtocolType || protocol == gatewayv1.TLSProtocolType
-	switch {
-	case port == 80 && protocol == gatewayv1.HTTPProtocolType:
-		l.Name = "http"
-	case port == 443 && usesTLS:
-		l.Name = gatewayv1.SectionName(Label(host))
-	}
-	if l.Name == "" || slices.ContainsFunc(layout.listeners, func(other gatewayv1.Listener) bool { return other.Name == l.Name }) {
-		l.Name = gatewayv1.SectionName(protocolAndPort)
-		if host != "" {
-			l.Name += gatewayv1.SectionName("-" + Label(host))
-		}
-	}
 	layout.listeners = append(layout.listeners, l)
 	layout.routeNamespaces = append(layout.routeNamespaces, nil)
+}
+
+// listenerName chooses the name of a new listener. On the standard ports, it is short: "http", or the host, such as "a.test".
+// Otherwise, or if the short name is taken, it has the form "https-8443-a.test".
+func (layout *Layout) listenerName(port int, protocol gatewayv1.ProtocolType, host string) gatewayv1.SectionName {
+	isFree := func(name string) bool {
+		return !slices.ContainsFunc(layout.listeners, func(l gatewayv1.Listener) bool { return string(l.Name) == name })
+	}
+	if port == 80 && protocol == gatewayv1.HTTPProtocolType && isFree("http") {
+		return "http"
+	}
+	usesTLS := protocol == gatewayv1.HTTPSProtocolType || protocol == gatewayv1.TLSProtocolType
+	if port == 443 && usesTLS && isFree(Label(host)) {
+		return gatewayv1.SectionName(Label(host))
+	}
+	name := fmt.Sprintf("%s-%d", strings.ToLower(string(protocol)), port)
+	if host != "" {
+		name += "-" + Label(host)
+	}
+	return gatewayv1.SectionName(name)
 }
 
 // Covers reports whether a listener would get the requests for a host.
@@ -152,20 +156,29 @@ func (layout *Layout) allowedRoutes(namespaces []string) *gatewayv1.AllowedRoute
 	}}
 }
 
-// Write calls add for each generated object: the Gateway (spec plus the listeners), its ListenerSets, and the ReferenceGrants for its
-// certificates.
-func (layout *Layout) Write(spec gatewayv1.GatewaySpec, add func(kind, namespace, name string, spec any)) {
-	secrets := map[string][]string{} // the certificates in other namespaces, by namespace
-	for i, l := range layout.listeners {
-		layout.listeners[i].AllowedRoutes = layout.allowedRoutes(layout.routeNamespaces[i])
+// secretsInOtherNamespaces returns the names of the certificate Secrets that need a ReferenceGrant, by namespace.
+func (layout *Layout) secretsInOtherNamespaces() map[string][]string {
+	secrets := map[string][]string{}
+	for _, l := range layout.listeners {
 		if l.TLS == nil {
 			continue
 		}
 		for _, ref := range l.TLS.CertificateRefs {
-			if namespace := string(*ref.Namespace); namespace != layout.Key.Namespace && !slices.Contains(secrets[namespace], string(ref.Name)) {
-				secrets[namespace] = append(secrets[namespace], string(ref.Name))
+			namespace, name := string(*ref.Namespace), string(ref.Name)
+			if namespace != layout.Key.Namespace && !slices.Contains(secrets[namespace], name) {
+				secrets[namespace] = append(secrets[namespace], name)
 			}
 		}
+	}
+	return secrets
+}
+
+// Write calls add for each generated object: the Gateway (spec plus the listeners), its ListenerSets, and the ReferenceGrants for its
+// certificates.
+func (layout *Layout) Write(spec gatewayv1.GatewaySpec, add func(kind, namespace, name string, spec any)) {
+	secrets := layout.secretsInOtherNamespaces()
+	for i := range layout.listeners {
+		layout.listeners[i].AllowedRoutes = layout.allowedRoutes(layout.routeNamespaces[i])
 	}
 	spec.Listeners = layout.listeners[:min(len(layout.listeners), maxListeners)]
 	referringKinds := []string{"Gateway"}

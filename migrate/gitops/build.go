@@ -64,18 +64,19 @@ func (b *build) without(files map[string]bool) *build {
 // buildDeployment builds one deployment. If that fails, the result has the reason, and the objects without any patches.
 func (f *Files) buildDeployment(d deployment) *build {
 	b := &build{deployment: d, files: map[string]bool{}}
-	// The folder is not in the input. That is a mere note (Alike), or a warning (Different) if the deployment has patches.
+	// The folder is not in the input. Usually that deserves only a note. But if the deployment has patches, they might apply to files that
+	// are in the input, so warn that the result may be different from the cluster.
 	if d.Folder == "" {
 		level := report.Alike
-		if len(d.Additions.Patches)+len(d.Additions.Components) > 0 { // The patches might apply to files of the input.
+		if len(d.Additions.Patches)+len(d.Additions.Components) > 0 {
 			level = report.Different
 		}
 		b.notes.add(level, d.Origin,
 			"it deploys the folder %s, which is not in the input; add that folder if it has routes or policies", d.Path)
 		return b
 	}
-	// The stage is an in-memory copy of the files, on which Kustomize runs. It embeds f and b, so its methods write their results
-	// into b. While copying, it lists the folders in s.folders, and the unpatched objects in s.inputs.
+	// The stager copies the files into memory, and runs Kustomize there. It embeds b, so its methods set b.objects and b.failure.
+	// While copying, it lists the folders in s.folders, and the unpatched objects in s.inputs.
 	s := &stager{Files: f, build: b, memory: filesys.MakeFsInMemory(), kinds: map[string]bool{}}
 	if d.Failure != "" { // the deployment's own definition is already unusable
 		b.failedFile = d.Origin
@@ -136,8 +137,8 @@ func (s *stager) runKustomize(top *stagedFolder) (err error) {
 	return nil
 }
 
-// sourceOf traces a built manifest back to its input object, through a temporary annotation that holds the object's index. It removes
-// that annotation.
+// sourceOf traces a built manifest back to its input object. Before the build, each input got a temporary annotation with its index in
+// s.inputs. sourceOf reads and removes that annotation. A manifest without it is attributed to the top kustomization.
 func (s *stager) sourceOf(manifest framework.Map, top *stagedFolder) object {
 	o := object{file: top.file, origin: s.displayName(top.file)}
 	metadata, _ := manifest["metadata"].(framework.Map)
@@ -155,7 +156,8 @@ func (s *stager) sourceOf(manifest framework.Map, top *stagedFolder) object {
 	return o
 }
 
-// reportUnknownHashes reports references to generated objects whose data could not be read. Their names end with a hash of that data.
+// reportUnknownHashes reports references to generated objects whose data could not be read. For example, a secretGenerator "users" reads
+// an encrypted file. Kustomize appends a hash of the data to the name, so our "users-7h2k9t5m4c" is not the name that the cluster has.
 func (s *stager) reportUnknownHashes(withoutData []object) {
 	for _, generated := range withoutData {
 		name := framework.NewObject("", generated.manifest, "").Name // metadata.name, such as "users-7h2k9t5m4c"
@@ -172,12 +174,13 @@ func (s *stager) reportUnknownHashes(withoutData []object) {
 }
 
 var (
-	// failedFolder matches the in-memory folders in a Kustomize error, such as "path '/k2': " for stage.folders[2].
+	// failedFolder matches the in-memory folders in a Kustomize error, such as "path '/k2': " for stager.folders[2].
 	// The last match is the innermost folder.
 	failedFolder = regexp.MustCompile(`path '/k(\d+)': `)
-	// quotedContent matches the part of a Kustomize error that quotes file contents.
+	// quotedContent matches the part of a Kustomize error that quotes file contents. Its first alternative is an exception: it consumes
+	// text such as `unknown field "patchs"`, which withoutContent keeps, so that those quotes do not trigger the second alternative.
 	quotedContent = regexp.MustCompile(`(?s)` +
-		`unknown field \\*"\w+\\*"|` + // matched separately, so that the name can be kept; the quotes may be escaped
+		`unknown field \\*"\w+\\*"|` + // the quotes may be escaped
 		"[\n`{\"].*|" + // everything from the first line break, backtick, brace or quote
 		`\s\[.*`) // everything from the first list
 )
@@ -214,8 +217,8 @@ func (f *Files) finishObject(b *build, o object, found *notes) []Document {
 	text, err := yaml.Marshal(o.manifest)
 	meta := framework.NewObject("", o.manifest, "") // only for reading labels and annotations, so it needs no origin or namespace
 	const optOut = fluxGroup + "/substitute"
-	// Flux substitutes variables, unless the object opts out with a label or an annotation.
-	if b.By == byFlux && meta.Labels[optOut] != "disabled" && meta.Annotation(optOut).Peek() != "disabled" {
+	optsOut := meta.Labels[optOut] == "disabled" || meta.Annotation(optOut).Peek() == "disabled"
+	if b.By == byFlux && !optsOut {
 		text = f.substitute(text, b.Variables)
 	}
 	// Parse the text again, because the substitution may have broken it.

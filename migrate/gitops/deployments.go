@@ -107,8 +107,8 @@ func (f *Files) fluxDeployment(d Document) []deployment {
 	for _, p := range spec.PatchesJSON6902 {
 		out.Additions.Patches = append(out.Additions.Patches, types.Patch{Patch: string(p.Patch), Target: p.Target})
 	}
-	// When the file was read, variables without a value were replaced by placeholders. Turn those in the patches back into ${NAME},
-	// because this object's own postBuild may provide their values.
+	// A patch in this object may use a variable, such as ${DOMAIN}, whose value comes from this object's own postBuild. That value was
+	// unknown when the file was read, so the variable was replaced by a placeholder. Restore it, so that it is substituted after the build.
 	for i, p := range out.Additions.Patches {
 		out.Additions.Patches[i].Patch = f.variablesForPlaceholders().Replace(p.Patch)
 	}
@@ -199,20 +199,24 @@ func (f *Files) buildAll() []*build {
 		for _, d := range deployments {
 			builds = append(builds, buildCached(d))
 		}
-		// Build the kustomizations that no build has reached yet. Leave out the files that Flux or Argo CD deploys, because their version of
-		// these objects counts.
-		managedFiles := filesOf(builds)
-		reachedFiles := maps.Clone(managedFiles)
-		for _, folder := range candidateFolders {
-			if !reachedFiles[f.kustomizationIn(folder)] {
-				b := buildCached(deployment{Folder: folder}).without(managedFiles)
-				maps.Copy(reachedFiles, b.files)
-				builds = append(builds, b)
-			}
-		}
+		builds = append(builds, f.buildUnreferenced(candidateFolders, filesOf(builds), buildCached)...)
 	}
 	f.addFinding(report.NotServed, "the input",
 		"its Flux Kustomizations or Argo CD Applications keep changing each other; read the cluster instead")
+	return builds
+}
+
+// buildUnreferenced builds the kustomizations that no other build reaches. managedFiles are the files that Flux or Argo CD deploys.
+// Their objects are left out. For example, an unused overlay may share a base with a deployed one, whose version of the base counts.
+func (f *Files) buildUnreferenced(folders []string, managedFiles map[string]bool, buildOne func(deployment) *build) (builds []*build) {
+	reachedFiles := maps.Clone(managedFiles)
+	for _, folder := range folders {
+		if !reachedFiles[f.kustomizationIn(folder)] {
+			b := buildOne(deployment{By: byHand, Folder: folder}).without(managedFiles)
+			maps.Copy(reachedFiles, b.files)
+			builds = append(builds, b)
+		}
+	}
 	return builds
 }
 
@@ -224,7 +228,8 @@ func (f *Files) topFolders() []string {
 	seen := map[string]bool{}
 	for _, file := range f.addedFiles { // the files that the user has added
 		folder := path.Dir(file)
-		// Also look for a file named "Kustomization". It has no extension, so it was not added with the other files of its folder.
+		// Kustomize also accepts the file name "Kustomization". Having no extension, such a file is not in addedFiles. So look for it in
+		// the folder of every other file.
 		if !isKustomization(file) {
 			file = path.Join(folder, "Kustomization")
 		}
@@ -240,8 +245,9 @@ func (f *Files) topFolders() []string {
 			Kind                         string
 			Resources, Bases, Components []string
 		}
-		expanded := f.substitute(content, nil)   // fills in ${NAME}; nil because no Flux Kustomization supplies values here
-		if yaml.Unmarshal(expanded, &k) != nil { // the build reports an invalid file
+		expanded := f.substitute(content, nil) // fills in ${NAME}; nil because no Flux Kustomization supplies values here
+		if yaml.Unmarshal(expanded, &k) != nil {
+			// The build will report the invalid file. Guess its bases, so that they are not taken for top folders and built without it.
 			k.Bases = f.guessBases(folder, content)
 		}
 		for _, entry := range slices.Concat(k.Resources, k.Bases, k.Components) {
@@ -252,12 +258,12 @@ func (f *Files) topFolders() []string {
 		}
 	}
 	tops := slices.DeleteFunc(slices.Clone(folders), func(folder string) bool { return referenced[folder] })
-	return append(tops, folders...) // The duplicates do no harm, because buildAll skips the folders that it has reached.
+	return append(tops, folders...) // The duplicates do no harm, because a folder that a build has reached is skipped.
 }
 
-// findDeployments reads the Flux Kustomizations and Argo CD Applications in the result of some builds, and in all other files.
-// It also updates the variables that those take from ConfigMaps.
-func (f *Files) findDeployments(builds []*build) (all []deployment) {
+// deploymentDocuments returns the documents that may describe a deployment or hold its variables. They come from the results of the
+// builds, and from all files that no build uses.
+func (f *Files) deploymentDocuments(builds []*build) []Document {
 	kinds := []string{"Kustomization", "Application", "ConfigMap"}
 	var documents []Document
 	for _, b := range builds {
@@ -281,6 +287,13 @@ func (f *Files) findDeployments(builds []*build) (all []deployment) {
 			documents = append(documents, f.looseDocuments(file, &notes{})...)
 		}
 	}
+	return documents
+}
+
+// findDeployments reads the Flux Kustomizations and Argo CD Applications in the result of some builds, and in all other files.
+// It also updates the variables that those take from ConfigMaps.
+func (f *Files) findDeployments(builds []*build) (all []deployment) {
+	documents := f.deploymentDocuments(builds)
 	// Convert the documents to deployments, without duplicates and in a stable order.
 	unique := map[string]deployment{}
 	for _, d := range documents {

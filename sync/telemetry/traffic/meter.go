@@ -132,7 +132,7 @@ func (m *Meter) addRecord(currentStep, second uint32, label []byte, c *counts) {
 	if ageInSteps >= windowSteps {
 		return
 	}
-	// If the proxy's queue overflows, it sends only the sum of all routes, under this label.
+	// While the proxy's queue is nearly full, it sends only the sum of all routes, under this label.
 	if string(label) == overflowLabel {
 		return
 	}
