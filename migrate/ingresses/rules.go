@@ -44,11 +44,11 @@ func trimTrailingSlashes(p string) string { return cmp.Or(strings.TrimRight(p, "
 
 func escapePath(p string) string { return (&url.URL{Path: p}).EscapedPath() }
 
-// convertPath converts an Ingress path into HTTPRoute rules. The rules for its canaries come first, and its own rule last. Findings go
-// to t.Closed if the rule must reject all requests, and to t.Notes if they are small differences.
+// convertPath converts an Ingress path into HTTPRoute rules. The rules for its canaries come first, and its own rule last.
+// h combines the settings of all Ingresses for one hostname, and p is one path together with its parsed Ingress.
 //
-// A rule "fails closed" in this way if an essential part of it, such as its access control, cannot be converted. h combines the settings
-// of all Ingresses for one hostname, and p is one path together with its parsed Ingress.
+// If an essential part, such as the access control, cannot be converted, the rule fails closed: it rejects all requests.
+// The report lists such rules in t.Closed, and small differences in t.Notes.
 func (t *translation) convertPath(h *host, p path) []*framework.Rule {
 	match := t.convertMatch(p)
 	if *match.Type != gatewayv1.PathMatchRegularExpression && unmatchable.MatchString(*match.Value) {
@@ -129,7 +129,8 @@ func (t *translation) addBackend(h *host, p path, rule *gatewayv1.HTTPRouteRule)
 	if closedReason != "" {
 		return closedReason
 	}
-	// A host with ssl-passthrough gets no BackendTLSPolicy, because the policy would also apply to the host's TLSRoute.
+	// A host with ssl-passthrough becomes a TLSRoute to the same Service. A BackendTLSPolicy would apply to that route too, whose
+	// traffic is already encrypted, so such a host gets none.
 	if h.passthrough == nil {
 		t.addBackendTLSPolicy(p)
 	}
@@ -137,6 +138,11 @@ func (t *translation) addBackend(h *host, p path, rule *gatewayv1.HTTPRouteRule)
 	rule.BackendRefs = []gatewayv1.HTTPBackendRef{backend}
 	rule.SessionPersistence = t.convertSessionAffinity(p)
 	rule.Filters = slices.Concat(rule.Filters, t.convertMirror(p), t.convertRequestHeaders(p))
+	return addURLRewrite(h, p, rule)
+}
+
+// addURLRewrite converts rewrite-target and upstream-vhost to a URLRewrite filter. It returns a reason if the rule must fail closed.
+func addURLRewrite(h *host, p path, rule *gatewayv1.HTTPRouteRule) (closedReason string) {
 	var rewrite gatewayv1.HTTPURLRewriteFilter
 	if p.Regex && p.Filters.Rewrite.Text != "" {
 		rewrite.Path = convertRewrite(p)
@@ -184,7 +190,8 @@ func convertRewrite(p path) *gatewayv1.HTTPPathModifier {
 	if group != strconv.Itoa(lastGroup) {
 		return nil
 	}
-	// The slash after the prefix must be either in the captured group or at the end of the target's fixed part.
+	// Gateway API always keeps the slash after the prefix. With the path "/api/(.*)", the target "/v2$1" turns /api/users into /v2users,
+	// which it cannot express. So that slash must be in the captured group, or at the end of the target's fixed part.
 	slashIsCaptured := afterPrefix == "(.*)" || afterPrefix == "(/.*)"
 	if !slashIsCaptured && !strings.HasSuffix(fixedPart, "/") {
 		return nil

@@ -24,12 +24,14 @@ type chart struct {
 	fullName, controllerName string
 }
 
-// chartVersion captures "N.P" in the chart version 4.N.P, from 4.10 on. Such a chart installs version 1.N of the controller.
+// chartVersion matches the chart versions from 4.10 on, whose numbers follow the controller's. For example, it captures "12.1" from
+// 4.12.1, and that chart installs the controller v1.12.1.
 var chartVersion = regexp.MustCompile(`^v?4\.([1-9]\d\.\d+)$`)
 
 func newChart(r framework.Release) *chart {
 	c := &chart{Release: r}
 	c.namespace = c.valueOr("namespaceOverride", r.Namespace)
+	// As in the chart, the release "edge" gives "edge-ingress-nginx", while the release "ingress-nginx" keeps its name.
 	c.fullName = r.Name
 	if name := c.valueOr("nameOverride", "ingress-nginx"); !strings.Contains(r.Name, name) {
 		c.fullName += "-" + name
@@ -53,7 +55,7 @@ func formatValue(f framework.Field) string {
 	if text, isText := f.Peek().(string); isText {
 		return text
 	}
-	return report.CompactJSON(f.Peek()) // as JSON
+	return report.CompactJSON(f.Peek())
 }
 
 func formatValueMap(f framework.Field) map[string]string {
@@ -231,8 +233,19 @@ func (c *chart) ports() (all []chartPort) {
 	return all
 }
 
-// workload returns the controller's Deployment or DaemonSet.
-func (c *chart) workload() framework.Map {
+// controllerImage returns the controller's image, with a tag if the version is known.
+func (c *chart) controllerImage() string {
+	const image = "ingress-nginx/controller"
+	if tag := c.valueOr("controller.image.tag", ""); tag != "" {
+		return image + ":" + tag
+	}
+	if found := chartVersion.FindStringSubmatch(c.Version); found != nil {
+		return fmt.Sprintf("%s:v1.%s", image, found[1])
+	}
+	return image
+}
+
+func (c *chart) controllerContainer() framework.Map {
 	ports := []framework.Map{{"name": "webhook", "containerPort": intOrString(c.valueOr("controller.admissionWebhooks.port", "8443"))}}
 	for _, p := range c.ports() {
 		port := framework.Map{"name": p.name, "protocol": p.protocol, "containerPort": intOrString(p.containerPort)}
@@ -241,26 +254,24 @@ func (c *chart) workload() framework.Map {
 		}
 		ports = append(ports, port)
 	}
-	image := "ingress-nginx/controller"
-	if tag := c.valueOr("controller.image.tag", ""); tag != "" {
-		image += ":" + tag
-	} else if found := chartVersion.FindStringSubmatch(c.Version); found != nil {
-		image += fmt.Sprintf(":v1.%s", found[1])
-	}
 	env := []any{framework.Map{"name": "POD_NAMESPACE", "value": c.namespace}}
 	for _, variable := range c.Values.Get("controller.extraEnvs").Items() {
 		env = append(env, variable.Peek())
 	}
-	containers := []any{framework.Map{
-		"name": "controller", "image": image, "args": c.args(), "ports": ports, "env": env,
-		"volumeMounts": c.Values.Get("controller.extraVolumeMounts").Peek(),
-	}}
+	mounts := c.Values.Get("controller.extraVolumeMounts").Peek()
 	// Mount the custom nginx template, so that the migration warns that it is not carried over.
 	if c.valueOr("controller.customTemplate.configMapName", "") != "" {
-		container, _ := containers[0].(framework.Map)
-		mounts, _ := container["volumeMounts"].([]any)
-		container["volumeMounts"] = append(mounts, framework.Map{"name": "template", "mountPath": "/etc/nginx/template"})
+		extraMounts, _ := mounts.([]any)
+		mounts = append(extraMounts, framework.Map{"name": "template", "mountPath": "/etc/nginx/template"})
 	}
+	return framework.Map{
+		"name": "controller", "image": c.controllerImage(), "args": c.args(), "ports": ports, "env": env, "volumeMounts": mounts,
+	}
+}
+
+// workload returns the controller's Deployment or DaemonSet.
+func (c *chart) workload() framework.Map {
+	containers := []any{c.controllerContainer()}
 	for _, sidecar := range c.Values.Get("controller.extraContainers").Items() {
 		containers = append(containers, sidecar.Peek())
 	}

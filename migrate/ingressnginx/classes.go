@@ -37,7 +37,7 @@ func migrateGroup(in *Input, controllers []*controller, options Options) (*Repor
 	all := in.snapshot()
 	for _, old := range controllers {
 		part := newMigration(in, all, old, options)
-		// Drop the findings about the input, because the group reports them only once.
+		// Every new migration starts with a copy of the findings about the input. Drop them, so that only the group reports them.
 		part.report.Findings = part.report.Findings[len(in.findings):]
 		part.class = &config.IngressClass{} // makes deriveKeys put the per-class settings here
 		part.deriveKeys()
@@ -102,22 +102,27 @@ func (g *groupMigration) configureClasses() error {
 func (g *groupMigration) checkCompatible() error {
 	for i, a := range g.parts {
 		for _, b := range g.parts[:i] {
-			conflict := ""
-			switch {
-			case a.controller.flag("annotations-prefix") != b.controller.flag("annotations-prefix"):
-				conflict = "have different values of --annotations-prefix"
-			case slices.ContainsFunc(g.objects.IngressClasses, func(c *snapshot.IngressClass) bool { return a.ownsClass(c) && b.ownsClass(c) }):
-				conflict = "serve the same IngressClass"
-			case a.class.Name == b.class.Name:
-				conflict = "have the same class"
-			default:
-				continue
+			if conflict := g.conflictBetween(a, b); conflict != "" {
+				return fmt.Errorf("%s and %s %s, so they cannot share edge hosts; choose one:%s",
+					b.controller, a.controller, conflict, g.input.listControllers())
 			}
-			return fmt.Errorf("%s and %s %s, so they cannot share edge hosts; choose one:%s",
-				b.controller, a.controller, conflict, g.input.listControllers())
 		}
 	}
 	return nil
+}
+
+// conflictBetween says why two controllers cannot share a configuration, or returns "".
+func (g *groupMigration) conflictBetween(a, b *migration) string {
+	isServedByBoth := func(c *snapshot.IngressClass) bool { return a.ownsClass(c) && b.ownsClass(c) }
+	switch {
+	case a.controller.flag("annotations-prefix") != b.controller.flag("annotations-prefix"):
+		return "have different values of --annotations-prefix"
+	case slices.ContainsFunc(g.objects.IngressClasses, isServedByBoth):
+		return "serve the same IngressClass"
+	case a.class.Name == b.class.Name:
+		return "have the same class"
+	}
+	return ""
 }
 
 // mergeKeys merges every configuration key that was derived for at least one controller.
@@ -157,7 +162,8 @@ func (g *groupMigration) mergeKey(key string) {
 	case agreed:
 		g.setKey(key, origin, values[0]...)
 	case key == "sharedConfigMaps", key == "proxy.workerProcesses":
-		// Take the union of the values. The only value that is ever derived for proxy.workerProcesses is "0", one worker per core.
+		// Take the union of the values. For proxy.workerProcesses, that is a single value, because a controller either derives "0"
+		// (one worker per core) or nothing.
 		g.setKey(key, origin, sortedUnique(slices.Concat(values...))...)
 	case key == "namespaces":
 		if len(partsWithoutKey) == 0 { // a controller without the key watches all namespaces
@@ -235,9 +241,9 @@ func (m *migration) movableAddresses() []netip.Addr {
 	return all
 }
 
-// dropAmbiguousNames removes the aliases of a class that another controller also serves, such as the chart's default for
-// --ingress-class. It treats the option to serve Ingresses without a class in the same way. The affected Ingresses are then not served
-// by this class, which is safer than guessing their class.
+// dropAmbiguousNames keeps a class from claiming Ingresses that another controller serves too. For example, the controllers "public"
+// and "internal" may both have the default --ingress-class=nginx, so "nginx" must not be an alias of either. The same goes for the
+// Ingresses without a class. Not serving such an Ingress is safer than guessing, which could put an internal one on a public address.
 func (g *groupMigration) dropAmbiguousNames(part *migration) {
 	others := slices.DeleteFunc(slices.Clone(g.parts), func(other *migration) bool { return other == part })
 	part.class.Aliases = slices.DeleteFunc(part.class.Aliases, func(name string) bool {
@@ -294,6 +300,7 @@ func (g *groupMigration) planGroup() {
 	for _, part := range g.parts {
 		comparisons = append(comparisons, part.compareCommand()+" --class "+part.class.Name)
 		if part.controller.flagEnabled("update-status") {
+			// The text is the same for all controllers, so only their commands are collected.
 			forward, rollback := part.statusSteps()
 			statusStep = Step{Text: forward.Text, Lines: append(statusStep.Lines, forward.Lines...)}
 			statusRollback = Step{Text: rollback.Text, Lines: append(statusRollback.Lines, rollback.Lines...)}
@@ -303,15 +310,19 @@ func (g *groupMigration) planGroup() {
 	if statusStep.Text != "" {
 		g.addStep(statusStep, statusRollback)
 	}
-	// First move the clients of all classes, and then remove all controllers. Rollback holds the rollback steps, in reverse order.
-	for _, stage := range []func(*migration){(*migration).planClientCutover, (*migration).planRemoval} {
-		for _, part := range g.parts {
-			part.report.Plan = nil
-			part.report.Rollback = nil
-			stage(part)
-			g.report.Plan = append(g.report.Plan, prefixWithClass(part.class.Name, part.report.Plan)...)
-			g.report.Rollback = append(prefixWithClass(part.class.Name, part.report.Rollback), g.report.Rollback...)
-		}
+	g.planForEachClass((*migration).planClientCutover)
+	g.planForEachClass((*migration).planRemoval)
+}
+
+// planForEachClass lets addSteps write the steps for each controller into that controller's report, and copies them to the group's.
+func (g *groupMigration) planForEachClass(addSteps func(*migration)) {
+	for _, part := range g.parts {
+		part.report.Plan = nil
+		part.report.Rollback = nil
+		addSteps(part)
+		g.report.Plan = append(g.report.Plan, prefixWithClass(part.class.Name, part.report.Plan)...)
+		// A rollback undoes the last step first, so new rollback steps go in front.
+		g.report.Rollback = append(prefixWithClass(part.class.Name, part.report.Rollback), g.report.Rollback...)
 	}
 }
 

@@ -75,7 +75,7 @@ func (w *workload) asController(ref Ref) *controller {
 		if found := imageVersion.FindStringSubmatch(container.Image); found != nil {
 			c.version = found[1]
 		}
-		// without the binary (index -1), all words are arguments
+		// The flags follow the binary. If only the image was recognized, binaryIndex is -1, and all words are arguments.
 		c.flags = parseFlags(words[binaryIndex+1:], environment(container, ref.Namespace))
 		return c
 	}
@@ -147,13 +147,12 @@ func parseFlags(words []string, env map[string]string) map[string]string {
 		// A manifest may have "--name value" in one argument. Cut off the value, which may be secret, because the report prints flag names.
 		name, _, _ = strings.Cut(name, " ")
 		definition, isKnown := known[name]
-		switch {
-		case hasValue: // --name=value
-		case isKnown && !definition.isBool && i+1 < len(words): // --name value
-			i++
-			value = expandVariables(words[i], env)
-		default:
+		if !hasValue {
 			value = "true"
+			if nextWordIsValue := isKnown && !definition.isBool && i+1 < len(words); nextWordIsValue {
+				i++
+				value = expandVariables(words[i], env)
+			}
 		}
 		if name != "" {
 			flags[name] = value
@@ -212,10 +211,10 @@ func (in *Input) selectControllers(name string) ([]*controller, error) {
 		}
 	}
 	switch {
-	case len(matches) == 1, len(matches) > 1 && name == "":
-		return matches, nil
-	case len(matches) > 1:
+	case len(matches) > 1 && name != "": // A Deployment and a DaemonSet have the same name.
 		return nil, fmt.Errorf("%d controllers have the name %q; choose one:%s", len(matches), name, in.listControllers())
+	case len(matches) > 0:
+		return matches, nil
 	case len(in.controllers) > 0:
 		return nil, fmt.Errorf("there is no controller %q; choose one of these:%s", name, in.listControllers())
 	}
@@ -243,7 +242,7 @@ func (m *migration) reviewPod() {
 		}
 	}
 	for _, c := range m.input.controllers {
-		migratesAllControllers := m.class != nil // Only such a migration sets m.class.
+		migratesAllControllers := m.class != nil // When all controllers move together, each becomes a class in headgate.yaml.
 		if c != m.controller && !migratesAllControllers {
 			m.addFinding(Alike, c.String(), fmt.Sprintf(
 				"this controller, of class %q, stays as it is; leave out --controller to move all of them together", c.class()))

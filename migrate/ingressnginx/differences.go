@@ -55,7 +55,7 @@ func (m *migration) newComparison(ingresses []*snapshot.Ingress, result *compose
 		for host, path := range ingressPaths(ing) {
 			c.paths[hostAndPath{host, path.Path}] = true
 		}
-		// m.effective is the new configuration, which ignores snippets if ingress-nginx does.
+		// The migration sets IgnoreSnippets if the controller runs no snippets, so this tests whether the snippet is active today.
 		if m.annotation(ing, "server-snippet") != "" && m.effective.Snippets != config.IgnoreSnippets {
 			for _, host := range ingressHosts(ing) {
 				c.serverSnippets[host] = append(c.serverSnippets[host], ing.Key)
@@ -85,7 +85,8 @@ func (m *migration) riskyAnnotations() (names []string) {
 	levelIndex := slices.IndexFunc(risks, func(r annotations.Risk) bool { return strings.EqualFold(string(r), level) })
 	maxAllowedRisk := max(0, levelIndex)
 	for _, a := range filters.Annotations() {
-		_, existsInIngressNginx := m.CompatibilityNote(a.Name) // the annotations that only headgate has have no such note
+		// Every annotation of ingress-nginx has a note on its compatibility. Annotations without one exist only in headgate.
+		_, existsInIngressNginx := m.CompatibilityNote(a.Name)
 		if existsInIngressNginx && slices.Index(risks, a.Risk) > maxAllowedRisk {
 			names = append(names, a.Name)
 		}
@@ -170,6 +171,7 @@ func (c *comparison) hostDifferences(ing *snapshot.Ingress) (findings []Finding)
 	for _, host := range ingressHosts(ing) {
 		_, parentDomain, _ := strings.Cut(host, ".")
 		builtHost, built := c.builtHosts[host]
+		// headgate passes a wildcard host's certificate on within a namespace. A host that is left without one is in another namespace.
 		lacksTLS := built && !builtHost.TLS && builtHost.Certificate == ""
 		wildcardHasTLS := c.builtHosts["*."+parentDomain].TLS
 		if lacksTLS && wildcardHasTLS {
