@@ -83,7 +83,7 @@ func kindsIn(content []byte) (all []string) {
 
 // parseFile parses each YAML document of a file separately, so that a template or a syntax error affects only that document. It
 // reports whether all documents were valid.
-func (f *Files) parseFile(file string, content []byte, fileRole role, found *notes) (objects []manifests.Raw, valid bool) {
+func (f *Files) parseFile(file string, content []byte, fileRole role, collector *notes) (objects []manifests.Raw, valid bool) {
 	name := f.displayName(file)
 	valid = true
 	linesBefore := 0
@@ -97,23 +97,22 @@ func (f *Files) parseFile(file string, content []byte, fileRole role, found *not
 		// Pad the document with newlines, so that errors have the file's line numbers.
 		padded := append(bytes.Repeat([]byte("\n"), linesBefore), text...)
 		parsed, fault := manifests.Split(name, padded)
-		// "{{" may also occur in a valid manifest, so it takes a second sign to recognize a Helm template.
-		hasBraces := bytes.Contains(text, []byte("{{"))
-		hasSecondSign := fault != nil || suggestsHelmTemplate(parsed, name, fileRole) // a syntax error counts as such a sign
+		// "{{" may also occur in a valid manifest, such as in an alerting rule. So it takes a syntax error or another sign too.
+		isHelmTemplate := bytes.Contains(text, []byte("{{")) && (fault != nil || suggestsHelmTemplate(parsed, name, fileRole))
 		switch {
-		case hasBraces && hasSecondSign:
+		case isHelmTemplate:
 			valid = false
-			reported := f.reportTemplate(origin, text, found)
+			reported := f.reportTemplate(origin, text, collector)
 			if !reported && fault != nil {
-				f.reportSyntaxError(origin, text, fault, found)
+				f.reportSyntaxError(origin, text, fault, collector)
 			}
 		case fault != nil:
 			valid = false
-			f.reportSyntaxError(origin, text, fault, found)
+			f.reportSyntaxError(origin, text, fault, collector)
 		case len(parsed) == 0:
-			f.reportMissingKind(origin, text, found)
+			f.reportMissingKind(origin, text, collector)
 		case strings.HasPrefix(parsed[0].Kind, sopsValuePrefix):
-			found.add(report.Different, origin, "SOPS has encrypted even the kind of this object, so it is left out; "+
+			collector.add(report.Different, origin, "SOPS has encrypted even the kind of this object, so it is left out; "+
 				"if it is a route or a policy, pass the output of 'sops decrypt' instead")
 		default:
 			objects = append(objects, parsed...)
@@ -137,29 +136,29 @@ func suggestsHelmTemplate(parsed []manifests.Raw, fileName string, fileRole role
 }
 
 // reportTemplate reports a template of a route or a policy. It returns false for any other template.
-func (f *Files) reportTemplate(origin string, text []byte, found *notes) bool {
+func (f *Files) reportTemplate(origin string, text []byte, collector *notes) bool {
 	kinds := kindsIn(text)
 	at := slices.IndexFunc(kinds, f.affectsRouting)
 	if at >= 0 {
-		found.add(report.NotServed, origin,
+		collector.add(report.NotServed, origin,
 			"this %s is a template, and is left out; give the output of 'helm template', or read the cluster", kinds[at])
-		found.recordUnreadablePolicy(kinds[at], origin, string(text))
+		collector.recordUnreadablePolicy(kinds[at], origin, string(text))
 	}
 	return at >= 0
 }
 
-func (f *Files) reportSyntaxError(origin string, text []byte, fault *snapshot.Fault, found *notes) {
+func (f *Files) reportSyntaxError(origin string, text []byte, fault *snapshot.Fault, collector *notes) {
 	kinds := kindsIn(text)
 	if at := slices.IndexFunc(kinds, f.affectsRouting); at >= 0 {
-		found.add(report.NotServed, fault.Origin, "%s; this %s is left out", fault.Message, kinds[at])
-		found.recordUnreadablePolicy(kinds[at], origin, string(text))
+		collector.add(report.NotServed, fault.Origin, "%s; this %s is left out", fault.Message, kinds[at])
+		collector.recordUnreadablePolicy(kinds[at], origin, string(text))
 	} else if f.ReportAllSyntaxErrors {
-		found.add(report.NotServed, fault.Origin, "%s; this document is left out", fault.Message)
+		collector.add(report.NotServed, fault.Origin, "%s; this document is left out", fault.Message)
 	}
 }
 
 // reportMissingKind reports a manifest whose field "kind" is missing or has a misspelt name, as in "Kind: Ingress".
-func (f *Files) reportMissingKind(origin string, text []byte, found *notes) {
+func (f *Files) reportMissingKind(origin string, text []byte, collector *notes) {
 	if !bytes.Contains(text, []byte("apiVersion")) {
 		return
 	}
@@ -171,19 +170,19 @@ func (f *Files) reportMissingKind(origin string, text []byte, found *notes) {
 	o := framework.NewObject(origin, fields, noDefaultNamespace)
 	// Report it only if it has a name and an API group that the migration reads.
 	if o.Name != "" && slices.ContainsFunc(f.input.Kinds(), func(k framework.Kind) bool { return k.Group == o.Group }) {
-		found.add(report.NotServed, origin,
+		collector.add(report.NotServed, origin,
 			"the object %q has no field kind, so it is left out; add the field, or correct its spelling", o.Name)
-		// Any top-level string could be the value of the misspelt key.
+		// The kind is probably there under a misspelt key, as in "Kind: SecurityPolicy". So try each top-level string as the kind.
 		for _, value := range fields {
 			if kind, isText := value.(string); isText {
-				found.recordUnreadablePolicy(kind, origin, string(text))
+				collector.recordUnreadablePolicy(kind, origin, string(text))
 			}
 		}
 	}
 }
 
 // reportIfMisspelt adds a finding and returns true if an object's kind or group is a near miss of a known one, such as "Ingres".
-func (f *Files) reportIfMisspelt(d Document, found *notes) bool {
+func (f *Files) reportIfMisspelt(d Document, collector *notes) bool {
 	const maxTypos = 2
 	group, _, grouped := strings.Cut(d.APIVersion, "/")
 	if !grouped { // an apiVersion such as "v1" belongs to the core group
@@ -213,9 +212,9 @@ func (f *Files) reportIfMisspelt(d Document, found *notes) bool {
 	if closest.Group != group {
 		advice += " in the group " + closest.Group
 	}
-	found.add(report.NotServed, d.Origin, "there is no kind %s in apiVersion %s, so %q is left out; did you mean %s?",
+	collector.add(report.NotServed, d.Origin, "there is no kind %s in apiVersion %s, so %q is left out; did you mean %s?",
 		d.Kind, d.APIVersion, d.Key.Name, advice)
-	found.recordUnreadablePolicy(closest.Kind, d.Origin, string(d.JSON))
+	collector.recordUnreadablePolicy(closest.Kind, d.Origin, string(d.JSON))
 	return true
 }
 

@@ -44,14 +44,16 @@ type Files struct {
 
 	input     *framework.Input // the input of the migration, to which Read adds the objects
 	documents []Document
-	// sources has the document from which each object of in was made.
+	// sources has the document from which each object of the input was made.
 	sources map[*framework.Object]Document
 
-	// configMapVariables are the variables from the ConfigMaps that Flux references. placeholders replace the variables without a value.
-	configMapVariables, placeholders map[string]string
-	nextPlaceholder                  int             // the number of the next placeholder
-	variablesInOutput                map[string]bool // the variables whose placeholders occur in routes or policies
-	usesFlux                         bool            // whether any file mentions a Flux Kustomization
+	// Flux replaces variables such as ${DOMAIN} when it deploys. A variable without a known value gets a placeholder, so that its object
+	// can still be parsed and converted. The output then has the variable again.
+	configMapVariables map[string]string // the values from the ConfigMaps that Flux references
+	placeholders       map[string]string
+	nextPlaceholder    int             // the number of the next placeholder
+	variablesInOutput  map[string]bool // the variables whose placeholders occur in routes or policies
+	usesFlux           bool            // whether any file mentions a Flux Kustomization
 }
 
 // Document is one object as it would be deployed. Its Key has the final namespace.
@@ -118,8 +120,8 @@ func (f *Files) Read(in *framework.Input) *strings.Replacer {
 		f.addFinding(finding.Level, finding.Subject, "%s", finding.Message)
 	}
 	maps.Copy(in.Unreadable, fileNotes.unreadablePolicies) // the texts of policies that could not be parsed
-	// Add unreliable objects first, because the input keeps the first of two equal objects. If one overlay of a base builds and another
-	// does not, the object must fail closed.
+	// Two overlays of one base can give the same object. If one of them does not build, its patch might have restricted access, so the
+	// object must fail closed. The input keeps the first of two equal objects, so add the unreliable objects first.
 	for _, d := range f.documents {
 		if d.Unreliable != "" {
 			f.addObject(d)
@@ -138,11 +140,10 @@ func (f *Files) Documents() []Document { return f.documents }
 
 // readLooseFile reads a file that no kustomization uses.
 func (f *Files) readLooseFile(file string, fileNotes *notes) {
-	// If the user has also added a kustomization in the same folder, a file that it does not list is not deployed. Standard input belongs
-	// to no folder.
-	folderHasKustomization := slices.ContainsFunc(kustomizationCandidates(path.Dir(file)), func(name string) bool {
-		return f.displayNames[name] != ""
-	})
+	// Suppose that the user has added apps/kustomization.yaml and apps/old.yaml, and the kustomization does not list old.yaml. That file
+	// is not deployed, so it is left out. Standard input belongs to no folder, and is always read.
+	wasAdded := func(name string) bool { return f.displayNames[name] != "" }
+	folderHasKustomization := slices.ContainsFunc(kustomizationCandidates(path.Dir(file)), wasAdded)
 	if !folderHasKustomization || f.displayNames[file] == "stdin" {
 		f.documents = append(f.documents, f.looseDocuments(file, fileNotes)...)
 	} else if slices.ContainsFunc(kindsIn(f.content[file]), f.affectsRouting) {
@@ -153,7 +154,7 @@ func (f *Files) readLooseFile(file string, fileNotes *notes) {
 // looseDocuments returns the objects of a file as they are written, without running Kustomize.
 func (f *Files) looseDocuments(file string, fileNotes *notes) (all []Document) {
 	content := f.substitute(f.content[file], nil) // fills in ${NAME}; nil because no Flux Kustomization supplies values
-	// A "discovered" file was merely found in a folder, and may not be a manifest at all. parseFile records errors as findings.
+	// The file may not be a manifest at all. parseFile records errors as findings.
 	objects, _ := f.parseFile(file, content, discovered, fileNotes)
 	for _, raw := range objects {
 		raw.Key.Namespace = cmp.Or(raw.Key.Namespace, f.Namespace)
@@ -172,11 +173,8 @@ func (f *Files) addObject(d Document) {
 	if err := json.Unmarshal(d.JSON, &manifest); err != nil {
 		return
 	}
-	if spec, found := manifest["spec"].(framework.Map); found && d.Unreliable != "" && d.Kind == "HelmRelease" {
-		// The release may install the old gateway, and some of its values are unknown. Add the reason as an extra entry of valuesFrom.
-		// The migration cannot resolve that entry, and so makes the routes of that gateway fail closed.
-		sources, _ := spec["valuesFrom"].([]any)
-		spec["valuesFrom"] = append(sources, d.Unreliable)
+	if d.Unreliable != "" && d.Kind == "HelmRelease" {
+		markValuesAsIncomplete(manifest, d.Unreliable)
 	}
 	o := framework.NewObject(d.Origin, manifest, d.Key.Namespace)
 	o.Namespace = d.Key.Namespace
@@ -193,6 +191,16 @@ func (f *Files) addObject(d Document) {
 	}
 	f.sources[o] = d
 	f.input.Add(o)
+}
+
+// markValuesAsIncomplete handles an unreliable HelmRelease. The release may install the old gateway, and its unknown values may restrict
+// access to all routes. The migration already makes those routes fail closed if it cannot resolve an entry of valuesFrom. So this
+// function adds such an entry, whose text is the reason.
+func markValuesAsIncomplete(release framework.Map, reason string) {
+	if spec, found := release["spec"].(framework.Map); found {
+		sources, _ := spec["valuesFrom"].([]any)
+		spec["valuesFrom"] = append(sources, reason)
+	}
 }
 
 // addFinding adds a finding to the migration report, once. The level Alike is a mere note, and Different needs the user's review.

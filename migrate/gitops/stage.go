@@ -19,7 +19,7 @@ import (
 	"headgate/migrate/report"
 )
 
-// sourceAnnotation holds the index of an object in stage.inputs while Kustomize runs.
+// sourceAnnotation holds the index of an object in stager.inputs while Kustomize runs. It leads from a built object back to its file.
 // Kustomize keeps annotations with this prefix even if a patch replaces all others.
 const sourceAnnotation = "internal.config.kubernetes.io/headgate-source"
 
@@ -148,14 +148,7 @@ func (s *stager) copyFolder(folder string, parent *stagedFolder) *stagedFolder {
 	s.copyResources(staged, k, fileRole)
 	s.replaceHelmCharts(staged, k)
 	s.copyGenerators(staged, k)
-	for i, name := range k.Components {
-		component := resolvePath(folder, name)
-		if s.kustomizationIn(component) == "" {
-			s.fail(staged.file, "%s", whyMissing(name))
-			continue
-		}
-		k.Components[i] = "../" + s.copyFolder(component, staged).name
-	}
+	s.copyComponents(staged, k)
 	s.copyPatches(staged, k)
 	s.copyAllPlugins(staged, k)
 	s.copyConfiguration(staged, k)
@@ -163,10 +156,23 @@ func (s *stager) copyFolder(folder string, parent *stagedFolder) *stagedFolder {
 	return staged
 }
 
+// copyComponents copies the folders listed under "components".
+func (s *stager) copyComponents(staged *stagedFolder, k *types.Kustomization) {
+	for i, name := range k.Components {
+		component := resolvePath(staged.sourceDir, name)
+		if s.kustomizationIn(component) == "" {
+			s.fail(staged.file, "%s", whyMissing(name))
+			continue
+		}
+		k.Components[i] = "../" + s.copyFolder(component, staged).name
+	}
+}
+
 // readKustomization parses the kustomization of a folder. If it is missing or unparsable, it makes one up that lists the folder's
-// files. The role is `listed` if the user has listed the resources, so that they must be valid manifests, and otherwise `discovered`.
+// files. The role says whether the user has listed the resources, in which case they must be valid manifests.
 func (s *stager) readKustomization(staged *stagedFolder) (*types.Kustomization, role) {
-	if staged.file == staged.sourceDir { // the folder has no kustomization
+	hasKustomization := staged.file != staged.sourceDir
+	if !hasKustomization {
 		return &types.Kustomization{Resources: slices.Clone(s.Resources)}, discovered
 	}
 	content, _ := s.readFile(staged.file) // kustomizationIn has loaded it

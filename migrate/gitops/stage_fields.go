@@ -19,8 +19,8 @@ import (
 // functions here copy the files that each field of a kustomization references, and rewrite the references.
 // For example, "path: ../auth.yaml" becomes "path: f7". s.write stores a copy and returns such a name.
 //
-// The stage is that in-memory copy. A stagedFolder is one folder in it, whose fields folder and file hold the original paths of the
-// folder and of its kustomization. s.notes.add reports a problem to the user, and s.fail records that the whole build cannot succeed.
+// The stager s builds that copy, and `staged` is the folder that it is copying. s.notes.add reports a problem to the user, and s.fail
+// records that the whole build cannot succeed.
 
 // copyGenerators copies the files of configMapGenerator and secretGenerator.
 func (s *stager) copyGenerators(staged *stagedFolder, k *types.Kustomization) {
@@ -51,7 +51,7 @@ func (s *stager) copyGenerator(staged *stagedFolder, kind string, g *types.Gener
 		key, name := keyAndFile(source)
 		g.FileSources[i] = key + "=" + copyData(name)
 	}
-	for i, name := range g.EnvSources { // FixKustomization has moved the older field env here
+	for i, name := range g.EnvSources { // This list includes the older field env.
 		g.EnvSources[i] = copyData(name)
 	}
 	// Annotate the generated object with its index among the inputs, so that it can be recognized after the build.
@@ -118,12 +118,13 @@ func isInline(entry string) bool {
 	return strings.Contains(entry, "\n") || strings.HasPrefix(strings.TrimSpace(entry), "{")
 }
 
-// patchesMissingObject reports whether a patch can only be meant for resources that were left out, such as the Deployment of a chart.
-// Kustomize would fail because the patch has no target, and the routes beside the chart would fail closed for no reason.
+// patchesMissingObject reports whether a patch must be dropped. For example, a kustomization has an Ingress, a Helm chart, and a patch
+// for the chart's Deployment. The migration does not render charts, so Kustomize would fail because the patch has no target, and the
+// Ingress would fail closed for no reason.
 func (s *stager) patchesMissingObject(staged *stagedFolder, patch []byte) bool {
 	// Split parses the YAML documents. It needs a file name only for errors, which are ignored because Kustomize reports them later.
 	targets, _ := manifests.Split("", patch)
-	// The targets are certainly missing only if some resources were left out (s.incomplete), and the build has no object of their kinds.
+	// The targets are certainly missing only if some resources were left out, and the build has no object of their kinds.
 	buildHasKind := func(o manifests.Raw) bool { return s.kinds[o.Kind] }
 	if !s.incomplete || len(targets) == 0 || slices.ContainsFunc(targets, buildHasKind) {
 		return false
@@ -138,7 +139,8 @@ func (s *stager) patchesMissingObject(staged *stagedFolder, patch []byte) bool {
 	return true
 }
 
-// copyAllPlugins copies the configurations in the fields generators, transformers and validators. Only those built into Kustomize are run.
+// copyAllPlugins copies the configurations in the fields generators and transformers. Only the plugins that are built into Kustomize are
+// run. Any other generator is left out with a warning. Any other transformer fails the build, because it might add access control.
 func (s *stager) copyAllPlugins(staged *stagedFolder, k *types.Kustomization) {
 	generators := k.Generators
 	k.Generators = nil

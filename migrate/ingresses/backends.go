@@ -137,14 +137,9 @@ func (p path) isCanaryOf(main path) bool {
 // header or cookie becomes a separate rule in front of it.
 func (t *translation) withCanaries(h *host, p path, main gatewayv1.HTTPRouteRule) []gatewayv1.HTTPRouteRule {
 	var rules []gatewayv1.HTTPRouteRule
-	mainBackends := slices.Clone(main.BackendRefs)
+	mainBackends := slices.Clone(main.BackendRefs) // without the weights and canaries that the loop adds
 	weightScale := 0
 	mainWeight := 0
-	addHeaderRule := func(kind gatewayv1.HeaderMatchType, name, value string, to ...gatewayv1.HTTPBackendRef) {
-		rules = append(rules, gatewayv1.HTTPRouteRule{Filters: main.Filters, BackendRefs: to, Matches: []gatewayv1.HTTPRouteMatch{{
-			Path: main.Matches[0].Path, Headers: []gatewayv1.HTTPHeaderMatch{{Type: &kind, Name: gatewayv1.HTTPHeaderName(name), Value: value}},
-		}}})
-	}
 	for _, canaryPath := range h.canaries {
 		if !canaryPath.isCanaryOf(p) || len(mainBackends) == 0 {
 			continue
@@ -158,22 +153,7 @@ func (t *translation) withCanaries(h *host, p path, main gatewayv1.HTTPRouteRule
 			continue
 		}
 		t.addBackendTLSPolicy(inherited)
-		// The header must have a given value or match a pattern. Without either, the values "always" and "never" choose the backend.
-		switch {
-		case canary.Header == "": // this canary is not chosen by a header
-		case canary.Value != "":
-			addHeaderRule(gatewayv1.HeaderMatchExact, canary.Header, canary.Value, backend)
-		case canary.Pattern != "": // The annotation's pattern may match anywhere, but a Gateway API pattern must match the whole value.
-			addHeaderRule(gatewayv1.HeaderMatchRegularExpression, canary.Header, ".*(?:"+canary.Pattern+").*", backend)
-		default:
-			addHeaderRule(gatewayv1.HeaderMatchExact, canary.Header, "always", backend)
-			addHeaderRule(gatewayv1.HeaderMatchExact, canary.Header, "never", mainBackends...)
-		}
-		if canary.Cookie != "" {
-			cookie := `(.*; ?)?` + regexp.QuoteMeta(canary.Cookie) // canaryPath cookies may come first, as in "a=1; canary=always"
-			addHeaderRule(gatewayv1.HeaderMatchRegularExpression, "Cookie", cookie+"=always(;.*)?", backend)
-			addHeaderRule(gatewayv1.HeaderMatchRegularExpression, "Cookie", cookie+"=never(;.*)?", mainBackends...)
-		}
+		rules = append(rules, canaryHeaderRules(canaryPath, main, backend, mainBackends)...)
 		// A canary gets Weight out of Total requests. The first canary's Total is the scale for all weights, and the main backend keeps the
 		// rest. For example, canaries with 10 of 100 and 50 of 1000 get the weights 10 and 5, and the main backend gets 85.
 		if canary.Weight > 0 {
@@ -190,4 +170,35 @@ func (t *translation) withCanaries(h *host, p path, main gatewayv1.HTTPRouteRule
 		}
 	}
 	return append(rules, main)
+}
+
+// canaryHeaderRules returns the rules by which a request header or a cookie chooses between a canary and the main backends. They have
+// the path and the filters of the main rule.
+func canaryHeaderRules(
+	canaryPath path, main gatewayv1.HTTPRouteRule, canaryBackend gatewayv1.HTTPBackendRef, mainBackends []gatewayv1.HTTPBackendRef,
+) (rules []gatewayv1.HTTPRouteRule) {
+	addRule := func(matchType gatewayv1.HeaderMatchType, name, value string, backends ...gatewayv1.HTTPBackendRef) {
+		header := gatewayv1.HTTPHeaderMatch{Type: &matchType, Name: gatewayv1.HTTPHeaderName(name), Value: value}
+		match := gatewayv1.HTTPRouteMatch{Path: main.Matches[0].Path, Headers: []gatewayv1.HTTPHeaderMatch{header}}
+		rules = append(rules, gatewayv1.HTTPRouteRule{Filters: main.Filters, BackendRefs: backends, Matches: []gatewayv1.HTTPRouteMatch{match}})
+	}
+	canary := canaryPath.ingress.Canary
+	if canary.Header != "" {
+		// The header must have a given value or match a pattern. Without either, the values "always" and "never" choose the backend.
+		switch {
+		case canary.Value != "":
+			addRule(gatewayv1.HeaderMatchExact, canary.Header, canary.Value, canaryBackend)
+		case canary.Pattern != "": // The annotation's pattern may match anywhere, but a Gateway API pattern must match the whole value.
+			addRule(gatewayv1.HeaderMatchRegularExpression, canary.Header, ".*(?:"+canary.Pattern+").*", canaryBackend)
+		default:
+			addRule(gatewayv1.HeaderMatchExact, canary.Header, "always", canaryBackend)
+			addRule(gatewayv1.HeaderMatchExact, canary.Header, "never", mainBackends...)
+		}
+	}
+	if canary.Cookie != "" {
+		cookie := `(.*; ?)?` + regexp.QuoteMeta(canary.Cookie) // Other cookies may come first, as in "a=1; canary=always".
+		addRule(gatewayv1.HeaderMatchRegularExpression, "Cookie", cookie+"=always(;.*)?", canaryBackend)
+		addRule(gatewayv1.HeaderMatchRegularExpression, "Cookie", cookie+"=never(;.*)?", mainBackends...)
+	}
+	return rules
 }

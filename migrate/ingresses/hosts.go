@@ -45,7 +45,9 @@ func (t *translation) collectHosts(claims []*claim.Claim) []*host {
 		for _, c := range claims {
 			for i := range c.Hosts {
 				name := c.Hosts[i].Name
-				hostsByName[name] = cmp.Or(hostsByName[name], &host{name: name})
+				if hostsByName[name] == nil {
+					hostsByName[name] = &host{name: name}
+				}
 				visit(c, &c.Hosts[i], hostsByName[name])
 			}
 		}
@@ -70,7 +72,9 @@ func (t *translation) collectHosts(claims []*claim.Claim) []*host {
 	// Add the aliases last, because they copy finished hosts. A real host of the same name wins.
 	eachHost(func(c *claim.Claim, ingressHost *claim.Host, h *host) {
 		for _, a := range ingressHost.Aliases {
-			hostsByName[a.Name] = cmp.Or(hostsByName[a.Name], h.aliasHost(c, a))
+			if hostsByName[a.Name] == nil {
+				hostsByName[a.Name] = h.aliasHost(c, a)
+			}
 		}
 	})
 	sorted := slices.SortedFunc(maps.Values(hostsByName), func(a, b *host) int { return cmp.Compare(a.name, b.name) })
@@ -82,20 +86,25 @@ func (t *translation) addPath(h *host, p path) {
 	if p.Path == nil {
 		return
 	}
-	switch duplicateIndex := slices.IndexFunc(h.paths, p.sameMatch); {
-	case p.ingress.Canary != nil:
+	if p.ingress.Canary != nil {
 		h.canaries = append(h.canaries, p)
-	case duplicateIndex < 0:
+		return
+	}
+	duplicateIndex := slices.IndexFunc(h.paths, p.sameMatch)
+	if duplicateIndex < 0 {
 		h.paths = append(h.paths, p)
-	case !p.IsFallback():
-		winner := h.paths[duplicateIndex].ingress
-		addFinding(&t.Notes, p.ingress, "path %s%s is left out: %s has it first", string(h.name), p.Value, winner.Key())
-		// Manifest files rarely have creation times, and with equal times it is unknown which Ingress wins in the cluster. So fail closed
-		// if the path that was left out restricts access.
-		sameAge := p.ingress.Meta.Created.Equal(winner.Meta.Created)
-		if sameAge && whyRestricted(p.ingress, p.Path) != "" {
-			h.failClosedReason = "two Ingresses have the same path of its host, and one restricts it"
-		}
+		return
+	}
+	if p.IsFallback() {
+		return
+	}
+	winner := h.paths[duplicateIndex].ingress
+	addFinding(&t.Notes, p.ingress, "path %s%s is left out: %s has it first", string(h.name), p.Value, winner.Key())
+	// Manifest files rarely have creation times, and with equal times it is unknown which Ingress wins in the cluster. So fail closed
+	// if the path that was left out restricts access.
+	sameAge := p.ingress.Meta.Created.Equal(winner.Meta.Created)
+	if sameAge && whyRestricted(p.ingress, p.Path) != "" {
+		h.failClosedReason = "two Ingresses have the same path of its host, and one restricts it"
 	}
 }
 
@@ -116,8 +125,8 @@ func (h *host) readTLS(c *claim.Claim) {
 	entry := c.Listener.TLSForHost(h.name)
 	for i, s := range c.Listener.TLS {
 		coversHost := slices.ContainsFunc(s.Hosts, func(n model.HostName) bool { return n.Covers(string(h.name)) })
-		if len(s.Hosts) == 0 || coversHost {
-			entry = cmp.Or(entry, &c.Listener.TLS[i])
+		if entry == nil && (len(s.Hosts) == 0 || coversHost) {
+			entry = &c.Listener.TLS[i]
 		}
 	}
 	if entry != nil && h.secret.Name == "" {
@@ -137,11 +146,13 @@ func (t *translation) applyHostWideSettings(h *host) {
 		case hasRegexPath && whyRestricted(p.ingress, p.Path) != "":
 			h.failClosedReason = "its host has restricted paths and regular expressions, which Gateway API matches in another order"
 		}
-		if p.ingress.Listener.Passthrough && p.Value == "/" && h.name != model.AnyHost {
-			h.passthrough = cmp.Or(h.passthrough, &p)
+		// For the following two settings, the oldest Ingress wins.
+		asksForPassthrough := p.ingress.Listener.Passthrough && p.Value == "/" && h.name != model.AnyHost
+		if asksForPassthrough && h.passthrough == nil {
+			h.passthrough = &p
 		}
-		if p.Filters.ToHTTPS == claim.RedirectAlways { // force-ssl-redirect needs an HTTPS listener even without spec.tls
-			h.tlsIngress = cmp.Or(h.tlsIngress, p.ingress)
+		if p.Filters.ToHTTPS == claim.RedirectAlways && h.tlsIngress == nil {
+			h.tlsIngress = p.ingress // force-ssl-redirect needs an HTTPS listener even without spec.tls
 		}
 		if h.name == model.AnyHost || h.name.Wildcard() {
 			addFinding(&t.Notes, p.ingress,

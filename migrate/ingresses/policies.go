@@ -30,8 +30,10 @@ type access struct {
 func (a *access) converts(annotation string) bool { return slices.Contains(a.converted, annotation) }
 
 // readAccess converts the access control that an EdgePolicy can express. The claim c is the Ingress as the daemon parses it.
-// readAccess then parses the Ingress again without the converted annotations, to find any remaining access control as the daemon
-// would.
+//
+// Any access control that is left over must make the routes fail closed. To find it, readAccess parses the Ingress again without the
+// converted annotations. For example, of an allow-list and an auth-url, only the allow-list is converted, and the second parse still
+// shows a restricted path.
 func (t *translation) readAccess(c *claim.Claim, in *snapshot.Ingress) *access {
 	a := &access{checks: framework.Map{}, limits: framework.Map{}, withoutConverted: c}
 	// Convert nothing if the Ingress is invalid, or has broken or unsupported access control (FailClosedReason). Its rules fail closed.
@@ -89,9 +91,9 @@ func (a *access) readClients(c *claim.Claim, in *snapshot.Ingress) {
 		}
 	}
 	switch allowed := networks(c.IPAllowList); {
-	case len(allowed) == 0: // an empty allow list would admit everyone
+	case len(allowed) == 0: // The Ingress admits nobody, but in an EdgePolicy, an empty allow list would admit everybody.
 		a.checks["clients"] = framework.Map{"deny": []string{"0.0.0.0/0", "::/0"}}
-	case c.OnlyDenyList && len(denyLists) == 1: // easier to read than the list of all other networks
+	case c.OnlyDenyList && len(denyLists) == 1: // Copy the deny-list, which is easier to read than the list of all other networks.
 		a.checks["clients"] = framework.Map{"deny": strings.Fields(strings.ReplaceAll(denyLists[0], ",", " "))}
 	default:
 		a.checks["clients"] = framework.Map{"allow": allowed}
@@ -100,7 +102,7 @@ func (a *access) readClients(c *claim.Claim, in *snapshot.Ingress) {
 
 func (a *access) readPolicyRefs(c *claim.Claim) {
 	if slices.ContainsFunc(c.Policies, func(ref claim.PolicyRef) bool { return ref.Invalid != "" }) {
-		return
+		return // The annotation stays unconverted.
 	}
 	a.converted = append(a.converted, "policies")
 	for _, ref := range c.Policies {
@@ -119,7 +121,7 @@ func (a *access) readBasicAuth(c *claim.Claim, p *claim.Path) {
 	if f.Any || len(f.Except) > 0 { // "satisfy: any", or exempt paths
 		return
 	}
-	// The Secret must have one htpasswd file under the default key "auth". Map means one entry for each user instead.
+	// The Secret must have one htpasswd file under the default key "auth".
 	hasStandardLayout := !password.OneUserPerEntry && password.Key == ""
 	secretKey := password.Secret.In(c.Meta.Namespace) // a reference without a namespace gets the namespace of the Ingress
 	inSameNamespace := secretKey.Namespace == c.Meta.Namespace
