@@ -165,31 +165,37 @@ func (in *Input) Add(o *Object) {
 // reportDuplicate reports a second, different version of an object, which is ignored.
 func (o *Object) reportDuplicate(other *Object, kind Kind) {
 	const message = "it is also in %s, with other content; give each object once, as the cluster has it"
+	wholeObject := Field{object: o, path: "metadata.name"} // A finding at this path applies to the whole object.
+	if o.Kind == "Service" && o.differsInProductAnnotation(other) {
+		wholeObject.Close(message, other.Origin) // The affected routes reject all requests.
+		return
+	}
 	// Most objects of these kinds have nothing to do with the gateway, so report the duplicate only if it is read.
 	generalKinds := []string{"Namespace", "ConfigMap", "Certificate", "Application", "HelmRelease", "OCIRepository"}
-	isNetworkPolicy := netpol.Reads(o.Group, o.Kind)
-	if isNetworkPolicy || slices.Contains(generalKinds, o.Kind) {
+	isReadForNetworkPolicies := netpol.Reads(o.Group, o.Kind) // the policies themselves, Services and workloads
+	if isReadForNetworkPolicies || slices.Contains(generalKinds, o.Kind) {
 		o.UnreliableReason = fmt.Sprintf(message, other.Origin)
 		return
 	}
-	wholeObject := Field{object: o, path: "metadata.name"} // A finding at this path applies to the whole object.
 	if o.mayDifferInAccessControl(other, kind) {
-		wholeObject.Close(message, other.Origin) // The affected routes reject all requests.
+		wholeObject.Close(message, other.Origin)
 	} else {
 		wholeObject.Differs(message, other.Origin) // only a warning
 	}
 }
 
-// mayDifferInAccessControl reports whether another version of the object might restrict access in a way that this one does not.
-func (o *Object) mayDifferInAccessControl(other *Object, kind Kind) bool {
+// differsInProductAnnotation reports whether two versions differ in an annotation of a gateway product, which may restrict access.
+func (o *Object) differsInProductAnnotation(other *Object) bool {
 	const anyPrefix = ""
 	allAnnotations := append(o.Annotations(anyPrefix), other.Annotations(anyPrefix)...)
 	productAnnotationDiffers := func(name string) bool {
 		return productOf(name) != nil && o.Annotation(name).peekText() != other.Annotation(name).peekText()
 	}
-	if o.Kind == "Service" && slices.ContainsFunc(allAnnotations, productAnnotationDiffers) {
-		return true
-	}
+	return slices.ContainsFunc(allAnnotations, productAnnotationDiffers)
+}
+
+// mayDifferInAccessControl reports whether another version of the object might restrict access in a way that this one does not.
+func (o *Object) mayDifferInAccessControl(other *Object, kind Kind) bool {
 	isGatewayAPINonRoute := o.Group == snapshot.GatewayGroup && !slices.Contains(RouteKinds(), o.Kind)
 	specIsDeclaredHarmless := slices.Contains(kind.Harmless, "spec")
 	if isGatewayAPINonRoute || specIsDeclaredHarmless {
