@@ -146,32 +146,35 @@ func (c *controller) targetPort(p corev1.ServicePort) string {
 
 func itoa(n int32) string { return strconv.Itoa(int(n)) }
 
+// isExposureKnown reports whether the input shows how clients reach the controller: by a Service, a hostPort or the host network.
+func (m *migration) isExposureKnown() bool {
+	hasHostPort := slices.ContainsFunc(m.controller.container().Ports, func(p corev1.ContainerPort) bool { return p.HostPort != 0 })
+	return m.exposure.service != nil || hasHostPort || m.controller.pod.Spec.HostNetwork
+}
+
 // externalPorts returns the ports through which clients reach a container port of the controller. known is false if the input does not
 // show how the controller is exposed.
 func (m *migration) externalPorts(protocol corev1.Protocol, containerPort string) (ports []string, known bool) {
 	if m.exposure.service != nil {
-		known = true
 		for _, p := range m.exposure.service.Spec.Ports {
 			if cmp.Or(p.Protocol, corev1.ProtocolTCP) == protocol && m.controller.targetPort(p) == containerPort {
 				ports = append(ports, itoa(p.Port))
 			}
 		}
 	}
-	// If no Service port leads to the container port, try a hostPort, and then the host network.
+	if len(ports) > 0 {
+		return ports, true
+	}
+	// No Service port leads to the container port, so try a hostPort, and then the host network.
 	for _, p := range m.controller.container().Ports {
-		if p.HostPort == 0 {
-			continue
-		}
-		known = true
-		matches := cmp.Or(p.Protocol, corev1.ProtocolTCP) == protocol && itoa(p.ContainerPort) == containerPort
-		if len(ports) == 0 && matches {
-			ports = append(ports, itoa(p.HostPort))
+		if p.HostPort != 0 && cmp.Or(p.Protocol, corev1.ProtocolTCP) == protocol && itoa(p.ContainerPort) == containerPort {
+			return []string{itoa(p.HostPort)}, true
 		}
 	}
-	if len(ports) == 0 && m.controller.pod.Spec.HostNetwork {
+	if m.controller.pod.Spec.HostNetwork {
 		return []string{containerPort}, true
 	}
-	return ports, known
+	return nil, m.isExposureKnown()
 }
 
 // setListeners makes headgate listen on the ports that clients use today. These can differ from --http-port and --https-port, which
@@ -236,6 +239,7 @@ func (m *migration) setSourceRanges() {
 		return
 	}
 	messagePrefix := "it admits only " + strings.Join(sourceRanges, ", ") + " (loadBalancerSourceRanges); "
+	// If the ranges are those of a CDN, headgate would compare them with the client IPs that the CDN reports, and block everybody.
 	if m.trustsProxy() {
 		m.addFinding(Different, m.exposure.subject(), messagePrefix+"these are proxies that name other clients, so headgate.yaml cannot say it: "+
 			"restrict the edge hosts to these networks in their firewall before you start headgate")
@@ -299,10 +303,9 @@ func subtractNetworks(whole netip.Prefix, networks []netip.Prefix) []netip.Prefi
 // reviewExposure reports what changes for clients, and for load balancers in front of the controller.
 func (m *migration) reviewExposure() {
 	e := m.exposure
-	_, known := m.externalPorts(corev1.ProtocolTCP, "") // no port matches; this only asks whether the exposure is known
 	published, _ := config.ParseKey(m.controller.flag("publish-service"))
 	switch {
-	case !known && published.Name != "" && m.input.services[published] == nil:
+	case !m.isExposureKnown() && published.Name != "" && m.input.services[published] == nil:
 		ref := Ref{"Service", published}
 		m.addFinding(Different, ref.String(), "it "+m.input.describeMissing(ref)+", so its ports and source ranges are not carried over")
 	case e.isCloudLoadBalancer():
@@ -335,8 +338,8 @@ func (m *migration) reviewExposure() {
 	m.reviewPorts("udp-services-configmap", corev1.ProtocolUDP)
 }
 
-// reviewPorts checks the ConfigMap tcp-services or udp-services, whose keys are port numbers. headgate listens on exactly these ports,
-// so each key that clients cannot reach under the same number today is reported.
+// reviewPorts checks the ConfigMap tcp-services or udp-services, whose keys are the ports inside the controller's pod. headgate listens
+// on exactly these ports. That changes something for clients if, for example, the Service maps its port 22 to the key 2222.
 func (m *migration) reviewPorts(flag string, protocol corev1.Protocol) {
 	key, _ := config.ParseKey(m.controller.flag(flag))
 	configMap := m.objects.ConfigMap(key)

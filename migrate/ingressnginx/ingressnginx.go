@@ -59,7 +59,7 @@ type Report struct {
 	Plan        []Step              `json:"plan"`
 	Rollback    []Step              `json:"wayBack"`
 
-	// Config is the content of headgate.yaml, and Roles is the content of rbac.yaml.
+	// These are the contents of headgate.yaml and rbac.yaml.
 	Config, Roles []byte `json:"-"`
 }
 
@@ -133,8 +133,8 @@ func (m *migration) finish() (_ *Report, err error) {
 	m.report.Roles = m.renderRoles()
 	m.report.Controller = m.describeController()
 	m.Accepted.Apply(m.report.Findings)
-	// Add a note for each accepted ID that matches no finding. The list is never nil, so that the JSON has an array.
-	findings := append([]Finding{}, m.report.Findings...)
+	findings := append([]Finding{}, m.report.Findings...) // never nil, so that the JSON has an array
+	// If the user has accepted a difference that does not exist, for example because of a typo, say so.
 	findings = append(findings, m.Accepted.Unmatched()...)
 	m.report.Findings = report.Sorted(findings)
 	// Variables such as ${DOMAIN} were replaced by placeholders when the input files were read. Put them back.

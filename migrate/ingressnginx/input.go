@@ -129,7 +129,7 @@ func (in *Input) addRaw(raw manifests.Raw) (ref Ref, added bool) {
 }
 
 // isDuplicate records a manifest, and reports whether the files have already defined the same object. If the two manifests differ, it
-// adds a finding, because the first one, which wins, may be only a patch for the second.
+// adds a finding. The first one wins, but it may be only a Kustomize patch, in which case the real object would be ignored.
 func (in *Input) isDuplicate(ref Ref, raw manifests.Raw) bool {
 	first, found := in.firstManifests[ref]
 	if !found {
@@ -147,8 +147,9 @@ func (in *Input) isDuplicate(ref Ref, raw manifests.Raw) bool {
 func isRelevantKind(raw manifests.Raw) bool {
 	group, _, hasGroup := strings.Cut(raw.APIVersion, "/")
 	return slices.ContainsFunc(allKinds(), func(k framework.Kind) bool {
+		// The policies of Calico and Cilium go only to in.networkPolicies. Everything else here identifies an object without its API
+		// group, and would confuse Calico's NetworkPolicy with the standard one.
 		if k.OnlyForNetworkPolicies && k.Group != networkingv1.GroupName {
-			// Only the package netpol reads this kind. A Ref has no API group, so it would confuse Calico's NetworkPolicy with the standard kind.
 			return false
 		}
 		// "extensions" is the obsolete group of Ingresses and Deployments.

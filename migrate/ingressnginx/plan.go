@@ -27,12 +27,8 @@ func (m *migration) addStep(forward, rollback Step) {
 }
 
 // buildPlan writes the instructions, with shell commands, by which the user moves traffic from ingress-nginx to headgate.
-// Each Step has an instruction (Text) and its commands (Lines). The steps are derived from these fields of the migration:
-//   - controller: the Deployment or DaemonSet of ingress-nginx, with its command-line flags
-//   - exposure: the Service and the addresses through which clients reach that controller today
-//   - file: the generated headgate.yaml
-//   - effective: the same configuration, plus the settings from the ingress-nginx ConfigMap
-//   - class: the controller's ingress class in headgate.yaml; nil unless several controllers are migrated together
+// Each Step has an instruction (Text) and its commands (Lines). m.exposure says how clients reach ingress-nginx today, and m.file is the
+// generated headgate.yaml.
 func (m *migration) buildPlan() {
 	m.planManualChanges()
 	m.planSideBySide(m.compareCommand())
@@ -72,7 +68,7 @@ func (m *migration) planSideBySide(compareCommands ...string) {
 		start.Text += " Hosts that share a VIP need the same key: make it with 'headgate gossip genkey --out " +
 			m.file.Gossip.KeyFile + "', and copy it."
 	}
-	// Install the nginx modules that the ConfigMap or the Ingresses need.
+	// Install the nginx modules that the Ingresses or the settings need. m.effective includes the settings of ingress-nginx's ConfigMap.
 	if m.effective.IngressDefaults.EnableModSecurity ||
 		slices.ContainsFunc(m.report.Annotations, func(a report.Annotation) bool { return a.Name == "enable-modsecurity" }) {
 		start.Lines = append(start.Lines, "apt install libnginx-mod-http-modsecurity modsecurity-crs")
@@ -161,25 +157,38 @@ func joinPorts(address, http, https string) string {
 // planClientCutover adds the steps that move the clients to headgate, by changing DNS or by taking over the address of the controller's
 // Service.
 func (m *migration) planClientCutover() {
-	addresses := strings.Join(m.exposure.addresses, ", ")
-	takeoverText := "Take " + addresses + " from the Service. headgate answers for it as soon as nobody else does; open connections end."
 	service := m.exposure.service
-	movable := service != nil && len(externalAddresses(service)) > 0 && !m.exposure.isCloudLoadBalancer()
-	// Taking over the address is the main way only if the address can move and the user has already made it a VIP. Otherwise the plan
-	// changes DNS, and offers the takeover as an option.
-	isAlreadyVIP := slices.ContainsFunc(m.vips(), func(vip string) bool { return slices.Contains(m.exposure.addresses, vip) })
-	if !movable || !isAlreadyVIP {
-		m.addStep(Step{
-			Text: "Point the DNS names, or the load balancer in front, at " + m.newAddress() +
-				". Both gateways serve until the last client has moved.",
-		},
-			Step{Text: "Point the DNS names, or the load balancer in front, back at ingress-nginx."})
-		takeoverText = "Only if you keep the address instead of changing DNS: add it to vip.addresses and " + m.addressSettingName() +
-			", and restart headgate-vip and headgate. " + takeoverText
+	canTakeOverAddress := service != nil && len(externalAddresses(service)) > 0 && !m.exposure.isCloudLoadBalancer()
+	// The user chooses the takeover by configuring the Service's address as one of headgate's VIPs.
+	hasChosenTakeover := slices.ContainsFunc(m.vips(), func(vip string) bool { return slices.Contains(m.exposure.addresses, vip) })
+	switch {
+	case !canTakeOverAddress:
+		m.planDNSChange()
+	case hasChosenTakeover:
+		const noPreface = ""
+		m.planAddressTakeover(noPreface)
+	default:
+		m.planDNSChange()
+		m.planAddressTakeover("Only if you keep the address instead of changing DNS: add it to vip.addresses and " + m.addressSettingName() +
+			", and restart headgate-vip and headgate. ")
 	}
-	if !movable {
-		return
+}
+
+func (m *migration) planDNSChange() {
+	forward := Step{
+		Text: "Point the DNS names, or the load balancer in front, at " + m.newAddress() +
+			". Both gateways serve until the last client has moved.",
 	}
+	rollback := Step{Text: "Point the DNS names, or the load balancer in front, back at ingress-nginx."}
+	m.addStep(forward, rollback)
+}
+
+// planAddressTakeover adds the step that moves the Service's address to headgate. preface is put before its instruction.
+func (m *migration) planAddressTakeover(preface string) {
+	service := m.exposure.service
+	addresses := strings.Join(m.exposure.addresses, ", ")
+	takeoverText := preface + "Take " + addresses +
+		" from the Service. headgate answers for it as soon as nobody else does; open connections end."
 	release, restore := addressPatches(service)
 	patch := func(spec jsonObject) []string {
 		return []string{
@@ -240,7 +249,7 @@ func (m *migration) statusSteps() (forward, rollback Step) {
 		Text: "Set status.enabled to false and restart headgate on each host. Then let ingress-nginx write the status again. " + dnsNote,
 	}
 	// A patch can append the flag only if the container has plain arguments, and not a shell script that starts the controller.
-	// commandLine splits such a script into words, so ["sh", "-c", "controller --a --b"] no longer has three elements.
+	// commandLine joins Command and Args, and splits any script in them into words. So a different number of elements reveals a script.
 	container := m.controller.container()
 	usesShellScript := len(commandLine(*container)) != len(container.Command)+len(container.Args)
 	if len(container.Args) > 0 && !usesShellScript {

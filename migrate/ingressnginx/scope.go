@@ -95,7 +95,8 @@ func (m *migration) setClassNames() {
 	if len(names) == 1 && names[0] == defaultController && m.controller.class() == defaultClass {
 		m.setKey("takeOverIngressNginx", "--controller-class and --ingress-class have their usual values", "true")
 	} else {
-		// Also keep headgate's default controller name, unless there are other controllers, whose separate migrations would all claim it.
+		// headgate's own default controller name should keep working too. But if the cluster has further ingress-nginx controllers, each
+		// may be migrated to separate edge hosts, and all of those would then serve that name.
 		if len(m.input.controllers) == 1 {
 			names = append(names, m.file.ControllerNames...)
 			origin += ", beside headgate's own name"
@@ -111,32 +112,36 @@ func (m *migration) setClassNames() {
 // setNamespaces limits headgate to the namespaces that the controller watches. If the controller is limited but its namespaces cannot
 // be determined, it uses the controller's own namespace, because an empty list would mean all namespaces.
 func (m *migration) setNamespaces() {
-	const selectorFlag = "--watch-namespace-selector"
-	switch watchedNamespace := m.controller.flag("watch-namespace"); {
-	case watchedNamespace != "":
+	if watchedNamespace := m.controller.flag("watch-namespace"); watchedNamespace != "" {
 		wasSet := m.setKey("namespaces", "--watch-namespace", watchedNamespace)
 		if !wasSet {
 			m.setKey("namespaces", "the controller's own namespace, because --watch-namespace cannot be read", m.controller.Namespace)
 		}
-	case m.controller.flag("watch-namespace-selector") != "":
-		var names []string
-		for _, namespace := range m.objects.Namespaces {
-			if m.watchesNamespace(namespace.Name) {
-				names = append(names, namespace.Name)
-			}
-		}
-		if len(names) == 0 {
-			m.setKey("namespaces", "the controller's own namespace, because "+selectorFlag+" matches none", m.controller.Namespace)
-			// This finding blocks the migration until the user gives the key with --set.
-			m.askForKey("namespaces", NotServed, selectorFlag,
-				"it matches no Namespace of the input; add the Namespaces to it, or give --set namespaces=NAME,NAME")
-			return
-		}
-		m.setKey("namespaces", "the namespaces that "+selectorFlag+" matches now", names...)
-		m.addFinding(Different, selectorFlag,
-			fmt.Sprintf("headgate has a fixed list, now %s; add each new namespace to the key namespaces, and apply 'headgate rbac' again",
-				strings.Join(names, ", ")))
+	} else if m.controller.flag("watch-namespace-selector") != "" {
+		m.setNamespacesFromSelector()
 	}
+}
+
+// setNamespacesFromSelector lists the namespaces that the controller's selector matches now, because headgate has no such selector.
+func (m *migration) setNamespacesFromSelector() {
+	const selectorFlag = "--watch-namespace-selector"
+	var names []string
+	for _, namespace := range m.objects.Namespaces {
+		if m.watchesNamespace(namespace.Name) {
+			names = append(names, namespace.Name)
+		}
+	}
+	if len(names) == 0 {
+		m.setKey("namespaces", "the controller's own namespace, because "+selectorFlag+" matches none", m.controller.Namespace)
+		// This finding blocks the migration until the user gives the key with --set.
+		m.askForKey("namespaces", NotServed, selectorFlag,
+			"it matches no Namespace of the input; add the Namespaces to it, or give --set namespaces=NAME,NAME")
+		return
+	}
+	m.setKey("namespaces", "the namespaces that "+selectorFlag+" matches now", names...)
+	m.addFinding(Different, selectorFlag,
+		fmt.Sprintf("headgate has a fixed list, now %s; add each new namespace to the key namespaces, and apply 'headgate rbac' again",
+			strings.Join(names, ", ")))
 }
 
 // isConfigMapKnown reports whether the controller's settings are known: either its ConfigMap is in the input, or it uses no ConfigMap.

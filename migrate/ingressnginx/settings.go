@@ -126,17 +126,22 @@ func sortedUnique(texts []string) []string {
 	return slices.Compact(slices.Sorted(slices.Values(texts)))
 }
 
-// setStatus turns headgate's updates of the Ingress status off at first. If only one of several controllers is migrated, it also makes
-// the names of the Lease and the ServiceAccount unique, so that separate migrations do not share them.
+// setStatus turns headgate's updates of the Ingress status off at first.
 func (m *migration) setStatus() {
 	origin := "ingress-nginx writes the status of the Ingresses; the plan says when to turn this on"
 	if !m.controller.flagEnabled("update-status") {
 		origin = "--update-status=false"
 	}
 	m.setKey("status.enabled", origin, "false")
-	if len(m.input.controllers) == 1 || m.class != nil {
-		return
+	otherControllersRemain := len(m.input.controllers) != 1 && m.class == nil
+	if otherControllersRemain {
+		m.makeLeaseAndAccountUnique()
 	}
+}
+
+// makeLeaseAndAccountUnique adds a suffix to the names of headgate's Lease and ServiceAccount. The cluster's other controllers may be
+// migrated to separate edge hosts later, which must not share these objects.
+func (m *migration) makeLeaseAndAccountUnique() {
 	suffix := "-" + m.controller.Namespace
 	// If another controller is in the same namespace, the namespace alone is not unique.
 	sharesNamespace := func(c *controller) bool { return c != m.controller && c.Namespace == m.controller.Namespace }
