@@ -20,12 +20,15 @@ type translator struct {
 	syncGroups         []*syncGroup
 	defaultInterface   string       // for instances that name none
 	hosts              []netip.Addr // the addresses of the hosts that share the VIPs
-	peersGiven         bool         // Options.Peers names the members
+	peersGiven         bool         // the user has listed those hosts, in Options.Peers
 	multicastInstances []Place      // the instances without unicast_peer
 	notify             notification
-	origins            []string                                          // for each VIP group, the instances that it came from
-	keywords           struct{ top, global, instance map[string]remark } // the findings for keywords without a counterpart, by section
-	addressOptions     map[string]option                                 // the same for the options after an address
+	origins            []string // for each VIP group, the instances that it came from
+
+	// keywords has the finding for each keyword that has no counterpart in headgate, by the section in which it stands.
+	keywords struct{ top, global, instance map[string]remark }
+	// addressOptions does the same for the options after an address.
+	addressOptions map[string]option
 }
 
 func newTranslator(f *findings, peers []netip.Addr) *translator {
@@ -88,14 +91,18 @@ func (t *translator) translateFile(block []*statement) {
 func (t *translator) reportKeyword(s *statement, table map[string]remark) {
 	name := displayName(s.keyword())
 	r, known := table[s.keyword()]
-	switch {
-	case !known:
+	if !known {
 		t.findings.add(LeftOut, s.place, "%s: no keyword that is known here (keepalived.conf(5) of version 2.2.7); is it misspelt?", name)
-	case r.message != "" && r.kind == LeftOut: // the kind's label "left out" is printed anyway
-		t.findings.add(r.kind, s.place, "%s: %s", name, strings.TrimPrefix(r.message, "left out: "))
-	case r.message != "":
-		t.findings.add(r.kind, s.place, "%s: %s", name, r.message)
+		return
 	}
+	message := r.message
+	if message == "" { // The keyword is dropped without a finding.
+		return
+	}
+	if r.kind == LeftOut { // The report already prints "left out" in front of such a finding.
+		message = strings.TrimPrefix(message, "left out: ")
+	}
+	t.findings.add(r.kind, s.place, "%s: %s", name, message)
 }
 
 func (t *translator) readGlobalDefs(s *statement) {
@@ -129,19 +136,20 @@ var (
 	localURL = regexp.MustCompile(`(?i)\bhttps?://(localhost|127\.[0-9.]+|\[::1\])([:/ ]|$)`)
 )
 
-// reportTrackedScripts adds the findings for a track_script or track_process block. owner names the enclosing block.
+// hasInlineWeight reports whether a line of a track_* block has a weight other than 0, as in "check_nginx weight 10".
+func hasInlineWeight(line *statement) bool { return line.word(1) == "weight" && line.word(2) != "0" }
+
+// reportTrackedScripts adds the findings for a track_script or track_process block. owner names the enclosing block in messages.
 func (t *translator) reportTrackedScripts(s *statement, owner string) {
 	for _, inner := range s.block {
-		name := inner.keyword()
+		name := inner.keyword() // Each line starts with the name of a script.
 		c, found := t.scripts[name]
 		if !found {
 			t.findings.add(LeftOut, inner.place, "%s: %s: there is no such vrrp_script or vrrp_track_process", owner, displayName(name))
 			continue
 		}
 		c.used = true
-		// The weight may be in the script's definition, or in this line, as in "check_nginx weight 10".
-		hasInlineWeight := inner.word(1) == "weight" && inner.word(2) != "0"
-		hasWeight := c.hasWeight || hasInlineWeight
+		hasWeight := c.hasWeight || hasInlineWeight(inner)
 		switch {
 		case !c.checksProxy:
 			t.findings.add(LeftOut, c.place, "%s: headgate runs no scripts: let a systemd timer run it, "+
@@ -157,12 +165,12 @@ func (t *translator) reportTrackedScripts(s *statement, owner string) {
 }
 
 func (t *translator) readSyncGroup(s *statement) {
-	set := &syncGroup{place: s.place, name: s.word(1)}
-	owner := "vrrp_sync_group " + displayName(set.name)
+	group := &syncGroup{place: s.place, name: s.word(1)}
+	owner := "vrrp_sync_group " + displayName(group.name)
 	for _, inner := range s.block {
 		switch inner.keyword() {
 		case "group":
-			set.members = append(set.members, inner.values()...)
+			group.members = append(group.members, inner.values()...)
 		case "track_script", "track_process":
 			t.reportTrackedScripts(inner, owner)
 		case "track_interface":
@@ -173,7 +181,7 @@ func (t *translator) readSyncGroup(s *statement) {
 			t.reportKeyword(inner, t.keywords.instance)
 		}
 	}
-	t.syncGroups = append(t.syncGroups, set)
+	t.syncGroups = append(t.syncGroups, group)
 }
 
 // reportTrackedInterfaces adds the findings for a track_interface block. headgate watches only the interfaces that carry VIPs.
@@ -184,7 +192,7 @@ func (t *translator) reportTrackedInterfaces(s *statement, owner string, vipInte
 		case !vipInterfaces[name]:
 			t.findings.add(LeftOut, inner.place, "%s: track_interface %s: headgate watches the link that carries the VIP, and no other: "+
 				"if a host without this one must not serve, let a script call 'headgate drain'", owner, displayName(name))
-		case inner.word(1) == "weight" && inner.word(2) != "0":
+		case hasInlineWeight(inner):
 			t.findings.add(Differs, inner.place, "%s: track_interface %s: its weight is left out: a host whose link is down owns no VIP on it",
 				owner, displayName(name))
 		}
@@ -198,6 +206,7 @@ type notification struct {
 }
 
 // readNotify converts a `notify` statement into vip.notify. The variants for one state, such as notify_master, are only reported.
+// headgate appends four arguments when it runs the program, such as: INSTANCE web MASTER 100.
 func (t *translator) readNotify(s *statement, owner string) {
 	c, err := readCommand(s.raw)
 	switch {

@@ -15,8 +15,8 @@ import (
 // A rule is the Gateway API rule that replaces one Kong route, and an EdgePolicy is headgate's resource for its access control.
 // For example, key-auth becomes a new Secret with the consumers' API keys, and an `authenticate` block that references the Secret.
 //
-// A framework.Field is one field of an input manifest. Reading its value, or calling Use, marks it as converted. Note adds a remark to
-// the migration report, and Differs reports a change in behaviour. Close reports a problem and makes the affected routes fail closed.
+// A framework.Field is one field of an input manifest. Reading its value marks it as converted. Note adds a remark to the migration
+// report, and Differs reports a change in behaviour. FailClosed reports a problem, and makes the affected routes reject all requests.
 
 // consumer is a KongConsumer with its credentials.
 type consumer struct {
@@ -27,10 +27,9 @@ type consumer struct {
 	groups  []string
 	signers []signer // JWT credentials
 	// unusableJWTs names the Secrets of the JWT credentials that headgate cannot use.
-	unusableJWTs []string
-	// htpasswdLines are htpasswd lines. hasAlias is set if a login's user name differs from the consumer's name.
-	htpasswdLines []framework.Value
-	hasAlias      bool
+	unusableJWTs  []string
+	htpasswdLines []framework.Value // the basic-auth credentials
+	hasAlias      bool              // the user name of such a credential differs from the consumer's name
 }
 
 const usernameHeader = "X-Consumer-Username"
@@ -51,12 +50,13 @@ func (c *converter) consumersOf(class string) []*consumer {
 		if id := object.Key("custom_id"); id.Exists() {
 			id.Differs("backends do not get X-Consumer-Custom-ID")
 		}
-		if !validSecretKey.MatchString(user.name) || slices.ContainsFunc(all, func(other *consumer) bool { return other.name == user.name }) {
+		isNameTaken := slices.ContainsFunc(all, func(other *consumer) bool { return other.name == user.name })
+		if !validSecretKey.MatchString(user.name) || isNameTaken {
 			user.name = object.Namespace + "_" + object.Name
 			object.Key("username").Differs("it is missing, repeated or no valid key of a Secret, so the consumer is called %s", user.name)
 		}
 		for _, field := range object.Key("credentials").Items() {
-			// An unreadable credential might put the consumer into a denied group. So the consumer loses all its means to authenticate.
+			// An unreadable credential might be an acl that puts the consumer into a denied group. So the consumer may not log in at all.
 			if !c.readCredential(user, field) {
 				field.Differs("the input lacks this Secret, its type or a usable value, so the consumer is left out; add it, or read the cluster")
 				object.Key("credentials").Use()
@@ -123,8 +123,9 @@ func (r *rule) aclAllows(user *consumer) bool {
 
 // convertACL only validates the acl plugin. The converters of the authentication plugins apply it.
 func (r *rule) convertACL(config framework.Field) {
-	// The result is not needed. The call reads allow and deny, which marks them as converted even if there are no consumers.
-	r.aclAllows(&consumer{})
+	// Mark both lists as converted, even if there is no consumer for which aclAllows would read them.
+	config.Key("allow").AcceptTexts()
+	config.Key("deny").AcceptTexts()
 	if hide := config.Key("hide_groups_header"); !hide.Bool() {
 		hide.Differs("backends do not get X-Consumer-Groups")
 	}
@@ -207,7 +208,7 @@ func (r *rule) convertKeyAuth(config framework.Field) {
 		return
 	}
 	// The Secret combines keys from all namespaces, so it goes into the namespace of the main Gateway, which has the label "".
-	// r.Secret adds the Secret to the output, and returns its name.
+	// RequestSecret adds the Secret to the output, and returns its name.
 	secret := r.RequestSecret(config, r.Gateway("").Namespace, r.class+"-keys", keysByConsumer)
 	methods := []framework.Map{}
 	for _, header := range headers {
@@ -223,8 +224,8 @@ func (r *rule) convertKeyAuth(config framework.Field) {
 	}
 }
 
-// convertBasicAuth converts basic-auth. The generated Secret has only the users that the acl allows. An allow rule cannot be used, because
-// it would reveal user names that come from Secrets.
+// convertBasicAuth converts basic-auth. Unlike convertKeyAuth, it applies the acl by leaving the other users out of the generated Secret.
+// An `allow` block would have to list the user names, and those come from Secrets, so they must not appear in an EdgePolicy.
 func (r *rule) convertBasicAuth(config framework.Field) {
 	var logins []framework.Value
 	anyAlias := false
@@ -273,25 +274,33 @@ func (r *rule) consumerClaim() string {
 // prepareAuthentication reports whether the rule has exactly one authentication plugin and at least one allowed consumer. Otherwise the
 // rule fails closed. It also removes Kong's identity headers from requests, because backends trust them.
 func (r *rule) prepareAuthentication(allowedCount int) bool {
-	switch {
-	case r.class == "": // the Kong installation is unknown, so consumersWith has already made the rule fail closed
-	case r.authPluginCount() > 1:
-		r.failClosed(r.reportField, "it has several of key-auth, basic-auth and jwt; write an EdgePolicy with authenticate")
-	case allowedCount == 0:
-		r.failClosed(r.reportField,
-			"the input has no KongConsumer of the class %s that it admits; add them with their Secrets, or read the cluster",
-			r.class)
-	default:
-		for name := range strings.FieldsSeq(
-			"X-Consumer-ID X-Consumer-Custom-ID X-Consumer-Groups X-Credential-Identifier X-Anonymous-Consumer X-Authenticated-Groups") {
-			if name != "X-Credential-Identifier" || r.plugins[jwt] == nil { // with jwt, the policy sets this header itself
-				framework.SetHeader(r.RequestHeaders(), name, "")
-			}
-		}
-		r.reportField.Note("backends get no X-Consumer-ID")
-		return true
+	if r.class == "" { // The Kong installation is unknown, so consumersWith has already made the rule fail closed.
+		return false
 	}
-	return false
+	if r.authPluginCount() > 1 {
+		r.failClosed(r.reportField, "it has several of key-auth, basic-auth and jwt; write an EdgePolicy with authenticate")
+		return false
+	}
+	if allowedCount == 0 {
+		r.failClosed(r.reportField,
+			"the input has no KongConsumer of the class %s that it admits; add them with their Secrets, or read the cluster", r.class)
+		return false
+	}
+	r.removeIdentityHeaders()
+	r.reportField.Note("backends get no X-Consumer-ID")
+	return true
+}
+
+// removeIdentityHeaders removes the request headers that Kong would overwrite, so that clients cannot forge them.
+func (r *rule) removeIdentityHeaders() {
+	for _, name := range []string{
+		"X-Consumer-ID", "X-Consumer-Custom-ID", "X-Consumer-Groups", "X-Credential-Identifier", "X-Anonymous-Consumer", "X-Authenticated-Groups",
+	} {
+		isSetByPolicy := name == "X-Credential-Identifier" && r.plugins[jwt] != nil
+		if !isSetByPolicy {
+			framework.SetHeader(r.RequestHeaders(), name, "") // an empty value removes the header
+		}
+	}
 }
 
 // applyConsumerPlugins converts the plugins that are attached to a consumer. If a plugin is also attached to some routes or Services, Kong

@@ -33,46 +33,53 @@ var harmlessOption = regexp.MustCompile(`^(kong-admin|admission-webhook|election
 // readControllers finds the class and the namespaces of each controller. An option is a flag, or a variable such as
 // CONTROLLER_WATCH_NAMESPACE.
 func (c *converter) readControllers() {
-	// flagOf turns WATCH_NAMESPACE into watch-namespace.
-	flagOf := func(variable string) string { return strings.ReplaceAll(strings.ToLower(variable), "_", "-") }
 	for _, o := range c.Workloads() {
 		for _, container := range o.Get("spec.template.spec.containers").Items() {
-			if !strings.Contains(peekText(container.Key("image")), controllerImage) {
-				continue
+			if strings.Contains(peekText(container.Key("image")), controllerImage) {
+				c.readControllerContainer(container)
 			}
-			options := framework.Settings{}
-			for _, variable := range container.Key("env").Items() {
-				if name, isOption := strings.CutPrefix(peekText(variable.Key("name")), "CONTROLLER_"); isOption {
-					options[flagOf(name)] = framework.Setting{Value: peekText(variable.Key("value")), From: variable}
-				}
-			}
-			maps.Copy(options, framework.Flags(container.Key("args")))
-			c.addController(container, options)
 		}
 	}
-	// Without a workload in the input, read the same options from the values of Helm releases.
-	if len(c.Workloads()) > 0 {
-		return
+	if len(c.Workloads()) == 0 { // Without a workload in the input, read the same options from the values of Helm releases.
+		for _, values := range c.Values() {
+			c.readControllerValues(values)
+		}
 	}
-	for _, values := range c.Values() {
-		controller := values.Key("ingressController")
-		// The Helm chart "ingress" nests the values.
-		if wrapped := values.Object().Get("spec.values.controller.ingressController"); wrapped.Exists() {
-			controller = wrapped
+}
+
+// flagOf turns the name of a variable, such as WATCH_NAMESPACE, into that of its flag, watch-namespace.
+func flagOf(variable string) string { return strings.ReplaceAll(strings.ToLower(variable), "_", "-") }
+
+func (c *converter) readControllerContainer(container framework.Field) {
+	options := framework.Settings{}
+	for _, variable := range container.Key("env").Items() {
+		if name, isOption := strings.CutPrefix(peekText(variable.Key("name")), "CONTROLLER_"); isOption {
+			options[flagOf(name)] = framework.Setting{Value: peekText(variable.Key("value")), From: variable}
 		}
-		options := framework.Flags(controller.Key("args"))
-		for _, name := range controller.Key("env").Keys() {
-			options[flagOf(name)] = framework.Setting{Value: peekText(controller.Key("env").Key(name)), From: controller.Key("env").Key(name)}
-		}
-		if class := controller.Key("ingressClass"); class.Exists() {
-			options["ingress-class"] = framework.Setting{Value: peekText(class), From: class}
-		}
-		if watched := controller.Key("watchNamespaces"); len(watched.Items()) > 0 {
-			options["watch-namespace"] = framework.Setting{Value: strings.Join(watched.Texts(), ","), From: watched}
-		}
-		if controller.Key("enabled").Peek() != false { // Peek returns nil for a missing key, which means enabled.
-			c.addController(values, options)
-		}
+	}
+	maps.Copy(options, framework.Flags(container.Key("args"))) // A flag overrides its variable.
+	c.addController(container, options)
+}
+
+func (c *converter) readControllerValues(values framework.Field) {
+	controller := values.Key("ingressController")
+	// The Helm chart "ingress" nests the values.
+	if wrapped := values.Object().Get("spec.values.controller.ingressController"); wrapped.Exists() {
+		controller = wrapped
+	}
+	options := framework.Flags(controller.Key("args"))
+	env := controller.Key("env")
+	for _, name := range env.Keys() {
+		options[flagOf(name)] = framework.Setting{Value: peekText(env.Key(name)), From: env.Key(name)}
+	}
+	if class := controller.Key("ingressClass"); class.Exists() {
+		options["ingress-class"] = framework.Setting{Value: peekText(class), From: class}
+	}
+	if watched := controller.Key("watchNamespaces"); len(watched.Items()) > 0 {
+		options["watch-namespace"] = framework.Setting{Value: strings.Join(watched.Texts(), ","), From: watched}
+	}
+	if controller.Key("enabled").Peek() != false { // Peek returns nil for a missing key, which means enabled.
+		c.addController(values, options)
 	}
 }
 
@@ -98,10 +105,7 @@ func (c *converter) readInstallations() {
 				}
 			}
 		}
-		_, listens := settings["proxy_listen"]
-		listenerIsOn := listens && peekText(settings["proxy_listen"]) != "off"
-		usesDefaultListener := !listens && settings["database"].Exists()
-		if listenerIsOn || usesDefaultListener { // The workload is a Kong proxy.
+		if isKongProxy(settings) {
 			c.readSettings(pod, settings)
 			// ReadExposure returns the proxy's Services. If the proxy is not public, it makes all routes fail closed, so that the migration
 			// does not expose them.
@@ -131,19 +135,33 @@ func (c *converter) readInstallations() {
 	}
 }
 
+// isKongProxy reports whether a workload with these settings serves client traffic. Without proxy_listen, Kong uses its default
+// listener, and the setting database then shows that the workload is Kong at all.
+func isKongProxy(settings map[string]framework.Field) bool {
+	if listen, isSet := settings["proxy_listen"]; isSet {
+		return peekText(listen) != "off"
+	}
+	return settings["database"].Exists()
+}
+
 // readSettings converts the settings of kong.conf. A setting that is read from elsewhere, as with valueFrom, is present with an empty
 // value.
 func (c *converter) readSettings(at framework.Field, settings map[string]framework.Field) {
-	rest := framework.Settings{}
+	remaining := framework.Settings{}
 	for _, name := range slices.Sorted(maps.Keys(settings)) {
 		if restrictingDirective.MatchString(name) {
 			c.CloseAll(settings[name], "the directive of %s may restrict access; write an EdgePolicy in its place, and remove it from the input",
 				name)
 		} else {
-			rest[name] = framework.Setting{}
+			remaining[name] = framework.Setting{}
 		}
 	}
-	c.ListUnknown(at, rest, harmlessSetting) // reports the remaining settings for review
+	c.ListUnknown(at, remaining, harmlessSetting) // reports the remaining settings for review
+	c.convertTrustedIPs(settings)
+}
+
+// convertTrustedIPs converts the settings with which Kong takes the client IP from a proxy in front of it.
+func (c *converter) convertTrustedIPs(settings map[string]framework.Field) {
 	trusted, has := settings["trusted_ips"]
 	if !has {
 		return
@@ -168,7 +186,8 @@ func (c *converter) readSettings(at framework.Field, settings map[string]framewo
 // readSourceRanges converts loadBalancerSourceRanges of the proxy's Service, or of its Helm values, into a policy.
 func (c *converter) readSourceRanges(service framework.Field) {
 	for _, ranges := range framework.SourceRangesIn(service) {
-		// The ranges check the connection's source, but with a trusted proxy, the policy would check the forwarded client IP.
+		// The ranges check the connection's source, but with a trusted proxy, the policy would check the forwarded client IP instead.
+		// A second list cannot be converted either, because all routes get the same single policy.
 		if c.trustsProxy || len(c.sourceRanges) > 0 {
 			c.CloseAll(ranges,
 				"it is not converted beside trusted_ips or a second list; restrict the address in a firewall, and remove it from the input")

@@ -42,15 +42,21 @@ func Product() framework.Product {
 			{Group: kongAPIGroup, Kind: "TCPIngress", Resource: "tcpingresses", DefinesRoutes: true},
 			{Group: kongAPIGroup, Kind: "UDPIngress", Resource: "udpingresses", DefinesRoutes: true},
 		},
-		Controllers: []string{"ingress-controllers.konghq.com/", annotationPrefix}, ClassNameHints: []string{defaultClass},
+		// These identify Kong by the controller of a class, the name of a class, a container image, or a Helm chart.
+		Controllers:    []string{"ingress-controllers.konghq.com/", annotationPrefix},
+		ClassNameHints: []string{defaultClass},
+		Images:         []string{controllerImage},
+		Charts:         []string{"kong"},
 		// The wrapper chart "ingress" has the values of the chart "kong" under the key "gateway".
-		Images: []string{controllerImage}, Charts: []string{"kong"}, ValuesKeyByParentChart: map[string]string{"ingress": "gateway"},
-		// These Helm values can restrict access. This package converts loadBalancerSourceRanges itself.
-		AccessControlValues: []string{"env", "proxy.type", "extraObjects", "gateway.env", "gateway.extraObjects"}, ReadsSourceRanges: true,
-		Annotations: []string{annotationPrefix, "plugins.konghq.com", kongAPIGroup},
+		ValuesKeyByParentChart: map[string]string{"ingress": "gateway"},
+		// These Helm values can restrict access.
+		AccessControlValues: []string{"env", "proxy.type", "extraObjects", "gateway.env", "gateway.extraObjects"},
+		ReadsSourceRanges:   true, // This package converts loadBalancerSourceRanges itself.
+		Annotations:         []string{annotationPrefix, "plugins.konghq.com", kongAPIGroup},
 		// These annotations never restrict access, so they do not close a route if they are not converted.
-		Harmless: []string{annotationPrefix + "connect-timeout", annotationPrefix + "upstream-policy", annotationPrefix + "path-handling"},
-		Convert:  convert, FeatureTable: conversionTable(),
+		Harmless:     []string{annotationPrefix + "connect-timeout", annotationPrefix + "upstream-policy", annotationPrefix + "path-handling"},
+		Convert:      convert,
+		FeatureTable: conversionTable(),
 	}
 }
 
@@ -73,8 +79,8 @@ type converter struct {
 	seesOnlyProxy bool
 }
 
-// convert runs the whole conversion. The framework reports each input field that is not marked as converted, which Use and AcceptText
-// do. An "installation" is one Kong controller with its ingress classes.
+// convert runs the whole conversion. Afterwards the framework reports each input field that was not marked as converted.
+// An installation is one Kong controller with its ingress classes.
 func convert(conversion *framework.Conversion) {
 	c := &converter{
 		Conversion: conversion, referencedPluginsByClass: map[string][]*framework.Object{}, consumers: map[string][]*consumer{},
@@ -119,26 +125,37 @@ func (c *converter) findClasses() {
 			c.classes = append(c.classes, o.Name)
 		}
 	}
-	for _, objects := range [][]*framework.Object{c.Ingresses(), c.Objects(kindConsumer)} {
-		if len(c.classes) > 0 {
-			break
-		}
-		for _, o := range objects {
-			if class := framework.ClassOf(o); class != "" && !slices.Contains(c.classes, class) {
-				c.classes = append(c.classes, class)
-			}
+	if len(c.classes) == 0 {
+		c.classes = ingressClassesOf(c.Ingresses())
+	}
+	if len(c.classes) == 0 {
+		c.classes = ingressClassesOf(c.Objects(kindConsumer))
+	}
+}
+
+// ingressClassesOf returns the distinct ingress classes that the objects name.
+func ingressClassesOf(objects []*framework.Object) (classes []string) {
+	for _, o := range objects {
+		if class := framework.ClassOf(o); class != "" && !slices.Contains(classes, class) {
+			classes = append(classes, class)
 		}
 	}
+	return classes
 }
 
 // classOf returns a route's ingress class. It returns "" if there are several classes and the route names none, as with any Gateway
 // API route.
 func (c *converter) classOf(r *framework.Route) string {
-	if own := framework.ClassOf(r.Source); own != "" || len(c.classes) > 1 {
-		return own
+	if class := framework.ClassOf(r.Source); class != "" {
+		return class
 	}
-	onlyClass := cmp.Or(c.classes...) // "" if no class is known
-	return cmp.Or(onlyClass, defaultClass)
+	switch len(c.classes) {
+	case 0:
+		return defaultClass
+	case 1:
+		return cmp.Or(c.classes[0], defaultClass)
+	}
+	return ""
 }
 
 // prepareRoute converts the settings that apply to a whole route. Each class gets its own Gateway, because one of them may be private.

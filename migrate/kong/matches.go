@@ -12,8 +12,8 @@ import (
 	"headgate/migrate/framework"
 )
 
-// This file reproduces Kong's matching of paths, methods, headers and hosts with Gateway API matches. Field.Close reports a match that
-// cannot be converted, and makes its rule fail closed.
+// This file reproduces Kong's matching of paths, methods, headers and hosts with Gateway API matches. Field.FailClosed reports a match
+// that cannot be converted, and makes its rule reject all requests.
 //
 // The migration framework first converts an Ingress into HTTPRoutes without knowledge of Kong (the generic conversion), and the
 // functions here correct the result. A route's Source is the original object, and a Field is a position in that object's YAML.
@@ -49,8 +49,8 @@ func convertIngressMatches(r *framework.Route) {
 	methods := methodsOf(r.Source)
 	for _, rule := range r.Rules {
 		match := gatewayv1.HTTPRouteMatch{Path: pathMatch(rule), Headers: headers}
-		// rule.From[0] is the path's entry in the Ingress. Kong compares an ImplementationSpecific path as a string, so /app also matches
-		// /apple. StringPrefix makes the framework preserve that.
+		// Kong compares an ImplementationSpecific path as a string, so /app also matches /apple. StringPrefix makes the framework
+		// preserve that. rule.From[0] is the path's entry in the Ingress.
 		pathField := rule.From[0]
 		if *match.Path.Type == gatewayv1.PathMatchPathPrefix && pathField.Key("pathType").Text() != "Prefix" {
 			rule.StringPrefix, _ = url.PathUnescape(pathField.Key("path").Text()) // an undecodable path matches no request anyway
@@ -67,40 +67,54 @@ func convertIngressMatches(r *framework.Route) {
 	}
 }
 
-// pathMatch converts the path of an Ingress rule. Kong's controller inserts Exact and Prefix paths into a regex without escaping them,
-// so metacharacters take effect there too.
+// pathMatch converts the path of an Ingress rule.
 func pathMatch(rule *framework.Rule) *gatewayv1.HTTPPathMatch {
-	pathField := rule.From[0]
-	genericMatch := rule.Matches[0].Path // the result of the generic conversion, which the empty cases below keep
-	path := pathField.Key("path").Text()
-	pathType := pathField.Key("pathType").Text()
-	pattern, hasRegexMarker := strings.CutPrefix(path, regexMarker(pathField.Object()))
-	switch hasMetacharacters := patternSyntax.MatchString(path); {
-	case path == "":
-	case pathType == "Prefix" && hasRegexMarker:
-		return prefixRegexMatch(strings.TrimRight(pattern, "/") + "/")
-	case pathType == "Prefix" && hasMetacharacters:
-		path = strings.TrimRight(path, "/")
-		// Match either the whole path as a regex, or anything below the literal path: "/a+" gives `/a+$|/a\+/`.
-		return prefixRegexMatch(path + "$|" + regexp.QuoteMeta(path) + "/")
-	case pathType == "Exact" && hasMetacharacters:
-		return prefixRegexMatch(path + "$")
-	case pathType == "Exact":
-	case hasRegexMarker: // from here on, the path type is ImplementationSpecific
+	if pattern, isRegex := regexOfIngressPath(rule.From[0]); isRegex {
 		return prefixRegexMatch(pattern)
-	case hasMetacharacters:
-		pathField.Close("it is a regular expression before Kong 3 and with enableLegacyRegexDetection, and a plain prefix otherwise; " +
-			"write /~ before a regular expression")
-		if _, err := regexp.Compile(path); err == nil {
-			return prefixRegexMatch(path)
-		}
 	}
+	// The generic conversion percent-encodes paths. Kong's paths are already encoded, so /a%20b has become /a%2520b. Undo that.
+	genericMatch := rule.Matches[0].Path
 	encodedOnce := doublyEncoded.ReplaceAllString(*genericMatch.Value, "%$1")
 	return &gatewayv1.HTTPPathMatch{Type: genericMatch.Type, Value: &encodedOnce}
 }
 
-// doublyEncoded matches an escape that was encoded twice, such as %2520. The generic conversion encodes paths, but Kong's are already
-// encoded.
+// regexOfIngressPath returns the regex that Kong makes of a path, or false if the path is plain text. Kong's controller inserts Exact and
+// Prefix paths into a regex without escaping them, so metacharacters take effect there too.
+func regexOfIngressPath(pathField framework.Field) (pattern string, isRegex bool) {
+	path := pathField.Key("path").Text()
+	pathType := pathField.Key("pathType").Text()
+	afterMarker, hasRegexMarker := strings.CutPrefix(path, regexMarker(pathField.Object()))
+	hasMetacharacters := patternSyntax.MatchString(path)
+	if path == "" {
+		return "", false
+	}
+	if pathType == "Exact" {
+		return path + "$", hasMetacharacters
+	}
+	if pathType == "Prefix" {
+		if hasRegexMarker {
+			return strings.TrimRight(afterMarker, "/") + "/", true
+		}
+		// Match either the whole path as a regex, or anything below the literal path: "/a+" gives `/a+$|/a\+/`.
+		prefix := strings.TrimRight(path, "/")
+		return prefix + "$|" + regexp.QuoteMeta(prefix) + "/", hasMetacharacters
+	}
+
+	// The path type is ImplementationSpecific.
+	if hasRegexMarker {
+		return afterMarker, true
+	}
+	if !hasMetacharacters {
+		return "", false
+	}
+	pathField.Close("it is a regular expression before Kong 3 and with enableLegacyRegexDetection, and a plain prefix otherwise; " +
+		"write /~ before a regular expression")
+	// The rule now rejects its requests. If the path is a valid regex, let it reject the requests that the regex matches.
+	_, err := regexp.Compile(path)
+	return path, err == nil
+}
+
+// doublyEncoded matches an escape that was encoded twice, such as %2520.
 var doublyEncoded = regexp.MustCompile(`%25([[:xdigit:]]{2})`)
 
 // failClosedForDroppedRegexes handles regex paths that the generic Ingress conversion has dropped as invalid, such as one with "/../". It

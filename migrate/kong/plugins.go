@@ -9,8 +9,8 @@ import (
 	"headgate/migrate/framework"
 )
 
-// This file decides which Kong plugins apply to a rule, and calls the converter for each. Reading a framework.Field, or calling Use,
-// marks it as converted. Note and Differs add a line to the migration report, and Close also makes the affected routes fail closed.
+// This file decides which Kong plugins apply to a rule, and calls the converter for each. Reading a framework.Field marks it as
+// converted. Note and Differs add a line to the migration report, and FailClosed also makes the affected routes reject all requests.
 const (
 	// Types of Kong plugins.
 	keyAuth      = "key-auth"
@@ -70,7 +70,8 @@ func (r *rule) globalPlugins() []*framework.Object {
 	})
 }
 
-// mayRestrict reports whether a plugin is enabled, and of a type that may refuse clients.
+// mayRestrict reports whether a plugin is enabled, and of a type that may refuse clients. That is narrower than not being harmless:
+// transformers and size limits must not be dropped, but they do not decide who has access.
 func mayRestrict(plugin *framework.Object) bool {
 	pluginType := peekText(plugin.Key("plugin"))
 	if plugin.Key("disabled").Peek() == true {
@@ -83,27 +84,45 @@ func mayRestrict(plugin *framework.Object) bool {
 func (r *rule) choosePlugins() {
 	r.plugins = map[string]*framework.Object{}
 	r.overridePlugins(r.reportField, r.globalPlugins())
-	for _, o := range []*framework.Object{r.service, r.route.Source} {
-		if o == nil {
-			continue
-		}
-		field := o.Annotation(annotationPrefix + "plugins")
-		plugins := r.pluginsOf(o)
-		field.AcceptText() // marks the annotation as converted
-		// At the level of the route, also add the plugins of the rule's ExtensionRef filters.
-		// Findings are then reported on the rule (r.reportField) instead of the annotation.
-		isRouteLevel := o != r.service
-		for _, e := range r.Extensions {
-			if isRouteLevel && e.Group == kongAPIGroup && e.Kind == kindPlugin {
-				e.Field.Use()
-				field = r.reportField
-				plugins = append(plugins, r.findPlugin(o, e.Name))
-			}
-		}
-		r.overridePlugins(field, plugins)
-		r.referencedPlugins = append(r.referencedPlugins, plugins...)
-		r.routePlugins = plugins // the route comes last in the loop, so its plugins remain
+	if r.service != nil {
+		annotation := r.service.Annotation(annotationPrefix + "plugins")
+		servicePlugins := r.pluginsOf(r.service)
+		annotation.AcceptText() // marks the annotation as converted
+		r.overridePlugins(annotation, servicePlugins)
+		r.referencedPlugins = append(r.referencedPlugins, servicePlugins...)
 	}
+	routePlugins, reportAt := r.readRoutePlugins()
+	r.overridePlugins(reportAt, routePlugins)
+	r.referencedPlugins = append(r.referencedPlugins, routePlugins...)
+	r.routePlugins = routePlugins
+}
+
+// readRoutePlugins returns the plugins in the route's annotation and in the rule's ExtensionRef filters. It also returns the field at
+// which to report their problems: the rule if it has such a filter, and otherwise the annotation.
+func (r *rule) readRoutePlugins() (plugins []*framework.Object, reportAt framework.Field) {
+	source := r.route.Source
+	plugins = r.pluginsOf(source)
+	reportAt = source.Annotation(annotationPrefix + "plugins")
+	reportAt.AcceptText() // marks the annotation as converted
+	for _, e := range r.Extensions {
+		if e.Group == kongAPIGroup && e.Kind == kindPlugin {
+			e.Field.Use()
+			reportAt = r.reportField
+			plugins = append(plugins, r.findPlugin(source, e.Name))
+		}
+	}
+	return plugins, reportAt
+}
+
+// isConsumerScoped reports whether a consumer or a consumer group references the plugin too. Kong then applies it only to that
+// consumer's requests on this route.
+func (r *rule) isConsumerScoped(plugin *framework.Object) bool {
+	if plugin.Labels["global"] == "true" {
+		return false
+	}
+	return slices.ContainsFunc(slices.Concat(r.Objects(kindConsumer), r.Objects(kindGroup)), func(o *framework.Object) bool {
+		return !r.belongsToOtherInstallation(o) && slices.Contains(r.pluginsOf(o), plugin)
+	})
 }
 
 // overridePlugins adds the plugins of one level (global, Service or route) to r.plugins, replacing earlier plugins of the same type.
@@ -120,15 +139,11 @@ func (r *rule) overridePlugins(field framework.Field, plugins []*framework.Objec
 			continue
 		}
 		pluginType := plugin.Key("plugin").Text()
-		// If a consumer or a consumer group references the same plugin, Kong applies it only to that consumer's requests on this route.
-		consumerScoped := plugin.Labels["global"] != "true" &&
-			slices.ContainsFunc(append(r.Objects(kindConsumer), r.Objects(kindGroup)...), func(consumer *framework.Object) bool {
-				return !r.belongsToOtherInstallation(consumer) && slices.Contains(r.pluginsOf(consumer), plugin)
-			})
 		switch {
-		case consumerScoped && isHarmless(pluginType): // leave it out, which is safe because it restricts nothing
-		case consumerScoped:
-			r.failClosed(field, "%s holds only for the consumers that name it, which is not converted", plugin)
+		case r.isConsumerScoped(plugin):
+			if !isHarmless(pluginType) { // A harmless one is just left out.
+				r.failClosed(field, "%s holds only for the consumers that name it, which is not converted", plugin)
+			}
 		case r.kongMaySkipClusterPlugin(plugin, pluginType):
 			r.failClosed(field,
 				"Kong may not load %s, because it lacks the route's class; write that into its annotation kubernetes.io/ingress.class", plugin)
@@ -199,11 +214,12 @@ func reportUnreadConfig(plugin *framework.Object) {
 		}
 	}
 	for _, field := range plugin.Key("config").Unread() {
-		switch items, isList := field.Peek().([]any); {
-		case isList && len(items) == 0: // an empty list has no effect
-		case isHarmless(plugin.Key("plugin").Text()):
+		if items, isList := field.Peek().([]any); isList && len(items) == 0 { // An empty list has no effect.
+			continue
+		}
+		if isHarmless(plugin.Key("plugin").Text()) {
 			field.Differs("it is not converted")
-		default:
+		} else {
 			field.Close("it is not converted, and may restrict access")
 		}
 	}
