@@ -20,12 +20,14 @@ import (
 // the migration report: Differs reports a change of behavior, and Close also makes the rule fail closed.
 type selector struct {
 	*rule
-	// gateway is nil for a converted Ingress. installation is the Gateway's class, or else the Ingress's.
-	gateway                      *framework.Gateway
-	installation, listener, host string
-	kind                         gatewayv1.PathMatchType
-	// literalPrefix is the text with which all matching paths begin. method is "" for all methods.
-	literalPrefix, method                  string
+	gateway      *framework.Gateway // nil for a converted Ingress
+	installation string             // the class of the Gateway or Ingress, which stands for the Kong installation that serves it
+	listener     string
+	host         string // "" for all hosts
+	kind         gatewayv1.PathMatchType
+	// literalPrefix is the text with which all matching paths begin.
+	literalPrefix                          string
+	method                                 string // "" for all methods
 	pathLength, headerCount, regexPriority int
 	// unconverted counts the conditions that could not be converted. Such a rule fails closed.
 	unconverted int
@@ -40,45 +42,49 @@ func keepPrecedence(rules []*rule) {
 			all = append(all, r.selectors()...)
 		}
 	}
-	// Visit each rule once, by its first selector.
-	for _, s := range slices.CompactFunc(slices.Clone(all), func(a, b selector) bool { return a.rule == b.rule }) {
-		s.blockBarePath(all)
+	for i, s := range all {
+		if isFirstOfRule := i == 0 || all[i-1].rule != s.rule; isFirstOfRule {
+			s.blockBarePath(all)
+		}
 	}
-	// Look for pairs in which guarded has access checks, and rival could forward some of guarded's requests without them.
-	for _, guarded := range all {
+	for _, protected := range all {
 		for _, rival := range all {
-			wouldBypassChecks := guarded.accessKey != "" && guarded.accessKey != rival.accessKey && len(rival.BackendRefs) > 0
-			if !wouldBypassChecks || !guarded.overlaps(rival) {
-				continue
-			}
-			kongPrefersGuarded := slices.Compare(guarded.rankInKong(rival), rival.rankInKong(guarded)) > 0
-			if !kongPrefersGuarded {
-				continue
-			}
-			// The guarded rule has a selector for each of its listeners. All is well if the one on rival's listener wins in headgate too.
-			winsInHeadgate := func(candidate selector) bool { return candidate.keepsRequestsOf(guarded, rival) }
-			if !slices.ContainsFunc(all, winsInHeadgate) {
+			if rival.takesRequestsFrom(protected, all) {
 				rival.reportField.Close("Kong gives some of its requests to %s, which restricts access, and Gateway API would not; "+
-					"make the matches distinct, or give both the same plugins", guarded.route.Source)
+					"make the matches distinct, or give both the same plugins", protected.route.Source)
 			}
 		}
 	}
 }
 
-// blockBarePath handles a prefix such as /a/, which in Gateway API also matches /a. If Kong sends /a to a rule with different access
-// checks, an extra rule responds to /a with 404.
+// takesRequestsFrom reports whether s would, after the migration, forward requests that Kong subjects to the checks of protected.
+func (s selector) takesRequestsFrom(protected selector, all []selector) bool {
+	wouldBypassChecks := protected.accessKey != "" && protected.accessKey != s.accessKey && len(s.BackendRefs) > 0
+	if !wouldBypassChecks || !protected.overlaps(s) {
+		return false
+	}
+	kongPrefersProtected := slices.Compare(protected.rankInKong(s), s.rankInKong(protected)) > 0
+	if !kongPrefersProtected {
+		return false
+	}
+	// The protected rule has a selector for each of its listeners. All is well if one is on the listener of s, and wins in headgate too.
+	return !slices.ContainsFunc(all, func(candidate selector) bool { return candidate.keepsRequestsOf(protected, s) })
+}
+
+// blockBarePath handles a prefix with a trailing slash. For example, /a/ is public, and "/" needs an API key. Kong sends the "bare" path
+// /a to the protected rule, but in Gateway API the prefix /a/ also matches /a. An extra rule then responds to /a with 404.
 func (s selector) blockBarePath(all []selector) {
 	// StringPrefix is the path as written (/a/), and literalPrefix is the converted prefix (/a).
 	if !strings.HasSuffix(s.StringPrefix, "/") || s.literalPrefix == "/" {
 		return
 	}
-	guardsBarePath := func(other selector) bool {
+	protectsBarePath := func(other selector) bool {
 		if other.accessKey == "" || other.accessKey == s.accessKey {
 			return false
 		}
 		return other.overlaps(s) && other.literalPrefix != s.literalPrefix && other.mayMatch(s.literalPrefix)
 	}
-	if !slices.ContainsFunc(all, guardsBarePath) {
+	if !slices.ContainsFunc(all, protectsBarePath) {
 		return
 	}
 	match := s.Matches[0]
@@ -90,18 +96,28 @@ func (s selector) blockBarePath(all []selector) {
 	})
 }
 
+// unconvertedConditions counts the kinds of conditions that the rule has in Kong but loses here. They raise its rank in Kong.
+func (r *rule) unconvertedConditions() int {
+	source := r.route.Source
+	countAnnotations := func(namePrefix string) int { return len(source.Annotations(annotationPrefix + namePrefix)) }
+	count := countAnnotations("snis")
+	if source.Kind == "Ingress" {
+		return count // The annotations for methods and headers are converted, but only for Ingresses.
+	}
+	count += countAnnotations("methods")
+	if countAnnotations("headers.") > 0 {
+		count++ // All headers together are one kind of condition.
+	}
+	return count
+}
+
 // selectors returns a selector for each combination of the rule's hosts, listeners and matches.
 func (r *rule) selectors() (all []selector) {
 	matches := r.Matches
 	if len(matches) == 0 {
 		matches = []gatewayv1.HTTPRouteMatch{{}}
 	}
-	// Count the conditions that are not converted, because they raise the rule's rank in Kong. The annotations for methods and headers
-	// are only converted for Ingresses. Annotations lists the names with a prefix, and all header annotations count as one condition.
-	unconverted := len(r.route.Source.Annotations(annotationPrefix + "snis"))
-	if o := r.route.Source; o.Kind != "Ingress" {
-		unconverted += len(o.Annotations(annotationPrefix+"methods")) + min(1, len(o.Annotations(annotationPrefix+"headers.")))
-	}
+	unconverted := r.unconvertedConditions()
 	for _, s := range r.hostsAndListeners() {
 		s.rule = r
 		s.unconverted = unconverted
@@ -135,8 +151,8 @@ func (r *rule) hostsAndListeners() (all []selector) {
 		hosts = []string{""}
 	}
 	for _, host := range hosts {
-		// Only a converted Ingress has On. All Ingresses of one host get the same listeners, so one selector is enough.
-		if len(r.route.On) > 0 {
+		// All Ingresses of one host get the same listeners, so one selector is enough.
+		if isConvertedIngress := len(r.route.On) > 0; isConvertedIngress {
 			all = append(all, selector{installation: r.class, host: host})
 		}
 		// A Gateway API route: Parents[i] is its reference to Gateways[i].
@@ -206,8 +222,7 @@ func (s selector) mayMatch(path string) bool {
 }
 
 // rankInKong returns the selector's sort key in Kong's default router; the higher key wins. The criteria are: the number of kinds of
-// conditions, a host without wildcard, the number of headers, being a regex, regex-priority, and the prefix length. Kong implements an
-// exact path as a regex, and also uses a regex to let the prefix /a match /a itself.
+// conditions, a host without wildcard, the number of headers, being a regex, regex-priority, and the prefix length.
 func (s selector) rankInKong(rival selector) []int {
 	host := s.host
 	regexRank := 0
@@ -217,16 +232,21 @@ func (s selector) rankInKong(rival selector) []int {
 		host = ""
 		length = 0
 	}
-	// Rank it as a regex if it is an exact or regex path. A prefix with a regex-priority also competes as a regex against such a path.
+	// Kong implements an exact path as a regex. It also adds a regex to each prefix, so that the prefix /a matches /a itself. With a
+	// regex-priority, that extra regex can beat the rival's regex or exact path.
 	competesAsRegex := s.regexPriority > 0 && rival.kind != gatewayv1.PathMatchPathPrefix
 	if s.kind != gatewayv1.PathMatchPathPrefix || competesAsRegex {
 		regexRank = 1
 		priority = s.regexPriority
 		length = 0
 	}
-	// min(1, n) is 1 if the selector has that kind of condition. plainHost is 1 only for a hostname without a wildcard.
-	conditionKinds := min(1, len(host)) + min(1, len(s.method)) + min(1, s.headerCount) + s.unconverted
-	plainHost := min(1, len(host)) - strings.Count(host, "*")
+	// Each of these is 1 or 0.
+	hasHost := min(1, len(host))
+	hasMethod := min(1, len(s.method))
+	hasHeaders := min(1, s.headerCount)
+	hasWildcard := strings.Count(host, "*")
+	conditionKinds := hasHost + hasMethod + hasHeaders + s.unconverted
+	plainHost := hasHost - hasWildcard
 	return []int{conditionKinds, plainHost, s.headerCount, regexRank, priority, length}
 }
 
@@ -243,15 +263,15 @@ func (s selector) rankInHeadgate() []int {
 	return []int{host, pathTypeRank, s.pathLength, methodRank, s.headerCount}
 }
 
-// keepsRequestsOf reports whether s is the same match as guarded, is on the same listener as rival, and outranks rival in headgate.
+// keepsRequestsOf reports whether s is the same match as protected, is on the same listener as rival, and outranks rival in headgate.
 // The protected requests then still go to the right rule.
-func (s selector) keepsRequestsOf(guarded, rival selector) bool {
-	if s.rule != guarded.rule {
+func (s selector) keepsRequestsOf(protected, rival selector) bool {
+	if s.rule != protected.rule {
 		return false
 	}
-	sameMatch := s.kind == guarded.kind && s.literalPrefix == guarded.literalPrefix && s.method == guarded.method
+	sameMatch := s.kind == protected.kind && s.literalPrefix == protected.literalPrefix && s.method == protected.method
 	sameListener := s.gateway == rival.gateway && s.listener == rival.listener
-	coversHost := covers(s.host, guarded.host) || covers(s.host, rival.host)
+	coversHost := covers(s.host, protected.host) || covers(s.host, rival.host)
 	if !sameMatch || !sameListener || !coversHost {
 		return false
 	}

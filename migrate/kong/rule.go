@@ -29,18 +29,18 @@ type rule struct {
 	reportField framework.Field
 	// service is the first backend Service that exists in the input, or nil.
 	service *framework.Object
-	// plugins has the effective plugin of each type. referencedPlugins lists all plugins of the route and its Service, and routePlugins
-	// only the route's.
-	plugins                         map[string]*framework.Object
+	// plugins has the effective plugin of each type.
+	plugins map[string]*framework.Object
+	// referencedPlugins lists the plugins that the route or its Service names, and routePlugins only those that the route names.
 	referencedPlugins, routePlugins []*framework.Object
 	// spec is the spec of the rule's EdgePolicy, and proxy becomes its `proxy` block.
 	spec, proxy framework.Map
-	// accessKey is a text to which each kind of access control appends something. It is equal for rules with the same access control.
+	// accessKey is a fingerprint of the rule's access control, and "" if it has none. Each access check appends a text that identifies it.
 	accessKey string
 }
 
-// rulesOf creates the rules of a route. It also records which plugins they reference, because that decides where the plugins of
-// consumers apply.
+// rulesOf creates the rules of a route. It also records which plugins they reference. In Kong, a plugin that is attached to a consumer
+// applies on all routes, unless some routes reference it too.
 func (c *converter) rulesOf(route *framework.Route) (all []*rule) {
 	originals := route.Rules
 	route.Rules = nil
@@ -63,7 +63,8 @@ func (c *converter) rulesOf(route *framework.Route) (all []*rule) {
 	return all
 }
 
-// splitRule gives each match a rule of its own where a path may be rewritten, or where an Ingress has several methods.
+// splitRule gives each match a rule of its own if the path may be rewritten, because the rewrite depends on the matched prefix. It does
+// the same for an Ingress, whose rule has one match for each method.
 func (c *converter) splitRule(route *framework.Route, whole *framework.Rule) (parts []*framework.Rule) {
 	rewrites := route.Source.Annotation(annotationPrefix+"strip-path").Exists() ||
 		slices.ContainsFunc(whole.BackendRefs, func(b gatewayv1.HTTPBackendRef) bool {
@@ -114,8 +115,8 @@ func (r *rule) convert() {
 		}
 		return
 	}
-	// These annotations are never read, so the framework makes the rule fail closed. Record that as its access control.
-	// The last name, "configuration.konghq.com", is also the name of Kong's API group.
+	// These annotations may restrict access, and are not converted. They stay unread, so the framework makes the rule fail closed. Give the
+	// rule a fingerprint too, so that no public rule takes its requests. kongAPIGroup is also the name of an old annotation.
 	for _, name := range []string{annotationPrefix + "snis", annotationPrefix + "override", "plugins.konghq.com", kongAPIGroup} {
 		onService := r.service != nil && r.service.Annotation(name).Exists()
 		if r.route.Source.Annotation(name).Exists() || onService {
@@ -131,7 +132,8 @@ func (r *rule) convert() {
 	source := r.route.Source
 	namespace := source.Namespace
 	name := source.Name
-	// The credentials come from all namespaces, so keep the policy and its Secret out of the route's namespace.
+	// The policy's Secret collects the credentials of consumers from all namespaces. The route's owner must not be able to read them, so put
+	// both into the Gateway's namespace.
 	if r.spec["authenticate"] != nil {
 		name = source.Namespace + "-" + name
 		namespace = r.Gateway("").Namespace // "" selects the main Gateway
@@ -200,23 +202,24 @@ func (r *rule) rewritePath() {
 	if len(r.Matches) > 0 {
 		match = r.Matches[0]
 	}
-	kind, keptPath := framework.PathOf(match)
-	stripsSomething := strip && keptPath != "/"
+	kind, matchedPath := framework.PathOf(match)
+	stripsSomething := strip && matchedPath != "/"
 	changesPath := base != "" || stripsSomething
 	if !changesPath || r.HasFilter(gatewayv1.HTTPRouteFilterRequestRedirect) {
 		return
 	}
-	if strip {
-		keptPath = ""
+	replacement := base // takes the place of the matched path or prefix
+	if !strip {
+		replacement += matchedPath
 	}
 	switch {
 	case kind == gatewayv1.PathMatchRegularExpression || r.Rewrite().Path != nil:
 		r.failClosed(r.reportField,
 			"strip-path and path are not converted with a regular expression or another rewrite; write a prefix and one URLRewrite")
 	case kind == gatewayv1.PathMatchExact:
-		r.Rewrite().Path = framework.ReplacePath(cmp.Or(base+keptPath, "/"))
+		r.Rewrite().Path = framework.ReplacePath(cmp.Or(replacement, "/"))
 	default:
-		r.Rewrite().Path = framework.ReplacePrefix(cmp.Or(strings.TrimSuffix(base+keptPath, "/"), "/"))
+		r.Rewrite().Path = framework.ReplacePrefix(cmp.Or(strings.TrimSuffix(replacement, "/"), "/"))
 	}
 }
 
@@ -246,6 +249,10 @@ func (r *rule) applyProxySettings() {
 	} else if retries.Exists() {
 		retries.Differs("headgate's own settings for retries apply")
 	}
+	r.convertBackendProtocol()
+}
+
+func (r *rule) convertBackendProtocol() {
 	field := r.serviceAnnotation("protocol")
 	appProtocols := map[string]string{"https": "https", "grpc": "kubernetes.io/h2c"}
 	protocol := appProtocols[field.Text()]

@@ -18,28 +18,29 @@ import (
 
 // This file converts Kong's traffic plugins into filters and into a rule's EdgePolicy (r.spec). Each converter takes the plugin's
 // `config`. Field.Note and Field.Differs add a line to the migration report, and Close also makes the affected routes fail closed.
-// A rule is the Gateway API rule that is being built for one Kong route. r.routePlugins lists the plugins that the route names, and
-// r.referenced also has those of its Service. A plugin that is in neither list is global.
+// A rule is the Gateway API rule that is being built for one Kong route.
 
-// convertRateLimit converts rate-limiting. In Kong, routes share the counter of a global plugin or of a Service's plugin. The
-// converted routes count separately, which is reported.
 func (r *rule) convertRateLimit(config framework.Field) {
-	// A plugin of the route itself has its own counter anyway. Otherwise, identify the counter by the plugin (config.Object()) and,
-	// unless the plugin is global, by the Service that references it.
-	if !slices.Contains(r.routePlugins, config.Object()) {
-		var service *framework.Object // nil for a global plugin
-		if slices.Contains(r.referencedPlugins, config.Object()) {
-			service = r.service
-		}
-		counter := [2]*framework.Object{config.Object(), service}
-		// r.counters remembers the first route that uses each counter. Report the difference as soon as there is a second one.
-		r.counters[counter] = cmp.Or(r.counters[counter], r.route.Source)
-		if r.counters[counter] != r.route.Source {
-			config.Object().Key("plugin").
-				Differs("each Ingress or route counts for itself; to count them together, name one EdgePolicy with limits in all")
-		}
-	}
+	r.reportSharedCounter(config.Object())
 	r.addLimits(config, framework.Map{})
+}
+
+// reportSharedCounter reports if several routes share one counter of a rate-limiting plugin in Kong, because the converted routes count
+// separately. A global plugin has one counter for all routes, and a Service's plugin has one for all routes to that Service.
+func (r *rule) reportSharedCounter(plugin *framework.Object) {
+	if slices.Contains(r.routePlugins, plugin) {
+		return // A plugin that the route itself names has a counter for that route.
+	}
+	var service *framework.Object // stays nil for a global plugin, which nobody references
+	if slices.Contains(r.referencedPlugins, plugin) {
+		service = r.service
+	}
+	counter := [2]*framework.Object{plugin, service}
+	if firstRoute := r.counters[counter]; firstRoute == nil {
+		r.counters[counter] = r.route.Source
+	} else if firstRoute != r.route.Source {
+		plugin.Key("plugin").Differs("each Ingress or route counts for itself; to count them together, name one EdgePolicy with limits in all")
+	}
 }
 
 // addLimits adds a limit for each period that the plugin sets. For example, `minute: 60` becomes {requests: 60, per: minute}. common
@@ -136,6 +137,7 @@ func jsonResponse(status int, text string) framework.Map {
 	return framework.Map{"status": status, "body": report.CompactJSON(framework.Map{"message": text}), "contentType": "application/json"}
 }
 
+// convertTermination converts request-termination, which sends a fixed response instead of calling the backend.
 func (r *rule) convertTermination(config framework.Field) {
 	const unavailable = 503
 	status := cmp.Or(config.Key("status_code").Int(), unavailable)
@@ -193,7 +195,7 @@ func (r *rule) transformResponse(config framework.Field) { transform(config, r.R
 
 // transform converts the header changes of a transformer plugin. Kong's "add" applies only if the header is missing, and "replace"
 // only if it is present, but a Gateway API filter always sets it. setHost is nil for responses.
-// filter returns the rule's header filter. It is a function, so that a rule gets that filter only if something is added to it.
+// ensureFilter returns the rule's header filter, and creates it on the first call. So a rule without header changes gets none.
 func transform(config framework.Field, filter func() *gatewayv1.HTTPHeaderFilter, setHost func(string)) {
 	isRequest := setHost != nil
 	// isListed reports whether the plugin lists a header under a verb. Each entry is "Name" or "Name:value".
@@ -216,7 +218,7 @@ func transform(config framework.Field, filter func() *gatewayv1.HTTPHeaderFilter
 			case verb == "append":
 				filter().Add = append(filter().Add, gatewayv1.HTTPHeader{Name: gatewayv1.HTTPHeaderName(name), Value: value})
 			case verb == "replace" && !isListed("add", name) && isRequest:
-				// For a request header that is only replaced, always setting it could give a client something that the backend trusts.
+				// With "replace: X-Role:admin", Kong sets the header only for clients that send it. A filter would give it to every client.
 				field.Close("a filter would also set %s for clients that do not send it; if that is right, list it under add, too", name)
 			default:
 				// Always setting the header is only equivalent if Kong removes it first, or both adds and replaces it.

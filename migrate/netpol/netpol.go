@@ -121,23 +121,34 @@ func (p *Policies) Add(namespace string, manifest []byte) {
 		key.Namespace = ""
 	}
 	p.added[objectID{group, head.Kind, key}] = true
-	var service corev1.Service
-	var standard networkingv1.NetworkPolicy
-	var workload struct {
-		Spec struct {
-			Template corev1.PodTemplateSpec `json:"template"`
-		} `json:"spec"`
-	}
 	switch {
-	case isPolicy && group == networkingv1.GroupName && json.Unmarshal(manifest, &standard) == nil:
-		p.standard[namespace] = append(p.standard[namespace], standard)
 	case isPolicy:
-		p.thirdParty = append(p.thirdParty, parseThirdPartyPolicy(kind, key, manifest))
-	case isWorkload(group, head.Kind) && json.Unmarshal(manifest, &workload) == nil:
-		p.podTemplates[namespace] = append(p.podTemplates[namespace], workload.Spec.Template)
-	case group == "" && head.Kind == "Service" && json.Unmarshal(manifest, &service) == nil:
-		p.services[key] = service.Spec
+		p.addNetworkPolicy(kind, key, manifest)
+	case isWorkload(group, head.Kind):
+		var workload struct {
+			Spec struct {
+				Template corev1.PodTemplateSpec `json:"template"`
+			} `json:"spec"`
+		}
+		if json.Unmarshal(manifest, &workload) == nil {
+			p.podTemplates[namespace] = append(p.podTemplates[namespace], workload.Spec.Template)
+		}
+	case group == "" && head.Kind == "Service":
+		var service corev1.Service
+		if json.Unmarshal(manifest, &service) == nil {
+			p.services[key] = service.Spec
+		}
 	}
+}
+
+// addNetworkPolicy records a policy. A standard policy that cannot be decoded is treated like a third-party policy: it is only listed.
+func (p *Policies) addNetworkPolicy(kind Kind, key snapshot.Key, manifest []byte) {
+	var standard networkingv1.NetworkPolicy
+	if kind.Group == networkingv1.GroupName && json.Unmarshal(manifest, &standard) == nil {
+		p.standard[key.Namespace] = append(p.standard[key.Namespace], standard)
+		return
+	}
+	p.thirdParty = append(p.thirdParty, parseThirdPartyPolicy(kind, key, manifest))
 }
 
 // Port is a port of a Service, by its number or its name.
@@ -173,7 +184,7 @@ func (p *Policies) Review(service snapshot.Key, port Port) (findings []report.Fi
 			Level: report.Different, Subject: "NetworkPolicy " + names + " in " + service.Namespace,
 			Message: "not judged, and may lock the edge hosts out; " + p.missingInputAdvice(),
 		})
-	case yes:
+	case yes: // Nothing to report.
 	}
 	for _, policy := range p.thirdParty {
 		if slices.ContainsFunc(workloads, func(pods targetPods) bool { return policy.mayRestrict(service.Namespace, pods) }) {

@@ -118,7 +118,7 @@ func (p targetPods) matchesPort(port networkingv1.NetworkPolicyPort) tristate {
 	if port.Protocol != nil {
 		protocol = *port.Protocol
 	}
-	nameIsKnown := p.portName != "" || p.hasTemplate
+	nameIsKnown := p.portName != "" || p.hasTemplate // With a template, "" means that the port really has no name.
 	numberIsKnown := p.portNumber != 0
 	switch {
 	case protocol != p.protocol:
@@ -152,26 +152,32 @@ func (p *Policies) evaluate(namespace string, target targetPods) verdict {
 	}
 	result := verdict{admits: yes}
 	for _, edge := range edges {
-		isolated, admitted := no, no
-		for _, policy := range p.standard[namespace] {
-			if types := policy.Spec.PolicyTypes; len(types) > 0 && !slices.Contains(types, networkingv1.PolicyTypeIngress) {
-				continue // the policy only restricts outgoing traffic
-			}
-			selected := target.selectedBy(&policy.Spec.PodSelector)
-			admits := rulesAdmit(policy.Spec.Ingress, edge, target)
-			admitted = admitted.or(selected.and(admits))
-			// A policy that does not select the pods, or that allows this host, cannot be the cause of a block.
-			if selected == no || admits == yes {
-				continue
-			}
-			isolated = isolated.or(selected)
-			result.policies = append(result.policies, policy.Name)
-		}
-		mayConnect := admitted.or(isolated.not())
+		mayConnect, suspects := p.evaluateHost(namespace, target, edge)
 		result.admits = result.admits.and(mayConnect)
+		result.policies = append(result.policies, suspects...)
 	}
 	result.policies = slices.Compact(slices.Sorted(slices.Values(result.policies)))
 	return result
+}
+
+// evaluateHost decides whether one edge host may connect. It may if some policy that selects the pods allows it, or if no policy selects
+// the pods without allowing it. suspects names the policies of the second kind, including those that only might be.
+func (p *Policies) evaluateHost(namespace string, target targetPods, edge netip.Addr) (mayConnect tristate, suspects []string) {
+	someAllows, someIsolates := no, no
+	for _, policy := range p.standard[namespace] {
+		if types := policy.Spec.PolicyTypes; len(types) > 0 && !slices.Contains(types, networkingv1.PolicyTypeIngress) {
+			continue // the policy only restricts outgoing traffic
+		}
+		selectsPods := target.selectedBy(&policy.Spec.PodSelector)
+		allowsHost := rulesAdmit(policy.Spec.Ingress, edge, target)
+		someAllows = someAllows.or(selectsPods.and(allowsHost))
+		// A policy that allows this host is harmless, even if we cannot tell whether it selects the pods.
+		if selectsPods != no && allowsHost != yes {
+			someIsolates = someIsolates.or(selectsPods)
+			suspects = append(suspects, policy.Name)
+		}
+	}
+	return someAllows.or(someIsolates.not()), suspects
 }
 
 // rulesAdmit reports whether any rule allows both the edge host's address and the target port. An empty list of sources or ports in a

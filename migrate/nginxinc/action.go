@@ -16,20 +16,24 @@ import (
 // one nginx location block, and embeds the Gateway API rule that is being built for it. A field that cannot be converted is reported
 // with Close (the rule then rejects all requests), Differs (the rule behaves differently) or Note.
 
-// addCondition adds a condition on a header, cookie, query parameter or method to the rule's match. As in nginx, a plain value is
-// case-insensitive, "~" starts a regular expression, and "~*" starts a case-insensitive regular expression.
+// conditionPattern converts the value of a condition into a regular expression. As in nginx, a plain value is case-insensitive, "~"
+// starts a regular expression, and "~*" starts a case-insensitive one. nginx matches a regular expression anywhere in the value, but
+// Gateway API must match all of it, so "~beta" becomes ".*(?:beta).*".
+func conditionPattern(value string) string {
+	if regex, found := strings.CutPrefix(value, "~*"); found {
+		return "(?i).*(?:" + regex + ").*"
+	}
+	if regex, found := strings.CutPrefix(value, "~"); found {
+		return ".*(?:" + regex + ").*"
+	}
+	return "(?i)" + regexp.QuoteMeta(value)
+}
+
+// addCondition adds a condition on a header, cookie, query parameter or method to the rule's match.
 func (l *location) addCondition(field framework.Field) {
 	match := &l.Matches[0]
 	value := field.Get("value").Text()
-	pattern := "(?i)" + regexp.QuoteMeta(value)
-	if regex, isRegex := strings.CutPrefix(value, "~"); isRegex {
-		rest, ignoreCase := strings.CutPrefix(regex, "*")
-		flags := ""
-		if ignoreCase {
-			flags = "(?i)"
-		}
-		pattern = flags + ".*(?:" + rest + ").*" // nginx matches anywhere in the value, but a Gateway API regex must match all of it
-	}
+	pattern := conditionPattern(value)
 	matchHeader := func(name, pattern string) {
 		if slices.ContainsFunc(match.Headers, func(h gatewayv1.HTTPHeaderMatch) bool { return strings.EqualFold(string(h.Name), name) }) {
 			l.failClosed(field, "a match has one condition for each header, and all cookies are in one; keep one of them")
@@ -85,32 +89,37 @@ func (l *location) convertAction(routeOrMatch framework.Field) {
 		l.convertProxyAction(action)
 	}
 	for _, split := range splits {
-		// Convert each split on a copy of the location with an empty rule, so that its filters can be attached to its backend alone.
-		splitLocation := *l
-		splitLocation.Rule = &framework.Rule{}
-		splitLocation.Matches = slices.Clone(l.Matches)
-		splitLocation.convertProxyAction(split.Get("action"))
-		if splitLocation.BackendRefs != nil {
-			backend := &splitLocation.BackendRefs[0]
-			backend.Filters = splitLocation.Filters
-			backend.Weight = framework.Weight(split, splits)
-		}
-		// Merge the split's rule into the real rule.
-		l.Matches = splitLocation.Matches
-		l.BackendRefs = append(l.BackendRefs, splitLocation.BackendRefs...)
-		l.From = append(l.From, splitLocation.From...) // the input fields whose findings affect the rule
-		l.SessionPersistence = cmp.Or(l.SessionPersistence, splitLocation.SessionPersistence)
-		l.Retry = cmp.Or(l.Retry, splitLocation.Retry)
-		// Keep the settings that the split changed outside the rule, such as timeouts.
-		splitLocation.Rule = l.Rule
-		*l = splitLocation
+		l.addSplit(split, splits)
 	}
+}
+
+// addSplit adds one traffic split as a weighted backend. Its filters, such as a rewrite, must apply to that backend alone, but
+// convertProxyAction writes them into the location's rule. So we let it write into a scratch rule, and then move the results over.
+func (l *location) addSplit(split framework.Field, allSplits []framework.Field) {
+	realRule := l.Rule
+	scratch := &framework.Rule{}
+	scratch.Matches = slices.Clone(realRule.Matches)
+	l.Rule = scratch
+	l.convertProxyAction(split.Get("action"))
+	l.Rule = realRule
+
+	if scratch.BackendRefs != nil {
+		backend := &scratch.BackendRefs[0]
+		backend.Filters = scratch.Filters
+		backend.Weight = framework.Weight(split, allSplits)
+	}
+	realRule.Matches = scratch.Matches
+	realRule.BackendRefs = append(realRule.BackendRefs, scratch.BackendRefs...)
+	realRule.From = append(realRule.From, scratch.From...) // the input fields whose findings affect the rule
+	realRule.SessionPersistence = cmp.Or(realRule.SessionPersistence, scratch.SessionPersistence)
+	realRule.Retry = cmp.Or(realRule.Retry, scratch.Retry)
 }
 
 // redirectTarget splits a URL such as "https://shop.test:8443/new" or "${scheme}://${host}${request_uri}". Its five groups are the
 // scheme, the host, the port, a literal path, and the variable for the request's own path.
-var redirectTarget = regexp.MustCompile(
-	`^(?:(https?|\$\{?scheme\}?)://([a-z0-9.-]+|\$\{?host\}?)(?::(\d{1,5}))?)?(?:(/[^$]*)|(\$\{?request_uri\}?))?$`)
+var redirectTarget = regexp.MustCompile(`^` +
+	`(?:(https?|\$\{?scheme\}?)://([a-z0-9.-]+|\$\{?host\}?)(?::(\d{1,5}))?)?` + // optional: scheme://host:port
+	`(?:(/[^$]*)|(\$\{?request_uri\}?))?$`) // optional: a path without variables, or $request_uri
 
 // addRedirect adds a RequestRedirect filter. If the scheme, host or path is a variable, it is left unset, so the request's value is kept.
 func (l *location) addRedirect(field framework.Field, url string, status int) {
