@@ -16,8 +16,8 @@ import (
 // For example, take a rule for "POST /" that needs an API key, and a public rule for "/orders". Kong gives POST /orders to the first
 // rule, because it has more kinds of conditions. Gateway API prefers the longer path, so the request would bypass the key check.
 //
-// rule.accessKey is equal for rules with the same access control, and "" for a rule without any. rule.reportField takes the findings for
-// the migration report: Differs reports a change of behavior, and Close also makes the rule fail closed.
+// rule.accessFingerprint is equal for rules with the same access control, and "" for a rule without any. rule.reportField takes the
+// findings for the migration report: Differs reports a change of behavior, and Close also makes the rule fail closed.
 type selector struct {
 	*rule
 	gateway      *framework.Gateway // nil for a converted Ingress
