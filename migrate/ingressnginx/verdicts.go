@@ -20,21 +20,11 @@ import (
 // verdict in the report, relative to ingress-nginx: Alike, Different or NotServed.
 //
 // m is the migration of one ingress-nginx controller. m.objects holds the Kubernetes objects, and m.file is the generated headgate.yaml.
-// This file deals with three kinds of messages:
-//   - A fault is an error from parsing a manifest.
-//   - A problem is what the headgate daemon would report about an object, such as a missing Service.
-//   - A finding is an entry of the migration report. Its Level is one of the three verdicts, and its Lines are suggested commands.
+// A verdict follows from the findings of an Ingress, which are the entries of the report. Most findings come from the problems that the
+// daemon would report. For example, an invalid path becomes a finding with the level NotServed.
 func (m *migration) evaluateIngresses() {
 	result := m.buildRoutes()
-	// Index the problems by object. Those of an EndpointSlice count for its Service, which is what an Ingress references.
-	problems := map[Ref][]problem.Problem{}
-	for _, p := range result.Problems {
-		ref := Ref{p.Object.Kind, snapshot.Key{Namespace: p.Object.Namespace, Name: p.Object.Name}}
-		if slice, isSlice := m.input.objects[ref.Kind][ref.Key].(*snapshot.EndpointSlice); isSlice {
-			ref = Ref{"Service", slice.Service}
-		}
-		problems[ref] = append(problems[ref], p)
-	}
+	problems := m.problemsByObject(result.Problems)
 	var relevantIngresses []*snapshot.Ingress
 	m.built = result
 	for _, ing := range m.objects.Ingresses {
@@ -44,18 +34,9 @@ func (m *migration) evaluateIngresses() {
 	}
 	comparer := m.newComparison(relevantIngresses, result)
 	for _, ing := range relevantIngresses {
-		findings := m.problemFindings(ing, problems)
-		switch {
-		case !m.controllerServes(ing):
-			findings = []Finding{
-				newDifference(
-					"this controller does not serve it, but headgate would, because of its class; give it another class if it must not be served here"),
-			}
-		case !m.headgateServes(ing.Key) && len(findings) == 0:
-			findings = append(findings, Finding{Level: NotServed, Message: "headgate.yaml does not select its class or namespace"})
-		}
-		m.addVerdict(Ingress{Namespace: ing.Namespace, Name: ing.Name, Origin: ing.Origin, Hosts: ingressHosts(ing)},
-			append(findings, comparer.differences(ing)...))
+		findings := m.findingsOfIngress(ing, problems)
+		findings = append(findings, comparer.differences(ing)...) // behaviour that changes although the daemon sees no problem
+		m.addVerdict(Ingress{Namespace: ing.Namespace, Name: ing.Name, Origin: ing.Origin, Hosts: ingressHosts(ing)}, findings)
 	}
 	m.reportFaults()
 	m.reviewSettings(problems)
@@ -65,6 +46,32 @@ func (m *migration) evaluateIngresses() {
 	m.Accepted.ApplyToRoutes(m.report.Ingresses)
 	m.report.Summary = report.Summarize(m.report.Ingresses)
 	m.report.Summary.Others = len(m.objects.Ingresses) - len(relevantIngresses)
+}
+
+// problemsByObject indexes problems. A problem of an EndpointSlice counts for its Service, because an Ingress references the Service.
+func (m *migration) problemsByObject(all []problem.Problem) map[Ref][]problem.Problem {
+	problems := map[Ref][]problem.Problem{}
+	for _, p := range all {
+		ref := Ref{p.Object.Kind, snapshot.Key{Namespace: p.Object.Namespace, Name: p.Object.Name}}
+		if slice, isSlice := m.input.objects[ref.Kind][ref.Key].(*snapshot.EndpointSlice); isSlice {
+			ref = Ref{"Service", slice.Service}
+		}
+		problems[ref] = append(problems[ref], p)
+	}
+	return problems
+}
+
+// findingsOfIngress reports the problems of an Ingress, or that only one of the two products serves it.
+func (m *migration) findingsOfIngress(ing *snapshot.Ingress, problems map[Ref][]problem.Problem) []Finding {
+	if !m.controllerServes(ing) {
+		return []Finding{newDifference(
+			"this controller does not serve it, but headgate would, because of its class; give it another class if it must not be served here")}
+	}
+	findings := m.problemFindings(ing, problems)
+	if len(findings) == 0 && !m.headgateServes(ing.Key) {
+		return []Finding{{Level: NotServed, Message: "headgate.yaml does not select its class or namespace"}}
+	}
+	return findings
 }
 
 // headgateServes reports whether headgate would serve an Ingress as the replacement for this controller.
@@ -87,7 +94,8 @@ func (m *migration) defaultCertificate() string {
 // configMaps returns this controller's ConfigMaps that headgate.yaml references.
 func (m *migration) configMaps() []snapshot.Key {
 	if m.class != nil {
-		return config.Config{IngressClasses: []config.IngressClass{*m.class}}.ConfigMaps()
+		onlyThisClass := config.Config{IngressClasses: []config.IngressClass{*m.class}}
+		return onlyThisClass.ConfigMaps()
 	}
 	return m.file.ConfigMaps()
 }
@@ -151,12 +159,13 @@ func (m *migration) problemFindings(ing *snapshot.Ingress, problems map[Ref][]pr
 		findings = append(findings, f)
 	}
 	for _, r := range references {
+		if r.Kind == "ConfigMap" {
+			continue // reviewSettings reports the problems of ConfigMaps.
+		}
 		for _, p := range problems[r.Ref] {
-			if r.Kind != "ConfigMap" { // problems of ConfigMaps concern the controller's settings; see reviewSettings
-				f := m.problemToFinding(p)
-				f.Subject = r.String()
-				findings = append(findings, f)
-			}
+			f := m.problemToFinding(p)
+			f.Subject = r.String()
+			findings = append(findings, f)
 		}
 	}
 	return findings
@@ -177,31 +186,37 @@ func (m *migration) copySecretCommands(ing *snapshot.Ingress, r reference) []str
 // problemToFinding converts a problem into a finding. A problem that also exists under ingress-nginx, such as an expired certificate,
 // gets the level Alike, because the migration changes nothing about it.
 func (m *migration) problemToFinding(p problem.Problem) Finding {
+	// A referenced object was not found. If the input does not contain it at all, the migration is not to blame.
+	isAboutReference := p.Reason == problem.BackendNotFound || p.Reason == problem.SecretNotFound || p.Reason == problem.InvalidConfigMap
+	missing := Ref{Kind: p.Missing.Kind, Key: p.Missing.Key}
+	if isAboutReference && !p.Missing.IsZero() && !m.input.seen[missing] {
+		return m.missingObjectFinding(missing)
+	}
 	f := Finding{Level: NotServed, Message: problem.Text(p.Field, p.Message)}
-	if p.Warning {
+	if m.alsoAffectsIngressNginx(p) {
+		f.Level = Alike
+	} else if p.Warning {
 		f.Level = Different
 	}
-	switch p.Reason {
-	case problem.BackendNotFound, problem.SecretNotFound, problem.InvalidConfigMap:
-		// p.Missing is the referenced object that was not found. If the input does not contain it at all, the migration is not to blame.
-		ref := Ref{Kind: p.Missing.Kind, Key: p.Missing.Key}
-		if !p.Missing.IsZero() && !m.input.seen[ref] {
-			return m.missingObjectFinding(ref)
-		}
-	case problem.PathConflict, problem.NoRules:
-		f.Level = Alike
-	case problem.UnknownAnnotation, problem.UnusedAnnotation, problem.TLSHostUnused, problem.UnusedAddress,
-		problem.CertificateMismatch, problem.CertificateExpired, problem.CertificateNotYetValid:
-		// These warnings describe the same behaviour in both products, except for a warning about ssl-passthrough.
-		if p.Warning && p.Field != annotations.Field(m.fullAnnotationName("ssl-passthrough")) {
-			f.Level = Alike
-		}
-	default:
-	}
-	if f.Level != Alike && p.Object.Origin == "" { // the object comes from a cluster, not from a file
+	// Lines holds the commands that the report suggests. An object from a file, which has an Origin, is edited in that file instead.
+	if f.Level != Alike && p.Object.Origin == "" {
 		f.Lines = []string{report.Kubectl(p.Object.Namespace, "edit", strings.ToLower(p.Object.Kind), p.Object.Name)}
 	}
 	return f
+}
+
+// alsoAffectsIngressNginx reports whether a problem describes behaviour that is the same in both products.
+func (m *migration) alsoAffectsIngressNginx(p problem.Problem) bool {
+	switch p.Reason {
+	case problem.PathConflict, problem.NoRules:
+		return true
+	case problem.UnknownAnnotation, problem.UnusedAnnotation, problem.TLSHostUnused, problem.UnusedAddress,
+		problem.CertificateMismatch, problem.CertificateExpired, problem.CertificateNotYetValid:
+		isAboutPassthrough := p.Field == annotations.Field(m.fullAnnotationName("ssl-passthrough"))
+		return p.Warning && !isAboutPassthrough
+	default:
+		return false
+	}
 }
 
 func (m *migration) missingObjectFinding(ref Ref) Finding {
@@ -253,20 +268,7 @@ func (m *migration) reviewSettings(problems map[Ref][]problem.Problem) {
 			continue
 		}
 		for _, p := range problems[ref] {
-			f := m.problemToFinding(p)
-			name := strings.TrimSuffix(strings.TrimPrefix(p.Field, "data["), "]") // "data[use-geoip2]" gives "use-geoip2".
-			isNoticeable := slices.Contains(strings.Fields(noticeableIgnoredKeys), name) && m.configMapValue(name) != "false"
-			switch {
-			case p.Reason == problem.OverriddenSetting:
-				continue // the generated headgate.yaml already explains the override
-			case p.Reason == problem.UnusedSetting && !isNoticeable:
-				f.Level = Alike
-				f.Lines = nil
-			case p.Reason == problem.InvalidConfigMap && f.Level == Alike: // the key references a ConfigMap that the input lacks
-				f.Level = Different
-				f.Message = name + ": " + f.Message
-			}
-			m.addFinding(f.Level, ref.String(), f.Message, f.Lines...)
+			m.reviewConfigMapProblem(ref, p)
 		}
 	}
 	if key, named := config.ParseKey(m.defaultCertificate()); named {
@@ -275,6 +277,27 @@ func (m *migration) reviewSettings(problems map[Ref][]problem.Problem) {
 			m.addFinding(f.Level, "--default-ssl-certificate", f.Message, f.Lines...)
 		}
 	}
+}
+
+// reviewConfigMapProblem reports a problem with one key of a ConfigMap of the controller.
+func (m *migration) reviewConfigMapProblem(configMap Ref, p problem.Problem) {
+	if p.Reason == problem.OverriddenSetting {
+		return // the generated headgate.yaml already explains the override
+	}
+	f := m.problemToFinding(p)
+	key := strings.TrimSuffix(strings.TrimPrefix(p.Field, "data["), "]") // "data[use-geoip2]" gives "use-geoip2".
+	isNoticeable := slices.Contains(strings.Fields(noticeableIgnoredKeys), key) && m.configMapValue(key) != "false"
+	if p.Reason == problem.UnusedSetting && !isNoticeable {
+		f.Level = Alike
+		f.Lines = nil
+	}
+	// The key references another ConfigMap, which the input lacks. problemToFinding rates a missing object as Alike, but a global
+	// setting needs the user's attention.
+	if p.Reason == problem.InvalidConfigMap && f.Level == Alike {
+		f.Level = Different
+		f.Message = key + ": " + f.Message
+	}
+	m.addFinding(f.Level, configMap.String(), f.Message, f.Lines...)
 }
 
 func (m *migration) reportMissingConfigMap(ref Ref) {

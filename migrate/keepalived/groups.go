@@ -55,7 +55,8 @@ func (t *translator) buildConfig() config.Config {
 		t.origins = append(t.origins, origin(g))
 		t.reportDifferences(g)
 	}
-	t.applyPreemptDelays(&c.VIP, groups)
+	t.warnOfDefaultDelay(&c.VIP, groups)
+	applyZeroPreemptDelays(&c.VIP, groups)
 	hoistSharedSettings(&c.VIP)
 	c.VIP.Notify = t.notify.argv // the script to run when a VIP moves
 	t.configureMembers(&c)
@@ -64,31 +65,34 @@ func (t *translator) buildConfig() config.Config {
 
 // buildGroups returns one group for each interface of an instance or vrrp_sync_group, in the order of the file.
 func (t *translator) buildGroups() []*group {
+	// Addresses share a group if they are on the same interface, and belong to the same sync group or to the same standalone instance.
 	type key struct {
-		syncGroup int // index of the sync group; negative for an instance without one
-		iface     string
+		iface      string
+		syncGroup  int       // the index of the vrrp_sync_group
+		standalone *instance // set instead if the instance is in no sync group
 	}
 	syncGroupByInstance := t.syncGroupIndexes()
 	byKey := map[key]*group{}
 	importedAt := map[netip.Addr]Place{}
 	var all []*group
-	for n, inst := range t.instances {
-		syncGroup, isMember := syncGroupByInstance[inst]
-		if !isMember {
-			syncGroup = -1 - n // a negative number that no other instance has
-		}
+	for _, inst := range t.instances {
 		for _, a := range inst.addresses {
-			k := key{syncGroup: syncGroup, iface: cmp.Or(a.dev, inst.iface)} // "dev eth1" after an address overrides the instance's interface
 			if !t.canImport(importedAt, a, inst) {
 				continue
 			}
+			k := key{iface: cmp.Or(a.dev, inst.iface)} // "dev eth1" after an address overrides the instance's interface
+			if syncGroup, isMember := syncGroupByInstance[inst]; isMember {
+				k.syncGroup = syncGroup
+			} else {
+				k.standalone = inst
+			}
 			g := byKey[k]
-			switch {
-			case g == nil && len(all) == maxGroups:
-				t.findings.add(LeftOut, inst.place,
-					"more than %d VIPs that move on their own: write addresses that move together into one of vip.groups", maxGroups)
-				continue
-			case g == nil:
+			if g == nil {
+				if len(all) == maxGroups {
+					t.findings.add(LeftOut, inst.place,
+						"more than %d VIPs that move on their own: write addresses that move together into one of vip.groups", maxGroups)
+					continue
+				}
 				g = &group{iface: k.iface}
 				byKey[k] = g
 				all = append(all, g)
@@ -123,24 +127,26 @@ func (t *translator) syncGroupIndexes() map[*instance]int {
 	for _, inst := range t.instances {
 		instanceByName[inst.name] = inst
 	}
-	for n, set := range t.syncGroups {
+	for n, syncGroup := range t.syncGroups {
 		ifaces := map[string]bool{}
-		for _, name := range set.members {
+		for _, name := range syncGroup.members {
 			inst := instanceByName[name]
 			if inst == nil {
-				t.findings.add(LeftOut, set.place, "vrrp_sync_group %s: there is no vrrp_instance %s", displayName(set.name), displayName(name))
+				t.findings.add(LeftOut, syncGroup.place,
+					"vrrp_sync_group %s: there is no vrrp_instance %s", displayName(syncGroup.name), displayName(name))
 				continue
 			}
 			if _, inOtherGroup := syncGroupByInstance[inst]; inOtherGroup {
-				t.findings.add(LeftOut, set.place, "vrrp_sync_group %s: %s is in another one already", displayName(set.name), inst)
+				t.findings.add(LeftOut, syncGroup.place, "vrrp_sync_group %s: %s is in another one already", displayName(syncGroup.name), inst)
 				continue
 			}
 			syncGroupByInstance[inst] = n
 			ifaces[inst.iface] = true
 		}
 		if len(ifaces) > 1 {
-			t.findings.add(Differs, set.place, "vrrp_sync_group %s: a VIP of headgate is on one interface: "+
-				"those on each of its %d interfaces move together, and on their own when only their link fails", displayName(set.name), len(ifaces))
+			t.findings.add(Differs, syncGroup.place, "vrrp_sync_group %s: a VIP of headgate is on one interface: "+
+				"those on each of its %d interfaces move together, and on their own when only their link fails",
+				displayName(syncGroup.name), len(ifaces))
 		}
 	}
 	return syncGroupByInstance
@@ -155,27 +161,38 @@ func (t *translator) reserveName(g *group, taken map[string]bool) string {
 		base = "vrrp-" + sanitizeName(inst.name)
 		t.findings.add(Differs, inst.place, "%s: no virtual_router_id: the VIP is called %s; it must have the same name on all hosts", inst, base)
 	}
-	// List the candidates: "vrrp-51", then "vrrp-51-eth0". The plain name is reserved for the instance's own interface. An IPv6-only
-	// group tries "vrrp-51-v6" second, because VRRP allows the same router ID in both families. Numbers are the last resort.
-	names := []string{base, base + "-" + sanitizeName(g.iface)}
-	if g.iface != inst.iface {
-		names = names[1:]
-	}
-	if !slices.ContainsFunc(g.addresses, func(a address) bool { return a.prefix.Addr().Is4() }) {
-		names = slices.Insert(names, 1, base+"-v6")
-	}
-	// Take the first free candidate. While all are taken, add "vrrp-51-2", "vrrp-51-3" and so on.
-	for n := 2; ; n++ {
-		for _, name := range names {
-			if !taken[name] {
-				taken[name] = true
-				return name
-			}
+	for _, name := range g.candidateNames(base) {
+		if !taken[name] {
+			taken[name] = true
+			return name
 		}
-		names = append(names, base+"-"+strconv.Itoa(n))
+	}
+	// The last resort is "vrrp-51-2", "vrrp-51-3" and so on. The number depends on the order in the file, which may differ between hosts.
+	for n := 2; ; n++ {
 		t.findings.add(Differs, inst.place,
 			"%s: several instances with the virtual_router_id %d: its VIP must have the same name on all hosts, look at that", inst, inst.vrid)
+		if name := base + "-" + strconv.Itoa(n); !taken[name] {
+			taken[name] = true
+			return name
+		}
 	}
+}
+
+// candidateNames lists the names for a group, best first, such as "vrrp-51", "vrrp-51-v6" and "vrrp-51-eth0". The plain name is reserved
+// for the instance's own interface. "-v6" is useful because VRRP allows the same router ID once for IPv4 and once for IPv6.
+func (g *group) candidateNames(base string) []string {
+	withInterface := base + "-" + sanitizeName(g.iface)
+	onOwnInterface := g.iface == g.primary().iface
+	onlyIPv6 := !slices.ContainsFunc(g.addresses, func(a address) bool { return a.prefix.Addr().Is4() })
+	switch {
+	case onOwnInterface && onlyIPv6:
+		return []string{base, base + "-v6", withInterface}
+	case onOwnInterface:
+		return []string{base, withInterface}
+	case onlyIPv6:
+		return []string{withInterface, base + "-v6"}
+	}
+	return []string{withInterface}
 }
 
 // sanitizeName reduces a name to the characters and length that the name of a VIP allows.
@@ -244,25 +261,26 @@ func (t *translator) reportDifferences(g *group) {
 	}
 }
 
-// applyPreemptDelays handles "preempt_delay 0". In an entry of vip.groups, 0 means "inherit". So the global delay is set to 0, and
-// groups without a delay get the default explicitly.
-func (t *translator) applyPreemptDelays(v *config.VIP, groups []*group) {
-	anyZero := slices.ContainsFunc(groups, func(g *group) bool {
+// warnOfDefaultDelay warns if a group preempts but has no preempt_delay. keepalived would not wait then, but headgate has a default delay.
+func (t *translator) warnOfDefaultDelay(v *config.VIP, groups []*group) {
+	getsDefaultDelay := func(g *group) bool { return g.primary().preemptDelay == nil && !hasNoPreempt(g.primary()) }
+	if slices.ContainsFunc(groups, getsDefaultDelay) {
+		t.findings.add(Differs, Place{}, "a better host that comes back gets its VIPs when it was ready for %s (vip.preemptDelay); "+
+			"keepalived gives them back at once unless preempt_delay is written", time.Duration(v.PreemptDelay))
+	}
+}
+
+// applyZeroPreemptDelays handles "preempt_delay 0". An entry of vip.groups cannot say that, because 0 there means "inherit the global
+// delay". So the global delay becomes 0. The groups without any preempt_delay must not inherit that, and get the default explicitly.
+func applyZeroPreemptDelays(v *config.VIP, groups []*group) {
+	hasZeroDelay := func(g *group) bool {
 		delay := g.primary().preemptDelay
 		return delay != nil && *delay == 0
-	})
-	// A group that preempts but has no preempt_delay gets headgate's default delay, whereas keepalived would not wait.
-	anyUnset := slices.ContainsFunc(groups, func(g *group) bool {
-		return g.primary().preemptDelay == nil && !hasNoPreempt(g.primary())
-	})
-	defaultDelay := v.PreemptDelay
-	if anyUnset {
-		t.findings.add(Differs, Place{}, "a better host that comes back gets its VIPs when it was ready for %s (vip.preemptDelay); "+
-			"keepalived gives them back at once unless preempt_delay is written", time.Duration(defaultDelay))
 	}
-	if !anyZero {
+	if !slices.ContainsFunc(groups, hasZeroDelay) {
 		return
 	}
+	defaultDelay := v.PreemptDelay
 	v.PreemptDelay = 0
 	for n, g := range groups {
 		if g.primary().preemptDelay == nil {
@@ -318,13 +336,13 @@ func (t *translator) configureMembers(c *config.Config) {
 			"gossip.members names each host once: the file has addresses of IPv4 and IPv6, and those of one family are left out")
 	}
 	// Keep the address family with more hosts.
-	hosts = hostsV4
+	members := hostsV4
 	if len(hostsV6) > len(hostsV4) {
-		hosts = hostsV6
+		members = hostsV6
 		c.Gossip.Listen = netip.AddrPortFrom(netip.IPv6Unspecified(), c.Gossip.Listen.Port())
 		c.VIP.Listen = netip.AddrPortFrom(netip.IPv6Unspecified(), c.VIP.Listen.Port())
 	}
-	for _, h := range hosts {
+	for _, h := range members {
 		c.Gossip.Peers = append(c.Gossip.Peers, h.String())
 	}
 	// Report the instances that use multicast, unless the user has listed the hosts with --member.
@@ -339,15 +357,15 @@ func (t *translator) configureMembers(c *config.Config) {
 
 // isVIP reports whether the address of a member is a VIP, and adds a finding if so.
 func (t *translator) isVIP(c *config.Config, host netip.Addr) bool {
-	shared := slices.ContainsFunc(c.VIP.Groups, func(g config.VIPGroup) bool {
+	found := slices.ContainsFunc(c.VIP.Groups, func(g config.VIPGroup) bool {
 		return slices.ContainsFunc(g.Addresses, func(text string) bool {
 			p, err := config.ParseVIP(text)
 			return err == nil && p.Addr() == host
 		})
 	})
-	if shared {
+	if found {
 		t.findings.add(LeftOut, Place{},
 			"unicast_peer or unicast_src_ip %s: it is a VIP: write an address that one host has all the time into gossip.members", host)
 	}
-	return shared
+	return found
 }

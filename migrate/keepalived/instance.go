@@ -59,7 +59,7 @@ func (t *translator) readInstance(s *statement) {
 	for _, inner := range s.block {
 		t.readInstanceStatement(inst, inner)
 	}
-	// track_interface needs no conversion for an interface that has one of the instance's addresses, so collect those first.
+	// headgate always tracks the link of an interface that has a VIP. So track_interface needs a finding only for other interfaces.
 	vipInterfaces := map[string]bool{inst.iface: true}
 	for _, a := range inst.addresses {
 		vipInterfaces[a.dev] = true
@@ -119,7 +119,7 @@ func (t *translator) readInstanceStatement(inst *instance, s *statement) {
 			t.reportKeyword(s, t.keywords.instance)
 		}
 	default:
-		t.reportKeyword(s, t.keywords.instance) // headgate has no counterpart, so add the finding that this table has for it
+		t.reportKeyword(s, t.keywords.instance) // headgate has no counterpart; t.keywords.instance has a message for each such keyword
 	}
 }
 
@@ -131,7 +131,7 @@ func (t *translator) readState(inst *instance, s *statement) {
 	case "MASTER":
 		inst.master = true
 		t.findings.add(Note, s.place, "state MASTER is left out: the ready host with the highest priority owns a VIP")
-	case "BACKUP":
+	case "BACKUP": // the default
 	default:
 		t.findings.add(Note, s.place, "%s: state %s is neither MASTER nor BACKUP, and left out", inst, displayName(s.word(1)))
 	}
@@ -152,19 +152,19 @@ func (t *translator) readPriority(inst *instance, s *statement) {
 	switch n {
 	case 0: // invalid, which readNumber has reported
 		t.findings.add(Differs, s.place, "%s: its priority becomes %d", inst, defaultPriority)
-		return
 	case ownerPriority:
 		t.findings.add(Differs, s.place, "%s: priority %d becomes %d: no host owns an address for good; no other one may have as much",
 			inst, ownerPriority, maxPriority)
-		n = maxPriority
+		inst.priority = maxPriority
+	default:
+		inst.priority = n
 	}
-	inst.priority = n
 }
 
 func (t *translator) readPreemptDelay(inst *instance, s *statement) {
 	seconds, err := strconv.ParseFloat(s.word(1), 64)
-	// The negated comparison also rejects NaN.
-	if err != nil || !(seconds >= 0 && seconds <= maxPreemptDelay) {
+	inRange := seconds >= 0 && seconds <= maxPreemptDelay // false for NaN
+	if err != nil || !inRange {
 		t.findings.add(LeftOut, s.place, "%s: preempt_delay %s: no number of seconds from 0 to %d; it becomes vip.preemptDelay",
 			inst, displayName(s.word(1)), maxPreemptDelay)
 		return
@@ -179,7 +179,7 @@ func (t *translator) dropPreemptionForMaster(inst *instance) {
 	if !inst.master {
 		return
 	}
-	if inst.nopreemptPlace.Line > 0 {
+	if hasNoPreempt(inst) {
 		t.findings.add(Differs, inst.nopreemptPlace,
 			"%s: nopreempt is left out: with state MASTER keepalived ignores it, too; write nopreempt: true on all hosts if you want it", inst)
 		inst.nopreemptPlace = Place{}
@@ -191,13 +191,18 @@ func (t *translator) dropPreemptionForMaster(inst *instance) {
 	}
 }
 
-func (t *translator) readUnicastPeers(inst *instance, s *statement) {
-	lines := s.block
-	// Treat arguments on the keyword's own line as a first line of the block.
-	if len(s.words) > 1 {
-		lines = append([]*statement{{place: s.place, words: s.words[1:]}}, lines...)
+// bodyLines returns the lines of a statement's block. Arguments on the keyword's own line, as in `unicast_peer 10.0.0.2`, count as
+// the first line.
+func bodyLines(s *statement) []*statement {
+	if len(s.words) <= 1 {
+		return s.block
 	}
-	for _, inner := range lines {
+	arguments := &statement{place: s.place, words: s.words[1:]}
+	return append([]*statement{arguments}, s.block...)
+}
+
+func (t *translator) readUnicastPeers(inst *instance, s *statement) {
+	for _, inner := range bodyLines(s) {
 		words := inner.words
 		for n := 0; n < len(words); n++ {
 			switch words[n] {
@@ -211,18 +216,18 @@ func (t *translator) readUnicastPeers(inst *instance, s *statement) {
 	}
 }
 
-// addHost adds the address of one of the hosts that share the VIPs. Like keepalived, it ignores everything after "-" or "/"
-// (inet_stosockaddr in lib/utils.c); people often append the prefix length.
+// addHost adds the address of one of the hosts that share the VIPs. Like keepalived (inet_stosockaddr in lib/utils.c), it reads both
+// the range "10.0.0.2-5" and the prefix "10.0.0.2/24" as 10.0.0.2.
 func (t *translator) addHost(inst *instance, at Place, text string) {
-	first, _, isRange := strings.Cut(text, "-")
+	addressText, _, isRange := strings.Cut(text, "-")
 	if !isRange {
-		first, _, _ = strings.Cut(text, "/")
+		addressText, _, _ = strings.Cut(text, "/")
 	}
-	hostIP, err := netip.ParseAddr(first)
+	hostIP, err := netip.ParseAddr(addressText)
 	isPlainUnicast := hostIP.IsGlobalUnicast() && hostIP.Zone() == "" && !hostIP.Is4In6()
 	if err != nil || !isPlainUnicast {
 		t.findings.add(LeftOut, at, "%s: %s cannot be an address of a host (%s): write one that the others reach into gossip.members",
-			inst, displayName(text), explainInvalidHost(first))
+			inst, displayName(text), explainInvalidHost(addressText))
 		return
 	}
 	if isRange {
@@ -242,14 +247,14 @@ func (t *translator) addHost(inst *instance, at Place, text string) {
 
 // explainInvalidHost explains why a text is not a valid host address. keepalived would reject these too, except for a link-local address.
 func explainInvalidHost(text string) string {
-	_, portErr := netip.ParseAddrPort(text)
-	_, err := netip.ParseAddr(text)
+	_, addressWithPortErr := netip.ParseAddrPort(text)
+	_, addressErr := netip.ParseAddr(text)
 	switch {
 	case strings.Contains(text, "$"):
 		return "this parameter is not defined"
-	case portErr == nil:
+	case addressWithPortErr == nil:
 		return "it has a port, and keepalived ignores it: leave the port out"
-	case err != nil && hostName.MatchString(text):
+	case addressErr != nil && hostName.MatchString(text):
 		return "it is a name, and keepalived ignores it"
 	}
 	return "a global unicast one is wanted"
@@ -259,49 +264,52 @@ func explainInvalidHost(text string) string {
 var hostName = regexp.MustCompile(`^[A-Za-z0-9._-]*[A-Za-z][A-Za-z0-9._-]*$`)
 
 func (t *translator) readAddresses(inst *instance, s *statement) {
-	lines := s.block
-	// Treat arguments on the keyword's own line as a first line of the block.
-	if len(s.words) > 1 {
-		lines = append([]*statement{{place: s.place, words: s.words[1:]}}, lines...)
-	}
-	for _, inner := range lines {
+	for _, inner := range bodyLines(s) {
 		t.readAddressLine(inst, inner)
 	}
 }
 
-// readAddressLine reads one line of virtual_ipaddress: an address with its options (keepalived.conf(5)). Any word that is not an option is
-// treated as another address.
+// readAddressLine reads one line of virtual_ipaddress: an address with its options, such as "192.0.2.10/24 dev eth1 scope global".
+// Any word that is not an option is treated as another address.
 func (t *translator) readAddressLine(inst *instance, s *statement) {
 	var found []address
 	dev := ""
 	for n := 0; n < len(s.words); n++ {
-		word := s.words[n]
-		switch option, known := t.addressOptions[word]; {
-		case word == "dev" && interfaceName.MatchString(s.word(n+1)):
-			dev = s.word(n + 1)
-			n++
-		case word == "dev":
-			t.findings.add(LeftOut, s.place, "%s: dev %s: no name of an interface: the address goes to that of the instance",
-				inst, displayName(s.word(n+1)))
-			n++
-		case known:
-			// An option without a counterpart. Skip its argument, and report it, unless the argument matches headgate's behaviour anyway.
-			n += option.argCount
-			isNeutral := option.argCount > 0 && s.word(n) == option.neutralValue
-			if option.message != "" && !isNeutral {
-				// The kind's label, such as "left out", is printed anyway, so do not repeat it.
-				t.findings.add(option.kind, s.place, "%s: %s", word, strings.TrimPrefix(option.message, option.kind.String()+": "))
+		word, argument := s.words[n], s.word(n+1)
+		if word == "dev" {
+			if interfaceName.MatchString(argument) {
+				dev = argument
+			} else {
+				t.findings.add(LeftOut, s.place, "%s: dev %s: no name of an interface: the address goes to that of the instance",
+					inst, displayName(argument))
 			}
-		default:
-			if a, ok := t.parseAddress(inst, s.place, word); ok {
-				found = append(found, a)
-			}
+			n++
+			continue
+		}
+		if addressOption, known := t.addressOptions[word]; known {
+			t.reportAddressOption(s.place, addressOption, word, argument)
+			n += addressOption.argCount
+			continue
+		}
+		if a, ok := t.parseAddress(inst, s.place, word); ok {
+			found = append(found, a)
 		}
 	}
 	for _, a := range found {
 		a.dev = dev
 		inst.addresses = append(inst.addresses, a)
 	}
+}
+
+// reportAddressOption reports an option that headgate lacks, unless it asks for what headgate does anyway, as "scope global" does.
+func (t *translator) reportAddressOption(at Place, o option, keyword, argument string) {
+	isNeutral := o.argCount > 0 && argument == o.neutralValue
+	if o.message == "" || isNeutral {
+		return
+	}
+	// The report prints the kind in front of each finding. Avoid "left out: peer: left out: ...".
+	message := strings.TrimPrefix(o.message, o.kind.String()+": ")
+	t.findings.add(o.kind, at, "%s: %s", keyword, message)
 }
 
 func (t *translator) parseAddress(inst *instance, at Place, text string) (address, bool) {

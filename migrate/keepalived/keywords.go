@@ -22,8 +22,8 @@ type remark struct {
 type option struct {
 	kind         Kind
 	message      string
-	argCount     int
-	neutralValue string // with this argument, nothing is reported
+	argCount     int    // 0 or 1
+	neutralValue string // the argument that matches headgate's behaviour, and so needs no finding
 }
 
 // expandKeywords expands the keys of a table, so that each keyword has its own entry.
@@ -37,8 +37,9 @@ func expandKeywords(words map[string]remark) map[string]remark {
 	return all
 }
 
-// Messages that several keywords share.
+// Messages that several keywords share. LVS (Linux Virtual Server) is keepalived's load balancer.
 const (
+	msgAnnouncements  = "left out: a VIP is announced after 0, 20, 100 and 500 ms, and every 30 s"
 	msgOwnProtocol    = "left out: the hosts speak headgate's own protocol"
 	msgProcessSetting = "left out: it is about keepalived's own processes"
 	msgUseNotify      = "left out: let vip.notify send it, or alert on headgate_vip_transitions_total"
@@ -57,14 +58,14 @@ func topKeywords() map[string]remark {
 		"static_ipaddress static_routes static_rules": {LeftOut, "left out: what does not move belongs into the configuration of the network"},
 		"track_file vrrp_track_file bfd_instance":     {LeftOut, "left out: let what changes it call 'headgate drain' and 'headgate undrain'"},
 		"track_group":              {Note, "left out with the static addresses that it is for"},
-		"garp_group":               {Note, "left out: a VIP is announced after 0, 20, 100 and 500 ms, and every 30 s"},
+		"garp_group":               {Note, msgAnnouncements},
 		"interface_up_down_delays": {Differs, "left out: a VIP moves as soon as its link is down, and comes back after vip.preemptDelay"},
 		"linkbeat_interfaces linkbeat_use_polling": {Note, "left out: the kernel reports the state of a link"},
 		"net_namespace net_namespace_ipvs": {
 			LeftOut, "left out: run headgate-vip.service in that namespace (NetworkNamespacePath= in a drop-in)",
 		},
 		"namespace_with_ipsets instance use_pid_dir child_wait_time":               {Note, msgProcessSetting},
-		"vrrp_script vrrp_track_process vrrp_instance vrrp_sync_group global_defs": {},
+		"vrrp_script vrrp_track_process vrrp_instance vrrp_sync_group global_defs": {}, // converted elsewhere
 		"include_check": {Note, "left out: a file that cannot be included is always reported"},
 		"process_names process_name vrrp_process_name checker_process_name bfd_process_name": {Note, msgProcessSetting},
 		"notification_email smtp_server": {LeftOut, msgUseNotify},
@@ -81,6 +82,7 @@ func globalKeywords() map[string]remark {
 			"smtp_alert_vrrp": {Differs, msgUseNotify},
 		"smtp_alert_checker checker_log_all_failures no_email_faults no_checker_emails " +
 			"rs_init_notifies": {Note, "left out with the mails and the LVS that it is for"},
+		// A valid default_interface is converted, so this message is only for an invalid name.
 		"default_interface":                  {LeftOut, "no name of an interface: write vip.interface"},
 		"script_user enable_script_security": {Note, "left out: vip.notify runs as the user of the VIP process, without a shell"},
 		"notify_fifo notify_fifo_script vrrp_notify_fifo vrrp_notify_fifo_script": {
@@ -104,7 +106,7 @@ func globalKeywords() map[string]remark {
 			"vrrp_rlimit_rttime": {Note, "left out: the VIP process runs under the real-time scheduler where it may (vip.realtime)"},
 		"vrrp_garp_master_delay vrrp_garp_master_repeat vrrp_garp_lower_prio_delay vrrp_garp_lower_prio_repeat vrrp_garp_master_refresh " +
 			"vrrp_garp_master_refresh_repeat vrrp_garp_interval vrrp_gna_interval vrrp_min_garp vrrp_garp_extra_if": {
-			Note, "left out: a VIP is announced after 0, 20, 100 and 500 ms, and every 30 s",
+			Note, msgAnnouncements,
 		},
 		"vrrp_version vrrp_mcast_group4 vrrp_mcast_group6 vrrp_check_unicast_src vrrp_skip_check_adv_addr vrrp_lower_prio_no_advert " +
 			"vrrp_higher_prio_send_advert vrrp_down_timer_adverts log_unknown_vrids disable_local_igmp": {Note, msgOwnProtocol},
@@ -136,7 +138,7 @@ func instanceKeywords() map[string]remark {
 			Note, "left out: heartbeats are sent every 50 ms (vip.heartbeat), and a silent host is noticed after three (vip.misses)",
 		},
 		"garp_master_delay garp_master_repeat garp_lower_prio_delay garp_lower_prio_repeat garp_master_refresh garp_master_refresh_repeat " +
-			"garp_extra_if": {Note, "left out: a VIP is announced after 0, 20, 100 and 500 ms, and every 30 s"},
+			"garp_extra_if": {Note, msgAnnouncements},
 		"version native_ipv6 mcast_dst_ip unicast_ttl check_unicast_src unicast_fault_no_peer old_unicast_checksum down_timer_adverts " +
 			"lower_prio_no_advert higher_prio_send_advert skip_check_adv_addr kernel_rx_buf_size": {Note, msgOwnProtocol},
 		"use_vmac use_vmac_addr vmac_xmit_base use_ipvlan": {Differs, msgNoVirtualMAC},
@@ -146,7 +148,7 @@ func instanceKeywords() map[string]remark {
 		"track_file track_bfd":         {LeftOut, "left out: let what changes it call 'headgate drain' and 'headgate undrain'"},
 		"virtual_routes virtual_rules": {LeftOut, msgUseNetworkConfig},
 		"promote_secondaries":          {Note, "left out: a VIP that the kernel removes with another address is put back"},
-		"accept preempt debug linkbeat_use_polling global_tracking": {},
+		"accept preempt debug linkbeat_use_polling global_tracking": {}, // these need no finding
 		"no_accept":   {Differs, msgAlwaysAccepts},
 		"strict_mode": {Differs, msgAlwaysAccepts + "; strict mode as a whole is about VRRP on the wire, which is not spoken"},
 		"smtp_alert":  {Differs, msgUseNotify},

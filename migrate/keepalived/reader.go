@@ -97,9 +97,9 @@ func stripComments(s Source) ([]line, error) {
 		if j := bytes.IndexFunc(b, isForbiddenControlCharacter); j >= 0 {
 			return nil, &SyntaxError{at, fmt.Sprintf("it contains the byte 0x%02x: this is not a text file, and not a keepalived.conf", b[j])}
 		}
-		text, mistake := uncomment(strings.Trim(string(b), " \t\r"))
-		if mistake != "" {
-			return nil, &SyntaxError{at, mistake}
+		text, errorMessage := uncomment(strings.Trim(string(b), " \t\r"))
+		if errorMessage != "" {
+			return nil, &SyntaxError{at, errorMessage}
 		}
 		if !utf8.ValidString(text) {
 			return nil, &SyntaxError{at, "bytes that are not UTF-8, outside of a comment: write the file in UTF-8"}
@@ -116,9 +116,9 @@ func isForbiddenControlCharacter(c rune) bool {
 	return c < ' ' || c == 0x7f
 }
 
-// uncomment cuts a line at the first # or ! outside of double quotes. \# and \! are literal characters. It also returns an error
-// message or "".
-func uncomment(text string) (rest, mistake string) {
+// uncomment cuts a line at the first # or ! outside of double quotes. \# and \! are literal characters.
+// If the line is malformed, the second result says why.
+func uncomment(text string) (content, errorMessage string) {
 	var b strings.Builder
 	quoted := false
 	for i := 0; i < len(text); i++ {
@@ -132,13 +132,13 @@ func uncomment(text string) (rest, mistake string) {
 			}
 			b.WriteByte(text[i])
 		case !quoted && (c == '#' || c == '!'):
-			rest = strings.TrimRight(b.String(), " \t")
-			// An odd number of backslashes at the end of the comment continues the line, so keep that continuation.
+			content = strings.TrimRight(b.String(), " \t")
+			// In `$A=x # note \`, the backslash after the comment still continues the line. Two backslashes would escape each other.
 			trailingBackslashes := len(text) - len(strings.TrimRight(text, `\`))
 			if trailingBackslashes%2 == 1 {
-				rest += ` \`
+				content += ` \`
 			}
-			return rest, ""
+			return content, ""
 		default:
 			if c == '"' {
 				quoted = !quoted
@@ -158,24 +158,33 @@ func (r *reader) joinDefinitions(raw []line) []line {
 	for i := 0; i < len(raw); i++ {
 		l := raw[i]
 		_, text := r.evalCondition(l) // a definition may follow an @id condition
-		body, continues := strings.CutSuffix(l.text, `\`)
-		if continues && definition.MatchString(text) {
-			lines := []string{strings.TrimRight(body, " \t")}
-			for continues && i+1 < len(raw) {
-				i++
-				if raw[i].text == "" {
-					continue
-				}
-				body, continues = strings.CutSuffix(raw[i].text, `\`)
-				lines = append(lines, strings.TrimRight(body, " \t"))
-			}
-			l.text = strings.Join(lines, "\n")
+		if strings.HasSuffix(l.text, `\`) && definition.MatchString(text) {
+			joined, lineCount := joinContinuedLines(raw[i:])
+			l.text = joined
+			i += lineCount - 1
 		}
 		if l.text != "" {
 			out = append(out, l)
 		}
 	}
 	return out
+}
+
+// joinContinuedLines joins lines with "\n", up to and including the first that does not end with a backslash. It skips empty lines.
+func joinContinuedLines(lines []line) (joined string, lineCount int) {
+	var parts []string
+	for _, l := range lines {
+		lineCount++
+		if l.text == "" {
+			continue
+		}
+		part, continues := strings.CutSuffix(l.text, `\`)
+		parts = append(parts, strings.TrimRight(part, " \t"))
+		if !continues {
+			break
+		}
+	}
+	return strings.Join(parts, "\n"), lineCount
 }
 
 var (
@@ -189,24 +198,25 @@ var (
 
 // evalCondition evaluates a leading "@id" or "@^id". It reports whether the line applies to this host, and returns the rest of the line.
 func (r *reader) evalCondition(l line) (applies bool, text string) {
-	id, conditional := strings.CutPrefix(l.text, "@")
+	afterAt, conditional := strings.CutPrefix(l.text, "@")
 	if !conditional {
 		return true, l.text
 	}
-	id, negated := strings.CutPrefix(id, "^")
-	end := strings.IndexAny(id, " \t")
-	if end < 0 { // Nothing follows the condition.
+	idAndText, negated := strings.CutPrefix(afterAt, "^")
+	idEnd := strings.IndexAny(idAndText, " \t")
+	if idEnd < 0 { // Nothing follows the condition.
 		return false, ""
 	}
-	isThisHost := r.id != "" && id[:end] == r.id
-	text = strings.TrimLeft(id[end:], " \t")
+	isThisHost := r.id != "" && idAndText[:idEnd] == r.id
+	text = strings.TrimLeft(idAndText[idEnd:], " \t")
 	if negated {
 		return !isThisHost, text
 	}
 	return isThisHost, text
 }
 
-// processLines processes lines in order. The lines of a multi-line parameter are processed in its place.
+// processLines processes lines in order. A line with a parameter is replaced by its expansion, which may have several lines.
+// These are processed next, because they may contain further parameters, conditions or includes.
 func (r *reader) processLines(stack []line, file string, depth int) error {
 	slices.Reverse(stack) // the next line is now the last element
 	for len(stack) > 0 {
@@ -240,12 +250,11 @@ func (r *reader) processLines(stack []line, file string, depth int) error {
 			r.findings.add(LeftOut, l.place, "~SEQ and ~LST are not expanded: write the lines out that they stand for")
 			continue
 		}
-		// A line without parameters is finished. Otherwise its expansion goes back on the stack, because it may contain more.
 		expanded, err := r.expand(l.place, text)
 		if err != nil {
 			return err
 		}
-		if expanded == nil {
+		if expanded == nil { // The line has no parameter left, so it is finished.
 			r.lines = append(r.lines, line{l.place, text})
 			if len(r.lines) > maxLines {
 				return &SyntaxError{l.place, fmt.Sprintf("more than %d lines, once parameters are replaced", maxLines)}
@@ -258,19 +267,21 @@ func (r *reader) processLines(stack []line, file string, depth int) error {
 	return nil
 }
 
+// parameterAt decodes one match of the pattern `parameter`. It returns the parameter's name, and the range of text to replace.
+func parameterAt(text string, offsets []int) (name string, start, end int) {
+	matchStart, matchEnd := offsets[0], offsets[1]
+	bracedStart, bracedEnd := offsets[2], offsets[3] // NAME in ${NAME}, or -1
+	bareStart, bareEnd := offsets[4], offsets[5]     // NAME in $NAME, or -1
+	if bracedStart >= 0 {
+		return text[bracedStart:bracedEnd], matchStart, matchEnd
+	}
+	return text[bareStart:bareEnd], matchStart, bareEnd // The white space after the name stays.
+}
+
 // expand substitutes the first defined parameter in a line, and returns the resulting lines. It returns nil if there is no such parameter.
 func (r *reader) expand(at Place, text string) ([]line, error) {
-	for _, found := range parameter.FindAllStringSubmatchIndex(text, -1) {
-		// found holds three pairs of offsets: those of the whole match, of group 1 and of group 2.
-		start := found[0]
-		end := found[1]
-		name := ""
-		if found[2] >= 0 { // ${NAME}
-			name = text[found[2]:found[3]]
-		} else { // $NAME
-			name = text[found[4]:found[5]]
-			end = found[5] // the white space after the name stays
-		}
+	for _, offsets := range parameter.FindAllStringSubmatchIndex(text, -1) {
+		name, start, end := parameterAt(text, offsets)
 		value, defined := r.params[name]
 		if !defined {
 			continue
