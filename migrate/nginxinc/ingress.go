@@ -119,7 +119,8 @@ func (c *converter) joinMaster(route *framework.Route, host string) *framework.O
 	route.On = []framework.Listener{framework.HTTP()}
 	route.From = append(route.From, master.Field)
 	for _, entry := range master.Get("spec.tls").Items() {
-		if slices.Contains(entry.Get("hosts").Texts(), host) && len(route.On) == 1 {
+		hasHTTPS := len(route.On) > 1
+		if slices.Contains(entry.Get("hosts").Texts(), host) && !hasHTTPS {
 			route.On = append(route.On, framework.HTTPS(master.Namespace, entry.Get("secretName").Text()))
 		}
 	}
@@ -145,6 +146,7 @@ func (in ingress) convertRoute(route *framework.Route, srv *server) {
 		loc := &location{converter: in.converter, Rule: rule, source: in.object}
 		// nginx compares prefixes as strings, so /app also matches /apple. StringPrefix makes the framework preserve that.
 		loc.StringPrefix = in.convertPath(loc)
+		in.convertPathAnnotations(loc)
 		// HSTS is sent if it is enabled and the host has HTTPS, either here or at a proxy in front.
 		if seconds, directives := in.hsts(); directives != nil {
 			if in.serverAnnotation("hsts-behind-proxy").Bool() || httpsIndex >= 0 {
@@ -195,7 +197,7 @@ func (in ingress) applyListenPorts(route *framework.Route) {
 func (in ingress) redirectStatus(route *framework.Route) int {
 	status := cmp.Or(in.serverAnnotation("http-redirect-code").Int(), statusMovedPermanently)
 	sslRedirect := in.serverAnnotation("ssl-redirect")
-	behindProxy := in.serverAnnotation("redirect-to-https")
+	behindProxy := in.serverAnnotation("redirect-to-https") // redirects by the scheme that a load balancer in front reports
 	legacy := in.master.Annotation("ingress.kubernetes.io/ssl-redirect")
 	if legacy.Exists() && !in.master.Annotation(orgPrefix+"ssl-redirect").Exists() {
 		sslRedirect = legacy
@@ -212,8 +214,8 @@ func (in ingress) redirectStatus(route *framework.Route) int {
 	return status
 }
 
-// convertPath sets the match of one Ingress path, and applies the annotations to its rule. It returns the path for a prefix match, and
-// "" for an exact match or a regular expression.
+// convertPath sets the match of one Ingress path. It returns the path for a prefix match, and "" for an exact match or a regular
+// expression. The rule already has the match that its pathType asks for, which only the annotation path-regex replaces.
 func (in ingress) convertPath(loc *location) (prefix string) {
 	// loc.From[0] is the path's entry in the Ingress.
 	path := loc.From[0].Get("path").Text()
@@ -232,6 +234,11 @@ func (in ingress) convertPath(loc *location) (prefix string) {
 	if len(loc.Matches) == 0 {
 		loc.Matches = []gatewayv1.HTTPRouteMatch{framework.Prefix("/")}
 	}
+	return prefix
+}
+
+// convertPathAnnotations applies the annotations of the Ingress to the rule of one path.
+func (in ingress) convertPathAnnotations(loc *location) {
 	in.convertAccessControl(loc)
 	in.convertHeaderAnnotations(loc)
 	for _, name := range []string{"client-max-body-size", "proxy-read-timeout", "proxy-send-timeout", "proxy-buffer-size"} {
@@ -257,7 +264,6 @@ func (in ingress) convertPath(loc *location) (prefix string) {
 	for _, field := range []framework.Field{in.serverAnnotation("server-snippets"), in.inherited("location-snippets")} {
 		loc.convertSnippet(field)
 	}
-	return prefix
 }
 
 // entryFor finds the entry of a Service in a list such as "serviceName=a rewrite=/;serviceName=b rewrite=/b", and returns its other words.
@@ -328,15 +334,19 @@ func (in ingress) convertHeaderAnnotations(loc *location) {
 	}
 	added := loc.dependOn(in.inherited("add-header"))
 	for entry := range strings.SplitSeq(added.Text(), ",") {
-		// An entry is "Name: value" or "Name: value: always". The flag "always" is dropped.
 		name, value, _ := strings.Cut(entry, ":")
-		rest, always := strings.CutSuffix(strings.TrimSpace(value), "always")
-		withoutFlag, hasColon := strings.CutSuffix(strings.TrimSpace(rest), ":")
-		if always && hasColon {
-			value = withoutFlag
-		}
-		loc.addResponseHeader(added, strings.TrimSpace(name), strings.TrimSpace(value))
+		loc.addResponseHeader(added, strings.TrimSpace(name), strings.TrimSpace(withoutAlwaysFlag(value)))
 	}
+}
+
+// withoutAlwaysFlag turns "DENY: always" into "DENY". A value that merely ends with that word, without the colon, stays as it is.
+func withoutAlwaysFlag(value string) string {
+	beforeFlag, endsWithAlways := strings.CutSuffix(strings.TrimSpace(value), "always")
+	beforeColon, hasColon := strings.CutSuffix(strings.TrimSpace(beforeFlag), ":")
+	if endsWithAlways && hasColon {
+		return beforeColon
+	}
+	return value
 }
 
 // hsts returns the max-age and the other directives of the Strict-Transport-Security header. directives is nil if HSTS is off.
@@ -351,6 +361,7 @@ func (in ingress) hsts() (seconds int, directives []string) {
 		directives = []string{"includeSubDomains", "preload"}
 	}
 	in.serverAnnotation("hsts-behind-proxy").AcceptBool()
+	// This comes last, so that the annotations above count as read even if HSTS is off.
 	if !in.serverAnnotation("hsts").Bool() {
 		return 0, nil
 	}

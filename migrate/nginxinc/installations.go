@@ -139,10 +139,16 @@ func (c *converter) readFlags(args framework.Field) {
 			c.CloseAll(args, "another controller has the same class and uses %s; convert one installation at a time", other)
 		}
 		c.configMaps[class] = configMap.Get("data")
-	} else if name != "" && !c.RunsInCluster() {
+		return
+	}
+	// If the input consists of files, the named ConfigMap may exist although they lack it.
+	if name != "" && !c.RunsInCluster() {
 		c.CloseAll(args, "ConfigMap %s/%s is not in the input, and its snippets may restrict access; add it", namespace, name)
-	} else if class != "" && !c.configMaps[class].Exists() {
-		c.configMaps[class] = framework.Field{} // the class is known, and has no entries
+		return
+	}
+	// The controller runs without a ConfigMap. Still record its class, so that its objects do not get another controller's ConfigMap.
+	if class != "" && !c.configMaps[class].Exists() {
+		c.configMaps[class] = framework.Field{}
 	}
 }
 
@@ -181,7 +187,8 @@ func (c *converter) addGatewayChecks() {
 	for _, installation := range c.OwnInstallations() {
 		entries := c.entriesForClass(cmp.Or(installation.Scope.Classes...)) // the installation's only class
 		for _, key := range globalSnippetKeys() {
-			// These entries cannot be converted and have made the routes fail closed. A Check without a Policy does the same for new hosts.
+			// Snippets for the whole nginx cannot be converted, and have made the existing routes fail closed.
+			// A Check without a Policy makes the Gateway also reject the hosts that are added later.
 			if entries.Key(key).ClosesRoutes() {
 				installation.AddCheck(&framework.Check{From: entries.Key(key)})
 			}

@@ -32,10 +32,11 @@ type location struct {
 	maxBody, headerBuffer string
 	idleTimeout           time.Duration
 	proxySource           framework.Field
-	// priorityPrefix is the path prefix, if it must take precedence over regular expressions (nginx's ^~). wasRegex means that the prefix
-	// replaces a regular expression, and so takes precedence only over the regular expressions that follow it.
+	// In nginx, a regular expression normally wins over a prefix. priorityPrefix is set for a prefix that wins instead (nginx's ^~).
 	priorityPrefix string
-	wasRegex       bool
+	// wasRegex means that priorityPrefix was written as a regular expression; see rewritePath. nginx tries those in order, so this
+	// prefix wins only over the regular expressions that follow it.
+	wasRegex bool
 	// clientCertPolicy is the Policy that asks for client certificates. clientCA is the Secret with the CA that verifies them.
 	clientCertPolicy framework.Field
 	clientCA         snapshot.Key
@@ -60,25 +61,30 @@ func (l *location) failClosed(field framework.Field, format string, args ...any)
 	l.dependOn(field).Close(format, args...)
 }
 
-// matchRegex makes the rule match a regular expression. nginx searches for the pattern anywhere in the path, but a route must match
-// the whole path, so unanchored ends get ".*". For example, `\.php$` becomes `.*\.php`. flags, such as "(?i)", is put in front.
+// matchRegex makes the rule match a regular expression of nginx. flags, such as "(?i)", is put in front.
 func (l *location) matchRegex(flags, pattern string) {
 	l.pattern = pattern
-	inner, anchored := strings.CutPrefix(pattern, "^")
-	withoutDollar, endsWithDollar := strings.CutSuffix(inner, "$")
-	switch {
-	case strings.Contains(withoutGroups(pattern), "|"): // In "^a|b$", each anchor belongs to only one alternative.
-		inner = "(?:" + pattern + ").*"
-		anchored = false
-	case endsWithDollar && !strings.HasSuffix(withoutDollar, `\`): // anchored at the end, unless the $ is escaped
-		inner = withoutDollar
-	case !strings.HasSuffix(strings.TrimSuffix(inner, ")"), ".*"): // unless it already ends with .* or .*)
-		inner += ".*"
+	l.Matches = []gatewayv1.HTTPRouteMatch{framework.Regex(flags + wholePathRegex(pattern))}
+}
+
+// wholePathRegex adapts a pattern that nginx searches for anywhere in the path to a route, which must match the whole path.
+// Each end loses its anchor, or else gets ".*". For example, `\.php$` becomes `.*\.php`, and `^/api` becomes `/api.*`.
+func wholePathRegex(pattern string) string {
+	if strings.Contains(withoutGroups(pattern), "|") {
+		return ".*(?:" + pattern + ").*" // In "^a|b$", each anchor belongs to only one alternative, so the anchors must stay.
 	}
-	if !anchored {
-		inner = ".*" + inner
+	body, isAnchoredAtStart := strings.CutPrefix(pattern, "^")
+	isAnchoredAtEnd := strings.HasSuffix(body, "$") && !strings.HasSuffix(body, `\$`)
+	endsWithWildcard := strings.HasSuffix(body, ".*") || strings.HasSuffix(body, ".*)")
+	if isAnchoredAtEnd {
+		body = strings.TrimSuffix(body, "$")
+	} else if !endsWithWildcard {
+		body += ".*"
 	}
-	l.Matches = []gatewayv1.HTTPRouteMatch{framework.Regex(flags + inner)}
+	if isAnchoredAtStart {
+		return body
+	}
+	return ".*" + body
 }
 
 // innermostGroup matches an escaped character, a character class, or a group with nothing nested in it.
@@ -98,7 +104,11 @@ func withoutGroups(pattern string) string {
 var (
 	// prefixThenGroup matches a pattern such as `/app(/|$)(.*)`: a literal prefix, an optional separator, and a group for the rest of the
 	// path. It captures the prefix and the separator.
-	prefixThenGroup = regexp.MustCompile(`^\^?((?:/[\w~-]+)*)(/|/\?|\(/\|\$\)|\(\?:/\|\$\))?\(/?\.[*+]\)\$?$`)
+	prefixThenGroup = regexp.MustCompile(`^\^?` + // an optional ^
+		`((?:/[\w~-]+)*)` + // 1: the prefix
+		`(/|/\?|\(/\|\$\)|\(\?:/\|\$\))?` + // 2: the separator, which is /, /?, (/|$) or (?:/|$)
+		`\(/?\.[*+]\)` + // the group: (.*), (.+), (/.*) or (/.+)
+		`\$?$`) // an optional $
 	// endsInGroup matches a rewrite target such as `/v2/$2`. It captures the literal part and the group number.
 	endsInGroup = regexp.MustCompile(`^([^$?]*)\$(\d)$`)
 )
@@ -106,28 +116,35 @@ var (
 // rewritePath converts a rewrite of the whole path. A target that refers to a capture group can be converted only if it amounts to
 // replacing a prefix, as with the pattern `/app/(.*)` and the target `/v2/$1`.
 func (l *location) rewritePath(field framework.Field, target string) {
-	patternParts := prefixThenGroup.FindStringSubmatch(l.pattern)
-	targetParts := endsInGroup.FindStringSubmatch(target)
-	replacesPrefix := false
-	if patternParts != nil && targetParts != nil {
-		separator, groupInTarget := patternParts[2], targetParts[2]
-		replacesPrefix = groupInTarget == restGroupNumber(separator)
-	}
-	switch {
-	case !strings.ContainsAny(target, "$?"): // a fixed path
+	if isFixedPath := !strings.ContainsAny(target, "$?"); isFixedPath {
 		l.Rewrite().Path = framework.ReplacePath(target)
-	case replacesPrefix:
-		prefix, replacement := patternParts[1], targetParts[1]
-		l.Matches[0].Path = framework.Prefix(cmp.Or(prefix, "/")).Path
-		l.pattern = ""
-		l.priorityPrefix = prefix + "/"
-		l.wasRegex = true
-		field.Note("the regular expression becomes the prefix %s, in which letter case counts", cmp.Or(prefix, "/"))
-		l.replacePrefix(cmp.Or(replacement, "/"))
-	default:
+		return
+	}
+	prefix, replacement, ok := asPrefixReplacement(l.pattern, target)
+	if !ok {
 		field.Close("a route can replace a prefix or the whole path, but cannot use groups or variables; write such a rewrite, " +
 			"or an Ingress with headgate.io/rewrites")
+		return
 	}
+	// Gateway API can replace a prefix only after a prefix match, so turn the regular expression into one.
+	l.Matches[0].Path = framework.Prefix(cmp.Or(prefix, "/")).Path
+	l.pattern = ""
+	l.priorityPrefix = prefix + "/"
+	l.wasRegex = true
+	field.Note("the regular expression becomes the prefix %s, in which letter case counts", cmp.Or(prefix, "/"))
+	l.replacePrefix(cmp.Or(replacement, "/"))
+}
+
+// asPrefixReplacement returns "/app" and "/v2/" for the pattern `/app/(.*)` and the target `/v2/$1`. ok is false for other forms.
+func asPrefixReplacement(pattern, target string) (prefix, replacement string, ok bool) {
+	patternParts := prefixThenGroup.FindStringSubmatch(pattern)
+	targetParts := endsInGroup.FindStringSubmatch(target)
+	if patternParts == nil || targetParts == nil {
+		return "", "", false
+	}
+	prefix, separator := patternParts[1], patternParts[2]
+	replacement, groupInTarget := targetParts[1], targetParts[2]
+	return prefix, replacement, groupInTarget == restGroupNumber(separator)
 }
 
 // restGroupNumber returns the number of the group that captures the rest of the path, given the separator before that group.
@@ -141,8 +158,9 @@ func restGroupNumber(separator string) string {
 
 // replacePrefix replaces the matched prefix, like nginx's proxy_pass with a path. For other kinds of matches, it replaces the whole path.
 func (l *location) replacePrefix(replacement string) {
-	l.Rewrite().Path = framework.ReplacePrefix(replacement)
-	if kind := l.Matches[0].Path.Type; kind != nil && *kind != gatewayv1.PathMatchPathPrefix {
+	if kind := l.Matches[0].Path.Type; kind == nil || *kind == gatewayv1.PathMatchPathPrefix { // A prefix is the default.
+		l.Rewrite().Path = framework.ReplacePrefix(replacement)
+	} else {
 		l.Rewrite().Path = framework.ReplacePath(replacement)
 	}
 }

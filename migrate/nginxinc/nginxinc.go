@@ -22,8 +22,9 @@ const (
 	statusMovedPermanently, statusFound = 301, 302
 )
 
-// Product tells the migration framework how to recognize the controller and convert its objects. The Harmless lists name the fields and
-// annotations that never restrict access. AccessControlValues names the Helm values that can.
+// Product tells the migration framework how to recognize the controller and convert its objects. An input field that is not converted
+// normally makes its routes fail closed, because it might restrict access. The Harmless lists name the fields and annotations that never
+// do, and are only reported. AccessControlValues names the Helm values that can restrict access.
 func Product() framework.Product {
 	tuningFields := []string{"spec.gunzip", "spec.externalDNS", "spec.routes.errorPages", "spec.subroutes.errorPages", "spec.upstreams"}
 	return framework.Product{
@@ -60,7 +61,7 @@ type converter struct {
 	configMaps map[string]framework.Field
 	// classes lists the ingress classes that the input objects use.
 	classes []string
-	// owners maps each host of a controller to the object that the controller serves it from.
+	// owners maps each host to the Ingress or other object that has won it. The controller serves a host from only one object.
 	owners map[gatewayHost]*framework.Object
 }
 
@@ -79,7 +80,7 @@ func convert(conversion *framework.Conversion) {
 	for _, server := range validServers {
 		c.convertTransportServer(server)
 	}
-	// links each route to the installation of its class
+	// Link each route to the installation of its class.
 	c.Assign(func(r *framework.Route) string { return framework.ClassOf(r.Source) })
 	c.addGatewayChecks() // The snippets in a ConfigMap become access checks for the whole Gateway.
 }

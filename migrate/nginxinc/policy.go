@@ -3,6 +3,7 @@ package nginxinc
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 	"strconv"
@@ -36,32 +37,28 @@ type policyRef struct {
 // applyPolicies converts the policies of a location and of its server. The location's policies replace server policies of the same
 // type. A policy's type is the key in its spec, such as rateLimit.
 func (l *location) applyPolicies(serverRefs, locationRefs []policyRef) {
-	byType := map[string][]framework.Field{}
-	var types []string
-	for _, refs := range [][]policyRef{serverRefs, locationRefs} {
-		// The first policy of a type at this level discards those of the level before. Further ones at the same level are added.
-		var typesAtThisLevel []string
-		for _, ref := range refs {
-			policy := l.Find(kindPolicy, ref.namespace, ref.name)
-			if policy == nil {
-				l.failClosed(ref.field, "Policy %s/%s is not in the input; add it", ref.namespace, ref.name)
-				continue
-			}
-			policy.Get("spec.ingressClassName").AcceptText()
-			for _, policyType := range policy.Get("spec").Keys() {
-				if !slices.Contains(typesAtThisLevel, policyType) {
-					typesAtThisLevel = append(typesAtThisLevel, policyType)
-					byType[policyType] = nil
-				}
-				types = append(types, policyType)
-				byType[policyType] = append(byType[policyType], policy.Get("spec").Key(policyType))
-			}
+	specsByType := l.policySpecsByType(serverRefs)
+	maps.Copy(specsByType, l.policySpecsByType(locationRefs))
+	for _, policyType := range slices.Sorted(maps.Keys(specsByType)) {
+		l.applyPoliciesOfType(policyType, specsByType[policyType])
+	}
+}
+
+// policySpecsByType looks up the referenced Policies, and groups their settings by type. A missing Policy makes the rule fail closed.
+func (l *location) policySpecsByType(refs []policyRef) map[string][]framework.Field {
+	specsByType := map[string][]framework.Field{}
+	for _, ref := range refs {
+		policy := l.Find(kindPolicy, ref.namespace, ref.name)
+		if policy == nil {
+			l.failClosed(ref.field, "Policy %s/%s is not in the input; add it", ref.namespace, ref.name)
+			continue
+		}
+		policy.Get("spec.ingressClassName").AcceptText()
+		for _, policyType := range policy.Get("spec").Keys() {
+			specsByType[policyType] = append(specsByType[policyType], policy.Get("spec").Key(policyType))
 		}
 	}
-	slices.Sort(types)
-	for _, policyType := range slices.Compact(types) {
-		l.applyPoliciesOfType(policyType, byType[policyType])
-	}
+	return specsByType
 }
 
 // applyPoliciesOfType converts the policies of one type. Except for accessControl and rateLimit, only the first policy counts. An
@@ -294,7 +291,8 @@ func (l *location) convertRateLimit(policyName string, limit rateLimit) {
 	case limit.condition.Exists():
 		limit.condition.Differs("a limit with a condition is left out; write limits with claims in an EdgePolicy")
 		return
-	case !clientIPKeyPattern.MatchString(key):
+	}
+	if !clientIPKeyPattern.MatchString(key) {
 		limit.key.Differs("the limit counts for each client address instead")
 	}
 	number, unit := parts[1], parts[2]
