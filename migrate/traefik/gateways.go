@@ -35,7 +35,7 @@ func (t *translation) gatewayAPIInstallation() *installation {
 // a Gateway name the container port.
 func (in *installation) entryPointAt(port int, udp bool) *entryPoint { //nolint:revive // flag-parameter: a fact about the route
 	for _, e := range in.entryPoints {
-		isExposed := e.port != 0 // e.port is the external port
+		isExposed := e.port != 0
 		hasPort := e.containerPort == port || e.port == port
 		if isExposed && hasPort && e.udp == udp {
 			return e
@@ -91,23 +91,28 @@ func (a *routeAdapter) applyEntryPoint(port int, protocol gatewayv1.ProtocolType
 	if !a.route.IsHTTP() {
 		return nil
 	}
-	redirectRouter := entry.newRedirectRouter()
+	redirectRouter := entry.newRedirectRouter() // nil unless the entry point redirects all requests, usually to HTTPS
 	if redirectRouter == nil || protocol != gatewayv1.HTTPProtocolType {
 		middlewares := entry.option("http.middlewares")
 		a.entryPointSteps = append(a.entryPointSteps, a.resolveMiddlewareNames(a.install, middlewares.value, middlewares.from)...)
 		return nil
 	}
 	if a.redirects[entry] == nil {
-		redirectRule := &framework.Rule{From: []framework.Field{redirectRouter.from}}
-		// The empty match stands for all requests. The redirect treats them alike, so use the first branch.
-		everything := rule.Match{}
-		redirect := redirectRouter.chain(everything).branches(everything, "http", entry.port)[0]
-		applySteps(redirectRule, redirectRouter.steps, redirect, "http")
-		a.redirects[entry] = a.AddRoute(&framework.Route{
-			Source: a.route.Source, Name: a.route.Source.Name + "-redirect", Hostnames: a.route.Hostnames, Rules: []*framework.Rule{redirectRule},
-		})
+		a.redirects[entry] = a.addRedirectRoute(redirectRouter, entry.port)
 	}
 	return a.redirects[entry]
+}
+
+// addRedirectRoute adds a route that redirects all requests for the hostnames of a.route, as an entry point's redirect does.
+func (a *routeAdapter) addRedirectRoute(redirectRouter *router, port int) *framework.Route {
+	allRequests := rule.Match{}
+	// The redirect treats all paths alike, so the first branch describes it.
+	branches := redirectRouter.chain(allRequests).branches(allRequests, "http", port)
+	redirectRule := &framework.Rule{From: []framework.Field{redirectRouter.from}}
+	applySteps(redirectRule, redirectRouter.steps, branches[0], "http")
+	return a.AddRoute(&framework.Route{
+		Source: a.route.Source, Name: a.route.Source.Name + "-redirect", Hostnames: a.route.Hostnames, Rules: []*framework.Rule{redirectRule},
+	})
 }
 
 // closeForClientCertificates makes the route fail closed if the entry point's TLS options ask for client certificates.
@@ -125,18 +130,19 @@ func (a *routeAdapter) closeForClientCertificates(e *entryPoint) {
 	}
 }
 
-// attachToParent attaches the route to a Gateway. If some listeners redirect or are unreachable, it replaces the parent reference with
-// one reference for each remaining listener.
+// attachToParent attaches the route to those listeners of a Gateway that really serve it. For example, a Gateway has the listeners web
+// and websecure, and the entry point of web redirects to HTTPS. The route then gets a reference to websecure only, and a new redirect
+// route gets web. If all listeners serve the route, its reference stays as it is.
 func (a *routeAdapter) attachToParent(ref gatewayv1.ParentReference, gateway *framework.Gateway) {
 	if ref.Port != nil {
 		ref.Port = new(a.install.externalPort(*ref.Port, a.route.Kind == "UDPRoute"))
 	}
-	var kept []gatewayv1.ParentReference
+	var servingRefs []gatewayv1.ParentReference
 	keepsAllListeners := true
 	listeners := gateway.ListenersOf(a.route, ref)
 	for j, listener := range listeners {
 		port := a.install.externalPort(listener.Port, listener.Protocol == gatewayv1.UDPProtocolType)
-		listeners[j].Port = port // This also changes the listener in the Gateway's copy.
+		listeners[j].Port = port // The slice belongs to the Gateway of the output, which thereby gets the external port.
 		isHTTP := listener.Protocol == gatewayv1.HTTPProtocolType || listener.Protocol == gatewayv1.HTTPSProtocolType
 		selectsOtherName := ref.SectionName != nil && *ref.SectionName != listener.Name
 		selectsOtherPort := ref.Port != nil && *ref.Port != port
@@ -158,13 +164,13 @@ func (a *routeAdapter) attachToParent(ref gatewayv1.ParentReference, gateway *fr
 			redirectRoute.Gateways = append(redirectRoute.Gateways, gateway)
 			keepsAllListeners = false
 		} else {
-			kept = append(kept, listenerRef)
+			servingRefs = append(servingRefs, listenerRef)
 		}
 	}
 	if keepsAllListeners {
-		kept = []gatewayv1.ParentReference{ref}
+		servingRefs = []gatewayv1.ParentReference{ref}
 	}
-	for _, listenerRef := range kept {
+	for _, listenerRef := range servingRefs {
 		a.route.Parents = append(a.route.Parents, listenerRef)
 		a.route.Gateways = append(a.route.Gateways, gateway)
 	}
@@ -195,16 +201,7 @@ func (t *translation) adaptGatewayRoute(route *framework.Route) {
 		}
 		return redirectRoute != nil
 	})
-	// Middlewares are converted for HTTPS, unless the route names a plain HTTP listener.
-	scheme := "https"
-	for i, ref := range route.Parents {
-		isNamedHTTPListener := func(l gatewayv1.Listener) bool {
-			return ref.SectionName != nil && *ref.SectionName == l.Name && l.Protocol == gatewayv1.HTTPProtocolType
-		}
-		if slices.ContainsFunc(route.Gateways[i].ListenersOf(route, ref), isNamedHTTPListener) {
-			scheme = "http"
-		}
-	}
+	scheme := schemeOfParents(route)
 	for _, routeRule := range route.Rules {
 		steps := slices.Clone(adapter.entryPointSteps)
 		for _, extensionRef := range routeRule.Extensions {
@@ -222,6 +219,21 @@ func (t *translation) adaptGatewayRoute(route *framework.Route) {
 	}
 }
 
+// schemeOfParents returns the scheme for which a route's middlewares are converted: "https", unless a parent reference names a plain
+// HTTP listener.
+func schemeOfParents(route *framework.Route) string {
+	scheme := "https"
+	for i, ref := range route.Parents {
+		for _, listener := range route.Gateways[i].ListenersOf(route, ref) {
+			isNamed := ref.SectionName != nil && *ref.SectionName == listener.Name
+			if isNamed && listener.Protocol == gatewayv1.HTTPProtocolType {
+				scheme = "http"
+			}
+		}
+	}
+	return scheme
+}
+
 // applyStepsToExistingRule adds converted middlewares to a copied rule. The rule is never split, so a middleware that rewrites or
 // redirects must have the same effect on all its paths. Otherwise the rule fails closed.
 func applyStepsToExistingRule(routeRule *framework.Rule, steps []*step, scheme string) {
@@ -234,15 +246,16 @@ func applyStepsToExistingRule(routeRule *framework.Rule, steps []*step, scheme s
 			m.Path = rule.NewPath(rule.SegmentPrefix, *path.Value)
 			isSinglePrefix = path.Type == nil || *path.Type == "PathPrefix"
 		}
-		// From[0] is the rule's own field in the input. mustNotFallThrough says that its requests must not fall through to another rule.
-		middlewares := chain{steps: steps, from: routeRule.From[0], mustNotFallThrough: true}
+		ruleInInput := routeRule.From[0]
+		// mustNotFallThrough keeps the simulation from leaving some of the rule's paths to other rules.
+		middlewares := chain{steps: steps, from: ruleInInput, mustNotFallThrough: true}
 		defaultPorts := map[string]int{"http": 80, "https": 443}
 		branches := middlewares.branches(m, scheme, defaultPorts[scheme])
 		alreadyChangesURL := routeRule.HasFilter("URLRewrite") || routeRule.HasFilter("RequestRedirect")
 		if isSinglePrefix && len(branches) == 1 && !alreadyChangesURL {
 			singleBranch = branches[0]
 		} else {
-			routeRule.From[0].Close("its middlewares do not treat all paths of the rule alike; write a rule with one PathPrefix for each")
+			ruleInInput.Close("its middlewares do not treat all paths of the rule alike; write a rule with one PathPrefix for each")
 		}
 	}
 	applySteps(routeRule, steps, singleBranch, scheme)

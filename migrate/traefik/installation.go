@@ -46,7 +46,7 @@ type installation struct {
 type entryPoint struct {
 	*installation
 	name string
-	// port is the external port that clients use, or 0 if the entry point is not exposed.
+	// port is the port that clients use, or 0 if the entry point is not exposed.
 	port, containerPort int
 	udp                 bool
 	// service names the Service that exposes the entry point, unless that is the main Service.
@@ -138,15 +138,16 @@ func (t *translation) readChart(in *installation, values framework.Field) {
 	t.checkMounts(in, mounts)
 }
 
-// readExposure checks whether the chart's main Service is private. If so, the migration must not publish the routes, and the framework
-// makes them fail closed. The exception is a Traefik that clients can also reach through host ports or another Service.
+// readExposure handles a chart whose main Service is private, for example of the type ClusterIP. There are two cases:
+//   - Clients reach Traefik in another way, through host ports or another Service. The main Service is then recorded in privateServices,
+//     so that its ports are ignored.
+//   - Nothing else exposes Traefik. Its routes are then not public, and the migration must not publish them. ChartExposure detects that,
+//     and makes them fail closed.
 func (t *translation) readExposure(in *installation, values framework.Field) {
 	// The settings can be directly under "service", or under "service.spec".
 	for _, service := range []framework.Field{values.Get("service"), values.Get("service.spec")} {
 		if framework.IsPrivate(service, noDefaultServiceType) {
-			// ReplaceService finds public Services that select Traefik's pods. Mark the main Service as private only if those or host ports
-			// take its place. Otherwise ChartExposure decides whether the routes must fail closed.
-			in.services = t.ReplaceService(values)
+			in.services = t.ReplaceService(values) // the public Services that select Traefik's pods
 			replacedByServices := len(in.services) > 0 && !values.Get("hostNetwork").Bool()
 			in.privateServices["default"] = replacedByServices || framework.HasHostPorts(values)
 		}
@@ -223,6 +224,7 @@ func (in *installation) setPortFromChart(e *entryPoint) {
 }
 
 // setPortFromServices sets the external port from the first Service that targets the entry point, or else from a host port.
+// portNames are further names of the entry point's container port.
 func (e *entryPoint) setPortFromServices(services []*framework.Object, containerPorts []framework.Field, portNames ...string) {
 	// A Service's targetPort may give the container port by number or by name.
 	targets := append([]string{strconv.Itoa(e.containerPort)}, portNames...)
@@ -249,13 +251,15 @@ func (e *entryPoint) setPortFromServices(services []*framework.Object, container
 			e.port = p.Get("port").Int()
 			// An additional Service with a web port, or for internal clients, gets a separate Gateway.
 			needsOwnGateway := e.port == 80 || e.port == 443 || strings.Contains(svc.Name, "internal")
-			if i > 0 && needsOwnGateway {
+			isMainService := i == 0
+			if !isMainService && needsOwnGateway {
 				e.service = svc.Name
 			}
 			return
 		}
 	}
-	// On the host network, clients use the container port. If the input has no Services, assume the chart's port mapping.
+	// No Service targets the entry point. On the host network, clients use the container port. If the input has no Services at all,
+	// assume the chart's port mapping.
 	hostNetwork := e.from.Get("hostNetwork").Bool()
 	if e.port != 0 || e.isInternal() {
 		return
@@ -294,12 +298,12 @@ func (t *translation) addAssumedInstallation(class string) *installation {
 func (in *installation) selectEntryPoints(names []string, field framework.Field) (found []*entryPoint) {
 	// The default entry points are those with the option asDefault or, if none has it, all of them.
 	anyDefault := slices.ContainsFunc(in.entryPoints, func(e *entryPoint) bool { return e.option("asdefault").isTrue() })
-	for _, e := range in.entryPoints {
-		if len(names) > 0 || e.port == 0 || e.isInternal() {
-			continue
-		}
-		if !anyDefault || e.option("asdefault").isTrue() {
-			found = append(found, e)
+	if len(names) == 0 {
+		for _, e := range in.entryPoints {
+			servesClients := e.port != 0 && !e.isInternal()
+			if servesClients && (!anyDefault || e.option("asdefault").isTrue()) {
+				found = append(found, e)
+			}
 		}
 	}
 	for _, name := range names {

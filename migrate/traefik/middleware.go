@@ -39,7 +39,7 @@ type step struct {
 	*urlTransform // nil unless the middleware rewrites the path or redirects
 }
 
-// allowsHosts reports whether the step lets requests for all these hosts pass. Without arguments, it reports whether every host may pass.
+// allowsHosts reports whether the step lets requests for all these hosts pass. An empty list stands for a route that matches any host.
 func (st *step) allowsHosts(hosts ...string) bool {
 	if len(st.allowedHosts) == 0 {
 		return true
@@ -98,8 +98,11 @@ func (t *translation) resolveObject(s scope, kind, name, namespace string, refFi
 		refField.Close("%s may mean %s or %s; rename one", name, found[0], found[len(found)-1])
 	case !s.scopeOf("kubernetescrd").Includes(found[0]):
 		refField.Close("Traefik does not serve this, because it does not watch the namespace or the labels of %s", found[0])
-	case s.namespace == "" || t.mayRefer(s, found[0].Namespace, refField):
-		return found[0]
+	default:
+		isInAnnotationOrFlag := s.namespace == "" // Such references may point into any namespace.
+		if isInAnnotationOrFlag || t.mayRefer(s, found[0].Namespace, refField) {
+			return found[0]
+		}
 	}
 	return nil
 }
@@ -134,47 +137,54 @@ func (t *translation) resolveMiddlewareNames(in *installation, text string, refF
 	return steps
 }
 
+// findMiddleware looks up the definition of a middleware. It also returns the scope of that definition, in which the members of a chain
+// are resolved. If there is no such middleware, the routes that depend on refField fail closed, and ok is false.
+func (t *translation) findMiddleware(
+	refScope scope, name, namespace string, refField framework.Field,
+) (def middlewareDefinition, defScope scope, ok bool) {
+	bareName, namesFileProvider := strings.CutSuffix(name, "@file")
+	impliesFileProvider := refScope.inFileProvider && !strings.Contains(name, "@") // Inside a file, "@file" is the default.
+	if namesFileProvider || impliesFileProvider {
+		if spec := refScope.findInFiles("http.middlewares", bareName); spec.Exists() && bareName != "" {
+			def = middlewareDefinition{name: bareName, namespace: spec.Object().Namespace, from: spec, spec: spec}
+			return def, scope{installation: refScope.installation, inFileProvider: true}, true
+		}
+		name = bareName + "@file" // resolveObject reports that the input lacks it.
+	}
+	o := t.resolveObject(refScope, "Middleware", name, namespace, refField)
+	if o == nil {
+		return middlewareDefinition{}, scope{}, false
+	}
+	def = middlewareDefinition{name: o.Name, namespace: o.Namespace, from: o.Field, spec: o.Get("spec")}
+	return def, scope{installation: refScope.installation, namespace: o.Namespace}, true
+}
+
 // resolveMiddleware looks up a middleware and converts it, caching the result. A chain results in several steps. parentChains lists
 // the chains that are being resolved, in order to detect cycles.
-func (t *translation) resolveMiddleware(s scope, name, namespace string, refField framework.Field, parentChains []string) []*step {
-	var def middlewareDefinition
-	// Inside a file, a name without a provider refers to the file provider too. s changes to the scope of the definition, in which the
-	// members of a chain are resolved.
-	bareName, namesFileProvider := strings.CutSuffix(name, "@file")
-	impliesFileProvider := s.inFileProvider && !strings.Contains(name, "@")
-	if namesFileProvider || impliesFileProvider {
-		if spec := s.findInFiles("http.middlewares", bareName); spec.Exists() {
-			def = middlewareDefinition{name: bareName, namespace: spec.Object().Namespace, from: spec, spec: spec}
-		}
-		name = bareName + "@file"
-		s = scope{installation: s.installation, inFileProvider: true}
-	}
-	if def.name == "" { // It was not found in a file, so look for a Middleware object.
-		o := t.resolveObject(s, "Middleware", name, namespace, refField)
-		if o == nil {
-			return []*step{{from: refField, restrictsAccess: true}}
-		}
-		def = middlewareDefinition{name: o.Name, namespace: o.Namespace, from: o.Field, spec: o.Get("spec")}
-		s = scope{installation: s.installation, namespace: o.Namespace}
+func (t *translation) resolveMiddleware(refScope scope, name, namespace string, refField framework.Field, parentChains []string) []*step {
+	def, defScope, ok := t.findMiddleware(refScope, name, namespace, refField)
+	if !ok {
+		return []*step{{from: refField, restrictsAccess: true}}
 	}
 	// The ID names the Traefik installation and the middleware, such as "kube-system/traefik shop/auth".
-	installationID := s.installation.namespace + "/" + s.name
-	id := installationID + " " + s.namespace + "/" + def.name
+	in := defScope.installation
+	id := in.namespace + "/" + in.name + " " + defScope.namespace + "/" + def.name
 	if slices.Contains(parentChains, id) {
 		refField.Close("the chain contains itself")
 		return []*step{{from: refField, restrictsAccess: true}}
 	}
-	if t.middlewareSteps[id] == nil {
-		t.middlewareSteps[id] = []*step{t.convertMiddleware(s, def)}
-		members := t.resolveMiddlewareRefs(s, def.spec.Get("chain.middlewares"), append(parentChains, id))
-		t.middlewareSteps[id] = append(t.middlewareSteps[id], members...)
-		if s.inFileProvider {
-			// A field that no converter has read might restrict access, so its routes must fail closed. The framework checks that only for
-			// Kubernetes objects, so files are checked here. These two lists were read item by item; first mark them as read as a whole.
-			def.spec.Get("chain.middlewares").AcceptTexts()
-			def.spec.Get("forwardAuth.authResponseHeaders").AcceptTexts()
-			failClosedOnUnreadFields(def.spec)
-		}
+	if cached := t.middlewareSteps[id]; cached != nil {
+		return cached
+	}
+	t.middlewareSteps[id] = []*step{t.convertMiddleware(defScope, def)}
+	members := t.resolveMiddlewareRefs(defScope, def.spec.Get("chain.middlewares"), append(parentChains, id))
+	t.middlewareSteps[id] = append(t.middlewareSteps[id], members...)
+	if defScope.inFileProvider {
+		// These two lists were read item by item. Mark them as read as a whole, so that the check below accepts them.
+		def.spec.Get("chain.middlewares").AcceptTexts()
+		def.spec.Get("forwardAuth.authResponseHeaders").AcceptTexts()
+		// A field that no converter has read might restrict access. The framework looks for such fields only in Kubernetes objects.
+		failClosedOnUnreadFields(def.spec)
 	}
 	return t.middlewareSteps[id]
 }
@@ -254,20 +264,19 @@ func convertRateLimit(config framework.Field) framework.Map {
 	// headgate has no burst setting: a client may send all requests of one window at once. So use a window of a minute if one second's
 	// requests would not cover Traefik's burst, and an hour for less than one request per minute.
 	burst := config.Get("burst")
-	windowName := "second"
-	window := time.Second
-	if period >= time.Minute || average < period.Seconds()*float64(max(1, burst.Int())) {
-		windowName = "minute"
-		window = time.Minute
-	}
-	if average < period.Minutes() {
-		windowName = "hour"
-		window = time.Hour
+	burstSize := max(1, burst.Int())
+	burstExceedsOneSecond := average < period.Seconds()*float64(burstSize)
+	isBelowOnePerMinute := average < period.Minutes()
+	windowName, window := "second", time.Second
+	if isBelowOnePerMinute {
+		windowName, window = "hour", time.Hour
+	} else if period >= time.Minute || burstExceedsOneSecond {
+		windowName, window = "minute", time.Minute
 	}
 	requests := max(1, int(math.Round(average*float64(window)/float64(period))))
-	if burst.Int() > requests {
+	if burstSize > requests {
 		burst.Differs("a client may send only the %d requests of one %s at once", requests, windowName)
-	} else if max(1, burst.Int()) < requests {
+	} else if burstSize < requests {
 		burst.Note("a client may send the %d requests of one %s at once", requests, windowName)
 	}
 	source := config.Get("sourceCriterion")

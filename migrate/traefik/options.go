@@ -84,6 +84,9 @@ func (o options) addArguments(list framework.Field) {
 	args := list.Items()
 	for i, arg := range args {
 		flag, isFlag := strings.CutPrefix(arg.Text(), "--")
+		if !isFlag { // for example, the value after "--key"
+			continue
+		}
 		key, value, hasValue := strings.Cut(flag, "=")
 		if !hasValue {
 			value = "true"
@@ -96,9 +99,7 @@ func (o options) addArguments(list framework.Field) {
 		if previous := o[key]; previous != nil && isList {
 			value = previous.value + "," + value // Repeating a list flag appends to the list.
 		}
-		if isFlag { // Skip other arguments, such as the value after "--key".
-			o[key] = &option{value: strings.Trim(value, `"'`), from: arg}
-		}
+		o[key] = &option{value: strings.Trim(value, `"'`), from: arg}
 	}
 }
 

@@ -180,8 +180,12 @@ func newRegexTransform(config framework.Field, patterns []string, apply func(*re
 	return transform
 }
 
-// effect is the result of a chain for a range of paths. The embedded request's path replaces oldPrefix, or the entire path if
-// replacesWholePath is true. The zero value changes nothing.
+// effect is the result of a chain for a range of paths, in a form that a Gateway API filter can express. For example:
+//
+//	stripPrefix /api:    {oldPrefix: "/api", path: ""}
+//	replacePath /index:  {replacesWholePath: true, path: "/index"}
+//
+// The other fields of the embedded request describe a redirect. The zero value changes nothing.
 type effect struct {
 	request
 	oldPrefix         string
@@ -295,29 +299,12 @@ func (s *simulation) findRanges() bool {
 		if base == literal && base != "" {
 			s.probePartialMatch(rule.NewPath(rule.PartialSegment, base), base+sampleText, literal)
 		}
-		// Try two paths below the literal. If both give the same result, the whole path is replaced; otherwise only the prefix is.
-		first := base + "/" + sampleText
-		second := base + secondSamplePath
-		if !s.predicts(first, second) {
-			e := effect{request: s.run(first), oldPrefix: base, replacesWholePath: s.run(first) == s.run(second)}
-			if !e.replacesWholePath {
-				e.path = strings.TrimSuffix(e.path, "/"+sampleText) // leaves the new prefix
-			}
-			s.ranges = append(s.ranges, pathRange{paths: rule.NewPath(rule.SegmentPrefix, base), effect: e, literal: literal, sample: first})
-			// Give up if even the new range predicts the wrong result, or if the new prefix would contain a query or a fragment.
-			prefixIsInvalid := !e.replacesWholePath && strings.ContainsAny(e.path, "?#")
-			if !s.predicts(first, second) || prefixIsInvalid {
-				return false
-			}
+		if convertible := s.probeBelowLiteral(literal); !convertible {
+			return false
 		}
 		// Try the literal itself, with and without a trailing slash.
-		for _, path := range []string{withLeadingSlash(base), base + "/"} {
-			if !s.predicts(path) {
-				s.ranges = append(s.ranges, pathRange{
-					paths: rule.NewPath(rule.Exact, path), effect: effect{request: s.run(path), replacesWholePath: true}, literal: literal, sample: path,
-				})
-			}
-		}
+		s.probeExactPath(withLeadingSlash(base), literal)
+		s.probeExactPath(base+"/", literal)
 	}
 	// A redirect needs a valid target, whose host is not built from the sample.
 	for _, p := range s.ranges {
@@ -328,6 +315,32 @@ func (s *simulation) findRanges() bool {
 		}
 	}
 	return true
+}
+
+// probeBelowLiteral tries two paths below a literal, such as /api/k7q and /api/w3/Z9.j/ for /api. If both give the same result, the
+// chain replaces the whole path. Otherwise it replaces the prefix. The result is false if neither explains what the chain does.
+func (s *simulation) probeBelowLiteral(literal string) (convertible bool) {
+	prefix := strings.TrimSuffix(literal, "/")
+	first := prefix + "/" + sampleText
+	second := prefix + secondSamplePath
+	if s.predicts(first, second) {
+		return true
+	}
+	e := effect{request: s.run(first), oldPrefix: prefix, replacesWholePath: s.run(first) == s.run(second)}
+	if !e.replacesWholePath {
+		e.path = strings.TrimSuffix(e.path, "/"+sampleText) // If /api/k7q has become /v2/k7q, the new prefix is /v2.
+	}
+	s.ranges = append(s.ranges, pathRange{paths: rule.NewPath(rule.SegmentPrefix, prefix), effect: e, literal: literal, sample: first})
+	prefixHasQueryOrFragment := !e.replacesWholePath && strings.ContainsAny(e.path, "?#")
+	return s.predicts(first, second) && !prefixHasQueryOrFragment
+}
+
+// probeExactPath gives a single path its own range if the other ranges predict the wrong result for it.
+func (s *simulation) probeExactPath(path, literal string) {
+	if !s.predicts(path) {
+		e := effect{request: s.run(path), replacesWholePath: true}
+		s.ranges = append(s.ranges, pathRange{paths: rule.NewPath(rule.Exact, path), effect: e, literal: literal, sample: path})
+	}
 }
 
 // probePartialMatch tries paths that contain a literal, but not as their leading segments, such as /k7q/api and /apik7q for /api. If
@@ -389,27 +402,38 @@ func (c chain) branches(match rule.Match, scheme string, port int) (all []branch
 		}
 		return append(all, branch{Match: match})
 	}
+	return append(all, c.branchesOfRanges(match, sim)...)
+}
+
+// branchesOfRanges returns a branch for each range of the simulation that overlaps the match, and reports the unconvertible ranges.
+func (c chain) branchesOfRanges(match rule.Match, sim *simulation) (all []branch) {
 	// Later ranges are more specific, so go backwards. Stop at a range that covers the whole match.
 	for _, p := range slices.Backward(sim.ranges) {
-		part, found := match.Intersect(rule.Match{Path: p.paths})
-		covers := rule.Match{Path: p.paths}.Covers(match)
-		switch {
-		case !found:
+		rangeMatch := rule.Match{Path: p.paths}
+		overlap, overlaps := match.Intersect(rangeMatch)
+		if !overlaps {
 			continue
-		case !p.unconvertible:
-			all = append(all, branch{part, c.effectWithQuery(sim, p)})
-			if covers {
+		}
+		coversWholeMatch := rangeMatch.Covers(match)
+		if !p.unconvertible {
+			all = append(all, branch{Match: overlap, effect: c.effectWithQuery(sim, p)})
+			if coversWholeMatch {
 				return all
 			}
-		case !p.paths.IsPartialSegment(): // The literal is in the middle of the path, as in /x/api.
+			continue
+		}
+		// For the literal /api, an unconvertible range has either paths such as /x/api, or paths such as /apix (a partial segment).
+		if !p.paths.IsPartialSegment() {
 			c.from.Differs("a path that has %s behind its beginning is not rewritten there; begin the regular expression with ^", p.literal)
-		case covers && match.Path.IsPartialSegment() && !c.mustNotFallThrough:
-			// The match has only paths such as /apix, which cannot be rewritten. It checks no access, so leave them to other rules.
+			continue
+		}
+		if coversWholeMatch && match.Path.IsPartialSegment() && !c.mustNotFallThrough {
+			// The match has only paths such as /apix. It checks no access, so leave them to other rules.
 			c.from.Differs("%s", framework.PrefixDiffers(p.literal, "go to other rules", framework.WholeSegments))
 			return all
-		default: // Paths such as /apix stay with this rule, but are not rewritten.
-			c.from.Differs("%s", framework.PrefixDiffers(p.literal, "keep the prefix", framework.WholeSegments))
 		}
+		// Paths such as /apix stay with this rule, but are not rewritten.
+		c.from.Differs("%s", framework.PrefixDiffers(p.literal, "keep the prefix", framework.WholeSegments))
 	}
 	return all
 }
