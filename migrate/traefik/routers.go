@@ -54,11 +54,12 @@ var (
 // copied from other products.
 func reportIgnoredAnnotations(object *framework.Object) {
 	for _, name := range object.Annotations(annotationPrefix) {
-		switch {
-		case supportedAnnotation.MatchString(name):
-		case accessAnnotation.MatchString(name):
+		if supportedAnnotation.MatchString(name) {
+			continue
+		}
+		if accessAnnotation.MatchString(name) {
 			object.Annotation(name).Close("Traefik 2 and 3 ignore it, but it may be meant to restrict access; remove it, or write a Middleware")
-		default:
+		} else {
 			object.Annotation(name).Note("Traefik 2 and 3 ignore it")
 		}
 	}
@@ -122,45 +123,56 @@ func (t *translation) readIngressRoute(s scope, object *framework.Object) {
 	// Assume that this is the case, until the loop finds another route.
 	t.Uncounted[object] = len(object.Get("spec.routes").Items()) > 0
 	for _, route := range object.Get("spec.routes").Items() {
-		// The empty match takes all traffic. Only UDP routers keep it, because they have no rule.
-		r := &router{source: object, from: route, tls: tls, matches: []rule.Match{{}}}
-		for _, key := range []string{"kind", "syntax", "observability"} {
-			route.Get(key).Use() // The field needs no conversion, so only mark it as read.
-		}
-		const nestingDepth = 0 // The list is not inside a TraefikService.
-		r.service = t.readServices(s, route.Get("services").Items(), nestingDepth)
+		r := t.routerOfRoute(s, object, route, tls)
 		t.Uncounted[object] = t.Uncounted[object] && r.service.internal
-		if object.Kind == "IngressRoute" {
-			r.steps = t.resolveMiddlewareRefs(s, route.Get("middlewares"), nil) // nil: the list is not inside a chain middleware
-			r.steps = append(r.steps, r.service.steps...)
-		} else if list := route.Get("middlewares"); len(list.Items()) > 0 {
-			list.Close(
-				"a route for streams can limit neither clients nor connections; use a Service of type LoadBalancer with loadBalancerSourceRanges")
-		}
-		isUDP := object.Kind == "IngressRouteUDP"
-		if !isUDP {
-			r.parseRule(route.Get("match").Text(), route.Get("priority").Int())
-		}
-		if r.service.internal && r.restrictsAccess() && len(entryPoints) > 0 {
+		if r.service.internal {
+			// If /dashboard has a login and were simply left out, its requests would fall through to a public rule such as /.
+			mustKeepBlocking := r.restrictsAccess() && len(entryPoints) > 0
+			if !mustKeepBlocking {
+				route.Note("it leads to Traefik's own pages, and is left out; see headgate dashboard")
+				continue
+			}
 			route.Close("it protects Traefik's own pages, and no other rule may get its requests; remove it if they may, and see headgate dashboard")
-		} else if r.service.internal {
-			route.Note("it leads to Traefik's own pages, and is left out; see headgate dashboard")
-			continue
 		}
 		for _, m := range r.matches {
 			if tls != nil && tls.secret.Name != "" {
 				t.certificates = append(t.certificates, certificate{tls.secret, []string{m.Host.Name}})
 			}
 		}
-		// HTTP routers go into e.routers. TCP and UDP routers go into e.streams, on the entry points of their protocol.
+		isUDP := object.Kind == "IngressRouteUDP"
 		for _, e := range entryPoints {
-			if object.Kind == "IngressRoute" && !e.udp {
+			if e.udp != isUDP {
+				continue
+			}
+			if object.Kind == "IngressRoute" {
 				e.routers = append(e.routers, r)
-			} else if e.udp == isUDP {
+			} else {
 				e.streamRouters = append(e.streamRouters, r)
 			}
 		}
 	}
+}
+
+// routerOfRoute reads the backends, the middlewares and the rule of one element of spec.routes.
+func (t *translation) routerOfRoute(s scope, object *framework.Object, route framework.Field, tls *routerTLS) *router {
+	// The empty match takes all traffic. Only UDP routers keep it, because they have no rule.
+	r := &router{source: object, from: route, tls: tls, matches: []rule.Match{{}}}
+	for _, key := range []string{"kind", "syntax", "observability"} {
+		route.Get(key).Use() // The field needs no conversion, so only mark it as read.
+	}
+	const nestingDepth = 0 // The list is not inside a TraefikService.
+	r.service = t.readServices(s, route.Get("services").Items(), nestingDepth)
+	if object.Kind == "IngressRoute" {
+		r.steps = t.resolveMiddlewareRefs(s, route.Get("middlewares"), nil) // nil: the list is not inside a chain middleware
+		r.steps = append(r.steps, r.service.steps...)
+	} else if list := route.Get("middlewares"); len(list.Items()) > 0 {
+		list.Close(
+			"a route for streams can limit neither clients nor connections; use a Service of type LoadBalancer with loadBalancerSourceRanges")
+	}
+	if object.Kind != "IngressRouteUDP" {
+		r.parseRule(route.Get("match").Text(), route.Get("priority").Int())
+	}
+	return r
 }
 
 // pathMatcher returns the path condition of a Traefik rule, such as PathPrefix("/app").
@@ -217,6 +229,10 @@ func (t *translation) readIngress(in *installation, object *framework.Object) {
 			addRouter(ingressPath, ingressPath.Get("backend")).parseRule(strings.Join(parts, " && "), priority)
 		}
 	}
+	t.collectIngressCertificates(object, rules)
+}
+
+func (t *translation) collectIngressCertificates(object *framework.Object, rules []framework.Field) {
 	for _, tlsEntry := range object.Get("spec.tls").Items() {
 		hosts := tlsEntry.Get("hosts").Texts()
 		secretName := tlsEntry.Get("secretName").Text()

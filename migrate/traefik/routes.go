@@ -48,10 +48,14 @@ func interchangeable(first, second target) bool {
 // sortByPriority puts the highest priority first. On a tie, routers with access checks come first.
 func sortByPriority(routers []*router) {
 	slices.SortStableFunc(routers, func(a, b *router) int {
-		switch {
-		case a.priority != b.priority || anyRestrictsAccess(a.steps) == anyRestrictsAccess(b.steps):
+		if a.priority != b.priority {
 			return cmp.Compare(b.priority, a.priority)
-		case anyRestrictsAccess(a.steps):
+		}
+		aRestricts, bRestricts := anyRestrictsAccess(a.steps), anyRestrictsAccess(b.steps)
+		switch {
+		case aRestricts == bRestricts:
+			return 0
+		case aRestricts:
 			return -1
 		}
 		return 1
@@ -110,22 +114,7 @@ func (t *translation) convertHTTPRouters(e *entryPoint) {
 		listener.Protocol = gatewayv1.HTTPSProtocolType
 		scheme = "https"
 	}
-	var routers []*router
-	for _, r := range e.routers {
-		routerScheme := "http"
-		if r.tls != nil || e.terminatesTLS() {
-			routerScheme = "https"
-		}
-		if routerScheme == scheme {
-			// Put the entry point's middlewares before the router's own. Work on a copy, because other entry points share the router.
-			combined := *r
-			entryMiddlewares := e.option("http.middlewares")
-			combined.steps = slices.Concat(t.resolveMiddlewareNames(e.installation, entryMiddlewares.value, entryMiddlewares.from), r.steps)
-			routers = append(routers, &combined)
-		} else {
-			t.noteWrongScheme(r, e)
-		}
-	}
+	routers := t.routersForScheme(e, scheme)
 	if r := e.newRedirectRouter(); r != nil && e.port != 0 { // Port 0 means that the entry point is not exposed.
 		routers = append(routers, r)
 		t.Uncounted[r.source] = true // The report must not count Traefik's workload as a route.
@@ -148,6 +137,26 @@ func (t *translation) convertHTTPRouters(e *entryPoint) {
 		route.Installation = e.model // the Traefik deployment that serves the route today
 		t.addRule(route, claim, scheme)
 	}
+}
+
+// routersForScheme returns the entry point's routers for "http" or "https", and reports the others as left out. The results are copies
+// that have the entry point's middlewares before their own, because other entry points share the originals.
+func (t *translation) routersForScheme(e *entryPoint, scheme string) (routers []*router) {
+	for _, r := range e.routers {
+		routerScheme := "http"
+		if r.tls != nil || e.terminatesTLS() {
+			routerScheme = "https"
+		}
+		if routerScheme != scheme {
+			t.noteWrongScheme(r, e)
+			continue
+		}
+		combined := *r
+		entryMiddlewares := e.option("http.middlewares")
+		combined.steps = slices.Concat(t.resolveMiddlewareNames(e.installation, entryMiddlewares.value, entryMiddlewares.from), r.steps)
+		routers = append(routers, &combined)
+	}
+	return routers
 }
 
 // chooseRouteKind returns "GRPCRoute" for a rule that selects gRPC requests by Content-Type and has an h2c backend. A GRPCRoute uses
@@ -201,8 +210,8 @@ func claimsOf(routers []*router, scheme string, port int) (claims []rule.Claim[t
 // reviewMatch reports how Gateway API would interpret a match differently than Traefik. If a negated method would let requests bypass
 // an access check, it makes the rule fail closed and returns the match widened to all methods.
 func (r *router) reviewMatch(m rule.Match, lowerPriority []*router) rule.Match {
-	// A negation such as !Method(`GET`) was expanded into the other standard methods. Nonstandard methods then fall through, which is
-	// dangerous if an unprotected router of lower priority takes all methods.
+	// Suppose that a router requires a login for !Method(`GET`), and a second router serves everything else without one. The negation was
+	// expanded into the other standard methods. A request with PROPFIND would now miss the first router, and skip the login.
 	if m.FromNegatedMethod {
 		anyMethod := m
 		anyMethod.Method = ""
@@ -255,14 +264,16 @@ func (r *router) clientsOf(m rule.Match) string {
 	return cmp.Or(strings.Join(slices.Compact(all), ","), m.ClientIP)
 }
 
-// claimsFor returns the claims for one match. A wildcard match is repeated for each of the hosts that it includes, because such a host
-// may get its own HTTPS listener. A redirect is split by method: GET gets 301 or 302, and other methods get 308 or 307.
+// claimsFor returns the claims for one match.
 func claimsFor(handler target, m rule.Match, hosts []rule.Host) (claims []rule.Claim[target]) {
+	// If a.example.com gets its own HTTPS listener, its requests no longer reach the routes on the listener for *.example.com. So repeat
+	// a wildcard match for each exact host that it includes.
 	for _, host := range hosts {
 		if part, found := m.Intersect(rule.Match{Host: host}); found && !m.Host.IsExact() {
 			claims = append(claims, claimsFor(handler, part, nil)...) // part has an exact host, so it needs no list of hosts
 		}
 	}
+	// Traefik redirects GET with 301 or 302, and all other methods with 308 or 307. That takes two claims.
 	isRedirect := handler.redirectCode != 0
 	if isRedirect && m.Method != "GET" {
 		if get, found := m.Intersect(rule.Match{Method: "GET"}); found {
@@ -347,9 +358,9 @@ func (t *translation) copyHTTPRoutesToMTLSGateways() {
 		for _, secure := range slices.Clone(t.routes) {
 			host := onlyHostname(secure)
 			listener := plain.On[0]
-			// Look for pairs in which secure has moved away from the Gateway base, and plain serves the same host there over HTTP.
-			base, isOnMTLSGateway := t.mtlsGateways[secure.On[0].Gateway]
-			if !isOnMTLSGateway || base != listener.Gateway {
+			// Look for an HTTPS route that has moved, and a plain HTTP route for the same host that is still on the original Gateway.
+			originalGateway, isOnMTLSGateway := t.mtlsGateways[secure.On[0].Gateway]
+			if !isOnMTLSGateway || originalGateway != listener.Gateway {
 				continue
 			}
 			plainHost := rule.Host{Name: onlyHostname(plain)}
@@ -366,33 +377,35 @@ func (t *translation) copyHTTPRoutesToMTLSGateways() {
 	}
 }
 
+// mergeEqualRoutes merges routes that have the same source, kind and rules, and for which canMerge is true.
+func (t *translation) mergeEqualRoutes(canMerge func(into, r *framework.Route) bool, merge func(into, r *framework.Route)) {
+	var kept []*framework.Route
+	for _, r := range t.routes {
+		at := slices.IndexFunc(kept, func(into *framework.Route) bool {
+			sameOrigin := into.Source == r.Source && into.Kind == r.Kind
+			return sameOrigin && reflect.DeepEqual(into.Rules, r.Rules) && canMerge(into, r)
+		})
+		if at < 0 {
+			kept = append(kept, r)
+			continue
+		}
+		merge(kept[at], r)
+		kept[at].From = append(kept[at].From, r.From...)
+	}
+	t.routes = kept
+}
+
 // addRoutes adds the routes to the output. It first merges the routes of a source object that differ only in their listeners, and then
 // the routes that differ only in their hostnames.
 func (t *translation) addRoutes() {
 	t.copyHTTPRoutesToMTLSGateways()
-	mergeRoutes := func(canMerge func(into, r *framework.Route) bool, merge func(into, r *framework.Route)) {
-		var kept []*framework.Route
-		for _, r := range t.routes {
-			at := slices.IndexFunc(kept, func(into *framework.Route) bool {
-				sameOrigin := into.Source == r.Source && into.Kind == r.Kind
-				return sameOrigin && reflect.DeepEqual(into.Rules, r.Rules) && canMerge(into, r)
-			})
-			if at < 0 {
-				kept = append(kept, r)
-				continue
-			}
-			merge(kept[at], r)
-			kept[at].From = append(kept[at].From, r.From...)
-		}
-		t.routes = kept
-	}
 	sameHostnames := func(a, b *framework.Route) bool { return slices.Equal(a.Hostnames, b.Hostnames) }
-	mergeRoutes(sameHostnames, func(into, r *framework.Route) { into.On = append(into.On, r.On...) })
+	t.mergeEqualRoutes(sameHostnames, func(into, r *framework.Route) { into.On = append(into.On, r.On...) })
 	sameListeners := func(a, b *framework.Route) bool {
 		bothHaveHostnames := len(a.Hostnames) > 0 && len(b.Hostnames) > 0 // an empty list means all hosts, and cannot be merged
 		return bothHaveHostnames && slices.Equal(a.On, b.On)
 	}
-	mergeRoutes(sameListeners, func(into, r *framework.Route) { into.Hostnames = append(into.Hostnames, r.Hostnames...) })
+	t.mergeEqualRoutes(sameListeners, func(into, r *framework.Route) { into.Hostnames = append(into.Hostnames, r.Hostnames...) })
 	for _, r := range t.routes {
 		// A route whose rules all redirect gets a name that says so.
 		lacksRedirect := func(out *framework.Rule) bool { return !out.HasFilter(gatewayv1.HTTPRouteFilterRequestRedirect) }

@@ -40,7 +40,8 @@ type Condition struct {
 // Host is an exact hostname, a wildcard such as *.example.com, or "" for all hosts.
 type Host struct {
 	Name string
-	// traefikPattern, if set, matches the hostnames that Traefik accepts. Name may only approximate it.
+	// traefikPattern, if set, matches the hostnames that Traefik accepts. Name may only approximate it: for example, a pattern that
+	// allows one label before example.com becomes *.example.com, which allows any number.
 	traefikPattern *regexp.Regexp
 }
 
@@ -118,17 +119,20 @@ func intersectConditions(own, others []Condition, sameName func(a, b string) boo
 	var merged []Condition
 	for _, c := range slices.Concat(own, others) {
 		i := slices.IndexFunc(merged, func(known Condition) bool { return sameName(known.Name, c.Name) })
-		switch {
-		case i < 0:
+		if i < 0 {
 			merged = append(merged, c)
-		case pattern(merged[i]) == pattern(c): // a duplicate
-		case !merged[i].Regex && !c.Regex: // two different exact values
-			return nil, false
-		default:
-			// For example, "a.*" and ".*z" become "(?=(?:a.*)$)(?:.*z)".
-			combined := "(?=(?:" + pattern(merged[i]) + ")$)(?:" + pattern(c) + ")"
-			merged[i] = Condition{Name: c.Name, Value: combined, Regex: true}
+			continue
 		}
+		earlier := merged[i]
+		if pattern(earlier) == pattern(c) { // a duplicate
+			continue
+		}
+		if !earlier.Regex && !c.Regex { // two different exact values
+			return nil, false
+		}
+		// For example, "a.*" and ".*z" become "(?=(?:a.*)$)(?:.*z)".
+		combined := "(?=(?:" + pattern(earlier) + ")$)(?:" + pattern(c) + ")"
+		merged[i] = Condition{Name: c.Name, Value: combined, Regex: true}
 	}
 	return merged, true
 }
@@ -171,8 +175,9 @@ func (m Match) complement() (all []Match) {
 	return all
 }
 
-// resolveHost applies the host conditions that Gateway API cannot express. An exact host can be checked now, and the result is false
-// if it is excluded. For any other host, the conditions are recorded in OmittedMatcher.
+// resolveHost applies the host conditions that Gateway API cannot express. For an exact host, they can be decided now: for
+// Host(`a.test`) && !Host(`b.test`), the negation is simply dropped, and with !Host(`a.test`) the result is false. For any other host,
+// the conditions are recorded in OmittedMatcher.
 func (m Match) resolveHost() (Match, bool) {
 	excluded := false
 	switch {

@@ -33,15 +33,17 @@ func Order[T any](claims []Claim[T], interchangeable func(first, second T) bool)
 		c.position = i
 		o.add(c)
 	}
-	// In Gateway API, the prefix /a/ also matches the path /a. Give that path back to any claim that really matches it.
+	// Traefik's prefix /a/ becomes Gateway API's prefix /a, which also matches the bare path /a. In Traefik, that path goes to some other
+	// claim, such as the one for /. Give it back to that claim.
 	for _, c := range slices.Clone(o.claims) {
 		if kind, text := c.Path.ToGatewayAPI(); kind == SegmentPrefix && !c.Path.Has(text) {
 			// Treat the extra path as a claim of the lowest priority, so that every other claim is protected from it.
 			barePath := c
 			barePath.Path = NewPath(Exact, text)
 			barePath.position = math.MaxInt
-			// It competes with the rank of the prefix. With nil, no targets count as interchangeable.
-			o.addOverlapClaims(&barePath, c.rank(), nil)
+			// It competes with the rank of the prefix, and must not win even against an otherwise interchangeable target.
+			neverInterchangeable := func(_, _ T) bool { return false }
+			o.addOverlapClaims(&barePath, c.rank(), neverInterchangeable)
 		}
 	}
 	slices.SortStableFunc(o.claims, func(a, b Claim[T]) int { return a.position - b.position })
@@ -84,70 +86,75 @@ func steals[T any](c *Claim[T], rank []int, higher *Claim[T]) (Match, bool) {
 // add adds a claim, unless an existing claim makes it redundant. It resolves conflicts by narrowing the claim's path if possible, and
 // otherwise with extra claims.
 func (o *ordering[T]) add(c Claim[T]) {
-	// The loop restarts after each narrowing, because the longer pattern may outrank claims that were already checked.
-	for i := 0; i < len(o.claims); i++ {
+	for i := range o.claims {
 		existing := &o.claims[i]
 		// Only a claim of the same or a higher priority whose other conditions cover c can make c redundant, or narrow its path.
 		if existing.position > c.position || !existing.coversIgnoringPath(c.Match) {
 			continue
 		}
-		eitherTargetOK := o.interchangeable(existing.Target, c.Target)
-		if existing.Covers(c.Match) {
-			var redundant bool
-			if existing.position == c.position {
-				// Both come from the same input claim, so c is needed only if it ranks higher.
-				redundant = slices.Compare(existing.rank(), c.rank()) >= 0
-			} else {
-				// The existing claim has a higher priority. It replaces c if it must get the requests, or has exactly the same ones.
-				redundant = !eitherTargetOK || c.Covers(existing.Match)
-			}
-			if redundant {
-				return
-			}
+		if o.makesRedundant(existing, &c) {
+			return
 		}
-		_, stolen := steals(&c, c.rank(), existing)
-		if !stolen || eitherTargetOK {
+		if _, stolen := steals(&c, c.rank(), existing); !stolen || o.interchangeable(existing.Target, c.Target) {
 			continue
 		}
-		// Exclude the existing claim's paths from c. Use the result only if it is really smaller, or the loop would never end.
-		narrowed, ok := c.Path.subtract(existing.Path)
-		if ok && !narrowed.covers(c.Path) {
+		// Exclude the existing claim's paths from c. If that really makes c smaller, start over with the result, because its longer
+		// pattern may outrank claims that were already checked.
+		if narrowed, ok := c.Path.subtract(existing.Path); ok && !narrowed.covers(c.Path) {
 			c.Path = narrowed
-			i = -1 // Restart the loop.
+			o.add(c)
+			return
 		}
 	}
 	o.addOverlapClaims(&c, c.rank(), o.interchangeable)
 	o.claims = append(o.claims, c)
 }
 
+// makesRedundant reports whether c can be dropped because of an existing claim of the same or a higher priority.
+func (o *ordering[T]) makesRedundant(existing, c *Claim[T]) bool {
+	if !existing.Covers(c.Match) {
+		return false
+	}
+	if existing.position == c.position {
+		// Both come from the same input claim. c is an extra claim for an overlap, and only helps if it ranks higher.
+		return slices.Compare(existing.rank(), c.rank()) >= 0
+	}
+	// By priority, the existing claim gets all requests of c. Keep c only if it may have them too, and is more specific.
+	hasSameRequests := c.Covers(existing.Match)
+	return hasSameRequests || !o.interchangeable(existing.Target, c.Target)
+}
+
 // addOverlapClaims protects each higher-priority claim from c, by adding a claim for their overlap that outranks c. If that is
-// impossible, it sets c.StealsFrom. rank is the rank with which c competes, and interchangeable may be nil.
+// impossible, it sets c.StealsFrom. rank is the rank with which c competes.
 func (o *ordering[T]) addOverlapClaims(c *Claim[T], rank []int, interchangeable func(first, second T) bool) {
+	outranksClaim := func(m Match) bool { return slices.Compare(m.rank(), rank) > 0 }
 	for i := range len(o.claims) {
 		overlap, stolen := steals(c, rank, &o.claims[i])
-		if !stolen {
-			continue
-		}
-		if interchangeable != nil && interchangeable(o.claims[i].Target, c.Target) {
+		if !stolen || interchangeable(o.claims[i].Target, c.Target) {
 			continue
 		}
 		higher := o.claims[i]
-		if kind, _ := c.Path.ToGatewayAPI(); kind != Exact && slices.Compare(overlap.rank(), rank) <= 0 {
-			// The overlap does not outrank c yet. Write it as a deliberately redundant regular expression, because that outranks both a prefix
-			// and a shorter regular expression.
-			overlap.Path = Path{
-				required: slices.Concat(higher.Path.required, c.Path.required),
-				excluded: slices.Concat(higher.Path.excluded, c.Path.excluded),
-			}
-			// Every path starts with "/", so this matcher only makes the expression longer.
-			overlap.Path.required = append(overlap.Path.required, pathMatcher{kind: StringPrefix, text: "/", literalPrefix: "/"})
+		// A regular expression outranks a prefix and any shorter regular expression, but never an exact path.
+		if kind, _ := c.Path.ToGatewayAPI(); kind != Exact && !outranksClaim(overlap) {
+			overlap.Path = intersectionAsLongPattern(higher.Path, c.Path)
 		}
-		if slices.Compare(overlap.rank(), rank) <= 0 || len(o.claims) > maxClaims {
+		if !outranksClaim(overlap) || len(o.claims) > maxClaims {
 			c.StealsFrom = &higher.Target
 			continue
 		}
-		higher.Match = overlap // higher is a copy, so this makes a new claim with the same target and priority.
-		o.add(higher)
+		overlapClaim := higher // the same target and priority
+		overlapClaim.Match = overlap
+		o.add(overlapClaim)
+	}
+}
+
+// intersectionAsLongPattern returns the paths that are in both sets. It keeps all redundant matchers on purpose, so that the result is
+// written as a long regular expression.
+func intersectionAsLongPattern(a, b Path) Path {
+	matchesEveryPath := pathMatcher{kind: StringPrefix, text: "/", literalPrefix: "/"}
+	return Path{
+		required: append(slices.Concat(a.required, b.required), matchesEveryPath),
+		excluded: slices.Concat(a.excluded, b.excluded),
 	}
 }
 

@@ -79,7 +79,8 @@ func expandNegation(expr ast.Expr) ([]Match, error) {
 			return expandExpr(e.X)
 		}
 	}
-	// A single matcher may have several alternatives. Start with the empty match, which takes all requests, and exclude each of them.
+	// What remains is a single matcher, which may have several alternatives: !Path(`/a`, `/b`) means !Path(`/a`) && !Path(`/b`).
+	// Start with the empty match, which takes all requests, and exclude each alternative.
 	matches, err := expandExpr(expr)
 	all := []Match{{}}
 	for i := 0; i < len(matches) && err == nil; i++ {
@@ -166,22 +167,30 @@ func parseMatcherValue(matcher, arg string) ([]Match, error) {
 	return nil, errors.New("there is no such matcher")
 }
 
+// queryArgsAsPairs rewrites the short forms Query(`name=value`) and Query(`name`) as alternating names and values.
+func queryArgsAsPairs(args []string) []string {
+	if strings.Contains(args[0], "=") {
+		var pairs []string
+		for _, arg := range args {
+			name, value, _ := strings.Cut(arg, "=")
+			pairs = append(pairs, name, value)
+		}
+		return pairs
+	}
+	if len(args) == 1 {
+		return []string{args[0], ""}
+	}
+	return args
+}
+
 // parseConditions parses a header or query matcher. Its arguments are pairs of name and value, all of which must match.
 func parseConditions(matcher string, args []string) ([]Match, error) {
 	baseName, isRegex := strings.CutSuffix(matcher, "regexp")
 	if !slices.Contains([]string{"header", "headers", "query"}, baseName) {
 		return nil, fmt.Errorf("there is no matcher %s", matcher)
 	}
-	// A query may also be written as Query(`name=value`) or Query(`name`).
-	if baseName == "query" && strings.Contains(args[0], "=") {
-		var pairs []string
-		for _, arg := range args {
-			name, value, _ := strings.Cut(arg, "=")
-			pairs = append(pairs, name, value)
-		}
-		args = pairs
-	} else if baseName == "query" && len(args) == 1 {
-		args = append(args, "")
+	if baseName == "query" {
+		args = queryArgsAsPairs(args)
 	}
 	if len(args)%2 == 1 {
 		return nil, fmt.Errorf("%s needs a name and a value", matcher)

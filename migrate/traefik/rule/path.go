@@ -58,10 +58,14 @@ func (m pathMatcher) contains(other pathMatcher) bool {
 	case m.kind == Exact || m.kind == Pattern:
 		return false
 	}
-	// m is some kind of prefix. SegmentPrefix and PartialSegment depend on the character after their text, so the other matcher's literal
-	// prefix must include that character. For example, the segment prefix /a contains the string prefix /a/, but not the string prefix /a.
-	prefixDecides := m.kind == StringPrefix || len(other.literalPrefix) > len(m.text)
-	return prefixDecides && m.matches(other.literalPrefix)
+	// m is some kind of prefix, so it is enough to test the text with which all paths of the other matcher begin.
+	if m.kind == StringPrefix {
+		return m.matches(other.literalPrefix)
+	}
+	// The other two kinds also depend on the character after m's text, so that character must be known. For example, the segment
+	// prefix /a contains all paths that begin with /a/, but not all that begin with /a, such as /ab.
+	knowsNextCharacter := len(other.literalPrefix) > len(m.text)
+	return knowsNextCharacter && m.matches(other.literalPrefix)
 }
 
 // isDisjoint reports whether no path matches both m and other. In doubt it returns false.
@@ -75,6 +79,7 @@ func (m pathMatcher) isDisjoint(other pathMatcher) bool {
 	if m.kind == Exact || other.kind == Exact || !hasPattern {
 		return true
 	}
+	// A pattern cannot be analyzed further. It is only known to be disjoint if the literal prefixes diverge, as /api and /app do.
 	return !strings.HasPrefix(m.literalPrefix, other.literalPrefix) && !strings.HasPrefix(other.literalPrefix, m.literalPrefix)
 }
 
