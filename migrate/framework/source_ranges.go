@@ -11,8 +11,7 @@ import (
 // Service. This file carries such restrictions over, so that a migration does not make private routes public.
 //
 // A Field is a value in an input manifest, and peekText reads it without marking it as converted. Note and Differs add a finding to
-// the migration report. CloseAll also makes all converted routes fail closed. c.Values returns the values of each Helm release of the
-// product, and values.object is the Flux, k3s or Argo CD object that contains them.
+// the migration report. CloseAll also makes all converted routes fail closed.
 
 // servicesOf returns the Services that select the pods of a Deployment or DaemonSet.
 func (c *Conversion) servicesOf(workload *Object) []*Object {
@@ -38,21 +37,11 @@ func chartValueMayHideService(name, value string) bool {
 // reportUnreadHelmOverrides reports the chart settings that the migration does not read: single values set by Argo CD or k3s, and Flux's
 // post-render patches. If one of them may restrict access, all routes fail closed.
 func (c *Conversion) reportUnreadHelmOverrides() {
-	// supportedField names the field of the release that the migration does read, to which the user should move the value.
-	reportValue := func(f Field, name, value, supportedField string) {
-		switch {
-		// AccessControlValues are the product's chart values that can restrict access.
-		case hasAnyPrefix(name, c.product.AccessControlValues), isSourceRanges(name), chartValueMayHideService(name, value):
-			c.CloseAll(f, "this value is not read, and may restrict access; write it into %s, and convert again", supportedField)
-		case !strings.HasPrefix(name, "global."): // k3s sets its image registry under "global.".
-			f.Differs("this value is not read; write it into %s, and convert again", supportedField)
-		}
-	}
 	if c.RunsInCluster() { // A live cluster has the rendered objects.
 		return
 	}
-	for _, values := range c.Values() {
-		release := values.object
+	for _, values := range c.Values() { // the values of each Helm release of the product
+		release := values.object // the Flux, k3s or Argo CD object that contains them
 		// Flux: search the text of the post-render patches for words that suggest an access restriction.
 		patches := release.Get("spec.postRenderers")
 		accessWords := strings.Fields("ClusterIP SourceRanges source-ranges loadBalancerClass middlewares")
@@ -62,7 +51,7 @@ func (c *Conversion) reportUnreadHelmOverrides() {
 		// k3s: spec.set overrides single values.
 		for _, name := range release.Get("spec.set").Keys() {
 			f := release.Get("spec.set").Key(name)
-			reportValue(f, name, f.peekText(), "valuesContent")
+			c.reportUnreadChartValue(f, name, f.peekText(), "valuesContent")
 		}
 		// Argo CD: the Helm parameters of a source override single values.
 		for _, source := range append(release.Get("spec.sources").Items(), release.Get("spec.source")) {
@@ -70,10 +59,24 @@ func (c *Conversion) reportUnreadHelmOverrides() {
 				continue
 			}
 			for _, f := range append(source.Get("helm.parameters").Items(), source.Get("helm.fileParameters").Items()...) {
-				reportValue(f, f.Key("name").peekText(), f.Key("value").peekText(), "helm.valuesObject")
+				c.reportUnreadChartValue(f, f.Key("name").peekText(), f.Key("value").peekText(), "helm.valuesObject")
 			}
 		}
 	}
+}
+
+// reportUnreadChartValue reports one overridden value. supportedField names the field of the release that the migration does read, and
+// to which the user should move the value.
+func (c *Conversion) reportUnreadChartValue(f Field, name, value, supportedField string) {
+	mayRestrictAccess := hasAnyPrefix(name, c.product.AccessControlValues) || isSourceRanges(name) || chartValueMayHideService(name, value)
+	if mayRestrictAccess {
+		c.CloseAll(f, "this value is not read, and may restrict access; write it into %s, and convert again", supportedField)
+		return
+	}
+	if strings.HasPrefix(name, "global.") {
+		return // k3s itself sets its image registry there, which is not worth a finding.
+	}
+	f.Differs("this value is not read; write it into %s, and convert again", supportedField)
 }
 
 // SourceRangesIn finds the loadBalancerSourceRanges in a Service or in a chart's values. It skips lists that allow everyone.
@@ -100,7 +103,8 @@ func NetworksOf(f Field) []string {
 	return slices.Sorted(slices.Values(networks))
 }
 
-// sourceRangesByBalancer returns the source ranges of each load balancer of the product, by the name of its Service or release.
+// sourceRangesByBalancer returns the source ranges of each load balancer of the product, by the name of its Service or Helm release.
+// An entry without ranges stands for a load balancer that is open to everyone.
 func (c *Conversion) sourceRangesByBalancer() map[string][]Field {
 	all := map[string][]Field{}
 	for _, workload := range c.Workloads() {
@@ -117,8 +121,8 @@ func (c *Conversion) sourceRangesByBalancer() map[string][]Field {
 		// The name omits the kind, because k3s describes one release with both a HelmChart and a HelmChartConfig.
 		name := values.object.Namespace + "/" + values.object.Name
 		all[name] = append(all[name], SourceRangesIn(values)...)
-		// Public Services may be used instead of the chart's own private Service. The release then counts as a load balancer only if it has
-		// ranges itself.
+		// A user may make the chart's Service private, and write a public Service by hand instead. The ranges of that Service count
+		// then. The release must not appear beside it as a second load balancer that is open to everyone.
 		for _, s := range c.replacementServices[name] {
 			all[s.String()] = SourceRangesIn(s.Field)
 			if len(all[name]) == 0 {
@@ -126,7 +130,7 @@ func (c *Conversion) sourceRangesByBalancer() map[string][]Field {
 			}
 		}
 		if len(values.Get("service.additionalServices").Keys()) > 0 {
-			all["additional"] = nil // Count additional Services as a load balancer without ranges.
+			all["additional"] = nil // The chart creates further Services. Assume that one of them is open to everyone.
 		}
 	}
 	return all
@@ -134,9 +138,9 @@ func (c *Conversion) sourceRangesByBalancer() map[string][]Field {
 
 // convertSourceRanges turns the loadBalancerSourceRanges of the old gateway into an IP allow-list on all Gateways.
 //
-// All routes fail closed instead in two cases. If the load balancers have different ranges, it is unknown which routes were behind
-// which. And with trusted proxies, source ranges apply to the connection, whereas the allow-list would apply to the forwarded client
-// IP.
+// All routes fail closed instead in two cases:
+//   - The load balancers have different ranges. It is unknown which routes were behind which load balancer.
+//   - There are trusted proxies. The ranges tested the proxy's address, but the allow-list would test the forwarded client IP.
 func (c *Conversion) convertSourceRanges() {
 	var lists []Field
 	anyUnrestricted := false

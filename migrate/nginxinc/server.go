@@ -15,8 +15,8 @@ import (
 // rules so that headgate chooses the same rule for a request as nginx did.
 //
 // A location is one nginx location block. It embeds the Gateway API rule that it becomes, whose path is Matches[0].Path.
-// On a field of an input object, Differs adds a warning to the migration report. Close makes the routes and rules fail closed that list
-// the field in From.
+// Problems are reported on the fields of input objects: Differs adds a warning to the migration report, and Close also makes routes fail
+// closed. A route or rule is affected only by the fields in its From list.
 type server struct {
 	*converter
 	// root is the Ingress, master Ingress or VirtualServer that defines the host.
@@ -112,7 +112,7 @@ func (s *server) finish() {
 	excludePriorityPrefixes(all)
 	preserveRegexOrder(regexes)
 	for _, entry := range s.serverRoutes {
-		// The route depends on the raw nginx configuration in the ConfigMap, and fails closed if there is any.
+		// Raw nginx snippets in the controller's ConfigMap apply to all hosts, and may restrict access. The route fails closed if there are any.
 		entry.route.From = append(entry.route.From, s.globalSnippets(s.root)...)
 		entry.route.Rules = nil
 		for _, l := range entry.locations {
@@ -126,7 +126,7 @@ func (s *server) finish() {
 // client certificates, or nil.
 func (s *server) applyTLS(route *framework.Route, mtlsLocation *location) {
 	status := s.redirectCode
-	hasTLS := slices.ContainsFunc(route.On, framework.Listener.IsHTTPS)
+	hasTLS := slices.ContainsFunc(route.On, framework.Listener.IsHTTPS) // On lists the route's listeners.
 	gateway := s.gatewayLabelOf(s.root)
 	if mtlsLocation != nil {
 		route.From = append(route.From, mtlsLocation.clientCertPolicy)
@@ -169,30 +169,38 @@ func separateTrailingSlashes(all []*location) {
 
 // excludePriorityPrefixes stops regular expressions from matching paths that nginx would give to a prefix location. It does so with a
 // negative lookahead: next to "^~ /static", the pattern `.*\.png` becomes `(?!/static).*\.png`.
-// A ^~ prefix beats all regular expressions. A prefix that was converted from a regular expression beats only the later ones.
 func excludePriorityPrefixes(all []*location) {
 	for i, l := range all {
 		if l.priorityPrefix == "" {
 			continue // this location does not beat regular expressions
 		}
-		excluded := regexp.QuoteMeta(l.priorityPrefix)
-		lowerPriority := all
-		// nginx honors ^~ only on the longest matching prefix, so make an exception for longer prefixes. With a further location
-		// "/static/img", the lookahead becomes `(?!/static(?!/img))`.
-		for _, p := range all {
-			rest, hasPrefix := strings.CutPrefix(p.StringPrefix, l.priorityPrefix)
-			isLonger := hasPrefix && rest != ""
-			if isLonger && !l.wasRegex {
-				excluded += "(?!" + regexp.QuoteMeta(rest) + ")"
-			}
-		}
 		if l.wasRegex {
-			lowerPriority = all[i+1:]
+			// The location was a regular expression that the conversion has simplified to a prefix. So it beats only the later ones.
+			l.excludeFromRegexes(all[i+1:], regexp.QuoteMeta(l.priorityPrefix))
+		} else {
+			// A ^~ prefix beats all regular expressions.
+			l.excludeFromRegexes(all, patternWhereLongest(l.priorityPrefix, all))
 		}
-		for _, other := range lowerPriority {
-			if other.pattern != "" && mayOverlap(other.literalPrefix(), strings.ToLower(l.priorityPrefix)) {
-				other.Matches[0].Path = framework.Regex("(?!" + excluded + ")" + *other.Matches[0].Path.Value).Path
-			}
+	}
+}
+
+// patternWhereLongest returns a pattern for the paths whose longest matching prefix location is prefix. nginx honors ^~ only for those.
+// For "/static" beside a location "/static/img", the pattern is `/static(?!/img)`.
+func patternWhereLongest(prefix string, all []*location) string {
+	pattern := regexp.QuoteMeta(prefix)
+	for _, other := range all {
+		if extension, found := strings.CutPrefix(other.StringPrefix, prefix); found && extension != "" {
+			pattern += "(?!" + regexp.QuoteMeta(extension) + ")"
+		}
+	}
+	return pattern
+}
+
+// excludeFromRegexes puts a negative lookahead for a pattern in front of each regex location that may overlap l's prefix.
+func (l *location) excludeFromRegexes(others []*location, excluded string) {
+	for _, other := range others {
+		if other.pattern != "" && mayOverlap(other.literalPrefix(), strings.ToLower(l.priorityPrefix)) {
+			other.Matches[0].Path = framework.Regex("(?!" + excluded + ")" + *other.Matches[0].Path.Value).Path
 		}
 	}
 }
@@ -215,7 +223,7 @@ func mayOverlap(a, b string) bool { return strings.HasPrefix(a, b) || strings.Ha
 // the longest. So each pattern is padded with a regex comment until it is longer than the overlapping patterns after it.
 // For example, "/a.*" before "/a/b.*" becomes "/a.*(?#goes first)".
 func preserveRegexOrder(regexes []*location) {
-	for i, l := range slices.Backward(regexes) {
+	for i, l := range slices.Backward(regexes) { // backward, so that the later patterns have their final length
 		padded := *l.Matches[0].Path.Value
 		for _, later := range regexes[i+1:] {
 			overlaps := later.pattern != l.pattern && mayOverlap(l.literalPrefix(), later.literalPrefix())

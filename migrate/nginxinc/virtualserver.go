@@ -25,40 +25,50 @@ func (c *converter) convertVirtualServers() {
 	referenced := map[*framework.Object]bool{}
 	for _, root := range slices.DeleteFunc(c.Objects(kindVirtualServer), reportIfRejected) {
 		v := &virtualServer{server: server{converter: c, root: root}}
-		v.readListeners()
-		rootRoute := v.newServerRoute(root, nil)
-		for _, route := range root.Get("spec.routes").Items() {
-			// An entry either has its own action, or delegates its path to the VirtualServerRoute that its field `route` names.
-			if !route.Get("route").Exists() {
-				v.convertRoute(&rootRoute, route, route) // a top-level route is its own parent
-				continue
-			}
-			child := v.convertDelegation(&rootRoute, route)
-			if child != nil {
-				referenced[child] = true
-			}
+		for _, child := range v.convertHost() {
+			referenced[child] = true
 		}
-		if rootRoute.locations != nil {
-			v.serverRoutes = slices.Insert(v.serverRoutes, 0, rootRoute)
-		}
-		for _, converted := range v.serverRoutes {
-			c.AddRoute(converted.route)
-			for _, upstream := range converted.route.Source.Get("spec.upstreams").Items() {
-				// Converting an action reads its upstream, so an unread upstream is unused.
-				if upstream.Get("service").Unread() != nil {
-					upstream.Note("no action names it")
-				}
-			}
-		}
-		// If several objects have the same host, the controller serves only the oldest.
-		if owner := c.ownerOf(root, root.Get("spec.host").Text()); owner != root {
-			root.Get("spec.host").Close(hostConflictMessage, owner)
-		}
-		v.finish() // resolves the precedence among the locations, and stores their rules in the routes added above
 	}
 	for _, child := range c.Objects(kindVirtualServerRoute) {
 		if !referenced[child] {
 			child.Get("spec").Differs("no VirtualServer in the input names it, so it is not converted; add that to the input, or delete it")
+		}
+	}
+}
+
+// convertHost converts the VirtualServer with all its paths, and returns the VirtualServerRoutes that it has used.
+func (v *virtualServer) convertHost() (children []*framework.Object) {
+	v.readListeners()
+	rootRoute := v.newServerRoute(v.root, nil)
+	for _, entry := range v.root.Get("spec.routes").Items() {
+		// An entry either has its own action, or delegates its path to the VirtualServerRoute that its field `route` names.
+		if !entry.Get("route").Exists() {
+			v.convertRoute(&rootRoute, entry, entry) // a top-level entry is its own parent
+		} else if child := v.convertDelegation(&rootRoute, entry); child != nil {
+			children = append(children, child)
+		}
+	}
+	if rootRoute.locations != nil {
+		v.serverRoutes = slices.Insert(v.serverRoutes, 0, rootRoute)
+	}
+	for _, converted := range v.serverRoutes {
+		v.AddRoute(converted.route)
+		noteUnusedUpstreams(converted.route.Source)
+	}
+	// If several objects have the same host, the controller serves only the oldest.
+	host := v.root.Get("spec.host")
+	if owner := v.ownerOf(v.root, host.Text()); owner != v.root {
+		host.Close(hostConflictMessage, owner)
+	}
+	v.finish() // resolves the precedence among the locations, and stores their rules in the routes added above
+	return children
+}
+
+// noteUnusedUpstreams must run after an object's actions are converted. That reads their upstreams, so an unread upstream is unused.
+func noteUnusedUpstreams(object *framework.Object) {
+	for _, upstream := range object.Get("spec.upstreams").Items() {
+		if upstream.Get("service").Unread() != nil {
+			upstream.Note("no action names it")
 		}
 	}
 }
@@ -106,7 +116,7 @@ func (v *virtualServer) newServerRoute(source *framework.Object, from []framewor
 	}
 }
 
-// convertDelegation converts the VirtualServerRoute that a route refers to, and returns that object. If the object is missing or the
+// convertDelegation converts the VirtualServerRoute that an entry refers to, and returns that object. If the object is missing or the
 // controller would not serve it, the delegated path fails closed and the result is nil.
 func (v *virtualServer) convertDelegation(rootRoute *serverRoute, route framework.Field) *framework.Object {
 	namespace, name := parseReference(v.root.Namespace, route.Get("route").Text())
@@ -141,7 +151,7 @@ func (v *virtualServer) canDelegateTo(child *framework.Object, path string) bool
 	return !slices.ContainsFunc(child.Get("spec.subroutes").Items(), isOutsidePath)
 }
 
-// newLocation creates a location that matches a route's path. The path may start with one of nginx's modifiers: "~" (regular
+// newLocation creates a location that matches an entry's path. The path may start with one of nginx's modifiers: "~" (regular
 // expression), "~*" (case-insensitive regular expression), "=" (exact) or "^~" (prefix that beats regular expressions).
 func (v *virtualServer) newLocation(target *serverRoute, route framework.Field) *location {
 	l := &location{converter: v.converter, Rule: &framework.Rule{From: []framework.Field{route}}, source: target.route.Source}
@@ -165,29 +175,30 @@ func (v *virtualServer) newLocation(target *serverRoute, route framework.Field) 
 	return l
 }
 
-// convertRoute adds a location for each conditional match of a route, and a last one for all other requests. parent is the delegating
-// route, from which a subroute inherits policies and snippets. For a top-level route, it is the route itself.
+// convertRoute converts one entry of spec.routes or spec.subroutes. The entry may have a list of matches, each with conditions and an
+// action of its own. Each match gets a location, and the entry's own action gets a last location for all other requests.
+// parent is the delegating entry, from which a subroute inherits policies and snippets. For a top-level entry, it is the entry itself.
 func (v *virtualServer) convertRoute(target *serverRoute, route, parent framework.Field) {
 	inherited := func(key string) framework.Field {
-		parent.Get(key).Use() // counts as converted even if the route overrides it
+		parent.Get(key).Use() // counts as converted even if the subroute overrides it
 		if route.Get(key).Exists() {
 			return route.Get(key)
 		}
 		return parent.Get(key)
 	}
 	previousRank := -1 // the Gateway API precedence of the previous match, where the highest wins; -1 before the first match
-	for _, routeOrMatch := range append(route.Get("matches").Items(), route) {
+	for _, entryOrMatch := range append(route.Get("matches").Items(), route) {
 		l := v.newLocation(target, route)
-		conditions := routeOrMatch.Get("conditions").Items()
+		conditions := entryOrMatch.Get("conditions").Items()
 		for _, condition := range conditions {
 			l.addCondition(condition)
 		}
 		// nginx tries matches in the order written, but Gateway API orders them by the kind and number of their conditions.
 		if rank := l.precedence(); previousRank >= 0 && rank > previousRank {
-			routeOrMatch.Get("conditions").Differs("this match now goes before the one above it, for it has more conditions, or one on the method")
+			entryOrMatch.Get("conditions").Differs("this match now goes before the one above it, for it has more conditions, or one on the method")
 		}
 		previousRank = l.precedence()
-		l.convertAction(routeOrMatch)
+		l.convertAction(entryOrMatch)
 		l.applyPolicies(policyRefs(v.root.Get("spec.policies")), policyRefs(inherited("policies")))
 		// If the object has no snippet, orDefault takes the entry with the given key from the controller's ConfigMap.
 		l.convertSnippet(v.orDefault(v.root.Get("spec.server-snippets"), "server-snippets"))
@@ -227,7 +238,7 @@ func (c *converter) convertTransportServer(object *framework.Object) {
 	spec := object.Get("spec")
 	spec.Get("ingressClassName").AcceptText()
 	// The route depends on the raw nginx snippets in the controller's ConfigMap (From), and fails closed if there are any.
-	route := &framework.Route{Source: object, Kind: "TLSRoute", From: c.globalSnippets(object)}
+	route := &framework.Route{Source: object, From: c.globalSnippets(object)}
 	listener := framework.Listener{Port: 443, Protocol: gatewayv1.TLSProtocolType, Gateway: c.gatewayLabelOf(object)}
 	if host := spec.Get("host").Text(); host != "" {
 		route.Hostnames = []string{host}
@@ -245,10 +256,12 @@ func (c *converter) convertTransportServer(object *framework.Object) {
 		}
 	}
 	switch secret := spec.Get("tls.secret").Text(); {
-	case listener.Passthrough: // stays a TLSRoute
-	case secret != "": // TLS is terminated; without a hostname, there is nothing to route by
+	case listener.Passthrough:
+		route.Kind = "TLSRoute"
+	case secret != "": // The listener terminates TLS.
 		listener.Secret = framework.HTTPS(object.Namespace, secret).Secret
-		if route.Hostnames == nil {
+		route.Kind = "TLSRoute"
+		if route.Hostnames == nil { // A TLSRoute needs a hostname to route by.
 			route.Kind = "TCPRoute"
 		}
 	case protocol == "UDP":

@@ -68,26 +68,32 @@ func (p *Page) HTML() ([]byte, error) {
 	return append(b.Bytes(), '\n'), nil
 }
 
-// htmlBody renders the summary and the sections. p.From names the old gateway. A route is "alike" if headgate serves it as the old
-// gateway did, and "closed" if headgate rejects its requests because its access control could not be converted.
-func (p *Page) htmlBody() *html.Node {
-	// count renders one number of the summary. The level is the CSS class that colors it, and "" leaves it uncolored.
-	count := func(level Level, n int, caption string) *html.Node {
-		return element("div", element("b", cssClass(string(level)), n), caption)
+// htmlSummary renders the numbers at the top of the page. A route is "alike" if headgate serves it as the old gateway did, and "closed"
+// if headgate rejects its requests because its access control could not be converted.
+func (p *Page) htmlSummary() *html.Node {
+	summary := element("div", cssClass("counts"))
+	// The name of a level is also the CSS class that colors the number.
+	addCount := func(level Level, n int, caption string) {
+		summary.AppendChild(element("div", element("b", cssClass(string(level)), n), caption))
 	}
-	var closed []*html.Node
 	if p.Summary.Closed > 0 {
-		closed = append(closed, count(Closed, p.Summary.Closed, "closed, in whole or in part"))
+		addCount(Closed, p.Summary.Closed, "closed, in whole or in part")
 	}
+	addCount(NotServed, p.Summary.NotServed, "not served, in whole or in part")
+	addCount(Different, p.Summary.Different, "served differently")
+	addCount(Alike, p.Summary.Alike, "served alike")
+	const uncolored = ""
+	addCount(uncolored, CountActionable(p.Findings), "settings that need a person")
+	return summary
+}
+
+// htmlBody renders the summary and the sections. p.From names the old gateway.
+func (p *Page) htmlBody() *html.Node {
 	nav := element("nav")
 	body := element("body",
 		element("h1", "From ", p.From, " to headgate"),
 		element("p", cssClass("dim"), p.Installation, element("br"), p.Counts),
-		element("div", cssClass("counts"), closed,
-			count(NotServed, p.Summary.NotServed, "not served, in whole or in part"),
-			count(Different, p.Summary.Different, "served differently"),
-			count(Alike, p.Summary.Alike, "served alike"),
-			count("", CountActionable(p.Findings), "settings that need a person")),
+		p.htmlSummary(),
 		nav)
 	// addSection adds a section and its navigation link, unless the section has no items.
 	addSection := func(id, title string, itemCount int, content any) {
@@ -125,11 +131,11 @@ func (p *Page) htmlBody() *html.Node {
 }
 
 func table[T any](rows []T, titles []string, cells func(T) []any) *html.Node {
-	return element("table",
-		element("tr", renderEach(titles, func(title string) *html.Node { return element("th", title) })),
-		renderEach(rows, func(row T) *html.Node {
-			return element("tr", renderEach(cells(row), func(cell any) *html.Node { return element("td", cell) }))
-		}))
+	headerCell := func(title string) *html.Node { return element("th", title) }
+	dataCell := func(content any) *html.Node { return element("td", content) }
+	dataRow := func(row T) *html.Node { return element("tr", renderEach(cells(row), dataCell)) }
+	headerRow := element("tr", renderEach(titles, headerCell))
+	return element("table", headerRow, renderEach(rows, dataRow))
 }
 
 func commandBlock(lines []string) []*html.Node {
@@ -153,10 +159,10 @@ func (c Cause) htmlNodeWithRoutes() *html.Node {
 // htmlRow renders a finding, with the non-empty lines of details below it.
 func (f Finding) htmlRow(details ...string) *html.Node {
 	color := string(f.Level)
-	sentence := element("p", f.Message)
 	if f.Level == Alike {
 		color = "dim"
 	}
+	sentence := element("p", f.Message)
 	if f.Subject != "" {
 		sentence = element("p", element("b", f.Subject), ": ", f.Message)
 	}

@@ -72,7 +72,8 @@ func (f *File) putEntry(e entry) {
 	}
 }
 
-// Finish records in Config which keys the file sets explicitly, and returns them for the migration report, with secrets redacted.
+// Finish returns the keys of the file for the migration report, with secrets redacted. It also lists them in Config.Written, as loading
+// the file would, so that Config can tell an explicit value from a default.
 func (f *File) Finish() (all []report.Setting) {
 	for _, e := range f.entries {
 		all = append(all, report.Setting{Key: e.key, Value: fmt.Sprint(f.RedactedValue(e.key, redact.Blank)), Origin: e.origin})
@@ -105,7 +106,7 @@ func (f *File) Override(pairs []string) error {
 		}
 		f.putEntry(entry{key: key, origin: "--set", values: values})
 	}
-	// A host that does not read its objects from a cluster needs no cluster settings.
+	// A host that reads its objects from manifest files, or runs standalone, has no cluster. Drop the cluster settings that were derived.
 	if len(f.Manifests) > 0 || f.Standalone {
 		f.entries = slices.DeleteFunc(f.entries, func(s entry) bool { return s.key == "kubeconfig" || s.key == "namespaces" })
 		f.Kubeconfig = ""
@@ -152,26 +153,29 @@ func (f *File) Text(generator string) ([]byte, error) {
 	if err := errors.Join(encoder.Encode(root), encoder.Close()); err != nil {
 		return nil, fmt.Errorf("write headgate.yaml: %w", err)
 	}
-	// The migration cannot discover the addresses of headgate's hosts. If none were given, append an example for the user to fill in.
-	hasHosts := len(f.VIP.Addresses) > 0 || len(f.Publish.Addresses) > 0 || len(f.Gossip.Peers) > 0
-	if hasHosts {
-		return b.Bytes(), nil
+	b.WriteString(f.edgeHostsExample())
+	return b.Bytes(), nil
+}
+
+// edgeHostsExample returns commented-out YAML for the user to fill in, because the migration cannot discover the addresses of headgate's
+// hosts. It returns "" if the user has already given them.
+func (f *File) edgeHostsExample() string {
+	if len(f.VIP.Addresses) > 0 || len(f.Publish.Addresses) > 0 || len(f.Gossip.Peers) > 0 {
+		return ""
 	}
 	if addresses := f.classAddresses(); len(addresses) > 0 { // an Ingress class may have its own addresses
-		fmt.Fprintf(&b, `
+		return fmt.Sprintf(`
 # Only you know the edge hosts. The addresses of the classes must be among their VIPs:
 # gossip: {members: [192.0.2.11, 192.0.2.12]}
 # vip: {interface: eth0, addresses: %s}
 `, config.QuoteList(addresses))
-	} else {
-		b.WriteString(`
+	}
+	return `
 # Only you know the edge hosts and the address that they share:
 # gossip: {members: [192.0.2.11, 192.0.2.12]}
 # vip: {interface: eth0, addresses: [192.0.2.10]}
 # publish: {addresses: [192.0.2.10]}
-`)
-	}
-	return b.Bytes(), nil
+`
 }
 
 // ensureSection returns the mapping under a key of parent, and creates it if needed. Content alternates between keys and values.

@@ -17,32 +17,31 @@ import (
 // The parameter result is the converted middleware, to which a converter can add header edits. The scope s identifies the Traefik
 // installation that uses the middleware.
 
+// reliesOnUntrustedProxy reports whether an ipStrategy expects a proxy in front that no entry point (listening port) trusts.
+// The strategy picks the client from X-Forwarded-For: the address at position depth from the right, or else the last address that is
+// not in excludedIPs.
+func reliesOnUntrustedProxy(depth int, excludedIPs, trustedProxies []string) bool {
+	if depth > 1 { // a chain of proxies, whose addresses the middleware does not name
+		return true
+	}
+	if depth == 1 { // a single proxy
+		return len(trustedProxies) == 0
+	}
+	return slices.ContainsFunc(excludedIPs, func(network string) bool { return !slices.Contains(trustedProxies, network) })
+}
+
 // convertIPAllowList converts an ipAllowList middleware, and records whether it checks the connection's address or X-Forwarded-For.
 func (t *translation) convertIPAllowList(s scope, config framework.Field) framework.Map {
-	// Collect the proxies that any entry point (listening port) of this Traefik installation trusts.
-	var trusted []string
+	var trustedProxies []string
 	for _, e := range s.entryPoints {
-		trusted = append(trusted, toCIDRs(e.option("forwardedheaders.trustedips").list())...)
+		trustedProxies = append(trustedProxies, toCIDRs(e.option("forwardedheaders.trustedips").list())...)
 	}
-	// headgate finds the client in X-Forwarded-For only behind trusted proxies. If the strategy relies on other proxies, headgate would
-	// check a proxy's address instead of the client's. Allow lists often include that address, so fail closed.
-	//
-	// In Traefik, depth picks the nth address from the right of X-Forwarded-For. Without a depth, the last address that is not in
-	// excludedIPs counts.
 	strategy := config.Get("ipStrategy")
 	depth := strategy.Get("depth").Int()
 	excluded := toCIDRs(strategy.Get("excludedIPs").Texts())
-	var needsUntrustedProxy bool
 	switch {
-	case depth > 1: // a chain of proxies, whose addresses the middleware does not name
-		needsUntrustedProxy = true
-	case depth == 1: // a single proxy, which an entry point must trust
-		needsUntrustedProxy = len(trusted) == 0
-	default: // excludedIPs names the proxies, and all of them must be trusted
-		needsUntrustedProxy = slices.ContainsFunc(excluded, func(network string) bool { return !slices.Contains(trusted, network) })
-	}
-	switch {
-	case needsUntrustedProxy:
+	case reliesOnUntrustedProxy(depth, excluded, trustedProxies):
+		// headgate would take that proxy for the client. If the list is 10.0.0.0/8 and the proxy is 10.0.0.5, everyone would get in.
 		strategy.Close("headgate finds the client by the addresses of the proxies; list them all in forwardedHeaders.trustedIPs of the entry " +
 			"point, write depth: 1, and convert again")
 	case depth <= 0 && len(excluded) == 0: // Without a strategy, Traefik checks the address of the connection.
@@ -112,23 +111,7 @@ func (t *translation) convertForwardAuth(result *step, s scope, middleware middl
 	if signIn := config.Get("authSigninURL").Text(); signIn != "" {
 		server["signIn"] = signIn
 	}
-	// To pass on a header of the auth server's response, the policy stores it as a claim, and forwards that claim to the backend.
-	claims, forward := framework.Map{}, framework.Map{}
-	for _, item := range config.Get("authResponseHeaders").Items() {
-		switch name := item.Text(); {
-		case unforwardableHeader.MatchString(name):
-			item.Differs("the backend does not get header %s from the server", name)
-			if strings.EqualFold(name, "Authorization") || strings.Contains(name, "_") {
-				// Remove the header from the request, so that a client cannot forge it. An edit without a value means removal.
-				result.requestHeaders = append(result.requestHeaders, header{name: name})
-			}
-		case claims[strings.ToLower(name)] == nil: // Skip duplicates.
-			claim := strings.ToLower(name)
-			claims[claim] = name
-			forward[name] = claim
-			result.identityHeaders = append(result.identityHeaders, name)
-		}
-	}
+	claims, forward := convertAuthResponseHeaders(result, config.Get("authResponseHeaders"))
 	spec := framework.Map{"authenticate": []framework.Map{{"external": server}}}
 	if len(claims) > 0 {
 		server["claims"] = claims
@@ -150,6 +133,32 @@ func (t *translation) convertForwardAuth(result *step, s scope, middleware middl
 		pattern.Close("clients could forge these headers; list them in authResponseHeaders, and convert again")
 	}
 	return spec
+}
+
+// convertAuthResponseHeaders converts the list of headers that are copied from the auth server's response to the backend request.
+// An EdgePolicy does that in two steps. For X-User, claims = {x-user: X-User} stores the response header as a claim, and
+// forward = {X-User: x-user} sets the request header from that claim.
+func convertAuthResponseHeaders(result *step, list framework.Field) (claims, forward framework.Map) {
+	claims, forward = framework.Map{}, framework.Map{}
+	for _, item := range list.Items() {
+		name := item.Text()
+		if unforwardableHeader.MatchString(name) {
+			item.Differs("the backend does not get header %s from the server", name)
+			if strings.EqualFold(name, "Authorization") || strings.Contains(name, "_") {
+				// The backend would take the client's own value for the server's. So remove the header, which an edit without a value does.
+				result.requestHeaders = append(result.requestHeaders, header{name: name})
+			}
+			continue
+		}
+		claim := strings.ToLower(name)
+		if claims[claim] != nil {
+			continue // a duplicate
+		}
+		claims[claim] = name
+		forward[name] = claim
+		result.identityHeaders = append(result.identityHeaders, name)
+	}
+	return claims, forward
 }
 
 // reportDroppedAuthOptions reports the fields of forwardAuth that are not converted but do not affect who gets access.

@@ -59,10 +59,12 @@ func (t *translation) chooseClientIPSource() {
 	}
 }
 
-// convertClientIPExemptions converts a common Traefik pattern that lets, for example, an office network skip a login. It has two
-// routers for the same requests: the exempt router matches on ClientIP and lacks the auth middleware, and a fallback router serves
-// everyone else.
-// Gateway API cannot route by client IP, so the exempt router takes over the fallback's checks, with an exception for its networks.
+// convertClientIPExemptions converts a common Traefik pattern that lets an office network skip a login. It uses two routers:
+//
+//	the exempt router:    Host(`a.test`) && ClientIP(`10.0.0.0/8`), without middlewares
+//	the fallback router:  Host(`a.test`), with an auth middleware
+//
+// Gateway API cannot route by client IP. So the two become one router for all clients, whose login has an exception for 10.0.0.0/8.
 // routers must be sorted by descending priority.
 func (t *translation) convertClientIPExemptions(routers []*router) {
 	for i, exempt := range routers {
@@ -89,35 +91,42 @@ func (t *translation) convertClientIPExemptions(routers []*router) {
 }
 
 // findFallback returns the networks in the router's ClientIP matcher, and the lower-priority router that receives the same requests
-// from all other clients. The fallback is nil unless exactly one such router exists and it has the same backends.
+// from all other clients. A rule with "||" has several matches. The fallback is nil unless all of them give the same result.
 func (r *router) findFallback(lowerPriority []*router) (clients string, fallback *router) {
-	for _, m := range r.matches {
+	for i, m := range r.matches {
 		matchClients := r.clientsOf(m)
-		sharesRequests := func(o rule.Match) bool {
-			_, overlaps := o.Intersect(m)
-			return overlaps
-		}
-		firstOverlap := slices.IndexFunc(lowerPriority, func(other *router) bool { return slices.ContainsFunc(other.matches, sharesRequests) })
-		// Give up if the match has no ClientIP matcher, has a negated one, or has no fallback.
-		if matchClients == "" || len(m.DeniedClientIPs) > 0 || firstOverlap < 0 {
+		if matchClients == "" || len(m.DeniedClientIPs) > 0 { // The match has no ClientIP matcher, or a negated one.
 			return "", nil
 		}
-		agreesWithEarlierMatches := lowerPriority[firstOverlap] == fallback && matchClients == clients
-		if fallback != nil && !agreesWithEarlierMatches {
+		matchFallback := fallbackForMatch(m, lowerPriority)
+		if matchFallback == nil || !sameBackends(r.service, matchFallback.service) {
 			return "", nil
 		}
-		clients = matchClients
-		fallback = lowerPriority[firstOverlap]
-		// The fallback must take all these requests, whatever the client. OmittedMatcher is a further condition that Gateway API cannot express.
-		coversAllRequests := func(o rule.Match) bool {
-			takesAllClients := o.ClientIP == "" && len(o.DeniedClientIPs) == 0
-			return o.Covers(m) && takesAllClients && o.OmittedMatcher == ""
-		}
-		if !slices.ContainsFunc(fallback.matches, coversAllRequests) || !sameBackends(r.service, fallback.service) {
+		if i > 0 && (matchFallback != fallback || matchClients != clients) {
 			return "", nil
 		}
+		clients, fallback = matchClients, matchFallback
 	}
 	return clients, fallback
+}
+
+// fallbackForMatch returns the router that gets the requests of m from other clients: the first router that overlaps m.
+// The result is nil if that router takes only some of these requests.
+func fallbackForMatch(m rule.Match, lowerPriority []*router) *router {
+	sharesRequests := func(other rule.Match) bool {
+		_, overlaps := other.Intersect(m)
+		return overlaps
+	}
+	coversAllRequests := func(other rule.Match) bool {
+		takesAllClients := other.ClientIP == "" && len(other.DeniedClientIPs) == 0
+		hasUnconvertedCondition := other.OmittedMatcher != ""
+		return other.Covers(m) && takesAllClients && !hasUnconvertedCondition
+	}
+	at := slices.IndexFunc(lowerPriority, func(r *router) bool { return slices.ContainsFunc(r.matches, sharesRequests) })
+	if at < 0 || !slices.ContainsFunc(lowerPriority[at].matches, coversAllRequests) {
+		return nil
+	}
+	return lowerPriority[at]
 }
 
 func sameBackends(a, b *service) bool {
@@ -126,13 +135,16 @@ func sameBackends(a, b *service) bool {
 
 // mergeExemptSteps returns the steps (converted middlewares) of the merged router. Each access check that only the fallback has gets
 // an exception for the networks in clients. possible is false if the two routers differ in anything but such checks.
+// For example, the exempt steps [compress] and the fallback steps [login, compress] give [login except clients, compress].
 func (t *translation) mergeExemptSteps(exempt, fallback *router, clients string) (steps []*step, possible bool) {
-	// A step has an effect if any field besides its origin (from) is set.
+	// Some steps do nothing, and only record an input field that the router depends on. All of those are kept.
 	hasEffect := func(st *step) bool { return !reflect.DeepEqual(st, &step{from: st.from}) }
-	// The fallback must have the exempt router's effective steps too, in the same order. unmatched holds those not yet found there.
-	unmatched := slices.DeleteFunc(slices.Clone(exempt.steps), func(st *step) bool { return !hasEffect(st) })
+	// The fallback must have the exempt router's other steps too, in the same order. unmatched holds those not yet found there.
+	var unmatched []*step
 	for _, st := range exempt.steps {
-		if !hasEffect(st) { // An empty step only records an input that the router depends on.
+		if hasEffect(st) {
+			unmatched = append(unmatched, st)
+		} else {
 			steps = append(steps, st)
 		}
 	}

@@ -25,38 +25,50 @@ func (t *translation) closeForUnreadableConfig(field framework.Field, remedy str
 // readEnvFrom reads Traefik options from the ConfigMaps in a container's envFrom. For a Secret, it only checks that none of the keys
 // is a Traefik option.
 func (t *translation) readEnvFrom(install *installation, list framework.Field) {
-	// Traefik ignores its environment if it has command-line flags, so a missing object does not matter then.
-	reportMissing := func(ref framework.Field, remedy string) {
-		if !install.hasFlags {
-			t.closeForUnreadableConfig(ref, remedy)
-		}
-	}
 	for _, ref := range list.Items() {
 		prefix := ref.Get("prefix").Text()
 		if secret := ref.Get("secretRef.name").Text(); secret != "" {
-			isTraefikOption := func(key string) bool {
-				_, isOption := optionOfEnvVar(prefix + key)
-				return isOption
-			}
-			if keys, found := t.SecretKeys(install.namespace, secret); !found {
-				reportMissing(ref, "add Secret "+secret+" to the input, where its values may be empty")
-			} else if slices.ContainsFunc(keys, isTraefikOption) {
-				t.closeForUnreadableConfig(ref, "move the variables that begin with TRAEFIK_ into env")
-			}
-			continue
+			t.checkEnvSecret(install, ref, secret, prefix)
+		} else {
+			t.readEnvConfigMap(install, ref, prefix)
 		}
-		configMapName := ref.Get("configMapRef.name").Text()
-		object := t.Find("ConfigMap", install.namespace, configMapName)
-		if object == nil {
-			reportMissing(ref, "add ConfigMap "+configMapName+" to the input")
-			continue
+	}
+}
+
+func (t *translation) checkEnvSecret(install *installation, ref framework.Field, secret, prefix string) {
+	keys, found := t.SecretKeys(install.namespace, secret)
+	if !found {
+		t.reportMissingEnvSource(install, ref, "add Secret "+secret+" to the input, where its values may be empty")
+		return
+	}
+	isTraefikOption := func(key string) bool {
+		_, isOption := optionOfEnvVar(prefix + key)
+		return isOption
+	}
+	if slices.ContainsFunc(keys, isTraefikOption) {
+		t.closeForUnreadableConfig(ref, "move the variables that begin with TRAEFIK_ into env")
+	}
+}
+
+func (t *translation) readEnvConfigMap(install *installation, ref framework.Field, prefix string) {
+	configMapName := ref.Get("configMapRef.name").Text()
+	object := t.Find("ConfigMap", install.namespace, configMapName)
+	if object == nil {
+		t.reportMissingEnvSource(install, ref, "add ConfigMap "+configMapName+" to the input")
+		return
+	}
+	for _, name := range object.Get("data").Keys() {
+		if key, found := optionOfEnvVar(prefix + name); found {
+			f := object.Get("data").Key(name)
+			install.options[key] = &option{value: f.Text(), from: f}
 		}
-		for _, name := range object.Get("data").Keys() {
-			if key, found := optionOfEnvVar(prefix + name); found {
-				f := object.Get("data").Key(name)
-				install.options[key] = &option{value: f.Text(), from: f}
-			}
-		}
+	}
+}
+
+func (t *translation) reportMissingEnvSource(install *installation, ref framework.Field, remedy string) {
+	// Traefik ignores its environment if it has command-line flags, so a missing object does not matter then.
+	if !install.hasFlags {
+		t.closeForUnreadableConfig(ref, remedy)
 	}
 }
 
@@ -75,9 +87,12 @@ func (t *translation) readVolumes(install *installation, volumes framework.Field
 			if source.Get("secret").Exists() {
 				remedy = secretMountRemedy
 			}
+			if remedy == "" {
+				continue // The source has been read, or is neither a ConfigMap nor a Secret.
+			}
 			for _, mount := range mounts {
-				if remedy != "" && mount.Get("name").Text() == volume.Get("name").Text() {
-					unreadable = append(unreadable, unreadableMount{mount, remedy})
+				if mount.Get("name").Text() == volume.Get("name").Text() {
+					unreadable = append(unreadable, unreadableMount{mount: mount, remedy: remedy})
 				}
 			}
 		}
@@ -155,8 +170,12 @@ func (t *translation) readFile(install *installation, text framework.Field) {
 }
 
 // globalRestriction matches settings that can restrict a route which does not reference them: the middlewares of an entry point, and
-// client certificate checks. For example, it matches the TOML table "[entryPoints.web.http]" followed by "middlewares = …".
-var globalRestriction = regexp.MustCompile(`(?is)clientAuth|entryPoints(\.|\]|:\s*\n\s*\w+:).*middlewares\s*[=:]`)
+// client certificate checks.
+var globalRestriction = regexp.MustCompile(`(?is)clientAuth|` +
+	// The definition of entry points: "entryPoints." or "entryPoints]" in TOML, or a YAML mapping. A router's list of them does not match.
+	`entryPoints(\.|\]|:\s*\n\s*\w+:)` +
+	// Anywhere after that, a setting of middlewares.
+	`.*middlewares\s*[=:]`)
 
 // closeIfRestricting searches the raw text of a file that cannot be parsed, and makes all routes fail closed if it may restrict access.
 func (t *translation) closeIfRestricting(file framework.Field) {
