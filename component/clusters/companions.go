@@ -51,7 +51,7 @@ type companions struct {
 	pending atomic.Pointer[component.Sync] // the newest result of the daemon's sync that has not been handled yet
 	wake    chan struct{}                  // signals that pending is set
 
-	// lastServices (by cluster) and lastBackends are the inputs of the previous call of distribute, to detect changes.
+	// lastServices (by cluster) and lastBackends are the inputs of the previous call of updateReconcilers, to detect changes.
 	lastServices map[string][]*snapshot.Service
 	lastBackends sorted.List[*reach.Backend]
 
@@ -67,7 +67,7 @@ type clusterReconciler struct {
 }
 
 // Over implements layers.Layer. It adds no objects. The component is a layer only so that Notify can make the daemon rebuild its
-// configuration, and thereby call addProblems.
+// configuration, and thereby call addProblems. A layer normally adds objects to the snapshot from which that configuration is built.
 func (c *companions) Over(base *snapshot.Snapshot) (_ *snapshot.Snapshot, complete bool) {
 	return base, true
 }
@@ -130,13 +130,15 @@ func (c *companions) distribute(ctx context.Context, synced *component.Sync, run
 		reconciler := c.reconcilers[cluster.Name]
 		sameServices := sorted.SameSlice(services, previousServices[cluster.Name])
 		sameRole := reconciler == nil || reconciler.isHome == cluster.Home
+		// Most syncs only change endpoints. Leave such a cluster as it is, without searching through all its Services.
 		if sameBackends && sameServices && sameRole {
 			if reconciler != nil {
 				active[cluster.Name] = reconciler
 			}
-			continue // a changed endpoint must not cause a search through all Services
+			continue
 		}
-		// The demands list the Services that have or need a companion. Qualifier is the cluster's name in backends: "" for the home.
+		// The demands list the Services that have or need a companion. backends covers all clusters, and names the home "" and any other
+		// cluster by its name. Qualifier returns that form of the name.
 		demands := companion.DemandsOf(services, backends.Slice(), cluster.Qualifier())
 		lacksAPIServer := cluster.Home && c.host.Cluster == nil // the routes come from files, so no Service can be created
 		if len(demands) == 0 || lacksAPIServer {

@@ -105,24 +105,35 @@ func whyNeverDrains(r *compose.Result, c *snapshot.Cluster) string {
 			return fmt.Sprintf("cluster %s still has a share of namespace %s: run `headgate clusters shift %[1]s=0` first", c.Name, namespace)
 		}
 	}
-	// The home cluster, which defines the routes, keeps the traffic of Services that are not spread over clusters. Their backends have
-	// the cluster "", and their upstreams have no Clusters.
-	homeOnly := map[string]bool{}
-	for b := range r.Backends.All() {
-		hasEndpointsInHome := b.Cluster == "" && len(b.Endpoints) > 0
-		if c.Home && hasEndpointsInHome && r.Model.UpstreamNamed(b.Upstream).Clusters == nil {
-			homeOnly[b.Service.String()] = true
-		}
+	if !c.Home {
+		return ""
 	}
+	// The home cluster, which defines the routes, keeps the traffic of all Services that are not spread over several clusters.
+	homeOnly := homeOnlyServices(r)
 	if len(homeOnly) == 0 {
 		return ""
 	}
 	return fmt.Sprintf("cluster %s is the home, and only the home serves %s: choose another home with `headgate clusters home` first",
-		c.Name, firstFew(slices.Sorted(maps.Keys(homeOnly))))
+		c.Name, firstFew(homeOnly))
 }
 
-// whyStillNeeded returns a reason if no other cluster can serve some Service, or "". That happens when a standby cluster has taken a
-// Service over. The Service may have no traffic now, but would fail without the cluster.
+// homeOnlyServices returns the sorted names of the Services that have endpoints in the home, and use no other cluster.
+func homeOnlyServices(r *compose.Result) []string {
+	names := map[string]bool{}
+	for b := range r.Backends.All() {
+		isInHome := b.Cluster == ""
+		if !isInHome || len(b.Endpoints) == 0 {
+			continue
+		}
+		if isSpread := r.Model.UpstreamNamed(b.Upstream).Clusters != nil; !isSpread {
+			names[b.Service.String()] = true
+		}
+	}
+	return slices.Sorted(maps.Keys(names))
+}
+
+// whyStillNeeded returns a reason if no other cluster can serve some Service, or "". Suppose that the cluster is a standby with weight 0,
+// and shop/web has no pods anywhere else. The Service may have no requests right now, but would fail once the cluster is shut down.
 func whyStillNeeded(applied *component.Sync, c *snapshot.Cluster) string {
 	others := slices.DeleteFunc(slices.Clone(applied.Objects.Clusters), func(other *snapshot.Cluster) bool { return other == c })
 	// List the Services that could no longer be served if only the other clusters remained.
@@ -132,7 +143,7 @@ func whyStillNeeded(applied *component.Sync, c *snapshot.Cluster) string {
 	return ""
 }
 
-// drainHandler responds to the other hosts. The request's Head is the name of the cluster.
+// drainHandler responds to the other hosts. A message's Head is its payload: the cluster's name in the request, and a HostDrain in return.
 func (m *Manager) drainHandler() http.Handler {
 	return group.Handler(func(ctx context.Context, in group.Message[string]) group.Message[HostDrain] {
 		return group.Message[HostDrain]{Head: m.localDrainStatus(ctx, in.Head)}
@@ -149,9 +160,10 @@ func (m *Manager) drainStatusOfOtherHosts(ctx context.Context, cluster string) [
 		results = []group.Result[HostDrain]{{Host: wholeGroup, Err: err}}
 	}
 	for _, result := range results {
-		byName[result.Host] = result.Response
 		if result.Err != nil {
 			byName[result.Host] = HostDrain{Name: result.Host, Error: "it cannot be asked: " + result.Err.Error()}
+		} else {
+			byName[result.Host] = result.Response
 		}
 	}
 	return slices.SortedFunc(maps.Values(byName), func(a, b HostDrain) int { return strings.Compare(a.Name, b.Name) })
@@ -175,7 +187,7 @@ func (m *Manager) silentHosts(ctx context.Context) map[string]HostDrain {
 	return silent
 }
 
-// summarizeDrain fills in the field Left of each host, and decides whether the cluster is drained.
+// summarizeDrain describes what keeps the cluster in use on each host, and decides whether the cluster is drained.
 func summarizeDrain(cluster string, hosts []HostDrain, sessionIdle time.Duration) Drain {
 	d := Drain{Cluster: cluster, Drained: true}
 	within := func(seconds *float64, limit time.Duration) bool { return seconds != nil && *seconds < limit.Seconds() }

@@ -37,7 +37,7 @@ const (
 
 type request struct {
 	Record Record `json:"record"`
-	// Proposal marks a dry run. The receiver does not adopt the record, but only reports whether it could serve it.
+	// Proposal means that the receiver does not adopt the record, but only reports whether it could serve it.
 	Proposal bool `json:"proposal,omitempty"`
 }
 
@@ -70,7 +70,7 @@ func fingerprint(clusters []*snapshot.Cluster) string {
 	case 0:
 		return ""
 	case 1:
-		return inUse[0].Name // the home serves everything
+		return inUse[0].Name // The home serves everything. describePartner relies on this plain name.
 	}
 	var lines []string
 	for _, c := range inUse {
@@ -158,6 +158,7 @@ func (m *Manager) describePartner(result group.Result[response]) Partner {
 	clusters := m.state.Load().clusters
 	p := Partner{Name: result.Host, Warnings: result.Response.warnings(clusters)}
 	// A host without a list of clusters reports "". It serves a single cluster, which is taken to be the configured home.
+	// The fingerprint of a single cluster is its name.
 	configuredHome := Record{}.HomeAmong(clusters) // an empty record leaves the choice to the configuration
 	serves := cmp.Or(result.Response.Serves, configuredHome)
 	if serves != m.wantedFingerprint() {
@@ -203,7 +204,8 @@ func (m *Manager) Update(ctx context.Context, change func(*Record) error) error 
 	}
 	next.Number = group.NextVersion(before.Number, time.Now())
 	next.Author = m.host.Name
-	// Forgotten counts the clusters that a host has dropped from its copy of a version, because they left its configuration.
+	// When a host removes a cluster from its configuration, it drops that cluster from its copy of the record, and counts that in
+	// Forgotten. The count refers to one version of the record, so it starts again at 0.
 	next.Forgotten = 0
 	// Store the new version, unless another host's record has arrived in the meantime. modify discards the change if the function returns
 	// false.

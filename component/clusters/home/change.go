@@ -18,8 +18,8 @@ import (
 
 // This file implements `headgate clusters home`. The home is the Kubernetes cluster whose objects define the gateway's routes. Before
 // another cluster becomes the home, the command checks that nothing would be lost. It then sends all gateway hosts a handover: the IP
-// addresses and cookie keys that the new home's objects inherit. Each host has a Coordinator, which stores its newest handover in
-// k.layer.current. A Loss is something that would stop working, such as a route that the new home lacks.
+// addresses and cookie keys that the new home's objects inherit. Each host has one Coordinator. A Loss is something that would stop
+// working, such as a route that the new home lacks.
 
 const (
 	// ChangeTimeout limits a whole change. It is long because the new home is read twice: once for the comparison, and once to serve it.
@@ -120,10 +120,9 @@ func (k *Coordinator) compareAndCommit(ctx context.Context, r Request, change *C
 	}
 
 	// Store the handover on this host under a new version number. awaitHosts announces that number, which makes the other hosts fetch it.
-	currentHandover := k.layer.current.Load()
-	previewed.handover.Number = group.NextVersion(currentHandover.Number, time.Now())
+	previewed.handover.Number = group.NextVersion(k.currentHandover().Number, time.Now())
 	previewed.handover.To = r.Cluster
-	k.layer.current.Adopt(previewed.handover)
+	k.layer.current.Adopt(previewed.handover) // k.layer holds the handover, and applies it to the objects of the home.
 	if err := k.layer.save(); err != nil {
 		return err
 	}
@@ -165,7 +164,7 @@ func (k *Coordinator) checkCandidate(ctx context.Context, name string) error {
 	if client == nil {
 		return errors.New("it has no connection to the cluster: run `headgate clusters` there")
 	}
-	// Test the permissions by listing one Ingress. A kubeconfig that was made only for endpoints may not do that.
+	// Test the permissions by listing one Ingress. So far this cluster has only provided endpoints, so its kubeconfig may lack that right.
 	namespace := metav1.NamespaceAll
 	if len(c.Namespaces) > 0 {
 		namespace = c.Namespaces[0]
@@ -188,7 +187,7 @@ func (k *Coordinator) awaitHosts(ctx context.Context, timeout time.Duration, don
 		if err != nil {
 			pending = append(pending, "the other hosts")
 		}
-		ownResponse := hostResponse{Number: k.layer.current.Load().Number, Home: k.servedHome()}
+		ownResponse := hostResponse{Number: k.currentHandover().Number, Home: k.servedHome()}
 		own := group.Result[hostResponse]{Host: k.host.Name, Response: ownResponse}
 		for _, r := range append(results, own) {
 			if r.Err != nil || !done(r.Response) {

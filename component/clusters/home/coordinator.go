@@ -52,7 +52,7 @@ type Daemon struct {
 	// PreviewAbove applies to a snapshot all layers that come after the given layer. A layer adds or changes objects, such as certificates.
 	PreviewAbove func(layers.Layer, *snapshot.Snapshot) *snapshot.Snapshot
 	// ProxyObjectHashes returns the name and hash of each configuration object in the proxy. known is false if the proxy's state is uncertain.
-	ProxyObjectHashes func() (pointers map[string]string, known bool)
+	ProxyObjectHashes func() (hashesByName map[string]string, known bool)
 }
 
 // Baseline is the state that the proxy serves. The preview of a new home cluster is compared with it.
@@ -110,7 +110,7 @@ func Component(h *component.Host, d Daemon) (component.Component, *Coordinator) 
 	c.Tasks = []component.Task{
 		{Start: coordinator.layer.load},
 		{Run: coordinator.follow},
-		{Run: coordinator.fallback.forwardChanges}, // passes on the change notifications of d.Guarded
+		{Run: coordinator.fallback.forwardChanges}, // passes on the change notifications of d.GuardedSource
 		{Run: coordinator.fallback.run},
 	}
 	c.ShutdownStage = component.StopWithSources // at shutdown, stop together with the other providers of objects, before the proxy
@@ -129,7 +129,7 @@ func Component(h *component.Host, d Daemon) (component.Component, *Coordinator) 
 	return c, coordinator
 }
 
-// Source provides the home's objects to the reconcile loop: those of Daemon.Guarded, or else the stored copy.
+// Source provides the home's objects to the reconcile loop: those of Daemon.GuardedSource, or else the stored copy.
 func (k *Coordinator) Source() layers.Source { return k.fallback }
 
 // Stored returns the stored copy while it stands in for the home, and otherwise nil.
@@ -139,6 +139,9 @@ func (k *Coordinator) Stored() *snapshot.Snapshot {
 	}
 	return nil
 }
+
+// currentHandover returns the newest handover that this host has.
+func (k *Coordinator) currentHandover() *handover { return k.layer.current.Load() }
 
 // wakeUp makes follow check which cluster is the home. It does not block.
 func (k *Coordinator) wakeUp() { wakeup.Send(k.wake) }
@@ -189,7 +192,7 @@ func (k *Coordinator) overwrittenHome(wanted string) string {
 	watched, _ := k.daemon.Watch.Kubeconfig()
 	name := clusterNameOf(k.host.CurrentConfig(), watched)
 	// The watch is about to leave a cluster that the last handover made the home, although the record names no other home.
-	if wanted != watched && k.daemon.Clusters.Record().Home == "" && k.layer.current.Load().To == name {
+	if wanted != watched && k.daemon.Clusters.Record().Home == "" && k.currentHandover().To == name {
 		return name
 	}
 	return ""
@@ -200,7 +203,6 @@ func (k *Coordinator) overwrittenHome(wanted string) string {
 func (k *Coordinator) follow(ctx context.Context) error {
 	var lastSync time.Time
 	for {
-		// wanted and watched are paths of kubeconfigs.
 		wanted := k.wantedKubeconfig()
 		if lost := k.overwrittenHome(wanted); lost != "" {
 			if err := k.recordHome(ctx, lost); err != nil {
@@ -212,9 +214,9 @@ func (k *Coordinator) follow(ctx context.Context) error {
 		watched, _ := k.daemon.Watch.Kubeconfig()
 		// A host that was down may learn of the new home before it has the handover. It must not switch yet, or it would assign new addresses.
 		switching := wanted != watched && homeName != ""
-		// layer.current is this host's handover, and To is the cluster that it is for. This is a function, because a sync can change it.
-		lacksHandover := func() bool { return switching && k.layer.current.Load().To != homeName }
-		needsPeriodicSync := homeName != "" || !k.layer.current.Load().empty()
+		// This is a function, because the sync below can change the answer. A handover's To is the cluster that it is for.
+		lacksHandover := func() bool { return switching && k.currentHandover().To != homeName }
+		needsPeriodicSync := homeName != "" || !k.currentHandover().empty()
 		syncIsDue := needsPeriodicSync && time.Since(lastSync) >= handoverSyncPeriod
 		outdated := k.handoverOutdated.Swap(false)
 

@@ -198,16 +198,17 @@ func (f *fallback) restore() (decided bool) {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	switch {
-	case f.lastSnapshot != nil: // the home has been read meanwhile
-	case err != nil:
+	if f.lastSnapshot != nil { // The home has been read meanwhile.
+		return true
+	}
+	if err != nil {
 		f.rejectReason = err.Error()
 		f.log.Warn("the home cluster cannot be read, and no stored copy can replace it: changes of all clusters wait", "err", err)
-	default:
-		f.stored = stored
-		f.log.Warn("the home cluster cannot be read: using its stored copy", "storedAt", stored.ReadAt)
-		wakeup.Send(f.changed)
+		return true
 	}
+	f.stored = stored
+	f.log.Warn("the home cluster cannot be read: using its stored copy", "storedAt", stored.ReadAt)
+	wakeup.Send(f.changed)
 	return true
 }
 

@@ -40,7 +40,8 @@ type objectRef struct {
 type carriedAddresses struct {
 	objectRef
 	Addresses []netip.Addr `json:"addresses"`
-	// Replaces holds the addresses that the status had at the time of the change. It is empty unless the cluster was the home before.
+	// Replaces holds the addresses that the status had at the time of the change. Once the status differs from them, headgate has
+	// written it, and the override ends. The list is empty unless the cluster was the home before, and so still has old addresses.
 	Replaces []netip.Addr `json:"replaces,omitempty"`
 }
 
@@ -73,9 +74,11 @@ type gatewayState struct {
 	result  *compose.Result
 }
 
-// next returns the handover from the current home to the cluster with the given objects. It keeps the entries that apply to the
-// current home, because the hosts go on serving that cluster for a moment, or permanently if the change fails.
-// webhook is the key of the admission webhook's Secret.
+// next returns the handover from the current home to the cluster with the given objects. webhook is the key of the admission
+// webhook's Secret.
+//
+// Suppose that h was made for the change from blue to green, and the home now moves on to red. The result still has h's entries for
+// green's objects, because the hosts go on serving green for a moment, or permanently if the change fails.
 func (h *handover) next(current gatewayState, newHomeObjects *snapshot.Snapshot, webhook snapshot.Key) *handover {
 	next := &handover{}
 	for _, entry := range h.Addresses {
@@ -130,6 +133,7 @@ func (h *handover) withoutFinished(objects *snapshot.Snapshot) *handover {
 		return object != nil && !entry.appliesTo(object)
 	})
 	if h.Webhook != nil {
+		// A Secret with the same UID is the original in the old home. Another UID means that the new home has created its own.
 		if homeSecret := findSecret(objects, h.Webhook.Meta.Key); homeSecret != nil && homeSecret.UID != h.Webhook.Meta.UID {
 			next.Webhook = nil
 		}
