@@ -63,7 +63,7 @@ type Manager struct {
 	group      *groupView // the other gateway hosts
 	challenges *challenges
 	dns        *dns01.Client
-	overlay    overlay               // provides the certificates as Secrets
+	overlay    overlay               // adds the certificates, as synthetic Secrets, to the objects that the daemon builds from
 	loadErr    atomic.Pointer[error] // why the records on disk could not be read; nil after a successful load
 	wake       chan struct{}         // wakes the scheduler
 
@@ -73,9 +73,10 @@ type Manager struct {
 	txtRecords       recordLocks                                                  // lets one order at a time use a DNS TXT record
 	dnsProviderSlots chan struct{}                                                // a semaphore that limits concurrent DNS provider calls
 
-	mu             sync.Mutex           // guards the fields below
-	wanted         []claim.Order        // the names that need a certificate, sorted
-	hasBuildResult bool                 // Want has been called; before that, wanted only lists the names from Config.Served
+	mu sync.Mutex // guards the fields below
+	// wanted lists the names that need a certificate, sorted. Until the first call of Want, it lists those that the proxy already serves.
+	wanted         []claim.Order
+	hasBuildResult bool                 // Want has been called
 	openOrders     map[string]openOrder // this host's orders in progress, by name
 	// postponed holds, by name, the reason why this host delays an order.
 	postponed map[string]string
@@ -136,8 +137,9 @@ func (m *Manager) loadRecords(context.Context) error {
 	return nil
 }
 
-// requestServedCertificates keeps the served certificates renewed until the first build. That build can be weeks away if the host has
-// restarted while its API server is unreachable. A stored certificate that the proxy does not serve is left to expire.
+// requestServedCertificates keeps the served certificates renewed until the first build. Suppose that the daemon restarts while the API
+// server is unreachable, and that this lasts for weeks. The proxy keeps serving its old configuration, but there is no build to say
+// which names need a certificate. So we take them from the proxy. A stored certificate that it does not serve is left to expire.
 func (m *Manager) requestServedCertificates() {
 	if m.cfg.Served == nil {
 		return
@@ -185,8 +187,11 @@ func (m *Manager) schedule(ctx context.Context) error {
 	s := &scheduler{Manager: m, background: &background, seenLocks: map[string]seenLock{}, renewalPolls: map[string]renewalPoll{}}
 	for {
 		s.runRound(ctx)
-		// Always pause for minPeriod, and then wait for a wake-up or for the rest of idlePeriod. Both calls return false when ctx ends.
-		if !retry.Sleep(ctx, minPeriod) || !retry.SleepOrWake(ctx, idlePeriod-minPeriod, m.wake) {
+		// Always pause for minPeriod, and then wait for a wake-up or for the rest of idlePeriod.
+		if stillRunning := retry.Sleep(ctx, minPeriod); !stillRunning {
+			return nil
+		}
+		if stillRunning := retry.SleepOrWake(ctx, idlePeriod-minPeriod, m.wake); !stillRunning {
 			return nil
 		}
 	}

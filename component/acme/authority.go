@@ -46,12 +46,13 @@ type authority struct {
 	// rootsLoaded is set once the transport trusts acme.caFile. No request may be sent before that.
 	rootsLoaded atomic.Bool
 
-	mu         sync.Mutex // guards err, date and dateReadAt
+	mu         sync.Mutex // guards the next three fields
 	err        error      // why the CA cannot be used; nil if it can
 	date       time.Time  // the CA's time at the last successful probe
 	dateReadAt time.Time  // this host's monotonic time at that probe
-	account    acme.Account
-	accountMu  sync.Mutex // guards account, so that only one order at a time looks it up or registers it
+
+	accountMu sync.Mutex // guards account, so that only one order at a time looks it up or registers it
+	account   acme.Account
 }
 
 func newAuthority(cfg Config) *authority {
@@ -88,12 +89,16 @@ func (a *authority) loadRoots(caFile string) error {
 // ReadRoots reads the PEM file of root certificates that the setting acme.caFile names.
 func ReadRoots(path string) (*x509.CertPool, error) {
 	text, err := os.ReadFile(path)
-	if err == nil {
-		text, err = textfile.PEM(text) // removes comments, indentation and byte order marks
+	if err != nil {
+		return nil, err
+	}
+	text, err = textfile.PEM(text) // removes comments, indentation and byte order marks
+	if err != nil {
+		return nil, err
 	}
 	roots := x509.NewCertPool()
-	if err != nil || !roots.AppendCertsFromPEM(text) {
-		return nil, cmp.Or(err, fmt.Errorf("%s has no certificate", path))
+	if !roots.AppendCertsFromPEM(text) {
+		return nil, fmt.Errorf("%s has no certificate", path)
 	}
 	return roots, nil
 }
@@ -119,7 +124,7 @@ func (a *authority) availabilityError() error {
 func (a *authority) suspendUntilProbed() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.err = cmp.Or(a.err, errStarting)
+	a.err = cmp.Or(a.err, errStarting) // As at the start, orders wait without a fault being shown. A real error is kept.
 	wakeup.Send(a.probeNow)
 }
 
@@ -129,7 +134,7 @@ func (a *authority) monitor(ctx context.Context, changed func()) {
 	backoff := retry.Backoff{Initial: time.Second, Max: maxProbeBackoff}
 	wait := backoff.Initial
 	for {
-		probeCtx, hints := withRetryHints(ctx)
+		probeCtx, hints := withRetryHints(ctx) // hints receives the response's Retry-After
 		date, err := a.probe(probeCtx)
 		a.mu.Lock()
 		a.err = err
@@ -207,27 +212,37 @@ type observingTransport struct{ *http.Transport }
 
 func (t observingTransport) RoundTrip(request *http.Request) (*http.Response, error) {
 	response, err := t.Transport.RoundTrip(request)
-	if watch, ok := request.Context().Value(stallWatchKey{}).(*stallWatch); ok && err == nil {
-		watch.inspect(response)
-	}
-	hints, ok := request.Context().Value(retryHintsKey{}).(*retryHints)
-	if err != nil || !ok {
+	if err != nil {
 		return response, err
 	}
-	hints.serverError.Store(response.StatusCode >= http.StatusInternalServerError)
-	if response.StatusCode < http.StatusBadRequest {
-		return response, nil
+	if watch, ok := request.Context().Value(stallWatchKey{}).(*stallWatch); ok {
+		watch.inspect(response)
 	}
-	const maxSeconds = 7 * 24 * 60 * 60 // one week
-	// Retry-After is either a number of seconds or a date. A date is measured against the CA's own clock.
-	header := response.Header.Get("Retry-After")
-	seconds, _ := strconv.ParseFloat(header, 64)
-	if until, err := http.ParseTime(header); err == nil {
-		date, _ := http.ParseTime(response.Header.Get("Date"))
-		seconds = until.Sub(cmp.Or(date, time.Now())).Seconds()
-	}
-	if seconds > 0 {
-		hints.retryAfter.Store(int64(min(seconds, maxSeconds)) * int64(time.Second))
+	if hints, ok := request.Context().Value(retryHintsKey{}).(*retryHints); ok {
+		hints.record(response)
 	}
 	return response, nil
+}
+
+func (r *retryHints) record(response *http.Response) {
+	r.serverError.Store(response.StatusCode >= http.StatusInternalServerError)
+	if response.StatusCode < http.StatusBadRequest {
+		return // In a successful response, Retry-After only says when to poll an order again.
+	}
+	const maxSeconds = 7 * 24 * 60 * 60 // one week
+	if seconds := retryAfterSeconds(response.Header); seconds > 0 {
+		delay := time.Duration(min(seconds, maxSeconds)) * time.Second
+		r.retryAfter.Store(int64(delay))
+	}
+}
+
+// retryAfterSeconds reads Retry-After, which is either a date or a number of seconds. It returns 0 if the header is missing.
+func retryAfterSeconds(header http.Header) float64 {
+	value := header.Get("Retry-After")
+	if until, err := http.ParseTime(value); err == nil {
+		caTime, _ := http.ParseTime(header.Get("Date")) // Measure against the CA's own clock, if it is known.
+		return until.Sub(cmp.Or(caTime, time.Now())).Seconds()
+	}
+	seconds, _ := strconv.ParseFloat(value, 64)
+	return seconds
 }

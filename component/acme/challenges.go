@@ -39,7 +39,8 @@ type challenges struct {
 	sentAt     time.Time
 }
 
-// active returns the challenge in a record, or the zero value if its order has timed out.
+// active returns the challenge in a record, or the zero value if its order must have timed out long ago. A host that dies during an
+// order leaves such a challenge behind.
 func (c *challenges) active(r *replica.Record) replica.Challenge {
 	if c.now().Sub(r.State.Started) > 2*orderTimeout {
 		return replica.Challenge{}
@@ -94,12 +95,14 @@ func (s *sharedSolver) Present(ctx context.Context, c acme.Challenge) error {
 		return err
 	}
 	s.replicationErr = err
-	hasDirectChannel := s.cfg.Group != nil
-	sharesThroughCluster := s.cfg.Cluster != nil
-	if sharesThroughCluster && !hasDirectChannel {
-		retry.Sleep(ctx, time.Second) // without a direct channel, other hosts need a moment to see the record in its Kubernetes Secret
+	// Other hosts get the record in two ways. The group's channel confirms the delivery, but the Kubernetes Secret does not. If there is
+	// only the Secret, give the others a moment to see it before the CA validates.
+	hasGroupChannel := s.cfg.Group != nil
+	sharesThroughSecrets := s.cfg.Cluster != nil
+	if sharesThroughSecrets && !hasGroupChannel {
+		retry.Sleep(ctx, time.Second)
 	}
-	mayHaveOtherHosts := hasDirectChannel || sharesThroughCluster
+	mayHaveOtherHosts := hasGroupChannel || sharesThroughSecrets
 	err = s.challenges.syncTokens(ctx)
 	if err != nil && mayHaveOtherHosts {
 		// The local proxy has failed, but there may be other hosts. Continue, because the CA may contact one of them.
@@ -181,17 +184,20 @@ func receiveConnection(proxyConn *net.UnixConn) (client net.Conn, hello []byte) 
 	// There is room for one descriptor of 4 bytes. The kernel closes any further descriptors.
 	control := make([]byte, unix.CmsgLen(4))
 	n, controlBytes, _, _, err := proxyConn.ReadMsgUnix(message, control)
-	rights, _ := unix.ParseSocketControlMessage(control[:max(controlBytes, 0)])
-	if err != nil || len(rights) == 0 {
+	if err != nil {
 		return nil, nil
 	}
-	descriptors, _ := unix.ParseUnixRights(&rights[0])
-	for _, fd := range descriptors {
-		file := os.NewFile(uintptr(fd), "client") // a descriptor is not negative
-		client, _ = net.FileConn(file)
-		_ = file.Close() // client has a copy
+	controlMessages, _ := unix.ParseSocketControlMessage(control[:controlBytes])
+	if len(controlMessages) == 0 {
+		return nil, nil
 	}
-	_, hello, _ = bytes.Cut(message[:n], []byte("\n"))
+	descriptors, _ := unix.ParseUnixRights(&controlMessages[0])
+	for _, fd := range descriptors { // at most one
+		file := os.NewFile(uintptr(fd), "client")
+		client, _ = net.FileConn(file)
+		_ = file.Close() // FileConn has duplicated the descriptor.
+	}
+	_, hello, _ = bytes.Cut(message[:n], []byte("\n")) // The header line is not needed.
 	return client, hello
 }
 

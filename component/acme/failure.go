@@ -47,7 +47,7 @@ func (f failure) kind() string {
 		return acme.ProblemTypeRateLimited
 	case f.serverError || caInternalError || caUnreachable:
 		return kindUnavailable
-	case fromCA && len(caProblem.Subproblems) == 1:
+	case fromCA && len(caProblem.Subproblems) == 1: // An order has only one name, and its subproblem is more specific.
 		return caProblem.Subproblems[0].Type
 	}
 	return caProblem.Type
@@ -121,17 +121,7 @@ func failureWithLink(s replica.State) string {
 func (f failure) String() string {
 	caProblem, fromCA := errors.AsType[acme.Problem](f.err)
 	if !fromCA {
-		if networkErr, ok := errors.AsType[*url.Error](f.err); ok && f.kind() == kindUnavailable {
-			return oneLine("the CA does not answer: " + innermost(networkErr).Error())
-		}
-		if errors.Is(f.err, errAccountClosed) {
-			return oneLine(f.err.Error()) + "; " + f.suggestedFix()
-		}
-		// Remove the context that the acmez library adds around the error.
-		message, _, _ := strings.Cut(f.err.Error(), " (order=")
-		message = strings.TrimPrefix(message, "solving challenges: ")
-		message = strings.TrimPrefix(message, "presenting for challenge: ")
-		return oneLine(message)
+		return f.describeLocalError()
 	}
 	detail := caProblem.Detail
 	if len(caProblem.Subproblems) == 1 {
@@ -151,6 +141,21 @@ func (f failure) String() string {
 	parts = append(parts, f.suggestedFix())
 	parts = slices.DeleteFunc(parts, func(part string) bool { return part == "" })
 	return strings.Join(parts, "; ")
+}
+
+// describeLocalError describes an error for which the CA has sent no problem document.
+func (f failure) describeLocalError() string {
+	if networkErr, ok := errors.AsType[*url.Error](f.err); ok && f.kind() == kindUnavailable {
+		return oneLine("the CA does not answer: " + innermost(networkErr).Error())
+	}
+	if errors.Is(f.err, errAccountClosed) {
+		return oneLine(f.err.Error()) + "; " + f.suggestedFix()
+	}
+	// The acmez library wraps the error as "solving challenges: presenting for challenge: ERROR (order=URL)". Keep only ERROR.
+	message, _, _ := strings.Cut(f.err.Error(), " (order=")
+	message = strings.TrimPrefix(message, "solving challenges: ")
+	message = strings.TrimPrefix(message, "presenting for challenge: ")
+	return oneLine(message)
 }
 
 func (f failure) suggestedFix() string {
@@ -177,11 +182,12 @@ func (f failure) suggestedFix() string {
 		if !f.isValidationFailure() {
 			return ""
 		}
-		return map[config.Challenge]string{
+		fixByChallenge := map[config.Challenge]string{
 			config.HTTP01:    "let all addresses of the name in public DNS lead to port 80 of this gateway",
 			config.TLSALPN01: "let all addresses of the name in public DNS lead to port 443 of this gateway, with nothing between that ends TLS",
 			config.DNS01:     "check that public DNS delegates the zone to the servers that got the TXT record",
-		}[f.challenge]
+		}
+		return fixByChallenge[f.challenge]
 	}
 	return ""
 }

@@ -109,7 +109,8 @@ func (m *Manager) wantsDigest() string {
 	}
 	all := []byte(m.cfg.Directory())
 	if !m.hasBuildResult {
-		// This host has not read the Kubernetes objects yet. Make the digest differ, so that up-to-date members do not wait for it.
+		// This host has not read the Kubernetes objects yet, so it would not notice a new name. It must not stay the leader of members that
+		// would. The extra text makes its digest differ from theirs, even while the names are the same.
 		all = append(all, " only renewals of"...)
 	}
 	for _, order := range m.wanted {
@@ -125,11 +126,13 @@ const sourceGracePeriod = 30 * time.Second
 
 // whyCannotOrder returns why this host cannot order at the moment, or nil. The caller holds m.mu.
 func (m *Manager) whyCannotOrder() error {
-	switch {
-	case m.hasBuildResult: // the Kubernetes objects have been read, so the wanted names are known
+	if m.hasBuildResult { // the Kubernetes objects have been read, so the wanted names are known
 		return cmp.Or(m.checkRecordsLoaded(), m.ca.availabilityError())
-	case len(m.wanted) > 0 && time.Since(m.group.startedAt) > sourceGracePeriod:
-		return m.ca.availabilityError() // the records of these names are on disk, so the cluster is not needed
+	}
+	// Without those objects, m.wanted lists the certificates that the proxy still serves. Their records are on disk, so renewing them
+	// needs only the CA.
+	if len(m.wanted) > 0 && time.Since(m.group.startedAt) > sourceGracePeriod {
+		return m.ca.availabilityError()
 	}
 	return errStarting
 }
@@ -169,11 +172,12 @@ type groupView struct {
 }
 
 type member struct {
-	// reachable is set if the member has responded within memberTimeout. agrees is set if it had the same WantsDigest as this host in
-	// the last poll.
-	reachable, agrees bool
-	lastResponse      time.Time
-	// lastAgreed is when agrees was last true, or when the member was first seen.
+	// reachable is set if the member has responded within memberTimeout.
+	reachable    bool
+	lastResponse time.Time
+	// agrees is set if, in the last poll, the member wanted the same certificates from the same CA as this host.
+	agrees bool
+	// lastAgreed is when that was last the case, or when the member was first seen.
 	lastAgreed time.Time
 	// pulledDigests holds the RecordsDigest of both hosts at the last pull. Another pull is pointless until one of them changes.
 	pulledDigests string
@@ -251,7 +255,7 @@ func (g *groupView) pollMember(ctx context.Context, host string, m *member, want
 		return err
 	}
 	ownDigest := digestOf(g.store)
-	// Pull if the records differ, unless the last pull was for the same pair of digests.
+	// The records can still differ after a pull, namely if ours are newer. So do not pull again for the same pair of digests.
 	bothDigests := response.RecordsDigest + ownDigest
 	if response.RecordsDigest != ownDigest && bothDigests != m.pulledDigests {
 		if err := g.pull(ctx, host); err != nil {
@@ -289,7 +293,7 @@ func (g *groupView) pull(ctx context.Context, host string) error {
 			if g.store.Get(name).Digest() == entry[digestIndex] {
 				continue
 			}
-			if _, err := g.call(ctx, host, request{Get: name}); err != nil {
+			if _, err := g.call(ctx, host, request{Get: name}); err != nil { // call merges the record into the store.
 				return err
 			}
 		}
@@ -336,13 +340,16 @@ func (g *groupView) isReachable(host string) bool {
 	return m != nil && m.reachable
 }
 
-// hasNewerCASetting keeps two hosts with different values of acme.ca from replacing each other's certificates forever.
-// For example, host ordered a certificate from CA A an hour ago (age), but this host is configured with CA B. The function reports
-// whether B is the newer setting. That is assumed if this host made the order itself, if it has started within that hour, or if the other
-// host now uses B too.
-func (g *groupView) hasNewerCASetting(host string, age time.Duration) bool {
-	m := g.members[host]
-	usesSameCANow := m != nil && m.agrees
-	startedSinceThen := age > time.Since(g.startedAt)
-	return host == g.host || usesSameCANow || startedSinceThen
+// hasNewerCASetting reports whether this host may replace a certificate because it is from another CA than this host's acme.ca. While
+// an administrator changes that setting host by host, two hosts must not keep replacing each other's certificates. So only the host with
+// the newer setting may do so.
+func (g *groupView) hasNewerCASetting(orderedBy string, certificateAge time.Duration) bool {
+	if orderedBy == g.host {
+		return true // Our own setting has changed since we ordered it.
+	}
+	if m := g.members[orderedBy]; m != nil && m.agrees {
+		return true // The other host has since switched to our CA.
+	}
+	// If we have started after the certificate was ordered, we have also read our setting after that.
+	return time.Since(g.startedAt) < certificateAge
 }

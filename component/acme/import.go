@@ -166,7 +166,8 @@ func lacksIssuer(pair pki.Pair) bool {
 		return false
 	}
 	if len(pair.Chain) == 1 {
-		// Public CAs name their intermediate in every certificate. A private root that signs directly rarely does.
+		// A lone certificate is fine if a root has signed it directly, as private CAs often do. We guess that from the URL at which the
+		// issuer can be downloaded: certificates from a public CA's intermediate always have one, and those from a private root rarely.
 		return len(pair.Leaf.IssuingCertificateURL) > 0
 	}
 	return !slices.ContainsFunc(pair.Chain[1:], func(der []byte) bool {
@@ -188,27 +189,38 @@ func (m *Manager) importName(name string, issued replica.Issued, leaf *x509.Cert
 	if !isStorableName(name) {
 		return nil, errors.New("it is not a host name in lower case")
 	}
-	// r is the name's stored record, and r.Leaf() is its current certificate. If the callback returns an error, the record stays as it is.
+	// r is the name's stored record. If the callback returns an error, the record stays as it is.
 	return m.store.Edit(name, func(r *replica.Record) error {
-		switch {
-		case !hasTrustedCertificate(r, now): // any import is an improvement
-		case r.Leaf().Equal(leaf):
-			return errors.New("it has this certificate already")
-		case !leaf.NotAfter.After(r.Leaf().NotAfter):
-			return fmt.Errorf("it has a certificate that lasts until %s", formatTime(r.Leaf().NotAfter))
-		case isSelfSigned(leaf) && !isSelfSigned(r.Leaf()):
-			return errors.New("it has a valid certificate from a CA, and this one is self-signed")
-		case m.isPubliclyTrusted(r.Issued.Chain, now) && !m.isPubliclyTrusted(issued.Chain, now):
-			return errors.New("it has a valid certificate from a public CA, and this one is from a private CA")
+		if err := m.whyKeepCurrent(r, issued, leaf, now); err != nil {
+			return err
 		}
-		// The certificate with the highest number wins when hosts merge their records.
+		// When hosts merge their records, the certificate with the highest number wins. Using the time also beats older certificates that
+		// this host has not seen yet.
 		issued.Number = max(r.Issued.Number+1, now.Unix())
 		r.Issued = issued
 		// Clear the failures of earlier orders, and any order in progress, because the name now has a certificate.
-		// Only the three fields that are copied here survive.
 		r.State = replica.State{Namespace: r.State.Namespace, Started: r.State.Started, Renewal: r.State.Renewal}
 		return nil
 	})
+}
+
+// whyKeepCurrent returns the reason why the record's certificate is at least as good as the imported one, or nil.
+func (m *Manager) whyKeepCurrent(r *replica.Record, imported replica.Issued, importedLeaf *x509.Certificate, now time.Time) error {
+	if !hasTrustedCertificate(r, now) {
+		return nil // any import is an improvement
+	}
+	current := r.Leaf()
+	switch {
+	case current.Equal(importedLeaf):
+		return errors.New("it has this certificate already")
+	case !importedLeaf.NotAfter.After(current.NotAfter):
+		return fmt.Errorf("it has a certificate that lasts until %s", formatTime(current.NotAfter))
+	case isSelfSigned(importedLeaf) && !isSelfSigned(current):
+		return errors.New("it has a valid certificate from a CA, and this one is self-signed")
+	case m.isPubliclyTrusted(r.Issued.Chain, now) && !m.isPubliclyTrusted(imported.Chain, now):
+		return errors.New("it has a valid certificate from a public CA, and this one is from a private CA")
+	}
+	return nil
 }
 
 // renewalNote tells the administrator what happens to an imported certificate next.

@@ -91,8 +91,9 @@ type Solver struct {
 // NewSolver returns the Solver for one order.
 func (c *Client) NewSolver() *Solver { return &Solver{client: c} }
 
-// Present adds the TXT record. If a wildcard CNAME such as "*.example.com CNAME home.dyndns.test" covers the record's name, there are
-// two possible locations: the name itself and the CNAME's target. Present tries them in turn, and returns the first error if both fail.
+// Present adds the TXT record. Usually there is one place for it. But with a wildcard such as "*.example.com CNAME home.dyndns.test", the
+// name _acme-challenge.example.com is an alias too. The record then works either at that name, where it overrides the wildcard, or at
+// home.dyndns.test. The provider may control only one of the two zones, so Present tries both, and returns the first error if both fail.
 func (s *Solver) Present(ctx context.Context, c acme.Challenge) error {
 	locations, err := s.client.findLocations(ctx, dns.Fqdn(c.DNS01TXTRecordName()))
 	if err != nil {
@@ -106,7 +107,8 @@ func (s *Solver) Present(ctx context.Context, c acme.Challenge) error {
 			s.added = record
 			return nil
 		}
-		// An error does not prove that nothing was added. The removal probably fails for the same reason, so it is not reported.
+		// The record may have been added despite the error, for example after a timeout, so remove it. If that fails too, it is probably
+		// for the same reason, which is reported below.
 		_ = s.client.remove(ctx, record)
 		if firstErr == nil {
 			firstErr = fmt.Errorf("%w: %s: %w", ErrProvider, record.location(), err)
