@@ -26,7 +26,6 @@ import (
 // use. Its comments use these terms:
 //
 //   - The home is the cluster that defines the routes. The other clusters only add endpoints.
-//   - A member is the watcher of one cluster.
 //   - The record holds the shares and the home as set by commands. It is replicated among the gateway hosts of a group.
 //     For example, `headgate clusters shift blue=0` changes the record. The task followGroup exchanges it with the other hosts.
 //   - A loss guard holds back mass deletions in one cluster, because they may come from a faulty API server.
@@ -120,26 +119,28 @@ func (m *Manager) configure(c *config.Config) {
 	wakeup.Send(m.exchangeNow)
 }
 
-// membersFor returns a member for each configured cluster. It reuses the members whose settings have not changed.
+// membersFor returns a watcher for each configured cluster. It reuses the watchers whose settings have not changed.
 func (m *Manager) membersFor(c *config.Config, before map[string]*member) map[string]*member {
 	members := map[string]*member{}
 	for _, cluster := range c.Clusters {
+		if cluster.Kubeconfig == "" {
+			continue // The objects come from a folder of manifests, so there is nothing to watch.
+		}
 		previous := before[cluster.Name]
-		switch {
-		case cluster.Kubeconfig == "": // the objects come from a folder of manifests, so there is nothing to watch
-		case previous != nil && previous.watchSettings == watchSettingsOf(c, cluster): // same kubeconfig and namespaces
+		if previous != nil && previous.watchSettings == watchSettingsOf(c, cluster) { // same kubeconfig and namespaces
 			const noAgeLimit = 0 // An outdated copy of this cluster does not make the host degraded.
 			previous.lossGuard.SetLimits(assemble.LossGuard(*c), noAgeLimit)
-			previous.source.ConfirmKubeconfig() // A reload confirms the file on disk, even if it now leads to another cluster.
+			// The kubeconfig file may have been replaced by one for another cluster. A reload counts as the administrator's consent.
+			previous.source.ConfirmKubeconfig()
 			members[cluster.Name] = previous
-		default:
-			next, err := m.newMember(c, cluster, previous)
-			if err != nil {
-				m.log.Error("the cluster is not read", "cluster", cluster.Name, "err", err)
-				continue
-			}
-			members[cluster.Name] = next
+			continue
 		}
+		created, err := m.newMember(c, cluster, previous)
+		if err != nil {
+			m.log.Error("the cluster is not read", "cluster", cluster.Name, "err", err)
+			continue
+		}
+		members[cluster.Name] = created
 	}
 	return members
 }
@@ -163,25 +164,25 @@ func (m *Manager) saveRecord(s *state) error {
 	return saveFile(recordFile(m.host.Config.StateDir), storedRecord{Record: s.record, Configured: namesOf(s.clusters)})
 }
 
-// run starts and stops the members as the configuration changes.
+// run starts and stops the watchers as the configuration changes.
 func (m *Manager) run(ctx context.Context) error {
 	var running sync.WaitGroup
 	defer running.Wait()
 	running.Go(func() { m.awaitFirstReading(ctx) })
-	stopByMember := map[*member]func(){}
+	stopByWatcher := map[*member]func(){}
 	for {
 		members := m.state.Load().members
-		// Stop the members that were removed or replaced, and then start the new members.
-		for old, stop := range stopByMember {
+		// Stop the watchers that were removed or replaced, and then start the new watchers.
+		for old, stop := range stopByWatcher {
 			if members[old.name] != old {
 				stop()
-				delete(stopByMember, old)
+				delete(stopByWatcher, old)
 			}
 		}
 		m.removeCachesExcept(members)
 		for _, watcher := range members {
-			if stopByMember[watcher] == nil {
-				stopByMember[watcher] = m.runMember(ctx, watcher, &running)
+			if stopByWatcher[watcher] == nil {
+				stopByWatcher[watcher] = m.runMember(ctx, watcher, &running)
 			}
 		}
 		select {
@@ -192,7 +193,7 @@ func (m *Manager) run(ctx context.Context) error {
 	}
 }
 
-// runMember returns a function that stops the member and waits for its end.
+// runMember returns a function that stops the watcher and waits for its end.
 func (m *Manager) runMember(ctx context.Context, watcher *member, running *sync.WaitGroup) func() {
 	ctx, cancel := context.WithCancel(ctx)
 	ended := make(chan struct{})
@@ -213,7 +214,7 @@ func (m *Manager) runMember(ctx context.Context, watcher *member, running *sync.
 // removeCachesExcept deletes the cached endpoints of clusters that are no longer configured.
 func (m *Manager) removeCachesExcept(members map[string]*member) {
 	stateDir := m.host.Config.StateDir
-	entries, _ := os.ReadDir(memberFolder(stateDir, "")) // the parent of all members' folders, which is usually missing
+	entries, _ := os.ReadDir(memberFolder(stateDir, "")) // the parent of all watchers' folders, which is usually missing
 	for _, entry := range entries {
 		if members[entry.Name()] != nil {
 			continue

@@ -29,9 +29,9 @@ import (
 const saveInterval = 10 * time.Second
 
 // member watches the endpoints of one of the Kubernetes clusters behind the gateway, and caches them on disk. It shares no connection,
-// lock or file with other members, so one failing cluster does not affect the others.
+// lock or file with other watchers, so one failing cluster does not affect the others.
 //
-// The daemon itself watches the home cluster, which defines the routes. The home still has a member, so that its endpoints are
+// The daemon itself watches the home cluster, which defines the routes. The home still has a watcher, so that its endpoints are
 // available at once when another cluster becomes the home.
 type member struct {
 	name          string
@@ -80,7 +80,7 @@ func watchSettingsOf(c *config.Config, cluster config.Cluster) string {
 	return cluster.Kubeconfig + " " + strings.Join(WatchedNamespaces(c, cluster), ",")
 }
 
-// newMember creates a member. Until it has read the cluster, it uses the endpoints of previous, or the cache file if previous is nil.
+// newMember creates a watcher. Until it has read the cluster, it uses the endpoints of previous, or the cache file if previous is nil.
 func (m *Manager) newMember(c *config.Config, cluster config.Cluster, previous *member) (*member, error) {
 	created := &member{
 		name: cluster.Name, kubeconfig: cluster.Kubeconfig, watchSettings: watchSettingsOf(c, cluster),
@@ -98,7 +98,7 @@ func (m *Manager) newMember(c *config.Config, cluster config.Cluster, previous *
 	if err != nil {
 		return nil, fmt.Errorf("watch cluster %s: %w", cluster.Name, err)
 	}
-	created.source.SetKubeconfigValidator(m.VetKubeconfig)
+	created.source.SetKubeconfigValidator(m.VetKubeconfig) // checks a kubeconfig file that is replaced at run time
 	created.lossGuard = lossguard.New(lossguard.Config{
 		Source: created.source, Relist: created.source.Relist, Limits: assemble.LossGuard(*c),
 		Health: func() lossguard.SourceHealth { return assemble.ClusterSourceHealth(created.source.Health()) },

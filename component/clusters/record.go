@@ -13,7 +13,7 @@ import (
 )
 
 // Record holds the run-time settings of the Kubernetes clusters behind the gateway, and overrides the configuration file.
-// Every gateway host of a group stores a copy. Number is the version of a copy, and the highest version wins.
+// Every gateway host of a group stores a copy, and the copy with the highest Version wins.
 //
 // The "home" is the cluster whose objects define the routes. A "shift" is a command that changes the clusters' shares of the traffic.
 // In a typical migration, the administrator adds the cluster green, shifts the traffic from blue to green, makes green the home, and
@@ -85,21 +85,25 @@ func (r Record) supersedes(local Record, clusters []config.Cluster) bool {
 	if order := cmp.Or(cmp.Compare(r.Number, local.Number), cmp.Compare(r.Author, local.Author)); order != 0 {
 		return order > 0
 	}
-	// The versions are equal. If a cluster was removed and added again on this host only, restore its share from a host that kept it.
-	// That is the case if r has forgotten fewer clusters, and all of its clusters are configured here.
-	unknown := func(name string) bool { return !isListed(clusters, name) }
-	return r.Number > 0 && r.Forgotten < local.Forgotten && !slices.ContainsFunc(r.Order, unknown)
+	// The versions are equal, but the copies can still differ. Suppose that the administrator removes green from this host's
+	// configuration by mistake, and adds it again. This host has forgotten green's share, without a new version. The other host has
+	// forgotten nothing, so its copy restores the share. That must not happen while green is still missing here.
+	wasSetByCommand := r.Number > 0
+	hasForgottenLess := r.Forgotten < local.Forgotten
+	hasUnknownCluster := slices.ContainsFunc(r.Order, func(name string) bool { return !isListed(clusters, name) })
+	return wasSetByCommand && hasForgottenLess && !hasUnknownCluster
 }
 
-// applyConfigChange adapts the record to a changed list of clusters. Adding a second cluster after a finished migration starts afresh.
-// If the whole list is removed, the home stays in the record, because a host that was down still has the old list and must learn which
-// cluster is the home now.
+// applyConfigChange adapts the record to a changed list of clusters.
 func (r *Record) applyConfigChange(before, next []config.Cluster) {
+	// A second cluster after a finished migration begins the next migration, to which the old home and shares must not apply.
 	if len(next) > 1 && r.isMigrationFinished(len(before)) {
 		*r = Record{Number: r.Number, Author: r.Author, Forgotten: r.Forgotten}
 		return
 	}
 	for _, old := range before {
+		// After a migration to green, the administrator may remove the whole list. A host that was down meanwhile still has the old
+		// list, with blue as the home. It must learn that green is the home now, so green stays in the record.
 		stillTheHome := len(next) == 0 && old.Name == r.Home
 		if !stillTheHome && !isListed(next, old.Name) {
 			r.forget(old.Name)

@@ -70,7 +70,6 @@ func (s Shift) applyTo(r *Record, clusters []config.Cluster) error {
 	default:
 		r.NamespaceShares[s.Namespace] = shares
 	}
-	// Shifted is the time of the last shift, or zero if only the configured weights apply.
 	r.Shifted = time.Time{}
 	if len(r.Shares)+len(r.NamespaceShares) > 0 {
 		r.Shifted = time.Now()
@@ -83,7 +82,7 @@ func (s Shift) validate(clusters []*snapshot.Cluster) error {
 	switch {
 	case len(clusters) < 2:
 		return errors.New("there is only one cluster: add another to the key clusters of the configuration, and run `headgate reload`")
-	case s.Reset == (len(named) > 0): // both or neither
+	case s.Reset && len(named) > 0, !s.Reset && len(named) == 0:
 		return errors.New("give either new shares, such as green=10, or --reset")
 	case s.Namespace != "" && len(validation.IsDNS1123Label(s.Namespace)) > 0:
 		return fmt.Errorf("%q is not the name of a namespace", s.Namespace)
@@ -146,8 +145,9 @@ func (s Shift) divide(before Shares) (Shares, error) {
 	for i, name := range others {
 		part := remainingPercent * int(before[name].Weight) / weightOfOthers
 		if remainingPercent > 0 {
-			clustersLeft := len(others) - 1 - i
-			part = min(max(part, 1), remainingPercent-clustersLeft) // give each at least 1%, because a cluster with 0 is not even used for failover
+			// Every cluster must keep at least 1%, because a cluster with 0 is not even used for failover.
+			reservedForLaterClusters := len(others) - 1 - i
+			part = min(max(part, 1), remainingPercent-reservedForLaterClusters)
 		}
 		shares[name] = weighted(part)
 		remainingPercent -= part

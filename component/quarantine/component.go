@@ -162,16 +162,19 @@ func (g *Guard) save(quarantined []Endpoint) error {
 	return statefile.Save(g.host.Paths.Quarantine, quarantined, 0o640)
 }
 
-// updateQuarantine updates the quarantine from the probe results, and from withheld listings.
-// A withheld listing is one that the loss guard distrusts, so the proxy keeps its stored endpoints. If the proxy sends shop's requests
-// to 10.244.1.7, and the listing gives that address to payroll, the endpoint is quarantined at once.
+// updateQuarantine updates the quarantine from the probe results. It also handles a case that needs no probe:
+//
+//  1. The daemon restarts, and the proxy keeps sending shop's requests to the stored endpoint 10.244.1.7.
+//  2. The cluster lists so few objects that the loss guard withholds the listing, so the stored endpoints stay in use.
+//  3. That listing gives 10.244.1.7 to payroll. The endpoint is quarantined at once.
 func (g *Guard) updateQuarantine(unconfirmed map[string]clusterState) {
-	var reassigned []Endpoint
+	isAnyListingWithheld := false
 	for _, state := range unconfirmed {
-		if state.listingWithheld {
-			reassigned = g.currentView().findReassignedEndpoints(unconfirmed)
-			break // that one call covers all clusters
-		}
+		isAnyListingWithheld = isAnyListingWithheld || state.listingWithheld
+	}
+	var reassigned []Endpoint
+	if isAnyListingWithheld {
+		reassigned = g.currentView().findReassignedEndpoints(unconfirmed)
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -101,7 +101,8 @@ func (c *comparison) compareRoutes(oldHost, nextHost *model.Host) {
 		name := fmt.Sprintf("%s %s of %s", oldHost.Key(), old.Match.Path.Value, ownerOf(old.Source))
 		c.compareRoute(name, old, after[match])
 	}
-	// A new, more specific route can take requests away from a check: for example, an open /admin/api below a protected /admin.
+	// A new, more specific route can take requests away from a check. For example, the old home protects /admin, and the new home also
+	// has an open /admin/api. So compare each new route with the old route that gets its requests now.
 	for _, added := range nextHost.Routes {
 		existedBefore := before[matchKeyOf(added)] != nil
 		onlyReturnsErrors := added.Unavailable != ""
@@ -116,20 +117,26 @@ func (c *comparison) compareRoutes(oldHost, nextHost *model.Host) {
 }
 
 // compareRoute reports at most one loss for a route. next is nil if the new home lacks the route.
-// A route's Unavailable is the reason why it only returns errors, and Checks is a fingerprint of its access control. Both may be "".
 func (c *comparison) compareRoute(name string, old, next *model.Route) {
-	switch {
-	case next == nil:
+	worksNow := old.Unavailable == "" // Otherwise the field says why the route only returns errors.
+	if next == nil {
 		// Even a failing route matters if it has a check, because its requests would fall through to an unprotected route.
-		if old.Unavailable == "" || old.Checks != "" {
+		hasChecks := old.Checks != ""
+		if worksNow || hasChecks {
 			c.addLoss("route", "%s would disappear", name)
 		}
-	case next.Unavailable != "":
-		if old.Unavailable == "" {
+		return
+	}
+	if next.Unavailable != "" {
+		if worksNow {
 			c.addLoss("route", "%s would return an error: %s", name, next.Unavailable)
 		}
-	// Another object gets the route, although the present owner exists in the new home too.
-	case ownerOf(old.Source) != ownerOf(next.Source) && find(c.next.objects, ownerOf(old.Source)) != nil:
+		return
+	}
+	// If the present owner exists in the new home but another object gets the route, the two are in conflict there.
+	ownerChanges := ownerOf(old.Source) != ownerOf(next.Source)
+	switch {
+	case ownerChanges && find(c.next.objects, ownerOf(old.Source)) != nil:
 		c.addLoss("conflict", "%s would go to %s; of two objects that conflict, the older one wins", name, ownerOf(next.Source))
 	case !keepsChecks(old, next):
 		c.addLoss("check", "the access control of %s would be removed or changed", name)
@@ -166,11 +173,11 @@ func keepsChecks(old, next *model.Route) bool {
 	if old.Checks == "" {
 		return true
 	}
-	// The fingerprint is a text that lists the checks, so a substring test allows next to have additional ones.
+	// The route's checks are listed in one text, so a substring test allows next to have additional checks.
 	if !strings.Contains(next.Checks, old.Checks) {
 		return false
 	}
-	// Checks has only the names of policies and Secrets. Their content shows in the filters.
+	// That text has only the names of policies and Secrets. A change of their content, such as another password, shows in the filters.
 	for _, f := range old.Filters {
 		if isCheck(f) && !slices.ContainsFunc(next.Filters, func(other model.Filter) bool { return sameFilter(f, other) }) {
 			return false

@@ -107,23 +107,15 @@ func (k *Coordinator) compare(ctx context.Context, name string, objects *snapsho
 	if err != nil {
 		return nil, err
 	}
-	p := &preview{}
-	loop := k.host.LoopStatus()
-	current := gatewayState{objects: loop.Objects, result: loop.Result}
-	if current.result == nil || current.objects == nil {
-		// The present home has never been read. The file of last good state at least has the assigned addresses, so compare with those. The
-		// error is ignored, because the daemon reports damage elsewhere.
-		lastGood, _ := lastgood.Read(k.host.Paths.LastGood)
-		current = gatewayState{objects: &snapshot.Snapshot{}, result: &compose.Result{Model: &model.Model{}, Leases: lastGood.Leases}}
-		p.losses = []Loss{{Kind: "unknown", Message: "this host has not read the present home since its start, and has no copy of it. " +
-			"It cannot compare routes and checks, or carry over sticky sessions: prefer another host of the group"}}
-	}
+	current, unknownLosses := k.presentState()
+	p := &preview{losses: unknownLosses}
 	webhookSecret, _ := config.ParseKey(k.host.Config.Webhook.WatchedSecret()) // the zero key without a webhook
-	// k.layer applies the handover from the last change of the home. Derive the new handover from it, because the current home still
-	// needs its entries until the change has succeeded.
+	// The present home may itself have inherited addresses and keys, at an earlier change. It needs them until this change has
+	// succeeded, so the new handover is built on top of the active one.
 	activeHandover := k.layer.current.Load()
 	p.handover = activeHandover.next(current, objects, webhookSecret)
-	// Apply the handover to the objects, and then the daemon's other additions, such as ACME certificates.
+	// The daemon passes a cluster's objects through layers that add to them, and k.layer is the one for the handover. Apply the new
+	// handover in its place, and then the later layers, which add ACME certificates, for example.
 	objects = withObjects(objects, p.handover.changesTo(objects))
 	objects = k.daemon.PreviewAbove(k.layer, objects)
 	oldHome := clusterNameOf(k.host.CurrentConfig(), current.objects.Kubeconfig)
@@ -139,6 +131,19 @@ func (k *Coordinator) compare(ctx context.Context, name string, objects *snapsho
 				"against the old home, and then `headgate webhook install` against the new one", name))
 	}
 	return p, nil
+}
+
+// presentState returns what the gateway serves now. If the present home has never been read, only the assigned addresses are known, from
+// the file of last good state. The function then also returns a loss that says so.
+func (k *Coordinator) presentState() (gatewayState, []Loss) {
+	loop := k.host.LoopStatus()
+	if loop.Result != nil && loop.Objects != nil {
+		return gatewayState{objects: loop.Objects, result: loop.Result}, nil
+	}
+	lastGood, _ := lastgood.Read(k.host.Paths.LastGood) // The daemon reports a damaged file elsewhere.
+	onlyAddresses := gatewayState{objects: &snapshot.Snapshot{}, result: &compose.Result{Model: &model.Model{}, Leases: lastGood.Leases}}
+	return onlyAddresses, []Loss{{Kind: "unknown", Message: "this host has not read the present home since its start, and has no copy of it. " +
+		"It cannot compare routes and checks, or carry over sticky sessions: prefer another host of the group"}}
 }
 
 // withHome returns the table of node reachability with the node names that apply after the change. Nodes of the home have no prefix.
