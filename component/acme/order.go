@@ -17,7 +17,7 @@ import (
 )
 
 // This file runs one ACME order. Each domain name, such as shop.example.com, has a record that is replicated to all gateway hosts. The
-// host edge1 locks the record by setting State.Ordering to "edge1", then talks to the CA, and finally stores the certificate or the
+// host edge1 locks the record by setting State.LockHolder to "edge1", then talks to the CA, and finally stores the certificate or the
 // failure.
 
 // orderTimeout limits the duration of an order, not counting the wait for a DNS-01 record.
@@ -53,9 +53,25 @@ func (m *Manager) order(ctx context.Context, seen *replica.Record, namespace str
 		}
 		defer release()
 	}
-	// Take the lock. editRecord replicates the change, and returns the record merged with the other hosts' copies, or nil if the edit
-	// failed. A replication error is ignored, because an unreachable host fetches the lock later.
-	r, _ := m.editRecord(ctx, seen.Name, func(r *replica.Record) error {
+	r, locked := m.lockRecord(ctx, seen, namespace)
+	if !locked {
+		return
+	}
+	issued, outcome := m.obtain(ctx, r)
+	gotCertificate := issued.Number != 0 // Every certificate has a positive version number.
+	interrupted := ctx.Err() != nil && !gotCertificate
+	takenOver := errors.Is(outcome.err, errLockedByOther)
+	if interrupted || takenOver { // Neither counts as a failure of the order.
+		return
+	}
+	m.storeOutcome(ctx, r.Name, issued, outcome)
+}
+
+// lockRecord takes the lock for an order, unless the record differs from seen. It returns the locked record.
+func (m *Manager) lockRecord(ctx context.Context, seen *replica.Record, namespace string) (merged *replica.Record, locked bool) {
+	// editRecord replicates the change, and returns the record merged with the other hosts' copies, or nil if the edit failed.
+	// A replication error is ignored, because an unreachable host fetches the lock later.
+	merged, _ = m.editRecord(ctx, seen.Name, func(r *replica.Record) error {
 		if r.Digest() != seen.Digest() {
 			return errLockedByOther
 		}
@@ -66,48 +82,39 @@ func (m *Manager) order(ctx context.Context, seen *replica.Record, namespace str
 		r.State.Renewal = r.Leaf() != nil // the name already has a certificate
 		return nil
 	})
-	if r == nil || m.checkOwnLock(r) != nil { // the lock is also lost if another host turned out to have a newer certificate
-		return
-	}
-	issued, failed := m.obtain(ctx, r)
-	gotCertificate := issued.Number != 0 // Every certificate has a positive version number.
-	interrupted := ctx.Err() != nil && !gotCertificate
-	takenOver := errors.Is(failed.err, errLockedByOther)
-	if interrupted || takenOver { // Neither counts as a failure of the order.
-		return
-	}
-	m.storeOutcome(ctx, r.Name, issued, failed)
+	// The merge can take the lock away again, for example if another host turns out to have a newer certificate.
+	return merged, merged != nil && m.checkOwnLock(merged) == nil
 }
 
-// storeOutcome releases the lock, and stores the certificate or, if failed.err is set, the failure.
-func (m *Manager) storeOutcome(ctx context.Context, name string, issued replica.Issued, failed failure) {
+// storeOutcome releases the lock, and stores the certificate or, if outcome.err is set, the failure.
+func (m *Manager) storeOutcome(ctx context.Context, name string, issued replica.Issued, outcome failure) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second) // do not lose a certificate to a shutdown
 	defer cancel()
 	r, err := m.editRecord(ctx, name, func(r *replica.Record) error {
 		// Only the holder of the lock may record a failure. A certificate is stored in any case.
-		if failed.err != nil && m.checkOwnLock(r) != nil {
+		if outcome.err != nil && m.checkOwnLock(r) != nil {
 			return errLockedByOther
 		}
 		state := &r.State
 		state.Ordering = ""
 		state.Challenge = replica.Challenge{}
-		if failed.err == nil {
+		if outcome.err == nil {
 			m.recordSuccess(r)
 		} else {
-			m.recordFailure(r, failed)
+			m.recordFailure(r, outcome)
 		}
 		m.storeCertificate(r, issued)
 		return nil
 	})
 	if r == nil {
-		if failed.err == nil { // the store has rejected the certificate, so record that as a failure
+		if outcome.err == nil { // The store has rejected the CA's certificate as unusable, so the order has failed after all.
 			m.storeOutcome(ctx, name, replica.Issued{}, failure{err: err})
 		}
 		return
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if failed.err != nil {
+	if outcome.err != nil {
 		m.results["failed"]++
 		m.cfg.Log.Warn("an order of a certificate failed", "name", name, "err", failureWithLink(r.State), "retryAt", r.State.RetryAt)
 	} else {
@@ -133,24 +140,24 @@ func (m *Manager) recordSuccess(r *replica.Record) {
 
 // recordFailure stores why an order has failed, and when to retry. RetryAt follows the backoff. EarliestRetry is the earliest time
 // that the CA's rate limits allow, even if the backoff is cut short.
-func (m *Manager) recordFailure(r *replica.Record, failed failure) {
+func (m *Manager) recordFailure(r *replica.Record, outcome failure) {
 	state := &r.State
 	now := m.ca.now()
-	state.Failure = failed.String()
-	state.FailureLink = failed.findPrivateLink()
+	state.Failure = outcome.String()
+	state.FailureLink = outcome.findPrivateLink()
 	state.Failures++
 	state.FailedCA = m.cfg.Directory()
-	state.FailedWith = failed.circumstances
-	state.FailedWith.CABusy = failed.kind() == kindUnavailable || failed.kind() == acme.ProblemTypeRateLimited
-	state.EarliestRetry = now.Add(failed.retryAfter)
+	state.FailedWith = outcome.circumstances
+	state.FailedWith.CABusy = outcome.kind() == kindUnavailable || outcome.kind() == acme.ProblemTypeRateLimited
+	state.EarliestRetry = now.Add(outcome.retryAfter)
 	// CAs limit failed validations with a token bucket. Take a token from our copy of that bucket, and wait until it has another.
 	// The bucket's whole state is one timestamp, ValidationsFullAt, at which it will be full again.
-	if failed.isValidationFailure() {
+	if outcome.isValidationFailure() {
 		bucket := failedValidations()
 		state.ValidationsFullAt = bucket.spend(state.ValidationsFullAt, now)
 		state.EarliestRetry = later(state.EarliestRetry, bucket.nextToken(state.ValidationsFullAt))
 	}
-	backoff := failed.retryDelay(state.Failures, r.Leaf(), now)
+	backoff := outcome.retryDelay(state.Failures, r.Leaf(), now)
 	state.RetryAt = later(now.Add(backoff), state.EarliestRetry)
 }
 
@@ -162,53 +169,53 @@ func (m *Manager) challengeFor(name string) config.Challenge {
 	return m.cfg.Challenge
 }
 
-// obtain runs the order with the right solver for the name. failed.err is nil on success. The other fields of failed are diagnostics,
-// which are collected in any case.
-func (m *Manager) obtain(ctx context.Context, r *replica.Record) (issued replica.Issued, failed failure) {
+// obtain runs the order with the right solver for the name. Its second result always holds diagnostics, such as what DNS has said about
+// the name. The order has failed only if its field err is set.
+func (m *Manager) obtain(ctx context.Context, r *replica.Record) (issued replica.Issued, outcome failure) {
 	ctx, cancel := context.WithTimeout(ctx, m.timeoutOf(r.Name))
 	defer cancel()
-	failed.challenge = m.challengeFor(r.Name)
-	failed.circumstances.Settings = m.currentSettings().hash
-	if failed.challenge == config.DNS01 {
+	outcome.challenge = m.challengeFor(r.Name)
+	outcome.circumstances.Settings = m.currentSettings().hash
+	if outcome.challenge == config.DNS01 {
 		solver := m.newDNSSolver()
-		issued = m.attempt(ctx, r, solver, &failed)
-		failed.dnsHint = solver.PropagationWarning()
+		issued = m.attempt(ctx, r, solver, &outcome)
+		outcome.dnsHint = solver.PropagationWarning()
 	} else {
 		found, _ := m.lookUp(ctx, r.Name, m.cfg.Addresses()) // only a diagnostic, so a failed lookup does not stop the order
-		failed.dnsHint = found.hint
-		failed.circumstances.Addresses = found.addressHash
-		failed.circumstances.PointedHere = found.pointsHere
+		outcome.dnsHint = found.hint
+		outcome.circumstances.Addresses = found.addressHash
+		outcome.circumstances.PointedHere = found.pointsHere
 		if found.hint != "" {
 			m.cfg.Log.Warn("a name may not lead to this gateway: it is ordered nevertheless", "name", r.Name, "reason", found.hint)
 		}
 		solver := &sharedSolver{Manager: m, name: r.Name} // replicates the challenge, so that any host can respond to the CA
-		issued = m.attempt(ctx, r, solver, &failed)
-		failed.replicationErr = solver.replicationErr
+		issued = m.attempt(ctx, r, solver, &outcome)
+		outcome.replicationErr = solver.replicationErr
 	}
-	failed.err = m.recheckAccount(ctx, failed) // drops the cached account if it may be the cause
-	if failed.kind() == kindUnavailable {
+	outcome.err = m.recheckAccount(ctx, outcome) // drops the cached account if it may be the cause
+	if outcome.kind() == kindUnavailable {
 		m.ca.suspendUntilProbed() // hold all orders back until the CA responds again
 	}
-	return issued, failed
+	return issued, outcome
 }
 
-// attempt sends an order to the CA. It stores the error and the CA's retry hints in failed.
-func (m *Manager) attempt(ctx context.Context, r *replica.Record, solver acmez.Solver, failed *failure) replica.Issued {
-	// Our HTTP transport finds hints in the context, and records the CA's Retry-After header and server errors there.
+// attempt sends an order to the CA. It stores the error and the CA's retry hints in outcome.
+func (m *Manager) attempt(ctx context.Context, r *replica.Record, solver acmez.Solver, outcome *failure) replica.Issued {
+	// The ACME library hides the HTTP responses. So our transport records Retry-After and server errors in hints, via the context.
 	ctx, hints := withRetryHints(ctx)
 	// A CA may keep a failed challenge open, which would stall the order. The transport then cancels this context, with the CA's error
 	// as the cause.
-	ctx, stop := withStallWatch(ctx, failed.challenge)
+	ctx, stop := withStallWatch(ctx, outcome.challenge)
 	defer stop()
-	client := &acmez.Client{Client: m.ca.Client, ChallengeSolvers: map[string]acmez.Solver{string(failed.challenge): solver}}
+	client := &acmez.Client{Client: m.ca.Client, ChallengeSolvers: map[string]acmez.Solver{string(outcome.challenge): solver}}
 	issued, err := m.requestCertificate(ctx, client, r)
 	stalled, isStalled := errors.AsType[acme.Problem](context.Cause(ctx))
 	if isStalled && err != nil {
 		err = stalled
 	}
-	failed.err = err
-	failed.retryAfter = hints.retryDelay()
-	failed.serverError = err != nil && hints.serverError.Load()
+	outcome.err = err
+	outcome.retryAfter = hints.retryDelay()
+	outcome.serverError = err != nil && hints.serverError.Load()
 	return issued
 }
 
@@ -231,18 +238,21 @@ func (m *Manager) requestCertificate(ctx context.Context, client *acmez.Client, 
 	chains, err := client.ObtainCertificate(ctx, order)
 	// The CA may refuse the field Replaces, for example for a certificate of an earlier account, so retry at once without it. After any
 	// other error, the next attempt omits the field because State.Failure is set.
-	failed := failure{err: err}
-	if order.Replaces != nil && failed.kind() == acme.ProblemTypeUnauthorized && !failed.isValidationFailure() {
+	firstTry := failure{err: err}
+	replacementRefused := order.Replaces != nil && firstTry.kind() == acme.ProblemTypeUnauthorized && !firstTry.isValidationFailure()
+	if replacementRefused {
 		order.Replaces = nil
 		chains, err = client.ObtainCertificate(ctx, order)
 	}
 	if err != nil {
 		return replica.Issued{}, err
 	}
-	if len(chains) == 0 || len(chains[0].ChainPEM) > gossip.MaxQueryBytes/2 { // the chain must fit into a message to the other hosts
+	const maxChainBytes = gossip.MaxQueryBytes / 2 // The chain and its key must fit into a message to the other hosts.
+	if len(chains) == 0 || len(chains[0].ChainPEM) > maxChainBytes {
 		return replica.Issued{}, errors.New("the CA sent no certificate chain of at most 16 KiB")
 	}
-	// The certificate with the highest number wins when hosts merge their records.
+	// The certificate with the highest number wins when hosts merge their records. Using the time keeps the number growing even if this
+	// host has lost the previous record.
 	number := max(r.Issued.Number+1, m.ca.now().Unix())
 	return replica.Issued{Number: number, By: m.cfg.Host, CA: m.cfg.Directory(), Chain: chains[0].ChainPEM, Key: csr.key}, nil
 }

@@ -16,12 +16,9 @@ import (
 // All namespaces share the CA's rate limits. This file enforces two quotas, so that one tenant cannot use them up: new orders per
 // namespace, and new certificates per registered domain. Renewals are exempt from both.
 //
-// A name is a hostname that needs a certificate. Each name has a replica.Record, whose Leaf method returns the current certificate, or
-// nil if there is none yet. A candidate is a record that is due to be ordered, together with its namespace and its prospect.
-//
-// A name's prospect says how likely its order is to succeed. From best to worst, it is likelyToSucceed, dnsPointsElsewhere or
-// failedBefore. Names with a worse prospect do not use up the quota of names with a better prospect. For example, a namespace whose
-// failed orders have reached its limit may still order a new name with correct DNS.
+// A candidate is a hostname that is due to be ordered. Its prospect says how likely the order is to succeed. From best to worst, that is
+// likelyToSucceed, dnsPointsElsewhere or failedBefore. Only orders with the same or a better prospect count against a candidate.
+// For example, a namespace whose failed orders have reached its limit may still order a new name with correct DNS.
 
 const (
 	// orderQuotaPeriod is the window of the setting acme.ordersPerNamespace. It matches Let's Encrypt's order limit per account.
@@ -30,8 +27,10 @@ const (
 	domainPeriod = 7 * 24 * time.Hour
 )
 
-// applyQuotas returns the names that may be ordered, and stores the reason for each other name in postponed. The result is sorted by
-// prospect. Within a prospect, renewals come first, and the namespaces take turns. Retries are sorted by how long they have been due.
+// applyQuotas returns the candidates that may be ordered, and stores the reason for each other name in postponed.
+//
+// The result is sorted by prospect. Within a prospect, renewals come first. Then the namespaces take turns: the first new name of each
+// namespace, then the second, and so on. Names that have failed before are instead sorted by how long they have been due.
 func (s *scheduler) applyQuotas(due []candidate, now time.Time, postponed map[string]string) (admitted []candidate) {
 	if len(due) == 0 {
 		return nil
@@ -86,20 +85,21 @@ type namespaceQuota struct {
 func (s *scheduler) countOrders(now time.Time) namespaceQuota {
 	quota := namespaceQuota{limit: s.cfg.OrdersPerNamespace, now: now, used: map[string]prospectCounts{}}
 	for _, r := range s.store.All() {
-		switch {
-		case !quota.alreadyCounts(r):
+		if !quota.hasRecentFirstOrder(r) {
 			continue
-		case r.Leaf() != nil: // the order has succeeded
+		}
+		if hasCertificate := r.Leaf() != nil; hasCertificate {
 			incrementProspectCount(quota.used, r.State.Namespace, likelyToSucceed)
-		default:
+		} else {
 			incrementProspectCount(quota.used, r.State.Namespace, s.prospectOf(r))
 		}
 	}
 	return quota
 }
 
-// alreadyCounts reports whether a name already counts against the quota, so that another attempt costs nothing.
-func (n namespaceQuota) alreadyCounts(r *replica.Record) bool {
+// hasRecentFirstOrder reports whether a name's first certificate was ordered within the quota period. Such a name counts once, however often
+// its order is retried.
+func (n namespaceQuota) hasRecentFirstOrder(r *replica.Record) bool {
 	return !r.State.Renewal && n.now.Sub(r.State.Started) < orderQuotaPeriod
 }
 
@@ -107,7 +107,7 @@ func (n namespaceQuota) alreadyCounts(r *replica.Record) bool {
 // most twice the limit.
 func (n namespaceQuota) denyReason(c candidate) string {
 	isRenewal := c.Leaf() != nil
-	if isRenewal || n.alreadyCounts(c.Record) {
+	if isRenewal || n.hasRecentFirstOrder(c.Record) {
 		return ""
 	}
 	used := n.used[c.namespace]
@@ -124,7 +124,7 @@ func (n namespaceQuota) add(c candidate) int {
 	if isRenewal := c.Leaf() != nil; isRenewal {
 		return 0
 	}
-	if !n.alreadyCounts(c.Record) {
+	if !n.hasRecentFirstOrder(c.Record) {
 		incrementProspectCount(n.used, c.namespace, c.prospect)
 	}
 	return max(n.used[c.namespace].atLeastAsGood(c.prospect), 1) // at least 1, to stay behind the renewals
@@ -174,7 +174,7 @@ func (s *scheduler) countCertificates(now time.Time) domainQuota {
 	var issued []*replica.Record
 	for _, r := range s.store.All() {
 		if r.State.Ordering != "" { // some host is ordering the name
-			quota.add(candidate{r, r.State.Namespace, s.prospectOf(r)})
+			quota.add(candidate{Record: r, namespace: r.State.Namespace, prospect: s.prospectOf(r)})
 		}
 		if !r.State.FirstIssued.IsZero() && r.Issued.CA == s.cfg.Directory() {
 			issued = append(issued, r)
@@ -207,9 +207,10 @@ func (d domainQuota) denyReason(c candidate) string {
 	// Each certificate costs one token. Orders that are running or admitted count as if they had succeeded.
 	spent := d.limit.missingTokens(d.fullAt[domain], d.now)
 	free := d.limit.capacity - spent - d.ordersByDomain[domain].atLeastAsGood(c.prospect)
-	// Tokens come back over time, so the namespace is never charged for more certificates than the bucket still lacks.
+	// Tokens come back over time. If the namespace got 30 certificates this week, but only 10 tokens are still missing, it is charged 10.
 	usedByNamespace := min(d.issued[key], spent) + d.ordersByNamespace[key].atLeastAsGood(c.prospect)
-	if usedByNamespace < 4*free { // the same as usedByNamespace < 4/5 * (usedByNamespace + free)
+	leftByOthers := usedByNamespace + free
+	if usedByNamespace*5 < leftByOthers*4 { // less than four fifths
 		return ""
 	}
 	who := "namespace " + c.namespace + " has used its share"

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"headgate/component/acme/replica"
+	"headgate/gateway/claim"
 )
 
 const (
@@ -22,7 +23,7 @@ const (
 // scheduler decides when to order and renew ACME certificates. It runs in the goroutine of Manager.schedule.
 //
 // Each domain name has a record with its certificate and its order state, which is replicated to all gateway hosts. Only one host, the
-// leader, starts orders. For example, the leader edge1 locks the record of shop.example.com by setting State.Ordering to "edge1".
+// leader, starts orders. For example, the leader edge1 locks the record of shop.example.com by setting State.LockHolder to "edge1".
 // A record's Leaf method returns its parsed certificate, or nil if it has none yet.
 //
 // The embedded Manager provides the records (s.store), the other hosts (s.group), and the certificate authority (s.ca).
@@ -68,13 +69,35 @@ func (s *scheduler) runRound(ctx context.Context) {
 	}()
 	s.mu.Lock()
 	wanted := s.wanted
-	orderErr := s.whyCannotOrder()
+	cannotOrderErr := s.whyCannotOrder()
 	s.mu.Unlock()
-	// Sort the wanted names into three lists.
-	var due []candidate
-	var notDue []*replica.Record  // names whose certificate is not due yet
-	var waiting []*replica.Record // names that are due, are being ordered, or have failed
 	now := s.ca.now()
+	due, notDue, waiting := s.classifyWanted(wanted, now)
+	postponed := map[string]string{} // for each name that is due but must wait, the reason
+	admitted := s.applyQuotas(due, now, postponed)
+	if cannotOrderErr != nil && !errors.Is(cannotOrderErr, errStarting) { // Waiting for the start is not worth reporting.
+		for _, c := range admitted {
+			postponed[c.Name] = cannotOrderErr.Error()
+		}
+	}
+	if cannotOrderErr == nil && s.group.isLeader() {
+		s.watchAddresses(ctx, waiting)    // looks the names up in DNS
+		s.retryAfterChanges(waiting, now) // ends a backoff if the DNS addresses or the settings have changed
+		s.startOrders(ctx, admitted)
+		s.fetchRenewalInfo(ctx, notDue)
+	}
+	faults := s.findFaults()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.postponed = postponed
+	s.faults = faults
+}
+
+// classifyWanted divides the sorted names that Kubernetes objects ask for into three lists, which overlap:
+//   - due: the names that should be ordered now.
+//   - notDue: the other names that have a certificate.
+//   - waiting: the names that are due, are being ordered, or have failed.
+func (s *scheduler) classifyWanted(wanted []claim.Order, now time.Time) (due []candidate, notDue, waiting []*replica.Record) {
 	for i, order := range wanted {
 		if i > 0 && order.Name == wanted[i-1].Name { // several objects may want the same name
 			continue
@@ -82,7 +105,7 @@ func (s *scheduler) runRound(ctx context.Context) {
 		r := s.store.Get(string(order.Name))
 		isDue := s.isDue(r, now)
 		if isDue {
-			// The prospect rates how likely the order is to succeed, from earlier orders and from DNS. It decides the order of the queue.
+			// The prospect rates how likely the order is to succeed, from earlier orders and from DNS. Likely orders are sent first.
 			due = append(due, candidate{Record: r, namespace: order.Object.Namespace, prospect: s.prospectOf(r)})
 		} else if r.Leaf() != nil {
 			notDue = append(notDue, r)
@@ -91,25 +114,7 @@ func (s *scheduler) runRound(ctx context.Context) {
 			waiting = append(waiting, r)
 		}
 	}
-	// Apply the quotas. Then either record why this host cannot order, or start the work if it is the leader.
-	postponed := map[string]string{} // for each name that is due but must wait, the reason
-	due = s.applyQuotas(due, now, postponed)
-	switch {
-	case orderErr != nil && !errors.Is(orderErr, errStarting):
-		for _, c := range due {
-			postponed[c.Name] = orderErr.Error()
-		}
-	case orderErr == nil && s.group.isLeader():
-		s.watchAddresses(ctx, waiting)
-		s.retryAfterChanges(waiting, now)
-		s.startOrders(ctx, due)
-		s.fetchRenewalInfo(ctx, notDue)
-	}
-	faults := s.findFaults()
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.postponed = postponed
-	s.faults = faults
+	return due, notDue, waiting
 }
 
 // hasRestoredRecords reports whether the list of certificates is complete after a start: the records of the other hosts and of the
@@ -180,15 +185,17 @@ func (s *scheduler) findFaults() (faults []string) {
 		_, readErr = s.cfg.Cluster.ReadStatus()
 	}
 	clusterErr := cmp.Or(readErr, s.writeErr)
-	diskErr := s.store.Save() // writes the records to disk
+	diskErr := s.store.Save()
 	for _, err := range []error{diskErr, clusterErr, s.groupErr} {
 		if err != nil {
 			faults = append(faults, err.Error())
 		}
 	}
 	if skew := s.cfg.Now().Sub(s.ca.now()); skew.Abs() > toleratedSkew {
-		if (skew - s.skew).Abs() > toleratedSkew { // the difference is new or has jumped
-			s.ca.suspendUntilProbed() // read the CA's clock again, because the estimate falls behind while a host is suspended
+		// A new or changed difference may be an error of our estimate of the CA's clock, which stands still while this host is suspended.
+		// So hold orders back until the CA's clock has been read again.
+		if (skew - s.skew).Abs() > toleratedSkew {
+			s.ca.suspendUntilProbed()
 		}
 		s.skew = skew
 		faults = append(faults, fmt.Sprintf("this host's clock differs from the CA's by %s; correct it", skew.Abs().Round(time.Minute)))
@@ -226,8 +233,10 @@ func (s *scheduler) isDue(r *replica.Record, now time.Time) bool {
 		return true
 	}
 	orderedAt := time.Unix(r.Issued.Number, 0) // a certificate's number is roughly the Unix time of its order
+	// After a change of the configured CA, replace the certificate at once. This host's setting must be the newer one. Otherwise two
+	// hosts with different settings would keep replacing each other's certificates.
 	if s.comesFromOtherCA(r) && s.group.hasNewerCASetting(r.Issued.By, now.Sub(orderedAt)) {
-		return true // this host has switched to another CA since the order
+		return true
 	}
 	renewAt := renewalTime(r)
 	if s.isCutOffFrom(r.Issued.By) { // the host that ordered last may be renewing too, so wait to avoid a duplicate
@@ -277,7 +286,7 @@ func (s *scheduler) isBeingOrdered(r *replica.Record) bool {
 	}
 	// Time another host's lock from when this host first saw it, which does not depend on that host's clock.
 	if !s.seenLocks[r.Name].orderStarted.Equal(r.State.Started) {
-		s.seenLocks[r.Name] = seenLock{r.State.Started, time.Now()}
+		s.seenLocks[r.Name] = seenLock{orderStarted: r.State.Started, firstSeen: time.Now()}
 	}
 	return time.Since(s.seenLocks[r.Name].firstSeen) < s.timeoutOf(r.Name)+requestTimeout
 }

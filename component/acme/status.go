@@ -3,7 +3,6 @@ package acme
 import (
 	"cmp"
 	"context"
-	"crypto"
 	"errors"
 	"fmt"
 	"slices"
@@ -52,7 +51,8 @@ func formatTime(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 // blockingReason returns why a name does not get its certificate, or "". It ignores a failure at a CA that is no longer configured.
 // The caller holds m.mu.
 func (m *Manager) blockingReason(r *replica.Record) string {
-	// A staging (test) CA never replaces a trusted certificate. That becomes a problem once the certificate is due.
+	// If a staging (test) CA is configured, a trusted certificate is kept instead of being replaced by an untrusted one.
+	// Nothing renews it then, which becomes a problem once it is due.
 	if m.keptDespiteStaging(r) && m.ca.now().After(renewalTime(r)) {
 		return stagingNote
 	}
@@ -174,28 +174,41 @@ func (m *Manager) Revoke(ctx context.Context, name string, reason int) error {
 // and needs no account. For other reasons, it signs with the account's key, because Let's Encrypt records keyCompromise for every
 // request that is signed with the certificate's key.
 func (m *Manager) revokeAtCA(ctx context.Context, r *replica.Record, reason int) error {
-	var account acme.Account
-	var signer crypto.Signer
-	var err error
 	if reason == acme.ReasonKeyCompromise {
-		if signer, err = pki.ParsePrivateKey(r.Issued.Key); err != nil {
-			return fmt.Errorf("the stored key %w", err)
-		}
-	} else {
-		account, err = m.account(ctx)
-		signer = account.PrivateKey
+		return m.revokeWithCertificateKey(ctx, r)
 	}
-	if err == nil {
-		err = m.ca.RevokeCertificate(ctx, account, r.Leaf(), signer, reason)
+	return m.revokeWithAccountKey(ctx, r, reason)
+}
+
+// isRevoked reports whether the result of a revocation request means that the certificate is now revoked.
+func isRevoked(err error) bool {
+	return err == nil || failure{err: err}.kind() == acme.ProblemTypeAlreadyRevoked
+}
+
+func (m *Manager) revokeWithCertificateKey(ctx context.Context, r *replica.Record) error {
+	key, err := pki.ParsePrivateKey(r.Issued.Key)
+	if err != nil {
+		return fmt.Errorf("the stored key %w", err)
 	}
-	failed := failure{err: err} // classifies the error by its ACME problem type, and formats it for users
-	if err == nil || failed.kind() == acme.ProblemTypeAlreadyRevoked {
+	var noAccount acme.Account
+	err = m.ca.RevokeCertificate(ctx, noAccount, r.Leaf(), key, acme.ReasonKeyCompromise)
+	if isRevoked(err) {
 		return nil
 	}
-	if reason == acme.ReasonKeyCompromise {
-		return errors.New(failed.String())
+	failed := failure{err: err} // formats the CA's error for users
+	return errors.New(failed.String())
+}
+
+func (m *Manager) revokeWithAccountKey(ctx context.Context, r *replica.Record, reason int) error {
+	account, err := m.account(ctx)
+	if err == nil {
+		err = m.ca.RevokeCertificate(ctx, account, r.Leaf(), account.PrivateKey, reason)
+	}
+	if isRevoked(err) {
+		return nil
 	}
 	// The account may be the cause, so look it up again to report the real error.
+	failed := failure{err: err}
 	failed.err = m.recheckAccount(ctx, failed)
 	if failed.kind() == acme.ProblemTypeUnauthorized {
 		return fmt.Errorf("%s; a certificate of a closed or earlier account can be revoked only with the reason keyCompromise", failed)

@@ -55,17 +55,17 @@ func (Key) GoString() string { return "[redacted]" }
 type State struct {
 	// The next three fields decide, in this sequence, which of two states wins a merge.
 
-	// After is the Number of the certificate that the writing host had. So a new certificate discards the orders and failures of hosts
-	// that did not know it yet.
+	// After is the Number of the certificate that the writing host had. Suppose that edge1 has got a new certificate, while edge2 was
+	// cut off and has recorded five failed orders. edge1's state wins, although edge2's has the higher Version.
 	After   int64  `json:"after,omitempty"`
-	Version int    `json:"version"`
-	Writer  string `json:"writer"` // the gateway host that wrote this state
+	Version int    `json:"version"` // increases with each edit
+	Writer  string `json:"writer"`  // the gateway host that wrote this state
 	// Namespace is the Kubernetes namespace that requested the last order, which began at Started.
 	Namespace string    `json:"namespace,omitempty"`
 	Started   time.Time `json:"started,omitzero"`
 	// Renewal is set if the name already had a certificate when that order began.
 	Renewal bool `json:"renewal,omitempty"`
-	// Ordering is the host whose order is in progress, and acts as a lock. Every host must be able to respond to its Challenge.
+	// Ordering is the host whose order is in progress, or "". Every host must be able to respond to the Challenge of that order.
 	Ordering  string    `json:"ordering,omitempty"`
 	Challenge Challenge `json:"challenge,omitzero"`
 	// RenewAt is the planned time of renewal. It applies only while the certificate's Number equals RenewFor.
@@ -80,14 +80,18 @@ type State struct {
 	FailedCA string    `json:"failedAt,omitempty"`
 	RetryAt  time.Time `json:"retryAt,omitzero"`
 
-	// Release 0.3 drops the fields below when it replicates a record. Old and new hosts converge only if the stripped copy wins the
-	// final byte comparison in compareStates. So add new fields at the end: the stripped JSON then has "}" where the full JSON has ",",
-	// and "}" is the higher byte.
+	// Add new fields only at the end. Release 0.3 drops the fields below, so an old and a new host can hold two forms of one state:
+	//
+	//	old host: {"version":3,"writer":"edge1"}
+	//	new host: {"version":3,"writer":"edge1","failureLink":"https://ca.test/1"}
+	//
+	// The old host cannot store the long form, so the hosts converge only if the short form wins the byte comparison in compareStates.
+	// It does, because "}" is a higher byte than ",".
 
 	// FailureLink is a link from the CA's error that only the administrator may see. Failure, which tenants read, leaves it out.
 	FailureLink string        `json:"failureLink,omitempty"`
 	FailedWith  Circumstances `json:"failedWith,omitzero"`
-	// EarliestRetry is when the CA's limits allow another order. A change of the circumstances brings RetryAt forward to this time.
+	// EarliestRetry is when the CA's limits allow another order. If the user fixes DNS or a setting, the backoff ends at this time.
 	EarliestRetry time.Time `json:"earliestRetry,omitzero"`
 	// ValidationsFullAt is when the CA's token bucket for failed validations of this name will be full again.
 	ValidationsFullAt time.Time `json:"validationsFullAt,omitzero"`
@@ -97,9 +101,9 @@ type State struct {
 
 // Circumstances describe the situation in which an order has failed.
 type Circumstances struct {
-	// Settings is a hash of the settings of the host that ordered, and Addresses a hash of the name's addresses in DNS.
-	Settings  string `json:"settings,omitempty"`
-	Addresses string `json:"addresses,omitempty"`
+	// These hashes show later whether the user has changed something.
+	Settings  string `json:"settings,omitempty"`  // of the settings of the host that ordered
+	Addresses string `json:"addresses,omitempty"` // of the name's addresses in DNS
 	// PointedHere is set if those addresses belonged to the gateway.
 	PointedHere bool `json:"pointedHere,omitempty"`
 	// CABusy is set if the CA was unavailable or had reached a rate limit, so that the name itself was not at fault.
@@ -177,8 +181,13 @@ func merge(ours, theirs *Record) *Record {
 
 // compareStates ranks the newer state higher. The encoded bytes are only a tie-breaker, so that all hosts make the same choice.
 func compareStates(a, b State) int {
-	return cmp.Or(cmp.Compare(a.After, b.After), cmp.Compare(a.Version, b.Version), cmp.Compare(a.Writer, b.Writer),
-		bytes.Compare((&Record{State: a}).Encode(), (&Record{State: b}).Encode()))
+	encodedA := (&Record{State: a}).Encode()
+	encodedB := (&Record{State: b}).Encode()
+	return cmp.Or(
+		cmp.Compare(a.After, b.After),
+		cmp.Compare(a.Version, b.Version),
+		cmp.Compare(a.Writer, b.Writer),
+		bytes.Compare(encodedA, encodedB))
 }
 
 // compareIssued ranks the later certificate higher. The key is only a tie-breaker, so that all hosts make the same choice.

@@ -51,7 +51,7 @@ func (s *Store) Load(log *slog.Logger) error {
 	if err != nil {
 		return err
 	}
-	// Other hosts may have sent records while the folder could not be read.
+	// The Store may not be empty. If an earlier Load has failed, other hosts may have sent records since then. Keep those too.
 	for _, received := range s.All() {
 		if at, found := find(records, received.Name); found {
 			records[at] = merge(records[at], received)
@@ -68,6 +68,7 @@ func Read(dir string) ([]*Record, error) {
 	return readAll(dir, func(path string) (*Record, error) { return statefile.Read(path, Parse) })
 }
 
+// readAll calls read for each JSON file of the folder, and returns the records sorted by name. read returns nil to skip a file.
 func readAll(dir string, read func(path string) (*Record, error)) (records []*Record, err error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -89,7 +90,8 @@ func readAll(dir string, read func(path string) (*Record, error)) (records []*Re
 	return records, nil
 }
 
-// write saves a record. It returns a bare errno if there is one, because the full error names a temporary file and would differ each time.
+// write saves a record. It returns a bare errno, such as "no space left on device", if there is one. The full error names a random
+// temporary file, so the same fault would look like a new one on each retry.
 func (s *Store) write(r *Record) error {
 	err := os.MkdirAll(s.dir, 0o700)
 	if err == nil {
@@ -161,7 +163,7 @@ func (s *Store) Edit(name string, change func(*Record) error) (*Record, error) {
 		next.leaf = nil // the certificate is new, so finalize must parse it
 	}
 	// When hosts merge their copies, these three fields decide which order state wins: first the number of the certificate that the
-	// writer had (After), then the version, and finally the writer's name.
+	// writer had, then the version, and finally the writer's name.
 	next.State.After = next.Issued.Number
 	next.State.Version = before.State.Version + 1
 	next.State.Writer = s.host
@@ -172,12 +174,12 @@ func (s *Store) Edit(name string, change func(*Record) error) (*Record, error) {
 	return &next, nil
 }
 
-// put stores a record in memory and on disk. If the write fails, the record is still used, and Save retries the write.
+// put stores a record in memory and on disk. If the write fails, the record is still used, and RetryFailedWrites tries again.
 func (s *Store) put(r *Record) {
-	err := s.write(r)
-	delete(s.unsaved, r.Name)
-	if err != nil {
+	if err := s.write(r); err != nil {
 		s.unsaved[r.Name] = true
+	} else {
+		delete(s.unsaved, r.Name)
 	}
 	// Insert or replace the record in a new slice, because readers may still hold the old slice.
 	all := s.All()

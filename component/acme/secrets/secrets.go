@@ -29,6 +29,8 @@ const (
 	callTimeout    = 10 * time.Second
 	retryPause     = 2 * time.Second
 	maxConflicts   = 5
+	// connectPollPause is the pause while the daemon has no client yet.
+	connectPollPause = 100 * time.Millisecond
 )
 
 // Client returns the current Kubernetes client, or nil until the daemon has connected.
@@ -66,6 +68,7 @@ func (c *Cluster) api() (typed.SecretInterface, error) {
 	return client.CoreV1().Secrets(c.namespace), nil
 }
 
+// wrapError explains a failed request. verb is "read", "written" or "deleted". A 404 is treated like a 403, as an incomplete setup.
 func (c *Cluster) wrapError(verb string, err error) error {
 	if apierrors.IsForbidden(err) || apierrors.IsNotFound(err) {
 		return fmt.Errorf("the Secrets in namespace %s may not be %s; apply the output of headgate rbac with this configuration",
@@ -75,12 +78,12 @@ func (c *Cluster) wrapError(verb string, err error) error {
 }
 
 // Follow lists and watches the Secrets until ctx ends, and merges each of them into the store.
-// It calls changed when ReadStatus may have changed.
+// It calls changed when ReadStatus may have changed, and when a Secret was deleted.
 func (c *Cluster) Follow(ctx context.Context, store *replica.Store, changed func()) {
 	for {
 		pause := retryPause
 		if c.client() == nil {
-			pause /= 20 // poll quickly while the daemon connects; it reports connection errors itself
+			pause = connectPollPause // The daemon reports its connection errors itself.
 		} else if err := c.followClient(ctx, store, changed); err != nil && ctx.Err() == nil {
 			c.mu.Lock()
 			c.err = c.wrapError("read", err)
@@ -148,20 +151,25 @@ func (c *Cluster) listAndWatch(ctx context.Context, store *replica.Store, change
 	changed()
 	for event := range watcher.ResultChan() {
 		secret, ok := event.Object.(*corev1.Secret)
-		switch {
-		case !ok:
+		if !ok {
 			return nil // an error event, usually an expired resource version; the caller lists again
-		case event.Type == watch.Deleted:
-			c.mu.Lock()
-			delete(c.metadata, secret.Name)
-			delete(c.digests, secret.Name)
-			c.mu.Unlock()
+		}
+		if event.Type == watch.Deleted {
+			c.forgetSecret(secret.Name)
 			changed()
-		default:
+		} else {
 			c.mergeSecret(secret, store)
 		}
 	}
 	return nil
+}
+
+// forgetSecret handles a deleted Secret. Its record stays in the store, so the next Reconcile creates the Secret again.
+func (c *Cluster) forgetSecret(name string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.metadata, name)
+	delete(c.digests, name)
 }
 
 // mergeSecret merges the record in a Secret into the store. It also remembers a Secret that cannot be parsed, so that Write can
@@ -207,6 +215,7 @@ func (c *Cluster) Write(ctx context.Context, store *replica.Store, name string) 
 	return nil
 }
 
+// writeOnce creates or updates the Secret of a record, unless it already has that content.
 func (c *Cluster) writeOnce(ctx context.Context, api typed.SecretInterface, store *replica.Store, r *replica.Record) (err error) {
 	name := replica.FileName(r.Name)
 	c.mu.Lock()
@@ -215,8 +224,9 @@ func (c *Cluster) writeOnce(ctx context.Context, api typed.SecretInterface, stor
 	listed := c.listed
 	c.mu.Unlock()
 	if !listed {
-		return errors.New("they have not been read yet")
-	} else if digest == r.Digest() {
+		return errors.New("they have not been read yet") // wrapError puts "the Secrets ... cannot be written" in front.
+	}
+	if digest == r.Digest() {
 		return nil
 	}
 	secret := &corev1.Secret{
@@ -242,7 +252,7 @@ func (c *Cluster) Reconcile(ctx context.Context, store *replica.Store) error {
 		return err
 	}
 	c.mu.Lock()
-	orphaned := maps.Clone(c.metadata)
+	orphaned := maps.Clone(c.metadata) // all Secrets at first; each one that has a record is taken out below
 	// Keep Secrets that cannot be parsed, because a newer release may have written them.
 	maps.DeleteFunc(orphaned, func(name string, _ *corev1.Secret) bool { return c.digests[name] == "" })
 	c.mu.Unlock()

@@ -42,7 +42,8 @@ type Config struct {
 	Logger  *slog.Logger
 	// HeadStart is how long other hosts wait for the leader to make a change before they make it themselves. The default is 2 s.
 	HeadStart time.Duration
-	// Linger delays removals: an unneeded port is marked after this time, and removed after the same time again. The default is 5 minutes.
+	// Linger delays removals. The leader marks a port after not needing it for this long. If no other host claims the port for the same
+	// time again, the leader removes it. The default is 5 minutes.
 	Linger time.Duration
 }
 
@@ -92,8 +93,9 @@ func (r *Reconciler) Want(demands Demands) {
 }
 
 // SetUpToDate says whether the demands are based on up-to-date objects. While they are not, no port is removed for being unneeded.
-func (r *Reconciler) SetUpToDate(current bool) { r.setFlag(&r.upToDate, current) }
+func (r *Reconciler) SetUpToDate(upToDate bool) { r.setFlag(&r.upToDate, upToDate) }
 
+// setFlag sets isLeader or upToDate. A port may be removed only if both were true throughout its delay, so a change restarts the delays.
 func (r *Reconciler) setFlag(flag *atomic.Bool, value bool) {
 	before := flag.Swap(value)
 	changed := before != value
@@ -103,7 +105,8 @@ func (r *Reconciler) setFlag(flag *atomic.Bool, value bool) {
 	}
 }
 
-// Refusals returns an error message with a fix for each Service whose needed companion cannot be written. Do not modify the result.
+// Refusals returns a message for each Service whose needed companion cannot be written until the administrator acts, for example by
+// granting a permission. Do not modify the result.
 func (r *Reconciler) Refusals() map[snapshot.Key]string { return *r.refusals.Load() }
 
 // Run works until ctx ends. The companions stay in the cluster afterwards.
@@ -157,20 +160,21 @@ func (r *Reconciler) takeDemands() {
 		return !wanted
 	})
 	for key, demand := range demands {
-		e := r.entries[key]
-		switch {
-		case e == nil:
+		e, known := r.entries[key]
+		if known && !restartRemovalDelays && e.equal(demand) {
+			continue
+		}
+		if !known {
 			e = &entry{}
 			r.entries[key] = e
-		case restartRemovalDelays:
-			e.idle = nil // restart the delays before removals
-		case e.equal(demand):
-			continue
+		}
+		if restartRemovalDelays {
+			e.idle = nil
 		}
 		e.Demand = demand
 		if r.isLeader.Load() {
 			e.schedule(time.Now())
-		} else if len(e.Needed) > 0 {
+		} else if len(e.Needed) > 0 { // Other hosts only add ports, and let the leader go first.
 			e.schedule(time.Now().Add(r.config.HeadStart))
 		}
 	}
