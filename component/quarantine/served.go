@@ -13,12 +13,14 @@ import (
 	"headgate/sync/source/lossguard"
 )
 
-// The quarantine stops traffic to pod addresses that a rebuilt cluster may have given to other pods. This file uses these terms:
+// Suppose that a cluster is rebuilt while the proxy keeps serving its old endpoints. The address 10.0.1.5, which belonged to shop/web,
+// may now belong to a pod of bank/db. The quarantine stops the traffic to such addresses.
 //
-//   - An upstream is a port of a Service, and its peers are the addresses that the proxy connects to.
-//   - An Endpoint is such an address together with the name of its cluster.
-//   - A cluster is "unconfirmed" if the proxy's endpoints for it may be outdated. Either it cannot be read, or so many objects are
-//     missing from its latest LIST responses (the "listing") that the daemon keeps serving the old objects.
+// It looks only at "unconfirmed" clusters, for which the proxy's endpoints may be outdated. Either such a cluster cannot be read, or so
+// many objects are missing from its latest listing that the daemon withholds that listing and keeps serving the old objects.
+//
+// An upstream is a port of a Service, and its peers are the addresses that the proxy connects to. An Endpoint is such an address
+// together with the name of its cluster.
 
 // servedView is the part of the proxy's configuration that the quarantine works on. It still includes the quarantined peers.
 type servedView struct {
@@ -135,11 +137,11 @@ func (v servedView) possiblePeers() (list []Endpoint) {
 	return list
 }
 
-// findReassignedEndpoints returns the served endpoints whose address the cluster now lists only for other Services. For example, the proxy
-// still uses 10.0.1.5:80 for shop/web, but the listing has that address for bank/db. This matters while the listing is "withheld":
-// the daemon does not use it, and the proxy serves the stored upstreams. These do not name their pods, so only Services are compared.
+// findReassignedEndpoints returns the served endpoints whose address a withheld listing has only for other Services. The served
+// upstreams do not name their pods, so only Services can be compared.
 func (v servedView) findReassignedEndpoints(unconfirmed map[string]clusterState) []Endpoint {
-	listedForSameService := map[Endpoint]bool{}
+	// Several upstreams may use one endpoint. It counts as reassigned only if none of their Services still has it.
+	inListing, stillOwned := map[Endpoint]bool{}, map[Endpoint]bool{}
 	for u, e := range v.endpoints() {
 		state := unconfirmed[e.Cluster]
 		owners := state.ownersByAddress[e.Address] // the Services and pods for which the cluster now lists the address
@@ -150,20 +152,21 @@ func (v servedView) findReassignedEndpoints(unconfirmed map[string]clusterState)
 		if v.isAmbiguous(u) && !slices.ContainsFunc(owners, isPod) {
 			continue // several Services may share a server outside the cluster
 		}
-		sameService := func(owner lossguard.Owner) bool { return owner.Service == serviceOf(u) }
-		// An entry that stays false marks a reassigned endpoint.
-		listedForSameService[e] = listedForSameService[e] || slices.ContainsFunc(owners, sameService)
-	}
-	var list []Endpoint
-	for e, same := range listedForSameService {
-		if !same {
-			list = append(list, e)
+		inListing[e] = true
+		if slices.ContainsFunc(owners, func(owner lossguard.Owner) bool { return owner.Service == serviceOf(u) }) {
+			stillOwned[e] = true
 		}
 	}
-	return list
+	var reassigned []Endpoint
+	for e := range inListing {
+		if !stillOwned[e] {
+			reassigned = append(reassigned, e)
+		}
+	}
+	return reassigned
 }
 
-// remainingPeers returns the peers of an upstream that are not in the sorted list.
+// remainingPeers returns the peers of an upstream that are not quarantined. The list must be sorted.
 func (v servedView) remainingPeers(u *model.Upstream, quarantined []Endpoint) []model.Peer {
 	return slices.DeleteFunc(slices.Clone(u.Peers), func(p model.Peer) bool { return isListed(quarantined, v.endpointOf(u, p)) })
 }

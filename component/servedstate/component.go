@@ -32,9 +32,9 @@ const savePause = 5 * time.Second
 // Daemon is what the component needs beyond the component.Host.
 type Daemon struct {
 	// Watch reads the "home" cluster, from which the routes come. It is nil if the routes come from manifest files instead.
-	Watch *kubewatch.Source
-	// Failing reports whether the home cannot be read. Holding reports whether a suspicious mass deletion is being held back.
-	Failing, Holding func() bool
+	Watch   *kubewatch.Source
+	Failing func() bool // reports whether the home cluster cannot be read
+	Holding func() bool // reports whether a suspicious mass deletion is being held back
 	// Beats is the heartbeat counter of the reconcile loop.
 	Beats func() uint64
 }
@@ -158,14 +158,16 @@ func (monitor *Monitor) Summary() (s served.Summary, finding served.Finding) {
 	monitor.withTracker(func(t *served.Tracker, now time.Time) {
 		s = t.Summary(now)
 		finding = t.Finding(now)
-		if hasSynced && !monitor.hasObservedRun { // the summary still describes the state from before the restart
+		// The proxy has a new configuration, but the tracker has not seen it yet, and still describes the one from before the restart.
+		if hasSynced && !monitor.hasObservedRun {
 			s.Flags |= served.Unchecked
 		}
 	})
 	return s, finding
 }
 
-// Accept carries out `headgate accept`, with which the operator confirms that this host's other cluster or missing routes are intended.
+// Accept carries out `headgate accept`. With it, the operator confirms that this host is meant to read another cluster than its
+// partners, or to lack most of their routes.
 // It returns a sentence about what has changed, or "".
 func (monitor *Monitor) Accept() (accepted string, err error) {
 	var fault served.Fault

@@ -89,15 +89,15 @@ func (o *observer) observation(run *component.Sync) served.Observation {
 		o.beats = beats
 		o.lastBeatAt = time.Now()
 	}
-	home := o.appliedListing(homeKey, o.daemon.Watch, run)
+	homeListing := o.appliedListing(homeKey, o.daemon.Watch, run)
 	secondaries := o.clusters.SecondariesInUse()
 	division := o.clusters.Division(run) // the clusters' shares of the traffic, and the chosen home
 	result := served.Observation{
-		Sources:       []served.Source{{Bit: served.HomeBit, Failing: o.daemon.Failing(), Listed: home.Began}},
+		Sources:       []served.Source{{Bit: served.HomeBit, Failing: o.daemon.Failing(), Listed: homeListing.Began}},
 		SourceIsLocal: o.digest.fromManifests && len(secondaries) == 0, // all objects come from local files, so listing them again costs nothing
 		Holding:       o.daemon.Holding(),                              // a suspicious mass deletion is being held back
 		Busy:          time.Since(o.lastBeatAt) > busyAfter,
-		// A change of the home counts only while the watch reports no problem with its kubeconfig.
+		// `headgate clusters home` is switching to another cluster. That does not count if the watch cannot use its kubeconfig.
 		ChangingHome: division.ChangingHome && o.daemon.Watch != nil && o.daemon.Watch.Health().KubeconfigError == "",
 	}
 	var secondaryNames []string
@@ -110,25 +110,31 @@ func (o *observer) observation(run *component.Sync) served.Observation {
 		result.Holding = result.Holding || other.Holding
 		secondaryNames = append(secondaryNames, other.Name)
 	}
-	if run == nil || home.Began.IsZero() { // the proxy still serves saved data, because this process has not read the home yet
+	if run == nil || homeListing.Began.IsZero() { // the proxy still serves saved data, because this process has not read the home yet
 		return result
 	}
 	o.updateChecksums(run)
-	c := &o.host.Config
-	namespaces := slices.Sorted(slices.Values(c.Namespaces))
-	readsGateways := slices.Contains(c.Features(), snapshot.GatewayClasses)
-	// Only hosts with the same Scope can compare their checksums. The value 0 is reserved for "unknown".
-	o.state.Scope = max(1, hash(o.host.Version, o.digest.fromManifests, home.Cluster, namespaces, readsGateways, secondaryNames))
-	o.state.Cluster = home.Cluster
+	o.state.Scope = o.comparisonScope(homeListing, secondaryNames)
+	o.state.Cluster = homeListing.Cluster
 	o.state.Shares = division.SharesFingerprint
 	o.state.Shift = division.RecordVersion // the number of the last `headgate clusters` command that was applied
 	// `headgate clusters home` can make another cluster the home. During that switch, the listing and the run may come from different
 	// kubeconfigs. Wait until they agree, so that the new home's name is never reported with the old cluster's identity.
-	if home.Kubeconfig == run.Objects.Kubeconfig {
+	if homeListing.Kubeconfig == run.Objects.Kubeconfig {
 		o.state.Home = division.ChosenHome
 	}
 	result.State = new(o.state)
 	return result
+}
+
+// comparisonScope hashes everything that decides which objects this host reads. Two hosts can only compare their checksums if this
+// value is equal. For example, hosts that watch different namespaces always have different checksums.
+func (o *observer) comparisonScope(homeListing kubewatch.Reading, secondaryNames []string) HASHTYPE {
+	c := &o.host.Config
+	namespaces := slices.Sorted(slices.Values(c.Namespaces))
+	readsGateways := slices.Contains(c.Features(), snapshot.GatewayClasses)
+	sum := hash(o.host.Version, o.digest.fromManifests, homeListing.Cluster, namespaces, readsGateways, secondaryNames)
+	return max(1, sum) // 0 is reserved for "unknown".
 }
 
 // appliedListing returns a cluster's latest listing that has reached the proxy.

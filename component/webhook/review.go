@@ -28,8 +28,9 @@ const (
 )
 
 // `headgate webhook status` tests the webhook with a dry run of an Ingress named ProbeName. Whatever its class and namespace, that
-// Ingress gets a warning. The warning starts with ProbeResponse, or with NotChecked if the check has failed. ProbeResponse is followed
-// by the address that the API server has called, which reveals an API server that still uses an old ValidatingWebhookConfiguration.
+// Ingress gets a warning such as "headgate: the webhook answers at 192.0.2.1:8443". The address is the one that the API server has
+// called, so the command can tell whether the API server has picked up a changed ValidatingWebhookConfiguration.
+// If the check of an object fails, the warning starts with NotChecked instead.
 const (
 	ProbeName     = "headgate-webhook-probe"
 	ProbeResponse = "headgate: the webhook answers at "
@@ -113,7 +114,7 @@ func isDryRun(r *admissionv1.AdmissionRequest) bool { return r.DryRun != nil && 
 // decodeChange decodes the new object and, for an update, the old object.
 func decodeChange(kind snapshot.Kind, r *admissionv1.AdmissionRequest) (c admission.Change, err error) {
 	decode := func(raw []byte) (snapshot.Object, error) {
-		// A Kind's List determines its Go type. Use the type for the request's API version, such as v1beta1.
+		// A Kind decodes into the Go type of its field List. Replace that by the type for the request's API version, such as v1beta1.
 		versioned := kind
 		versioned.List = kind.ListAt(r.Kind.Version)
 		o, err := versioned.DecodeFromCluster(raw)

@@ -1,8 +1,8 @@
 // Package acceptedconfig decides which configuration a systemd unit or a command uses while headgate.yaml is invalid. For example,
 // after a typo and a reboot, all units start from the copy that the daemon accepted last, so the host keeps serving.
 //
-// Several functions return two errors. refused explains why the file on disk was rejected in favor of a fallback. err means that there
-// is no usable configuration at all.
+// Several functions return two errors. fileErr explains why the file on disk was rejected in favor of a fallback, and the returned
+// configuration is then usable. err means that there is no usable configuration at all.
 package acceptedconfig
 
 import (
@@ -51,43 +51,49 @@ func (l Loader) LastAccepted(need config.SourceRequirement) (config.Config, erro
 }
 
 // ForStart loads the configuration that a unit starts with. If the file on disk is invalid, it returns the last accepted
-// configuration, and the mistake as refused. All units decide in this one function, so they start with the same configuration.
-func (l Loader) ForStart(need config.SourceRequirement) (c config.Config, refused, err error) {
+// configuration, and the mistake as fileErr. All units decide in this one function, so they start with the same configuration.
+func (l Loader) ForStart(need config.SourceRequirement) (c config.Config, fileErr, err error) {
 	if accepted, err := l.LastAccepted(config.SourceRequired); err == nil {
-		// If the accepted configuration names a source, the file must name one too, even for units that need none. This catches a file that
-		// was emptied by accident.
-		c, refused = l.Load(config.SourceRequired)
-		if refused == nil {
-			file, _ := l.Path() // Load has already ruled out an error.
-			// The file is valid in itself. Also look for mistakes that depend on this host, such as a misspelled path to the kubeconfig.
-			refused = checkReplacement(file, accepted, c)
-		}
-		if refused != nil {
-			return accepted, refused, nil
+		c, fileErr = l.loadAsReplacementOf(accepted)
+		if fileErr != nil {
+			return accepted, fileErr, nil
 		}
 		return c, nil, nil
 	}
 	// No accepted configuration with a source exists. Try the file, and then the accepted copy, with the caller's own requirement.
-	c, refused = l.Load(need)
-	if refused == nil {
+	c, fileErr = l.Load(need)
+	if fileErr == nil {
 		return c, nil, nil
 	}
 	c, err = l.LastAccepted(need)
 	switch {
 	case errors.Is(err, errNeverAccepted):
-		return c, nil, refused
+		return c, nil, fileErr // Without a fallback, the mistake in the file is fatal.
 	case err != nil:
-		return c, nil, fmt.Errorf("%w\nthe last accepted configuration is invalid, too:\n%w", refused, err)
+		return c, nil, fmt.Errorf("%w\nthe last accepted configuration is invalid, too:\n%w", fileErr, err)
 	}
-	return c, refused, nil
+	return c, fileErr, nil
+}
+
+// loadAsReplacementOf loads the file with the stricter checks that apply if it is to replace a working configuration.
+func (l Loader) loadAsReplacementOf(accepted config.Config) (config.Config, error) {
+	// The accepted configuration names a source, so the file must name one too, even for units that need none. This catches a file that
+	// was emptied by accident.
+	c, err := l.Load(config.SourceRequired)
+	if err != nil {
+		return c, err
+	}
+	file, _ := l.Path() // Load has already ruled out an error.
+	// The file is valid in itself. Also look for mistakes that depend on this host, such as a misspelled path to the kubeconfig.
+	return c, checkReplacement(file, accepted, c)
 }
 
 // ForStartOrDefaults is like ForStart, but falls back to the defaults if no configuration was ever accepted. nginx then starts without
 // listeners and waits for the daemon.
-func (l Loader) ForStartOrDefaults() (c config.Config, refused, err error) {
-	c, refused, err = l.ForStart(config.SourceOptional)
+func (l Loader) ForStartOrDefaults() (c config.Config, fileErr, err error) {
+	c, fileErr, err = l.ForStart(config.SourceOptional)
 	if err == nil {
-		return c, refused, nil
+		return c, fileErr, nil
 	}
 	if _, acceptedErr := l.LastAccepted(config.SourceOptional); !errors.Is(acceptedErr, errNeverAccepted) {
 		return c, nil, err
@@ -97,19 +103,23 @@ func (l Loader) ForStartOrDefaults() (c config.Config, refused, err error) {
 	if c.RuntimeDir == "" || c.StateDir == "" {
 		return c, nil, err
 	}
-	return c, err, nil // The load error becomes refused.
+	fileErr = err // The defaults serve as the fallback, so the error is no longer fatal.
+	return c, fileErr, nil
 }
 
 // ForClient loads the configuration for a command that only talks to a running process, such as status or drain. An invalid
-// file must not stop such a command, so ForClient then returns the last accepted configuration, and the mistake as refused.
-func (l Loader) ForClient() (c config.Config, refused, err error) {
-	c, refused = l.Load(config.SourceOptional)
-	if refused == nil || !l.isFaultOfFile() {
-		return c, nil, refused
+// file must not stop such a command, so ForClient then returns the last accepted configuration, and the mistake as fileErr.
+func (l Loader) ForClient() (c config.Config, fileErr, err error) {
+	c, fileErr = l.Load(config.SourceOptional)
+	if fileErr == nil {
+		return c, nil, nil
+	}
+	if !l.isFaultOfFile() {
+		return c, nil, fileErr // A mistake in the command line gets no fallback.
 	}
 	runtimeDir, stateDir := l.SalvageFolders()
 	if runtimeDir == "" || stateDir == "" {
-		return c, nil, refused
+		return c, nil, fileErr // Without these folders, the running process cannot be found.
 	}
 	c = config.Default()
 	// These commands run no program from the configuration, so even root may use the copy. It reads the copy with its owner's permissions.
@@ -123,7 +133,7 @@ func (l Loader) ForClient() (c config.Config, refused, err error) {
 	}, stateDir) // Errors are ignored, because the two folders are enough to find the process.
 	c.RuntimeDir = runtimeDir
 	c.StateDir = stateDir
-	return c, refused, nil
+	return c, fileErr, nil
 }
 
 // isFaultOfFile reports whether a configuration that failed to load did so because of the content of its file. A wrong flag, or a
@@ -147,19 +157,19 @@ func (l Loader) NamedFileIsMissing() bool {
 
 // SalvageFolders reads runtimeDir and stateDir from a configuration that is invalid. A folder that cannot be read is "".
 func (l Loader) SalvageFolders() (runtimeDir, stateDir string) {
-	file, fileErr := l.Path()
+	file, pathErr := l.Path()
 	overrides, flagErr := l.Overrides()
-	if fileErr == nil && flagErr == nil {
+	if pathErr == nil && flagErr == nil {
 		runtimeDir, _ = config.RuntimeDirOf(file, overrides)
 		stateDir, _ = config.StateDirOf(file, overrides)
 	}
 	return runtimeDir, stateDir
 }
 
-// LogRefused logs that the last accepted configuration is used, unless refused is nil.
-func LogRefused(log *slog.Logger, refused error) {
-	if refused != nil {
-		log.Error("the configuration file is invalid: using the last accepted configuration", "err", config.Explain(refused))
+// LogRefused logs that the last accepted configuration is used, unless fileErr is nil.
+func LogRefused(log *slog.Logger, fileErr error) {
+	if fileErr != nil {
+		log.Error("the configuration file is invalid: using the last accepted configuration", "err", config.Explain(fileErr))
 	}
 }
 

@@ -33,7 +33,7 @@ const (
 	Indirect State = "indirect"
 )
 
-// Pod is a peer of an upstream, or an endpoint of its Service that is not a peer.
+// Pod is one row in the list of an upstream's pods. It stands for a peer, or for an endpoint of the Service that the proxy does not use.
 type Pod struct {
 	Address string `json:"address"`
 	Name    string `json:"name,omitempty"`
@@ -183,7 +183,6 @@ func nonPeerPods(built *compose.Result, part clusterPart, endpoints []snapshot.E
 	u := part.upstream
 	isPeer := map[netip.Addr]bool{}
 	eligible := map[netip.Addr]bool{}
-	listed := map[string]bool{}
 	for _, p := range u.Peers {
 		isPeer[p.Address.Addr()] = true
 	}
@@ -196,6 +195,8 @@ func nonPeerPods(built *compose.Result, part clusterPart, endpoints []snapshot.E
 	}
 	// A peer that is not a pod address must be a NodePort or the ClusterIP.
 	indirect := slices.ContainsFunc(u.Peers, func(p model.Peer) bool { return !eligible[p.Address.Addr()] })
+	// A dual-stack pod has two endpoints. Identify it by its name, and skip it if either address is a peer or has been listed.
+	listed := map[string]bool{}
 	identity := func(e snapshot.Endpoint) string { return cmp.Or(e.Pod, e.Addresses[0].String()) }
 	for _, e := range endpoints {
 		if isPeer[e.Addresses[0].Unmap()] {

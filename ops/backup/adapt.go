@@ -16,10 +16,10 @@ import (
 	"headgate/ops/setup"
 )
 
-// adapter adjusts a backed-up headgate.yaml for the host that it is restored on. It rewrites the values that describe the old host:
+// configAdapter adjusts a backed-up headgate.yaml for the host that it is restored on. It rewrites the values that describe the old host:
 // its name, addresses and interfaces. A member is one host of a high-availability group, and VIPs are the addresses that members
 // share.
-type adapter struct {
+type configAdapter struct {
 	archive    *Archive      // the backup; Hostname, Member and Interfaces describe the old host
 	config     config.Config // as it is in the archive
 	options    Options
@@ -35,8 +35,8 @@ type adapter struct {
 }
 
 // newAdapter decides this host's member name, and whether it replaces the host of the backup or is another member.
-func newAdapter(host Host, archive *Archive, c config.Config, opts Options) (*adapter, error) {
-	result := &adapter{
+func newAdapter(host Host, archive *Archive, c config.Config, opts Options) (*configAdapter, error) {
+	result := &configAdapter{
 		archive: archive, config: c, options: opts, interfaces: host.ownInterfaces(c), hostname: host.Hostname, member: archive.Member,
 	}
 	sharesAddress := slices.ContainsFunc(addressesOf(archive.Interfaces), result.isOwnAddress)
@@ -48,7 +48,9 @@ func newAdapter(host Host, archive *Archive, c config.Config, opts Options) (*ad
 	case opts.Name != "": // --name
 		result.member = opts.Name
 		result.fromPartner = opts.Name != archive.Member
-	case host.Hostname != archive.Hostname: // Without a flag, another host name means another member, unless it is the backup's member name.
+	case host.Hostname != archive.Hostname:
+		// Without a flag, the host name becomes the member name. If the backup is of edge1, a host called edge2 is its partner. But a
+		// host called edge1 replaces it, even if the old machine had another host name and was only named edge1 by gossip.host.
 		result.member = host.Hostname
 		result.fromPartner = host.Hostname != archive.Member
 	case c.Gossip.Host != "" && !sharesAddress:
@@ -60,7 +62,7 @@ func newAdapter(host Host, archive *Archive, c config.Config, opts Options) (*ad
 }
 
 // adapt returns the configuration for this host. If nothing must change, that is the original text.
-func (adapter *adapter) adapt(text []byte) ([]byte, error) {
+func (adapter *configAdapter) adapt(text []byte) ([]byte, error) {
 	decoded, err := textfile.Decode(text)
 	var document yaml.Node
 	if err == nil {
@@ -132,7 +134,7 @@ func mappingValue(mapping *yaml.Node, key string, kind yaml.Kind) *yaml.Node {
 var localAddressKey = regexp.MustCompile(`[lL]isten$|^listeners\.https?$|^bgp\.routerID$|^bgp\.peers\.source$`)
 
 // valueFor returns the value that a key must have on this host.
-func (adapter *adapter) valueFor(key, value string) string {
+func (adapter *configAdapter) valueFor(key, value string) string {
 	switch {
 	case key == "gossip.host":
 		return adapter.member
@@ -146,9 +148,11 @@ func (adapter *adapter) valueFor(key, value string) string {
 		return adapted
 	case key == "gossip.members" || key == "gossip.peers":
 		return value // These keys list all hosts; see reviewGroup.
-	case adapter.mentionsOldAddress(value):
+	}
+	// All other values stay as they are. Point out those that the administrator may have to change.
+	if adapter.mentionsOldAddress(value) {
 		adapter.addTodo("check %s in the configuration: it has an address of %s", key, adapter.archive.Member)
-	case adapter.fromPartner && slices.Contains(keysToReview(), key):
+	} else if adapter.fromPartner && slices.Contains(keysToReview(), key) {
 		adapter.addTodo("check %s in the configuration: it still has the value of %s", key, adapter.archive.Member)
 	}
 	return value
@@ -159,18 +163,18 @@ func keysToReview() []string {
 	return []string{"vip.priority", "vip.groups.priority", "dashboard.url", "dashboard.service", "metrics.remote.certificateFile"}
 }
 
-func (adapter *adapter) addTodo(format string, args ...any) {
+func (adapter *configAdapter) addTodo(format string, args ...any) {
 	if line := fmt.Sprintf(format, args...); !slices.Contains(adapter.todo, line) {
 		adapter.todo = append(adapter.todo, line)
 	}
 }
 
-func (adapter *adapter) isOwnAddress(address netip.Addr) bool {
+func (adapter *configAdapter) isOwnAddress(address netip.Addr) bool {
 	return slices.Contains(addressesOf(adapter.interfaces), address)
 }
 
 // mentionsOldAddress reports whether a text has an address that the host of the backup had and this host lacks.
-func (adapter *adapter) mentionsOldAddress(text string) bool {
+func (adapter *configAdapter) mentionsOldAddress(text string) bool {
 	return slices.ContainsFunc(addressesOf(adapter.archive.Interfaces), func(old netip.Addr) bool {
 		if adapter.isOwnAddress(old) || !strings.Contains(text, old.String()) {
 			return false
@@ -181,7 +185,7 @@ func (adapter *adapter) mentionsOldAddress(text string) bool {
 }
 
 // addressFor replaces an address of the old host with this host's address in the same subnet. VIPs and wildcard addresses stay.
-func (adapter *adapter) addressFor(key, value string) string {
+func (adapter *configAdapter) addressFor(key, value string) string {
 	old, port := splitAddress(value)
 	oldPrefixes := prefixesOf(adapter.archive.Interfaces)
 	at := slices.IndexFunc(oldPrefixes, func(p netip.Prefix) bool { return p.Addr() == old })
@@ -222,7 +226,7 @@ func filter[T any](all []T, keep func(T) bool) []T {
 }
 
 // interfaceFor maps an interface name of the old host to this host's interface in the same subnet, or to the value of --interface.
-func (adapter *adapter) interfaceFor(key, old string) string {
+func (adapter *configAdapter) interfaceFor(key, old string) string {
 	hasOldName := func(i setup.Interface) bool { return i.Name == old }
 	oldInterfaces := filter(adapter.archive.Interfaces, hasOldName)
 	// Find this host's interfaces that have an address in one of the old interface's subnets.
@@ -231,6 +235,7 @@ func (adapter *adapter) interfaceFor(key, old string) string {
 			return slices.ContainsFunc(i.Addresses, p.Overlaps)
 		})
 	})
+	// --interface always replaces the interface of the VIPs. For any other interface, it is only the last resort.
 	switch {
 	case adapter.options.Interface != "" && old == adapter.config.VIP.Interface:
 		return adapter.options.Interface
@@ -249,7 +254,7 @@ func (adapter *adapter) interfaceFor(key, old string) string {
 
 // reviewGroup adds a to-do for each list of hosts that lacks this host. A restore does not edit these lists, because they must change
 // on all members.
-func (adapter *adapter) reviewGroup() {
+func (adapter *configAdapter) reviewGroup() {
 	mayBeThisHost := func(member string) bool {
 		address, _ := splitAddress(member)
 		// An entry that is not an IP address is a DNS name, which may resolve to this host.

@@ -139,7 +139,7 @@ func writeTar(w io.Writer, entries []Entry) error {
 	return errors.Join(out.Close(), compressed.Close())
 }
 
-// Read reads a whole archive and validates it: it must have exactly the members that its index lists, with their checksums.
+// Read reads a whole archive and validates it: it must have exactly the files and folders that its index lists, with their checksums.
 func Read(r io.Reader) (*Archive, error) {
 	compressed, err := gzip.NewReader(r)
 	if err != nil {
@@ -185,7 +185,7 @@ func (a *Archive) validate() error {
 			allowedMode = folderModeBits
 		}
 		parent := kinds[filepath.Dir(e.Path)]
-		writesKernelPath := isKernelPath(e.Path) && e.Kind != Parent
+		writesKernelPath := isKernelPath(e.Path) && e.Kind != Parent // /dev may appear as the parent of /dev/shm, and is then left alone.
 		isFile := e.Kind == File || e.Kind == SystemFile || e.Kind == Log
 		switch {
 		case !filepath.IsAbs(e.Path) || filepath.Clean(e.Path) != e.Path || writesKernelPath:
@@ -218,8 +218,8 @@ func (a *Archive) readContents(in *tar.Reader) error {
 		if e.isFolder() {
 			wantedType = tar.TypeDir
 		}
-		memberPath := "/" + strings.TrimSuffix(header.Name, "/") // tar's "etc/headgate/" is "/etc/headgate" in the index
-		if memberPath != e.Path || header.Typeflag != wantedType || header.Size > MaxBytes {
+		pathInTar := "/" + strings.TrimSuffix(header.Name, "/") // tar's "etc/headgate/" is "/etc/headgate" in the index
+		if pathInTar != e.Path || header.Typeflag != wantedType || header.Size > MaxBytes {
 			return fmt.Errorf("the member %q is not the %s %q that the index lists", header.Name, e.Kind, e.Path)
 		}
 		e.Content, err = io.ReadAll(in)
