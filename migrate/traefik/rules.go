@@ -17,28 +17,18 @@ import (
 // paths with stripPrefix /api has one branch for /api, which removes that prefix, and one branch without effect for the other paths.
 //
 // A rule's From lists the input fields from which it was converted. From[0] is the router's field, and the middlewares follow.
+// On such a field, Note and Differs add a line to the migration report, and FailClosed also makes the rule reject all requests.
 
 // addRule adds a Gateway API rule for a claim. A claim pairs a request match with the Traefik router that handles those requests. If
-// the route already has an otherwise identical rule, only the match is added to that rule. Note and Differs add a line about an input
-// field to the migration report, and Close also makes the rule reject all requests.
+// the route already has an otherwise identical rule, only the match is added to that rule.
 func (t *translation) addRule(route *framework.Route, claim rule.Claim[target], scheme string) {
 	handler := claim.Target
 	routeRule := &framework.Rule{From: []framework.Field{handler.from}}
 	routeRule.BackendRefs = handler.service.backends
 	routeRule.Filters = slices.Clone(handler.service.mirrors)
 	routeRule.SessionPersistence = handler.service.session
-	// Gateway API cannot match on the client IP, so Traefik's ClientIP matcher becomes an allow or deny list.
 	if handler.allowedClients != "" || handler.deniedClients != "" {
-		clients := framework.Map{}
-		for key, list := range map[string]string{"allow": handler.allowedClients, "deny": handler.deniedClients} {
-			if list != "" {
-				clients[key] = toCIDRs(commaList(list))
-			}
-		}
-		t.connectionIPChecks = append(t.connectionIPChecks, handler.from.Get("match"))
-		handler.from.Get("match").Differs("clients that ClientIP does not match get 403, and no other route")
-		routeRule.Policies = append(routeRule.Policies,
-			t.Policy(handler.from, handler.source.Name+"-clients", framework.Map{"clients": clients}))
+		routeRule.Policies = append(routeRule.Policies, t.clientIPPolicy(handler))
 	}
 	// A "headers" middleware can limit the hostnames. Traefik returns 500 for other hosts, and so does a rule without backends.
 	for _, middleware := range handler.steps {
@@ -62,6 +52,21 @@ func (t *translation) addRule(route *framework.Route, claim rule.Claim[target], 
 	}
 	routeRule.Matches = []gatewayv1.HTTPRouteMatch{claim.ToGatewayAPI()}
 	route.Rules = append(route.Rules, routeRule)
+}
+
+// clientIPPolicy converts Traefik's ClientIP matcher into an allow or deny list, because Gateway API cannot match on the client IP.
+func (t *translation) clientIPPolicy(handler target) *framework.Policy {
+	clients := framework.Map{}
+	if handler.allowedClients != "" {
+		clients["allow"] = toCIDRs(commaList(handler.allowedClients))
+	}
+	if handler.deniedClients != "" {
+		clients["deny"] = toCIDRs(commaList(handler.deniedClients))
+	}
+	matchField := handler.from.Get("match")
+	t.connectionIPChecks = append(t.connectionIPChecks, matchField) // ClientIP tests the connection's address, not X-Forwarded-For.
+	matchField.Differs("clients that ClientIP does not match get 403, and no other route")
+	return t.Policy(handler.from, handler.source.Name+"-clients", framework.Map{"clients": clients})
 }
 
 // pathModifier returns the path change for a branch, which is a match together with the rewrite or redirect that applies to it. The
@@ -98,26 +103,19 @@ func applySteps(routeRule *framework.Rule, steps []*step, b branch, scheme strin
 	}
 	rewritesPath := pathChange != nil && !redirects
 	isRewrite := func(st *step) bool { return st.urlTransform != nil && st.isRewrite }
-	var requestHeaders, responseHeaders []header
+	routerField := routeRule.From[0]
+	var requestHeaders []header
 	for i, middleware := range steps {
 		// Traefik shows the auth server the request as the earlier middlewares have changed it, but headgate shows it the original.
 		if middleware.callsAuthServer && rewritesPath && slices.ContainsFunc(steps[:i], isRewrite) {
-			routeRule.From[0].Close(
-				"its authentication server would judge the path before it is rewritten; put forwardAuth first, and convert again")
+			routerField.Close("its authentication server would judge the path before it is rewritten; put forwardAuth first, and convert again")
 		} else if middleware.callsAuthServer && len(requestHeaders) > 0 {
-			routeRule.From[0].Note("its authentication server gets the headers before they are changed")
+			routerField.Note("its authentication server gets the headers before they are changed")
 		}
 		routeRule.From = append(routeRule.From, middleware.from) // Findings about the middleware then affect the rule.
-		if scheme == "https" {
-			responseHeaders = slices.Concat(middleware.tlsResponseHeaders, responseHeaders)
-		}
-		// Responses pass the middlewares in reverse order, so an earlier middleware overrides a later one.
-		responseHeaders = slices.Concat(middleware.responseHeaders, responseHeaders)
 		requestHeaders = append(requestHeaders, middleware.requestHeaders...)
-		// Drop edits of the headers in which this middleware's policy passes the user's identity to the backend.
-		requestHeaders = slices.DeleteFunc(requestHeaders, func(h header) bool {
-			return slices.ContainsFunc(middleware.identityHeaders, func(name string) bool { return strings.EqualFold(name, h.name) })
-		})
+		// If this middleware passes the user's identity in a header such as X-User, it overwrites any earlier edit of that header.
+		requestHeaders = withoutHeaders(requestHeaders, middleware.identityHeaders)
 		// A redirect keeps only the policies that restrict access.
 		needsPolicy := !redirects || middleware.restrictsAccess
 		if middleware.policy != nil && needsPolicy && !slices.Contains(routeRule.Policies, middleware.policy) {
@@ -133,11 +131,11 @@ func applySteps(routeRule *framework.Rule, steps []*step, b branch, scheme strin
 			routeRule.Retry = middleware.retry
 		}
 	}
-	applyHeaderEdits(routeRule.ResponseHeaders, responseHeaders)
+	applyHeaderEdits(routeRule.ResponseHeaders, responseHeaderEdits(steps, scheme))
 	switch {
 	case !convertible:
 		routeRule.BackendRefs = nil
-		routeRule.From[0].Key("rewrite").
+		routerField.Key("rewrite").
 			Differs("the prefix of a regular expression cannot be replaced, so the paths that only a regular expression can match get 500")
 	case redirects:
 		routeRule.Filters = append(routeRule.Filters, b.redirectFilter(pathChange))
@@ -151,6 +149,25 @@ func applySteps(routeRule *framework.Rule, steps []*step, b branch, scheme strin
 		}
 	}
 	return pathChange != nil && pathChange.ReplacePrefixMatch != nil
+}
+
+// responseHeaderEdits returns the middlewares' edits of response headers, in the order in which they apply. Responses pass the
+// middlewares in reverse order, so an earlier middleware overrides a later one.
+func responseHeaderEdits(steps []*step, scheme string) (edits []header) {
+	for _, middleware := range slices.Backward(steps) {
+		edits = append(edits, middleware.responseHeaders...)
+		if scheme == "https" {
+			edits = append(edits, middleware.tlsResponseHeaders...)
+		}
+	}
+	return edits
+}
+
+// withoutHeaders removes the edits of the named headers, in any letter case.
+func withoutHeaders(edits []header, names []string) []header {
+	return slices.DeleteFunc(edits, func(h header) bool {
+		return slices.ContainsFunc(names, func(name string) bool { return strings.EqualFold(name, h.name) })
+	})
 }
 
 func (b branch) redirectFilter(path *gatewayv1.HTTPPathModifier) gatewayv1.HTTPRouteFilter {

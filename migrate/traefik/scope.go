@@ -99,13 +99,10 @@ func (in *installation) lacksProvider(provider string) bool {
 	return !slices.Contains(configured, provider) && slices.ContainsFunc(configured, isForKubernetes)
 }
 
-// installationFor returns the installation that serves an object, or nil. provider is kubernetescrd or kubernetesingress.
-// unwatched is set if some installation has the object's class, but watches other kinds, namespaces or labels.
-func (t *translation) installationFor(object *framework.Object, provider string) (_ *installation, unwatched bool) {
-	specClass := object.Get("spec.ingressClassName").Text()
-	class := cmp.Or(specClass, object.Annotation("kubernetes.io/ingress.class").Text())
+// installationsOfClass returns the installations whose provider accepts an ingress class. Those that are configured for the class come
+// first. specClass is the object's spec.ingressClassName, which is "" if the class comes from the annotation.
+func (t *translation) installationsOfClass(provider, class, specClass string) []*installation {
 	isIngress := provider == "kubernetesingress"
-	// An installation that is configured for the object's class is preferred over one that has no class.
 	var withClass, fallbacks []*installation
 	for _, install := range t.installations {
 		installClass := install.get("providers." + provider + ".ingressclass").value
@@ -129,7 +126,15 @@ func (t *translation) installationFor(object *framework.Object, provider string)
 			fallbacks = append(fallbacks, install)
 		}
 	}
-	candidates := slices.Concat(withClass, fallbacks)
+	return slices.Concat(withClass, fallbacks)
+}
+
+// installationFor returns the installation that serves an object, or nil. provider is kubernetescrd or kubernetesingress.
+// unwatched is set if some installation has the object's class, but watches other kinds, namespaces or labels.
+func (t *translation) installationFor(object *framework.Object, provider string) (_ *installation, unwatched bool) {
+	specClass := object.Get("spec.ingressClassName").Text()
+	class := cmp.Or(specClass, object.Annotation("kubernetes.io/ingress.class").Text())
+	candidates := t.installationsOfClass(provider, class, specClass)
 	watching := slices.DeleteFunc(slices.Clone(candidates), func(install *installation) bool {
 		return !install.scopeOf(provider).Includes(object) || install.lacksProvider(provider)
 	})
@@ -140,15 +145,14 @@ func (t *translation) installationFor(object *framework.Object, provider string)
 		}
 		return watching[0], false
 	}
-	// No installation serves the object. Assume one with the chart's defaults, unless the input has an installation for its class, or the
-	// object has no class and the input has any installation.
-	if len(candidates) > 0 {
+	if len(candidates) > 0 { // The input has an installation for the class, but that does not watch the object.
 		return nil, true
 	}
 	inputHasInstallation := slices.ContainsFunc(t.installations, func(install *installation) bool { return !install.assumed })
-	if class == "" && inputHasInstallation {
+	if class == "" && inputHasInstallation { // Each known installation is limited to some class, so nothing serves the object.
 		return nil, false
 	}
+	// The object's installation must be missing from the input, so assume one with the chart's defaults.
 	return t.addAssumedInstallation(class), false
 }
 
@@ -159,10 +163,7 @@ func (t *translation) addGatewayChecks(e *entryPoint) {
 	for _, middleware := range t.resolveMiddlewareNames(e.installation, middlewares.value, middlewares.from) {
 		// A middleware counts if it was converted to a policy, or if it could not be converted and makes its routes fail closed (ClosesRoutes).
 		// Neither is true for a middleware that the user has accepted as harmless.
-		isCheck := false
-		if middleware.restrictsAccess {
-			isCheck = middleware.policy != nil || middleware.from.ClosesRoutes()
-		}
+		isCheck := middleware.restrictsAccess && (middleware.policy != nil || middleware.from.ClosesRoutes())
 		if isCheck || len(middleware.allowedHosts) > 0 {
 			e.model.AddCheck(&framework.Check{From: middleware.from, Policy: middleware.policy, Ports: []int{e.port, e.containerPort}})
 		}

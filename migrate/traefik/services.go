@@ -14,9 +14,9 @@ import (
 // This file converts the services of a Traefik router into the backends of a Gateway API rule. For example, a TraefikService with the
 // weights 3 and 1 becomes two backendRefs with the weights 750 and 250.
 //
-// A framework.Field is one field of an input manifest, and the migration report lists the fields that were never read. Use marks a field
-// as read, and Peek returns its raw JSON value without marking it. Note adds a remark to the report, Differs reports a change in
-// behaviour, and Close makes the route fail closed. A scope is the Traefik installation and the namespace in which references are resolved.
+// A framework.Field is one field of an input manifest, and the migration report lists the fields that were never read. Peek returns a
+// field's raw JSON value without counting as a read. Note adds a remark to the report, and Differs reports a change in behaviour.
+// A scope is the Traefik installation and the namespace in which references are resolved.
 
 // service is the converted destination of a Traefik router: its backends, with nested TraefikServices flattened.
 type service struct {
@@ -83,23 +83,28 @@ func (t *translation) readServices(s scope, items []framework.Field, depth int) 
 func (t *translation) readService(s scope, ref framework.Field, depth int) *service {
 	name := ref.Get("name").Text()
 	namespace := cmp.Or(ref.Get("namespace").Text(), s.namespace)
-	for _, key := range []string{"nativeLB", "nodePortLB", "responseForwarding"} {
+	for _, key := range []string{"nativeLB", "nodePortLB", "responseForwarding"} { // These options are dropped without a finding.
 		ref.Get(key).Use()
 	}
 	if ref.Get("kind").Text() == "TraefikService" || strings.Contains(name, "@") {
 		ref.Get("port").Use()
-		// noop@internal is a placeholder for routers that only run middlewares. The other internal services are Traefik's own pages.
-		if strings.HasSuffix(name, "@internal") {
-			if name == "noop@internal" {
-				ref.Note("a request that no middleware answers gets 500 instead of 418")
-			}
-			return &service{internal: name != "noop@internal"}
+		if name == "noop@internal" { // a placeholder for routers that only run middlewares
+			ref.Note("a request that no middleware answers gets 500 instead of 418")
+			return &service{}
+		}
+		if strings.HasSuffix(name, "@internal") { // one of Traefik's own pages
+			return &service{internal: true}
 		}
 		return t.readTraefikService(s, t.resolveObject(s, "TraefikService", name, namespace, ref), depth)
 	}
 	if !t.mayRefer(s, namespace, ref) { // Traefik forbids a reference into that namespace, so mayRefer has made the route fail closed
 		return &service{}
 	}
+	return t.readKubernetesService(s, ref, namespace, name)
+}
+
+// readKubernetesService converts a reference to a Kubernetes Service, with the options that stand next to its name.
+func (t *translation) readKubernetesService(s scope, ref framework.Field, namespace, name string) *service {
 	key := snapshot.Key{Namespace: namespace, Name: name}
 	port := t.Port(namespace, name, ref.Get("port"))
 	result := &service{backends: []gatewayv1.HTTPBackendRef{t.Backend(namespace, name, port)}, shares: []float64{1}}
@@ -197,22 +202,35 @@ func (t *translation) readIngressBackend(in *installation, namespace string, ref
 
 const noALPN = "headgate speaks HTTP/1.1 to a backend with TLS, and does not ask it for HTTP/2; write a GRPCRoute for gRPC"
 
+// defaultSchemeOf returns the scheme that Traefik uses for a port if none is configured: "https" if the port's number is 443 or its name
+// starts with "https", and otherwise "". kubeService is nil if the input lacks the Service.
+func defaultSchemeOf(kubeService *framework.Object, port int) (scheme string) {
+	if port == 443 {
+		scheme = "https"
+	}
+	if kubeService == nil {
+		return scheme
+	}
+	for _, p := range kubeService.Get("spec.ports").Items() {
+		if p.Get("port").Int() == port && strings.HasPrefix(p.Get("name").Text(), "https") {
+			scheme = "https"
+		}
+	}
+	return scheme
+}
+
 // convertTransport converts how Traefik connects to a Service's port: the protocol, TLS verification, timeout and Host header.
 func (t *translation) convertTransport(
 	result *service, s scope, backend servicePort, schemeField, transportField, passHost framework.Field,
 ) {
 	key, port := backend.Key, backend.port
-	scheme := schemeField.Text()
+	configuredScheme := schemeField.Text()
+	kubeService := t.Find("Service", key.Namespace, key.Name)
 	externalName := ""
-	// Without an explicit scheme, Traefik uses HTTPS if the port's name starts with "https", or if its number is 443.
-	if o := t.Find("Service", key.Namespace, key.Name); o != nil {
-		externalName = o.Get("spec.externalName").Text()
-		for _, p := range o.Get("spec.ports").Items() {
-			if p.Get("port").Int() == port && strings.HasPrefix(p.Get("name").Text(), "https") {
-				scheme = cmp.Or(scheme, "https")
-			}
-		}
+	if kubeService != nil {
+		externalName = kubeService.Get("spec.externalName").Text()
 	}
+	scheme := cmp.Or(configuredScheme, defaultSchemeOf(kubeService, port))
 	if externalName != "" && !s.allows("kubernetescrd", "allowexternalnameservices") &&
 		!s.allows("kubernetesingress", "allowexternalnameservices") {
 		schemeField.Close("Traefik does not serve Service %s, because allowExternalNameServices is off", key)
@@ -226,11 +244,11 @@ func (t *translation) convertTransport(
 	// transport is the spec of the ServersTransport. Until one is found, it is an absent field, made by looking up a key that never exists.
 	transport := schemeField.Key("none")
 	// s.assumed means that the input lacks Traefik's own configuration. Verification is then taken to be off.
-	insecure := s.get("serverstransport.insecureskipverify").isTrue() || s.assumed
+	skipsVerification := s.get("serverstransport.insecureskipverify").isTrue() || s.assumed
 	if name := transportField.Text(); name != "" {
 		if o := t.resolveObject(s, "ServersTransport", name, "", transportField); o != nil {
 			transport = o.Get("spec")
-			insecure = o.Get("spec.insecureSkipVerify").Bool()
+			skipsVerification = o.Get("spec.insecureSkipVerify").Bool()
 			result.steps = append(result.steps, &step{from: o.Field, policy: t.timeoutPolicy(o)})
 		}
 	}
@@ -244,15 +262,12 @@ func (t *translation) convertTransport(
 	if clientCerts := transport.Get("certificatesSecrets"); len(clientCerts.Items()) > 0 {
 		clientCerts.Differs("the backend gets no client certificate; name one for all backends in tls.backend of the Gateway")
 	}
-	if scheme == "" && port == 443 {
-		scheme = "https"
-	}
 	switch {
 	case scheme == "h2c":
 		result.h2c = []servicePort{backend}
 	case scheme != "https": // plain HTTP/1
 		t.http1Ports[backend] = true
-	case insecure:
+	case skipsVerification:
 		schemeField.Note("the certificate of the backend is not verified; write a BackendTLSPolicy to verify it")
 		schemeField.Note(noALPN)
 		t.RequestAppProtocol(schemeField, key.Namespace, key.Name, port, "https") // the migration plan sets appProtocol on the Service's port

@@ -15,8 +15,8 @@ import (
 	"headgate/migrate/traefik/rule"
 )
 
-// This file converts Traefik's certificates, TLS options and ACME resolvers. Calling Use on an input field marks it as converted.
-// Close makes the routes that depend on the field reject all requests; Differs and Note only add a finding to the migration report.
+// This file converts Traefik's certificates, TLS options and ACME resolvers. On an input field, FailClosed makes the routes that depend
+// on it reject all requests, while Differs and Note only add a finding to the migration report.
 //
 // An installation is one deployment of Traefik, and a scope adds the namespace in which references are resolved. in.get and e.option
 // read Traefik's static configuration, for the installation or for one entry point. Each returns the value, and the input field that
@@ -163,20 +163,45 @@ func (t *translation) dnsNamesOf(secret snapshot.Key) []string {
 	return t.dnsNames[secret]
 }
 
-// configureListenerTLS applies a host's TLS options to its listener, and chooses a certificate Secret or ACME. It returns the input
-// fields that affect the handshake, so that findings about them apply to the host's routes.
-func (t *translation) configureListenerTLS(
-	listener *framework.Listener, e *entryPoint, host string, routers []*router,
-) (affectingFields []framework.Field) {
-	resolver := e.option("http.tls.certresolver").value
-	// Keep the routers for this host. A router without a hostname counts only for the catch-all listener.
+// routersForHost returns the routers that match a listener's host. A router without a hostname counts only for the catch-all listener.
+func routersForHost(routers []*router, host string) []*router {
 	isForHost := func(m rule.Match) bool {
 		if m.Host.Name == "" {
 			return host == ""
 		}
 		return m.Host.Includes(host)
 	}
-	routers = slices.DeleteFunc(slices.Clone(routers), func(r *router) bool { return !slices.ContainsFunc(r.matches, isForHost) })
+	return slices.DeleteFunc(slices.Clone(routers), func(r *router) bool { return !slices.ContainsFunc(r.matches, isForHost) })
+}
+
+// readDefaultTLSStore gives a generated Gateway the store's default certificate, and adds the store's other certificates to
+// t.certificates, from which any host may get one. It returns the entries of the certificates whose DNS names are unknown.
+func (t *translation) readDefaultTLSStore(in *installation, gatewayLabel string) (certsWithoutNames []framework.Field) {
+	const notInFiles = "" // stores are not looked up in configuration files
+	for _, store := range t.defaultSpecs(in, "TLSStore", "tlsStore", notInFiles) {
+		if name := store.Get("defaultCertificate.secretName").Text(); name != "" {
+			t.Gateway(gatewayLabel).DefaultCertificate = snapshot.Key{Namespace: store.Object().Namespace, Name: name}
+		}
+		for _, storeCert := range store.Get("certificates").Items() {
+			key := snapshot.Key{Namespace: store.Object().Namespace, Name: storeCert.Get("secretName").Text()}
+			if !slices.ContainsFunc(t.certificates, func(c certificate) bool { return c.secret == key }) {
+				t.certificates = append(t.certificates, certificate{secret: key})
+			}
+			if len(t.dnsNamesOf(key)) == 0 {
+				certsWithoutNames = append(certsWithoutNames, storeCert)
+			}
+		}
+	}
+	return certsWithoutNames
+}
+
+// configureListenerTLS applies a host's TLS options to its listener, and chooses a certificate Secret or ACME. It returns the input
+// fields that affect the handshake, so that findings about them apply to the host's routes.
+func (t *translation) configureListenerTLS(
+	listener *framework.Listener, e *entryPoint, host string, routers []*router,
+) (affectingFields []framework.Field) {
+	routers = routersForHost(routers, host)
+	resolver := e.option("http.tls.certresolver").value // A router's own ACME resolver overrides that of the entry point.
 	for _, r := range routers {
 		if r.tls != nil {
 			resolver = cmp.Or(r.tls.resolver, resolver)
@@ -191,23 +216,7 @@ func (t *translation) configureListenerTLS(
 		affectingFields = append(affectingFields, f)
 		t.applyTLSOption(listener, f)
 	}
-	// The default TLSStore provides the default certificate, and further certificates that any host may use.
-	var certsWithoutNames []framework.Field
-	const notInFiles = "" // stores are not looked up in configuration files
-	for _, store := range t.defaultSpecs(e.installation, "TLSStore", "tlsStore", notInFiles) {
-		if name := store.Get("defaultCertificate.secretName").Text(); name != "" {
-			t.Gateway(listener.Gateway).DefaultCertificate = snapshot.Key{Namespace: store.Object().Namespace, Name: name}
-		}
-		for _, storeCert := range store.Get("certificates").Items() {
-			key := snapshot.Key{Namespace: store.Object().Namespace, Name: storeCert.Get("secretName").Text()}
-			if !slices.ContainsFunc(t.certificates, func(c certificate) bool { return c.secret == key }) {
-				t.certificates = append(t.certificates, certificate{secret: key})
-			}
-			if len(t.dnsNamesOf(key)) == 0 {
-				certsWithoutNames = append(certsWithoutNames, storeCert)
-			}
-		}
-	}
+	certsWithoutNames := t.readDefaultTLSStore(e.installation, listener.Gateway)
 	listener.Secret = t.secretFor(host)
 	if listener.Secret.Name != "" {
 		return affectingFields
@@ -265,8 +274,7 @@ func (t *translation) applyMinTLSVersion() {
 	}
 }
 
-// applyTLSOption converts one set of TLS options. A listener that requires client certificates moves to a separate Gateway, because a
-// Gateway can require them only for a whole port.
+// applyTLSOption converts one set of TLS options.
 func (t *translation) applyTLSOption(listener *framework.Listener, spec framework.Field) {
 	if version := spec.Get("minVersion"); version.Text() == "VersionTLS10" || version.Text() == "VersionTLS11" {
 		version.Differs("clients need TLS 1.2; tls.protocols of headgate.yaml can admit older ones for all hosts")
@@ -277,32 +285,42 @@ func (t *translation) applyTLSOption(listener *framework.Listener, spec framewor
 			spec.Get(key).Note("the keys below tls in headgate.yaml decide this for all hosts")
 		}
 	}
+	t.convertClientAuth(listener, spec)
 	// A field that is never read might restrict access, so its routes must fail closed. That is automatic for a TLSOption object, but not
 	// for options from a file or from Helm values.
 	if spec.Object().Kind != "TLSOption" {
 		spec.Get("labels").Use() // The chart only copies these labels to the TLSOption that it creates.
-		defer failClosedOnUnreadFields(spec)
+		failClosedOnUnreadFields(spec)
 	}
-	secrets := spec.Get("clientAuth.secretNames").Texts()
-	namespace := spec.Object().Namespace
-	switch authType := spec.Get("clientAuth.clientAuthType"); {
-	case authType.Text() == "NoClientCert" || !spec.Get("clientAuth").Exists(): // There is nothing to convert.
-	case authType.Text() != "RequireAndVerifyClientCert" || len(secrets) == 0 || listener.Protocol != gatewayv1.HTTPSProtocolType:
+}
+
+// convertClientAuth moves a listener that requires client certificates to a separate Gateway, because a Gateway can require them only
+// for a whole port.
+func (t *translation) convertClientAuth(listener *framework.Listener, spec framework.Field) {
+	caSecrets := spec.Get("clientAuth.secretNames").Texts()
+	authType := spec.Get("clientAuth.clientAuthType")
+	if authType.Text() == "NoClientCert" || !spec.Get("clientAuth").Exists() {
+		return
+	}
+	if authType.Text() != "RequireAndVerifyClientCert" || len(caSecrets) == 0 || listener.Protocol != gatewayv1.HTTPSProtocolType {
 		authType.Close("only RequireAndVerifyClientCert with secretNames is converted, and only for HTTPS")
-	default:
-		// Name the new Gateway after the CA Secret, and remember which Gateway it was split from.
-		base := listener.Gateway // may be "", so the new name must not begin with the separator
-		listener.Gateway = strings.TrimPrefix(base+"-"+namespace+"-"+secrets[0], "-")
-		t.mtlsGateways[listener.Gateway] = base
-		g := t.Gateway(listener.Gateway)
-		validation := &gatewayv1.FrontendTLSValidation{}
-		g.Namespace = namespace
-		for _, name := range secrets {
-			validation.CACertificateRefs = append(validation.CACertificateRefs,
-				gatewayv1.ObjectReference{Kind: "Secret", Name: gatewayv1.ObjectName(name)})
-		}
-		g.Spec.TLS = &gatewayv1.GatewayTLSConfig{Frontend: &gatewayv1.FrontendTLSConfig{Default: gatewayv1.TLSConfig{Validation: validation}}}
+		return
 	}
+	// listener.Gateway is the label of a generated Gateway, and "" for the main one. With the CA Secret shop/ca, the label "internal"
+	// becomes "internal-shop-ca", and "" becomes "shop-ca".
+	namespace := spec.Object().Namespace
+	originalLabel := listener.Gateway
+	listener.Gateway = strings.TrimPrefix(originalLabel+"-"+namespace+"-"+caSecrets[0], "-")
+	t.mtlsGateways[listener.Gateway] = originalLabel
+
+	validation := &gatewayv1.FrontendTLSValidation{}
+	for _, name := range caSecrets {
+		validation.CACertificateRefs = append(validation.CACertificateRefs,
+			gatewayv1.ObjectReference{Kind: "Secret", Name: gatewayv1.ObjectName(name)})
+	}
+	g := t.Gateway(listener.Gateway)
+	g.Namespace = namespace
+	g.Spec.TLS = &gatewayv1.GatewayTLSConfig{Frontend: &gatewayv1.FrontendTLSConfig{Default: gatewayv1.TLSConfig{Validation: validation}}}
 }
 
 // convertACMEResolver converts the certificate resolver whose options start with prefix, and adds its manual steps to the migration plan.

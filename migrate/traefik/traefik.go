@@ -16,37 +16,56 @@ const (
 	readTimeoutKey   = "upstreams.readTimeout"
 )
 
-// Product tells the migration framework how to recognize Traefik and convert its objects. The Harmless lists name the fields and
-// annotations that never restrict access, so routes keep working if those are not converted. AccessControlValues holds the prefixes of the
-// Helm values that may restrict access.
+// Product tells the migration framework how to recognize Traefik and convert its objects.
 func Product() framework.Product {
-	product := framework.Product{
-		Name: "Traefik", Command: "traefik", Controllers: []string{"traefik.io/"}, ClassNameHints: []string{"traefik"},
-		Images: []string{"traefik:", "traefik@"}, Charts: []string{"traefik"}, Annotations: []string{annotationPrefix},
-		AccessControlValues: strings.Fields(
-			"ports providers tlsOptions env volumes extraObjects globalArguments additional deployment.additional"),
-		ChartObjects: chartObjects, Convert: convert, FeatureTable: conversionTable(),
+	return framework.Product{
+		Name:    "Traefik",
+		Command: "traefik",
+		Kinds:   customResourceKinds(),
+		// These identify Traefik by the controller of a class, the name of a class, a container image, or a Helm chart.
+		Controllers:    []string{"traefik.io/"},
+		ClassNameHints: []string{"traefik"},
+		Images:         []string{"traefik:", "traefik@"},
+		Charts:         []string{"traefik"},
+		Annotations:    []string{annotationPrefix},
+		// These annotations never restrict access, so routes keep working if they are not converted.
+		Harmless: []string{
+			annotationPrefix + "router.observability.*",
+			annotationPrefix + "service.sticky.*",
+			annotationPrefix + "service.n*", // service.nativelb and service.nodeportlb
+		},
+		// Helm values with these prefixes may restrict access.
+		AccessControlValues: []string{
+			"ports", "providers", "tlsOptions", "env", "volumes", "extraObjects", "globalArguments", "additional", "deployment.additional",
+		},
+		ChartObjects: chartObjects,
+		Convert:      convert,
+		FeatureTable: conversionTable(),
 	}
-	// service.n* covers service.nativelb and service.nodeportlb.
-	for name := range strings.FieldsSeq("router.observability.* service.sticky.* service.n*") {
-		product.Harmless = append(product.Harmless, annotationPrefix+name)
+}
+
+// customResourceKinds returns Traefik's kinds in both of its API groups. Harmless lists the fields that never restrict access.
+func customResourceKinds() (kinds []framework.Kind) {
+	names := []string{
+		"IngressRoute", "IngressRouteTCP", "IngressRouteUDP", "Middleware", "MiddlewareTCP", "TraefikService", "ServersTransport",
+		"TLSOption", "TLSStore",
 	}
-	loadBalancingFields := strings.Fields(
-		"spec.routes.services.healthCheck spec.routes.services.passiveHealthCheck spec.routes.services.terminationDelay")
+	loadBalancingFields := []string{
+		"spec.routes.services.healthCheck", "spec.routes.services.passiveHealthCheck", "spec.routes.services.terminationDelay",
+	}
 	for _, group := range []string{"traefik.io", "traefik.containo.us"} {
-		for kind := range strings.FieldsSeq(
-			"IngressRoute IngressRouteTCP IngressRouteUDP Middleware MiddlewareTCP TraefikService ServersTransport TLSOption TLSStore") {
-			k := framework.Kind{
-				Group: group, Kind: kind, Resource: strings.ToLower(kind) + "s", DefinesRoutes: strings.HasPrefix(kind, "IngressRoute"),
+		for _, name := range names {
+			kind := framework.Kind{
+				Group: group, Kind: name, Resource: strings.ToLower(name) + "s", DefinesRoutes: strings.HasPrefix(name, "IngressRoute"),
 				Harmless: loadBalancingFields,
 			}
-			if kind == "ServersTransport" || kind == "TLSStore" {
-				k.Harmless = []string{"spec"}
+			if name == "ServersTransport" || name == "TLSStore" {
+				kind.Harmless = []string{"spec"}
 			}
-			product.Kinds = append(product.Kinds, k)
+			kinds = append(kinds, kind)
 		}
 	}
-	return product
+	return kinds
 }
 
 // conversionTable returns the manual's table of how each feature is converted. In its notes, "closes" means that the route rejects all
@@ -155,9 +174,13 @@ func (t *translation) addSettingValues(from framework.Field, key string, values 
 // convert translates all of Traefik's objects in the input, and adds the resulting routes, policies and settings to c.
 func convert(c *framework.Conversion) {
 	t := &translation{
-		Conversion: c, middlewareSteps: map[string][]*step{}, pendingSettings: map[string]*pendingSetting{},
-		idleReasons:  map[*framework.Object][]string{},
-		mtlsGateways: map[string]string{}, http1Ports: map[servicePort]bool{}, dnsNames: map[snapshot.Key][]string{},
+		Conversion:               c,
+		middlewareSteps:          map[string][]*step{},
+		pendingSettings:          map[string]*pendingSetting{},
+		idleReasons:              map[*framework.Object][]string{},
+		mtlsGateways:             map[string]string{},
+		http1Ports:               map[servicePort]bool{},
+		dnsNames:                 map[snapshot.Key][]string{},
 		mergedIntoClientIPRouter: map[*framework.Object]bool{},
 	}
 	t.readInstallations()
@@ -180,7 +203,7 @@ func convert(c *framework.Conversion) {
 		}
 		t.convertGlobalOptions(in)
 	}
-	t.chooseClientIPSource()
+	t.chooseClientIPSource() // the connection's address, or X-Forwarded-For
 	t.addRoutes()
 	t.registerEquivalents() // records which policies replace each middleware
 	t.reportIdle()          // reports the routers that receive no requests

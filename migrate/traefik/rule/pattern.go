@@ -84,7 +84,7 @@ func outlines(re *regexp.Regexp) []string {
 	return outlinesOfNode(tree)
 }
 
-func outlinesOfNode(re *syntax.Regexp) (all []string) {
+func outlinesOfNode(re *syntax.Regexp) []string {
 	switch re.Op {
 	case syntax.OpEmptyMatch:
 		return []string{""}
@@ -99,53 +99,76 @@ func outlinesOfNode(re *syntax.Regexp) (all []string) {
 			return []string{markIgnoreCase + strings.ToLower(string(re.Rune))}
 		}
 		return []string{string(re.Rune)}
-	case syntax.OpCharClass: // The parser turns a|b into the class [ab], so expand classes of up to four characters.
-		for span := range slices.Chunk(re.Rune, 2) { // Rune holds pairs of a first and a last character.
-			for r := span[0]; r <= span[1]; r++ {
-				all = append(all, string(r))
-				if len(all) > 4 {
-					return []string{markOther}
-				}
-			}
-		}
-		return all
+	case syntax.OpCharClass:
+		return outlinesOfClass(re)
 	case syntax.OpStar, syntax.OpPlus:
-		if op := re.Sub[0].Op; op == syntax.OpAnyChar || op == syntax.OpAnyCharNotNL {
-			if re.Op == syntax.OpStar {
-				return []string{markDotStar}
-			}
-			return []string{markDotPlus}
-		}
-	case syntax.OpCapture, syntax.OpAlternate, syntax.OpQuest, syntax.OpConcat:
-		return combineOutlines(re)
+		return []string{markOfRepetition(re)}
+	case syntax.OpCapture, syntax.OpAlternate:
+		return unionOfOutlines(nil, re.Sub)
+	case syntax.OpQuest: // x? is either the empty text or x.
+		return unionOfOutlines([]string{""}, re.Sub)
+	case syntax.OpConcat:
+		return concatOutlines(re.Sub)
 	default:
+		return []string{markOther}
 	}
-	return []string{markOther}
 }
 
-// combineOutlines returns the outlines of a node with children: their cross product for a concatenation, and otherwise their union.
-func combineOutlines(re *syntax.Regexp) (all []string) {
-	if re.Op == syntax.OpQuest || re.Op == syntax.OpConcat {
-		all = []string{""} // the empty alternative of x?, or the start of a concatenation
-	}
-	for _, sub := range re.Sub {
-		parts := outlinesOfNode(sub)
-		if re.Op == syntax.OpConcat {
-			heads := all
-			all = nil
-			for _, head := range heads {
-				for _, part := range parts {
-					all = append(all, head+part)
-				}
+// outlinesOfClass expands a small character class into its characters, because the parser turns a|b into the class [ab].
+func outlinesOfClass(class *syntax.Regexp) (all []string) {
+	const maxCharacters = 4
+	for span := range slices.Chunk(class.Rune, 2) {
+		first, last := span[0], span[1]
+		for r := first; r <= last; r++ {
+			all = append(all, string(r))
+			if len(all) > maxCharacters {
+				return []string{markOther}
 			}
-		} else {
-			all = append(all, parts...)
 		}
-		if parts == nil || len(all) > maxAlternatives {
+	}
+	return all
+}
+
+// markOfRepetition returns the mark for x* or x+.
+func markOfRepetition(re *syntax.Regexp) string {
+	if repeated := re.Sub[0].Op; repeated != syntax.OpAnyChar && repeated != syntax.OpAnyCharNotNL {
+		return markOther
+	}
+	if re.Op == syntax.OpStar {
+		return markDotStar
+	}
+	return markDotPlus
+}
+
+// unionOfOutlines appends the outlines of each alternative to all. It returns nil if there are too many.
+func unionOfOutlines(all []string, alternatives []*syntax.Regexp) []string {
+	for _, alternative := range alternatives {
+		added := outlinesOfNode(alternative)
+		all = append(all, added...)
+		if added == nil || len(all) > maxAlternatives {
 			return nil
 		}
 	}
 	return all
+}
+
+// concatOutlines returns every combination of the parts' outlines: (a|b)c gives "ac" and "bc". It returns nil if there are too many.
+func concatOutlines(parts []*syntax.Regexp) []string {
+	heads := []string{""}
+	for _, part := range parts {
+		tails := outlinesOfNode(part)
+		var combined []string
+		for _, head := range heads {
+			for _, tail := range tails {
+				combined = append(combined, head+tail)
+			}
+		}
+		if tails == nil || len(combined) > maxAlternatives {
+			return nil
+		}
+		heads = combined
+	}
+	return heads
 }
 
 // parseHost converts the argument of a Host matcher. A Host value has a hostname for Gateway API and, where that is only an
@@ -190,16 +213,13 @@ func parseHostRegexp(pattern string) (all []Match, _ error) {
 			names = append(names, rest, "*."+rest)
 		}
 	}
+	isNoHostname := func(name string) bool { return name != "" && !hostName.MatchString(name) }
+	if len(names) == 0 || slices.ContainsFunc(names, isNoHostname) {
+		return []Match{{Host: Host{traefikPattern: re}, complexHost: true}}, nil
+	}
 	slices.Sort(names)
 	for _, name := range slices.Compact(names) {
-		if name != "" && !hostName.MatchString(name) { // One alternative that is no hostname makes the whole pattern complex.
-			all = nil
-			break
-		}
 		all = append(all, Match{Host: Host{Name: name, traefikPattern: re}})
-	}
-	if all == nil {
-		return []Match{{Host: Host{traefikPattern: re}, complexHost: true}}, nil
 	}
 	return all, nil
 }
@@ -212,30 +232,9 @@ func parsePathRegexp(pattern string) (all []Match, _ error) {
 		return nil, errPattern
 	}
 	alternatives := outlines(re)
-	commonPrefix := "" // the literal text with which all alternatives start
-	for i, text := range alternatives {
-		text, anchored := strings.CutPrefix(text, markBegin)
-		// Split the outline at its first mark. The appended mark ensures that there is one.
-		literal := text[:strings.IndexAny(text+markEnd, allMarks)]
-		rest := text[len(literal):]
-		if !anchored {
-			literal = ""
-		}
-		if i == 0 {
-			commonPrefix = literal
-		}
-		for !strings.HasPrefix(literal, commonPrefix) {
-			commonPrefix = commonPrefix[:len(commonPrefix)-1]
-		}
-		isOnlyDotStar := strings.Trim(text, markDotStar+markEnd) == "" && strings.Contains(text, markDotStar)
-		switch {
-		case literal == "" && isOnlyDotStar: // such as .* or ^.*$, which match all paths
-			all = append(all, Match{})
-		case !strings.HasPrefix(literal, "/"): // This alternative needs a regular expression.
-		case rest == markEnd: // such as ^/api$
-			all = append(all, Match{Path: NewPath(Exact, literal)})
-		case strings.TrimSuffix(rest, markEnd) == markDotStar || rest == "": // such as ^/api or ^/api.*
-			all = append(all, Match{Path: NewPath(StringPrefix, literal)})
+	for _, outline := range alternatives {
+		if match, ok := plainPathMatch(outline); ok {
+			all = append(all, match)
 		}
 	}
 	const maxPlainPaths = 8
@@ -243,17 +242,63 @@ func parsePathRegexp(pattern string) (all []Match, _ error) {
 	if allConverted && len(all) <= maxPlainPaths {
 		return all, nil
 	}
-	matcher := pathMatcher{kind: Pattern, text: toFullMatch(pattern), literalPrefix: commonPrefix, re: re}
+	matcher := pathMatcher{kind: Pattern, text: toFullMatch(pattern), literalPrefix: commonLiteralStart(alternatives), re: re}
 	return []Match{{Path: Path{required: []pathMatcher{matcher}}}}, nil
+}
+
+// plainPathMatch converts one outline into an exact path or a prefix. It returns false if the outline needs a regular expression.
+func plainPathMatch(outline string) (Match, bool) {
+	text := strings.TrimPrefix(outline, markBegin)
+	if strings.Contains(text, markDotStar) && strings.Trim(text, markDotStar+markEnd) == "" { // such as .* or ^.*$
+		return Match{}, true
+	}
+	literal := literalStart(outline)
+	if !strings.HasPrefix(literal, "/") {
+		return Match{}, false
+	}
+	switch text[len(literal):] {
+	case markEnd: // ^/api$
+		return Match{Path: NewPath(Exact, literal)}, true
+	case "", markDotStar, markDotStar + markEnd: // ^/api, ^/api.* or ^/api.*$
+		return Match{Path: NewPath(StringPrefix, literal)}, true
+	}
+	return Match{}, false
+}
+
+// literalStart returns the text with which every match of an outline begins. It is "" unless the outline is anchored with ^.
+func literalStart(outline string) string {
+	text, anchored := strings.CutPrefix(outline, markBegin)
+	if !anchored {
+		return ""
+	}
+	if firstMark := strings.IndexAny(text, allMarks); firstMark >= 0 {
+		return text[:firstMark]
+	}
+	return text
+}
+
+// commonLiteralStart returns the text with which every match of all alternatives begins.
+func commonLiteralStart(alternatives []string) string {
+	if len(alternatives) == 0 {
+		return ""
+	}
+	common := literalStart(alternatives[0])
+	for _, outline := range alternatives[1:] {
+		literal := literalStart(outline)
+		for !strings.HasPrefix(literal, common) {
+			common = common[:len(common)-1]
+		}
+	}
+	return common
 }
 
 // ExtractLiterals returns the literal hosts and paths in the pattern of a rewrite or redirect middleware. For example,
 // `^https://old\.example/docs/(.*)` gives "old.example" and "/docs/".
-// anyHost is false if the pattern tests only part of the hostname. ok is false if a path is more than a literal with an optional
-// wildcard at its end.
-func ExtractLiterals(re *regexp.Regexp) (hosts, paths []string, anyHost, ok bool) {
+// onlyWholeHosts is false if the pattern tests a part of the hostname, as `^https://www\..*` does. ok is false if a path is more than a
+// literal with an optional wildcard at its end.
+func ExtractLiterals(re *regexp.Regexp) (hosts, paths []string, onlyWholeHosts, ok bool) {
 	alternatives := outlines(re)
-	anyHost = true
+	onlyWholeHosts = true
 	for _, text := range alternatives {
 		text = strings.NewReplacer(markBegin, "", markEnd, "", markDot, ".").Replace(text)
 		if _, rest, isURL := strings.Cut(text, "://"); isURL {
@@ -269,12 +314,12 @@ func ExtractLiterals(re *regexp.Regexp) (hosts, paths []string, anyHost, ok bool
 		if isComplete && hostName.MatchString(name) {
 			hosts = append(hosts, name)
 		} else if host != "" {
-			anyHost = false
+			onlyWholeHosts = false
 		}
 		if strings.ContainsAny(path, allMarks+"?") { // The path has a wildcard in its middle, or the pattern tests the query.
 			return nil, nil, false, false
 		}
 		paths = append(paths, path)
 	}
-	return hosts, paths, anyHost, alternatives != nil
+	return hosts, paths, onlyWholeHosts, alternatives != nil
 }
