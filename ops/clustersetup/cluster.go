@@ -117,7 +117,7 @@ func (c *Cluster) Apply(ctx context.Context, plan Plan) error {
 	return c.reportSecrets(ctx, plan) // tells the user which Secrets headgate can now read
 }
 
-// Manifest returns the objects of a plan as YAML. command is the command line that prints it.
+// Manifest returns the objects of a plan as YAML. command is the command line that prints it, which a comment in the YAML mentions.
 func (p Plan) Manifest(command string) ([]byte, error) {
 	if p.Roles.EndpointsOnly {
 		return rbac.YAML(p.Roles, command), nil
@@ -181,7 +181,8 @@ func controllerField(kind string) string {
 func (c *Cluster) applyClasses(ctx context.Context, plan Plan) error {
 	for _, class := range plan.classes() {
 		stored, err := c.createIfMissing(ctx, class)
-		if class.GetKind() == "GatewayClass" && apierrors.IsNotFound(err) { // Gateway API has v1 only since its release 1.0
+		// NotFound from a create means that the cluster lacks this API version. Gateway API has v1 only since its release 1.0.
+		if class.GetKind() == "GatewayClass" && apierrors.IsNotFound(err) {
 			class.SetAPIVersion(gatewayGroup + "/v1beta1")
 			stored, err = c.createIfMissing(ctx, class)
 		}
@@ -230,12 +231,14 @@ func (c *Cluster) applyCRD(ctx context.Context) error {
 // headgate creates): that feature is optional, so its permission is never granted without the policy.
 func (c *Cluster) applyPolicy(ctx context.Context, policy *unstructured.Unstructured, account rbac.Account) error {
 	err := c.overwrite(ctx, policy)
-	switch {
-	case !apierrors.IsNotFound(err): // NotFound means that the cluster does not know this kind.
+	clusterIsTooOld := apierrors.IsNotFound(err) // The cluster does not know this kind.
+	if !clusterIsTooOld {
 		return err
-	case policy.GetName() == account.CompanionPolicy():
+	}
+	if policy.GetName() == account.CompanionPolicy() {
 		return fmt.Errorf("%w; companions need Kubernetes 1.30 or newer: leave out --companions, and turn reach.companions off", err)
-	case policy.GetKind() == "ValidatingAdmissionPolicy": // Warn for the policy, and not again for its binding.
+	}
+	if policy.GetKind() == "ValidatingAdmissionPolicy" { // Warn for the policy, and not again for its binding.
 		c.reportf("WARNING", "%s needs Kubernetes 1.30; without it, a stolen token can change more than statuses, such as the allow-list "+
 			"of any Ingress; run this command again after you have upgraded the cluster", describe(policy))
 	}

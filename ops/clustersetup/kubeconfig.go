@@ -67,11 +67,11 @@ func (c *Cluster) Kubeconfig(ctx context.Context, account rbac.Account, host, se
 	return text, nil
 }
 
-// serverForEdge returns the API server and CA for the new kubeconfig. That is the chosen server, if there is one, or else the server in
+// serverForEdge returns the API server and CA for the new kubeconfig. That is explicitServer, if it is set, or else the server in
 // the administrator's kubeconfig (c.admin). But an edge host cannot always use the latter: k3s and RKE2 write a loopback address into
 // their kubeconfig, and Rancher writes its proxy, which by default refuses the tokens of ServiceAccounts. In those cases, serverForEdge
 // asks the cluster for the addresses of its API servers.
-func (c *Cluster) serverForEdge(ctx context.Context, chosen string) (*api.Cluster, error) {
+func (c *Cluster) serverForEdge(ctx context.Context, explicitServer string) (*api.Cluster, error) {
 	admin := rest.CopyConfig(c.admin)
 	if err := rest.LoadTLSFiles(admin); err != nil {
 		return nil, fmt.Errorf("read the CA of the kubeconfig: %w", err)
@@ -80,27 +80,28 @@ func (c *Cluster) serverForEdge(ctx context.Context, chosen string) (*api.Cluste
 	if err != nil {
 		return nil, fmt.Errorf("read the server of the kubeconfig: %w", err)
 	}
-	adminServer.User = nil
-	rancher := strings.Contains(adminServer.Path, "/k8s/clusters/")
+	adminServer.User = nil // A user name and password in the URL must not get into the new kubeconfig.
+	viaRancherProxy := strings.Contains(adminServer.Path, "/k8s/clusters/")
 	cluster := &api.Cluster{Server: adminServer.String(), TLSServerName: admin.ServerName, CertificateAuthorityData: admin.CAData}
 	switch {
-	case chosen != "":
-		cluster.Server = chosen
-	case rancher || isLoopback(adminServer):
+	case explicitServer != "":
+		cluster.Server = explicitServer
+	case viaRancherProxy || isLoopback(adminServer):
 		listed, err := kubewatch.ListServers(ctx, c.client)
 		if len(listed) > 0 {
 			cluster.Server = "https://" + listed[0].String()
 			cluster.TLSServerName = kubewatch.ServerName // "kubernetes.default.svc", which every API server's certificate has
-		} else if rancher {
+		} else if viaRancherProxy {
 			return nil, errors.Join(errors.New("your kubeconfig names Rancher's proxy, which by default refuses the tokens of ServiceAccounts: "+
 				"name the cluster's own API server with --api-server https://NODE:6443"), err)
 		} else {
 			c.reportf("WARNING", "only this machine can reach %s; for other edge hosts, pass --api-server https://NODE:6443", adminServer)
 		}
 	}
-	// Fetch the cluster's CA if the administrator's kubeconfig has none, or has the CA of Rancher's proxy.
+	// The edge hosts always verify the server. Fetch the cluster's CA if the administrator's kubeconfig skips that verification.
+	// Also fetch it for a different server, if that kubeconfig has no CA or only the CA of Rancher's proxy.
 	serverChanged := cluster.Server != adminServer.String()
-	lacksClusterCA := rancher || len(admin.CAData) == 0
+	lacksClusterCA := viaRancherProxy || len(admin.CAData) == 0
 	newServerNeedsCA := serverChanged && lacksClusterCA
 	if admin.Insecure || newServerNeedsCA {
 		cluster.CertificateAuthorityData, err = c.rootCA(ctx)

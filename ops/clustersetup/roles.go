@@ -62,15 +62,16 @@ func (c *Cluster) applyRole(ctx context.Context, role *unstructured.Unstructured
 	}
 	missing := subtractPermissions(want.Rules, have.Rules)
 	extra := subtractPermissions(have.Rules, want.Rules)
-	extraOutcome := "kept"
-	switch {
-	case plan.Prune && len(extra) > 0:
-		extraOutcome = "removed"
-		err = c.updateRBACFields(ctx, stored, want)
-	case len(missing) > 0:
-		err = c.updateRBACFields(ctx, stored, rbacFields{Rules: append(have.Rules, missing...)})
-	case len(extra) == 0:
+	if len(missing) == 0 && len(extra) == 0 {
 		c.reportf("unchanged", "%s", describe(role))
+		return nil
+	}
+	extraOutcome := "kept"
+	if plan.Prune && len(extra) > 0 {
+		extraOutcome = "removed"
+		err = c.updateRBACFields(ctx, stored, want) // Replacing all rules also adds the missing ones.
+	} else if len(missing) > 0 {
+		err = c.updateRBACFields(ctx, stored, rbacFields{Rules: append(have.Rules, missing...)})
 	}
 	if err != nil {
 		return err
@@ -179,7 +180,7 @@ func (c *Cluster) grantsOf(ctx context.Context, account rbac.Account) ([]grant, 
 		}
 		for _, binding := range list.Items {
 			if binding.GetNamespace() != "" && binding.GetName() == account.SecretsRole() {
-				continue // an administrator has granted the Secrets of this namespace
+				continue // An administrator has granted the Secrets of this namespace. No plan contains that binding, and it must not be pruned.
 			}
 			fields, err := fieldsOf(&binding)
 			if err != nil {
@@ -227,8 +228,11 @@ func (c *Cluster) reviewOtherBindings(ctx context.Context, planned []*unstructur
 // the whole cluster.
 func (c *Cluster) LimitedTo(ctx context.Context, account rbac.Account) ([]string, error) {
 	grants, err := c.grantsOf(ctx, account)
-	// In either of these cases, the account reads the whole cluster. NoSecretsRole is an empty role, which only marks that Secrets are
-	// granted by namespace.
+	if err != nil {
+		return nil, err
+	}
+	// An account that reads the whole cluster has one of two setups. Either it may read all Secrets, or it reads everything else and
+	// is granted Secrets by namespace. NoSecretsRole has no permissions, and only marks the second setup.
 	readsAllSecrets := bindsRole(grants, account.SecretsRole())
 	readsAllButSecrets := bindsRole(grants, account.NoSecretsRole()) && bindsRole(grants, account.ReadRole())
 	if readsAllSecrets || readsAllButSecrets {
@@ -240,5 +244,5 @@ func (c *Cluster) LimitedTo(ctx context.Context, account rbac.Account) ([]string
 			namespaces = append(namespaces, g.binding.GetNamespace())
 		}
 	}
-	return namespaces, err
+	return namespaces, nil
 }

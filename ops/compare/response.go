@@ -67,7 +67,7 @@ type factCollector struct {
 	secrets secrets // values to redact from the report
 }
 
-// summarizeResponse extracts the facts of a response. sent holds the request's secrets, which are redacted if the response echoes them.
+// summarizeResponse extracts the facts of a response. The request's secrets are redacted if the response echoes them.
 func summarizeResponse(r request, sent secrets, response *http.Response, gatewayAddress Address) responseSummary {
 	c := factCollector{facts: map[aspect]fact{}, secrets: sent}
 	c.addCookies(response.Header.Values("Set-Cookie"))
@@ -88,48 +88,55 @@ func summarizeResponse(r request, sent secrets, response *http.Response, gateway
 
 // set records one fact. It redacts the known secrets in the shown text, and shortens that text. In the report, "…" stands for anything
 // that was left out.
-func (in *factCollector) set(cause Cause, subject, value, shown string) {
-	shown = in.secrets.hide(shown)
+func (c *factCollector) set(cause Cause, subject, value, shown string) {
+	shown = c.secrets.hide(shown)
 	if letters := []rune(shown); len(letters) > maxShownChars {
 		shown = string(letters[:maxShownChars]) + redactionMark
 	}
-	in.facts[aspect{cause, subject}] = fact{value: "=" + value, shown: shown} // The "=" distinguishes an empty value from an absent one.
+	c.facts[aspect{cause, subject}] = fact{value: "=" + value, shown: shown} // The "=" distinguishes an empty value from an absent one.
 }
 
 // addCookies records the name and attributes of each cookie. It leaves out the value and the time in Expires, which always differ.
-func (in *factCollector) addCookies(lines []string) {
+func (c *factCollector) addCookies(lines []string) {
 	byName := map[string][]string{}
 	for _, line := range lines {
-		pair, rest, _ := strings.Cut(line, ";")
-		name, content, _ := strings.Cut(pair, "=")
-		// A cookie without a name, possibly with base64 padding, consists only of its secret value.
+		pair, attributeText, _ := strings.Cut(line, ";")
+		name, content, hasEquals := strings.Cut(pair, "=")
+		// A cookie may have no name, as in "Set-Cookie: c2VjcmV0==". What looks like its name is then its secret value.
 		onlyPadding := content != "" && strings.Trim(content, "=") == ""
-		if onlyPadding || !strings.Contains(pair, "=") {
+		if onlyPadding || !hasEquals {
 			name = redactionMark
 			content = pair
 		}
-		in.secrets.add(strings.Trim(content, `" `))
-		var attributes []string
-		for attribute := range strings.SplitSeq(rest, ";") {
-			key, text, _ := strings.Cut(strings.TrimSpace(attribute), "=")
-			switch key = strings.ToLower(key); key {
-			case "expires", "secure", "httponly", "partitioned":
-				attributes = append(attributes, key)
-			case "domain", "samesite", "max-age":
-				attributes = append(attributes, key+"="+strings.ToLower(text))
-			case "path":
-				attributes = append(attributes, key+"="+text)
-			}
-		}
-		slices.Sort(attributes)
+		c.secrets.add(strings.Trim(content, `" `))
 		name = strings.TrimSpace(name)
-		byName[name] = append(byName[name], strings.Join(append([]string{name + "=" + redactionMark}, attributes...), "; "))
+		parts := append([]string{name + "=" + redactionMark}, cookieAttributes(attributeText)...)
+		byName[name] = append(byName[name], strings.Join(parts, "; "))
 	}
 	for name, cookies := range byName {
 		slices.Sort(cookies)
 		text := strings.Join(cookies, ", ")
-		in.set(Cookie, name, text, text)
+		c.set(Cookie, name, text, text)
 	}
+}
+
+// cookieAttributes returns the known attributes of a cookie, normalized and sorted.
+// For example, " Secure; SameSite=Lax; Path=/Shop" gives "path=/Shop", "samesite=lax" and "secure".
+func cookieAttributes(text string) []string {
+	var attributes []string
+	for attribute := range strings.SplitSeq(text, ";") {
+		key, value, _ := strings.Cut(strings.TrimSpace(attribute), "=")
+		switch key = strings.ToLower(key); key {
+		case "expires", "secure", "httponly", "partitioned":
+			attributes = append(attributes, key)
+		case "domain", "samesite", "max-age":
+			attributes = append(attributes, key+"="+strings.ToLower(value))
+		case "path":
+			attributes = append(attributes, key+"="+value)
+		}
+	}
+	slices.Sort(attributes)
+	return attributes
 }
 
 // normalizeLocation resolves a Location header as a client would. It drops the default port and the gateway's own port, which may
@@ -152,12 +159,12 @@ func normalizeLocation(location string, r request, gatewayAddress Address) strin
 	return u.String()
 }
 
-// addRedirect records the target and each query parameter as separate facts, so that a random "state" parameter cannot mask a wrong
-// "redirect_uri".
-func (in *factCollector) addRedirect(location string) {
+// addRedirect records the target and each query parameter as separate facts. A redirect to a login page has a random "state" parameter,
+// which always differs. If the whole URL were one fact, a wrong "redirect_uri" would go unnoticed beside it.
+func (c *factCollector) addRedirect(location string) {
 	rest, fragment, _ := strings.Cut(location, "#")
 	page, query, _ := strings.Cut(rest, "?")
-	in.set(Redirect, "", hideQuery(page), hideQuery(location))
+	c.set(Redirect, "", hideQuery(page), hideQuery(location))
 	values := map[string]string{}
 	for _, p := range splitQuery(query) {
 		decoded, err := url.QueryUnescape(p.value)
@@ -172,12 +179,12 @@ func (in *factCollector) addRedirect(location string) {
 		values["fragment"] = fragment
 	}
 	for subject, text := range values {
-		in.set(Redirect, subject, text, hideQuery(location))
+		c.set(Redirect, subject, text, hideQuery(location))
 	}
 }
 
 // addBody records a hash of the body. All pages that gateways generate themselves count as equal.
-func (in *factCollector) addBody(response *http.Response) {
+func (c *factCollector) addBody(response *http.Response) {
 	if strings.HasPrefix(response.Header.Get("Content-Type"), "text/event-stream") || response.StatusCode == http.StatusSwitchingProtocols {
 		return // The body never ends.
 	}
@@ -197,13 +204,14 @@ func (in *factCollector) addBody(response *http.Response) {
 	case isRedirect || isGatewayErrorPage:
 		text, digest = builtIn, builtIn
 	case response.Uncompressed:
-		response.Header.Set("Content-Encoding", "gzip") // the transport has removed it
+		// Go's HTTP client has decompressed the body and removed this header. Put it back for addHeaders, which runs next.
+		response.Header.Set("Content-Encoding", "gzip")
 	}
-	in.facts[aspect{cause: Body}] = fact{value: digest, shown: text}
+	c.facts[aspect{cause: Body}] = fact{value: digest, shown: text}
 }
 
 // addHeaders records each header. For headers that are lists, order and case are ignored.
-func (in *factCollector) addHeaders(header http.Header) {
+func (c *factCollector) addHeaders(header http.Header) {
 	for name, values := range header {
 		lower := strings.ToLower(name)
 		if ignoredHeaders.MatchString(lower) {
@@ -223,7 +231,7 @@ func (in *factCollector) addHeaders(header http.Header) {
 		if secretHeaders.MatchString(lower) {
 			text = redactionMark
 		}
-		in.set(Header, name, compared, text)
+		c.set(Header, name, compared, text)
 	}
 }
 

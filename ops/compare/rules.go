@@ -79,6 +79,7 @@ func (p *Plan) AddObjects(s *snapshot.Snapshot) {
 	}
 	for _, route := range s.GRPCRoutes {
 		for _, host := range p.routeHosts(s, route.Namespace, route.Spec.Hostnames, route.Spec.ParentRefs) {
+			// gRPC methods are not called. A request for "/" still compares the host, for example its certificate.
 			p.addRule(rule{object: "GRPCRoute " + route.String(), host: host, path: "/", exact: true})
 		}
 	}
@@ -130,11 +131,7 @@ func (p *Plan) addIngress(in *snapshot.Ingress) {
 		aliases := strings.Fields(strings.ReplaceAll(annotation("server-alias"), ",", " "))
 		hosts := append([]string{r.Host}, aliases...)
 		if annotation("from-to-www-redirect") == "true" && r.Host != "" {
-			if bareHost, hasWWW := strings.CutPrefix(r.Host, "www."); hasWWW {
-				hosts = append(hosts, bareHost)
-			} else {
-				hosts = append(hosts, "www."+r.Host)
-			}
+			hosts = append(hosts, wwwCounterpart(r.Host))
 		}
 		for _, host := range hosts {
 			base.host = host
@@ -157,6 +154,15 @@ func (p *Plan) addIngress(in *snapshot.Ingress) {
 	}
 }
 
+// wwwCounterpart returns example.com for www.example.com, and the other way round.
+func wwwCounterpart(host string) string {
+	if bareHost, hasWWW := strings.CutPrefix(host, "www."); hasWWW {
+		return bareHost
+	}
+	return "www." + host
+}
+
+// ingressRule returns a copy of r with the path and the backend of an Ingress path.
 func ingressRule(r rule, namespace string, path networkingv1.HTTPIngressPath) rule {
 	r.path = cmp.Or(path.Path, "/")
 	r.exact = deref(path.PathType) == networkingv1.PathTypeExact

@@ -14,7 +14,7 @@ import (
 )
 
 // This file turns two versions of an object that is pushed to nginx (a host, an upstream, a certificate and so on) into the
-// "+", "-" and "~" lines of `headgate diff`. An object's name, such as "host/shop.test", is called its pointer.
+// "+", "-" and "~" lines of `headgate diff`. Each object has a key, such as "host/shop.test".
 // luastate.Describe splits an object into parts, such as the paths of a host, and each part has a list of settings.
 // Secrets in the values have been replaced by digests, which can be compared. redact.WithoutDigests hides these for display.
 
@@ -32,13 +32,13 @@ func objectOf(body []byte) *object {
 	return &object{Body: body}
 }
 
-// parseObject extracts one object from a JSON map of pointers to objects. It returns nil if the JSON is invalid or lacks the pointer.
-func parseObject(text []byte, pointer string) *object {
+// parseObject extracts one object from a JSON map of keys to objects. It returns nil if the JSON is invalid or lacks the key.
+func parseObject(text []byte, key string) *object {
 	var all map[string]*object
 	if err := json.Unmarshal(text, &all); err != nil {
 		return nil
 	}
-	return all[pointer]
+	return all[key]
 }
 
 // The kinds of object, as the report names them.
@@ -56,21 +56,21 @@ func kindRank(kind string) int {
 	return slices.Index([]string{portKind, listenerKind, hostKind, sniKind, upstreamKind, certificateKind, settingKind}, kind)
 }
 
-// displayName converts a pointer to the kind and name that the report shows. For example, "cert/shop/tls" becomes "certificate" and
+// displayName converts a key to the kind and name that the report shows. For example, "cert/shop/tls" becomes "certificate" and
 // "shop/tls".
-func displayName(pointer string) (kind, name string) {
-	// Some pointers contain a hash of possibly secret content. Blank that part out.
-	prefix, name, _ := strings.Cut(luastate.ConcealedPointer(pointer, redact.Blank), "/")
+func displayName(key string) (kind, name string) {
+	if id, ok := strings.CutPrefix(key, luastate.ListenerPointer); ok {
+		return listenerKind, printable(id)
+	}
+	if address, ok := strings.CutPrefix(key, luastate.PortPointer); ok {
+		return portKind, address
+	}
+	// Some keys contain a hash of possibly secret content. Blank that part out.
+	prefix, name, _ := strings.Cut(luastate.ConcealedPointer(key, redact.Blank), "/")
 	kindByPrefix := map[string]string{
 		"host": hostKind, "sni": sniKind, "upstream": upstreamKind, "cert": certificateKind, "setting": settingKind,
 	}
 	kind = kindByPrefix[prefix]
-	if id, ok := strings.CutPrefix(pointer, luastate.ListenerPointer); ok {
-		return listenerKind, printable(id)
-	}
-	if address, ok := strings.CutPrefix(pointer, luastate.PortPointer); ok {
-		return portKind, address
-	}
 	// The key of a host can include a listener or an Ingress class. Show such a key in its readable form.
 	host := model.ParseHostKey(name)
 	namesHost := kind == hostKind || kind == sniKind
@@ -87,11 +87,11 @@ func displayName(pointer string) (kind, name string) {
 
 // parts splits the object into its parts. It redacts secrets again, because an older daemon may have sent them. It returns nil if the
 // object is nil or cannot be decoded.
-func (o *object) parts(pointer string, references luastate.References) []luastate.Part {
+func (o *object) parts(key string, references luastate.References) []luastate.Part {
 	if o == nil {
 		return nil
 	}
-	return luastate.Describe(pointer, luastate.RedactedBody(pointer, o.Body), references)
+	return luastate.Describe(key, luastate.RedactedBody(key, o.Body), references)
 }
 
 // unknownFields is the line shown when two bodies differ only in fields that luastate.Describe does not know.
@@ -132,6 +132,7 @@ func diffParts(before, after []luastate.Part) []string {
 	if commonPartOrder(before, after) != commonPartOrder(after, before) {
 		lines = append(lines, "~ the order in which regular expressions or conditions are tried")
 	}
+	// The caller compares only objects that have changed. So if no line explains the change, it is in fields that were not described.
 	if len(lines) == 0 && len(before) > 0 && len(after) > 0 {
 		lines = append(lines, unknownFields)
 	}
@@ -141,8 +142,8 @@ func diffParts(before, after []luastate.Part) []string {
 	return lines
 }
 
-// commonPartOrder joins the names of the order-sensitive parts that also occur in others. Leaving out the rest ensures that adding or
-// removing a part does not count as reordering.
+// commonPartOrder joins the names of the parts whose order matters, such as regex paths, if they also occur in others.
+// For the versions [a, b, c] and [a, c], both calls give "a\nc", so removing b does not count as reordering.
 func commonPartOrder(parts, others []luastate.Part) string {
 	inOthers := map[string]bool{}
 	for _, part := range others {

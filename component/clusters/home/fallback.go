@@ -156,7 +156,7 @@ func (f *fallback) run(ctx context.Context) error {
 		}
 	}
 	for {
-		stopping := ctx.Err() != nil
+		stopping := ctx.Err() != nil // Test this before saving, so that one last save follows the end of ctx.
 		began := time.Now()
 		if err := f.save(); err != nil {
 			return fmt.Errorf("the copy of the home cluster cannot be saved, so after a restart all clusters would wait for the home: %w", err)
