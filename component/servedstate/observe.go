@@ -129,7 +129,7 @@ func (o *observer) observation(run *component.Sync) served.Observation {
 
 // comparisonScope hashes everything that decides which objects this host reads. Two hosts can only compare their checksums if this
 // value is equal. For example, hosts that watch different namespaces always have different checksums.
-func (o *observer) comparisonScope(homeListing kubewatch.Reading, secondaryNames []string) HASHTYPE {
+func (o *observer) comparisonScope(homeListing kubewatch.Reading, secondaryNames []string) uint32 {
 	c := &o.host.Config
 	namespaces := slices.Sorted(slices.Values(c.Namespaces))
 	readsGateways := slices.Contains(c.Features(), snapshot.GatewayClasses)

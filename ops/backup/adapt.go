@@ -16,10 +16,10 @@ import (
 	"headgate/ops/setup"
 )
 
-// configAdapter adjusts a backed-up headgate.yaml for the host that it is restored on. It rewrites the values that describe the old host:
+// hostAdapter adjusts a backed-up headgate.yaml for the host that it is restored on. It rewrites the values that describe the old host:
 // its name, addresses and interfaces. A member is one host of a high-availability group, and VIPs are the addresses that members
 // share.
-type configAdapter struct {
+type hostAdapter struct {
 	archive    *Archive      // the backup; Hostname, Member and Interfaces describe the old host
 	config     config.Config // as it is in the archive
 	options    Options
@@ -35,8 +35,8 @@ type configAdapter struct {
 }
 
 // newAdapter decides this host's member name, and whether it replaces the host of the backup or is another member.
-func newAdapter(host Host, archive *Archive, c config.Config, opts Options) (*configAdapter, error) {
-	result := &configAdapter{
+func newAdapter(host Host, archive *Archive, c config.Config, opts Options) (*hostAdapter, error) {
+	result := &hostAdapter{
 		archive: archive, config: c, options: opts, interfaces: host.ownInterfaces(c), hostname: host.Hostname, member: archive.Member,
 	}
 	sharesAddress := slices.ContainsFunc(addressesOf(archive.Interfaces), result.isOwnAddress)
@@ -62,7 +62,7 @@ func newAdapter(host Host, archive *Archive, c config.Config, opts Options) (*co
 }
 
 // adapt returns the configuration for this host. If nothing must change, that is the original text.
-func (adapter *configAdapter) adapt(text []byte) ([]byte, error) {
+func (adapter *hostAdapter) adapt(text []byte) ([]byte, error) {
 	decoded, err := textfile.Decode(text)
 	var document yaml.Node
 	if err == nil {
@@ -134,7 +134,7 @@ func mappingValue(mapping *yaml.Node, key string, kind yaml.Kind) *yaml.Node {
 var localAddressKey = regexp.MustCompile(`[lL]isten$|^listeners\.https?$|^bgp\.routerID$|^bgp\.peers\.source$`)
 
 // valueFor returns the value that a key must have on this host.
-func (adapter *configAdapter) valueFor(key, value string) string {
+func (adapter *hostAdapter) valueFor(key, value string) string {
 	switch {
 	case key == "gossip.host":
 		return adapter.member
@@ -163,18 +163,18 @@ func keysToReview() []string {
 	return []string{"vip.priority", "vip.groups.priority", "dashboard.url", "dashboard.service", "metrics.remote.certificateFile"}
 }
 
-func (adapter *configAdapter) addTodo(format string, args ...any) {
+func (adapter *hostAdapter) addTodo(format string, args ...any) {
 	if line := fmt.Sprintf(format, args...); !slices.Contains(adapter.todo, line) {
 		adapter.todo = append(adapter.todo, line)
 	}
 }
 
-func (adapter *configAdapter) isOwnAddress(address netip.Addr) bool {
+func (adapter *hostAdapter) isOwnAddress(address netip.Addr) bool {
 	return slices.Contains(addressesOf(adapter.interfaces), address)
 }
 
 // mentionsOldAddress reports whether a text has an address that the host of the backup had and this host lacks.
-func (adapter *configAdapter) mentionsOldAddress(text string) bool {
+func (adapter *hostAdapter) mentionsOldAddress(text string) bool {
 	return slices.ContainsFunc(addressesOf(adapter.archive.Interfaces), func(old netip.Addr) bool {
 		if adapter.isOwnAddress(old) || !strings.Contains(text, old.String()) {
 			return false
@@ -185,7 +185,7 @@ func (adapter *configAdapter) mentionsOldAddress(text string) bool {
 }
 
 // addressFor replaces an address of the old host with this host's address in the same subnet. VIPs and wildcard addresses stay.
-func (adapter *configAdapter) addressFor(key, value string) string {
+func (adapter *hostAdapter) addressFor(key, value string) string {
 	old, port := splitAddress(value)
 	oldPrefixes := prefixesOf(adapter.archive.Interfaces)
 	at := slices.IndexFunc(oldPrefixes, func(p netip.Prefix) bool { return p.Addr() == old })
@@ -226,7 +226,7 @@ func filter[T any](all []T, keep func(T) bool) []T {
 }
 
 // interfaceFor maps an interface name of the old host to this host's interface in the same subnet, or to the value of --interface.
-func (adapter *configAdapter) interfaceFor(key, old string) string {
+func (adapter *hostAdapter) interfaceFor(key, old string) string {
 	hasOldName := func(i setup.Interface) bool { return i.Name == old }
 	oldInterfaces := filter(adapter.archive.Interfaces, hasOldName)
 	// Find this host's interfaces that have an address in one of the old interface's subnets.
@@ -254,7 +254,7 @@ func (adapter *configAdapter) interfaceFor(key, old string) string {
 
 // reviewGroup adds a to-do for each list of hosts that lacks this host. A restore does not edit these lists, because they must change
 // on all members.
-func (adapter *configAdapter) reviewGroup() {
+func (adapter *hostAdapter) reviewGroup() {
 	mayBeThisHost := func(member string) bool {
 		address, _ := splitAddress(member)
 		// An entry that is not an IP address is a DNS name, which may resolve to this host.
