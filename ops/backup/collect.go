@@ -39,7 +39,8 @@ func (h Host) Collect(s Subject) (*Archive, error) {
 	if !c.hasEntry(s.ConfigFile) {
 		return nil, errors.Join(fmt.Errorf("the configuration %s is not a readable file", s.ConfigFile), errors.Join(c.errs...))
 	}
-	c.setKind(s.ConfigFile, File) // Always restore the configuration, even if it is in a folder of the distribution.
+	// A configuration under /usr would count as a file of the distribution, which a restore never overwrites. Make it an ordinary file.
+	c.setKind(s.ConfigFile, File)
 	if s.ConfigFile == config.DefaultFile {
 		c.addPackagedFolders()
 	}
@@ -73,7 +74,7 @@ func (h Host) Collect(s Subject) (*Archive, error) {
 
 // collector gathers the entries of an archive. It goes on after an error, so that one run reports all of them.
 //
-// An entry's Kind says how it is restored:
+// An entry's Kind says how it is restored. Besides a Folder, there are:
 //   - A File is written with its content.
 //   - A SystemFile, such as the bundle of CAs, is written only if the distribution has not provided it.
 //   - A Parent is a folder above other entries, such as /etc. Only its owner and mode are saved.
@@ -211,7 +212,8 @@ func (c *collector) addAtDepth(path string, depth int) bool {
 func isMissing(err error) bool { return errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENOTDIR) }
 
 // isExcludedName reports whether a folder entry is left out of backups:
-//   - Root's copy of the last valid configuration (.NAME.accepted), which has this host's addresses. The restored host saves its own.
+//   - The last valid configuration, which headgate keeps beside the file as .NAME.accepted. It has this host's addresses, and the
+//     restored host saves its own.
 //   - .git, lost+found, and the internal folders of a Kubernetes volume, such as ..data.
 //   - The archives that earlier restores have saved.
 func isExcludedName(name string) bool {
@@ -245,8 +247,9 @@ func (c *collector) read(path string) (e Entry, names []string, err error) {
 	return e, nil, err
 }
 
-// open opens a path safely. tree.open refuses symbolic links that an unprivileged user owns. Outside stateDir, open follows such a
-// link anyway, but with that user's permissions, because tools such as git-sync publish manifests that way.
+// open opens a path safely. A backup usually runs as root, so an unprivileged user's symbolic link could make it archive any file, such
+// as /etc/shadow. tree.open therefore refuses such links. But tools such as git-sync publish manifests through them. So outside stateDir,
+// open follows the link with the permissions of its owner, who could have read the target anyway.
 func (c *collector) open(path string) (*os.File, error) {
 	file, err := c.tree.open(path)
 	link, isForeignLink := errors.AsType[*foreignLinkError](err)

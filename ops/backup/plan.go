@@ -97,22 +97,7 @@ func (h Host) Plan(archive *Archive, o Options) (*Plan, error) {
 		return nil, fmt.Errorf("the configuration is invalid for this host; check --name, --address and --interface:\n%w", err)
 	}
 
-	state := stateFolderOf(p.Config)
-	var errs []error
-	for _, e := range entries {
-		if p.FromPartner && state.isHostOnly(e.Path) { // Credentials of one host must not become valid on another.
-			continue
-		}
-		// The administrator's own nginx directives are restored unchanged, so they may still contain an address of the old host.
-		if isDirectiveFile(e, p.Config.Proxy.IncludeDir) && configAdapter.mentionsOldAddress(string(e.Content)) {
-			p.addTodo("check %s: it has an address of %s", e.Path, archive.Member)
-		}
-		if state.isAppliedPlugin(e) { // a plugin that `headgate apply` has stored in the state folder
-			p.addTodo("check the applied plugin %q with 'headgate get': the daemon's user could have changed it", filepath.Base(e.Path))
-		}
-		errs = append(errs, p.planEntry(e))
-	}
-	if err := errors.Join(distinctErrors(errs)...); err != nil {
+	if err := p.planEntries(archive, entries, configAdapter.mentionsOldAddress); err != nil {
 		return nil, err
 	}
 	if err := p.planLeftovers(h, entries); err != nil {
@@ -120,6 +105,26 @@ func (h Host) Plan(archive *Archive, o Options) (*Plan, error) {
 	}
 	p.listRemainingWork(archive)
 	return p, nil
+}
+
+// planEntries adds the steps that restore the entries, and lists the files that the administrator should check afterwards.
+func (p *Plan) planEntries(archive *Archive, entries []Entry, mentionsOldAddress func(text string) bool) error {
+	state := stateFolderOf(p.Config)
+	var errs []error
+	for _, e := range entries {
+		if p.FromPartner && state.isHostOnly(e.Path) { // Credentials of one host must not become valid on another.
+			continue
+		}
+		// The administrator's own nginx directives are restored unchanged, so they may still contain an address of the old host.
+		if isDirectiveFile(e, p.Config.Proxy.IncludeDir) && mentionsOldAddress(string(e.Content)) {
+			p.addTodo("check %s: it has an address of %s", e.Path, archive.Member)
+		}
+		if state.isAppliedPlugin(e) { // a plugin that `headgate apply` has stored in the state folder
+			p.addTodo("check the applied plugin %q with 'headgate get': the daemon's user could have changed it", filepath.Base(e.Path))
+		}
+		errs = append(errs, p.planEntry(e))
+	}
+	return errors.Join(distinctErrors(errs)...)
 }
 
 // distinctErrors drops nil errors, and errors whose cause was reported already, such as an unknown user who owns many files.
@@ -162,27 +167,52 @@ func (p *Plan) addTodo(format string, args ...any) {
 // planEntry adds the step for one entry, if the host does not have it already.
 func (p *Plan) planEntry(e Entry) error {
 	old, err := p.readExisting(e)
-	exists := err == nil
-	switch {
-	case !exists && !errors.Is(err, os.ErrNotExist):
-		return err
-	case exists && old.isFolder() != e.isFolder():
-		return fmt.Errorf("%s is a %s on this host, but not in the backup; move it away", e.Path, old.Kind)
-	// A system file is one that the Linux distribution may also provide, such as the bundle of CAs.
-	case exists && e.Kind == SystemFile && !bytes.Equal(old.Content, e.Content):
-		p.addTodo("check %s: it differs from the backup, and stays because a package may own it", e.Path)
-		return nil
-	// Existing logs, system files and parent folders such as /etc stay as they are.
-	case exists && e.Kind != File && e.Kind != Folder:
-		return nil
+	if errors.Is(err, os.ErrNotExist) {
+		return p.planCreation(e)
 	}
-	e.Owner, err = e.Owner.onThisHost() // looks up the IDs that the user and group names have here
 	if err != nil {
-		return fmt.Errorf("%s: %w", e.Path, err)
+		return err
+	}
+	if old.isFolder() != e.isFolder() {
+		return fmt.Errorf("%s is a %s on this host, but not in the backup; move it away", e.Path, old.Kind)
+	}
+	if e.Kind == File || e.Kind == Folder {
+		return p.planUpdate(e, old)
+	}
+	// The other kinds stay as they are: logs, parent folders such as /etc, and system files. A system file is one that the Linux
+	// distribution may also provide, such as the bundle of CAs.
+	if e.Kind == SystemFile && !bytes.Equal(old.Content, e.Content) {
+		p.addTodo("check %s: it differs from the backup, and stays because a package may own it", e.Path)
+	}
+	return nil
+}
+
+// withLocalOwner returns the entry with the IDs that its user and group names have on this host.
+func withLocalOwner(e Entry) (Entry, error) {
+	owner, err := e.Owner.onThisHost()
+	if err != nil {
+		return Entry{}, fmt.Errorf("%s: %w", e.Path, err)
+	}
+	e.Owner = owner
+	return e, nil
+}
+
+func (p *Plan) planCreation(archived Entry) error {
+	e, err := withLocalOwner(archived)
+	if err != nil {
+		return err
+	}
+	p.Steps = append(p.Steps, Step{Action: Create, Entry: e})
+	return nil
+}
+
+// planUpdate adds a step if the existing file or folder, old, differs from the backup.
+func (p *Plan) planUpdate(archived, old Entry) error {
+	e, err := withLocalOwner(archived)
+	if err != nil {
+		return err
 	}
 	switch {
-	case !exists:
-		p.Steps = append(p.Steps, Step{Action: Create, Entry: e})
 	case !bytes.Equal(old.Content, e.Content):
 		p.Steps = append(p.Steps, Step{Action: Replace, Entry: e, old: old})
 		// No consent is needed to replace state files, or a configuration file without settings, as the package installs it.

@@ -23,8 +23,8 @@ import (
 )
 
 // This file adds the files to a backup that headgate.yaml references only indirectly, for example through a kubeconfig, a hook's
-// command line or an nginx directive. To "require" a path means not to archive it, but to tell the administrator to install it on a
-// restored host. The parameter neededBy names the setting or file that references a path, for use in messages.
+// command line or an nginx directive. Some paths are not archived, but recorded as requirements, which the administrator must install on
+// a restored host. The parameter neededBy names the setting or file that references a path, for use in messages.
 //
 // The collector keeps the files that it has already read in c.entries, by path. For example, the kubeconfig itself is there before
 // addKubeconfigFiles looks into it.
@@ -67,7 +67,8 @@ func (c *collector) addProgram(path, neededBy string) {
 		if len(words) > 0 {
 			c.require(words[0], path)
 		}
-	case e.Kind == SystemFile: // The binary is in a folder of the distribution, such as /usr/bin.
+	case e.Kind == SystemFile:
+		// Only its content has shown that this file in a folder such as /usr/bin is a binary. Take it out of the archive again.
 		delete(c.entries, path)
 		c.totalBytes -= len(e.Content)
 		c.require(path, neededBy)
@@ -175,11 +176,13 @@ func (c *collector) addPathOfDirective(d nginxsyntax.Directive, neededBy string)
 	}
 	path := filepath.Clean(d.Args[0])
 	isLog := d.Name == "access_log" || d.Name == "error_log"
-	switch {
-	case strings.Contains(path, "$"):
+	if hasVariable := strings.Contains(path, "$"); hasVariable {
 		if isLog || inputDirective.MatchString(d.Name) {
 			c.warn("%s: line %d: the path of %s has a variable; add its files with --include", neededBy, d.Line, d.Name)
 		}
+		return
+	}
+	switch {
 	case isLog:
 		c.addLog(path, neededBy)
 	case inputDirective.MatchString(d.Name):
@@ -192,47 +195,62 @@ func (c *collector) addPathOfDirective(d nginxsyntax.Directive, neededBy string)
 			c.require(path, neededBy)
 		}
 	case strings.HasSuffix(d.Name, "_cache_path") || strings.HasSuffix(d.Name, "_temp_path"):
-		if c.hasEntry(path) || path == "/" || isKernelPath(path) {
-			return
-		}
-		// Add the folder without its content, as for the parent folder of a file. If that fails, the administrator must create it.
-		err := c.addEmpty(path, Parent)
-		if err != nil {
-			c.require(path, neededBy)
-		}
+		c.addWorkingFolder(path, neededBy)
 	}
 }
 
-// warnOfVersionsInUse warns if the host runs the last good version of a plugin or directive file instead of the file on disk. The backup
-// has only the file on disk, so a restored host would behave differently.
+// addWorkingFolder adds a folder in which nginx keeps temporary data. Only the folder must be restored, and not its content, which is
+// what the kind Parent does. If the folder cannot be added, the administrator must create it.
+func (c *collector) addWorkingFolder(path, neededBy string) {
+	if c.hasEntry(path) || path == "/" || isKernelPath(path) {
+		return
+	}
+	if err := c.addEmpty(path, Parent); err != nil {
+		c.require(path, neededBy)
+	}
+}
+
+// warnOfVersionsInUse warns if a restored host would behave differently from this host. For example, an edit has broken a plugin, and
+// the daemon keeps running its copy of the last good version. The backup has only the broken file.
 func (c *collector) warnOfVersionsInUse(settings config.Config) {
-	inUse := map[string][]byte{} // the content that the host runs, by the path of the original file
-
-	// Read the daemon's copies of the directive files. AsOwner reads with the permissions of the folder's owner, so that a symbolic
-	// link there cannot expose a file that only root may read.
-	includesFile := c.pathOnDisk(assemble.PathsOf(settings).Includes)
-	_ = account.AsOwner(func() error { // Errors are ignored, because the daemon reports a damaged copy.
-		files, err := includes.Load(includesFile)
-		for _, file := range files {
-			inUse[filepath.Join(settings.Proxy.IncludeDir, string(file.Context), file.Name)] = file.Text
-		}
-		return err
-	}, filepath.Dir(includesFile))
-
-	// Read the daemon's copies of the plugins: a JSON object that maps each name to the Lua source.
-	var plugins map[string]string
-	copies, _, err := c.read(filepath.Join(settings.StateDir, pluginCopies))
-	if err == nil {
-		err = json.Unmarshal(copies.Content, &plugins)
-	}
-	if err == nil {
-		for name, source := range plugins {
-			inUse[filepath.Join(settings.PluginDir, name+".lua")] = []byte(source)
-		}
-	}
+	inUse := c.directiveFilesInUse(settings)
+	maps.Copy(inUse, c.pluginsInUse(settings))
 	for _, path := range slices.Sorted(maps.Keys(inUse)) {
 		if onDisk, _ := textfile.Decode(c.entries[path].Content); !bytes.Equal(onDisk, inUse[path]) {
 			c.warn("%q differs from the version that the host runs, and the backup has only the file on disk; see 'headgate status'", path)
 		}
 	}
+}
+
+// directiveFilesInUse returns the daemon's copies of the directive files, by the path of the original.
+func (c *collector) directiveFilesInUse(settings config.Config) map[string][]byte {
+	contentByPath := map[string][]byte{}
+	includesFile := c.pathOnDisk(assemble.PathsOf(settings).Includes)
+	load := func() error {
+		files, err := includes.Load(includesFile)
+		for _, file := range files {
+			contentByPath[filepath.Join(settings.Proxy.IncludeDir, string(file.Context), file.Name)] = file.Text
+		}
+		return err
+	}
+	// Read with the permissions of the folder's owner, so that a symbolic link there cannot expose a file that only root may read.
+	_ = account.AsOwner(load, filepath.Dir(includesFile)) // Errors are ignored, because the daemon reports a damaged copy.
+	return contentByPath
+}
+
+// pluginsInUse returns the daemon's copies of the plugins, by the path of the original. It returns nil if they cannot be read.
+func (c *collector) pluginsInUse(settings config.Config) map[string][]byte {
+	copies, _, err := c.read(filepath.Join(settings.StateDir, pluginCopies))
+	if err != nil {
+		return nil
+	}
+	var sourceByName map[string]string
+	if err := json.Unmarshal(copies.Content, &sourceByName); err != nil {
+		return nil
+	}
+	contentByPath := map[string][]byte{}
+	for name, source := range sourceByName {
+		contentByPath[filepath.Join(settings.PluginDir, name+".lua")] = []byte(source)
+	}
+	return contentByPath
 }

@@ -61,8 +61,8 @@ func (t tree) openUpToLink(path string) (file *os.File, redirect string, err err
 		return nil, "", err
 	}
 	defer func() { _ = unix.Close(folder) }()
-	names := strings.Split(filepath.Clean(path)[1:], "/")
-	if names[0] == "" { // The path is "/".
+	names := strings.Split(filepath.Clean(path)[1:], "/") // "/var/run" gives "var" and "run"
+	if names[0] == "" {                                   // The path is "/".
 		names[0] = "."
 	}
 	for i, name := range names {
@@ -74,7 +74,9 @@ func (t tree) openUpToLink(path string) (file *os.File, redirect string, err err
 		if target != "" {
 			return nil, filepath.Join(target, filepath.Join(names[i+1:]...)), nil
 		}
-		// O_NOFOLLOW makes the call fail if somebody has swapped in a link since the check above.
+		// A folder on the way is opened only as the starting point of the next step (O_PATH). The last name is opened for reading.
+		// Somebody may have replaced the name since the check above. O_NOFOLLOW then rejects a link, and O_NONBLOCK and O_NOCTTY make
+		// a FIFO or a terminal harmless.
 		flags := unix.O_PATH | unix.O_DIRECTORY
 		isLast := i == len(names)-1
 		if isLast {
@@ -203,11 +205,11 @@ func (t tree) stage(e Entry) (temporary string, err error) {
 			return err
 		}
 		file := os.NewFile(uintptr(fd), e.Path)
-		_, err = file.Write(e.Content)
-		modified := unix.NsecToTimeval(e.Modified.UnixNano())
+		_, writeErr := file.Write(e.Content)
 		ownerErr := setOwnerAndMode(file, e)
-		timesErr := unix.Futimes(fd, []unix.Timeval{modified, modified})
-		err = errors.Join(err, ownerErr, timesErr, file.Sync(), file.Close())
+		modified := unix.NsecToTimeval(e.Modified.UnixNano())
+		timesErr := unix.Futimes(fd, []unix.Timeval{modified, modified}) // the access time and the modification time
+		err = errors.Join(writeErr, ownerErr, timesErr, file.Sync(), file.Close())
 		if err != nil {
 			_ = unix.Unlinkat(folder, temporary, 0) // the first error is the one to report
 		}

@@ -27,63 +27,84 @@ import (
 	"headgate/sync/assemble"
 )
 
-// parts lists the files of a support bundle in reading order. Each has a name, a function that collects its content, and a function
-// that removes secrets from it. The first function returns errNotApplicable if this host has no such data. indentedJSON(value, err)
-// formats the value, or passes on the error.
+// collectFunc returns the content of one file of the bundle, or errNotApplicable if this host has no such data.
+type collectFunc = func(context.Context, *collector) ([]byte, error)
+
+// parts lists the files of a support bundle in reading order. Secrets are removed from each file, with separate rules for logs.
 func parts() []part {
+	textFile := func(name string, collect collectFunc) part { return part{name, collect, (*scrubber).scrubText} }
+	logFile := func(name string, collect collectFunc) part { return part{name, collect, (*scrubber).scrubLog} }
 	return []part{
-		{
-			"version.json", func(_ context.Context, bundler *collector) ([]byte, error) { return indentedJSON(bundler.Version, nil) },
-			(*scrubber).scrubText,
-		},
-		{"host.txt", collectHostInfo, (*scrubber).scrubText},
-		{"config.txt", func(_ context.Context, bundler *collector) ([]byte, error) {
-			return describeConfig(bundler.scrubber, bundler.Config, bundler.File)
-		}, (*scrubber).scrubText},
-		{"kubeconfig.txt", collectKubeconfigs, (*scrubber).scrubText},
-		{"doctor.json", func(ctx context.Context, bundler *collector) ([]byte, error) { return bundler.Doctor(ctx) }, (*scrubber).scrubText},
-		{"status.json", collectStatus, (*scrubber).scrubText},
-		{"problems.json", collectProblems, (*scrubber).scrubText},
-		{"reload.json", collectFromAPI("/reload"), (*scrubber).scrubText},
-		{"applied.json", collectApplied, (*scrubber).scrubText},
-		{"state.json", collectState, (*scrubber).scrubText},
-		{"peers.json", func(ctx context.Context, bundler *collector) ([]byte, error) {
-			return indentedJSON(backends.FetchList(ctx, bundler.Config.RuntimeDir))
-		}, (*scrubber).scrubText},
-		{"reach.json", collectFromAPI("/reach"), (*scrubber).scrubText},
-		{"clusters.json", collectClusters, (*scrubber).scrubText},
-		{"gateways.json", collectGateways, (*scrubber).scrubText},
-		{"goroutines.txt", func(ctx context.Context, bundler *collector) ([]byte, error) {
-			return admin.Send(ctx, bundler.Config.RuntimeDir, admin.Request{Path: "/debug/pprof/goroutine?debug=2"})
-		}, (*scrubber).scrubText},
-		{"metrics.txt", func(ctx context.Context, bundler *collector) ([]byte, error) {
-			return fetchMetrics(ctx, bundler.Config.Metrics.Listen)
-		}, (*scrubber).scrubText},
-		{"vip.json", collectVIPStatus, (*scrubber).scrubText},
-		{"gossip.json", collectGossipStatus, (*scrubber).scrubText},
-		{"vip-metrics.txt", collectVIPMetrics, (*scrubber).scrubText},
-		{"nginx.conf", collectNginxConf, (*scrubber).scrubText},
-		{"files.txt", listFiles, (*scrubber).scrubText},
-		{"network.txt", collectNetwork, (*scrubber).scrubText},
-		{"journal.log", collectJournal, (*scrubber).scrubLog},
-		{"error.log", func(_ context.Context, bundler *collector) ([]byte, error) {
-			p := assemble.PathsOf(bundler.Config)
-			if !filepath.IsAbs(p.ErrorLog) {
-				return nil, errNotApplicable // The log goes to the journal.
-			}
-			return bundler.readAsDaemonUser(func() ([]byte, error) { return readLogTail(p.ErrorLog) })
-		}, (*scrubber).scrubLog},
-		{"nginx.out", func(_ context.Context, bundler *collector) ([]byte, error) {
-			if bundler.Config.Proxy.Mode == config.External {
-				return nil, errNotApplicable // The output goes to the journal.
-			}
-			return bundler.readAsDaemonUser(func() ([]byte, error) { return readLogTail(assemble.PathsOf(bundler.Config).Output) })
-		}, (*scrubber).scrubLog},
+		textFile("version.json", collectVersion),
+		textFile("host.txt", collectHostInfo),
+		textFile("config.txt", collectConfig),
+		textFile("kubeconfig.txt", collectKubeconfigs),
+		textFile("doctor.json", collectDoctorReport),
+		textFile("status.json", collectStatus),
+		textFile("problems.json", collectProblems),
+		textFile("reload.json", collectFromAPI("/reload")),
+		textFile("applied.json", collectApplied),
+		textFile("state.json", collectState),
+		textFile("peers.json", collectPeers),
+		textFile("reach.json", collectFromAPI("/reach")),
+		textFile("clusters.json", collectClusters),
+		textFile("gateways.json", collectGateways),
+		textFile("goroutines.txt", collectGoroutines),
+		textFile("metrics.txt", collectMetrics),
+		textFile("vip.json", collectVIPStatus),
+		textFile("gossip.json", collectGossipStatus),
+		textFile("vip-metrics.txt", collectVIPMetrics),
+		textFile("nginx.conf", collectNginxConf),
+		textFile("files.txt", listFiles),
+		textFile("network.txt", collectNetwork),
+		logFile("journal.log", collectJournal),
+		logFile("error.log", collectErrorLog),
+		logFile("nginx.out", collectNginxOutput),
 	}
 }
 
+func collectVersion(_ context.Context, bundler *collector) ([]byte, error) {
+	return indentedJSON(bundler.Version, nil) // The second argument is an error to pass on, so that a call's results can be used directly.
+}
+
+func collectConfig(_ context.Context, bundler *collector) ([]byte, error) {
+	return describeConfig(bundler.scrubber, bundler.Config, bundler.File)
+}
+
+func collectDoctorReport(ctx context.Context, bundler *collector) ([]byte, error) {
+	return bundler.Doctor(ctx)
+}
+
+func collectPeers(ctx context.Context, bundler *collector) ([]byte, error) {
+	return indentedJSON(backends.FetchList(ctx, bundler.Config.RuntimeDir))
+}
+
+func collectGoroutines(ctx context.Context, bundler *collector) ([]byte, error) {
+	return admin.Send(ctx, bundler.Config.RuntimeDir, admin.Request{Path: "/debug/pprof/goroutine?debug=2"})
+}
+
+func collectMetrics(ctx context.Context, bundler *collector) ([]byte, error) {
+	return fetchMetrics(ctx, bundler.Config.Metrics.Listen)
+}
+
+func collectErrorLog(_ context.Context, bundler *collector) ([]byte, error) {
+	errorLog := assemble.PathsOf(bundler.Config).ErrorLog
+	if !filepath.IsAbs(errorLog) {
+		return nil, errNotApplicable // The log goes to the journal.
+	}
+	return bundler.readAsDaemonUser(func() ([]byte, error) { return readLogTail(errorLog) })
+}
+
+// collectNginxOutput returns the output of an nginx that the daemon has started itself.
+func collectNginxOutput(_ context.Context, bundler *collector) ([]byte, error) {
+	if bundler.Config.Proxy.Mode == config.External {
+		return nil, errNotApplicable // The output goes to the journal.
+	}
+	return bundler.readAsDaemonUser(func() ([]byte, error) { return readLogTail(assemble.PathsOf(bundler.Config).Output) })
+}
+
 // collectFromAPI returns a function that fetches a path of the daemon's admin API.
-func collectFromAPI(path string) func(context.Context, *collector) ([]byte, error) {
+func collectFromAPI(path string) collectFunc {
 	return func(ctx context.Context, bundler *collector) ([]byte, error) {
 		var response json.RawMessage
 		err := admin.Call(ctx, bundler.Config.RuntimeDir, admin.Request{Path: path}, &response)

@@ -1,7 +1,7 @@
 // Package changes keeps a bounded, in-memory history of the changes that the daemon has applied to nginx since it started. A change is
 // either a reload, or a push, which updates objects such as hosts and upstreams in the running workers.
 //
-// For a push, the history stores each changed object's name (its pointer, such as "host/a") and its JSON body before and after. The
+// For a push, the history stores each changed object's key, such as "host/a", and its JSON body before and after. The
 // diff is computed only on request. The history holds neither the routing model nor any private key.
 package changes
 
@@ -27,7 +27,7 @@ const (
 	maxDetails    = 200     // diff lines for one object
 )
 
-// Entry is a push, a reload, a reload with the push that needed it, or a change of TCP and UDP ports.
+// Entry is one change: a push, a reload, a reload together with the push that needed it, or a change of the forwarded TCP and UDP ports.
 type Entry struct {
 	// ID increases by one with each entry, and starts over when the daemon restarts.
 	ID     uint64    `json:"id"`
@@ -38,7 +38,7 @@ type Entry struct {
 	// Reload lists why nginx was reloaded, and Error says why that failed.
 	Reload []plan.Reason `json:"reload,omitempty"`
 	Error  string        `json:"error,omitempty"`
-	// Objects is the number of pushed objects, and Pushes lists the first 50. Their details may be omitted in a list of entries.
+	// Objects is the number of pushed objects, and PushedObjects lists the first 50. Their details may be omitted in a list of entries.
 	Objects int                 `json:"objects"`
 	Pushes  []diffreport.Change `json:"pushes"`
 }
@@ -47,7 +47,7 @@ type Entry struct {
 type record struct {
 	Entry
 	pass     uint64           // the pass of the reconcile loop, which links a reload to its push
-	edits    []reconcile.Edit // in the order of Pushes; bodies that were too large are nil
+	edits    []reconcile.Edit // in the order of PushedObjects; bodies that were too large are nil
 	bytes    int              // the memory that the bodies take
 	glossary *diff.Glossary   // resolves the IDs in the bodies to readable descriptions
 }
@@ -65,11 +65,11 @@ func (l *recordList) add(r *record) {
 		l.records = slices.Delete(l.records, 0, 1)
 	}
 	l.records = append(l.records, r)
-	l.bytes = l.bytes + r.bytes
+	l.bytes += r.bytes
 	for i := 0; l.bytes > maxBytes; i++ {
 		if old := l.records[i]; old.bytes > 0 {
-			l.records[i] = &record{Entry: old.Entry}
-			l.bytes = l.bytes - old.bytes
+			l.records[i] = &record{Entry: old.Entry} // A reader may still use the old record, so replace it instead of clearing it.
+			l.bytes -= old.bytes
 		}
 	}
 }
@@ -82,7 +82,7 @@ func (l *recordList) removeLastIf(wanted func(*record) bool) *record {
 	}
 	r := l.records[n-1]
 	l.records = slices.Delete(l.records, n-1, n)
-	l.bytes = l.bytes - r.bytes
+	l.bytes -= r.bytes
 	return r
 }
 
@@ -133,8 +133,11 @@ func (h *History) Pushed(pass uint64, p reconcile.Push) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	r.glossary = h.glossaryOf(p)
-	// Look for a successful reload of this pass that has no push yet. The push takes over its entry.
-	reload := h.others.removeLastIf(func(last *record) bool { return last.pass == pass && last.Revision == 0 && last.Error == "" })
+	isReloadForThisPush := func(last *record) bool {
+		hasPush := last.Revision != 0
+		return last.pass == pass && !hasPush && last.Error == ""
+	}
+	reload := h.others.removeLastIf(isReloadForThisPush)
 	if reload != nil {
 		r.ID = reload.ID
 		r.Time = reload.Time
@@ -145,8 +148,8 @@ func (h *History) Pushed(pass uint64, p reconcile.Push) {
 		h.lastID++
 		r.ID = h.lastID
 	}
-	onlyUpstreams := !slices.ContainsFunc(p.Edits, func(e reconcile.Edit) bool { return !isUpstream(e) })
-	if r.Reload == nil && onlyUpstreams {
+	changesOtherObjects := slices.ContainsFunc(p.Edits, func(e reconcile.Edit) bool { return !isUpstream(e) })
+	if r.Reload == nil && !changesOtherObjects {
 		h.upstreams.add(r)
 	} else {
 		h.others.add(r)
@@ -165,13 +168,13 @@ func (r *record) addEdit(e reconcile.Edit) {
 	case e.After == nil:
 		action = diffreport.Remove
 	}
-	tooLarge := r.bytes+cap(e.Before)+cap(e.After) > maxEntryBytes
+	tooLarge := r.bytes+cap(e.Before)+cap(e.After) > maxEntryBytes // cap, because the record keeps the whole arrays alive
 	oldBodyUnknown := e.Existed && e.Before == nil
-	switch {
-	case tooLarge || oldBodyUnknown:
+	if tooLarge || oldBodyUnknown {
 		e.Before, e.After = nil, nil
-	// Upstreams are redacted only when they are read, because they are large, change often and hold no private key.
-	case !isUpstream(e):
+	} else if !isUpstream(e) {
+		// Redact at once, so that no private key stays in the history. Upstreams hold no such key, are large and change often.
+		// They are therefore redacted only when somebody reads them.
 		e.Before, e.After = luastate.RedactedBody(e.Pointer, e.Before), luastate.RedactedBody(e.Pointer, e.After)
 	}
 	r.bytes += cap(e.Before) + cap(e.After)
@@ -266,9 +269,9 @@ func (h *History) Entry(id uint64) (e Entry, found bool) {
 }
 
 // body returns the new body of an object in this push, or its old body if the push removed it.
-func (r *record) body(pointer string) []byte {
+func (r *record) body(key string) []byte {
 	for _, e := range r.edits {
-		if e.Pointer != pointer {
+		if e.Pointer != key {
 			continue
 		}
 		if e.After != nil {
