@@ -133,7 +133,20 @@ func (c *comparison) build(ctx context.Context, objects *snapshot.Snapshot, now 
 	options.ProfileName = nginxconf.ProfileName // a function, so it is missing from the options that the daemon sends as JSON
 	options.Addresses.ByStatus = false          // show new IP addresses as served without waiting for the Kubernetes status
 	builder := compose.New(options)
-	// Ways is the daemon's table of how it reaches the pods of each node, for example directly or through NodePorts.
+	c.restoreDaemonState(builder, objects, now)
+	result := builder.Build(objects, now)
+	// Only nginx can validate regular expressions. Send it the unchecked patterns, then build again with the results.
+	if patterns := result.UnknownRegexes; len(patterns) > 0 {
+		builder.LearnRegexes(c.validateRegexes(ctx, patterns))
+		result = builder.Build(objects, now)
+	}
+	c.noteUnfetchedInputs(objects, result)
+	return routing.WithProblems(result, configMapProblems)
+}
+
+// restoreDaemonState gives a new builder what the daemon's builder has learned while running.
+func (c *comparison) restoreDaemonState(builder *compose.Builder, objects *snapshot.Snapshot, now time.Time) {
+	// This table says how the daemon reaches the pods of each node, for example directly or through NodePorts.
 	if c.current.PodReachability != nil {
 		builder.SetReachability(c.current.PodReachability, nil) // without the problems that the daemon has found with nodes
 	}
@@ -145,26 +158,32 @@ func (c *comparison) build(ctx context.Context, objects *snapshot.Snapshot, now 
 	}
 	lastGood.Leases = c.current.Leases // Load balancers keep the IP addresses that they have now.
 	routeCount := len(objects.HTTPRoutes) + len(objects.GRPCRoutes) + len(objects.TLSRoutes) + len(objects.TCPRoutes) + len(objects.UDPRoutes)
-	if routeCount > 0 { // A route that is valid now becomes the last good version if the new manifests break it.
+	// The file has only the routes that are broken already. If the new manifests break a further route, the daemon would keep serving its
+	// present version, so add the routes that are valid now.
+	if routeCount > 0 {
 		c.addValidRoutes(&lastGood.Kept, now)
 	}
 	builder.Restore(lastGood)
 	builder.RefusePorts(c.current.RefusedPorts)
 	builder.ReportTakenUDP(c.current.TakenUDP)
-	result := builder.Build(objects, now)
-	// Only nginx can validate regular expressions. Send it the unchecked patterns, then build again with the results.
-	if unknown := result.UnknownRegexes; len(unknown) > 0 {
-		regexErrors, err := c.daemon.CheckRegexes(ctx, unknown)
-		if err != nil {
-			c.addNote("%d regular expressions are not validated, and taken for good: %v", len(unknown), err)
-			regexErrors = map[string]string{}
-			for _, pattern := range unknown {
-				regexErrors[pattern] = ""
-			}
-		}
-		builder.LearnRegexes(regexErrors)
-		result = builder.Build(objects, now)
+}
+
+// validateRegexes maps each pattern to nginx's error, or to "". If nginx cannot be asked, all patterns count as valid.
+func (c *comparison) validateRegexes(ctx context.Context, patterns []string) map[string]string {
+	errorByPattern, err := c.daemon.CheckRegexes(ctx, patterns)
+	if err == nil {
+		return errorByPattern
 	}
+	c.addNote("%d regular expressions are not validated, and taken for good: %v", len(patterns), err)
+	allValid := map[string]string{}
+	for _, pattern := range patterns {
+		allValid[pattern] = ""
+	}
+	return allValid
+}
+
+// noteUnfetchedInputs adds a note for each DNS name or identity provider that the new manifests need, but the daemon has not fetched.
+func (c *comparison) noteUnfetchedInputs(objects *snapshot.Snapshot, result *compose.Result) {
 	isResolved := func(name string) bool {
 		return slices.ContainsFunc(objects.Resolutions, func(r *snapshot.Resolution) bool { return r.Name == name })
 	}
@@ -176,7 +195,6 @@ func (c *comparison) build(ctx context.Context, objects *snapshot.Snapshot, now 
 	if provider.Pending(result.Providers) {
 		c.addNote("an identity provider has not been fetched: its keys and endpoints are not compared")
 	}
-	return routing.WithProblems(result, configMapProblems)
 }
 
 // desiredState renders nginx.conf and encodes the objects to push. It never shrinks nginx's shared memory below its current size.
@@ -288,7 +306,7 @@ const maxFetchedObjects = 500
 func (c *comparison) fetchObject(ctx context.Context, pointer, hash string) *object {
 	c.fetchCount++
 	if c.fetchCount > maxFetchedObjects {
-		if c.fetchCount == maxFetchedObjects+1 {
+		if isFirstSkipped := c.fetchCount == maxFetchedObjects+1; isFirstSkipped {
 			c.addNote("so much changes that only %d objects were looked into", maxFetchedObjects)
 		}
 		return nil
@@ -333,7 +351,8 @@ func foundOnlyByDaemon(p admin.Problem, orders []claim.Order) bool {
 func (c *comparison) reportProblems(built []problem.Problem, orders []claim.Order) {
 	after := map[admin.Problem]admin.Problem{}
 	for _, p := range built {
-		// Skip problems of certificates issued through ACME. The daemon reports those as problems of the ACME order.
+		// ACME certificates enter the build as Secrets in a made-up namespace. Skip their problems, which the daemon reports on the
+		// object that has ordered the certificate.
 		if p.Object.Namespace != claim.IssuedNamespace {
 			converted := assemble.Problem(p)
 			after[problemKey(converted)] = converted
@@ -341,7 +360,8 @@ func (c *comparison) reportProblems(built []problem.Problem, orders []claim.Orde
 	}
 	before := map[admin.Problem]admin.Problem{}
 	for _, p := range c.current.Problems {
-		if _, stays := after[problemKey(p)]; stays || !foundOnlyByDaemon(p, orders) {
+		_, foundAgain := after[problemKey(p)]
+		if foundAgain || !foundOnlyByDaemon(p, orders) {
 			before[problemKey(p)] = p
 		}
 	}

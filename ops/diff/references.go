@@ -21,7 +21,6 @@ import (
 // references returns the lookup functions that turn IDs in the objects pushed to nginx into readable settings. An ID refers to a
 // profile (a set of proxy settings in nginx.conf) or to a list of client IP ranges. IDs are derived from the content, so one lookup
 // table serves both the old state (c.current) and the new one (desired).
-// A pushed object has a name, its "pointer", and a JSON body. c.current.Pointers maps each name to the hash of its body.
 func (c *comparison) references(ctx context.Context, desired plan.Desired, defaults model.Profile) luastate.References {
 	glossary := Glossary{
 		DefaultProfile: defaults, DefaultMaxRequestBody: c.current.Options.DefaultMaxBodyBytes,
@@ -29,19 +28,21 @@ func (c *comparison) references(ctx context.Context, desired plan.Desired, defau
 		Identities: slices.Concat(c.current.Identities, Identities(desired.Config.Identities)),
 		FastCGI:    slices.Concat(c.current.Config.FastCGI, desired.Config.FastCGI),
 	}
-	lists := bodiesByPointer(desired.State)
-	// A list that exists only in the old state is fetched from the daemon, once.
-	clients := func(pointer string) []byte {
-		body, known := lists[pointer]
+	// A list of client IP ranges is itself a pushed object, with a name (its "pointer") and a JSON body. Most lists are in the new state.
+	// One that exists only in the old state is fetched from the daemon, once.
+	bodies := bodiesByPointer(desired.State)
+	bodyOfIPList := func(pointer string) []byte {
+		body, known := bodies[pointer]
 		if !known {
-			if o := c.fetchObject(ctx, pointer, c.current.Pointers[pointer]); o != nil {
+			oldHash := c.current.Pointers[pointer]
+			if o := c.fetchObject(ctx, pointer, oldHash); o != nil {
 				body = o.Body
 			}
-			lists[pointer] = body
+			bodies[pointer] = body
 		}
 		return body
 	}
-	return glossary.References(clients)
+	return glossary.References(bodyOfIPList)
 }
 
 // Identity holds the settings for TLS connections to a backend (the proxy-ssl-* annotations). It is a model.Identity without its secrets.
@@ -135,7 +136,7 @@ func (p profileDescriber) listSettings(profile model.Profile) filter.Settings {
 		{Name: "proxy-busy-buffers-size", Value: fmt.Sprintf("%dk", cmp.Or(profile.BusyBuffers, 2*size))},
 		{Name: "proxy-max-temp-file-size", Value: fmt.Sprintf("%dm", tempFileMiB)},
 	}
-	return append(append(settings, p.backendTLSSettings(profile.Identity)...), p.fastCGISettings(profile.FastCGI)...)
+	return slices.Concat(settings, p.backendTLSSettings(profile.Identity), p.fastCGISettings(profile.FastCGI))
 }
 
 // compression returns the value of the compress annotation that produces this profile, or "" if the annotation is not set.
@@ -152,7 +153,7 @@ func compression(profile model.Profile) string {
 func (p profileDescriber) backendTLSSettings(id model.IdentityID) filter.Settings {
 	i, known := p.identities[id]
 	if !known {
-		i.Content = string(id) // an older daemon sends only the ID
+		i.Content = string(id) // An older daemon sends no details. The ID is a hash too, so it still shows a change.
 	}
 	secret := i.Content
 	if secret != "" {
@@ -175,10 +176,10 @@ func (p profileDescriber) fastCGISettings(id model.FastCGIID) filter.Settings {
 	if f == nil {
 		return filter.Settings{{Name: "fastcgi-index"}, {Name: "parameters of FastCGI", Value: string(id)}}
 	}
+	hider := redact.Hider(redact.Digest) // replaces a value by its digest, unless it is known to be harmless
 	var params []string
 	for _, param := range f.Params {
-		// Value keeps a value that is known to be harmless, and passes any other to redact.Digest.
-		value := redact.Hider(redact.Digest).Value(param.Name, param.Value)
+		value := hider.Value(param.Name, param.Value)
 		if param.Variable != "" {
 			value = "$" + param.Variable
 		}

@@ -219,33 +219,43 @@ func (r *checker) checkPermissions(ctx context.Context, client kubernetes.Interf
 	}
 	missing := 0
 	for _, rule := range rules {
-		var deniedVerbs []string
-		for _, verb := range rule.Verbs {
-			allowed, err := isAllowed(ctx, client, rule, verb)
-			if err != nil {
-				fix := "check the health of the API server"
-				if apierrors.IsUnauthorized(err) {
-					fix = r.fixForUnauthorized(config.Host)
-				}
-				r.fail(fix, "the API server does not say what we may do: %v", err)
-				return
+		deniedVerbs, err := deniedVerbsOf(ctx, client, rule)
+		if err != nil {
+			fix := "check the health of the API server"
+			if apierrors.IsUnauthorized(err) {
+				fix = r.fixForUnauthorized(config.Host)
 			}
-			if !allowed {
-				deniedVerbs = append(deniedVerbs, verb)
-			}
+			r.fail(fix, "the API server does not say what we may do: %v", err)
+			return
 		}
-		if len(deniedVerbs) > 0 {
-			missing++
-			report := r.fail
-			if rule.Optional() {
-				report = r.warn
-			}
-			report(r.grantCommand(flags...), "may not %s %s: %s", strings.Join(deniedVerbs, ", "), describeResource(rule), rule.Why)
+		if len(deniedVerbs) == 0 {
+			continue
 		}
+		missing++
+		verdict := Fail
+		if rule.Optional() {
+			verdict = Warn
+		}
+		message := fmt.Sprintf("may not %s %s: %s", strings.Join(deniedVerbs, ", "), describeResource(rule), rule.Why)
+		r.add(verdict, r.grantCommand(flags...), message)
 	}
 	if missing == 0 {
 		r.ok("all %d rules are granted", len(rules))
 	}
+}
+
+// deniedVerbsOf returns the verbs of a rule that the credentials may not use.
+func deniedVerbsOf(ctx context.Context, client kubernetes.Interface, rule rbac.Rule) (denied []string, err error) {
+	for _, verb := range rule.Verbs {
+		allowed, err := isAllowed(ctx, client, rule, verb)
+		if err != nil {
+			return nil, err
+		}
+		if !allowed {
+			denied = append(denied, verb)
+		}
+	}
+	return denied, nil
 }
 
 func isAllowed(ctx context.Context, client kubernetes.Interface, rule rbac.Rule, verb string) (bool, error) {

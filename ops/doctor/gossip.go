@@ -82,14 +82,15 @@ func (r *checker) currentSecret() (gossip.Secret, error) {
 	return secrets[0], nil
 }
 
-// readKeyring reads the keyring without root's privileges, because the VIP process can write the file and could replace it with a symlink.
+// readKeyring reads the keyring with the file permissions of the daemon's user. The VIP process can write the file. If that process were
+// compromised, it could replace the file with a symlink, and so make root read any other file.
 func (r *checker) readKeyring() (secrets []gossip.Secret, err error) {
 	read := func() error {
 		secrets, err = gossip.ReadSecretFile(vipclient.PathsOf(r.Config).Keyring)
 		return err
 	}
 	if daemon, ok := r.daemonAccount(); ok {
-		err = daemon.WithFileAccess(read) // runs read with the file permissions of the daemon's user
+		err = daemon.WithFileAccess(read)
 		return secrets, err
 	}
 	err = read()
@@ -113,7 +114,8 @@ func (r *checker) reportMembers(ctx context.Context, status gossip.Status) {
 			r.ok("%s (%s) is a member, with our key", m.Name, m.Address)
 		}
 		// A member's Meta lists the features of its release, as words.
-		if len(m.Meta) > 0 && !slices.Contains(strings.Fields(string(m.Meta)), gossip.KnowsPolicies) {
+		features := strings.Fields(string(m.Meta))
+		if len(m.Meta) > 0 && !slices.Contains(features, gossip.KnowsPolicies) {
 			r.warn("upgrade headgate on "+m.Name+", and restart headgate and headgate-vip there, before any object names a policy",
 				"%s runs a release that is too old for EdgePolicies: it serves an Ingress with headgate.io/policies without their checks", m.Name)
 		}
@@ -132,8 +134,9 @@ func (r *checker) reportUnreachableMember(fix, address, message string) {
 	if err == nil {
 		err = json.Unmarshal(text, &formerMembers)
 	}
+	hasNeverSeenAMember := errors.Is(err, fs.ErrNotExist)
 	notListed := err == nil && !slices.Contains(formerMembers, address)
-	if notListed || errors.Is(err, fs.ErrNotExist) {
+	if hasNeverSeenAMember || notListed {
 		r.warn(fix, "%s; it has never joined this host, which is expected until it is set up", message)
 		return
 	}
@@ -182,7 +185,7 @@ func (r *checker) checkGossipPorts() {
 			free = append(free, p.at.String())
 		case errors.Is(err, unix.EADDRINUSE):
 			who := "another process"
-			// holderOf asks whether a process belongs to headgate. Here the answer is always no, because the VIP process is not running.
+			// holderOf finds the process that has the port. Its callback identifies headgate's own processes, but the VIP process is not running.
 			isOwnProcess := func(string) bool { return false }
 			if h := holderOf(p.at, sockets, isOwnProcess); h != nil && h.pid != 0 {
 				who = fmt.Sprintf("%s (PID %d)", h.name, h.pid)
@@ -208,24 +211,27 @@ func (r *checker) resolvePeers(ctx context.Context) (list []peer, unresolved map
 		if err != nil {
 			continue // cannot happen for a validated configuration
 		}
-		addresses := []netip.Addr{}
-		if a, err := netip.ParseAddr(host); err == nil {
-			addresses = append(addresses, a)
-		} else {
-			lookupCtx, cancel := context.WithTimeout(ctx, dnsTimeout)
-			addresses, err = net.DefaultResolver.LookupNetIP(lookupCtx, "ip", host)
-			cancel()
-			if err != nil {
-				unresolved[name] = err
-			}
+		addresses, err := resolveHost(ctx, host)
+		if err != nil {
+			unresolved[name] = err
 		}
 		for _, a := range addresses {
 			if _, isLocal := local[a.Unmap()]; !isLocal {
-				list = append(list, peer{name, netip.AddrPortFrom(a.Unmap(), port)})
+				list = append(list, peer{name: name, address: netip.AddrPortFrom(a.Unmap(), port)})
 			}
 		}
 	}
 	return list, unresolved
+}
+
+// resolveHost returns the addresses of a hostname, or the address itself if host is one.
+func resolveHost(ctx context.Context, host string) ([]netip.Addr, error) {
+	if address, err := netip.ParseAddr(host); err == nil {
+		return []netip.Addr{address}, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, dnsTimeout)
+	defer cancel()
+	return net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 }
 
 // contactPeers checks all hosts in parallel: each must have the same group name and secret, and an open heartbeat port.
@@ -262,10 +268,10 @@ func (r *checker) contactPeers(ctx context.Context, peers []peer, secret gossip.
 	}
 }
 
-func describeMismatch(p peer, a gossip.Agreement, cluster string, secret gossip.Secret) string {
+func describeMismatch(p peer, a gossip.Agreement, groupName string, secret gossip.Secret) string {
 	switch a.Kind {
 	case gossip.OtherCluster:
-		return fmt.Sprintf("%s says that it is host %q of the group %q, and ours is %q", p, a.Host, a.Cluster, cluster)
+		return fmt.Sprintf("%s says that it is host %q of the group %q, and ours is %q", p, a.Host, a.Cluster, groupName)
 	case gossip.RetiredKey:
 		return fmt.Sprintf("%s says that our key %s was retired by a rotation", p, secret.ID())
 	case gossip.WrongKey:

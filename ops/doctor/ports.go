@@ -73,12 +73,12 @@ func (all attempts) describeFailure() string {
 func (r *checker) checkPortsBetweenHosts(ctx context.Context) {
 	result, err := vipclient.CheckPorts(ctx, vipclient.PathsOf(r.Config))
 	r.portTest = result
-	switch {
-	// ErrUnreachable means that no VIP process runs.
-	case err != nil && !errors.Is(err, vipclient.ErrUnreachable) && len(r.Config.Gossip.Peers) > 0:
+	vipProcessHasFailed := err != nil && !errors.Is(err, vipclient.ErrUnreachable) // ErrUnreachable means that none runs.
+	if vipProcessHasFailed && len(r.Config.Gossip.Peers) > 0 {
 		r.warn("systemctl restart headgate-vip", "not tried: %v", err)
 		return
-	case len(result.Outbound) == 0: // No other host could be tested.
+	}
+	if len(result.Outbound) == 0 { // No other host could be tested.
 		r.reportNoPortTest(ctx)
 		return
 	}
@@ -116,27 +116,36 @@ func (r *checker) reportNoPortTest(ctx context.Context) {
 	r.ok(text)
 }
 
+// nothingListens reports whether an attempt on this host was refused because the port has no listener. To the other host, that looks
+// the same as a firewall that rejects it. A local connection tells the two apart.
+func nothingListens(ctx context.Context, a vipclient.Attempt) bool {
+	return a.Outcome == vipclient.Refused && errors.Is(connectTo(ctx, a.Address), unix.ECONNREFUSED)
+}
+
 // reportInbound reports the ports of this host's processes that other hosts could not connect to.
 func (r *checker) reportInbound(ctx context.Context, all attempts) {
-	// To another host, a rejecting firewall looks like a port without a listener. A local connection tells the two apart.
-	notListening := all.failedFor(vipclient.BetweenHosts, vipclient.InProcess, vipclient.OwnListener).filter(func(a vipclient.Attempt) bool {
-		return a.Outcome == vipclient.Refused && errors.Is(connectTo(ctx, a.Address), unix.ECONNREFUSED)
-	})
-	all = all.filter(func(a vipclient.Attempt) bool { return !slices.Contains(notListening, a) })
-	// Leave out OwnListener here, because nginx may listen only on the VIPs.
-	notListening = notListening.failedFor(vipclient.BetweenHosts, vipclient.InProcess)
-	if len(notListening) > 0 {
-		r.fail("headgate status says which process is missing", "%s: nothing listens there on this host", notListening.describeFailure())
+	failed := all.failedFor(vipclient.BetweenHosts, vipclient.InProcess, vipclient.OwnListener)
+	withoutListener := failed.filter(func(a vipclient.Attempt) bool { return nothingListens(ctx, a) })
+	// On the host's own address, a missing HTTP listener is no error, because nginx may listen only on the VIPs.
+	if missing := withoutListener.failedFor(vipclient.BetweenHosts, vipclient.InProcess); len(missing) > 0 {
+		r.fail("headgate status says which process is missing", "%s: nothing listens there on this host", missing.describeFailure())
 	}
-	if blocked := all.failedFor(vipclient.BetweenHosts); len(blocked) > 0 {
+	// Any other failure points to the firewall.
+	others := all.filter(func(a vipclient.Attempt) bool { return !slices.Contains(withoutListener, a) })
+	if blocked := others.failedFor(vipclient.BetweenHosts); len(blocked) > 0 {
 		r.fail(r.firewallFix(ctx, r.hostOpenings(ctx), r.describeHostPorts()),
 			"%s on this host: open sessions go on, but the hosts may not find each other after a restart", blocked.describeFailure())
 	}
-	if blocked := all.failedFor(vipclient.InProcess); len(blocked) > 0 {
+	if blocked := others.failedFor(vipclient.InProcess); len(blocked) > 0 {
 		r.fail(r.fixForClientPorts(ctx, blocked.addresses()), "%s, although this host listens there", blocked.describeFailure())
 	}
-	// If a listener could not be tested on a VIP, its result on the host's own address stands in. A failure there is only a warning,
-	// because the firewall may open the port just for the VIPs.
+	r.reportHostIPFailures(ctx, others)
+}
+
+// reportHostIPFailures covers the HTTP listeners that could not be tested on a VIP, as on a standby host that has none. If port 443 is
+// blocked on the host's own address, it will probably be blocked on a VIP after a failover too. That is only a warning, because the
+// firewall may open the port just for the VIPs.
+func (r *checker) reportHostIPFailures(ctx context.Context, all attempts) {
 	failedOnHostIP := all.failedFor(vipclient.OwnListener).filter(func(hostIPAttempt vipclient.Attempt) bool {
 		testedOnVIP := slices.ContainsFunc(all, func(a vipclient.Attempt) bool {
 			return a.Use == vipclient.InProcess && a.Tried() && a.Address.Port() == hostIPAttempt.Address.Port()
@@ -166,11 +175,7 @@ func (r *checker) reportDaemonPorts(ctx context.Context, all attempts) {
 		if exact := tried.filter(func(a vipclient.Attempt) bool { return a.Address == listener.Address }); len(exact) > 0 {
 			tried = exact
 		}
-		// If this host is refused as well, then nothing listens on that address, and the firewall is not the reason.
-		blocked := tried.failedFor(listener.Use).filter(func(a vipclient.Attempt) bool {
-			nothingListens := a.Outcome == vipclient.Refused && errors.Is(connectTo(ctx, a.Address), unix.ECONNREFUSED)
-			return !nothingListens
-		})
+		blocked := tried.failedFor(listener.Use).filter(func(a vipclient.Attempt) bool { return !nothingListens(ctx, a) })
 		if len(blocked) > 0 {
 			r.warn(r.fixForClientPorts(ctx, blocked.addresses()), "%s, the port of %s", blocked.describeFailure(), consequences[listener.Use])
 		}
