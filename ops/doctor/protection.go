@@ -51,9 +51,11 @@ func (r *checker) checkProtection(ctx context.Context) {
 	for _, p := range closed {
 		r.warn("edit "+p.Object.String(), "%s: %s", p.Object, p.Message)
 	}
+	// The default source ranges for Ingresses also apply to the TCP and UDP listeners of Gateways, which may be a surprise.
+	hasDefaultSourceRanges := len(defaults.AllowlistSourceRange)+len(defaults.DenylistSourceRange) > 0
 	for _, s := range result.Model.Streams {
-		// The default source ranges also apply to the TCP and UDP listeners of Gateways, which may be a surprise.
-		if s.Listener != "" && len(defaults.AllowlistSourceRange)+len(defaults.DenylistSourceRange) > 0 {
+		isOnGatewayListener := s.Listener != ""
+		if isOnGatewayListener && hasDefaultSourceRanges {
 			r.ok("%s %s/%s on %s admits only clients that the default source ranges allow", s.Kind, s.Namespace, s.Name, s.Address)
 		}
 	}
@@ -105,9 +107,9 @@ func (r *checker) buildFrom(
 	c := r.Config
 	var lastGoodObjects compose.PersistentState
 	var lastGoodSettings configmap.Kept
-	// Read the files with the permissions of the user who owns the state folder.
+	// If this command runs as root, read the files with the lesser permissions of the user who owns the state folder.
 	err = account.AsOwner(func() error {
-		// The caller may not be allowed to read the state folder. All objects are then treated as new.
+		// An ordinary user may not be able to read these two files. The build then has no last good versions.
 		lastGoodObjects, _ = lastgood.Read(assemble.PathsOf(c).LastGood)
 		lastGoodSettings, _ = configmap.Load(c)
 		if len(c.Manifests) > 0 {
@@ -134,8 +136,8 @@ func (r *checker) buildFrom(
 	builder := compose.New(routing.BuildOptions(c))
 	builder.Restore(lastGoodObjects)
 	result := builder.Build(objects, r.Host.Now())
-	// The daemon would have nginx validate new regular expressions. Here their validity is estimated instead. An invalid one brings back
-	// an object's last good version, whose expressions need a second round.
+	// The daemon would have nginx validate new regular expressions. Here their validity is estimated instead. That can take two rounds:
+	// if the first finds an invalid expression, the build falls back to the object's last good version, which has expressions of its own.
 	for range 2 {
 		if len(result.UnknownRegexes) > 0 {
 			builder.LearnRegexes(admission.GuessRegexes(result.UnknownRegexes))

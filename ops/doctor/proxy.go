@@ -97,8 +97,9 @@ func (r *checker) warnOfDelayedHeaders(nginx nginxproc.Installation) {
 func (r *checker) reportBinaryChoice(nginx nginxproc.Installation) {
 	if pid := r.proxyPID(); pid != 0 && r.Config.Proxy.Mode == config.External {
 		// nginx sets its command line to "nginx: master process BINARY ARGUMENTS".
-		_, line, _ := strings.Cut(r.describeProcess(pid).commandLine, "master process ")
-		if running, _, _ := strings.Cut(line, " "); running != "" && !nginxproc.SameProgram(running, nginx.Binary) {
+		_, command, _ := strings.Cut(r.describeProcess(pid).commandLine, "master process ")
+		running, _, _ := strings.Cut(command, " ")
+		if running != "" && !nginxproc.SameProgram(running, nginx.Binary) {
 			r.fail("systemctl restart headgate-proxy headgate", "%s runs (PID %d), but %s should; the restart refuses no request",
 				running, pid, nginx.Binary)
 			return
@@ -156,7 +157,7 @@ func (r *checker) testNginxConf(ctx context.Context, nginx nginxproc.Installatio
 	testConfig.StateDir = dir + "/state"
 	testConfig.RuntimeDir = dir + "/run"
 	paths := assemble.PathsOf(testConfig)
-	// Put nginx's PID file and log into ProxyDir, which an unprivileged nginx user will own.
+	// nginx may run as an unprivileged user, who gets only ProxyDir and Temp. So its PID file and log must go there.
 	paths.PID = filepath.Join(paths.ProxyDir, "nginx.pid")
 	paths.ErrorLog = filepath.Join(paths.ProxyDir, "error.log")
 	processConfig := nginxproc.Config{Prefix: testConfig.RuntimeDir, Conf: paths.Conf, Binary: nginx.Binary, Output: paths.Output}
@@ -168,7 +169,7 @@ func (r *checker) testNginxConf(ctx context.Context, nginx nginxproc.Installatio
 		}
 		defer stopSharing()
 		processConfig.RunAs = nginxAccount.Credential()
-		// Managed mode would prepare the folders for an nginx that starts as root, and this user could not enter them.
+		// In managed mode, Prepare assumes that nginx starts as root, and creates folders that the unprivileged user cannot enter.
 		testConfig.Proxy.Mode = config.External
 	}
 	machine, err := assemble.Prepare(testConfig, paths, nginx, r.Host.Now())
@@ -234,9 +235,8 @@ func (r *checker) checkStockServices() {
 
 func (r *checker) checkStockService(name string) {
 	dropIn := "/systemd/system/" + name + ".d/50-headgate.conf"
-	enablingLink, err := os.Lstat(r.path("/etc/systemd/system/multi-user.target.wants/" + name))
-	if err != nil || enablingLink == nil {
-		return
+	if _, err := os.Lstat(r.path("/etc/systemd/system/multi-user.target.wants/" + name)); err != nil {
+		return // The service is not enabled.
 	}
 	// The drop-in works if it exists in /usr/lib and no file in /etc overrides it.
 	_, dropInErr := os.Stat(r.path("/usr/lib" + dropIn))

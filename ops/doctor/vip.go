@@ -245,24 +245,36 @@ func (c vipCheck) keptForOpenConnections(ip netip.Addr) (until time.Time, isKept
 	return until, false
 }
 
-// checkHolder finds out which machine holds the VIP, and reports whether it should. Unless the VIP is active on this host, the check
-// sends an ARP or NDP probe.
+// checkHolder finds out which machine really has the VIP on an interface, and compares that with the owner, the host that should have it.
 func (c vipCheck) checkHolder(ctx context.Context, group config.VIPGroup, vipPrefix netip.Prefix, link *net.Interface) {
 	ip := vipPrefix.Addr()
-	if until, kept := c.keptForOpenConnections(ip); kept {
+	until, isKept := c.keptForOpenConnections(ip)
+	if isKept {
 		c.ok("%s stays on %s until %s, for the connections that were open when it moved", ip, loopback, until.Format(time.TimeOnly))
-	} else if iface, isLocal := c.interfaceByAddress[ip]; isLocal {
-		switch {
-		case c.status == nil:
-			c.fail(fmt.Sprintf("headgate vip cleanup, or ip address del %s dev %s", vipPrefix, iface),
-				"%s is on %s of this host, and no VIP process runs here: another host may have it, too", ip, iface)
-		case c.owner(group.Name) != string(c.status.Host):
-			c.warn("headgate vip status", "%s is on %s of this host, which does not own it", ip, iface)
-		default:
-			c.ok("%s is here: this host owns it", ip)
-		}
-		return
 	}
+	if iface, isLocal := c.interfaceByAddress[ip]; isLocal && !isKept {
+		c.checkLocalVIP(group, vipPrefix, iface)
+	} else {
+		c.probeForHolder(ctx, group, ip, link)
+	}
+}
+
+// checkLocalVIP checks that this host owns a VIP that is on one of its interfaces.
+func (c vipCheck) checkLocalVIP(group config.VIPGroup, vipPrefix netip.Prefix, iface string) {
+	ip := vipPrefix.Addr()
+	switch {
+	case c.status == nil:
+		c.fail(fmt.Sprintf("headgate vip cleanup, or ip address del %s dev %s", vipPrefix, iface),
+			"%s is on %s of this host, and no VIP process runs here: another host may have it, too", ip, iface)
+	case c.owner(group.Name) != string(c.status.Host):
+		c.warn("headgate vip status", "%s is on %s of this host, which does not own it", ip, iface)
+	default:
+		c.ok("%s is here: this host owns it", ip)
+	}
+}
+
+// probeForHolder sends an ARP or NDP probe for a VIP that is not active on this host, and reports who responds.
+func (c vipCheck) probeForHolder(ctx context.Context, group config.VIPGroup, ip netip.Addr, link *net.Interface) {
 	mac, answered, err := c.Host.Probe(ctx, link.Name, ip)
 	switch {
 	case errors.Is(err, fs.ErrPermission):
@@ -288,7 +300,7 @@ func (c vipCheck) identifyResponder(ctx context.Context, group config.VIPGroup, 
 			c.ok("%s is at %s (hardware address %s)", ip, owner, mac)
 			return
 		}
-		// The responder is known to be an edge host, but this host has no contact with it (MissesHosts).
+		// The VIP process has lost contact with some edge hosts, but remembers that this MAC address belongs to one.
 		if host := c.status.EdgeHostAt(mac.String()); host != "" && c.status.MissesHosts() {
 			c.ok("%s is at the edge host %q (hardware address %s), which is not a member", ip, host, mac)
 			return
@@ -299,8 +311,8 @@ func (c vipCheck) identifyResponder(ctx context.Context, group config.VIPGroup, 
 		return
 	}
 	fix := fmt.Sprintf("take %s off the machine with the hardware address %s, or write another address into vip", ip, mac)
-	// A peer whose configured address is on another network cannot be recognized by its MAC address on this link. If such a peer exists,
-	// it may be the responder, so the finding is only a warning.
+	// findPeerByMAC recognizes a peer only if its gossip address is on this link. If the hosts gossip over a separate management network,
+	// the responder may still be a peer, so the finding is only a warning.
 	addresses, _ := link.Addrs()    // after an error, every peer counts as being on another network
 	peers, _ := c.resolvePeers(ctx) // checkGossip has already reported this error
 	for _, p := range peers {

@@ -248,12 +248,11 @@ func Explain(ctx context.Context, q Query, proxy Proxy, state DaemonState) (Expl
 		return e.Explanation, nil
 	}
 	e.Listener = listenerName(listener)
-	// TLSRoutes and TLS passthrough bypass the HTTP router, so they need no probe.
-	explained := e.explainTLSRoute(ctx, port)
-	if !explained && e.openToIngresses(port) {
-		explained = e.explainPassthrough(listener)
+	// TLSRoutes and TLS passthrough bypass the HTTP router, so they need no probe. Both functions report whether their case applies.
+	if e.explainTLSRoute(ctx, port) {
+		return e.Explanation, nil
 	}
-	if explained {
+	if e.openToIngresses(port) && e.explainPassthrough(listener) {
 		return e.Explanation, nil
 	}
 	probeResult, err := proxy.Explain(ctx, e.input.buildProbe(listener))
@@ -366,7 +365,9 @@ func (e *explainer) addRoute() {
 		}
 	}
 	if routing.Route != nil && routing.Route.Type == fallbackMatchType && e.probeResult.Status == http.StatusNotFound {
-		routing.Route = nil // the fallback route did not handle the request either, so report that nothing matched
+		// The fallback route has no backend, so a 404 means that none of its annotations has responded. Remove it from the probe's
+		// result, so that this step and all later ones report that no rule matches.
+		routing.Route = nil
 	}
 	matched := routing.Route
 	if matched == nil {
@@ -508,48 +509,54 @@ func (e *explainer) addHint(format string, args ...any) {
 	e.Hints = append(e.Hints, fmt.Sprintf(format, args...))
 }
 
+// objectName identifies a Kubernetes object.
+type objectName struct{ kind, namespace, name string }
+
+// involvedObjects returns the set of objects that handle the request: the route's own object, its Service with the EndpointSlices, its
+// policies, and the Secrets of its certificate.
+func (e *explainer) involvedObjects() map[objectName]bool {
+	involved := map[objectName]bool{}
+	addByKey := func(kind, namespaceAndName string) {
+		namespace, name, _ := strings.Cut(namespaceAndName, "/")
+		involved[objectName{kind, namespace, name}] = true
+	}
+	if s := e.Source; s != nil {
+		involved[objectName{s.Kind, s.Namespace, s.Name}] = true
+		if s.Service != "" {
+			involved[objectName{"Service", s.ServiceKey().Namespace, s.ServiceKey().Name}] = true
+			for _, slice := range e.endpointSlicesOf(s) {
+				involved[objectName{"EndpointSlice", slice.Namespace, slice.Name}] = true
+			}
+		}
+	}
+	for _, policy := range e.Policies {
+		addByKey(snapshot.KindEdgePolicy, policy)
+	}
+	if presented := e.Certificate; presented != nil {
+		addByKey("Secret", presented.ID)
+		// A problem with the host's own Secret may explain why another certificate was presented.
+		hostName := model.HostName(strings.ToLower(e.input.urlHost))
+		if h := findHost(e.Result.Model.Hosts, hostName.In(model.ClassName(e.Class))); h != nil {
+			addByKey("Secret", string(h.Certificate))
+		}
+	}
+	return involved
+}
+
 // addProblems adds the problems of the objects that handle the request. Other Ingresses for the same hostname are included if no route
 // matched, or if their problem is a conflict over a host or path.
 func (e *explainer) addProblems() {
 	if e.Result == nil {
 		return
 	}
-	// Collect the involved objects: the route's own object, its Service with the EndpointSlices, its policies and its certificate.
-	type object struct{ kind, namespace, name string }
-	involved := map[object]bool{}
-	if s := e.Source; s != nil {
-		involved[object{s.Kind, s.Namespace, s.Name}] = true
-		if s.Service != "" {
-			involved[object{"Service", s.ServiceKey().Namespace, s.ServiceKey().Name}] = true
-			for _, slice := range e.endpointSlicesOf(s) {
-				involved[object{"EndpointSlice", slice.Namespace, slice.Name}] = true
-			}
-		}
+	involved := e.involvedObjects()
+	sameHost := map[objectName]bool{}
+	for _, ingress := range e.ingressesOfHost() {
+		sameHost[objectName{"Ingress", ingress.Namespace, ingress.Name}] = true
 	}
-	for _, policy := range e.Policies {
-		namespace, name, _ := strings.Cut(policy, "/")
-		involved[object{snapshot.KindEdgePolicy, namespace, name}] = true
-	}
-	sameHost := map[object]bool{}
-	for _, i := range e.ingressesOfHost() {
-		sameHost[object{"Ingress", i.Namespace, i.Name}] = true
-	}
-	if c := e.Certificate; c != nil {
-		ids := []string{c.ID}
-		hostName := model.HostName(strings.ToLower(e.input.urlHost))
-		hostKey := hostName.In(model.ClassName(e.Class))
-		if h := findHost(e.Result.Model.Hosts, hostKey); h != nil {
-			// a problem with the host's own Secret may explain why another certificate was presented
-			ids = append(ids, string(h.Certificate))
-		}
-		for _, id := range ids {
-			namespace, name, _ := strings.Cut(id, "/")
-			involved[object{"Secret", namespace, name}] = true
-		}
-	}
+	noRouteMatched := e.Source == nil
 	for _, p := range e.Result.Problems {
-		o := object{p.Object.Kind, p.Object.Namespace, p.Object.Name}
-		noRouteMatched := e.Source == nil
+		o := objectName{p.Object.Kind, p.Object.Namespace, p.Object.Name}
 		isConflict := p.Reason == problem.HostConflict || p.Reason == problem.PathConflict
 		mayHaveLostRequest := noRouteMatched || isConflict
 		// Without its problem, another Ingress of the host might have served the request.

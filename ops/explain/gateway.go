@@ -97,10 +97,14 @@ func (e *explainer) addRule() {
 		e.Source.Rule += " (" + name + ")"
 	}
 	e.Source.Rule += versionSuffix
-	if matched.Variant.Number == 0 { // The rule does not split its traffic.
-		return
+	if splitsTraffic := matched.Variant.Number > 0; splitsTraffic {
+		e.hintAtTrafficSplit(matched)
 	}
-	// Each share of the split is a route of its own, called a variant. Variants are adjacent and numbered from 1.
+}
+
+// hintAtTrafficSplit lists the shares of a rule that splits its traffic by weight. In the model, each share is a route of its own, called
+// a variant. The variants of a rule are adjacent and numbered from 1, so variant 3 comes two places after the first.
+func (e *explainer) hintAtTrafficSplit(matched *model.Route) {
 	routes := e.modelHost().Routes
 	firstVariant := slices.Index(routes, matched) - (int(matched.Variant.Number) - 1)
 	var shares []string
