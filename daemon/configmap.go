@@ -39,6 +39,11 @@ type configMapState struct {
 	lost bool
 }
 
+// hasSameInputs reports whether neither the ConfigMaps nor the errors from reading them have changed.
+func (s configMapState) hasSameInputs(inputs *snapshot.Snapshot) bool {
+	return s.inputs != nil && slices.Equal(inputs.ConfigMaps, s.inputs.ConfigMaps) && slices.Equal(inputs.Faults, s.inputs.Faults)
+}
+
 // addToBuild adds the ConfigMap's problems, and the ConfigMaps that must be watched, to a build's result.
 func (s configMapState) addToBuild(r *compose.Result) *compose.Result {
 	if len(s.wanted) == 0 {
@@ -73,7 +78,10 @@ func (ct *configTranslator) initialConfig(ctx context.Context) *activeConfig {
 
 // followConfigMap returns the hook that the reconcile loop calls before each build, or nil if no ConfigMap is configured.
 // The hook applies changes to the ConfigMap, so that the settings and the objects of one snapshot take effect together.
-// It returns the snapshot to build from. A hook belongs to one configuration: after a change, sy.configure installs a new hook in c.
+// It returns the snapshot to build from.
+//
+// A hook always compares with the configuration for which it was created. When it finds a change, it calls sy.configure, which gives
+// the loop the new configuration together with a new hook.
 func (sy *syncer) followConfigMap(active *activeConfig, builder *loopBuilder) reconcile.Adapt {
 	if len(sy.env.config.ConfigMaps()) == 0 {
 		return nil
@@ -81,9 +89,9 @@ func (sy *syncer) followConfigMap(active *activeConfig, builder *loopBuilder) re
 	return func(ctx context.Context, c *reconcile.Config, s *snapshot.Snapshot) (*snapshot.Snapshot, error) {
 		last := active.configMap
 		inputs, wanted := configmap.Inputs(sy.env.config, s)
-		// Nothing has changed, neither the ConfigMaps nor the errors from reading them.
-		if last.inputs != nil && slices.Equal(inputs.ConfigMaps, last.inputs.ConfigMaps) && slices.Equal(inputs.Faults, last.inputs.Faults) {
-			sy.env.active.Store(active) // The loop may have reverted to this configuration after a failed reload.
+		if last.hasSameInputs(inputs) {
+			// If a reload fails, the loop goes back to its previous hook. Make sure that the rest of the daemon sees that configuration.
+			sy.env.active.Store(active)
 			// If a ConfigMap of TCP or UDP services is unreadable, ReplaceUnreadablePorts puts its last good version into the snapshot.
 			return last.Kept.ReplaceUnreadablePorts(s), nil
 		}

@@ -41,16 +41,16 @@ type routesQuery struct {
 	Sort     string `query:"sort" doc:"rate, errors or p99, the highest first. By default, hosts are sorted by name."`
 }
 
-// routeTable returns the current routes. built is false if they were only restored from disk, and so lack their settings.
-func (rp *reporter) routeTable() (t routes.Table, built bool) {
-	r, built := rp.syncer.latestResult()
-	return routes.Table{Model: r.Model, Problems: r.Problems, Traffic: rp.telemetry.traffic.Route}, built
+// routeTable returns the current routes. hasSettings is false until the first build, while the routes are those restored from disk.
+func (rp *reporter) routeTable() (t routes.Table, hasSettings bool) {
+	r, hasSettings := rp.syncer.latestResult()
+	return routes.Table{Model: r.Model, Problems: r.Problems, Traffic: rp.telemetry.traffic.Route}, hasSettings
 }
 
 func (srv *apiServer) listRoutes(_ context.Context, in routesQuery) (api.Page[routes.Route], error) {
 	table, _ := srv.reporter.routeTable()
-	// Request one extra route to find out whether there is a next page.
-	matches, total, err := table.Search(routes.Query{Words: in.Q, Troubled: in.Troubled, Sort: in.Sort}, in.End()+1)
+	limit := in.End() + 1 // everything up to the end of this page, and one more route to find out whether there is a next page
+	matches, total, err := table.Search(routes.Query{Words: in.Q, Troubled: in.Troubled, Sort: in.Sort}, limit)
 	if err != nil {
 		return api.Page[routes.Route]{}, api.Errorf(http.StatusBadRequest, "%v", err)
 	}
@@ -70,7 +70,7 @@ type routeQuery struct {
 }
 
 func (srv *apiServer) getRoute(_ context.Context, in routeQuery) (routes.Detail, error) {
-	table, built := srv.reporter.routeTable()
+	table, hasSettings := srv.reporter.routeTable()
 	kind := cmp.Or(model.PathType(in.Type), model.PathPrefix)
 	hit, found := table.Find(routes.Route{
 		Host: model.HostName(in.Host), Listener: model.ListenerID(in.Listener), Type: kind, Path: in.Path, When: in.When, Object: in.Object,
@@ -80,7 +80,7 @@ func (srv *apiServer) getRoute(_ context.Context, in routeQuery) (routes.Detail,
 		return routes.Detail{}, api.Errorf(http.StatusNotFound, "host %q has no route with the %s path %q", in.Host, kind, in.Path)
 	}
 	detail := table.Detail(hit)
-	if built {
+	if hasSettings {
 		detail.Settings = table.Settings(hit, srv.env.defaultMaxBodyBytes())
 	}
 	return detail, nil

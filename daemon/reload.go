@@ -63,7 +63,7 @@ func (rl *reloader) Preview(ctx context.Context) (admin.Reconfiguration, error) 
 func (rl *reloader) classifyChanges(next config.Config, includeFiles includedFiles) admin.Reconfiguration {
 	report := admin.Reconfiguration{File: rl.file, Refused: includeFiles.Refused}
 	current := rl.env.active.Load()
-	// Compare with configMap.file, the settings from headgate.yaml alone, without those from the ingress-nginx ConfigMap.
+	// Compare with the settings from headgate.yaml alone, without those from the ingress-nginx ConfigMap.
 	for _, key := range current.configMap.fileConfig.Changes(next) {
 		// A new kubeconfig normally needs a restart, but not when `headgate clusters home` manages the switch of clusters.
 		if key.Name == "kubeconfig" && home.HandlesReload(current.configMap.fileConfig, next) {
@@ -125,18 +125,23 @@ func (rl *reloader) Reload(ctx context.Context) (admin.Reconfiguration, error) {
 	rl.recordValidation(nil)
 	rl.awaitingRestart.Store(new(slices.Clone(report.Restart)))
 	rl.passwords.Store(hashBGPPasswordFiles(next))
-	// Finally update the VIP process. If this host had no virtual IPs so far, the first address pool makes that process reinitialize
-	// itself. RestartVIP then keeps only the keys that still need a restart.
-	if !before.config.UsesVIPs() {
-		report.RestartVIP = enablePoolsInVIPProcess(ctx, active.config, report.RestartVIP)
-	}
-	bgpNeedsRestart := rl.plane.reloadBGP(ctx, active.config)
-	if bgpNeedsRestart && before.config.UsesVIPs() {
-		markBGPKeysForRestart(&report)
-	}
+	rl.reloadVIPProcess(ctx, before, active, &report)
 	report.Applied = true
 	rl.env.log.Info("configuration reloaded", "keys", report.Reload, "restart", report.Restart, "restartVip", report.RestartVIP)
 	return report, nil
+}
+
+// reloadVIPProcess passes the new configuration to the VIP process, and corrects the report's list of the keys that need its restart.
+func (rl *reloader) reloadVIPProcess(ctx context.Context, before, active *activeConfig, report *admin.Reconfiguration) {
+	hadVIPs := before.config.UsesVIPs()
+	if !hadVIPs {
+		// The process has had nothing to serve, so the first address pool simply makes it reinitialize itself, without a restart.
+		report.RestartVIP = enablePoolsInVIPProcess(ctx, active.config, report.RestartVIP)
+	}
+	bgpNeedsRestart := rl.plane.reloadBGP(ctx, active.config)
+	if bgpNeedsRestart && hadVIPs {
+		markBGPKeysForRestart(report)
+	}
 }
 
 // reconfigureLoop applies change to the current settings, and passes the result to the reconcile loop. It returns the old and the new
@@ -157,7 +162,7 @@ func (rl *reloader) reconfigureLoop(
 		rl.syncer.configure(c, active, oldBuilder.withOptions(active.options))
 	})
 	if err == nil || errors.Is(err, reconcile.ErrPending) {
-		// The swap fails if the loop has already stored a newer version that includes the ingress-nginx ConfigMap.
+		// During Reconfigure, the loop may have read the ConfigMap again, and stored a version that is newer than active. Keep that one.
 		rl.env.active.CompareAndSwap(before, active)
 	}
 	return before, active, err

@@ -65,34 +65,40 @@ func Run(ctx context.Context, c config.Config, opts Options) error {
 // configuration, provided that works. configErr then says why c was not used.
 func openOrFallBack(ctx context.Context, c config.Config, opts Options) (d *daemon, configErr, err error) {
 	d, err = openWith(ctx, c, opts)
-	// There is no fallback if c is already the accepted configuration, if there is none, or if the two are equal.
-	if opts.ConfigErr != nil || opts.LoadAccepted == nil {
+	isAlreadyFallback := opts.ConfigErr != nil
+	if isAlreadyFallback || opts.LoadAccepted == nil {
 		return d, opts.ConfigErr, err
 	}
 	accepted, acceptedErr := opts.LoadAccepted()
-	if acceptedErr != nil || len(accepted.Changes(c)) == 0 {
+	hasDifferentFallback := acceptedErr == nil && len(accepted.Changes(c)) > 0
+	if !hasDifferentFallback {
 		return d, nil, err
 	}
-	configErr = err
-	// If the daemon has opened, fall back only if nginx rejects c but accepts the earlier configuration.
-	if err == nil {
-		configErr = d.translator.testWithNginx(ctx, c)
-		if configErr == nil {
-			return d, nil, nil
-		}
-		fallbackErr := d.translator.testWithNginx(ctx, accepted)
-		if fallbackErr != nil {
-			return d, nil, nil //nolint:nilerr // if nginx refuses both configurations, the file is not the cause
-		}
-		if err := d.close(); err != nil {
-			return nil, nil, err
-		}
+	if err != nil {
+		return openWithFallback(ctx, accepted, opts, err)
 	}
+	// The daemon has opened. Fall back only if nginx rejects c but accepts the earlier configuration.
+	configErr = d.translator.testWithNginx(ctx, c)
+	if configErr == nil {
+		return d, nil, nil
+	}
+	fallbackErr := d.translator.testWithNginx(ctx, accepted)
+	if fallbackErr != nil {
+		return d, nil, nil //nolint:nilerr // if nginx refuses both configurations, the file is not the cause
+	}
+	if err := d.close(); err != nil {
+		return nil, nil, err
+	}
+	return openWithFallback(ctx, accepted, opts, configErr)
+}
+
+// openWithFallback creates the daemon with the last accepted configuration. cause says why the file on disk cannot be used.
+func openWithFallback(ctx context.Context, accepted config.Config, opts Options, cause error) (d *daemon, configErr, err error) {
 	d, err = openWith(ctx, accepted, opts)
 	if err != nil {
-		return nil, nil, configErr // The fallback fails too, so report the original error.
+		return nil, nil, cause // The fallback fails too, so report the original error.
 	}
-	return d, configErr, nil
+	return d, cause, nil
 }
 
 // openWith creates the daemon. It rejects a configuration that omits the address pools while Services still use addresses from them.
@@ -117,24 +123,24 @@ func openWith(ctx context.Context, c config.Config, opts Options) (*daemon, erro
 func (d *daemon) run(ctx context.Context) error {
 	d.components.all.Start(ctx)
 	// Each stage has a context, and stops when it is cancelled. Only the first one is cancelled by ctx or by an error.
-	g, first := errgroup.WithContext(ctx)
-	second, endSecond := context.WithCancel(context.WithoutCancel(ctx))
-	third, endThird := context.WithCancel(context.WithoutCancel(ctx))
-	fourth, endFourth := context.WithCancel(context.WithoutCancel(ctx))
-	fifth, endFifth := context.WithCancel(context.WithoutCancel(ctx))
-	defer endFifth()
+	g, loopCtx := errgroup.WithContext(ctx)
+	statusCtx, stopStatus := context.WithCancel(context.WithoutCancel(ctx))
+	inputsCtx, stopInputs := context.WithCancel(context.WithoutCancel(ctx))
+	proxyCtx, stopProxy := context.WithCancel(context.WithoutCancel(ctx))
+	adminCtx, stopAdmin := context.WithCancel(context.WithoutCancel(ctx))
+	defer stopAdmin()
 	// Each call runs its functions with one stage's context, and cancels the next stage once they have all returned.
 	// Runner returns a function that runs the optional components which have chosen that stage.
-	shutdown.StartStage(first, g, endSecond, d.syncer.loop.Run, d.reloader.watchGeoIPDatabase, d.telemetry.meterTraffic,
+	shutdown.StartStage(loopCtx, g, stopStatus, d.syncer.loop.Run, d.reloader.watchGeoIPDatabase, d.telemetry.meterTraffic,
 		d.reporter.notifySystemd, d.syncer.tuneGC, d.reporter.writeTrafficEvents, d.reporter.watchProcesses,
 		d.reporter.closeIdleConnectionsAfterHandover, d.components.all.Runner(component.StopFirst))
-	shutdown.StartStage(second, g, endThird, d.telemetry.traces.Run, d.inputs.source.runStatusWriter,
+	shutdown.StartStage(statusCtx, g, stopInputs, d.telemetry.traces.Run, d.inputs.source.runStatusWriter,
 		d.components.all.Runner(component.StopBeforeSources))
-	shutdown.StartStage(third, g, endFourth, d.inputs.source.run, d.inputs.lossGuard.Run, d.syncer.objects.Run,
+	shutdown.StartStage(inputsCtx, g, stopProxy, d.inputs.source.run, d.inputs.lossGuard.Run, d.syncer.objects.Run,
 		d.components.all.Runner(component.StopWithSources), d.inputs.resolver.Run, d.inputs.issuers.Run, d.inputs.checker.Run,
 		d.inputs.reachability.Run, d.plane.kernel.Run, d.plane.stateLog.Run, d.inputs.lastGood.Run)
-	shutdown.StartStage(fourth, g, endFifth, d.plane.proxy.Run, d.plane.runRelay)
-	shutdown.StartStage(fifth, g, func() {}, d.components.all.Runner(component.StopLast), d.server.serveAdmin, d.server.serveDashboard)
+	shutdown.StartStage(proxyCtx, g, stopAdmin, d.plane.proxy.Run, d.plane.runRelay)
+	shutdown.StartStage(adminCtx, g, func() {}, d.components.all.Runner(component.StopLast), d.server.serveAdmin, d.server.serveDashboard)
 	err := g.Wait()
 	closeErr := d.close()
 	if err == nil {

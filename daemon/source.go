@@ -59,9 +59,10 @@ type source struct {
 	rescan func(context.Context) error
 	// secrets and configMaps watch individual objects once something references them. They are nil if the source reads all objects.
 	secrets, configMaps reconcile.OnDemandFetcher
-	// programmed records which Gateways and addresses this host serves. The status writer of any host can query it.
+	// programmed records which Gateways and addresses this host serves. The host that writes the statuses asks for that, to set the
+	// condition Programmed.
 	programmed *programmed.Host
-	// cluster and watch are nil unless the source is a cluster.
+	// cluster and watcher are nil unless the source is a cluster.
 	cluster *component.Cluster
 	watcher *kubewatch.Source
 }
@@ -70,7 +71,8 @@ type source struct {
 // The guard saves its state in the given file. An "identity" tells the guard which cluster or folders the objects come from.
 func (s *source) newLossGuard(c config.Config, file string, log *slog.Logger) *lossguard.Guard {
 	var identityOf func(*snapshot.Snapshot) string
-	// `headgate clusters home` can switch to another cluster at runtime, so identify the cluster by each snapshot's kubeconfig.
+	// `headgate clusters home` can switch to another cluster at runtime. So take the initial identity from the kubeconfig that is really
+	// in use, and later ones from each snapshot.
 	if s.watcher != nil {
 		c.Kubeconfig, _ = s.watcher.Kubeconfig()
 		identityOf = func(objects *snapshot.Snapshot) string {

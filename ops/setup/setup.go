@@ -46,8 +46,7 @@ func (a Answers) BuildConfig() (config.Config, error) {
 	cfg.Kubeconfig = a.Kubeconfig
 	cfg.Manifests = a.Manifests
 	cfg.Standalone = a.Standalone
-	// With direct return, pods respond to clients without passing through this host. The feature relies on the status of Services, so it
-	// is enabled only if there is a Kubernetes cluster.
+	// With direct return, pods respond to clients without passing through this host. That needs a Kubernetes cluster.
 	cfg.LoadBalancer.DirectReturn = a.Kubeconfig != ""
 	if a.GroupName != "" {
 		cfg.Gossip.Cluster = a.GroupName
@@ -56,15 +55,15 @@ func (a Answers) BuildConfig() (config.Config, error) {
 	cfg.VIP.Addresses = a.VIPs
 	cfg.VIP = WithControlPlane(cfg.VIP, a.ControlPlane)
 	cfg.BGP = a.BGP
-	// The hosts that share VIPs coordinate by gossip, which needs the shared secret and the list of all members.
+	// The hosts that share VIPs coordinate by gossip, which needs the shared secret and the list of all hosts, including this one.
+	members := a.Peers
 	if cfg.UsesVIPs() {
 		cfg.Gossip.KeyFile = a.KeyFile
+		if a.OwnAddress != "" {
+			members = append([]string{a.OwnAddress}, a.Peers...)
+		}
 	}
-	if cfg.UsesVIPs() && a.OwnAddress != "" {
-		cfg.Gossip.Peers = withoutDuplicates(append([]string{a.OwnAddress}, a.Peers...))
-	} else {
-		cfg.Gossip.Peers = withoutDuplicates(a.Peers)
-	}
+	cfg.Gossip.Peers = withoutDuplicates(members)
 	return a.completeAndValidate(cfg)
 }
 

@@ -65,9 +65,10 @@ func Events(observations Observations, built *compose.Result, objects *snapshot.
 				summary.Failed, summary.Requests, summary.Reason, diagnosis),
 		})
 	}
-	// The remaining Events are about ignored objects whose requests get 404. Without any failures, there are no such requests.
-	// While any object is shadowed, the other controller is responsible for the Ingresses that headgate ignores.
-	if len(failures) == 0 || len(built.Shadowed) > 0 {
+	// A request for an ignored object gets 404, which counts as a failure. So without failures, nobody has asked for such an object.
+	// And while headgate runs next to another controller, the objects that it ignores are that controller's business.
+	runsNextToOtherController := len(built.Shadowed) > 0
+	if len(failures) == 0 || runsNextToOtherController {
 		return events
 	}
 	for _, ignored := range IgnoredIngresses(built, objects) {

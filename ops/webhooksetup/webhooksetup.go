@@ -158,7 +158,8 @@ func (c *Cluster) Rotate(ctx context.Context, now time.Time) error {
 		next.Webhooks[0].ClientConfig = generated.Webhooks[0].ClientConfig
 		return c.storeRegistration(ctx, next)
 	}
-	// An earlier rotation may have been interrupted after it wrote the Secret, so bring the registration up to date first.
+	// If an earlier rotation was interrupted after it wrote the Secret, the registration is one generation behind. Catch up first, so
+	// that it is never two generations behind.
 	if err := syncRegistrationWithKeys(); err != nil {
 		return err
 	}
