@@ -17,8 +17,8 @@ import (
 // value, or "" if the value is valid. The advice never quotes the value, which may be a credential.
 type valueRule func(value any) (advice string)
 
-// fieldRule applies a rule to a space-separated list of fields. Each field is written as the last two elements of its path, such as
-// "backendRefs[].port".
+// fieldRule applies a rule to a space-separated list of fields. Each field is written as the last two elements of its path, and "[]"
+// stands for any index. So "backendRefs[].port" matches spec.rules[0].backendRefs[1].port.
 type fieldRule struct {
 	rule   valueRule
 	fields string
@@ -33,7 +33,7 @@ func rulesFor(kind string) map[string]valueRule {
 		list = ingressRules()
 	case "TLSRoute", "TCPRoute", "UDPRoute":
 		list = append(gatewayRules(), fieldRule{maxEntries(1024), "spec.hostnames"})
-	default:
+	default: // all other kinds of Gateway API
 		list = append(gatewayRules(), fieldRule{maxEntries(16), "spec.hostnames"}, fieldRule{checkRouteRules, "spec.rules"})
 	}
 	rules := map[string]valueRule{}
@@ -58,14 +58,14 @@ func ingressRules() []fieldRule {
 
 // gatewayRules returns the rules for Gateway API objects. A test compares their limits with the CRDs of the version in go.mod.
 func gatewayRules() []fieldRule {
-	// references lists a field in every type of object reference. For "port", it returns "backendRef.port backendRefs[].port …".
-	references := func(field string) string {
-		const all = `backendRef.* backendRefs[].* parentRef.* parentRefs[].* certificateRefs[].* caCertificateRefs[].*
-			clientCertificateRef.* extensionRef.* parametersRef.* kinds[].*`
-		return strings.ReplaceAll(all, "*", field)
+	// inAllReferences lists a field in every type of object reference. For "port", it returns "backendRef.port backendRefs[].port …".
+	inAllReferences := func(field string) string {
+		const template = `backendRef.FIELD backendRefs[].FIELD parentRef.FIELD parentRefs[].FIELD certificateRefs[].FIELD
+			caCertificateRefs[].FIELD clientCertificateRef.FIELD extensionRef.FIELD parametersRef.FIELD kinds[].FIELD`
+		return strings.ReplaceAll(template, "FIELD", field)
 	}
 	return []fieldRule{
-		{between(1, math.MaxUint16), references("port") + " listeners[].port perPort[].port requestRedirect.port"},
+		{between(1, math.MaxUint16), inAllReferences("port") + " listeners[].port perPort[].port requestRedirect.port"},
 		{between(0, 1_000_000), "backendRefs[].weight"},
 		{between(0, 100), "requestMirror.percent"},
 		{between(400, 599), "retry.codes[]"},
@@ -82,10 +82,10 @@ func gatewayRules() []fieldRule {
 		{maxEntries(64), `spec.listeners rules[].matches tls.certificateRefs frontend.perPort cors.allowOrigins cors.allowHeaders
 			cors.exposeHeaders grpc.allowedHeaders http.allowedHeaders http.allowedResponseHeaders`},
 
-		{length(1, 63), references("kind")},
+		{length(1, 63), inAllReferences("kind")},
 		{length(0, 128), "sessionPersistence.sessionName"},
-		{length(0, 253), references("group") + " addresses[].type addresses[].value"},
-		{length(1, 253), references("name") + " spec.gatewayClassName cors.allowOrigins[]"},
+		{length(0, 253), inAllReferences("group") + " addresses[].type addresses[].value"},
+		{length(1, 253), inAllReferences("name") + " spec.gatewayClassName cors.allowOrigins[]"},
 		{length(1, 255), "listeners[].protocol"},
 		{length(1, 256), "add[].name set[].name headers[].name queryParams[].name cors.allowHeaders[] cors.exposeHeaders[]"},
 		{length(0, 1024), "path.value path.replaceFullPath path.replacePrefixMatch method.service method.method http.path"},
@@ -94,7 +94,7 @@ func gatewayRules() []fieldRule {
 
 		{checkHostName, "spec.hostnames[] listeners[].hostname"},
 		{checkDNSName, "listeners[].name rules[].name parentRefs[].sectionName requestRedirect.hostname urlRewrite.hostname"},
-		{checkDNSLabel, references("namespace")},
+		{checkDNSLabel, inAllReferences("namespace")},
 		{checkDuration, "timeouts.request timeouts.backendRequest retry.backoff sessionPersistence.absoluteTimeout"},
 		{oneOf("GET", "HEAD", "POST", "PUT", "DELETE", "CONNECT", "OPTIONS", "TRACE", "PATCH"), "matches[].method"},
 		{oneOf("All", "None"), "spec.defaultScope spec.useDefaultGateways"},

@@ -36,10 +36,11 @@ const (
 	clientHeader = "X-Test-Client"
 )
 
-// The lines that the proxy logs after the first run of a task (filter/plugins/tasks.lua).
+// The lines that the proxy logs after the first run of a task (filter/plugins/tasks.lua), and after any error in a plugin.
 const (
-	taskSucceeded = "the task has succeeded"
-	taskFailed    = "has failed: task: "
+	taskSucceeded      = "the task has succeeded"
+	pluginFailedPrefix = "has failed: "
+	taskFailed         = pluginFailedPrefix + "task: "
 )
 
 // gateway is the temporary gateway through which the test requests are sent.
@@ -110,6 +111,14 @@ func (c *caseRunner) run(ctx context.Context, g gateway) (differences, logged []
 	if err := c.awaitTask(ctx, g); err != nil {
 		return []string{err.Error()}, c.readPluginLog(g.errorLog)
 	}
+	differences = c.checkRequests(ctx, g)
+	logged = slices.DeleteFunc(c.readPluginLog(g.errorLog), func(line string) bool { return line == taskSucceeded })
+	return append(differences, c.checkLog(logged)...), logged
+}
+
+// checkRequests sends the case's request. It compares the response, and the requests that the stub servers got, with the expectations.
+// An expectation that the case leaves out is nil, and has no differences.
+func (c *caseRunner) checkRequests(ctx context.Context, g gateway) (differences []string) {
 	var lastResponse *message
 	// A case may repeat its request. The expectations then apply to the last one.
 	for range max(1, c.Repeat) {
@@ -120,8 +129,8 @@ func (c *caseRunner) run(ctx context.Context, g gateway) (differences, logged []
 			differences = []string{err.Error()}
 		}
 	}
-	// The plugin's log hook runs after the response was sent. nginx has only one worker here, so the hook has finished once the worker
-	// has responded to another request.
+	// Wait for the plugin's log hook, which runs after the response was sent. nginx has only one worker here, so the hook has finished
+	// once that worker has responded to another request. This one goes to a host without the plugin.
 	_, _ = c.send(ctx, g, "unknown.test")
 	if lastResponse != nil {
 		differences = append(differences, c.Expect.differences("response", lastResponse)...)
@@ -139,14 +148,21 @@ func (c *caseRunner) run(ctx context.Context, g gateway) (differences, logged []
 	if len(differences) > 0 && lastResponse != nil && c.Expect.Status == 0 {
 		differences = append(differences, fmt.Sprintf("(the response has the status %d)", lastResponse.status))
 	}
-	// Check the log. An error in the plugin fails the case, unless the case expects a particular log line.
-	logged = slices.DeleteFunc(c.readPluginLog(g.errorLog), func(line string) bool { return line == taskSucceeded })
-	if c.Expect.Log != "" && !slices.ContainsFunc(logged, containing(c.Expect.Log)) {
-		differences = append(differences, fmt.Sprintf("expected a line with %q in the log", c.Expect.Log))
-	} else if c.Expect.Log == "" && slices.ContainsFunc(logged, func(line string) bool { return strings.HasPrefix(line, "has failed: ") }) {
-		differences = append(differences, "the plugin has failed")
+	return differences
+}
+
+// checkLog looks for the line that the case expects. If it expects none, the log must not show an error in the plugin.
+func (c *caseRunner) checkLog(logged []string) (differences []string) {
+	if c.Expect.Log != "" {
+		if !slices.ContainsFunc(logged, containing(c.Expect.Log)) {
+			return []string{fmt.Sprintf("expected a line with %q in the log", c.Expect.Log)}
+		}
+		return nil
 	}
-	return differences, logged
+	if slices.ContainsFunc(logged, func(line string) bool { return strings.HasPrefix(line, pluginFailedPrefix) }) {
+		return []string{"the plugin has failed"}
+	}
+	return nil
 }
 
 // awaitTask waits until the plugin's task, if it has one, has run once.
@@ -216,8 +232,8 @@ func (c *caseRunner) send(ctx context.Context, g gateway, host string) (*message
 // readPluginLog returns the messages that this case's plugin wrote to the error log, without the context that nginx adds to each line.
 func (c *caseRunner) readPluginLog(errorLog string) (lines []string) {
 	text, _ := os.ReadFile(errorLog) // nginx may not have written one
-	// The proxy prefixes each message with the plugin and its EdgePolicy, which is named "<namespace>/test". The group captures the
-	// message, without suffixes such as " while sending to client" and ", client: 127.0.0.1".
+	// The proxy prefixes each message with the plugin and its EdgePolicy, which is named "<namespace>/test". For example, the group
+	// captures "hello" in "… of policy <namespace>/test: hello while sending to client, client: 127.0.0.1".
 	pluginLine := regexp.MustCompile(`(?m) of policy ` + c.namespace + `/test:? (.*?)(?: while [a-z ]+)?(?:, client: .*|, context: .*)?$`)
 	for _, found := range pluginLine.FindAllSubmatch(text, -1) {
 		lines = append(lines, string(found[1]))

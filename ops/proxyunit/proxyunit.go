@@ -67,8 +67,8 @@ func (p *Proxy) Close() { p.control.Close() }
 // Bootstrap writes the nginx.conf that nginx starts with, unless a valid one exists. If nginx refuses the current settings, Bootstrap
 // tries the last accepted configuration, which loadAccepted returns.
 func (p *Proxy) Bootstrap(ctx context.Context, loadAccepted func() (config.Config, error)) error {
-	// Unlike the unit's other commands, Bootstrap runs as the daemon's user. Setting ProxyDir keeps `nginx -t` out of the folder that
-	// nginx's user can write, so that it follows no symlinks planted there.
+	// Unlike the unit's other commands, Bootstrap runs as the daemon's user. nginx's user can write to ProxyDir, and could plant a symlink
+	// there for `nginx -t` to follow with the daemon's rights. Naming the folder here makes the test avoid it.
 	p.processConfig.ProxyDir = p.paths.ProxyDir
 	p.nginx = nginxproc.New(p.processConfig)
 	acceptedconfig.LogRefused(p.log, p.configErr) // logs nothing if configErr is nil
@@ -80,13 +80,21 @@ func (p *Proxy) Bootstrap(ctx context.Context, loadAccepted func() (config.Confi
 	if err := p.nginx.RemoveDeadSockets(ctx); err != nil {
 		return err
 	}
-	// nginx cannot start with the existing nginx.conf if one of its Gateway ports has become unavailable.
+	// Another program may have taken a port of a Gateway since the existing nginx.conf was written. nginx could then not start with it.
 	portsLost := reconcile.LostPorts(reconcile.Config{
-		Listeners: routing.Listeners(p.config), Ports: p.nginx, AppliedFile: p.paths.AppliedConf,
+		Listeners:   routing.Listeners(p.config),
+		Ports:       p.nginx, // tests whether a port is free
+		AppliedFile: p.paths.AppliedConf,
 	})
 	if err := p.nginx.Check(ctx); err == nil && !portsLost {
 		return nil // a usable nginx.conf exists
 	}
+	return p.recreateConf(ctx, machine, loadAccepted)
+}
+
+// recreateConf writes nginx.conf for the state that the daemon applied last. It tries the current settings, then the last accepted ones,
+// and finally writes a file without listeners.
+func (p *Proxy) recreateConf(ctx context.Context, machine assemble.Machine, loadAccepted func() (config.Config, error)) error {
 	renderInput, everApplied, err := p.installLastApplied(ctx, p.config, machine)
 	accepted, acceptedErr := loadAccepted()
 	if err != nil && acceptedErr == nil && len(accepted.Changes(p.config)) > 0 {
@@ -97,17 +105,21 @@ func (p *Proxy) Bootstrap(ctx context.Context, loadAccepted func() (config.Confi
 			acceptedconfig.LogRefused(p.log, installErr)
 		}
 	}
-	switch {
-	case err == nil && everApplied:
-		p.log.Info("nginx.conf is the one that was applied last")
-		return nil
-	case err == nil:
-		p.log.Info("nginx.conf has no listeners: nothing was ever applied, and the daemon writes them")
-		return nil
+	if err != nil {
+		p.log.Error("the configuration that was applied last cannot be used: the proxy listens once the daemon has written another", "err", err)
+		return p.installWithoutListeners(ctx, renderInput)
 	}
-	p.log.Error("the configuration that was applied last cannot be used: the proxy listens once the daemon has written another", "err", err)
-	// As a last resort, start nginx without listeners and without included files.
-	renderInput.AppliedFile = ""
+	if everApplied {
+		p.log.Info("nginx.conf is the one that was applied last")
+	} else {
+		p.log.Info("nginx.conf has no listeners: nothing was ever applied, and the daemon writes them")
+	}
+	return nil
+}
+
+// installWithoutListeners writes an nginx.conf that has neither listeners nor included files, so that nginx can at least start.
+func (p *Proxy) installWithoutListeners(ctx context.Context, renderInput reconcile.Config) error {
+	renderInput.AppliedFile = "" // Render as if the daemon had never applied anything.
 	renderInput.Layout.Includes = nil
 	nginxConf, _, err := reconcile.LastApplied(renderInput)
 	if err != nil {

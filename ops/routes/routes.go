@@ -79,9 +79,17 @@ func (t Table) Describe(hit Hit) Route {
 	host := hit.host
 	route := hit.route
 	out := Route{
-		Host: host.Name, Listener: host.Listener, TLS: host.TLS, Type: route.Match.Path.Type, Path: route.Match.Path.Value,
-		When: redactedConditions(route), Rule: route.RuleField(),
-		Class: host.Class, Kind: route.Source.Kind, Object: routecheck.SourceName(route), Traffic: t.trafficOf(hit),
+		Host:     host.Name,
+		Listener: host.Listener,
+		TLS:      host.TLS,
+		Class:    host.Class,
+		Type:     route.Match.Path.Type,
+		Path:     route.Match.Path.Value,
+		When:     redactedConditions(route),
+		Rule:     route.RuleField(),
+		Kind:     route.Source.Kind,
+		Object:   routecheck.SourceName(route),
+		Traffic:  t.trafficOf(hit),
 	}
 	if port := t.portOf(out.Listener); port != nil { // only Gateway API routes have a listener
 		out.Port = port.Address.Port()
@@ -130,8 +138,9 @@ func (t Table) unavailableReason(route *model.Route) string {
 	return ""
 }
 
-// ClosedReason returns the reason why the gateway itself rejects requests on a route with this traffic key, or "" if it rejects none. A
-// path is closed if its route is unavailable, or if serving it would bypass the access check of another object.
+// ClosedReason explains errors in the traffic statistics that the gateway has caused on purpose. key identifies one series of those
+// statistics, which may cover several paths. The result describes the first of them that is closed, or is "". A path is closed if its
+// route is unavailable, or if serving it would bypass the access check of another object.
 func (t Table) ClosedReason(key traffic.RouteKey) string {
 	for _, host := range t.Model.Hosts {
 		if string(host.Name) != key.Host {
@@ -172,20 +181,23 @@ func (t Table) problems(host *model.Host, route *model.Route) []admin.Problem {
 			found = append(found, assemble.ProblemsOf(t.Problems, o.Kind, o.Namespace, o.Name)...)
 		}
 	}
-	// Drop the problems that concern other paths of the same object. For a Gateway API route, these are the problems of other rules. For
-	// an Ingress path that has a backend, these are the problems about missing backends.
-	found = slices.DeleteFunc(found, func(p admin.Problem) bool {
-		if route.Rule > 0 { // only Gateway API routes have a rule number
-			isAboutRule := strings.HasPrefix(p.Field, "spec.rules[")
-			return isAboutRule && !strings.HasPrefix(p.Field, route.RuleField()) // RuleField is, for example, "spec.rules[0]"
-		}
-		return len(route.Backends) > 0 && p.Reason == string(problem.BackendNotFound) && strings.HasPrefix(p.Field, "spec.")
-	})
+	found = slices.DeleteFunc(found, func(p admin.Problem) bool { return concernsOtherPath(p, route) })
 	for _, policy := range route.Policies {
 		namespace, name, _ := strings.Cut(policy, "/")
 		found = append(found, assemble.ProblemsOf(t.Problems, snapshot.KindEdgePolicy, namespace, name)...)
 	}
 	return found
+}
+
+// concernsOtherPath reports whether a problem of the route's object is known to be about another of that object's paths.
+func concernsOtherPath(p admin.Problem, route *model.Route) bool {
+	if isGatewayAPIRoute := route.Rule > 0; isGatewayAPIRoute {
+		isAboutRule := strings.HasPrefix(p.Field, "spec.rules[")
+		return isAboutRule && !strings.HasPrefix(p.Field, route.RuleField()) // RuleField is, for example, "spec.rules[0]"
+	}
+	// If this path of an Ingress has a backend, a missing backend must be that of another path.
+	isAboutMissingBackend := p.Reason == string(problem.BackendNotFound) && strings.HasPrefix(p.Field, "spec.")
+	return isAboutMissingBackend && len(route.Backends) > 0
 }
 
 // appendFilterNames appends the names of the route's filters, and of the built-in features that are displayed as filters.

@@ -41,8 +41,8 @@ type Scrape struct {
 	address          string // host:port
 	serverName       string // the TLS name to verify; "" if the certificate is valid for the address
 	trusted          []byte // the certificates that Prometheus trusts, as PEM
-	pinned           bool   // see Pinned
-	relabelNamespace bool   // see relabelings
+	pinned           bool   // trusted is the host's own certificate, although a CA has issued it
+	relabelNamespace bool   // label the ingress-nginx compatible metrics as ingress-nginx's dashboard expects
 }
 
 type object = map[string]any
@@ -57,21 +57,26 @@ func New(target remotemetrics.Target, options Options) (*Scrape, error) {
 	if options.ClientCertificate && !target.ClientCertificates {
 		return nil, errors.New("--client-certificate: this host accepts none: set metrics.remote.clientCAFile, and run 'headgate reload'")
 	}
-	// target.IngressNginx is set if the host also exports ingress-nginx compatible metrics.
+	exportsIngressNginxMetrics := target.IngressNginx
+	name := invalidNameChars.ReplaceAllString("headgate-"+strings.ToLower(target.Host), "-")
 	s := &Scrape{
-		options: options, host: target.Host, relabelNamespace: target.IngressNginx && !options.KeepNamespace,
-		name: strings.TrimSuffix(invalidNameChars.ReplaceAllString("headgate-"+strings.ToLower(target.Host), "-"), "-"),
+		options:          options,
+		host:             target.Host,
+		name:             strings.TrimSuffix(name, "-"),
+		relabelNamespace: exportsIngressNginxMetrics && !options.KeepNamespace,
 	}
 	scrapeHost := options.Address
 	if scrapeHost == "" {
 		scrapeHost = target.Listen.Addr().String()
 	}
-	switch a, err := netip.ParseAddr(scrapeHost); {
-	case a.IsUnspecified():
+	ip, err := netip.ParseAddr(scrapeHost)
+	isIP := err == nil
+	switch {
+	case isIP && ip.IsUnspecified(): // 0.0.0.0 or ::
 		return nil, fmt.Errorf("this host listens on %s: give --address, an address of its own that Prometheus reaches, and no VIP",
 			target.Listen)
-	case err == nil:
-		s.address = netip.AddrPortFrom(a, target.Listen.Port()).String()
+	case isIP:
+		s.address = netip.AddrPortFrom(ip, target.Listen.Port()).String()
 	case dnsName.MatchString(scrapeHost):
 		s.address = fmt.Sprintf("%s:%d", scrapeHost, target.Listen.Port())
 	default:
@@ -97,8 +102,8 @@ func (s *Scrape) configureTLS(der [][]byte, scrapeHost string) error {
 	}
 	if s.options.Authority == nil {
 		s.trusted = pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: chain[len(chain)-1].Raw})
-		// A single certificate that is not self-signed means that its CA is missing from the chain.
-		s.pinned = len(chain) == 1 && !bytes.Equal(leaf.RawIssuer, leaf.RawSubject)
+		isSelfSigned := bytes.Equal(leaf.RawIssuer, leaf.RawSubject)
+		s.pinned = len(chain) == 1 && !isSelfSigned // The CA is missing from the chain.
 		return nil
 	}
 	blocks, err := textfile.Blocks(s.options.Authority)
@@ -121,21 +126,22 @@ func (s *Scrape) configureTLS(der [][]byte, scrapeHost string) error {
 // after a renewal.
 func (s *Scrape) Pinned() bool { return s.pinned }
 
-// Certificate returns the PEM that Prometheus is to trust.
+// Certificate returns the PEM that Prometheus is to trust. It never fails, but has the same signature as the two other outputs.
 func (s *Scrape) Certificate() ([]byte, error) { return s.trusted, nil }
 
 // OperatorManifests returns a ScrapeConfig, and the ConfigMap with the certificate that it trusts.
 func (s *Scrape) OperatorManifests() ([]byte, error) {
-	secret := func(key string) object { return object{"name": s.options.Credentials, "key": key} }
+	secretKeyRef := func(key string) object { return object{"name": s.options.Credentials, "key": key} }
 	tls := object{"ca": object{"configMap": object{"name": s.name, "key": "ca.crt"}}}
 	spec := object{"scheme": "HTTPS", "staticConfigs": s.targets(), "tlsConfig": tls}
 	if s.serverName != "" {
 		tls["serverName"] = s.serverName
 	}
 	if s.options.ClientCertificate {
-		tls["cert"], tls["keySecret"] = object{"secret": secret("tls.crt")}, secret("tls.key")
+		tls["cert"] = object{"secret": secretKeyRef("tls.crt")}
+		tls["keySecret"] = secretKeyRef("tls.key")
 	} else {
-		spec["authorization"] = object{"credentials": secret("token")}
+		spec["authorization"] = object{"credentials": secretKeyRef("token")}
 	}
 	if s.relabelNamespace {
 		spec["metricRelabelings"] = relabelings("sourceLabels", "targetLabel")
@@ -164,7 +170,8 @@ func (s *Scrape) PrometheusJob() ([]byte, error) {
 		tls["server_name"] = s.serverName
 	}
 	if s.options.ClientCertificate {
-		tls["cert_file"], tls["key_file"] = s.options.Credentials+".crt", s.options.Credentials+".key"
+		tls["cert_file"] = s.options.Credentials + ".crt"
+		tls["key_file"] = s.options.Credentials + ".key"
 	} else {
 		job["authorization"] = object{"credentials_file": s.options.Credentials + ".token"}
 	}

@@ -135,6 +135,7 @@ func FromBuild(build *compose.Result, observe Observer) List {
 		listed[problem.Object{Kind: stream.Kind, Namespace: stream.Namespace, Name: stream.Name}] = true
 	}
 	// A lease records the addresses that an object got from the pools. A load balancer with a lease but without a stream is pending.
+	// A Gateway is not, because its HTTP listeners are no streams.
 	for _, lease := range build.Leases {
 		owner := problem.Object{Kind: lease.Owner.Kind, Namespace: lease.Owner.Namespace, Name: lease.Owner.Name}
 		if owner.Kind != "Gateway" && !listed[owner] {
@@ -150,27 +151,73 @@ func FromBuild(build *compose.Result, observe Observer) List {
 // Describe returns the list entry for one stream. observe may be nil.
 func Describe(build *compose.Result, stream *model.Stream, observe Observer) Service {
 	service := Service{
-		Kind: stream.Kind, Namespace: stream.Namespace, Name: stream.Name, Address: stream.Address.Addr().String(), Port: stream.Address.Port(),
-		Protocol:   string(stream.Transport),
-		ServerName: string(stream.ServerName), MoreServerNames: max(0, len(stream.ServerNames)-1), Listener: string(stream.Listener),
-		Way: ForwardingMethodOf(stream), State: Serving,
+		Kind:            stream.Kind,
+		Namespace:       stream.Namespace,
+		Name:            stream.Name,
+		Address:         stream.Address.Addr().String(),
+		Port:            stream.Address.Port(),
+		Protocol:        string(stream.Transport),
+		ServerName:      string(stream.ServerName),
+		MoreServerNames: max(0, len(stream.ServerNames)-1),
+		Listener:        string(stream.Listener),
+		Pool:            poolNameOf(build, stream.Address.Addr()),
+		Way:             ForwardingMethodOf(stream),
+		State:           Serving,
 	}
-	// Find the pool that the address comes from.
+	addDirectReturn(&service, build, stream)
+	refusedWeight, blockedReason := addBackends(&service, build, stream)
+	service.Clusters = luapush.ClusterSharesOf(build.Model.UpstreamNamed(model.UpstreamID(service.Upstream)))
+	hostFailure := ""
+	if observe != nil {
+		service.Traffic, hostFailure = observe(stream)
+	}
+	// Choose the state. The most fundamental problem comes first.
+	switch {
+	case service.Upstream == "":
+		service.State = Refusing
+		service.Reason = "its backend cannot be used: see headgate status"
+	case service.Peers == 0:
+		service.State = Refusing
+		service.Reason = "its Service has no ready endpoint for this port and address family"
+	case hostFailure != "":
+		service.State = Failed
+		service.Reason = hostFailure
+	case blockedReason != "":
+		service.State = Blocked
+		service.Reason = blockedReason
+	case refusedWeight > 0:
+		service.Reason = formatShare(stream, refusedWeight) +
+			" of the connections are refused, because a backend is invalid or has no ready endpoint"
+	default:
+		service.Reason = build.Direct.Note(forward.KeyOf(stream)) // a remark about direct return, usually empty
+	}
+	return service
+}
+
+// poolNameOf returns the pool from which an address was allocated, or "".
+func poolNameOf(build *compose.Result, address netip.Addr) string {
 	byAddress := func(a model.ServiceAddress, b netip.Addr) int { return a.Address.Compare(b) }
-	if at, found := slices.BinarySearchFunc(build.Model.ServiceAddresses, stream.Address.Addr(), byAddress); found {
-		service.Pool = build.Model.ServiceAddresses[at].Pool
+	if at, found := slices.BinarySearchFunc(build.Model.ServiceAddresses, address, byAddress); found {
+		return build.Model.ServiceAddresses[at].Pool
 	}
-	// build.Direct says which ports use direct return, and why other ports that ask for it cannot. A node's weight is its number of pods.
-	if build.Direct.Serves(forward.KeyOf(stream)) {
+	return ""
+}
+
+// addDirectReturn fills in the nodes of a port that uses direct return, or the reason why a port that asks for it cannot use it.
+func addDirectReturn(service *Service, build *compose.Result, stream *model.Stream) {
+	key := forward.KeyOf(stream)
+	if build.Direct.Serves(key) {
 		service.Way = Direct
-		for _, n := range build.Direct.Nodes(forward.KeyOf(stream)) {
+		for _, n := range build.Direct.Nodes(key) { // A node's weight is its number of pods.
 			service.Nodes = append(service.Nodes, Node{Address: n.Address.Addr().String(), Pods: n.Weight})
 		}
 	}
-	service.NotDirect = build.Direct.Obstacles[forward.KeyOf(stream)]
-	// Count the endpoints. refusedWeight sums the weights of the backends that have none.
-	var refusedWeight uint32
-	blockedReason := ""
+	service.NotDirect = build.Direct.Obstacles[key]
+}
+
+// addBackends fills in the backends, and counts their endpoints. It returns the total weight of the backends that have none, and an
+// explanation if a NetworkPolicy or a firewall blocks the connections to any backend.
+func addBackends(service *Service, build *compose.Result, stream *model.Stream) (refusedWeight uint32, blockedReason string) {
 	for _, backend := range stream.AllBackends() {
 		peers := build.Model.UpstreamNamed(backend.Upstream).PeersInUse()
 		for _, p := range peers {
@@ -188,30 +235,7 @@ func Describe(build *compose.Result, stream *model.Stream, observe Observer) Ser
 			service.Backends = append(service.Backends, Backend{Upstream: string(backend.Upstream), Weight: backend.Weight, Peers: len(peers)})
 		}
 	}
-	service.Clusters = luapush.ClusterSharesOf(build.Model.UpstreamNamed(model.UpstreamID(service.Upstream)))
-	if observe != nil {
-		service.Traffic, service.Reason = observe(stream)
-	}
-	// Choose the state. The most fundamental problem comes first.
-	switch {
-	case service.Upstream == "":
-		service.State = Refusing
-		service.Reason = "its backend cannot be used: see headgate status"
-	case service.Peers == 0:
-		service.State = Refusing
-		service.Reason = "its Service has no ready endpoint for this port and address family"
-	case service.Reason != "": // observe reported a failure
-		service.State = Failed
-	case blockedReason != "":
-		service.State = Blocked
-		service.Reason = blockedReason
-	case refusedWeight > 0:
-		service.Reason = formatShare(stream, refusedWeight) +
-			" of the connections are refused, because a backend is invalid or has no ready endpoint"
-	default:
-		service.Reason = build.Direct.Note(forward.KeyOf(stream)) // a remark about direct return, usually empty
-	}
-	return service
+	return refusedWeight, blockedReason
 }
 
 // ForwardingMethodOf says whether the kernel or the stream process forwards the connections of a stream.

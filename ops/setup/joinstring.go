@@ -23,7 +23,8 @@ type Join struct {
 	Cluster string // the name of the group of hosts
 	// Peers are the addresses of the hosts, as in gossip.members.
 	Peers []string
-	// Addresses and Groups are the virtual IP addresses (VIPs). The join string omits their network interface, which differs per host.
+	// Addresses are single virtual IP addresses (VIPs), and Groups are sets of VIPs that move together. The join string omits their
+	// network interface, which differs per host.
 	Addresses []string
 	Groups    []config.VIPGroup
 	// GossipPort and VIPPort are the ports of the settings gossip.listen and vip.listen.
@@ -138,6 +139,11 @@ func parseJoin(text string) (Join, error) {
 	if checksum(joinPrefix+joinVersion+"."+payload) != sum {
 		return Join{}, errors.New("its checksum does not match: a part is missing or changed; copy it again, whole")
 	}
+	return decodeJoinPayload(payload)
+}
+
+// decodeJoinPayload decodes and validates the middle part of a join string.
+func decodeJoinPayload(payload string) (Join, error) {
 	raw, err := base64.RawURLEncoding.Strict().DecodeString(payload)
 	if err != nil {
 		return Join{}, errors.New("it is not valid base64: copy it again, whole")
