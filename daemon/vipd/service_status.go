@@ -15,11 +15,10 @@ import (
 	"headgate/vip/nat"
 )
 
-// The type services writes the forwarding rules of TCP and UDP services to the kernel. This file reports on them. It reads three values:
-//   - s.served is the result of the last update of the kernel. It has errors at three levels: err for the whole update, refused for
-//     an address, and validationErrors for one service. Its method problems lists the messages of all three levels.
-//   - s.blocked holds the obstacles, which are settings of this host that keep a valid service from working.
-//   - s.counters is the last reading of the kernel's counters, which also shows whether a firewall drops forwarded packets.
+// This file reports on the TCP and UDP services whose forwarding rules this process writes to the kernel. A service can fail in three ways:
+//   - The last update of the kernel (s.appliedState) has failed: as a whole, for the service's address, or for this service alone.
+//   - A setting of this host, an "obstacle", keeps the valid service from working (s.blocked).
+//   - A firewall drops its forwarded packets, which the kernel's counters reveal (s.counters).
 //
 // The process may run with real-time priority, so long listings call throttle.yield regularly to give up the CPU.
 
@@ -33,7 +32,7 @@ func (s *services) status(group vipclient.Status) *vipclient.Services {
 	}
 	state := s.appliedState.Load()
 	counters := s.counters.Load()
-	// Flushes counts how often another program has deleted the rules. Pinned counts the connections that use direct server return.
+	// Flushes counts how often another program has deleted the rules. Pinned counts the flows of direct server return that are tied to a node.
 	status := &vipclient.Services{
 		InKernel: state.countInKernel(), Addresses: len(state.network.Pooled), Totals: counters.totals, Flushes: state.flushes,
 		Pinned: s.dsrManager.PinCount(), Problems: state.problems(),
@@ -48,13 +47,12 @@ func (s *services) status(group vipclient.Status) *vipclient.Services {
 		status.Problems = append(status.Problems, text)
 		status.Unserved = append(status.Unserved, text)
 	}
-	hostWide := *state
-	hostWide.validationErrors = nil // Exclude the problems of individual services.
-	status.Unserved = hostWide.problems()
+	status.Unserved = state.hostWideProblems()
 	status.Conditions.AddEach(health.ForwardingFailed, status.Unserved)
 	status.Conditions.AddEach(health.ForwardingIncomplete, state.serviceProblems())
 	// Name the first address outside this host's subnets whose pool specifies no interface, since its traffic may never arrive.
-	if at := slices.IndexFunc(state.offLink, func(a netip.Addr) bool { return state.desired.Addresses[a] == "" }); at >= 0 {
+	hasNoInterface := func(a netip.Addr) bool { return state.desired.Addresses[a] == "" }
+	if at := slices.IndexFunc(state.offLink, hasNoInterface); at >= 0 {
 		status.OffLink = state.offLink[at].String()
 	}
 	status.Obstacles = s.blocked.Load().obstacles
@@ -86,6 +84,14 @@ func (s *services) status(group vipclient.Status) *vipclient.Services {
 		}
 	}
 	return status
+}
+
+// hostWideProblems lists the problems of the whole update and of whole addresses. Like serviceProblems, it lets the method problems
+// format a copy of the state from which the other errors are removed.
+func (ss *serviceState) hostWideProblems() []string {
+	hostWide := *ss
+	hostWide.validationErrors = nil // the errors of individual services
+	return hostWide.problems()
 }
 
 // serviceProblems lists the problems of individual services. It omits problems that affect the whole host or a whole address.
@@ -134,12 +140,13 @@ func (s *services) Stats() (map[forward.Key]forward.Stats, error) {
 // blockedHere returns an error if this host owns the service's address, and a kernel setting or a firewall blocks the service.
 func (s *services) blockedHere(state *serviceState, key forward.Key) error {
 	obstacle, blocked := s.blocked.Load().services[key]
+	reason := obstacle.Message
 	service := state.services[key]
 	forwardedByKernel := service != nil && !service.Local // A local service is served by a process on this host instead.
 	for _, drop := range s.counters.Load().firewalled {
 		sameFamily := drop.Family.Is4() == key.Address.Addr().Is4()
 		if forwardedByKernel && sameFamily {
-			obstacle.Message = drop.String()
+			reason = drop.String()
 			blocked = true
 		}
 	}
@@ -149,7 +156,7 @@ func (s *services) blockedHere(state *serviceState, key forward.Key) error {
 	if owner, _ := s.Owner(key.Address.Addr()); owner != s.process.host {
 		return nil
 	}
-	return errors.New(obstacle.Message + seeDoctor)
+	return errors.New(reason + seeDoctor)
 }
 
 // countActive counts the open connections of each service. It skips the entries that were replicated from other hosts for failover.
@@ -162,20 +169,11 @@ func (s *services) countActive(state *serviceState, all map[forward.Key]forward.
 	// conntrack.Mark selects the connections of headgate's services.
 	return table.List(conntrack.Mark, func(flow conntrack.Flow) {
 		service := state.serviceOf(flow)
-		isVIP := state.vipOf[flow.Service.Addr()] != ""
-		owner, _ := s.Owner(flow.Service.Addr())
-		// If all hosts announce the address, the NAT source port shows which host has the connection.
-		if s.isECMP(flow.Service.Addr()) {
-			owner = s.process.rehash.ownerOfPort(flow.Source.Port())
-		}
 		if service == nil || !flow.IsOpen() {
 			return
 		}
-		// A flow is Movable if another host could take it over. With BGP, a flow that is not movable counts even if another host
-		// owns the address.
-		mayBeReplicated := flow.Movable() || !state.modes[flow.Service.Addr()].BGP()
-		isReplica := isVIP && owner != s.process.host && mayBeReplicated
-		if isReplica {
+		isVIP := state.vipOf[flow.Service.Addr()] != ""
+		if isVIP && s.isReplicatedFlow(state, flow) {
 			return
 		}
 		stats := all[service.Key]
@@ -186,4 +184,20 @@ func (s *services) countActive(state *serviceState, all map[forward.Key]forward.
 		}
 		all[service.Key] = stats
 	})
+}
+
+// isReplicatedFlow reports whether a conntrack entry for a VIP is only the copy of another host's connection.
+func (s *services) isReplicatedFlow(state *serviceState, flow conntrack.Flow) bool {
+	vip := flow.Service.Addr()
+	// Only a flow that another host could take over (Movable) is copied. With BGP, routers can send this host connections for an address
+	// that another host owns, so a flow that is not movable is our own.
+	if state.modes[vip].BGP() && !flow.Movable() {
+		return false
+	}
+	// If all hosts announce the address, each uses its own range of NAT source ports. The port then shows who has the connection.
+	if s.isECMP(vip) {
+		return s.process.rehash.ownerOfPort(flow.Source.Port()) != s.process.host
+	}
+	owner, _ := s.Owner(vip)
+	return owner != s.process.host
 }

@@ -144,26 +144,10 @@ func (s *services) reconcile(ctx context.Context, placed *placement) {
 	next := &serviceState{
 		placement: old.placement, desired: *s.desired, services: old.services, validated: old.validated, flushes: s.flushes,
 	}
-	next.err = s.ensureOpen()
-	if next.err == nil {
-		if placed != nil {
-			next.placement = placed
-		} else if !s.canReusePlacement(old) {
-			next.placement = s.placeAddresses()
-		}
-		// Validate the services, decide which of them can use direct server return, and write them to the kernel.
-		next.validateServices(old)
-		s.chooseDSRServices(next)
-		// Find the VIPs that a setting of this host blocks, before the speaker takes the new addresses.
-		if next.placement != old.placement && old.err == nil {
-			s.checkObstacles(ctx, next, nil) // nil: writing the rules has not failed
-		}
-		next.err = s.install(ctx, next)
-		if next.err == nil {
-			s.dsrManager.MarkInstalled()
-		}
-	} else if s.desired.Empty() {
-		next.err = nil // a host without netfilter has nothing to remove
+	if err := s.ensureOpen(); err == nil {
+		next.err = s.applyToKernel(ctx, old, next, placed)
+	} else if !s.desired.Empty() { // A host without netfilter is fine as long as it has no services.
+		next.err = err
 	}
 	// Publish the state, and notify the parts that depend on it: the tunnel between the hosts, BGP, and the cleanup of flows.
 	s.appliedState.Store(next)
@@ -181,6 +165,26 @@ func (s *services) reconcile(ctx context.Context, placed *placement) {
 			s.log.Error("TCP or UDP services are not served as desired", "err", problem)
 		}
 	}
+}
+
+// applyToKernel completes the next state, and writes it to the kernel.
+func (s *services) applyToKernel(ctx context.Context, old, next *serviceState, placed *placement) error {
+	if placed != nil {
+		next.placement = placed
+	} else if !s.canReusePlacement(old) {
+		next.placement = s.placeAddresses()
+	}
+	next.validateServices(old)
+	s.chooseDSRServices(next)
+	// Find the VIPs that a setting of this host blocks, before the speaker takes the new addresses.
+	if next.placement != old.placement && old.err == nil {
+		s.checkObstacles(ctx, next, nil) // nil: writing the rules has not failed
+	}
+	if err := s.install(ctx, next); err != nil {
+		return err
+	}
+	s.dsrManager.MarkInstalled()
+	return nil
 }
 
 // canReusePlacement reports whether the old state has placed the same addresses under the same BGP plan.
@@ -249,8 +253,8 @@ func (s *services) placeAddresses() *placement {
 		}
 		return placed
 	}
-	// If no interface is in the subnet of an address, the address stays on its current interface. This happens briefly while
-	// systemd-networkd reconfigures the interface.
+	// An address normally goes to the interface whose subnet contains it. While systemd-networkd reconfigures that interface, the subnet
+	// is briefly missing. So if no interface has the subnet, name the address's current interface explicitly, to keep it there.
 	addresses := maps.Clone(s.desired.Addresses)
 	for _, g := range s.speakerPlacement.groups {
 		for _, a := range g.Addresses {
@@ -277,9 +281,10 @@ func (ss *serviceState) validateServices(old *serviceState) {
 				ss.validationErrors[key] = err
 			}
 		}
-		// The service is invalid, although its address is usable.
-		if service == nil && ss.refused[key.Address.Addr()] == nil {
-			service = old.validated[key] // keep the last valid version, so that its source ranges still apply
+		// If the service is invalid but its address stays in use, keep the last valid version, so that its source ranges still apply.
+		addressIsUsable := ss.refused[key.Address.Addr()] == nil
+		if service == nil && addressIsUsable {
+			service = old.validated[key]
 		}
 		if service != nil {
 			ss.services[key] = service
@@ -416,11 +421,12 @@ func (s *services) checkNetwork(ctx context.Context) {
 		s.reconcile(ctx, s.placeAddresses())
 	}
 	state := s.appliedState.Load()
+	// A failed update counts as an obstacle only the second time in a row, because a firewall that is reloading can cause a single one.
+	var lastingErr error
 	if failedBefore {
-		s.checkObstacles(ctx, state, state.err)
-	} else { // ignore a first failure, which may be caused by a firewall that is reloading
-		s.checkObstacles(ctx, state, nil)
+		lastingErr = state.err
 	}
+	s.checkObstacles(ctx, state, lastingErr)
 	s.readCounters()
 }
 

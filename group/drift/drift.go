@@ -27,7 +27,8 @@ import (
 const (
 	interval = 5 * time.Second // between two rounds of comparison
 	// Hosts differ briefly while a change spreads. A mismatch is therefore reported only after both sides have been unchanged for
-	// settleTime (two rounds), or after one side has been unchanged for stuckTime.
+	// settleTime (two rounds). In a busy cluster, that may never happen: one host keeps changing while the other is stuck. So it is also
+	// reported after one side has been unchanged for stuckTime.
 	settleTime = 8 * time.Second
 	stuckTime  = time.Minute
 	// maxNames is the maximum number of items that a Difference lists.
@@ -66,7 +67,7 @@ func (d Difference) String() string {
 	switch {
 	case d.Part == Version:
 		return fmt.Sprintf("the version on %s differs from this host's: %s", hosts, items)
-	case items == noResponse:
+	case items == noResponse: // A silent host is reported with this text as its only item.
 		return fmt.Sprintf("the daemon on %s does not answer, so the served state there may be outdated", hosts)
 	}
 	subject := map[Part]string{
@@ -85,7 +86,7 @@ func (d Difference) String() string {
 	return sentence + ": " + items
 }
 
-// The indexes into the arrays of a mismatch.
+// The indexes into the arrays of a mismatch, for this host and the other one.
 const (
 	ourSide   = 0
 	theirSide = 1
@@ -212,12 +213,12 @@ func (c *Comparer) updateMismatches(m *member, theirs *summary) {
 			if next.values[side] != value || next.since[side].IsZero() {
 				next.values[side] = value
 				next.since[side] = time.Now()
-				// After a change, the names of the differing items must be fetched again. Only the part Version has no items to fetch.
-				next.namesKnown = id.Part == Version
+				next.namesKnown = false // The differing items must be fetched again.
 			}
 		}
-		if id.Part == Version {
+		if id.Part == Version { // This part has no items to fetch. The report shows the other host's version instead.
 			next.names = []string{theirs.Version}
+			next.namesKnown = true
 		}
 		m.mismatches[id] = &next
 	}
@@ -252,16 +253,17 @@ func (c *Comparer) exchangeSummaries(ctx context.Context, name string, m *member
 		m.nextAttempt = time.Now().Add(m.backoff)
 	}
 	// An older release does not know this request. Report that as a different version, and not as a silent host.
-	if errors.Is(err, gossip.ErrOlderRelease) {
-		reply.Head.Summary = &summary{Version: olderRelease}
-		err = nil
+	theirSummary := reply.Head.Summary
+	isOlderRelease := errors.Is(err, gossip.ErrOlderRelease)
+	if isOlderRelease {
+		theirSummary = &summary{Version: olderRelease}
 	}
-	if err == nil {
+	if hasResponded := err == nil || isOlderRelease; hasResponded {
 		m.silentSince = time.Time{}
 	} else if m.silentSince.IsZero() {
 		m.silentSince = time.Now()
 	}
-	c.updateMismatches(m, reply.Head.Summary)
+	c.updateMismatches(m, theirSummary)
 }
 
 // persistentBuckets returns up to maxNames buckets of a part that have a persistent mismatch, and whether there are more.

@@ -36,7 +36,8 @@ const (
 	keyWasRetired verdict = "retiredKey"
 )
 
-// operation is the type of a request: one of the control operations below, or a Topic.
+// operation is the type of a request: one of the control operations below, or the Topic of a request for another package.
+// A rotation of the secret sends add, use and retire to all hosts, in that order.
 type operation string
 
 const (
@@ -52,23 +53,24 @@ func (op operation) isControl() bool {
 }
 
 // request is a message to another host. Requests and responses can contain secrets, so never log them.
-//
-// Instance, AgeMs, Refused and Address describe the sending process. They decide which host gives way if two have the same name.
-// Instance is a random number that the process draws at its start, and Refused says that it has already given way.
-// Turn is the version of the sender's keyring, and increases whenever another secret comes into use.
 type request struct {
-	Op       operation `json:"op"`
-	Secret   string    `json:"secret,omitempty"`
-	ID       string    `json:"id,omitempty"`
-	Instance uint64    `json:"instance"`
-	AgeMs    int64     `json:"ageMs"`
-	Refused  bool      `json:"refused,omitempty"`
-	Address  string    `json:"address"`
-	Turn     uint64    `json:"turn"`
-	Payload  []byte    `json:"payload,omitempty"`
+	Op     operation `json:"op"`
+	Secret string    `json:"secret,omitempty"`
+	ID     string    `json:"id,omitempty"` // identifies a secret
+
+	// If two hosts have the same name by mistake, one of them must refuse to serve. These four fields describe the sending process, so
+	// that both come to the same decision.
+	Instance uint64 `json:"instance"`          // a random number that the process draws at its start
+	AgeMs    int64  `json:"ageMs"`             // how long it has been running
+	Refused  bool   `json:"refused,omitempty"` // it already refuses to serve
+	Address  string `json:"address"`
+
+	// Turn is the version of the sender's keyring, and increases whenever another secret comes into use.
+	Turn    uint64 `json:"turn"`
+	Payload []byte `json:"payload,omitempty"`
 }
 
-// peerResponse is the response to a request. Instance, AgeMs, Refused and Turn describe the responding process.
+// peerResponse is the response to a request. The fields that a request has too describe the responding process.
 type peerResponse struct {
 	Error    string `json:"error,omitempty"`
 	Instance uint64 `json:"instance"`
@@ -121,7 +123,7 @@ func (g *Gossip) serverGreeting(ring *keyring, clientKeyID string) greeting {
 }
 
 // authenticate decides whether a client belongs to the group, and records a problem for the status if it does not.
-// peer is the client's address, and them is its greeting. The callback checks that the client knows the secret that its greeting refers
+// The callback checks that the client knows the secret that its greeting refers
 // to. The result is this host's greeting with the verdict.
 func (g *Gossip) authenticate(peer string, them greeting, clientKnowsSecret func(Secret) bool) greeting {
 	ring := g.keyRing.Load()
@@ -154,7 +156,7 @@ func (g *Gossip) handleControl(peer string, them greeting, r request) peerRespon
 	// Another process has our name. Decide which of the two must give way.
 	if them.Host == g.cfg.Host && r.Instance != g.instance {
 		if _, err := netip.ParseAddrPort(r.Address); err != nil {
-			r.Address = peer
+			r.Address = peer // Fall back to the address from which the request came.
 		}
 		age := time.Duration(r.AgeMs) * time.Millisecond
 		g.resolveNameClash(clashParty{address: r.Address, instance: r.Instance, age: age, refusesToServe: r.Refused})

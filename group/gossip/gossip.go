@@ -171,7 +171,7 @@ type Gossip struct {
 	started        time.Time
 	address        netip.AddrPort // advertised to the others
 	list           *memberlist.Memberlist
-	encryptionKeys *memberlist.Keyring          // memberlist's encryption keys, derived from ring
+	encryptionKeys *memberlist.Keyring          // memberlist's encryption keys, derived from the secrets
 	keyRing        atomic.Pointer[keyring]      // the shared secrets
 	meta           atomic.Pointer[[]byte]       // the value of SetMeta
 	queryHandler   atomic.Pointer[QueryHandler] // handles the requests of other hosts
@@ -272,7 +272,7 @@ func (g *Gossip) memberlistConfig(t *transport) *memberlist.Config {
 	conf.EnableCompression = false
 	conf.TCPTimeout = controlTimeout
 	conf.PushPullInterval = 15 * time.Second
-	// Equal intervals save wake-ups of an idle process. Urgent updates are sent faster by Gossip.broadcastQuickly.
+	// Gossiping at the same moments as probing saves wake-ups of an idle process. Gossip.broadcastQuickly speeds up urgent updates.
 	conf.GossipInterval = conf.ProbeInterval
 	// SuspicionMult also sets how many other hosts should confirm a failure. With 3 instead of 2, memberlist would wait for more
 	// confirmations than a group of three hosts can give.
@@ -280,7 +280,7 @@ func (g *Gossip) memberlistConfig(t *transport) *memberlist.Config {
 	conf.AwarenessMaxMultiplier = 2
 	conf.DeadNodeReclaimTime = time.Second
 	conf.UDPBufferSize = min(maxPacketBytes, g.cfg.MTU-packetHeaderBytes)
-	d := &delegate{g}
+	d := &delegate{g} // receives memberlist's callbacks: for metadata, joins and leaves, name clashes, and pings
 	conf.Delegate = d
 	conf.Events = d
 	conf.Conflict = d
@@ -326,7 +326,7 @@ func (g *Gossip) Close() error {
 	var err error
 	g.closeOnce.Do(func() {
 		if !g.refusesToServe() {
-			if err := g.broadcastQuickly(g.list.Leave); err != nil { // broadcastQuickly makes a broadcast reach the other hosts quickly
+			if err := g.broadcastQuickly(g.list.Leave); err != nil {
 				g.cfg.Log.Info("the others may see this host leave late", "err", err)
 			}
 		}

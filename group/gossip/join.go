@@ -53,7 +53,7 @@ func (g *Gossip) missingPeers(ctx context.Context) []netip.AddrPort {
 	return list
 }
 
-// resolve returns the addresses of a configured peer. If the DNS lookup fails, it records a fault and returns nil.
+// resolve returns the addresses of a configured peer. If the DNS lookup fails, it records a condition and returns nil.
 func (g *Gossip) resolve(ctx context.Context, peer string) []netip.AddrPort {
 	host, port, err := splitPeer(peer, g.address.Port())
 	if err != nil {
@@ -85,7 +85,8 @@ func (g *Gossip) resolve(ctx context.Context, peer string) []netip.AddrPort {
 func (g *Gossip) join(ctx context.Context, address netip.AddrPort) {
 	peer := address.String()
 	defer func() {
-		// The peer may have joined while this attempt failed. A member is not tried again, so nothing else would end the condition.
+		// While our attempt failed, the peer may have joined us from its side. We never try to join a member, so the failure that we have
+		// just recorded would stay in the status. Clear it here.
 		if slices.ContainsFunc(g.Members(), func(m Member) bool { return m.Address == address }) {
 			g.conditions.clear(peer, Unreachable, JoinFailed)
 		}
@@ -146,19 +147,26 @@ func rootCause(err error) error {
 // handleVerdict processes the peer's response to a hello, and reports whether the join can continue.
 // If the peer has accepted this host, it adopts the peer's newer keys, if any. Otherwise it records why the peer has refused.
 func (g *Gossip) handleVerdict(peer string, peerGreeting greeting, response peerResponse) bool {
+	if peerGreeting.Verdict != welcome {
+		g.recordRefusal(peer, peerGreeting)
+		return false
+	}
+	g.conditions.clear(peer, WrongKey, RetiredKey, BehindKey, OtherCluster)
+	if response.Error != "" {
+		g.conditions.record(JoinFailed, peer, response.Error)
+		return false
+	}
+	if err := g.adoptPeerKeyring(response); err != nil {
+		g.conditions.record(JoinFailed, peer, "take over the keys of the host: "+err.Error())
+		return false
+	}
+	return true
+}
+
+// recordRefusal records a condition that says why a peer has not welcomed this host.
+func (g *Gossip) recordRefusal(peer string, peerGreeting greeting) {
 	localKeys := g.keyRing.Load() // this host's keys, of which Secrets[0] is the current one
 	switch peerGreeting.Verdict {
-	case welcome:
-		g.conditions.clear(peer, WrongKey, RetiredKey, BehindKey, OtherCluster)
-		if response.Error != "" {
-			g.conditions.record(JoinFailed, peer, response.Error)
-			return false
-		}
-		if err := g.adoptPeerKeyring(response); err != nil {
-			g.conditions.record(JoinFailed, peer, "take over the keys of the host: "+err.Error())
-			return false
-		}
-		return true
 	case otherCluster:
 		g.conditions.record(OtherCluster, peer,
 			fmt.Sprintf("host %q says that its group is %q, and ours is %q: write the same gossip.group, or remove it from gossip.members",
@@ -173,18 +181,17 @@ func (g *Gossip) handleVerdict(peer string, peerGreeting greeting, response peer
 			g.conditions.record(BehindKey, peer,
 				fmt.Sprintf("host %q was away during the rotation and still uses the key %s: it fetches the new one when it reaches this host",
 					peerGreeting.Host, peerGreeting.KeyID))
-			return false
+			return
 		}
 		if at, retired := localKeys.retiredAt(peerGreeting.KeyID); retired {
 			g.conditions.record(RetiredKey, peer,
 				fmt.Sprintf("host %q still has the key %s, which was retired at %s: copy our keyring to it, as its secret file",
 					peerGreeting.Host, peerGreeting.KeyID, at.UTC().Format(time.RFC3339)))
-			return false
+			return
 		}
 		g.conditions.record(WrongKey, peer, fmt.Sprintf("host %q says that its key is %s, and ours is %s: give all hosts the same secret",
 			peerGreeting.Host, peerGreeting.KeyID, localKeys.Secrets[0].ID()))
 	default:
 		g.conditions.record(JoinFailed, peer, fmt.Sprintf("host %q gives no verdict that this version knows", peerGreeting.Host))
 	}
-	return false
 }
