@@ -63,7 +63,8 @@ func (s Status) proxyConditions() (list health.List) {
 	if s.Error != "" {
 		c := health.New(health.SyncFailed, "the last sync run failed and is being retried: %s", s.Error)
 		// An outdated proxy lowers the grade, unless overload is the cause. Moving the traffic would then only overload the next host.
-		if s.Proxy.Reachable && s.Revision.Applied < s.Revision.Desired && !s.overloaded() {
+		isProxyOutdated := s.Proxy.Reachable && s.Revision.Applied < s.Revision.Desired
+		if isProxyOutdated && !s.overloaded() {
 			c = c.LoweringGrade(s.Error)
 		}
 		list = append(list, c)
@@ -111,8 +112,8 @@ func (s Status) resourceConditions() (list health.List) {
 		list = append(list, c.LoweringGrade("stateDir is "+strconv.FormatInt(disk.Percent(), 10)+"% full"))
 	}
 	for _, resource := range s.Resources {
-		listedAbove := isFull && resource.Kind == disk.Kind && resource.Name == disk.Name
-		if resource.State == ResourceExhausted && !listedAbove {
+		isReportedAsFullDisk := isFull && resource.Kind == disk.Kind && resource.Name == disk.Name
+		if resource.State == ResourceExhausted && !isReportedAsFullDisk {
 			list = append(list, health.New(health.ResourceExhausted, "out of %s", resource).About(resource.Kind))
 		}
 	}
@@ -174,7 +175,7 @@ func (g Group) conditions() (list health.List) {
 	for _, d := range g.Differences {
 		list = append(list, health.New(health.HostsDiffer, "%s", d).About(firstOrEmpty(d.Hosts)))
 	}
-	// Behind maps each host that does not receive this host's counters to the reason.
+	// Report each host with which this host cannot exchange its counters.
 	for _, host := range slices.Sorted(maps.Keys(g.Replication.Behind)) {
 		c := health.New(health.CountsNotShared, "limits and sessions are not shared with %s: %s", host, g.Replication.Behind[host])
 		list = append(list, c.About(host))

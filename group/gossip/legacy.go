@@ -31,8 +31,9 @@ const (
 	legacyLabel   = "gossip control" // the HKDF label of the key
 	randomBytes   = 16
 	maxFrameBytes = 60 << 10
-	// tlsMarker begins the random bytes of a server that supports the TLS channel. Old clients ignore it. It cannot be removed in transit,
-	// because both sides derive the key from these bytes.
+	// tlsMarker begins the random bytes of a server that supports the TLS channel. A current client then switches to TLS, and an old
+	// client takes the marker for random bytes. An attacker cannot force a downgrade by changing the marker: both sides derive the key from
+	// these bytes, so the exchange would fail.
 	tlsMarker = "TLS3"
 )
 
@@ -126,7 +127,8 @@ func (g *Gossip) serveLegacy(conn net.Conn) {
 func (g *Gossip) replyLegacy(peer string, serverRandom []byte, e envelope) envelope {
 	var encryption sealer
 	var r request
-	// The client proves that it knows the secret if its request can be decrypted. The callback also sets the two variables above.
+	// During a key rotation, this host accepts several secrets. authenticate asks the callback whether the client has used a given one,
+	// which is so if the request can be decrypted. The callback leaves the key and the decrypted request in the two variables above.
 	serverGreeting := g.authenticate(peer, e.Greeting, func(secret Secret) bool {
 		encryption = newSealer(secret, serverRandom, e.Random)
 		if len(e.Random) != randomBytes {
@@ -143,8 +145,8 @@ func (g *Gossip) replyLegacy(peer string, serverRandom []byte, e envelope) envel
 	return envelope{Greeting: serverGreeting, Sealed: sealed}
 }
 
-// handleLegacy accepts a hello from every host that has the key, because an old host needs it to join. Other requests must come from a
-// member that runs an old release.
+// handleLegacy handles an authenticated request. A hello, with which a host introduces itself before it joins, is accepted from every host.
+// Other requests must come from a member that runs an old release, because all other members must use TLS.
 func (g *Gossip) handleLegacy(peer string, client greeting, r request) peerResponse {
 	g.mu.Lock()
 	legacyMember := g.members[client.Host].LegacyProtocol

@@ -46,9 +46,10 @@ var ErrRotation = errors.New("the key was not rotated")
 //  2. All members start to encrypt with the new key.
 //  3. All members retire the old key.
 //
-// If step 1 fails on a member, RotateKey rolls it back and returns the outcomes with ErrRotation. Step 3 is skipped if step 2 failed
-// on a member or a configured peer is absent. Such a peer can return with the old key and fetch the new key, until FinishRotation is
-// called.
+// If step 1 fails on a member, RotateKey rolls it back and returns the outcomes with ErrRotation.
+//
+// Step 3 is skipped if step 2 has failed on a member, or if a configured peer is absent. For example, a host is switched off during the
+// rotation. The others still accept the old key, so the host can join again and fetch the new key. The operator then calls FinishRotation.
 //
 // Anyone who has the current secret can join and receive the new secret. After a leak, write a new secret file on all hosts instead.
 func (g *Gossip) RotateKey(ctx context.Context) (Rotation, error) {
@@ -185,9 +186,9 @@ func successMessage(op operation) string {
 		return "accepts the new key alone"
 	case opForget:
 		return "has forgotten the new key"
-	case opHello:
+	default:
+		return "answered"
 	}
-	return "answered"
 }
 
 // absentPeerOutcomes returns an Outcome for each configured peer that is not currently a member.
@@ -324,8 +325,7 @@ func (g *Gossip) updateKeyring(step func(keyring) (keyring, error)) error {
 	return nil
 }
 
-// installKeys updates the encryption keys of memberlist. It only ever removes the last key of memberlist's list, to avoid a data race:
-// in v0.7.0, removing any other key modifies a slice that concurrent readers still hold.
+// installKeys updates the encryption keys of memberlist, the gossip library.
 func (g *Gossip) installKeys(next keyring) error {
 	wanted := make([][]byte, 0, len(next.Secrets))
 	for _, s := range next.Secrets {
@@ -338,7 +338,8 @@ func (g *Gossip) installKeys(next keyring) error {
 	if err := g.encryptionKeys.UseKey(wanted[0]); err != nil {
 		return fmt.Errorf("use a key: %w", err)
 	}
-	// Remove keys from the end of the list until a wanted key is last.
+	// Remove the unwanted keys, but only from the end of the list. In memberlist v0.7.0, removing any other key shifts the elements of a
+	// slice that other goroutines are reading, which is a data race.
 	for {
 		keys := g.encryptionKeys.GetKeys()
 		last := keys[len(keys)-1]

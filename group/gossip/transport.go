@@ -18,8 +18,8 @@ import (
 //   - memberlist labels its traffic with the name of the group. The transport drops traffic with another label, and reports the sender.
 type transport struct {
 	*memberlist.NetTransport
-	label           string                     // the name of this host's group
-	recordCondition func(Kind, string, string) // reports a problem: its kind, the peer and a message
+	label           string                                // the name of this host's group
+	recordCondition func(kind Kind, peer, message string) // reports a problem
 	serveTLS        func(net.Conn)
 	serveLegacy     func(net.Conn)
 	packets         chan *memberlist.Packet
@@ -130,16 +130,21 @@ func (t *transport) forwardStreams() {
 		case <-t.done:
 			return
 		case conn := <-t.NetTransport.StreamCh():
-			select {
-			case t.slots <- struct{}{}:
-				t.running.Go(func() {
-					defer func() { <-t.slots }()
-					t.dispatch(conn)
-				})
-			default:
-				_ = conn.Close() // too many connections at once; a legitimate peer will retry
-			}
+			t.startDispatch(conn)
 		}
+	}
+}
+
+// startDispatch runs dispatch in a new goroutine. If too many are running, it closes the connection, and a legitimate peer will retry.
+func (t *transport) startDispatch(conn net.Conn) {
+	select {
+	case t.slots <- struct{}{}:
+		t.running.Go(func() {
+			defer func() { <-t.slots }()
+			t.dispatch(conn)
+		})
+	default:
+		_ = conn.Close()
 	}
 }
 

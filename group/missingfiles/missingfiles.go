@@ -3,8 +3,9 @@
 // When a host joins a group of edge hosts, it asks the others which files they have, and expects the administrator to install the same
 // files. Only names travel between hosts, because code and directives must come from root.
 //
-// Files that appear on other hosts later do not count as missing. The administrator changes one host at a time, and such a rollout
-// must not make a host give up its virtual IPs. Package group/drift reports those differences.
+// A host with missing files leaves the virtual IPs to the others. So files that appear on other hosts later do not count as missing.
+// Otherwise, when the administrator rolls out a new plugin one host at a time, all remaining hosts would give up their virtual IPs.
+// Package group/drift reports those later differences.
 package missingfiles
 
 import (
@@ -140,9 +141,9 @@ func (c *Checker) refresh(ctx context.Context) {
 	switch {
 	case next.AwaitsList && responded > 0:
 		next = expectation{Files: peerFiles}
-	case allResponded: // peerFiles is complete
-		gone := without(next.Files, peerFiles) // the administrator has removed these from all other hosts
-		next.Files = without(next.Files, gone)
+	case allResponded: // Stop expecting the files that the administrator has since removed from all other hosts.
+		removedEverywhere := without(next.Files, peerFiles)
+		next.Files = without(next.Files, removedEverywhere)
 	}
 	next.Files = without(next.Files, installed)
 	if next.AwaitsList != c.expected.AwaitsList || !slices.Equal(next.Files, c.expected.Files) {
@@ -186,8 +187,8 @@ func (c *Checker) fetchPeerFiles(ctx context.Context) (files []string, responded
 	// CallAll fails until the VIP process, which tracks the group's members, is running. There are no results then, so Run retries.
 	results, _ := group.CallAll(ctx, c.cfg.Channel, group.NewCall[listResponse](c.cfg.Channel, listRequest{}))
 	for _, result := range results {
-		// A host of release 0.3 cannot list its files, and counts as having none. If this host waited for its upgrade, the list could arrive
-		// in the middle of a later rollout, whose files would wrongly count as missing.
+		// A host of release 0.3 does not support this request. That counts as a response without files. If it counted as a failure, this
+		// host would get its first list only after that host's upgrade, perhaps weeks later and in the middle of a plugin rollout.
 		if result.Err != nil && !result.Unsupported() {
 			failed++
 			continue

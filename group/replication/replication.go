@@ -37,8 +37,9 @@ type Proxy interface {
 	TakeRecords(ctx context.Context) (records []byte, dropped uint64, err error)
 	// PutRecords applies another host's records. hosts is the number of hosts that currently share their counts.
 	PutRecords(ctx context.Context, records []byte, hosts int) error
-	// ListRecords returns one page of quota counts and ticket keys. cursor is the result next of the previous page, or "" for the first.
-	// An "origin" is the ID under which one proxy counts quotas. skip lists origins to leave out, and the result origin is this proxy's.
+	// ListRecords returns one page of quota counts and ticket keys, and in next the cursor of the following page. The cursor of the first
+	// page is "". Each proxy files its quota counts under its own ID, the "origin". skip lists origins whose counts are left out, and the
+	// result origin is the ID of this proxy.
 	ListRecords(ctx context.Context, cursor string, skip []string) (records []byte, origin, next string, err error)
 }
 
@@ -103,16 +104,10 @@ func (r *Replicator) Run(ctx context.Context) error {
 	var queue sendQueue
 	var lastSentAt, lastPolledAt time.Time
 	for {
-		interval := idleInterval
-		recentlyActive := time.Since(lastSentAt) < activeFor
-		sharesLimits := r.cfg.InGroup() && r.cfg.MayHaveGroupLimits()
-		if recentlyActive || sharesLimits {
-			interval = r.roundInterval()
-		}
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-tick.After(interval):
+		case <-tick.After(r.timeUntilNextPoll(lastSentAt)):
 		}
 		r.refreshMembers(ctx, &running)
 		if !r.cfg.InGroup() {
@@ -120,7 +115,9 @@ func (r *Replicator) Run(ctx context.Context) error {
 		}
 		if records, dropped, err := r.cfg.Proxy.TakeRecords(ctx); err == nil {
 			list := parseRecords(records)
-			if time.Since(lastPolledAt) > 2*idleInterval { // after a gap in polling, the rate records may be stale
+			// After a gap in polling, for example a restart of the daemon, the proxy's queue may hold requests from long ago. Other hosts
+			// must not count those against their current rate limits.
+			if time.Since(lastPolledAt) > 2*idleInterval {
 				list = slices.DeleteFunc(list, func(rec record) bool { return rec.kind == kindRate })
 			}
 			lastPolledAt = time.Now()
@@ -132,6 +129,15 @@ func (r *Replicator) Run(ctx context.Context) error {
 			r.broadcast(message, dropped)
 		}
 	}
+}
+
+func (r *Replicator) timeUntilNextPoll(lastSentAt time.Time) time.Duration {
+	recentlyActive := time.Since(lastSentAt) < activeFor
+	sharesLimits := r.cfg.InGroup() && r.cfg.MayHaveGroupLimits()
+	if recentlyActive || sharesLimits {
+		return r.roundInterval()
+	}
+	return idleInterval
 }
 
 func (r *Replicator) roundInterval() time.Duration {
@@ -247,26 +253,35 @@ func (r *Replicator) Handler() http.Handler {
 	})
 }
 
-// receive passes another host's records to the local proxy. If that fails, or if the sender reports missed records, it schedules a pull.
-func (r *Replicator) receive(ctx context.Context, req request, records []byte) {
+// noteMessageFrom records that a host has sent a message. It returns that member, and the number of hosts that have recently sent
+// records, including this host.
+func (r *Replicator) noteMessageFrom(host string, records []byte) (sender *member, activeHosts int) {
 	r.mu.Lock()
-	sender := r.members[req.From]
-	activeHosts := 1 // this host
+	defer r.mu.Unlock()
+	sender = r.members[host]
 	if sender == nil {
-		// The sender is not known yet. Use a placeholder and force a refresh of the members, which starts a full pull from the sender.
-		sender = new(member)
+		// The host has only just joined. Make the refresh of the members due, which starts a full pull from that host. Until then, use an
+		// empty member, whose nil channels ignore all signals.
 		r.membersRefreshedAt = time.Time{}
+		sender = new(member)
 	}
 	if len(records) > 0 {
 		sender.lastRecordsAt = time.Now()
 	}
+	activeHosts = 1
 	for _, m := range r.members {
 		if time.Since(m.lastRecordsAt) < activeFor {
 			activeHosts++
 		}
 	}
-	r.mu.Unlock()
+	return sender, activeHosts
+}
+
+// receive passes another host's records to the local proxy. If that fails, or if the sender reports missed records, it schedules a pull.
+func (r *Replicator) receive(ctx context.Context, req request, records []byte) {
+	sender, activeHosts := r.noteMessageFrom(req.From, records)
 	if req.Missed {
+		// Such a notice often marks the end of a network outage, so this host's own failed messages can now be retried too.
 		wakeup.Send(sender.reachable)
 	}
 	var err error
