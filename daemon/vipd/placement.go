@@ -22,9 +22,11 @@ import (
 	"headgate/vip/speaker"
 )
 
-// This file assigns each shared address to a network interface and to a failover group. The addresses of Services fail over in groups,
-// each of which counts as one virtual IP (VIP) in the election of an owner. For example, 192.0.2.17 and 192.0.2.25 are both in the
-// group ipv4-1, because their last bytes are equal modulo 8.
+// This file assigns each shared address to a network interface and to a failover group. An address is shared if it can move between the
+// edge hosts. It is either a virtual IP (VIP) from the configuration, or a service address, which a Service has got from a pool.
+//
+// Service addresses fail over in groups, each of which counts as one VIP in the election of an owner. For example, 192.0.2.17 and
+// 192.0.2.25 are both in the group ipv4-1, because their last bytes are equal modulo 8.
 
 // groupsPerFamily and groupName must never change, because hosts of all releases must form the same groups.
 const groupsPerFamily = 8
@@ -60,7 +62,7 @@ type hostNetwork struct {
 	links      []net.Interface
 	// tunnels lists the tunnel interfaces that lead to pods, keyed by their underlying interface.
 	tunnels      map[string][]string
-	gatewayHosts []netip.Addr // the addresses of the gateway hosts
+	gatewayHosts []netip.Addr // the addresses of the edge hosts
 }
 
 // subnetIndexOf returns the index of the network that holds an address, or -1.
@@ -99,7 +101,7 @@ type placement struct {
 	modes            map[netip.Addr]speaker.Mode // ARP or BGP
 	refused          map[netip.Addr]error        // the service addresses that cannot be served, with the reason
 	reserved         map[netip.Addr]string       // addresses that no service may use, with the reason
-	gatewayAddresses map[netip.Addr]bool         // all addresses of the gateway hosts, including shared addresses
+	gatewayAddresses map[netip.Addr]bool         // all addresses of the edge hosts, including shared addresses
 
 	controlPlane netip.Addr // the VIP of the Kubernetes API, or zero
 }
@@ -112,22 +114,9 @@ func newPlacement(c config.Config, plan bgpconfig.Plan, host hostNetwork, addres
 		vipOf: map[netip.Addr]string{}, refused: map[netip.Addr]error{}, reserved: map[netip.Addr]string{},
 		gatewayAddresses: map[netip.Addr]bool{},
 	}
-	host.Networks = slices.Clone(host.Networks) // the loop below appends to the list, which must not affect the caller
+	vipSubnets := p.addConfiguredVIPs(c, host)
+	host.Networks = slices.Concat(host.Networks, vipSubnets)
 	configured := c.VIP.All()
-	for _, v := range configuredVIPs(c) {
-		for _, a := range v.Addresses {
-			p.network.VIPs = append(p.network.VIPs, a.IP)
-			p.vipOf[a.IP] = v.Name
-			p.modes[a.IP] = v.Mode
-			p.interfaces[a.IP] = a.Interface
-			if v.Mode.BGP() {
-				p.interfaces[a.IP] = cmp.Or(host.uplink(plan), a.Interface)
-			} else if a.Bits < a.IP.BitLen() {
-				// A VIP with a prefix length, such as /24, connects this host to that subnet.
-				host.Networks = append(host.Networks, reach.Network{Prefix: netip.PrefixFrom(a.IP, a.Bits).Masked(), Interface: a.Interface})
-			}
-		}
-	}
 	// Reserve the addresses that no service may take.
 	for _, a := range slices.Concat(host.Addresses, host.gatewayHosts, p.network.VIPs) {
 		p.reserved[a] = "an address of an edge host"
@@ -154,6 +143,27 @@ func newPlacement(c config.Config, plan bgpconfig.Plan, host hostNetwork, addres
 	return p
 }
 
+// addConfiguredVIPs places the VIPs of the configuration. A VIP with a prefix length, such as 192.0.2.10/24, connects this host to that
+// subnet. The result lists those subnets.
+func (p *placement) addConfiguredVIPs(c config.Config, host hostNetwork) (vipSubnets []reach.Network) {
+	ownSubnets := host.Networks
+	for _, v := range configuredVIPs(c) {
+		for _, a := range v.Addresses {
+			p.network.VIPs = append(p.network.VIPs, a.IP)
+			p.vipOf[a.IP] = v.Name
+			p.modes[a.IP] = v.Mode
+			p.interfaces[a.IP] = a.Interface
+			if v.Mode.BGP() {
+				p.interfaces[a.IP] = cmp.Or(host.uplink(p.plan), a.Interface)
+			} else if a.Bits < a.IP.BitLen() {
+				vipSubnets = append(vipSubnets, reach.Network{Prefix: netip.PrefixFrom(a.IP, a.Bits).Masked(), Interface: a.Interface})
+				host.Networks = slices.Concat(ownSubnets, vipSubnets) // The uplink of a later VIP may be in this subnet.
+			}
+		}
+	}
+	return vipSubnets
+}
+
 // add places a service address. iface is the interface that its pool specifies, or "".
 func (p *placement) add(c config.Config, configured []config.VIPGroup, host hostNetwork, a netip.Addr, iface string) (err error) {
 	switch {
@@ -166,14 +176,15 @@ func (p *placement) add(c config.Config, configured []config.VIPGroup, host host
 	}
 	group := speaker.VIP{Name: groupName(a, p.plan), Mode: modeOf(p.plan.Mode(a))}
 	address := speaker.Address{IP: a, Bits: a.BitLen()}
-	// If the router forwards the address to a configured VIP, the address follows that VIP.
+	// The router may have a static route for the pool, with a configured VIP as the next hop. Packets for the address then reach the host
+	// that owns that VIP, so the address must move together with it.
 	if vip, routed := c.VIP.RoutedTo(a); routed && !group.Mode.BGP() {
 		group.Name = p.vipOf[vip]
 		group.Mode = p.modes[vip]
 		iface = p.interfaces[vip]
 		address.Routed = true
 	}
-	// An address that is also announced by BGP does not have to be in one of this host's subnets.
+	// An ARP address normally gets its interface from its subnet. If it is announced by BGP as well, it may be in none of them.
 	alsoByBGP := p.plan.UsesARPAndBGP(a)
 	if alsoByBGP && host.subnetIndexOf(a) < 0 {
 		iface = cmp.Or(iface, c.VIP.Interface, host.uplink(p.plan))
@@ -218,26 +229,33 @@ func (h hostNetwork) interfaceOf(c config.Config, a netip.Addr, iface string) (s
 	return iface, nil
 }
 
+// prepareElection gives a new failover group the settings for electing its owner. It fails if there is no room for the group.
+func (p *placement) prepareElection(c config.VIP, configured []config.VIPGroup, group *speaker.VIP) error {
+	if slices.ContainsFunc(configured, func(g config.VIPGroup) bool { return g.Name == group.Name }) {
+		return fmt.Errorf("a configured VIP has the name of its group, %s: rename that one", group.Name)
+	}
+	if len(configured)+p.electedGroups >= speaker.MaxVIPs {
+		const maxConfiguredVIPs = speaker.MaxVIPs - 2*groupsPerFamily // leaves room for the service groups of IPv4 and IPv6
+		return fmt.Errorf("there are too many VIPs: configure at most %d, by joining addresses in vip.groups", maxConfiguredVIPs)
+	}
+	p.electedGroups++
+	group.Priority = uint8(c.Priority)
+	group.NoPreempt = c.NoPreempt
+	group.PreemptDelay = time.Duration(c.PreemptDelay)
+	return nil
+}
+
 // addToGroup adds the address to its failover group, and creates the group if necessary.
 func (p *placement) addToGroup(c config.VIP, configured []config.VIPGroup, group speaker.VIP, a speaker.Address) error {
 	name := group.Name
 	at := slices.IndexFunc(p.groups, func(v speaker.VIP) bool { return v.Name == name })
-	switch {
-	case at >= 0: // The group exists.
-	case a.Routed: // The group only follows a configured VIP, and needs no election.
+	if at < 0 {
+		if followsConfiguredVIP := a.Routed; !followsConfiguredVIP {
+			if err := p.prepareElection(c, configured, &group); err != nil {
+				return err
+			}
+		}
 		at = len(p.groups)
-		p.groups = append(p.groups, group)
-	case slices.ContainsFunc(configured, func(g config.VIPGroup) bool { return g.Name == name }):
-		return fmt.Errorf("a configured VIP has the name of its group, %s: rename that one", name)
-	case len(configured)+p.electedGroups >= speaker.MaxVIPs:
-		const maxConfiguredVIPs = speaker.MaxVIPs - 2*groupsPerFamily // leaves room for the service groups of IPv4 and IPv6
-		return fmt.Errorf("there are too many VIPs: configure at most %d, by joining addresses in vip.groups", maxConfiguredVIPs)
-	default: // Create a group with its own election.
-		at = len(p.groups)
-		p.electedGroups++
-		group.Priority = uint8(c.Priority)
-		group.NoPreempt = c.NoPreempt
-		group.PreemptDelay = time.Duration(c.PreemptDelay)
 		p.groups = append(p.groups, group)
 	}
 	p.groups[at].Addresses = append(p.groups[at].Addresses, a)

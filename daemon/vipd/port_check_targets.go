@@ -67,14 +67,8 @@ func (p *Process) portCheckTargets(ctx context.Context) map[netip.AddrPort]portT
 			}
 		}
 	}
-	// Add the ports of nginx and of the stream process (the user-space TCP proxy, or "relay"), and then the kernel's services.
-	streams, _ := relay.FetchStatus(ctx, assemble.PathsOf(p.config).ProxyDir) // an error is normal: most hosts run no relay
-	for _, s := range streams.Streams {
-		if s.Transport == model.TCP && s.Error == "" {
-			listeners = append(listeners, s.Address)
-		}
-	}
-	for _, addrPort := range listeners {
+	// Add the ports of nginx and of the stream process, and then the kernel's services.
+	for _, addrPort := range slices.Concat(listeners, p.streamProcessTCPPorts(ctx)) {
 		addVIPPort(addrPort, nil)
 	}
 	for key, s := range state.services {
@@ -94,28 +88,41 @@ func (p *Process) portCheckTargets(ctx context.Context) map[netip.AddrPort]portT
 			targets[t.Address] = portTarget{Target: t}
 		}
 	}
+	// Leave out the VIPs that a machine outside the group is using too. A test would connect to that machine.
 	for _, addresses := range group.OccupiedAddresses() {
 		for addrPort := range targets {
 			if slices.Contains(addresses, addrPort.Addr().String()) {
-				delete(targets, addrPort) // another machine is using this address
+				delete(targets, addrPort)
 			}
 		}
 	}
 	return targets
 }
 
+// streamProcessTCPPorts returns the TCP ports on which the stream process, headgate's user-space TCP proxy, is listening.
+func (p *Process) streamProcessTCPPorts(ctx context.Context) (ports []netip.AddrPort) {
+	status, _ := relay.FetchStatus(ctx, assemble.PathsOf(p.config).ProxyDir) // An error is normal: most hosts do not run that process.
+	for _, s := range status.Streams {
+		if s.Transport == model.TCP && s.Error == "" {
+			ports = append(ports, s.Address)
+		}
+	}
+	return ports
+}
+
 // addHostTargets adds the ports on the fixed addresses of this host and the other live hosts: gossip, heartbeats, flow replication and
 // the wildcard listeners.
 func (p *Process) addHostTargets(targets map[netip.AddrPort]portTarget, group vipclient.Status, listeners []netip.AddrPort) {
-	// Each host's list has its gossip address first, and then its heartbeat address.
-	ports := map[string][]netip.AddrPort{p.host: {p.gossip.Address(), p.detector.Address()}}
+	type memberPorts struct{ gossip, heartbeat netip.AddrPort }
+	portsByHost := map[string]memberPorts{p.host: {gossip: p.gossip.Address(), heartbeat: p.detector.Address()}}
 	for _, m := range group.Members {
 		if known := p.members.find(string(m.Host)); m.Alive && known.heartbeatAddress.IsValid() {
-			ports[string(m.Host)] = []netip.AddrPort{known.gossipAddress, known.heartbeatAddress}
+			portsByHost[string(m.Host)] = memberPorts{gossip: known.gossipAddress, heartbeat: known.heartbeatAddress}
 		}
 	}
-	for host, hostPorts := range ports {
-		hostIP := hostPorts[0].Addr()
+	for host, ports := range portsByHost {
+		hostIP := ports.gossip.Addr()
+		hostPorts := []netip.AddrPort{ports.gossip, ports.heartbeat}
 		// The port for replicating connection tracking entries only matters if the kernel forwards any service.
 		if c := p.services.flowReplicator; c != nil && p.services.appliedState.Load().countInKernel() > 0 {
 			hostPorts = append(hostPorts, netip.AddrPortFrom(hostIP, c.Listen.Port()))
@@ -145,8 +152,8 @@ func (p *Process) hostAddresses(group vipclient.Status) map[string][]netip.Addr 
 	return hosts
 }
 
-// daemonTargets returns the ports of the admission webhook and of metrics.remote. This host does not know on which address another
-// host listens, so it lists its own port numbers on all addresses of that host.
+// daemonTargets returns the ports of the admission webhook and of metrics.remote. vipOwners has all VIPs, with "" for those without an
+// owner.
 func daemonTargets(c config.Config, self string, hosts map[string][]netip.Addr, vipOwners map[netip.Addr]string) []vipclient.Target {
 	var list []vipclient.Target
 	for _, listener := range vipclient.DaemonListeners(c) {
@@ -165,11 +172,13 @@ func daemonTargets(c config.Config, self string, hosts map[string][]netip.Addr, 
 		} else {
 			add(self, listen)
 		}
+		// Another host may ask this host to test its listener. Its address is unknown here, so allow the port on all of its addresses.
 		for host, addresses := range hosts {
+			if host == self {
+				continue
+			}
 			for _, a := range addresses {
-				if host != self {
-					add(host, a)
-				}
+				add(host, a)
 			}
 		}
 	}

@@ -106,8 +106,7 @@ func New(ctx context.Context, c config.Config, version string, log *slog.Logger)
 	return p, nil
 }
 
-// open creates the parts, each after the parts that it depends on. UsesVIPs is false on a host that has neither VIPs nor an
-// address pool. A "group" is a set of Service addresses that the speaker handles like one VIP.
+// open creates the parts, each after the parts that it depends on.
 func (p *Process) open(ctx context.Context) error {
 	var err error
 	if p.socket, err = openSocket(ctx, p.paths); err != nil {
@@ -116,7 +115,7 @@ func (p *Process) open(ctx context.Context) error {
 	if err := p.openRoutes(); err != nil {
 		return err
 	}
-	if !p.config.UsesVIPs() {
+	if !p.config.UsesVIPs() { // The host has neither VIPs nor an address pool.
 		p.log.Info("no VIP is configured: this process only keeps the routes to pods")
 		p.openServices(ctx)
 		return nil
@@ -129,8 +128,8 @@ func (p *Process) open(ctx context.Context) error {
 		return fmt.Errorf("addresses of the VIPs: %w", err)
 	}
 	p.wire = newWire(p.log.With("component", "wire"), p.throttle.yield)
-	// Open the packet sockets before the heartbeat connections. After a crash, the kernel closes the newest sockets first, so the other
-	// hosts notice the crash sooner.
+	// Other hosts detect a crash of this process when its heartbeat connections close. The kernel then closes the newest sockets first.
+	// So open the packet sockets now, before those connections, and they will not delay that signal.
 	p.wire.openEarly(onLink.All())
 	p.proxyHealth = newProxyCheck(p.config, p.log.With("component", "proxy"))
 	p.grader = p.newGrader()
@@ -173,10 +172,18 @@ func (p *Process) applySysctls(interfaces []string) (faults []string) {
 
 // openMembers sets up gossip and heartbeats, unless no other host is configured.
 func (p *Process) openMembers() error {
-	gossipConfig := p.config.Gossip
-	if len(gossipConfig.Peers) == 0 {
+	if len(p.config.Gossip.Peers) == 0 {
 		return nil
 	}
+	if err := p.openGossip(); err != nil {
+		return err
+	}
+	return p.openHeartbeats()
+}
+
+// openGossip sets up the protocol by which the hosts find each other and share their keys.
+func (p *Process) openGossip() error {
+	gossipConfig := p.config.Gossip
 	secrets, err := p.configuredSecrets()
 	if err != nil {
 		return err
@@ -195,9 +202,12 @@ func (p *Process) openMembers() error {
 		Keyring: p.paths.Keyring,
 		MTU:     gossipConfig.MTU, JoinInterval: time.Second, OnKeys: sharedKeys.setSecrets, Log: p.log.With("component", "gossip"),
 	})
-	if err != nil {
-		return err
-	}
+	return err
+}
+
+// openHeartbeats sets up the fast detection of failed hosts, and connects it and the gossip to the speaker.
+func (p *Process) openHeartbeats() error {
+	sharedKeys := p.keys
 	vipConfig := p.config.VIP
 	listen := vipConfig.Listen
 	if listen.Addr().IsUnspecified() {
@@ -209,6 +219,7 @@ func (p *Process) openMembers() error {
 	if vipConfig.LinkHeartbeat && len(p.config.BGP.Peers) == 0 && p.floating == nil {
 		links = vipConfig.Interfaces()
 	}
+	var err error
 	p.detector, err = heartbeat.New(heartbeat.Config{
 		Host: p.host, Keys: sharedKeys.forLabel(heartbeatLabel), Listen: listen, Interfaces: links,
 		Interval: time.Duration(vipConfig.Heartbeat), Misses: vipConfig.Misses,
@@ -217,7 +228,7 @@ func (p *Process) openMembers() error {
 	if err != nil {
 		return err
 	}
-	p.addOptionalHeartbeatLinks(nil) // no groups are known yet
+	p.addOptionalHeartbeatLinks(nil) // The addresses of Services are not known yet.
 	sharedKeys.attachDetector(p.detector, p.log)
 	p.members = &members{
 		gossip: p.gossip, detector: p.detector, heartbeatPort: listen.Port(), events: p.memberEvents, ownAddresses: p.ownAddresses,
@@ -231,7 +242,8 @@ func (p *Process) openMembers() error {
 	return nil
 }
 
-// addOptionalHeartbeatLinks also sends heartbeats on the interfaces of the VIPs and groups, without requiring replies there.
+// addOptionalHeartbeatLinks also sends heartbeats on the interfaces of the VIPs and of the failover groups of Service addresses.
+// It requires no replies there.
 // Hosts whose only common network is that of an address pool must still be able to hand over addresses.
 func (p *Process) addOptionalHeartbeatLinks(groups []speaker.VIP) {
 	if p.detector != nil && p.config.VIP.LinkHeartbeat {
@@ -309,29 +321,29 @@ func (p *Process) onTransition(t speaker.Transition) {
 // Run manages the VIPs until ctx ends or a part fails, and returns the first error. It shuts down in three stages: first the speaker
 // hands over its VIPs, then the parts that it uses stop, and finally the socket and the metrics.
 func (p *Process) Run(ctx context.Context) error {
-	g, firstCtx := errgroup.WithContext(ctx)
-	secondCtx, endSecond := context.WithCancel(context.WithoutCancel(ctx))
-	thirdCtx, endThird := context.WithCancel(context.WithoutCancel(ctx))
-	defer endThird()
+	g, speakerCtx := errgroup.WithContext(ctx)
+	partsCtx, stopParts := context.WithCancel(context.WithoutCancel(ctx))
+	socketCtx, stopSocket := context.WithCancel(context.WithoutCancel(ctx))
+	defer stopSocket()
 	// StartStage runs its functions with one stage's context, and cancels the next stage once they have all returned.
-	secondStage := []func(context.Context) error{p.routes.Run, p.services.run}
+	parts := []func(context.Context) error{p.routes.Run, p.services.run}
 	if p.speaker == nil {
 		// awaitStartOver ends Run with ErrStartOver once VIPs are configured, so that the caller creates a new Process with a speaker.
-		shutdown.StartStage(firstCtx, g, endSecond, p.notifySystemdOfRoutes, p.awaitStartOver)
+		shutdown.StartStage(speakerCtx, g, stopParts, p.notifySystemdOfRoutes, p.awaitStartOver)
 	} else {
-		shutdown.StartStage(firstCtx, g, endSecond, p.runSpeaker)
-		secondStage = append(secondStage, p.bgp.Run, p.routers.run, p.routers.loopback.run, p.rehash.run, p.grader.run)
-		secondStage = append(secondStage, p.runProxyCheck, p.hooks.run, p.drainer.run, p.addresses.Run, p.wire.run, p.notifySystemd)
+		shutdown.StartStage(speakerCtx, g, stopParts, p.runSpeaker)
+		parts = append(parts, p.bgp.Run, p.routers.run, p.routers.loopback.run, p.rehash.run, p.grader.run)
+		parts = append(parts, p.runProxyCheck, p.hooks.run, p.drainer.run, p.addresses.Run, p.wire.run, p.notifySystemd)
 	}
 	if p.floating != nil {
-		secondStage = append(secondStage, p.floating.assigner.Run, p.floating.watcher.Run)
+		parts = append(parts, p.floating.assigner.Run, p.floating.watcher.Run)
 	}
 	if p.gossip != nil {
-		p.gossip.HandleQueries(p.queryHandler(secondCtx))
-		secondStage = append(secondStage, p.gossip.Run, p.detector.Run, p.members.run, p.members.history.run)
+		p.gossip.HandleQueries(p.queryHandler(partsCtx))
+		parts = append(parts, p.gossip.Run, p.detector.Run, p.members.run, p.members.history.run)
 	}
-	shutdown.StartStage(secondCtx, g, endThird, secondStage...)
-	shutdown.StartStage(thirdCtx, g, func() {}, p.serveSocket, p.serveMetrics, p.superviseRealtimePriority)
+	shutdown.StartStage(partsCtx, g, stopSocket, parts...)
+	shutdown.StartStage(socketCtx, g, func() {}, p.serveSocket, p.serveMetrics, p.superviseRealtimePriority)
 	err := g.Wait()
 	closeErr := p.close()
 	if err == nil {

@@ -23,12 +23,13 @@ import (
 )
 
 // proxyCheck is the health check of the local nginx. If it fails, the virtual IPs (VIPs) move to another host.
-// It polls nginx's state on the control socket. While nginx is healthy, it mostly sends cheaper pings ("echoes") instead.
+// It polls nginx's state on the control socket. While nginx is healthy, it fills the time between two polls with cheaper pings
+// ("echoes"). As soon as an echo stays unanswered, it polls again, and that poll decides about the health.
 type proxyCheck struct {
 	log        *slog.Logger
 	fetchState func(ctx context.Context) (luapush.State, error)
-	dialEcho   func(ctx context.Context) (echoer, error) // nil disables echoes
-	every      func(ctx context.Context, period time.Duration, f func()) error
+	dialEcho   func(ctx context.Context) (echoer, error)                       // nil disables echoes
+	every      func(ctx context.Context, period time.Duration, f func()) error // calls f periodically, to send the echoes
 	close      func()
 	timeout    time.Duration // after this time without a response, nginx counts as hung
 	diagnose   func(pids []int) stallCause
@@ -118,39 +119,41 @@ func (p *proxyCheck) logChange(current, last speaker.Health) {
 	}
 }
 
-// checkOnce polls nginx and returns its health. An nginx that is starved of CPU gets more time than a hung nginx, so that a busy host
-// does not hand its VIPs to an equally busy host. Time during which this process was not running does not count.
-// echoOverdue reports whether an echo is still unanswered. In that case, a part of the first timeout has already passed.
+// checkOnce polls nginx and returns its health. A hung nginx fails after one timeout. An nginx that is starved of CPU gets up to
+// starvedTimeouts of them, so that a busy host does not hand its VIPs to an equally busy host.
+//
+// echoOverdue reports whether an echo is still unanswered. If so, nginx was already silent before this poll began. The first wait is then
+// shortened by that time, so that echoes do not delay a failover.
 func (p *proxyCheck) checkOnce(ctx context.Context, echoOverdue func() bool) speaker.Health {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	results := make(chan pollResult, 1) // buffered, so that the goroutine never blocks
 	go func() { results <- p.poll(ctx) }()
 	timeouts := 0
-	shortened := echoOverdue()
-	for timeouts < starvedTimeouts {
+	for isFirstWait := true; timeouts < starvedTimeouts; isFirstWait = false {
 		limit := p.timeout
+		shortened := isFirstWait && echoOverdue()
 		if shortened {
-			limit -= overdueEchoDeduction // the part that has passed while waiting for the echo
+			limit -= overdueEchoDeduction
 		}
 		result, timerOnTime, responded := awaitResult(ctx, results, limit)
-		switch {
-		case responded:
+		if responded {
 			return p.evaluate(result)
-		case ctx.Err() != nil:
-			return speaker.Health{}
-		case timerOnTime:
-			timeouts++
-			// Give up at once if the workers hang, and nginx has been silent for a full timeout. After a shortened timeout, that is true
-			// only if the echo is still unanswered too.
-			if p.diagnose(p.workerPIDs) == hung {
-				silentForFullTimeout := !shortened || echoOverdue()
-				if silentForFullTimeout {
-					timeouts = starvedTimeouts // ends the loop
-				}
-			}
 		}
-		shortened = false // Only the first timeout can be shortened.
+		if ctx.Err() != nil {
+			return speaker.Health{}
+		}
+		if !timerOnTime {
+			continue // This process itself was not running, so the wait says nothing about nginx.
+		}
+		timeouts++
+		if p.diagnose(p.workerPIDs) != hung {
+			continue
+		}
+		// If the echo has been answered during a shortened wait, nginx has not been silent for a full timeout yet.
+		if silentForFullTimeout := !shortened || echoOverdue(); silentForFullTimeout {
+			break
+		}
 	}
 	return speaker.Health{Why: speaker.ProxyUnresponsive, Reason: fmt.Sprintf("the proxy says nothing for %s", p.timeout)}
 }

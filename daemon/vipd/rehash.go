@@ -33,17 +33,18 @@ const (
 // It works with three other parts of the Process: the speaker decides which virtual IPs (VIPs) this host serves, routers announces them
 // by BGP, and services programs the kernel's forwarding rules. routers.alone is set if the configuration names no other host.
 type rehash struct {
-	process    *Process
-	tunnel     *drain.Tunnel                // nil on a single host, or if vip.flowPort is 0
-	portShares atomic.Pointer[drain.Shares] // how the source ports are divided among the hosts
-	waiting    atomic.Bool                  // set until this host may announce its addresses
-	wake       chan struct{}                // capacity 1
+	process *Process
+	tunnel  *drain.Tunnel // nil on a single host, or if vip.flowPort is 0
+	// portShares lists the hosts of the ring in order. A host's position in it determines its range of source ports.
+	portShares atomic.Pointer[drain.Shares]
+	waiting    atomic.Bool   // set until this host may announce its addresses
+	wake       chan struct{} // capacity 1
 }
 
 // openRehash creates the rehash, and lets it delay this host's BGP announcements until the host is part of the ring.
 func (p *Process) openRehash() {
 	r := &rehash{process: p, wake: make(chan struct{}, 1)}
-	r.portShares.Store(&drain.Shares{p.host}) // Shares lists the hosts of the ring in order. At first, this host has all ports.
+	r.portShares.Store(&drain.Shares{p.host}) // At first, this host is alone in the ring, and has all ports.
 	if port := p.config.VIP.FlowPort; p.gossip != nil && port != 0 {
 		r.waiting.Store(!p.routers.alone)
 		r.tunnel = drain.NewTunnel(drain.TunnelConfig{
@@ -90,11 +91,11 @@ func (r *rehash) run(ctx context.Context) error {
 	} else if err := drain.RemoveTunnel(); err != nil {
 		r.process.log.Warn("the tunnel of an earlier configuration stays", "err", err)
 	}
-	var joinDeadline time.Time // zero until there is a BGP address
-	var recheck <-chan time.Time
+	var joinDeadline time.Time   // zero until there is a BGP address
+	var recheck <-chan time.Time // fires once, shortly after each call of refresh
 	for {
 		plan := r.plan()
-		var nextPoll <-chan time.Time
+		var nextPoll <-chan time.Time // stays nil, and so never fires, without BGP addresses
 		if r.tunnel != nil {
 			r.tunnel.Set(plan)
 		}
@@ -104,7 +105,7 @@ func (r *rehash) run(ctx context.Context) error {
 			nextPoll = tick.After(time.Second)
 		}
 		if hasBGPAddresses && r.tunnel != nil {
-			if joinDeadline.IsZero() {
+			if joinDeadline.IsZero() { // The first BGP address has appeared, so the tunnel comes into use now.
 				joinDeadline = time.Now().Add(joinTimeout)
 				g.Go(func() error { return r.watchTables(ctx) })
 			}
@@ -149,14 +150,15 @@ func (r *rehash) tryJoin(deadline time.Time) (joined bool) {
 	return true
 }
 
-// prepared reports whether this host can receive traffic without breaking the connections of other hosts. All hosts must have it
-// in their rings, and for direct server return, it must know to which node each open connection belongs ("pins").
+// prepared reports whether this host can receive traffic without breaking the connections of other hosts. All hosts must have it in
+// their rings. With direct server return, it must also have learned from them to which Kubernetes node each open connection is pinned.
 func (r *rehash) prepared() bool {
 	return r.tunnel.Prepared() && r.process.services.dsrManager.PinsSynced()
 }
 
 // rejoined reports whether this host may announce again after its BGP sessions came back at the given time.
-// If it seems to be alone in the ring, it first waits long enough to receive heartbeats from other hosts.
+// For example, its cable was unplugged, so it has also lost the other hosts and is alone in its ring. If it announced at once, it would
+// get packets of their connections that it could not pass on. So it first waits long enough to receive their heartbeats.
 func (r *rehash) rejoined(since time.Time) bool {
 	s := r.status()
 	waited := time.Since(since)
@@ -240,11 +242,12 @@ func (r *rehash) problems() (list []string) {
 // for which that holds.
 func (p *placement) addBGPAddresses(host hostNetwork, autoSNAT bool) { //nolint:revive // flag-parameter: a setting
 	for _, a := range slices.SortedFunc(maps.Keys(p.modes), netip.Addr.Compare) {
-		if p.modes[a].BGP() {
-			p.network.Routed = append(p.network.Routed, a)
+		if !p.modes[a].BGP() {
+			continue
 		}
+		p.network.Routed = append(p.network.Routed, a)
 		// Inside a local subnet, pods would use ARP for the address and get no answer. So it cannot be the source of NAT.
-		if p.modes[a].BGP() && autoSNAT && host.subnetIndexOf(a) >= 0 {
+		if autoSNAT && host.subnetIndexOf(a) >= 0 {
 			p.network.WithoutARP = append(p.network.WithoutARP, a)
 		}
 		if p.modes[a] == speaker.ByAll {

@@ -18,15 +18,15 @@ import (
 
 // The type services is the part of the VIP process that has the kernel forward TCP and UDP ports to pods. It holds the current ports and
 // their endpoints in an atomic pointer to a serviceState. The exported methods in this file implement conntracksync.Edge, through
-// which the flow replicator (the "copier") learns about the other hosts and the virtual IPs (VIPs) that they share.
+// which the flow replicator learns about the other hosts and the virtual IPs (VIPs) that they share.
 
 // maintainFlows manages the kernel's connection tracking entries ("flows") until ctx ends. After a change of the services, it deletes
-// stale flows. Once the kernel forwards any service, it also starts the copier, which replicates flows to the other hosts.
+// stale flows. Once the kernel forwards any service, it also starts the flow replicator, which copies flows to the other hosts.
 func (s *services) maintainFlows(ctx context.Context) error {
 	const minPause = 100 * time.Millisecond // Pause between rounds, because each may scan all connections.
-	var copying sync.WaitGroup
-	defer copying.Wait()
-	startCopier := sync.OnceFunc(func() { copying.Go(func() { s.copyFlows(ctx) }) })
+	var replicating sync.WaitGroup
+	defer replicating.Wait()
+	startReplicator := sync.OnceFunc(func() { replicating.Go(func() { s.copyFlows(ctx) }) })
 	for {
 		select {
 		case <-ctx.Done():
@@ -34,7 +34,7 @@ func (s *services) maintainFlows(ctx context.Context) error {
 		case <-s.changed:
 		}
 		if s.flowReplicator != nil && s.appliedState.Load().countInKernel() > 0 {
-			startCopier()
+			startReplicator()
 		}
 		if !s.hasStaleFlows.Swap(false) {
 			continue
@@ -50,7 +50,7 @@ func (s *services) maintainFlows(ctx context.Context) error {
 	}
 }
 
-// copyFlows runs the copier, and restarts it after an error.
+// copyFlows runs the flow replicator, and restarts it after an error.
 func (s *services) copyFlows(ctx context.Context) {
 	for ctx.Err() == nil {
 		s.replicationError.Store("")
@@ -85,30 +85,35 @@ func (s *services) deleteStaleFlows() error {
 // isStale reports whether a flow must be deleted, so that its next packet is load-balanced again.
 // An established TCP connection stays with its pod as long as its service exists.
 //
-// f.Service is the destination that the client used, and f.Peer is the destination after NAT. A Local service is served by a process
-// on this host, and is not forwarded.
+// f.Service is the destination that the client used, and f.Peer is the destination after NAT.
 func (ss *serviceState) isStale(f conntrack.Flow) bool {
-	service := ss.serviceOf(f)
-	switch {
-	case ss.err != nil: // The last update has failed, so the kernel may have other services.
+	if ss.err != nil { // The last update has failed, so the kernel may have other services.
 		return false
-	case !f.Marked:
-		// headgate's rules did not create this flow. A UDP flow that is older than its service would bypass the service for as long as the
-		// client keeps sending.
-		if service == nil || service.Local || f.Protocol != unix.IPPROTO_UDP {
-			return false
-		}
-		bypassesNAT := f.Peer == f.Service
-		isInbound := ss.gatewayAddresses[f.Service.Addr()] && !ss.gatewayAddresses[f.Client.Addr()]
-		return bypassesNAT && isInbound
-	case service == nil: // The service has been removed.
-		// Delete the flow if it was addressed to this gateway. The address may have been removed along with the service. Movable still
-		// recognizes such a flow, because it only tests whether the service address is also the flow's NAT source.
+	}
+	service := ss.serviceOf(f)
+	if createdByOurRules := f.Marked; !createdByOurRules {
+		return ss.bypassesService(f, service)
+	}
+	if service == nil {
+		// The service has been removed, so delete the flow if it was addressed to the edge hosts. Its VIP may have been removed too, and
+		// is then no longer listed. But a movable flow, which uses the service's address as its NAT source, was certainly to a VIP.
 		return ss.gatewayAddresses[f.Service.Addr()] || f.Movable()
 	}
 	// Move UDP flows and unanswered connection attempts away from endpoints that were removed.
 	canRebalance := f.Protocol == unix.IPPROTO_UDP || f.State == conntrack.SynSent
 	return canRebalance && !service.KeepsFlowsTo(f.Peer)
+}
+
+// bypassesService reports whether a UDP client began to send before its service existed. The kernel then tracked the flow without NAT,
+// and keeps doing so for as long as the client sends. The flow must be deleted, or the client would never reach a pod.
+func (ss *serviceState) bypassesService(f conntrack.Flow, service *forward.Service) bool {
+	isForwarded := service != nil && !service.Local // A Local service is served by a process on this host.
+	if !isForwarded || f.Protocol != unix.IPPROTO_UDP {
+		return false
+	}
+	hasNoNAT := f.Peer == f.Service
+	isInbound := ss.gatewayAddresses[f.Service.Addr()] && !ss.gatewayAddresses[f.Client.Addr()]
+	return hasNoNAT && isInbound
 }
 
 // mayHaveStaleFlows reports whether the change from the old state can have made any flow stale.
@@ -138,13 +143,13 @@ func losesEndpoints(before, next *forward.Service) bool {
 // serviceOf returns the service for a flow's destination, falling back to a wildcard address. It returns nil if there is none.
 func (ss *serviceState) serviceOf(f conntrack.Flow) *forward.Service {
 	key := forward.Key{Address: f.Service, Transport: model.TCP}
-	wildcard := netip.IPv6Unspecified()
 	if f.Protocol == unix.IPPROTO_UDP {
 		key.Transport = model.UDP
 	}
 	if s := ss.services[key]; s != nil {
 		return s
 	}
+	wildcard := netip.IPv6Unspecified()
 	if f.Service.Addr().Is4() {
 		wildcard = netip.IPv4Unspecified()
 	}
@@ -161,7 +166,7 @@ func (ss *serviceState) countInKernel() (n int) {
 	return n
 }
 
-// Members returns the other live hosts, for the copier.
+// Members returns the other live hosts, for the flow replicator.
 func (s *services) Members() map[string]netip.Addr {
 	alive := map[string]netip.Addr{}
 	for _, m := range s.process.speaker.Status().Members {
@@ -172,7 +177,7 @@ func (s *services) Members() map[string]netip.Addr {
 	return alive
 }
 
-// Addresses returns all shared addresses, for the copier.
+// Addresses returns all shared addresses, for the flow replicator.
 func (s *services) Addresses() []netip.Addr {
 	return slices.Collect(maps.Keys(s.appliedState.Load().vipOf))
 }
@@ -195,5 +200,5 @@ func (s *services) Owner(a netip.Addr) (host string, servedHere bool) {
 	return "", false
 }
 
-// Keys returns the keys that protect the copier's connections.
+// Keys returns the keys that protect the flow replicator's connections.
 func (s *services) Keys() [][]byte { return s.process.keys.forLabel("flows") }
