@@ -97,8 +97,8 @@ func (s *scheduler) countOrders(now time.Time) namespaceQuota {
 	return quota
 }
 
-// hasRecentFirstOrder reports whether a name's first certificate was ordered within the quota period. Such a name counts once, however often
-// its order is retried.
+// hasRecentFirstOrder reports whether a name's first certificate was ordered within the quota period.
+// Such a name counts once, however often its order is retried.
 func (n namespaceQuota) hasRecentFirstOrder(r *replica.Record) bool {
 	return !r.State.Renewal && n.now.Sub(r.State.Started) < orderQuotaPeriod
 }

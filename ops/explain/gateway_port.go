@@ -14,7 +14,7 @@ import (
 
 // This file finds the listener that receives the request of `headgate explain URL`. The entry point is findListener.
 // In the explainer, e.input is the user's request, e.Result is the built configuration (nil before the first build), and e.Listeners
-// are the listeners from the host's configuration, which serve Ingresses. e.hint adds a line of advice to the output.
+// are the listeners from the host's configuration, which serve Ingresses.
 
 // hostMatch ranks how specifically a port serves a hostname, from worst to best. A port is an IP address and port number on which
 // Gateways listen. It is "shared" if Ingresses are served there too.
@@ -50,25 +50,26 @@ func hostPatterns(name string) iter.Seq[model.HostName] {
 //
 // port.Kept holds the pins. A pin reserves a hostname for the listener whose route had it first. For example, an HTTPRoute keeps
 // shop.example.com when an Ingress for that name is created later. Only a more specific pattern beats a pin.
-func (e *explainer) pinnedListener(port *model.Port, name string) (id model.ListenerID, host model.HostName) {
-	// The most specific pattern that anything uses decides. If that pattern has no pin, the returned ID is "".
-	for host := range hostPatterns(name) {
-		servedByIngress := port.Shared && host.Covers(name) && findIngressHost(e.Result.Model.Hosts, string(host)) != nil
-		if port.Kept[host] != "" || port.Listeners[host] != "" || servedByIngress {
-			return port.Kept[host], host
+func (e *explainer) pinnedListener(port *model.Port, name string) (id model.ListenerID, pattern model.HostName) {
+	// The most specific pattern that a pin, a listener or an Ingress uses decides. If that pattern has no pin, the returned ID is "".
+	for pattern := range hostPatterns(name) {
+		pinnedID := port.Kept[pattern]
+		servedByIngress := port.Shared && pattern.Covers(name) && findIngressHost(e.Result.Model.Hosts, string(pattern)) != nil
+		if pinnedID != "" || port.Listeners[pattern] != "" || servedByIngress {
+			return pinnedID, pattern
 		}
 	}
 	return "", ""
 }
 
 // listenerOf returns the listener that serves the hostname on port, and the pattern that matched. id is "" if there is none.
-func (e *explainer) listenerOf(port *model.Port, name string) (id model.ListenerID, host model.HostName) {
-	if id, host := e.pinnedListener(port, name); id != "" {
-		return id, host
+func (e *explainer) listenerOf(port *model.Port, name string) (id model.ListenerID, pattern model.HostName) {
+	if id, pattern := e.pinnedListener(port, name); id != "" {
+		return id, pattern
 	}
-	for host := range hostPatterns(name) {
-		if id, found := port.Listeners[host]; found {
-			return id, host
+	for pattern := range hostPatterns(name) {
+		if id, found := port.Listeners[pattern]; found {
+			return id, pattern
 		}
 	}
 	return "", ""
@@ -99,16 +100,18 @@ func (e *explainer) findTLSStream(port *model.Port, id model.ListenerID, name st
 
 // gatewayHostMatch ranks how specifically the Gateway listeners on port serve the hostname.
 func (e *explainer) gatewayHostMatch(port *model.Port, name string) hostMatch {
-	id, host := e.listenerOf(port, name)
+	id, listenerPattern := e.listenerOf(port, name)
 	if id == "" {
 		return noHostMatch
 	}
-	switch hosts := e.hostsOn(id, name); {
-	case len(hosts) > 0 && hosts[0].Name != model.AnyHost, e.findTLSStream(port, id, name) != nil:
+	virtualHosts := e.hostsOn(id, name)
+	httpRouteNamesHost := len(virtualHosts) > 0 && virtualHosts[0].Name != model.AnyHost
+	switch {
+	case httpRouteNamesHost || e.findTLSStream(port, id, name) != nil:
 		return routeNamesHost
-	case host != model.AnyHost:
+	case listenerPattern != model.AnyHost:
 		return listenerNamesHost
-	case len(hosts) > 0:
+	case len(virtualHosts) > 0:
 		return catchAllRoute
 	}
 	return catchAllListener
@@ -182,19 +185,10 @@ func (e *explainer) guessGatewayPort(scheme model.Scheme) *model.Port {
 	if len(ports) == 0 {
 		return nil
 	}
-	wantedPort := cmp.Or(e.input.port, defaultPort(scheme))
-	rank := func(port *model.Port) hostMatch {
-		match := e.gatewayHostMatch(port, name)
-		if port.Address.Port() == wantedPort && match > catchAllListener {
-			// The bonus equals the highest rank, so this port beats every port with another number.
-			const wantedPortBonus = routeNamesHost
-			return match + wantedPortBonus
-		}
-		return match
-	}
-	bestPort := slices.MaxFunc(ports, func(a, b *model.Port) int { return cmp.Compare(rank(a), rank(b)) })
+	wantedNumber := cmp.Or(e.input.port, defaultPort(scheme))
+	bestPort := e.bestGatewayPort(ports, name, wantedNumber)
 	// A destination address from the user leaves no choice if only Gateways use it, or if the best port has the requested number.
-	matchesAddressAndNumber := e.input.destination.IsValid() && bestPort.Address.Port() == wantedPort
+	matchesAddressAndNumber := e.input.destination.IsValid() && bestPort.Address.Port() == wantedNumber
 	fixedByAddress := e.targetsGatewayOnlyAddress() || matchesAddressAndNumber
 	chosenListener, _ := e.listenerOf(bestPort, name)
 	bestMatch := e.gatewayHostMatch(bestPort, name)
@@ -204,16 +198,42 @@ func (e *explainer) guessGatewayPort(scheme model.Scheme) *model.Port {
 	// Prefer a configured listener if the Ingresses match the hostname at least as well.
 	_, hasConfiguredListener := e.input.chooseListener(e.Listeners)
 	if hasConfiguredListener && !fixedByAddress && e.ingressHostMatch(bestPort, name) >= bestMatch {
-		bestPort = nil
-		chosenListener = ""
-	} else if bestPort.Address.Port() != wantedPort {
+		const noGatewayListener = ""
+		e.hintAtOtherAddresses(ports, noGatewayListener, wantedNumber, bestMatch)
+		return nil
+	}
+	if bestPort.Address.Port() != wantedNumber {
 		e.addHint("the URL names no port; this is the way on port %d", bestPort.Address.Port())
 	}
-	// Tell the user about other addresses that match equally well.
+	e.hintAtOtherAddresses(ports, chosenListener, wantedNumber, bestMatch)
+	return bestPort
+}
+
+// bestGatewayPort returns the port that matches the hostname best. A port with the wanted number, such as 443, is preferred to a better
+// match on 8443, as long as it has a route or a dedicated listener for the hostname.
+func (e *explainer) bestGatewayPort(ports []*model.Port, name string, wantedNumber uint16) *model.Port {
+	byMatch := func(a, b *model.Port) int {
+		return cmp.Compare(e.gatewayHostMatch(a, name), e.gatewayHostMatch(b, name))
+	}
+	var preferred []*model.Port
+	for _, port := range ports {
+		if port.Address.Port() == wantedNumber && e.gatewayHostMatch(port, name) > catchAllListener {
+			preferred = append(preferred, port)
+		}
+	}
+	if len(preferred) > 0 {
+		return slices.MaxFunc(preferred, byMatch)
+	}
+	return slices.MaxFunc(ports, byMatch)
+}
+
+// hintAtOtherAddresses tells the user about the addresses of other Gateway listeners that match the hostname equally well.
+func (e *explainer) hintAtOtherAddresses(ports []*model.Port, chosenListener model.ListenerID, wantedNumber uint16, bestMatch hostMatch) {
+	name := e.input.hostName()
 	var alternatives []string
 	for _, port := range ports {
 		id, _ := e.listenerOf(port, name)
-		if id == chosenListener || port.Shared || port.Address.Port() != wantedPort {
+		if id == chosenListener || port.Shared || port.Address.Port() != wantedNumber {
 			continue
 		}
 		if bestMatch > catchAllListener && e.gatewayHostMatch(port, name) == bestMatch {
@@ -223,7 +243,6 @@ func (e *explainer) guessGatewayPort(scheme model.Scheme) *model.Port {
 	if len(alternatives) > 0 {
 		e.addHint("the host is also served on %s; --address chooses", strings.Join(alternatives[:min(len(alternatives), maxListed)], ", "))
 	}
-	return bestPort
 }
 
 // findListener finds the listening socket that receives the request. port is nil if no Gateway listens on that socket.
@@ -285,8 +304,8 @@ func (e *explainer) explainTLSRoute(ctx context.Context, port *model.Port) bool 
 		}
 	}
 	id, _ := e.listenerOf(port, name)
-	// Stream marks a listener of the protocol TLS.
-	if !slices.ContainsFunc(e.Result.Model.Gateways.Listeners, func(l *model.PortListener) bool { return l.ID == id && l.Stream }) {
+	isMatchingTLSListener := func(l *model.PortListener) bool { return l.ID == id && l.Stream }
+	if !slices.ContainsFunc(e.Result.Model.Gateways.Listeners, isMatchingTLSListener) {
 		return false
 	}
 	e.Outcome = Failure // the default, which explainStream may replace

@@ -28,15 +28,14 @@ func (e *explainer) addOutcome() {
 		e.Location = e.redactURL(e.probeResult.Location)
 		return
 	}
-	e.Outcome = Failure
+	e.Outcome = Failure             // unless it turns out below that the gateway has sent a successful response
 	routing := e.probeResult.Router // the decisions of the Lua router; nil if the request never reached it
 	if routing == nil {
 		e.explainInvalidRequest()
 		return
 	}
 	routerFailed := routing.Broken || routing.Error != "" // the host's entry is unreadable, or a regex has failed
-	// The cases roughly follow the stages of routing: listener, host, route, access checks, upstream. Notes are messages that filters
-	// left during the probe.
+	// Find out how far the request got: to a listener, to a host, or to a route. Notes are messages that filters left during the probe.
 	switch {
 	case routing.Route == nil && e.Status == http.StatusOK: // The gateway responded successfully without any route.
 		e.Outcome = DirectResponse
@@ -51,7 +50,16 @@ func (e *explainer) addOutcome() {
 		e.explainNoHost(routing.Broken)
 	case routing.Route == nil:
 		e.explainNoRoute(routing.Error)
-	case routing.Route.Protected:
+	default:
+		e.explainResponseOfRoute()
+	}
+}
+
+// explainResponseOfRoute explains why a request that has matched a route was not sent to a backend.
+func (e *explainer) explainResponseOfRoute() {
+	routing := e.probeResult.Router
+	switch {
+	case routing.Route.Protected: // The route exists only to block requests that would bypass access control.
 		e.Reason = RouteUnavailable
 		e.Why = "the " + e.Source.Kind + " restricts access to this request, but the route of another object would serve it without that check"
 	case routing.Route.Unavailable:
@@ -156,15 +164,21 @@ func (e *explainer) explainNoHost(broken bool) { //nolint:revive // an observed 
 	e.Reason = HostNotFound
 	e.Why = fmt.Sprintf("no served Ingress or route matches host %q, and there is no catch-all rule", name)
 	e.hintAtUnservedIngresses()
-	// Point out an Ingress wildcard that only seems to match: *.example.com does not cover a.b.example.com.
-	if _, parent, found := strings.Cut(name, "."); found && e.Result != nil {
-		for _, h := range e.Result.Model.Hosts {
-			wildcardDomain, isWildcard := strings.CutPrefix(string(h.Name), "*.")
-			isIngressOfSameClass := h.Listener == "" && string(h.Class) == e.Class
-			isSeveralLabelsBelow := wildcardDomain != parent && strings.HasSuffix(name, "."+wildcardDomain)
-			if isWildcard && isIngressOfSameClass && isSeveralLabelsBelow {
-				e.addHint("host *.%s stands for one label only: it serves x.%[1]s, not %s", wildcardDomain, name)
-			}
+	e.hintAtOneLabelWildcards(name)
+}
+
+// hintAtOneLabelWildcards points out an Ingress wildcard that only seems to match: *.example.com does not cover a.b.example.com.
+func (e *explainer) hintAtOneLabelWildcards(name string) {
+	_, parent, found := strings.Cut(name, ".")
+	if !found || e.Result == nil {
+		return
+	}
+	for _, h := range e.Result.Model.Hosts {
+		wildcardDomain, isWildcard := strings.CutPrefix(string(h.Name), "*.")
+		isIngressOfSameClass := h.Listener == "" && string(h.Class) == e.Class // Only the hosts of Gateways have a listener.
+		isSeveralLabelsBelow := wildcardDomain != parent && strings.HasSuffix(name, "."+wildcardDomain)
+		if isWildcard && isIngressOfSameClass && isSeveralLabelsBelow {
+			e.addHint("host *.%s stands for one label only: it serves x.%[1]s, not %s", wildcardDomain, name)
 		}
 	}
 }
@@ -257,11 +271,13 @@ func (m Match) String() string {
 	if m.Type == fallbackMatchType { // the host's fallback route, for requests that match no rule
 		return "none; the oldest Ingress of the host answers"
 	}
-	if m.Type == string(model.PathRegex) {
-		m.Type = "regular expression"
+	matchType := m.Type
+	if matchType == string(model.PathRegex) {
+		matchType = "regular expression"
 	}
+	text := matchType + " " + m.Path
 	if m.When != "" {
-		m.Path += ", " + m.When
+		text += ", " + m.When
 	}
-	return m.Type + " " + m.Path
+	return text
 }

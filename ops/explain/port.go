@@ -30,7 +30,7 @@ func (q Query) parsePortURL(transport model.Transport, hostPort string) (parsedQ
 // model's name for a forwarded TCP or UDP service, or to an HTTP listener of the proxy.
 //
 // The explainer reads e.input, the user's query, and e.Result, the built configuration, which is nil before the first build. It writes
-// the explanation into its own fields: Outcome, and for a failure the code Reason and the sentence Why. e.hint adds a line of advice.
+// the explanation into its own fields: Outcome, and for a failure the code Reason and the sentence Why.
 func (e *explainer) explainConnection(ctx context.Context) {
 	e.Outcome = Failure
 	if e.Result == nil {
@@ -69,24 +69,32 @@ func (e *explainer) explainConnection(ctx context.Context) {
 	}
 }
 
+// socketReceivesQuery reports whether a socket could receive the connection. If the query has no IP address, only the port counts.
+func (e *explainer) socketReceivesQuery(socket netip.AddrPort) bool {
+	if socket.Port() != e.input.port {
+		return false
+	}
+	destination := e.input.destination
+	if !destination.IsValid() || socket.Addr() == destination {
+		return true
+	}
+	if !socket.Addr().IsUnspecified() || socket.Addr().Is4() != destination.Is4() {
+		return false
+	}
+	// A socket on a wildcard address such as 0.0.0.0 does not cover the addresses that were allocated from a load balancer pool.
+	fromPool := slices.ContainsFunc(e.Result.Model.ServiceAddresses, func(a model.ServiceAddress) bool { return a.Address == destination })
+	return !fromPool
+}
+
 // findPortOwner returns the stream or the HTTP listener that receives the connection, if any. It prefers a stream with exactly the
 // requested address or TLS server name, then a listener, and then any other stream on that port.
 func (e *explainer) findPortOwner() (*model.Stream, *model.Listener) {
 	address := e.input.destination
-	// A socket on a wildcard address such as 0.0.0.0 does not cover the addresses that were allocated from a load balancer pool.
-	fromPool := slices.ContainsFunc(e.Result.Model.ServiceAddresses, func(a model.ServiceAddress) bool { return a.Address == address })
-	covers := func(a netip.AddrPort) bool {
-		if a.Port() != e.input.port {
-			return false
-		}
-		coveredByWildcard := a.Addr().IsUnspecified() && a.Addr().Is4() == address.Is4() && !fromPool
-		return !address.IsValid() || a.Addr() == address || coveredByWildcard
-	}
 	var candidates []*model.Stream
 	// ClosedStreams are left out of the model until they have endpoints. Include them, so that the user learns why they are not served.
 	for _, s := range slices.Concat(e.Result.Model.Streams, e.Result.ClosedStreams) {
 		isTLSRoute := len(s.ServerNames) > 0 // the caller handles these separately
-		if s.Transport != e.input.transport || !covers(s.Address) || isTLSRoute {
+		if s.Transport != e.input.transport || !e.socketReceivesQuery(s.Address) || isTLSRoute {
 			continue
 		}
 		isIngressPassthrough := s.ServerName != "" // an Ingress with ssl-passthrough, which has a single server name
@@ -98,22 +106,29 @@ func (e *explainer) findPortOwner() (*model.Stream, *model.Listener) {
 			candidates = append(candidates, s)
 		}
 	}
-	// The URL has a hostname, but the services on this port are bound to specific addresses, so the result can only be a guess.
-	if !address.IsValid() && slices.ContainsFunc(candidates, func(s *model.Stream) bool { return !s.Address.Addr().IsUnspecified() }) {
-		e.Unresolved = e.input.urlHost
-		var urls []string
-		for _, s := range candidates[:min(len(candidates), maxListed)] {
-			urls = append(urls, services.URL(s))
-		}
-		e.addHint("this is a guess; --address chooses among the services with this port: %s", strings.Join(urls, ", "))
-	}
+	e.hintAtGuessedService(candidates)
 	for i, l := range e.Listeners {
 		servesTransport := e.input.transport == model.TCP || l.HTTP3 // HTTP/3 uses UDP.
-		if servesTransport && covers(l.Address) {
+		if servesTransport && e.socketReceivesQuery(l.Address) {
 			return nil, &e.Listeners[i]
 		}
 	}
 	return cmp.Or(candidates...), nil // the first candidate, or nil
+}
+
+// hintAtGuessedService warns if the URL has a hostname, as in tcp://db.test:5432, while the services on that port are bound to
+// specific IP addresses. The explanation can then only guess which service is meant.
+func (e *explainer) hintAtGuessedService(candidates []*model.Stream) {
+	hasSpecificAddress := func(s *model.Stream) bool { return !s.Address.Addr().IsUnspecified() }
+	if e.input.destination.IsValid() || !slices.ContainsFunc(candidates, hasSpecificAddress) {
+		return
+	}
+	e.Unresolved = e.input.urlHost
+	var urls []string
+	for _, s := range candidates[:min(len(candidates), maxListed)] {
+		urls = append(urls, services.URL(s))
+	}
+	e.addHint("this is a guess; --address chooses among the services with this port: %s", strings.Join(urls, ", "))
 }
 
 // maxListed limits the length of lists in an explanation.
@@ -125,9 +140,16 @@ func (e *explainer) explainStream(ctx context.Context, stream *model.Stream) {
 	if e.Observe != nil {
 		observe = e.Observe(ctx, e.Result.Model)
 	}
-	service := services.Describe(e.Result, stream, observe)
-	upstream := e.Result.Model.UpstreamNamed(model.UpstreamID(service.Upstream))
+	service := services.Describe(e.Result, stream, observe) // the stream with its current state, as `headgate services` shows it
 	e.Stream = &service
+	e.describeStream(stream, &service)
+	e.decideStreamOutcome(stream, &service)
+	e.addMatchingProblems(func(p problem.Problem) bool { return concernsStream(p.Object, stream) })
+}
+
+// describeStream adds how a stream is forwarded, and to which endpoints.
+func (e *explainer) describeStream(stream *model.Stream, service *services.Service) {
+	upstream := e.Result.Model.UpstreamNamed(model.UpstreamID(service.Upstream))
 	e.Listener = fmt.Sprintf("%s, method: %s", services.URL(stream), service.Way)
 	e.Filters = services.Features(stream) // e.Filters holds lines of text that describe how the connection is treated
 	e.Source = &Source{Kind: stream.Kind, Namespace: stream.Namespace, Name: stream.Name}
@@ -155,6 +177,10 @@ func (e *explainer) explainStream(ctx context.Context, stream *model.Stream) {
 			}
 		}
 	}
+}
+
+// decideStreamOutcome sets the reason why a connection fails, or else replaces the outcome Failure by Backend.
+func (e *explainer) decideStreamOutcome(stream *model.Stream, service *services.Service) {
 	e.Why = service.Reason
 	allowedClients := model.NewIPAllowList(stream.Sources, nil) // a stream has no deny list
 	switch {
@@ -177,16 +203,16 @@ func (e *explainer) explainStream(ctx context.Context, stream *model.Stream) {
 			e.addHint("%s", service.Reason)
 		}
 	}
-	// Add the problems of the object that defines the stream, and of its backend Services.
-	e.addMatchingProblems(func(p problem.Problem) bool {
-		o := p.Object
-		if o.Kind == stream.Kind && o.Namespace == stream.Namespace && o.Name == stream.Name {
-			return true
-		}
-		upstreamPrefix := o.Namespace + "/" + o.Name + "/" // an upstream ID is "namespace/service/port"
-		usesService := func(b model.StreamBackend) bool { return strings.HasPrefix(string(b.Upstream), upstreamPrefix) }
-		return o.Kind == "Service" && slices.ContainsFunc(stream.AllBackends(), usesService)
-	})
+}
+
+// concernsStream reports whether an object defines the stream, or is one of its backend Services.
+func concernsStream(o problem.Object, stream *model.Stream) bool {
+	if o.Kind == stream.Kind && o.Namespace == stream.Namespace && o.Name == stream.Name {
+		return true
+	}
+	upstreamPrefix := o.Namespace + "/" + o.Name + "/" // an upstream ID is "namespace/service/port"
+	usesService := func(b model.StreamBackend) bool { return strings.HasPrefix(string(b.Upstream), upstreamPrefix) }
+	return o.Kind == "Service" && slices.ContainsFunc(stream.AllBackends(), usesService)
 }
 
 func (e *explainer) addMatchingProblems(isRelevant func(problem.Problem) bool) {

@@ -70,24 +70,26 @@ type parsedQuery struct {
 	transport model.Transport // "" for HTTP
 }
 
+// parse validates the query. It splits the URL by hand, because the path and query must reach the proxy unchanged, even if they are
+// malformed.
 func (q Query) parse() (parsedQuery, error) {
-	scheme, rest, found := strings.Cut(q.URL, "://")
+	scheme, afterScheme, found := strings.Cut(q.URL, "://")
 	if t := model.Transport(strings.ToLower(scheme)); t == model.TCP || t == model.UDP {
-		return q.parsePortURL(t, rest)
+		return q.parsePortURL(t, afterScheme)
 	}
 	p := parsedQuery{scheme: model.Scheme(strings.ToLower(scheme)), method: q.Method}
 	isHTTP := p.scheme == model.HTTP || p.scheme == model.HTTPS
 	if !found || !isHTTP {
 		return p, invalidQuery("%q: write a URL such as https://shop.example.com/cart", q.URL)
 	}
-	end := strings.IndexAny(rest, "/?#")
-	if end < 0 {
-		end = len(rest)
+	authorityEnd := strings.IndexAny(afterScheme, "/?#")
+	if authorityEnd < 0 {
+		authorityEnd = len(afterScheme)
 	}
-	if err := p.parseAuthority(rest[:end]); err != nil {
+	if err := p.parseAuthority(afterScheme[:authorityEnd]); err != nil {
 		return p, err
 	}
-	p.target, _, _ = strings.Cut(rest[end:], "#") // clients do not send the fragment
+	p.target, _, _ = strings.Cut(afterScheme[authorityEnd:], "#") // clients do not send the fragment
 	if !strings.HasPrefix(p.target, "/") {
 		p.target = "/" + p.target
 	}
@@ -175,6 +177,7 @@ func (p parsedQuery) hostName() string {
 		if !strings.EqualFold(name, "Host") {
 			continue
 		}
+		// A Host header has the same form as a URL's authority, so a temporary parsedQuery can remove its port and normalize it.
 		var fromHeader parsedQuery
 		if err := fromHeader.parseAuthority(strings.TrimSpace(value)); err == nil {
 			return fromHeader.serverName()
@@ -185,13 +188,13 @@ func (p parsedQuery) hostName() string {
 
 // parseAddresses sets the client IP and the destination IP. Both arguments may be empty.
 func (p *parsedQuery) parseAddresses(client, address string) error {
-	to, err := netip.ParseAddr(cmp.Or(address, p.urlHost))
-	isPlainIP := err == nil && to.Zone() == ""
+	destination, err := netip.ParseAddr(cmp.Or(address, p.urlHost))
+	isPlainIP := err == nil && destination.Zone() == ""
 	// Only an explicit address must be an IP. If the URL has a hostname instead, the destination stays unknown (the zero Addr).
 	if address != "" && !isPlainIP {
 		return invalidQuery("address %q: write an IP address, and the port in the URL", address)
 	}
-	p.destination = to.Unmap()
+	p.destination = destination.Unmap()
 	if err := p.parseClientIP(client); err != nil {
 		return err
 	}
@@ -203,7 +206,7 @@ func (p *parsedQuery) parseAddresses(client, address string) error {
 
 func (p *parsedQuery) parseClientIP(client string) error {
 	if client == "" {
-		p.client = placeholderIP(netip.Addr{}) // the zero Addr selects IPv4
+		p.client = placeholderIP(netip.IPv4Unspecified())
 		p.clientOmitted = true
 		return nil
 	}
@@ -228,13 +231,14 @@ func (p parsedQuery) chooseListener(all []model.Listener) (l model.Listener, ok 
 	if len(found) == 0 {
 		return model.Listener{}, false
 	}
+	const otherPortPenalty, otherFamilyPenalty = 2, 1
 	penalty := func(l model.Listener) int {
 		points := 0
 		if l.Address.Port() != defaultPort(p.scheme) {
-			points += 2
+			points += otherPortPenalty
 		}
 		if l.Address.Addr().Is4() != p.client.Is4() {
-			points++
+			points += otherFamilyPenalty
 		}
 		return points
 	}

@@ -115,15 +115,12 @@ type Query struct {
 func summarizeConditions(conditions []metav1.Condition, requiredType string) Verdict {
 	v := Verdict{State: Serving}
 	for _, c := range conditions {
-		switch {
-		case c.Reason == c.Type || c.Reason == string(gatewayv1.ListenerReasonNoConflicts):
-			continue // a healthy condition, such as type Accepted with reason Accepted
-		case c.Type == requiredType && c.Status != metav1.ConditionTrue:
+		if isHealthyCondition(&c) {
+			continue
+		}
+		if c.Type == requiredType && c.Status != metav1.ConditionTrue {
 			v.State = NotServing
-		case c.Type == string(gatewayv1.ListenerConditionOverlappingTLSConfig),
-			c.Type == string(gatewayv1.GatewayConditionInsecureFrontendValidationMode):
-			// These two conditions are only warnings. They are listed, but do not change the state.
-		case v.State == Serving:
+		} else if v.State == Serving && !isWarningCondition(&c) {
 			v.State = Degraded
 		}
 		condition := Condition{Type: c.Type, Status: string(c.Status), Reason: c.Reason, Message: c.Message}
@@ -134,24 +131,36 @@ func summarizeConditions(conditions []metav1.Condition, requiredType string) Ver
 	return v
 }
 
+// isHealthyCondition relies on a convention of Gateway API: a healthy condition repeats its type as its reason, as in Accepted/Accepted.
+// The type Conflicted is an exception, and has the reason NoConflicts.
+func isHealthyCondition(c *metav1.Condition) bool {
+	return c.Reason == c.Type || c.Reason == string(gatewayv1.ListenerReasonNoConflicts)
+}
+
+// isWarningCondition reports whether a condition is listed without making its object Degraded.
+func isWarningCondition(c *metav1.Condition) bool {
+	return c.Type == string(gatewayv1.ListenerConditionOverlappingTLSConfig) ||
+		c.Type == string(gatewayv1.GatewayConditionInsecureFrontendValidationMode)
+}
+
 const programmed = string(gatewayv1.GatewayConditionProgrammed)
 
 // listBuilder attaches listeners, routes and policies to their Gateways.
 type listBuilder struct {
-	problems   []problem.Problem
-	byParent   map[claim.Key]*Gateway // the key is a Gateway or one of its ListenerSets
-	byListener map[model.ListenerID]*Gateway
-	notServing map[model.ListenerID]bool
+	problems          []problem.Problem
+	gatewayByParent   map[claim.Key]*Gateway // the key is a Gateway or one of its ListenerSets
+	gatewayByListener map[model.ListenerID]*Gateway
+	notServing        map[model.ListenerID]bool
 }
 
 // Of lists the Gateways that match q. result is the outcome of translating the Kubernetes objects into the routing model.
 func Of(result *compose.Result, q Query) List {
 	statuses := gatewayapi.StatusesOf(result.Report)
 	builder := listBuilder{
-		problems:   result.Problems,
-		byParent:   map[claim.Key]*Gateway{},
-		byListener: map[model.ListenerID]*Gateway{},
-		notServing: map[model.ListenerID]bool{},
+		problems:          result.Problems,
+		gatewayByParent:   map[claim.Key]*Gateway{},
+		gatewayByListener: map[model.ListenerID]*Gateway{},
+		notServing:        map[model.ListenerID]bool{},
 	}
 	var found []*Gateway
 	for _, s := range statuses.Gateways {
@@ -169,7 +178,7 @@ func Of(result *compose.Result, q Query) List {
 	}
 	for _, s := range statuses.Policies {
 		for _, a := range s.Status.Ancestors {
-			if g := builder.byParent[gatewayapi.ParentKey(s.Namespace, a.AncestorRef)]; g != nil {
+			if g := builder.gatewayByParent[gatewayapi.ParentKey(s.Namespace, a.AncestorRef)]; g != nil {
 				g.Policies = append(g.Policies, Part{
 					Name: s.String(), Verdict: summarizeConditions(a.Conditions, string(gatewayv1.PolicyConditionAccepted)),
 				})
@@ -177,22 +186,30 @@ func Of(result *compose.Result, q Query) List {
 		}
 	}
 	list := List{Gateways: []Gateway{}}
-	worstFirst := []State{NotServing, Degraded, Serving}
 	for _, g := range found {
-		if g.State == NotServing && slices.ContainsFunc(g.Listeners, func(listener Listener) bool { return listener.State != NotServing }) {
-			g.State = Degraded // some listeners still serve on the Gateway's previous address
-		}
-		slices.SortStableFunc(g.Routes, func(a, b Route) int { return slices.Index(worstFirst, a.State) - slices.Index(worstFirst, b.State) })
-		g.RouteCount = len(g.Routes)
-		if q.Routes > 0 {
-			g.Routes = g.Routes[:min(q.Routes, g.RouteCount)]
-		}
+		finishGateway(g, q.Routes)
 		list.Gateways = append(list.Gateways, *g)
 	}
 	return list
 }
 
-func (l listBuilder) addGateway(s *gatewayapi.Status[gatewayv1.GatewayStatus]) *Gateway {
+// finishGateway corrects a Gateway's state by its listeners, and sorts and truncates its routes. A maxRoutes of 0 keeps them all.
+func finishGateway(g *Gateway, maxRoutes int) {
+	// A Gateway that cannot get a new address is not programmed, but its listeners may still serve on the previous address.
+	anyListenerServes := slices.ContainsFunc(g.Listeners, func(listener Listener) bool { return listener.State != NotServing })
+	if g.State == NotServing && anyListenerServes {
+		g.State = Degraded
+	}
+	worstFirst := []State{NotServing, Degraded, Serving}
+	slices.SortStableFunc(g.Routes, func(a, b Route) int { return slices.Index(worstFirst, a.State) - slices.Index(worstFirst, b.State) })
+	g.RouteCount = len(g.Routes)
+	if maxRoutes > 0 {
+		g.Routes = g.Routes[:min(maxRoutes, g.RouteCount)]
+	}
+}
+
+// addGateway converts a Gateway's computed status. s.Listeners holds the specs of the listeners, in the order of their statuses.
+func (builder listBuilder) addGateway(s *gatewayapi.Status[gatewayv1.GatewayStatus]) *Gateway {
 	g := &Gateway{
 		Name: s.String(), Origin: s.Origin, Class: string(s.Gateway.Spec.GatewayClassName),
 		Verdict: summarizeConditions(s.Status.Conditions, programmed), OnHosts: s.OnHosts,
@@ -207,29 +224,29 @@ func (l listBuilder) addGateway(s *gatewayapi.Status[gatewayv1.GatewayStatus]) *
 		}
 	}
 	key := claim.Key{Kind: gatewayapi.KindGateway, Key: s.Key}
-	l.byParent[key] = g
+	builder.gatewayByParent[key] = g
 	for i, status := range s.Status.Listeners {
-		l.addListener(key, s.Listeners[i], status)
+		builder.addListener(key, s.Listeners[i], status)
 	}
 	return g
 }
 
-func (l listBuilder) addListenerSet(s *gatewayapi.Status[gatewayv1.ListenerSetStatus]) {
-	g := l.byParent[claim.Key{Kind: gatewayapi.KindGateway, Key: s.Gateway.Key}]
+func (builder listBuilder) addListenerSet(s *gatewayapi.Status[gatewayv1.ListenerSetStatus]) {
+	g := builder.gatewayByParent[claim.Key{Kind: gatewayapi.KindGateway, Key: s.Gateway.Key}]
 	if g == nil {
 		return
 	}
 	key := claim.Key{Kind: gatewayapi.KindListenerSet, Key: s.Key}
-	l.byParent[key] = g
+	builder.gatewayByParent[key] = g
 	g.ListenerSets = append(g.ListenerSets, Part{
 		Name: s.String(), Verdict: summarizeConditions(s.Status.Conditions, programmed),
 	})
 	for i, status := range s.Status.Listeners {
-		l.addListener(key, s.Listeners[i], gatewayv1.ListenerStatus(status))
+		builder.addListener(key, s.Listeners[i], gatewayv1.ListenerStatus(status))
 	}
 }
 
-func (l listBuilder) addListener(owner claim.Key, spec gatewayv1.Listener, status gatewayv1.ListenerStatus) {
+func (builder listBuilder) addListener(owner claim.Key, spec gatewayv1.Listener, status gatewayv1.ListenerStatus) {
 	listener := Listener{
 		ID: model.NewListenerID(owner.Kind, owner.Namespace, owner.Name, string(spec.Name)), Name: string(spec.Name),
 		Protocol: string(spec.Protocol), Port: spec.Port, AttachedRoutes: status.AttachedRoutes,
@@ -241,23 +258,23 @@ func (l listBuilder) addListener(owner claim.Key, spec gatewayv1.Listener, statu
 	if owner.Kind == gatewayapi.KindListenerSet {
 		listener.ListenerSet = owner.Key.String()
 	}
-	g := l.byParent[owner]
+	g := builder.gatewayByParent[owner]
 	g.Listeners = append(g.Listeners, listener)
-	if l.byListener[listener.ID] == nil { // a manifest may repeat a name
-		l.byListener[listener.ID] = g
-		l.notServing[listener.ID] = listener.State == NotServing
+	if builder.gatewayByListener[listener.ID] == nil { // If a manifest has two listeners of the same name, the first one counts.
+		builder.gatewayByListener[listener.ID] = g
+		builder.notServing[listener.ID] = listener.State == NotServing
 	}
 }
 
 // addRoute adds a route to each of its Gateways once, even if several of its parentRefs lead to the same Gateway.
-func (l listBuilder) addRoute(kind string, s *gatewayapi.Status[gatewayv1.RouteStatus]) {
+func (builder listBuilder) addRoute(kind string, s *gatewayapi.Status[gatewayv1.RouteStatus]) {
 	conditions := map[*Gateway][]metav1.Condition{}
 	for _, p := range s.Status.Parents {
-		if g := l.byParent[gatewayapi.ParentKey(s.Namespace, p.ParentRef)]; g != nil {
+		if g := builder.gatewayByParent[gatewayapi.ParentKey(s.Namespace, p.ParentRef)]; g != nil {
 			conditions[g] = append(conditions[g], p.Conditions...)
 		}
 	}
-	problems := assemble.ProblemsOf(l.problems, kind, s.Namespace, s.Name)
+	problems := assemble.ProblemsOf(builder.problems, kind, s.Namespace, s.Name)
 	// The conditions already show errors in parentRefs. Find the first other error, which they may not show.
 	otherErrorIndex := slices.IndexFunc(problems, func(p admin.Problem) bool {
 		return !p.Warning && !strings.HasPrefix(p.Field, "spec.parentRefs[")
@@ -268,12 +285,12 @@ func (l listBuilder) addRoute(kind string, s *gatewayapi.Status[gatewayv1.RouteS
 		hasServingListener := false
 		// The route may be attached to listeners of several Gateways. Take those of this Gateway.
 		for _, id := range s.AttachedListeners {
-			if l.byListener[id] != g {
+			if builder.gatewayByListener[id] != g {
 				continue
 			}
 			_, listenerName := id.Owner()
 			r.Listeners = append(r.Listeners, listenerName)
-			if !l.notServing[id] {
+			if !builder.notServing[id] {
 				hasServingListener = true
 			}
 		}

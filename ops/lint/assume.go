@@ -21,6 +21,9 @@ const (
 
 // assumptions adds placeholder objects to the manifests that `headgate lint` checks. Manifests often refer to classes and Gateways
 // that exist only in the cluster, so lint assumes that they exist. An assumed object has an empty Origin (file and line).
+//
+// For example, a chart's HTTPRoute names the Gateway infra/public, which is not in the files. Lint adds the Gateway infra/assumed-40001,
+// rewrites the route's parentRef to it, and warns that the real parent was not checked.
 type assumptions struct {
 	*snapshot.Snapshot
 	config             config.Config
@@ -126,6 +129,7 @@ func (a *assumptions) assumeParent(
 		Object: child, Field: field, Reason: problem.NoMatchingParent, Warning: true, Missing: missing,
 		Message: fmt.Sprintf("the files have no %s, so it is assumed to admit the %s; add its manifest to check that", parent, child.Kind),
 	})
+	// Routes that name the same listener must end up on the same assumed Gateway, so that lint finds the conflicts between them.
 	refKey := fmt.Sprintln(parent, protocol, valueOrZero(ref.SectionName), valueOrZero(ref.Port))
 	if _, known := a.gatewayByParentRef[refKey]; !known {
 		a.gatewayByParentRef[refKey] = a.addGateway(parent.Key, protocol)
@@ -164,28 +168,35 @@ func (a *assumptions) addGateway(parent snapshot.Key, protocol gatewayv1.Protoco
 // adjustProblems handles the errors that may only exist because lint cannot see the cluster and the edge hosts. It drops them or turns
 // them into warnings. The result also contains the warnings about assumed parents.
 func (a *assumptions) adjustProblems(problems []problem.Problem) []problem.Problem {
-	namespaces, _ := snapshot.KindNamed("Namespace")
 	for _, p := range problems {
-		switch p.Reason {
-		case problem.PackageMissing, problem.ClassNotFound:
-			// The packages installed on this machine do not matter, and Report.Notes already lists the objects of other classes.
+		// The packages installed on this machine do not matter, and Report.Notes already lists the objects of other classes.
+		if p.Reason == problem.PackageMissing || p.Reason == problem.ClassNotFound {
 			continue
-		case problem.AllocationFailed:
-			// Without pools in lint's configuration, the real hosts may still have some.
-			p.Warning = p.Warning || !a.config.LoadBalancer.Enabled()
-		case problem.Reason(gatewayv1.RouteReasonNotAllowedByListeners):
-			// A listener's selector might admit the namespace by labels that the files do not show.
-			labelsUnknown := namespaces.Find(a.Snapshot, snapshot.Key{Name: p.Object.Namespace}) == nil
-			if labelsUnknown && slices.ContainsFunc(a.Gateways, selectsNamespaces) {
-				p.Warning = true
-			}
-		default:
+		}
+		if a.mayBeFineInCluster(&p) {
+			p.Warning = true
 		}
 		// If the problem is about a redirected reference, name the parent that the manifest really asks for.
 		p.Missing = cmp.Or(p.Missing, a.missingParents[objectField{p.Object, p.Field}])
 		a.problems = append(a.problems, p)
 	}
 	return a.problems
+}
+
+// mayBeFineInCluster reports whether a problem depends on something that lint cannot see.
+func (a *assumptions) mayBeFineInCluster(p *problem.Problem) bool {
+	switch p.Reason {
+	case problem.AllocationFailed:
+		// If lint's configuration has no address pools, the real hosts may still have some.
+		return !a.config.LoadBalancer.Enabled()
+	case problem.Reason(gatewayv1.RouteReasonNotAllowedByListeners):
+		// A listener's selector might admit the namespace by labels that the files do not show.
+		namespaceKind, _ := snapshot.KindNamed("Namespace")
+		labelsUnknown := namespaceKind.Find(a.Snapshot, snapshot.Key{Name: p.Object.Namespace}) == nil
+		return labelsUnknown && slices.ContainsFunc(a.Gateways, selectsNamespaces)
+	default:
+		return false
+	}
 }
 
 // selectsNamespaces reports whether any listener of the Gateway admits routes by the labels of their namespace.

@@ -93,9 +93,9 @@ func Run(ctx context.Context, files []File, options Options, now time.Time) Repo
 	objects := parseFiles(files, options.Namespace, now)
 	// Load the installed plugins, but ignore errors in the plugin folder.
 	objects.Plugins = pluginfolder.Read(ctx, options.Config.PluginDir, options.Config.StateDir, &snapshot.Snapshot{}).Plugins
-	// Apply the settings of the ingress-nginx ConfigMap, if the files contain it. There are no last good values to fall back on (Kept),
-	// and no function that verifies the settings with nginx (nil).
-	effective := configmap.Apply(options.Config, objects, configmap.Kept{}, nil)
+	// Apply the settings of the ingress-nginx ConfigMap, if the files contain it. The last argument would verify them with nginx.
+	var noLastGoodValues configmap.Kept
+	effective := configmap.Apply(options.Config, objects, noLastGoodValues, nil)
 	cfg := effective.Config
 	cfg.WatchIngressWithoutClass = true // the default class of the cluster is not known
 	// Find the values that the API server would refuse. This must run before addAssumedObjects rewrites references to missing parents.
@@ -103,6 +103,7 @@ func Run(ctx context.Context, files []File, options Options, now time.Time) Repo
 	// Add placeholders for the objects that a chart expects in the cluster: the IngressClass, the GatewayClass and parent Gateways.
 	assumed := addAssumedObjects(objects, cfg, options.GatewayClass)
 	settings := admission.Config{Options: routing.BuildOptions(cfg), StrictPathTypes: cfg.Webhook.StrictPathTypes}
+	// verdict has the problems, and built has the routes that the daemon would serve.
 	verdict, built := admission.New(settings).ReviewAll(ctx, objects, now)
 	// Only nginx can validate some values, such as regular expressions. If there are any, start nginx and review everything again.
 	if len(verdict.Unchecked) > 0 && options.WithProxy != nil {
@@ -133,13 +134,15 @@ func Run(ctx context.Context, files []File, options Options, now time.Time) Repo
 // second is reported.
 func parseFiles(files []File, namespace string, now time.Time) *snapshot.Snapshot {
 	s := &snapshot.Snapshot{}
+	createdAt := now
 	byKind := map[string]map[snapshot.Key]snapshot.Object{}
 	for _, f := range files {
-		set := manifests.ParseIn(namespace, f.Name, f.Content)
+		parsed := manifests.ParseIn(namespace, f.Name, f.Content)
 		// The parser reports objects of unrelated kinds, such as Deployments, in one fault without a line number. Drop that fault, because
 		// every chart has such objects.
-		s.Faults = append(s.Faults, slices.DeleteFunc(set.Faults, func(fault snapshot.Fault) bool { return fault.Origin == f.Name })...)
-		for _, o := range set.Objects {
+		hasNoLineNumber := func(fault snapshot.Fault) bool { return fault.Origin == f.Name }
+		s.Faults = append(s.Faults, slices.DeleteFunc(parsed.Faults, hasNoLineNumber)...)
+		for _, o := range parsed.Objects {
 			m := o.Metadata()
 			if first := byKind[o.Kind][m.Key]; first != nil {
 				s.Faults = append(s.Faults, snapshot.Fault{Origin: m.Origin, Kind: o.Kind, Key: m.Key,
@@ -147,9 +150,9 @@ func parseFiles(files []File, namespace string, now time.Time) *snapshot.Snapsho
 				continue
 			}
 			// The older object wins a conflict, so assign creation times in file order.
-			now = now.Add(time.Millisecond)
+			createdAt = createdAt.Add(time.Millisecond)
 			if m.Created.IsZero() {
-				m.Created = now
+				m.Created = createdAt
 			}
 			if byKind[o.Kind] == nil {
 				byKind[o.Kind] = map[snapshot.Key]snapshot.Object{}
@@ -174,7 +177,7 @@ func (r *Report) countObjects(s *snapshot.Snapshot, built *compose.Result) {
 				continue
 			}
 			_, ours := slices.BinarySearchFunc(built.Served[name], m.Key, snapshot.Key.Compare)
-			if ours || name == snapshot.KindEdgePolicy {
+			if ours || name == snapshot.KindEdgePolicy { // An EdgePolicy has no class, and is always meant for headgate.
 				r.Objects++
 			} else {
 				r.Notes = append(r.Notes, fmt.Sprintf("%s is not judged, because it is meant for another controller; "+
@@ -187,7 +190,7 @@ func (r *Report) countObjects(s *snapshot.Snapshot, built *compose.Result) {
 // addFindings converts problems to findings, sorted by file and line. An object's Origin has the form "file:line".
 func (r *Report) addFindings(files []File, problems []problem.Problem) {
 	fileIndex := map[string]int{}
-	lines := map[string]manifests.Lines{}
+	fieldLinesByFile := map[string]manifests.Lines{} // finds the line of a field; filled on first use
 	// Iterate backwards, so that the first of two files with the same name wins.
 	for i, f := range slices.Backward(files) {
 		fileIndex[f.Name] = i
@@ -197,12 +200,13 @@ func (r *Report) addFindings(files []File, problems []problem.Problem) {
 		if colon < 0 { // not from a file: a placeholder, or an object that only the configuration names
 			continue
 		}
-		file := files[fileIndex[p.Object.Origin[:colon]]]
-		objectLine, _ := strconv.Atoi(p.Object.Origin[colon+1:]) // the parser always writes a valid number
-		if _, indexed := lines[file.Name]; !indexed {
-			lines[file.Name] = manifests.LinesOf(file.Name, file.Content)
+		fileName, lineText := p.Object.Origin[:colon], p.Object.Origin[colon+1:]
+		file := files[fileIndex[fileName]]
+		objectLine, _ := strconv.Atoi(lineText) // the parser always writes a valid number
+		if _, indexed := fieldLinesByFile[file.Name]; !indexed {
+			fieldLinesByFile[file.Name] = manifests.LinesOf(file.Name, file.Content)
 		}
-		fieldLine := lines[file.Name].Of(objectLine, p.Field)
+		fieldLine := fieldLinesByFile[file.Name].Of(objectLine, p.Field)
 		f := Finding{
 			File: file.Name, Line: fieldLine, Template: templateAt(file.Content, objectLine), Severity: Error,
 			Field: p.Field, Reason: string(p.Reason), Message: p.Message, Missing: p.Missing,
