@@ -13,14 +13,14 @@ type stringMap = map[string]string
 type feature struct {
 	key, title  string // names in the JSON result and in the printed table
 	annotations stringMap
-	// canary puts the annotations on a second Ingress. tls makes the clients use HTTPS with a client certificate.
-	canary, tls bool
+	canary      bool // the annotations go on a second Ingress
+	tls         bool // the clients use HTTPS with a client certificate
 	// config holds additional lines for headgate.yaml.
 	config []string
 	// makesSubrequest is set if each request causes a second backend request, as with mirroring or external authentication.
 	makesSubrequest bool
 	nginx           directives // the equivalent nginx configuration, by the block that it goes into
-	// budget is the highest acceptable ratio of CPU time to the baseline. 0 means no target.
+	// budget is the highest acceptable ratio of CPU time to the baseline, such as static nginx. 1.40 allows 40 % more. 0 means no target.
 	budget float64
 
 	// policy is the spec of an EdgePolicy in JSON, and objects holds the objects that it references. See policyFeatures.
@@ -178,6 +178,7 @@ func directiveRows() (rows []row) {
 // An annotation cannot be ignored silently, because the benchmark fails if headgate reports a problem.
 func featureRows(id *tlsIdentity) (rows []row) {
 	for _, f := range features() {
+		// Both proxies of a row get the same site, which has no feature. The candidate adds the feature to its own copy when it starts.
 		r := row{key: f.key, title: f.title, site: siteWith(nil), base: startHeadgate, load: keepAliveLoad(), quick: true}
 		r.candidate = func(ctx context.Context, target side) (worker, error) {
 			target.site.feature = &f
@@ -187,7 +188,7 @@ func featureRows(id *tlsIdentity) (rows []row) {
 			r.site.tls = id
 			r.load = http2Load() // wrk, the load generator for HTTP/1.1, cannot present a client certificate
 		}
-		if f.key == "tracing" {
+		if f.key == "tracing" { // This is the only feature with a target in this table: it may cost 2 %.
 			r.budget = 1.02
 		}
 		rows = append(rows, r)

@@ -14,7 +14,8 @@ import (
 )
 
 // haproxyConf is the configuration of the HAProxy that headgate is compared with. It uses one thread, and sets the same request
-// headers as headgate. The format arguments are extra global settings, the URL scheme, and the listeners, routes and backends.
+// headers as headgate. It is a format for Sprintf: %[1]s takes extra global settings, %[2]s the URL scheme, and %[3]s the listeners,
+// routes and backends. %%[src] becomes HAProxy's own syntax %[src].
 const haproxyConf = `global
     nbthread 1
     maxconn 4096
@@ -146,7 +147,8 @@ func startHAProxyWith(ctx context.Context, target side, settings string, command
 	return w, err
 }
 
-// haproxyRouting returns the rules that choose a backend. For many hosts it adds a map to the files, which is faster than many rules.
+// haproxyRouting returns the rules that choose a backend. If there are many hosts without paths, it adds a map file with lines such as
+// "h7.test s3" instead, which is faster than many rules. The hosts take the upstreams in turn.
 func haproxyRouting(s site, files stringMap) string {
 	var b strings.Builder
 	if s.hosts > 1 && len(s.routes) == 0 {

@@ -166,9 +166,10 @@ func (s site) nginxServers(listen string) string {
 	for i := range s.hosts {
 		fmt.Fprintf(&b, "server {\n    listen %s;\n    server_name %s;\n    %s\n", listen, s.host(i), extra.server)
 		for _, r := range s.routesOf(i) {
-			modifier := map[pathType]string{exact: "= ", regex: "~* ^"}[r.kind] // A prefix location has no modifier.
+			modifierByKind := map[pathType]string{exact: "= ", regex: "~* ^"} // A prefix location has no modifier.
+			upstream := cmp.Or(extra.upstreamName, fmt.Sprint("s", r.upstream))
 			fmt.Fprintf(&b, "    location %s%s {\n        %s\n        proxy_pass http://%s;\n    }\n",
-				modifier, r.path, extra.location, cmp.Or(extra.upstreamName, fmt.Sprint("s", r.upstream)))
+				modifierByKind[r.kind], r.path, extra.location, upstream)
 		}
 		b.WriteString("}\n")
 	}
@@ -197,9 +198,8 @@ func runNginx(ctx context.Context, target side, dir, conf string) (worker, error
 	if err != nil {
 		return worker{}, err
 	}
-	return worker{masterPID: p.PID(), pids: func(context.Context) ([]int, error) {
-		return target.workersAmong(netns.Children(p.PID()))
-	}}, nil
+	listWorkerPIDs := func(context.Context) ([]int, error) { return target.workersAmong(netns.Children(p.PID())) }
+	return worker{masterPID: p.PID(), pids: listWorkerPIDs}, nil
 }
 
 // isCacheProcess reports whether a child of the nginx master is the cache manager or cache loader, and not a worker.

@@ -24,7 +24,8 @@ const (
 // It comes from LuaJIT's random hash seeds.
 const instructionNoise = 200
 
-// dropTolerance is the fraction of subrequests that may be missing at the backend, because they were still in flight when it was queried.
+// dropTolerance is the fraction of subrequests, such as mirrored requests, that may be missing when we count them at the backend. A few
+// are always still in flight. A proxy that drops more has saved CPU time unfairly.
 const dropTolerance = 0.01
 
 // latencyRatios holds headgate's latency percentiles divided by plain nginx's, at a fixed request rate.
@@ -44,16 +45,16 @@ type instructionCounts struct {
 // report prints up to three tables (CPU time, instructions, latency) and a JSON summary. Each row compares a candidate proxy with a
 // baseline. In the column titles, "its" refers to the candidate, and "budget" is the highest acceptable median.
 func report(ctx context.Context, out io.Writer, opts options, results []rowResult) error {
-	base := "base"
+	baseLabel := "base"
 	if opts.features {
-		base = "without"
+		baseLabel = "without"
 	} else if opts.gateway {
-		base = "Ingress"
+		baseLabel = "Ingress"
 	}
 	var cpuTable, instructionTable, latencyTable figure.Table
-	cpuTable.Row("key", "CPU time", "ratio min", "median", "max", "budget", base+" µs", "its µs", base+" p50/p99 ms", "its p50/p99 ms",
-		base+" MiB", "its MiB")
-	instructionTable.Row("key", "instructions", "min", "median", "max", "budget", base, "its")
+	cpuTable.Row("key", "CPU time", "ratio min", "median", "max", "budget", baseLabel+" µs", "its µs",
+		baseLabel+" p50/p99 ms", "its p50/p99 ms", baseLabel+" MiB", "its MiB")
+	instructionTable.Row("key", "instructions", "min", "median", "max", "budget", baseLabel, "its")
 	var tables []*figure.Table // Only tables that have rows are printed.
 	addRow := func(t *figure.Table, cells ...string) {
 		t.Row(cells...)
@@ -113,13 +114,13 @@ func jsonSummary(opts options, results []rowResult) object {
 			counts[measured.key] = measured.instructions()
 			summary["instructions"] = counts
 		}
-		switch {
-		case opts.instructions && measured.unit == ratioOfCPU: // The row's key is reserved for CPU time, which was not measured.
-		case opts.features || opts.gateway:
-			features[measured.key] = measured.spread()
-			summary["features"] = features
-		default:
-			summary[measured.key] = measured.spread()
+		if measured.hasUsualUnit(opts) { // Otherwise a count of instructions would appear under a key that stands for CPU time.
+			if opts.features || opts.gateway {
+				features[measured.key] = measured.spread()
+				summary["features"] = features
+			} else {
+				summary[measured.key] = measured.spread()
+			}
 		}
 		if strings.HasPrefix(measured.key, "site_") && !opts.instructions {
 			summary[measured.key+"_mib"] = object{"base": measured.memoryMiB(baseSide), "candidate": measured.memoryMiB(candidateSide)}
@@ -165,10 +166,10 @@ func heading(ctx context.Context, opts options) figure.Heading {
 				opts.starts))
 		return h
 	}
-	measured, others, _ := stage.Cores() // This has already succeeded during the measurement.
+	measuredCore, otherCores, _ := stage.Cores() // This has already succeeded during the measurement.
 	h.Notes = append(h.Notes,
 		fmt.Sprintf("ratio: CPU time of the worker a request, of the pair that ran at the same time on core %d; load, "+
-			"backend and daemons on cores %v", measured, others),
+			"backend and daemons on cores %v", measuredCore, otherCores),
 		fmt.Sprintf("%d × %d pairs of %d s, %d connections a side; TLS 1.3 with ECDSA P-256",
 			opts.starts, opts.pairs, opts.seconds, opts.connections),
 		"latency is that of a closed loop at full load, both sides on one core; for the web site, that of a round of visits",
@@ -219,21 +220,29 @@ func (r rowResult) format(value float64) string {
 	return fmt.Sprintf("%.3f", value)
 }
 
-// budgetCell formats the row's budget, with "MISSED" if the median exceeds it.
-// If the row has a referenceRow, the budget is added to that row's median: a budget of 0.05 and a median of 1.10 give the limit 1.15.
-func (r rowResult) budgetCell(opts options, all []rowResult) string {
-	limit := r.budget
+// hasUsualUnit is false if the row normally measures CPU time, but the flag -instructions has made it count instructions.
+func (r rowResult) hasUsualUnit(opts options) bool { return !opts.instructions || r.unit != ratioOfCPU }
+
+// budgetLimit returns the highest acceptable median, and its text for the table. If the row has a referenceRow, the budget is added to
+// that row's median: a budget of 0.05 and a median of 1.10 give the limit 1.15.
+func (r rowResult) budgetLimit(all []rowResult) (limit float64, text string) {
+	if r.unit == extraInstructions {
+		return instructionNoise, fmt.Sprintf("0 (noise: %d)", instructionNoise)
+	}
+	limit = r.budget
 	if i := slices.IndexFunc(all, func(other rowResult) bool { return other.key == r.referenceRow }); i >= 0 {
 		limit = figure.Round(limit+all[i].spread().Median, 3)
 	}
-	text := r.format(limit)
-	switch {
-	case r.unit == extraInstructions:
-		limit = instructionNoise
-		text = fmt.Sprintf("0 (noise: %d)", instructionNoise)
-	case r.budget == 0, opts.instructions && r.unit == ratioOfCPU: // There is no budget, or it is for CPU time, which was not measured.
+	return limit, r.format(limit)
+}
+
+// budgetCell formats the row's budget, with "MISSED" if the median exceeds it.
+func (r rowResult) budgetCell(opts options, all []rowResult) string {
+	hasTarget := r.budget != 0 || r.unit == extraInstructions
+	if !hasTarget || !r.hasUsualUnit(opts) {
 		return "–"
 	}
+	limit, text := r.budgetLimit(all)
 	if r.spread().Median > limit {
 		text += " MISSED"
 	}

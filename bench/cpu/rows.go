@@ -186,9 +186,14 @@ func (o options) selectedRows() ([]row, error) {
 	if o.only == "" {
 		return slices.DeleteFunc(all, func(r row) bool { return o.quick && !r.quick }), nil
 	}
-	// The flag -only lists keys, such as "metrics_1,caddy_1?". A key that ends in "?" is skipped if its row cannot run here.
+	return rowsNamed(all, o.only)
+}
+
+// rowsNamed returns the rows that the flag -only lists, such as "metrics_1,caddy_1?". A key that ends in "?" is skipped if its row cannot
+// run here.
+func rowsNamed(all []row, keys string) ([]row, error) {
 	wanted := map[string]bool{}
-	for key := range strings.SplitSeq(o.only, ",") {
+	for key := range strings.SplitSeq(keys, ",") {
 		key, optional := strings.CutSuffix(key, "?")
 		i := slices.IndexFunc(all, func(r row) bool { return r.key == key })
 		if i < 0 && optional {
@@ -198,7 +203,9 @@ func (o options) selectedRows() ([]row, error) {
 			return nil, fmt.Errorf("no row that can run here has the key %q; choose from %s", key, strings.Join(keysOf(all), ", "))
 		}
 		wanted[key] = true
-		wanted[all[i].referenceRow] = true // The row's target depends on the result of that row.
+		if reference := all[i].referenceRow; reference != "" {
+			wanted[reference] = true // The row's target depends on the result of that row.
+		}
 	}
 	return slices.DeleteFunc(all, func(r row) bool { return !wanted[r.key] }), nil
 }

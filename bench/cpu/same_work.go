@@ -16,9 +16,6 @@ import (
 
 // checkSameWork verifies that a comparison of two proxies ("sides") is fair. For each request of the workload, both must send the same
 // request to the same upstream, and return the same response. sides[0] is the baseline, and sides[1] is the candidate.
-//
-// r.requiredProgram is set for a comparison with Traefik or Caddy. These add fewer request headers, so only the essential headers are
-// compared. That difference is in their favor.
 func checkSameWork(ctx context.Context, r row, sides [2]side) error {
 	protocols := []protocol{http1}
 	if r.site.tls != nil {
@@ -31,17 +28,11 @@ func checkSameWork(ctx context.Context, r row, sides [2]side) error {
 		for _, req := range r.site.requestsOrDefault() {
 			var seen [2][]string
 			for i, c := range clients {
-				var err error
-				if seen[i], err = observe(ctx, c, req); err != nil {
+				lines, err := observe(ctx, c, req)
+				if err != nil {
 					return fmt.Errorf("ask the %s: %w", sides[i].name, err)
 				}
-				seen[i] = slices.DeleteFunc(seen[i], func(line string) bool {
-					name, _, _ := strings.Cut(strings.TrimPrefix(line, "answer "), ":")
-					return slices.Contains(r.ignoredHeaders, strings.ToLower(name))
-				})
-				if r.requiredProgram != "" {
-					seen[i] = keepEssentials(seen[i])
-				}
+				seen[i] = comparableLines(r, lines)
 			}
 			if !slices.Equal(seen[0], seen[1]) {
 				return fmt.Errorf("not the same work for %s over HTTP/%d: only the base has %q, and only the candidate %q",
@@ -102,6 +93,19 @@ func observe(ctx context.Context, c client, r request) ([]string, error) {
 	return slices.Sorted(maps.Keys(seen)), nil
 }
 
+// comparableLines removes those lines of observe in which the proxies of a row may differ.
+func comparableLines(r row, lines []string) []string {
+	lines = slices.DeleteFunc(lines, func(line string) bool {
+		headerName, _, _ := strings.Cut(strings.TrimPrefix(line, "answer "), ":")
+		return slices.Contains(r.ignoredHeaders, strings.ToLower(headerName))
+	})
+	// Traefik and Caddy add fewer request headers, so compare only the essential ones. That difference is in their favor.
+	if isTraefikOrCaddy := r.requiredProgram != ""; isTraefikOrCaddy {
+		return keepEssentials(lines)
+	}
+	return lines
+}
+
 // keepEssentials keeps the upstream, the status and size of the response, HSTS, and the headers that every reverse proxy sends by default.
 func keepEssentials(lines []string) []string {
 	kept := []string{"host", "x-forwarded-for", "x-forwarded-host", "x-forwarded-proto", "answer Strict-Transport-Security"}
@@ -122,17 +126,17 @@ func normalizeRequest(request string) []string {
 	for line := range strings.Lines(request) {
 		name, value, isHeader := strings.Cut(strings.TrimSpace(line), ":")
 		name = strings.ToLower(name)
-		switch {
-		case !isHeader:
-		case name == "x-request-id":
+		if name == "" {
+			continue // the empty line after the headers
+		}
+		if isHeader && name == "x-request-id" {
 			// Round the length down to a multiple of 8, so that a UUID (36 characters) equals nginx's request ID (32).
 			value = fmt.Sprintf(" %d characters", len(strings.TrimSpace(value))/8*8)
-		case name == "x-forwarded-port":
-			value = " its own"
 		}
-		if name != "" {
-			lines = append(lines, name+":"+value)
+		if isHeader && name == "x-forwarded-port" {
+			value = " its own" // Each proxy listens on another port.
 		}
+		lines = append(lines, name+":"+value)
 	}
 	slices.Sort(lines)
 	return lines
@@ -143,6 +147,7 @@ func normalizeResponseHeaders(h http.Header) (lines []string) {
 	for name, values := range h {
 		switch name {
 		case "Server", "Date", "Connection", "Content-Length":
+			continue
 		case "Set-Cookie":
 			lines = append(lines, name)
 		default:

@@ -32,7 +32,7 @@ func webSite(id *tlsIdentity) site {
 }
 
 // pageRequests returns the requests that a browser sends to load one page, as {path, headers, response size}.
-// The sizes are transfer sizes, after compression. The placeholder serial is replaced by a number that is unique to the visit.
+// The sizes are transfer sizes, after compression. serialPlaceholder is replaced by a number that is unique to the visit.
 // The special size notModified makes the backend respond with 304.
 func pageRequests() []request {
 	const kib = 1 << 10
@@ -98,36 +98,46 @@ func browserHeaders(destination, accept string) []string {
 
 // visitorLoad returns the load pattern for the web site. Its smallest unit is a whole round, so that both proxies get the same mix.
 func visitorLoad() loadPattern {
-	// connect returns a function that runs one round, and a cleanup function. That one is empty, because each visit closes its connections.
 	connect := func(target side) (func(context.Context) error, func()) {
+		// The TLS session caches last from round to round. A visitor without them makes a full handshake each time.
 		var sessions [visitors][lanes]tls.ClientSessionCache
 		for visitor := 0; visitor < visitors; visitor += resumesEvery {
 			for lane := range lanes {
 				sessions[visitor][lane] = tls.NewLRUClientSessionCache(1)
 			}
 		}
-		return func(ctx context.Context) error {
+		runRound := func(ctx context.Context) error {
 			g, ctx := errgroup.WithContext(ctx)
 			for visitor := range visitors {
-				var clients [lanes]client
-				for lane := range lanes {
-					switch {
-					case visitor%http1Every == 0:
-						clients[lane] = newClient(target, http1, sessions[visitor][lane])
-					case lane == 0:
-						clients[lane] = newClient(target, http2, sessions[visitor][lane])
-					default:
-						clients[lane] = clients[0] // all lanes share the HTTP/2 connection
-					}
-				}
-				g.Go(func() error { return visit(ctx, clients, target.sent.Add(1)) })
+				clients := newVisitorClients(target, visitor, sessions[visitor])
+				g.Go(func() error {
+					visitID := target.sent.Add(1) // a counter
+					return visit(ctx, clients, visitID)
+				})
 			}
 			return g.Wait()
-		}, func() {}
+		}
+		noCleanup := func() {} // Each visit closes its own connections.
+		return runRound, noCleanup
 	}
 	return loadPattern{
 		connect: connect, requestsPerStep: visitors * pageViews * len(pageRequests()), warmUpSteps: 3, countedSteps: 2,
 	}.inParallel(1, 1) // one round at a time
+}
+
+// newVisitorClients returns a visitor's client for each lane. With HTTP/1.1, each has its own connection. With HTTP/2, all share one.
+func newVisitorClients(target side, visitor int, sessions [lanes]tls.ClientSessionCache) (clients [lanes]client) {
+	if visitor%http1Every == 0 {
+		for lane := range lanes {
+			clients[lane] = newClient(target, http1, sessions[lane])
+		}
+		return clients
+	}
+	shared := newClient(target, http2, sessions[0])
+	for lane := range lanes {
+		clients[lane] = shared
+	}
+	return clients
 }
 
 // visitorLoadWithLongWarmUp is for routes with features such as a login. LuaJIT only compiles their code after thousands of requests.
