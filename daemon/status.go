@@ -92,7 +92,8 @@ func (rp *reporter) collectReports(loopStatus reconcile.Status) (admin.Status, a
 		HealthChecks: rp.inputs.checker.Stats(), LossGuard: rp.inputs.lossGuard.Condition(),
 	}
 	reports.MasterEnded = rp.plane.proxy.HasEnded(loopStatus.Proxy.MasterPID)
-	// The state log is the file that stores the routes. While nginx serves the revision that was restored from it, describe that state.
+	// The state log is the file that stores the routes. If the cluster cannot be read after a start, nginx serves the routes from that
+	// file (the last known good state). No build exists then, so the status has to describe the stored routes.
 	if reports.Loop.LastKnownGood && reports.LogRevision == reports.Loop.Proxy.Revision {
 		reports.StoredState = rp.plane.storedState()
 	}
@@ -142,7 +143,8 @@ func (dp *dataPlane) vipProcessStatus(ctx context.Context, reachability reach.Su
 		faults := conditions.Degrading().Messages() // only the conditions that make the host degraded
 		return &admin.Process{PID: s.PID, Version: s.Version, Faults: faults, ChangedKeys: s.ChangedKeys}, s.Grade, conditions
 	}
-	// The process is needed for VIPs, forwarded ports and IP routes. An unreachable node counts too, because it may just lack its route.
+	// The silence is only an error if the host needs the VIP process: for VIPs, for ports that the kernel forwards, or for IP routes to
+	// the pods. An unreachable node suggests that need too, because the cause may be an IP route that the VIP process should have added.
 	unreachableNodes := reachability.Ways[reach.WayNone]
 	needsIPRoutes := reachability.Routes > 0 || reachability.MissingRoutes > 0 || unreachableNodes > 0
 	if c.UsesVIPs() || dp.kernel.Needed() || needsIPRoutes {
@@ -201,23 +203,28 @@ func (rp *reporter) awaitStatus(ctx context.Context) admin.Status {
 	addPendingIf(!rp.env.isTemporary && !rp.plane.relay.Condition().Current, "the stream process has not acknowledged its streams")
 	daemonOnly := rp.statusAt(loopStatus)
 	s := rp.withProcesses(context.WithoutCancel(ctx), daemonOnly)
-	// The daemon considers the host up to date, but the grade that the VIP process reports still says otherwise.
-	addPendingIf(daemonOnly.Grade.Grade == grade.Current && s.Grade.Grade == grade.Stale,
-		"the VIP process does not know yet that this host is current")
+	vipProcessIsBehind := daemonOnly.Grade.Grade == grade.Current && s.Grade.Grade == grade.Stale
+	addPendingIf(vipProcessIsBehind, "the VIP process does not know yet that this host is current")
 	s.Pending = pending
 	return s
 }
 
-// awaitWorkers waits until all active nginx workers run the nginx.conf of loop, and have at least its revision of the routes.
-// It returns false if ctx ends first. Newer revisions do not extend the wait, so it also finishes in a constantly changing cluster.
-// It stores the workers' latest state in loop.
-func (dp *dataPlane) awaitWorkers(ctx context.Context, loop *reconcile.Status) bool {
-	lags := func(w luapush.Worker) bool { return w.Generation != loop.Proxy.Generation || w.Revision < loop.Applied }
+// awaitWorkers waits until every nginx worker that accepts connections has caught up with loopStatus. It returns false if ctx ends first.
+// It also stores the workers' latest reports in loopStatus.
+//
+// For example, if the loop has applied revision 41 of the routes, it waits until all workers have revision 41 or later. It does not
+// wait for a revision 42 that arrives meanwhile, so the wait also ends in a cluster that changes constantly.
+func (dp *dataPlane) awaitWorkers(ctx context.Context, loopStatus *reconcile.Status) bool {
+	isBehind := func(w luapush.Worker) bool {
+		runsOtherNginxConf := w.Generation != loopStatus.Proxy.Generation
+		hasOlderRoutes := w.Revision < loopStatus.Applied
+		return runsOtherNginxConf || hasOlderRoutes
+	}
 	for {
 		if s, err := dp.control.State(ctx); err == nil {
-			loop.Proxy.Workers = s.Workers
+			loopStatus.Proxy.Workers = s.Workers
 			serving := slices.DeleteFunc(slices.Clone(s.Workers), func(w luapush.Worker) bool { return w.Leaving })
-			if len(serving) > 0 && !slices.ContainsFunc(serving, lags) {
+			if len(serving) > 0 && !slices.ContainsFunc(serving, isBehind) {
 				return true
 			}
 		}

@@ -45,7 +45,8 @@ type syncer struct {
 	buildTimer symptoms.BuildTimer
 	// history lists the recent changes to nginx.
 	history *changes.History
-	// outline lazily summarizes the routes that were restored from disk. It is set to nil once the first build has been applied.
+	// outline returns a summary of the routes that were restored from disk, and computes it on the first call. It stands in for the
+	// build result after a start, and is set to nil once the first build has been applied.
 	outline atomic.Pointer[func() *compose.Result]
 	// loaded (capacity 1) signals that a complete state is served.
 	loaded chan struct{}
@@ -77,8 +78,8 @@ func (sy *syncer) buildLoop(ctx context.Context, metrics *admin.Metrics, events 
 	}
 	// Restore the last valid versions of the objects that are currently invalid.
 	lastGood := sy.inputs.lastGood.Load()
-	// Classless lists the Ingresses without a class that stay served because they were served before.
-	// Older releases did not store that list, so use all Ingresses that they served.
+	// An Ingress that names no class stays served if it was served before. Classless remembers these Ingresses across restarts.
+	// The list is nil after an upgrade from a release that did not store it. In that case, use all Ingresses of the stored routes.
 	if lastGood.Classless == nil {
 		lastGood.Classless = sy.plane.storedState().ServedIngresses()
 	}
@@ -91,8 +92,7 @@ func (sy *syncer) buildLoop(ctx context.Context, metrics *admin.Metrics, events 
 		Control: timedControl{sy.plane.control, metrics.ObservePush}, AppliedFile: sy.env.paths.AppliedConf,
 		Recorder: sy.history, Log: sy.env.log.With("component", "reconcile"),
 	}
-	// A "private" gateway is the temporary gateway of a command such as `headgate explain`. It must not contact backends or change the
-	// host's network.
+	// A command such as `headgate explain` starts a temporary gateway, which must not contact backends or change the host's network.
 	if !sy.env.isTemporary {
 		c.Checker = sy.inputs.checker
 		c.Forward = sy.plane.applyForwarding
@@ -128,33 +128,45 @@ func (sy *syncer) configure(c *reconcile.Config, active *activeConfig, builder *
 	}
 	// Once nginx has run with the custom directives, save them as the last valid versions.
 	saveIncluded := sync.OnceFunc(func() { sy.translator.saveIncluded(active.included) })
-	// Applied runs after each successful pass. It saves the state, and notifies the components and the status writer.
 	c.Applied = func(pass reconcile.Pass) {
 		saveIncluded()
-		sy.inputs.reachability.Applied()
-		wakeup.Send(sy.loaded)
-		sy.problems.Observe(pass.Result.Problems)
-		lastGood := builder.LastGood()
-		sy.inputs.lastGood.Keep(lastGood)
-		sy.outline.Store(nil)
-		sy.history.RecordPorts(time.Now(), pass.Result.Model.Streams)
-		sy.components.all.AfterSync(component.Sync{
-			Started: pass.Started, Config: &active.config, Options: &active.options, Objects: pass.Objects, Result: pass.Result,
-			Classless: lastGood.Classless,
-		})
-		gateways := gatewayapi.StatusesOf(pass.Result.Report)
-		// Record which Gateways this host serves, because the host that writes their status will ask.
-		sy.inputs.source.programmed.Set(programmed.Applied{Statuses: gateways, Leases: pass.Result.Leases, VIPs: active.options.VIPs})
-		// Write no status or Events for "shadowed" objects, which another controller still owns.
-		ingresses, problems := withoutShadowed(pass.Result)
-		// Leases and Freed are the assigned and the released pool addresses. Direct lists the addresses with direct server return.
-		sy.inputs.source.afterReconcile(kubestatus.Desired{
-			Snapshot: pass.Objects, Served: ingresses, Problems: problems, Classless: lastGood.Classless, Freed: lastGood.Freed,
-			Classes: pass.Result.ListedClasses,
-			Leases:  pass.Result.Leases, Direct: pass.Result.Direct.Addresses, Gateways: gateways, Policies: pass.Result.Policies,
-			HostAddresses: func() []netip.Addr { return sy.hostAddresses(active) },
-		})
+		sy.afterPass(pass, active, builder)
 	}
+}
+
+// afterPass runs after each successful pass of the loop. It saves the state, and notifies the components and the status writer.
+func (sy *syncer) afterPass(pass reconcile.Pass, active *activeConfig, builder *loopBuilder) {
+	sy.inputs.reachability.Applied()
+	wakeup.Send(sy.loaded)
+	sy.problems.Observe(pass.Result.Problems)
+	lastGood := builder.LastGood()
+	sy.inputs.lastGood.Keep(lastGood)
+	sy.outline.Store(nil)
+	sy.history.RecordPorts(time.Now(), pass.Result.Model.Streams)
+	sy.components.all.AfterSync(component.Sync{
+		Started: pass.Started, Config: &active.config, Options: &active.options, Objects: pass.Objects, Result: pass.Result,
+		Classless: lastGood.Classless,
+	})
+
+	// Only one host of the group writes the status of the Gateways. It asks the others what they serve, so record this host's response.
+	gateways := gatewayapi.StatusesOf(pass.Result.Report)
+	sy.inputs.source.programmed.Set(programmed.Applied{Statuses: gateways, Leases: pass.Result.Leases, VIPs: active.options.VIPs})
+
+	// Write no status or Events for the objects that another controller still owns.
+	ingresses, problems := withoutShadowed(pass.Result)
+	sy.inputs.source.afterReconcile(kubestatus.Desired{
+		Snapshot:      pass.Objects,
+		Served:        ingresses,
+		Problems:      problems,
+		Classless:     lastGood.Classless,
+		Freed:         lastGood.Freed,
+		Classes:       pass.Result.ListedClasses,
+		Leases:        pass.Result.Leases,
+		Direct:        pass.Result.Direct.Addresses,
+		Gateways:      gateways,
+		Policies:      pass.Result.Policies,
+		HostAddresses: func() []netip.Addr { return sy.hostAddresses(active) },
+	})
 }
 
 // newestObjects returns the latest objects, even if the loop has not applied them yet.

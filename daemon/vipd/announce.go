@@ -16,12 +16,11 @@ import (
 	"headgate/vip/speaker"
 )
 
-// routers connects the speaker to BGP, by implementing speaker.Routers. The speaker is the state machine that decides which virtual
-// IPs (VIPs) this host serves. routers announces them to the BGP peers, and keeps them on the loopback interface.
-// Despite its name, bgp.Speaker is a different thing: it only runs the BGP sessions.
+// routers announces this host's virtual IPs (VIPs) to the BGP peers, and keeps them on the loopback interface.
+// It implements speaker.Routers. The state machine in package speaker decides which VIPs this host serves.
 type routers struct {
 	host       string
-	bgp        *bgp.Speaker
+	bgp        *bgp.Speaker // runs the BGP sessions; unrelated to package speaker
 	loopback   *loopback
 	configured []speaker.VIP // all VIPs of the configuration
 	alone      bool          // gossip.members names no other host
@@ -85,7 +84,8 @@ func modeOf(m bgpconfig.Mode) speaker.Mode {
 // setPlan applies new BGP settings. The addresses of Services switch between ARP and BGP when the Services are next applied.
 // The VIPs from the configuration file keep their mode.
 //
-// Graceful restart is only enabled for a single host. In a group, it would make the routers keep sending traffic to a killed process.
+// With graceful restart, a router keeps a host's routes after the BGP session has ended. That helps a single host, whose nginx keeps
+// serving while this process restarts. In a group it stays off, because the routers should switch to the other hosts immediately.
 func (r *routers) setPlan(plan bgpconfig.Plan) {
 	if r.alone {
 		plan = plan.WithGracefulRestart(longLifetime)
@@ -157,12 +157,9 @@ func (r *routers) setServices(state *serviceState) {
 		if !state.modes[address].BGP() || slices.Contains(state.network.VIPs, address) {
 			continue
 		}
-		_, seen := kernelOnly[address]
-		if s.Local { // A local process serves this port.
-			kernelOnly[address] = false
-		} else if !seen {
-			kernelOnly[address] = true
-		}
+		otherPortsAreKernelOnly, hasOtherPorts := kernelOnly[address]
+		needsLocalProcess := s.Local || (hasOtherPorts && !otherPortsAreKernelOnly)
+		kernelOnly[address] = !needsLocalProcess
 	}
 	previous := *r.kernelOnly.Swap(&kernelOnly)
 	if !maps.Equal(kernelOnly, previous) {
@@ -170,8 +167,11 @@ func (r *routers) setServices(state *serviceState) {
 	}
 }
 
-// run watches the BGP sessions, and delays announcements after all sessions were lost. Such a host may have been cut off from the
-// other gateway hosts too. Until it has rejoined them, it would reset their connections instead of forwarding the packets.
+// run watches the BGP sessions, and delays the announcements after all sessions were lost.
+//
+// For example, edge1's cable is unplugged, and edge2 accepts all new connections. When the cable is back, BGP may recover before edge1
+// has found edge2 again. If edge1 announced the VIP now, it would receive packets of edge2's connections, and would reset them instead
+// of forwarding them. So edge1 counts as isolated until it has rejoined the group.
 func (r *routers) run(ctx context.Context) error {
 	var establishedAt time.Time // zero while no session is established
 	for {
@@ -185,14 +185,16 @@ func (r *routers) run(ctx context.Context) error {
 		case <-r.bgp.Changed():
 		case <-nextCheck:
 		}
-		switch up := r.bgp.Established(); {
-		case up && establishedAt.IsZero():
+		hadSession := !establishedAt.IsZero()
+		hasSession := r.bgp.Established()
+		if hasSession && !hadSession {
 			establishedAt = time.Now()
-		case !up && !establishedAt.IsZero(): // The last session has just been lost.
+		}
+		if hadSession && !hasSession {
 			establishedAt = time.Time{}
 			r.setIsolated(!r.alone) // A single host has no group that it could be cut off from.
 		}
-		if r.isolated.Load() && !establishedAt.IsZero() && r.rejoined(establishedAt) {
+		if r.isolated.Load() && hasSession && r.rejoined(establishedAt) {
 			r.setIsolated(false)
 		}
 		r.signalChange()

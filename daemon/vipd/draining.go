@@ -28,10 +28,9 @@ import (
 //
 // After moves from A to B to C, all three hosts may have connections. They form a ring, in which each host forwards to the next, until
 // the packet finds its socket. If no ring is possible, they form a chain of previous owners: C forwards to B, and B to A.
-// The "speaker" is the state machine that moves the VIPs, and calls the drainer.
 //
-// A VIP has a name, and may consist of many addresses. A "holder" is another host that may have connections for a VIP. Its field Owner
-// is false once it has handed the VIP over.
+// The state machine that moves the VIPs (package speaker) calls the drainer. It refers to a VIP by name, because one VIP may consist of
+// many addresses.
 type drainer struct {
 	yieldCPU          func()         // called between kernel updates
 	kernel            *drain.Drainer // programs the kernel; nil if draining is off
@@ -40,7 +39,7 @@ type drainer struct {
 	configured        drainableVIPs                 // the VIPs from headgate.yaml
 	current           atomic.Pointer[drainableVIPs] // configured, plus the addresses of Services
 	interfacesChanged chan struct{}                 // signals that the interfaces in current have changed; capacity 1
-	whyUnavailable    map[bool]string               // by IP family, as in whyUnavailable[address.Is6()]
+	whyUnavailable    map[drainFamily]string        // why draining does not work for an IP family; no entry if it works
 	queue             chan forwardUpdate            // updates that run applies in the background
 	host              election.Host
 	addressesOf       func(host string) []netip.Addr // returns the addresses of another host
@@ -56,6 +55,9 @@ type drainer struct {
 	updateMu     sync.Mutex     // guards lastSequence; held while a queued update is applied
 	lastSequence map[string]int // sequence number of the newest update for each VIP
 }
+
+// drainFamily is an IP family. The kernel may support draining for only one of the two.
+type drainFamily struct{ ipv6 bool }
 
 // nextHop is where packets without a local connection are forwarded.
 type nextHop struct {
@@ -84,13 +86,22 @@ const crashGrace = 2 * time.Second
 var errNoAddress = errors.New("the old owner reported no address in a network of this host")
 
 // newDrainer never fails. If draining is not possible, a move cuts connections, as it does with VRRP.
-func newDrainer(c config.Config, host, stateFile string, log *slog.Logger, throttle func()) *drainer {
+func newDrainer(c config.Config, host, stateFile string, log *slog.Logger, yieldCPU func()) *drainer {
 	d := &drainer{
-		keepDuration: time.Duration(c.VIP.KeepFlows), log: log, interfacesChanged: make(chan struct{}, 1),
-		configured:     drainableVIPs{addressesByVIP: map[string][]netip.Addr{}, interfaceByVIP: map[string]string{}},
-		whyUnavailable: map[bool]string{}, queue: make(chan forwardUpdate, maxQueued), lastSequence: map[string]int{}, owned: map[string]bool{},
-		host: election.Host(host), ringMembers: map[string][]speaker.Holder{}, nextHops: map[string]nextHop{}, takeoverIDs: map[string]uint32{},
-		addressesOf: func(string) []netip.Addr { return nil }, yieldCPU: throttle,
+		keepDuration:      time.Duration(c.VIP.KeepFlows),
+		log:               log,
+		interfacesChanged: make(chan struct{}, 1),
+		configured:        drainableVIPs{addressesByVIP: map[string][]netip.Addr{}, interfaceByVIP: map[string]string{}},
+		whyUnavailable:    map[drainFamily]string{},
+		queue:             make(chan forwardUpdate, maxQueued),
+		lastSequence:      map[string]int{},
+		owned:             map[string]bool{},
+		host:              election.Host(host),
+		ringMembers:       map[string][]speaker.Holder{},
+		nextHops:          map[string]nextHop{},
+		takeoverIDs:       map[string]uint32{},
+		addressesOf:       func(string) []netip.Addr { return nil },
+		yieldCPU:          yieldCPU,
 	}
 	// OnLinkVIPs selects the VIPs that are announced by ARP or NDP, and not by BGP.
 	for _, g := range c.OnLinkVIPs().All() {
@@ -107,12 +118,11 @@ func newDrainer(c config.Config, host, stateFile string, log *slog.Logger, throt
 	if d.keepDuration == 0 || len(c.Gossip.Peers) == 0 {
 		return d
 	}
-	kernelDrainer, err := drain.New(drain.Config{StateFile: stateFile, Interfaces: c.OnLinkVIPs().Interfaces(), Log: log, Yield: throttle})
+	kernelDrainer, err := drain.New(drain.Config{StateFile: stateFile, Interfaces: c.OnLinkVIPs().Interfaces(), Log: log, Yield: yieldCPU})
 	if err != nil {
 		log.Warn("connections are cut by planned moves", "err", err)
-		const ipv4, ipv6 = false, true
-		d.whyUnavailable[ipv4] = err.Error()
-		d.whyUnavailable[ipv6] = err.Error()
+		d.whyUnavailable[drainFamily{ipv6: false}] = err.Error()
+		d.whyUnavailable[drainFamily{ipv6: true}] = err.Error()
 		return d
 	}
 	d.kernel = kernelDrainer
@@ -128,7 +138,7 @@ func (d *drainer) checkKernelSupport() {
 			continue
 		}
 		if err := d.kernel.Available(d.configured.allAddresses[i]); err != nil {
-			d.whyUnavailable[ipv6] = err.Error()
+			d.whyUnavailable[drainFamily{ipv6: ipv6}] = err.Error()
 			d.log.Warn("connections are cut by planned moves to this host", "ipv6", ipv6, "err", err)
 		}
 	}
@@ -175,35 +185,61 @@ func (d *drainer) onTransition(transition speaker.Transition) {
 	if transition.To == speaker.Active && transition.Reason == speaker.HandedOver {
 		d.takeoverIDs[transition.VIP] = rand.Uint32() | 1 // only needs to be new and nonzero
 	}
-	switch {
-	case d.kernel == nil, len(d.addresses(transition.VIP)) == 0: // Draining is off, or does not apply to this VIP.
-	case transition.Reason == speaker.HandedOver && transition.From == speaker.Active: // This host hands the VIP over.
-		// Keep holds the addresses on the loopback interface until the given time.
-		if err := d.kernel.Keep(d.addresses(transition.VIP), now.Add(d.keepDuration)); err != nil {
-			d.log.Warn("open connections may not survive the move", "vip", transition.VIP, "err", err)
-		}
-		if d.hasRing(transition.VIP) { // A chain needs no update on the old owner.
-			d.forwardToNextInRing(transition.VIP, d.applyAsync)
-		}
-	case transition.Reason == speaker.HandedOver && d.hasRing(transition.VIP): // This host receives the VIP.
-		d.forwardToNextInRing(transition.VIP, d.applyNow)
-	case transition.Reason == speaker.HandedOver: // Without a ring, forward to the previous owner.
-		d.forward(transition.VIP, transition.Member, drain.Ring{TakeoverID: d.takeoverIDs[transition.VIP]}, d.applyNow)
-	case transition.Reason == speaker.OwnerCrashed: // This host replaces a crashed owner. Any earlier forwarding expires on its own.
-		delete(d.nextHops, transition.VIP) // The crashed host rejoins the ring after its restart.
+	if d.kernel == nil || len(d.addresses(transition.VIP)) == 0 {
+		return // Draining is off, or does not apply to this VIP.
+	}
+	if transition.Reason != speaker.HandedOver {
+		d.onUnplannedTransition(transition, now)
+		return
+	}
+	if transition.From == speaker.Active {
+		d.onHandoverFromThisHost(transition.VIP, now)
+		return
+	}
+	d.onHandoverToThisHost(transition.VIP, transition.Member)
+}
+
+// onHandoverFromThisHost keeps the VIP's addresses on the loopback interface, so that this host's open connections continue to work.
+func (d *drainer) onHandoverFromThisHost(vip string, now time.Time) {
+	if err := d.kernel.Keep(d.addresses(vip), now.Add(d.keepDuration)); err != nil {
+		d.log.Warn("open connections may not survive the move", "vip", vip, "err", err)
+	}
+	if d.hasRing(vip) { // A chain needs no update on the old owner.
+		d.forwardToNextInRing(vip, d.applyAsync)
+	}
+}
+
+// onHandoverToThisHost starts to forward the packets that belong to the connections of earlier owners.
+func (d *drainer) onHandoverToThisHost(vip string, previousOwner election.Host) {
+	if d.hasRing(vip) {
+		d.forwardToNextInRing(vip, d.applyNow)
+		return
+	}
+	chain := drain.Ring{TakeoverID: d.takeoverIDs[vip]} // A Ring without hosts describes a chain.
+	d.forward(vip, previousOwner, chain, d.applyNow)
+}
+
+// onUnplannedTransition updates the forwarding when this host takes a VIP without a handover, as in a failover.
+func (d *drainer) onUnplannedTransition(transition speaker.Transition, now time.Time) {
+	vip := transition.VIP
+	if transition.Reason == speaker.OwnerCrashed {
+		// Any earlier forwarding expires on its own. The crashed host rejoins the ring after its restart.
+		delete(d.nextHops, vip)
 		d.forwardToCrashedOwner(forwardUpdate{
-			vip: transition.VIP, targets: d.addressesOf(string(transition.Member)), until: now.Add(min(d.keepDuration, crashGrace)),
+			vip: vip, targets: d.addressesOf(string(transition.Member)), until: now.Add(min(d.keepDuration, crashGrace)),
 		})
-	case transition.To == speaker.Active && d.hasRing(transition.VIP): // This host takes the VIP without a handover.
-		d.forwardToNextInRing(transition.VIP, d.applyAsync)
+		return
+	}
+	if transition.To == speaker.Active && d.hasRing(vip) {
+		d.forwardToNextInRing(vip, d.applyAsync)
 	}
 }
 
 // setHolders records which other hosts may have connections for a VIP, and updates the ring. It runs in the speaker's goroutine.
-func (d *drainer) setHolders(vip string, holders []speaker.Holder) {
-	d.ringMembers[vip] = holders
+func (d *drainer) setHolders(vip string, otherHosts []speaker.Holder) {
+	d.ringMembers[vip] = otherHosts
 	// If another host is taking over this host's VIP, onTransition is about to update the ring.
-	beingTakenOver := d.owns(vip) && slices.ContainsFunc(holders, func(h speaker.Holder) bool { return h.Owner })
+	beingTakenOver := d.owns(vip) && slices.ContainsFunc(otherHosts, func(h speaker.Holder) bool { return h.Owner })
 	if beingTakenOver || d.kernel == nil {
 		return
 	}
@@ -237,9 +273,9 @@ func (d *drainer) owns(vip string) bool {
 // forwardToNextInRing makes the kernel forward to the next host in the ring. If no other host is left, it keeps forwarding to the last
 // one briefly, in case that host returns. After that, packets of unknown connections get a reset.
 func (d *drainer) forwardToNextInRing(vip string, apply func(forwardUpdate)) {
-	holders := d.ringMembers[vip]
-	if next := speaker.NextInRing(d.host, holders); next != "" {
-		ring := drain.Ring{Hosts: len(holders) + 1, Copies: d.canSendCopies(vip), TakeoverID: d.takeoverIDs[vip]}
+	otherHosts := d.ringMembers[vip]
+	if next := speaker.NextInRing(d.host, otherHosts); next != "" {
+		ring := drain.Ring{Hosts: len(otherHosts) + 1, Copies: d.canSendCopies(vip), TakeoverID: d.takeoverIDs[vip]}
 		d.forward(vip, next, ring, apply)
 		return
 	}
@@ -252,9 +288,11 @@ func (d *drainer) forwardToNextInRing(vip string, apply func(forwardUpdate)) {
 	}
 }
 
-// canSendCopies reports whether copies of packets may be sent around the ring. A host sends a copy if it is unsure whether a
-// packet belongs to one of its own connections. That requires that all hosts except the owner have reported a handover,
-// because any other host would reset the connection.
+// canSendCopies reports whether copies of packets may be sent around the ring.
+//
+// A host with a socket in TIME_WAIT cannot tell whether a packet belongs to that socket, or to a newer connection on another host.
+// So it processes the packet, and also forwards a marked copy. Only a host that has completed its handover recognizes the mark. A former
+// owner that still considers itself the owner would respond with a reset. Copies are therefore safe only if there is at most one owner.
 func (d *drainer) canSendCopies(vip string) bool {
 	owners := 0
 	for _, h := range d.ringMembers[vip] {
@@ -305,7 +343,7 @@ func (d *drainer) nextSequence(vip string) int {
 // a thousand addresses.
 func (d *drainer) forward(vip string, to election.Host, ring drain.Ring, apply func(forwardUpdate)) {
 	const recent = time.Second
-	next := nextHop{to, ring, time.Now()}
+	next := nextHop{to: to, ring: ring, updatedAt: time.Now()}
 	before := d.nextHops[vip]
 	if before.to == to && before.ring == ring && next.updatedAt.Sub(before.updatedAt) < min(recent, d.keepDuration/2) {
 		return
@@ -318,7 +356,7 @@ func (d *drainer) applyToKernel(update forwardUpdate) {
 	vips := d.addresses(update.vip)
 	for _, ipv6 := range []bool{false, true} {
 		inFamily := slices.DeleteFunc(slices.Clone(vips), func(a netip.Addr) bool { return a.Is6() != ipv6 })
-		if len(inFamily) == 0 || d.whyUnavailable[ipv6] != "" {
+		if len(inFamily) == 0 || d.whyUnavailable[drainFamily{ipv6: ipv6}] != "" {
 			continue
 		}
 		if err := d.forwardTo(inFamily, update); err != nil {

@@ -19,7 +19,7 @@ import (
 // hookCapability appears in the gossip metadata of a host that has a vip.hook. Other hosts are not asked for the state of their hook.
 const hookCapability = "hook"
 
-// acceptDuration is how long a former owner keeps accepting a VIP's traffic after it last saw that the new owner's hook was pending.
+// acceptDuration is how long a former owner keeps accepting a VIP's traffic. The period is renewed while the new owner's hook is pending.
 const acceptDuration = 20 * time.Second
 
 // floatingIPs supports hosting providers at which a virtual IP (VIP) is moved by an API call. The administrator's program vip.hook
@@ -127,7 +127,8 @@ func (p *Process) handleFloatingQuery() ([]byte, error) {
 
 // Accept implements floating.Group. It keeps the VIP on the loopback interface, because the provider may still route it to this host.
 func (f *floatingIPs) Accept(vip string) {
-	// Use the mechanism of connection draining, which is nil if draining is off. Renew the deadline only when half of it has passed.
+	// The code that keeps connections alive after a move can already put an address there. It is nil if that feature is off.
+	// Accept is called repeatedly, so renew the deadline only when half of the period has passed.
 	kernelDrainer := f.process.drainer.kernel
 	addresses := f.addresses[vip]
 	if kernelDrainer == nil || time.Until(kernelDrainer.KeptUntil(addresses[0])) > acceptDuration/2 {
@@ -149,10 +150,10 @@ func (f *floatingIPs) status() *vipclient.Hook {
 	}
 }
 
-// finishDrain waits for the hooks of the new owners after this host has given up its VIPs, and returns notes for the administrator.
-// If a hook does not succeed in time, it undoes the drain. A drain is the administrator's command to move all VIPs off this host.
-// before is the status from before that command.
-func (f *floatingIPs) finishDrain(ctx context.Context, before vipclient.Status) (notes string, err error) {
+// finishDrain is the last step of the drain command, with which an administrator moves all VIPs off this host before maintenance.
+// The VIPs have new owners by now, but the provider may send their traffic here until the hooks of those owners have succeeded.
+// finishDrain waits for that, and returns notes for the administrator. If a hook does not succeed in time, it undoes the drain.
+func (f *floatingIPs) finishDrain(ctx context.Context, beforeDrain vipclient.Status) (notes string, err error) {
 	if f == nil {
 		return "", nil
 	}
@@ -172,11 +173,11 @@ func (f *floatingIPs) finishDrain(ctx context.Context, before vipclient.Status) 
 		return notes, nil
 	}
 	failure := fmt.Errorf("the provider may still route to this host after %s (vip.hookTimeout): %s", f.timeout, strings.Join(reasons, "; "))
-	if before.Draining { // The host was already drained before this command, so there is nothing to undo.
+	if beforeDrain.Draining { // The host was already drained before this command, so there is nothing to undo.
 		return "", fmt.Errorf("%w. This host keeps serving that traffic, so do not stop it", failure)
 	}
 	// Take back the VIPs that this host owned, and whose hook has not succeeded yet.
-	toTakeBack := slices.DeleteFunc(ownedVIPs(before), func(vip string) bool { return !slices.Contains(pending, vip) })
+	toTakeBack := slices.DeleteFunc(ownedVIPs(beforeDrain), func(vip string) bool { return !slices.Contains(pending, vip) })
 	if err := f.undoDrain(ctx, toTakeBack); err != nil {
 		return "", fmt.Errorf("%w. This host keeps serving that traffic, so do not stop it. The drain could not be undone: %w", failure, err)
 	}

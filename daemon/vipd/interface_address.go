@@ -2,21 +2,20 @@ package vipd
 
 import "time"
 
-// An interface is "mute" if it lacks an IP address of the host, so that replies from its virtual IPs (VIPs) cannot reach the clients.
-// muteGrace is how long that is tolerated before the VIPs move away. systemd-networkd briefly removes the address when it reconfigures
-// an interface, which should not cause a failover.
+// muteGrace is how long an interface may lack the host's own IP address before its virtual IPs (VIPs) move away. Without that address,
+// the VIPs are unreachable. The grace period exists because systemd-networkd briefly removes the address when it reconfigures an interface.
 const muteGrace = 2 * time.Second
 
-// muteState tracks how long an interface has been mute.
+// muteState tracks how long an interface has been unreachable.
 type muteState struct {
 	hasWorked     bool      // there is no grace period for an interface that has never worked
 	since         time.Time // zero while the interface works
-	inGracePeriod bool      // mute for less than muteGrace
+	inGracePeriod bool      // unreachable for less than unreachableGrace
 }
 
 // next returns the state after another check of the interface.
-func (s muteState) next(mute bool, now time.Time) muteState { //nolint:revive // flag-parameter: it is the result of the check
-	if !mute {
+func (s muteState) next(unreachable bool, now time.Time) muteState { //nolint:revive // flag-parameter: it is a result
+	if !unreachable {
 		return muteState{hasWorked: true}
 	}
 	if s.since.IsZero() {

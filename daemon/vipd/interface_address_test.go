@@ -5,14 +5,14 @@ import (
 	"time"
 )
 
-// An interface is "mute" while it has no host address. If it loses its address, it keeps its VIPs for a grace period. An interface
+// An interface is unreachable without a host address. If it loses its address, it keeps its VIPs for a grace period. An interface
 // that never had an address gets no grace period.
 func TestGracePeriodAfterAnInterfaceLosesItsAddress(t *testing.T) {
 	start := time.Now()
 	var state muteState
 	for _, step := range []struct {
-		elapsed               time.Duration
-		mute, wantGracePeriod bool
+		elapsed                      time.Duration
+		unreachable, wantGracePeriod bool
 	}{
 		{0, true, false}, // no address from the start
 		{time.Second, false, false},
@@ -24,7 +24,7 @@ func TestGracePeriodAfterAnInterfaceLosesItsAddress(t *testing.T) {
 		{2*time.Hour + 2*muteGrace, true, false},
 		{3 * time.Hour, false, false},
 	} {
-		state = state.next(step.mute, start.Add(step.elapsed))
+		state = state.next(step.unreachable, start.Add(step.elapsed))
 		if state.inGracePeriod != step.wantGracePeriod {
 			t.Errorf("after %s: inGracePeriod is %t, want %t", step.elapsed, state.inGracePeriod, step.wantGracePeriod)
 		}

@@ -21,9 +21,6 @@ import (
 //
 // Each address has a lifetime in the kernel, and expires unless it is refreshed. The lifetime is normally short, so that a failed host
 // soon stops responding for a VIP that another host takes over. A host without a possible successor uses longLifetime instead.
-//
-// An interface is "mute" if replies from its IPv4 VIPs cannot reach the clients. That happens if a VIP is a /32, and the host has no
-// address of its own in that network.
 type kernel struct {
 	addresses    *addr.Set
 	markerFile   string        // path of the marker file
@@ -33,8 +30,8 @@ type kernel struct {
 	hasIPv4VIPs  map[string]bool       // the interfaces that have IPv4 VIPs
 	slash32VIPs  map[string]netip.Addr // for each interface with /32 VIPs, one of these VIPs
 	muteReasons  map[string]string     // the most recently logged reason, by interface
-	muteStates   map[string]muteState  // by interface; tracks the grace period before an interface counts as mute
-	recheckTimer *time.Timer           // checks the mute interfaces again
+	muteStates   map[string]muteState  // by interface; tracks the grace period before an interface counts as unreachable
+	recheckTimer *time.Timer           // checks the unreachable interfaces again
 }
 
 func newKernel(addresses *addr.Set, markerFile string, vips []config.VIPGroup, log *slog.Logger) *kernel {
@@ -44,7 +41,7 @@ func newKernel(addresses *addr.Set, markerFile string, vips []config.VIPGroup, l
 		muteStates:   map[string]muteState{},
 		recheckTimer: time.AfterFunc(muteRecheckInterval, addresses.Recheck),
 	}
-	k.recheckTimer.Stop() // muteReason starts it when needed.
+	k.recheckTimer.Stop() // unreachableReason starts it when needed.
 	for _, g := range vips {
 		for _, text := range g.Addresses {
 			p, err := config.ParseVIP(text)
@@ -129,10 +126,13 @@ func (k *kernel) Link(name string) (speaker.Link, error) {
 	return link, nil
 }
 
-// muteRecheckInterval is how often a mute interface is polled, because no event reports that it has received an address.
+// muteRecheckInterval is how often an unreachable interface is polled, because no event reports that it has received an address.
 const muteRecheckInterval = time.Second
 
-// muteReason returns why the interface is mute and how to fix that, or "" if it works. It logs each change.
+// muteReason returns why the IPv4 VIPs on an interface are unreachable and how to fix that, or "" if they work. It logs each change.
+//
+// For example, the VIP is 192.0.2.10/32, and the host has no address of its own in 192.0.2.0/24. The kernel then has no route to that
+// network, so the responses cannot reach the clients.
 func (k *kernel) muteReason(name string, vip netip.Addr) string {
 	why, err := k.addresses.UnreachableReason(name, vip)
 	if err != nil {
@@ -143,8 +143,8 @@ func (k *kernel) muteReason(name string, vip netip.Addr) string {
 		k.recheckTimer.Reset(muteRecheckInterval)
 	}
 	// Tolerate a brief loss of the address, as during a reconfiguration of the interface, so that it causes no failover.
-	isMute := why != ""
-	state := k.muteStates[name].next(isMute, time.Now())
+	isUnreachable := why != ""
+	state := k.muteStates[name].next(isUnreachable, time.Now())
 	k.muteStates[name] = state
 	if state.inGracePeriod {
 		why = ""

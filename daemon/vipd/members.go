@@ -25,12 +25,12 @@ import (
 type members struct {
 	gossip            *gossip.Gossip
 	detector          *heartbeat.Detector
-	heartbeatPort     uint16                     // for heartbeats
+	heartbeatPort     uint16                     // where this host's detector listens
 	events            chan<- speaker.MemberEvent // to the speaker
 	ownAddresses      func() []netip.Addr        // this host's addresses on the VIPs' networks
 	log               *slog.Logger
 	interfacesChanged <-chan struct{} // signals that ownAddresses may have changed
-	dsrManager        *dsr.Manager    // dsrManager server return; must be set before run
+	dsrManager        *dsr.Manager    // manages direct server return; must be set before run
 	metadataChanged   chan struct{}   // signals that the metadata for direct server return has changed; capacity 1
 	publishedMetadata string          // the metadata that was last published
 
@@ -151,10 +151,11 @@ func (m *members) run(ctx context.Context) error {
 	}
 }
 
-// syncDetector updates the known hosts from gossip, and passes them to the heartbeat detector.
-func (m *members) syncDetector(ctx context.Context) {
-	now := time.Now()
+// updateKnownHosts updates m.known from gossip. It returns the hosts to monitor, the names of the hosts that it has just forgotten,
+// and whether the hosts or their heartbeat addresses have changed.
+func (m *members) updateKnownHosts(now time.Time) (hosts []heartbeat.Member, forgotten []string, changed bool) {
 	m.mu.Lock()
+	defer m.mu.Unlock()
 	before := maps.Clone(m.known)
 	// Mark all hosts as lost. The next loop clears the mark for the hosts that gossip still knows.
 	for name, entry := range m.known {
@@ -166,19 +167,24 @@ func (m *members) syncDetector(ctx context.Context) {
 	for _, g := range m.gossip.Members() {
 		m.known[g.Name] = parseMember(g, m.heartbeatPort)
 	}
-	var forgotten []string
 	for name, entry := range m.known {
-		if !entry.lostAt.IsZero() && now.Sub(entry.lostAt) > forgetAfter && !m.isAlive(name) {
+		lostLongAgo := !entry.lostAt.IsZero() && now.Sub(entry.lostAt) > forgetAfter
+		if lostLongAgo && !m.isAlive(name) {
 			delete(m.known, name)
 			forgotten = append(forgotten, name)
 		}
 	}
-	changed := !maps.EqualFunc(before, m.known, func(a, b member) bool { return a.heartbeatAddress == b.heartbeatAddress })
-	hosts := make([]heartbeat.Member, 0, len(m.known))
+	changed = !maps.EqualFunc(before, m.known, func(a, b member) bool { return a.heartbeatAddress == b.heartbeatAddress })
+	hosts = make([]heartbeat.Member, 0, len(m.known))
 	for name, entry := range m.known {
 		hosts = append(hosts, heartbeat.Member{Host: name, Address: entry.heartbeatAddress})
 	}
-	m.mu.Unlock()
+	return hosts, forgotten, changed
+}
+
+// syncDetector passes the hosts that gossip has discovered to the heartbeat detector, and tells the speaker about forgotten hosts.
+func (m *members) syncDetector(ctx context.Context) {
+	hosts, forgotten, changed := m.updateKnownHosts(time.Now())
 	if !changed {
 		return
 	}
@@ -199,7 +205,8 @@ func (m *members) isAlive(name string) bool {
 
 // forwardEvent translates an event of the heartbeat detector, and sends it to the speaker.
 func (m *members) forwardEvent(ctx context.Context, e heartbeat.Event) {
-	// While the returning host was cut off, it may have claimed the provider's floating IPs. So run this host's vip.hook again.
+	// Up means that heartbeats arrive from a host. If that host was cut off until now, it may have considered this host dead, and told the
+	// provider to route the floating IPs to itself. Run this host's vip.hook again to get them back.
 	if e.Kind == heartbeat.Up && m.floating != nil {
 		m.floating.assigner.Recheck()
 	}
