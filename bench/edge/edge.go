@@ -30,8 +30,8 @@ const (
 	readyTimeout  = 60 * time.Second
 )
 
-// These CPU priorities imitate the systemd units. headgate-proxy.service has Nice=-10, and `headgate proxy start` gives nginx the
-// session priority and time slice that stage.HighPriority stands for. headgate.service has the normal priority.
+// A benchmark does not run under systemd, so it sets the CPU priorities of production itself. There, nginx is favoured (Nice=-10 and
+// further scheduler settings), and the daemon has the normal priority.
 const (
 	proxyPriority  = stage.HighPriority
 	daemonPriority = stage.NormalPriority
@@ -118,7 +118,7 @@ func (g *Gateway) configPath() string { return filepath.Join(g.dir, "headgate.ya
 
 // Run starts the daemon. It can be called again after the daemon has exited.
 func (g *Gateway) Run(ctx context.Context) (err error) {
-	// The stage calls this during cleanup to find the nginx processes. ctx may be canceled by then.
+	// nginx can outlive the daemon, so the stage needs its PIDs to stop it. It calls this function during cleanup, when ctx may be canceled.
 	detachedProcesses := func() []int { return g.proxyProcesses(context.WithoutCancel(ctx)) }
 	g.process, err = g.stage.StartWithPriority(ctx, daemonPriority, g.config.Name, detachedProcesses, g.config.Binary,
 		"run", "--config", g.configPath())
@@ -307,7 +307,7 @@ func (g *Gateway) masterPID(ctx context.Context) int {
 	if status, err := g.Status(ctx); err == nil && status.Proxy.MasterPID != 0 {
 		return status.Proxy.MasterPID
 	}
-	text, err := os.ReadFile(filepath.Join(g.dir, "run", "nginx.pid"))
+	text, err := os.ReadFile(filepath.Join(g.runtimeDir(), "nginx.pid"))
 	if err != nil {
 		return 0
 	}

@@ -7,7 +7,6 @@ import (
 	"net/netip"
 	"os"
 	"runtime"
-	"slices"
 	"testing"
 	"time"
 
@@ -42,56 +41,78 @@ func (l *cpuLab) must(err error) {
 // sampleKey identifies a cell of the report by the keys of a forwarder and a workload, such as "haproxy" and "cpu_gb" (transfer 1 GB).
 type sampleKey struct{ forwarder, workload string }
 
-// measureCPU measures how much CPU time each forwarder adds, compared with a direct connection from the client to the pod.
+// cpuSamples holds the results of all rounds.
+type cpuSamples struct {
+	// added has the CPU seconds that a forwarder has added to the baseline, one value for each round.
+	added map[sampleKey][]float64
+	// pairUsage has the details behind those values, but only for the forwarders that run on the pair of headgate hosts.
+	pairUsage map[sampleKey][]usage
+	// idle is the total usage of the pair's VIP process during the baselines, when no traffic passes through it.
+	idle usage
+}
+
+// measureCPU measures how much CPU time each forwarder adds to the baseline, a direct connection from the client to the pod.
 //
 // The first pairForwarderCount forwarders run on the pair of headgate hosts. Their VIP process uses CPU time even without traffic, so
 // each of them gets a second row in the report, from which that idle time is subtracted.
 func measureCPU(ctx context.Context, b *bench) error {
-	// The speed of a shared machine changes within seconds, so run many short rounds, each with 5% of a workload.
-	rounds, scale := 71, 0.05
+	// The speed of a shared machine changes within seconds, so run many short rounds.
+	rounds := 71
 	if stage.Quick() {
 		rounds = 11
 	}
 	return stage.RunWithTB(ctx, func(t testing.TB) { //nolint:contextcheck // the helpers use t.Context()
 		l := newCPULab(t, b)
 		forwarders := l.startForwarders()
-		added := map[sampleKey][]float64{}     // the extra CPU seconds in each round
-		var idle usage                         // the total usage of headgate's VIP process while traffic bypasses it
-		pairSamples := map[sampleKey][]usage{} // the usage in each round, only for the headgate pair
-		for round := range rounds {
-			for _, work := range workloads() {
-				// The baseline connects straight to the pod. headgate (forwarders[0]) is idle meanwhile, so measure its processes too.
-				direct := l.measureUsage(forwarder{address: l.pod, pids: forwarders[0].pids}, work, scale)
-				idle.forwarderCPU += direct.forwarderCPU
-				idle.elapsed += direct.elapsed
-				for i := range forwarders {
-					index := (i + round) % len(forwarders) // Rotate the order in each round.
-					fwd := forwarders[index]
-					key := sampleKey{fwd.key, work.key}
-					u := l.measureUsage(fwd, work, scale)
-					u.sharedCPU -= direct.sharedCPU
-					added[key] = append(added[key], u.sharedCPU+u.forwarderCPU)
-					if index < pairForwarderCount {
-						pairSamples[key] = append(pairSamples[key], u)
-					}
-				}
+		samples := l.collectSamples(forwarders, rounds)
+
+		idleShare := samples.idle.forwarderCPU / samples.idle.elapsed // the share of one core
+		for key, usages := range samples.pairUsage {
+			samples.added[sampleKey{key.forwarder + withoutIdleSuffix, key.workload}] = withoutIdle(usages, idleShare)
+		}
+		var rows []forwarder
+		for i, fwd := range forwarders {
+			rows = append(rows, fwd)
+			if i < pairForwarderCount {
+				rows = append(rows, forwarder{key: fwd.key + withoutIdleSuffix, name: withoutIdleTitle})
 			}
 		}
-		idleShare := idle.forwarderCPU / idle.elapsed
-		for key, samples := range pairSamples {
-			added[sampleKey{key.forwarder + withoutIdleSuffix, key.workload}] = withoutIdle(samples, idleShare)
-		}
-		// After each row of the headgate pair, insert a row without its idle CPU time. Going backwards keeps the indexes valid.
-		for i := pairForwarderCount; i > 0; i-- {
-			forwarders = slices.Insert(forwarders, i, forwarder{key: forwarders[i-1].key + withoutIdleSuffix, name: withoutIdleTitle})
-		}
-		l.report(forwarders, rounds, func(forwarderKey, workloadKey string) figure.Spread {
-			return figure.SpreadOf(added[sampleKey{forwarderKey, workloadKey}]).Rounded(3)
+		l.report(rows, rounds, func(forwarderKey, workloadKey string) figure.Spread {
+			return figure.SpreadOf(samples.added[sampleKey{forwarderKey, workloadKey}]).Rounded(3)
 		})
 		l.result["idle_cores"] = math.Round(1000*idleShare) / 1000
 		_, err := fmt.Fprintf(l.out, "Without traffic, the VIP process of the first row takes %.1f %% of a core\n", 100*idleShare)
 		l.must(err)
 	})
+}
+
+// collectSamples runs the rounds. Each round sends a part of each workload first directly to the pod, and then through each forwarder.
+func (l *cpuLab) collectSamples(forwarders []forwarder, rounds int) cpuSamples {
+	const sharePerRound = 0.05
+	samples := cpuSamples{added: map[sampleKey][]float64{}, pairUsage: map[sampleKey][]usage{}}
+	// The pair's VIP process is idle during a baseline. Measuring it then gives its idle usage.
+	vipProcess := forwarders[0].pids
+	directToPod := forwarder{address: l.pod, pids: vipProcess}
+	for round := range rounds {
+		for _, work := range workloads() {
+			baseline := l.measureUsage(directToPod, work, sharePerRound)
+			samples.idle.forwarderCPU += baseline.forwarderCPU
+			samples.idle.elapsed += baseline.elapsed
+			for i := range forwarders {
+				index := (i + round) % len(forwarders) // Rotate the order in each round.
+				fwd := forwarders[index]
+				key := sampleKey{fwd.key, work.key}
+				u := l.measureUsage(fwd, work, sharePerRound)
+				// The kernel's forwarding work is charged to the shared processes, so it shows as their increase over the baseline.
+				u.sharedCPU -= baseline.sharedCPU
+				samples.added[key] = append(samples.added[key], u.sharedCPU+u.forwarderCPU)
+				if index < pairForwarderCount {
+					samples.pairUsage[key] = append(samples.pairUsage[key], u)
+				}
+			}
+		}
+	}
+	return samples
 }
 
 // withoutIdleSuffix is the key suffix, and withoutIdleTitle the title, of the rows that exclude headgate's idle CPU time.
@@ -104,12 +125,13 @@ type usage struct{ sharedCPU, forwarderCPU, elapsed float64 }
 // withoutIdle returns the CPU time of each sample, minus the forwarder's idle usage. It spreads the forwarder's remaining work evenly
 // over the samples, because that work comes in bursts, which a median would ignore.
 func withoutIdle(samples []usage, idleShare float64) (added []float64) {
-	var work float64
+	var totalAboveIdle float64
 	for _, u := range samples {
-		work += u.forwarderCPU - idleShare*u.elapsed
+		totalAboveIdle += u.forwarderCPU - idleShare*u.elapsed
 	}
+	averageAboveIdle := max(totalAboveIdle, 0) / float64(len(samples))
 	for _, u := range samples {
-		added = append(added, u.sharedCPU+max(work, 0)/float64(len(samples)))
+		added = append(added, u.sharedCPU+averageAboveIdle)
 	}
 	return added
 }
@@ -157,6 +179,7 @@ func (l *cpuLab) useOneCore() {
 		pin(&before)
 		runtime.GOMAXPROCS(procs)
 	})
+	// Under load, the kernel processes packets in this core's thread ksoftirqd, so that must be measured too.
 	all, _ := process.Host.All()
 	for _, p := range all {
 		if p.Name() == fmt.Sprintf("ksoftirqd/%d", core) {

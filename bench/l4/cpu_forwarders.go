@@ -37,14 +37,14 @@ type forwarder struct {
 // tracking that the NAT rules need.
 //
 // All hosts are network namespaces on one virtual Ethernet, where viplab.Address4(n) is 192.0.2.n. l.client sends the traffic, and
-// the backend listens at l.pod on the Kubernetes node l.node. The addresses 120 to 122 are service addresses.
+// the backend listens at l.pod on the Kubernetes node l.node.
 func (l *cpuLab) startForwarders() []forwarder {
 	forwarders := []forwarder{
 		{key: "kernel_alone", name: "headgate, kernel, one host", command: l.kernelCommand},
 		{key: "nftables", name: "two nftables rules", command: l.minimalNATCommand},
 		{
 			key: "nftables_fwd", name: "one nftables rule with fwd", command: l.minimalDSRCommand,
-			address: netip.AddrPortFrom(viplab.Address4(122), viplab.PodPort),
+			address: netip.AddrPortFrom(viplab.Address4(minimalDSROctet), viplab.PodPort),
 		},
 		{key: "process", name: "headgate, process", command: l.streamProcessCommand},
 		{key: "nginx_stream", name: "nginx stream", command: l.nginxCommand},
@@ -68,6 +68,9 @@ func (l *cpuLab) startForwarders() []forwarder {
 
 const servicePort = 5432
 
+// These are the last octets of the service addresses that belong to no single host. Other forwarders listen on their host's address.
+const pairNATOctet, pairDSROctet, minimalDSROctet = 120, 121, 122
+
 // pairForwarderCount is the number of forwarders that startPair returns. They come first in the list.
 const pairForwarderCount = 2
 
@@ -75,13 +78,14 @@ const pairForwarderCount = 2
 // All CPU time of the active host's VIP process is counted, including the replication of connection state to the standby host.
 func (l *cpuLab) startPair() []forwarder {
 	owner := l.edge.Hosts[0]
-	withNAT := viplab.Service(model.TCP, viplab.Address4(120), servicePort, podNumber)
+	withNAT := viplab.Service(model.TCP, viplab.Address4(pairNATOctet), servicePort, podNumber)
 	// Direct server return does not rewrite packets, so the service must use the pod's port, and the node must have the service's address.
-	withDSR := viplab.WithDirectReturn(viplab.Service(model.TCP, viplab.Address4(121), viplab.PodPort, podNumber))
+	withDSR := viplab.WithDirectReturn(viplab.Service(model.TCP, viplab.Address4(pairDSROctet), viplab.PodPort, podNumber))
 	l.node.AddAddress(l, "lo", netip.PrefixFrom(withDSR.Address.Addr(), 32))
 	l.edge.Serve(l, withNAT, withDSR)
-	l.edge.MoveAllVIPs(l, owner) // Move all addresses to one host.
-	netns.Eventually(l, viplab.WaitTimeout, "the pair has direct return", func() bool { return owner.Daemon(l).Verdicts()[withDSR.Key].Ready })
+	l.edge.MoveAllVIPs(l, owner)
+	isDSRReady := func() bool { return owner.Daemon(l).Verdicts()[withDSR.Key].Ready } // Verdicts has the state of DSR for each service.
+	netns.Eventually(l, viplab.WaitTimeout, "the pair has direct return", isDSRReady)
 	return []forwarder{
 		{key: "kernel", name: "headgate, kernel", address: withNAT.Address, pids: []int{owner.PID()}},
 		{key: "direct_return", name: "headgate, direct return", address: withDSR.Address, pids: []int{owner.PID()}},
@@ -92,7 +96,8 @@ func (l *cpuLab) startPair() []forwarder {
 func (l *cpuLab) startForwarder(fwd *forwarder, host *netns.Namespace) {
 	dir, err := l.stage.Folder("cpu-" + fwd.key)
 	l.must(err)
-	argv, log := fwd.command(dir, fwd.address), &product.Log{}
+	argv := fwd.command(dir, fwd.address)
+	log := &product.Log{}
 	cmd := exec.CommandContext(context.WithoutCancel(l.Context()), argv[0], argv[1:]...)
 	cmd.Stdout, cmd.Stderr = log, log
 	l.must(host.Start(cmd))
@@ -101,14 +106,19 @@ func (l *cpuLab) startForwarder(fwd *forwarder, host *netns.Namespace) {
 		_ = cmd.Wait()
 	})
 	fwd.pids = []int{cmd.Process.Pid}
-	for deadline := time.Now().Add(20 * time.Second); ; <-time.After(50 * time.Millisecond) {
-		err := l.client.Do(func() error { return exchangeMessages(fwd.address, 1, messageBytes, make([]byte, messageBytes)) })
+	deadline := time.Now().Add(20 * time.Second)
+	for {
+		const messageCount = 1
+		err := l.client.Do(func() error {
+			return exchangeMessages(fwd.address, messageCount, messageBytes, make([]byte, messageBytes))
+		})
 		if err == nil {
 			return
 		}
 		if time.Now().After(deadline) {
 			l.Fatalf("%s does not forward: %v\n%s", fwd.name, err, log)
 		}
+		<-time.After(50 * time.Millisecond)
 	}
 }
 
@@ -125,11 +135,10 @@ func (l *cpuLab) streamModel(address netip.AddrPort) *model.Model {
 	}
 }
 
+// headgateCommand returns the command line of one of headgate's processes, such as `headgate vip run`.
 func (l *cpuLab) headgateCommand(dir, process string) []string {
-	return []string{
-		l.headgate, process,
-		"run", "--config", l.writeFile(dir, "headgate.yaml", "{stateDir: %q, runtimeDir: %q}", dir, filepath.Join(dir, "run")),
-	}
+	configFile := l.writeFile(dir, "headgate.yaml", "{stateDir: %q, runtimeDir: %q}", dir, filepath.Join(dir, "run"))
+	return []string{l.headgate, process, "run", "--config", configFile}
 }
 
 // kernelCommand runs headgate's VIP process, which programs the kernel. The benchmark takes the daemon's role and sends it the rules.

@@ -126,7 +126,8 @@ func (b *bench) runInto(r *result) func(testing.TB) {
 			b.startHAProxy(t)
 		}
 		b.awaitService(t)
-		// The queue is measured for headgate and for the tuned HAProxy, and only with the first protocol.
+		// HAProxy is tested in two variants: with its defaults, and tuned against overload. The queue is measured for headgate and for
+		// the tuned variant, and only with the first protocol.
 		isUntunedHAProxy := b.proxy == haproxyName
 		if !isUntunedHAProxy && b.protocol == b.opts.protocols[0] {
 			r.Queues = append(r.Queues, b.measureQueue(t))
@@ -209,8 +210,8 @@ func (b *bench) floodClients(overload string) int {
 	return 2 * b.opts.connections
 }
 
-// rampUp starts the flood's clients at an even rate over the period f.RetryAfter.
-func (b *bench) rampUp(ctx context.Context, f *flood.Flood, overload string) {
+// rampUp starts the flood's clients at an even rate over a period.
+func (b *bench) rampUp(ctx context.Context, f *flood.Flood, overload string, period time.Duration) {
 	clients := b.floodClients(overload)
 	batchSize := 1
 	partial := flood.PartialHeaders // the incomplete request that a slow client sends
@@ -222,7 +223,7 @@ func (b *bench) rampUp(ctx context.Context, f *flood.Flood, overload string) {
 	}
 	begin := time.Now()
 	for added := 0; added < clients; added += batchSize {
-		due := begin.Add(f.RetryAfter * time.Duration(added) / time.Duration(clients))
+		due := begin.Add(period * time.Duration(added) / time.Duration(clients))
 		if stage.Wait(ctx, time.Until(due)) != nil {
 			return
 		}
@@ -234,6 +235,16 @@ func (b *bench) rampUp(ctx context.Context, f *flood.Flood, overload string) {
 	}
 }
 
+// rampUpTime returns how long it takes to demand twice the proxy's capacity at the configured rate of arrivals.
+func (b *bench) rampUpTime() time.Duration {
+	period := time.Duration(2*b.opts.connections) * time.Second / time.Duration(b.opts.arrivalsPerSecond)
+	if b.protocol == flood.HTTP1 {
+		return period / 3 // Without TLS handshakes, the CPU allows a faster rate.
+	}
+	return period
+}
+
+// measureFlood ramps up one kind of overload, keeps it up, and measures the neighbour during both phases.
 func (b *bench) measureFlood(t testing.TB, overload string) floodRow {
 	b.awaitService(t)
 	const webSocketCount = 10 // They stay open, to show whether the proxy cuts existing connections under overload.
@@ -244,22 +255,19 @@ func (b *bench) measureFlood(t testing.TB, overload string) floodRow {
 
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
-	// buildUp is the time until all clients have arrived. A rejected client retries after the same time, which keeps the rate steady.
-	buildUp := time.Duration(2*b.opts.connections) * time.Second / time.Duration(b.opts.arrivalsPerSecond)
-	if b.protocol == flood.HTTP1 {
-		buildUp /= 3 // Without TLS handshakes, the CPU allows a faster rate.
-	}
-	f := &flood.Flood{RetryAfter: buildUp}
+	rampUpTime := b.rampUpTime()
+	// If rejected clients retry after the same period, they keep arriving at the same rate as during the ramp-up.
+	f := &flood.Flood{RetryAfter: rampUpTime}
 	var rampingUp sync.WaitGroup
-	rampingUp.Go(func() { b.rampUp(ctx, f, overload) })
-	okDuringBuildUp, _ := b.measureNeighbour(t, max(buildUp, time.Second))
+	rampingUp.Go(func() { b.rampUp(ctx, f, overload, rampUpTime) })
+	okDuringRampUp, _ := b.measureNeighbour(t, max(rampUpTime, time.Second))
 	rampingUp.Wait()
 
 	row := floodRow{Protocol: string(b.protocol), Overload: overload, Proxy: b.proxy, Workers: b.workers}
 	begin := time.Now()
 	idleBefore := idleCPUSeconds(t)
 	row.OKPercent, row.P99 = b.measureNeighbour(t, b.floodDuration())
-	row.OKPercent = min(row.OKPercent, okDuringBuildUp)
+	row.OKPercent = min(row.OKPercent, okDuringRampUp) // Report the worse of the two phases.
 	row.CPUPercent = 100 - int(100*(idleCPUSeconds(t)-idleBefore)/time.Since(begin).Seconds())
 	stop()
 	f.Wait()

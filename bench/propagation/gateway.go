@@ -19,6 +19,9 @@ import (
 // These are the rates of background requests per second: during single route changes, and while many routes are added and removed.
 const steadyRate, churnRate = 200, 1000
 
+// otherService is the Service to which the timed route is switched, and from which it is switched back.
+const otherService = "other"
+
 // gatewayOptions holds the settings of `make bench-gateway`, which measures how fast changes to HTTPRoutes reach all nginx workers.
 type gatewayOptions struct {
 	crdDir        string // folder with the Gateway API CRDs
@@ -27,8 +30,8 @@ type gatewayOptions struct {
 	churned       int    // number of routes to add and remove
 }
 
-// layout says whether each route has its own hostname, or all routes share one. Every HTTPRoute lists both hostnames, so changing the
-// hostname of the Gateway's listener switches between the layouts.
+// layout says whether each route has its own hostname, or all routes share one. For example, the HTTPRoute r7 has the path /r7 and the
+// hostnames r7.own.test and shared.test. The hostname of the Gateway's listener decides which of the two is served.
 type layout struct {
 	key, title, listenerHostname string
 	targetFormat                 string // format string that turns a route's name into "host/path"
@@ -54,8 +57,8 @@ func routeName(i int) string { return fmt.Sprintf("r%d", i) }
 func gatewayPort() uint16 { return netip.MustParseAddrPort(address).Port() }
 
 // measureGateway creates a Gateway with the permanent routes, starts headgate, and measures each layout.
-// The route r0 is the one whose changes are timed. It alternates between probedService, whose only endpoint is endpointA, and the
-// Service "other", whose only endpoint is endpointB. Each endpoint responds with its own address.
+// The route r0 is the one whose changes are timed. It alternates between probedService, whose only endpoint is endpointA, and
+// otherService, whose only endpoint is endpointB. Each endpoint responds with its own address.
 func measureGateway(ctx context.Context, s *stage.Stage, opts options) ([]layoutResults, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	servers, serversCtx := errgroup.WithContext(ctx)
@@ -70,7 +73,7 @@ func measureGateway(ctx context.Context, s *stage.Stage, opts options) ([]layout
 	if err := c.InstallGateway(ctx, opts.gateway.crdDir, gatewayPort(), layouts()[0].listenerHostname); err != nil {
 		return nil, err
 	}
-	if err := errors.Join(c.CreateService(ctx, "other", c.endpointB), c.CreateRoute(ctx, routeName(0), probedService),
+	if err := errors.Join(c.CreateService(ctx, otherService, c.endpointB), c.CreateRoute(ctx, routeName(0), probedService),
 		c.createRoutes(ctx, 1, opts.gateway.routes-1)); err != nil {
 		return nil, err
 	}
@@ -91,6 +94,7 @@ func measureGateway(ctx context.Context, s *stage.Stage, opts options) ([]layout
 	return all, nil
 }
 
+// createRoutes creates n HTTPRoutes, starting with the number first. They are spread over the Services s0, s1 and so on.
 func (c *growingCluster) createRoutes(ctx context.Context, first, n int) error {
 	return cluster.ForEachParallel(ctx, n, func(ctx context.Context, i int) error {
 		return c.CreateRoute(ctx, routeName(first+i), fmt.Sprintf("s%d", i%serviceCount))
@@ -137,11 +141,10 @@ func (t *testbed) useLayout(ctx context.Context, l layout, target string) error 
 
 // switchRouteBackend switches the first route between two Services, and times the change.
 func (t *testbed) switchRouteBackend(ctx context.Context, target string) (changeTiming, error) {
-	from, to := t.cluster.endpointA, t.cluster.endpointB
-	service := "other"
-	if t.currentEndpoint == to {
-		from, to = to, from
-		service = probedService
+	from := t.currentEndpoint
+	service, to := otherService, t.cluster.endpointB
+	if from == t.cluster.endpointB {
+		service, to = probedService, t.cluster.endpointA
 	}
 	t.currentEndpoint = to
 	write := func(ctx context.Context) error { return t.cluster.SetRouteBackend(ctx, routeName(0), service) }

@@ -41,7 +41,7 @@ type measurements struct {
 	firstErr          error
 }
 
-// series holds the timings for one kind of change. A change that failed is only counted in errors.
+// series holds the timings for one kind of change. A change that failed is only counted in failedChanges.
 type series struct {
 	served        []time.Duration // from the write until all nginx workers serve the change
 	api           []time.Duration // from the write until the API server responds
@@ -100,7 +100,7 @@ func setUp(ctx context.Context, s *stage.Stage, opts options) (*testbed, error) 
 }
 
 // startTestbed starts headgate, waits until it serves the given number of routes, and connects to each nginx worker.
-// ingressAddress is the HTTP listener for Ingresses. The probes always connect to the constant address, which a Gateway may serve instead.
+// ingressAddress is the HTTP listener for Ingresses. The probes connect there too, unless a Gateway API listener is being measured.
 func startTestbed(
 	ctx context.Context, s *stage.Stage, opts options, c *growingCluster, ingressAddress string, routes int,
 ) (*testbed, error) {
@@ -239,15 +239,16 @@ type changeTiming struct {
 
 // switchEndpoint replaces the probed Service's endpoint. Each backend responds with its own address, which shows the switch.
 func (t *testbed) switchEndpoint(ctx context.Context) (changeTiming, error) {
-	from, to := t.cluster.endpointA, t.cluster.endpointB
-	if t.currentEndpoint == to {
-		from, to = to, from
+	from := t.currentEndpoint
+	to := t.cluster.endpointB
+	if from == t.cluster.endpointB {
+		to = t.cluster.endpointA
 	}
 	t.currentEndpoint = to
 	write := func(ctx context.Context) error { return t.cluster.SetEndpoints(ctx, probedService, to) }
 	isOld := func(r response) bool { return r == response{status: http.StatusOK, body: from} }
 	isNew := func(r response) bool { return r == response{status: http.StatusOK, body: to} }
-	return t.timeChange(ctx, "h0.test", write, isOld, isNew)
+	return t.timeChange(ctx, "h0.test", write, isOld, isNew) // h0.test is the host of the first Ingress, which leads to probedService.
 }
 
 // addIngress creates an Ingress with a new hostname.

@@ -59,17 +59,9 @@ func measurePolicies(ctx context.Context, s *stage.Stage, opts options) ([]polic
 	}
 	var results policyMeasurements
 	stopTraffic := bed.startBackgroundTraffic(ctx, &results.measurements)
-	// Turn maintenance mode on and off in policy 0.
-	results.policy, err = bed.timeChanges(ctx, &results.measurements,
-		bed.toggleAccess(0, http.StatusServiceUnavailable, `"maintenance": {}`, `"maintenance": null`,
-			func(ctx context.Context, patch string) error { return c.PatchPolicy(ctx, "p0", patch) }))
+	results.policy, err = bed.timeChanges(ctx, &results.measurements, bed.toggleMaintenance())
 	if err == nil {
-		// In the Secret of policy 1, replace the first consumer's key with an unused key, and restore it.
-		unusedKey, originalKey := consumerKey(1, consumersPerSecret), consumerKey(1, 0)
-		results.consumer, err = bed.timeChanges(ctx, &results.measurements,
-			bed.toggleAccess(1, http.StatusUnauthorized, unusedKey, originalKey, func(ctx context.Context, key string) error {
-				return c.PatchSecret(ctx, "keys1", "c0", key)
-			}))
+		results.consumer, err = bed.timeChanges(ctx, &results.measurements, bed.toggleAPIKey())
 	}
 	stopTraffic()
 	after, statusErr := bed.gateway.Status(ctx)
@@ -96,25 +88,48 @@ func (c *growingCluster) createPolicies(ctx context.Context) error {
 	}))
 }
 
-// toggleAccess returns a function that makes and times one change per call. The calls alternate between writing denyValue, after
-// which the policy's first consumer must get deniedStatus, and writing allowValue, after which it must get 200 again.
-func (t *testbed) toggleAccess(
-	policy, deniedStatus int, denyValue, allowValue string, write func(ctx context.Context, value string) error,
-) func(context.Context) (changeTiming, error) {
-	denied := false
+// toggleMaintenance returns a change that turns maintenance mode on and off in the policy p0.
+func (t *testbed) toggleMaintenance() func(context.Context) (changeTiming, error) {
+	return t.toggleAccess(accessToggle{
+		policyNumber: 0,
+		deniedStatus: http.StatusServiceUnavailable,
+		deny:         func(ctx context.Context) error { return t.cluster.PatchPolicy(ctx, "p0", `"maintenance": {}`) },
+		allow:        func(ctx context.Context) error { return t.cluster.PatchPolicy(ctx, "p0", `"maintenance": null`) },
+	})
+}
+
+// toggleAPIKey returns a change that revokes and restores the key of the first consumer of the policy p1, whose Secret is keys1.
+func (t *testbed) toggleAPIKey() func(context.Context) (changeTiming, error) {
+	originalKey := consumerKey(1, 0)
+	unusedKey := consumerKey(1, consumersPerSecret) // one beyond the last consumer
+	return t.toggleAccess(accessToggle{
+		policyNumber: 1,
+		deniedStatus: http.StatusUnauthorized,
+		deny:         func(ctx context.Context) error { return t.cluster.PatchSecret(ctx, "keys1", "c0", unusedKey) },
+		allow:        func(ctx context.Context) error { return t.cluster.PatchSecret(ctx, "keys1", "c0", originalKey) },
+	})
+}
+
+// accessToggle describes two opposite writes. After deny, the policy's first consumer must get deniedStatus, and after allow, 200.
+type accessToggle struct {
+	policyNumber, deniedStatus int
+	deny, allow                func(context.Context) error
+}
+
+// toggleAccess returns a function that makes and times one change per call. The calls alternate between denying and allowing.
+func (t *testbed) toggleAccess(toggle accessToggle) func(context.Context) (changeTiming, error) {
 	// The probe writes this string into its Host header, so the line break adds a second header.
-	target := fmt.Sprintf("p%d.test\r\nX-Api-Key: %s", policy, consumerKey(policy, 0))
+	target := fmt.Sprintf("p%d.test\r\nX-Api-Key: %s", toggle.policyNumber, consumerKey(toggle.policyNumber, 0))
+	isAllowed := func(r response) bool { return r.status == http.StatusOK }
+	isDenied := func(r response) bool { return r.status == toggle.deniedStatus }
+	denied := false
 	return func(ctx context.Context) (changeTiming, error) {
+		// timeChange makes the write, and polls each worker until its response switches from the first condition to the second.
 		denied = !denied
-		value, oldStatus, newStatus := allowValue, deniedStatus, http.StatusOK
 		if denied {
-			value, oldStatus, newStatus = denyValue, http.StatusOK, deniedStatus
+			return t.timeChange(ctx, target, toggle.deny, isAllowed, isDenied)
 		}
-		// timeChange writes the change, and polls each worker until its response switches from the old status to the new one.
-		return t.timeChange(ctx, target,
-			func(ctx context.Context) error { return write(ctx, value) },
-			func(a response) bool { return a.status == oldStatus },
-			func(a response) bool { return a.status == newStatus })
+		return t.timeChange(ctx, target, toggle.allow, isDenied, isAllowed)
 	}
 }
 
