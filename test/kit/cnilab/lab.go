@@ -39,7 +39,7 @@ type Config struct {
 	IPTables bool
 	// VXLANPort is flannel's VXLAN port; 0 means its default.
 	VXLANPort int
-	// Clients and Rate are the concurrency and the requests per second of generated Traffic. They default to 8 (InFlight) and 100.
+	// Clients and Rate are the concurrency and the requests per second of generated Traffic. They default to 8 and 100.
 	Clients int
 	Rate    float64
 }
@@ -47,7 +47,7 @@ type Config struct {
 // Lab is a running cluster. The methods of a Lab and of its hosts fail the test on any error, so call them on the test's goroutine.
 type Lab struct {
 	API            *apiserver.Cluster
-	Local, Remote  *Network
+	Local, Remote  *Network // 10.50.0.0/24 and 10.60.0.0/24 in the diagram above
 	Router, Client *Host
 	Nodes          []*Node
 
@@ -101,7 +101,7 @@ func (l *Lab) AddCluster(name string) *Lab {
 // Destroy ends the cluster for good: its nodes lose power, and its API server is killed.
 func (l *Lab) Destroy() {
 	for _, n := range l.Nodes {
-		n.Cut()
+		n.Cut() // disconnects the node from the network
 		n.killDaemons()
 	}
 	l.API.Kill(l.t)

@@ -24,7 +24,7 @@ import (
 	"headgate/test/kit/product"
 )
 
-// The last octets of the lab's addresses; see Lab.Address. Ours and Second both belong to the test process.
+// The last octets of the lab's addresses; see Lab.Address. The first two both belong to the test process.
 const (
 	TestProcessIP = 1
 	Second        = 2
@@ -38,8 +38,10 @@ var labCount atomic.Uint32 //nolint:gochecknoglobals // the labs of a process ne
 type Lab struct {
 	Dir string
 	LAN *netns.LAN
-	// Proxy and VIP are extra keys for those sections of headgate.yaml, such as "workerProcesses: 4". A test may replace them before Start.
-	Proxy, VIP string
+	// Proxy has extra keys for the section "proxy" of headgate.yaml, such as "workerProcesses: 4". A test may replace them before Start.
+	Proxy string
+	// VIP has the same for the section "vip".
+	VIP string
 	// Preempt gives the first host the highest priority, and lets it take the VIP back.
 	Preempt bool
 	// Prepare, if set, can change the files of each host before it starts.
@@ -99,6 +101,17 @@ type Host struct {
 	stopVIP func()
 }
 
+// groupSettings returns the sections vip and gossip of headgate.yaml for the host with this index.
+func (l *Lab) groupSettings(h *Host, index int, members []string) string {
+	preemption := "nopreempt: true"
+	if l.Preempt {
+		preemption = fmt.Sprint("priority: ", 150-index)
+	}
+	return fmt.Sprintf("vip: {interface: eth0, addresses: [%s], %s, %s}\n"+
+		"gossip: {host: %s, listen: \"%s:7946\", members: [%s], keyFile: %s}\n",
+		l.Address(VIP), preemption, l.VIP, h.Name, h.Address, strings.Join(members, ", "), l.Path("gossip.key"))
+}
+
 // Start starts count hosts that share the VIP. A single host simply uses the VIP as its own address.
 // settings are extra top-level keys for headgate.yaml.
 func (l *Lab) Start(count int, settings string) []*Host {
@@ -106,25 +119,22 @@ func (l *Lab) Start(count int, settings string) []*Host {
 	for i := range count {
 		members = append(members, l.Address(firstHost+byte(i)).String())
 	}
-	stopNginxWithDaemon := count == 1
+	isGroup := count > 1
+	stopNginxWithDaemon := !isGroup // In a group, nginx outlives the daemon, and StopProxy ends it after the test.
 	for i := range count {
 		h := &Host{t: l.t, Host: labhost.NewEdge(l.t, string(rune('a'+i))), Address: l.Address(firstHost + byte(i))}
-		preemption := "nopreempt: true"
-		if l.Preempt {
-			preemption = fmt.Sprint("priority: ", 150-i)
-		}
-		groupSettings := fmt.Sprintf("vip: {interface: eth0, addresses: [%s], %s, %s}\n"+
-			"gossip: {host: %s, listen: \"%s:7946\", members: [%s], keyFile: %s}\n",
-			l.Address(VIP), preemption, l.VIP, h.Name, h.Address, strings.Join(members, ", "), l.Path("gossip.key"))
-		if count == 1 {
-			h.Address, groupSettings = l.Address(VIP), ""
+		groupSettings := ""
+		if isGroup {
+			groupSettings = l.groupSettings(h, i, members)
+		} else {
+			h.Address = l.Address(VIP)
 		}
 		l.LAN.Join(l.t, h.Namespace, "eth0", netip.PrefixFrom(h.Address, 24))
 		h.Gateway = product.NewGateway(l.t, fmt.Sprintf(`listeners: {http: ["0.0.0.0:80"], https: ["0.0.0.0:443"]}
 proxy: {mode: managed, stopWithDaemon: %t, %s}
 reach: {mode: pod}
 %s%s`, stopNginxWithDaemon, l.Proxy, groupSettings, settings))
-		if count > 1 {
+		if isGroup {
 			l.t.Cleanup(h.StopProxy)
 		}
 		if other := os.Getenv("HEADGATE_TEST_FIRST_HOST"); other != "" && i == 0 {
@@ -134,7 +144,7 @@ reach: {mode: pod}
 			l.Prepare(h)
 		}
 		h.StartDaemon()
-		if count > 1 {
+		if isGroup {
 			h.StartVIP()
 		}
 		l.started = append(l.started, h)

@@ -68,7 +68,7 @@ func New(t testing.TB, config Config) *Cluster {
 	c.store = NewMachine(t, "store", storeOctet, c.bootStore)
 	for i := range config.Servers {
 		c.Servers = append(c.Servers, NewMachine(t, fmt.Sprint("cp", i+1), firstServerOctet+i, c.startServer))
-		// The servers follow the load balancers in the list. Clip keeps append from writing into the caller's array.
+		// Append the API servers to the endpoints, after any load balancers. Clip keeps append from writing into the caller's array.
 		c.config.Endpoints = append(slices.Clip(c.config.Endpoints), c.Servers[i].Address)
 	}
 	if config.Nodes > 0 {

@@ -53,13 +53,13 @@ func New(t testing.TB) *Namespace {
 	if err != nil {
 		t.Fatalf("make a network namespace: %v", err)
 	}
-	link, err := netlink.NewHandleAt(handle, unix.NETLINK_ROUTE)
+	netlinkHandle, err := netlink.NewHandleAt(handle, unix.NETLINK_ROUTE)
 	if err != nil {
 		t.Fatalf("netlink in the namespace: %v", err)
 	}
-	n := &Namespace{handle: handle, netlinkHandle: link}
+	n := &Namespace{handle: handle, netlinkHandle: netlinkHandle}
 	t.Cleanup(func() {
-		link.Close()
+		netlinkHandle.Close()
 		_ = handle.Close()
 	})
 	for _, scope := range []string{"all", "default"} {
@@ -95,22 +95,15 @@ func unshare() (kernel.NsHandle, error) {
 func (n *Namespace) Do(f func() error) error {
 	done := make(chan error, 1)
 	go func() {
-		// t.Fatal ends a goroutine without returning from f. Detect that, because the caller would otherwise wait for ever.
-		finished := false
-		defer func() {
-			if !finished {
-				done <- errors.New("the function ended its goroutine (t.Fatal inside Do?)")
-			}
-		}()
-		runtime.LockOSThread()
+		// t.Fatal ends the goroutine without returning from f. The deferred send still runs, and then delivers this initial error.
+		result := errors.New("the function ended its goroutine (t.Fatal inside Do?)")
+		defer func() { done <- result }()
+		runtime.LockOSThread() // never unlocked, so Go discards the thread instead of reusing it in the wrong namespace
 		if err := kernel.Set(n.handle); err != nil {
-			finished = true
-			done <- fmt.Errorf("enter the namespace: %w", err)
+			result = fmt.Errorf("enter the namespace: %w", err)
 			return
 		}
-		err := f()
-		finished = true
-		done <- err
+		result = f()
 	}()
 	return <-done
 }

@@ -15,7 +15,7 @@ import (
 )
 
 // Gateway is a headgate daemon under test, together with the nginx (proxy) that it manages. It listens on its own ports, and reads
-// its objects from a folder of manifests. Methods that wait take the test to fail, which may be a subtest.
+// its objects from a folder of manifests. Methods that wait have a parameter tb, so that a timeout fails the subtest that has called them.
 type Gateway struct {
 	Dir         string // the temporary folder with all files of the gateway
 	Manifests   string // the folder of manifests; empty at first
@@ -173,18 +173,20 @@ func (g *Gateway) Await(tb testing.TB, what string, holds func(admin.Status) boo
 // it accepts a degraded status, which many tests cause on purpose. It also does not wait for a VIP process that is not running.
 func (g *Gateway) Settle(tb testing.TB) admin.Status {
 	tb.Helper()
+	// admin.Await is what that command calls. Let it ask only once, because g.await does the polling, with our own condition.
 	fetchOnce := func(ctx context.Context, runtimeDir string) (admin.Status, error) {
 		const noClientVersion, noWait = "", 0
 		return admin.Await(ctx, runtimeDir, noClientVersion, noWait)
 	}
 	return g.await(tb, "the newest state is in force", fetchOnce, func(s admin.Status) bool {
 		vipProcessDown := s.VIPProcess != nil && s.VIPProcess.Error != ""
-		// s.Pending has one message for each change that is still being applied.
-		blocks := func(pending string) bool {
+		for _, pending := range s.Pending { // one message for each change that is still being applied
 			waitsForStoppedProcess := vipProcessDown && strings.Contains(pending, "VIP process")
-			return !waitsForStoppedProcess
+			if !waitsForStoppedProcess {
+				return false
+			}
 		}
-		return s.Ready && s.Error == "" && !slices.ContainsFunc(s.Pending, blocks)
+		return s.Ready && s.Error == ""
 	})
 }
 
@@ -193,6 +195,7 @@ func (g *Gateway) await(
 ) (s admin.Status) {
 	tb.Helper()
 	err := Poll(WaitTimeout, func() (err error) {
+		// tb.Context() is cancelled before cleanup functions run, which may still want to wait.
 		s, err = fetchStatus(context.WithoutCancel(tb.Context()), g.RuntimeDir)
 		if err == nil && !holds(s) {
 			return fmt.Errorf("faults %q", s.Degraded())

@@ -70,6 +70,7 @@ func (s *scenario) emptyGreen() {
 	s.shift("green=100 blue=standby")
 	s.expectOnly(blue)
 
+	// Restore the shares and the pods for the next step.
 	s.shift("--reset")
 	for _, pod := range pods {
 		pod.Node.AddPodAt(pod.IPv4)
@@ -94,7 +95,7 @@ func (s *scenario) acceptLossOfPods(cluster string) {
 	}
 }
 
-// evictAll marks all pods as terminating, runs preStop, and then removes the pods.
+// evictAll marks all pods as terminating, runs the callback, and then removes the pods.
 // Pod.Evict runs its callback while the pod is terminating, so the nested calls keep all pods in that state at the same time.
 func evictAll(pods []*cnilab.Pod, preStop func()) {
 	if len(pods) == 0 {

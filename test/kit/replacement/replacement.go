@@ -58,7 +58,7 @@ type Share struct {
 	Percent  float64 `json:"percent"`
 }
 
-// scenario is the state of one Run. The site holds the gateway hosts (s.hosts), the clusters (s.labs, by name), and the targets through
+// scenario is the state of one Run. The site holds the gateway hosts (s.hosts), the clusters, and the targets through
 // which clients reach the application, such as s.ingress. The clients keep steady load, long-lived connections ("conversations"), sticky
 // sessions and UDP flows going across the steps. s.sample(target, n) sends n requests, and counts the responses by cluster.
 type scenario struct {
@@ -154,7 +154,8 @@ func (s *scenario) shiftTenPercent() {
 	for _, to := range s.targets() {
 		requests := 10_000
 		if to.balancedPerConnection {
-			requests = 4_000 // connections are costly; an error of two percentage points is still four standard deviations
+			// Each request needs a new connection here, so send fewer. With 4,000, chance still moves the share by only about 0.5 points.
+			requests = 4_000
 		}
 		percent := 100 * float64(s.sample(to, requests)[green]) / float64(requests)
 		s.result.Shares = append(s.result.Shares, Share{Kind: to.kind, Requests: requests, Percent: percent})
@@ -169,6 +170,7 @@ func (s *scenario) shiftAll() {
 	s.openFlows(green)
 }
 
+// changeHome makes green the source of the routes. Its objects must get the same addresses and ACME certificates that blue's had.
 func (s *scenario) changeHome() {
 	secrets := s.acmeSecrets(blue)
 	if len(secrets) < 2 {
@@ -189,6 +191,7 @@ func (s *scenario) changeHome() {
 	s.expectOnly(green)
 }
 
+// drainBlue checks that `headgate clusters wait` fails while blue has open connections, and succeeds once they are closed.
 func (s *scenario) drainBlue() {
 	s.shift("green=100 blue=0")
 	s.expectOnly(green)
@@ -214,7 +217,8 @@ func (s *scenario) deleteBlue() {
 		s.awaitRouted(host, green)
 		s.awaitHealthy(host)
 	}
-	// Green's pods have the addresses that blue's had. A POST is not retried, so it fails if a connection to blue is still pooled.
+	// Green's pods have the addresses that blue's had, so nginx must not reuse an old keepalive connection to such an address. nginx would
+	// hide that by retrying a GET, so test with POST.
 	for _, host := range s.hosts {
 		to := s.ingress.atHost(host)
 		to.method = http.MethodPost

@@ -22,8 +22,8 @@ import (
 //go:embed application.yaml
 var application string
 
-// placeholder is a Service that occupies the first address of the pool until blue's objects have their addresses, and is then deleted.
-// If headgate wrongly allocated new addresses for green, it would start with that free address, and the test would notice.
+// placeholder is a Service that takes the first address of the pool, .150, so that blue's objects get the following ones. It is then
+// deleted. Green's objects must later inherit blue's addresses. Without the gap, a fresh allocation could give the same result by chance.
 const placeholder = `
 apiVersion: v1
 kind: Service
@@ -106,7 +106,7 @@ func (s *site) addHosts(acmeSettings string) {
 	key := make([]byte, 32)
 	_, _ = rand.Read(key) // it never fails
 	keyFile := s.write(base64.StdEncoding.AppendEncode(nil, key))
-	for i, host := range []struct{ priority, workers int }{{200, 32}, {100, 2}} {
+	for i, host := range []struct{ priority, workers int }{{priority: 200, workers: 32}, {priority: 100, workers: 2}} {
 		settings := fmt.Sprintf(`
 gossip: {host: edge%d, keyFile: %s, members: [10.50.0.101, 10.50.0.102]}
 vip: {interface: eth0, addresses: [%s], priority: %d, preemptDelay: 0s, heartbeat: 200ms, misses: 25, proxyTimeout: 10s}
