@@ -26,37 +26,38 @@ func (b headgateWithBGP) Settled(t testing.TB) {
 	b.lab.AwaitSettled(t)
 }
 
-// newBGPLab creates a lab with the named hosts and a BGP router. from says which hosts announce the VIP: "all", or only its "owner".
-func (b *bench) newBGPLab(t testing.TB, from string, hosts ...string) *viplab.Lab {
+// newBGPLab creates a lab with the named hosts and a BGP router.
+// announcedBy says which hosts announce the VIP: "all", or only its "owner".
+func (b *bench) newBGPLab(t testing.TB, announcedBy string, hosts ...string) *viplab.Lab {
 	t.Helper()
 	return viplab.New(t, viplab.Config{
 		Binary: b.opts.headgate, Proxy: b.proxy, Hosts: hosts, VIPs: viplab.Web("preemptDelay: 300ms"),
-		Router: viplab.Software(b.opts.router), PeerSettings: "bfd: true", Advertisements: "[{from: " + from + "}]",
+		Router: viplab.Software(b.opts.router), PeerSettings: "bfd: true", Advertisements: "[{from: " + announcedBy + "}]",
 	})
 }
 
 // bgpFailovers returns a benchmark part that measures failovers between two hosts with BGP, for example after a process is killed.
-// from says which hosts announce the VIP: "all", or only the "owner".
-func (b *bench) bgpFailovers(from string) func(testing.TB) {
-	results := &contenderResults{name: "bgp_" + from, bgp: true}
+// announcedBy says which hosts announce the VIP: "all", or only the "owner".
+func (b *bench) bgpFailovers(announcedBy string) func(testing.TB) {
+	results := &contenderResults{name: "bgp_" + announcedBy, bgp: true}
 	b.results.withBGP = append(b.results.withBGP, results)
 	return func(t testing.TB) {
 		t.Helper()
-		lab := b.newBGPLab(t, from, "a", "b")
+		lab := b.newBGPLab(t, announcedBy, "a", "b")
 		lab.Hosts[0].Settings = []string{"priority: 150"} // The higher priority makes host "a" the owner.
-		c := headgateWithBGP{headgate{lab}, lab.Hosts}
-		if from == "owner" {
-			c.hosts = lab.Hosts[:1]
+		announcingHosts := lab.Hosts
+		if announcedBy == "owner" {
+			announcingHosts = lab.Hosts[:1]
 		}
 		lab.Router.Start(t)
-		b.measureEvents(t, lab, c, results, b.opts.repeats)
+		b.measureEvents(t, lab, headgateWithBGP{headgate: headgate{lab}, hosts: announcingHosts}, results, b.opts.repeats)
 	}
 }
 
 // groupResult shows how headgate scales with the number of hosts, when all of them announce one VIP (ECMP).
 type groupResult struct {
 	Hosts int `json:"hosts"`
-	// Least and Most are the lowest and highest number of connections on any host, divided by the average.
+	// The shares are the lowest and highest number of connections on any host, divided by the average. 1 means an even spread.
 	Least float64 `json:"least_share"`
 	Most  float64 `json:"most_share"`
 	// The CPU usage is per VIP process, in percent of one core. The idle traffic is what one host sends to other hosts and the router.
@@ -115,46 +116,47 @@ func (b *bench) measureGroup(t testing.TB, size int) groupResult {
 		names = append(names, fmt.Sprintf("edge%02d", n+1))
 	}
 	lab := b.newBGPLab(t, "all", names...)
-	all := headgateWithBGP{headgate{lab}, lab.Hosts}
+	group := headgateWithBGP{headgate: headgate{lab}, hosts: lab.Hosts}
 	lab.Start(t)
-	all.Settled(t)
+	group.Settled(t)
 	pause(t, 2*time.Second) // Let the gossip about the new members die down.
 
-	begin := usageOf(t, lab)
+	atStart := usageOf(t, lab)
 	pause(t, b.opts.groupTime)
-	idle := usageOf(t, lab)
+	afterIdle := usageOf(t, lab)
 	// The client generates the load: it keeps connecting to the VIP's IPv4 address until Finish is called.
 	const connectInterval = time.Millisecond
 	client := viplab.NewClientWithTimeout(t, lab.Client, viplab.Web4(), connectInterval, hungRequestTimeout)
 	pause(t, 2*b.opts.groupTime)
-	loaded := usageOf(t, lab)
+	afterLoad := usageOf(t, lab)
+	// Restart one host's VIP process under load. This affects only the counts of connections and failures.
 	lab.Hosts[0].StopVIP(t)
 	lab.Hosts[0].StartVIP(t)
-	all.Settled(t)
+	group.Settled(t)
 	pause(t, time.Second)
 	clientStats := viplab.Assess(client.Finish(t))
 
 	var connectionsPerHost []float64
-	total := 0.0
+	totalConnections := 0.0
 	for i := range size {
-		connectionsPerHost = append(connectionsPerHost, float64(loaded.accepted[i]-idle.accepted[i]))
-		total += connectionsPerHost[i]
+		connectionsPerHost = append(connectionsPerHost, float64(afterLoad.accepted[i]-afterIdle.accepted[i]))
+		totalConnections += connectionsPerHost[i]
 	}
 	// The counters are sums over all hosts. Dividing them by the duration times the number of hosts gives the rate of one host.
-	idleHostSeconds := idle.at.Sub(begin.at).Seconds() * float64(size)
-	loadedHostSeconds := loaded.at.Sub(idle.at).Seconds() * float64(size)
-	idlePacketRate := (idle.packets - begin.packets) / idleHostSeconds
+	idleHostSeconds := afterIdle.at.Sub(atStart.at).Seconds() * float64(size)
+	loadedHostSeconds := afterLoad.at.Sub(afterIdle.at).Seconds() * float64(size)
+	idlePacketRate := (afterIdle.packets - atStart.packets) / idleHostSeconds
 	// Leave out the packets that the hosts would also have sent without any client.
-	packetsForClients := loaded.packets - idle.packets - idlePacketRate*loadedHostSeconds
+	packetsForClients := afterLoad.packets - afterIdle.packets - idlePacketRate*loadedHostSeconds
 	return groupResult{
 		Hosts: size, Connections: clientStats.Attempts, Failed: clientStats.Failed,
-		Least:         figure.Round(slices.Min(connectionsPerHost)*float64(size)/total, 2),
-		Most:          figure.Round(slices.Max(connectionsPerHost)*float64(size)/total, 2),
-		IdleCPU:       figure.Round(100*(idle.cpuSeconds-begin.cpuSeconds)/idleHostSeconds, 2),
-		LoadedCPU:     figure.Round(100*(loaded.cpuSeconds-idle.cpuSeconds)/loadedHostSeconds, 2),
+		Least:         figure.Round(slices.Min(connectionsPerHost)*float64(size)/totalConnections, 2),
+		Most:          figure.Round(slices.Max(connectionsPerHost)*float64(size)/totalConnections, 2),
+		IdleCPU:       figure.Round(100*(afterIdle.cpuSeconds-atStart.cpuSeconds)/idleHostSeconds, 2),
+		LoadedCPU:     figure.Round(100*(afterLoad.cpuSeconds-afterIdle.cpuSeconds)/loadedHostSeconds, 2),
 		IdlePackets:   figure.Round(idlePacketRate, 0),
-		IdleKbit:      figure.Round((idle.kilobit-begin.kilobit)/idleHostSeconds, 0),
-		PerConnection: figure.Round(packetsForClients/total, 1),
+		IdleKbit:      figure.Round((afterIdle.kilobit-atStart.kilobit)/idleHostSeconds, 0),
+		PerConnection: figure.Round(packetsForClients/totalConnections, 1),
 	}
 }
 

@@ -57,37 +57,39 @@ type keepalived struct {
 	running        map[*viplab.Host]*labhost.Process
 }
 
+// keepalivedConfig is the template of keepalived.conf. The IPv6 address is "excluded", because a VRRP instance can advertise only one
+// address family. It still moves together with the IPv4 address.
 const keepalivedConfig = `global_defs {
-  router_id %[1]s
+  router_id <host>
   script_user root
 }
 vrrp_script proxy {
-  script "%[2]s"
+  script "<script>"
   interval 1
   fall 1
   rise 1
 }
 vrrp_instance web {
   state BACKUP
-  interface %[3]s
+  interface <interface>
   virtual_router_id 51
-  priority %[4]d
-  version %[7]d
-  advert_int %[8]g
+  priority <priority>
+  version <version>
+  advert_int <seconds>
   track_script { proxy }
-  virtual_ipaddress { %[5]s/32 dev %[3]s }
-  virtual_ipaddress_excluded { %[6]s/128 dev %[3]s }
+  virtual_ipaddress { <vip4>/32 dev <interface> }
+  virtual_ipaddress_excluded { <vip6>/128 dev <interface> }
 }
 `
 
 func (k *keepalived) Start(t testing.TB, h *viplab.Host) {
 	t.Helper()
-	const best, other = 150, 100
-	priority := other
+	const firstHostPriority, otherHostPriority = 150, 100
+	priority := otherHostPriority
 	if h == k.lab.Hosts[0] {
-		priority = best
+		priority = firstHostPriority
 	}
-	script, file := filepath.Join(h.Dir(), "proxy-lives"), filepath.Join(h.Dir(), "keepalived.conf")
+	script, configFile := filepath.Join(h.Dir(), "proxy-lives"), filepath.Join(h.Dir(), "keepalived.conf")
 	mainPIDFile, vrrpPIDFile := filepath.Join(h.Dir(), "keepalived.pid"), filepath.Join(h.Dir(), "vrrp.pid")
 	// Remove the PID files from a killed run. If their PIDs have been reused, keepalived refuses to start.
 	for _, stale := range []string{mainPIDFile, vrrpPIDFile} {
@@ -102,9 +104,18 @@ func (k *keepalived) Start(t testing.TB, h *viplab.Host) {
 	if k.interval%time.Second != 0 {
 		version = 3 // VRRP 2 has only whole seconds
 	}
-	writeFile(t, file, fmt.Sprintf(keepalivedConfig, h.Name, script, viplab.Interface, priority, viplab.Web4(), viplab.Web6(),
-		version, k.interval.Seconds()), 0o600)
-	k.running[h] = h.Run(t, "keepalived", "/usr/sbin/keepalived", "--dont-fork", "--vrrp", "--log-console", "--log-detail", "-f", file,
+	placeholders := strings.NewReplacer(
+		"<host>", h.Name,
+		"<script>", script,
+		"<interface>", viplab.Interface,
+		"<priority>", fmt.Sprint(priority),
+		"<version>", fmt.Sprint(version),
+		"<seconds>", fmt.Sprint(k.interval.Seconds()),
+		"<vip4>", viplab.Web4().String(),
+		"<vip6>", viplab.Web6().String(),
+	)
+	writeFile(t, configFile, placeholders.Replace(keepalivedConfig), 0o600)
+	k.running[h] = h.Run(t, "keepalived", "/usr/sbin/keepalived", "--dont-fork", "--vrrp", "--log-console", "--log-detail", "-f", configFile,
 		"-p", mainPIDFile, "-r", vrrpPIDFile)
 }
 
@@ -160,10 +171,10 @@ func (k *keepalived) Talk() viplab.ControlTraffic { return viplab.VRRP }
 func (k *keepalived) Settled(t testing.TB) {
 	t.Helper()
 	host := k.lab.Hosts[0]
-	first := []string{host.Name}
+	onlyFirstHost := []string{host.Name}
 	for deadline := time.Now().Add(waitTimeout); ; pause(t, pollInterval) {
 		ipv4Holders, ipv6Holders := k.addressWatcher.Holders(viplab.Web4()), k.addressWatcher.Holders(viplab.Web6())
-		if slices.Equal(ipv4Holders, first) && slices.Equal(ipv6Holders, first) && isMaster(t, host) {
+		if slices.Equal(ipv4Holders, onlyFirstHost) && slices.Equal(ipv6Holders, onlyFirstHost) && isMaster(t, host) {
 			return
 		}
 		// Give up after the deadline, or as soon as a keepalived has exited.

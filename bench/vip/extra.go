@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"headgate/bench/figure"
-	"headgate/bench/stage"
 	"headgate/test/kit/labhost"
 	"headgate/test/kit/viplab"
 )
@@ -86,15 +85,15 @@ func (b *bench) measureTakeovers(t testing.TB) {
 	}
 }
 
-// measureTakeover moves count addresses to the second host and back. It records the bystander's connection attempts in three phases:
-// before the takeover (quiet), during it (taken), and while the addresses return (back). Cut returns the attempts since its last call.
+// measureTakeover moves count addresses to the second host and back. It records the bystander's connection attempts before the takeover,
+// during it, and during the failback. TakeAttempts returns the attempts since its last call.
 func (b *bench) measureTakeover(t testing.TB, lab *viplab.Lab, bystander *viplab.Client, count int) {
 	t.Helper()
 	first, second := lab.Hosts[0], lab.Hosts[1]
 	pause(t, time.Second) // Let the first host finish its announcements.
 	b.results.bystander.quiet.add(bystander.TakeAttempts(t))
 	// Use a nested testing.TB, so that the recording of announcements is cleaned up right after this takeover.
-	if err := stage.RunWithTB(t.Context(), func(t testing.TB) {
+	b.runAndCleanUp(t, func(t testing.TB) {
 		announcements := viplab.RecordAnnouncements(t, lab.Client)
 		mac := second.Namespace.HardwareAddr(t, viplab.Interface)
 		began := time.Now()
@@ -107,9 +106,7 @@ func (b *bench) measureTakeover(t testing.TB, lab *viplab.Lab, bystander *viplab
 			}
 		}
 		b.results.takeovers = append(b.results.takeovers, figure.Milliseconds(last.Sub(began)))
-	}); err != nil {
-		t.Fatal(err)
-	}
+	})
 	pause(t, time.Second) // Include the repeated announcements.
 	b.results.bystander.taken.add(bystander.TakeAttempts(t))
 	first.StartProxy(t)
@@ -162,15 +159,7 @@ func (b *bench) measureUnderStress(t testing.TB) {
 		limitCPU(t, lab.Hosts[0], b.opts.load.quota)
 	}
 	for range b.opts.load.hogs {
-		hog := exec.CommandContext(t.Context(), "/bin/sh", "-c", "while :; do :; done")
-		hog.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
-		if err := hog.Start(); err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() {
-			_ = hog.Process.Kill()
-			_ = hog.Wait()
-		})
+		startCPUHog(t)
 	}
 	began := time.Now()
 	pause(t, b.opts.load.duration)
@@ -187,14 +176,31 @@ func (b *bench) measureUnderStress(t testing.TB) {
 	}
 }
 
+// startCPUHog starts a process that loops until the end of the test.
+func startCPUHog(t testing.TB) {
+	t.Helper()
+	hog := exec.CommandContext(t.Context(), "/bin/sh", "-c", "while :; do :; done")
+	hog.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
+	if err := hog.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		_ = hog.Process.Kill()
+		_ = hog.Wait()
+	})
+}
+
 // limitCPU limits a host's VIP process and nginx to a percentage of one CPU. It uses cpu.max with cgroup v2.
 // With cgroup v1, it uses cpu.cfs_quota_us, and the separate limit for real-time processes.
 func limitCPU(t testing.TB, h *viplab.Host, percent int) {
 	t.Helper()
 	const period = 100000 // microseconds
-	root, file, text := "/sys/fs/cgroup", "cpu.max", fmt.Sprintf("%d %d", period*percent/100, period)
-	if !exists(filepath.Join(root, "cgroup.controllers")) { // This file exists only with cgroup v2.
-		root, file, text = filepath.Join(root, "cpu"), "cpu.cfs_quota_us", fmt.Sprint(period*percent/100)
+	quota := period * percent / 100
+	root := "/sys/fs/cgroup"
+	limitFile, limit := "cpu.max", fmt.Sprintf("%d %d", quota, period)
+	if isV2 := exists(filepath.Join(root, "cgroup.controllers")); !isV2 {
+		root = filepath.Join(root, "cpu")
+		limitFile, limit = "cpu.cfs_quota_us", fmt.Sprint(quota)
 	}
 	dir, err := os.MkdirTemp(root, "headgate-bench-") //nolint:usetesting // a control group, not a folder of files
 	if err != nil {
@@ -206,7 +212,7 @@ func limitCPU(t testing.TB, h *viplab.Host, percent int) {
 		}
 		_ = os.Remove(dir)
 	})
-	writeFile(t, filepath.Join(dir, file), text, 0o600)
+	writeFile(t, filepath.Join(dir, limitFile), limit, 0o600)
 	const realTimePeriod = 1000000 // microseconds, the kernel's default
 	if realTime := filepath.Join(dir, "cpu.rt_runtime_us"); exists(realTime) {
 		writeFile(t, realTime, fmt.Sprint(realTimePeriod*percent/100), 0o600)

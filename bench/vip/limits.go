@@ -27,12 +27,12 @@ const (
 // Each value is divided by the exact result of a single host, so 1 is perfect.
 type limitAccuracy struct {
 	Hosts int `json:"hosts"`
-	// Twice and Tenfold are the results for clients that send at two and at ten times the allowed rate.
+	// The next two results are for clients that send at two and at ten times the allowed rate.
 	Twice   rateAccuracy `json:"rate_twice"`
 	Tenfold rateAccuracy `json:"rate_tenfold"`
-	// Known is the lowest quota usage that any host reports, one second after the last request.
+	// Known is the part of a client's quota usage that the least informed host knows of, one second after the last request.
 	Known float64 `json:"quota_known"`
-	// Admitted is the number of admitted requests for a client that sends half of its quota every second.
+	// Admitted is for a client that sends half of its quota every second. For example, 1.02 means that 2% too many requests got through.
 	Admitted float64 `json:"quota_admitted"`
 }
 
@@ -83,14 +83,18 @@ func startLimitedGroup(t testing.TB, size int) *limitedGroup {
 	// Wait until each host serves the manifests, has heard from all other hosts, and exchanges counters with all of them.
 	for _, h := range g.hosts {
 		h.Settle(t)
-		h.Await(t, "it knows the others", func(s admin.Status) bool { return s.Group.Compared == size-1 && len(s.Group.Replication.Behind) == 0 })
+		h.Await(t, "it knows the others", func(s admin.Status) bool {
+			heardFromAll := s.Group.Compared == size-1
+			return heardFromAll && len(s.Group.Replication.Behind) == 0
+		})
 	}
 	return g
 }
 
+// limitedSite returns the manifests of the site NAME.example.com, whose limit all hosts share.
 func limitedSite(name string, requests int, per string) string {
 	return fmt.Sprintf(`{apiVersion: headgate.io/v1alpha1, kind: EdgePolicy, metadata: {name: %[1]s}, `+
-		`spec: {limits: [{requests: %d, per: %s, scope: group}]}}
+		`spec: {limits: [{requests: %[2]d, per: %[3]s, scope: group}]}}
 ---
 apiVersion: networking.k8s.io/v1
 kind: Ingress
@@ -105,6 +109,7 @@ spec:
 func (g *limitedGroup) measure() limitAccuracy {
 	pause(g, 3*time.Second)
 	result := limitAccuracy{Hosts: len(g.hosts)}
+	// Each measurement has its own client IP, and so its own counters.
 	var clients sync.WaitGroup
 	clients.Go(func() { result.Twice = g.measureRate("198.18.0.1", 2*groupRate) })
 	clients.Go(func() { result.Tenfold = g.measureRate("198.18.0.2", 10*groupRate) })
@@ -119,10 +124,11 @@ func (g *limitedGroup) measure() limitAccuracy {
 func (g *limitedGroup) measureRate(clientIP string, perSecond int) rateAccuracy {
 	admitted := g.send("rate", clientIP, perSecond, rateSeconds)
 	// A single host would admit groupRate requests per second, plus an initial burst of the same size.
+	const burst = groupRate
 	return rateAccuracy{
-		First: ratio(admitted[0], 2*groupRate),
+		First: ratio(admitted[0], burst+groupRate),
 		Later: ratio(sum(admitted[1:]), (rateSeconds-1)*groupRate),
-		All:   ratio(sum(admitted), (rateSeconds+1)*groupRate),
+		All:   ratio(sum(admitted), burst+rateSeconds*groupRate),
 	}
 }
 
@@ -145,17 +151,17 @@ func (g *limitedGroup) measureQuotaSync(clientIP string) float64 {
 
 // send sends requests to the hosts round-robin at a fixed rate. It returns the number of admitted requests for each second.
 func (g *limitedGroup) send(site, clientIP string, perSecond, seconds int) []int {
-	passed := make([]bool, perSecond*seconds)
+	wasAdmitted := make([]bool, perSecond*seconds)
 	began := time.Now()
 	var requests sync.WaitGroup
-	for i := range passed {
+	for i := range wasAdmitted {
 		due := began.Add(time.Duration(i) * time.Second / time.Duration(perSecond))
 		<-time.After(time.Until(due))
-		requests.Go(func() { passed[i], _ = g.get(g.hosts[i%len(g.hosts)], site, clientIP) })
+		requests.Go(func() { wasAdmitted[i], _ = g.get(g.hosts[i%len(g.hosts)], site, clientIP) })
 	}
 	requests.Wait()
 	admitted := make([]int, seconds)
-	for i, ok := range passed {
+	for i, ok := range wasAdmitted {
 		if ok {
 			admitted[i/perSecond]++
 		}

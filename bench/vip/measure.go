@@ -47,12 +47,14 @@ type measurements struct {
 	limits               []limitAccuracy
 	stale                staleResults
 	starts               []float64 // ms from the start of three hosts until one has the VIP
+	flaps                int       // further VIP moves after such a start
 	moves                moveResults
-	flaps                int                                         // further VIP moves after such a start
-	takeovers            []float64                                   // ms to take over 1,000 addresses
-	bystander            struct{ quiet, taken, back bystanderStats } // an unrelated client: before, during takeover, during failback
-	falseDetections      uint64                                      // healthy hosts that were declared dead under CPU stress
-	falseFailovers       int                                         // VIP moves under CPU stress
+	takeovers            []float64 // ms to take over 1,000 addresses
+	falseDetections      uint64    // healthy hosts that were declared dead under CPU stress
+	falseFailovers       int       // VIP moves under CPU stress
+
+	// bystander shows how moving 1,000 addresses affects a client that uses none of them.
+	bystander struct{ quiet, taken, back bystanderStats }
 }
 
 func (r *contenderResults) resultFor(key string) *eventResult {
@@ -161,13 +163,14 @@ func (b *bench) measureKeepalived(t testing.TB) {
 func (b *bench) measureEvents(t testing.TB, lab *viplab.Lab, c contender, results *contenderResults, repeats int) {
 	t.Helper()
 	r := &eventRunner{opts: b.opts, lab: lab, results: results, contender: c, addressWatcher: lab.Watch(t)}
-	events := slices.DeleteFunc(r.events(), func(e event) bool {
-		if results.bgp {
+	isSkipped := func(e event) bool {
+		if results.bgp { // The user selects these events by names such as "bgp_all/link_down".
 			return !b.wanted.MatchString(results.name + "/" + e.key)
 		}
 		tooSlow := stage.Quick() && results.name == "keepalived" && e.slow
 		return !b.wanted.MatchString(e.key) || tooSlow
-	})
+	}
+	events := slices.DeleteFunc(r.events(), isSkipped)
 	if len(events) == 0 {
 		return
 	}
@@ -230,7 +233,7 @@ func (r *eventRunner) events() []event {
 	// These times are long enough for the failure detection to react. keepalived needs longer.
 	partitionTime := 1500 * time.Millisecond
 	deadTime := 2500 * time.Millisecond
-	if c.Talk() == viplab.VRRP { // Talk returns the protocol between the hosts
+	if c.Talk() == viplab.VRRP {
 		partitionTime, deadTime = 4*time.Second, 4*time.Second
 	}
 	var firewalls []*viplab.Firewall
@@ -248,9 +251,9 @@ func (r *eventRunner) events() []event {
 			repair: func(t testing.TB) { startProxy(t); r.restart(t) },
 		},
 		{
-			key: "link_down", slow: true, minDuration: minObservation, fault: func(t testing.TB) { r.unplug(t, owner) }, repair: func(t testing.TB) {
-				r.lab.LAN.Plug(t, owner.Namespace, viplab.Interface)
-			},
+			key: "link_down", slow: true, minDuration: minObservation,
+			fault:  func(t testing.TB) { r.unplug(t, owner) },
+			repair: func(t testing.TB) { r.lab.LAN.Plug(t, owner.Namespace, viplab.Interface) },
 		},
 		{ // drops all packets, while the link stays up
 			key: "silent_cut", slow: true, minDuration: minObservation,
@@ -262,7 +265,7 @@ func (r *eventRunner) events() []event {
 			key: "proxy_hung", slow: true, minDuration: minObservation, fault: func(t testing.TB) { owner.FreezeProxy(t) },
 			repair: func(t testing.TB) { owner.ThawProxy(t) },
 		},
-		{
+		{ // blocks only the heartbeats between the hosts, while clients still reach both
 			key: "partition", slow: true, minDuration: partitionTime,
 			fault: func(t testing.TB) { firewalls = viplab.BlockBoth(t, owner, standby, c.Talk()) },
 			repair: func(t testing.TB) {
@@ -298,6 +301,7 @@ func (r *eventRunner) unplug(t testing.TB, h *viplab.Host) {
 // runEvent injects a fault, records its effect, and repairs it.
 func (r *eventRunner) runEvent(t testing.TB, e event) {
 	t.Helper()
+	// A planned stop should not break open connections, so open some, and count the survivors afterwards.
 	var flows []*viplab.Flows
 	if e.key == "planned_stop" {
 		flows = append(flows, viplab.OpenFlows(t, r.lab.Client, viplab.Web4(), r.opts.flows),
@@ -306,9 +310,9 @@ func (r *eventRunner) runEvent(t testing.TB, e event) {
 	r.discardAttempts(t)
 	// Wait for a random time, so that faults hit different points of the heartbeat interval.
 	pause(t, rand.N(200*time.Millisecond))
-	began := time.Now()
+	faultAt := time.Now()
 	e.fault(t)
-	r.observe(t, e.key, began, e.minDuration)
+	r.observe(t, e.key, faultAt, e.minDuration)
 	for _, f := range flows {
 		alive, _ := f.Survivors(t, time.Now())
 		r.results.survived.open += r.opts.flows
@@ -316,11 +320,11 @@ func (r *eventRunner) runEvent(t testing.TB, e event) {
 		f.Close()
 	}
 	r.discardAttempts(t)
-	began = time.Now()
+	repairAt := time.Now()
 	e.repair(t)
 	r.contender.Settled(t)
 	if e.failbackKey != "" {
-		r.observe(t, e.failbackKey, began, minObservation)
+		r.observe(t, e.failbackKey, repairAt, minObservation)
 	}
 	r.awaitRecovery(t)
 }
@@ -331,28 +335,9 @@ func (r *eventRunner) observe(t testing.TB, key string, began time.Time, minDura
 	if rest := minDuration - time.Since(began); rest > 0 {
 		pause(t, rest)
 	}
-	var all [2][]viplab.Attempt // the attempts of the IPv4 and of the IPv6 client
-	// The clients have recovered once no attempt that began in the current window has failed. An attempt may take MaxAttemptTime to
-	// fail, so each later window reaches back that far.
-	windowStart := time.Now()
-	for {
-		pause(t, viplab.MaxAttemptTime)
-		recovered := true
-		for i, c := range r.clients {
-			for _, a := range c.TakeAttempts(t) { // Cut returns the attempts since its previous call
-				all[i] = append(all[i], a)
-				if a.Error != "" && a.Began.After(windowStart) {
-					recovered = false
-				}
-			}
-		}
-		windowStart = time.Now().Add(-viplab.MaxAttemptTime)
-		if recovered || time.Since(began) > maxObservation+minDuration {
-			break
-		}
-	}
+	ipv4Attempts, ipv6Attempts := r.collectUntilRecovered(t, began.Add(minDuration+maxObservation))
 	result := r.results.resultFor(key)
-	ipv4, ipv6 := viplab.Assess(all[0]), viplab.Assess(all[1])
+	ipv4, ipv6 := viplab.Assess(ipv4Attempts), viplab.Assess(ipv6Attempts)
 	result.ipv4 = append(result.ipv4, ipv4)
 	result.ipv6 = append(result.ipv6, ipv6)
 	t.Logf("%s/%s: IPv4 %s; IPv6 %s", r.results.name, key, ipv4, ipv6)
@@ -363,6 +348,25 @@ func (r *eventRunner) observe(t testing.TB, key string, began time.Time, minDura
 	}
 	if ipv4.StillFailing || ipv6.StillFailing { // The outage had not ended yet.
 		result.unfinished++
+	}
+}
+
+// collectUntilRecovered collects the clients' connection attempts until no recent attempt has failed, or until the deadline.
+func (r *eventRunner) collectUntilRecovered(t testing.TB, deadline time.Time) (ipv4, ipv6 []viplab.Attempt) {
+	t.Helper()
+	ipv4Client, ipv6Client := r.clients[0], r.clients[1]
+	recentSince := time.Now()
+	isRecentFailure := func(a viplab.Attempt) bool { return a.Error != "" && a.Began.After(recentSince) }
+	for {
+		pause(t, viplab.MaxAttemptTime)
+		newIPv4, newIPv6 := ipv4Client.TakeAttempts(t), ipv6Client.TakeAttempts(t)
+		ipv4, ipv6 = append(ipv4, newIPv4...), append(ipv6, newIPv6...)
+		stillFailing := slices.ContainsFunc(newIPv4, isRecentFailure) || slices.ContainsFunc(newIPv6, isRecentFailure)
+		if !stillFailing || time.Now().After(deadline) {
+			return ipv4, ipv6
+		}
+		// An attempt that is still running may have begun up to MaxAttemptTime ago. Its failure must count in the next round.
+		recentSince = time.Now().Add(-viplab.MaxAttemptTime)
 	}
 }
 

@@ -78,50 +78,74 @@ func existingIngress(i int) *networkingv1.Ingress {
 	return ingress
 }
 
+// fillCluster creates the Services and Ingresses that exist before any write is timed.
+func fillCluster(ctx context.Context, c *cluster.Cluster, ingressCount int) error {
+	createService := func(ctx context.Context, i int) error {
+		return c.CreateService(ctx, fmt.Sprint("s", i), cluster.EndpointIP(i))
+	}
+	createIngress := func(ctx context.Context, i int) error { return c.CreateIngress(ctx, existingIngress(i)) }
+	return errors.Join(
+		cluster.ForEachParallel(ctx, serviceCount, createService),
+		cluster.ForEachParallel(ctx, ingressCount, createIngress))
+}
+
+// startGateway starts the headgate daemon that serves the webhook, and waits until it has loaded all routes.
+func startGateway(ctx context.Context, s *stage.Stage, c *cluster.Cluster, opts options) error {
+	hasAllRoutes := func(status admin.Status) error {
+		if want := opts.ingresses * cluster.PathsPerIngress; status.Counts.Routes != want {
+			return fmt.Errorf("%d of %d routes", status.Counts.Routes, want)
+		}
+		return nil
+	}
+	settings := fmt.Sprintf("webhook: {listen: %q, secret: default/headgate-webhook}", webhookAddress)
+	_, err := edge.Start(ctx, s, edge.Config{
+		Name: "edge", Binary: opts.headgate, Kubeconfig: c.Kubeconfig, HTTP: "127.0.0.1:8000", HTTPS: "127.0.0.1:8443", Workers: 1,
+		ExtraYAML: []string{settings},
+	}, hasAllRoutes)
+	return err
+}
+
+// registerWebhook makes the API server call the webhook.
+func registerWebhook(ctx context.Context, c *cluster.Cluster, opts options) error {
+	install := exec.CommandContext(ctx, opts.headgate, "webhook", "install", "--kubeconfig", c.Kubeconfig, "--config", os.DevNull,
+		"--set", "webhook.secret=default/headgate-webhook", "--address", webhookAddress, "--failure-policy", "Fail", "--wait", "1m")
+	if out, err := install.CombinedOutput(); err != nil {
+		return fmt.Errorf("register the webhook: %w: %s", err, out)
+	}
+	return nil
+}
+
+func wasAccepted(err error) bool { return err == nil }
+
+func wasRejectedByWebhook(err error) bool {
+	return err != nil && strings.Contains(err.Error(), "denied the request")
+}
+
 // measure fills the cluster and starts a gateway. It then times all writes, registers the webhook, and times them again.
 func measure(ctx context.Context, s *stage.Stage, opts options) (results measurements, err error) {
 	c, err := cluster.Start(ctx, s, cluster.Config{Binary: opts.testcluster})
 	if err != nil {
 		return results, err
 	}
-	err = errors.Join(
-		cluster.ForEachParallel(ctx, serviceCount, func(ctx context.Context, i int) error {
-			return c.CreateService(ctx, fmt.Sprint("s", i), cluster.EndpointIP(i))
-		}),
-		cluster.ForEachParallel(ctx, opts.ingresses, func(ctx context.Context, i int) error { return c.CreateIngress(ctx, existingIngress(i)) }))
-	if err != nil {
+	if err := fillCluster(ctx, c, opts.ingresses); err != nil {
 		return results, err
 	}
-	settings := fmt.Sprintf("webhook: {listen: %q, secret: default/headgate-webhook}", webhookAddress)
-	// Start waits until the callback accepts the gateway's status, which means that all routes are loaded.
-	_, err = edge.Start(ctx, s, edge.Config{
-		Name: "edge", Binary: opts.headgate, Kubeconfig: c.Kubeconfig, HTTP: "127.0.0.1:8000", HTTPS: "127.0.0.1:8443", Workers: 1,
-		ExtraYAML: []string{settings},
-	}, func(s admin.Status) error {
-		if want := opts.ingresses * cluster.PathsPerIngress; s.Counts.Routes != want {
-			return fmt.Errorf("%d of %d routes", s.Counts.Routes, want)
-		}
-		return nil
-	})
-	if err != nil {
+	if err := startGateway(ctx, s, c, opts); err != nil {
 		return results, err
 	}
 	results.series = kindsOfWrites(c, opts)
 	for _, kind := range results.series {
-		kind.withoutWebhook = results.timeWrites(ctx, opts, kind, func(err error) bool { return err == nil })
+		kind.withoutWebhook = results.timeWrites(ctx, opts, kind, wasAccepted)
 	}
-	install := exec.CommandContext(ctx, opts.headgate, "webhook", "install", "--kubeconfig", c.Kubeconfig, "--config", os.DevNull,
-		"--set", "webhook.secret=default/headgate-webhook", "--address", webhookAddress, "--failure-policy", "Fail", "--wait", "1m")
-	if out, err := install.CombinedOutput(); err != nil {
-		return results, fmt.Errorf("register the webhook: %w: %s", err, out)
+	if err := registerWebhook(ctx, c, opts); err != nil {
+		return results, err
 	}
 	for _, kind := range results.series {
-		kind.withWebhook = results.timeWrites(ctx, opts, kind, func(err error) bool {
-			if kind.wantRejected {
-				return err != nil && strings.Contains(err.Error(), "denied the request")
-			}
-			return err == nil
-		})
+		expected := wasAccepted
+		if kind.wantRejected {
+			expected = wasRejectedByWebhook
+		}
+		kind.withWebhook = results.timeWrites(ctx, opts, kind, expected)
 	}
 	return results, nil
 }
@@ -152,6 +176,7 @@ func kindsOfWrites(c *cluster.Cluster, opts options) []*series {
 			path.Path = fmt.Sprintf("/v%d/(.*)", i)
 			path.PathType = new(networkingv1.PathTypeImplementationSpecific)
 		})},
+		// The new Ingress asks for the same host and paths as an existing one.
 		{name: "conflict", wantRejected: true, write: create(func(ingress *networkingv1.Ingress, i int) {
 			ingress.Spec.Rules[0].Host = existingIngress(i % opts.ingresses).Spec.Rules[0].Host
 		})},
@@ -209,8 +234,8 @@ func report(ctx context.Context, out io.Writer, opts options, results measuremen
 		if quantileMs(s.withWebhook, 0.99) > budgetP99 {
 			budget += " MISSED"
 		}
-		number := func(q float64) string { return fmt.Sprintf("%.1f", quantileMs(s.withWebhook, q)) }
-		table.Row(s.name, number(0), number(0.5), number(0.99), number(1),
+		quantileCell := func(q float64) string { return fmt.Sprintf("%.1f", quantileMs(s.withWebhook, q)) }
+		table.Row(s.name, quantileCell(0), quantileCell(0.5), quantileCell(0.99), quantileCell(1),
 			fmt.Sprintf("%.1f / %.1f", quantileMs(s.withoutWebhook, 0.5), quantileMs(s.withoutWebhook, 0.99)), budget)
 	}
 	if err := table.Write(out); err != nil {

@@ -55,7 +55,7 @@ type Cluster struct {
 	// URL is where the API server listens, on 127.0.0.1.
 	URL string
 
-	mapper    *restmapper.DeferredDiscoveryRESTMapper
+	mapper    *restmapper.DeferredDiscoveryRESTMapper // finds the API resource for the kind of a manifest
 	dir       string
 	binary    string
 	flags     []string
@@ -74,7 +74,7 @@ type options struct {
 }
 
 // WithPods runs pods as local processes. A separate child process manages them, so they survive an outage of the API server.
-// EchoImage is always available.
+// The image EchoImage, an HTTP echo server, is always available.
 func WithPods() Option { return func(o *options) { o.runPods = true } }
 
 // WithDualStack lets Services have IPv6 addresses, too.
@@ -111,7 +111,7 @@ func Start(t testing.TB, opts ...Option) *Cluster {
 	_, port, _ := net.SplitHostPort(product.FreeAddress(t)) // the port stays reserved while the server is stopped
 	c := &Cluster{binary: binary, dir: dir, flags: append(o.flags, "--port", port)}
 	t.Cleanup(func() { c.close(t) })
-	c.Resume(t)
+	c.Resume(t) // also performs the first start
 	c.Client = kubernetes.NewForConfigOrDie(c.Config())
 	c.mapper = restmapper.NewDeferredDiscoveryRESTMapper(memory.NewMemCacheClient(c.Client.Discovery()))
 	if o.runPods {
@@ -161,7 +161,8 @@ func (c *Cluster) Resume(t testing.TB) {
 	if c.api != nil {
 		t.Fatal("the API server is already running")
 	}
-	// With --ephemeral, the server removes its folder when its stdin closes, but keeps it after a signal.
+	// With --ephemeral, the server removes its folder when its stdin closes, which means that the test has ended.
+	// After a signal, as from Stop or Kill, it keeps the folder for the next Resume.
 	args := append([]string{"--dir", c.dir, "--ephemeral"}, c.flags...)
 	p, fields, err := startProcess(c.binary, filepath.Join(c.dir, "testcluster.log"), args...)
 	if firstStart := c.URL == ""; firstStart && errors.Is(err, os.ErrDeadlineExceeded) {
@@ -206,7 +207,7 @@ func (c *Cluster) close(t testing.TB) {
 		if p == nil {
 			continue
 		}
-		if err := p.stop(closeStdin); err != nil {
+		if err := p.stopByClosingStdin(); err != nil {
 			t.Error(err)
 		}
 	}
@@ -270,27 +271,38 @@ func awaitReady(stdout *os.File) ([]string, error) {
 	return nil, fmt.Errorf("wait for READY, got %q: %w", line, err)
 }
 
-// closeStdin is not a real signal. It tells stop to end the child by closing its stdin.
-const closeStdin syscall.Signal = 0
-
-// stop sends sig, or closes stdin if sig is closeStdin, and waits for the child. A non-zero exit is an error, except after SIGKILL.
+// stop sends a signal and waits for the child. A non-zero exit is an error, except after SIGKILL.
 func (p *process) stop(sig syscall.Signal) error {
-	if sig == closeStdin {
-		_ = p.stdin.Close()
-	} else if err := p.cmd.Process.Signal(sig); err != nil && !errors.Is(err, os.ErrProcessDone) {
+	if err := p.cmd.Process.Signal(sig); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return err
 	}
 	defer func() { _ = p.stdin.Close() }()
+	exitErr, timeoutErr := p.awaitExit()
+	if sig == syscall.SIGKILL {
+		return timeoutErr
+	}
+	return errors.Join(exitErr, timeoutErr)
+}
+
+// stopByClosingStdin ends the child as the end of the test process would, and waits for it.
+func (p *process) stopByClosingStdin() error {
+	_ = p.stdin.Close()
+	exitErr, timeoutErr := p.awaitExit()
+	return errors.Join(exitErr, timeoutErr)
+}
+
+// awaitExit waits for the child, and kills it after exitTimeout. At most one of the results is set.
+func (p *process) awaitExit() (exitErr, timeoutErr error) {
 	select {
 	case err := <-p.done:
-		if err != nil && sig != syscall.SIGKILL {
-			return fmt.Errorf("testcluster ended badly: %w", err)
+		if err != nil {
+			return fmt.Errorf("testcluster ended badly: %w", err), nil
 		}
-		return nil
+		return nil, nil
 	case <-time.After(exitTimeout):
 		_ = p.cmd.Process.Kill()
 		<-p.done
-		return fmt.Errorf("testcluster did not end within %s and was killed", exitTimeout)
+		return nil, fmt.Errorf("testcluster did not end within %s and was killed", exitTimeout)
 	}
 }
 
