@@ -19,7 +19,7 @@ const writeOperationTimeout = 30 * time.Second
 // Server routes API requests to their operations. It checks roles, but leaves authentication to the code that calls Serve.
 //
 // An Operation describes one endpoint, such as GET /api/v1/overview: its method and path, the required role, the type of its input
-// struct, and its handler (call). An Operation can also describe a type of server-sent event. All events share one endpoint, Stream.
+// struct, and its handler.
 type Server struct {
 	mux   *http.ServeMux
 	trail *audit.Trail
@@ -29,19 +29,26 @@ type Server struct {
 func NewServer(operations []Operation, events *Events, trail *audit.Trail) *Server {
 	s := &Server{mux: http.NewServeMux(), trail: trail}
 	for _, operation := range operations {
-		if !operation.IsEvent() {
-			s.mux.HandleFunc(operation.Method+" "+Prefix+operation.Path, func(w http.ResponseWriter, r *http.Request) {
-				if out, err := s.runAndAudit(w, r, operation); err != nil {
-					WriteError(w, err)
-				} else {
-					writeJSON(w, http.StatusOK, out)
-				}
-			})
+		if operation.IsEvent() {
+			continue // A type of server-sent event has no route of its own. The stream handler below serves all types.
 		}
+		s.mux.Handle(operation.Method+" "+Prefix+operation.Path, s.jsonHandler(operation))
 	}
 	s.mux.Handle("GET "+Prefix+Stream().Path, newStreamHandler(operations, events))
 	s.mux.HandleFunc("/", s.serveUnknownRoute)
 	return s
+}
+
+// jsonHandler returns a handler that runs an operation, and sends its result or its error as JSON.
+func (s *Server) jsonHandler(o Operation) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		out, err := s.runAndAudit(w, r, o)
+		if err != nil {
+			WriteError(w, err)
+			return
+		}
+		writeJSON(w, http.StatusOK, out)
+	}
 }
 
 // Serve handles a request from a caller who has already been identified.
@@ -74,52 +81,68 @@ func withCaller(w http.ResponseWriter, r *http.Request, c Caller) *http.Request 
 // runAndAudit runs an operation. If the operation changes state, it also records the attempt in the audit trail.
 func (s *Server) runAndAudit(w http.ResponseWriter, r *http.Request, o Operation) (any, error) {
 	caller := ExchangeOf(r.Context()).Caller
-	in := reflect.New(o.Input.structType).Elem() // an empty input struct, which run fills from the request
-	out, err := o.run(w, r, caller, in)
+	input := reflect.New(o.Input.structType).Elem() // an empty input struct, which run fills from the request
+	response, err := o.run(w, r, caller, input)
 	if o.audited && caller.Role != Anonymous { // anonymous callers must not be able to flood the audit trail
-		entry := audit.Entry{Who: caller.Name, Action: o.ID, Detail: o.Input.formatForAudit(in)}
-		if err != nil {
-			entry.Error = asError(err).Message // without Details, which may quote a manifest with secrets
-		} else if response, ok := out.(interface{ Outcome() string }); ok { // A response may summarize its result for the audit trail.
-			entry.Detail = strings.TrimSpace(entry.Detail + " " + response.Outcome())
-		}
-		s.trail.Record(r.Context(), entry)
+		s.trail.Record(r.Context(), o.newAuditEntry(caller, input, response, err))
 	}
-	return out, err
+	return response, err
 }
 
-// run checks the caller's role, decodes the request into the struct in, and calls the handler.
-func (o Operation) run(w http.ResponseWriter, r *http.Request, caller Caller, in reflect.Value) (any, error) {
-	if err := o.authorizeAndParse(r, caller, in); err != nil {
+// outcomeReporter is a response that can summarize its result for the audit trail.
+type outcomeReporter interface{ Outcome() string }
+
+func (o Operation) newAuditEntry(caller Caller, input reflect.Value, response any, err error) audit.Entry {
+	entry := audit.Entry{Who: caller.Name, Action: o.ID, Detail: o.Input.formatForAudit(input)}
+	if err != nil {
+		// Record only the message. The error's Details may quote a manifest that contains secrets.
+		entry.Error = asError(err).Message
+		return entry
+	}
+	if reporter, ok := response.(outcomeReporter); ok {
+		entry.Detail = strings.TrimSpace(entry.Detail + " " + reporter.Outcome())
+	}
+	return entry
+}
+
+// run checks the caller's role, decodes the request into the input struct, and calls the handler.
+func (o Operation) run(w http.ResponseWriter, r *http.Request, caller Caller, input reflect.Value) (any, error) {
+	if err := o.authorizeAndParse(r, caller, input); err != nil {
 		return nil, err
 	}
 	maxBytes := int64(maxBodyBytes)
 	if caller.Role == Anonymous {
 		maxBytes = maxAnonymousBodyBytes
 	}
-	if err := o.Input.readBody(w, r, in, maxBytes); err != nil {
+	if err := o.Input.readBody(w, r, input, maxBytes); err != nil {
 		return nil, err
 	}
-	if !o.audited { // a read-only operation
-		return o.call(r.Context(), in)
+	if !o.audited {
+		return o.call(r.Context(), input)
 	}
 	// A change must not stop halfway because the client has disconnected.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), writeOperationTimeout)
 	defer cancel()
-	return o.call(ctx, in)
+	return o.call(ctx, input)
 }
 
-// authorizeAndParse checks the caller's role, and parses the parameters into the struct in.
-// A missing permission is reported in preference to an invalid parameter.
-func (o Operation) authorizeAndParse(r *http.Request, caller Caller, in reflect.Value) error {
-	parseErr := o.Input.parseParameters(r, in)
-	switch {
-	case caller.Role.includes(o.RequiredRole):
-		return parseErr
-	case caller.Role == Anonymous:
+// authorizeAndParse checks the caller's role, and parses the parameters into the input struct. If both fail, it reports the missing role.
+func (o Operation) authorizeAndParse(r *http.Request, caller Caller, input reflect.Value) error {
+	// Parse first, so that the audit trail shows the parameters of a denied request too.
+	parseErr := o.Input.parseParameters(r, input)
+	if !caller.Role.includes(o.RequiredRole) {
+		return o.accessDeniedError(caller)
+	}
+	return parseErr
+}
+
+// accessDeniedError tells a caller who lacks the required role what the operation needs.
+func (o Operation) accessDeniedError(caller Caller) error {
+	if caller.Role == Anonymous {
 		return Errorf(http.StatusUnauthorized, "no valid credentials: open the link that `headgate dashboard` prints, "+
 			"or send \"Authorization: Bearer TOKEN\" with a token from `headgate token create`")
-	case o.RequiredRole == Local:
+	}
+	if o.RequiredRole == Local {
 		return Errorf(http.StatusForbidden, "%s is served on the admin socket only: run the command on the host", o.ID)
 	}
 	return Errorf(http.StatusForbidden, "%s needs the role %s, and you have the role %s", o.ID, o.RequiredRole, caller.Role)

@@ -21,24 +21,28 @@ import (
 // maxCertificates limits the number of time series about certificates. The certificates that expire first are reported.
 const maxCertificates = 200
 
-// Metrics are the Prometheus metrics of a daemon. All but the histograms are derived from a Status at each scrape, so the two always agree.
+// Metrics serves the daemon's Prometheus metrics. Counters and gauges are not stored here: each scrape computes them from a fresh
+// Status, so they always agree with `headgate status`. Only the two histograms keep their own data.
 type Metrics struct {
-	registry          *prometheus.Registry
-	buildDurations    *metric.Buckets
-	pushDurations     *metric.Buckets
-	fetchProxyMetrics func(context.Context) ([]byte, error) // fetches nginx's metrics; may be nil
-	included          []func(context.Context) Collector     // more metrics for every scrape
-	includedForHost   []func(context.Context) Collector     // more metrics only for /metrics/host
-	translate         Translator                            // repeats nginx's metrics under other names; may be nil
+	registry       *prometheus.Registry
+	buildDurations *metric.Buckets
+	pushDurations  *metric.Buckets
 
-	exemplars Exemplars // links histogram buckets to sample traces
+	// The remaining fields are optional additions to a scrape.
+	fetchProxyMetrics func(context.Context) ([]byte, error) // fetches nginx's metrics
+	included          []func(context.Context) Collector     // added to /metrics and /metrics/host
+	includedForHost   []func(context.Context) Collector     // added only to /metrics/host
+	translate         Translator                            // repeats nginx's metrics under other names, such as those of ingress-nginx
+	exemplars         Exemplars                             // links histogram buckets to sample traces
 }
 
 // NewMetrics creates the metrics in a new registry. status is called on each scrape.
 func NewMetrics(status func() Status) *Metrics {
 	// NewBuckets takes the upper bound of the first bucket in seconds, and the number of buckets.
 	m := &Metrics{
-		registry: prometheus.NewRegistry(), buildDurations: metric.NewBuckets(0.0005, 13), pushDurations: metric.NewBuckets(0.0002, 14),
+		registry:       prometheus.NewRegistry(),
+		buildDurations: metric.NewBuckets(0.0005, 13),
+		pushDurations:  metric.NewBuckets(0.0002, 14),
 	}
 	m.registry.MustRegister(
 		durationMetrics().Collector(func() *Metrics { return m }),
@@ -66,16 +70,22 @@ func (m *Metrics) Serve(ctx context.Context, l net.Listener) error {
 	return socket.Serve(ctx, l, mux)
 }
 
-// statusMetrics returns all metrics that are derived from a Status, including their aliases.
+// statusMetrics returns all metrics that are computed from a Status. A renamed metric is exported under its former name too.
+//
+// Each metric has a name, a help text, and a function that reads its value from the Status. A GaugeVec or CounterVec also has label
+// names, and its function calls emit once for each series. For example, emit(3, "up") gives headgate_health_peers{state="up"} 3.
 func statusMetrics() metric.Table[Status] {
-	list := slices.Concat(daemonMetrics(), componentMetrics(), configMetrics(), tracingMetrics(), groupMetrics(), gradeMetrics(),
-		conditionMetrics())
-	for _, m := range list {
+	current := slices.Concat(
+		daemonMetrics(), sourceMetrics(), syncMetrics(), nginxProcessMetrics(), stateLogMetrics(), healthCheckMetrics(),
+		lossGuardMetrics(), podNetworkMetrics(), servedObjectMetrics(), componentMetrics(), configMetrics(), tracingMetrics(),
+		groupMetrics(), gradeMetrics(), conditionMetrics())
+	var aliases metric.Table[Status]
+	for _, m := range current {
 		if former := formerName(m.Name()); former != "" {
-			list = append(list, m.Alias(former))
+			aliases = append(aliases, m.Alias(former))
 		}
 	}
-	return list
+	return append(current, aliases...)
 }
 
 // formerName returns the name that a metric had in releases 0.1 and 0.2, which is still exported as an alias.
@@ -90,9 +100,7 @@ func formerName(name string) string {
 	return ""
 }
 
-// daemonMetrics declares the main metrics of the daemon. Each has a name, a help text, and a function that reads its value from the
-// Status. A Vec also has label names, and its function calls emit(value, label values...) once for each series. For example,
-// emit(3, "up") gives headgate_health_peers{state="up"} 3.
+// daemonMetrics reports the daemon's version, and which of headgate's systemd units respond.
 func daemonMetrics() metric.Table[Status] {
 	return metric.Table[Status]{
 		metric.GaugeVec("headgate_daemon_version_info",
@@ -103,6 +111,12 @@ func daemonMetrics() metric.Table[Status] {
 		metric.GaugeVec("headgate_unit_up",
 			"1 while the unit answers: daemon, proxy, vip, stream. The last two are left out while they neither run nor are needed.",
 			[]string{"unit"}, emitUnitsUp),
+	}
+}
+
+// sourceMetrics describes the source from which the daemon reads Kubernetes objects: a cluster, or folders of manifests.
+func sourceMetrics() metric.Table[Status] {
+	return metric.Table[Status]{
 		metric.GaugeVec("headgate_source_synced",
 			"1 once everything was read from the source (cluster or manifests).",
 			[]string{"source"}, func(s Status, emit metric.Emit) {
@@ -132,6 +146,12 @@ func daemonMetrics() metric.Table[Status] {
 					emit(metric.Bool(s.CredentialExpiring()), c.Kind)
 				}
 			}),
+	}
+}
+
+// syncMetrics describes the loop that sends ("pushes") routes, endpoints and certificates to nginx. Each push has a revision number.
+func syncMetrics() metric.Table[Status] {
+	return metric.Table[Status]{
 		metric.Gauge("headgate_reconcile_ready",
 			"1 while the proxy is known to serve a complete desired state.",
 			func(s Status) float64 { return metric.Bool(s.Ready) }),
@@ -161,6 +181,11 @@ func daemonMetrics() metric.Table[Status] {
 		metric.Counter("headgate_reconcile_failures_total",
 			"Sync runs that ended in an error and were retried.",
 			func(s Status) float64 { return float64(s.Failures) }),
+	}
+}
+
+func nginxProcessMetrics() metric.Table[Status] {
+	return metric.Table[Status]{
 		metric.CounterVec("headgate_nginx_reloads_total",
 			"Reloads of nginx by reason; a reload with two reasons counts under both.",
 			[]string{"reason"}, func(s Status, emit metric.Emit) {
@@ -186,12 +211,23 @@ func daemonMetrics() metric.Table[Status] {
 		metric.Gauge("headgate_nginx_dict_free_bytes",
 			"Free pages of the shared memory for pushed state.",
 			func(s Status) float64 { return float64(s.Proxy.DictFreeBytes) }),
+	}
+}
+
+// stateLogMetrics describes the copy of all pushes on disk, from which nginx can start while the cluster is unreachable.
+func stateLogMetrics() metric.Table[Status] {
+	return metric.Table[Status]{
 		metric.Gauge("headgate_statelog_size_bytes",
 			"Size of the state log.",
 			func(s Status) float64 { return float64(s.StateLog.SizeBytes) }),
 		metric.Gauge("headgate_statelog_healthy",
 			"0 while the state log cannot be written; traffic is not affected.",
 			func(s Status) float64 { return metric.Bool(s.StateLog.Error == "") }),
+	}
+}
+
+func healthCheckMetrics() metric.Table[Status] {
+	return metric.Table[Status]{
 		metric.GaugeVec("headgate_health_peers",
 			"Endpoints with an active health check, by result: up, down, unknown (treated as up).",
 			[]string{"state"}, func(s Status, emit metric.Emit) {
@@ -222,21 +258,16 @@ func daemonMetrics() metric.Table[Status] {
 		metric.Gauge("headgate_health_late_seconds",
 			"Delay of the active health checks; if it stays above zero, healthChecks.concurrency is too low.",
 			func(s Status) float64 { return float64(s.Health.LateMs) / 1000 }),
+	}
+}
+
+// lossGuardMetrics describes the protection against a faulty API server. For example, if the cluster had 500 routes and suddenly lists
+// none, the daemon keeps serving them for a while, and headgate_lossguard_held{what="routes"} is 500.
+func lossGuardMetrics() metric.Table[Status] {
+	return metric.Table[Status]{
 		metric.GaugeVec("headgate_lossguard_held",
 			"Objects that the source suddenly no longer lists, and that are still served: routes, endpoints, services, secrets.",
-			[]string{"what"}, func(s Status, emit metric.Emit) {
-				var before, now Amount
-				if h := s.LossGuard.Held; h != nil {
-					before = h.Before
-					now = h.Now
-				}
-				lostRoutes := max(0, before.Routes-now.Routes)
-				lostGatewayRoutes := max(0, before.GatewayRoutes-now.GatewayRoutes)
-				emit(float64(lostRoutes+lostGatewayRoutes), "routes")
-				emit(float64(max(0, before.Endpoints-now.Endpoints)), "endpoints")
-				emit(float64(max(0, before.Services-now.Services)), "services")
-				emit(float64(max(0, before.Secrets-now.Secrets)), "secrets")
-			}),
+			[]string{"what"}, emitHeldDeletions),
 		metric.Counter("headgate_lossguard_holds_total",
 			"How often lost objects were kept.",
 			func(s Status) float64 { return float64(s.LossGuard.Holds) }),
@@ -246,6 +277,28 @@ func daemonMetrics() metric.Table[Status] {
 		metric.Gauge("headgate_lossguard_max_age_seconds",
 			"Value of lossGuard.maxAge; 0: any age.",
 			func(s Status) float64 { return s.LossGuard.MaxAgeSeconds }),
+	}
+}
+
+// emitHeldDeletions emits how many objects of each kind have vanished from the source but are still served. Normally, all values are 0.
+func emitHeldDeletions(s Status, emit metric.Emit) {
+	var before, now Amount
+	if deletion := s.LossGuard.Held; deletion != nil {
+		before = deletion.Before
+		now = deletion.Now
+	}
+	lostRoutes := max(0, before.Routes-now.Routes)
+	lostGatewayRoutes := max(0, before.GatewayRoutes-now.GatewayRoutes)
+	emit(float64(lostRoutes+lostGatewayRoutes), "routes")
+	emit(float64(max(0, before.Endpoints-now.Endpoints)), "endpoints")
+	emit(float64(max(0, before.Services-now.Services)), "services")
+	emit(float64(max(0, before.Secrets-now.Secrets)), "secrets")
+}
+
+// podNetworkMetrics describes how this host, which is outside the cluster, reaches the pods of each node: for example through an IP
+// route, a VXLAN tunnel or a NodePort.
+func podNetworkMetrics() metric.Table[Status] {
+	return metric.Table[Status]{
 		metric.GaugeVec("headgate_reach_nodes",
 			"Nodes by the way to their pods, once for each address family: existing, default, route, vxlan, nodeport, none (not reached).",
 			[]string{"way"}, func(s Status, emit metric.Emit) {
@@ -265,6 +318,12 @@ func daemonMetrics() metric.Table[Status] {
 		metric.Gauge("headgate_reach_frozen",
 			"1 while more than half of the nodes are lost: their endpoints are kept, and this host is graded down.",
 			func(s Status) float64 { return metric.Bool(s.Reach.Frozen != "") }),
+	}
+}
+
+// servedObjectMetrics describes what the daemon has built from the Kubernetes objects.
+func servedObjectMetrics() metric.Table[Status] {
+	return metric.Table[Status]{
 		metric.GaugeVec("headgate_build_problems",
 			"Current problems of objects, by reason.",
 			[]string{"reason"}, func(s Status, emit metric.Emit) {
@@ -294,20 +353,25 @@ func daemonMetrics() metric.Table[Status] {
 		metric.GaugeVec("headgate_build_certificate_expiry_timestamp_seconds",
 			fmt.Sprintf("When a certificate expires, in Unix time; the %d that expire first.", maxCertificates),
 			[]string{"certificate"}, func(s Status, emit metric.Emit) {
-				for _, c := range s.Certificates[:min(len(s.Certificates), maxCertificates)] {
+				for _, c := range certificatesExpiringFirst(s) {
 					emit(float64(c.NotAfter.Unix()), c.ID)
 				}
 			}),
 		metric.GaugeVec("headgate_build_certificate_lifetime_seconds",
 			fmt.Sprintf("How long a certificate is valid in all, from its start to its expiry; the %d that expire first.", maxCertificates),
 			[]string{"certificate"}, func(s Status, emit metric.Emit) {
-				for _, c := range s.Certificates[:min(len(s.Certificates), maxCertificates)] {
+				for _, c := range certificatesExpiringFirst(s) {
 					if !c.NotBefore.IsZero() {
 						emit(float64(c.NotAfter.Unix()-c.NotBefore.Unix()), c.ID)
 					}
 				}
 			}),
 	}
+}
+
+// certificatesExpiringFirst relies on Status.Normalized, which has sorted the certificates by their expiry.
+func certificatesExpiringFirst(s Status) []Certificate {
+	return s.Certificates[:min(len(s.Certificates), maxCertificates)]
 }
 
 func componentMetrics() metric.Table[Status] {

@@ -23,8 +23,13 @@ import (
 	"headgate/internal/metric"
 )
 
-// A scrape combines the daemon's metrics with a report from nginx. The report has two parts. Its Text is already in Prometheus's text
-// format. The counters of the routes and upstreams come in a compact form, which the daemon must expand into Prometheus series.
+// A scrape combines the daemon's metrics with a report from the proxy (nginx). The report has two parts:
+//
+//   - The counters of routes and upstreams, with one compact line for each. The daemon expands a route's line into about 30 series.
+//   - All other metrics (Report.Text), which are already in Prometheus's text format.
+//
+// The daemon has two ways to respond. It streams the text format, which needs little memory. For protobuf and OpenMetrics, it must first
+// parse all series into metric families, the Prometheus library's type for all series of one name.
 
 const (
 	proxyPrefix = proxymetrics.Prefix
@@ -75,49 +80,63 @@ func (m *Metrics) ServeHostScrape(w http.ResponseWriter, r *http.Request) {
 	m.serveScrape(w, r, slices.Concat(m.included, m.includedForHost))
 }
 
-// serveScrape queries all processes concurrently, so that the timeouts of several hung processes cannot add up and exceed the scrape
-// timeout.
-func (m *Metrics) serveScrape(w http.ResponseWriter, r *http.Request, included []func(context.Context) Collector) {
-	ctx := r.Context()
-	// Each goroutine fills its own element. The first element is for the daemon's own metrics.
-	gatherers := make(prometheus.Gatherers, 1+len(included))
-	var collecting sync.WaitGroup
-	collecting.Go(func() { gatherers[0] = staticGatherer(m.registry.Gather()) })
-	for i, collect := range included {
-		collecting.Go(func() {
+// serveScrape responds in the format that the scraper prefers. If the report is too large to parse, it falls back to the text format.
+func (m *Metrics) serveScrape(w http.ResponseWriter, r *http.Request, extraCollectors []func(context.Context) Collector) {
+	gatherers, report := m.queryAllProcesses(r.Context(), extraCollectors)
+	if m.wantsTextFormat(r) {
+		m.streamText(w, r, gatherers, report)
+		return
+	}
+	expanded, ok := m.expandToFamilies(report)
+	if !ok {
+		m.streamText(w, r, gatherers, report)
+		return
+	}
+	m.exemplars.attach(expanded)
+	gatherers = append(gatherers, staticGatherer(expanded, nil))
+	options := promhttp.HandlerOpts{
+		ErrorHandling:     promhttp.ContinueOnError, // An invalid metric family must not hide the other families.
+		EnableOpenMetrics: m.exemplars.enabled(),
+	}
+	promhttp.HandlerFor(gatherers, options).ServeHTTP(w, r)
+}
+
+// queryAllProcesses returns the metrics that are ready to encode, and the proxy's report, which the caller must still expand.
+// The queries run concurrently. Otherwise, the timeouts of several hung processes would add up and exceed the scrape timeout.
+func (m *Metrics) queryAllProcesses(
+	ctx context.Context, extraCollectors []func(context.Context) Collector,
+) (prometheus.Gatherers, proxymetrics.Report) {
+	var queries sync.WaitGroup
+	var daemon prometheus.Gatherer
+	queries.Go(func() { daemon = staticGatherer(m.registry.Gather()) })
+	extras := make(prometheus.Gatherers, len(extraCollectors))
+	for i, collect := range extraCollectors {
+		queries.Go(func() {
 			registry := prometheus.NewRegistry()
-			if c := collect(ctx); c != nil {
-				registry.MustRegister(c)
+			if collector := collect(ctx); collector != nil {
+				registry.MustRegister(collector)
 			}
-			gatherers[1+i] = registry
+			extras[i] = registry
 		})
 	}
-	families, report := m.queryProxy(ctx)
-	collecting.Wait()
-	gatherers = append(gatherers, staticGatherer(families, nil))
-	// Protobuf and OpenMetrics need all series in memory. If there are too many for that, fall back to streaming the text format.
-	if !m.wantsTextFormat(r) {
-		if expanded, ok := m.expandToFamilies(report); ok {
-			m.exemplars.attach(expanded)
-			// An invalid metric family must not hide the other families.
-			options := promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError, EnableOpenMetrics: m.exemplars.enabled()}
-			gatherers = append(gatherers, staticGatherer(expanded, nil))
-			promhttp.HandlerFor(gatherers, options).ServeHTTP(w, r)
-			return
-		}
-	}
-	m.streamText(w, r, gatherers, report)
+	proxyFamilies, report := m.queryProxy(ctx)
+	queries.Wait()
+
+	gatherers := append(prometheus.Gatherers{daemon}, extras...)
+	return append(gatherers, staticGatherer(proxyFamilies, nil)), report
 }
 
-// wantsTextFormat is false if the scraper prefers protobuf, or OpenMetrics while there are exemplars.
+// wantsTextFormat reports whether the Accept header selects the text format. The daemon offers OpenMetrics only while it has
+// exemplars (links to sample traces) enabled, which the text format cannot carry.
 func (m *Metrics) wantsTextFormat(r *http.Request) bool {
-	formats := expfmt.DefaultAcceptedFormats()
+	offered := expfmt.DefaultAcceptedFormats()
 	if m.exemplars.enabled() {
-		formats = expfmt.DefaultOpenMetricsAcceptedFormats()
+		offered = expfmt.DefaultOpenMetricsAcceptedFormats()
 	}
-	return expfmt.NegotiateAccept(r.Header, formats...).FormatType() == expfmt.TypeTextPlain
+	return expfmt.NegotiateAccept(r.Header, offered...).FormatType() == expfmt.TypeTextPlain
 }
 
+// staticGatherer wraps a result that has already been gathered.
 func staticGatherer(families []*dto.MetricFamily, err error) prometheus.GathererFunc {
 	return func() ([]*dto.MetricFamily, error) { return families, err }
 }
@@ -135,7 +154,7 @@ func acceptsGzip(header string) bool {
 
 // streamText responds in Prometheus's text format. It writes each route's series as soon as it has expanded them from the compact
 // report, so that the series of all routes are never in memory at once.
-func (m *Metrics) streamText(w http.ResponseWriter, r *http.Request, daemon prometheus.Gatherer, report proxymetrics.Report) {
+func (m *Metrics) streamText(w http.ResponseWriter, r *http.Request, gatherer prometheus.Gatherer, report proxymetrics.Report) {
 	w.Header().Set("Content-Type", string(expfmt.NewFormat(expfmt.TypeTextPlain)))
 	buffered := bufio.NewWriterSize(w, 64<<10) // net/http would make a system call for every 4 KiB
 	defer func() { _ = buffered.Flush() }()
@@ -148,16 +167,16 @@ func (m *Metrics) streamText(w http.ResponseWriter, r *http.Request, daemon prom
 		out = compressor
 	}
 	// Errors are ignored: an invalid metric family must not hide the others, and a write fails only if the client is gone.
-	families, _ := daemon.Gather()
+	families, _ := gatherer.Gather()
 	for _, f := range families {
 		_, _ = expfmt.MetricFamilyToText(out, f)
 	}
 	m.expandReport(out, report)
 }
 
-// expandReport writes the parts of the report that queryProxy has not parsed: text above maxParsedBytes, the series of routes and
-// upstreams, and the translator's output.
+// expandReport writes the series of the routes and upstreams in the text format, followed by the translator's output.
 func (m *Metrics) expandReport(out io.Writer, report proxymetrics.Report) {
+	// Normally, fetchProxyReport has parsed report.Text, and the response includes it already. It skips an oversized text.
 	if len(report.Text) > maxParsedBytes {
 		_, _ = out.Write(report.Text)
 	}
@@ -192,25 +211,36 @@ func (c *byteCounter) Write(text []byte) (int, error) {
 	return len(text), nil
 }
 
-// queryProxy fetches the proxy's report. It also returns the metric families parsed from the report's text, plus headgate_proxy_up.
+// queryProxy returns the result of fetchProxyReport, and adds headgate_proxy_up to the families.
 // If the proxy sends no valid response, that metric is 0 and the report is empty.
-func (m *Metrics) queryProxy(ctx context.Context) (families []*dto.MetricFamily, report proxymetrics.Report) {
+func (m *Metrics) queryProxy(ctx context.Context) ([]*dto.MetricFamily, proxymetrics.Report) {
 	if m.fetchProxyMetrics == nil {
-		return nil, report
+		return nil, proxymetrics.Report{}
 	}
-	ctx, cancel := context.WithTimeout(ctx, proxyTimeout)
-	defer cancel()
-	response, err := m.fetchProxyMetrics(ctx)
-	if err == nil {
-		report, err = proxymetrics.Parse(response)
-	}
-	if err == nil && len(report.Text) <= maxParsedBytes {
-		families, err = parseFamilies(report.Text, proxyPrefix)
-	}
+	families, report, err := m.fetchProxyReport(ctx)
 	if err != nil {
 		return []*dto.MetricFamily{upFamily(0)}, proxymetrics.Report{}
 	}
 	return append(families, upFamily(1)), report
+}
+
+// fetchProxyReport requests the proxy's report, and parses its Text into metric families unless it exceeds maxParsedBytes.
+func (m *Metrics) fetchProxyReport(ctx context.Context) ([]*dto.MetricFamily, proxymetrics.Report, error) {
+	ctx, cancel := context.WithTimeout(ctx, proxyTimeout)
+	defer cancel()
+	response, err := m.fetchProxyMetrics(ctx)
+	if err != nil {
+		return nil, proxymetrics.Report{}, err
+	}
+	report, err := proxymetrics.Parse(response)
+	if err != nil {
+		return nil, proxymetrics.Report{}, err
+	}
+	if len(report.Text) > maxParsedBytes {
+		return nil, report, nil
+	}
+	families, err := parseFamilies(report.Text, proxyPrefix)
+	return families, report, err
 }
 
 // proxyUpMetric declares the gauge headgate_proxy_up. A metric.Table derives its metrics from a value, which here is the 0 or 1 itself.

@@ -30,8 +30,9 @@ type Status struct {
 
 	// State sums up the conditions: "ok", "needs attention", "drained" or "degraded". Normalized sets it.
 	State health.State `json:"state,omitempty"`
-	// Conditions lists the faults of the host. Until Normalized is called, it has only those that components and other processes
-	// reported. Use AllConditions, which always returns the complete list.
+	// Conditions lists the faults of the host. The daemon fills in only those that components and other processes have reported.
+	// More faults follow from the other fields, such as an unreachable proxy. AllConditions returns both kinds, and Normalized stores
+	// that complete list here.
 	Conditions health.List `json:"conditions"`
 	// Grade rates the health of the host. A group of hosts prefers the best-graded hosts for its virtual IP addresses (VIPs).
 	Grade grade.Assessment `json:"grade,omitzero"`
@@ -59,7 +60,8 @@ type Status struct {
 	// Clusters is empty unless the configuration lists several.
 	Clusters []Cluster `json:"clusters,omitempty"`
 
-	// LastKnownGood is true while the host serves only the state log, because the daemon has not read its source completely since it started.
+	// LastKnownGood is true from the daemon's start until it has read its source completely. For example, the host reboots while the
+	// API server is down. The proxy then serves the state from before the reboot, which it has loaded from the state log.
 	LastKnownGood bool `json:"lastKnownGood"`
 	// LastKnownGoodState identifies the state that is served while LastKnownGood is true.
 	LastKnownGoodState *LastKnownGoodState `json:"lastKnownGoodState,omitempty"`
@@ -141,11 +143,11 @@ type Source struct {
 	Healthy bool      `json:"healthy"`
 	Since   time.Time `json:"since"` // when Healthy last changed
 	Error   string    `json:"error,omitempty"`
-	// PreviousKubeconfig is true if the daemon cannot use the kubeconfig on disk, but still reads the cluster with the previous one.
-	// Healthy is then false, because a restart would lose that connection.
+	// PreviousKubeconfig is true if someone has replaced the kubeconfig on disk with one that does not work. The daemon still reads the
+	// cluster with the previous one, which it has in memory. Healthy is false anyway, because a restart would lose that connection.
 	PreviousKubeconfig bool `json:"previousKubeconfig,omitempty"`
-	// These two fields apply only with several clusters, while the main ("home") cluster has not been read since the daemon started.
-	// StoredAt is the time of the saved copy that is used instead. StoredCopyError explains why no such copy can be used.
+	// A host that serves several clusters saves a copy of the main cluster's objects. If that cluster is unreachable when the daemon
+	// starts, the daemon uses the copy. StoredAt then says when the copy was saved, or StoredCopyError says why it cannot be used.
 	StoredAt        time.Time `json:"storedAt,omitzero"`
 	StoredCopyError string    `json:"storedCopyError,omitempty"`
 	// APIServer is the URL of the API server in use. OtherAPIServers are tried if it fails.
@@ -210,8 +212,8 @@ type Worker struct {
 	FailingTasks map[string]string `json:"failingTasks,omitempty"`
 }
 
-// hungAfter is how long a worker may go without reporting before it counts as hung.
-// The proxy drops the report of an exiting worker sooner, so such a worker is not mistaken for a hung one.
+// hungAfter is how long a worker may go without reporting before it counts as hung. A worker that exits stops reporting too, but
+// the proxy removes it from the list before this time has passed.
 const hungAfter = 15 * time.Second
 
 // StateLog is the pushed state on disk, from which the proxy starts without the daemon.
@@ -240,7 +242,7 @@ type Health struct {
 // LossGuard is the state of the protection against a faulty API server. If many objects vanish at once, the daemon holds their
 // deletion back and keeps serving them. LossGuard also reports the age of the served state.
 type LossGuard struct {
-	// Held is null if nothing is held back.
+	// Held is nil unless a mass deletion is being held back.
 	Held       *Held   `json:"held,omitempty"`
 	AgeSeconds float64 `json:"ageSeconds"` // time since the source was last readable; 0 while it is readable
 	// MaxAgeSeconds is lossGuard.maxAge, and TooOld reports that the age is above it.
@@ -254,10 +256,11 @@ type Held struct {
 	Since time.Time `json:"since"`
 	Until time.Time `json:"until"` // when the deletion is applied at the latest
 	Why   string    `json:"why"`
-	// Withheld is true if the whole source is held back, so that only the state log has been served since the daemon started.
+	// Withheld is true if the objects were already missing when the daemon started. The daemon then applies nothing from the source,
+	// and the proxy keeps serving the state log.
 	Withheld bool   `json:"withheld"`
-	Before   Amount `json:"before"`
-	Now      Amount `json:"now"`
+	Before   Amount `json:"before"` // the numbers of objects before the deletion
+	Now      Amount `json:"now"`    // the numbers of objects that the source lists now
 }
 
 // Amount is the number of objects of each kind in the source.
@@ -277,15 +280,15 @@ func (a Amount) String() string {
 	return fmt.Sprintf("%d routes, %d endpoints, %d services, %d secrets", a.Routes+a.GatewayRoutes, a.Endpoints, a.Services, a.Secrets)
 }
 
-// Counts holds the numbers of served objects. Hosts are hostnames, and Peers are endpoints.
+// Counts holds the numbers of served objects.
 type Counts struct {
 	Hosts        int `json:"hosts"`
 	Routes       int `json:"routes"`
 	Upstreams    int `json:"upstreams"`
 	Peers        int `json:"peers"`
 	Certificates int `json:"certificates"`
+	Gateways     int `json:"gateways,omitempty"`
 	// UnprogrammedGateways is how many of the Gateways have no address or no valid listener.
-	Gateways             int `json:"gateways,omitempty"`
 	UnprogrammedGateways int `json:"unprogrammedGateways,omitempty"`
 }
 
@@ -324,6 +327,19 @@ func (p Problem) Object() string {
 	return name
 }
 
+// Line formats the problem as "SEVERITY OBJECT FIELD: REASON: MESSAGE". It omits the field if the message already names it.
+func (p Problem) Line() string {
+	where := p.Object()
+	if p.Field != "" && !problem.StartsWithField(p.Message, p.Field) {
+		where += " " + p.Field
+	}
+	severity := "problem"
+	if p.Warning {
+		severity = "warning"
+	}
+	return OneLine(fmt.Sprintf("%s %s: %s: %s", severity, where, p.Reason, p.Message))
+}
+
 // Certificate is a TLS certificate that the host serves.
 type Certificate struct {
 	ID       string    `json:"id"` // namespace/name of the Secret
@@ -332,9 +348,9 @@ type Certificate struct {
 	NotBefore time.Time `json:"notBefore,omitzero"`
 }
 
-// ExpiresSoon reports whether a certificate is in the last sixth of its lifetime, and has at most 30 days left. Automatic renewal
-// starts after two thirds of the lifetime, so it has failed for a while by then. The alert HeadgateCertificateExpiresSoon
-// has the same rule.
+// ExpiresSoon reports whether a certificate is in the last sixth of its lifetime, and has at most 30 days left.
+// For example, a 90-day certificate is normally renewed when it has 30 days left. ExpiresSoon is true in its last 15 days, by which time
+// the renewal must have been failing for two weeks. The alert HeadgateCertificateExpiresSoon has the same rule.
 func (c Certificate) ExpiresSoon(now time.Time) bool {
 	lifetime := c.NotAfter.Sub(c.NotBefore)
 	remaining := c.NotAfter.Sub(now)
@@ -392,17 +408,4 @@ func (s Status) Normalized() Status {
 		return a.NotAfter.Compare(b.NotAfter)
 	})
 	return s
-}
-
-// Line formats the problem as "SEVERITY OBJECT FIELD: REASON: MESSAGE". It omits the field if the message already names it.
-func (p Problem) Line() string {
-	where := p.Object()
-	if p.Field != "" && !problem.StartsWithField(p.Message, p.Field) {
-		where += " " + p.Field
-	}
-	severity := "problem"
-	if p.Warning {
-		severity = "warning"
-	}
-	return OneLine(fmt.Sprintf("%s %s: %s: %s", severity, where, p.Reason, p.Message))
 }

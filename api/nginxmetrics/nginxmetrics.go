@@ -23,59 +23,62 @@ type Family struct {
 	source string
 }
 
-// Families lists the exported metrics. The _bucket, _sum and _count parts of a histogram are separate counters, because their labels
-// differ. Dashboards for ingress-nginx need the label "status" on request_duration_seconds_count, but the proxy does not keep buckets
-// for each status.
+// Families lists the exported metrics.
 func Families() []Family {
-	// Each row has the Name, the Kind, the Help text and the source.
+	return append(routeFamilies(), controllerFamilies()...)
+}
+
+// routeFamilies lists the metrics that have series for each route.
+//
+// The _bucket, _sum and _count parts of a histogram must normally have the same labels. Dashboards for ingress-nginx need the label
+// "status" on request_duration_seconds_count, but the proxy does not keep buckets for each status. So the parts are exported as
+// separate counters.
+func routeFamilies() []Family {
+	renamed := func(ingressNginxName, headgateName, help string) Family {
+		return Family{Name: prefix + ingressNginxName, Kind: "counter", Help: help, source: headgateName}
+	}
 	return []Family{
-		{prefix + "requests", "counter", "Answered requests, by host, namespace, ingress, service, method and status.", "requests_total"},
-		{
-			prefix + "request_duration_seconds_bucket", "counter", "Requests by their duration, without method and status.",
-			"request_duration_seconds_bucket",
-		},
-		{
-			prefix + "request_duration_seconds_sum", "counter", "Duration of all requests, without method and status.",
-			"request_duration_seconds_sum",
-		},
-		{prefix + "request_duration_seconds_count", "counter", "Answered requests, with method and status.", "requests_total"},
-		{
-			prefix + "response_duration_seconds_bucket", "counter", "Answers of endpoints by their duration, without method and status.",
-			"upstream_duration_seconds_bucket",
-		},
-		{
-			prefix + "response_duration_seconds_sum", "counter", "Duration of all answers of endpoints, without method and status.",
-			"upstream_duration_seconds_sum",
-		},
-		{
-			prefix + "response_duration_seconds_count", "counter", "Answers of endpoints, without method and status.",
-			"upstream_duration_seconds_count",
-		},
-		{prefix + "request_size_sum", "counter", "Bytes of requests, with their headers.", "received_bytes_total"},
-		{
-			prefix + "request_size_count", "counter", "Answered requests, without method, status and tunnels (101).",
-			"request_duration_seconds_count",
-		},
-		{prefix + "response_size_sum", "counter", "Bytes of answers, with their headers.", "sent_bytes_total"},
-		{
-			prefix + "response_size_count", "counter", "Answered requests, without method, status and tunnels (101).",
-			"request_duration_seconds_count",
-		},
-		{prefix + "nginx_process_connections", "gauge", "Connections of clients, by state.", ""},
-		{prefix + "nginx_process_num_procs", "gauge", "Processes of nginx.", ""},
-		{prefix + "nginx_process_resident_memory_bytes", "gauge", "Resident memory of all processes of nginx.", ""},
-		{prefix + "nginx_process_cpu_seconds_total", "counter", "CPU time of all processes of nginx.", ""},
-		{prefix + "success", "counter", "Reloads of nginx; one with two reasons counts twice.", ""},
-		{prefix + "config_hash", "gauge", "A hash of the generation of nginx.conf that is served.", ""},
-		{prefix + "config_last_reload_successful", "gauge", "0 if the last reload of nginx failed.", ""},
-		{
-			prefix + "config_last_reload_successful_timestamp_seconds",
-			"gauge", "Unix time of the last reload, or of the daemon's start; left out if that reload failed.", "",
-		},
-		{
-			prefix + "ssl_expire_time_seconds",
-			"gauge", "When the certificate of a host expires, in Unix time, by host, namespace and secret_name.", "",
-		},
+		renamed("requests", "requests_total",
+			"Answered requests, by host, namespace, ingress, service, method and status."),
+		renamed("request_duration_seconds_bucket", "request_duration_seconds_bucket",
+			"Requests by their duration, without method and status."),
+		renamed("request_duration_seconds_sum", "request_duration_seconds_sum",
+			"Duration of all requests, without method and status."),
+		renamed("request_duration_seconds_count", "requests_total",
+			"Answered requests, with method and status."),
+		renamed("response_duration_seconds_bucket", "upstream_duration_seconds_bucket",
+			"Answers of endpoints by their duration, without method and status."),
+		renamed("response_duration_seconds_sum", "upstream_duration_seconds_sum",
+			"Duration of all answers of endpoints, without method and status."),
+		renamed("response_duration_seconds_count", "upstream_duration_seconds_count",
+			"Answers of endpoints, without method and status."),
+		renamed("request_size_sum", "received_bytes_total",
+			"Bytes of requests, with their headers."),
+		// The proxy has no histograms of sizes. Their _count is the number of requests, which the histogram of durations provides.
+		renamed("request_size_count", "request_duration_seconds_count",
+			"Answered requests, without method, status and tunnels (101)."),
+		renamed("response_size_sum", "sent_bytes_total",
+			"Bytes of answers, with their headers."),
+		renamed("response_size_count", "request_duration_seconds_count",
+			"Answered requests, without method, status and tunnels (101)."),
+	}
+}
+
+// controllerFamilies lists the metrics about nginx as a whole. The methods of samplesByFamily compute their values.
+func controllerFamilies() []Family {
+	gauge := func(name, help string) Family { return Family{Name: prefix + name, Kind: "gauge", Help: help} }
+	counter := func(name, help string) Family { return Family{Name: prefix + name, Kind: "counter", Help: help} }
+	return []Family{
+		gauge("nginx_process_connections", "Connections of clients, by state."),
+		gauge("nginx_process_num_procs", "Processes of nginx."),
+		gauge("nginx_process_resident_memory_bytes", "Resident memory of all processes of nginx."),
+		counter("nginx_process_cpu_seconds_total", "CPU time of all processes of nginx."),
+		counter("success", "Reloads of nginx; one with two reasons counts twice."),
+		gauge("config_hash", "A hash of the generation of nginx.conf that is served."),
+		gauge("config_last_reload_successful", "0 if the last reload of nginx failed."),
+		gauge("config_last_reload_successful_timestamp_seconds",
+			"Unix time of the last reload, or of the daemon's start; left out if that reload failed."),
+		gauge("ssl_expire_time_seconds", "When the certificate of a host expires, in Unix time, by host, namespace and secret_name."),
 	}
 }
 
@@ -113,15 +116,16 @@ type labeledRoute struct {
 	labels proxymetrics.RouteLabels
 }
 
-// relabel gives routes the labels of ingress-nginx, in which ingress="namespace/name" is split into two labels.
-// It keeps headgate's extra labels kind and port. A counter that summed over them would seem to reset whenever one of its parts
-// disappears. Requests that matched no route are omitted, as in ingress-nginx.
+// relabel gives routes the labels of ingress-nginx. For example, ingress="shop/web" becomes ingress="web",namespace="shop".
+//
+// The labels kind and port stay, although ingress-nginx lacks them. Without them, the routes to ports 80 and 8080 of a Service would
+// share one counter. Deleting one route would lower that counter, and Prometheus would take the drop for a reset.
 func relabel(routes []*proxymetrics.Route, controllerLabels string, canaries canaries) []labeledRoute {
 	all := make([]labeledRoute, 0, len(routes))
 	for _, route := range routes {
-		namespace, name, matched := strings.Cut(route.Ingress, "/")
-		if !matched {
-			continue
+		namespace, name, hasIngress := strings.Cut(route.Ingress, "/")
+		if !hasIngress {
+			continue // These requests matched no route. ingress-nginx does not report them either.
 		}
 		key := route.RouteKey
 		key.Ingress = name
@@ -130,8 +134,10 @@ func relabel(routes []*proxymetrics.Route, controllerLabels string, canaries can
 		if isCanary {
 			key.Ingress = canary.mainIngress
 		}
-		// The formatted labels come in pieces, between which each sample later inserts its own labels, such as method and reason.
-		// BeforeMethod has host, ingress and kind, and BeforeReason has port. Insert the new labels so that the order stays alphabetical.
+		// Labels are written in alphabetical order, and each sample adds its own method, reason or status. So the new labels go here:
+		//
+		//	BeforeMethod: canary (new), controller_* (new), host, ingress, kind
+		//	BeforeReason: namespace (new), port
 		labels := key.Labels()
 		labels.BeforeMethod = canary.labels + controllerLabels + "," + labels.BeforeMethod
 		labels.BeforeReason = label("namespace", namespace) + labels.BeforeReason

@@ -10,9 +10,11 @@
 //	#upstream|endpoints|ejected|down|panic|requests in flight|ID
 //	#upstream|3|1|0|0||shop/cart/80
 //
-// Durations are the sum in milliseconds, followed by the count of each bucket up to the last one that is not empty. So "27 2 0 1" is
-// three requests that took 27 ms in total: two in the first bucket, and one in the third. The last field of a route is left out if the
-// kind is Ingress. The lines start with "#", so a daemon of an older release treats them as comments.
+// The two duration fields are histograms. The first number is the sum in milliseconds. The others are the counts of the buckets, without
+// trailing zeros. So "27 2 0 1" is three requests that took 27 ms in total: two in the first bucket, and one in the third.
+//
+// The example route has no kind, which means Ingress. The example upstream has an empty field, because the proxy does not count its
+// requests in flight. The lines start with "#", so a daemon of an older release treats them as comments.
 package proxymetrics
 
 import (
@@ -47,7 +49,7 @@ type Route struct {
 const bucketCount = 12
 
 type histogram struct {
-	milliseconds float64 // the sum of all durations
+	milliseconds float64
 	count        float64
 	buckets      [bucketCount]float64 // not cumulative
 }
@@ -58,8 +60,8 @@ type namedCount struct {
 }
 
 type upstream struct {
-	label   string  // such as upstream="shop/cart/80"
-	peers   float64 // the number of all endpoints
+	label   string // such as upstream="shop/cart/80"
+	peers   float64
 	ejected float64 // endpoints that are skipped after failed requests
 	down    float64 // endpoints that fail their health check
 	// panicking is 1 while so many endpoints are down or ejected that the proxy uses all of them.
@@ -74,13 +76,13 @@ func Parse(response []byte) (Report, error) {
 	text := strings.ToValidUTF8(string(response), "\uFFFD")
 	for line := range strings.Lines(text) {
 		content, complete := strings.CutSuffix(line, "\n")
-		kind, fields, _ := strings.Cut(content, "\t")
+		lineType, fields, _ := strings.Cut(content, "\t")
 		switch {
 		case !complete:
 			p.err = errors.New("it is cut off")
-		case kind == "#route":
+		case lineType == "#route":
 			p.addRoute(fields)
-		case kind == "#upstream":
+		case lineType == "#upstream":
 			p.addUpstream(fields)
 		default:
 			p.report.Text = append(p.report.Text, line...)
@@ -107,8 +109,9 @@ type parser struct {
 	err    error // the first error
 }
 
-// addRoute parses a #route line. It adds up lines with equal keys, because Prometheus rejects duplicate series. For example, the proxy
-// has one line for requests that matched no host, and one for requests that matched no path of the catch-all host.
+// addRoute parses a #route line. It adds up lines with equal labels, because Prometheus rejects duplicate series. For example, the proxy
+// sends one line for requests that matched no host, and one for requests that matched no path of the catch-all host. Neither belongs to a
+// route, so all labels of both lines are empty.
 func (p *parser) addRoute(line string) {
 	// The positions of the fields in the line.
 	const (
@@ -147,6 +150,7 @@ func (p *parser) addRoute(line string) {
 	route.failures = p.addCounts(route.failures, fields[failuresField])
 }
 
+// addHistogram adds a field such as "27 2 0 1" to h: first the sum, then the count of each bucket.
 func (p *parser) addHistogram(h *histogram, field string) {
 	sum, buckets, _ := strings.Cut(field, " ")
 	h.milliseconds += p.parseNumber(sum)
@@ -178,16 +182,26 @@ func (p *parser) addCounts(counts []namedCount, field string) []namedCount {
 }
 
 func (p *parser) addUpstream(line string) {
-	var fields [6]string
+	// The positions of the fields in the line.
+	const (
+		endpointsField = iota
+		ejectedField
+		downField
+		panicField
+		inFlightField
+		idField
+		fieldCount
+	)
+	var fields [fieldCount]string
 	splitInto(fields[:], line)
 	p.report.upstreams = append(p.report.upstreams, upstream{
-		peers:          p.parseNumber(fields[0]),
-		ejected:        p.parseNumber(fields[1]),
-		down:           p.parseNumber(fields[2]),
-		panicking:      p.parseNumber(fields[3]),
-		inFlight:       p.parseNumber(cmp.Or(fields[4], "0")),
-		countsInFlight: fields[4] != "",
-		label:          Label("upstream", fields[5]),
+		peers:          p.parseNumber(fields[endpointsField]),
+		ejected:        p.parseNumber(fields[ejectedField]),
+		down:           p.parseNumber(fields[downField]),
+		panicking:      p.parseNumber(fields[panicField]),
+		inFlight:       p.parseNumber(cmp.Or(fields[inFlightField], "0")),
+		countsInFlight: fields[inFlightField] != "",
+		label:          Label("upstream", fields[idField]),
 	})
 }
 
