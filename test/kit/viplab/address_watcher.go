@@ -183,14 +183,18 @@ func (w *AddressWatcher) handleNotification(host string, m syscall.NetlinkMessag
 		}
 	}
 	now := time.Now()
-	switch {
-	case host == "" && m.Header.Type == unix.RTM_NEWADDR:
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		w.marks[ip] = now
-	case host == "": // Mark has removed its marker address
-	case head.Index != loopbackIndex:
-		w.recordEvent(Event{At: now, Host: host, IP: ip, Added: m.Header.Type == unix.RTM_NEWADDR})
+	added := m.Header.Type == unix.RTM_NEWADDR
+	isMarkerAddress := host == ""
+	if isMarkerAddress {
+		if added {
+			w.mu.Lock()
+			defer w.mu.Unlock()
+			w.marks[ip] = now
+		}
+		return
+	}
+	if head.Index != loopbackIndex {
+		w.recordEvent(Event{At: now, Host: host, IP: ip, Added: added})
 	}
 }
 
@@ -280,7 +284,20 @@ type OwnershipStats struct {
 	Changes                    int // how often the address was added to a host
 }
 
+// addPeriod counts a period during which the given number of hosts had the address. A period with exactly one host is not counted.
+func (s *OwnershipStats) addPeriod(holders int, length time.Duration) {
+	switch {
+	case holders == 0:
+		s.Gaps++
+		s.LongestGap = max(s.LongestGap, length)
+	case holders > 1:
+		s.Overlaps++
+		s.LongestOverlap = max(s.LongestOverlap, length)
+	}
+}
+
 // Ownership returns the gaps and overlaps of an address from the given time until now.
+// For example, if edge1 removes the address and edge2 adds it 30 ms later, that is one gap of 30 ms. In the other order, it is an overlap.
 func (w *AddressWatcher) Ownership(t testing.TB, ip netip.Addr, since time.Time) OwnershipStats {
 	t.Helper()
 	end := w.Mark(t)
@@ -290,17 +307,6 @@ func (w *AddressWatcher) Ownership(t testing.TB, ip netip.Addr, since time.Time)
 	holders := 0
 	// Divide the time into periods. Each period is a gap, an overlap, or a time with a single owner.
 	periodStart := since
-	endPeriod := func(periodEnd time.Time) {
-		d := periodEnd.Sub(periodStart)
-		switch {
-		case holders == 0:
-			stats.Gaps++
-			stats.LongestGap = max(stats.LongestGap, d)
-		case holders > 1:
-			stats.Overlaps++
-			stats.LongestOverlap = max(stats.LongestOverlap, d)
-		}
-	}
 	for _, e := range w.events {
 		if e.IP != ip {
 			continue
@@ -314,16 +320,14 @@ func (w *AddressWatcher) Ownership(t testing.TB, ip netip.Addr, since time.Time)
 			if e.Added {
 				stats.Changes++
 			}
-			if ownershipState(holders) != ownershipState(holdersAfter) {
-				endPeriod(e.At)
+			overlapContinues := holders > 1 && holdersAfter > 1 // as when a third host adds the address
+			if !overlapContinues {
+				stats.addPeriod(holders, e.At.Sub(periodStart))
 				periodStart = e.At
 			}
 		}
 		holders = holdersAfter
 	}
-	endPeriod(end)
+	stats.addPeriod(holders, end.Sub(periodStart))
 	return stats
 }
-
-// ownershipState maps a number of holders to 0 (a gap), 1 (a single owner) or 2 (an overlap).
-func ownershipState(holders int) int { return min(holders, 2) }

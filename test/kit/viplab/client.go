@@ -59,8 +59,11 @@ const (
 	noConnection = "no connection"
 )
 
-// attemptTimeout is the default timeout of an attempt, and always the timeout for connecting.
+// attemptTimeout is how long an attempt may take, including the response, unless the test chooses another timeout.
 const attemptTimeout = 300 * time.Millisecond
+
+// handshakeTimeout is how long the TCP handshake may take. Tests cannot change it.
+const handshakeTimeout = attemptTimeout
 
 // The lab's proxies have no routes, so a 404 counts as success.
 const (
@@ -225,12 +228,18 @@ func (c *Client) handleEvent(conn *connection) {
 	}
 	var b [256]byte
 	n, err := unix.Read(conn.fd, b[:])
+	if errors.Is(err, unix.EAGAIN) {
+		return // nothing to read yet
+	}
+	if conn.done {
+		// The status line has already arrived. Discard the rest of the response, and close the socket once the server has closed its side.
+		if n == 0 || err != nil {
+			delete(c.open, conn.fd)
+			_ = unix.Close(conn.fd)
+		}
+		return
+	}
 	switch {
-	case errors.Is(err, unix.EAGAIN): // nothing to read yet
-	case conn.done && (n == 0 || err != nil):
-		delete(c.open, conn.fd)
-		_ = unix.Close(conn.fd) // the server has closed its side
-	case conn.done: // discard the rest of the response
 	case err != nil:
 		c.abort(conn, "read: "+err.Error())
 	case bytes.HasPrefix(b[:n], []byte(expectedStatusLine)):
@@ -261,11 +270,13 @@ func (c *Client) send(conn *connection) {
 func (c *Client) expire() {
 	now := time.Now()
 	for _, conn := range c.queue {
-		switch age := now.Sub(conn.began); {
-		case conn.done || age < attemptTimeout: // no timeout applies
-		case !conn.connected():
+		age := now.Sub(conn.began)
+		if conn.done || age < handshakeTimeout {
+			continue
+		}
+		if !conn.connected() {
 			c.abort(conn, noConnection)
-		case age >= c.timeout:
+		} else if age >= c.timeout {
 			c.abort(conn, noAnswer)
 		}
 	}
@@ -351,7 +362,17 @@ func Assess(attempts []Attempt) Damage {
 	if d.Failed == 0 {
 		return d
 	}
-	// The outage ends with the earliest success among the attempts that began after the last failed one.
+	outageEnd := recoveryTime(attempts, lastFailure)
+	d.StillFailing = outageEnd.IsZero()
+	if d.StillFailing {
+		outageEnd = end
+	}
+	d.Outage = outageEnd.Sub(firstFailure)
+	return d
+}
+
+// recoveryTime returns the time of the earliest success among the attempts that began after lastFailure, or zero if none succeeded.
+func recoveryTime(attempts []Attempt, lastFailure time.Time) time.Time {
 	var recovered time.Time
 	for _, a := range attempts {
 		if a.Error != "" || !a.Began.After(lastFailure) {
@@ -361,12 +382,7 @@ func Assess(attempts []Attempt) Damage {
 			recovered = a.Ended
 		}
 	}
-	d.StillFailing = recovered.IsZero()
-	if d.StillFailing {
-		recovered = end
-	}
-	d.Outage = recovered.Sub(firstFailure)
-	return d
+	return recovered
 }
 
 // Flows is a set of long-lived connections, each of which sends a request every 100 ms. It shows which connections survive a failover.

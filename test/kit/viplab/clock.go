@@ -138,8 +138,13 @@ func readVDSO(pid int) (int64, []byte, error) {
 	return 0, nil, errors.New("it has no vDSO")
 }
 
-// The patch occupies the unused end of the vDSO. It consists of a marker, the clock offset in seconds (8 bytes), and the replacement
-// functions.
+// The patch occupies the last 256 bytes of the vDSO, which are unused:
+//
+//	bytes 0-7    the marker, which shows that the process is already patched
+//	bytes 8-15   the clock offset in seconds
+//	bytes 16-    the replacement functions
+//
+// To shift the clock a second time, setClock only has to overwrite the offset.
 const (
 	clockPatchSize   = 256
 	clockPatchMarker = "headgate" // 8 bytes long, so that the offset after it is aligned
@@ -164,28 +169,35 @@ func installClockPatch(image []byte, patchStart int, write func(position int, da
 	if err := write(patchStart, []byte(clockPatchMarker)); err != nil {
 		return err
 	}
-	for name, parts := range clockFunctions() {
-		entry := 0
-		for _, s := range symbols {
-			if s.Name == name {
-				entry = int(s.Value)
-			}
-		}
-		if entry == 0 {
+	for name, replacement := range clockFunctions() {
+		originalPosition := findSymbol(symbols, name)
+		if originalPosition == 0 {
 			return fmt.Errorf("its vDSO has no %s", name)
 		}
-		// Join the two parts of the function with the relative address of the clock offset.
-		beforeAddress, afterAddress := parts[0], parts[1]
-		code := append(appendRel32(beforeAddress, codePosition, offsetPosition), afterAddress...)
-		jump := appendRel32([]byte{0xe9}, entry, codePosition) // jmp
+		code := appendRel32(replacement.beforeOffsetAddress, codePosition, offsetPosition)
+		code = append(code, replacement.afterOffsetAddress...)
+
+		const jmpOpcode = 0xe9
+		jump := appendRel32([]byte{jmpOpcode}, originalPosition, codePosition)
 		// The jump has five bytes. Pad it with the original bytes that follow, to make a single write of eight bytes.
-		paddedJump := slices.Concat(jump, image[entry+len(jump):entry+8])
-		if err := errors.Join(write(codePosition, code), write(entry, paddedJump)); err != nil {
+		paddedJump := slices.Concat(jump, image[originalPosition+len(jump):originalPosition+8])
+		if err := errors.Join(write(codePosition, code), write(originalPosition, paddedJump)); err != nil {
 			return err
 		}
 		codePosition += len(code)
 	}
 	return nil
+}
+
+// findSymbol returns the position of a function in the vDSO, or 0 if it has no such function.
+func findSymbol(symbols []elf.Symbol, name string) int {
+	position := 0
+	for _, s := range symbols {
+		if s.Name == name {
+			position = int(s.Value)
+		}
+	}
+	return position
 }
 
 // appendRel32 completes the last instruction of code with a 32-bit relative address of target. position is where code will be placed.
@@ -196,39 +208,46 @@ func appendRel32(code []byte, position, target int) []byte {
 	return binary.LittleEndian.AppendUint32(bytes.Clone(code), uint32(int32(target-end)))
 }
 
+// vdsoFunction is the machine code of a replacement function. One instruction reads the clock offset from memory. The address in that
+// instruction depends on where the function is placed, so installClockPatch inserts it between the two parts.
+type vdsoFunction struct {
+	beforeOffsetAddress []byte
+	afterOffsetAddress  []byte
+}
+
 // clockFunctions returns amd64 machine code for the three vDSO functions that read the wall clock. Each makes the system call and adds
-// the offset to the seconds. The code is split in two at the point where the offset's address must be inserted.
+// the offset to the seconds.
 // A function gets its first two arguments in rdi and rsi, and returns its result in rax. The seconds are the first field of both
 // struct timespec and struct timeval.
-func clockFunctions() map[string][2][]byte {
-	return map[string][2][]byte{
-		"__vdso_clock_gettime": {{
+func clockFunctions() map[string]vdsoFunction {
+	return map[string]vdsoFunction{
+		"__vdso_clock_gettime": {beforeOffsetAddress: []byte{
 			0xb8, 228, 0, 0, 0, // mov eax, SYS_clock_gettime
 			0x0f, 0x05, // syscall
 			0x85, 0xc0, 0x75, 0x13, // test eax, eax; jnz end
 			0x85, 0xff, 0x74, 0x05, // test edi, edi; jz add (CLOCK_REALTIME)
 			0x83, 0xff, 5, 0x75, 0x0a, // cmp edi, CLOCK_REALTIME_COARSE; jne end
 			0x48, 0x8b, 0x15, // add: mov rdx, [offset]
-		}, {
+		}, afterOffsetAddress: []byte{
 			0x48, 0x01, 0x16, // add [rsi], rdx
 			0xc3, // end: ret
 		}},
-		"__vdso_gettimeofday": {{
+		"__vdso_gettimeofday": {beforeOffsetAddress: []byte{
 			0xb8, 96, 0, 0, 0, // mov eax, SYS_gettimeofday
 			0x0f, 0x05, // syscall
 			0x85, 0xc0, 0x75, 0x0f, // test eax, eax; jnz end
 			0x48, 0x85, 0xff, 0x74, 0x0a, // test rdi, rdi; jz end
 			0x48, 0x8b, 0x15, // mov rdx, [offset]
-		}, {
+		}, afterOffsetAddress: []byte{
 			0x48, 0x01, 0x17, // add [rdi], rdx
 			0xc3, // end: ret
 		}},
-		"__vdso_time": {{
+		"__vdso_time": {beforeOffsetAddress: []byte{
 			0x57, 0x31, 0xff, // push rdi; xor edi, edi
 			0xb8, 201, 0, 0, 0, // mov eax, SYS_time
 			0x0f, 0x05, 0x5f, // syscall; pop rdi
 			0x48, 0x03, 0x05, // add rax, [offset]
-		}, {
+		}, afterOffsetAddress: []byte{
 			0x48, 0x85, 0xff, 0x74, 0x03, // test rdi, rdi; jz end
 			0x48, 0x89, 0x07, // mov [rdi], rax
 			0xc3, // end: ret

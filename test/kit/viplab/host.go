@@ -26,10 +26,11 @@ type Host struct {
 	GossipName string   // defaults to Name; a test may give two hosts the same name
 	Key        string   // path of the gossip key file
 	Settings   []string // extra keys for the section vip, such as "priority: 150"
-	// Upgradable starts nginx from a shell that exits immediately, because nginx refuses a binary upgrade while its parent process is
-	// alive. An nginx that is started in this way is killed only when the test ends.
+	// Upgradable must be set before nginx starts if the test calls UpgradeProxy. nginx refuses a binary upgrade while its parent process
+	// is alive, so the lab then starts it from a short-lived shell. Such an nginx is killed only when the test ends.
 	Upgradable bool
-	// StopDaemon stops the client that stands in for the headgate daemon. The method Daemon starts that client and sets this field.
+	// StopDaemon simulates a stop of the headgate daemon. The lab runs no real daemon, only a client that sends the daemon's messages to
+	// the VIP process. The method Daemon starts that client and sets this field.
 	StopDaemon func()
 
 	lab        *Lab

@@ -134,9 +134,15 @@ func Address6(n int) netip.Addr { return netip.MustParseAddr(fmt.Sprintf("2001:d
 // connect attaches a namespace to the lab's network, and gives it the addresses for the given host number.
 func (l *Lab) connect(t testing.TB, n *netns.Namespace, number int) {
 	t.Helper()
+	l.addHostInterface(t, n, number)
 	if l.Router != nil {
-		defer l.routeThroughRouter(t, n, number) // deferred, because routes need the interface that is created below
+		l.routeThroughRouter(t, n, number)
 	}
+}
+
+// addHostInterface creates the namespace's network interface, and plugs it into the router, the switch or the bridge.
+func (l *Lab) addHostInterface(t testing.TB, n *netns.Namespace, number int) {
+	t.Helper()
 	if l.config.Subnets {
 		l.Router.Connect(t, n, number)
 		return
@@ -192,6 +198,25 @@ const (
 
 // configYAML returns the configuration file of the host's VIP process.
 func (h *Host) configYAML() []byte {
+	pool := ""
+	if h.lab.config.Pool {
+		pool = "loadBalancer: {pools: [{name: lab, addresses: [192.0.2.120-192.0.2.199, '2001:db8::120-2001:db8::199']}]}"
+	}
+	sections := []string{
+		h.gossipYAML(),
+		h.vipYAML(),
+		fmt.Sprintf("stateDir: %q", filepath.Join(h.dir, "state")),
+		fmt.Sprintf("runtimeDir: %q", filepath.Join(h.dir, "run")),
+		"log: {level: debug}",
+		listenersYAML,
+		pool,
+		h.bgpYAML(),
+	}
+	return []byte(strings.Join(sections, "\n") + "\n")
+}
+
+// gossipYAML returns the section gossip, which lists all other hosts of the lab as peers.
+func (h *Host) gossipYAML() string {
 	var peers []string
 	for _, other := range h.lab.Hosts {
 		if other != h {
@@ -209,17 +234,7 @@ func (h *Host) configYAML() []byte {
 	vip := []string{
 		fmt.Sprintf("interface: %q", Interface), "metricsListen: \"\"", fmt.Sprintf("groups: [%s]", strings.Join(groups, ", ")),
 	}
-	pool := ""
-	if h.lab.config.Pool {
-		pool = "loadBalancer: {pools: [{name: lab, addresses: [192.0.2.120-192.0.2.199, '2001:db8::120-2001:db8::199']}]}"
-	}
-	return []byte(strings.Join([]string{
-		fmt.Sprintf("gossip: {cluster: lab, host: %q, listen: %q, keyFile: %q, peers: [%s]}", h.GossipName,
-			netip.AddrPortFrom(h.lab.gossipAddress(h.Number), gossipPort), h.Key, strings.Join(peers, ", ")),
-		fmt.Sprintf("vip: {%s}", strings.Join(append(vip, h.Settings...), ", ")),
-		fmt.Sprintf("stateDir: %q", filepath.Join(h.dir, "state")), fmt.Sprintf("runtimeDir: %q", filepath.Join(h.dir, "run")),
-		"log: {level: debug}", listenersYAML, pool, h.bgpYAML(),
-	}, "\n") + "\n")
+	return fmt.Sprintf("vip: {%s}", strings.Join(append(vip, h.Settings...), ", "))
 }
 
 func joinQuoted(list []string) string {
@@ -260,11 +275,9 @@ const WaitTimeout = time.Minute
 // returns the owner of the first VIP.
 func (l *Lab) AwaitSettled(t testing.TB) *Host {
 	t.Helper()
-	var owner *Host
-	reason := ""
 	deadline := time.Now().Add(WaitTimeout)
 	for {
-		owner, reason = l.checkSettled()
+		owner, reason := l.checkSettled()
 		if reason == "" {
 			return owner
 		}

@@ -105,32 +105,38 @@ func (p *Proxy) copyTo(t testing.TB, dir string) {
 		if err != nil {
 			return err
 		}
-		destination := filepath.Join(dir, relativePath)
-		info, err := entry.Info()
-		if err != nil {
-			return err
-		}
-		if entry.IsDir() {
-			if err := os.MkdirAll(destination, info.Mode().Perm()); err != nil {
-				return err
-			}
-			return os.Chmod(destination, info.Mode().Perm())
-		}
-		if !entry.Type().IsRegular() || strings.HasSuffix(path, ".pid") {
-			return nil
-		}
-		text, err := os.ReadFile(path) // a file that the lab has created
-		if err != nil {
-			return err
-		}
-		if filepath.Base(path) == "nginx.conf" {
-			text = bytes.ReplaceAll(text, []byte(p.dir+"/"), []byte(dir+"/"))
-		}
-		return os.WriteFile(destination, text, info.Mode().Perm())
+		return p.copyEntry(relativePath, entry, dir)
 	})
 	if err != nil {
 		t.Fatalf("copy the proxy: %v", err)
 	}
+}
+
+// copyEntry copies one file, or creates one directory, under hostDir. It skips sockets and PID files, which belong to a stopped process.
+func (p *Proxy) copyEntry(relativePath string, entry fs.DirEntry, hostDir string) error {
+	source := filepath.Join(p.dir, relativePath)
+	destination := filepath.Join(hostDir, relativePath)
+	info, err := entry.Info()
+	if err != nil {
+		return err
+	}
+	if entry.IsDir() {
+		if err := os.MkdirAll(destination, info.Mode().Perm()); err != nil {
+			return err
+		}
+		return os.Chmod(destination, info.Mode().Perm()) // MkdirAll applies the umask, and leaves an existing directory unchanged.
+	}
+	if !entry.Type().IsRegular() || strings.HasSuffix(source, ".pid") {
+		return nil
+	}
+	text, err := os.ReadFile(source)
+	if err != nil {
+		return err
+	}
+	if filepath.Base(source) == "nginx.conf" {
+		text = bytes.ReplaceAll(text, []byte(p.dir+"/"), []byte(hostDir+"/"))
+	}
+	return os.WriteFile(destination, text, info.Mode().Perm())
 }
 
 // StartProxy starts nginx and waits until a worker serves.
@@ -154,11 +160,17 @@ func (h *Host) SpawnProxy(t testing.TB) {
 	}
 	prefix := filepath.Join(h.dir, "run")
 	command := []string{h.lab.config.Proxy.nginxBinary, "-p", prefix + "/", "-c", filepath.Join(prefix, "nginx.conf")}
-	if !h.Upgradable { // only tests that call UpgradeProxy need Upgradable
-		h.proxy = h.Run(t, "proxy", command...)
+	if h.Upgradable {
+		h.spawnUpgradableProxy(t, command)
 		return
 	}
-	// nginx refuses a binary upgrade while its parent is alive. So start it from a shell that exits once the control socket exists.
+	h.proxy = h.Run(t, "proxy", command...)
+}
+
+// spawnUpgradableProxy starts nginx so that UpgradeProxy works. nginx refuses a binary upgrade while its parent process is alive.
+// Its parent is therefore a shell, which writes nginx's PID to a file, and exits once the control socket exists.
+func (h *Host) spawnUpgradableProxy(t testing.TB, command []string) {
+	t.Helper()
 	pidFile := filepath.Join(h.dir, "master.pid")
 	// In the script, $0 is the host's directory, and "$@" is the nginx command.
 	const script = `cd "$0"; "$@" & echo $! > master.pid; until [ -S run/proxy/control.sock ]; do sleep 0.01; done`
@@ -204,7 +216,7 @@ func (h *Host) UpgradeProxy(t testing.TB) {
 	t.Helper()
 	oldMaster, oldWorkers := h.masterPID, labhost.Children(h.masterPID)
 	h.signalMaster(t, oldMaster, syscall.SIGUSR2)
-	// The new master is the new child of the old master that has children of its own.
+	// The old master starts the new master as a child process. Unlike a worker, that child soon has children of its own.
 	for deadline := time.Now().Add(WaitTimeout); h.masterPID == oldMaster; sleepPollInterval() {
 		for _, pid := range labhost.Children(oldMaster) {
 			if !slices.Contains(oldWorkers, pid) && len(labhost.Children(pid)) > 0 {
