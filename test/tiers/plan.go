@@ -69,6 +69,7 @@ func plan(packages testPackages) []tier {
 // checkTier returns a tier of cheap checks that start no server. CI uses the variant without unitTests, because it runs `make test` next.
 func checkTier(name string, packages testPackages, unitTests []job) tier {
 	linters := makeJobs("go-lint", "web-lint", "lua-lint", "shell-lint")
+	// The first argument of below is a folder. Any further arguments list packages to exclude.
 	checks := withoutIntegrationTests(testJobs(packages.below("test/check")...))
 	return tier{name: name, stages: []stage{
 		// This check rewrites files that the other jobs read.
@@ -78,9 +79,9 @@ func checkTier(name string, packages testPackages, unitTests []job) tier {
 }
 
 func basicTier(packages testPackages) tier {
-	// The first argument of below is a folder, and the other arguments list packages to exclude.
 	helperPackages := append(packages.below("test/kit", kernelUnits, kitWithServers), "test/tiers")
-	jobs := withoutIntegrationTests(testJobs(slices.Concat(packages.below("test/e2e"), helperPackages, packages.unitTestPackages())...))
+	allPackages := slices.Concat(packages.below("test/e2e"), helperPackages, packages.unitTestPackages())
+	jobs := withoutIntegrationTests(testJobs(allPackages...))
 	return tier{name: "test", stages: []stage{
 		{name: "unit tests, and the binary with nginx", parallel: 4, jobs: append(makeJobs("lua-test"), jobs...)},
 	}}
@@ -94,19 +95,12 @@ func integrationTier(packages testPackages) tier {
 		racedSuites = "test/integration/cluster test/integration/cli/endtoend"
 		longSuites  = "test/e2e/protection test/integration/hostile test/integration/dashboard test/integration/balancing"
 	)
-	suites := append(testJobs(packages.below("test/integration", conformance, hostile, racedSuites)...),
-		job{pkg: hostile, skip: largestSiteTest})
+	// Leave out the suites that get special jobs below.
+	suites := testJobs(packages.below("test/integration", conformance, hostile, racedSuites)...)
+	suites = append(suites, job{pkg: hostile, skip: largestSiteTest})
 	for _, pkg := range packages.withIntegrationTests {
 		suites = append(suites, job{pkg: pkg, run: integrationTests})
 	}
-	concurrentUnits := raceJobs(slices.DeleteFunc(packages.unitTestPackages(), withoutGoroutines.MatchString)...)
-	for i := range concurrentUnits {
-		concurrentUnits[i].skip = integrationTests + "|" + tooSlowForRaceDetector
-	}
-	// withoutGoroutines excludes these two packages, but each has a test that does use goroutines.
-	concurrentUnits = append(concurrentUnits,
-		job{pkg: "gateway/compose", race: true, run: "^TestManySecretsAtOnceEqualOneByOne$"},
-		job{pkg: "vip/speaker", race: true, run: "^TestRun$"})
 	return tier{name: "test-integration", stages: []stage{
 		{name: "build", parallel: 1, essential: true, jobs: makeJobs("build testcluster testcollector testprovider testconformance")},
 		{
@@ -115,11 +109,24 @@ func integrationTier(packages testPackages) tier {
 		},
 		{
 			name: "API server, browser and race detector", parallel: 4,
-			jobs: slices.Concat(raceJobs(racedSuites), moveToFront(longSuites, suites), testJobs(kitWithServers), concurrentUnits),
+			jobs: slices.Concat(raceJobs(racedSuites), moveToFront(longSuites, suites), testJobs(kitWithServers), unitRaceJobs(packages)),
 		},
 		// The suite has timeouts that may not be raised, so it gets the machine to itself.
 		{name: "Gateway API conformance", parallel: 1, jobs: []job{{pkg: conformance, flags: []string{"-tests=all"}}}},
 	}}
+}
+
+// unitRaceJobs runs the unit tests that use goroutines once more, now with the race detector.
+func unitRaceJobs(packages testPackages) []job {
+	withGoroutines := slices.DeleteFunc(packages.unitTestPackages(), withoutGoroutines.MatchString)
+	jobs := raceJobs(withGoroutines...)
+	for i := range jobs {
+		jobs[i].skip = integrationTests + "|" + tooSlowForRaceDetector
+	}
+	// withoutGoroutines excludes these two packages, but each has a test that does use goroutines.
+	return append(jobs,
+		job{pkg: "gateway/compose", race: true, run: "^TestManySecretsAtOnceEqualOneByOne$"},
+		job{pkg: "vip/speaker", race: true, run: "^TestRun$"})
 }
 
 func systemTier(packages testPackages) tier {
@@ -131,13 +138,16 @@ func systemTier(packages testPackages) tier {
 		heartbeat = "test/system/heartbeat"
 		demo      = "test/system/demo"
 	)
+	const longSuites = "test/system/cni test/system/ansible"
+	withoutOwnStage := packages.below("test/system", boot, howto, vip, heartbeat, demo)
+	suites := moveToFront(longSuites, testJobs(withoutOwnStage...))
 	// test-kernel runs qemu, which keeps one core busy while the other suites mostly wait. qemu's clock counts instructions, so the load
 	// of other jobs cannot make its tests time out.
-	suites := moveToFront("test/system/cni test/system/ansible", testJobs(packages.below("test/system", boot, howto, vip, heartbeat, demo)...))
 	severalHosts := slices.Concat(makeJobs("test-kernel QUICK=1"), suites, raceJobs(kernelUnits))
 	return tier{name: "test-system", stages: []stage{
 		{name: "build", parallel: 1, essential: true, jobs: makeJobs("build testcluster testflannel testprovider")},
-		// The scheduler gives each systemd unit of a booted host the same CPU share as this whole run, so other tests would time out.
+		// These tests boot hosts with systemd, and must run alone. The scheduler shares the CPU by cgroup, so each unit of such a host
+		// gets as much as all other tests together, which would then time out.
 		{name: "booted hosts", parallel: 1, rerunSetup: true, jobs: testJobs(boot)},
 		{name: "several hosts, and Debian's kernel in qemu", parallel: 3, rerunSetup: true, jobs: severalHosts},
 		// This package runs several edge hosts and API servers at a time by itself.

@@ -102,20 +102,33 @@ protocol bfd { interface "*" { interval 50 ms; multiplier 100; }; multihop { int
 }
 {{end}}`
 
-// bgpdConfig and bfddConfig are the configuration templates of FRR's daemons.
+// bgpdConfig and bfddConfig are the configuration templates of FRR's daemons. "{{-" removes the line break before an action, so the lines
+// that hold only an action leave no trace.
 const bgpdConfig = `router bgp {{.ASN}}
  bgp router-id 203.0.113.254
  no bgp ebgp-requires-policy
  bgp bestpath as-path multipath-relax
-{{range $n := .Neighbors}} neighbor {{.Name}} {{if .Port}}interface {{end}}remote-as {{.ASN}}
+{{- range $neighbor := .Neighbors}}
+ neighbor {{.Name}} {{if .Port}}interface {{end}}remote-as {{.ASN}}
  neighbor {{.Name}} passive
-{{if .Multihop.IsValid}} neighbor {{.Name}} ebgp-multihop
-{{end}}{{if .BFD}} neighbor {{.Name}} bfd profile fast
-{{end}}{{if .Password}} neighbor {{.Name}} password {{.Password}}
-{{end}}{{range .Settings}} neighbor {{$n.Name}} {{.}}
-{{end}}{{end}} address-family ipv6 unicast
-{{range .Neighbors}}  neighbor {{.Name}} activate
-{{end}}`
+{{- if .Multihop.IsValid}}
+ neighbor {{.Name}} ebgp-multihop
+{{- end}}
+{{- if .BFD}}
+ neighbor {{.Name}} bfd profile fast
+{{- end}}
+{{- if .Password}}
+ neighbor {{.Name}} password {{.Password}}
+{{- end}}
+{{- range .Settings}}
+ neighbor {{$neighbor.Name}} {{.}}
+{{- end}}
+{{- end}}
+ address-family ipv6 unicast
+{{- range .Neighbors}}
+  neighbor {{.Name}} activate
+{{- end}}
+`
 
 const bfddConfig = `bfd
  profile fast
@@ -148,8 +161,8 @@ func (r *Router) Start(t testing.TB) {
 		r.runOpenBGPD(t)
 		return
 	}
-	// Without --v6-rr-semantics, zebra changes an IPv6 route by deleting it first. -s sets the size of its netlink buffer.
-	// zebra is the FRR daemon that writes routes into the kernel.
+	// zebra is the FRR daemon that writes routes into the kernel. -s sets the size of its netlink buffer. Without --v6-rr-semantics, it
+	// would change an IPv6 route by deleting it first, which leaves a moment without any route.
 	const emptyConfig = ""
 	r.runFRR(t, "zebra", emptyConfig, "-s", "16777216", "--v6-rr-semantics")
 	if slices.ContainsFunc(r.Neighbors, func(n Neighbor) bool { return n.BFD }) {
@@ -213,19 +226,21 @@ func (r *Router) Tail() string { return labhost.Tail(r.machine.LogOf("router")) 
 // Show returns what the daemon prints about its BGP routes to a prefix.
 func (r *Router) Show(t testing.TB, prefix netip.Prefix) string {
 	t.Helper()
-	argv := []string{"/usr/sbin/birdc", "-s", r.path("bird.ctl"), "show", "route", "all", prefix.String()}
-	if r.software == FRR {
+	var argv []string
+	switch r.software {
+	case FRR:
 		family := "ipv6"
 		if prefix.Addr().Is4() {
 			family = "ipv4"
 		}
 		argv = []string{"vtysh", "--vty_socket", r.machine.LogDir, "-d", "bgpd", "-c", "show bgp " + family + " unicast " + prefix.String()}
-	}
-	if r.software == OpenBGPD {
+	case OpenBGPD:
 		argv = []string{"/usr/sbin/bgpctl", "-s", r.path(openBGPDSocket), "show", "rib", "detail", prefix.String()}
+	default: // BIRD
+		argv = []string{"/usr/sbin/birdc", "-s", r.path("bird.ctl"), "show", "route", "all", prefix.String()}
 	}
 	// Ignore the exit code, because the command also fails if the prefix is simply unknown.
-	out, _ := exec.CommandContext(t.Context(), argv[0], argv[1:]...).CombinedOutput() // a command of the test
+	out, _ := exec.CommandContext(t.Context(), argv[0], argv[1:]...).CombinedOutput()
 	return string(out)
 }
 
@@ -249,10 +264,10 @@ func (r *Router) Routes(t testing.TB) map[netip.Prefix][]netip.Addr {
 			continue
 		}
 		prefix := netip.MustParsePrefix(route.Dst.String())
-		// A route has its next hops either in MultiPath or, if there is only one, in its own fields. Via holds a next hop of another address
-		// family.
-		for _, hop := range append(route.MultiPath, &netlink.NexthopInfo{Gw: route.Gw, Via: route.Via}) {
-			if via, hasVia := hop.Via.(*netlink.Via); hasVia {
+		// A route has its next hops either in MultiPath or, if there is only one, in its own fields. The unused form yields no address.
+		singleHop := &netlink.NexthopInfo{Gw: route.Gw, Via: route.Via}
+		for _, hop := range append(route.MultiPath, singleHop) {
+			if via, hasVia := hop.Via.(*netlink.Via); hasVia { // a next hop of another family, such as IPv6 for an IPv4 route
 				hop.Gw = via.Addr
 			}
 			if a, valid := netip.AddrFromSlice(hop.Gw); valid {

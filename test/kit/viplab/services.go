@@ -89,11 +89,15 @@ func (l *Lab) MoveAllVIPs(t testing.TB, target *Host) {
 	l.AwaitSettled(t) // the last move may have started after the previous check
 }
 
+// flowKeyOf identifies a TCP or UDP flow by its two ends. It uses their text, so that a net.Addr equals the same netip.AddrPort.
+func flowKeyOf(isUDP bool, local, remote fmt.Stringer) string {
+	return fmt.Sprint(isUDP, local, remote)
+}
+
 // CountTracked returns how many of the flows are in the host's connection tracking table.
 func (h *Host) CountTracked(t testing.TB, flows []*Flow) (n int) {
 	t.Helper()
-	// The key is "<is UDP> <client> <service>". An entry without a TCP state belongs to a UDP flow.
-	known := map[string]bool{}
+	known := map[string]bool{} // by flowKeyOf
 	err := h.Namespace.Do(func() error {
 		noYield := func() {} // the test has no urgent work to run during a long listing
 		table, err := conntrack.Open(noYield)
@@ -103,15 +107,15 @@ func (h *Host) CountTracked(t testing.TB, flows []*Flow) (n int) {
 		defer table.Close()
 		// conntrack.Mark selects the flows of the services that headgate forwards.
 		return table.List(conntrack.Mark, func(f conntrack.Flow) {
-			isUDP := f.State == 0
-			known[fmt.Sprint(isUDP, f.Client, f.Service)] = true
+			isUDP := f.State == 0 // Only TCP entries have a state.
+			known[flowKeyOf(isUDP, f.Client, f.Service)] = true
 		})
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, f := range flows {
-		if known[fmt.Sprint(f.udp, f.LocalAddr(), f.RemoteAddr())] {
+		if known[flowKeyOf(f.udp, f.LocalAddr(), f.RemoteAddr())] {
 			n++
 		}
 	}
@@ -130,7 +134,7 @@ func (h *Host) ForgetFlows(t testing.TB) {
 // address that it sees.
 type Pods struct {
 	Namespace *netns.Namespace
-	clients   sync.Map // maps "<is UDP> <pod> <source>" to a clientWriter
+	clients   sync.Map // maps flowKeyOf(isUDP, pod, source) to a clientWriter
 }
 
 // clientWriter sends data from a pod to one of its clients.
@@ -211,18 +215,21 @@ func (p *Pods) Listen(t testing.TB, address netip.AddrPort) {
 			go p.serveTCP(t.Context(), conn)
 		}
 	}()
-	go func() {
-		const isUDP = true
-		buffer := make([]byte, 64)
-		for {
-			_, from, err := packets.ReadFrom(buffer)
-			if err != nil {
-				return
-			}
-			p.clients.Store(fmt.Sprint(isUDP, address, from), func(b []byte) (int, error) { return packets.WriteTo(b, from) })
-			_, _ = packets.WriteTo(fmt.Appendln(nil, address, from), from) // the client retries if this fails
+	go p.serveUDP(packets, address)
+}
+
+func (p *Pods) serveUDP(packets net.PacketConn, address netip.AddrPort) {
+	const isUDP = true
+	buffer := make([]byte, 64)
+	for {
+		_, from, err := packets.ReadFrom(buffer)
+		if err != nil {
+			return
 		}
-	}()
+		writeToClient := func(b []byte) (int, error) { return packets.WriteTo(b, from) }
+		p.clients.Store(flowKeyOf(isUDP, address, from), writeToClient)
+		_, _ = writeToClient(fmt.Appendln(nil, address, from)) // the client retries if this fails
+	}
 }
 
 func (p *Pods) serveTCP(ctx context.Context, conn net.Conn) {
@@ -230,7 +237,7 @@ func (p *Pods) serveTCP(ctx context.Context, conn net.Conn) {
 	defer stopWatchingContext()
 	defer func() { _ = conn.Close() }()
 	const isUDP = false
-	key := fmt.Sprint(isUDP, conn.LocalAddr(), conn.RemoteAddr())
+	key := flowKeyOf(isUDP, conn.LocalAddr(), conn.RemoteAddr())
 	p.clients.Store(key, conn.Write)
 	defer p.clients.Delete(key)
 	for lines := bufio.NewScanner(conn); lines.Scan(); {
@@ -247,7 +254,7 @@ func (p *Pods) Push(word string) {
 
 // PushTo sends a word to one client.
 func (p *Pods) PushTo(f *Flow, word string) {
-	if write, known := p.clients.Load(fmt.Sprint(f.udp, f.Pod, f.Source)); known {
+	if write, known := p.clients.Load(flowKeyOf(f.udp, f.Pod, f.Source)); known {
 		_, _ = write.(clientWriter)([]byte(word + "\n")) // a failure shows as a timeout in the client
 	}
 }
@@ -303,15 +310,18 @@ func (f *Flow) RoundTrip(ctx context.Context) error {
 // it waits for a word that the caller has sent with Push. It then performs a round trip, and returns an error if the pod or the source
 // address has changed.
 func (f *Flow) CheckSurvived(ctx context.Context, p *Pods, word string) error {
-	before := *f
-	err := f.Await(ctx, func() { p.Push(word) }, func(line string) bool { return line == word })
-	if err == nil {
-		err = f.RoundTrip(ctx)
+	oldPod, oldSource := f.Pod, f.Source
+	pushAgain := func() { p.Push(word) }
+	if err := f.Await(ctx, pushAgain, func(line string) bool { return line == word }); err != nil {
+		return err
 	}
-	if err == nil && before != *f {
-		err = fmt.Errorf("it went from %s to %s, and now from %s to %s", before.Source, before.Pod, f.Source, f.Pod)
+	if err := f.RoundTrip(ctx); err != nil {
+		return err
 	}
-	return err
+	if f.Pod != oldPod || f.Source != oldSource {
+		return fmt.Errorf("it went from %s to %s, and now from %s to %s", oldSource, oldPod, f.Source, f.Pod)
+	}
+	return nil
 }
 
 // Await reads lines until isWanted accepts one. On a UDP flow, it calls resend after each 200 ms of silence, because a datagram may be
@@ -323,14 +333,18 @@ func (f *Flow) Await(ctx context.Context, resend func(), isWanted func(string) b
 		_ = f.SetReadDeadline(time.Now().Add(200 * time.Millisecond)) // if this fails, the read fails too
 		part, err := f.lines.ReadString('\n')                         // may return a partial line on a timeout
 		line += part
-		switch {
-		case err == nil && isWanted(strings.TrimSpace(line)):
-			return nil
-		case err == nil:
+		if err == nil {
+			if isWanted(strings.TrimSpace(line)) {
+				return nil
+			}
 			line = ""
-		case !errors.Is(err, os.ErrDeadlineExceeded) || ctx.Err() != nil || time.Now().After(deadline):
+			continue
+		}
+		wasOnlySilent := errors.Is(err, os.ErrDeadlineExceeded)
+		if !wasOnlySilent || ctx.Err() != nil || time.Now().After(deadline) {
 			return err
-		case f.udp:
+		}
+		if f.udp {
 			resend()
 		}
 	}
