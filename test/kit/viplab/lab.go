@@ -223,6 +223,13 @@ func (h *Host) gossipYAML() string {
 			peers = append(peers, fmt.Sprintf("%q", netip.AddrPortFrom(h.lab.gossipAddress(other.Number), gossipPort)))
 		}
 	}
+	listen := netip.AddrPortFrom(h.lab.gossipAddress(h.Number), gossipPort)
+	return fmt.Sprintf("gossip: {cluster: lab, host: %q, listen: %q, keyFile: %q, peers: [%s]}",
+		h.GossipName, listen, h.Key, strings.Join(peers, ", "))
+}
+
+// vipYAML returns the section vip, with one group for each VIP of the lab.
+func (h *Host) vipYAML() string {
 	var groups []string
 	for _, v := range h.lab.config.VIPs {
 		group := fmt.Sprintf("{name: %q, addresses: [%s]", v.Name, joinQuoted(v.Addresses))
