@@ -20,13 +20,14 @@ import (
 )
 
 const (
-	// A probe polls at fastPollInterval, which is the resolution of the measurement, for its first fastPolls requests.
-	// Then it slows down, because nginx closes a connection after 1,000 requests.
-	fastPollInterval, fastPolls = time.Millisecond, 200
-	slowPollInterval            = 10 * time.Millisecond
-	probeTimeout                = 5 * time.Second
-	// A connection that has carried renewAfterRequests requests is replaced before the next timed change.
+	// nginx closes a connection after 1,000 requests, which must not happen while a probe waits for a change. Therefore, only the
+	// first fastPollCount requests of a wait use fastPollInterval, and the later ones use slowPollInterval.
+	fastPollCount    = 200
+	fastPollInterval = time.Millisecond // the resolution of the measurement
+	slowPollInterval = 10 * time.Millisecond
+	// For the same reason, a connection that has carried renewAfterRequests requests is replaced before the next wait.
 	renewAfterRequests = 200
+	probeTimeout       = 5 * time.Second
 )
 
 // probe is a keep-alive connection to one particular nginx worker. The benchmark polls it to see when that worker serves a change.
@@ -44,14 +45,16 @@ type response struct {
 
 func (r response) String() string { return strings.TrimSpace(fmt.Sprintf("%d %s", r.status, r.body)) }
 
-// get sends a request for "host" or "host/path", and returns the response. Extra header lines may follow the host, after "\r\n",
-// as in "a.test\r\nX-Canary: yes/cart".
+// get sends a request to a target such as "a.test" or "a.test/cart", and returns the response.
+//
+// The text before the first slash is copied into the request after "Host: ", so a caller can append more headers to the hostname.
+// For example, the target "a.test\r\nX-Api-Key: abc" requests "/" from a.test with an API key.
 func (p *probe) get(target string) (response, error) {
-	host, path, _ := strings.Cut(target, "/")
+	hostAndHeaders, path, _ := strings.Cut(target, "/")
 	if err := p.conn.SetDeadline(time.Now().Add(probeTimeout)); err != nil {
 		return response{}, fmt.Errorf("set the deadline: %w", err)
 	}
-	if _, err := fmt.Fprintf(p.conn, "GET /%s HTTP/1.1\r\nHost: %s\r\n\r\n", path, host); err != nil {
+	if _, err := fmt.Fprintf(p.conn, "GET /%s HTTP/1.1\r\nHost: %s\r\n\r\n", path, hostAndHeaders); err != nil {
 		return response{}, fmt.Errorf("ask worker %d: %w", p.workerPID, err)
 	}
 	p.requestsSent++
@@ -64,44 +67,60 @@ func (p *probe) get(target string) (response, error) {
 
 // readResponse parses one HTTP response with a Content-Length. It avoids net/http, because the probes share the CPU with nginx.
 func readResponse(r *bufio.Reader) (response, error) {
-	status, err := r.ReadSlice('\n')
+	status, err := readStatusCode(r)
 	if err != nil {
 		return response{}, err
 	}
-	fields := bytes.Fields(status)
+	contentLength, err := readHeaders(r)
+	if err != nil {
+		return response{}, err
+	}
+	body := make([]byte, contentLength)
+	for received := 0; received < contentLength; {
+		n, err := r.Read(body[received:])
+		if err != nil {
+			return response{}, err
+		}
+		received += n
+	}
+	return response{status: status, body: string(body)}, nil
+}
+
+// readStatusCode reads a status line such as "HTTP/1.1 200 OK", and returns its code.
+func readStatusCode(r *bufio.Reader) (int, error) {
+	line, err := r.ReadSlice('\n')
+	if err != nil {
+		return 0, err
+	}
+	fields := bytes.Fields(line)
 	if len(fields) < 2 {
-		return response{}, fmt.Errorf("a status line %q", status)
+		return 0, fmt.Errorf("a status line %q", line)
 	}
-	resp := response{}
-	if resp.status, err = strconv.Atoi(string(fields[1])); err != nil {
-		return response{}, fmt.Errorf("a status line %q", status)
+	code, err := strconv.Atoi(string(fields[1]))
+	if err != nil {
+		return 0, fmt.Errorf("a status line %q", line)
 	}
-	length := 0
+	return code, nil
+}
+
+// readHeaders reads all header lines, and returns the value of Content-Length, or 0 if that header is missing.
+func readHeaders(r *bufio.Reader) (int, error) {
+	contentLength := 0
 	for {
 		line, err := r.ReadSlice('\n')
 		if err != nil {
-			return response{}, err
+			return 0, err
 		}
 		name, value, isHeader := bytes.Cut(bytes.TrimSpace(line), []byte(":"))
 		if !isHeader { // the empty line that ends the headers
-			break
+			return contentLength, nil
 		}
 		if bytes.EqualFold(name, []byte("Content-Length")) {
-			if length, err = strconv.Atoi(string(bytes.TrimSpace(value))); err != nil {
-				return response{}, fmt.Errorf("a header %q", line)
+			if contentLength, err = strconv.Atoi(string(bytes.TrimSpace(value))); err != nil {
+				return 0, fmt.Errorf("a header %q", line)
 			}
 		}
 	}
-	body := make([]byte, length)
-	for read := 0; read < length; {
-		n, err := r.Read(body[read:])
-		if err != nil {
-			return response{}, err
-		}
-		read += n
-	}
-	resp.body = string(body)
-	return resp, nil
 }
 
 // connectProbes opens one probe for each worker.
@@ -154,7 +173,8 @@ func connectTo(ctx context.Context, address string, worker int, workers []int) (
 		if err := syscall.Kill(other, syscall.SIGSTOP); err != nil {
 			return nil, fmt.Errorf("stop worker %d: %w", other, err)
 		}
-		defer func() { _ = syscall.Kill(other, syscall.SIGCONT) }() // This only fails if the worker has exited.
+		// Resume the other worker when connectTo returns. The signal only fails if that worker has exited.
+		defer func() { _ = syscall.Kill(other, syscall.SIGCONT) }()
 		if err := awaitSuspended(ctx, other); err != nil {
 			return nil, err
 		}
@@ -174,7 +194,8 @@ func connectTo(ctx context.Context, address string, worker int, workers []int) (
 	return p, nil
 }
 
-// awaitSuspended waits until SIGSTOP has taken effect. Until then, the kernel could still wake only this process for a new connection.
+// awaitSuspended waits until SIGSTOP has taken effect. The kernel may wake only one worker for a new connection. If it chose a worker
+// that is about to be suspended, nobody would accept the connection.
 func awaitSuspended(ctx context.Context, pid int) error {
 	deadline := time.Now().Add(probeTimeout)
 	for time.Now().Before(deadline) {
@@ -198,16 +219,16 @@ func checkAcceptedBy(conn net.Conn, pid int) error {
 	if err != nil {
 		return fmt.Errorf("the connection's own address: %w", err)
 	}
-	// For the server's end, local and remote are swapped.
-	inode, err := inodeOf(conn.RemoteAddr().String(), clientAddr.String())
+	serverAddr := conn.RemoteAddr()
+	serverSocket, err := inodeOf(serverAddr.String(), clientAddr.String())
 	if err != nil {
 		return err
 	}
-	inodes, err := process.ByPID(pid).SocketInodes()
+	workerSockets, err := process.ByPID(pid).SocketInodes()
 	if err != nil {
 		return fmt.Errorf("list the files of worker %d: %w", pid, err)
 	}
-	if slices.Contains(inodes, inode) {
+	if slices.Contains(workerSockets, serverSocket) {
 		return nil
 	}
 	return fmt.Errorf("the connection is not worker %d's", pid)
@@ -228,23 +249,24 @@ func inodeOf(local, remote string) (uint64, error) {
 	return 0, fmt.Errorf("no connection from %s to %s", local, remote)
 }
 
-// awaitChange polls the worker until a response satisfies isNew, and returns that time. All earlier responses must satisfy isOld.
-func (p *probe) awaitChange(ctx context.Context, host string, isOld func(response) bool, isNew func(response) bool) (time.Time, error) {
+// awaitChange polls a target (see get) until a response satisfies isNew, and returns the time of that response.
+// All earlier responses must satisfy isOld. For example, a new host must go from 404 to 200 without a 503 in between.
+func (p *probe) awaitChange(ctx context.Context, target string, isOld, isNew func(response) bool) (time.Time, error) {
 	deadline := time.Now().Add(probeTimeout)
-	for n := 0; ; n++ {
-		resp, err := p.get(host)
+	for polls := 0; ; polls++ {
+		resp, err := p.get(target)
 		switch {
 		case err != nil:
 			return time.Time{}, err
 		case isNew(resp):
 			return time.Now(), nil
 		case !isOld(resp):
-			return time.Time{}, fmt.Errorf("worker %d answers %q for %s", p.workerPID, resp, host)
+			return time.Time{}, fmt.Errorf("worker %d answers %q for %s", p.workerPID, resp, target)
 		case time.Now().After(deadline):
-			return time.Time{}, fmt.Errorf("worker %d still answers %q for %s after %s", p.workerPID, resp, host, probeTimeout)
+			return time.Time{}, fmt.Errorf("worker %d still answers %q for %s after %s", p.workerPID, resp, target, probeTimeout)
 		}
 		pause := fastPollInterval
-		if n >= fastPolls {
+		if polls >= fastPollCount {
 			pause = slowPollInterval
 		}
 		if err := stage.Wait(ctx, pause); err != nil {
@@ -254,10 +276,10 @@ func (p *probe) awaitChange(ctx context.Context, host string, isOld func(respons
 }
 
 // awaitWorkers waits until nginx has exactly n workers, and returns their process IDs.
-func awaitWorkers(ctx context.Context, list func(context.Context) ([]int, error), n int) ([]int, error) {
+func awaitWorkers(ctx context.Context, listWorkers func(context.Context) ([]int, error), n int) ([]int, error) {
 	deadline := time.Now().Add(probeTimeout)
 	for {
-		workers, err := list(ctx)
+		workers, err := listWorkers(ctx)
 		if err == nil && len(workers) == n {
 			return workers, nil
 		}

@@ -26,14 +26,14 @@ const (
 	endpointCount = 4 // endpoints of the one Service that all hosts share
 )
 
-// eventResult holds the request statistics for one kind of event, with one segment per repetition. A load.Segment holds the
-// results of the requests that completed during one period of time.
+// eventResult holds the request statistics for one kind of event.
 type eventResult struct {
-	key, title  string
-	repetitions []*load.Segment
+	key, title  string          // copied from the event
+	repetitions []*load.Segment // for each repetition, the results of the requests that completed during it
 }
 
-// testbed is a running gateway that reads its Kubernetes objects from a folder.
+// testbed is a running gateway that reads its Kubernetes objects from a folder. The gateway consists of nginx, which serves the
+// requests, and the headgate daemon, which configures and supervises nginx.
 type testbed struct {
 	opts        options
 	gateway     *edge.Gateway
@@ -43,22 +43,23 @@ type testbed struct {
 
 // event is a disruption whose effect on clients is measured.
 type event struct {
-	key, title string // names in the JSON result ("" to omit it) and in the printed table
-	trigger    func(context.Context) error
+	key     string // name in the JSON result, or "" for an event that only appears in the table
+	title   string // name in the printed table
+	trigger func(context.Context) error
 }
 
 func (t *testbed) events() []event {
+	doNothing := func(context.Context) error { return nil }
+	stopAndRestartDaemon := func(ctx context.Context) error { return t.restartDaemon(ctx, syscall.SIGTERM) }
+	killAndRestartDaemon := func(ctx context.Context) error { return t.restartDaemon(ctx, syscall.SIGKILL) }
 	return []event{
-		{"", "nothing (for comparison)", func(context.Context) error { return nil }},
-		{"proxy_kill", "kill -9 of nginx's master and workers", t.killProxy},
-		{"master_kill", "kill -9 of nginx's master alone", t.killMaster},
-		{"worker_kill", "kill -9 of one worker", t.killWorker},
-		{"daemon_restart", "restart of the daemon", func(ctx context.Context) error { return t.restartDaemon(ctx, syscall.SIGTERM) }},
-		{
-			"daemon_kill", "kill -9 of the daemon, and its restart",
-			func(ctx context.Context) error { return t.restartDaemon(ctx, syscall.SIGKILL) },
-		},
-		{"reload", "reload for a new profile", t.triggerReload},
+		{key: "", title: "nothing (for comparison)", trigger: doNothing},
+		{key: "proxy_kill", title: "kill -9 of nginx's master and workers", trigger: t.killMasterAndWorkers},
+		{key: "master_kill", title: "kill -9 of nginx's master alone", trigger: t.killMaster},
+		{key: "worker_kill", title: "kill -9 of one worker", trigger: t.killWorker},
+		{key: "daemon_restart", title: "restart of the daemon", trigger: stopAndRestartDaemon},
+		{key: "daemon_kill", title: "kill -9 of the daemon, and its restart", trigger: killAndRestartDaemon},
+		{key: "reload", title: "reload for a new profile", trigger: t.triggerReload},
 	}
 }
 
@@ -111,7 +112,8 @@ func setUp(ctx context.Context, s *stage.Stage, opts options) (*testbed, error) 
 }
 
 func (t *testbed) checkAllRoutesServed(status admin.Status) error {
-	if status.Counts.Routes != t.wantRoutes || len(status.Problems) > 0 || status.Revision.Applied != status.Revision.Desired {
+	nginxIsUpToDate := status.Revision.Applied == status.Revision.Desired
+	if status.Counts.Routes != t.wantRoutes || len(status.Problems) > 0 || !nginxIsUpToDate {
 		return fmt.Errorf("%d of %d routes, problems: %v", status.Counts.Routes, t.wantRoutes, status.Problems)
 	}
 	return nil
@@ -132,7 +134,7 @@ func (t *testbed) writeManifest(name, text string) error {
 // measureEvent triggers an event, and returns the request statistics from shortly before it until a while after the recovery.
 func (t *testbed) measureEvent(ctx context.Context, generator *load.Generator, e event) (*load.Segment, error) {
 	const leadTime = 200 * time.Millisecond
-	generator.TakeSegment() // Cut returns the current segment and begins a new one. This call discards the earlier requests.
+	generator.TakeSegment() // Discard the statistics so far. Each call returns the requests since the previous call.
 	if err := stage.Wait(ctx, leadTime); err != nil {
 		return nil, err
 	}
@@ -161,7 +163,7 @@ func (t *testbed) nginxPIDs(ctx context.Context) (int, []int, error) {
 	return status.Proxy.MasterPID, workers, err
 }
 
-func (t *testbed) killProxy(ctx context.Context) error {
+func (t *testbed) killMasterAndWorkers(ctx context.Context) error {
 	master, workers, err := t.nginxPIDs(ctx)
 	if err != nil {
 		return err
@@ -207,7 +209,9 @@ func (t *testbed) awaitNewMaster(ctx context.Context, oldMaster int) error {
 }
 
 func (t *testbed) restartDaemon(ctx context.Context, sig syscall.Signal) error {
-	return errors.Join(t.gateway.Kill(ctx, sig), t.gateway.Run(ctx))
+	stopErr := t.gateway.Kill(ctx, sig)
+	startErr := t.gateway.Run(ctx) // Run starts the daemon in the background.
+	return errors.Join(stopErr, startErr)
 }
 
 // triggerReload adds an Ingress with a new combination of proxy settings (a "profile"), which requires an nginx reload.

@@ -38,22 +38,28 @@ type measurements struct {
 	endpointChangeCPU time.Duration // the daemon's CPU time per changed endpoint
 	coldStart         time.Duration // from a start without an API server until the first response
 
-	daemonRSS          int64        // resident bytes
-	worker             stage.Memory // after every hostname and certificate has been used
-	daemonAnonymous    int64        // resident bytes without the mapped binary
-	workerWithFewHosts stage.Memory // of a worker that only got requests for fewHosts hostnames
+	daemonRSS          int64        // the daemon's resident memory, in bytes
+	daemonAnonymous    int64        // the same without the pages of the daemon's executable
+	worker             stage.Memory // the nginx worker's memory after every hostname and certificate has been used
+	workerWithFewHosts stage.Memory // the memory of a new worker that has only served 500 of the hostnames
 
-	// These record for how long the nginx worker was blocked: during the first load, during endpoint changes, and under request load
-	// during changes, metrics scrapes and pushes (measureStallsUnderLoad).
-	firstLoadStalls, churnStalls, changeStalls, scrapeStalls, pushStalls edge.Stalls
+	// A stall is a period in which the nginx worker's event loop is blocked, so that requests have to wait.
+	firstLoadStalls edge.Stalls // while nginx receives its first configuration
+	churnStalls     edge.Stalls // while endpoints change continuously
+	// measureStallsUnderLoad records the following stalls while clients send requests.
+	changeStalls edge.Stalls // while Kubernetes objects change
+	scrapeStalls edge.Stalls // while the metrics are scraped
+	pushStalls   edge.Stalls // while the daemon sends the whole configuration again
 }
 
 // step prepares or takes some of the measurements on a running gateway.
 type step func(context.Context, *edge.Gateway, *growingCluster, options, *measurements) error
 
-// allResults holds the measurements of the benchmark's two parts, each in order of increasing size. usual is for clusters of common
-// sizes, and tenfold for much larger ones.
-type allResults struct{ usual, tenfold []measurements }
+// allResults holds the measurements of the benchmark's two parts, each in order of increasing cluster size.
+type allResults struct {
+	usual   []measurements // clusters of common sizes, by default from 200 to 10,000 Ingresses
+	tenfold []measurements // a cluster before and after it grows tenfold, by default from 2,000 to 20,000 Ingresses
+}
 
 func measure(ctx context.Context, s *stage.Stage, opts options) (all allResults, err error) {
 	ctx, cancel := context.WithCancel(ctx)
@@ -62,27 +68,37 @@ func measure(ctx context.Context, s *stage.Stage, opts options) (all allResults,
 	if err := cluster.ServeBackends(serversCtx, servers); err != nil {
 		return all, err
 	}
-	usual, tenfold := opts.sizes()
-	steps := []step{
-		warmUpAllHosts, measureIngressChanges, measureEndpointChanges, measureStallsDuringChurn, measureMemory, measureMemoryWithFewHosts,
-		measureFullBuild, measureColdStart,
-	}
-	if opts.memoryOnly {
-		// awaitSweep waits for the nginx worker's periodic cleanup of its metrics, so that the measured memory includes its effect.
-		steps = []step{warmUpAllHosts, measureStallsDuringChurn, awaitSweep, measureMemory, measureMemoryWithFewHosts}
-	}
-	// A shape says how many Ingresses there are for each Service and for each certificate.
-	all.usual, err = measureSite(ctx, s, opts, shape{perService: 2, perCertificate: 2}, usual, steps...)
+	usualSizes, tenfoldSizes := opts.sizes()
+	all.usual, err = measureSizes(ctx, s, opts, shape{perService: 2, perCertificate: 2}, usualSizes, usualSteps(opts))
 	if err != nil {
 		return all, err
 	}
-	all.tenfold, err = measureSite(ctx, s, opts, shape{perService: 20, perCertificate: 1}, tenfold,
-		warmUpAllHosts, measureIngressChanges, measureEndpointChanges, measureMemory, measureFullBuild, measureStallsUnderLoad, measureColdStart)
+	all.tenfold, err = measureSizes(ctx, s, opts, shape{perService: 20, perCertificate: 1}, tenfoldSizes, tenfoldSteps())
 	return all, err
 }
 
-// measureSite starts a new API server, grows it to each number of Ingresses in sizes, and runs the steps at each size.
-func measureSite(ctx context.Context, s *stage.Stage, opts options, siteShape shape, sizes []int, steps ...step) ([]measurements, error) {
+func usualSteps(opts options) []step {
+	if opts.memoryOnly {
+		// The measured memory should include the effects of endpoint changes, and of the worker's periodic cleanup of its metrics.
+		// That is why the second and the third step run here.
+		return []step{warmUpAllHosts, measureStallsDuringChurn, awaitSweep, measureMemory, measureMemoryWithFewHosts}
+	}
+	return []step{
+		warmUpAllHosts, measureIngressChanges, measureEndpointChanges, measureStallsDuringChurn, measureMemory, measureMemoryWithFewHosts,
+		measureFullBuild, measureColdStart,
+	}
+}
+
+func tenfoldSteps() []step {
+	return []step{
+		warmUpAllHosts, measureIngressChanges, measureEndpointChanges, measureMemory, measureFullBuild, measureStallsUnderLoad,
+		measureColdStart,
+	}
+}
+
+// measureSizes starts a new API server, grows it to each number of Ingresses in sizes, and runs the steps at each size.
+// ratios says how many Ingresses there are for each Service and for each certificate.
+func measureSizes(ctx context.Context, s *stage.Stage, opts options, ratios shape, sizes []int, steps []step) ([]measurements, error) {
 	if len(sizes) == 0 {
 		return nil, nil
 	}
@@ -90,13 +106,13 @@ func measureSite(ctx context.Context, s *stage.Stage, opts options, siteShape sh
 	if err != nil {
 		return nil, err
 	}
-	site := &growingCluster{Cluster: c, shape: siteShape}
+	kube := &growingCluster{Cluster: c, shape: ratios}
 	var all []measurements
 	for _, n := range sizes {
-		if err := site.growTo(ctx, n); err != nil {
+		if err := kube.growTo(ctx, n); err != nil {
 			return nil, fmt.Errorf("fill the cluster: %w", err)
 		}
-		results, err := measureSize(ctx, s, opts, site, steps)
+		results, err := measureCurrentSize(ctx, s, opts, kube, steps)
 		if err != nil {
 			return nil, fmt.Errorf("at %d Ingresses: %w", n, err)
 		}
@@ -105,20 +121,24 @@ func measureSite(ctx context.Context, s *stage.Stage, opts options, siteShape sh
 	return all, c.Destroy(ctx)
 }
 
-// measureSize starts a new gateway, and runs the steps at the cluster's current size.
-func measureSize(ctx context.Context, s *stage.Stage, opts options, site *growingCluster, steps []step) (measurements, error) {
+// measureCurrentSize starts a new gateway, and runs the steps at the cluster's current size.
+func measureCurrentSize(ctx context.Context, s *stage.Stage, opts options, kube *growingCluster, steps []step) (measurements, error) {
 	results := measurements{
-		ingresses: site.ingressCount, routes: site.ingressCount * cluster.PathsPerIngress, endpoints: site.serviceCount() * endpointsPerService,
+		ingresses: kube.ingressCount,
+		routes:    kube.ingressCount * cluster.PathsPerIngress,
+		endpoints: kube.serviceCount() * endpointsPerService,
 	}
 	gateway, err := edge.New(s, edge.Config{
-		Name: fmt.Sprintf("edge%d-%d", site.perService, site.ingressCount), Binary: opts.headgate, Kubeconfig: site.Kubeconfig,
-		HTTP: httpAddress, HTTPS: httpsAddress, Workers: 1, KeepProxy: true, ReadyTimeout: readyTimeout,
+		Name:   fmt.Sprintf("edge%d-%d", kube.perService, kube.ingressCount),
+		Binary: opts.headgate, Kubeconfig: kube.Kubeconfig,
+		HTTP: httpAddress, HTTPS: httpsAddress, Workers: 1, ReadyTimeout: readyTimeout,
+		KeepProxy: true, // nginx keeps running while a step restarts the daemon
 	})
 	if err != nil {
 		return results, err
 	}
-	for _, step := range append([]step{measureFirstLoad}, steps...) {
-		if err := step(ctx, gateway, site, opts, &results); err != nil {
+	for _, runStep := range append([]step{measureFirstLoad}, steps...) {
+		if err := runStep(ctx, gateway, kube, opts, &results); err != nil {
 			return results, err
 		}
 	}
@@ -127,24 +147,28 @@ func measureSize(ctx context.Context, s *stage.Stage, opts options, site *growin
 
 // measureFirstLoad starts the gateway without any stored state.
 func measureFirstLoad(ctx context.Context, gateway *edge.Gateway, _ *growingCluster, _ options, results *measurements) error {
-	err := results.firstLoadStalls.Watch(ctx, gateway, func() error {
+	startAndAwaitRoutes := func() error {
 		start := time.Now()
 		defer func() { results.firstLoad = time.Since(start) }()
 		if err := gateway.Run(ctx); err != nil {
 			return err
 		}
 		return gateway.Await(ctx, servesRoutes(results.routes))
-	})
-	if err == nil {
-		// Right after the start, the first push makes up almost the whole sum of the daemon's histogram.
-		results.push, err = histogramSum(ctx, gateway, "headgate_nginx_push_duration_seconds")
 	}
+	// Watch calls the function, and records the stalls that occur until it returns.
+	err := results.firstLoadStalls.Watch(ctx, gateway, startAndAwaitRoutes)
+	if err != nil {
+		return err
+	}
+	// The daemon only exports the total duration of all its pushes. So soon after its start, nearly all of that is the first, full push.
+	results.push, err = histogramSum(ctx, gateway, "headgate_nginx_push_duration_seconds")
 	return err
 }
 
 // servesRoutes returns a status check that passes when that many routes are served from live cluster data, without problems.
 func servesRoutes(routes int) func(admin.Status) error {
 	return func(s admin.Status) error {
+		// LastKnownGood is true while the daemon serves a configuration that it has restored from disk.
 		isCurrent := s.Revision.Applied == s.Revision.Desired && !s.LastKnownGood
 		if s.Counts.Routes != routes || len(s.Problems) > 0 || !isCurrent {
 			return fmt.Errorf("%d of %d routes, %d problems, revision %d of %d",
@@ -155,29 +179,32 @@ func servesRoutes(routes int) func(admin.Status) error {
 }
 
 // warmUpAllHosts uses every hostname and certificate once, so that the nginx worker has decoded and parsed them all.
-func warmUpAllHosts(ctx context.Context, _ *edge.Gateway, site *growingCluster, _ options, results *measurements) error {
-	results.certificates = (site.ingressCount + site.perCertificate - 1) / site.perCertificate // rounded up
-	return warmUpHosts(ctx, site, site.ingressCount)
+func warmUpAllHosts(ctx context.Context, _ *edge.Gateway, kube *growingCluster, _ options, results *measurements) error {
+	results.certificates = (kube.ingressCount + kube.perCertificate - 1) / kube.perCertificate // rounded up
+	return warmUpHosts(ctx, kube, kube.ingressCount)
 }
 
 // warmUpHosts sends a request to each of the first hostCount hostnames, and makes a TLS handshake if the hostname has a certificate.
-func warmUpHosts(ctx context.Context, site *growingCluster, hostCount int) error {
+func warmUpHosts(ctx context.Context, kube *growingCluster, hostCount int) error {
 	client := &http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{
 		MaxIdleConnsPerHost: warmUpClients,
-		DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
-			return new(net.Dialer).DialContext(ctx, network, httpAddress)
-		},
+		DialContext:         dialGateway,
 	}}
 	defer client.CloseIdleConnections()
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(warmUpClients)
 	for i := range hostCount {
 		g.Go(func() error { return requestHost(ctx, client, ingressName(i)+".test") })
-		if site.hasCertificate(i) {
+		if kube.hasCertificate(i) {
 			g.Go(func() error { return handshake(ctx, ingressName(i)+".test") })
 		}
 	}
 	return g.Wait()
+}
+
+// dialGateway connects to the gateway's HTTP port, whatever the host in the URL is.
+func dialGateway(ctx context.Context, network, _ string) (net.Conn, error) {
+	return new(net.Dialer).DialContext(ctx, network, httpAddress)
 }
 
 func requestHost(ctx context.Context, client *http.Client, name string) error {
@@ -204,8 +231,9 @@ func handshake(ctx context.Context, name string) error {
 		return fmt.Errorf("handshake for %s: %w", name, err)
 	}
 	defer func() { _ = conn.Close() }()
-	if state := conn.(*tls.Conn).ConnectionState(); state.PeerCertificates[0].VerifyHostname(name) != nil {
-		return fmt.Errorf("the certificate for %s is for %v", name, state.PeerCertificates[0].DNSNames)
+	certificate := conn.(*tls.Conn).ConnectionState().PeerCertificates[0]
+	if certificate.VerifyHostname(name) != nil {
+		return fmt.Errorf("the certificate for %s is for %v", name, certificate.DNSNames)
 	}
 	return nil
 }
@@ -228,20 +256,20 @@ func restartDaemon(ctx context.Context, gateway *edge.Gateway, results *measurem
 }
 
 // measureColdStart simulates a host that boots while the API server does not respond.
-func measureColdStart(ctx context.Context, gateway *edge.Gateway, site *growingCluster, _ options, results *measurements) error {
+func measureColdStart(ctx context.Context, gateway *edge.Gateway, kube *growingCluster, _ options, results *measurements) error {
 	if err := gateway.KillAll(ctx); err != nil {
 		return err
 	}
-	if err := site.Pause(); err != nil {
+	if err := kube.Pause(); err != nil {
 		return err
 	}
 	start := time.Now()
 	if err := gateway.Run(ctx); err != nil {
-		return errors.Join(err, site.Resume())
+		return errors.Join(err, kube.Resume())
 	}
 	err := awaitFirstResponse(ctx, ingressName(0)+".test")
 	results.coldStart = time.Since(start)
-	return errors.Join(err, site.Resume())
+	return errors.Join(err, kube.Resume())
 }
 
 // awaitFirstResponse polls a hostname until it responds with 200.
@@ -249,9 +277,7 @@ func awaitFirstResponse(ctx context.Context, name string) error {
 	const timeout, pollInterval = 30 * time.Second, 5 * time.Millisecond
 	client := &http.Client{Timeout: time.Second, Transport: &http.Transport{
 		DisableKeepAlives: true,
-		DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
-			return new(net.Dialer).DialContext(ctx, network, httpAddress)
-		},
+		DialContext:       dialGateway,
 	}}
 	deadline := time.Now().Add(timeout)
 	for {

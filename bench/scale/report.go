@@ -21,9 +21,10 @@ const noBudget = 0
 
 // row is one metric in the report's table, which has a column for each cluster size.
 type row struct {
-	name, key string // title in the table; JSON key for the value at the largest size
-	value     func(measurements) float64
-	budget    float64 // highest acceptable value at the largest size
+	name   string // title in the table
+	key    string // JSON key for the value at the largest size
+	value  func(measurements) float64
+	budget float64 // highest acceptable value at the largest size
 }
 
 func mib(bytes int64) float64 { return figure.Round(float64(bytes)/(1<<20), 1) }
@@ -31,56 +32,74 @@ func mib(bytes int64) float64 { return figure.Round(float64(bytes)/(1<<20), 1) }
 func ms(d time.Duration) float64 { return figure.Round(figure.Milliseconds(d), 1) }
 
 // costRows returns the metrics that grow with the number of routes, with the budgets for the part "usual" (50,000 routes).
-// Each row is {title, JSON key, value, budget}. Of a worker's memory, only the worker uses PrivateBytes. Zones is nginx's shared memory,
-// and Common is the libraries and the pages inherited from the master.
-func costRows() []row {
+func costRows() []row { return append(memoryRows(), timeRows()...) }
+
+func memoryRows() []row {
+	daemonTotal := func(m measurements) float64 { return mib(m.daemonRSS) }
+	daemonWithoutBinary := func(m measurements) float64 { return mib(m.daemonAnonymous) }
+	// All workers share nginx's shared memory (Zones), and the libraries and pages that they inherit from the master (Common).
+	sharedByWorkers := func(m measurements) float64 { return mib(m.worker.Zones + m.worker.Common) }
+	sharedZones := func(m measurements) float64 { return mib(m.worker.Zones) }
+	perWorker := func(m measurements) float64 { return mib(m.worker.PrivateBytes) }
 	return []row{
-		{"daemon, MiB", "daemon_rss_mib", func(f measurements) float64 { return mib(f.daemonRSS) }, noBudget},
-		{"without its binary, MiB", "daemon_anonymous_mib", func(f measurements) float64 { return mib(f.daemonAnonymous) }, 220},
-		{"shared, MiB", "proxy_shared_mib", func(f measurements) float64 { return mib(f.worker.Zones + f.worker.Common) }, 64},
-		{"of it nginx's zones, MiB", "proxy_zones_mib", func(f measurements) float64 { return mib(f.worker.Zones) }, noBudget},
-		{"worker, MiB", "worker_rss_mib", func(f measurements) float64 { return mib(f.worker.PrivateBytes) }, 55},
-		{"first load, ms", "first_load_ms", func(f measurements) float64 { return ms(f.firstLoad) }, noBudget},
-		{"its push, ms", "push_ms", func(f measurements) float64 { return ms(f.push) }, noBudget},
-		{"build, ms", "build_ms", func(f measurements) float64 { return ms(f.build) }, noBudget},
-		{"cold start, ms", "cold_start_ms", func(f measurements) float64 { return ms(f.coldStart) }, 1000},
-		{"changed Ingress, CPU ms", "delta_cpu_ms", func(f measurements) float64 { return ms(f.ingressChangeCPU) }, 20},
-		{"changed endpoint, CPU ms", "endpoint_cpu_ms", func(f measurements) float64 {
-			return figure.Milliseconds(f.endpointChangeCPU)
-		}, noBudget},
+		{name: "daemon, MiB", key: "daemon_rss_mib", value: daemonTotal},
+		{name: "without its binary, MiB", key: "daemon_anonymous_mib", value: daemonWithoutBinary, budget: 220},
+		{name: "shared, MiB", key: "proxy_shared_mib", value: sharedByWorkers, budget: 64},
+		{name: "of it nginx's zones, MiB", key: "proxy_zones_mib", value: sharedZones},
+		{name: "worker, MiB", key: "worker_rss_mib", value: perWorker, budget: 55},
+	}
+}
+
+func timeRows() []row {
+	ingressChangeCPU := func(m measurements) float64 { return ms(m.ingressChangeCPU) }
+	endpointChangeCPU := func(m measurements) float64 { return figure.Milliseconds(m.endpointChangeCPU) }
+	return []row{
+		{name: "first load, ms", key: "first_load_ms", value: func(m measurements) float64 { return ms(m.firstLoad) }},
+		{name: "its push, ms", key: "push_ms", value: func(m measurements) float64 { return ms(m.push) }},
+		{name: "build, ms", key: "build_ms", value: func(m measurements) float64 { return ms(m.build) }},
+		{name: "cold start, ms", key: "cold_start_ms", value: func(m measurements) float64 { return ms(m.coldStart) }, budget: 1000},
+		{name: "changed Ingress, CPU ms", key: "delta_cpu_ms", value: ingressChangeCPU, budget: 20},
+		{name: "changed endpoint, CPU ms", key: "endpoint_cpu_ms", value: endpointChangeCPU},
 	}
 }
 
 // stallRow returns a row for the longest time that an nginx worker's event loop was blocked.
 func stallRow(name, key string, value func(measurements) float64) row {
-	rounded := func(f measurements) float64 { return figure.Round(value(f), 1) }
+	rounded := func(m measurements) float64 { return figure.Round(value(m), 1) }
 	return row{name: name + ", CPU ms", key: key, value: rounded, budget: noBudget}
 }
 
 func usualRows() []row {
+	workerWithFewHosts := func(m measurements) float64 { return mib(m.workerWithFewHosts.PrivateBytes) }
 	return append(costRows(),
-		row{"worker with 500 hosts, MiB", "worker_500_mib", func(f measurements) float64 { return mib(f.workerWithFewHosts.PrivateBytes) }, 35},
-		stallRow("stall", "stall_ms", func(f measurements) float64 { return f.churnStalls.CPUMs }),
+		row{name: "worker with 500 hosts, MiB", key: "worker_500_mib", value: workerWithFewHosts, budget: 35},
+		stallRow("stall", "stall_ms", func(m measurements) float64 { return m.churnStalls.CPUMs }),
 	)
 }
 
-// tenfoldRows returns the rows for the part "tenfold", which compares two sizes. Each cost may grow at most in proportion to the routes.
-func tenfoldRows(all []measurements) []row {
+// proportionalBudget returns the budget for the larger of two clusters. For example, a cost of 30 MiB at 10,000 routes gives a budget
+// of 300 MiB at 100,000 routes. There is no budget if only one cluster size was measured.
+func proportionalBudget(r row, columns []measurements) float64 {
+	if len(columns) < 2 {
+		return noBudget
+	}
+	small, large := columns[0], columns[1]
+	return figure.Round(r.value(small)*float64(large.routes)/float64(small.routes), 1)
+}
+
+// tenfoldRows returns the rows for the part "tenfold", where proportional budgets replace the fixed ones.
+func tenfoldRows(columns []measurements) []row {
 	rows := costRows()
-	for i := range rows {
-		rows[i].budget = noBudget
-		if len(all) > 1 {
-			small, large := all[0], all[1]
-			rows[i].budget = figure.Round(rows[i].value(small)*float64(large.routes)/float64(small.routes), 1)
-		}
+	for i, r := range rows {
+		rows[i].budget = proportionalBudget(r, columns)
 	}
 	return append(rows,
-		stallRow("stall in the first load", "load_stall_ms", func(f measurements) float64 { return f.firstLoadStalls.CPUMs }),
-		stallRow("stall in changes", "change_stall_ms", func(f measurements) float64 { return f.changeStalls.CPUMs }),
-		stallRow("stall in a scrape", "scrape_stall_ms", func(f measurements) float64 { return f.scrapeStalls.CPUMs }),
-		stallRow("stall in a full push", "push_stall_ms", func(f measurements) float64 { return f.pushStalls.CPUMs }),
-		stallRow("longest stall", "stall_ms", func(f measurements) float64 {
-			return max(f.firstLoadStalls.CPUMs, f.changeStalls.CPUMs, f.scrapeStalls.CPUMs, f.pushStalls.CPUMs)
+		stallRow("stall in the first load", "load_stall_ms", func(m measurements) float64 { return m.firstLoadStalls.CPUMs }),
+		stallRow("stall in changes", "change_stall_ms", func(m measurements) float64 { return m.changeStalls.CPUMs }),
+		stallRow("stall in a scrape", "scrape_stall_ms", func(m measurements) float64 { return m.scrapeStalls.CPUMs }),
+		stallRow("stall in a full push", "push_stall_ms", func(m measurements) float64 { return m.pushStalls.CPUMs }),
+		stallRow("longest stall", "stall_ms", func(m measurements) float64 {
+			return max(m.firstLoadStalls.CPUMs, m.changeStalls.CPUMs, m.scrapeStalls.CPUMs, m.pushStalls.CPUMs)
 		}),
 	)
 }
@@ -103,56 +122,70 @@ func report(ctx context.Context, out io.Writer, opts options, all allResults) er
 			"budgets are for 50,000 routes of the usual site, and 100,000 of the tenfold one",
 		},
 	}
-	// result becomes the JSON on the last line. It has each metric's value at the largest size.
-	result := map[string]float64{}
-	record := func(prefix string, rows []row, sizes []measurements) {
-		for _, r := range rows {
-			if len(sizes) > 0 {
-				result[prefix+r.key] = r.value(sizes[len(sizes)-1])
-			}
-		}
+	usual, tenfold := usualRows(), tenfoldRows(all.tenfold)
+	if opts.memoryOnly {
+		usual = slices.DeleteFunc(usual, func(r row) bool { return !strings.HasSuffix(r.key, "_mib") })
 	}
-	usual := slices.DeleteFunc(usualRows(), func(r row) bool { return opts.memoryOnly && !strings.HasSuffix(r.key, "_mib") })
-	record("", usual, all.usual)
-	record("tenfold_", tenfoldRows(all.tenfold), all.tenfold)
+	summary := map[string]float64{} // printed as JSON on the last line
+	addToSummary(summary, "", usual, all.usual)
+	addToSummary(summary, "tenfold_", tenfold, all.tenfold)
 	if len(all.tenfold) > 1 {
-		for _, r := range costRows() {
-			result["tenfold_growth"] = max(result["tenfold_growth"], growth(r, all.tenfold))
-		}
+		summary["tenfold_growth"] = highestGrowth(all.tenfold)
 	}
 	return errors.Join(
-		heading.Write(out), writeTable(out, usualPart, usual, all.usual),
-		writeTable(out, tenfoldPart, tenfoldRows(all.tenfold), all.tenfold),
-		figure.Result(out, result),
+		heading.Write(out),
+		writeTable(out, usualPart, usual, all.usual),
+		writeTable(out, tenfoldPart, tenfold, all.tenfold),
+		figure.Result(out, summary),
 	)
 }
 
-// growth returns a metric's value at the largest size divided by its value at the smallest size.
-func growth(r row, sizes []measurements) float64 {
-	return figure.Round(r.value(sizes[len(sizes)-1])/r.value(sizes[0]), 1)
+// addToSummary adds each row's value at the largest cluster size. It adds nothing for a part of the benchmark that did not run.
+func addToSummary(summary map[string]float64, keyPrefix string, rows []row, columns []measurements) {
+	if len(columns) == 0 {
+		return
+	}
+	largest := columns[len(columns)-1]
+	for _, r := range rows {
+		summary[keyPrefix+r.key] = r.value(largest)
+	}
 }
 
-func writeTable(out io.Writer, partName string, rows []row, sizes []measurements) error {
-	if len(sizes) == 0 {
+// highestGrowth returns the growth factor of the cost that grew the most.
+func highestGrowth(columns []measurements) float64 {
+	highest := 0.0
+	for _, r := range costRows() {
+		highest = max(highest, growth(r, columns))
+	}
+	return highest
+}
+
+// growth returns a metric's value at the largest size divided by its value at the smallest size.
+func growth(r row, columns []measurements) float64 {
+	return figure.Round(r.value(columns[len(columns)-1])/r.value(columns[0]), 1)
+}
+
+func writeTable(out io.Writer, partName string, rows []row, columns []measurements) error {
+	if len(columns) == 0 {
 		return nil
 	}
 	var table figure.Table
 	addRow := func(r row, budgetCell string) {
 		cells := []string{r.name}
-		for _, f := range sizes {
-			cells = append(cells, fmt.Sprint(r.value(f)))
+		for _, m := range columns {
+			cells = append(cells, fmt.Sprint(r.value(m)))
 		}
-		table.Row(append(cells, fmt.Sprintf("× %.1f", growth(r, sizes)), budgetCell)...)
+		table.Row(append(cells, fmt.Sprintf("× %.1f", growth(r, columns)), budgetCell)...)
 	}
 	// The first three rows describe the sizes, and serve as the table's header.
-	addRow(row{name: partName + ": routes", value: func(f measurements) float64 { return float64(f.routes) }}, "budget")
-	addRow(row{name: "endpoints", value: func(f measurements) float64 { return float64(f.endpoints) }}, "")
-	addRow(row{name: "certificates", value: func(f measurements) float64 { return float64(f.certificates) }}, "")
+	addRow(row{name: partName + ": routes", value: func(m measurements) float64 { return float64(m.routes) }}, "budget")
+	addRow(row{name: "endpoints", value: func(m measurements) float64 { return float64(m.endpoints) }}, "")
+	addRow(row{name: "certificates", value: func(m measurements) float64 { return float64(m.certificates) }}, "")
 	for _, r := range rows {
 		switch {
 		case r.budget == noBudget:
 			addRow(r, "")
-		case r.value(sizes[len(sizes)-1]) > r.budget:
+		case r.value(columns[len(columns)-1]) > r.budget:
 			addRow(r, fmt.Sprint(r.budget, ", missed"))
 		default:
 			addRow(r, fmt.Sprint(r.budget))

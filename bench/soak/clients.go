@@ -52,44 +52,54 @@ type clients struct {
 	webSocketLoops sync.WaitGroup
 }
 
+// trafficKind describes one kind of HTTP client.
+type trafficKind struct {
+	name              string
+	requestsPerSecond float64
+	port              uint16
+	url               func(requestNumber int64) string
+	useHTTP2          bool
+}
+
 // startClients starts the traffic to a pair of gateway hosts that serve the applications of a site. rateFactor scales all request rates.
-func startClients(t testing.TB, p *pair, s *site, rateFactor float64) *clients {
+func startClients(t testing.TB, gateways *pair, s *site, rateFactor float64) *clients {
 	ctx, cancel := context.WithCancel(t.Context())
 	c := &clients{cancel: cancel}
 	t.Cleanup(func() { c.stop() })
-	for _, kind := range []struct {
-		name string
-		rate float64 // requests per second
-		port uint16
-		url  func(requestNumber int64) string
-	}{
-		{"http", 50, httpPort, s.randomURLs("http")},
-		{"https", 10, httpsPort, s.randomURLs("https")},
-		{"HTTP/2", 15, httpsPort, s.randomURLs("https")},
-		{"TCP in the kernel", 5, kernelPort, tcpServiceURL},
-		{"TCP in the stream process", 5, streamPort, tcpServiceURL}, // the stream process is the user-space TCP proxy
+	for _, kind := range []trafficKind{
+		{name: "http", requestsPerSecond: 50, port: httpPort, url: s.randomURLs("http")},
+		{name: "https", requestsPerSecond: 10, port: httpsPort, url: s.randomURLs("https")},
+		{name: "HTTP/2", requestsPerSecond: 15, port: httpsPort, url: s.randomURLs("https"), useHTTP2: true},
+		// These two ports belong to LoadBalancer Services. The kernel forwards one, and the user-space TCP proxy forwards the other.
+		{name: "TCP in the kernel", requestsPerSecond: 5, port: kernelPort, url: tcpServiceURL},
+		{name: "TCP in the stream process", requestsPerSecond: 5, port: streamPort, url: tcpServiceURL},
 	} {
-		stats := c.addStats(kind.name)
-		config := load.Config{
-			Address: vipAddress(kind.port), TLSAddress: vipAddress(kind.port), Dial: dialFrom(p.clientNamespace), Timeout: waitTimeout,
-			Rate: kind.rate * rateFactor, Workers: 8, URL: kind.url,
-			OnResponse: func(response load.Response) { stats.record(t, validateResponse(response)) },
-			Wrap: func(transport *http.Transport) http.RoundTripper {
-				transport.ForceAttemptHTTP2 = kind.name == "HTTP/2"
-				transport.IdleConnTimeout = waitTimeout
-				return browser{transport}
-			},
-		}
-		// Wait for the port to work. A LoadBalancer Service is only served once a gateway has written its status.
-		product.Eventually(t, func() error {
-			client := config.Client()
-			defer client.CloseIdleConnections()
-			return validateResponse(load.Get(ctx, client, kind.url(0)))
-		})
-		c.generators = append(c.generators, load.StartClients(ctx, config))
+		c.startRequests(ctx, t, gateways, kind, rateFactor)
 	}
-	c.startWebSockets(ctx, t, p)
+	c.startWebSockets(ctx, t, gateways)
 	return c
+}
+
+// startRequests starts one kind of HTTP client, which sends its requests to the gateways' virtual IP.
+func (c *clients) startRequests(ctx context.Context, t testing.TB, gateways *pair, kind trafficKind, rateFactor float64) {
+	stats := c.addStats(kind.name)
+	config := load.Config{
+		Address: vipAddress(kind.port), TLSAddress: vipAddress(kind.port), Dial: dialFrom(gateways.clientNamespace), Timeout: waitTimeout,
+		Rate: kind.requestsPerSecond * rateFactor, Workers: 8, URL: kind.url,
+		OnResponse: func(response load.Response) { stats.record(t, validateResponse(response)) },
+		Wrap: func(transport *http.Transport) http.RoundTripper {
+			transport.ForceAttemptHTTP2 = kind.useHTTP2
+			transport.IdleConnTimeout = waitTimeout
+			return browser{transport}
+		},
+	}
+	// Wait for the port to work. A LoadBalancer Service is only served once a gateway has written an address into the Service's status.
+	product.Eventually(t, func() error {
+		client := config.Client()
+		defer client.CloseIdleConnections()
+		return validateResponse(load.Get(ctx, client, kind.url(0)))
+	})
+	c.generators = append(c.generators, load.StartClients(ctx, config))
 }
 
 // startWebSockets opens WebSockets through all ports, including the forwarded TCP ports. An HTTP client may hide a broken connection
@@ -149,7 +159,7 @@ func (s *site) randomURLs(scheme string) func(int64) string {
 		name := randomChoice(s.ingressNames...)
 		path := randomChoice("/", "/api/", "/static/", "/static/"+strings.Repeat("long/", 40))
 		// One request in ten goes to a short-lived "preview" application. Previews are numbered, and the test keeps creating new ones and
-		// deleting the oldest. Choose the preview of median age, which is certain to be served.
+		// deleting the oldest. The newest may not be served yet, and the oldest may vanish at any moment, so choose the one in the middle.
 		if randomBelow(10) == 0 {
 			name = previewName(s.newestPreview.Load() - previewCount/2)
 			path = "/api/"
@@ -168,12 +178,7 @@ func (b browser) RoundTrip(r *http.Request) (*http.Response, error) {
 	r.Header.Set("Origin", origin)
 	r.Header.Set("Cookie", fmt.Sprintf("session=%x", randomBelow(200)))
 	if randomBelow(20) == 0 {
-		body := strings.Repeat("b", randomChoice(300, 20<<10))
-		r.Method = http.MethodPost
-		r.ContentLength = int64(len(body))
-		r.GetBody = func() (io.ReadCloser, error) { return io.NopCloser(strings.NewReader(body)), nil }
-		r.Body, _ = r.GetBody()           // it cannot fail
-		r.Header["Idempotency-Key"] = nil // This lets net/http retry the POST on a closed keep-alive connection.
+		convertToPOST(r)
 	}
 	res, err := b.Transport.RoundTrip(r)
 	if err == nil && b.ForceAttemptHTTP2 && res.ProtoMajor != 2 {
@@ -183,9 +188,22 @@ func (b browser) RoundTrip(r *http.Request) (*http.Response, error) {
 	return res, err
 }
 
+// convertToPOST turns a GET request into a POST request with a small or a large body.
+func convertToPOST(r *http.Request) {
+	body := strings.Repeat("b", randomChoice(300, 20<<10))
+	r.Method = http.MethodPost
+	r.ContentLength = int64(len(body))
+	r.Body = io.NopCloser(strings.NewReader(body))
+	// A browser retries a request when the server has just closed the keep-alive connection. net/http only retries a POST if it can get
+	// the body again and the header map has the key Idempotency-Key. With a nil value, that header is not sent.
+	r.GetBody = func() (io.ReadCloser, error) { return io.NopCloser(strings.NewReader(body)), nil }
+	r.Header["Idempotency-Key"] = nil
+}
+
 // runWebSocket opens a WebSocket, and reports the result of the handshake and of each message.
 func (p *pair) runWebSocket(ctx context.Context, port uint16, report func(error)) {
 	name := fmt.Sprintf("h%d.test", randomBelow(plainHostCount))
+	// The end of the test must not interrupt the dial, because that would be counted as a failure.
 	dialCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), waitTimeout)
 	defer cancel()
 	var conn net.Conn

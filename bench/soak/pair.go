@@ -40,8 +40,11 @@ type pair struct {
 	hosts           []*host
 }
 
-// host runs headgate's four processes with default settings. They are the daemon, the VIP process, nginx, and the stream process for
-// TCP and UDP. There is no systemd, so the daemon starts the last two.
+// host is one gateway machine. It runs four programs:
+//   - the daemon, which watches Kubernetes and, since there is no systemd here, starts nginx and the stream process
+//   - nginx, which proxies HTTP
+//   - the stream process, which proxies TCP and UDP
+//   - the VIP process, which agrees with the other host on which of them holds the VIP
 type host struct {
 	*viplab.Host
 	binary     string // the path of headgate
@@ -50,14 +53,14 @@ type host struct {
 }
 
 // startPair creates the virtual network, in which each machine is a network namespace, and starts the pods and both hosts.
-// viplab.Address4(n) is the address of machine number n, and viplab.Web4() is the VIP.
 func startPair(t testing.TB, binary string, api *cluster.Cluster) *pair {
 	lab := viplab.New(t, viplab.Config{Binary: binary, Hosts: []string{"a", "b"}})
 	servePods(t, lab.Join(t, podMachine))
 	p := &pair{clientNamespace: lab.Client}
 	for _, labHost := range lab.Hosts {
 		h := &host{Host: labHost, binary: binary}
-		h.start(t, api, viplab.Address4(lab.Other(labHost).Number))
+		otherHost := lab.Other(labHost)
+		h.start(t, api, viplab.Address4(otherHost.Number))
 		p.hosts = append(p.hosts, h)
 	}
 	for _, h := range p.hosts {
@@ -66,15 +69,31 @@ func startPair(t testing.TB, binary string, api *cluster.Cluster) *pair {
 	return p
 }
 
-// start writes the host's configuration, and starts its VIP process and its daemon. other is the address of the second host.
-func (h *host) start(t testing.TB, api *cluster.Cluster, other netip.Addr) {
-	h.Namespace.AddRoute(t, viplab.Interface, netip.MustParsePrefix(podNetwork), viplab.Address4(podMachine))
-	// The kubeconfig has a loopback address, so relay that address from the host's network namespace to the API server.
-	listener := listen(t, h.Namespace, strings.TrimPrefix(api.URL, "https://"))
-	apiServer := &apiserver.Cluster{URL: api.URL}
+// start writes the host's configuration, and starts its VIP process and its daemon.
+func (h *host) start(t testing.TB, api *cluster.Cluster, otherHostIP netip.Addr) {
+	podMachineIP := viplab.Address4(podMachine)
+	h.Namespace.AddRoute(t, viplab.Interface, netip.MustParsePrefix(podNetwork), podMachineIP)
+	h.relayToAPIServer(t, api.URL)
+	h.settings = h.initialSettings(api.Kubeconfig, otherHostIP)
+	product.Replace(t, h.configPath(), h.settings) // writes the file atomically
+	h.vipProcess = h.Run(t, "vip", h.binary, "vip", "run", "--config", h.configPath())
+	daemonCommand := h.command(t, "run")
+	product.RunWith(t, h.Namespace.Start, daemonCommand, h.Dir())
+}
+
+// relayToAPIServer makes the API server reachable from the host. The URL has a loopback address, but the host's network namespace has
+// its own loopback interface. So the test listens on that address inside the namespace, and forwards the connections.
+func (h *host) relayToAPIServer(t testing.TB, url string) {
+	listener := listen(t, h.Namespace, strings.TrimPrefix(url, "https://"))
+	apiServer := &apiserver.Cluster{URL: url}
 	apiServer.Relay(t, listener)
-	// %[8]s is the VIP. It also forms the address pool, so LoadBalancer Services share it.
-	h.settings = fmt.Sprintf(`kubeconfig: %q
+}
+
+// initialSettings returns the content of headgate.yaml. The VIP appears twice, as %[8]s, because LoadBalancer Services use it too.
+func (h *host) initialSettings(kubeconfig string, otherHostIP netip.Addr) string {
+	stateDir := filepath.Join(h.Dir(), "state")
+	vip := viplab.Web4()
+	return fmt.Sprintf(`kubeconfig: %q
 stateDir: %q
 runtimeDir: %q
 proxy: {mode: managed, stopWithDaemon: true, workerProcesses: %d}
@@ -82,10 +101,7 @@ status: {leaseNamespace: default}
 gossip: {host: %s, keyFile: %q, members: [%s]}
 vip: {interface: eth0, groups: [{name: web, addresses: [%[8]s], nopreempt: true}]}
 loadBalancer: {pools: [{name: web, addresses: [%[8]s]}]}
-`, api.Kubeconfig, filepath.Join(h.Dir(), "state"), h.runtimeDir(), workers, h.Name, h.Key, other, viplab.Web4())
-	product.Replace(t, h.configPath(), h.settings)
-	h.vipProcess = h.Run(t, "vip", h.binary, "vip", "run", "--config", h.configPath())
-	product.RunWith(t, h.Namespace.Start, h.command(t, "run"), h.Dir())
+`, kubeconfig, stateDir, h.runtimeDir(), workers, h.Name, h.Key, otherHostIP, vip)
 }
 
 func (h *host) configPath() string { return filepath.Join(h.Dir(), "headgate.yaml") }
@@ -133,7 +149,7 @@ func (h *host) status(t testing.TB) admin.Status {
 
 func (h *host) reloads(t testing.TB) int { return int(edge.Reloads(h.status(t))) }
 
-// processes returns the process IDs by role. It omits old nginx workers that are shutting down.
+// processes returns the process IDs by role, such as "daemon" or "nginx worker 1". It fails the test if a process has crashed.
 func (h *host) processes(t testing.TB) map[string]int {
 	s := h.status(t)
 	if s.StreamProcess == nil || !h.vipProcess.Running() || s.Proxy.Restarts > 0 {
@@ -142,26 +158,33 @@ func (h *host) processes(t testing.TB) map[string]int {
 	all := map[string]int{
 		"daemon": s.PID, "VIP process": h.vipProcess.PID(), "stream process": s.StreamProcess.PID, "nginx master": s.Proxy.MasterPID,
 	}
-	serving := slices.DeleteFunc(labhost.Children(s.Proxy.MasterPID), func(pid int) bool {
-		title, _ := process.ByPID(pid).CommandLine() // This is empty if the process has exited.
-		return title != "nginx: worker process"
-	})
-	// During a reload, an old worker can briefly keep its title. The new workers are at the end of the list.
-	newest := serving[max(0, len(serving)-workers):]
-	for i, pid := range newest {
+	for i, pid := range activeWorkerPIDs(s.Proxy.MasterPID) {
 		all[fmt.Sprint("nginx worker ", i+1)] = pid
 	}
 	return all
 }
 
-// reconfigure changes a setting that requires an nginx reload. n must differ in each call.
-func (h *host) reconfigure(t testing.TB, n int) {
-	product.Replace(t, h.configPath(), h.settings+fmt.Sprintf("http: {keepAliveRequests: %d}\n", 1001+n))
+// activeWorkerPIDs returns the nginx workers, without the old ones that are left from a reload.
+func activeWorkerPIDs(masterPID int) []int {
+	// An old worker changes its process title to "nginx: worker process is shutting down".
+	pids := slices.DeleteFunc(labhost.Children(masterPID), func(pid int) bool {
+		title, _ := process.ByPID(pid).CommandLine() // This is empty if the process has exited.
+		return title != "nginx: worker process"
+	})
+	// If there are still too many, some old workers have not changed their titles yet. They come first in the list.
+	oldWorkerCount := max(0, len(pids)-workers)
+	return pids[oldWorkerCount:]
+}
+
+// The soak test calls reconfigure, moveVIP and scrape periodically. It passes each of them the number of its earlier calls.
+
+// reconfigure forces an nginx reload, by giving keepAliveRequests a value that it has not had before.
+func (h *host) reconfigure(t testing.TB, earlierCalls int) {
+	product.Replace(t, h.configPath(), h.settings+fmt.Sprintf("http: {keepAliveRequests: %d}\n", 1001+earlierCalls))
 	h.runHeadgate(t, "reload")
 }
 
-// moveVIP hands the VIP to the other host. The soak test passes each periodic action the number of its earlier runs, which moveVIP and
-// scrape do not need.
+// moveVIP hands the VIP to the host that does not hold it, and waits until both hosts agree on the new owner.
 func (p *pair) moveVIP(t testing.TB, _ int) {
 	from, to := p.hosts[0], p.hosts[1]
 	if from.Owner() != from.Name { // Owner returns the name of the VIP's owner, as that host sees it

@@ -20,16 +20,17 @@ import (
 )
 
 const (
-	httpPort, httpsPort    = 80, 443
-	kernelPort, streamPort = 5000, 5001 // TCP ports that the kernel and the user-space proxy forward
+	httpPort, httpsPort = 80, 443
+	// Two LoadBalancer Services cover the two ways in which the gateway forwards TCP.
+	kernelPort = 5000 // port of the Service "kernel", whose packets the Linux kernel forwards
+	streamPort = 5001 // port of the Service "stream", whose connections a user-space proxy forwards
 
 	plainHostCount = 20 // Ingresses without a feature, named h0 to h19
 	// previewCount is the number of short-lived applications that exist at a time, like preview deployments of pull requests.
-	// Clients only use the application of median age, which is certain to be served.
 	previewCount = 12
 	// The user "bench" with the password "password".
 	passwordFile = "bench:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=\n"
-	origin       = "https://app.test"
+	origin       = "https://app.test"      // the Origin header that clients send and that the CORS settings allow
 	sideService  = "http://h0.default.svc" // the target of authentication and mirror requests
 )
 
@@ -53,15 +54,16 @@ func features() map[string]annotations {
 // site manages the Kubernetes objects of the soak test. Each change uses names and addresses that have not been used before, so that
 // an unbounded cache in the gateway shows up as memory growth.
 //
-// The test calls replacePod, replacePreview, addProfile and renewCertificate periodically. Their parameter n counts the calls.
+// The test calls replacePod, replacePreview, addProfile and renewCertificate periodically. It passes each of them the number of its
+// earlier calls, so that they can take the objects in turn or make unique names.
 type site struct {
 	api *cluster.Cluster
 	// ingressNames lists the permanent Ingresses. Each has a Service and a TLS Secret of the same name.
 	ingressNames  []string
-	services      []string
+	services      []string            // names of the permanent Services
 	pods          map[string][]string // endpoint addresses by Service, oldest first
-	lastPod       int
-	newestPreview atomic.Int64 // number of the newest preview
+	lastPod       int                 // number of pod IPs handed out so far
+	newestPreview atomic.Int64        // number of the newest preview
 }
 
 func newSite(t testing.TB, api *cluster.Cluster) *site {
@@ -69,26 +71,36 @@ func newSite(t testing.TB, api *cluster.Cluster) *site {
 	for i := range plainHostCount {
 		s.ingressNames = append(s.ingressNames, fmt.Sprint("h", i))
 	}
-	s.services = append([]string{"kernel", "stream"}, s.ingressNames...)
-	for _, name := range s.services {
-		s.pods[name] = []string{s.nextPodIP(), s.nextPodIP(), s.nextPodIP()}
-		product.Must(t, api.CreateService(t.Context(), name, s.pods[name]...))
-	}
-	s.exposeAsLoadBalancer(t, "kernel", kernelPort, annotations{})
-	// The kernel cannot retry a connection, so this annotation moves the Service to the user-space proxy.
-	s.exposeAsLoadBalancer(t, "stream", streamPort, annotations{"headgate.io/retry-connect": "true"})
-	s.createSecret(t, &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Name: "users"}, Data: map[string][]byte{"auth": []byte(passwordFile)}})
-	for _, name := range s.ingressNames {
-		s.createSecret(t, tlsSecret(name, issueCertificate(t, name)))
-		// The Ingress routes the host NAME.test to the Service NAME.
-		ingress := withAnnotations(cluster.Ingress(name, name, cluster.FivePaths()...), features()[name])
-		ingress.Spec.TLS = []networkingv1.IngressTLS{{Hosts: []string{name + ".test"}, SecretName: name}}
-		product.Must(t, api.CreateIngress(t.Context(), ingress))
-	}
+	s.createServices(t)
+	s.createIngresses(t)
 	for range previewCount {
 		s.addPreview(t)
 	}
 	return s
+}
+
+// createServices creates the two LoadBalancer Services and the backends of the permanent Ingresses, each with three pods.
+func (s *site) createServices(t testing.TB) {
+	s.services = append([]string{"kernel", "stream"}, s.ingressNames...)
+	for _, name := range s.services {
+		s.pods[name] = []string{s.nextPodIP(), s.nextPodIP(), s.nextPodIP()}
+		product.Must(t, s.api.CreateService(t.Context(), name, s.pods[name]...))
+	}
+	s.exposeAsLoadBalancer(t, "kernel", kernelPort, annotations{})
+	// The kernel cannot retry a connection, so this annotation moves the Service to the user-space proxy.
+	s.exposeAsLoadBalancer(t, "stream", streamPort, annotations{"headgate.io/retry-connect": "true"})
+}
+
+// createIngresses creates the permanent Ingresses and their Secrets. For example, the Ingress "cors" routes the host cors.test to the
+// Service "cors".
+func (s *site) createIngresses(t testing.TB) {
+	s.createSecret(t, &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Name: "users"}, Data: map[string][]byte{"auth": []byte(passwordFile)}})
+	for _, name := range s.ingressNames {
+		s.createSecret(t, tlsSecret(name, issueCertificate(t, name)))
+		ingress := withAnnotations(cluster.Ingress(name, name, cluster.FivePaths()...), features()[name])
+		ingress.Spec.TLS = []networkingv1.IngressTLS{{Hosts: []string{name + ".test"}, SecretName: name}}
+		product.Must(t, s.api.CreateIngress(t.Context(), ingress))
+	}
 }
 
 func withAnnotations(ingress *networkingv1.Ingress, extra annotations) *networkingv1.Ingress {
@@ -105,7 +117,7 @@ func (s *site) exposeAsLoadBalancer(t testing.TB, name string, port int32, extra
 	class := "headgate.io/load-balancer"
 	service, err := services.Get(t.Context(), name, metav1.GetOptions{})
 	product.Must(t, err)
-	extra["headgate.io/allow-shared-ip"] = "web"
+	extra["headgate.io/allow-shared-ip"] = "web" // Services with the same value may share an IP address.
 	service.Annotations = extra
 	service.Spec.Ports[0].Port = port
 	service.Spec.Type = corev1.ServiceTypeLoadBalancer
@@ -122,8 +134,8 @@ func (s *site) nextPodIP() string {
 }
 
 // replacePod replaces the oldest endpoint of one Service.
-func (s *site) replacePod(t testing.TB, n int) {
-	name := s.services[n%len(s.services)]
+func (s *site) replacePod(t testing.TB, earlierCalls int) {
+	name := s.services[earlierCalls%len(s.services)]
 	s.pods[name] = append(s.pods[name][1:], s.nextPodIP())
 	product.Must(t, s.api.SetEndpoints(t.Context(), name, s.pods[name]...))
 }
@@ -133,7 +145,9 @@ func previewName(n int64) string { return fmt.Sprint("preview-", n) }
 // addPreview creates a new Service, and an Ingress with a unique regular expression.
 func (s *site) addPreview(t testing.TB) {
 	name := previewName(s.newestPreview.Load() + 1)
-	ingress := withAnnotations(cluster.Ingress(name, name, "/("+name+"|api)/(.*)"), annotations{"use-regex": "true", "rewrite-target": "/$2"})
+	// Clients request /api/... The name is only in the pattern to make it unique.
+	pathPattern := "/(" + name + "|api)/(.*)"
+	ingress := withAnnotations(cluster.Ingress(name, name, pathPattern), annotations{"use-regex": "true", "rewrite-target": "/$2"})
 	ingress.Spec.Rules[0].HTTP.Paths[0].PathType = new(networkingv1.PathTypeImplementationSpecific)
 	product.Must(t, s.api.CreateService(t.Context(), name, s.nextPodIP()))
 	product.Must(t, s.api.CreateIngress(t.Context(), ingress))
@@ -142,30 +156,32 @@ func (s *site) addPreview(t testing.TB) {
 
 func (s *site) replacePreview(t testing.TB, _ int) {
 	s.addPreview(t)
-	product.Must(t, s.deletePreview(t.Context(), previewName(s.newestPreview.Load()-previewCount)))
+	oldest := previewName(s.newestPreview.Load() - previewCount)
+	product.Must(t, s.deletePreview(t.Context(), oldest))
 }
 
 func (s *site) deletePreview(ctx context.Context, name string) error {
 	if err := s.api.DeleteIngress(ctx, name); err != nil {
 		return err
 	}
-	if err := s.api.Client.DiscoveryV1().EndpointSlices(cluster.Namespace).Delete(ctx, name+"-1", metav1.DeleteOptions{}); err != nil {
+	sliceName := name + "-1"
+	if err := s.api.Client.DiscoveryV1().EndpointSlices(cluster.Namespace).Delete(ctx, sliceName, metav1.DeleteOptions{}); err != nil {
 		return err
 	}
 	return s.api.Client.CoreV1().Services(cluster.Namespace).Delete(ctx, name, metav1.DeleteOptions{})
 }
 
-// addProfile creates an Ingress with a new combination of proxy settings (a "profile"), which makes both hosts reload nginx.
-func (s *site) addProfile(t testing.TB, n int) {
-	ingress := cluster.Ingress(fmt.Sprint("tuned-", n), "h0", "/")
+// addProfile creates an Ingress with a new combination of proxy settings (a "profile"), which makes both gateways reload nginx.
+func (s *site) addProfile(t testing.TB, earlierCalls int) {
+	ingress := cluster.Ingress(fmt.Sprint("tuned-", earlierCalls), "h0", "/")
 	const defaultBuffers = 4
-	uniqueBuffers := strconv.Itoa(defaultBuffers + 1 + n)
+	uniqueBuffers := strconv.Itoa(defaultBuffers + 1 + earlierCalls)
 	product.Must(t, s.api.CreateIngress(t.Context(), withAnnotations(ingress, annotations{"proxy-buffers-number": uniqueBuffers})))
 }
 
-// renewCertificate replaces the certificate of one host.
-func (s *site) renewCertificate(t testing.TB, n int) *tls.Certificate {
-	name := s.ingressNames[n%len(s.ingressNames)]
+// renewCertificate replaces the certificate of one Ingress.
+func (s *site) renewCertificate(t testing.TB, earlierCalls int) *tls.Certificate {
+	name := s.ingressNames[earlierCalls%len(s.ingressNames)]
 	c := issueCertificate(t, name)
 	_, err := s.api.Client.CoreV1().Secrets(cluster.Namespace).Update(t.Context(), tlsSecret(name, c), metav1.UpdateOptions{})
 	product.Must(t, err)

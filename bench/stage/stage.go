@@ -16,7 +16,8 @@ import (
 )
 
 const (
-	// exitTimeout is how long a child may take to exit after a signal. It is long, because callgrind writes its profile first.
+	// exitTimeout is how long a child may take to exit after a signal. It is long, because a child that runs under the profiler
+	// callgrind writes its profile before it exits.
 	exitTimeout = time.Minute
 	// PollInterval is the usual interval for polling a condition.
 	PollInterval = 20 * time.Millisecond
@@ -71,8 +72,10 @@ type Process struct {
 	detachedPIDs func() []int
 }
 
-// Start starts a process with HighPriority, and writes its output to a log file.
-// detachedPIDs returns the descendants that have left the process group, so that Close can kill them too. It may be nil.
+// Start starts a process with a high CPU priority, and writes its output to a log file.
+//
+// Close kills the child's whole process group, but that misses descendants that have left the group, such as the nginx that headgate
+// starts. detachedPIDs returns such descendants, so that Close can kill them too. It may be nil.
 func (s *Stage) Start(ctx context.Context, name string, detachedPIDs func() []int, argv ...string) (*Process, error) {
 	return s.StartWithPriority(ctx, HighPriority, name, detachedPIDs, argv...)
 }
@@ -89,13 +92,8 @@ func (s *Stage) StartWithPriority(
 	// Canceling ctx must not kill the process, because Close stops the processes in a defined order.
 	cmd := exec.CommandContext(context.WithoutCancel(ctx), argv[0], argv[1:]...)
 	cmd.Stdout, cmd.Stderr = log, log
-	// Setsid keeps Ctrl-C away from the child. It also makes comparisons fair: the kernel divides CPU time by session (autogroup), and
-	// headgate's nginx has its own session. A proxy in the benchmark's session would get less time and work in larger batches.
-	//
-	// Pdeathsig is SIGTERM, because an nginx master cannot stop its workers after SIGKILL. The signal is tied to the calling thread,
-	// which Go normally keeps until the program exits.
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Pdeathsig: syscall.SIGTERM}
-	// Keep standard input open, because the program testcluster, which some benchmarks start, exits when it is closed.
+	cmd.SysProcAttr = childAttributes()
+	// Some benchmarks start the program testcluster, which exits at the end of its standard input. An unused pipe keeps it running.
 	if _, err := cmd.StdinPipe(); err != nil {
 		return nil, fmt.Errorf("start %s: %w", name, err)
 	}
@@ -109,6 +107,19 @@ func (s *Stage) StartWithPriority(
 	}()
 	s.processes = append(s.processes, p)
 	return p, SetPriority(p.PID(), priority)
+}
+
+// childAttributes gives a child its own session, and makes it exit if the benchmark dies.
+func childAttributes() *syscall.SysProcAttr {
+	return &syscall.SysProcAttr{
+		// A separate session keeps Ctrl-C away from the child, and it makes comparisons fair. Linux divides CPU time among sessions first
+		// (see "autogroup" in sched(7)). headgate's nginx always has its own session, so a competing proxy needs one too. Otherwise,
+		// that proxy would have to split one share of CPU time with the benchmark.
+		Setsid: true,
+		// Linux sends this signal when the thread that started the child exits. In a Go program, that is normally when the program exits.
+		// SIGTERM lets an nginx master stop its workers, whereas SIGKILL would leave them running.
+		Pdeathsig: syscall.SIGTERM,
+	}
 }
 
 // Kill sends a signal, and waits until the process has exited.
@@ -140,7 +151,7 @@ func (p *Process) WhileRunning(ctx context.Context) context.Context {
 func (p *Process) PID() int { return p.cmd.Process.Pid }
 
 // Await polls ready until it returns nil. It fails if the timeout expires, ctx ends or the process exits, and then includes the end of
-// the log in the error. On success, it sets the priority again, to cover threads that were created before Start could set it.
+// the log in the error.
 func (p *Process) Await(ctx context.Context, timeout time.Duration, ready func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -149,6 +160,7 @@ func (p *Process) Await(ctx context.Context, timeout time.Duration, ready func(c
 	for {
 		err := ready(ctx)
 		if err == nil {
+			// The priority is set for each thread. Start may have missed threads that the child was just creating, so set it again.
 			return SetPriority(p.PID(), p.priority)
 		}
 		select {
