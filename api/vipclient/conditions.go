@@ -11,8 +11,9 @@ import (
 	"headgate/vip/speaker"
 )
 
-// Diagnose fills in Conditions and Degraded from the other fields of the VIP process's status. A condition is a fault with a code and
-// a message, such as a virtual IP address (VIP) that no host holds. extra lists conditions that cannot be derived from the fields.
+// Diagnose derives the conditions of the VIP process from the other fields of its status. A condition has a code and a message, and
+// usually reports a fault, such as a virtual IP address (VIP) that no host owns. extra lists conditions that cannot be derived.
+// Diagnose stores the result in s.Conditions, and the messages alone in s.Degraded.
 func (s *Status) Diagnose(extra ...health.Condition) {
 	s.Conditions = append(s.deriveConditions(), extra...)
 	s.Degraded = s.Conditions.Messages()
@@ -51,27 +52,23 @@ func (s Status) ownConditions() (list health.List) {
 		list.Add(health.HostNameClash, "%s", s.Gossip.Clash)
 	}
 	for _, v := range s.VIPs {
-		if c, found := s.vipCondition(v); found {
-			if v.Released && v.Owner != "" { // no fault: the administrator released it, and another host has it
-				c = health.New(health.VIPReleased, "%s", c.Message)
-			}
-			list = append(list, c.About(v.Name))
+		condition, found := s.vipCondition(v)
+		if !found {
+			continue
 		}
+		// If the administrator told this host to release the VIP, and another host owns it now, everything works as intended.
+		// Keep the message, but replace the code of the fault with VIPReleased.
+		if v.Released && v.Owner != "" {
+			condition = health.New(health.VIPReleased, "%s", condition.Message)
+		}
+		list = append(list, condition.About(v.Name))
 	}
-	list = append(list, s.failingHooks()...)
+	list = append(list, s.failingHooks()...) // failures of vip.hook, the script that makes a hosting provider route a VIP
 	if !s.Ready {
 		list.Add(health.VIPProxyNotReady, "the proxy of this host cannot serve: %s", s.Health)
 	}
-	// This reason is set while the host's health grade is so low that it hands its VIPs to healthier hosts.
 	if s.DegradedReason != "" {
-		ownGrade := cmp.Or(s.Grade.Grade, grade.Down) // a process of an older release lowers its priority only when it is down
-		command := "headgate status"
-		if s.Grade.Has(grade.NodesUnreachable) { // a network problem is one cause of the low grade
-			command = "headgate reach"
-		}
-		c := health.New(health.HostGivesWay, "this host is %s, and gives way to healthier hosts: %s; see '%s'",
-			ownGrade, s.DegradedReason, command)
-		list = append(list, c.WithRemedy(command))
+		list = append(list, s.poorHealthCondition())
 	}
 	if s.Draining {
 		list.Add(health.HostDrained, "this host is drained: 'headgate undrain' ends that")
@@ -79,30 +76,54 @@ func (s Status) ownConditions() (list health.List) {
 	return list
 }
 
-// vipCondition explains why no host holds a VIP, or why this host could not take it. It returns false if neither is the case.
+// poorHealthCondition reports that this host hands its VIPs to healthier hosts. Each host assesses its own health. The assessment
+// consists of a grade, such as "down", and the reasons for that grade.
+func (s Status) poorHealthCondition() health.Condition {
+	assessment := s.Grade
+	// A VIP process of an older release sends no grade. It hands its VIPs over only when it is down.
+	ownGrade := cmp.Or(assessment.Grade, grade.Down)
+	command := "headgate status"
+	if assessment.Has(grade.NodesUnreachable) {
+		command = "headgate reach" // diagnoses the network path into the cluster
+	}
+	condition := health.New(health.HostGivesWay, "this host is %s, and gives way to healthier hosts: %s; see '%s'",
+		ownGrade, s.DegradedReason, command)
+	return condition.WithRemedy(command)
+}
+
+// vipCondition explains why a VIP gets no traffic, or why this host could not take it. It returns false if there is nothing to report.
 func (s Status) vipCondition(v speaker.VIPStatus) (health.Condition, bool) {
-	switch {
-	case len(v.Occupied) > 0 && len(v.Addresses) == 0:
-		// Other machines use all Service addresses of this VIP. The conditions of the Services already report that.
+	// The addresses of Services are added to a VIP at run time. If another machine already uses such an address, it is listed in Occupied
+	// instead of Addresses. Services.conditions reports those conflicts, so a VIP that is left without addresses needs no second report.
+	if len(v.Occupied) > 0 && len(v.Addresses) == 0 {
 		return health.Condition{}, false
-	case v.Owner == "" && v.Occupant != "": // Another machine, with this MAC address, uses the VIP.
+	}
+	if v.Owner == "" && v.Occupant != "" { // No host takes the VIP, because another machine already uses its address.
 		return health.New(health.VIPWithoutOwner, "%s has no owner: %s", v.Name, s.describeOccupant(v.Occupant)), true
-	case v.Unrouted:
+	}
+	if v.Unrouted {
 		return health.New(health.VIPNotRouted, "%s reaches no router, because no BGP session carries it: see 'headgate bgp status'", v.Name), true
-	// A missing owner is normal in the state Init, while this host waits for the others. In the mode ByAll, every healthy host should
-	// announce the VIP by BGP. Intent says what this host is doing about the VIP, such as "stands by".
-	case v.Owner == "" && v.State != speaker.Init && v.Mode == speaker.ByAll:
-		return health.New(health.VIPWithoutOwner, "no host announces %s: this host %s", v.Name, v.Intent), true
-	case v.Owner == "" && v.State != speaker.Init:
-		return health.New(health.VIPWithoutOwner, "%s has no owner: this host %s", v.Name, v.Intent), true
-	// Something, such as a link that is down, keeps this host from taking the VIP. That is no fault if the BGP settings exclude this host.
-	case v.Obstacle != "" && !v.Excluded:
+	}
+	// A missing owner is normal in the state Init, in which this host is still waiting to hear from the other hosts.
+	if v.Owner == "" && v.State != speaker.Init {
+		return missingOwnerCondition(v), true
+	}
+	// An obstacle is, for example, a link that is down. It does not matter if the BGP settings exclude this host from the VIP anyway.
+	if v.Obstacle != "" && !v.Excluded {
 		return health.New(health.VIPNotEligible, "this host cannot take %s: %s", v.Name, v.Obstacle), true
 	}
 	return health.Condition{}, false
 }
 
-// memberConditions returns the faults of the other hosts in the group.
+// missingOwnerCondition reports a VIP that no host serves. v.Intent completes the message, as in "this host stands by".
+func missingOwnerCondition(v speaker.VIPStatus) health.Condition {
+	if v.Mode == speaker.ByAll { // ECMP: there is no single owner, and every healthy host should announce the VIP by BGP.
+		return health.New(health.VIPWithoutOwner, "no host announces %s: this host %s", v.Name, v.Intent)
+	}
+	return health.New(health.VIPWithoutOwner, "%s has no owner: this host %s", v.Name, v.Intent)
+}
+
+// memberConditions returns the faults of the members, which are the other hosts in the group that shares the VIPs.
 func (s Status) memberConditions() (list health.List) {
 	for _, m := range s.Members {
 		var c health.Condition
@@ -120,19 +141,24 @@ func (s Status) memberConditions() (list health.List) {
 		}
 		list = append(list, c.About(string(m.Host)))
 	}
-	// The process gives its addresses a long lifetime exactly when no member could take over. That is a fault only in a group.
-	if s.HasLongLifetime && len(s.Members) > 0 {
+	// A VIP normally has a short lifetime in the kernel, so that it disappears if the VIP process dies and a member takes over.
+	// The process switches to a long lifetime when no member could take over. On a host without members, that is expected.
+	lacksStandby := s.HasLongLifetime
+	if lacksStandby && len(s.Members) > 0 {
 		list.Add(health.NoStandby, "no other host could take over")
 	}
-	if len(s.Members) >= speaker.MaxHosts { // Members does not include this host.
+	if groupSize := len(s.Members) + 1; groupSize > speaker.MaxHosts { // Members does not include this host.
 		list.Add(health.GroupTooLarge, "the group has %d hosts, and at most %d are supported: split it into groups with VIPs of their own",
-			len(s.Members)+1, speaker.MaxHosts)
+			groupSize, speaker.MaxHosts)
 	}
 	return list
 }
 
-// WhyDown explains why another host counts as down. It adds the time of the loss, because m.Reason is from that moment: a reason such
-// as "quiet for 151ms" does not show how long the host has been down.
+// WhyDown explains why a member counts as down, for example:
+//
+//	it has sent no heartbeat since 2026-01-31T12:00:00Z (first sign: quiet for 151ms)
+//
+// m.Reason was recorded when the member was declared down, so it does not show how long the outage has lasted.
 func WhyDown(m speaker.MemberStatus) string {
 	text := "it has sent no heartbeat"
 	if !m.Since.IsZero() {
@@ -144,7 +170,7 @@ func WhyDown(m speaker.MemberStatus) string {
 	return text
 }
 
-// StateOf returns the state of another host, as far as its heartbeats show it.
+// StateOf returns the state of a member, as far as its heartbeats show it.
 func StateOf(m speaker.MemberStatus) health.State {
 	switch {
 	case !m.Alive:
@@ -157,13 +183,13 @@ func StateOf(m speaker.MemberStatus) health.State {
 	return health.OK
 }
 
-// linkConditions lists the heartbeat paths and gossip connections that fail.
+// linkConditions lists the heartbeat channels and gossip connections that fail.
 func (s Status) linkConditions() (list health.List) {
-	// A detector is one path for heartbeats. It is lost if it is silent while another path still hears the member.
+	// Heartbeats travel over several channels, such as UDP. A channel is lost if it is silent while another channel still hears the member.
 	for _, member := range s.Detectors {
-		for _, d := range member.Detectors {
-			if d.Lost {
-				list.Add(health.MemberLinkFailing, "%s is not heard by %s, only by others", member.Host, d.Detector)
+		for _, channel := range member.Detectors {
+			if channel.Lost {
+				list.Add(health.MemberLinkFailing, "%s is not heard by %s, only by others", member.Host, channel.Detector)
 			}
 		}
 	}
@@ -180,7 +206,7 @@ func (s *Services) conditions() (list health.List) {
 	if len(s.Conditions) > 0 {
 		return s.Conditions
 	}
-	// An older VIP process has no codes. It only says which of its problems stop traffic.
+	// An older VIP process sends messages without codes. Problems lists all of them, and Unserved repeats the ones that stop traffic.
 	list.AddEach(health.ForwardingFailed, s.Unserved)
 	list.AddEach(health.ForwardingIncomplete, without(s.Problems, s.Unserved))
 	return list

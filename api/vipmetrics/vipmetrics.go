@@ -33,19 +33,25 @@ func emitOwnGrade(s vipclient.Status, emit metric.Emit) {
 }
 
 func emitPeerGrades(s vipclient.Status, emit metric.Emit) {
-	for _, member := range s.Members {
+	for _, peer := range s.Members {
 		for _, g := range grade.All() {
-			emit(metric.Bool(member.Grade.Grade == g), string(member.Host), string(g))
+			emit(metric.Bool(peer.Grade.Grade == g), string(peer.Host), string(g))
 		}
 	}
 }
 
-// metricList declares each metric by its name, its help text, its label names if it has any, and a function that reads it from the
-// status. With labels, that function calls emit(value, label values...) once per series.
+// metricList returns all metrics of the VIP process. A metric is declared by its name, its help text, its label names if it has any, and
+// a function that reads it from the status. With labels, that function calls emit(value, label values...) once per series.
 func metricList() metric.Table[vipclient.Status] {
+	return slices.Concat(
+		ownershipMetrics(), hostMetrics(), connectionMetrics(), hookMetrics(), serviceMetrics(), failureDetectionMetrics(), bgpMetrics(),
+	)
+}
+
+// ownershipMetrics defines the metrics of the election that picks one host as the owner of each VIP.
+func ownershipMetrics() metric.Table[vipclient.Status] {
 	vipLabel := []string{"vip"}
-	peerLabel := []string{"peer"} // a peer is another edge host
-	general := metric.Table[vipclient.Status]{
+	return metric.Table[vipclient.Status]{
 		metric.GaugeVec("headgate_vip_active",
 			"1 while this host owns the VIP.",
 			vipLabel, perVIP(func(v speaker.VIPStatus) float64 { return metric.Bool(v.State == speaker.Active) })),
@@ -67,10 +73,17 @@ func metricList() metric.Table[vipclient.Status] {
 		metric.CounterVec("headgate_vip_transitions_total",
 			"Changes of the VIP's state on this host (init, backup, active) by reason.",
 			[]string{"vip", "state", "reason"}, func(s vipclient.Status, emit metric.Emit) {
-				for _, c := range s.Counts {
-					emit(float64(c.Count), c.VIP, c.State, string(c.Reason))
+				for _, transition := range s.Counts {
+					emit(float64(transition.Count), transition.VIP, transition.State, string(transition.Reason))
 				}
 			}),
+	}
+}
+
+// hostMetrics defines the metrics of the health of this host and of its peers, which are the other members of its failover group.
+func hostMetrics() metric.Table[vipclient.Status] {
+	peerLabel := []string{"peer"}
+	return metric.Table[vipclient.Status]{
 		metric.Gauge("headgate_vip_proxy_ready",
 			"1 while the proxy of this host can serve.",
 			func(s vipclient.Status) float64 { return metric.Bool(s.Ready) }),
@@ -89,37 +102,45 @@ func metricList() metric.Table[vipclient.Status] {
 		metric.Gauge("headgate_vip_degraded",
 			"1 while `headgate vip status` exits with 1.",
 			func(s vipclient.Status) float64 { return metric.Bool(len(s.Degraded) > 0) }),
+		// The kernel removes a VIP unless the VIP process keeps renewing it. A process that is paused for too long thus loses its VIPs.
 		metric.Counter("headgate_vip_stalls_total",
 			"How often the process did not run for longer than the kernel keeps an address.",
 			func(s vipclient.Status) float64 { return float64(s.Stalls) }),
 		metric.GaugeVec("headgate_vip_peer_alive",
 			"1 while the other host is heard.",
 			peerLabel, func(s vipclient.Status, emit metric.Emit) {
-				for _, member := range s.Members {
-					emit(metric.Bool(member.Alive), string(member.Host))
+				for _, peer := range s.Members {
+					emit(metric.Bool(peer.Alive), string(peer.Host))
 				}
 			}),
 		metric.GaugeVec("headgate_vip_peer_ready",
 			"1 while the other host's proxy can serve.",
 			peerLabel, func(s vipclient.Status, emit metric.Emit) {
-				for _, member := range s.Members {
-					emit(metric.Bool(member.Alive && member.Ready), string(member.Host))
+				for _, peer := range s.Members {
+					emit(metric.Bool(peer.Alive && peer.Ready), string(peer.Host))
 				}
 			}),
-		// After a planned move, the old owner keeps its open connections, and the new owner forwards their packets to it.
+	}
+}
+
+// connectionMetrics defines the metrics of two mechanisms that keep a connection open when its packets start to arrive at another host.
+func connectionMetrics() metric.Table[vipclient.Status] {
+	return metric.Table[vipclient.Status]{
+		// After a planned move of a VIP from host A to host B, A still serves the connections that were open (role "keeping").
+		// Their packets now arrive at B, which passes them on to A (role "forwarding").
 		metric.GaugeVec("headgate_vip_kept_flows",
 			"VIPs whose open connections continue after a planned move, by role (forwarding, keeping).",
 			[]string{"role"}, func(s vipclient.Status, emit metric.Emit) {
-				count := map[string]float64{"forwarding": 0, "keeping": 0}
-				for _, f := range s.Flows {
-					count[f.Role]++
+				vipsByRole := map[string]float64{"forwarding": 0, "keeping": 0}
+				for _, movedVIP := range s.Flows {
+					vipsByRole[movedVIP.Role]++
 				}
-				for role, n := range count {
-					emit(n, role)
+				for role, count := range vipsByRole {
+					emit(count, role)
 				}
 			}),
-		// With BGP, routers may hash an open connection to another host. A tunnel between the hosts then brings its packets to the host
-		// that has the connection.
+		// If several hosts announce a VIP by BGP, the router picks one for each connection by a hash. When a host joins or leaves, packets
+		// of an open connection may arrive at the wrong host. It sends them through a tunnel, from host to host, to search for the right one.
 		metric.Gauge("headgate_vip_tunnel_hosts",
 			"Hosts among which the connections to addresses of BGP are searched, this one included; 0 without a tunnel.",
 			func(s vipclient.Status) float64 {
@@ -128,6 +149,8 @@ func metricList() metric.Table[vipclient.Status] {
 				}
 				return float64(s.Tunnel.Hosts)
 			}),
+		// A packet is sent on such a search (searched), is sent straight to a known host (forwarded), finds no host with its connection
+		// (unclaimed), exceeds the rate limit for searches (limited), or comes from a machine outside the group (refused).
 		metric.CounterVec("headgate_vip_rehashed_packets_total",
 			"Packets of the tunnel between the hosts, by result (searched, forwarded, unclaimed, limited, refused).",
 			[]string{"result"}, func(s vipclient.Status, emit metric.Emit) {
@@ -136,14 +159,18 @@ func metricList() metric.Table[vipclient.Status] {
 					emit(float64(tunnel.Packets[result]), result)
 				}
 			}),
-		metric.GaugeVec("headgate_vip_hook_failing",
-			"1 while this host owns the VIP and the last run of vip.hook has failed.",
-			vipLabel, emitHookFailing),
 	}
-	return slices.Concat(general, serviceMetrics(), detectorMetrics(), bgpMetrics())
 }
 
-// emitHookFailing reports on vip.hook, the script that assigns a cloud's floating IP to the owner of a VIP.
+// hookMetrics defines the metric of vip.hook, the script that assigns a cloud's floating IP to the owner of a VIP.
+func hookMetrics() metric.Table[vipclient.Status] {
+	return metric.Table[vipclient.Status]{
+		metric.GaugeVec("headgate_vip_hook_failing",
+			"1 while this host owns the VIP and the last run of vip.hook has failed.",
+			[]string{"vip"}, emitHookFailing),
+	}
+}
+
 func emitHookFailing(s vipclient.Status, emit metric.Emit) {
 	for _, v := range s.VIPs {
 		assignment, _ := s.Assignment(v.Name)
@@ -151,9 +178,7 @@ func emitHookFailing(s vipclient.Status, emit metric.Emit) {
 	}
 }
 
-// serviceMetrics defines the metrics of the TCP and UDP services that the kernel forwards. A "copy" is a conntrack entry that is
-// replicated to another host, so that the connection survives a failover. With "direct return", a hash picks a Kubernetes node for each
-// flow, and that node responds to the client directly.
+// serviceMetrics defines the metrics of the TCP and UDP Services that the kernel forwards.
 func serviceMetrics() metric.Table[vipclient.Status] {
 	// fromServices reads a number from the Services' status, which is nil on a host without TCP or UDP Services.
 	fromServices := func(value func(*vipclient.Services) uint64) func(vipclient.Status) float64 {
@@ -165,6 +190,7 @@ func serviceMetrics() metric.Table[vipclient.Status] {
 		}
 	}
 	return metric.Table[vipclient.Status]{
+		// Each host sends copies of its conntrack entries to its peers, so that they can continue the connections after a failover.
 		metric.Gauge("headgate_vip_copied_flows",
 			"Open connections of TCP and UDP services that this host has sent to the other hosts.",
 			fromServices(func(s *vipclient.Services) uint64 { return uint64(s.Copies.Flows) })),
@@ -174,9 +200,12 @@ func serviceMetrics() metric.Table[vipclient.Status] {
 		metric.Counter("headgate_vip_uncopied_flows_total",
 			"TCP connections that arrived in mid-stream without a copy; some of them are cut.",
 			fromServices(func(s *vipclient.Services) uint64 { return s.Uncopied })),
+		// If source NAT uses this host's own address, the backend keeps responding to this host, even after a peer has taken over.
 		metric.Counter("headgate_vip_unprotected_flows_total",
 			"Connections that got the address of this host as source, so that a failover cuts them (vip.snat).",
 			fromServices(func(s *vipclient.Services) uint64 { return s.Unprotected })),
+		// With direct server return, a hash picks a Kubernetes node for each flow, and that node responds to the client directly.
+		// Adding or removing a node changes the result of the hash. So open flows are recorded in a table, and pinned to their old node.
 		metric.Gauge("headgate_vip_pinned_flows",
 			"Flows of direct return that all hosts remember, because a change of nodes has taken them off their hash.",
 			fromServices(func(s *vipclient.Services) uint64 { return uint64(s.Pinned) })),
@@ -189,35 +218,37 @@ func serviceMetrics() metric.Table[vipclient.Status] {
 	}
 }
 
-// detectorMetrics defines the metrics of failure detection. A detector is one channel for heartbeats, such as UDP.
-func detectorMetrics() metric.Table[vipclient.Status] {
+// failureDetectionMetrics defines the metrics of the heartbeats and the gossip by which this host watches its peers.
+func failureDetectionMetrics() metric.Table[vipclient.Status] {
 	verdictLabels := []string{"peer", "verdict"}
 	return metric.Table[vipclient.Status]{
+		// While this process is paused, it reads no heartbeats. It must not conclude from that gap that its peers are dead.
 		metric.Counter("headgate_detect_stalls_total",
 			"How often the detectors found this process stalled, and paused judging.",
 			func(s vipclient.Status) float64 { return float64(s.DetectorStalls) }),
 		metric.CounterVec("headgate_detect_deaths_total",
 			"Times that the other host was declared dead (crashed, silent).",
 			verdictLabels, func(s vipclient.Status, emit metric.Emit) {
-				for _, member := range s.Detectors {
-					emit(float64(member.Crashes), member.Host, "crashed")
-					emit(float64(member.Silences), member.Host, "silent")
+				for _, peer := range s.Detectors {
+					emit(float64(peer.Crashes), peer.Host, "crashed")
+					emit(float64(peer.Silences), peer.Host, "silent")
 				}
 			}),
 		metric.CounterVec("headgate_detect_false_deaths_total",
 			"Wrong verdicts: the same process of the other host was heard again.",
 			verdictLabels, func(s vipclient.Status, emit metric.Emit) {
-				for _, member := range s.Detectors {
-					emit(float64(member.FalseCrashes), member.Host, "crashed")
-					emit(float64(member.FalseSilences), member.Host, "silent")
+				for _, peer := range s.Detectors {
+					emit(float64(peer.FalseCrashes), peer.Host, "crashed")
+					emit(float64(peer.FalseSilences), peer.Host, "silent")
 				}
 			}),
+		// Heartbeats travel over several channels, such as UDP. The label "detector" names the channel.
 		metric.GaugeVec("headgate_detect_lost",
 			"1 while a detector does not hear the other host and another one does.",
 			[]string{"peer", "detector"}, func(s vipclient.Status, emit metric.Emit) {
-				for _, member := range s.Detectors {
-					for _, d := range member.Detectors {
-						emit(metric.Bool(d.Lost), member.Host, string(d.Detector))
+				for _, peer := range s.Detectors {
+					for _, channel := range peer.Detectors {
+						emit(metric.Bool(channel.Lost), peer.Host, string(channel.Detector))
 					}
 				}
 			}),

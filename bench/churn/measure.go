@@ -16,16 +16,20 @@ import (
 	"headgate/bench/stage"
 )
 
+// This benchmark measures how frequent endpoint changes ("churn") affect request latency. Its cluster has two kinds of Services:
+//   - The main Service gets half of the requests. Once per second, it is resized from 7 endpoints to 5, or back.
+//   - The background Services, 1,000 by default, share the other half. Every 50 ms, one of them swaps all its endpoints for a second set.
+
 const (
-	gatewayAddress = "127.0.0.1:8000"
-	nginxAddress   = "127.0.0.1:8001"
-	// The main Service, named "churning", alternates between these numbers of endpoints.
-	minEndpoints, maxEndpoints = 5, 7
-	// endpointsPerService applies to all other Services. Each of them alternates between two sets of endpoints.
-	endpointsPerService = 4
-	mainService         = "churning"
-	resizeInterval      = time.Second
-	changeInterval      = 50 * time.Millisecond
+	gatewayAddress = "127.0.0.1:8000" // headgate
+	nginxAddress   = "127.0.0.1:8001" // a plain nginx, for comparison
+
+	mainService                = "churning"
+	minEndpoints, maxEndpoints = 5, 7 // the two sizes of the main Service
+	endpointsPerService        = 4    // the size of each background Service
+
+	resizeInterval = time.Second
+	changeInterval = 50 * time.Millisecond
 	// cooldown is a pause that keeps the effects of one phase out of the next.
 	cooldown = 500 * time.Millisecond
 )
@@ -35,7 +39,7 @@ type change string
 
 const (
 	resize        change = "resize"   // the main Service grows or shrinks
-	swapEndpoints change = "move one" // another Service switches to its other set of endpoints
+	swapEndpoints change = "move one" // a background Service switches to its other set of endpoints
 )
 
 // measurements holds the results of all rounds.
@@ -65,14 +69,13 @@ type testbed struct {
 	random            *rand.Rand
 	stale             *staleDetector
 	mainEndpointCount int    // current number of endpoints of the main Service
-	swapped           []bool // for each other Service, whether it uses its second set of endpoints
+	swapped           []bool // for each background Service, whether it uses its second set of endpoints
 	changes           int
 	writes            int // number of writes during busy phases
 	maxLag            time.Duration
 }
 
-// measure finds out how frequent endpoint changes ("churn") affect request latency. It sends requests at a constant rate, first to
-// headgate and then to a plain nginx, and changes a Service every 50 ms during the churn phases.
+// measure runs the benchmark. In each round, it sends requests at a constant rate, first to headgate and then to the plain nginx.
 // The stage s owns the benchmark's temporary directory and child processes.
 func measure(ctx context.Context, s *stage.Stage, opts options) (measurements, error) {
 	ctx, cancel := context.WithCancel(ctx)
@@ -106,15 +109,19 @@ func measure(ctx context.Context, s *stage.Stage, opts options) (measurements, e
 	return results, nil
 }
 
-// setUp starts the API server, creates the main Service and opts.upstreams other Services with an Ingress each, and starts both proxies.
+// setUp starts the API server, creates all Services with an Ingress each, and starts both proxies.
 func setUp(ctx context.Context, s *stage.Stage, opts options) (*testbed, error) {
 	c, err := cluster.Start(ctx, s, cluster.Config{Binary: opts.testcluster, Priority: stage.IdlePriority})
 	if err != nil {
 		return nil, err
 	}
 	bed := &testbed{
-		opts: opts, cluster: c, mainEndpointCount: maxEndpoints, swapped: make([]bool, opts.upstreams), stale: newStaleDetector(maxEndpoints),
-		random: rand.New(rand.NewPCG(opts.seed, 0)), // only picks the Service to change
+		opts:              opts,
+		cluster:           c,
+		mainEndpointCount: maxEndpoints,
+		swapped:           make([]bool, opts.upstreams),
+		stale:             newStaleDetector(maxEndpoints),
+		random:            rand.New(rand.NewPCG(opts.seed, 0)), // only picks the Service to change
 	}
 	err = cluster.ForEachParallel(ctx, opts.upstreams, func(ctx context.Context, i int) error {
 		if err := c.CreateService(ctx, serviceName(i), bed.endpointsOf(i)...); err != nil {
@@ -163,7 +170,8 @@ func mainEndpoints(n int) []string {
 	return list
 }
 
-// endpointsOf returns the current endpoints of the i-th other Service.
+// endpointsOf returns the current endpoints of the i-th background Service. Each Service has its own block of eight addresses.
+// For example, Service 0 uses the addresses with the indexes 2500 to 2503, and after a swap those from 2504 to 2507.
 func (t *testbed) endpointsOf(i int) []string {
 	const firstIndex = 2500 // far above the indexes of the main Service's endpoints
 	const setsPerService = 2
@@ -186,23 +194,30 @@ func (t *testbed) host(n int64) string {
 	return serviceName(int(n/2)%t.opts.upstreams) + ".test"
 }
 
-// runRound runs each kind of phase once. Interleaving the phases spreads background noise evenly over them.
+// runRound runs all phases once for each proxy. Repeating short rounds spreads the machine's noise evenly over the phases.
 func (t *testbed) runRound(ctx context.Context, results *measurements) error {
-	generator := load.Start(ctx, load.Config{Address: gatewayAddress, Rate: t.opts.rate, URL: t.url, OnResponse: t.stale.checkResponse})
-	err := t.runQuietAndChurnPhases(ctx, generator, &results.headgate, func(ctx context.Context) error { return t.churnCluster(ctx, results) })
-	if err == nil {
-		err = t.runBusyPhase(ctx, generator, results)
-	}
-	generator.Stop()
-	if err != nil {
+	if err := t.runHeadgatePhases(ctx, results); err != nil {
 		return err
 	}
-	generator = load.Start(ctx, load.Config{Address: nginxAddress, Rate: t.opts.rate, URL: t.url})
-	err = t.runQuietAndChurnPhases(ctx, generator, &results.nginx, func(ctx context.Context) error {
-		return t.applyChangesOnSchedule(ctx, t.nginx.applyChange)
-	})
-	generator.Stop()
-	return err
+	return t.runNginxPhases(ctx, results)
+}
+
+func (t *testbed) runHeadgatePhases(ctx context.Context, results *measurements) error {
+	generator := load.Start(ctx, load.Config{Address: gatewayAddress, Rate: t.opts.rate, URL: t.url, OnResponse: t.stale.checkResponse})
+	defer generator.Stop()
+	churn := func(ctx context.Context) error { return t.churnCluster(ctx, results) }
+	if err := t.runQuietAndChurnPhases(ctx, generator, &results.headgate, churn); err != nil {
+		return err
+	}
+	return t.runBusyPhase(ctx, generator, results)
+}
+
+// runNginxPhases has no busy phase, because the plain nginx gets its changes by reloads, without the API server.
+func (t *testbed) runNginxPhases(ctx context.Context, results *measurements) error {
+	generator := load.Start(ctx, load.Config{Address: nginxAddress, Rate: t.opts.rate, URL: t.url})
+	defer generator.Stop()
+	churn := func(ctx context.Context) error { return t.applyChangesOnSchedule(ctx, t.nginx.applyChange) }
+	return t.runQuietAndChurnPhases(ctx, generator, &results.nginx, churn)
 }
 
 // churnCluster runs headgate's churn phase, and records the daemon's CPU time.
@@ -247,9 +262,10 @@ func (t *testbed) runQuietAndChurnPhases(
 	return err
 }
 
-// applyChangesOnSchedule calls apply at a fixed interval for one phase.
-// It fails if it falls behind, because slower changes would flatter the result.
+// applyChangesOnSchedule calls apply every 50 ms for one phase. Every 20th change is a resize, and the others are swaps.
+// It returns an error if it cannot keep that pace, because fewer changes per second would make the proxy look better than it is.
 func (t *testbed) applyChangesOnSchedule(ctx context.Context, apply func(context.Context, change) error) error {
+	const changesPerResize = int(resizeInterval / changeInterval)
 	start := time.Now()
 	for n := 0; ; n++ {
 		due := start.Add(time.Duration(n) * changeInterval)
@@ -261,7 +277,7 @@ func (t *testbed) applyChangesOnSchedule(ctx context.Context, apply func(context
 		}
 		t.maxLag = max(t.maxLag, time.Since(due))
 		kind := swapEndpoints
-		if n%int(resizeInterval/changeInterval) == 0 {
+		if n%changesPerResize == 0 {
 			kind = resize
 		}
 		if err := apply(ctx, kind); err != nil {
@@ -288,13 +304,18 @@ func (t *testbed) changeCluster(ctx context.Context, kind change) error {
 		t.swapped[i] = !t.swapped[i]
 		return t.cluster.SetEndpoints(ctx, serviceName(i), t.endpointsOf(i)...)
 	}
+	return t.resizeMainService(ctx)
+}
+
+// resizeMainService switches the main Service to its other size, and waits until headgate has applied the change.
+func (t *testbed) resizeMainService(ctx context.Context) error {
 	if t.mainEndpointCount == maxEndpoints {
 		t.mainEndpointCount = minEndpoints
 	} else {
 		t.mainEndpointCount = maxEndpoints
 	}
 	endpoints := mainEndpoints(t.mainEndpointCount)
-	t.stale.markActive(endpoints)
+	t.stale.markActive(endpoints) // before the write, so that an early request to an added endpoint does not count as stale
 	if err := t.cluster.SetEndpoints(ctx, mainService, endpoints...); err != nil {
 		return err
 	}
@@ -312,7 +333,8 @@ func (t *testbed) awaitEndpoints(ctx context.Context, endpoints []string) error 
 	const timeout = 5 * time.Second
 	deadline := time.Now().Add(timeout)
 	for {
-		inProxy, err := t.gateway.Endpoints(ctx, fmt.Sprintf("%s/%s/80", cluster.Namespace, mainService))
+		upstream := fmt.Sprintf("%s/%s/80", cluster.Namespace, mainService) // namespace/Service/port
+		inProxy, err := t.gateway.Endpoints(ctx, upstream)
 		if err == nil && len(inProxy) == len(endpoints) {
 			t.stale.markOthersRemoved(endpoints)
 			return nil

@@ -40,7 +40,7 @@ const (
 // Cluster is a running API server, with a client that has no rate limit.
 type Cluster struct {
 	URL        string
-	Kubeconfig string
+	Kubeconfig string // path of the file
 	Client     kubernetes.Interface
 	dir        string
 	process    *stage.Process
@@ -75,27 +75,27 @@ type Config struct {
 }
 
 // Start runs etcd and kube-apiserver in one process, and creates the IngressClass "headgate".
-// The process is stopped together with the stage, the benchmark's environment.
+// s owns the benchmark's temporary directory and child processes, and stops the process when the benchmark ends.
 func Start(ctx context.Context, s *stage.Stage, config Config) (*Cluster, error) {
 	dir, err := s.Folder("cluster")
 	if err != nil {
 		return nil, err
 	}
 	argv := append([]string{config.Binary, "--dir", dir, "--ephemeral"}, config.Flags...)
-	process, err := s.StartWithPriority(ctx, config.Priority, "testcluster", nil, argv...)
+	process, err := s.StartWithPriority(ctx, config.Priority, "testcluster", nil /* no extra environment */, argv...)
 	if err != nil {
 		return nil, err
 	}
 	c := &Cluster{dir: dir, process: process}
 	// When it is up, the process prints the line "READY <URL> <path of the kubeconfig>".
 	parseReadyLine := func(context.Context) error {
-		readyLine, _ := process.FindLogLine("READY ")
-		if _, err := fmt.Sscan(readyLine, &c.URL, &c.Kubeconfig); err != nil {
-			return fmt.Errorf("it has not said READY but %q", readyLine)
+		afterPrefix, _ := process.FindLogLine("READY ")
+		if _, err := fmt.Sscan(afterPrefix, &c.URL, &c.Kubeconfig); err != nil {
+			return fmt.Errorf("it has not said READY but %q", afterPrefix)
 		}
 		return nil
 	}
-	if err := process.Await(ctx, apiTimeout, parseReadyLine); err != nil {
+	if err := process.Await(ctx, apiTimeout, parseReadyLine); err != nil { // retries until parseReadyLine succeeds
 		return nil, err
 	}
 	restConfig, err := clientcmd.BuildConfigFromFlags("", c.Kubeconfig)
@@ -129,8 +129,8 @@ func ForEachParallel(ctx context.Context, n int, f func(ctx context.Context, i i
 	return g.Wait()
 }
 
-// CreateService creates a Service and its EndpointSlice. The API server rejects loopback endpoints, so use addresses from EndpointIP.
-// They are local addresses in the benchmark's network namespace.
+// CreateService creates a Service and its EndpointSlice. Take the endpoints from EndpointIP: the API server would reject 127.0.0.1, so
+// the benchmark's network namespace treats the addresses of EndpointIP as local instead.
 func (c *Cluster) CreateService(ctx context.Context, name string, endpoints ...string) error {
 	service := &corev1.Service{
 		ObjectMeta: metav1.ObjectMeta{Name: name},
@@ -163,7 +163,8 @@ func (c *Cluster) CreateUnwatched(ctx context.Context) error {
 	return nil
 }
 
-// WriteUnwatched updates that ConfigMap. It loads the API server as much as SetEndpoints does, but causes no work for a gateway.
+// WriteUnwatched stores n in the ConfigMap of CreateUnwatched. Benchmarks use it as a control: it loads the API server as much as
+// SetEndpoints does, but causes no work for a gateway. Pass a new n each time, so that the write changes the object.
 func (c *Cluster) WriteUnwatched(ctx context.Context, n int) error {
 	if _, err := c.Client.CoreV1().ConfigMaps(Namespace).Update(ctx, unwatchedConfigMap(strconv.Itoa(n)), metav1.UpdateOptions{}); err != nil {
 		return fmt.Errorf("update the config map that nobody watches: %w", err)

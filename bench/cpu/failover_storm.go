@@ -18,16 +18,13 @@ import (
 )
 
 const (
-	stormHosts   = 200
+	stormHosts   = 200 // each hostname has its own certificate
 	stormClients = 800
 	stormTimeout = 30 * time.Second
 )
 
 // failoverStorm implements `make bench-failover-storm`. After a failover, all clients reconnect at once to a standby host that has
 // served nothing so far. The benchmark compares the cost of this storm of TLS handshakes in headgate and in HAProxy.
-//
-// A row describes the comparison: the workload (site), and how to start each of the two proxies (sides). The report calls HAProxy
-// "the peer".
 func failoverStorm(ctx context.Context, opts options, results *scenarioResults) error {
 	results.budgets = map[string]float64{"cpu_haproxy": 1.5} // headgate may use at most 1.5 times the CPU time of HAProxy.
 	results.notes = []string{
@@ -35,7 +32,7 @@ func failoverStorm(ctx context.Context, opts options, results *scenarioResults) 
 		fmt.Sprintf("headgate's %d workers share one core; the peer is HAProxy with one thread on that core", opts.workers),
 		"the certificates are pushed after the last reload, and the storm comes once the workers are idle",
 	}
-	sharedCertificate, err := newTLSIdentity("*.test")
+	wildcardCertificate, err := newTLSIdentity("*.test")
 	if err != nil {
 		return err
 	}
@@ -43,20 +40,24 @@ func failoverStorm(ctx context.Context, opts options, results *scenarioResults) 
 	if err != nil {
 		return err
 	}
-	r := row{
-		site: site{
-			hosts: stormHosts, upstreams: stormHosts, endpoints: 2, workers: opts.workers, tls: sharedCertificate, certificatesPerHost: chains,
+	comparison := row{
+		site: site{ // the routes and certificates that both proxies serve
+			hosts: stormHosts, upstreams: stormHosts, endpoints: 2, workers: opts.workers, tls: wildcardCertificate, certificatesPerHost: chains,
 		},
+		// base starts the baseline proxy, and candidate starts the proxy under test. target holds the settings for that proxy.
 		base: func(ctx context.Context, target side) (worker, error) {
 			return startHAProxyWith(ctx, target, haproxyTLSTuning, "haproxy")
 		},
 		candidate: func(ctx context.Context, target side) (worker, error) {
-			target.site.certificatesPerHost = nil // stormRound adds the certificates while headgate is running.
+			// Start headgate with only the wildcard certificate. Like a real standby, it gets the others while it runs; see pushCertificates.
+			// target is a copy, so pushCertificates still finds them in the original.
+			target.site.certificatesPerHost = nil
 			return startHeadgate(ctx, target)
 		},
 	}
-	for range opts.pairs { // Each repetition starts both proxies anew.
-		if err := r.withProxies(ctx, opts, func(baseline, ours side) error { return stormRound(ctx, results, baseline, ours) }); err != nil {
+	runRound := func(haproxy, headgate side) error { return stormRound(ctx, results, haproxy, headgate) }
+	for range opts.pairs { // Each round starts a new pair of proxies.
+		if err := comparison.withProxies(ctx, opts, runRound); err != nil {
 			return err
 		}
 	}
@@ -64,26 +65,27 @@ func failoverStorm(ctx context.Context, opts options, results *scenarioResults) 
 }
 
 // stormRound measures three storms: on HAProxy, on an idle headgate, and on headgate right after an nginx reload.
-func stormRound(ctx context.Context, results *scenarioResults, baseline, ours side) error {
-	preloadCPU, err := pushCertificates(ctx, ours)
+func stormRound(ctx context.Context, results *scenarioResults, haproxy, headgate side) error {
+	preloadCPU, err := pushCertificates(ctx, headgate)
 	if err != nil {
 		return err
 	}
-	clients := loadPattern{runFor: func(ctx context.Context, target side, _ time.Duration) (loadResult, error) {
+	// measureCost offers a duration for the load. A storm ignores it, and ends when all clients are done.
+	storm := loadPattern{runFor: func(ctx context.Context, target side, _ time.Duration) (loadResult, error) {
 		return runStorm(ctx, target, results)
 	}}
-	haproxyCost, err := measureCost(ctx, clients, baseline)
+	haproxyCost, err := measureCost(ctx, storm, haproxy)
 	if err != nil {
 		return err
 	}
-	standbyCost, err := measureCost(ctx, clients, ours)
+	standbyCost, err := measureCost(ctx, storm, headgate)
 	if err != nil {
 		return err
 	}
-	if err := reloadNginx(ctx, ours); err != nil {
+	if err := reloadNginx(ctx, headgate); err != nil {
 		return err
 	}
-	afterReloadCost, err := measureCost(ctx, clients, ours)
+	afterReloadCost, err := measureCost(ctx, storm, headgate)
 	if err != nil {
 		return err
 	}
@@ -92,45 +94,60 @@ func stormRound(ctx context.Context, results *scenarioResults, baseline, ours si
 	results.addComparison("p50", "time until the response, median", "haproxy", standbyCost.p50, haproxyCost.p50)
 	results.addComparison("p99", "time until the response, p99", "haproxy", standbyCost.p99, haproxyCost.p99)
 	results.add("busy_workers", "workers that shared the storm", float64(standbyCost.busyWorkers))
-	results.add("preload_cpu_ms", "CPU time of a worker before the storm, ms", figure.Milliseconds(preloadCPU)/float64(ours.site.workers))
+	results.add("preload_cpu_ms", "CPU time of a worker before the storm, ms", figure.Milliseconds(preloadCPU)/float64(headgate.site.workers))
 	results.add("reload_cpu_haproxy", "a storm right after a reload: CPU time / the peer",
 		float64(afterReloadCost.cpu)/float64(haproxyCost.cpu))
 	return nil
 }
 
-// pushCertificates gives each hostname its certificate, and waits until the nginx workers have loaded them and are idle.
-// It returns the workers' CPU time.
-func pushCertificates(ctx context.Context, target side) (total time.Duration, err error) {
-	// The workers count as idle once they use less than 10 ms of CPU time each within a window.
-	const window, idlePerWorker = 1500 * time.Millisecond, 10 * time.Millisecond
+// pushCertificates gives each hostname its certificate. It rewrites the manifest file that the headgate daemon watches, and the daemon
+// pushes the certificates to nginx without a reload. It returns the CPU time that the nginx workers then spend on preloading them.
+func pushCertificates(ctx context.Context, target side) (time.Duration, error) {
 	before, statusErr := target.worker.gateway.Status(ctx)
-	workers, workersErr := target.worker.pids(ctx)
-	text, err := target.site.manifests()
-	if err := errors.Join(statusErr, workersErr, err, target.replaceManifest("site.json", text)); err != nil {
+	workerPIDs, pidsErr := target.worker.pids(ctx)
+	manifests, renderErr := target.site.manifests()
+	writeErr := target.replaceManifest("site.json", manifests)
+	if err := errors.Join(statusErr, pidsErr, renderErr, writeErr); err != nil {
 		return 0, err
 	}
-	err = target.worker.gateway.Await(ctx, func(now admin.Status) error {
+	// Await polls the daemon's status until the function returns nil.
+	err := target.worker.gateway.Await(ctx, func(now admin.Status) error {
 		if now.Pushes == before.Pushes {
 			return errors.New("the certificates were not pushed")
 		}
 		return nil
 	})
+	if err != nil {
+		return 0, err
+	}
+	return cpuUntilWorkersIdle(ctx, workerPIDs)
+}
+
+// cpuUntilWorkersIdle waits until the workers are idle, or for about waitTimeout, and returns the CPU time that they used meanwhile.
+// It fails if a worker exits, which would be the sign of an unwanted reload.
+func cpuUntilWorkersIdle(ctx context.Context, workerPIDs []int) (time.Duration, error) {
+	// The workers count as idle once they use less than 10 ms of CPU time per worker within 1.5 s.
+	const window = 1500 * time.Millisecond
+	idleThreshold := 10 * time.Millisecond * time.Duration(len(workerPIDs))
+
+	var total time.Duration
 	deadline := time.Now().Add(waitTimeout)
-	for err == nil && time.Now().Before(deadline) {
-		var used time.Duration
-		// This fails if nginx reloads, which it should not.
-		used, err = cpuDuring(workers, func() error { return stage.Wait(ctx, window) })
+	for time.Now().Before(deadline) {
+		used, err := cpuDuring(workerPIDs, func() error { return stage.Wait(ctx, window) })
 		total += used
-		if used < idlePerWorker*time.Duration(len(workers)) {
+		if err != nil {
+			return total, err
+		}
+		if used < idleThreshold {
 			break
 		}
 	}
-	return total, err
+	return total, nil
 }
 
 // reloadNginx reloads nginx, and waits until all old workers have exited.
 func reloadNginx(ctx context.Context, target side) error {
-	old, err := target.worker.pids(ctx)
+	oldPIDs, err := target.worker.pids(ctx)
 	if err != nil {
 		return err
 	}
@@ -139,7 +156,7 @@ func reloadNginx(ctx context.Context, target side) error {
 	}
 	return target.worker.gateway.Await(ctx, func(admin.Status) error {
 		workers, err := target.worker.pids(ctx)
-		if slices.ContainsFunc(workers, func(pid int) bool { return slices.Contains(old, pid) }) {
+		if slices.ContainsFunc(workers, func(pid int) bool { return slices.Contains(oldPIDs, pid) }) {
 			return errors.New("an old worker still runs")
 		}
 		return err
@@ -184,7 +201,7 @@ func handshakeAndGet(ctx context.Context, address, host string) error {
 	if err != nil {
 		return err
 	}
-	context.AfterFunc(ctx, func() { _ = conn.Close() })
+	context.AfterFunc(ctx, func() { _ = conn.Close() }) // runs at the timeout, or when this function returns
 	_, err = getOnConn(conn, bufio.NewReader(conn), host)
 	return err
 }

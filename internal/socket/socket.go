@@ -45,18 +45,25 @@ func AcquireLock(path string) (*os.File, error) {
 		}
 		return nil, fmt.Errorf("lock %s: %w", path, err)
 	}
-	err = lock.Truncate(0)
-	if err == nil {
-		_, err = lock.WriteAt([]byte(fmt.Sprintln(os.Getpid())), 0)
-	}
-	if err != nil {
+	if err := writePID(lock); err != nil {
 		return nil, errors.Join(fmt.Errorf("write the PID into the lock: %w", err), lock.Close())
 	}
 	return lock, nil
 }
 
-// lockExclusively fails at once if another process has an exclusive lock. It retries if there is only a shared lock, because LockHolderPID
-// takes such a lock for a moment, for example when `headgate status` runs while the daemon starts.
+// writePID replaces the content of the lock file with this process's PID.
+func writePID(lock *os.File) error {
+	if err := lock.Truncate(0); err != nil {
+		return err
+	}
+	_, err := lock.WriteAt([]byte(fmt.Sprintln(os.Getpid())), 0)
+	return err
+}
+
+// lockExclusively takes an exclusive lock on the file. Two kinds of locks can be in its way:
+//   - An exclusive lock, such as that of a daemon that is already running. The function then fails at once.
+//   - A shared lock, which LockHolderPID takes for a moment. This happens if `headgate status` runs just as the daemon starts.
+//     The function then retries for up to two seconds.
 func lockExclusively(fd int) error {
 	deadline := time.Now().Add(2 * time.Second)
 	retry := time.NewTicker(5 * time.Millisecond)
@@ -66,9 +73,11 @@ func lockExclusively(fd int) error {
 		if !errors.Is(err, unix.EWOULDBLOCK) || time.Now().After(deadline) {
 			return err
 		}
+		// flock does not say which kind of lock is in the way. Find out by trying a shared lock, which only an exclusive lock prevents.
 		if err := unix.Flock(fd, unix.LOCK_SH|unix.LOCK_NB); err != nil {
-			return err // even a shared lock fails, so the other lock is exclusive
+			return err
 		}
+		// The other lock is shared. Release the trial lock, and wait for the next attempt.
 		if err := unix.Flock(fd, unix.LOCK_UN); err != nil {
 			return err
 		}
@@ -120,10 +129,10 @@ func Open(ctx context.Context, path, lockPath string) (*Socket, error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("listen on the socket: %w", err), lock.Close())
 	}
-	if err := os.Chmod(path, 0o660); err != nil { // the folder's permissions restrict access
+	if err := os.Chmod(path, 0o660); err != nil { // Connecting needs write permission, so give it to the owner and the group.
 		return nil, errors.Join(fmt.Errorf("protect the socket: %w", err), listener.Close(), lock.Close())
 	}
-	return &Socket{lock, listener}, nil
+	return &Socket{lock: lock, listener: listener}, nil
 }
 
 // Serve serves HTTP on the socket until ctx ends, and then removes the socket file.
@@ -150,7 +159,11 @@ func Serve(ctx context.Context, l net.Listener, h http.Handler) error {
 // NewServer returns the server that Serve would use, so that a caller can change its settings and pass it to Run.
 func NewServer(h http.Handler) *http.Server {
 	return &http.Server{
-		Handler: h, ConnContext: withConnection, ReadHeaderTimeout: 5 * time.Second, IdleTimeout: time.Minute, MaxHeaderBytes: 64 << 10,
+		Handler:           h,
+		ConnContext:       withConnection, // stores the client's connection in the context of its requests
+		ReadHeaderTimeout: 5 * time.Second,
+		IdleTimeout:       time.Minute,
+		MaxHeaderBytes:    64 << 10, // 64 KiB
 	}
 }
 
@@ -163,6 +176,7 @@ func Run(ctx context.Context, l net.Listener, server *http.Server) error {
 		return fmt.Errorf("serve on %s: %w", l.Addr(), err)
 	case <-ctx.Done():
 	}
+	// ctx has already ended, so the grace period must not inherit its cancellation.
 	grace, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
 	if server.Shutdown(grace) != nil {
@@ -197,6 +211,7 @@ type Request struct {
 
 // Call sends the request, and returns the status code and the body of the response.
 func Call(ctx context.Context, req Request) (int, []byte, error) {
+	// The hostname is only a placeholder, because the client always connects to req.Socket.
 	httpRequest, err := http.NewRequestWithContext(ctx, req.Method, "http://headgate"+req.Path, req.Body)
 	if err != nil {
 		return 0, nil, fmt.Errorf("make request: %w", err)

@@ -12,8 +12,14 @@ import (
 	"unicode/utf8"
 )
 
-// safeYAMLMessages lists the error messages of the YAML libraries that never quote the input, one per line.
-// They can be shown as they are, even if the input contains secrets.
+// The errors of YAML and JSON parsers often quote the input, which may be a Secret. This file replaces such errors with messages that
+// are safe to log. For example, the line "password: *hunter2" causes the error "unknown anchor 'hunter2' referenced". The user instead
+// gets the line number, and the advice to put the value into quotes.
+
+// unknownOffset stands for a mistake whose position in the text is not known. bytes.Index returns the same value if it finds nothing.
+const unknownOffset = -1
+
+// safeYAMLMessages lists the error messages of the YAML libraries that never quote the input, one per line. They are shown unchanged.
 const safeYAMLMessages = `block sequence entries are not allowed in this context
 could not find expected ':'
 did not find expected ',' or ']'
@@ -40,7 +46,8 @@ mapping keys are not allowed in this context
 mapping values are not allowed in this context`
 
 var (
-	// yamlPrefix matches the start of an error, such as "yaml: line 3: ", and captures the line number.
+	// yamlPrefix matches what precedes the message itself. It has three parts, each of them optional: any text up to "yaml: ", the heading
+	// "unmarshal errors:", and a position such as "line 3: ", whose number it captures.
 	yamlPrefix = regexp.MustCompile(`^(?s:.*?yaml: )?(?:unmarshal errors:\s*)?(?:line (\d+): )?`)
 	// unknownAnchor captures x in "unknown anchor 'x' referenced".
 	unknownAnchor = regexp.MustCompile(`^(?:unknown )?anchor '(.*)' `)
@@ -61,14 +68,15 @@ func YAMLError(err error, text []byte) *Error {
 	message := strings.TrimPrefix(err.Error(), prefix)
 	reason, offset := explainYAML(message, text)
 	line, err := strconv.Atoi(lineDigits)
+	hasLineNumber := err == nil
+	// The library works in two steps. Its scanner reports the first line as 1, but its parser reports it as 0.
+	isParserError := strings.HasPrefix(message, "did not find expected ")
 	lastLine := bytes.Count(bytes.TrimSpace(text), []byte("\n")) + 1
 	switch {
-	case err != nil: // the library gave no line number
-		line = lineAt(text, max(offset, 0))
-	case strings.HasPrefix(message, "did not find expected ") && line < lastLine:
-		// These messages come from the library's parser, which counts lines from 0, whereas its scanner counts from 1.
-		// An error at the end of the text is not adjusted, so that it stays on the last line.
-		line++
+	case !hasLineNumber:
+		line = lineAt(text, max(offset, 0)) // the first line if the offset is unknown too
+	case isParserError && line < lastLine:
+		line++ // Count from 1, but do not move an error at the end of the text past the last line.
 	}
 	return &Error{Line: line, Reason: reason + whitespaceHint(text, line)}
 }
@@ -80,16 +88,16 @@ var (
 
 // whitespaceHint returns a hint if an invisible character may have caused the error: a tab in the indentation of the line, or a
 // non-breaking space in that line or the line before.
-func whitespaceHint(text []byte, line int) string {
+func whitespaceHint(text []byte, errorLine int) string {
 	number := 0
 	for content := range bytes.Lines(text) {
 		number++
 		switch {
-		case number > line:
+		case number > errorLine:
 			return ""
-		case number == line && tabIndent.Match(content):
+		case number == errorLine && tabIndent.Match(content):
 			return "; indent with spaces, not tabs"
-		case number >= line-1 && nonBreakingSpace.Match(content):
+		case number >= errorLine-1 && nonBreakingSpace.Match(content):
 			return "; replace the non-breaking space in this line or the one before it"
 		}
 	}
@@ -97,34 +105,37 @@ func whitespaceHint(text []byte, line int) string {
 }
 
 // explainYAML returns a safe replacement for a library's message. Some messages have no line number, so it also returns the likely
-// byte offset of the mistake, or -1.
+// byte offset of the mistake, or unknownOffset.
 func explainYAML(message string, text []byte) (reason string, offset int) {
 	if slices.Contains(strings.Split(safeYAMLMessages, "\n"), message) {
-		return message, -1
+		return message, unknownOffset
 	}
 	if m := unknownAnchor.FindStringSubmatch(message); m != nil {
-		return "an alias has no complete anchor before it: put a value that begins with * into quotes", bytes.Index(text, []byte("*"+m[1]))
+		alias := "*" + m[1]
+		return "an alias has no complete anchor before it: put a value that begins with * into quotes", bytes.Index(text, []byte(alias))
 	}
 	if m := wrongTag.FindStringSubmatch(message); m != nil {
-		// only one of the two groups has matched
-		return "a value does not fit its tag: remove the tag, or put the value into quotes", bytes.Index(text, []byte(m[1]+m[2]))
+		tag := m[1] + m[2] // Each alternative of the pattern has its own group, and the unused group is empty.
+		return "a value does not fit its tag: remove the tag, or put the value into quotes", bytes.Index(text, []byte(tag))
 	}
 	if m := repeatedKey.FindStringSubmatch(message); m != nil {
-		return explainRepeatedKey(m[1]), -1
+		return explainRepeatedKey(m[1]), unknownOffset
 	}
 	switch {
 	case strings.HasPrefix(message, "invalid map key"), strings.HasPrefix(message, "unsupported map key"):
+		// The usual cause is a template that was not rendered. YAML reads {{ .Values.name }} as a map whose key is another map.
 		return "a key is not text: put a value that begins with { into quotes, and render templates first", bytes.Index(text, []byte("{{"))
 	case strings.HasPrefix(message, "cannot unmarshal"):
-		return "a value has the wrong type", -1
+		return "a value has the wrong type", unknownOffset
 	case message == "did not find expected <document start>":
-		return "text follows the end of a document: correct the indentation, or write --- between documents", -1
+		return "text follows the end of a document: correct the indentation, or write --- between documents", unknownOffset
 	}
+	// Any other message might quote the input, so it is dropped. Check whether a forbidden character explains the error.
 	reason, offset = findForbiddenCharacter(text)
-	if offset >= 0 {
+	if offset != unknownOffset {
 		return reason, offset
 	}
-	return "a value cannot be read: put values with special characters into quotes", -1
+	return "a value cannot be read: put values with special characters into quotes", unknownOffset
 }
 
 func explainRepeatedKey(quoted string) string {
@@ -137,7 +148,7 @@ func explainRepeatedKey(quoted string) string {
 	return "a key is already set in this map: remove one"
 }
 
-// findForbiddenCharacter finds the first character that YAML does not allow (YAML 1.2 section 5.1). The offset is -1 if there is none.
+// findForbiddenCharacter finds the first character that YAML does not allow (YAML 1.2 section 5.1), or returns unknownOffset.
 func findForbiddenCharacter(text []byte) (reason string, offset int) {
 	for offset < len(text) {
 		r, size := utf8.DecodeRune(text[offset:])
@@ -151,7 +162,7 @@ func findForbiddenCharacter(text []byte) (reason string, offset int) {
 		}
 		offset += size
 	}
-	return "", -1
+	return "", unknownOffset
 }
 
 func isForbiddenInYAML(r rune) bool {
@@ -165,9 +176,9 @@ func isForbiddenInYAML(r rune) bool {
 	return r < ' ' || isDELOrC1Control
 }
 
-// jsonContext matches the safe end of a message of encoding/json. The start is dropped because it quotes the input, as in "invalid
+// safeJSONSuffix matches the safe end of a message of encoding/json. The start is dropped because it quotes the input, as in "invalid
 // character 'x' after object key".
-var jsonContext = regexp.MustCompile(` (looking for beginning of (value|object key string)|after (object key|object key:value ` +
+var safeJSONSuffix = regexp.MustCompile(` (looking for beginning of (value|object key string)|after (object key|object key:value ` +
 	`pair|array element)|in (string literal|string escape code|numeric literal))$`)
 
 // JSONError is like YAMLError for encoding/json. start is the offset in text at which the decoder began to read.
@@ -176,7 +187,7 @@ func JSONError(err error, text []byte, start int) *Error {
 	switch {
 	case errors.As(err, &syntax):
 		offset := min(start+int(syntax.Offset), len(text))
-		return &Error{Line: lineAt(text, offset), Reason: "invalid character" + jsonContext.FindString(err.Error())}
+		return &Error{Line: lineAt(text, offset), Reason: "invalid character" + safeJSONSuffix.FindString(err.Error())}
 	case errors.Is(err, io.ErrUnexpectedEOF):
 		return &Error{Line: lineAt(text, len(text)), Reason: "unexpected EOF"}
 	}
