@@ -10,6 +10,6 @@ func newDev() *cobra.Command {
 		Hidden: true,
 		Args:   cobra.NoArgs,
 	}
-	cmd.AddCommand(newDevEcho(), newDevDocs(), newDevAPI(), newDevMan())
+	cmd.AddCommand(newDevEcho(), newDevDocs(), newDevAPI(), newDevMan(), newDevSchemas())
 	return cmd
 }

@@ -1,5 +1,5 @@
-// Package schema generates the CustomResourceDefinition and the reference page of EdgePolicy, headgate's custom resource.
-// It derives both by reflection from the Go types of the policy's blocks (features such as cache). It does no I/O.
+// Package schema generates the CustomResourceDefinition, the JSON Schema and the reference page of EdgePolicy, headgate's custom resource.
+// It derives them by reflection from the Go types of the policy's blocks (features such as cache). It does no I/O.
 package schema
 
 //go:generate go test . -update
