@@ -30,12 +30,12 @@ func TestMain(m *testing.M) { product.Main(m, &binary) }
 // page is a Markdown file. Its path is relative to the repository root.
 type page struct{ path, text string }
 
-// readPages returns all pages in docs/, the main README, the contribution guide and the README of the Ansible collection.
+// readPages returns all pages in docs/, the pages in the repository root, and the README of the Ansible collection.
 func readPages(t *testing.T) []page {
 	t.Helper()
 	product.DependOnSources(t, "docs", "ansible") // makes Go's test cache depend on these folders
 	root := os.DirFS("../../..")
-	paths := []string{"README.md", "CONTRIBUTING.md", "ansible/README.md"}
+	paths := []string{"README.md", "CONTRIBUTING.md", "CHANGELOG.md", "SECURITY.md", "ansible/README.md"}
 	err := fs.WalkDir(root, "docs", func(name string, entry fs.DirEntry, err error) error {
 		if err == nil && !entry.IsDir() && strings.HasSuffix(name, ".md") {
 			paths = append(paths, name)
