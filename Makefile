@@ -149,7 +149,8 @@ vulncheck: ## look for known vulnerabilities that our code calls
 .PHONY: test-matrix test-boot test-kernel test-kubernetes test-conformance test-traefik test-cache-suite test-random-long test-chaos-long
 .PHONY: test-protection-long fuzz
 
-test-matrix: need-root testcluster ## run the variants that CI leaves out: kernel 6.12, all firewalls, the newest Ansible, more of the rpm, Debian 13, releases 0.1 to 0.3
+test-matrix: need-root testcluster ## run the variants that CI leaves out: kernel 6.12, all firewalls, the newest Ansible, more of the rpm, Debian 13, releases 0.1 to 0.3, macOS
+	@$(MAKE) build-macos
 	@$(MAKE) test-kernel
 	@$(MAKE) test-kernel KERNEL=6.12
 	@$(MAKE) test-package PACKAGE=test/integration/cli RACE=1
@@ -221,6 +222,14 @@ fuzz: ## run every fuzz target for FUZZTIME (10s); FUZZ=REGEX picks some, KEEP=N
 
 package: ## build dist/headgate_<version>_{amd64,arm64}.{deb,rpm}; the same bytes wherever it is run (SIGNING_KEY=FILE signs them)
 	@packaging/build.sh
+
+.PHONY: release build-macos
+release: ## build all files of a release into dist/: packages, workstation archives, SBOMs, schemas, the Ansible collection, checksums
+	@scripts/install-deps.sh release
+	@packaging/release.sh
+
+build-macos: ## cross-compile the workstation commands into bin/darwin_{arm64,amd64}/headgate
+	source packaging/reproducible.sh; for arch in arm64 amd64; do build_binary darwin "$$arch" "bin/darwin_$$arch/headgate"; done
 
 web: web-deps ## build web/dist, the files of the dashboard that the binary embeds
 	cd web && NODE_ENV=production npm run --silent build

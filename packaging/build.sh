@@ -10,26 +10,15 @@
 #   NFPM=path                 a built nfpm, to save a minute
 set -euo pipefail
 cd "$(dirname "$0")/.."
-umask 022
-export TZ=UTC LC_ALL=C
+source packaging/reproducible.sh
 
 if [ -n "${SIGNING_KEY:-}" ] && ! [ -f "$SIGNING_KEY" ]; then
   echo "package: SIGNING_KEY names no file: write the path of one that 'gpg --armor --export-secret-keys' has written" >&2
   exit 2
 fi
-if [ -z "${PACKAGE_VERSION:-}" ]; then PACKAGE_VERSION=$(packaging/version.sh); fi
-if [ -z "${SOURCE_DATE_EPOCH:-}" ]; then SOURCE_DATE_EPOCH=$(git log -1 --format=%ct); fi
-export PACKAGE_VERSION SOURCE_DATE_EPOCH
-# Exactly this Go, also where a newer one is installed: another one writes other bytes.
-GOTOOLCHAIN=$(sed -n 's/^toolchain //p' go.mod)
-export GOTOOLCHAIN
 out=build/package
 rm -rf "$out"
 mkdir -p "$out" dist
-
-binary() { # path architecture
-  GOOS=linux GOARCH=$2 scripts/go-env.sh go build -ldflags "-s -w -X headgate/cmd/headgate/cli.version=$PACKAGE_VERSION" -o "$1" ./cmd/headgate
-}
 
 pages() {
   "$out/host" dev man --out "$out/share"
@@ -46,7 +35,11 @@ changelog() {
 
 # Of every module that is linked in: its licence must go with the binary.
 licenses() {
-  scripts/go-env.sh go list -deps -f '{{with .Module}}{{if .Version}}{{.Path}} {{.Version}} {{.Dir}}{{end}}{{end}}' ./cmd/headgate | sort -u |
+  local system
+  for system in linux darwin; do # the workstation archives use the same file
+    GOOS=$system scripts/go-env.sh go list -deps \
+      -f '{{with .Module}}{{if .Version}}{{.Path}} {{.Version}} {{.Dir}}{{end}}{{end}}' ./cmd/headgate
+  done | sort -u |
     while read -r path version dir; do
       local file
       for file in "$dir"/LICENSE* "$dir"/LICENCE* "$dir"/COPYING* "$dir"/NOTICE*; do
@@ -60,8 +53,9 @@ licenses() {
   cat web/dist/licences.txt
 }
 
-binary "$out/host" "$(go env GOHOSTARCH)"
+build_binary linux "$(go env GOHOSTARCH)" "$out/host"
 pages
+"$out/host" dev schemas --out "$out/schemas"
 changelog | gzip -9n >"$out/changelog.gz"
 licenses | gzip -9n >"$out/third-party-licenses.gz"
 for ARCH in ${ARCHES:-amd64 arm64}; do
@@ -70,7 +64,7 @@ for ARCH in ${ARCHES:-amd64 arm64}; do
   if [ "$ARCH" = "$(go env GOHOSTARCH)" ]; then
     cp "$out/host" "$out/$ARCH/headgate"
   else
-    binary "$out/$ARCH/headgate" "$ARCH"
+    build_binary linux "$ARCH" "$out/$ARCH/headgate"
   fi
   for packager in ${PACKAGERS:-deb rpm}; do
     ${NFPM:-scripts/go-env.sh go tool -modfile=tools/go.mod nfpm} package -f packaging/nfpm.yaml -p "$packager" -t "dist/headgate_${PACKAGE_VERSION}_$ARCH.$packager"

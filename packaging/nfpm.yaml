@@ -4,6 +4,7 @@
 #   /usr/share/headgate/headgate.yaml             copied to /etc/headgate by systemd-tmpfiles if none is there. That copy is the administrator's
 #   /usr/share/headgate/{alerts.yaml,grafana.json}  for Prometheus and Grafana; here, because minimal systems leave /usr/share/doc out
 #   /usr/share/headgate/plugins                   examples with their tests, to be copied to /etc/headgate/plugins
+#   /usr/share/headgate/schemas                   the JSON schemas of headgate.yaml and EdgePolicy, for editors
 #   /etc/{logrotate.d,needrestart/conf.d}         conffiles. Their bytes never change: dpkg would ask about one that was edited
 #   /usr/lib/systemd/system                       four units, and drop-ins that keep nginx.service and openresty.service from our ports
 #   /usr/lib/{sysusers,tmpfiles,sysctl}.d         users; folders and their modes; kernel settings
@@ -39,6 +40,7 @@ contents:
   - {dst: /etc/headgate, type: dir, file_info: {mode: 0755}}
   - {src: packaging/headgate.yaml, dst: /usr/share/headgate/headgate.yaml, file_info: &file {mode: 0644}}
   - {src: "examples/plugins/*", dst: /usr/share/headgate/plugins/, file_info: *file}
+  - {src: "build/package/schemas/*.json", dst: /usr/share/headgate/schemas/, file_info: *file}
   - {src: docs/operations/alerts.yaml, dst: /usr/share/headgate/alerts.yaml, file_info: *file}
   - {src: docs/operations/grafana.json, dst: /usr/share/headgate/grafana.json, file_info: *file}
   # Releases 0.1 and 0.2 shipped this file. dpkg leaves a former conffile where it is; rpm takes it away unless the new package owns the path.

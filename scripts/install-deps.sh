@@ -11,6 +11,7 @@
 #   scripts/install-deps.sh system        for `make test-system`
 #   scripts/install-deps.sh docs          for `make docs`
 #   scripts/install-deps.sh bench         for the benchmarks
+#   scripts/install-deps.sh release       for `make release`
 #   scripts/install-deps.sh all
 set -euo pipefail
 
@@ -128,6 +129,7 @@ case "${1:-}" in
   integration) packages+=("${test_packages[@]}" "${integration_packages[@]}") ;;
   proxy) packages+=("${test_packages[@]}" "${proxy_packages[@]}") ;;
   system) packages+=("${test_packages[@]}" "${integration_packages[@]}" "${system_packages[@]}") ;;
+  release) packages=(ansible-core) ;;
   docs)
     packages=(ca-certificates)
     command -v node >/dev/null || packages+=(nodejs)
@@ -135,7 +137,7 @@ case "${1:-}" in
     ;;
   bench) packages+=("${test_packages[@]}" "${bench_packages[@]}") ;;
   all) packages+=("${test_packages[@]}" "${integration_packages[@]}" "${proxy_packages[@]}" "${system_packages[@]}" "${bench_packages[@]}") ;;
-  *) die "name what to install for: run, recording, test, check, integration, proxy, system, docs, bench or all" ;;
+  *) die "name what to install for: run, recording, test, check, integration, proxy, system, docs, bench, release or all" ;;
 esac
 
 # Only make needs Go. When root installs on behalf of a user, Go is often not on its PATH.

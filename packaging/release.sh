@@ -1,0 +1,90 @@
+#!/usr/bin/env bash
+# Builds all files of a release into dist/headgate_<version>/. docs/development/releasing.md lists them.
+# The variables of packaging/build.sh apply, and also:
+#
+#   SYSTEMS="linux"    build workstation archives only for these operating systems (default: linux darwin)
+set -euo pipefail
+cd "$(dirname "$0")/.."
+source packaging/reproducible.sh
+
+export ARCHES=${ARCHES:-amd64 arm64} PACKAGERS=${PACKAGERS:-deb rpm}
+readonly systems=${SYSTEMS:-linux darwin}
+readonly release_name=headgate_$PACKAGE_VERSION
+readonly scratch=$PWD/build/release
+# The files move to dist/ only at the end, so that a failed build never looks like a release.
+readonly staged=$scratch/$release_name
+
+say() { printf 'release: %s\n' "$*"; }
+die() { say "$*" >&2; exit 2; }
+
+check_inputs() {
+  local name
+  [[ $PACKAGE_VERSION =~ ^([0-9]+\.[0-9]+)\.[0-9]+[0-9A-Za-z.+~]*$ ]] ||
+    die "PACKAGE_VERSION=$PACKAGE_VERSION is not a version: write one such as 1.2.3"
+  grep -qxF "## ${BASH_REMATCH[1]}" CHANGELOG.md || die "CHANGELOG.md has no section '## ${BASH_REMATCH[1]}': write it first"
+  for name in $systems; do
+    [[ $name =~ ^(linux|darwin)$ ]] || die "SYSTEMS contains $name: write linux, darwin or both"
+  done
+  for name in $ARCHES; do
+    [[ $name =~ ^(amd64|arm64)$ ]] || die "ARCHES contains $name: write amd64, arm64 or both"
+  done
+  if [ -e .git ] && [ -n "$(git status --porcelain)" ]; then
+    die "this checkout has uncommitted files, so nobody could reproduce the release: commit or stash them"
+  fi
+}
+
+# packaging/build.sh also leaves the Linux binaries, the schemas and the licences in build/package.
+build_packages() {
+  local arch packager
+  packaging/build.sh
+  for arch in $ARCHES; do
+    for packager in $PACKAGERS; do
+      mv "dist/${release_name}_$arch.$packager" "$staged/"
+    done
+  done
+}
+
+build_archive_and_sbom() {
+  local system=$1 arch=$2
+  local name=${release_name}_${system}_$arch
+  local folder=$scratch/$name sbom_flags=(-version "$PACKAGE_VERSION")
+  mkdir "$folder"
+  if [ "$system" = linux ]; then
+    cp "build/package/$arch/headgate" "$folder/"
+    sbom_flags+=(-npm-lock web/package-lock.json) # only the Linux binary embeds the dashboard
+  else
+    build_binary "$system" "$arch" "$folder/headgate"
+  fi
+  cp -r build/package/schemas packaging/copyright "$folder/"
+  gzip -dc build/package/third-party-licenses.gz >"$folder/third-party-licenses.txt"
+  tar -C "$scratch" --sort=name --mtime="@$SOURCE_DATE_EPOCH" --owner=0 --group=0 --numeric-owner --mode=u=rwX,go=rX -cf - "$name" |
+    gzip -n >"$staged/$name.tar.gz"
+  "$scratch/sbom" "${sbom_flags[@]}" "$folder/headgate" >"$staged/$name.cdx.json"
+}
+
+build_ansible_collection() {
+  # Ansible refuses to start without a UTF-8 locale, or with the non-blocking standard streams that some CI systems provide.
+  LC_ALL=C.UTF-8 ansible-galaxy collection build --output-path "$staged" ansible </dev/null 2>&1 | cat
+}
+
+check_inputs
+rm -rf "$scratch"
+mkdir -p "$staged"
+scripts/go-env.sh go build -C tools -o "$scratch/sbom" ./sbom
+build_ansible_collection
+say "building the packages for $ARCHES"
+build_packages
+for system in $systems; do
+  for arch in $ARCHES; do
+    say "building the archive for $system/$arch"
+    build_archive_and_sbom "$system" "$arch"
+  done
+done
+cp build/package/schemas/*.json CHANGELOG.md "$staged/"
+(cd "$staged" && sha256sum -- *) >"$scratch/SHA256SUMS"
+mv "$scratch/SHA256SUMS" "$staged/"
+
+rm -rf "dist/$release_name"
+mv "$staged" dist/
+say "wrote dist/$release_name:"
+ls -1sh "dist/$release_name"
