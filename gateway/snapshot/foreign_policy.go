@@ -15,16 +15,16 @@ import (
 // A "foreign" policy belongs to another gateway product, such as an Istio AuthorizationPolicy. headgate cannot enforce it, so it reads
 // such policies in order to fail closed on the routes that they protect.
 
-// IgnoreForeign is the annotation by which the author of an object accepts that foreign access control is not enforced.
-const IgnoreForeign = ServicePrefix + "ignore-foreign-access-control"
+// IgnoreForeignAnnotation is the annotation by which the author of an object accepts that foreign access control is not enforced.
+const IgnoreForeignAnnotation = ServicePrefix + "ignore-foreign-access-control"
 
-// Replaces is an annotation of a route or Gateway. It lists foreign policies and Services of the same namespace as Kind/name, and
+// ReplacesAnnotation is an annotation of a route or Gateway. It lists foreign policies and Services of the same namespace as Kind/name, and
 // declares that their access control has been converted into a form that headgate enforces.
-const Replaces = ServicePrefix + "replaces"
+const ReplacesAnnotation = ServicePrefix + "replaces"
 
-// IgnoresForeign reports whether annotations have IgnoreForeign set.
+// IgnoresForeign reports whether annotations have IgnoreForeignAnnotation set.
 func IgnoresForeign(annotations map[string]string) bool {
-	on, err := strconv.ParseBool(strings.TrimSpace(annotations[IgnoreForeign]))
+	on, err := strconv.ParseBool(strings.TrimSpace(annotations[IgnoreForeignAnnotation]))
 	return err == nil && on
 }
 
@@ -34,7 +34,7 @@ type ForeignPolicy struct {
 	Product   string         `json:"Product"`
 	Kind      string         `json:"Kind"`
 	Restricts bool           `json:"Restricts"`
-	Ignored   bool           `json:"Ignored"` // it has the annotation IgnoreForeign
+	Ignored   bool           `json:"Ignored"` // it has the annotation IgnoreForeignAnnotation
 	Targets   []PolicyTarget `json:"Targets"`
 	// Digest is a hash of its access rules, without its targets.
 	Digest string `json:"Digest,omitempty"`
@@ -110,8 +110,8 @@ func foreignKinds() []Kind {
 		for _, p := range product.Policies {
 			kind := p.asKind(func(in rawPolicy) *ForeignPolicy { return p.readPolicy(product.Name, in) })
 			kind.Feature = ForeignPolicies
-			// Why becomes a comment in the generated RBAC role.
-			kind.Why = "With " + product.Name + ": routes under such a policy are not served as if they had none."
+			// This text becomes a comment in the generated RBAC role.
+			kind.RBACComment = "With " + product.Name + ": routes under such a policy are not served as if they had none."
 			kinds = append(kinds, kind)
 		}
 	}
@@ -119,7 +119,7 @@ func foreignKinds() []Kind {
 }
 
 // asKind returns the Kind by which sources watch and store these policies. read summarizes one object for Snapshot.ForeignPolicies.
-// The caller must set the Kind's Feature and Why.
+// The caller must set the Kind's Feature and RBACComment.
 func (k PolicyKind) asKind(read func(rawPolicy) *ForeignPolicy) Kind {
 	group, version, _ := strings.Cut(k.APIVersion, "/")
 	name := k.Kind + "." + group
@@ -130,7 +130,7 @@ func (k PolicyKind) asKind(read func(rawPolicy) *ForeignPolicy) Kind {
 		policies := s.ForeignPolicies[name]
 		return &policies
 	}
-	return Kind{Name: name, Group: group, Version: version, Resource: k.Resource, Namespaced: !k.clusterWide, Custom: true, List: list}
+	return Kind{Name: name, Group: group, Version: version, Resource: k.Resource, Namespaced: !k.clusterWide, IsCustomResource: true, List: list}
 }
 
 // foreignList stores the policies of one kind in a Snapshot. Other kinds have a slice of their own there, which typedList reads and
@@ -186,7 +186,7 @@ func (in rawPolicy) lenientSpec() map[string]any {
 // readPolicy summarizes a policy.
 func (k PolicyKind) readPolicy(product string, in rawPolicy) *ForeignPolicy {
 	meta := decodeLeniently[metav1.ObjectMeta](in["metadata"])
-	out := &ForeignPolicy{Meta: specMeta(&meta), Product: product, Kind: k.Kind, Ignored: IgnoresForeign(meta.Annotations)}
+	out := &ForeignPolicy{Meta: metaWithoutResourceVersion(&meta), Product: product, Kind: k.Kind, Ignored: IgnoresForeign(meta.Annotations)}
 	spec := in.lenientSpec()
 	// Take the targets out of the spec, so that only the access rules remain.
 	out.Targets = k.targets(spec)
@@ -275,9 +275,9 @@ func (k PolicyKind) parseTarget(field string, entry any) (PolicyTarget, bool) {
 	isOutsideGatewayAPI := ref.Kind != "" && t.Kind == "" && !inGatewayAPIGroup
 	isIstioResource := ref.Group == "networking.istio.io" // Istio has its own kind named Gateway.
 	switch {
-	case strings.EqualFold(ref.Kind, "Ingress") && k.onIngresses:
+	case strings.EqualFold(ref.Kind, "Ingress") && k.mayTargetIngress:
 		t.Kind = "Ingress"
-	case ref.Kind == "Service" && k.onServices:
+	case ref.Kind == "Service" && k.enforcedForServices:
 		t.Kind = ref.Kind
 		t.Section = ""
 	case isOutsideGatewayAPI || isIstioResource:

@@ -18,7 +18,7 @@ import (
 // The conversion must never drop an access check silently. So each input field, a framework.Field, tracks whether it has been read, for
 // example with Text or Bool. If an access setting stays unread, the rules that depend on it (Rule.From) fail closed. A field whose value
 // does not matter must therefore be accepted explicitly. There are also three ways to put a field into the migration report:
-// Note makes a remark, Differs warns that the behavior changes, and Close makes the dependent rules fail closed.
+// Note makes a remark, Differs warns that the behavior changes, and FailClosed makes the dependent rules fail closed.
 
 // convertAccessControl adds all checks to a rule. h.root is the root HTTPProxy, and r.field is the route's entry in spec.routes. A
 // route's settings override those of its virtual host, so each rule gets its own policies.
@@ -103,23 +103,23 @@ func (h *host) convertRateLimit(rule *framework.Rule, routeField framework.Field
 
 // convertJWT adds an EdgePolicy for the JWT provider that a route uses. policy is the route's jwtVerificationPolicy.
 func (h *host) convertJWT(rule *framework.Rule, policy framework.Field) {
-	required := policy.Get("require").Text()
+	requiredProvider := policy.Get("require").Text()
 	providers := h.virtualHost.Get("jwtProviders").Items()
-	if policy.Get("disabled").Bool() && required == "" {
+	if policy.Get("disabled").Bool() && requiredProvider == "" {
 		return
 	}
 	// Find the provider that the route requires, or the default provider if it names none.
 	providerIndex := slices.IndexFunc(providers, func(p framework.Field) bool {
 		name := p.Get("name").Text()
 		isDefault := p.Get("default").Bool()
-		if required == "" {
+		if requiredProvider == "" {
 			return isDefault
 		}
-		return name == required
+		return name == requiredProvider
 	})
 	if providerIndex < 0 {
-		if required != "" {
-			policy.Close("%s has no such provider; add it to jwtProviders", h.root)
+		if requiredProvider != "" {
+			policy.FailClosed("%s has no such provider; add it to jwtProviders", h.root)
 		}
 		return
 	}
@@ -139,7 +139,7 @@ func (h *host) readProvider(provider framework.Field, name string) framework.Map
 	issuer := provider.Get("issuer").Text()
 	audiences := provider.Get("audiences").Texts()
 	if issuer == "" {
-		provider.Close("headgate checks the issuer of every token; add issuer")
+		provider.FailClosed("headgate checks the issuer of every token; add issuer")
 		return nil
 	}
 	// Envoy requires only the claims that it is configured to compare, so all others are optional.
@@ -169,26 +169,26 @@ func (h *host) readProvider(provider framework.Field, name string) framework.Map
 }
 
 // convertAuthorization adds the virtual host's authorization server to a rule, or else the global server, unless authorization is disabled.
-func (h *host) convertAuthorization(rule *framework.Rule, hostPolicy, routePolicy framework.Field) {
+func (h *host) convertAuthorization(rule *framework.Rule, hostAuthorization, routePolicy framework.Field) {
 	server := h.globalAuth
-	if hostPolicy.Get("extensionRef.name").Text() != "" {
-		server = hostPolicy
+	if hostAuthorization.Get("extensionRef.name").Text() != "" {
+		server = hostAuthorization
 	}
 	// The most specific level decides whether authorization is disabled: the route, then the virtual host, then the global settings.
 	disabled := h.globalAuth.Get("authPolicy.disabled").Bool()
-	if hostPolicy.Exists() { // an authorization section enables the global server even without an authPolicy
-		disabled = hostPolicy.Get("authPolicy.disabled").Bool()
+	if hostAuthorization.Exists() { // an authorization section enables the global server even without an authPolicy
+		disabled = hostAuthorization.Get("authPolicy.disabled").Bool()
 	}
 	if routePolicy.Exists() {
 		disabled = routePolicy.Get("disabled").Bool()
 	}
 	if disabled || !server.Exists() {
-		routePolicy.Use() // marks it as converted, because it has no further effect
+		routePolicy.MarkConverted() // marks it as converted, because it has no further effect
 		return
 	}
-	h.addSourceField(rule, hostPolicy)
+	h.addSourceField(rule, hostAuthorization)
 	if authContext := routePolicy.Get("context"); len(authContext.Keys()) > 0 {
-		authContext.Close(contextUnsupportedMessage)
+		authContext.FailClosed(contextUnsupportedMessage)
 	}
 	h.addExternalAuth(rule, server)
 }
@@ -219,7 +219,7 @@ func (c *converter) addExternalAuth(rule *framework.Rule, server framework.Field
 	key := parseKey(namespace, name)
 	extension := c.Find(kindExtension, key.Namespace, key.Name)
 	if extension == nil || extension.Get("spec.services").Items() == nil {
-		server.Close("ExtensionService %s is not in the input, or has no services; add it", key)
+		server.FailClosed("ExtensionService %s is not in the input, or has no services; add it", key)
 		return
 	}
 	rule.From = append(rule.From, extension.Field)
@@ -229,8 +229,8 @@ func (c *converter) addExternalAuth(rule *framework.Rule, server framework.Field
 		auth.ExternalAuthProtocol = gatewayv1.HTTPRouteExternalAuthHTTPProtocol
 		auth.HTTPAuthConfig = &gatewayv1.HTTPAuthConfig{
 			Path:                   settings.Get("pathPrefix").Text(),
-			AllowedRequestHeaders:  exactNames(settings.Get("allowedAuthorizationHeaders")),
-			AllowedResponseHeaders: framework.OnlyHeaders(exactNames(settings.Get("allowedUpstreamHeaders"))),
+			AllowedRequestHeaders:  exactHeaderNames(settings.Get("allowedAuthorizationHeaders")),
+			AllowedResponseHeaders: framework.OnlyHeaders(exactHeaderNames(settings.Get("allowedUpstreamHeaders"))),
 		}
 	} else {
 		auth.ExternalAuthProtocol = gatewayv1.HTTPRouteExternalAuthGRPCProtocol
@@ -245,7 +245,7 @@ func (c *converter) addExternalAuth(rule *framework.Rule, server framework.Field
 	}
 	// Report the settings that have no equivalent.
 	if authContext := server.Get("authPolicy.context"); len(authContext.Keys()) > 0 {
-		authContext.Close(contextUnsupportedMessage)
+		authContext.FailClosed(contextUnsupportedMessage)
 	}
 	if failOpen := server.Get("failOpen"); failOpen.Bool() {
 		failOpen.Differs("requests get 500 while the server does not answer")
@@ -290,9 +290,9 @@ func extensionProtocol(spec, server framework.Field) string {
 	return plainText
 }
 
-// exactNames returns the header names that a list of matchers names exactly. Other matchers, such as the prefix "X-Auth-", cannot be
+// exactHeaderNames returns the header names that a list of matchers names exactly. Other matchers, such as the prefix "X-Auth-", cannot be
 // converted. They stay unread, so the route fails closed. Ignoring them would let a client forge a header that the server should set.
-func exactNames(field framework.Field) (names []string) {
+func exactHeaderNames(field framework.Field) (names []string) {
 	for _, item := range field.Items() {
 		item.Get("ignoreCase").AcceptBool()
 		if item.Get("exact").Exists() {

@@ -26,7 +26,7 @@ type settings struct {
 // if a global access restriction may be missing.
 //
 // A Field is one value of the input. Get follows a dotted path, and Key takes one literal key. Reading a Field, for example with Text or
-// Bool, marks it as converted, and so does Use. Peek returns the value without marking it, and Unread lists the unmarked fields.
+// Bool, marks it as converted, and so does MarkConverted. Peek returns the value without marking it, and Unread lists the unmarked fields.
 func (c *converter) readSettings() {
 	files := c.collectConfigFiles()
 	for _, file := range files {
@@ -175,7 +175,7 @@ func (c *converter) setGlobalAuth(auth framework.Field) {
 		c.globalAuth = auth
 		return
 	}
-	auth.Use() // Nothing else reads this duplicate, so mark it as converted.
+	auth.MarkConverted() // Nothing else reads this duplicate, so mark it as converted.
 	if !reflect.DeepEqual(first.Peek(), auth.Peek()) {
 		c.CloseAll(auth,
 			"%s has another server, and nothing says which routes each one checks; give the files of one installation at a time",

@@ -14,8 +14,8 @@ import (
 	"headgate/migrate/report"
 )
 
-// This file converts Envoy Gateway's Backends and HTTPRouteFilters. Reading a framework.Field, or calling Use, marks it as converted;
-// Peek does not. Note and Differs add a line to the migration report, and Close also makes the affected routes fail closed.
+// This file converts Envoy Gateway's Backends and HTTPRouteFilters. Reading a framework.Field, or calling MarkConverted, marks it as
+// converted; Peek does not. Note and Differs add a line to the migration report, and FailClosed also makes the affected routes fail closed.
 
 // convertRouteFilters converts the directResponse of a rule's HTTPRouteFilters into EdgePolicies.
 func (c conversion) convertRouteFilters(r *framework.Route, rule *framework.Rule) {
@@ -25,7 +25,7 @@ func (c conversion) convertRouteFilters(r *framework.Route, rule *framework.Rule
 		if o == nil || e.Kind != "HTTPRouteFilter" {
 			continue
 		}
-		e.Field.Use()
+		e.Field.MarkConverted()
 		rule.From = append(rule.From, o.Field) // findings about the filter now affect this rule
 		if f := o.Get("spec.directResponse"); f.Exists() {
 			response := withoutEmpty(framework.Map{
@@ -55,7 +55,7 @@ func (c conversion) responseBody(f framework.Field) string {
 
 // inlineOrConfigMap returns a value that is either inline or in a ConfigMap. In a ConfigMap, it reads the given key, or the only key.
 func (c conversion) inlineOrConfigMap(f framework.Field, key string) string {
-	f.Key("type").Use()
+	f.Key("type").MarkConverted()
 	ref := f.Key("valueRef")
 	if !ref.Exists() {
 		return f.Key("inline").Text()
@@ -67,7 +67,7 @@ func (c conversion) inlineOrConfigMap(f framework.Field, key string) string {
 			key = keys[0]
 		}
 		if slices.Contains(keys, key) {
-			ref.Use()
+			ref.MarkConverted()
 			return data.Key(key).Text()
 		}
 	}
@@ -102,7 +102,7 @@ func (c conversion) serviceFor(rule *framework.Rule, namespace, name string) (re
 	host := cmp.Or(endpoint.Get("ip.address").Text(), endpoint.Get("fqdn.hostname").Text())
 	// Only the type Endpoints is converted. Any other value is not marked as used, so the report lists it.
 	if f := o.Get("spec.type"); f.Peek() == "Endpoints" {
-		f.Use()
+		f.MarkConverted()
 	}
 	port := withoutEmpty(framework.Map{"port": portNumber, "appProtocol": appProtocol(o.Key("spec"))})
 	spec := framework.Map{"ports": []framework.Map{port}}
@@ -164,7 +164,7 @@ func (c conversion) addBackendTLSPolicy(backend *framework.Object, service snaps
 	if !f.Exists() {
 		return
 	}
-	f.Key("wellKnownCACertificates").Use() // the system's CAs are the default
+	f.Key("wellKnownCACertificates").MarkConverted() // the system's CAs are the default
 	if f.Key("insecureSkipVerify").Bool() {
 		return // appProtocol has already enabled TLS
 	}
@@ -175,7 +175,7 @@ func (c conversion) addBackendTLSPolicy(backend *framework.Object, service snaps
 	if name := cmp.Or(f.Key("sni").Text(), host); name != "" {
 		c.BackendTLS(f, service, port, ca, name) // generates a policy that verifies this server name with this CA
 	} else {
-		f.Close("headgate verifies a backend by its name; write sni")
+		f.FailClosed("headgate verifies a backend by its name; write sni")
 	}
 }
 

@@ -10,8 +10,8 @@ import (
 )
 
 // This file converts the oidc, jwt and authorization sections of Envoy Gateway's SecurityPolicy into blocks of an EdgePolicy. Reading
-// a framework.Field, or calling Use, marks it as converted. Note and Differs add a line to the migration report, and Close also makes
-// the affected routes fail closed.
+// a framework.Field, or calling MarkConverted, marks it as converted. Note and Differs add a line to the migration report, and FailClosed
+// also makes the affected routes fail closed.
 
 // tokenPolicy returns the EdgePolicy spec for oidc and jwt, or nil if neither is set.
 func (c conversion) tokenPolicy(spec framework.Field, r *framework.Route) framework.Map {
@@ -28,7 +28,7 @@ func (c conversion) tokenPolicy(spec framework.Field, r *framework.Route) framew
 		f.Differs("requests without a valid token are refused")
 	}
 	for i, provider := range spec.Get("jwt.providers").Items() {
-		provider.Key("name").Use()
+		provider.Key("name").MarkConverted()
 		if login.Exists() {
 			acceptIDToken(provider, login)
 		} else {
@@ -40,7 +40,7 @@ func (c conversion) tokenPolicy(spec framework.Field, r *framework.Route) framew
 		}
 		// An EdgePolicy has one such mapping for all providers, so each provider must agree with the one before it.
 		if i > 0 && !maps.Equal(claimHeaders, claimByHeader) {
-			provider.Close("the claims of all providers go into the same headers; give them the same claimToHeaders")
+			provider.FailClosed("the claims of all providers go into the same headers; give them the same claimToHeaders")
 		}
 		claimByHeader = claimHeaders
 		// Envoy can route a request again by these headers, and headgate cannot. Fail closed if a route relies on that.
@@ -68,7 +68,7 @@ func (c conversion) oidcMethod(section framework.Field) framework.Map {
 	})
 	section.Key("redirectURL").
 		Note("register https://HOST/.headgate/callback at the provider; browsers are sent there with 303, and the logout is at /.headgate/logout")
-	section.Key("logoutPath").Use()
+	section.Key("logoutPath").MarkConverted()
 	// Accept these options only with the values that match headgate's behaviour. Any other value stays unread, and is therefore
 	// reported as not converted.
 	for _, name := range []string{"passThroughAuthHeader", "disableTokenEncryption"} {
@@ -98,9 +98,9 @@ func (c conversion) oidcMethod(section framework.Field) framework.Map {
 // acceptIDToken handles a JWT provider next to oidc. If the provider only reads the login's ID token, it needs no conversion, because
 // headgate's login provides these claims anyway. Any other provider fails closed.
 func acceptIDToken(provider, login framework.Field) {
-	provider.Key("remoteJWKS").Use()
+	provider.Key("remoteJWKS").MarkConverted()
 	if !providerReadsIDToken(provider, login) {
-		provider.Close("beside oidc, a provider is converted only if it reads the cookie of the ID token, with the same issuer, " +
+		provider.FailClosed("beside oidc, a provider is converted only if it reads the cookie of the ID token, with the same issuer, " +
 			"and with clientID as its audience")
 	}
 }
@@ -156,7 +156,7 @@ func (c conversion) jwtMethods(provider framework.Field) (methods []framework.Ma
 	}
 	hasKeys := method["jwksURL"] != nil || method["secret"] != nil
 	if method["issuer"] == nil || !hasKeys {
-		provider.Close("headgate needs issuer, and either remoteJWKS.uri or the keys of localJWKS")
+		provider.FailClosed("headgate needs issuer, and either remoteJWKS.uri or the keys of localJWKS")
 		return nil
 	}
 	tokenSources := convertTokenSources(provider.Key("extractFrom"))
@@ -193,7 +193,7 @@ func convertTokenSources(extractFrom framework.Field) (tokenSources []string) {
 	if !extractFrom.Exists() { // By default, Envoy also looks in the query.
 		extractFrom.Note("a token in the query parameter access_token is not read")
 	} else if len(tokenSources) == 0 {
-		extractFrom.Close("headgate reads tokens from headers and cookies; name one")
+		extractFrom.FailClosed("headgate reads tokens from headers and cookies; name one")
 	}
 	return tokenSources
 }
@@ -209,10 +209,10 @@ func (c conversion) convertAuthorization(authorization framework.Field, r *frame
 	// If all Allow rules consist only of networks, the simpler `clients` block can express them.
 	onlyNetworks := true
 	for _, rule := range authorization.Key("rules").Items() {
-		rule.Key("name").Use()
+		rule.Key("name").MarkConverted()
 		cidrs := rule.Get("principal.clientCIDRs").Texts()
 		if len(cidrs) > 0 && slices.ContainsFunc(r.Gateways, c.clientIPMayDiffer) {
-			rule.Close("headgate may find another address for a client than Envoy does; give all Gateways the same trustedCIDRs in a " +
+			rule.FailClosed("headgate may find another address for a client than Envoy does; give all Gateways the same trustedCIDRs in a " +
 				"ClientTrafficPolicy, and no other detection")
 		}
 		if rule.Key("action").Text() == "Allow" {
@@ -226,7 +226,7 @@ func (c conversion) convertAuthorization(authorization framework.Field, r *frame
 		// This is a Deny rule.
 		deniedNetworks = append(deniedNetworks, cidrs...)
 		if len(cidrs) == 0 {
-			rule.Close("a rule that denies is converted only if it has nothing but clientCIDRs")
+			rule.FailClosed("a rule that denies is converted only if it has nothing but clientCIDRs")
 		} else if len(allow) > 0 {
 			rule.Key("action").Differs("it also denies the clients that an earlier rule allows")
 		}
@@ -255,7 +255,7 @@ func allowRule(rule framework.Field, networks []string) framework.Map {
 	if f := rule.Get("principal.jwt"); f.Exists() {
 		entry["claims"] = requiredClaims(f)
 	} else if len(entry) == 0 {
-		rule.Close("only rules with methods, clientCIDRs or jwt are converted")
+		rule.FailClosed("only rules with methods, clientCIDRs or jwt are converted")
 	}
 	return entry
 }
@@ -269,7 +269,7 @@ func requiredClaims(principal framework.Field) map[string][]string {
 		return provider.Key("name").Text() == principal.Key("provider").Text()
 	})
 	if providerIndex < 0 {
-		principal.Close("jwt.providers of this policy lacks its provider")
+		principal.FailClosed("jwt.providers of this policy lacks its provider")
 		return claims
 	}
 	issuer := providers[providerIndex].Key("issuer").Text()
@@ -285,24 +285,24 @@ func requiredClaims(principal framework.Field) map[string][]string {
 		if len(audiences) > 0 && len(otherAudiences) > 0 && !sharesAudience {
 			claims["aud"] = audiences
 		} else {
-			principal.Close("headgate tells providers apart by issuer and audiences; give those with the same issuer distinct audiences")
+			principal.FailClosed("headgate tells providers apart by issuer and audiences; give those with the same issuer distinct audiences")
 			delete(claims, "aud")
 		}
 	}
 	if scopes := principal.Key("scopes").Texts(); len(scopes) > 1 {
-		principal.Key("scopes").Close("a rule of headgate cannot demand several scopes at once")
+		principal.Key("scopes").FailClosed("a rule of headgate cannot demand several scopes at once")
 	} else if len(scopes) == 1 {
 		claims["scope"] = scopes
 	}
 	for _, claim := range principal.Key("claims").Items() {
-		claim.Key("valueType").Use()
+		claim.Key("valueType").MarkConverted()
 		name := claim.Key("name").Text()
 		values := claim.Key("values").Texts()
 		isRequiredTwice := claims[name] != nil
 		isScope := name == "scope" || name == "scp"
 		isEmailWithWildcard := name == "email" && strings.Contains(strings.Join(values, ""), "*")
 		if isRequiredTwice || isScope || isEmailWithWildcard {
-			claim.Close("headgate would admit more: it has one list for each claim, splits scopes at spaces, and reads * in email as any address")
+			claim.FailClosed("headgate would admit more: it has one list for each claim, splits scopes at spaces, and reads * in email as any address")
 		} else if name == "email" {
 			claim.Differs("the address counts only if the token has email_verified, and its case is ignored")
 		}

@@ -12,8 +12,8 @@ import (
 )
 
 // This file converts Envoy Gateway's ClientTrafficPolicy, mostly into settings of headgate.yaml. Reading a framework.Field, or
-// calling Use, marks it as converted; Peek does not. Note and Differs add a line to the migration report. A field that stays unmarked is
-// reported too, and makes its routes fail closed if it may restrict access.
+// calling MarkConverted, marks it as converted; Peek does not. Note and Differs add a line to the migration report. A field that stays
+// unmarked is reported too, and makes its routes fail closed if it may restrict access.
 const (
 	// The paths of two fields in the policy's spec.
 	trustedCIDRsPath = "clientIPDetection.xForwardedFor.trustedCIDRs"
@@ -39,7 +39,7 @@ func (c conversion) convertClientTraffic(spec framework.Field, t framework.Targe
 	acceptIfValue(spec.Get("path.escapedSlashesAction"), "KeepUnchanged")
 	if f := spec.Get("headers.withUnderscoresAction"); f.Peek() == "Allow" {
 		c.RequestSetting(f, "headers.underscores", "true")
-		f.Use()
+		f.MarkConverted()
 	} else {
 		acceptIfValue(f, "DropHeader")
 	}
@@ -65,7 +65,7 @@ func acceptDefaultRequestSettings(spec framework.Field, g *framework.Gateway) {
 	for _, header := range spec.Get("headers.earlyRequestHeaders.set").Items() {
 		name, _ := header.Key("name").Peek().(string)
 		if isRealIP(name, header.Key("value").Peek()) {
-			header.Use()
+			header.MarkConverted()
 		}
 	}
 	// If Envoy would pass a client certificate to the backend in this header, the field stays unmarked, because the backend may rely on it.
@@ -200,7 +200,7 @@ func detectionsWithoutCIDRs(spec framework.Field) (all []framework.Field) {
 		f := spec.Get(path)
 		isDisabled := f.Peek() == false || f.Peek() == 0.0
 		if isDisabled {
-			f.Use()
+			f.MarkConverted()
 		} else if f.Exists() {
 			all = append(all, f)
 		}

@@ -1,8 +1,8 @@
 // Package envoygateway converts the policies, filters and backends of Envoy Gateway for `headgate migrate`. Its Gateways and routes
 // are already Gateway API objects, so migrate/framework only copies them.
 //
-// The input is read through framework.Field. Reading a field, or calling Use, marks it as converted. Note and Differs add a line to
-// the migration report. Close makes the affected routes fail closed, and so does an unread field that may restrict access.
+// The input is read through framework.Field. Reading a field, or calling MarkConverted, marks it as converted. Note and Differs add a line
+// to the migration report. FailClosed makes the affected routes fail closed, and so does an unread field that may restrict access.
 package envoygateway
 
 import (
@@ -302,12 +302,12 @@ func (s policyStack) get(path string) framework.Field {
 func (c conversion) checkGrant(ref framework.Field, kind string) (namespace string, ok bool) {
 	from := ref.Object()
 	name := ref.Key("name").Text()
-	ref.Key("group").Use()
-	ref.Key("kind").Use()
+	ref.Key("group").MarkConverted()
+	ref.Key("kind").MarkConverted()
 	namespace = cmp.Or(ref.Key("namespace").Text(), from.Namespace)
 	ok = c.Granted(from, kind, namespace, name)
 	if !ok {
-		ref.Close("no ReferenceGrant in the input lets a %s of namespace %s name %s %s/%s; add it",
+		ref.FailClosed("no ReferenceGrant in the input lets a %s of namespace %s name %s %s/%s; add it",
 			from.Kind, from.Namespace, kind, namespace, name)
 	}
 	return namespace, ok
@@ -337,7 +337,7 @@ func withoutEmpty(m framework.Map) framework.Map {
 func acceptIfValue(f framework.Field, values ...any) {
 	// Compare as JSON (report.CompactJSON), so that the Go types do not matter. Peek reads a field without marking it as converted.
 	if slices.ContainsFunc(values, func(value any) bool { return report.CompactJSON(value) == report.CompactJSON(f.Peek()) }) {
-		f.Use()
+		f.MarkConverted()
 	}
 }
 

@@ -16,8 +16,8 @@ import (
 	"headgate/migrate/framework"
 )
 
-// This file converts Envoy Gateway's BackendTrafficPolicies. Reading a framework.Field, or calling Use, marks it as converted. Note
-// and Differs add a line to the migration report, and Close also makes the affected routes fail closed.
+// This file converts Envoy Gateway's BackendTrafficPolicies. Reading a framework.Field, or calling MarkConverted, marks it as converted.
+// Note and Differs add a line to the migration report, and FailClosed also makes the affected routes fail closed.
 // Peek reads a field without marking it, and acceptIfValue marks it only if it has the given value.
 
 // convertBackendTraffic applies the policies in specs, the most specific first, to one rule.
@@ -42,7 +42,7 @@ func (c conversion) convertBackendTraffic(specs policyStack, r *framework.Route,
 	// Aborting all requests is a way to block a route, so the route must not be opened. Without a percentage, Envoy aborts them all.
 	if f := specs.get("faultInjection.abort"); f.Exists() {
 		if percentage, isSet := f.Key("percentage").Peek().(float64); !isSet || percentage >= 100 {
-			f.Close("it refuses all requests; write respond in an EdgePolicy")
+			f.FailClosed("it refuses all requests; write respond in an EdgePolicy")
 		}
 	}
 	c.addTrafficEdgePolicies(specs, r, rule)
@@ -112,7 +112,7 @@ var compressorPath = regexp.MustCompile(`http_filters\[\?\(@\.name ?== ?["']envo
 // closed.
 func acceptCompressorPatches(spec framework.Field) {
 	acceptIfValue(spec.Key("type"), "JSONPatch")
-	spec.Key("priority").Use()
+	spec.Key("priority").MarkConverted()
 	for _, patch := range spec.Key("jsonPatches").Items() {
 		operation := patch.Key("operation")
 		path, _ := operation.Key("jsonPath").Peek().(string)
@@ -255,7 +255,7 @@ func convertHealthCheck(f framework.Field, annotate annotator) {
 			annotate(f, "health-check-host", host)
 		}
 		if http.Key("method").Peek() == "GET" {
-			http.Key("method").Use()
+			http.Key("method").MarkConverted()
 		}
 	}
 }
@@ -263,12 +263,12 @@ func convertHealthCheck(f framework.Field, annotate annotator) {
 // convertRateLimits converts rate limit rules into entries of a `limits` block. The scope "group" counts across all gateway hosts.
 func convertRateLimits(f framework.Field, scope string) (all []framework.Map) {
 	for _, rule := range f.Key("rules").Items() {
-		f.Object().Get("spec.rateLimit.type").Use()
+		f.Object().Get("spec.rateLimit.type").MarkConverted()
 		selectors := rule.Key("clientSelectors").Items()
 		requests := rule.Get("limit.requests").Int()
 		per := strings.ToLower(rule.Get("limit.unit").Text())
 		if requests == 0 && rule.Get("limit.requests").Exists() {
-			rule.Close("a limit of 0 refuses requests; write clients or allow in an EdgePolicy")
+			rule.FailClosed("a limit of 0 refuses requests; write clients or allow in an EdgePolicy")
 			continue
 		}
 		// headgate supports no yearly limit, and no selector other than one counter per client IP.
@@ -313,7 +313,7 @@ func (c conversion) errorPages(f framework.Field) map[string]string {
 			continue
 		}
 		for _, code := range item.Get("match.statusCodes").Items() {
-			code.Key("type").Use()
+			code.Key("type").MarkConverted()
 			status := code.Key("value").Text()
 			start := code.Get("range.start").Int()
 			// A range such as 500 to 599 becomes "5xx".

@@ -18,9 +18,9 @@ import (
 //
 //   - Note: for information.
 //   - Differs: the copy behaves differently.
-//   - Close: access control may be lost, so the affected routes reject all requests.
+//   - FailClosed: access control may be lost, so the affected routes reject all requests.
 //
-// The report also lists unread fields. Use and Decode mark a field as read, and peekText does not.
+// The report also lists unread fields. MarkConverted and Decode mark a field as read, and peekText does not.
 // Each product has its own Conversion, and c.owners records which of them is responsible for an object.
 
 // policyGroup is the API group of headgate's EdgePolicy.
@@ -65,7 +65,7 @@ func (c *Conversion) copyGatewayAPI() {
 			c.owners[o] = c
 			g.listenerSets = append(g.listenerSets, o)
 			g.From = append(g.From, o.Field) // Findings about the ListenerSet also affect the Gateway.
-			o.Key("spec").Use()
+			o.Key("spec").MarkConverted()
 			var listeners []gatewayv1.Listener
 			o.Get("spec.listeners").Decode(&listeners)
 			dropCoreGroup(listeners)
@@ -135,7 +135,7 @@ func (c *Conversion) copyRoute(o *Object) {
 	// Suppose that the input files have a route for the Gateway "traefik-gateway", which only Traefik's Helm chart would create.
 	// Such a route is copied on the guess that its parent is the product's. In a live cluster, a missing Gateway really does not exist.
 	if len(r.Parents) == 0 {
-		mayGuess := !c.in.Live && c.owners[o] == nil && r.IsHTTP()
+		mayGuess := !c.in.IsFromCluster && c.owners[o] == nil && r.IsHTTP()
 		if !mayGuess || !c.ownsMissingParent(o, missing) {
 			return
 		}
@@ -185,7 +185,7 @@ func (c *Conversion) copyRule(r *Route, f Field) *Rule {
 	for _, name := range f.Keys() {
 		switch part := f.Key(name); {
 		case name == "matches" && r.Kind == "GRPCRoute":
-			part.Use()
+			part.MarkConverted()
 			rule.grpcMatches = part.value // gRPC matches do not fit into an HTTPRouteRule, so they are kept unparsed.
 		case name == "filters":
 			rule.copyFilters(part)
@@ -201,7 +201,7 @@ func (c *Conversion) copyRule(r *Route, f Field) *Rule {
 			ref := filter.ExtensionRef
 			foreign := ref != nil && ref.Group != policyGroup
 			if foreign {
-				f.Key("backendRefs").Close("the filter %s %s of a backend is not converted, and may restrict access; move it to the rule",
+				f.Key("backendRefs").FailClosed("the filter %s %s of a backend is not converted, and may restrict access; move it to the rule",
 					ref.Kind, ref.Name)
 			}
 			return foreign
@@ -309,14 +309,14 @@ func (c *Conversion) Targets(o *Object) (all []Target) {
 		return nil
 	}
 	for _, name := range []string{"targetRef", "targetRefs", "targetSelectors"} {
-		o.Key("spec").Key(name).Use()
+		o.Key("spec").Key(name).MarkConverted()
 	}
 	for _, t := range policy.Targets {
 		isTarget := func(candidate *Object) bool { return matchesPolicyTarget(t, o.Namespace, candidate) }
 		for _, g := range c.gateways {
 			onListenerSet := slices.ContainsFunc(g.listenerSets, isTarget)
 			if onListenerSet && policy.Restricts {
-				o.Get("spec.targetRefs").Close("a policy on a ListenerSet is not converted")
+				o.Get("spec.targetRefs").FailClosed("a policy on a ListenerSet is not converted")
 			}
 			// The policy may target the Gateway itself, one of its ListenerSets, or its class. A generated Gateway has no Source.
 			onClass := g.Source != nil && t.Kind == "GatewayClass" && t.Name == string(g.Spec.GatewayClassName)
@@ -343,7 +343,7 @@ func (c *Conversion) closeForOtherPolicies() {
 		}
 		for _, t := range c.Targets(o) {
 			if policy.Restricts && !policy.Ignored { // Ignored means that an annotation tells headgate to disregard the policy.
-				o.Key("spec").Close("this policy of %s may restrict access, and is not converted", policy.Product)
+				o.Key("spec").FailClosed("this policy of %s may restrict access, and is not converted", policy.Product)
 			} else {
 				o.Key("spec").Differs("this policy of %s is not converted", policy.Product)
 			}
@@ -364,7 +364,7 @@ func (c *Conversion) closeForUnreadablePolicies() {
 		words := strings.FieldsFunc(c.in.Unreadable[origin], func(r rune) bool { return strings.ContainsRune(" \t\r\n\"',{}[]", r) })
 		for o, owner := range c.owners {
 			if owner == c && slices.Contains(words, o.Name) && slices.Contains(words, o.Kind) {
-				o.Get(wholeObjectPath).Close("the policy in %s names it, and cannot be read", origin)
+				o.Get(wholeObjectPath).FailClosed("the policy in %s names it, and cannot be read", origin)
 			}
 		}
 	}

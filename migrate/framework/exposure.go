@@ -12,7 +12,7 @@ import (
 // routes fail closed.
 //
 // The input consists of Objects, and a Field is a position in one of them. Get follows a dotted path, and Key follows a single key.
-// peekText reads a value without marking it as converted. Differs adds a warning to the migration report, and Close also makes the
+// peekText reads a value without marking it as converted. Differs adds a warning to the migration report, and FailClosed also makes the
 // affected routes fail closed.
 type Exposure int
 
@@ -76,7 +76,7 @@ func (c *Conversion) ChartExposure(values, service Field) []*Object {
 	if !IsPrivate(service, "LoadBalancer") {
 		return nil
 	}
-	services := c.ReplaceService(values)
+	services := c.FindReplacementServices(values)
 	ports := map[string]bool{}
 	for _, s := range services {
 		for _, p := range s.Get("spec.ports").Items() {
@@ -91,9 +91,9 @@ func (c *Conversion) ChartExposure(values, service Field) []*Object {
 	return services
 }
 
-// ReplaceService handles a chart whose own Service is private. It returns the public Services in the input that select the chart's
+// FindReplacementServices handles a chart whose own Service is private. It returns the public Services in the input that select the chart's
 // proxy, and records them so that their source ranges are converted.
-func (c *Conversion) ReplaceService(values Field) []*Object {
+func (c *Conversion) FindReplacementServices(values Field) []*Object {
 	release := releaseName(values.object)
 	namespace := targetNamespace(values.object)
 	// labels holds the values that the chart may give to each label of the proxy's pods.
@@ -171,13 +171,13 @@ func ReportInternal(annotations Field) []Field {
 func (c *Conversion) markIfInternal(proxy *Object, annotations Field) {
 	if found := ReportInternal(annotations); len(found) > 0 {
 		c.affectsAllRoutes = append(c.affectsAllRoutes, found...)
-		c.exposures[proxy] = max(c.exposures[proxy], Internal) // Private stays Private
+		c.exposureByProxy[proxy] = max(c.exposureByProxy[proxy], Internal) // Private stays Private
 	}
 }
 
 // closePrivate records that a proxy is private, and makes all its converted routes reject all requests.
 func (c *Conversion) closePrivate(proxy *Object, at Field) {
-	c.exposures[proxy] = Private
+	c.exposureByProxy[proxy] = Private
 	c.CloseAll(at, "%s is reachable only inside the cluster or a tailnet, and headgate is on the edge; give it a plain Service with "+
 		"type: LoadBalancer and the clients' loadBalancerSourceRanges in the input, and convert again", c.product.Name)
 }
@@ -185,7 +185,7 @@ func (c *Conversion) closePrivate(proxy *Object, at Field) {
 // ReleasesIn returns the Helm releases that install into a namespace. It returns none for a live cluster, which has the rendered objects.
 func (c *Conversion) ReleasesIn(namespace string) []*Object {
 	releases := slices.Concat(c.Objects("HelmRelease"), c.Objects("HelmChart"), c.Objects("Application"))
-	return slices.DeleteFunc(releases, func(o *Object) bool { return c.in.Live || targetNamespace(o) != namespace })
+	return slices.DeleteFunc(releases, func(o *Object) bool { return c.in.IsFromCluster || targetNamespace(o) != namespace })
 }
 
 // HasHostPorts reports whether a pod spec, or the values of a chart, expose individual host ports rather than using hostNetwork.
@@ -233,10 +233,10 @@ func (c *Conversion) closeForParameters(g *Gateway) {
 		at := g.Source.Get("spec.listeners")
 		switch {
 		case !slices.ContainsFunc(c.product.Kinds, func(k Kind) bool { return k.Kind == kind }):
-			at.Close("%s %s/%s is not converted, and may keep the Gateway private; if the Gateway is public and has no checks there, "+
+			at.FailClosed("%s %s/%s is not converted, and may keep the Gateway private; if the Gateway is public and has no checks there, "+
 				"remove parametersRef from the input, and convert again", kind, namespace, name)
 		case c.Find(kind, namespace, name) == nil:
-			at.Close("%s %s/%s is not in the input, and may keep the Gateway private; add it", kind, namespace, name)
+			at.FailClosed("%s %s/%s is not in the input, and may keep the Gateway private; add it", kind, namespace, name)
 		}
 	}
 	check(g.Source.Get("spec.infrastructure.parametersRef"), g.Namespace)

@@ -21,8 +21,8 @@ func Weight(entry Field, list []Field) *int32 {
 		largest = max(largest, other.Key("weight").Int())
 	}
 	if weight.Int() < 0 {
-		// Close adds a finding to the migration report, and makes the affected rules reject all requests.
-		weight.Close("the weight is negative; write 0 or more")
+		// FailClosed adds a finding to the migration report, and makes the affected rules reject all requests.
+		weight.FailClosed("the weight is negative; write 0 or more")
 	}
 	// largest is at least maxWeight, so weights that fit are unchanged. Round up, so that a small weight does not become 0.
 	nonNegative := float64(max(0, weight.Int()))
@@ -41,7 +41,7 @@ func validLimits(from Field, limits []Map) (valid []Map) {
 			maxRequests = maxRate
 		}
 		if requests < 1 {
-			from.Close("a limit of %d admits no request; write 1 or more", requests)
+			from.FailClosed("a limit of %d admits no request; write 1 or more", requests)
 		} else if requests > maxRequests {
 			from.Differs("a client may send at most %d requests per %s", maxRequests, limit["per"])
 		}
@@ -71,7 +71,7 @@ func checkNetworks(from Field, spec Map) {
 	}
 	for _, entry := range entries {
 		if _, err := annotations.ParseNetwork(entry.peekText()); err != nil {
-			from.Close("%q is not a network; write one such as 10.0.0.0/8, and convert again", entry.peekText())
+			from.FailClosed("%q is not a network; write one such as 10.0.0.0/8, and convert again", entry.peekText())
 			delete(spec, "allow")
 			spec["clients"] = Map{"deny": []string{"0.0.0.0/0", "::/0"}}
 		}

@@ -11,10 +11,10 @@ import (
 
 // VerifyBackend adds a BackendTLSPolicy to the migration's output. The policy verifies that the backend's certificate has one of the
 // names, and is signed by the CA in a Secret of any namespace. origin is the input field that asks for the verification. If the Secret
-// or the names are missing, origin.Close makes the routes that depend on that field reject all requests.
+// or the names are missing, origin.FailClosed makes the routes that depend on that field reject all requests.
 func (c *Conversion) VerifyBackend(origin Field, service snapshot.Key, port int, ca snapshot.Key, names ...string) {
 	if ca.Name == "" || len(names) == 0 {
-		origin.Close("a backend is verified by an authority and a name; write both")
+		origin.FailClosed("a backend is verified by an authority and a name; write both")
 		return
 	}
 	if ca.Namespace != service.Namespace { // A BackendTLSPolicy can reference only its own namespace, so copy the Secret.

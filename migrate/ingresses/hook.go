@@ -14,7 +14,7 @@ import (
 // which is the field of the Ingress's path, or spec.defaultBackend.
 //
 // object is the Ingress as a tree of fields, which Key and Get navigate. Two methods of a field add a finding to the migration report:
-// Note only informs the user, while Close also makes the rules that come from the field reject all requests.
+// Note only informs the user, while FailClosed also makes the rules that come from the field reject all requests.
 func Convert(c *framework.Conversion, object *framework.Object, hook func(*framework.Route)) {
 	parsedIngress := &snapshot.Ingress{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: object.Namespace, Name: object.Name}}}
 	object.Key("spec").Decode(&parsedIngress.Spec)
@@ -26,7 +26,7 @@ func Convert(c *framework.Conversion, object *framework.Object, hook func(*frame
 		claims = append(claims, read)
 		for _, p := range read.Problems {
 			if !p.Warning {
-				object.Key("spec").Close("%s: %s", p.Field, p.Message)
+				object.Key("spec").FailClosed("%s: %s", p.Field, p.Message)
 			}
 		}
 	})

@@ -17,14 +17,14 @@ import (
 // rule, because it has more kinds of conditions. Gateway API prefers the longer path, so the request would bypass the key check.
 //
 // rule.accessFingerprint is equal for rules with the same access control, and "" for a rule without any. rule.reportField takes the
-// findings for the migration report: Differs reports a change of behavior, and Close also makes the rule fail closed.
+// findings for the migration report: Differs reports a change of behavior, and FailClosed also makes the rule fail closed.
 type selector struct {
 	*rule
 	gateway      *framework.Gateway // nil for a converted Ingress
 	installation string             // the class of the Gateway or Ingress, which stands for the Kong installation that serves it
 	listener     string
 	host         string // "" for all hosts
-	kind         gatewayv1.PathMatchType
+	pathType     gatewayv1.PathMatchType
 	// literalPrefix is the text with which all matching paths begin.
 	literalPrefix                          string
 	method                                 string // "" for all methods
@@ -50,7 +50,7 @@ func keepPrecedence(rules []*rule) {
 	for _, protected := range all {
 		for _, rival := range all {
 			if rival.takesRequestsFrom(protected, all) {
-				rival.reportField.Close("Kong gives some of its requests to %s, which restricts access, and Gateway API would not; "+
+				rival.reportField.FailClosed("Kong gives some of its requests to %s, which restricts access, and Gateway API would not; "+
 					"make the matches distinct, or give both the same plugins", protected.route.Source)
 			}
 		}
@@ -59,7 +59,7 @@ func keepPrecedence(rules []*rule) {
 
 // takesRequestsFrom reports whether s would, after the migration, forward requests that Kong subjects to the checks of protected.
 func (s selector) takesRequestsFrom(protected selector, all []selector) bool {
-	wouldBypassChecks := protected.accessKey != "" && protected.accessKey != s.accessKey && len(s.BackendRefs) > 0
+	wouldBypassChecks := protected.accessFingerprint != "" && protected.accessFingerprint != s.accessFingerprint && len(s.BackendRefs) > 0
 	if !wouldBypassChecks || !protected.overlaps(s) {
 		return false
 	}
@@ -79,7 +79,7 @@ func (s selector) blockBarePath(all []selector) {
 		return
 	}
 	protectsBarePath := func(other selector) bool {
-		if other.accessKey == "" || other.accessKey == s.accessKey {
+		if other.accessFingerprint == "" || other.accessFingerprint == s.accessFingerprint {
 			return false
 		}
 		return other.overlaps(s) && other.literalPrefix != s.literalPrefix && other.mayMatch(s.literalPrefix)
@@ -123,11 +123,11 @@ func (r *rule) selectors() (all []selector) {
 		s.unconverted = unconverted
 		s.regexPriority = r.annotation("regex-priority").Int()
 		for _, m := range matches {
-			s.kind, s.literalPrefix = framework.PathOf(m)
+			s.pathType, s.literalPrefix = framework.PathOf(m)
 			s.pathLength = len(s.literalPrefix)
 			s.headerCount = len(m.Headers)
 			s.method = textOrEmpty(m.Method)
-			if s.kind == gatewayv1.PathMatchRegularExpression {
+			if s.pathType == gatewayv1.PathMatchRegularExpression {
 				s.literalPrefix = framework.LiteralPrefix(strings.Replace(s.literalPrefix, "(?:^", "(?:", 1)) // drop a leading ^ first
 			}
 			all = append(all, s)
@@ -213,9 +213,9 @@ func (s selector) overlaps(other selector) bool {
 // mayMatch reports whether the selector may match a path.
 func (s selector) mayMatch(path string) bool {
 	switch {
-	case s.kind == gatewayv1.PathMatchExact:
+	case s.pathType == gatewayv1.PathMatchExact:
 		return path == s.literalPrefix
-	case s.kind == gatewayv1.PathMatchRegularExpression || s.StringPrefix != "": // compared as strings, not by whole segments
+	case s.pathType == gatewayv1.PathMatchRegularExpression || s.StringPrefix != "": // compared as strings, not by whole segments
 		return strings.HasPrefix(path, s.literalPrefix)
 	}
 	return strings.HasPrefix(path+"/", strings.TrimSuffix(s.literalPrefix, "/")+"/")
@@ -234,8 +234,8 @@ func (s selector) rankInKong(rival selector) []int {
 	}
 	// Kong implements an exact path as a regex. It also adds a regex to each prefix, so that the prefix /a matches /a itself. With a
 	// regex-priority, that extra regex can beat the rival's regex or exact path.
-	competesAsRegex := s.regexPriority > 0 && rival.kind != gatewayv1.PathMatchPathPrefix
-	if s.kind != gatewayv1.PathMatchPathPrefix || competesAsRegex {
+	competesAsRegex := s.regexPriority > 0 && rival.pathType != gatewayv1.PathMatchPathPrefix
+	if s.pathType != gatewayv1.PathMatchPathPrefix || competesAsRegex {
 		regexRank = 1
 		priority = s.regexPriority
 		length = 0
@@ -258,7 +258,7 @@ func (s selector) rankInHeadgate() []int {
 		host = math.MaxInt
 	}
 	order := []gatewayv1.PathMatchType{gatewayv1.PathMatchPathPrefix, gatewayv1.PathMatchRegularExpression, gatewayv1.PathMatchExact}
-	pathTypeRank := slices.Index(order, s.kind)
+	pathTypeRank := slices.Index(order, s.pathType)
 	methodRank := min(1, len(s.method)) // 1 if the selector requires a method
 	return []int{host, pathTypeRank, s.pathLength, methodRank, s.headerCount}
 }
@@ -269,7 +269,7 @@ func (s selector) keepsRequestsOf(protected, rival selector) bool {
 	if s.rule != protected.rule {
 		return false
 	}
-	sameMatch := s.kind == protected.kind && s.literalPrefix == protected.literalPrefix && s.method == protected.method
+	sameMatch := s.pathType == protected.pathType && s.literalPrefix == protected.literalPrefix && s.method == protected.method
 	sameListener := s.gateway == rival.gateway && s.listener == rival.listener
 	coversHost := covers(s.host, protected.host) || covers(s.host, rival.host)
 	if !sameMatch || !sameListener || !coversHost {

@@ -69,7 +69,7 @@ func statusForPlainHTTP(r *framework.Route) int {
 }
 
 // requireHTTPS removes an HTTPS-only route from its HTTP listeners. It adds a second route there that redirects to HTTPS or responds
-// with 426. Where that is not possible, field.Close makes the route fail closed.
+// with 426. Where that is not possible, field.FailClosed makes the route fail closed.
 func (c *converter) requireHTTPS(r *framework.Route) {
 	if !r.IsHTTP() {
 		return
@@ -87,7 +87,7 @@ func (c *converter) requireHTTPS(r *framework.Route) {
 	gateways := r.Gateways
 	isListenerSet := func(ref gatewayv1.ParentReference) bool { return ref.Kind != nil && *ref.Kind != "Gateway" }
 	if r.Kind == "GRPCRoute" || slices.ContainsFunc(parents, isListenerSet) {
-		field.Close("it is not converted for gRPC and ListenerSets; name only HTTPS listeners, and remove the annotation")
+		field.FailClosed("it is not converted for gRPC and ListenerSets; name only HTTPS listeners, and remove the annotation")
 		return
 	}
 	// For a Gateway API route, replace each parent reference by one per listener. HTTP listeners go to the new route, and HTTPS listeners

@@ -16,8 +16,8 @@ import (
 
 // rule is a Gateway API rule while it is being converted. It corresponds to a route in Kong, together with its service.
 //
-// Reading a framework.Field, or calling Use, marks it as converted. Note and Differs add a line to the migration report, and Close
-// also makes the affected routes fail closed. Exists and Peek look at a field without marking it.
+// Reading a framework.Field, or calling MarkConverted, marks it as converted. Note and Differs add a line to the migration report, and
+// FailClosed also makes the affected routes fail closed. Exists and Peek look at a field without marking it.
 // Annotation names are given without annotationPrefix, so "strip-path" means konghq.com/strip-path.
 type rule struct {
 	*converter
@@ -35,8 +35,8 @@ type rule struct {
 	referencedPlugins, routePlugins []*framework.Object
 	// spec is the spec of the rule's EdgePolicy, and proxy becomes its `proxy` block.
 	spec, proxy framework.Map
-	// accessKey is a fingerprint of the rule's access control, and "" if it has none. Each access check appends a text that identifies it.
-	accessKey string
+	// accessFingerprint is a fingerprint of the rule's access control, and "" if it has none. Each access check appends a text that identifies it.
+	accessFingerprint string
 }
 
 // rulesOf creates the rules of a route. It also records which plugins they reference. In Kong, a plugin that is attached to a consumer
@@ -99,9 +99,9 @@ func (r *rule) serviceAnnotation(name string) framework.Field {
 
 // failClosed makes the rule fail closed, because a field may restrict access and cannot be converted.
 func (r *rule) failClosed(field framework.Field, format string, args ...any) {
-	r.accessKey += fmt.Sprint(field.Object(), field.Path()) // failing closed counts as a kind of access control
+	r.accessFingerprint += fmt.Sprint(field.Object(), field.Path()) // failing closed counts as a kind of access control
 	r.From = append(r.From, field)
-	field.Close(format, args...)
+	field.FailClosed(format, args...)
 }
 
 // convert converts the rule's annotations and plugins into filters and an EdgePolicy.
@@ -120,7 +120,7 @@ func (r *rule) convert() {
 	for _, name := range []string{annotationPrefix + "snis", annotationPrefix + "override", "plugins.konghq.com", kongAPIGroup} {
 		onService := r.service != nil && r.service.Annotation(name).Exists()
 		if r.route.Source.Annotation(name).Exists() || onService {
-			r.accessKey += r.route.Source.String()
+			r.accessFingerprint += r.route.Source.String()
 		}
 	}
 	r.rewritePath()
@@ -159,7 +159,7 @@ func (r *rule) findService() {
 			for _, name := range service.Annotations(annotationPrefix) {
 				annotations += fmt.Sprintln(service.Namespace, name, service.Annotation(name).Peek())
 				if service != r.service { // only the first Service's annotations are converted
-					service.Annotation(name).Use()
+					service.Annotation(name).MarkConverted()
 				}
 			}
 		}
@@ -257,7 +257,7 @@ func (r *rule) convertBackendProtocol() {
 	appProtocols := map[string]string{"https": "https", "grpc": "kubernetes.io/h2c"}
 	protocol := appProtocols[field.Text()]
 	if protocol == "" && field.Exists() && field.Text() != "http" {
-		field.Close("only http, https and grpc are converted; give the Service an appProtocol and a BackendTLSPolicy")
+		field.FailClosed("only http, https and grpc are converted; give the Service an appProtocol and a BackendTLSPolicy")
 	}
 	// Add a command to the migration plan that sets appProtocol on each backend's Service port.
 	for _, b := range r.BackendRefs {

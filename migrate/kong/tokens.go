@@ -10,7 +10,7 @@ import (
 )
 
 // This file converts Kong's jwt plugin into a rule's EdgePolicy (r.spec). Field.Note and Field.Differs add a line to the migration
-// report, and Close also makes the affected routes fail closed.
+// report, and FailClosed also makes the affected routes fail closed.
 //
 // In Kong, each consumer (an API client) has credentials, and a token's claim iss selects the credential whose key verifies it. The policy
 // gets one authentication method for each credential and each header or cookie that may hold the token. For example, two credentials,
@@ -55,10 +55,10 @@ func (r *rule) convertJWT(config framework.Field) {
 		config.Key("claims_to_verify").Note("expired tokens are refused, although it lacks exp")
 	}
 	if claim := config.Key("key_claim_name"); cmp.Or(claim.Text(), "iss") != "iss" {
-		claim.Close("headgate finds the key by the claim iss; write an EdgePolicy with jwt")
+		claim.FailClosed("headgate finds the key by the claim iss; write an EdgePolicy with jwt")
 	}
 	if field := config.Key("maximum_expiration"); field.Int() > 0 {
-		field.Close("headgate does not limit how long a token is valid; remove it if that is acceptable")
+		field.FailClosed("headgate does not limit how long a token is valid; remove it if that is acceptable")
 	}
 	config.Key("realm").AcceptText() // marks the field as handled, whatever its value
 	// This returns false, and makes the rule fail closed, if no consumer is allowed or if there is a second authentication plugin.

@@ -17,7 +17,7 @@ import (
 )
 
 // This file converts Kong's traffic plugins into filters and into a rule's EdgePolicy (r.spec). Each converter takes the plugin's
-// `config`. Field.Note and Field.Differs add a line to the migration report, and Close also makes the affected routes fail closed.
+// `config`. Field.Note and Field.Differs add a line to the migration report, and FailClosed also makes the affected routes fail closed.
 // A rule is the Gateway API rule that is being built for one Kong route.
 
 func (r *rule) convertRateLimit(config framework.Field) {
@@ -36,8 +36,8 @@ func (r *rule) reportSharedCounter(plugin *framework.Object) {
 		service = r.service
 	}
 	counter := [2]*framework.Object{plugin, service}
-	if firstRoute := r.counters[counter]; firstRoute == nil {
-		r.counters[counter] = r.route.Source
+	if firstRoute := r.firstRouteByCounter[counter]; firstRoute == nil {
+		r.firstRouteByCounter[counter] = r.route.Source
 	} else if firstRoute != r.route.Source {
 		plugin.Key("plugin").Differs("each Ingress or route counts for itself; to count them together, name one EdgePolicy with limits in all")
 	}
@@ -60,7 +60,7 @@ func (r *rule) addLimits(config framework.Field, common framework.Map) {
 	}
 	for _, name := range config.Keys() { // headgate's hosts share their counts without Redis
 		if strings.HasPrefix(name, "redis") || name == "fault_tolerant" || name == "sync_rate" {
-			config.Key(name).Use() // marks the field as converted
+			config.Key(name).MarkConverted() // marks the field as converted
 		}
 	}
 	if field := config.Key("hide_client_headers"); field.Bool() {
@@ -126,7 +126,7 @@ func (r *rule) convertSizeLimit(config framework.Field) {
 	unit := bytesPerUnit[config.Key("size_unit").Text()]
 	size := unit * int64(cmp.Or(config.Key("allowed_payload_size").Int(), defaultSize))
 	if size <= 0 {
-		config.Close("it names no size; write a positive allowed_payload_size, in bytes, kilobytes or megabytes")
+		config.FailClosed("it names no size; write a positive allowed_payload_size, in bytes, kilobytes or megabytes")
 		return
 	}
 	r.proxy["maxBodySize"] = units.FormatSize(size) // r.proxy is the `proxy` block of the EdgePolicy
@@ -167,7 +167,7 @@ func (r *rule) convertRedirect(config framework.Field) {
 	keepPath := config.Key("keep_incoming_path").Bool()
 	parts := redirectURL.FindStringSubmatch(config.Key("location").Text())
 	if parts == nil {
-		config.Key("location").Close("a redirect takes a scheme, a host, a port and a path; write a URL without a query")
+		config.Key("location").FailClosed("a redirect takes a scheme, a host, a port and a path; write a URL without a query")
 		return
 	}
 	scheme, host, portText, path := parts[1], parts[2], parts[3], parts[4]
@@ -196,7 +196,7 @@ func (r *rule) transformResponse(config framework.Field) { transform(config, r.R
 // transform converts the header changes of a transformer plugin. Kong's "add" applies only if the header is missing, and "replace"
 // only if it is present, but a Gateway API filter always sets it. setHost is nil for responses.
 // ensureFilter returns the rule's header filter, and creates it on the first call. So a rule without header changes gets none.
-func transform(config framework.Field, filter func() *gatewayv1.HTTPHeaderFilter, setHost func(string)) {
+func transform(config framework.Field, ensureFilter func() *gatewayv1.HTTPHeaderFilter, setHost func(string)) {
 	isRequest := setHost != nil
 	// isListed reports whether the plugin lists a header under a verb. Each entry is "Name" or "Name:value".
 	isListed := func(verb, name string) bool {
@@ -212,14 +212,14 @@ func transform(config framework.Field, filter func() *gatewayv1.HTTPHeaderFilter
 			value = strings.TrimSpace(value)
 			switch {
 			case strings.Contains(value, "$(") || strings.Contains(value, "{vault:"):
-				field.Close("the value of %s has a template or a reference to a vault; write a fixed one", name)
+				field.FailClosed("the value of %s has a template or a reference to a vault; write a fixed one", name)
 			case isRequest && strings.EqualFold(name, "Host") && value != "":
 				setHost(value)
 			case verb == "append":
-				filter().Add = append(filter().Add, gatewayv1.HTTPHeader{Name: gatewayv1.HTTPHeaderName(name), Value: value})
+				ensureFilter().Add = append(ensureFilter().Add, gatewayv1.HTTPHeader{Name: gatewayv1.HTTPHeaderName(name), Value: value})
 			case verb == "replace" && !isListed("add", name) && isRequest:
 				// With "replace: X-Role:admin", Kong sets the header only for clients that send it. A filter would give it to every client.
-				field.Close("a filter would also set %s for clients that do not send it; if that is right, list it under add, too", name)
+				field.FailClosed("a filter would also set %s for clients that do not send it; if that is right, list it under add, too", name)
 			default:
 				// Always setting the header is only equivalent if Kong removes it first, or both adds and replaces it.
 				isRemoved := verb == "remove" || isListed("remove", name)
@@ -227,7 +227,7 @@ func transform(config framework.Field, filter func() *gatewayv1.HTTPHeaderFilter
 				if !isRemoved && !isAddedAndReplaced {
 					field.Differs("%s is set whether or not it is there", name)
 				}
-				framework.SetHeader(filter(), name, value) // the empty value of "remove" removes the header
+				framework.SetHeader(ensureFilter(), name, value) // the empty value of "remove" removes the header
 			}
 		}
 	}

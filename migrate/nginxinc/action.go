@@ -14,7 +14,7 @@ import (
 
 // This file converts the routes of a VirtualServer, the custom resource of F5's NGINX Ingress Controller. The type location stands for
 // one nginx location block, and embeds the Gateway API rule that is being built for it. A field that cannot be converted is reported
-// with Close (the rule then rejects all requests), Differs (the rule behaves differently) or Note.
+// with FailClosed (the rule then rejects all requests), Differs (the rule behaves differently) or Note.
 
 // conditionPattern converts the value of a condition into a regular expression. As in nginx, a plain value is case-insensitive, "~"
 // starts a regular expression, and "~*" starts a case-insensitive one. nginx matches a regular expression anywhere in the value, but
@@ -125,7 +125,7 @@ var redirectTarget = regexp.MustCompile(`^` +
 func (l *location) addRedirect(field framework.Field, url string, status int) {
 	parts := redirectTarget.FindStringSubmatch(url)
 	if parts == nil {
-		field.Close("a redirect can keep the scheme, the host or the whole path, and has no other variables; write such a URL")
+		field.FailClosed("a redirect can keep the scheme, the host or the whole path, and has no other variables; write such a URL")
 		return
 	}
 	scheme, host, portText, path, requestURIVariable := parts[1], parts[2], parts[3], parts[4], parts[5]
@@ -168,14 +168,14 @@ func (l *location) findUpstream(name framework.Field) (gatewayv1.HTTPBackendRef,
 	for _, upstream := range l.source.Get("spec.upstreams").Items() {
 		if upstream.Get("name").Text() == name.Text() {
 			if subset := upstream.Get("subselector"); subset.Exists() {
-				subset.Close("a backend is a whole Service; write a Service that selects these pods")
+				subset.FailClosed("a backend is a whole Service; write a Service that selects these pods")
 			}
 			namespace, service := parseReference(l.source.Namespace, upstream.Get("service").Text())
 			// dependOn makes findings about the upstream affect this rule, and returns its argument.
 			return l.Backend(namespace, service, upstream.Get("port").Int()), l.dependOn(upstream)
 		}
 	}
-	name.Close("it names no upstream; add one, or correct the name")
+	name.FailClosed("it names no upstream; add one, or correct the name")
 	return gatewayv1.HTTPBackendRef{}, framework.Field{}
 }
 
@@ -201,7 +201,7 @@ func (l *location) convertProxyAction(action framework.Field) {
 		}
 	}
 	if passed := proxy.Get("requestHeaders.pass"); passed.Exists() && !passed.Bool() {
-		passed.Close("a route cannot remove all headers of a request; remove single ones with RequestHeaderModifier")
+		passed.FailClosed("a route cannot remove all headers of a request; remove single ones with RequestHeaderModifier")
 	}
 	for _, header := range proxy.Get("requestHeaders.set").Items() {
 		l.setRequestHeader(header, header.Get("name").Text(), header.Get("value").Text())

@@ -20,9 +20,10 @@ func mergeableType(object *framework.Object) string {
 	return object.Annotation(orgPrefix + "mergeable-ingress-type").Text()
 }
 
-// ingress converts one Ingress and its annotations. Reading an input field marks it as converted, as do Use and the Accept methods;
-// unread fields are reported to the user. Calling Close on a field makes its routes fail closed, whereas Differs and Note only add a
-// finding to the report. orgPrefix is "nginx.org/". A location is a rule of the generated route, named after nginx's location block.
+// ingress converts one Ingress and its annotations. Reading an input field marks it as converted, as do MarkConverted and the Accept
+// methods; unread fields are reported to the user. Calling FailClosed on a field makes its routes fail closed, whereas Differs and Note
+// only add a finding to the report. orgPrefix is "nginx.org/". A location is a rule of the generated route, named after nginx's location
+// block.
 type ingress struct {
 	*converter
 	// object is the Ingress. master is its master if it is a minion, and otherwise the Ingress itself.
@@ -38,15 +39,15 @@ func (in ingress) serverAnnotation(name string) framework.Field {
 	return in.orDefault(in.master.Annotation(orgPrefix+name), name)
 }
 
-// inherited returns an annotation of the Ingress. It falls back to the master's annotation, and then to the default from the ConfigMap.
-func (in ingress) inherited(name string) framework.Field {
+// inheritedAnnotation returns an annotation of the Ingress. It falls back to the master's annotation, and then to the default from the ConfigMap.
+func (in ingress) inheritedAnnotation(name string) framework.Field {
 	field := in.object.Annotation(orgPrefix + name)
 	masterField := in.master.Annotation(orgPrefix + name)
 	if !field.Exists() {
 		return in.orDefault(masterField, name)
 	}
 	if masterField.Exists() {
-		masterField.Use() // overridden, so it counts as converted
+		masterField.MarkConverted() // overridden, so it counts as converted
 	}
 	return field
 }
@@ -97,11 +98,11 @@ func (c *converter) convertIngresses() {
 func (c *converter) markMasterConverted(master *framework.Object) {
 	master.Get("spec.ingressClassName").AcceptText()
 	for _, entry := range master.Get("spec.tls").Items() {
-		entry.Use()
+		entry.MarkConverted()
 	}
 	for _, rule := range master.Get("spec.rules").Items() {
 		if paths := rule.Get("http.paths"); len(paths.Items()) == 0 {
-			rule.Use()
+			rule.MarkConverted()
 		}
 	}
 }
@@ -112,7 +113,7 @@ func (c *converter) joinMaster(route *framework.Route, host string) *framework.O
 	master := c.ownerOf(route.Source, host)
 	if master == nil || mergeableType(master) != "master" {
 		route.Source.Annotation(orgPrefix + "mergeable-ingress-type").
-			Close("no master of its host is in the input, and that may restrict access; add it")
+			FailClosed("no master of its host is in the input, and that may restrict access; add it")
 		return route.Source
 	}
 	// route.On lists the listeners: HTTP, and HTTPS with the first entry of the master's spec.tls that names the host.
@@ -181,7 +182,7 @@ func (in ingress) applyListenPorts(route *framework.Route) {
 		for _, text := range splitList(field.Text()) {
 			listener.Port, _ = strconv.Atoi(text) // The range check also rejects text that is not a number.
 			if listener.Port < 1 || listener.Port > 65535 {
-				field.Close("it is not a list of ports; write numbers with commas between them")
+				field.FailClosed("it is not a list of ports; write numbers with commas between them")
 				continue
 			}
 			listeners = append(listeners, listener)
@@ -242,7 +243,7 @@ func (in ingress) convertPathAnnotations(loc *location) {
 	in.convertAccessControl(loc)
 	in.convertHeaderAnnotations(loc)
 	for _, name := range []string{"client-max-body-size", "proxy-read-timeout", "proxy-send-timeout", "proxy-buffer-size"} {
-		field := in.inherited(name)
+		field := in.inheritedAnnotation(name)
 		loc.applyProxySetting(field, strings.ReplaceAll(name, "-", "_"), field.Text())
 	}
 	for _, name := range []string{
@@ -250,18 +251,18 @@ func (in ingress) convertPathAnnotations(loc *location) {
 		"client-body-buffer-size", "keepalive",
 		"upstream-zone-size", "server-tokens",
 	} {
-		if field := in.inherited(name); field.Exists() {
+		if field := in.inheritedAnnotation(name); field.Exists() {
 			field.Note("headgate.yaml sets that for all routes")
 		}
 	}
 	for _, backend := range loc.BackendRefs {
 		in.convertBackend(loc, backend)
 	}
-	loc.convertRetries(func(suffix string) framework.Field { return in.inherited("proxy-next-upstream" + suffix) })
+	loc.convertRetries(func(suffix string) framework.Field { return in.inheritedAnnotation("proxy-next-upstream" + suffix) })
 	if target := in.object.Annotation(orgPrefix + "rewrite-target"); target.Text() != "" {
 		loc.rewritePath(target, target.Text())
 	}
-	for _, field := range []framework.Field{in.serverAnnotation("server-snippets"), in.inherited("location-snippets")} {
+	for _, field := range []framework.Field{in.serverAnnotation("server-snippets"), in.inheritedAnnotation("location-snippets")} {
 		loc.convertSnippet(field)
 	}
 }
@@ -288,7 +289,7 @@ func (in ingress) convertBackend(loc *location, backend gatewayv1.HTTPBackendRef
 	}
 	ifListed("websocket-services") // Only mark it as converted: headgate always allows WebSockets.
 	loc.setBackendProtocol(backend, ifListed("ssl-services"), ifListed("grpc-services"))
-	loc.convertLoadBalancing(backend, in.inherited)
+	loc.convertLoadBalancing(backend, in.inheritedAnnotation)
 	if words := entryFor(in.object.Annotation(orgPrefix+"rewrites"), service); words != nil {
 		loc.replacePrefix(strings.TrimPrefix(words[0], "rewrite="))
 	}
@@ -332,7 +333,7 @@ func (in ingress) convertHeaderAnnotations(loc *location) {
 			}
 		}
 	}
-	added := loc.dependOn(in.inherited("add-header"))
+	added := loc.dependOn(in.inheritedAnnotation("add-header"))
 	for entry := range strings.SplitSeq(added.Text(), ",") {
 		name, value, _ := strings.Cut(entry, ":")
 		loc.addResponseHeader(added, strings.TrimSpace(name), strings.TrimSpace(withoutAlwaysFlag(value)))
@@ -382,7 +383,7 @@ func (in ingress) convertAccessControl(loc *location) {
 		return refs
 	}
 	loc.applyPolicies(referencedPolicies(in.master), referencedPolicies(in.object))
-	if secret := in.inherited("basic-auth-secret"); secret.Text() != "" {
+	if secret := in.inheritedAnnotation("basic-auth-secret"); secret.Text() != "" {
 		realm := secret.Object().Annotation(orgPrefix + "basic-auth-realm") // from the same Ingress, master or minion, as the Secret
 		loc.convertBasicAuth(secret, realm, secret.Object().Name+"-users")
 	}
@@ -395,12 +396,12 @@ func (in ingress) convertAccessControl(loc *location) {
 		}
 	}
 	loc.convertRateLimit(in.object.Name+"-limit", rateLimit{
-		rate: in.inherited("limit-req-rate"), key: in.inherited("limit-req-key"), burst: in.inherited("limit-req-burst"),
-		dryRun: in.inherited("limit-req-dry-run"),
-		status: in.inherited("limit-req-reject-code"), scale: in.inherited("limit-req-scale"),
+		rate: in.inheritedAnnotation("limit-req-rate"), key: in.inheritedAnnotation("limit-req-key"), burst: in.inheritedAnnotation("limit-req-burst"),
+		dryRun: in.inheritedAnnotation("limit-req-dry-run"),
+		status: in.inheritedAnnotation("limit-req-reject-code"), scale: in.inheritedAnnotation("limit-req-scale"),
 		ignored: []framework.Field{
-			in.inherited("limit-req-zone-size"), in.inherited("limit-req-log-level"), in.inherited("limit-req-no-delay"),
-			in.inherited("limit-req-delay"),
+			in.inheritedAnnotation("limit-req-zone-size"), in.inheritedAnnotation("limit-req-log-level"), in.inheritedAnnotation("limit-req-no-delay"),
+			in.inheritedAnnotation("limit-req-delay"),
 		},
 	})
 }

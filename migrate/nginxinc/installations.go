@@ -15,8 +15,9 @@ import (
 // This file finds the installations of the NGINX Ingress Controller in a cluster. Each has its own ingress class, ConfigMap and
 // address. Their routes must stay separate, because an installation may be meant for internal clients only.
 //
-// A framework.Field is a field of an input object. Close on a field makes its routes fail closed (reject all requests), and ClosesRoutes
-// reports whether that has happened. c.CloseAll does the same for all routes. Differs only adds a finding to the migration report.
+// A framework.Field is a field of an input object. FailClosed on a field makes its routes fail closed (reject all requests), and
+// ClosesRoutes reports whether that has happened. c.CloseAll does the same for all routes. Differs only adds a finding to the migration
+// report.
 
 const defaultClass = "nginx"
 
@@ -24,12 +25,12 @@ const defaultClass = "nginx"
 // the controller's flags name, or else from the ConfigMap nginx-config of the product's standard manifests.
 // An object fails closed if it is unclear which ConfigMap applies to it.
 func (c *converter) findInstallations() {
-	c.configMaps = map[string]framework.Field{}
+	c.configEntriesByClass = map[string]framework.Field{}
 	// First read the values of Helm releases. They only define an installation if the input has no workload of the controller.
 	for _, values := range c.Values() {
 		class, _ := values.Get("controller.ingressClass").Peek().(string) // older charts
 		class = cmp.Or(class, values.Get("controller.ingressClass.name").Text(), defaultClass)
-		c.configMaps[class] = c.helmConfigEntries(values)
+		c.configEntriesByClass[class] = c.helmConfigEntries(values)
 		if len(c.Workloads()) == 0 {
 			setting := func(path string) framework.Setting {
 				return framework.Setting{Value: values.Get(path).Text(), From: values.Get(path)}
@@ -53,10 +54,10 @@ func (c *converter) findInstallations() {
 		if class := framework.ClassOf(object); class != "" && !slices.Contains(c.classes, class) {
 			c.classes = append(c.classes, class)
 		}
-		_, known := c.configMaps[classOf(object)]
-		if len(c.configMaps) > 1 && !known {
+		_, known := c.configEntriesByClass[classOrDefault(object)]
+		if len(c.configEntriesByClass) > 1 && !known {
 			object.Get("metadata.name").
-				Close("several controllers run, and nothing says whose ConfigMap applies to it; write the class of one into spec.ingressClassName")
+				FailClosed("several controllers run, and nothing says whose ConfigMap applies to it; write the class of one into spec.ingressClassName")
 		}
 	}
 }
@@ -64,19 +65,19 @@ func (c *converter) findInstallations() {
 // useStandardConfigMap falls back to the ConfigMap nginx-config if there is at most one controller, and its ConfigMap is still unknown.
 // It does nothing for a live cluster, where the controller's flags would have named the ConfigMap.
 func (c *converter) useStandardConfigMap() {
-	if len(c.configMaps) > 1 || c.RunsInCluster() {
+	if len(c.configEntriesByClass) > 1 || c.RunsInCluster() {
 		return
 	}
 	class := defaultClass
-	if classes := slices.Collect(maps.Keys(c.configMaps)); len(classes) == 1 {
+	if classes := slices.Collect(maps.Keys(c.configEntriesByClass)); len(classes) == 1 {
 		class = classes[0]
 	}
 	// Many applications store the files of their own nginx in a ConfigMap named nginx-config. Keys such as "nginx.conf" reveal that.
 	isFile := func(key string) bool { return strings.Contains(key, ".") }
 	for _, configMap := range c.Objects("ConfigMap") {
 		data := configMap.Get("data")
-		if configMap.Name == "nginx-config" && !c.configMaps[class].Exists() && !slices.ContainsFunc(data.Keys(), isFile) {
-			c.configMaps[class] = data
+		if configMap.Name == "nginx-config" && !c.configEntriesByClass[class].Exists() && !slices.ContainsFunc(data.Keys(), isFile) {
+			c.configEntriesByClass[class] = data
 		}
 	}
 }
@@ -135,10 +136,10 @@ func (c *converter) readFlags(args framework.Field) {
 	if configMap := c.Find("ConfigMap", namespace, name); configMap != nil {
 		class = cmp.Or(class, defaultClass)
 		// Entries from Helm values may be replaced, but two different ConfigMaps for one class are a conflict.
-		if other := c.configMaps[class].Object(); other != nil && other.Kind == "ConfigMap" && other != configMap {
+		if other := c.configEntriesByClass[class].Object(); other != nil && other.Kind == "ConfigMap" && other != configMap {
 			c.CloseAll(args, "another controller has the same class and uses %s; convert one installation at a time", other)
 		}
-		c.configMaps[class] = configMap.Get("data")
+		c.configEntriesByClass[class] = configMap.Get("data")
 		return
 	}
 	// If the input consists of files, the named ConfigMap may exist although they lack it.
@@ -147,22 +148,24 @@ func (c *converter) readFlags(args framework.Field) {
 		return
 	}
 	// The controller runs without a ConfigMap. Still record its class, so that its objects do not get another controller's ConfigMap.
-	if class != "" && !c.configMaps[class].Exists() {
-		c.configMaps[class] = framework.Field{}
+	if class != "" && !c.configEntriesByClass[class].Exists() {
+		c.configEntriesByClass[class] = framework.Field{}
 	}
 }
 
-func classOf(object *framework.Object) string { return cmp.Or(framework.ClassOf(object), defaultClass) }
+func classOrDefault(object *framework.Object) string {
+	return cmp.Or(framework.ClassOf(object), defaultClass)
+}
 
 // defaultsOf returns the entries of the ConfigMap that applies to an object.
 func (c *converter) defaultsOf(object *framework.Object) framework.Field {
-	return c.entriesForClass(classOf(object))
+	return c.entriesForClass(classOrDefault(object))
 }
 
 // entriesForClass returns the ConfigMap entries of an ingress class. If there is only one ConfigMap, it applies to all classes.
 func (c *converter) entriesForClass(wanted string) framework.Field {
-	for class, entries := range c.configMaps {
-		if len(c.configMaps) == 1 || class == cmp.Or(wanted, defaultClass) {
+	for class, entries := range c.configEntriesByClass {
+		if len(c.configEntriesByClass) == 1 || class == cmp.Or(wanted, defaultClass) {
 			return entries
 		}
 	}
@@ -173,8 +176,8 @@ func (c *converter) entriesForClass(wanted string) framework.Field {
 // main Gateway has the label "". It serves the default class, or the only class if there is just one.
 func (c *converter) gatewayLabelOf(object *framework.Object) string {
 	label := ""
-	hasSeveralClasses := len(c.classes) > 1 || len(c.configMaps) > 1
-	if class := classOf(object); class != defaultClass && hasSeveralClasses {
+	hasSeveralClasses := len(c.classes) > 1 || len(c.configEntriesByClass) > 1
+	if class := classOrDefault(object); class != defaultClass && hasSeveralClasses {
 		label = strings.TrimPrefix(class, defaultClass+"-")
 	}
 	// If several installations share the class, SeparateGateway gives each one after the first its own label.

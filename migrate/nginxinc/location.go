@@ -20,7 +20,7 @@ import (
 // settings in different syntaxes, so their converters share these methods.
 //
 // A framework.Field argument is the input field that a setting comes from. Findings for the migration report are attached to it with
-// Note (information), Differs (the behavior changes) or Close (the rule rejects all requests).
+// Note (information), Differs (the behavior changes) or FailClosed (the rule rejects all requests).
 type location struct {
 	*converter
 	*framework.Rule
@@ -58,7 +58,7 @@ func (l *location) addPolicy(field framework.Field, name string, spec framework.
 
 // failClosed makes the rule reject all requests. Use it for a field that restricts access and cannot be converted.
 func (l *location) failClosed(field framework.Field, format string, args ...any) {
-	l.dependOn(field).Close(format, args...)
+	l.dependOn(field).FailClosed(format, args...)
 }
 
 // matchRegex makes the rule match a regular expression of nginx. flags, such as "(?i)", is put in front.
@@ -122,7 +122,7 @@ func (l *location) rewritePath(field framework.Field, target string) {
 	}
 	prefix, replacement, ok := asPrefixReplacement(l.pattern, target)
 	if !ok {
-		field.Close("a route can replace a prefix or the whole path, but cannot use groups or variables; write such a rewrite, " +
+		field.FailClosed("a route can replace a prefix or the whole path, but cannot use groups or variables; write such a rewrite, " +
 			"or an Ingress with headgate.io/rewrites")
 		return
 	}

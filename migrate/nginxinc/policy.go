@@ -18,8 +18,8 @@ import (
 // This file converts the Policy resources of the NGINX Ingress Controller into filters and EdgePolicies (headgate's policy resource).
 // A location stands for one nginx location block, and builds one rule of an HTTPRoute.
 //
-// Reading an input field marks it as converted. Use, AcceptText and AcceptBool mark a field whose value is not needed. An unread field
-// that might restrict access makes its routes fail closed, as does an explicit Close. Differs and Note only add a finding to the
+// Reading an input field marks it as converted. MarkConverted, AcceptText and AcceptBool mark a field whose value is not needed. An unread
+// field that might restrict access makes its routes fail closed, as does an explicit FailClosed. Differs and Note only add a finding to the
 // migration report. dependOn(field) makes the findings about that field apply to the location, and returns the field.
 
 const (
@@ -103,7 +103,7 @@ func (l *location) applyPoliciesOfType(policyType string, specs []framework.Fiel
 	case "jwt", "oidc":
 		l.failClosed(spec, noIssuerMessage)
 	case "waf":
-		spec.Use() // a disabled firewall needs no conversion
+		spec.MarkConverted() // a disabled firewall needs no conversion
 		if spec.Get("enable").Bool() {
 			l.failClosed(spec, noWAFMessage)
 		}
@@ -185,7 +185,7 @@ func (l *location) convertExternalAuth(spec framework.Field) {
 		l.failClosed(spec, "the server speaks TLS, or its port is unknown; write authServicePorts, or an EdgePolicy with authenticate.external")
 		return
 	}
-	spec.Get("authServicePorts").Use()
+	spec.Get("authServicePorts").MarkConverted()
 	spec.Get("sslVerify").AcceptBool() // it has no effect without TLS
 	external := framework.Map{"url": fmt.Sprintf("http://%s.%s.svc:%d%s", service, namespace, ports[0].Int(), spec.Get("authURI").Text())}
 	if signIn := spec.Get("authSigninURI"); signIn.Exists() {
@@ -215,7 +215,7 @@ func (l *location) convertIngressMTLS(spec framework.Field) {
 	mode := spec.Get("verifyClient").Text()
 	secret := snapshot.Key{Namespace: spec.Object().Namespace, Name: spec.Get("clientCertSecret").Text()}
 	if data, _ := l.SecretData(secret.Namespace, secret.Name); data["ca.crl"] != "" {
-		spec.Close("its Secret has a revocation list, and a Gateway checks none; serve the host from an Ingress with auth-tls-secret")
+		spec.FailClosed("its Secret has a revocation list, and a Gateway checks none; serve the host from an Ingress with auth-tls-secret")
 	}
 	if depth := spec.Get("verifyDepth"); depth.Exists() {
 		depth.Note("chains of any length are accepted")

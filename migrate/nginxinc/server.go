@@ -15,8 +15,8 @@ import (
 // rules so that headgate chooses the same rule for a request as nginx did.
 //
 // A location is one nginx location block. It embeds the Gateway API rule that it becomes, whose path is Matches[0].Path.
-// Problems are reported on the fields of input objects: Differs adds a warning to the migration report, and Close also makes routes fail
-// closed. A route or rule is affected only by the fields in its From list.
+// Problems are reported on the fields of input objects: Differs adds a warning to the migration report, and FailClosed also makes routes
+// fail closed. A route or rule is affected only by the fields in its From list.
 type server struct {
 	*converter
 	// root is the Ingress, master Ingress or VirtualServer that defines the host.
@@ -84,7 +84,7 @@ const hostConflictMessage = "%s has the same host, and the controller serves onl
 func (c *converter) closeUnlessOwner(r *framework.Route) {
 	for _, field := range hostsOf(r.Source) {
 		if owner := c.ownerOf(r.Source, field.Text()); owner != r.Source && slices.Contains(r.Hostnames, field.Text()) {
-			field.Close(hostConflictMessage, owner)
+			field.FailClosed(hostConflictMessage, owner)
 			for _, rule := range r.Rules {
 				rule.From = append(rule.From, field) // the finding only affects the rules that list its field
 			}
@@ -125,26 +125,26 @@ func (s *server) finish() {
 // applyTLS chooses the route's Gateway and adds the redirect to HTTPS, if any. mtlsLocation is a location of the host that asks for
 // client certificates, or nil.
 func (s *server) applyTLS(route *framework.Route, mtlsLocation *location) {
-	status := s.redirectCode
+	redirectCode := s.redirectCode
 	hasTLS := slices.ContainsFunc(route.On, framework.Listener.IsHTTPS) // On lists the route's listeners.
 	gateway := s.gatewayLabelOf(s.root)
 	if mtlsLocation != nil {
 		route.From = append(route.From, mtlsLocation.clientCertPolicy)
 		if !hasTLS {
-			mtlsLocation.clientCertPolicy.Close("it asks for client certificates, and host %s has no TLS; give it a certificate",
+			mtlsLocation.clientCertPolicy.FailClosed("it asks for client certificates, and host %s has no TLS; give it a certificate",
 				strings.Join(route.Hostnames, ""))
 		}
 		// Gateway API verifies client certificates for a whole port, so the host moves to a separate Gateway.
 		gateway = s.VerifyingGateway(gateway, mtlsLocation.clientCA, mtlsLocation.clientCertMode)
-		status = cmp.Or(status, statusMovedPermanently) // Always redirect, because plain HTTP would bypass the certificate check.
+		redirectCode = cmp.Or(redirectCode, statusMovedPermanently) // Always redirect, because plain HTTP would bypass the certificate check.
 	}
 	for i := range route.On {
 		route.On[i].Gateway = gateway
 	}
-	if status == 0 || !hasTLS {
+	if redirectCode == 0 || !hasTLS {
 		return
 	}
-	for _, rule := range s.RedirectToHTTPS(route, status).Rules {
+	for _, rule := range s.RedirectToHTTPS(route, redirectCode).Rules {
 		if s.httpsPort != 0 {
 			rule.Filters[0].RequestRedirect.Port = new(gatewayv1.PortNumber(s.httpsPort))
 		}

@@ -11,7 +11,7 @@ import (
 )
 
 // virtualServer converts a VirtualServer and the VirtualServerRoutes that it delegates paths to into HTTPRoutes.
-// Problems are reported on the input field: with Close if the route must reject all requests, and otherwise with Differs or Note.
+// Problems are reported on the input field: with FailClosed if the route must reject all requests, and otherwise with Differs or Note.
 //
 // The VirtualServer and each VirtualServerRoute get a serverRoute, which is the future HTTPRoute. Each entry of their spec.routes or
 // spec.subroutes, such as {path: /tea, action: {pass: tea}}, becomes a location, which is a future rule of that HTTPRoute.
@@ -58,7 +58,7 @@ func (v *virtualServer) convertHost() (children []*framework.Object) {
 	// If several objects have the same host, the controller serves only the oldest.
 	host := v.root.Get("spec.host")
 	if owner := v.ownerOf(v.root, host.Text()); owner != v.root {
-		host.Close(hostConflictMessage, owner)
+		host.FailClosed(hostConflictMessage, owner)
 	}
 	v.finish() // resolves the precedence among the locations, and stores their rules in the routes added above
 	return children
@@ -118,22 +118,22 @@ func (v *virtualServer) newServerRoute(source *framework.Object, from []framewor
 
 // convertDelegation converts the VirtualServerRoute that an entry refers to, and returns that object. If the object is missing or the
 // controller would not serve it, the delegated path fails closed and the result is nil.
-func (v *virtualServer) convertDelegation(rootRoute *serverRoute, route framework.Field) *framework.Object {
-	namespace, name := parseReference(v.root.Namespace, route.Get("route").Text())
+func (v *virtualServer) convertDelegation(rootRoute *serverRoute, entry framework.Field) *framework.Object {
+	namespace, name := parseReference(v.root.Namespace, entry.Get("route").Text())
 	child := v.Find(kindVirtualServerRoute, namespace, name)
-	path := route.Get("path").Text()
+	path := entry.Get("path").Text()
 	if !v.canDelegateTo(child, path) {
-		l := v.newLocation(rootRoute, route)
-		l.failClosed(route,
+		l := v.newLocation(rootRoute, entry)
+		l.failClosed(entry,
 			"VirtualServerRoute %s/%s is not in the input, is rejected, or has another host or a path outside of this one; add or correct it",
 			namespace, name)
 		rootRoute.locations = append(rootRoute.locations, l)
 		return nil
 	}
 	child.Get("spec.ingressClassName").AcceptText()
-	childRoute := v.newServerRoute(child, []framework.Field{route})
+	childRoute := v.newServerRoute(child, []framework.Field{entry})
 	for _, sub := range child.Get("spec.subroutes").Items() {
-		v.convertRoute(&childRoute, sub, route)
+		v.convertRoute(&childRoute, sub, entry)
 	}
 	v.serverRoutes = append(v.serverRoutes, childRoute)
 	return child
@@ -153,9 +153,9 @@ func (v *virtualServer) canDelegateTo(child *framework.Object, path string) bool
 
 // newLocation creates a location that matches an entry's path. The path may start with one of nginx's modifiers: "~" (regular
 // expression), "~*" (case-insensitive regular expression), "=" (exact) or "^~" (prefix that beats regular expressions).
-func (v *virtualServer) newLocation(target *serverRoute, route framework.Field) *location {
-	l := &location{converter: v.converter, Rule: &framework.Rule{From: []framework.Field{route}}, source: target.route.Source}
-	path := route.Get("path").Text()
+func (v *virtualServer) newLocation(target *serverRoute, entry framework.Field) *location {
+	l := &location{converter: v.converter, Rule: &framework.Rule{From: []framework.Field{entry}}, source: target.route.Source}
+	path := entry.Get("path").Text()
 	switch withoutModifier := strings.TrimSpace(strings.TrimLeft(path, "=~*")); {
 	case strings.HasPrefix(path, "~*"):
 		l.matchRegex("(?i)", withoutModifier)
@@ -178,17 +178,17 @@ func (v *virtualServer) newLocation(target *serverRoute, route framework.Field) 
 // convertRoute converts one entry of spec.routes or spec.subroutes. The entry may have a list of matches, each with conditions and an
 // action of its own. Each match gets a location, and the entry's own action gets a last location for all other requests.
 // parent is the delegating entry, from which a subroute inherits policies and snippets. For a top-level entry, it is the entry itself.
-func (v *virtualServer) convertRoute(target *serverRoute, route, parent framework.Field) {
+func (v *virtualServer) convertRoute(target *serverRoute, entry, parent framework.Field) {
 	inherited := func(key string) framework.Field {
-		parent.Get(key).Use() // counts as converted even if the subroute overrides it
-		if route.Get(key).Exists() {
-			return route.Get(key)
+		parent.Get(key).MarkConverted() // counts as converted even if the subroute overrides it
+		if entry.Get(key).Exists() {
+			return entry.Get(key)
 		}
 		return parent.Get(key)
 	}
 	previousRank := -1 // the Gateway API precedence of the previous match, where the highest wins; -1 before the first match
-	for _, entryOrMatch := range append(route.Get("matches").Items(), route) {
-		l := v.newLocation(target, route)
+	for _, entryOrMatch := range append(entry.Get("matches").Items(), entry) {
+		l := v.newLocation(target, entry)
 		conditions := entryOrMatch.Get("conditions").Items()
 		for _, condition := range conditions {
 			l.addCondition(condition)
@@ -223,13 +223,13 @@ func (c *converter) listenerPort(name framework.Field) int {
 				listener.Get("protocol").AcceptText()
 				listener.Get("ssl").AcceptBool()
 				if listener.Get("ipv4").Exists() || listener.Get("ipv6").Exists() {
-					name.Close("the listener is bound to one address, and a Gateway serves all of its own; give the route a Gateway with that address")
+					name.FailClosed("the listener is bound to one address, and a Gateway serves all of its own; give the route a Gateway with that address")
 				}
 				return listener.Get("port").Int()
 			}
 		}
 	}
-	name.Close("no GlobalConfiguration in the input has this listener; add it")
+	name.FailClosed("no GlobalConfiguration in the input has this listener; add it")
 	return 0
 }
 

@@ -11,7 +11,7 @@ import (
 )
 
 // This file converts Traefik's access control middlewares. Each converter takes the middleware's configuration and returns the spec of
-// an EdgePolicy, headgate's policy resource. Calling Close on an input field makes the routes that use it reject all requests; Differs
+// an EdgePolicy, headgate's policy resource. Calling FailClosed on an input field makes the routes that use it reject all requests; Differs
 // and Note only add a finding to the migration report.
 //
 // The parameter result is the converted middleware, to which a converter can add header edits. The scope s identifies the Traefik
@@ -42,7 +42,7 @@ func (t *translation) convertIPAllowList(s scope, config framework.Field) framew
 	switch {
 	case reliesOnUntrustedProxy(depth, excluded, trustedProxies):
 		// headgate would take that proxy for the client. If the list is 10.0.0.0/8 and the proxy is 10.0.0.5, everyone would get in.
-		strategy.Close("headgate finds the client by the addresses of the proxies; list them all in forwardedHeaders.trustedIPs of the entry " +
+		strategy.FailClosed("headgate finds the client by the addresses of the proxies; list them all in forwardedHeaders.trustedIPs of the entry " +
 			"point, write depth: 1, and convert again")
 	case depth <= 0 && len(excluded) == 0: // Without a strategy, Traefik checks the address of the connection.
 		t.connectionIPChecks = append(t.connectionIPChecks, config)
@@ -54,7 +54,7 @@ func (t *translation) convertIPAllowList(s scope, config framework.Field) framew
 	}
 	ranges := config.Get("sourceRange").Texts()
 	if len(ranges) == 0 {
-		config.Close("Traefik does not serve a list without sourceRange")
+		config.FailClosed("Traefik does not serve a list without sourceRange")
 		return nil
 	}
 	return framework.Map{"clients": framework.Map{"allow": toCIDRs(ranges)}}
@@ -76,7 +76,7 @@ func (t *translation) convertBasicAuth(result *step, middleware middlewareDefini
 			map[string][]framework.Value{"auth": htpasswdLines})
 	}
 	if secret == "" {
-		config.Close("it names no Secret")
+		config.FailClosed("it names no Secret")
 		return nil
 	}
 	basic := framework.Map{"secret": secret, "realm": cmp.Or(config.Get("realm").Text(), "traefik")}
@@ -100,7 +100,7 @@ var unforwardableHeader = regexp.MustCompile(
 func (t *translation) convertForwardAuth(result *step, s scope, middleware middlewareDefinition, config framework.Field) framework.Map {
 	address, err := url.Parse(config.Get("address").Text())
 	if err != nil || address.Host == "" || address.User != nil {
-		config.Close("its address must be a URL without a password")
+		config.FailClosed("its address must be a URL without a password")
 		return nil
 	}
 	traefikNamespace := cmp.Or(s.installation.namespace, middleware.namespace)
@@ -120,7 +120,7 @@ func (t *translation) convertForwardAuth(result *step, s scope, middleware middl
 	reportDroppedAuthOptions(config)
 	for _, key := range []string{"forwardBody", "preserveRequestMethod"} {
 		if config.Get(key).Bool() {
-			config.Get(key).Close("the server is asked with GET and without the body; write an ExternalAuth filter")
+			config.Get(key).FailClosed("the server is asked with GET and without the body; write an ExternalAuth filter")
 		}
 	}
 	if requestHeaders := config.Get("authRequestHeaders"); len(requestHeaders.Texts()) > 0 {
@@ -130,7 +130,7 @@ func (t *translation) convertForwardAuth(result *step, s scope, middleware middl
 		skip.Differs("the server's certificate is verified; name a ConfigMap with its authority in external.ca of the EdgePolicy")
 	}
 	if pattern := config.Get("authResponseHeadersRegex"); pattern.Text() != "" {
-		pattern.Close("clients could forge these headers; list them in authResponseHeaders, and convert again")
+		pattern.FailClosed("clients could forge these headers; list them in authResponseHeaders, and convert again")
 	}
 	return spec
 }

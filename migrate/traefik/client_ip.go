@@ -10,7 +10,7 @@ import (
 )
 
 // readTrustedProxies reads which proxies may tell a Traefik entry point the client IP, by X-Forwarded-For or by the PROXY protocol.
-// Each option has its input field in "from", on which Note and Differs add a line to the migration report. Close also makes the
+// Each option has its input field in "from", on which Note and Differs add a line to the migration report. FailClosed also makes the
 // affected routes fail closed. addSettingValues writes a setting into the generated headgate.yaml.
 func (t *translation) readTrustedProxies(e *entryPoint) {
 	if trustAll := e.option("forwardedheaders.insecure"); trustAll.isTrue() {
@@ -54,7 +54,7 @@ func (t *translation) chooseClientIPSource() {
 		t.addSettingValues(trusted.from, "useForwardedHeaders", "true")
 	}
 	for _, check := range t.connectionIPChecks {
-		check.Close("it checks the address of the connection, while another list checks the one in X-Forwarded-For, and headgate has " +
+		check.FailClosed("it checks the address of the connection, while another list checks the one in X-Forwarded-For, and headgate has " +
 			"one client IP for both; use an ipAllowList with ipStrategy.depth: 1 here, too, and convert again")
 	}
 }

@@ -13,7 +13,7 @@ import (
 // that cannot be read might restrict access, so the converted routes then fail closed: they reject all requests.
 //
 // An installation is one deployment of Traefik. Its static configuration is collected in install.options, under keys such as "log.level",
-// and its dynamic configuration in install.files. A framework.Field is one field of an input manifest. Close makes the routes that
+// and its dynamic configuration in install.files. A framework.Field is one field of an input manifest. FailClosed makes the routes that
 // depend on a field fail closed, and CloseAll does so for all routes. A remedy tells the user how to make the configuration readable.
 
 // closeForUnreadableConfig makes all routes fail closed, because a field refers to configuration that cannot be read.
@@ -142,7 +142,7 @@ func (t *translation) readConfigMapFiles(install *installation, configMap framew
 		switch f := object.Get("data").Key(name); {
 		case strings.HasSuffix(name, ".toml"):
 			f.Note("TOML is not read; write it as YAML, and convert again")
-			t.closeIfRestricting(f)
+			t.closeAllIfTextRestricts(f)
 		case strings.HasSuffix(name, ".yaml") || strings.HasSuffix(name, ".yml"):
 			t.readFile(install, f)
 		}
@@ -155,7 +155,7 @@ func (t *translation) readFile(install *installation, text framework.Field) {
 	file := text.YAML()
 	// The file is empty, or is not valid YAML, for example because it is a template.
 	if len(file.Keys()) == 0 {
-		t.closeIfRestricting(text)
+		t.closeAllIfTextRestricts(text)
 	}
 	install.files = append(install.files, file)
 	if !file.Get("entryPoints").Exists() && !file.Get("entrypoints").Exists() {
@@ -177,8 +177,8 @@ var globalRestriction = regexp.MustCompile(`(?is)clientAuth|` +
 	// Anywhere after that, a setting of middlewares.
 	`.*middlewares\s*[=:]`)
 
-// closeIfRestricting searches the raw text of a file that cannot be parsed, and makes all routes fail closed if it may restrict access.
-func (t *translation) closeIfRestricting(file framework.Field) {
+// closeAllIfTextRestricts searches the raw text of a file that cannot be parsed, and makes all routes fail closed if it may restrict access.
+func (t *translation) closeAllIfTextRestricts(file framework.Field) {
 	text, _ := file.Peek().(string) // Peek returns the raw value without marking the field as converted.
 	if globalRestriction.MatchString(text) {
 		t.CloseAll(file, "it may give entry points middlewares, or demand client certificates; write it as plain YAML, and convert again")
@@ -199,6 +199,6 @@ func (in *installation) findInFiles(section, name string) framework.Field {
 // automatically for Kubernetes objects, but not for files or Helm values.
 func failClosedOnUnreadFields(f framework.Field) {
 	for _, field := range f.Unread() {
-		field.Close("it is not converted, and may restrict access")
+		field.FailClosed("it is not converted, and may restrict access")
 	}
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // This file adapts the Gateway API routes that Traefik serves. These routes are copied, but they also depend on Traefik's Middlewares
-// and on the settings of its entry points (listening ports). Calling Close on an input field makes the route reject all requests, and
+// and on the settings of its entry points (listening ports). Calling FailClosed on an input field makes the route reject all requests, and
 // Differs only adds a warning to the report.
 //
 // A "step" is one converted middleware. A "branch" is a set of paths, together with the one rewrite or redirect that the middlewares
@@ -35,8 +35,8 @@ func (t *translation) gatewayAPIInstallation() *installation {
 // a Gateway name the container port.
 func (in *installation) entryPointAt(port int, udp bool) *entryPoint { //nolint:revive // flag-parameter: a fact about the route
 	for _, e := range in.entryPoints {
-		isExposed := e.port != 0
-		hasPort := e.containerPort == port || e.port == port
+		isExposed := e.publicPort != 0
+		hasPort := e.containerPort == port || e.publicPort == port
 		if isExposed && hasPort && e.udp == udp {
 			return e
 		}
@@ -61,7 +61,7 @@ func (in *installation) isUnreachable(l gatewayv1.Listener) bool {
 // externalPort maps a listener's port to the port that clients use, for example 8443 to 443.
 func (in *installation) externalPort(port gatewayv1.PortNumber, udp bool) gatewayv1.PortNumber {
 	if e := in.entryPointAt(int(port), udp); e != nil {
-		return gatewayv1.PortNumber(e.port)
+		return gatewayv1.PortNumber(e.publicPort)
 	}
 	return port
 }
@@ -98,7 +98,7 @@ func (a *routeAdapter) applyEntryPoint(port int, protocol gatewayv1.ProtocolType
 		return nil
 	}
 	if a.redirects[entry] == nil {
-		a.redirects[entry] = a.addRedirectRoute(redirectRouter, entry.port)
+		a.redirects[entry] = a.addRedirectRoute(redirectRouter, entry.publicPort)
 	}
 	return a.redirects[entry]
 }
@@ -124,7 +124,7 @@ func (a *routeAdapter) closeForClientCertificates(e *entryPoint) {
 	a.recordMinTLSVersions(options)
 	for _, f := range options {
 		if f.Get("clientAuth").Exists() && f.Get("clientAuth.clientAuthType").Peek() != "NoClientCert" {
-			a.route.Source.Get("spec.parentRefs").Close("%s asks for client certificates on its listener; write tls.frontend into the Gateway",
+			a.route.Source.Get("spec.parentRefs").FailClosed("%s asks for client certificates on its listener; write tls.frontend into the Gateway",
 				f.Object())
 		}
 	}
@@ -182,7 +182,7 @@ func (t *translation) adaptGatewayRoute(route *framework.Route) {
 	adapter := &routeAdapter{translation: t, install: t.gatewayAPIInstallation(), route: route, redirects: map[*entryPoint]*framework.Route{}}
 	// Check only the namespace, because this provider's label selector applies to GatewayClasses, not to routes.
 	if !adapter.install.scopeOf("kubernetesgateway").IncludesNamespace(route.Source.Namespace) {
-		t.LeaveUnwatched(route.Source)
+		t.DropUnwatched(route.Source)
 		return
 	}
 	route.Installation = adapter.install.model
@@ -206,14 +206,14 @@ func (t *translation) adaptGatewayRoute(route *framework.Route) {
 		steps := slices.Clone(adapter.entryPointSteps)
 		for _, extensionRef := range routeRule.Extensions {
 			if extensionRef.Kind == "Middleware" && strings.HasPrefix(extensionRef.Group, "traefik.") {
-				extensionRef.Field.Use() // Mark the filter as converted.
+				extensionRef.Field.MarkConverted() // Mark the filter as converted.
 				routeScope := scope{installation: adapter.install, namespace: route.Source.Namespace}
 				// The reference has no namespace of its own (""), and is not inside a chain middleware (nil).
 				steps = append(steps, t.resolveMiddleware(routeScope, extensionRef.Name, "", extensionRef.Field, nil)...)
 			}
 		}
 		if slices.ContainsFunc(steps, func(st *step) bool { return !st.allowsHosts(route.Hostnames...) }) {
-			route.Source.Get("spec.hostnames").Close("allowedHosts of a middleware does not list all hosts of the route")
+			route.Source.Get("spec.hostnames").FailClosed("allowedHosts of a middleware does not list all hosts of the route")
 		}
 		applyStepsToExistingRule(routeRule, steps, scheme)
 	}
@@ -255,7 +255,7 @@ func applyStepsToExistingRule(routeRule *framework.Rule, steps []*step, scheme s
 		if isSinglePrefix && len(branches) == 1 && !alreadyChangesURL {
 			singleBranch = branches[0]
 		} else {
-			ruleInInput.Close("its middlewares do not treat all paths of the rule alike; write a rule with one PathPrefix for each")
+			ruleInInput.FailClosed("its middlewares do not treat all paths of the rule alike; write a rule with one PathPrefix for each")
 		}
 	}
 	applySteps(routeRule, steps, singleBranch, scheme)

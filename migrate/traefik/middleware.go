@@ -18,7 +18,7 @@ import (
 
 // step is a converted Traefik middleware: the policy, header edits and filters that a rule needs in order to behave the same.
 type step struct {
-	// from is the middleware in the input. Calling Close on such a field makes the routes that use it fail closed (reject all requests).
+	// from is the middleware in the input. Calling FailClosed on such a field makes the routes that use it fail closed (reject all requests).
 	// Differs and Note only add a finding to the migration report.
 	from framework.Field
 	// restrictsAccess is true if the middleware may deny requests. That is also assumed for any middleware that is not understood.
@@ -89,15 +89,15 @@ func (t *translation) resolveObject(s scope, kind, name, namespace string, refFi
 	}
 	switch {
 	case qualified && provider != "kubernetescrd":
-		refField.Close("%s %s of provider %s is not in the input; write it as an object, and convert again", kind, name, provider)
+		refField.FailClosed("%s %s of provider %s is not in the input; write it as an object, and convert again", kind, name, provider)
 	case len(found) == 0 && !qualified && s.namespace == "":
-		refField.Close("Traefik finds no %s by this name; write NAMESPACE-NAME@kubernetescrd", kind)
+		refField.FailClosed("Traefik finds no %s by this name; write NAMESPACE-NAME@kubernetescrd", kind)
 	case len(found) == 0:
-		refField.Close("%s %s is not in the input; add it, and convert again", kind, name)
+		refField.FailClosed("%s %s is not in the input; add it, and convert again", kind, name)
 	case found[0].Namespace != found[len(found)-1].Namespace: // For example, a-b-c can mean a/b-c or a-b/c.
-		refField.Close("%s may mean %s or %s; rename one", name, found[0], found[len(found)-1])
+		refField.FailClosed("%s may mean %s or %s; rename one", name, found[0], found[len(found)-1])
 	case !s.scopeOf("kubernetescrd").Includes(found[0]):
-		refField.Close("Traefik does not serve this, because it does not watch the namespace or the labels of %s", found[0])
+		refField.FailClosed("Traefik does not serve this, because it does not watch the namespace or the labels of %s", found[0])
 	default:
 		isInAnnotationOrFlag := s.namespace == "" // Such references may point into any namespace.
 		if isInAnnotationOrFlag || t.mayRefer(s, found[0].Namespace, refField) {
@@ -111,7 +111,7 @@ func (t *translation) resolveObject(s scope, kind, name, namespace string, refFi
 func (t *translation) mayRefer(s scope, namespace string, refField framework.Field) bool {
 	allowed := namespace == s.namespace || s.allows("kubernetescrd", "allowcrossnamespace")
 	if !allowed {
-		refField.Close("Traefik does not serve this, because it refers to namespace %s and allowCrossNamespace is off", namespace)
+		refField.FailClosed("Traefik does not serve this, because it refers to namespace %s and allowCrossNamespace is off", namespace)
 	}
 	return allowed
 }
@@ -120,7 +120,7 @@ func (t *translation) mayRefer(s scope, namespace string, refField framework.Fie
 func (t *translation) resolveMiddlewareRefs(s scope, list framework.Field, parentChains []string) (steps []*step) {
 	for _, ref := range list.Items() {
 		if name, isText := ref.Peek().(string); isText {
-			ref.Use() // Mark the field as converted.
+			ref.MarkConverted() // Mark the field as converted.
 			steps = append(steps, t.resolveMiddleware(s, name, "", ref, parentChains)...)
 		} else {
 			steps = append(steps, t.resolveMiddleware(s, ref.Get("name").Text(), ref.Get("namespace").Text(), ref, parentChains)...)
@@ -170,7 +170,7 @@ func (t *translation) resolveMiddleware(refScope scope, name, namespace string, 
 	in := defScope.installation
 	id := in.namespace + "/" + in.name + " " + defScope.namespace + "/" + def.name
 	if slices.Contains(parentChains, id) {
-		refField.Close("the chain contains itself")
+		refField.FailClosed("the chain contains itself")
 		return []*step{{from: refField, restrictsAccess: true}}
 	}
 	if cached := t.middlewareSteps[id]; cached != nil {
@@ -194,7 +194,7 @@ func (t *translation) convertMiddleware(s scope, def middlewareDefinition) *step
 	result := &step{from: def.from}
 	if len(def.spec.Keys()) != 1 {
 		result.restrictsAccess = true
-		def.spec.Close("Traefik serves only a middleware of exactly one type")
+		def.spec.FailClosed("Traefik serves only a middleware of exactly one type")
 		return result
 	}
 	kind := def.spec.Keys()[0]
@@ -241,10 +241,10 @@ func (t *translation) convertMiddleware(s scope, def middlewareDefinition) *step
 		config.Differs("headgate does not translate gRPC-Web")
 	case "plugin":
 		result.restrictsAccess = true
-		config.Close("plugin %s may restrict access; rebuild it with an EdgePolicy or a Lua plugin", strings.Join(config.Keys(), ", "))
+		config.FailClosed("plugin %s may restrict access; rebuild it with an EdgePolicy or a Lua plugin", strings.Join(config.Keys(), ", "))
 	default:
 		result.restrictsAccess = true
-		config.Close("headgate has no equivalent")
+		config.FailClosed("headgate has no equivalent")
 	}
 	if policySpec != nil {
 		result.policy = t.PolicyIn(def.namespace, def.from, strings.ToLower(normalizeName(def.name)), policySpec)
@@ -258,7 +258,7 @@ func convertRateLimit(config framework.Field) framework.Map {
 	average := float64(config.Get("average").Int())
 	period := cmp.Or(config.Get("period").Duration(), time.Second)
 	if average <= 0 {
-		config.Use() // There is no limit, so only mark the fields as converted.
+		config.MarkConverted() // There is no limit, so only mark the fields as converted.
 		return nil
 	}
 	// headgate has no burst setting: a client may send all requests of one window at once. So use a window of a minute if one second's

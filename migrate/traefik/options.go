@@ -110,7 +110,7 @@ func optionOfEnvVar(variable string) (key string, found bool) {
 }
 
 // addEnvironment adds the options from a container's env list. A value that comes from valueFrom is not available. If such an option
-// may restrict access, Close reports that, and the affected routes reject all requests.
+// may restrict access, FailClosed reports that, and the affected routes reject all requests.
 func (o options) addEnvironment(list framework.Field) {
 	for _, variable := range list.Items() {
 		if key, found := optionOfEnvVar(variable.Get("name").Text()); found {
@@ -118,7 +118,7 @@ func (o options) addEnvironment(list framework.Field) {
 			mayRestrictAccess := strings.HasSuffix(key, ".middlewares") || strings.HasSuffix(key, ".tls.options")
 			if from := variable.Get("valueFrom"); from.Exists() && mayRestrictAccess {
 				value = "unknown" // Use a name that will not resolve, so that the routes fail closed.
-				from.Close("it is not read; write the value itself, and convert again")
+				from.FailClosed("it is not read; write the value itself, and convert again")
 			}
 			o[key] = &option{value: value, from: variable}
 		}

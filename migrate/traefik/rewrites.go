@@ -21,13 +21,13 @@ import (
 // rewrites or redirects.
 //
 // A framework.Field is a field of the Traefik configuration. Three of its methods add a finding to the migration report: Note
-// (information), Differs (the behavior changes) and Close (the routes fail closed, and reject all requests).
+// (information), Differs (the behavior changes) and FailClosed (the routes fail closed, and reject all requests).
 
 // urlTransform simulates a middleware that rewrites the path or redirects.
 type urlTransform struct {
 	run func(*request)
-	// paths and hosts are the literals in the middleware's patterns.
-	paths, hosts []string
+	// literalPaths and hosts are the literals in the middleware's patterns.
+	literalPaths, literalHosts []string
 	// needsHost is true if the result also depends on part of the hostname, so that the simulation needs an exact host.
 	needsHost bool
 	// isRewrite is true for a rewrite, and false for a redirect.
@@ -92,7 +92,7 @@ func readURLTransform(kind string, config framework.Field) *urlTransform {
 		path := config.Get("path").Text()
 		return &urlTransform{run: func(r *request) { r.path = withLeadingSlash(path) }}
 	case "stripPrefix":
-		config.Get("forceSlash").Use() // Only mark the field as converted. The path always keeps a leading slash.
+		config.Get("forceSlash").MarkConverted() // Only mark the field as converted. The path always keeps a leading slash.
 		var patterns []string
 		for _, prefix := range config.Get("prefixes").Texts() {
 			patterns = append(patterns, regexp.QuoteMeta(strings.TrimSpace(prefix)))
@@ -156,18 +156,18 @@ func newRegexTransform(config framework.Field, patterns []string, apply func(*re
 	for _, pattern := range patterns {
 		re, err := regexp.Compile(strings.TrimSpace(pattern))
 		if err != nil {
-			config.Close("the regular expression is invalid")
+			config.FailClosed("the regular expression is invalid")
 			return nil
 		}
 		hosts, paths, anyHost, ok := rule.ExtractLiterals(re) // anyHost means that no exact host is needed to simulate the pattern.
 		if !ok {
-			config.Close(
+			config.FailClosed(
 				"Gateway API replaces only a whole path or a literal prefix, and this regular expression asks for more; write a rule for each path")
 			return nil
 		}
 		compiled = append(compiled, re)
-		transform.hosts = append(transform.hosts, hosts...)
-		transform.paths = append(transform.paths, paths...)
+		transform.literalHosts = append(transform.literalHosts, hosts...)
+		transform.literalPaths = append(transform.literalPaths, paths...)
 		transform.needsHost = transform.needsHost || !anyHost
 	}
 	transform.run = func(r *request) {
@@ -274,11 +274,11 @@ func (s *simulation) literalPaths() []string {
 			// Undo an added prefix: after addPrefix /v1, the literal /v1/old corresponds to /old.
 			literals = append(literals, strings.TrimPrefix(later, strings.TrimSuffix(st.addedPrefix, "/")))
 			// Put back each prefix that this step may have stripped.
-			for _, prefix := range st.paths {
+			for _, prefix := range st.literalPaths {
 				literals = append(literals, strings.TrimSuffix(prefix, "/")+later)
 			}
 		}
-		literals = append(literals, st.paths...)
+		literals = append(literals, st.literalPaths...)
 	}
 	literals = append(literals, "") // The empty literal stands for the root.
 	slices.SortFunc(literals, func(a, b string) int { return cmp.Or(len(a)-len(b), cmp.Compare(a, b)) })
@@ -387,7 +387,7 @@ func (c chain) branches(match rule.Match, scheme string, port int) (all []branch
 	if !match.Host.IsExact() {
 		sim.start.host = sampleHost + strings.TrimPrefix(match.Host.Name, "*")
 		for _, st := range transforms {
-			for _, host := range st.hosts {
+			for _, host := range st.literalHosts {
 				if part, found := match.Intersect(rule.Match{Host: rule.Host{Name: host}}); found {
 					all = append(all, c.branches(part, scheme, port)...)
 				}
@@ -398,7 +398,7 @@ func (c chain) branches(match rule.Match, scheme string, port int) (all []branch
 	lacksExactHost := !match.Host.IsExact() && slices.ContainsFunc(transforms, func(st *step) bool { return st.needsHost })
 	if !convertible || lacksExactHost {
 		for _, st := range transforms {
-			st.from.Close("Gateway API can replace the host, and the whole path or a prefix, only by fixed texts, and this asks for more")
+			st.from.FailClosed("Gateway API can replace the host, and the whole path or a prefix, only by fixed texts, and this asks for more")
 		}
 		return append(all, branch{Match: match})
 	}

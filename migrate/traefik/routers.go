@@ -18,7 +18,7 @@ import (
 // its entry points are its listening ports.
 //
 // A framework.Field is a position in an input object. Three of its methods add to the migration report: Note informs, Differs warns of
-// changed behaviour, and Close also makes the converted rules reject all requests. Use only marks a field as read.
+// changed behaviour, and FailClosed also makes the converted rules reject all requests. MarkConverted only marks a field as read.
 
 // router is a Traefik router: a match rule with its middlewares and backends. Each route of an IngressRoute and each path of an
 // Ingress becomes one router.
@@ -58,7 +58,7 @@ func reportIgnoredAnnotations(object *framework.Object) {
 			continue
 		}
 		if accessAnnotation.MatchString(name) {
-			object.Annotation(name).Close("Traefik 2 and 3 ignore it, but it may be meant to restrict access; remove it, or write a Middleware")
+			object.Annotation(name).FailClosed("Traefik 2 and 3 ignore it, but it may be meant to restrict access; remove it, or write a Middleware")
 		} else {
 			object.Annotation(name).Note("Traefik 2 and 3 ignore it")
 		}
@@ -73,9 +73,9 @@ func (t *translation) readRoutes(object *framework.Object) {
 	}
 	switch in, unwatched := t.installationFor(object, provider); {
 	case unwatched: // A Traefik has the object's class, but watches other namespaces, kinds or labels. Converting would publish the object.
-		t.LeaveUnwatched(object)
+		t.DropUnwatched(object)
 	case in == nil:
-		object.Get("spec").Close("it names no class, and each Traefik of the input serves only its own")
+		object.Get("spec").FailClosed("it names no class, and each Traefik of the input serves only its own")
 	case object.Kind == "Ingress":
 		t.readIngress(in, object)
 	default:
@@ -105,7 +105,7 @@ func (r *router) parseRule(text string, priority int) {
 		r.matches = []rule.Match{{OmittedMatcher: "so many alternatives"}}
 	case err != nil && r.restrictsAccess():
 		r.matches = rule.Widen(text)
-		r.from.Close("its middlewares may restrict access, so all that its rule may mean is closed; correct the rule, and convert again: %v", err)
+		r.from.FailClosed("its middlewares may restrict access, so all that its rule may mean is closed; correct the rule, and convert again: %v", err)
 	case err != nil:
 		r.from.Differs("its rule is left out: %v", err)
 	}
@@ -124,15 +124,15 @@ func (t *translation) readIngressRoute(s scope, object *framework.Object) {
 	t.Uncounted[object] = len(object.Get("spec.routes").Items()) > 0
 	for _, route := range object.Get("spec.routes").Items() {
 		r := t.routerOfRoute(s, object, route, tls)
-		t.Uncounted[object] = t.Uncounted[object] && r.service.internal
-		if r.service.internal {
+		t.Uncounted[object] = t.Uncounted[object] && r.service.isBuiltIn
+		if r.service.isBuiltIn {
 			// If /dashboard has a login and were simply left out, its requests would fall through to a public rule such as /.
 			mustKeepBlocking := r.restrictsAccess() && len(entryPoints) > 0
 			if !mustKeepBlocking {
 				route.Note("it leads to Traefik's own pages, and is left out; see headgate dashboard")
 				continue
 			}
-			route.Close("it protects Traefik's own pages, and no other rule may get its requests; remove it if they may, and see headgate dashboard")
+			route.FailClosed("it protects Traefik's own pages, and no other rule may get its requests; remove it if they may, and see headgate dashboard")
 		}
 		for _, m := range r.matches {
 			if tls != nil && tls.secret.Name != "" {
@@ -158,7 +158,7 @@ func (t *translation) routerOfRoute(s scope, object *framework.Object, route fra
 	// The empty match takes all traffic. Only UDP routers keep it, because they have no rule.
 	r := &router{source: object, from: route, tls: tls, matches: []rule.Match{{}}}
 	for _, key := range []string{"kind", "syntax", "observability"} {
-		route.Get(key).Use() // The field needs no conversion, so only mark it as read.
+		route.Get(key).MarkConverted() // The field needs no conversion, so only mark it as read.
 	}
 	const nestingDepth = 0 // The list is not inside a TraefikService.
 	r.service = t.readServices(s, route.Get("services").Items(), nestingDepth)
@@ -166,7 +166,7 @@ func (t *translation) routerOfRoute(s scope, object *framework.Object, route fra
 		r.steps = t.resolveMiddlewareRefs(s, route.Get("middlewares"), nil) // nil: the list is not inside a chain middleware
 		r.steps = append(r.steps, r.service.steps...)
 	} else if list := route.Get("middlewares"); len(list.Items()) > 0 {
-		list.Close(
+		list.FailClosed(
 			"a route for streams can limit neither clients nor connections; use a Service of type LoadBalancer with loadBalancerSourceRanges")
 	}
 	if object.Kind != "IngressRouteUDP" {
@@ -194,7 +194,7 @@ func (t *translation) readIngress(in *installation, object *framework.Object) {
 	priority := annotation(object, "router.priority").Int()
 	annotatedMatcher := annotation(object, "router.pathmatcher").Text()
 	tls := t.readIngressTLS(in, object)
-	annotation(object, "router.rulesyntax").Use()
+	annotation(object, "router.rulesyntax").MarkConverted()
 	reportIgnoredAnnotations(object)
 	addRouter := func(from, backend framework.Field) *router {
 		r := &router{source: object, from: from, tls: tls, service: t.readIngressBackend(in, object.Namespace, backend)}

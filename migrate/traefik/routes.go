@@ -19,7 +19,7 @@ import (
 // Traefik's priorities.
 //
 // Routers and options remember the input field that they came from (from). Three methods of such a field add a finding to the
-// migration report: Note only informs, Differs says that the converted route behaves differently, and Close also makes the rules
+// migration report: Note only informs, Differs says that the converted route behaves differently, and FailClosed also makes the rules
 // that come from the field reject all requests (fail closed).
 
 // target describes how matching requests are handled: by which router, and with which rewrite or redirect.
@@ -73,7 +73,7 @@ func (e *entryPoint) newRedirectRouter() *router {
 	port := strings.TrimPrefix(to.value, ":")
 	for _, other := range e.entryPoints {
 		if strings.EqualFold(other.name, to.value) {
-			port = strconv.Itoa(other.port)
+			port = strconv.Itoa(other.publicPort)
 		}
 	}
 	priority, _ := strconv.Atoi(e.option(prefix + "priority").value)
@@ -82,7 +82,7 @@ func (e *entryPoint) newRedirectRouter() *router {
 	redirect := redirectToScheme(scheme, port, redirectStatus(permanent))
 	matchAll := rule.Match{}
 	// Traefik's workload or Helm release becomes the route's source. Mark all of it as read, so that its other fields are not reported.
-	to.from.Object().Use()
+	to.from.Object().MarkConverted()
 	return &router{
 		source: to.from.Object(), from: to.from, matches: []rule.Match{matchAll}, priority: cmp.Or(priority, math.MaxInt),
 		steps: []*step{{urlTransform: redirect}}, service: &service{},
@@ -92,7 +92,7 @@ func (e *entryPoint) newRedirectRouter() *router {
 // hasCatchAllTCPRouter reports whether a TCP router takes all connections. It is always false on ports 80 and 443,
 // where such a router is assumed to be a mistake.
 func (e *entryPoint) hasCatchAllTCPRouter() bool {
-	return e.port != 80 && e.port != 443 && slices.ContainsFunc(e.streamRouters, func(r *router) bool {
+	return e.publicPort != 80 && e.publicPort != 443 && slices.ContainsFunc(e.streamRouters, func(r *router) bool {
 		return slices.ContainsFunc(r.matches, func(m rule.Match) bool { return m.Host.Name == "" })
 	})
 }
@@ -106,28 +106,28 @@ func (t *translation) convertHTTPRouters(e *entryPoint) {
 		}
 		e.routers = nil
 	}
-	listener := framework.Listener{Port: e.port, Protocol: gatewayv1.HTTPProtocolType, Gateway: e.gatewayName()}
+	listener := framework.Listener{Port: e.publicPort, Protocol: gatewayv1.HTTPProtocolType, Gateway: e.gatewayName()}
 	scheme := "http"
 	// Use HTTPS if the entry point or one of its routers asks for TLS. A router alone cannot turn port 80 into HTTPS.
-	routerEnablesTLS := e.port != 80 && slices.ContainsFunc(e.routers, func(r *router) bool { return r.tls != nil })
+	routerEnablesTLS := e.publicPort != 80 && slices.ContainsFunc(e.routers, func(r *router) bool { return r.tls != nil })
 	if e.terminatesTLS() || routerEnablesTLS {
 		listener.Protocol = gatewayv1.HTTPSProtocolType
 		scheme = "https"
 	}
 	routers := t.routersForScheme(e, scheme)
-	if r := e.newRedirectRouter(); r != nil && e.port != 0 { // Port 0 means that the entry point is not exposed.
+	if r := e.newRedirectRouter(); r != nil && e.publicPort != 0 { // Port 0 means that the entry point is not exposed.
 		routers = append(routers, r)
 		t.Uncounted[r.source] = true // The report must not count Traefik's workload as a route.
 	}
 	sortByPriority(routers)
 	t.convertClientIPExemptions(routers) // merges pairs of routers that let some client IPs skip a login
 	t.noteShadowed(e, routers)           // records the routers whose requests go to an earlier router
-	for _, claim := range rule.Order(claimsOf(routers, scheme, e.port), interchangeable) {
+	for _, claim := range rule.Order(claimsOf(routers, scheme, e.publicPort), interchangeable) {
 		r := claim.Target.router
 		hostListener := listener
 		// StealsFrom is set if rule.Order could not keep this claim from winning over one with a higher priority.
 		if claim.StealsFrom != nil {
-			r.from.Close("it would take requests of %s, which has a higher priority; make the two rules disjoint", claim.StealsFrom.source)
+			r.from.FailClosed("it would take requests of %s, which has a higher priority; make the two rules disjoint", claim.StealsFrom.source)
 		}
 		var tlsFields []framework.Field
 		if scheme == "https" {
@@ -170,10 +170,10 @@ func (t *translation) chooseRouteKind(claim rule.Claim[target]) string {
 	// A GRPCRoute has no filters for rewrites, redirects or CORS.
 	needsHTTPFilter := slices.ContainsFunc(handler.steps, func(st *step) bool { return st.urlTransform != nil || st.cors != nil })
 	fitsGRPCRoute := onlyMatchesHeaders && selectsGRPC && !needsHTTPFilter
-	if len(handler.service.h2c) > 0 && fitsGRPCRoute {
+	if len(handler.service.h2cBackends) > 0 && fitsGRPCRoute {
 		return "GRPCRoute"
 	}
-	for _, p := range handler.service.h2c {
+	for _, p := range handler.service.h2cBackends {
 		t.RequestAppProtocol(handler.from, p.Namespace, p.Name, p.port, "kubernetes.io/h2c")
 		if t.http1Ports[p] { // Another router speaks HTTP/1 to the same port.
 			handler.from.Differs(
@@ -223,14 +223,14 @@ func (r *router) reviewMatch(m rule.Match, lowerPriority []*router) rule.Match {
 			return !other.restrictsAccess() && slices.ContainsFunc(other.matches, takesAllMethods)
 		}
 		if r.restrictsAccess() && slices.ContainsFunc(lowerPriority, isOpenFallback) {
-			r.from.Close(
+			r.from.FailClosed(
 				"methods that Gateway API lacks, such as PROPFIND, would reach an open rule; name the methods of that rule, and convert again")
 			return anyMethod
 		}
 		r.from.Note("it does not get the methods that Gateway API lacks, such as PROPFIND")
 	}
 	if m.OmittedMatcher != "" {
-		r.from.Close("Gateway API cannot match by %s", m.OmittedMatcher)
+		r.from.FailClosed("Gateway API cannot match by %s", m.OmittedMatcher)
 	}
 	// Gateway API's wildcard matches more names than the original did. Name[2:] drops the "*.".
 	if m.Host.IsWiderThanInTraefik() {
@@ -292,12 +292,12 @@ func (t *translation) convertStreamRouters(e *entryPoint) {
 	for _, r := range e.streamRouters {
 		for _, m := range r.matches {
 			if m.ClientIP != "" || len(m.DeniedClientIPs) > 0 || m.OmittedMatcher != "" {
-				r.from.Close("a route for streams can match only by names and wildcards")
+				r.from.FailClosed("a route for streams can match only by names and wildcards")
 			}
 			clashesWithHTTP := m.Host.Name == "" && len(e.routers) > 0
 			hostIsInvisible := m.Host.Name != "" && r.tls == nil // a hostname is sent only with TLS, as SNI
 			if clashesWithHTTP || hostIsInvisible {
-				r.from.Differs("it is left out on port %d, where only a name in TLS can tell it from other routes", e.port)
+				r.from.Differs("it is left out on port %d, where only a name in TLS can tell it from other routes", e.publicPort)
 				continue
 			}
 			claims = append(claims, rule.Claim[target]{Match: rule.Match{Host: m.Host}, Target: target{router: r}})
@@ -306,7 +306,7 @@ func (t *translation) convertStreamRouters(e *entryPoint) {
 	for _, claim := range rule.Order(claims, interchangeable) {
 		r := claim.Target.router
 		kind := "TCPRoute"
-		listener := framework.Listener{Port: e.port, Protocol: gatewayv1.TCPProtocolType, Gateway: e.gatewayName()}
+		listener := framework.Listener{Port: e.publicPort, Protocol: gatewayv1.TCPProtocolType, Gateway: e.gatewayName()}
 		var tlsFields []framework.Field
 		switch {
 		case e.udp:
