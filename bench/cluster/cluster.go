@@ -82,7 +82,7 @@ func Start(ctx context.Context, s *stage.Stage, config Config) (*Cluster, error)
 		return nil, err
 	}
 	argv := append([]string{config.Binary, "--dir", dir, "--ephemeral"}, config.Flags...)
-	process, err := s.StartWithPriority(ctx, config.Priority, "testcluster", nil /* no extra environment */, argv...)
+	process, err := s.StartWithPriority(ctx, config.Priority, "testcluster", nil /* no detached child processes */, argv...)
 	if err != nil {
 		return nil, err
 	}

@@ -12,8 +12,8 @@ import (
 )
 
 // This file converts the settings of Envoy Gateway that apply to a whole Gateway: client certificates and the EnvoyProxy resource.
-// Field.Use marks an input field as converted. Note and Differs add a line to the migration report, and Close also makes the affected
-// routes fail closed. In the report, the "copy" of a Gateway is the new Gateway that the migration writes for headgate.
+// Field.MarkConverted marks an input field as converted. Note and Differs add a line to the migration report, and FailClosed also makes the
+// affected routes fail closed. In the report, the "copy" of a Gateway is the new Gateway that the migration writes for headgate.
 
 // convertClientValidation converts tls.clientValidation of a ClientTrafficPolicy into the Gateway's tls.frontend.
 func (c conversion) convertClientValidation(clientValidation framework.Field, target framework.Target) {
@@ -32,7 +32,7 @@ func (c conversion) convertClientValidation(clientValidation framework.Field, ta
 		}
 		if namespace != target.Gateway.Namespace {
 			if kind != "Secret" {
-				ref.Close("copy this %s into the namespace of the Gateway", kind)
+				ref.FailClosed("copy this %s into the namespace of the Gateway", kind)
 				return
 			}
 			// Generate a Secret with only ca.crt, because a ReferenceGrant would also expose the private key.
@@ -59,9 +59,9 @@ func setFrontendValidation(clientValidation framework.Field, target framework.Ta
 	})
 	switch {
 	case len(validation.CACertificateRefs) == 0, spec.TLS.Frontend != nil:
-		clientValidation.Close("only one clientValidation of a Gateway is converted, and it needs caCertificateRefs")
+		clientValidation.FailClosed("only one clientValidation of a Gateway is converted, and it needs caCertificateRefs")
 	case coversTLSListener:
-		clientValidation.Close("Gateway API asks for client certificates only on HTTPS listeners; move those for TLS to another Gateway")
+		clientValidation.FailClosed("Gateway API asks for client certificates only on HTTPS listeners; move those for TLS to another Gateway")
 	case coversWholeGateway:
 		spec.TLS.Frontend = &gatewayv1.FrontendTLSConfig{Default: gatewayv1.TLSConfig{Validation: validation}}
 	default:
@@ -82,7 +82,7 @@ func skipDeploymentFields(spec framework.Field) {
 	for name := range strings.FieldsSeq(`provider logging telemetry concurrency shutdown routingType mergeBackends mergeType
 		lua luaValidation dynamicModules geoIP`) {
 		if spec.Key(name).Exists() {
-			spec.Key(name).Use()
+			spec.Key(name).MarkConverted()
 			spec.Object().Get("metadata.name").Note("what configures the pods, logs and telemetry of Envoy is left out")
 		}
 	}
@@ -128,7 +128,7 @@ func (c conversion) convertEnvoyService(g *framework.Gateway) {
 		c.installations[g].Exposure = framework.Private
 		// Report this on the Gateway, not on the EnvoyProxy, because other Gateways may override these settings.
 		g.Source.Get("spec.listeners").
-			Close("its EnvoyProxy makes it reachable only inside the cluster or a tailnet, and its copy is on the edge; " +
+			FailClosed("its EnvoyProxy makes it reachable only inside the cluster or a tailnet, and its copy is on the edge; " +
 				"keep its routes on Envoy Gateway, or write a plain LoadBalancer and the clients' loadBalancerSourceRanges into envoyService in the " +
 				"input, and convert again")
 	}
@@ -136,7 +136,7 @@ func (c conversion) convertEnvoyService(g *framework.Gateway) {
 	patch := specs.get(envoyServicePath + "patch")
 	isJSONPatch := len(patch.Key("value").Items()) > 0
 	if patch.Get("value.spec.loadBalancerSourceRanges").Exists() || isJSONPatch {
-		patch.Close("this patch may restrict access; write loadBalancerSourceRanges in envoyService")
+		patch.FailClosed("this patch may restrict access; write loadBalancerSourceRanges in envoyService")
 	}
 	if f := specs.get(envoyServicePath + "loadBalancerSourceRanges"); len(f.Items()) > 0 {
 		c.convertSourceRanges(f, g)
@@ -180,7 +180,7 @@ func convertServiceAnnotations(g *framework.Gateway, annotations framework.Field
 	for _, name := range annotations.Keys() {
 		switch f := annotations.Key(name); {
 		case strings.HasSuffix(name, "source-ranges"):
-			f.Close("it restricts access; write loadBalancerSourceRanges in envoyService")
+			f.FailClosed("it restricts access; write loadBalancerSourceRanges in envoyService")
 		case framework.AsksForAddress(name):
 			addresses += "," + f.Text()
 		case strings.HasPrefix(name, "external-dns"):
@@ -200,7 +200,7 @@ func convertServiceAnnotations(g *framework.Gateway, annotations framework.Field
 // ranges check the connection's source, but the policy checks the forwarded client IP.
 func (c conversion) convertSourceRanges(f framework.Field, g *framework.Gateway) {
 	if c.trustedProxyCIDRs != nil { // headgate.yaml will have trustedProxies
-		f.Close("with trusted proxies, headgate judges the client and not the connection; restrict the address in a firewall")
+		f.FailClosed("with trusted proxies, headgate judges the client and not the connection; restrict the address in a firewall")
 		return
 	}
 	policy := c.PolicyIn(g.Namespace, f, f.Object().Name, framework.Map{"clients": framework.Map{"allow": f.Texts()}})

@@ -12,8 +12,8 @@ import (
 	"headgate/migrate/framework"
 )
 
-// This file converts Envoy Gateway's SecurityPolicies. Field.Use marks an input field as converted. Note and Differs add a line to the
-// migration report, and Close also makes the affected routes fail closed.
+// This file converts Envoy Gateway's SecurityPolicies. Field.MarkConverted marks an input field as converted. Note and Differs add a line
+// to the migration report, and FailClosed also makes the affected routes fail closed.
 //
 // A SecurityPolicy can be attached to a rule, a route, a listener or a Gateway. Its attachment has a "distance" from the rule, which
 // grows in that order. In Envoy Gateway, the nearest policy wins. For example, a route's policy with jwt replaces its Gateway's policy
@@ -79,7 +79,7 @@ func (c conversion) addGatewayWideChecks() {
 			}
 			if server := spec.Key("extAuth"); server.Exists() { // ExternalAuth is a filter of a rule, so there is no policy for it
 				if !c.appliedPolicies[o] { // No existing rule has read these settings, so keep them from being reported as unconverted.
-					server.Use()
+					server.MarkConverted()
 				}
 				installation.AddCheck(&framework.Check{From: server})
 			}
@@ -154,12 +154,12 @@ func (c conversion) apiKeys(apiKeyAuth framework.Field) (methods []framework.Map
 	var clients []string
 	for _, ref := range apiKeyAuth.Key("credentialRefs").Items() {
 		if namespace, _ := c.checkGrant(ref, "Secret"); namespace != apiKeyAuth.Object().Namespace {
-			ref.Close("an EdgePolicy reads only the Secrets of its namespace; copy this one there")
+			ref.FailClosed("an EdgePolicy reads only the Secrets of its namespace; copy this one there")
 			continue
 		}
 		secretClients, _ := c.SecretKeys(apiKeyAuth.Object().Namespace, ref.Key("name").Text())
 		if slices.ContainsFunc(secretClients, func(client string) bool { return slices.Contains(clients, client) }) {
-			ref.Close("an earlier Secret has one of its clients, and headgate would admit both keys; remove one")
+			ref.FailClosed("an earlier Secret has one of its clients, and headgate would admit both keys; remove one")
 		}
 		clients = append(clients, secretClients...)
 		for _, header := range headers {
@@ -167,7 +167,7 @@ func (c conversion) apiKeys(apiKeyAuth framework.Field) (methods []framework.Map
 		}
 	}
 	if len(methods) == 0 {
-		apiKeyAuth.Close("headgate needs a Secret in credentialRefs, and a header in extractFrom")
+		apiKeyAuth.FailClosed("headgate needs a Secret in credentialRefs, and a header in extractFrom")
 	}
 	return methods
 }
@@ -212,7 +212,7 @@ func (c conversion) newExternalAuthFilter(
 		return &gatewayv1.HTTPExternalAuthFilter{ExternalAuthProtocol: "HTTP", HTTPAuthConfig: config}, httpServer
 	}
 	if field := extAuth.Key("recomputeRoute"); field.Bool() {
-		field.Close(
+		field.FailClosed(
 			"headgate chooses the rule once, and a gRPC server may change any header and the query; remove it if no match depends on them")
 	}
 	config := &gatewayv1.GRPCAuthConfig{AllowedRequestHeaders: requestHeaders}
@@ -259,9 +259,9 @@ func (c conversion) convertExtAuth(extAuth framework.Field, r *framework.Route, 
 	}
 	switch {
 	case !resolved:
-		extAuth.Close("its server is neither a Service nor a Backend with one endpoint")
+		extAuth.FailClosed("its server is neither a Service nor a Backend with one endpoint")
 	case r.Kind == "GRPCRoute":
-		r.Source.Get("metadata.name").Close("a GRPCRoute has no filter ExternalAuth for %s", extAuth.Object())
+		r.Source.Get("metadata.name").FailClosed("a GRPCRoute has no filter ExternalAuth for %s", extAuth.Object())
 	default:
 		c.closeUngrantedReferences(r.Source.Namespace, namespace, filter.BackendRef.Name)
 		rule.Filters = append([]gatewayv1.HTTPRouteFilter{{Type: gatewayv1.HTTPRouteFilterExternalAuth, ExternalAuth: filter}}, rule.Filters...)
@@ -287,7 +287,7 @@ func (c conversion) checkRecomputeRoute(f framework.Field, r *framework.Route, h
 		}
 		for _, name := range append(matchedHeaders(other.Source), "Host") { // every route is also chosen by Host
 			if slices.ContainsFunc(headers, func(header string) bool { return strings.EqualFold(header, name) }) {
-				field.Close("headgate chooses the rule once, and %s matches the header %s; give that route a host or path of its own",
+				field.FailClosed("headgate chooses the rule once, and %s matches the header %s; give that route a host or path of its own",
 					other.Source, name)
 			}
 		}
@@ -321,7 +321,7 @@ func (c conversion) closeUngrantedReferences(routeNamespace, serverNamespace str
 			for _, ref := range refs {
 				// Peek reads a field without marking it as converted.
 				if ref.Key("name").Peek() == string(server) && ref.Key("namespace").Peek() == serverNamespace {
-					ref.Close("no ReferenceGrant in the input lets it name Service %s/%s, and the new one is meant only for authentication",
+					ref.FailClosed("no ReferenceGrant in the input lets it name Service %s/%s, and the new one is meant only for authentication",
 						serverNamespace, server)
 				}
 			}
