@@ -156,7 +156,7 @@ func TestAliasReturnsErrorsAsPlainText(t *testing.T) {
 		return in.Body.Host, nil
 	})
 	trail := audit.New(slog.New(slog.DiscardHandler), nil)
-	alias := NewServer(nil, NewEvents(), trail).Alias(move)
+	alias := NewServer(nil, NewEvents(), trail).LegacyHandler(move)
 	for body, want := range map[string]string{`{"Host":"a"}`: "200 \"a\"\n", "": "409 no\nhost\n"} {
 		w := httptest.NewRecorder()
 		alias.ServeHTTP(w, httptest.NewRequest("POST", "/v1/move", strings.NewReader(body)))

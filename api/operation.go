@@ -26,10 +26,10 @@ type Operation struct {
 	Input        Input
 	Response     reflect.Type // the type of the response body, or of the event's data
 
-	audited  bool // set by Write
-	call     func(ctx context.Context, in reflect.Value) (any, error)
-	poll     func(context.Context) (any, error) // set by Poll, together with interval
-	interval time.Duration
+	changesState bool // set by Write
+	handler      func(ctx context.Context, in reflect.Value) (any, error)
+	poll         func(context.Context) (any, error) // set by Poll, together with interval
+	interval     time.Duration
 }
 
 // None is the input type of an operation without parameters, and the type of an empty response.
@@ -42,7 +42,7 @@ func Read[In, Out any](id, route, summary string, handle func(context.Context, I
 	return Operation{
 		ID: id, Summary: summary, Method: method, Path: path, RequiredRole: Viewer,
 		Input: inputOf(reflect.TypeFor[In]()), Response: reflect.TypeFor[Out](),
-		call: func(ctx context.Context, in reflect.Value) (any, error) { return handle(ctx, in.Interface().(In)) },
+		handler: func(ctx context.Context, in reflect.Value) (any, error) { return handle(ctx, in.Interface().(In)) },
 	}
 }
 
@@ -52,7 +52,7 @@ func Read[In, Out any](id, route, summary string, handle func(context.Context, I
 func Write[In, Out any](id, route, summary string, handle func(context.Context, In) (Out, error)) Operation {
 	o := Read(id, route, summary, handle)
 	o.RequiredRole = Admin
-	o.audited = true
+	o.changesState = true
 	return o
 }
 

@@ -57,9 +57,9 @@ func (s *Server) Serve(w http.ResponseWriter, r *http.Request, c Caller) {
 	s.mux.ServeHTTP(w, withCaller(w, r, c))
 }
 
-// Alias returns a handler that serves an operation in the format of release 0.1, which used paths under /v1 on the daemon's admin
+// LegacyHandler returns a handler that serves an operation in the format of release 0.1, which used paths under /v1 on the daemon's admin
 // socket. Its errors are plain text instead of JSON.
-func (s *Server) Alias(o Operation) http.Handler {
+func (s *Server) LegacyHandler(o Operation) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		r = withCaller(w, r, LocalCaller(r))
 		out, err := s.runAndAudit(w, r, o)
@@ -83,7 +83,7 @@ func (s *Server) runAndAudit(w http.ResponseWriter, r *http.Request, o Operation
 	caller := ExchangeOf(r.Context()).Caller
 	input := reflect.New(o.Input.structType).Elem() // an empty input struct, which run fills from the request
 	response, err := o.run(w, r, caller, input)
-	if o.audited && caller.Role != Anonymous { // anonymous callers must not be able to flood the audit trail
+	if o.changesState && caller.Role != Anonymous { // anonymous callers must not be able to flood the audit trail
 		s.trail.Record(r.Context(), o.newAuditEntry(caller, input, response, err))
 	}
 	return response, err
@@ -117,13 +117,13 @@ func (o Operation) run(w http.ResponseWriter, r *http.Request, caller Caller, in
 	if err := o.Input.readBody(w, r, input, maxBytes); err != nil {
 		return nil, err
 	}
-	if !o.audited {
-		return o.call(r.Context(), input)
+	if !o.changesState {
+		return o.handler(r.Context(), input)
 	}
 	// A change must not stop halfway because the client has disconnected.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), writeOperationTimeout)
 	defer cancel()
-	return o.call(ctx, input)
+	return o.handler(ctx, input)
 }
 
 // authorizeAndParse checks the caller's role, and parses the parameters into the input struct. If both fail, it reports the missing role.

@@ -178,7 +178,7 @@ func (a BGPAdvertisement) toAdvertisement(c *Config) bgpconfig.Advertisement {
 		}
 	}
 	ad := bgpconfig.Advertisement{
-		Ranges: bgpconfig.Join(ranges), From: a.mode(), Length4: a.AggregationLength, Length6: a.AggregationLengthV6,
+		Ranges: bgpconfig.Join(ranges), AnnouncedBy: a.mode(), IPv4PrefixLength: a.AggregationLength, IPv6PrefixLength: a.AggregationLengthV6,
 		Peers: a.Peers, Hosts: a.Hosts,
 		Attributes: bgpconfig.Attributes{Prepend: a.Prepend},
 	}

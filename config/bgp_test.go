@@ -36,7 +36,7 @@ bgp:
 		"192.0.2.10": bgpconfig.ARP, "2001:db8::10": bgpconfig.Owner, "192.0.2.12": bgpconfig.Owner, "198.51.100.7": bgpconfig.All,
 		"192.0.2.20": bgpconfig.ARP,
 	} {
-		if got := plan.Mode(netip.MustParseAddr(text)); got != want {
+		if got := plan.SharingMode(netip.MustParseAddr(text)); got != want {
 			t.Errorf("%s: mode %q, want %q", text, got, want)
 		}
 	}

@@ -186,7 +186,7 @@ func setSharedDefaults(c *Config) {
 	c.HTTP.KeepAliveTimeout = Duration(defaults.KeepAliveTimeout)
 	c.HTTP.KeepAliveRequests = defaults.KeepAliveRequests
 	c.HTTP.MaxConcurrentStreams = defaults.MaxConcurrentStreams
-	c.Headers.ForwardedFor = defaults.ClientHeader
+	c.Headers.ForwardedFor = defaults.ClientIPHeader
 	c.TLS.Protocols = defaults.TLS.Protocols
 	c.TLS.Ciphers = defaults.TLS.Ciphers
 	c.TLS.Curves = defaults.TLS.Curves
@@ -194,8 +194,8 @@ func setSharedDefaults(c *Config) {
 	c.TLS.SessionTimeout = Duration(defaults.TLS.SessionTimeout)
 	c.TLS.BufferSize = Size(defaults.TLS.BufferBytes)
 	c.UpstreamKeepAlive = KeepAlive{
-		Connections: defaults.Pool.Connections, Requests: defaults.Pool.Requests, Time: Duration(defaults.Pool.Time),
-		Timeout: Duration(defaults.Pool.Timeout),
+		Connections: defaults.Pool.Connections, Requests: defaults.Pool.Requests, Time: Duration(defaults.Pool.MaxLifetime),
+		Timeout: Duration(defaults.Pool.IdleTimeout),
 	}
 	c.Gzip.Types = strings.Fields(compressedTypes)
 	c.Brotli.Types = strings.Fields(compressedTypes)

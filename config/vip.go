@@ -196,7 +196,7 @@ func (v VIP) All() []VIPGroup {
 func (g VIPGroup) Mode(plan bgpconfig.Plan) bgpconfig.Mode {
 	for _, text := range g.Addresses {
 		if p, err := ParseVIP(text); err == nil {
-			return plan.Mode(p.Addr())
+			return plan.SharingMode(p.Addr())
 		}
 	}
 	return bgpconfig.ARP

@@ -54,7 +54,7 @@ func (ct *configTranslator) translate(c config.Config, includeFiles includedFile
 	active.options.Firewall = assemble.Firewall(c, active.layout)
 	// If no country table is available, record the reason for the policies that match on countries.
 	if fault := ct.geoip.Fault(); fault != nil && !ct.geoip.Ready() {
-		active.options.NoCountries = "geoipDatabase cannot be used: " + fault.Error()
+		active.options.WhyNoCountryLookup = "geoipDatabase cannot be used: " + fault.Error()
 	}
 	for _, missing := range assemble.MissingFeatures(c, machine.Features) {
 		ct.env.log.Warn("the proxy does not support what is configured",

@@ -45,7 +45,7 @@ type loopBuilder struct {
 // withOptions returns a builder with new options. It keeps the last valid version of each object.
 func (b *loopBuilder) withOptions(o compose.Options) *loopBuilder {
 	next := *b
-	next.Builder = b.Renew(o)
+	next.Builder = b.WithOptions(o)
 	return &next
 }
 
@@ -53,7 +53,7 @@ func (b *loopBuilder) withOptions(o compose.Options) *loopBuilder {
 func (b *loopBuilder) Build(s *snapshot.Snapshot, now time.Time) *compose.Result {
 	// After a panic, start over with empty caches.
 	if b.unfinished {
-		b.Builder = b.Renew(b.options)
+		b.Builder = b.WithOptions(b.options)
 	}
 	b.unfinished = true
 	if own, err := assemble.OwnAddresses(); err != nil {

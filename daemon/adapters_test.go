@@ -63,7 +63,7 @@ func TestBuilderIsRenewedAfterAPanic(t *testing.T) {
 		}()
 		addIngressAndBuild("second")
 	}()
-	if served := addIngressAndBuild("third").Served["Ingress"]; len(served) != 3 {
+	if served := addIngressAndBuild("third").ServedObjects["Ingress"]; len(served) != 3 {
 		t.Errorf("the build after the panic serves %v, want all three Ingresses", served)
 	}
 

@@ -108,7 +108,7 @@ func (srv *apiServer) adminRoutes() map[string]http.Handler {
 	// Also serve these API operations under /v1, the paths that release 0.1 used.
 	for _, o := range srv.operations() {
 		if slices.Contains([]string{"/explain", "/reach", "/accept", "/reload", "/log-level"}, o.Path) {
-			routes[o.Method+" /v1"+o.Path] = srv.api.Alias(o)
+			routes[o.Method+" /v1"+o.Path] = srv.api.LegacyHandler(o)
 		}
 	}
 	return routes

@@ -41,7 +41,7 @@ func (sy *syncer) appliedState(ctx context.Context) (diff.DaemonState, error) {
 		LuaBuild:        inNginx.LuaBuild,
 		Schema:          inNginx.Schema,
 		StateBytes:      inNginx.StateBytes,
-		MemoryRefused:   inNginx.MemoryRefused,
+		MemoryRefused:   inNginx.DictWasFull,
 		Pointers:        inNginx.Pointers,                      // the content hash of each object, by name
 		BodySizesByHash: inNginx.Bodies,                        // the size of each object, by hash
 		Identities:      diff.Identities(loopState.Identities), // TLS settings for backends
@@ -65,11 +65,11 @@ func (sy *syncer) appliedState(ctx context.Context) (diff.DaemonState, error) {
 	sy.addExtraSources(&response)
 	// Add the facts that only this host knows.
 	if build := loopStatus.Result; build != nil {
-		response.PodReachability = build.Ways      // how it reaches the pods
-		response.Streams = build.Model.Streams     // its TCP and UDP services
-		response.Leases = build.Leases             // the addresses that are assigned from pools
-		response.RefusedPorts = build.RefusedPorts // the ports that it cannot open
-		response.TakenUDP = build.TakenUDP         // the UDP ports that other programs have bound
+		response.PodReachability = build.Reachability // how it reaches the pods
+		response.Streams = build.Model.Streams        // its TCP and UDP services
+		response.Leases = build.Leases                // the addresses that are assigned from pools
+		response.RefusedPorts = build.RefusedPorts    // the ports that it cannot open
+		response.TakenUDP = build.TakenUDP            // the UDP ports that other programs have bound
 	}
 	for _, p := range loopState.Problems {
 		response.Problems = append(response.Problems, assemble.Problem(p))

@@ -80,10 +80,10 @@ func newComponents(host *component.Host, inputs *buildInputs, stateLog *statelog
 // servedStateAccess returns the callbacks for the feature that compares this host's routes with those of the other hosts.
 func servedStateAccess(inputs *buildInputs, getSyncer func() *syncer) servedstate.Daemon {
 	return servedstate.Daemon{
-		Watch:   inputs.source.watcher,
-		Failing: func() bool { return inputs.source.health().Failing() },             // The cluster cannot be read.
-		Holding: func() bool { return !inputs.lossGuard.Condition().Since.IsZero() }, // A suspicious mass deletion is held back.
-		Beats:   func() uint64 { return getSyncer().loop.Beats() },                   // the loop's heartbeat counter
+		Watch:              inputs.source.watcher,
+		IsHomeFailing:      func() bool { return inputs.source.health().Failing() },             // The cluster cannot be read.
+		IsHoldingDeletions: func() bool { return !inputs.lossGuard.Condition().Since.IsZero() }, // A suspicious mass deletion is held back.
+		LoopHeartbeats:     func() uint64 { return getSyncer().loop.Beats() },                   // the loop's heartbeat counter
 	}
 }
 

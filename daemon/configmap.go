@@ -33,10 +33,10 @@ type configMapState struct {
 	fileConfig config.Config
 	// inputs holds the ConfigMaps that were read. It is nil if the values were restored from disk.
 	inputs *snapshot.Snapshot
-	// wanted lists the ConfigMaps to watch, whether or not they exist.
-	wanted []snapshot.Key
-	// lost is set while the ConfigMap's values are unknown, because the copy on disk is damaged.
-	lost bool
+	// configMapsToWatch lists the ConfigMaps to watch, whether or not they exist.
+	configMapsToWatch []snapshot.Key
+	// valuesAreLost is set while the ConfigMap's values are unknown, because the copy on disk is damaged.
+	valuesAreLost bool
 }
 
 // hasSameInputs reports whether neither the ConfigMaps nor the errors from reading them have changed.
@@ -46,11 +46,11 @@ func (s configMapState) hasSameInputs(inputs *snapshot.Snapshot) bool {
 
 // addToBuild adds the ConfigMap's problems, and the ConfigMaps that must be watched, to a build's result.
 func (s configMapState) addToBuild(r *compose.Result) *compose.Result {
-	if len(s.wanted) == 0 {
+	if len(s.configMapsToWatch) == 0 {
 		return r
 	}
 	out := *routing.WithProblems(r, s.Problems)
-	keys := slices.Concat(r.ConfigMaps, s.wanted)
+	keys := slices.Concat(r.ConfigMaps, s.configMapsToWatch)
 	slices.SortFunc(keys, snapshot.Key.Compare)
 	out.ConfigMaps = slices.Compact(keys)
 	return &out
@@ -72,7 +72,7 @@ func (ct *configTranslator) initialConfig(ctx context.Context) *activeConfig {
 		ct.env.log.Warn("the last values of the ConfigMap are lost: nothing is applied until it is read", "err", err)
 	}
 	active := ct.restore(ct.env.config, lastKnown, ct.loadIncludesAtStart(ctx, lastKnown))
-	active.configMap.lost = err != nil
+	active.configMap.valuesAreLost = err != nil
 	return active
 }
 
@@ -116,7 +116,7 @@ func (sy *syncer) followConfigMap(active *activeConfig, builder *loopBuilder) re
 			names := strings.Join(sy.env.config.SettingsConfigMaps(), ",")
 			sy.env.log.Info("the ConfigMap changes settings", "configMap", names, "keys", changedKeys(active.config, next.config))
 		}
-		next.configMap = configMapState{Result: result, fileConfig: last.fileConfig, inputs: inputs, wanted: wanted}
+		next.configMap = configMapState{Result: result, fileConfig: last.fileConfig, inputs: inputs, configMapsToWatch: wanted}
 		sy.configure(c, &next, nextBuilder)
 		sy.env.active.Store(&next)
 		return result.Kept.ReplaceUnreadablePorts(s), nil

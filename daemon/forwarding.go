@@ -26,10 +26,10 @@ func (dp *dataPlane) applyForwarding(ctx context.Context, build *compose.Result)
 	defer cancel()
 	desired := forward.Plan(build.Model, dp.env.active.Load().options.VIPs...)
 	// Some ports use direct server return (DSR).
-	desired.SetDirectReturn(build.Direct.Ports)
+	desired.SetDirectReturn(build.DirectReturn.Ports)
 	// Draining lists the addresses that have stopped using DSR, but still have such connections. Until those end, nodes may drop packets
 	// that come from these addresses, so NAT must use the host's own address as the source.
-	desired.SetMasquerade(build.Direct.Draining)
+	desired.SetMasquerade(build.DirectReturn.Draining)
 	dp.kernel.Set(ctx, desired)
 }
 

@@ -67,7 +67,7 @@ type ownershipEpoch struct {
 func epochOf(s vipclient.Status) (epoch ownershipEpoch, active bool) {
 	epoch.pid = s.PID
 	for _, vip := range s.VIPs {
-		epoch.activations += vip.Moves // how often this host has taken the VIP
+		epoch.activations += vip.Takeovers // how often this host has taken the VIP
 		active = active || vip.State == speaker.Active
 	}
 	return epoch, active

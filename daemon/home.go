@@ -22,7 +22,7 @@ import (
 func homeDependencies(inputs *buildInputs, manager *clusters.Manager, getSyncer func() *syncer) home.Daemon {
 	return home.Daemon{
 		Watch:             inputs.source.watcher,
-		Guarded:           inputs.lossGuard, // the cluster's objects, protected against suspicious mass deletions
+		GuardedSource:     inputs.lossGuard, // the cluster's objects, protected against suspicious mass deletions
 		Clusters:          manager,
 		CurrentBaseline:   func(ctx context.Context) (home.Baseline, error) { return getSyncer().homeBaseline(ctx) },
 		ProxyObjectHashes: func() (map[string]string, bool) { return getSyncer().proxyObjectHashes() },

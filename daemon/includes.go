@@ -66,7 +66,7 @@ func (ct *configTranslator) logIncluded(files includedFiles) includedFiles {
 	for _, why := range files.Refused {
 		ct.env.log.Warn("nginx directives are refused", "err", why)
 	}
-	for _, file := range files.Missing {
+	for _, file := range files.Unusable {
 		ct.env.log.Error("nginx directives are not in force", "file", file)
 	}
 	return files

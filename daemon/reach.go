@@ -26,7 +26,7 @@ func (b *loopBuilder) planReachability(result *compose.Result, objects *snapshot
 	// Probe the Services from the source addresses that real traffic would have. Those depend on the source NAT settings,
 	// and on whether the virtual IPs are announced with BGP instead of ARP.
 	snat := b.reach.SNAT
-	snat.BGP = snat.BGP || result.Model.Peering.ReplacesARP()
+	snat.BGP = snat.BGP || result.Model.BGPPeering.HasBGPOnlyAddresses()
 	vips := b.reach.VIPs // Copy the field, because the prober calls paths from another goroutine.
 	paths := func() []reach.ServicePath { return result.ServicePaths(vips) }
 	verdicts := b.reachability.ProbeServices(paths, snat) // for example, that a NetworkPolicy blocks a Service
@@ -41,7 +41,7 @@ func (sy *syncer) reachReport() (reach.Report, error) {
 			errors.New("the daemon has not read the source and probed the pods yet; routes and endpoints stay as they were: see headgate status")
 	}
 	report := sy.inputs.reachability.Report()
-	report.Services = result.Services()
+	report.Services = result.ServiceReports()
 	report.AddVerdicts(sy.inputs.reachability.ServiceVerdicts())
 	return report, nil
 }

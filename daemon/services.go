@@ -56,13 +56,13 @@ func (rp *reporter) services(ctx context.Context) (services.List, error) {
 			"the daemon has not read the source yet; services stay as they were: see headgate status")
 	}
 	// Add the Services whose status another controller keeps overwriting.
-	if rp.inputs.source.conflicts != nil {
-		result = result.WithProblems(rp.inputs.source.conflicts())
+	if rp.inputs.source.statusConflicts != nil {
+		result = result.WithProblems(rp.inputs.source.statusConflicts())
 	}
 	list := services.FromBuild(result, rp.plane.observeStreams(ctx, result.Model))
 	// Mention the kinds of objects that address pools depend on, but that could not be read.
 	if objects := loopStatus.Objects; objects != nil {
-		for _, unread := range objects.Unread {
+		for _, unread := range objects.UnreadableKinds {
 			if kind, _ := snapshot.KindNamed(unread.Kind); kind.Feature == snapshot.MetalLBPools || kind.Feature == snapshot.NamespaceLabels {
 				list.Notes = append(list.Notes, unread.Message)
 			}
@@ -91,7 +91,7 @@ func (dp *dataPlane) observeStreams(ctx context.Context, m *model.Model) service
 		defer close(kernelDone)
 		stats.kernel, stats.kernelErr = dp.kernel.FetchStats(ctx)
 	}()
-	if slices.ContainsFunc(m.Streams, func(s *model.Stream) bool { return !s.InKernel() }) {
+	if slices.ContainsFunc(m.Streams, func(s *model.Stream) bool { return !s.KernelCanForward() }) {
 		status, err := relay.FetchStatus(ctx, dp.env.paths.ProxyDir)
 		stats.process = map[relay.Key]relay.StreamStatus{}
 		stats.processErr = err
@@ -114,16 +114,16 @@ func (s *streamStats) trafficOf(stream *model.Stream) (*services.Traffic, string
 	kernel, hasKernelStats := s.kernel[forward.KeyOf(stream)]
 	process, hasProcessStats := s.process[relay.KeyOf(stream)]
 	switch {
-	case stream.InKernel() && s.kernelErr != nil:
+	case stream.KernelCanForward() && s.kernelErr != nil:
 		return nil, s.kernelErr.Error()
-	case stream.InKernel() && hasKernelStats:
+	case stream.KernelCanForward() && hasKernelStats:
 		// Unprotected counts the connections that would break if this host failed. For the stream process below, that is all of them.
 		return &services.Traffic{
-			Active: kernel.Active, Unprotected: kernel.Unprotected, Connections: kernel.Connections, ReceivedBytes: kernel.BytesIn,
+			Active: kernel.Active, Unprotected: kernel.Unprotected, Connections: kernel.TotalConnections, ReceivedBytes: kernel.BytesIn,
 			SentBytes: kernel.BytesOut,
 			Drops:     kernel.Denied + kernel.Refused, Denied: kernel.Denied,
 		}, kernel.Error
-	case stream.InKernel():
+	case stream.KernelCanForward():
 		return nil, "the kernel does not have it yet"
 	case s.processErr != nil:
 		return nil, fmt.Sprintf("the stream process does not answer (systemctl status headgate-stream): %v", s.processErr)

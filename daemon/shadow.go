@@ -14,9 +14,9 @@ import (
 // Their problems only appear in `headgate status` and in the log.
 func withoutShadowed(build *compose.Result) (ingresses []snapshot.Key, problems []problem.Problem) {
 	if len(build.Shadowed) == 0 {
-		return build.Served[ingress.Kind], build.Problems
+		return build.ServedObjects[ingress.Kind], build.Problems
 	}
-	ingresses = slices.DeleteFunc(slices.Clone(build.Served[ingress.Kind]), func(key snapshot.Key) bool {
+	ingresses = slices.DeleteFunc(slices.Clone(build.ServedObjects[ingress.Kind]), func(key snapshot.Key) bool {
 		return build.IsShadowed(problem.Object{Kind: ingress.Kind, Namespace: key.Namespace, Name: key.Name})
 	})
 	problems = slices.DeleteFunc(slices.Clone(build.Problems), func(p problem.Problem) bool { return build.IsShadowed(p.Object) })

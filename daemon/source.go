@@ -35,8 +35,8 @@ type source struct {
 	run     func(context.Context) error
 	// runStatusWriter writes statuses and Events. It must stop before run does, because it uses the same connection.
 	runStatusWriter func(context.Context) error
-	// conflicts lists the Services whose status another controller keeps overwriting. It is nil if no status is written.
-	conflicts func() []problem.Problem
+	// statusConflicts lists the Services whose status another controller keeps overwriting. It is nil if no status is written.
+	statusConflicts func() []problem.Problem
 	// reportTraffic writes Events about failing requests. It is nil if no status is written.
 	reportTraffic func(context.Context, []kubestatus.TrafficEvent)
 	// health is safe for concurrent use. It leaves the field Synced unset, because that comes from the reconcile loop.
@@ -192,7 +192,7 @@ func newClusterSource(c config.Config, version string, programmedState *programm
 	}
 	s.afterReconcile = writer.Update
 	s.runStatusWriter = writer.Run
-	s.conflicts = writer.Conflicts
+	s.statusConflicts = writer.Conflicts
 	s.reportTraffic = writer.ReportTraffic
 	s.setPublishedAddresses = func(p config.Publish) error {
 		return writer.Publish(kubestatus.Publishing{Addresses: p.Addresses, ClearOnStop: p.ClearOnStop})

@@ -73,7 +73,7 @@ func (rp *reporter) collectReports(loopStatus reconcile.Status) (admin.Status, a
 	base.Source = rp.inputs.source.health()
 	base.ConfigMap = rp.configMapStatus()
 	base.RefusedIncludes = rp.env.active.Load().included.Refused
-	base.MissingIncludes = rp.env.active.Load().included.Missing
+	base.MissingIncludes = rp.env.active.Load().included.Unusable
 	base.RefusedConfig = rp.reloader.configFileError()
 	if keys := rp.reloader.awaitingRestart.Load(); keys != nil {
 		base.PendingRestart = pendingRestart("headgate", *keys)
@@ -84,8 +84,8 @@ func (rp *reporter) collectReports(loopStatus reconcile.Status) (admin.Status, a
 	base.Conditions = rp.observeSymptoms() // failing routes, sudden losses of routes, and slow builds
 	// Each component adds its own fields to the status.
 	rp.components.all.Status(&base)
-	if rp.inputs.source.conflicts != nil {
-		loopStatus.Problems = slices.Concat(loopStatus.Problems, rp.inputs.source.conflicts())
+	if rp.inputs.source.statusConflicts != nil {
+		loopStatus.Problems = slices.Concat(loopStatus.Problems, rp.inputs.source.statusConflicts())
 	}
 	reports := assemble.Reports{
 		Loop: loopStatus, Process: rp.plane.proxy.Condition(), LogRevision: rp.plane.stateLog.Revision(),
@@ -105,12 +105,12 @@ func (rp *reporter) collectReports(loopStatus reconcile.Status) (admin.Status, a
 
 // status returns the status of the whole host, including the other processes.
 func (rp *reporter) status(ctx context.Context) admin.Status {
-	return rp.withProcesses(ctx, rp.daemonStatus())
+	return rp.withOtherProcesses(ctx, rp.daemonStatus())
 }
 
-// withProcesses adds the state of the VIP process and the stream process. A command such as `headgate explain` may start a temporary
+// withOtherProcesses adds the state of the VIP process and the stream process. A command such as `headgate explain` may start a temporary
 // gateway, which has neither process.
-func (rp *reporter) withProcesses(ctx context.Context, s admin.Status) admin.Status {
+func (rp *reporter) withOtherProcesses(ctx context.Context, s admin.Status) admin.Status {
 	if rp.env.isTemporary {
 		return s
 	}
@@ -202,7 +202,7 @@ func (rp *reporter) awaitStatus(ctx context.Context) admin.Status {
 	addPendingIf(!rp.plane.kernel.IsAcknowledged(), "the VIP process has not acknowledged the TCP and UDP services")
 	addPendingIf(!rp.env.isTemporary && !rp.plane.relay.Condition().Current, "the stream process has not acknowledged its streams")
 	daemonOnly := rp.statusAt(loopStatus)
-	s := rp.withProcesses(context.WithoutCancel(ctx), daemonOnly)
+	s := rp.withOtherProcesses(context.WithoutCancel(ctx), daemonOnly)
 	vipProcessIsBehind := daemonOnly.Grade.Grade == grade.Current && s.Grade.Grade == grade.Stale
 	addPendingIf(vipProcessIsBehind, "the VIP process does not know yet that this host is current")
 	s.Pending = pending
@@ -223,7 +223,7 @@ func (dp *dataPlane) awaitWorkers(ctx context.Context, loopStatus *reconcile.Sta
 	for {
 		if s, err := dp.control.State(ctx); err == nil {
 			loopStatus.Proxy.Workers = s.Workers
-			serving := slices.DeleteFunc(slices.Clone(s.Workers), func(w luapush.Worker) bool { return w.Leaving })
+			serving := slices.DeleteFunc(slices.Clone(s.Workers), func(w luapush.Worker) bool { return w.ShuttingDown })
 			if len(serving) > 0 && !slices.ContainsFunc(serving, isBehind) {
 				return true
 			}

@@ -96,7 +96,7 @@ func (sy *syncer) buildLoop(ctx context.Context, metrics *admin.Metrics, events 
 	if !sy.env.isTemporary {
 		c.Checker = sy.inputs.checker
 		c.Forward = sy.plane.applyForwarding
-		c.Forwarded = sy.plane.kernel.Changed() // signals changes that concern the kernel's forwarding
+		c.ForwardingChanged = sy.plane.kernel.Changed() // signals changes that concern the kernel's forwarding
 		builder.kernel = sy.plane.kernel
 		c.Reachability = sy.inputs.reachability
 		builder.reachability = sy.inputs.reachability
@@ -121,14 +121,14 @@ func (sy *syncer) configure(c *reconcile.Config, active *activeConfig, builder *
 	builder.configMap = active.configMap
 	builder.options = active.options
 	c.Adapt = sy.followConfigMap(active, builder) // applies the ingress-nginx ConfigMap before each build
-	if active.configMap.lost {
+	if active.configMap.valuesAreLost {
 		// The saved copy of the ConfigMap is damaged. Its access restrictions are unknown, so nginx must not start listening with the
 		// routes from disk.
 		c.Listeners = nil
 	}
 	// Once nginx has run with the custom directives, save them as the last valid versions.
 	saveIncluded := sync.OnceFunc(func() { sy.translator.saveIncluded(active.included) })
-	c.Applied = func(pass reconcile.Pass) {
+	c.OnApplied = func(pass reconcile.Pass) {
 		saveIncluded()
 		sy.afterPass(pass, active, builder)
 	}
@@ -136,10 +136,10 @@ func (sy *syncer) configure(c *reconcile.Config, active *activeConfig, builder *
 
 // afterPass runs after each successful pass of the loop. It saves the state, and notifies the components and the status writer.
 func (sy *syncer) afterPass(pass reconcile.Pass, active *activeConfig, builder *loopBuilder) {
-	sy.inputs.reachability.Applied()
+	sy.inputs.reachability.MarkApplied()
 	wakeup.Send(sy.loaded)
 	sy.problems.Observe(pass.Result.Problems)
-	lastGood := builder.LastGood()
+	lastGood := builder.PersistentState()
 	sy.inputs.lastGood.Keep(lastGood)
 	sy.outline.Store(nil)
 	sy.history.RecordPorts(time.Now(), pass.Result.Model.Streams)
@@ -155,17 +155,17 @@ func (sy *syncer) afterPass(pass reconcile.Pass, active *activeConfig, builder *
 	// Write no status or Events for the objects that another controller still owns.
 	ingresses, problems := withoutShadowed(pass.Result)
 	sy.inputs.source.afterReconcile(kubestatus.Desired{
-		Snapshot:      pass.Objects,
-		Served:        ingresses,
-		Problems:      problems,
-		Classless:     lastGood.Classless,
-		Freed:         lastGood.Freed,
-		Classes:       pass.Result.ListedClasses,
-		Leases:        pass.Result.Leases,
-		Direct:        pass.Result.Direct.Addresses,
-		Gateways:      gateways,
-		Policies:      pass.Result.Policies,
-		HostAddresses: func() []netip.Addr { return sy.hostAddresses(active) },
+		Snapshot:              pass.Objects,
+		ServedIngresses:       ingresses,
+		Problems:              problems,
+		Classless:             lastGood.Classless,
+		FreedAddresses:        lastGood.ReleasedAddresses,
+		Classes:               pass.Result.ListedClasses,
+		AddressAllocations:    pass.Result.Leases,
+		DirectReturnAddresses: pass.Result.DirectReturn.Addresses,
+		Gateways:              gateways,
+		Policies:              pass.Result.Policies,
+		HostAddresses:         func() []netip.Addr { return sy.hostAddresses(active) },
 	})
 }
 

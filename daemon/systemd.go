@@ -45,7 +45,7 @@ func (rp *reporter) watchProcesses(ctx context.Context) error {
 		case <-tick.After(pause):
 		}
 		// Start from an empty status. Only the pod reachability is needed, to decide whether the VIP process has to run.
-		others := rp.withProcesses(ctx, admin.Status{Reach: rp.inputs.reachability.Summary()})
+		others := rp.withOtherProcesses(ctx, admin.Status{Reach: rp.inputs.reachability.Summary()})
 		rp.otherProcesses.Store(&others)
 	}
 }

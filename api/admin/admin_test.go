@@ -52,7 +52,7 @@ func healthyStatus() Status {
 		},
 		StateLog: StateLog{Revision: 41, SizeBytes: 3 << 20},
 		Ready:    true,
-		Counts:   Counts{Hosts: 3, Routes: 12, Upstreams: 4, Peers: 9, Certificates: 2},
+		Counts:   Counts{Hostnames: 3, Routes: 12, Upstreams: 4, Endpoints: 9, Certificates: 2},
 		Reloads:  map[string]uint64{"first-start": 1, "new-profile": 2},
 		LastReload: &Reload{
 			Time: testTime().Add(-90 * time.Minute), Reasons: []string{"new-profile"},
@@ -87,14 +87,14 @@ func brokenStatus() Status {
 	s.Proxy.Workers[1].Errors = []string{"host/shop.example: bad JSON"}
 	s.StateLog.Error = "no space left on device"
 	s.VIPProcess, s.StreamProcess = &Process{PID: 43, Version: "v1.2.2"}, &Process{Error: "it is not running"}
-	s.Health = Health{
+	s.HealthChecks = Health{
 		// These are the results of the endpoints' health checks. Void counts the checks without a conclusive result.
-		Up: 5, Down: 3, Unknown: 1, AllDown: []string{"shop/web/80"}, Running: 2, LateMs: 1500, Succeeded: 100, Failed: 20, Void: 1,
+		Up: 5, Down: 3, Unknown: 1, AllDown: []string{"shop/web/80"}, Running: 2, LateMs: 1500, Succeeded: 100, Failed: 20, Inconclusive: 1,
 		WentDown: 4, CameUp: 1,
 	}
 	// Many objects have vanished at once, so the loss guard keeps serving them for a while.
 	s.LossGuard = LossGuard{
-		Held: &Held{
+		HeldDeletion: &Held{
 			Since: testTime().Add(-time.Minute), Until: testTime().Add(9 * time.Minute), Why: "a watch broke off",
 			Before: Amount{Routes: 40, Endpoints: 80, Services: 20, Secrets: 5}, Now: Amount{Routes: 12, Services: 20},
 		},

@@ -138,7 +138,7 @@ func (s Status) featureConditions() (list health.List) {
 	if s.Tracing.Error != "" {
 		list.Add(health.TracingFailing, "traces are not exported: %s", s.Tracing.Error)
 	}
-	for _, upstream := range s.Health.AllDown {
+	for _, upstream := range s.HealthChecks.AllDown {
 		c := health.New(health.EndpointsUnhealthy, "all pods of %s fail their health check", upstream)
 		list = append(list, c.About(upstream).WithRemedy("headgate backends "+shell.Quote(upstream)))
 	}
@@ -176,8 +176,8 @@ func (g Group) conditions() (list health.List) {
 		list = append(list, health.New(health.HostsDiffer, "%s", d).About(firstOrEmpty(d.Hosts)))
 	}
 	// Report each host with which this host cannot exchange its counters.
-	for _, host := range slices.Sorted(maps.Keys(g.Replication.Behind)) {
-		c := health.New(health.CountsNotShared, "limits and sessions are not shared with %s: %s", host, g.Replication.Behind[host])
+	for _, host := range slices.Sorted(maps.Keys(g.Replication.ErrorsByHost)) {
+		c := health.New(health.CountsNotShared, "limits and sessions are not shared with %s: %s", host, g.Replication.ErrorsByHost[host])
 		list = append(list, c.About(host))
 	}
 	return list

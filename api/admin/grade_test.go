@@ -32,12 +32,12 @@ func TestOnlyFactsAboutTheHostSetTheGrade(t *testing.T) {
 		{"a full disk", func(s *Status) { s.Resources = []Resource{fullDisk} }, grade.Impaired},
 		{"a read-only disk", func(s *Status) { s.StateLog.Error = "read-only file system" }, grade.Impaired},
 		// Frozen is set if most Kubernetes nodes become unreachable at once, which points to a fault of this host.
-		{"lost nodes", func(s *Status) { s.Reach.Frozen = "3 of 3 nodes" }, grade.Down},
+		{"lost nodes", func(s *Status) { s.Reach.FreezeReason = "3 of 3 nodes" }, grade.Down},
 		// A failover would not help in the following cases, so the grade must stay Current.
 		{"uploads that fill the disk", func(s *Status) { s.Resources = []Resource{fullDisk, uploadsOnDisk} }, grade.Current},
 		{"overload", func(s *Status) { failedPush(s); s.Resources = []Resource{noConnections} }, grade.Current},
 		{"a broken Ingress", func(s *Status) { s.Problems, s.TooLarge = []Problem{{Name: "shop"}}, []string{"shop"} }, grade.Current},
-		{"a dead Service", func(s *Status) { s.Health.AllDown = []string{"shop/web/80"} }, grade.Current},
+		{"a dead Service", func(s *Status) { s.HealthChecks.AllDown = []string{"shop/web/80"} }, grade.Current},
 		{"a rolling change", func(s *Status) { s.RefusedConfig, s.PendingRestart = "typo", []string{"vip"} }, grade.Current},
 	} {
 		s := Status{Source: Source{Synced: true, Healthy: true}, Proxy: Proxy{Reachable: true}, Ready: true}

@@ -29,11 +29,11 @@ type Metrics struct {
 	pushDurations  *metric.Buckets
 
 	// The remaining fields are optional additions to a scrape.
-	fetchProxyMetrics func(context.Context) ([]byte, error) // fetches nginx's metrics
-	included          []func(context.Context) Collector     // added to /metrics and /metrics/host
-	includedForHost   []func(context.Context) Collector     // added only to /metrics/host
-	translate         Translator                            // repeats nginx's metrics under other names, such as those of ingress-nginx
-	exemplars         Exemplars                             // links histogram buckets to sample traces
+	fetchProxyMetrics  func(context.Context) ([]byte, error) // fetches nginx's metrics
+	extraCollectors    []func(context.Context) Collector     // added to /metrics and /metrics/host
+	hostOnlyCollectors []func(context.Context) Collector     // added only to /metrics/host
+	translate          Translator                            // repeats nginx's metrics under other names, such as those of ingress-nginx
+	exemplars          Exemplars                             // links histogram buckets to sample traces
 }
 
 // NewMetrics creates the metrics in a new registry. status is called on each scrape.
@@ -231,33 +231,33 @@ func healthCheckMetrics() metric.Table[Status] {
 		metric.GaugeVec("headgate_health_peers",
 			"Endpoints with an active health check, by result: up, down, unknown (treated as up).",
 			[]string{"state"}, func(s Status, emit metric.Emit) {
-				emit(float64(s.Health.Up), "up")
-				emit(float64(s.Health.Down), "down")
-				emit(float64(s.Health.Unknown), "unknown")
+				emit(float64(s.HealthChecks.Up), "up")
+				emit(float64(s.HealthChecks.Down), "down")
+				emit(float64(s.HealthChecks.Unknown), "unknown")
 			}),
 		metric.Gauge("headgate_health_all_down",
 			"Upstreams whose endpoints all fail their health check, and are all used.",
-			func(s Status) float64 { return float64(len(s.Health.AllDown)) }),
+			func(s Status) float64 { return float64(len(s.HealthChecks.AllDown)) }),
 		metric.CounterVec("headgate_health_checks_total",
 			"Active health checks by outcome: succeeded, failed, void (the daemon did not get to run, or had no descriptors or "+
 				"ports left).",
 			[]string{"outcome"}, func(s Status, emit metric.Emit) {
-				emit(float64(s.Health.Succeeded), "succeeded")
-				emit(float64(s.Health.Failed), "failed")
-				emit(float64(s.Health.Void), "void")
+				emit(float64(s.HealthChecks.Succeeded), "succeeded")
+				emit(float64(s.HealthChecks.Failed), "failed")
+				emit(float64(s.HealthChecks.Inconclusive), "void")
 			}),
 		metric.CounterVec("headgate_health_transitions_total",
 			"Endpoints whose health check changed its result, by the new one: down, up.",
 			[]string{"to"}, func(s Status, emit metric.Emit) {
-				emit(float64(s.Health.WentDown), "down")
-				emit(float64(s.Health.CameUp), "up")
+				emit(float64(s.HealthChecks.WentDown), "down")
+				emit(float64(s.HealthChecks.CameUp), "up")
 			}),
 		metric.Gauge("headgate_health_running",
 			"Active health checks that are running.",
-			func(s Status) float64 { return float64(s.Health.Running) }),
+			func(s Status) float64 { return float64(s.HealthChecks.Running) }),
 		metric.Gauge("headgate_health_late_seconds",
 			"Delay of the active health checks; if it stays above zero, healthChecks.concurrency is too low.",
-			func(s Status) float64 { return float64(s.Health.LateMs) / 1000 }),
+			func(s Status) float64 { return float64(s.HealthChecks.LateMs) / 1000 }),
 	}
 }
 
@@ -283,7 +283,7 @@ func lossGuardMetrics() metric.Table[Status] {
 // emitHeldDeletions emits how many objects of each kind have vanished from the source but are still served. Normally, all values are 0.
 func emitHeldDeletions(s Status, emit metric.Emit) {
 	var before, now Amount
-	if deletion := s.LossGuard.Held; deletion != nil {
+	if deletion := s.LossGuard.HeldDeletion; deletion != nil {
 		before = deletion.Before
 		now = deletion.Now
 	}
@@ -317,7 +317,7 @@ func podNetworkMetrics() metric.Table[Status] {
 			}),
 		metric.Gauge("headgate_reach_frozen",
 			"1 while more than half of the nodes are lost: their endpoints are kept, and this host is graded down.",
-			func(s Status) float64 { return metric.Bool(s.Reach.Frozen != "") }),
+			func(s Status) float64 { return metric.Bool(s.Reach.FreezeReason != "") }),
 	}
 }
 
@@ -337,7 +337,7 @@ func servedObjectMetrics() metric.Table[Status] {
 			}),
 		metric.Gauge("headgate_build_hosts",
 			"Hosts that are served.",
-			func(s Status) float64 { return float64(s.Counts.Hosts) }),
+			func(s Status) float64 { return float64(s.Counts.Hostnames) }),
 		metric.Gauge("headgate_build_routes",
 			"Routes that are served.",
 			func(s Status) float64 { return float64(s.Counts.Routes) }),
@@ -346,7 +346,7 @@ func servedObjectMetrics() metric.Table[Status] {
 			func(s Status) float64 { return float64(s.Counts.Upstreams) }),
 		metric.Gauge("headgate_build_peers",
 			"Endpoints of all upstreams.",
-			func(s Status) float64 { return float64(s.Counts.Peers) }),
+			func(s Status) float64 { return float64(s.Counts.Endpoints) }),
 		metric.Gauge("headgate_build_certificates",
 			"Certificates that are served.",
 			func(s Status) float64 { return float64(s.Counts.Certificates) }),

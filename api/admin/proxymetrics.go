@@ -54,13 +54,13 @@ type Collector = prometheus.Collector
 
 // Include adds more metrics. collect is called on each scrape, and may return nil. Call Include before Serve.
 func (m *Metrics) Include(collect func(context.Context) Collector) {
-	m.included = append(m.included, collect)
+	m.extraCollectors = append(m.extraCollectors, collect)
 }
 
 // IncludeForHost is like Include, for metrics that another process also serves on its own port. Only ServeHostScrape includes them, so
 // that a Prometheus that scrapes both processes does not count them twice.
 func (m *Metrics) IncludeForHost(collect func(context.Context) Collector) {
-	m.includedForHost = append(m.includedForHost, collect)
+	m.hostOnlyCollectors = append(m.hostOnlyCollectors, collect)
 }
 
 // Translator writes the proxy's metrics a second time, under other names, such as those of ingress-nginx.
@@ -72,12 +72,12 @@ func (m *Metrics) SetTranslator(translate Translator) { m.translate = translate 
 
 // serveDaemonScrape responds with the metrics of the daemon and the proxy.
 func (m *Metrics) serveDaemonScrape(w http.ResponseWriter, r *http.Request) {
-	m.serveScrape(w, r, m.included)
+	m.serveScrape(w, r, m.extraCollectors)
 }
 
 // ServeHostScrape responds with the metrics of all of headgate's processes on this host.
 func (m *Metrics) ServeHostScrape(w http.ResponseWriter, r *http.Request) {
-	m.serveScrape(w, r, slices.Concat(m.included, m.includedForHost))
+	m.serveScrape(w, r, slices.Concat(m.extraCollectors, m.hostOnlyCollectors))
 }
 
 // serveScrape responds in the format that the scraper prefers. If the report is too large to parse, it falls back to the text format.
@@ -219,9 +219,9 @@ func (m *Metrics) queryProxy(ctx context.Context) ([]*dto.MetricFamily, proxymet
 	}
 	families, report, err := m.fetchProxyReport(ctx)
 	if err != nil {
-		return []*dto.MetricFamily{upFamily(0)}, proxymetrics.Report{}
+		return []*dto.MetricFamily{proxyUpFamily(0)}, proxymetrics.Report{}
 	}
-	return append(families, upFamily(1)), report
+	return append(families, proxyUpFamily(1)), report
 }
 
 // fetchProxyReport requests the proxy's report, and parses its Text into metric families unless it exceeds maxParsedBytes.
@@ -248,8 +248,8 @@ func proxyUpMetric() metric.Table[float64] {
 	return metric.Table[float64]{metric.Gauge(proxyUp, proxyUpHelp, func(up float64) float64 { return up })}
 }
 
-// upFamily returns headgate_proxy_up in the same form as the metrics that are parsed from the proxy's response.
-func upFamily(up float64) *dto.MetricFamily {
+// proxyUpFamily returns headgate_proxy_up in the same form as the metrics that are parsed from the proxy's response.
+func proxyUpFamily(up float64) *dto.MetricFamily {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(proxyUpMetric().Collector(func() float64 { return up }))
 	families, _ := registry.Gather() // a single gauge without labels is always valid

@@ -80,7 +80,7 @@ func (s Source) condition() (health.Condition, bool) {
 func (s Status) servedStateConditions() (list health.List) {
 	// The loss guard holds back a sudden mass deletion, in case the API server is faulty. held.Now and held.Before describe the
 	// objects that the source lists now, and that it listed before.
-	if held := s.LossGuard.Held; held != nil {
+	if held := s.LossGuard.HeldDeletion; held != nil {
 		list.Add(health.DeletionHeld, "the source suddenly lists far fewer objects: %s; at %s it listed %s (%s); "+
 			"still serving the old ones, until %s at the latest; if they are really gone, run `headgate accept`",
 			held.Now, formatTime(held.Since), held.Before, held.Why, formatTime(held.Until))
@@ -90,7 +90,7 @@ func (s Status) servedStateConditions() (list health.List) {
 			roundedDuration(s.LossGuard.AgeSeconds), roundedDuration(s.LossGuard.MaxAgeSeconds))
 	}
 	// Frozen is a message that is set while more than half of the nodes fail this host's probes.
-	if lost := s.Reach.Frozen; lost != "" {
+	if lost := s.Reach.FreezeReason; lost != "" {
 		c := health.New(health.MostNodesLost,
 			"%s: their endpoints are kept, and this host is graded down; check its link, and see `headgate reach`", lost)
 		list = append(list, c.LoweringGrade(lost))

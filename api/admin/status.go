@@ -51,12 +51,12 @@ type Status struct {
 	// Pending lists the reasons why the newest state is not fully applied yet. It is set only for `headgate status --wait`.
 	Pending []string `json:"pending,omitempty"`
 
-	Health    Health        `json:"health"`
-	LossGuard LossGuard     `json:"lossGuard"`
-	Reach     reach.Summary `json:"reach,omitzero"` // how the host reaches the pods
-	ConfigMap *ConfigMap    `json:"configMap,omitempty"`
-	Tracing   Tracing       `json:"tracing,omitzero"`
-	Group     Group         `json:"group,omitzero"`
+	HealthChecks Health        `json:"health"`
+	LossGuard    LossGuard     `json:"lossGuard"`
+	Reach        reach.Summary `json:"reach,omitzero"` // how the host reaches the pods
+	ConfigMap    *ConfigMap    `json:"configMap,omitempty"`
+	Tracing      Tracing       `json:"tracing,omitzero"`
+	Group        Group         `json:"group,omitzero"`
 	// Clusters is empty unless the configuration lists several.
 	Clusters []Cluster `json:"clusters,omitempty"`
 
@@ -229,22 +229,22 @@ type Health struct {
 	Down    int `json:"down"`
 	Unknown int `json:"unknown"` // no result yet; assumed healthy
 	// AllDown lists the upstreams whose endpoints all fail their checks. Those endpoints get traffic anyway.
-	AllDown   []string `json:"allDown,omitempty"`
-	Running   int      `json:"running"` // checks in progress
-	LateMs    int64    `json:"lateMs"`  // how far the checks are behind schedule
-	Succeeded uint64   `json:"succeeded"`
-	Failed    uint64   `json:"failed"`
-	Void      uint64   `json:"void"` // checks without a conclusive result
-	WentDown  uint64   `json:"wentDown"`
-	CameUp    uint64   `json:"cameUp"`
+	AllDown      []string `json:"allDown,omitempty"`
+	Running      int      `json:"running"` // checks in progress
+	LateMs       int64    `json:"lateMs"`  // how far the checks are behind schedule
+	Succeeded    uint64   `json:"succeeded"`
+	Failed       uint64   `json:"failed"`
+	Inconclusive uint64   `json:"void"` // checks without a conclusive result
+	WentDown     uint64   `json:"wentDown"`
+	CameUp       uint64   `json:"cameUp"`
 }
 
 // LossGuard is the state of the protection against a faulty API server. If many objects vanish at once, the daemon holds their
 // deletion back and keeps serving them. LossGuard also reports the age of the served state.
 type LossGuard struct {
-	// Held is nil unless a mass deletion is being held back.
-	Held       *Held   `json:"held,omitempty"`
-	AgeSeconds float64 `json:"ageSeconds"` // time since the source was last readable; 0 while it is readable
+	// HeldDeletion is nil unless a mass deletion is being held back.
+	HeldDeletion *Held   `json:"held,omitempty"`
+	AgeSeconds   float64 `json:"ageSeconds"` // time since the source was last readable; 0 while it is readable
 	// MaxAgeSeconds is lossGuard.maxAge, and TooOld reports that the age is above it.
 	MaxAgeSeconds float64 `json:"maxAgeSeconds"`
 	TooOld        bool    `json:"tooOld"`
@@ -256,11 +256,11 @@ type Held struct {
 	Since time.Time `json:"since"`
 	Until time.Time `json:"until"` // when the deletion is applied at the latest
 	Why   string    `json:"why"`
-	// Withheld is true if the objects were already missing when the daemon started. The daemon then applies nothing from the source,
+	// SourceIgnored is true if the objects were already missing when the daemon started. The daemon then applies nothing from the source,
 	// and the proxy keeps serving the state log.
-	Withheld bool   `json:"withheld"`
-	Before   Amount `json:"before"` // the numbers of objects before the deletion
-	Now      Amount `json:"now"`    // the numbers of objects that the source lists now
+	SourceIgnored bool   `json:"withheld"`
+	Before        Amount `json:"before"` // the numbers of objects before the deletion
+	Now           Amount `json:"now"`    // the numbers of objects that the source lists now
 }
 
 // Amount is the number of objects of each kind in the source.
@@ -282,10 +282,10 @@ func (a Amount) String() string {
 
 // Counts holds the numbers of served objects.
 type Counts struct {
-	Hosts        int `json:"hosts"`
+	Hostnames    int `json:"hosts"`
 	Routes       int `json:"routes"`
 	Upstreams    int `json:"upstreams"`
-	Peers        int `json:"peers"`
+	Endpoints    int `json:"peers"`
 	Certificates int `json:"certificates"`
 	Gateways     int `json:"gateways,omitempty"`
 	// UnprogrammedGateways is how many of the Gateways have no address or no valid listener.

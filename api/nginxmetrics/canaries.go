@@ -30,7 +30,7 @@ func canariesOf(m *model.Model) canaries {
 				// If a canary belongs to several main Ingresses, use the first, because the proxy does not count them separately.
 				if _, known := all[key]; !known {
 					backend := proxymetrics.Label("canary", source.Namespace+"-"+source.Service+"-"+source.Port)
-					ingressLabel := label("canary_ingress", source.Name) // starts with a comma
+					ingressLabel := commaLabel("canary_ingress", source.Name) // starts with a comma
 					all[key] = canaryLabels{mainIngress: route.Source.Name, labels: backend + ingressLabel + ","}
 				}
 			}

@@ -18,9 +18,9 @@ const prefix = "nginx_ingress_controller_"
 // Family is a metric of ingress-nginx.
 type Family struct {
 	Name, Kind, Help string
-	// source is the per-route metric of headgate that provides the values, without the prefix headgate_proxy_.
+	// headgateName is the per-route metric of headgate that provides the values, without the prefix headgate_proxy_.
 	// It is empty for a metric that is not about routes.
-	source string
+	headgateName string
 }
 
 // Families lists the exported metrics.
@@ -35,7 +35,7 @@ func Families() []Family {
 // separate counters.
 func routeFamilies() []Family {
 	renamed := func(ingressNginxName, headgateName, help string) Family {
-		return Family{Name: prefix + ingressNginxName, Kind: "counter", Help: help, source: headgateName}
+		return Family{Name: prefix + ingressNginxName, Kind: "counter", Help: help, headgateName: headgateName}
 	}
 	return []Family{
 		renamed("requests", "requests_total",
@@ -88,7 +88,7 @@ type Controller struct{ Namespace, Class, Pod string }
 // Translate writes all ingress-nginx metrics. proxy is empty if the proxy did not respond to this scrape.
 func (c Controller) Translate(w *proxymetrics.Writer, proxy proxymetrics.Report, status admin.Status, served *model.Model) {
 	controllerLabels := proxymetrics.Label("controller_class", c.Class) +
-		label("controller_namespace", c.Namespace) + label("controller_pod", c.Pod)
+		commaLabel("controller_namespace", c.Namespace) + commaLabel("controller_pod", c.Pod)
 	routes := relabel(proxy.Routes, controllerLabels, canariesOf(served))
 	samples := samplesByFamily{}
 	samples.addConnections(proxy.Text)
@@ -100,16 +100,16 @@ func (c Controller) Translate(w *proxymetrics.Writer, proxy proxymetrics.Report,
 		for _, sample := range samples[family.Name] {
 			w.Sample(family.Name, sample.value, controllerLabels, sample.labels)
 		}
-		if family.source != "" {
+		if family.headgateName != "" {
 			for _, route := range routes {
-				route.Write(w, family.source, family.Name, route.labels)
+				route.Write(w, family.headgateName, family.Name, route.labels)
 			}
 		}
 	}
 }
 
-// label formats a label with a leading comma, such as `,host="shop.test"`.
-func label(name, value string) string { return proxymetrics.Label(","+name, value) }
+// commaLabel formats a label with a leading comma, such as `,host="shop.test"`.
+func commaLabel(name, value string) string { return proxymetrics.Label(","+name, value) }
 
 type labeledRoute struct {
 	*proxymetrics.Route
@@ -140,7 +140,7 @@ func relabel(routes []*proxymetrics.Route, controllerLabels string, canaries can
 		//	BeforeReason: namespace (new), port
 		labels := key.Labels()
 		labels.BeforeMethod = canary.labels + controllerLabels + "," + labels.BeforeMethod
-		labels.BeforeReason = label("namespace", namespace) + labels.BeforeReason
+		labels.BeforeReason = commaLabel("namespace", namespace) + labels.BeforeReason
 		all = append(all, labeledRoute{route, labels})
 	}
 	return all
@@ -164,7 +164,7 @@ func (f samplesByFamily) addConnections(proxyText []byte) {
 		if rest, found := bytes.CutPrefix(line, []byte(proxymetrics.Prefix+`connections{state="`)); found {
 			state, number, _ := strings.Cut(string(rest), `"}`)
 			if value, err := strconv.ParseFloat(strings.TrimSpace(number), 64); err == nil {
-				f.add("nginx_process_connections", value, label("state", state))
+				f.add("nginx_process_connections", value, commaLabel("state", state))
 			}
 		}
 	}
@@ -207,7 +207,7 @@ func (f samplesByFamily) addCertificateExpiry(m *model.Model) {
 		}
 		seen[key] = true
 		namespace, name, _ := strings.Cut(string(c.ID), "/")
-		f.add("ssl_expire_time_seconds", float64(c.NotAfter.Unix()), label("host", string(h.Name)), label("namespace", namespace),
-			label("secret_name", name))
+		f.add("ssl_expire_time_seconds", float64(c.NotAfter.Unix()), commaLabel("host", string(h.Name)), commaLabel("namespace", namespace),
+			commaLabel("secret_name", name))
 	}
 }

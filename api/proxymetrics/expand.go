@@ -61,7 +61,7 @@ func (r Report) writeUpstreams(w *Writer, name string) {
 	switch strings.TrimPrefix(name, Prefix) {
 	case "upstream_peers":
 		for _, u := range r.upstreams {
-			w.Sample(name, u.peers, `state="all",`, u.label)
+			w.Sample(name, u.totalEndpoints, `state="all",`, u.label)
 			w.Sample(name, u.down, `state="down",`, u.label)
 			w.Sample(name, u.ejected, `state="ejected",`, u.label)
 		}
@@ -93,9 +93,9 @@ func (r *Route) Write(w *Writer, metric, outputName string, labels RouteLabels) 
 			w.Sample(outputName, c.count, labels.BeforeMethod, labels.BeforeReason, `,reason="`, c.name, `"`, labels.BeforeStatus)
 		}
 	case "received_bytes_total":
-		writeCounter(w, outputName, r.received, labels)
+		writeCounter(w, outputName, r.receivedBytes, labels)
 	case "sent_bytes_total":
-		writeCounter(w, outputName, r.sent, labels)
+		writeCounter(w, outputName, r.sentBytes, labels)
 	default:
 		if part, found := strings.CutPrefix(metric, "request_duration_seconds_"); found {
 			r.requestDuration.write(w, part, outputName, labels)
@@ -124,7 +124,7 @@ func (h *histogram) write(w *Writer, part, name string, labels RouteLabels) {
 			w.Sample(name, cumulative, labels.BeforeMethod, labels.BeforeReason, labels.BeforeStatus, `,le="`, bound, `"`)
 		}
 	case "sum":
-		w.Sample(name, h.milliseconds/1000, labels.BeforeMethod, labels.BeforeReason, labels.BeforeStatus)
+		w.Sample(name, h.sumMilliseconds/1000, labels.BeforeMethod, labels.BeforeReason, labels.BeforeStatus)
 	case "count":
 		writeCounter(w, name, h.count, labels)
 	}

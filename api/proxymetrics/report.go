@@ -40,7 +40,7 @@ type RouteKey struct{ Host, Ingress, Service, Port, Kind string }
 // Route has the counters of one route.
 type Route struct {
 	RouteKey
-	received, sent                    float64
+	receivedBytes, sentBytes          float64
 	requestDuration, upstreamDuration histogram
 	requests                          []namedCount // with names like "GET/200"
 	failures                          []namedCount // by reason
@@ -49,9 +49,9 @@ type Route struct {
 const bucketCount = 12
 
 type histogram struct {
-	milliseconds float64
-	count        float64
-	buckets      [bucketCount]float64 // not cumulative
+	sumMilliseconds float64
+	count           float64
+	buckets         [bucketCount]float64 // not cumulative
 }
 
 type namedCount struct {
@@ -60,10 +60,10 @@ type namedCount struct {
 }
 
 type upstream struct {
-	label   string // such as upstream="shop/cart/80"
-	peers   float64
-	ejected float64 // endpoints that are skipped after failed requests
-	down    float64 // endpoints that fail their health check
+	label          string // such as upstream="shop/cart/80"
+	totalEndpoints float64
+	ejected        float64 // endpoints that are skipped after failed requests
+	down           float64 // endpoints that fail their health check
 	// panicking is 1 while so many endpoints are down or ejected that the proxy uses all of them.
 	panicking      float64
 	inFlight       float64
@@ -142,8 +142,8 @@ func (p *parser) addRoute(line string) {
 		p.routes[key] = route
 		p.report.Routes = append(p.report.Routes, route)
 	}
-	route.received += p.parseNumber(fields[receivedField])
-	route.sent += p.parseNumber(fields[sentField])
+	route.receivedBytes += p.parseNumber(fields[receivedField])
+	route.sentBytes += p.parseNumber(fields[sentField])
 	p.addHistogram(&route.requestDuration, fields[requestDurationField])
 	p.addHistogram(&route.upstreamDuration, fields[upstreamDurationField])
 	route.requests = p.addCounts(route.requests, fields[requestsField])
@@ -153,7 +153,7 @@ func (p *parser) addRoute(line string) {
 // addHistogram adds a field such as "27 2 0 1" to h: first the sum, then the count of each bucket.
 func (p *parser) addHistogram(h *histogram, field string) {
 	sum, buckets, _ := strings.Cut(field, " ")
-	h.milliseconds += p.parseNumber(sum)
+	h.sumMilliseconds += p.parseNumber(sum)
 	bucket := 0
 	for word := range strings.FieldsSeq(buckets) {
 		if bucket == bucketCount {
@@ -195,7 +195,7 @@ func (p *parser) addUpstream(line string) {
 	var fields [fieldCount]string
 	splitInto(fields[:], line)
 	p.report.upstreams = append(p.report.upstreams, upstream{
-		peers:          p.parseNumber(fields[endpointsField]),
+		totalEndpoints: p.parseNumber(fields[endpointsField]),
 		ejected:        p.parseNumber(fields[ejectedField]),
 		down:           p.parseNumber(fields[downField]),
 		panicking:      p.parseNumber(fields[panicField]),

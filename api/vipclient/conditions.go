@@ -98,10 +98,10 @@ func (s Status) vipCondition(v speaker.VIPStatus) (health.Condition, bool) {
 	if len(v.Occupied) > 0 && len(v.Addresses) == 0 {
 		return health.Condition{}, false
 	}
-	if v.Owner == "" && v.Occupant != "" { // No host takes the VIP, because another machine already uses its address.
-		return health.New(health.VIPWithoutOwner, "%s has no owner: %s", v.Name, s.describeOccupant(v.Occupant)), true
+	if v.Owner == "" && v.OccupantMAC != "" { // No host takes the VIP, because another machine already uses its address.
+		return health.New(health.VIPWithoutOwner, "%s has no owner: %s", v.Name, s.describeOccupant(v.OccupantMAC)), true
 	}
-	if v.Unrouted {
+	if v.LacksBGPSession {
 		return health.New(health.VIPNotRouted, "%s reaches no router, because no BGP session carries it: see 'headgate bgp status'", v.Name), true
 	}
 	// A missing owner is normal in the state Init, in which this host is still waiting to hear from the other hosts.
@@ -186,10 +186,10 @@ func StateOf(m speaker.MemberStatus) health.State {
 // linkConditions lists the heartbeat channels and gossip connections that fail.
 func (s Status) linkConditions() (list health.List) {
 	// Heartbeats travel over several channels, such as UDP. A channel is lost if it is silent while another channel still hears the member.
-	for _, member := range s.Detectors {
-		for _, channel := range member.Detectors {
+	for _, member := range s.Heartbeats {
+		for _, channel := range member.Channels {
 			if channel.Lost {
-				list.Add(health.MemberLinkFailing, "%s is not heard by %s, only by others", member.Host, channel.Detector)
+				list.Add(health.MemberLinkFailing, "%s is not heard by %s, only by others", member.Host, channel.Channel)
 			}
 		}
 	}

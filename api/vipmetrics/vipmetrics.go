@@ -73,7 +73,7 @@ func ownershipMetrics() metric.Table[vipclient.Status] {
 		metric.CounterVec("headgate_vip_transitions_total",
 			"Changes of the VIP's state on this host (init, backup, active) by reason.",
 			[]string{"vip", "state", "reason"}, func(s vipclient.Status, emit metric.Emit) {
-				for _, transition := range s.Counts {
+				for _, transition := range s.TransitionCounts_SKIP {
 					emit(float64(transition.Count), transition.VIP, transition.State, string(transition.Reason))
 				}
 			}),
@@ -229,7 +229,7 @@ func failureDetectionMetrics() metric.Table[vipclient.Status] {
 		metric.CounterVec("headgate_detect_deaths_total",
 			"Times that the other host was declared dead (crashed, silent).",
 			verdictLabels, func(s vipclient.Status, emit metric.Emit) {
-				for _, peer := range s.Detectors {
+				for _, peer := range s.Heartbeats {
 					emit(float64(peer.Crashes), peer.Host, "crashed")
 					emit(float64(peer.Silences), peer.Host, "silent")
 				}
@@ -237,7 +237,7 @@ func failureDetectionMetrics() metric.Table[vipclient.Status] {
 		metric.CounterVec("headgate_detect_false_deaths_total",
 			"Wrong verdicts: the same process of the other host was heard again.",
 			verdictLabels, func(s vipclient.Status, emit metric.Emit) {
-				for _, peer := range s.Detectors {
+				for _, peer := range s.Heartbeats {
 					emit(float64(peer.FalseCrashes), peer.Host, "crashed")
 					emit(float64(peer.FalseSilences), peer.Host, "silent")
 				}
@@ -246,9 +246,9 @@ func failureDetectionMetrics() metric.Table[vipclient.Status] {
 		metric.GaugeVec("headgate_detect_lost",
 			"1 while a detector does not hear the other host and another one does.",
 			[]string{"peer", "detector"}, func(s vipclient.Status, emit metric.Emit) {
-				for _, peer := range s.Detectors {
-					for _, channel := range peer.Detectors {
-						emit(metric.Bool(channel.Lost), peer.Host, string(channel.Detector))
+				for _, peer := range s.Heartbeats {
+					for _, channel := range peer.Channels {
+						emit(metric.Bool(channel.Lost), peer.Host, string(channel.Channel))
 					}
 				}
 			}),
@@ -266,7 +266,7 @@ func failureDetectionMetrics() metric.Table[vipclient.Status] {
 				if s.Gossip == nil {
 					return
 				}
-				for kind, n := range s.Gossip.Counts {
+				for kind, n := range s.Gossip.TransitionCounts_SKIP {
 					emit(float64(n), string(kind))
 				}
 			}),

@@ -17,14 +17,14 @@ import (
 type options struct {
 	headgate, testcluster string  // paths of the binaries
 	rate                  float64 // requests per second
-	upstreams             int     // number of Services, besides the Service that grows and shrinks
+	backgroundServices    int     // number of Services, besides the Service that grows and shrinks
 	rounds                int     // each round has a quiet phase and a churn phase for both proxies
 	phaseDuration         time.Duration
 	seed                  uint64
 }
 
 func main() {
-	opts := options{rate: 800, upstreams: 1000, rounds: 6, phaseDuration: 10 * time.Second, seed: 1}
+	opts := options{rate: 800, backgroundServices: 1000, rounds: 6, phaseDuration: 10 * time.Second, seed: 1}
 	if stage.Quick() {
 		opts.rounds, opts.phaseDuration = 2, 2*time.Second
 	}

@@ -44,13 +44,13 @@ const (
 
 // measurements holds the results of all rounds.
 type measurements struct {
-	headgate, nginx proxyStats
-	changes         int    // number of changes that headgate had to apply
-	stale           int    // requests that reached an endpoint after the proxy had confirmed its removal
-	staleFirst      string // description of the first stale request
-	reloads         uint64
-	maxLag          time.Duration // the longest time by which a change was behind schedule
-	daemonCPU       time.Duration // CPU time of the headgate daemon during the churn phases
+	headgate, nginx   proxyStats
+	changes           int    // number of changes that headgate had to apply
+	staleRequests     int    // requests that reached an endpoint after the proxy had confirmed its removal
+	firstStaleRequest string // description of the first stale request
+	reloads           uint64
+	maxLag            time.Duration // the longest time by which a change was behind schedule
+	daemonCPU         time.Duration // CPU time of the headgate daemon during the churn phases
 }
 
 // proxyStats holds one proxy's request statistics for each kind of phase:
@@ -67,11 +67,11 @@ type testbed struct {
 	gateway           *edge.Gateway
 	nginx             *nginx
 	random            *rand.Rand
-	stale             *staleDetector
+	staleDetector     *staleDetector
 	mainEndpointCount int    // current number of endpoints of the main Service
 	swapped           []bool // for each background Service, whether it uses its second set of endpoints
 	changes           int
-	writes            int // number of writes during busy phases
+	unwatchedWrites   int // number of writes during busy phases
 	maxLag            time.Duration
 }
 
@@ -105,7 +105,7 @@ func measure(ctx context.Context, s *stage.Stage, opts options) (measurements, e
 	results.changes = bed.changes
 	results.reloads = edge.Reloads(after) - edge.Reloads(before)
 	results.maxLag = bed.maxLag
-	results.stale, results.staleFirst = bed.stale.result()
+	results.staleRequests, results.firstStaleRequest = bed.staleDetector.result()
 	return results, nil
 }
 
@@ -119,11 +119,11 @@ func setUp(ctx context.Context, s *stage.Stage, opts options) (*testbed, error) 
 		opts:              opts,
 		cluster:           c,
 		mainEndpointCount: maxEndpoints,
-		swapped:           make([]bool, opts.upstreams),
-		stale:             newStaleDetector(maxEndpoints),
+		swapped:           make([]bool, opts.backgroundServices),
+		staleDetector:     newStaleDetector(maxEndpoints),
 		random:            rand.New(rand.NewPCG(opts.seed, 0)), // only picks the Service to change
 	}
-	err = cluster.ForEachParallel(ctx, opts.upstreams, func(ctx context.Context, i int) error {
+	err = cluster.ForEachParallel(ctx, opts.backgroundServices, func(ctx context.Context, i int) error {
 		if err := c.CreateService(ctx, serviceName(i), bed.endpointsOf(i)...); err != nil {
 			return err
 		}
@@ -143,7 +143,7 @@ func setUp(ctx context.Context, s *stage.Stage, opts options) (*testbed, error) 
 		return nil, err
 	}
 	hasAllRoutes := func(status admin.Status) error {
-		wantRoutes := opts.upstreams + 1 // including the route of the main Service
+		wantRoutes := opts.backgroundServices + 1 // including the route of the main Service
 		if status.Counts.Routes != wantRoutes || len(status.Problems) > 0 {
 			return fmt.Errorf("%d routes, %d problems", status.Counts.Routes, len(status.Problems))
 		}
@@ -191,7 +191,7 @@ func (t *testbed) host(n int64) string {
 	if n%2 == 0 {
 		return mainService + ".test"
 	}
-	return serviceName(int(n/2)%t.opts.upstreams) + ".test"
+	return serviceName(int(n/2)%t.opts.backgroundServices) + ".test"
 }
 
 // runRound runs all phases once for each proxy. Repeating short rounds spreads the machine's noise evenly over the phases.
@@ -203,7 +203,7 @@ func (t *testbed) runRound(ctx context.Context, results *measurements) error {
 }
 
 func (t *testbed) runHeadgatePhases(ctx context.Context, results *measurements) error {
-	generator := load.Start(ctx, load.Config{Address: gatewayAddress, Rate: t.opts.rate, URL: t.url, OnResponse: t.stale.checkResponse})
+	generator := load.Start(ctx, load.Config{Address: gatewayAddress, Rate: t.opts.rate, URL: t.url, OnResponse: t.staleDetector.checkResponse})
 	defer generator.Stop()
 	churn := func(ctx context.Context) error { return t.churnCluster(ctx, results) }
 	if err := t.runQuietAndChurnPhases(ctx, generator, &results.headgate, churn); err != nil {
@@ -300,7 +300,7 @@ func (t *testbed) checkPace(changes int, took time.Duration) error {
 func (t *testbed) changeCluster(ctx context.Context, kind change) error {
 	t.changes++
 	if kind == swapEndpoints {
-		i := t.random.IntN(t.opts.upstreams)
+		i := t.random.IntN(t.opts.backgroundServices)
 		t.swapped[i] = !t.swapped[i]
 		return t.cluster.SetEndpoints(ctx, serviceName(i), t.endpointsOf(i)...)
 	}
@@ -315,7 +315,7 @@ func (t *testbed) resizeMainService(ctx context.Context) error {
 		t.mainEndpointCount = maxEndpoints
 	}
 	endpoints := mainEndpoints(t.mainEndpointCount)
-	t.stale.markActive(endpoints) // before the write, so that an early request to an added endpoint does not count as stale
+	t.staleDetector.markActive(endpoints) // before the write, so that an early request to an added endpoint does not count as stale
 	if err := t.cluster.SetEndpoints(ctx, mainService, endpoints...); err != nil {
 		return err
 	}
@@ -323,8 +323,8 @@ func (t *testbed) resizeMainService(ctx context.Context) error {
 }
 
 func (t *testbed) writeUnwatched(ctx context.Context, _ change) error {
-	t.writes++
-	return t.cluster.WriteUnwatched(ctx, t.writes)
+	t.unwatchedWrites++
+	return t.cluster.WriteUnwatched(ctx, t.unwatchedWrites)
 }
 
 // awaitEndpoints waits until the proxy has applied the resize. Any later request to a removed endpoint counts as stale.
@@ -336,7 +336,7 @@ func (t *testbed) awaitEndpoints(ctx context.Context, endpoints []string) error 
 		upstream := fmt.Sprintf("%s/%s/80", cluster.Namespace, mainService) // namespace/Service/port
 		inProxy, err := t.gateway.Endpoints(ctx, upstream)
 		if err == nil && len(inProxy) == len(endpoints) {
-			t.stale.markOthersRemoved(endpoints)
+			t.staleDetector.markOthersRemoved(endpoints)
 			return nil
 		}
 		if time.Now().After(deadline) {

@@ -54,7 +54,7 @@ func startNginx(ctx context.Context, s *stage.Stage, b *testbed) (*nginx, error)
 	}
 	n := &nginx{
 		testbed: b, configFile: filepath.Join(dir, "nginx.conf"),
-		mainEndpointCount: maxEndpoints, swapped: make([]bool, b.opts.upstreams),
+		mainEndpointCount: maxEndpoints, swapped: make([]bool, b.opts.backgroundServices),
 	}
 	if err := n.writeConfig(); err != nil {
 		return nil, err
@@ -101,7 +101,7 @@ func (n *nginx) writeService(b *strings.Builder, name string, peers []string) {
 // the resize of the main Service, happens once per second. It reloads nginx, which also applies the recorded swaps.
 func (n *nginx) applyChange(_ context.Context, kind change) error {
 	if kind == swapEndpoints {
-		i := n.testbed.random.IntN(n.testbed.opts.upstreams)
+		i := n.testbed.random.IntN(n.testbed.opts.backgroundServices)
 		n.swapped[i] = !n.swapped[i]
 		return nil
 	}

@@ -54,7 +54,7 @@ func report(ctx context.Context, out io.Writer, opts options, results measuremen
 		Versions: stage.Versions(ctx, []string{opts.headgate, "version"}, []string{"nginx", "-v"}),
 		Notes: []string{
 			fmt.Sprintf("%d rounds; %.0f requests a second, half to a service that goes between %d and %d endpoints every second; "+
-				"of %d others one changes every %s", opts.rounds, opts.rate, minEndpoints, maxEndpoints, opts.upstreams, changeInterval),
+				"of %d others one changes every %s", opts.rounds, opts.rate, minEndpoints, maxEndpoints, opts.backgroundServices, changeInterval),
 			fmt.Sprintf("headgate: each change in a real API server, %d in all, %d reloads; nginx: its file is written and reloaded once a second",
 				results.changes, results.reloads),
 			"busy: as many writes of objects that headgate does not watch, so that the same cores have the same API server to serve",
@@ -86,7 +86,7 @@ func report(ctx context.Context, out io.Writer, opts options, results measuremen
 	perChange := figure.Milliseconds(results.daemonCPU / time.Duration(max(1, results.changes)))
 	summary := fmt.Sprintf(
 		"\nCPU time of the daemon a change: %.1f ms\nrequests to an endpoint after the acknowledgement that it had gone: %d %s\n",
-		perChange, results.stale, results.staleFirst)
+		perChange, results.staleRequests, results.firstStaleRequest)
 	for name, r := range map[string]*proxyStats{"headgate": &results.headgate, "nginx": &results.nginx} {
 		if first := r.churn.FirstFailure + r.quiet.FirstFailure + r.busy.FirstFailure; first != "" {
 			summary += fmt.Sprintf("%s, first failure: %s\n", name, first)
@@ -96,7 +96,7 @@ func report(ctx context.Context, out io.Writer, opts options, results measuremen
 		return err
 	}
 	return figure.Result(out, result{
-		Errors: results.headgate.churn.Failed + results.headgate.quiet.Failed + results.headgate.busy.Failed, Stale: results.stale,
+		Errors: results.headgate.churn.Failed + results.headgate.quiet.Failed + results.headgate.busy.Failed, Stale: results.staleRequests,
 		P99Ratio: churnRatio(&results.headgate, 0.99), P999Ratio: churnRatio(&results.headgate, 0.999),
 		Busy: ratios{
 			P99:  latencyRatio(&results.headgate.busy, &results.headgate.churn, 0.99),

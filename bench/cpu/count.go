@@ -76,7 +76,7 @@ type instructionCounter struct {
 }
 
 func (c *instructionCounter) sendCommand(ctx context.Context, words ...string) error {
-	pids, err := c.worker.pids(ctx)
+	pids, err := c.processes.pids(ctx)
 	if err != nil {
 		return err
 	}
@@ -122,7 +122,7 @@ type gcCost struct {
 
 // measureGC forces a collection and returns its cost. The cost is zero for a proxy without Lua.
 func (c *instructionCounter) measureGC(ctx context.Context) (full gcCost, err error) {
-	if c.worker.gcAddress == "" {
+	if c.processes.gcAddress == "" {
 		return full, nil
 	}
 	if full.cycles, err = c.forceGC(ctx); err != nil {
@@ -134,10 +134,10 @@ func (c *instructionCounter) measureGC(ctx context.Context) (full gcCost, err er
 
 // forceGC sends a request to collectorServer, and returns gcCost.cycles.
 func (c *instructionCounter) forceGC(ctx context.Context) (float64, error) {
-	if c.worker.gcAddress == "" {
+	if c.processes.gcAddress == "" {
 		return 0, nil
 	}
-	text, err := fetch(ctx, c.worker.gcAddress, "/")
+	text, err := fetch(ctx, c.processes.gcAddress, "/")
 	if err != nil {
 		return 0, err
 	}

@@ -18,9 +18,9 @@ import (
 )
 
 const (
-	stormHosts   = 200 // each hostname has its own certificate
-	stormClients = 800
-	stormTimeout = 30 * time.Second
+	stormHostnames = 200 // each hostname has its own certificate
+	stormClients   = 800
+	stormTimeout   = 30 * time.Second
 )
 
 // failoverStorm implements `make bench-failover-storm`. After a failover, all clients reconnect at once to a standby host that has
@@ -28,7 +28,7 @@ const (
 func failoverStorm(ctx context.Context, opts options, results *scenarioResults) error {
 	results.budgets = map[string]float64{"cpu_haproxy": 1.5} // headgate may use at most 1.5 times the CPU time of HAProxy.
 	results.notes = []string{
-		fmt.Sprintf("%d clients of %d hosts with RSA chains; each makes a full handshake and one request", stormClients, stormHosts),
+		fmt.Sprintf("%d clients of %d hosts with RSA chains; each makes a full handshake and one request", stormClients, stormHostnames),
 		fmt.Sprintf("headgate's %d workers share one core; the peer is HAProxy with one thread on that core", opts.workers),
 		"the certificates are pushed after the last reload, and the storm comes once the workers are idle",
 	}
@@ -36,13 +36,13 @@ func failoverStorm(ctx context.Context, opts options, results *scenarioResults) 
 	if err != nil {
 		return err
 	}
-	chains, err := rsachain.Issue(stormHosts)
+	chains, err := rsachain.Issue(stormHostnames)
 	if err != nil {
 		return err
 	}
 	comparison := row{
 		site: site{ // the routes and certificates that both proxies serve
-			hosts: stormHosts, upstreams: stormHosts, endpoints: 2, workers: opts.workers, tls: wildcardCertificate, certificatesPerHost: chains,
+			hosts: stormHostnames, upstreams: stormHostnames, endpoints: 2, workers: opts.workers, tls: wildcardCertificate, certificatesPerHost: chains,
 		},
 		// base starts the baseline proxy, and candidate starts the proxy under test. target holds the settings for that proxy.
 		base: func(ctx context.Context, target side) (worker, error) {
@@ -103,15 +103,15 @@ func stormRound(ctx context.Context, results *scenarioResults, haproxy, headgate
 // pushCertificates gives each hostname its certificate. It rewrites the manifest file that the headgate daemon watches, and the daemon
 // pushes the certificates to nginx without a reload. It returns the CPU time that the nginx workers then spend on preloading them.
 func pushCertificates(ctx context.Context, target side) (time.Duration, error) {
-	before, statusErr := target.worker.gateway.Status(ctx)
-	workerPIDs, pidsErr := target.worker.pids(ctx)
+	before, statusErr := target.processes.gateway.Status(ctx)
+	workerPIDs, pidsErr := target.processes.pids(ctx)
 	manifests, renderErr := target.site.manifests()
 	writeErr := target.replaceManifest("site.json", manifests)
 	if err := errors.Join(statusErr, pidsErr, renderErr, writeErr); err != nil {
 		return 0, err
 	}
 	// Await polls the daemon's status until the function returns nil.
-	err := target.worker.gateway.Await(ctx, func(now admin.Status) error {
+	err := target.processes.gateway.Await(ctx, func(now admin.Status) error {
 		if now.Pushes == before.Pushes {
 			return errors.New("the certificates were not pushed")
 		}
@@ -147,15 +147,15 @@ func cpuUntilWorkersIdle(ctx context.Context, workerPIDs []int) (time.Duration, 
 
 // reloadNginx reloads nginx, and waits until all old workers have exited.
 func reloadNginx(ctx context.Context, target side) error {
-	oldPIDs, err := target.worker.pids(ctx)
+	oldPIDs, err := target.processes.pids(ctx)
 	if err != nil {
 		return err
 	}
-	if err := syscall.Kill(target.worker.masterPID, syscall.SIGHUP); err != nil {
+	if err := syscall.Kill(target.processes.masterPID, syscall.SIGHUP); err != nil {
 		return fmt.Errorf("reload nginx: %w", err)
 	}
-	return target.worker.gateway.Await(ctx, func(admin.Status) error {
-		workers, err := target.worker.pids(ctx)
+	return target.processes.gateway.Await(ctx, func(admin.Status) error {
+		workers, err := target.processes.pids(ctx)
 		if slices.ContainsFunc(workers, func(pid int) bool { return slices.Contains(oldPIDs, pid) }) {
 			return errors.New("an old worker still runs")
 		}

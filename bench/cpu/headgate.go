@@ -20,7 +20,7 @@ func startHeadgate(ctx context.Context, target side) (worker, error) {
 
 // startBareHeadgate starts headgate without request metrics and passive health checks, so that it does no more than plain nginx.
 func startBareHeadgate(ctx context.Context, target side) (worker, error) {
-	return startHeadgateWith(ctx, target, edge.Config{MetricsOfRequests: edge.Off, ExtraYAML: []string{"upstreams: {eject: false}"}})
+	return startHeadgateWith(ctx, target, edge.Config{RequestMetrics: edge.Off, ExtraYAML: []string{"upstreams: {eject: false}"}})
 }
 
 // startHeadgateWith writes the site's manifests to a folder, starts headgate on it, and waits until all hostnames are served.
@@ -35,11 +35,11 @@ func startHeadgateWith(ctx context.Context, target side, config edge.Config) (wo
 	}
 	config.Name = target.name
 	config.Binary = target.opts.binary
-	config.Proxy = target.opts.nginx
+	config.ProxyBinary = target.opts.nginx
 	config.Workers = target.site.workerCount()
 	config.Manifests = filepath.Join(dir, "manifests")
 	// Each side has one port number, so its additional listeners use other loopback addresses.
-	config.Metrics = fmt.Sprint("127.0.0.3:", target.port())
+	config.MetricsAddress = fmt.Sprint("127.0.0.3:", target.port())
 	config.HTTP, config.HTTPS = target.listeners()
 	w := worker{accessLog: filepath.Join(dir, "access.log")}
 	if target.site.accessLog {
@@ -63,8 +63,8 @@ func startHeadgateWith(ctx context.Context, target side, config edge.Config) (wo
 			status.Problems = nil // The identity provider is unreachable on purpose, so a problem is expected.
 		}
 		hosts := target.site.hosts + len(target.site.unusedFeatures) // Each unused feature has an extra host, which gets no requests.
-		if status.Counts.Hosts != hosts || len(status.Problems) > 0 {
-			return fmt.Errorf("%d of %d hosts, problems: %v", status.Counts.Hosts, hosts, status.Problems)
+		if status.Counts.Hostnames != hosts || len(status.Problems) > 0 {
+			return fmt.Errorf("%d of %d hosts, problems: %v", status.Counts.Hostnames, hosts, status.Problems)
 		}
 		return nil
 	}
@@ -77,7 +77,7 @@ func startHeadgateWith(ctx context.Context, target side, config edge.Config) (wo
 		return worker{}, err
 	}
 	metricsOn := strings.Contains(conf, "metrics = true")
-	wantMetrics := config.MetricsOfRequests != edge.Off
+	wantMetrics := config.RequestMetrics != edge.Off
 	if metricsOn != wantMetrics {
 		return worker{}, fmt.Errorf("that headgate's nginx.conf turns metrics on is %t, against its configuration", metricsOn)
 	}

@@ -91,7 +91,7 @@ func (r *rowResult) startAndMeasure(ctx context.Context, s *stage.Stage, opts op
 
 func (r *rowResult) readMemory(ctx context.Context, sides [2]side) error {
 	for i, target := range sides {
-		pids, err := target.worker.processes(ctx)
+		pids, err := target.processes.processes(ctx)
 		if err != nil {
 			return err
 		}
@@ -150,7 +150,7 @@ func (r row) startSides(ctx context.Context, s *stage.Stage, opts options) (side
 			name: []string{"base", "candidate"}[i], address: fmt.Sprint("127.0.0.1:", firstPort+i),
 			site: r.site, opts: opts, stage: s, underCallgrind: opts.countsInstructions(r), sent: new(atomic.Int64),
 		}
-		if sides[i].worker, err = start(ctx, sides[i]); err != nil {
+		if sides[i].processes, err = start(ctx, sides[i]); err != nil {
 			return sides, err
 		}
 	}

@@ -42,7 +42,7 @@ func checkSameWork(ctx context.Context, r row, sides [2]side) error {
 	}
 	for _, target := range sides {
 		pattern := logLine
-		if r.requiredProgram != "" && target.worker.gateway == nil { // this side is Traefik or Caddy, and not headgate
+		if r.requiredProgram != "" && target.processes.gateway == nil { // this side is Traefik or Caddy, and not headgate
 			pattern = foreignLogLine
 		}
 		if err := awaitAccessLogLine(ctx, target, pattern); err != nil {
@@ -176,7 +176,7 @@ func awaitAccessLogLine(ctx context.Context, target side, pattern *regexp.Regexp
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
 	for {
-		text, err := os.ReadFile(target.worker.accessLog)
+		text, err := os.ReadFile(target.processes.accessLog)
 		if err != nil || pattern.Match(text) {
 			return err
 		}

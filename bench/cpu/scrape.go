@@ -74,12 +74,12 @@ func compareScrapes(ctx context.Context, opts options, config edge.Config, recor
 }
 
 func timedScrape(ctx context.Context, target side) (text []byte, cpu time.Duration, err error) {
-	pids, err := target.worker.processes(ctx)
+	pids, err := target.processes.processes(ctx)
 	if err != nil {
 		return nil, 0, err
 	}
 	cpu, err = cpuDuring(pids, func() (err error) {
-		text, err = target.worker.gateway.Scraper.Scrape(ctx)
+		text, err = target.processes.gateway.Scraper.Scrape(ctx)
 		return err
 	})
 	if counted := bytes.Count(text, []byte("\nheadgate_proxy_requests_total{")); err == nil && counted < scrapedHosts {

@@ -23,8 +23,8 @@ type side struct {
 	// underCallgrind runs the proxy under callgrind, to count instructions.
 	underCallgrind bool
 	// sent counts the requests, to give each a unique serial number.
-	sent   *atomic.Int64
-	worker worker
+	sent      *atomic.Int64
+	processes worker
 }
 
 // proxyStarter starts a particular proxy, such as headgate or HAProxy, for a side.

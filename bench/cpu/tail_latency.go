@@ -64,16 +64,16 @@ func halfCapacity(ctx context.Context, sides ...side) (int, error) {
 
 // tailRound measures HAProxy for one round. It then measures headgate while endpoints change, and records the percentiles of both.
 func tailRound(ctx context.Context, results *scenarioResults, baseline, ours side, rate int) error {
-	resume := ours.worker.gateway.Scraper.Pause() // Scraping headgate now would take CPU time from HAProxy.
+	resume := ours.processes.gateway.Scraper.Pause() // Scraping headgate now would take CPU time from HAProxy.
 	baselineLatencies := sendOnSchedule(ctx, baseline, rate, results)
 	resume()
 
-	before, beforeErr := ours.worker.gateway.Status(ctx)
+	before, beforeErr := ours.processes.gateway.Status(ctx)
 	var changes errgroup.Group
 	changes.Go(func() error { return changeEndpoints(ctx, ours) })
 	latencies := sendOnSchedule(ctx, ours, rate, results)
 	changesErr := changes.Wait()
-	after, afterErr := ours.worker.gateway.Status(ctx)
+	after, afterErr := ours.processes.gateway.Status(ctx)
 
 	results.add("pushes_per_second", "pushed endpoint changes a second", float64(after.Pushes-before.Pushes)/tailRoundTime.Seconds())
 	results.addComparison("p50", "median", "haproxy", figure.Percentile(latencies, 0.5), figure.Percentile(baselineLatencies, 0.5))

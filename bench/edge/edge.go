@@ -43,8 +43,8 @@ type Config struct {
 	Name string
 	// Binary is the path of headgate.
 	Binary string
-	// Proxy is proxy.binary; "" lets headgate choose.
-	Proxy string
+	// ProxyBinary is proxy.binary; "" lets headgate choose.
+	ProxyBinary string
 	// The Kubernetes objects come either from the cluster of Kubeconfig, or from the folder Manifests.
 	Kubeconfig, Manifests string
 	// HTTP and HTTPS are the listeners, "address:port".
@@ -53,12 +53,12 @@ type Config struct {
 	Workers int
 	// KeepProxy leaves nginx running when the daemon exits, as in production.
 	KeepProxy bool
-	// Metrics is metrics.listen, "address:port"; "" means 127.0.0.1:9790.
-	Metrics string
+	// MetricsAddress is metrics.listen, "address:port"; "" means 127.0.0.1:9790.
+	MetricsAddress string
 	// IngressNginxMetrics is metrics.ingressNginx.
 	IngressNginxMetrics bool
-	// MetricsOfRequests is metrics.requests; "" is the default, on.
-	MetricsOfRequests Switch
+	// RequestMetrics is metrics.requests; "" is the default, on.
+	RequestMetrics Switch
 	// ExtraYAML holds additional lines for headgate.yaml.
 	ExtraYAML []string
 	// ReadyTimeout is how long the daemon may take to become ready. 0 means one minute.
@@ -100,8 +100,8 @@ func New(s *stage.Stage, c Config) (*Gateway, error) {
 	if err != nil {
 		return nil, err
 	}
-	c.Metrics = cmp.Or(c.Metrics, "127.0.0.1:9790")
-	g := &Gateway{Scraper: &load.Scraper{Address: c.Metrics}, config: c, dir: dir, stage: s}
+	c.MetricsAddress = cmp.Or(c.MetricsAddress, "127.0.0.1:9790")
+	g := &Gateway{Scraper: &load.Scraper{Address: c.MetricsAddress}, config: c, dir: dir, stage: s}
 	return g, g.Configure(c.ExtraYAML...)
 }
 
@@ -196,10 +196,10 @@ func (g *Gateway) configYAML() []byte {
 		source,
 		fmt.Sprintf("listeners: {http: [%q], https: [%q]}", g.config.HTTP, g.config.HTTPS),
 		fmt.Sprintf("proxy: {mode: managed, binary: %q, stopWithDaemon: %t, workerProcesses: %d}",
-			g.config.Proxy, !g.config.KeepProxy, g.config.Workers),
+			g.config.ProxyBinary, !g.config.KeepProxy, g.config.Workers),
 		"status: {enabled: false}",
 		fmt.Sprintf("metrics: {listen: %q, requests: %t, ingressNginx: %t}",
-			g.config.Metrics, g.config.MetricsOfRequests != Off, g.config.IngressNginxMetrics),
+			g.config.MetricsAddress, g.config.RequestMetrics != Off, g.config.IngressNginxMetrics),
 		fmt.Sprintf("stateDir: %q", filepath.Join(g.dir, "state")),
 		fmt.Sprintf("runtimeDir: %q", g.runtimeDir()),
 	}

@@ -63,7 +63,7 @@ func startHost(t testing.TB, binary string, machine *viplab.Host, workers int) *
 	h.writeManifest(t, "web.yaml", product.Class("headgate")+ingressManifest+serviceManifest)
 	settings := fmt.Sprintf(configTemplate,
 		h.path("manifests"), h.paths.StateDir, h.paths.RuntimeDir, workers,
-		h.Name, viplab.Address4(1), viplab.Address4(2), h.Key, // gossip: this host's name, the IPs of hosts 1 and 2, and the key file
+		h.Name, viplab.Address4(1), viplab.Address4(2), h.KeyFile, // gossip: this host's name, the IPs of hosts 1 and 2, and the key file
 		viplab.Interface, viplab.Web4(), // vip: the network interface and the shared IPv4 address
 	)
 	product.Replace(t, h.path("headgate.yaml"), settings)

@@ -151,8 +151,8 @@ func (b *bench) floodDuration() time.Duration {
 	return b.opts.haproxyFloodDuration
 }
 
-// client returns the client for the flood. Its source IP differs from the neighbour's.
-func (b *bench) client() flood.Client {
+// floodClient returns the client for the flood. Its source IP differs from the neighbour's.
+func (b *bench) floodClient() flood.Client {
 	port := ":443"
 	if b.protocol == flood.HTTP1 {
 		port = ":80"
@@ -161,8 +161,8 @@ func (b *bench) client() flood.Client {
 }
 
 func (b *bench) neighbour() flood.Client {
-	c := b.client()
-	c.SourceIP = b.lab.Address(hosts.Second).String()
+	c := b.floodClient()
+	c.SourceIP = b.lab.Address(hosts.SecondTestProcessIP).String()
 	return c
 }
 
@@ -202,8 +202,8 @@ func (b *bench) measureNeighbour(t testing.TB, duration time.Duration) (okPercen
 	return okPercent, figure.Milliseconds(figure.Percentile(latencies, 0.99))
 }
 
-// floodClients returns how many clients, or HTTP/2 streams, it takes to demand twice the proxy's connection capacity.
-func (b *bench) floodClients(overload string) int {
+// floodClientCount returns how many clients, or HTTP/2 streams, it takes to demand twice the proxy's connection capacity.
+func (b *bench) floodClientCount(overload string) int {
 	if overload == hungService && b.protocol != flood.HTTP2 {
 		return b.opts.connections // each also takes a connection to the backend
 	}
@@ -212,7 +212,7 @@ func (b *bench) floodClients(overload string) int {
 
 // rampUp starts the flood's clients at an even rate over a period.
 func (b *bench) rampUp(ctx context.Context, f *flood.Flood, overload string, period time.Duration) {
-	clients := b.floodClients(overload)
+	clients := b.floodClientCount(overload)
 	batchSize := 1
 	partial := flood.PartialHeaders // the incomplete request that a slow client sends
 	if b.protocol == flood.HTTP2 {
@@ -228,9 +228,9 @@ func (b *bench) rampUp(ctx context.Context, f *flood.Flood, overload string, per
 			return
 		}
 		if overload == hungService {
-			f.Request(ctx, b.client(), flood.Hung, batchSize)
+			f.Request(ctx, b.floodClient(), flood.Hung, batchSize)
 		} else {
-			f.Stall(ctx, b.client(), partial, batchSize)
+			f.Stall(ctx, b.floodClient(), partial, batchSize)
 		}
 	}
 }

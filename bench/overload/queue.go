@@ -63,7 +63,7 @@ func (b *bench) measureQueue(t testing.TB) queueRow {
 	var clients sync.WaitGroup
 	for i := range served {
 		clients.Go(func() {
-			session := b.client().NewSession()
+			session := b.floodClient().NewSession()
 			defer session.Close()
 			for sent.Add(1) <= int64(b.opts.queuedRequests) { // all clients together send this many requests
 				if err := session.Get(t.Context(), queuedApp); err == nil {

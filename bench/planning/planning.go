@@ -40,7 +40,7 @@ func Measure(runs int) Results {
 		c := newCluster()
 		fullMs = append(fullMs, c.timeReplan(nil))
 		// The planner waits for its routes and probes. Let it settle before the changes are timed.
-		for c.plan.Waiting {
+		for c.plan.HasPendingWork {
 			c.simulateHealthyNetwork()
 			c.timeReplan(nil)
 		}
@@ -85,7 +85,7 @@ func pod(node, number int) reach.Endpoint {
 func newCluster() *cluster {
 	lan := reach.Network{Prefix: netip.MustParsePrefix("10.50.0.0/16"), Interface: "eth0", Source: netip.MustParseAddr("10.50.0.2")}
 	in := reach.Input{
-		Options: reach.Options{Routes: true, WatchNodes: true}, Deny: reach.NewDenyList(reach.Config{}), Snapshot: &snapshot.Snapshot{},
+		Options: reach.Options{MayAddRoutes: true, WatchNodes: true}, Deny: reach.NewDenyList(reach.Config{}), Snapshot: &snapshot.Snapshot{},
 		Host: reach.Host{Networks: []reach.Network{lan}}, Now: time.Now(),
 	}
 	for n := range Nodes {
@@ -133,7 +133,7 @@ func (c *cluster) simulateHealthyNetwork() {
 		c.in.Observed.Neighbours[r.Via] = reach.NeighbourAlive
 	}
 	c.in.Probes = map[reach.ProbeKey]reach.Probe{}
-	for key, targets := range c.plan.Targets {
+	for key, targets := range c.plan.ProbeTargets {
 		c.in.Probes[key] = reach.Probe{Up: true, Attempts: []reach.Attempt{{Target: targets[0], Outcome: reach.ProbeConnected}}}
 	}
 }

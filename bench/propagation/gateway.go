@@ -48,8 +48,8 @@ func layouts() []layout {
 type layoutResults struct {
 	measurements
 	layout
-	changed        series        // the timings of changing one route's backend
-	attach, detach time.Duration // how long it took to add all churned routes, and to remove them
+	backendChange               series        // the timings of changing one route's backend
+	addDuration, removeDuration time.Duration // how long it took to add all churned routes, and to remove them
 }
 
 func routeName(i int) string { return fmt.Sprintf("r%d", i) }
@@ -111,7 +111,7 @@ func (t *testbed) measureLayout(ctx context.Context, results *layoutResults) err
 		return err
 	}
 	stop := t.startRouteTraffic(ctx, results, steadyRate)
-	results.changed, err = t.timeChanges(ctx, &results.measurements, func(ctx context.Context) (changeTiming, error) {
+	results.backendChange, err = t.timeChanges(ctx, &results.measurements, func(ctx context.Context) (changeTiming, error) {
 		return t.switchRouteBackend(ctx, target)
 	})
 	stop()
@@ -162,13 +162,13 @@ func (t *testbed) measureChurn(ctx context.Context, results *layoutResults) erro
 	if err := errors.Join(t.cluster.createRoutes(ctx, opts.routes, opts.churned), t.awaitRoutes(ctx, opts.routes+opts.churned)); err != nil {
 		return err
 	}
-	results.attach = time.Since(start)
+	results.addDuration = time.Since(start)
 	start = time.Now()
 	err := cluster.ForEachParallel(ctx, opts.churned, func(ctx context.Context, i int) error {
 		return t.cluster.RemoveRoute(ctx, routeName(opts.routes+i))
 	})
 	err = errors.Join(err, t.awaitRoutes(ctx, opts.routes))
-	results.detach = time.Since(start)
+	results.removeDuration = time.Since(start)
 	return err
 }
 

@@ -44,14 +44,14 @@ func reportGateway(ctx context.Context, out io.Writer, opts options, all []layou
 	table.Row("routes", "changed route", "min ms", "p50", "p99", "max", "API answer p50", "after it p50/p99", "budget", "events", "errors")
 	var churnLines string
 	for _, results := range all {
-		table.Row(tableRow(summary.Routes, results.title, results.changed)...)
-		summary.Changed[results.key] = percentilesOf(results.changed.served)
-		summary.API[results.key] = percentilesOf(results.changed.api)
+		table.Row(tableRow(summary.Routes, results.title, results.backendChange)...)
+		summary.Changed[results.key] = percentilesOf(results.backendChange.served)
+		summary.API[results.key] = percentilesOf(results.backendChange.api)
 		summary.Requests += results.requests
 		summary.Reloads += results.reloads
-		summary.Errors += results.changed.failedChanges + int(results.failed)
+		summary.Errors += results.backendChange.failedChanges + int(results.failed)
 		churnLines += fmt.Sprintf("\n%s: %d more attached in %.1f s and detached in %.1f s; %d reloads, %d requests of which %d failed",
-			results.title, summary.Churned, results.attach.Seconds(), results.detach.Seconds(), results.reloads, results.requests, results.failed)
+			results.title, summary.Churned, results.addDuration.Seconds(), results.removeDuration.Seconds(), results.reloads, results.requests, results.failed)
 		if results.firstErr != nil {
 			churnLines += fmt.Sprintf("; first error: %v", results.firstErr)
 		}

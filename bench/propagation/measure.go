@@ -34,11 +34,11 @@ const (
 
 // measurements holds the propagation times for one cluster size.
 type measurements struct {
-	routes            int
-	endpoint, ingress series
-	reloads           uint64
-	requests, failed  int64 // counts of the background requests
-	firstErr          error
+	routes                     int
+	endpointChange, newIngress series
+	reloads                    uint64
+	requests, failed           int64 // counts of the background requests
+	firstErr                   error
 }
 
 // series holds the timings for one kind of change. A change that failed is only counted in failedChanges.
@@ -49,7 +49,7 @@ type series struct {
 }
 
 func (m measurements) errorCount() int {
-	return m.endpoint.failedChanges + m.ingress.failedChanges + int(m.failed)
+	return m.endpointChange.failedChanges + m.newIngress.failedChanges + int(m.failed)
 }
 
 // testbed is a running API server and gateway.
@@ -72,14 +72,14 @@ func measure(ctx context.Context, s *stage.Stage, opts options) ([]measurements,
 	if err := cluster.ServeBackends(serversCtx, servers); err != nil {
 		return nil, err
 	}
-	b, err := setUp(ctx, s, opts)
+	bed, err := setUp(ctx, s, opts)
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = closeAll(b.probes) }()
+	defer func() { _ = closeAll(bed.probes) }()
 	var all []measurements
 	for _, routes := range opts.sizes {
-		results, err := b.measureAtSize(ctx, routes)
+		results, err := bed.measureAtSize(ctx, routes)
 		if err != nil {
 			return nil, fmt.Errorf("at %d routes: %w", routes, err)
 		}
@@ -150,9 +150,9 @@ func (t *testbed) measureAtSize(ctx context.Context, routes int) (measurements, 
 	}
 	results := measurements{routes: routes}
 	stop := t.startBackgroundTraffic(ctx, &results)
-	results.endpoint, err = t.timeChanges(ctx, &results, t.switchEndpoint)
+	results.endpointChange, err = t.timeChanges(ctx, &results, t.switchEndpoint)
 	if err == nil {
-		results.ingress, err = t.timeChanges(ctx, &results, t.addIngress)
+		results.newIngress, err = t.timeChanges(ctx, &results, t.addIngress)
 	}
 	stop()
 	if err != nil {

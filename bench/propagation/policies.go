@@ -26,7 +26,7 @@ const (
 // policyMeasurements holds the timings of policy changes and of API key changes.
 type policyMeasurements struct {
 	measurements
-	policy, consumer series
+	policyChange, apiKeyChange series
 }
 
 func consumerKey(secret, consumer int) string { return fmt.Sprintf("key-%04d-%023d", secret, consumer) }
@@ -59,9 +59,9 @@ func measurePolicies(ctx context.Context, s *stage.Stage, opts options) ([]polic
 	}
 	var results policyMeasurements
 	stopTraffic := bed.startBackgroundTraffic(ctx, &results.measurements)
-	results.policy, err = bed.timeChanges(ctx, &results.measurements, bed.toggleMaintenance())
+	results.policyChange, err = bed.timeChanges(ctx, &results.measurements, bed.toggleMaintenance())
 	if err == nil {
-		results.consumer, err = bed.timeChanges(ctx, &results.measurements, bed.toggleAPIKey())
+		results.apiKeyChange, err = bed.timeChanges(ctx, &results.measurements, bed.toggleAPIKey())
 	}
 	stopTraffic()
 	after, statusErr := bed.gateway.Status(ctx)
@@ -157,8 +157,8 @@ func reportPolicies(ctx context.Context, out io.Writer, opts options, all []poli
 	var table figure.Table
 	table.Row("policies", "event", "min ms", "p50", "p99", "max", "API answer p50", "after it p50/p99", "budget", "events", "errors")
 	// The same budget applies to the median and to the 99th percentile.
-	table.Row(tableRowWithBudget(policyCount, "changed policy", results.policy, policyBudgetMs, policyBudgetMs)...)
-	table.Row(tableRowWithBudget(policyCount, "changed API key", results.consumer, policyBudgetMs, policyBudgetMs)...)
+	table.Row(tableRowWithBudget(policyCount, "changed policy", results.policyChange, policyBudgetMs, policyBudgetMs)...)
+	table.Row(tableRowWithBudget(policyCount, "changed API key", results.apiKeyChange, policyBudgetMs, policyBudgetMs)...)
 	line := fmt.Sprintf("\n%d reloads, %d steady requests of which %d failed", results.reloads, results.requests, results.failed)
 	if results.firstErr != nil {
 		line += fmt.Sprintf("; first error: %v", results.firstErr)
@@ -168,8 +168,8 @@ func reportPolicies(ctx context.Context, out io.Writer, opts options, all []poli
 	}
 	_, err := io.WriteString(out, line+"\n\n")
 	return errors.Join(err, figure.Result(out, policyResult{
-		Policies: policyCount, Consumers: secretCount * consumersPerSecret, Policy: percentilesOf(results.policy.served),
-		Consumer: percentilesOf(results.consumer.served),
-		Reloads:  results.reloads, Errors: results.policy.failedChanges + results.consumer.failedChanges + int(results.failed),
+		Policies: policyCount, Consumers: secretCount * consumersPerSecret, Policy: percentilesOf(results.policyChange.served),
+		Consumer: percentilesOf(results.apiKeyChange.served),
+		Reloads:  results.reloads, Errors: results.policyChange.failedChanges + results.apiKeyChange.failedChanges + int(results.failed),
 	}))
 }

@@ -59,14 +59,14 @@ func report(ctx context.Context, out io.Writer, opts options, all []measurements
 	table.Row("routes", "event", "min ms", "p50", "p99", "max", "API answer p50", "after it p50/p99", "budget", "events", "errors")
 	summary := result{}
 	for _, results := range all {
-		table.Row(tableRow(results.routes, "endpoint change", results.endpoint)...)
-		table.Row(tableRow(results.routes, "new Ingress", results.ingress)...)
+		table.Row(tableRow(results.routes, "endpoint change", results.endpointChange)...)
+		table.Row(tableRow(results.routes, "new Ingress", results.newIngress)...)
 		// Each entry overwrites the timings, so the summary has those of the last entry.
 		summary.Routes = results.routes
-		summary.Endpoint = percentilesOf(results.endpoint.served)
-		summary.Ingress = percentilesOf(results.ingress.served)
-		summary.EndpointAfter = percentilesOf(results.endpoint.afterResponse())
-		summary.IngressAfter = percentilesOf(results.ingress.afterResponse())
+		summary.Endpoint = percentilesOf(results.endpointChange.served)
+		summary.Ingress = percentilesOf(results.newIngress.served)
+		summary.EndpointAfter = percentilesOf(results.endpointChange.afterResponse())
+		summary.IngressAfter = percentilesOf(results.newIngress.afterResponse())
 		summary.Reloads += results.reloads
 		summary.Errors += results.errorCount()
 	}

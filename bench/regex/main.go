@@ -88,7 +88,7 @@ func startGateway(ctx context.Context, s *stage.Stage, opts options) (*edge.Gate
 		return nil, fmt.Errorf("write the manifests: %w", err)
 	}
 	c := edge.Config{
-		Name: "edge", Binary: opts.headgate, Manifests: dir, HTTP: address, HTTPS: "127.0.0.1:8443", Workers: 1, Proxy: opts.nginx,
+		Name: "edge", Binary: opts.headgate, Manifests: dir, HTTP: address, HTTPS: "127.0.0.1:8443", Workers: 1, ProxyBinary: opts.nginx,
 	}
 	return edge.Start(ctx, s, c, func(status admin.Status) error {
 		if len(status.Problems) > 0 || len(status.Degraded()) > 0 {

@@ -56,8 +56,8 @@ func measure(ctx context.Context, s *stage.Stage, opts options) (measurements, e
 		return measurements{}, err
 	}
 	servesAllPods := func(status admin.Status) error {
-		if status.Counts.Routes != 1 || status.Counts.Peers != int(opts.replicas) || len(status.Problems) > 0 {
-			return fmt.Errorf("%d routes, %d peers, problems: %v", status.Counts.Routes, status.Counts.Peers, status.Problems)
+		if status.Counts.Routes != 1 || status.Counts.Endpoints != int(opts.replicas) || len(status.Problems) > 0 {
+			return fmt.Errorf("%d routes, %d peers, problems: %v", status.Counts.Routes, status.Counts.Endpoints, status.Problems)
 		}
 		return nil
 	}

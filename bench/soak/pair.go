@@ -28,7 +28,7 @@ import (
 )
 
 const (
-	workers = 2
+	nginxWorkerCount = 2
 	// podMachine is the last octet of the IP address of the machine that runs all pods.
 	podMachine = 50
 	podNetwork = "10.244.0.0/16"
@@ -101,7 +101,7 @@ status: {leaseNamespace: default}
 gossip: {host: %s, keyFile: %q, members: [%s]}
 vip: {interface: eth0, groups: [{name: web, addresses: [%[8]s], nopreempt: true}]}
 loadBalancer: {pools: [{name: web, addresses: [%[8]s]}]}
-`, kubeconfig, stateDir, h.runtimeDir(), workers, h.Name, h.Key, otherHostIP, vip)
+`, kubeconfig, stateDir, h.runtimeDir(), nginxWorkerCount, h.Name, h.KeyFile, otherHostIP, vip)
 }
 
 func (h *host) configPath() string { return filepath.Join(h.Dir(), "headgate.yaml") }
@@ -172,7 +172,7 @@ func activeWorkerPIDs(masterPID int) []int {
 		return title != "nginx: worker process"
 	})
 	// If there are still too many, some old workers have not changed their titles yet. They come first in the list.
-	oldWorkerCount := max(0, len(pids)-workers)
+	oldWorkerCount := max(0, len(pids)-nginxWorkerCount)
 	return pids[oldWorkerCount:]
 }
 

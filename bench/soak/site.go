@@ -29,21 +29,21 @@ const (
 	// previewCount is the number of short-lived applications that exist at a time, like preview deployments of pull requests.
 	previewCount = 12
 	// The user "bench" with the password "password".
-	passwordFile = "bench:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=\n"
-	origin       = "https://app.test"      // the Origin header that clients send and that the CORS settings allow
-	sideService  = "http://h0.default.svc" // the target of authentication and mirror requests
+	passwordFile     = "bench:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=\n"
+	origin           = "https://app.test"      // the Origin header that clients send and that the CORS settings allow
+	authAndMirrorURL = "http://h0.default.svc" // the target of authentication and mirror requests
 )
 
 type annotations = map[string]string
 
-// features returns the annotations of the Ingresses that use a feature, keyed by Ingress name.
-func features() map[string]annotations {
+// featureAnnotations returns the annotations of the Ingresses that use a feature, keyed by Ingress name.
+func featureAnnotations() map[string]annotations {
 	return map[string]annotations{
 		"cors":     {"enable-cors": "true", "cors-allow-origin": origin},
 		"basic":    {"auth-type": "basic", "auth-secret": "users"},
-		"auth":     {"auth-url": sideService + "/"},
-		"cached":   {"auth-url": sideService + "/", "auth-cache-key": "$http_authorization"},
-		"mirror":   {"mirror-target": sideService + "$request_uri"},
+		"auth":     {"auth-url": authAndMirrorURL + "/"},
+		"cached":   {"auth-url": authAndMirrorURL + "/", "auth-cache-key": "$http_authorization"},
+		"mirror":   {"mirror-target": authAndMirrorURL + "$request_uri"},
 		"rewrite":  {"rewrite-target": "/app"},
 		"limit":    {"limit-rps": "100000"},
 		"sticky":   {"affinity": "cookie"},
@@ -61,13 +61,13 @@ type site struct {
 	// ingressNames lists the permanent Ingresses. Each has a Service and a TLS Secret of the same name.
 	ingressNames  []string
 	services      []string            // names of the permanent Services
-	pods          map[string][]string // endpoint addresses by Service, oldest first
-	lastPod       int                 // number of pod IPs handed out so far
+	podIPs        map[string][]string // endpoint addresses by Service, oldest first
+	podCount      int                 // number of pod IPs handed out so far
 	newestPreview atomic.Int64        // number of the newest preview
 }
 
 func newSite(t testing.TB, api *cluster.Cluster) *site {
-	s := &site{api: api, ingressNames: slices.Sorted(maps.Keys(features())), pods: map[string][]string{}}
+	s := &site{api: api, ingressNames: slices.Sorted(maps.Keys(featureAnnotations())), podIPs: map[string][]string{}}
 	for i := range plainHostCount {
 		s.ingressNames = append(s.ingressNames, fmt.Sprint("h", i))
 	}
@@ -83,8 +83,8 @@ func newSite(t testing.TB, api *cluster.Cluster) *site {
 func (s *site) createServices(t testing.TB) {
 	s.services = append([]string{"kernel", "stream"}, s.ingressNames...)
 	for _, name := range s.services {
-		s.pods[name] = []string{s.nextPodIP(), s.nextPodIP(), s.nextPodIP()}
-		product.Must(t, s.api.CreateService(t.Context(), name, s.pods[name]...))
+		s.podIPs[name] = []string{s.nextPodIP(), s.nextPodIP(), s.nextPodIP()}
+		product.Must(t, s.api.CreateService(t.Context(), name, s.podIPs[name]...))
 	}
 	s.exposeAsLoadBalancer(t, "kernel", kernelPort, annotations{})
 	// The kernel cannot retry a connection, so this annotation moves the Service to the user-space proxy.
@@ -97,7 +97,7 @@ func (s *site) createIngresses(t testing.TB) {
 	s.createSecret(t, &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Name: "users"}, Data: map[string][]byte{"auth": []byte(passwordFile)}})
 	for _, name := range s.ingressNames {
 		s.createSecret(t, tlsSecret(name, issueCertificate(t, name)))
-		ingress := withAnnotations(cluster.Ingress(name, name, cluster.FivePaths()...), features()[name])
+		ingress := withAnnotations(cluster.Ingress(name, name, cluster.FivePaths()...), featureAnnotations()[name])
 		ingress.Spec.TLS = []networkingv1.IngressTLS{{Hosts: []string{name + ".test"}, SecretName: name}}
 		product.Must(t, s.api.CreateIngress(t.Context(), ingress))
 	}
@@ -129,15 +129,15 @@ func (s *site) exposeAsLoadBalancer(t testing.TB, name string, port int32, extra
 
 func (s *site) nextPodIP() string {
 	const addresses = 50_000
-	s.lastPod++
-	return cluster.EndpointIP(s.lastPod % addresses)
+	s.podCount++
+	return cluster.EndpointIP(s.podCount % addresses)
 }
 
 // replacePod replaces the oldest endpoint of one Service.
 func (s *site) replacePod(t testing.TB, earlierCalls int) {
 	name := s.services[earlierCalls%len(s.services)]
-	s.pods[name] = append(s.pods[name][1:], s.nextPodIP())
-	product.Must(t, s.api.SetEndpoints(t.Context(), name, s.pods[name]...))
+	s.podIPs[name] = append(s.podIPs[name][1:], s.nextPodIP())
+	product.Must(t, s.api.SetEndpoints(t.Context(), name, s.podIPs[name]...))
 }
 
 func previewName(n int64) string { return fmt.Sprint("preview-", n) }

@@ -18,8 +18,8 @@ type headgateWithBGP struct {
 	hosts    []*viplab.Host // the hosts that should announce the VIP when nothing has failed
 }
 
-// Settled waits until the router has a route to the VIP through each of b.hosts, and the state of the hosts is stable.
-func (b headgateWithBGP) Settled(t testing.TB) {
+// AwaitSettled waits until the router has a route to the VIP through each of b.hosts, and the state of the hosts is stable.
+func (b headgateWithBGP) AwaitSettled(t testing.TB) {
 	const noSettings = ""
 	webVIP := viplab.Web(noSettings)[0] // the lab's only VIP
 	b.lab.AwaitRoutes(t, webVIP.Addrs(), b.hosts...)
@@ -58,18 +58,18 @@ func (b *bench) bgpFailovers(announcedBy string) func(testing.TB) {
 type groupResult struct {
 	Hosts int `json:"hosts"`
 	// The shares are the lowest and highest number of connections on any host, divided by the average. 1 means an even spread.
-	Least float64 `json:"least_share"`
-	Most  float64 `json:"most_share"`
+	LowestShare  float64 `json:"least_share"`
+	HighestShare float64 `json:"most_share"`
 	// The CPU usage is per VIP process, in percent of one core. The idle traffic is what one host sends to other hosts and the router.
 	IdleCPU     float64 `json:"idle_cpu_percent"`
 	LoadedCPU   float64 `json:"loaded_cpu_percent"`
 	IdlePackets float64 `json:"idle_packets_per_second"`
 	IdleKbit    float64 `json:"idle_kbit_per_second"`
-	// PerConnection is the number of packets that all hosts together send per client connection.
+	// PacketsPerConnection is the number of packets that all hosts together send per client connection.
 	// It would grow with the group if the hosts forwarded packets to each other.
-	PerConnection float64 `json:"packets_per_connection"`
-	Connections   int     `json:"connections"`
-	Failed        int     `json:"failed"` // includes failures while one host restarts
+	PacketsPerConnection float64 `json:"packets_per_connection"`
+	Connections          int     `json:"connections"`
+	Failed               int     `json:"failed"` // includes failures while one host restarts
 }
 
 // usage holds cumulative counters, summed over all hosts.
@@ -118,7 +118,7 @@ func (b *bench) measureGroup(t testing.TB, size int) groupResult {
 	lab := b.newBGPLab(t, "all", names...)
 	group := headgateWithBGP{headgate: headgate{lab}, hosts: lab.Hosts}
 	lab.Start(t)
-	group.Settled(t)
+	group.AwaitSettled(t)
 	pause(t, 2*time.Second) // Let the gossip about the new members die down.
 
 	atStart := usageOf(t, lab)
@@ -132,7 +132,7 @@ func (b *bench) measureGroup(t testing.TB, size int) groupResult {
 	// Restart one host's VIP process under load. This affects only the counts of connections and failures.
 	lab.Hosts[0].StopVIP(t)
 	lab.Hosts[0].StartVIP(t)
-	group.Settled(t)
+	group.AwaitSettled(t)
 	pause(t, time.Second)
 	clientStats := viplab.Assess(client.Finish(t))
 
@@ -150,13 +150,13 @@ func (b *bench) measureGroup(t testing.TB, size int) groupResult {
 	packetsForClients := afterLoad.packets - afterIdle.packets - idlePacketRate*loadedHostSeconds
 	return groupResult{
 		Hosts: size, Connections: clientStats.Attempts, Failed: clientStats.Failed,
-		Least:         figure.Round(slices.Min(connectionsPerHost)*float64(size)/totalConnections, 2),
-		Most:          figure.Round(slices.Max(connectionsPerHost)*float64(size)/totalConnections, 2),
-		IdleCPU:       figure.Round(100*(afterIdle.cpuSeconds-atStart.cpuSeconds)/idleHostSeconds, 2),
-		LoadedCPU:     figure.Round(100*(afterLoad.cpuSeconds-afterIdle.cpuSeconds)/loadedHostSeconds, 2),
-		IdlePackets:   figure.Round(idlePacketRate, 0),
-		IdleKbit:      figure.Round((afterIdle.kilobit-atStart.kilobit)/idleHostSeconds, 0),
-		PerConnection: figure.Round(packetsForClients/totalConnections, 1),
+		LowestShare:          figure.Round(slices.Min(connectionsPerHost)*float64(size)/totalConnections, 2),
+		HighestShare:         figure.Round(slices.Max(connectionsPerHost)*float64(size)/totalConnections, 2),
+		IdleCPU:              figure.Round(100*(afterIdle.cpuSeconds-atStart.cpuSeconds)/idleHostSeconds, 2),
+		LoadedCPU:            figure.Round(100*(afterLoad.cpuSeconds-afterIdle.cpuSeconds)/loadedHostSeconds, 2),
+		IdlePackets:          figure.Round(idlePacketRate, 0),
+		IdleKbit:             figure.Round((afterIdle.kilobit-atStart.kilobit)/idleHostSeconds, 0),
+		PacketsPerConnection: figure.Round(packetsForClients/totalConnections, 1),
 	}
 }
 
@@ -175,8 +175,8 @@ func reportBGP(out io.Writer, measured *measurements, result map[string]any) err
 	var table figure.Table
 	table.Row("hosts", "share", "CPU idle %", "CPU loaded %", "sent idle, packets/s", "kbit/s", "packets/connection", "failed")
 	for _, g := range measured.groups {
-		table.Row(fmt.Sprint(g.Hosts), fmt.Sprintf("%.2f–%.2f", g.Least, g.Most), fmt.Sprint(g.IdleCPU), fmt.Sprint(g.LoadedCPU),
-			fmt.Sprint(g.IdlePackets), fmt.Sprint(g.IdleKbit), fmt.Sprint(g.PerConnection), fmt.Sprintf("%d of %d", g.Failed, g.Connections))
+		table.Row(fmt.Sprint(g.Hosts), fmt.Sprintf("%.2f–%.2f", g.LowestShare, g.HighestShare), fmt.Sprint(g.IdleCPU), fmt.Sprint(g.LoadedCPU),
+			fmt.Sprint(g.IdlePackets), fmt.Sprint(g.IdleKbit), fmt.Sprint(g.PacketsPerConnection), fmt.Sprintf("%d of %d", g.Failed, g.Connections))
 	}
 	return table.Write(out)
 }

@@ -28,24 +28,24 @@ type contender interface {
 	// Freeze suspends the failover process, and Thaw resumes it.
 	Freeze(t testing.TB, h *viplab.Host)
 	Thaw(t testing.TB, h *viplab.Host)
-	// Talk returns the protocol between the hosts, so that the benchmark can block it.
-	Talk() viplab.ControlTraffic
-	// Settled waits until the first host owns the VIP and the state is stable.
-	Settled(t testing.TB)
+	// ControlProtocol returns the protocol between the hosts, so that the benchmark can block it.
+	ControlProtocol() viplab.ControlTraffic
+	// AwaitSettled waits until the first host owns the VIP and the state is stable.
+	AwaitSettled(t testing.TB)
 }
 
 // headgate implements contender with headgate's VIP process.
 type headgate struct{ lab *viplab.Lab }
 
-func (headgate) Start(t testing.TB, h *viplab.Host)    { h.StartVIP(t) }
-func (headgate) Stop(t testing.TB, h *viplab.Host)     { h.StopVIP(t) }
-func (headgate) Kill(t testing.TB, h *viplab.Host)     { h.KillVIP(t) }
-func (headgate) KillBoth(t testing.TB, h *viplab.Host) { h.KillBoth(t) }
-func (headgate) Freeze(t testing.TB, h *viplab.Host)   { h.FreezeVIP(t) }
-func (headgate) Thaw(t testing.TB, h *viplab.Host)     { h.ThawVIP(t) }
-func (headgate) Talk() viplab.ControlTraffic           { return viplab.Heartbeats }
+func (headgate) Start(t testing.TB, h *viplab.Host)     { h.StartVIP(t) }
+func (headgate) Stop(t testing.TB, h *viplab.Host)      { h.StopVIP(t) }
+func (headgate) Kill(t testing.TB, h *viplab.Host)      { h.KillVIP(t) }
+func (headgate) KillBoth(t testing.TB, h *viplab.Host)  { h.KillVIPAndProxy(t) }
+func (headgate) Freeze(t testing.TB, h *viplab.Host)    { h.FreezeVIP(t) }
+func (headgate) Thaw(t testing.TB, h *viplab.Host)      { h.ThawVIP(t) }
+func (headgate) ControlProtocol() viplab.ControlTraffic { return viplab.Heartbeats }
 
-func (hg headgate) Settled(t testing.TB) {
+func (hg headgate) AwaitSettled(t testing.TB) {
 	waitUntil(t, "the first host owns the VIP again", func() bool { return hg.lab.AwaitSettled(t) == hg.lab.Hosts[0] })
 }
 
@@ -164,11 +164,11 @@ func (k *keepalived) Thaw(t testing.TB, h *viplab.Host) {
 	k.running[h].Signal(t, syscall.SIGCONT)
 }
 
-// Talk implements contender.
-func (k *keepalived) Talk() viplab.ControlTraffic { return viplab.VRRP }
+// ControlProtocol implements contender.
+func (k *keepalived) ControlProtocol() viplab.ControlTraffic { return viplab.VRRP }
 
-// Settled implements contender.
-func (k *keepalived) Settled(t testing.TB) {
+// AwaitSettled implements contender.
+func (k *keepalived) AwaitSettled(t testing.TB) {
 	t.Helper()
 	host := k.lab.Hosts[0]
 	onlyFirstHost := []string{host.Name}

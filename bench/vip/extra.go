@@ -80,7 +80,7 @@ func (b *bench) measureTakeovers(t testing.TB) {
 	// This client connects to the second host's own address, to show whether a takeover disturbs that host's other traffic.
 	bystander := viplab.NewClient(t, lab.Client, viplab.Address4(lab.Hosts[1].Number), time.Millisecond)
 	for range b.opts.takeovers {
-		headgate{lab}.Settled(t)
+		headgate{lab}.AwaitSettled(t)
 		b.measureTakeover(t, lab, bystander, count)
 	}
 }
@@ -91,13 +91,13 @@ func (b *bench) measureTakeover(t testing.TB, lab *viplab.Lab, bystander *viplab
 	t.Helper()
 	first, second := lab.Hosts[0], lab.Hosts[1]
 	pause(t, time.Second) // Let the first host finish its announcements.
-	b.results.bystander.quiet.add(bystander.TakeAttempts(t))
+	b.results.bystander.beforeTakeover.add(bystander.TakeAttempts(t))
 	// Use a nested testing.TB, so that the recording of announcements is cleaned up right after this takeover.
 	b.runAndCleanUp(t, func(t testing.TB) {
 		announcements := viplab.RecordAnnouncements(t, lab.Client)
 		mac := second.Namespace.HardwareAddr(t, viplab.Interface)
 		began := time.Now()
-		first.KillBoth(t) // the VIP process and nginx
+		first.KillVIPAndProxy(t) // the VIP process and nginx
 		waitUntil(t, "all addresses are announced", func() bool { return len(announcements.By(mac)) == count })
 		var last time.Time
 		for _, at := range announcements.By(mac) {
@@ -108,13 +108,13 @@ func (b *bench) measureTakeover(t testing.TB, lab *viplab.Lab, bystander *viplab
 		b.results.takeovers = append(b.results.takeovers, figure.Milliseconds(last.Sub(began)))
 	})
 	pause(t, time.Second) // Include the repeated announcements.
-	b.results.bystander.taken.add(bystander.TakeAttempts(t))
+	b.results.bystander.duringTakeover.add(bystander.TakeAttempts(t))
 	first.StartProxy(t)
 	first.StartVIP(t)
 	bystander.TakeAttempts(t) // Discard these attempts, which were slowed down by the start of the processes.
-	headgate{lab}.Settled(t)
+	headgate{lab}.AwaitSettled(t)
 	pause(t, time.Second)
-	b.results.bystander.back.add(bystander.TakeAttempts(t))
+	b.results.bystander.duringFailback.add(bystander.TakeAttempts(t))
 }
 
 // bystanderStats records the failures and delays of the client that does not use the moving addresses.
@@ -170,7 +170,7 @@ func (b *bench) measureUnderStress(t testing.TB) {
 			t.Logf("%s, whose VIP moved under load:\n%s", h.Name, h.Tail())
 		}
 		// Both hosts were alive all the time, so each report that the other host was silent or had crashed is false.
-		for _, p := range h.Status(t).Detectors {
+		for _, p := range h.Status(t).Heartbeats {
 			b.results.falseDetections += p.Silences + p.Crashes
 		}
 	}

@@ -28,19 +28,19 @@ const (
 type limitAccuracy struct {
 	Hosts int `json:"hosts"`
 	// The next two results are for clients that send at two and at ten times the allowed rate.
-	Twice   rateAccuracy `json:"rate_twice"`
-	Tenfold rateAccuracy `json:"rate_tenfold"`
-	// Known is the part of a client's quota usage that the least informed host knows of, one second after the last request.
-	Known float64 `json:"quota_known"`
-	// Admitted is for a client that sends half of its quota every second. For example, 1.02 means that 2% too many requests got through.
-	Admitted float64 `json:"quota_admitted"`
+	AtTwiceTheRate    rateAccuracy `json:"rate_twice"`
+	AtTenTimesTheRate rateAccuracy `json:"rate_tenfold"`
+	// QuotaKnown is the part of a client's quota usage that the least informed host knows of, one second after the last request.
+	QuotaKnown float64 `json:"quota_known"`
+	// QuotaAdmitted is for a client that sends half of its quota every second. For example, 1.02 means that 2% too many requests got through.
+	QuotaAdmitted float64 `json:"quota_admitted"`
 }
 
 // rateAccuracy holds the admitted requests in the first second (which includes the burst), in the later seconds, and overall.
 type rateAccuracy struct {
-	First float64 `json:"first_second"`
-	Later float64 `json:"later"`
-	All   float64 `json:"all"`
+	FirstSecond  float64 `json:"first_second"`
+	LaterSeconds float64 `json:"later"`
+	All          float64 `json:"all"`
 }
 
 // limitedGroup is a group of hosts with shared limits. It runs real daemons, because they exchange the counters.
@@ -85,7 +85,7 @@ func startLimitedGroup(t testing.TB, size int) *limitedGroup {
 		h.Settle(t)
 		h.Await(t, "it knows the others", func(s admin.Status) bool {
 			heardFromAll := s.Group.Compared == size-1
-			return heardFromAll && len(s.Group.Replication.Behind) == 0
+			return heardFromAll && len(s.Group.Replication.ErrorsByHost) == 0
 		})
 	}
 	return g
@@ -111,13 +111,13 @@ func (g *limitedGroup) measure() limitAccuracy {
 	result := limitAccuracy{Hosts: len(g.hosts)}
 	// Each measurement has its own client IP, and so its own counters.
 	var clients sync.WaitGroup
-	clients.Go(func() { result.Twice = g.measureRate("198.18.0.1", 2*groupRate) })
-	clients.Go(func() { result.Tenfold = g.measureRate("198.18.0.2", 10*groupRate) })
-	clients.Go(func() { result.Known = g.measureQuotaSync("198.18.0.3") })
+	clients.Go(func() { result.AtTwiceTheRate = g.measureRate("198.18.0.1", 2*groupRate) })
+	clients.Go(func() { result.AtTenTimesTheRate = g.measureRate("198.18.0.2", 10*groupRate) })
+	clients.Go(func() { result.QuotaKnown = g.measureQuotaSync("198.18.0.3") })
 	clients.Wait()
 	const quotaSeconds = 3 // the quota is used up after two seconds, so the third shows any overshoot
 	admittedPerSecond := g.send("quota", "198.18.0.4", groupQuota/2, quotaSeconds)
-	result.Admitted = ratio(sum(admittedPerSecond), groupQuota)
+	result.QuotaAdmitted = ratio(sum(admittedPerSecond), groupQuota)
 	return result
 }
 
@@ -126,9 +126,9 @@ func (g *limitedGroup) measureRate(clientIP string, perSecond int) rateAccuracy 
 	// A single host would admit groupRate requests per second, plus an initial burst of the same size.
 	const burst = groupRate
 	return rateAccuracy{
-		First: ratio(admitted[0], burst+groupRate),
-		Later: ratio(sum(admitted[1:]), (rateSeconds-1)*groupRate),
-		All:   ratio(sum(admitted), burst+rateSeconds*groupRate),
+		FirstSecond:  ratio(admitted[0], burst+groupRate),
+		LaterSeconds: ratio(sum(admitted[1:]), (rateSeconds-1)*groupRate),
+		All:          ratio(sum(admitted), burst+rateSeconds*groupRate),
 	}
 }
 
@@ -207,9 +207,11 @@ func reportLimits(out io.Writer, measured *measurements, result map[string]any) 
 	}
 	var table figure.Table
 	table.Row("hosts", "2 × the rate", "10 × the rate", "quota known after 1 s", "quota used up in 2 s")
-	cell := func(r rateAccuracy) string { return fmt.Sprintf("%.2f / %.2f / %.2f", r.First, r.Later, r.All) }
+	cell := func(r rateAccuracy) string {
+		return fmt.Sprintf("%.2f / %.2f / %.2f", r.FirstSecond, r.LaterSeconds, r.All)
+	}
 	for _, l := range measured.limits {
-		table.Row(strconv.Itoa(l.Hosts), cell(l.Twice), cell(l.Tenfold), fmt.Sprintf("%.2f", l.Known), fmt.Sprintf("%.2f", l.Admitted))
+		table.Row(strconv.Itoa(l.Hosts), cell(l.AtTwiceTheRate), cell(l.AtTenTimesTheRate), fmt.Sprintf("%.2f", l.QuotaKnown), fmt.Sprintf("%.2f", l.QuotaAdmitted))
 	}
 	return table.Write(out)
 }

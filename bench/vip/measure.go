@@ -54,7 +54,7 @@ type measurements struct {
 	falseFailovers       int       // VIP moves under CPU stress
 
 	// bystander shows how moving 1,000 addresses affects a client that uses none of them.
-	bystander struct{ quiet, taken, back bystanderStats }
+	bystander struct{ beforeTakeover, duringTakeover, duringFailback bystanderStats }
 }
 
 func (r *contenderResults) resultFor(key string) *eventResult {
@@ -183,7 +183,7 @@ func (b *bench) measureEvents(t testing.TB, lab *viplab.Lab, c contender, result
 	for _, h := range lab.Hosts {
 		c.Start(t, h)
 	}
-	c.Settled(t)
+	c.AwaitSettled(t)
 	// Web4 and Web6 are the two addresses of the VIP. The last argument is the interval between requests.
 	r.clients = []*viplab.Client{
 		viplab.NewClient(t, lab.Client, viplab.Web4(), time.Millisecond), viplab.NewClient(t, lab.Client, viplab.Web6(), 2*time.Millisecond),
@@ -233,7 +233,7 @@ func (r *eventRunner) events() []event {
 	// These times are long enough for the failure detection to react. keepalived needs longer.
 	partitionTime := 1500 * time.Millisecond
 	deadTime := 2500 * time.Millisecond
-	if c.Talk() == viplab.VRRP {
+	if c.ControlProtocol() == viplab.VRRP {
 		partitionTime, deadTime = 4*time.Second, 4*time.Second
 	}
 	var firewalls []*viplab.Firewall
@@ -267,7 +267,7 @@ func (r *eventRunner) events() []event {
 		},
 		{ // blocks only the heartbeats between the hosts, while clients still reach both
 			key: "partition", slow: true, minDuration: partitionTime,
-			fault: func(t testing.TB) { firewalls = viplab.BlockBoth(t, owner, standby, c.Talk()) },
+			fault: func(t testing.TB) { firewalls = viplab.BlockBoth(t, owner, standby, c.ControlProtocol()) },
 			repair: func(t testing.TB) {
 				firewalls[1].AwaitDrop(t) // Verify that the partition really blocked packets.
 				for _, w := range firewalls {
@@ -322,7 +322,7 @@ func (r *eventRunner) runEvent(t testing.TB, e event) {
 	r.discardAttempts(t)
 	repairAt := time.Now()
 	e.repair(t)
-	r.contender.Settled(t)
+	r.contender.AwaitSettled(t)
 	if e.failbackKey != "" {
 		r.observe(t, e.failbackKey, repairAt, minObservation)
 	}

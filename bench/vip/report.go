@@ -100,8 +100,8 @@ func report(ctx context.Context, out io.Writer, opts options, measured *measurem
 	// In this part, a host takes over 1,000 addresses. The "bystander" is a client of another address of that host. It is measured
 	// before the takeover, during the takeover, and while the addresses move back.
 	result["takeover_1000_ms"] = figure.SpreadOf(measured.takeovers).Rounded(1)
-	result["takeover_1000_others_ms"] = figure.SpreadOf(measured.bystander.taken.longest).Rounded(1)
-	result["takeover_1000_others_failed"] = measured.bystander.taken.failed + measured.bystander.back.failed
+	result["takeover_1000_others_ms"] = figure.SpreadOf(measured.bystander.duringTakeover.longest).Rounded(1)
+	result["takeover_1000_others_failed"] = measured.bystander.duringTakeover.failed + measured.bystander.duringFailback.failed
 	result["cluster_start_ms"] = figure.SpreadOf(measured.starts).Rounded(1)
 	result["planned_moves"] = measured.moves
 	result["flows_survived"] = survivalRate(measured.headgate)
@@ -115,7 +115,7 @@ planned moves among 3 hosts                   %s
 under %d CPU hogs for %s                       moves: %d; verdicts against living hosts: %d
 
 `, formatSurvivors(measured.headgate), formatSurvivors(measured.keepalived), measured.moves, formatSpread(measured.takeovers),
-		&measured.bystander.taken, &measured.bystander.back, &measured.bystander.quiet,
+		&measured.bystander.duringTakeover, &measured.bystander.duringFailback, &measured.bystander.beforeTakeover,
 		formatSpread(measured.starts), measured.flaps, opts.load.hogs, opts.load.duration, measured.falseFailovers,
 		measured.falseDetections); err != nil {
 		return err

@@ -95,7 +95,7 @@ func (b *bench) measureStaleHostOnce(t testing.TB) {
 // startPod starts a pod, and makes it the only endpoint of the Service.
 func startPod(t testing.TB, lab *hosts.Lab, cluster *apiserver.Cluster) io.Closer {
 	t.Helper()
-	listener := lab.Listen(hosts.Second, 0) // any free port on this process's second IP address
+	listener := lab.Listen(hosts.SecondTestProcessIP, 0) // any free port on this process's second IP address
 	pod := &http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})}
 	go func() { _ = pod.Serve(listener) }() // until it is closed
 	cluster.Apply(t, product.Service{Name: "app"}.At(listener.Addr().String()))

@@ -78,15 +78,15 @@ type Manager struct {
 	wanted         []claim.Order
 	hasBuildResult bool                 // Want has been called
 	openOrders     map[string]openOrder // this host's orders in progress, by name
-	// postponed holds, by name, the reason why this host delays an order.
-	postponed map[string]string
-	faults    []string          // the current ACME problems of this host, for the status
-	results   map[string]uint64 // counts the finished orders by outcome
+	// postponeReasons holds, by name, the reason why this host delays an order.
+	postponeReasons     map[string]string
+	faults              []string          // the current ACME problems of this host, for the status
+	orderCountByOutcome map[string]uint64 // counts the finished orders by outcome
 }
 
 // New returns a Manager that does nothing until its Tasks run.
 func New(cfg Config) *Manager {
-	m := &Manager{cfg: cfg, wake: make(chan struct{}, 1), openOrders: map[string]openOrder{}, results: map[string]uint64{}}
+	m := &Manager{cfg: cfg, wake: make(chan struct{}, 1), openOrders: map[string]openOrder{}, orderCountByOutcome: map[string]uint64{}}
 	m.resolve = cfg.Resolver.Addresses
 	m.dnsProviderSlots = make(chan struct{}, maxStartingOrders)
 	m.ca = newAuthority(cfg)

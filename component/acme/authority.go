@@ -46,10 +46,10 @@ type authority struct {
 	// rootsLoaded is set once the transport trusts acme.caFile. No request may be sent before that.
 	rootsLoaded atomic.Bool
 
-	mu         sync.Mutex // guards the next three fields
-	err        error      // why the CA cannot be used; nil if it can
-	date       time.Time  // the CA's time at the last successful probe
-	dateReadAt time.Time  // this host's monotonic time at that probe
+	mu             sync.Mutex // guards the next three fields
+	unavailableErr error      // why the CA cannot be used; nil if it can
+	caTime         time.Time  // the CA's time at the last successful probe
+	caTimeReadAt   time.Time  // this host's monotonic time at that probe
 
 	accountMu sync.Mutex // guards account, so that only one order at a time looks it up or registers it
 	account   acme.Account
@@ -66,7 +66,7 @@ func newAuthority(cfg Config) *authority {
 		Logger:       slog.New(debugOnly{cfg.Log.Handler()}), // lowers the library's messages to the debug level
 	}
 	// errStarting holds orders back until the first successful probe. The status does not show this error as a fault.
-	return &authority{Client: client, transport: transport, hostClock: cfg.Now, probeNow: make(chan struct{}, 1), err: errStarting}
+	return &authority{Client: client, transport: transport, hostClock: cfg.Now, probeNow: make(chan struct{}, 1), unavailableErr: errStarting}
 }
 
 // loadRoots makes the client trust the certificates in caFile, or the system's if caFile is "". While it fails, all orders wait.
@@ -76,12 +76,12 @@ func (a *authority) loadRoots(caFile string) error {
 	if caFile != "" {
 		roots, err := ReadRoots(caFile)
 		if err != nil {
-			a.err = fmt.Errorf("acme.caFile: %w; save the CA's root certificate there in PEM format", err)
-			return a.err
+			a.unavailableErr = fmt.Errorf("acme.caFile: %w; save the CA's root certificate there in PEM format", err)
+			return a.unavailableErr
 		}
 		a.transport.TLSClientConfig = &tls.Config{RootCAs: roots}
 	}
-	a.err = errStarting // orders still wait for the first successful probe
+	a.unavailableErr = errStarting // orders still wait for the first successful probe
 	a.rootsLoaded.Store(true)
 	return nil
 }
@@ -107,24 +107,24 @@ func ReadRoots(path string) (*x509.CertPool, error) {
 func (a *authority) now() time.Time {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.dateReadAt.IsZero() {
+	if a.caTimeReadAt.IsZero() {
 		return a.hostClock().UTC().Round(0) // Round(0) drops the monotonic clock reading
 	}
-	return a.date.Add(time.Since(a.dateReadAt))
+	return a.caTime.Add(time.Since(a.caTimeReadAt))
 }
 
 // availabilityError returns why the CA cannot be used, or nil.
 func (a *authority) availabilityError() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.err
+	return a.unavailableErr
 }
 
 // suspendUntilProbed requests a probe, and holds all orders back until a probe has succeeded.
 func (a *authority) suspendUntilProbed() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.err = cmp.Or(a.err, errStarting) // As at the start, orders wait without a fault being shown. A real error is kept.
+	a.unavailableErr = cmp.Or(a.unavailableErr, errStarting) // As at the start, orders wait without a fault being shown. A real error is kept.
 	wakeup.Send(a.probeNow)
 }
 
@@ -137,10 +137,10 @@ func (a *authority) monitor(ctx context.Context, changed func()) {
 		probeCtx, hints := withRetryHints(ctx) // hints receives the response's Retry-After
 		date, err := a.probe(probeCtx)
 		a.mu.Lock()
-		a.err = err
+		a.unavailableErr = err
 		if err == nil {
-			a.date = date
-			a.dateReadAt = time.Now()
+			a.caTime = date
+			a.caTimeReadAt = time.Now()
 		}
 		a.mu.Unlock()
 		changed()

@@ -34,7 +34,7 @@ func Component(h *component.Host) (component.Component, *Manager) {
 		ShutdownStage: component.StopWithSources,
 		Layer:         &m.overlay,
 		AfterBuild:    m.addProblems,
-		AfterSync:     func(run component.Sync) { m.Want(run.Result.Orders) }, // the certificates that the served routes need
+		AfterSync:     func(run component.Sync) { m.Want(run.Result.CertificateOrders) }, // the certificates that the served routes need
 		Status:        func(s *admin.Status) { s.ACME = m.Faults() },
 		Metrics:       metricTable().Collector(func() *Manager { return m }),
 		MetricDocs:    metricTable().Docs(),

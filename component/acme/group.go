@@ -175,10 +175,10 @@ type member struct {
 	// reachable is set if the member has responded within memberTimeout.
 	reachable    bool
 	lastResponse time.Time
-	// agrees is set if, in the last poll, the member wanted the same certificates from the same CA as this host.
-	agrees bool
-	// lastAgreed is when that was last the case, or when the member was first seen.
-	lastAgreed time.Time
+	// wantsSameCertificates is set if, in the last poll, the member wanted the same certificates from the same CA as this host.
+	wantsSameCertificates bool
+	// lastWantedSame is when that was last the case, or when the member was first seen.
+	lastWantedSame time.Time
 	// pulledDigests holds the RecordsDigest of both hosts at the last pull. Another pull is pointless until one of them changes.
 	pulledDigests string
 }
@@ -236,10 +236,10 @@ func (g *groupView) poll(ctx context.Context, wants string) error {
 	// Assume that no member responds. pollMember corrects both fields for each member that does.
 	for _, m := range g.members {
 		m.reachable = time.Since(m.lastResponse) < memberTimeout
-		m.agrees = false
+		m.wantsSameCertificates = false
 	}
 	results, err := hostgroup.CallAll(ctx, g.Group, func(ctx context.Context, host string) (*member, error) {
-		m := cmp.Or(g.members[host], &member{lastAgreed: time.Now()}) // the known member, or else a new one
+		m := cmp.Or(g.members[host], &member{lastWantedSame: time.Now()}) // the known member, or else a new one
 		return m, g.pollMember(ctx, host, m, wants)
 	})
 	for _, result := range results {
@@ -265,9 +265,9 @@ func (g *groupView) pollMember(ctx context.Context, host string, m *member, want
 	}
 	m.reachable = true
 	m.lastResponse = time.Now()
-	m.agrees = wants != "" && response.WantsDigest == wants
-	if m.agrees {
-		m.lastAgreed = m.lastResponse
+	m.wantsSameCertificates = wants != "" && response.WantsDigest == wants
+	if m.wantsSameCertificates {
+		m.lastWantedSame = m.lastResponse
 	}
 	return nil
 }
@@ -318,7 +318,7 @@ func (g *groupView) hasJoined() bool {
 // wanted other certificates for longer than memberGracePeriod.
 func (g *groupView) isLeader() bool {
 	for host, m := range g.members {
-		if host < g.host && m.reachable && time.Since(m.lastAgreed) < memberGracePeriod {
+		if host < g.host && m.reachable && time.Since(m.lastWantedSame) < memberGracePeriod {
 			return false
 		}
 	}
@@ -347,7 +347,7 @@ func (g *groupView) hasNewerCASetting(orderedBy string, certificateAge time.Dura
 	if orderedBy == g.host {
 		return true // Our own setting has changed since we ordered it.
 	}
-	if m := g.members[orderedBy]; m != nil && m.agrees {
+	if m := g.members[orderedBy]; m != nil && m.wantsSameCertificates {
 		return true // The other host has since switched to our CA.
 	}
 	// If we have started after the certificate was ordered, we have also read our setting after that.

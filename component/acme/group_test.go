@@ -50,8 +50,8 @@ func newHostPair(t *testing.T, caOfA, caOfB string) (a, b *scheduler) {
 			ACME: config.ACME{CA: ca}, Host: host, Dir: t.TempDir(), Group: &fakeChannel{}, Now: time.Now, Log: slog.New(slog.DiscardHandler),
 			SetTokens: func(context.Context, map[string]string) error { return nil },
 		})
-		m.Want(nil)    // the Kubernetes objects have been read, and need no certificates
-		m.ca.err = nil // the CA counts as reachable
+		m.Want(nil)               // the Kubernetes objects have been read, and need no certificates
+		m.ca.unavailableErr = nil // the CA counts as reachable
 		m.group.startedAt = time.Now().Add(-time.Hour)
 		return &scheduler{Manager: m, seenLocks: map[string]seenLock{}}
 	}
@@ -66,7 +66,7 @@ func newHostPair(t *testing.T, caOfA, caOfB string) (a, b *scheduler) {
 // lockName marks a.test as being ordered by this host, and replicates the record.
 func (s *scheduler) lockName(ctx context.Context) *replica.Record {
 	r, _ := s.editRecord(ctx, "a.test", func(r *replica.Record) error {
-		r.State.Ordering = s.cfg.Host
+		r.State.LockHolder = s.cfg.Host
 		r.State.Started = time.Now()
 		return nil
 	})
@@ -165,7 +165,7 @@ func TestAHostThatCannotReadItsFilesServesTheCertificatesOfOthers(t *testing.T) 
 	}
 
 	// Repair the folder. Host b must then be able to load and to save.
-	if err := errors.Join(os.Remove(b.cfg.Dir), b.loadRecords(t.Context()), b.store.Save(), b.checkRecordsLoaded()); err != nil {
+	if err := errors.Join(os.Remove(b.cfg.Dir), b.loadRecords(t.Context()), b.store.RetryFailedWrites(), b.checkRecordsLoaded()); err != nil {
 		t.Fatal(err)
 	}
 	if stored, err := replica.Read(b.cfg.Dir); len(stored) != 1 || stored[0].Leaf() == nil {
@@ -184,7 +184,7 @@ func TestServedCertificatesAreRenewedWithoutTheSource(t *testing.T) {
 		cfg.Served = func() []string { return issuedNames(proxyObjects) }
 		cfg.Cluster = secrets.New("headgate-acme", func() kubernetes.Interface { return nil })
 		m := New(cfg)
-		m.ca.err = nil
+		m.ca.unavailableErr = nil
 		if err := m.loadRecords(t.Context()); err != nil {
 			t.Fatal(err)
 		}

@@ -126,7 +126,7 @@ func (m *Manager) Import(ctx context.Context, request ImportRequest) (ImportResu
 		result.Warnings = append(result.Warnings,
 			"not every edge host has confirmed the certificate; each fetches it once it can be reached; see headgate status")
 	}
-	if err := m.store.Save(); err != nil {
+	if err := m.store.RetryFailedWrites(); err != nil {
 		result.Warnings = append(result.Warnings, err.Error())
 	}
 	m.cfg.Log.Info("a certificate was imported", "outcome", result.Outcome(), "notAfter", result.NotAfter)
@@ -199,7 +199,7 @@ func (m *Manager) importName(name string, issued replica.Issued, leaf *x509.Cert
 		issued.Number = max(r.Issued.Number+1, now.Unix())
 		r.Issued = issued
 		// Clear the failures of earlier orders, and any order in progress, because the name now has a certificate.
-		r.State = replica.State{Namespace: r.State.Namespace, Started: r.State.Started, Renewal: r.State.Renewal}
+		r.State = replica.State{Namespace: r.State.Namespace, Started: r.State.Started, IsRenewal: r.State.IsRenewal}
 		return nil
 	})
 }

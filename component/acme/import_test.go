@@ -63,7 +63,7 @@ func newSingleHostScheduler(dir, ca string, now *time.Time) *scheduler {
 func (s *scheduler) finishOrder(ctx context.Context, name string, certificate ImportRequest) {
 	// Mark the order as started by this host.
 	r, _ := s.store.Edit(name, func(r *replica.Record) error {
-		r.State.Ordering = s.cfg.Host
+		r.State.LockHolder = s.cfg.Host
 		r.State.Started = s.ca.now()
 		return nil
 	})

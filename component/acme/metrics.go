@@ -27,6 +27,6 @@ func (m *Manager) emitOrderCounts(emit metric.Emit) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, result := range []string{"issued", "failed"} {
-		emit(float64(m.results[result]), result)
+		emit(float64(m.orderCountByOutcome[result]), result)
 	}
 }

@@ -177,7 +177,7 @@ func (s *site) order(t *rapid.T) []model.HostName {
 	if s.scheduler.cfg.CA == "staging" {
 		ca = s.untrusted
 	}
-	for _, order := range s.result.Orders {
+	for _, order := range s.result.CertificateOrders {
 		name := string(order.Name)
 		if !s.scheduler.isDue(s.scheduler.store.Get(name), s.now) {
 			continue

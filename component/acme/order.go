@@ -35,7 +35,7 @@ func (m *Manager) timeoutOf(name string) time.Duration {
 var errLockedByOther = errors.New("another edge host orders it")
 
 func (m *Manager) checkOwnLock(r *replica.Record) error {
-	if r.State.Ordering != m.cfg.Host {
+	if r.State.LockHolder != m.cfg.Host {
 		return errLockedByOther
 	}
 	return nil
@@ -75,11 +75,11 @@ func (m *Manager) lockRecord(ctx context.Context, seen *replica.Record, namespac
 		if r.Digest() != seen.Digest() {
 			return errLockedByOther
 		}
-		r.State.Ordering = m.cfg.Host
+		r.State.LockHolder = m.cfg.Host
 		r.State.Challenge = replica.Challenge{}
 		r.State.Namespace = namespace
 		r.State.Started = m.ca.now()
-		r.State.Renewal = r.Leaf() != nil // the name already has a certificate
+		r.State.IsRenewal = r.Leaf() != nil // the name already has a certificate
 		return nil
 	})
 	// The merge can take the lock away again, for example if another host turns out to have a newer certificate.
@@ -96,7 +96,7 @@ func (m *Manager) storeOutcome(ctx context.Context, name string, issued replica.
 			return errLockedByOther
 		}
 		state := &r.State
-		state.Ordering = ""
+		state.LockHolder = ""
 		state.Challenge = replica.Challenge{}
 		if outcome.err == nil {
 			m.recordSuccess(r)
@@ -115,10 +115,10 @@ func (m *Manager) storeOutcome(ctx context.Context, name string, issued replica.
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if outcome.err != nil {
-		m.results["failed"]++
+		m.orderCountByOutcome["failed"]++
 		m.cfg.Log.Warn("an order of a certificate failed", "name", name, "err", failureWithLink(r.State), "retryAt", r.State.RetryAt)
 	} else {
-		m.results["issued"]++
+		m.orderCountByOutcome["issued"]++
 		m.cfg.Log.Info("a certificate was issued", "name", name, "notAfter", r.Leaf().NotAfter)
 	}
 }
@@ -175,7 +175,7 @@ func (m *Manager) obtain(ctx context.Context, r *replica.Record) (issued replica
 	ctx, cancel := context.WithTimeout(ctx, m.timeoutOf(r.Name))
 	defer cancel()
 	outcome.challenge = m.challengeFor(r.Name)
-	outcome.circumstances.Settings = m.currentSettings().hash
+	outcome.circumstances.SettingsHash = m.currentSettings().hash
 	if outcome.challenge == config.DNS01 {
 		solver := m.newDNSSolver()
 		issued = m.attempt(ctx, r, solver, &outcome)
@@ -183,7 +183,7 @@ func (m *Manager) obtain(ctx context.Context, r *replica.Record) (issued replica
 	} else {
 		found, _ := m.lookUp(ctx, r.Name, m.cfg.Addresses()) // only a diagnostic, so a failed lookup does not stop the order
 		outcome.dnsHint = found.hint
-		outcome.circumstances.Addresses = found.addressHash
+		outcome.circumstances.AddressesHash = found.addressHash
 		outcome.circumstances.PointedHere = found.pointsHere
 		if found.hint != "" {
 			m.cfg.Log.Warn("a name may not lead to this gateway: it is ordered nevertheless", "name", r.Name, "reason", found.hint)

@@ -107,7 +107,7 @@ func TestADNSOrderGetsTheTimeThatItsRecordNeeds(t *testing.T) {
 		t.Errorf("timeouts: %s with DNS-01, %s with HTTP-01", s.timeoutOf("*.example.com"), s.timeoutOf(shop))
 	}
 	// Host b has been ordering the wildcard for an hour.
-	theirs := &replica.Record{Name: "*.example.com", State: replica.State{Ordering: "b"}}
+	theirs := &replica.Record{Name: "*.example.com", State: replica.State{LockHolder: "b"}}
 	s.seenLocks[theirs.Name] = seenLock{firstSeen: time.Now().Add(-time.Hour)}
 	if !s.isBeingOrdered(theirs) {
 		t.Error("the order of another host is taken over while it waits for DNS")
@@ -137,7 +137,7 @@ func TestRetriesLeaveLetsEncryptsOrdersToOtherNames(t *testing.T) {
 func TestOneOrderAtATimeUsesATXTRecord(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := idleScheduler(t, config.ACME{CA: theCA, Challenge: config.DNS01})
-		s.store.Merge(&replica.Record{Name: "example.com", State: replica.State{Version: 1, Ordering: "b", Started: time.Now()}})
+		s.store.Merge(&replica.Record{Name: "example.com", State: replica.State{Version: 1, LockHolder: "b", Started: time.Now()}})
 		if s.admit(newCandidate("*.example.com", "a", likelyToSucceed)) {
 			t.Error("the wildcard is ordered while another host orders its domain")
 		}

@@ -36,8 +36,8 @@ func (s *scheduler) applyQuotas(due []candidate, now time.Time, postponed map[st
 		return nil
 	}
 	slices.SortStableFunc(due, func(a, b candidate) int { return cmp.Compare(a.prospect, b.prospect) })
-	perNamespace := s.countOrders(now)
-	perDomain := s.countCertificates(now)
+	perNamespace := s.newNamespaceQuota(now)
+	perDomain := s.newDomainQuota(now)
 	queuePosition := map[string]int{}
 	for _, c := range due {
 		if why := cmp.Or(perNamespace.denyReason(c), perDomain.denyReason(c)); why != "" {
@@ -81,8 +81,8 @@ type namespaceQuota struct {
 	used  map[string]prospectCounts // by namespace
 }
 
-// countOrders returns a quota that is filled with each namespace's recent orders for new names.
-func (s *scheduler) countOrders(now time.Time) namespaceQuota {
+// newNamespaceQuota returns a quota that is filled with each namespace's recent orders for new names.
+func (s *scheduler) newNamespaceQuota(now time.Time) namespaceQuota {
 	quota := namespaceQuota{limit: s.cfg.OrdersPerNamespace, now: now, used: map[string]prospectCounts{}}
 	for _, r := range s.store.All() {
 		if !quota.hasRecentFirstOrder(r) {
@@ -100,7 +100,7 @@ func (s *scheduler) countOrders(now time.Time) namespaceQuota {
 // hasRecentFirstOrder reports whether a name's first certificate was ordered within the quota period.
 // Such a name counts once, however often its order is retried.
 func (n namespaceQuota) hasRecentFirstOrder(r *replica.Record) bool {
-	return !r.State.Renewal && n.now.Sub(r.State.Started) < orderQuotaPeriod
+	return !r.State.IsRenewal && n.now.Sub(r.State.Started) < orderQuotaPeriod
 }
 
 // denyReason returns why the namespace may not order the name, or "" if it may. Counting all prospects together, a namespace gets at
@@ -160,8 +160,8 @@ func (m *Manager) isNewToCA(r *replica.Record) bool {
 	return r.Leaf() == nil || leavesStaging
 }
 
-// countCertificates returns a quota that is filled with the running orders and the stored certificates of each domain.
-func (s *scheduler) countCertificates(now time.Time) domainQuota {
+// newDomainQuota returns a quota that is filled with the running orders and the stored certificates of each domain.
+func (s *scheduler) newDomainQuota(now time.Time) domainQuota {
 	perWeek := s.cfg.DomainLimit()
 	if perWeek == 0 {
 		return domainQuota{}
@@ -173,7 +173,7 @@ func (s *scheduler) countCertificates(now time.Time) domainQuota {
 	}
 	var issued []*replica.Record
 	for _, r := range s.store.All() {
-		if r.State.Ordering != "" { // some host is ordering the name
+		if r.State.LockHolder != "" { // some host is ordering the name
 			quota.add(candidate{Record: r, namespace: r.State.Namespace, prospect: s.prospectOf(r)})
 		}
 		if !r.State.FirstIssued.IsZero() && r.Issued.CA == s.cfg.Directory() {

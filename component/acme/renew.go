@@ -43,7 +43,7 @@ func (m *Manager) renewAll(scope renewScope) (counts renewCounts) {
 			m.renewValid(certificate.Name, now)
 		}
 		m.mu.Lock()
-		isPostponed := m.postponed[certificate.Name] != "" // the map holds the reason for each delayed order
+		isPostponed := m.postponeReasons[certificate.Name] != "" // the map holds the reason for each delayed order
 		m.mu.Unlock()
 		if isPostponed || record.State.EarliestRetry.After(now) { // EarliestRetry is when the CA's limits allow the next order
 			counts.limited++
@@ -67,7 +67,7 @@ func markForRenewal(r *replica.Record, now time.Time) {
 	state := &r.State
 	state.RenewAt = now
 	state.RenewFor = r.Issued.Number // RenewAt applies only to the current certificate
-	state.Forced = true              // keeps the CA's suggestion from replacing RenewAt
+	state.RenewalForced = true       // keeps the CA's suggestion from replacing RenewAt
 	state.RetryAt = time.Time{}
 	state.Failure = ""
 	state.FailureLink = ""

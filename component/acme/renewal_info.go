@@ -28,7 +28,7 @@ type renewalPoll struct {
 // another CA, and names whose order is in progress.
 //
 // A replica.Record holds the data of one hostname, and is copied to all gateway hosts. Issued is its current certificate, and
-// State.Ordering names the gateway host that is ordering a new certificate, or is "" if none is.
+// State.LockHolder names the gateway host that is ordering a new certificate, or is "" if none is.
 func (s *scheduler) fetchRenewalInfo(ctx context.Context, current []*replica.Record) {
 	// Only one polling goroutine runs at a time. It owns renewalPolls while pollingARI is set, so the map needs no lock.
 	if s.pollingARI.Load() {
@@ -42,7 +42,7 @@ func (s *scheduler) fetchRenewalInfo(ctx context.Context, current []*replica.Rec
 		poll := previousPolls[r.Name]
 		if poll.number == r.Issued.Number && time.Now().Before(poll.next) {
 			s.renewalPolls[r.Name] = poll
-		} else if r.Issued.CA == s.cfg.Directory() && r.State.Ordering == "" {
+		} else if r.Issued.CA == s.cfg.Directory() && r.State.LockHolder == "" {
 			due = append(due, r)
 		}
 	}
@@ -83,7 +83,7 @@ func (m *Manager) updateRenewalTime(ctx context.Context, polled *replica.Record)
 	_, _ = m.editRecord(ctx, polled.Name, func(r *replica.Record) error {
 		state := &r.State
 		wasReplaced := r.Issued.Number != polled.Issued.Number
-		isBeingReplaced := state.Ordering != ""
+		isBeingReplaced := state.LockHolder != ""
 		if wasReplaced || isBeingReplaced {
 			return errSkipEdit
 		}
@@ -91,13 +91,13 @@ func (m *Manager) updateRenewalTime(ctx context.Context, polled *replica.Record)
 		if state.RenewFor == r.Issued.Number {
 			window := info.SuggestedWindow
 			inWindow := !state.RenewAt.Before(window.Start) && !state.RenewAt.After(window.End)
-			if state.Forced || inWindow || state.RenewAt.Equal(renewAt) {
+			if state.RenewalForced || inWindow || state.RenewAt.Equal(renewAt) {
 				return errSkipEdit
 			}
 		}
 		state.RenewAt = renewAt
 		state.RenewFor = r.Issued.Number // RenewAt applies only to this certificate
-		state.Forced = false
+		state.RenewalForced = false
 		return nil
 	})
 	if info.RetryAfter == nil {

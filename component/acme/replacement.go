@@ -71,7 +71,7 @@ func (m *Manager) storeCertificate(r *replica.Record, issued replica.Issued) {
 		r.State.RetryAt = r.Leaf().NotAfter
 		// If the administrator has forced this renewal, it is now done. RenewFor is the number of the certificate for which a renewal time
 		// was planned, so clearing it makes the default time apply again.
-		r.State.Forced = false
+		r.State.RenewalForced = false
 		r.State.RenewFor = 0
 	case issued.Number > r.Issued.Number: // numbers grow with time, so a newer certificate that arrived meanwhile stays
 		r.Issued = issued

@@ -47,8 +47,8 @@ func (s *scheduler) retryAfterChanges(waiting []*replica.Record, now time.Time) 
 		lookup, isKnown := s.addresses.latest(r.Name)
 		// The addresses can be compared only if the lookup is newer than the failed order, and if FailedWith is set. A host of release 0.3
 		// drops that field from the record.
-		canCompare := isKnown && failedWith.Settings != "" && lookup.at.After(r.State.Started)
-		addressesChanged := lookup.addressHash != "" && lookup.addressHash != failedWith.Addresses
+		canCompare := isKnown && failedWith.SettingsHash != "" && lookup.at.After(r.State.Started)
+		addressesChanged := lookup.addressHash != "" && lookup.addressHash != failedWith.AddressesHash
 		// The settings must be newer than the failure. Otherwise the failure came from another host with different settings, and the two
 		// hosts would keep retrying each other's failures.
 		// Ages are compared instead of times, because settings.since is on this host's clock, and the order's start is on the CA's.
@@ -57,7 +57,7 @@ func (s *scheduler) retryAfterChanges(waiting []*replica.Record, now time.Time) 
 		settingsAreNewer := settingsAge < failedOrderAge
 		var reason string
 		switch {
-		case failedWith.Settings != settings.hash && settingsAreNewer:
+		case failedWith.SettingsHash != settings.hash && settingsAreNewer:
 			reason = "the settings have changed"
 		case canCompare && lookup.pointsHere && !failedWith.PointedHere:
 			reason = "DNS now points at this gateway"
@@ -78,8 +78,10 @@ func (s *scheduler) retryAfterChanges(waiting []*replica.Record, now time.Time) 
 }
 
 // waitsAfterFailure reports whether a name's last order has failed, and no new order has started yet.
-// State.Ordering names the gateway host whose order is in progress.
-func waitsAfterFailure(r *replica.Record) bool { return r.State.Failures > 0 && r.State.Ordering == "" }
+// State.LockHolder names the gateway host whose order is in progress.
+func waitsAfterFailure(r *replica.Record) bool {
+	return r.State.Failures > 0 && r.State.LockHolder == ""
+}
 
 // endBackoff schedules a retry for as soon as the CA's rate limits allow, unless the record has changed since the caller read it. It
 // also resets the backoff to a minute, because the retry may fail only because the CA's resolver has cached the old addresses. The

@@ -139,7 +139,7 @@ func TestAFailureWithoutCircumstancesIsNotRetriedInALoop(t *testing.T) {
 		stripped := *env.store.Get(shop)
 		s := stripped.State
 		stripped.State = replica.State{
-			After: s.After, Version: s.Version, Writer: s.Writer, Namespace: s.Namespace, Started: s.Started,
+			CertificateNumber: s.CertificateNumber, Version: s.Version, Writer: s.Writer, Namespace: s.Namespace, Started: s.Started,
 			Failure: s.Failure, Failures: s.Failures, FailedCA: s.FailedCA, RetryAt: s.RetryAt,
 		}
 		recordOfOldHost, err := replica.Parse(stripped.Encode())

@@ -41,9 +41,9 @@ type scheduler struct {
 	// retriesFullAt is when the token bucket that limits the retries of failed orders will be full again.
 	retriesFullAt time.Time
 
-	lastSync           time.Time
-	groupErr, writeErr error         // the last errors from syncing with other hosts and with the cluster
-	skew               time.Duration // the last reported difference between this host's clock and the CA's
+	lastSync                  time.Time
+	groupErr, clusterWriteErr error         // the last errors from syncing with other hosts and with the cluster
+	skew                      time.Duration // the last reported difference between this host's clock and the CA's
 }
 
 // seenLock tracks another host's lock, so that it can time out. orderStarted identifies the order.
@@ -53,7 +53,7 @@ type seenLock struct {
 
 // runRound starts the orders that are due, and publishes the current certificates, problems and faults.
 func (s *scheduler) runRound(ctx context.Context) {
-	s.dropOwnLocks()
+	s.releaseStaleLocks()
 	// Give the proxy the current challenge tokens. A failure is reported by the host that runs the order.
 	_ = s.challenges.syncTokens(ctx)
 	if time.Since(s.lastSync) >= pollPeriod {
@@ -89,7 +89,7 @@ func (s *scheduler) runRound(ctx context.Context) {
 	faults := s.findFaults()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.postponed = postponed
+	s.postponeReasons = postponed
 	s.faults = faults
 }
 
@@ -110,7 +110,7 @@ func (s *scheduler) classifyWanted(wanted []claim.Order, now time.Time) (due []c
 		} else if r.Leaf() != nil {
 			notDue = append(notDue, r)
 		}
-		if isDue || r.State.Ordering != "" || r.State.Failure != "" {
+		if isDue || r.State.LockHolder != "" || r.State.Failure != "" {
 			waiting = append(waiting, r)
 		}
 	}
@@ -127,17 +127,17 @@ func (s *scheduler) hasRestoredRecords() bool {
 	return !stillLoading || time.Since(s.group.startedAt) > joinTimeout
 }
 
-// dropOwnLocks releases locks that this host took before a restart. Otherwise the other hosts would wait for them to time out.
-func (s *scheduler) dropOwnLocks() {
+// releaseStaleLocks releases locks that this host took before a restart. Otherwise the other hosts would wait for them to time out.
+func (s *scheduler) releaseStaleLocks() {
 	for _, r := range s.store.All() {
-		if r.State.Ordering != s.cfg.Host {
+		if r.State.LockHolder != s.cfg.Host {
 			continue
 		}
 		_, _ = s.store.Edit(r.Name, func(r *replica.Record) error { // the other hosts fetch the change later
-			if r.State.Ordering != s.cfg.Host || s.isBeingOrdered(r) { // keep the lock of an order that is really running
+			if r.State.LockHolder != s.cfg.Host || s.isBeingOrdered(r) { // keep the lock of an order that is really running
 				return errSkipEdit
 			}
-			r.State.Ordering = ""
+			r.State.LockHolder = ""
 			r.State.Challenge = replica.Challenge{}
 			return nil
 		})
@@ -154,10 +154,10 @@ func (s *scheduler) syncRecords(ctx context.Context) {
 	}
 	// The digest is a hash of the names that this host wants, which is compared with that of the other hosts.
 	s.groupErr = s.group.poll(ctx, s.wantsDigest())
-	s.writeErr = nil
+	s.clusterWriteErr = nil
 	if c := s.cfg.Cluster; c != nil && s.group.isLeader() {
 		if listed, err := c.ReadStatus(); listed && err == nil { // the cluster's Secrets have been read
-			s.writeErr = c.Reconcile(ctx, s.store)
+			s.clusterWriteErr = c.Reconcile(ctx, s.store)
 		}
 	}
 	s.lastSync = time.Now()
@@ -184,8 +184,8 @@ func (s *scheduler) findFaults() (faults []string) {
 	if s.cfg.Cluster != nil {
 		_, readErr = s.cfg.Cluster.ReadStatus()
 	}
-	clusterErr := cmp.Or(readErr, s.writeErr)
-	diskErr := s.store.Save()
+	clusterErr := cmp.Or(readErr, s.clusterWriteErr)
+	diskErr := s.store.RetryFailedWrites()
 	for _, err := range []error{diskErr, clusterErr, s.groupErr} {
 		if err != nil {
 			faults = append(faults, err.Error())
@@ -228,7 +228,7 @@ func (s *scheduler) isDue(r *replica.Record, now time.Time) bool {
 	}
 	leaf := r.Leaf()
 	// The administrator may have forced a renewal. That request counts only for the certificate that it was made for.
-	isForced := r.State.Forced && r.State.RenewFor == r.Issued.Number
+	isForced := r.State.RenewalForced && r.State.RenewFor == r.Issued.Number
 	if leaf == nil || isForced {
 		return true
 	}
@@ -275,7 +275,7 @@ func (s *scheduler) isCutOffFrom(host string) bool {
 
 // isBeingOrdered reports whether this host is ordering the name, or another host holds a lock on it that has not timed out.
 func (s *scheduler) isBeingOrdered(r *replica.Record) bool {
-	lockHolder := r.State.Ordering
+	lockHolder := r.State.LockHolder
 	// No other live host holds the lock, so only this host's own orders count.
 	if lockHolder == "" || lockHolder == s.cfg.Host || s.group.isGone(lockHolder) {
 		delete(s.seenLocks, r.Name)

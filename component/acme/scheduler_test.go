@@ -63,7 +63,7 @@ func TestWhenACertificateIsDue(t *testing.T) {
 		},
 		{
 			name: "the time for an earlier certificate is ignored", aIsReachable: true,
-			state: replica.State{RenewFor: certificateNumber - 1, RenewAt: issuedAt, Forced: true}, want: 60 * day,
+			state: replica.State{RenewFor: certificateNumber - 1, RenewAt: issuedAt, RenewalForced: true}, want: 60 * day,
 		},
 		{
 			name: "a suggested time in the past causes no loop", aIsReachable: true,
@@ -79,13 +79,13 @@ func TestWhenACertificateIsDue(t *testing.T) {
 		},
 		{
 			name:  "the order of an unreachable host is taken over",
-			state: replica.State{RenewFor: certificateNumber, Forced: true, Ordering: "a"}, want: atOnce,
+			state: replica.State{RenewFor: certificateNumber, RenewalForced: true, LockHolder: "a"}, want: atOnce,
 		},
-		{name: "never while a is ordering", aIsReachable: true, state: replica.State{Ordering: "a"}, want: neverDue},
+		{name: "never while a is ordering", aIsReachable: true, state: replica.State{LockHolder: "a"}, want: neverDue},
 	} {
 		stubGroup := struct{ Group }{} // is never called; it only shows that host b is not alone
 		cfg := Config{ACME: config.ACME{CA: cmp.Or(c.ca, "https://ca.test")}, Host: "b", Group: stubGroup}
-		hostA := &member{reachable: c.aIsReachable, agrees: c.aIsReachable} // agrees: host a wants the same certificates as b
+		hostA := &member{reachable: c.aIsReachable, wantsSameCertificates: c.aIsReachable} // wantsSameCertificates: host a wants the same certificates as b
 		groupOfB := &groupView{host: "b", startedAt: time.Now(), members: map[string]*member{"a": hostA}}
 		s := &scheduler{Manager: &Manager{cfg: cfg, group: groupOfB}, seenLocks: map[string]seenLock{}}
 		r := issuedRecord(t, c.state)

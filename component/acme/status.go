@@ -56,11 +56,11 @@ func (m *Manager) blockingReason(r *replica.Record) string {
 	if m.keptDespiteStaging(r) && m.ca.now().After(renewalTime(r)) {
 		return stagingNote
 	}
-	// postponed holds the reason why this host delays an order, such as a quota.
+	// postponeReasons holds the reason why this host delays an order, such as a quota.
 	if r.State.FailedCA != m.cfg.Directory() {
-		return m.postponed[r.Name]
+		return m.postponeReasons[r.Name]
 	}
-	return cmp.Or(m.postponed[r.Name], r.State.Failure)
+	return cmp.Or(m.postponeReasons[r.Name], r.State.Failure)
 }
 
 // List returns the status of all managed names, sorted by name. It returns nil for a nil Manager, which means that ACME is off.

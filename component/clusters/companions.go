@@ -96,15 +96,15 @@ func (c *companions) run(ctx context.Context) error {
 			return nil
 		case <-c.wake:
 			if synced := c.pending.Swap(nil); synced != nil {
-				c.distribute(ctx, synced, &running)
+				c.updateReconcilers(ctx, synced, &running)
 			}
 		}
 	}
 }
 
-// distribute tells each cluster's reconciler which Services need a companion, and starts and stops reconcilers. If reach.companions is
+// updateReconcilers tells each cluster's reconciler which Services need a companion, and starts and stops reconcilers. If reach.companions is
 // off, a reconciler runs only until it has removed the remaining companions.
-func (c *companions) distribute(ctx context.Context, synced *component.Sync, running *sync.WaitGroup) {
+func (c *companions) updateReconcilers(ctx context.Context, synced *component.Sync, running *sync.WaitGroup) {
 	// A backend is a Service port in one cluster, and says whether it needs a companion. With the setting off, the list stays empty.
 	var backends sorted.List[*reach.Backend]
 	if synced.Config.Reach.Companions {
@@ -149,7 +149,7 @@ func (c *companions) distribute(ctx context.Context, synced *component.Sync, run
 		}
 		reconciler.isHome = cluster.Home
 		reconciler.services = services
-		reconciler.Want(demands)
+		reconciler.SetDemands(demands)
 		active[cluster.Name] = reconciler
 	}
 	// Stop the reconcilers that have nothing left to do.
@@ -220,7 +220,7 @@ func (r *clusterReconciler) warnIfStillNeeded(clusterName string, backends []*re
 	cluster := snapshot.Cluster{Name: clusterName, Home: r.isHome}
 	needed := map[snapshot.Key]bool{}
 	for _, b := range backends {
-		if b.Companion && b.NeedsCompanion && b.Cluster == cluster.Qualifier() { // it uses a companion and still needs it
+		if b.UsesCompanion && b.NeedsCompanion && b.Cluster == cluster.Qualifier() { // it uses a companion and still needs it
 			needed[b.Service] = true
 		}
 	}
@@ -234,14 +234,14 @@ func (r *clusterReconciler) warnIfStillNeeded(clusterName string, backends []*re
 }
 
 // problemOf describes a problem with a Service's companion. It is only a warning, because an unreachable Service is reported separately.
-func (r *clusterReconciler) problemOf(cluster string, service *snapshot.Service, what, why string) problem.Problem {
+func (r *clusterReconciler) problemOf(cluster string, service *snapshot.Service, whatHappens, why string) problem.Problem {
 	object := problem.ObjectOf("Service", &service.Meta)
 	where := ""
 	if !r.isHome {
 		where = " in cluster " + cluster
 		object.UID = "" // Events are written in the home, which has no object with this UID
 	}
-	message := fmt.Sprintf("the companion Service %s %s%s: %s", snapshot.CompanionKey(service.Key).Name, what, where, why)
+	message := fmt.Sprintf("the companion Service %s %s%s: %s", snapshot.CompanionKey(service.Key).Name, whatHappens, where, why)
 	const noField = ""
 	return problem.New(object, noField, problem.NoNodePort, message).AsWarning()
 }

@@ -46,12 +46,12 @@ func (c coverage) whyCannotServe(cluster *snapshot.Cluster, served *reach.Backen
 	}
 	why := "its pods cannot be reached; see `headgate reach`"
 	// A companion is a NodePort Service that headgate can create. This backend needs one, but has none.
-	if b.NeedsCompanion && !b.Companion {
+	if b.NeedsCompanion && !b.UsesCompanion {
 		why = "its pods cannot be reached without a NodePort; give it one, or use reach.companions"
 	}
 	upstream := c.lastSync.Result.Model.UpstreamNamed(b.Upstream)
 	// The peers are the addresses that the gateway connects to for this backend: pods or NodePorts. One usable peer is enough.
-	for _, peer := range c.lastSync.Result.Ways.Choose(b).Peers {
+	for _, peer := range c.lastSync.Result.Reachability.Choose(b).Peers {
 		switch {
 		case peer.Draining, peer.State == reach.Down: // unusable; keep looking
 		case peer.State == reach.Pending:
@@ -94,7 +94,7 @@ func (c coverage) describe(cluster *snapshot.Cluster, d *Details) {
 	d.Services = len(services) - len(missing)
 	d.Endpoints = len(pods)
 	// Name the other cluster that has the same pod network, if there is one.
-	d.Overlaps = c.lastSync.Result.Ways.PodNetworks[cluster.Qualifier()].Overlaps
+	d.Overlaps = c.lastSync.Result.Reachability.PodNetworks[cluster.Qualifier()].Overlaps
 	for _, key := range slices.SortedFunc(maps.Keys(missing), snapshot.Key.Compare) {
 		d.Missing = append(d.Missing, missing[key])
 	}

@@ -24,9 +24,9 @@ import (
 
 const (
 	drainTopic gossip.Topic = "clusters-drain"
-	// recentRequest is how long a cluster counts as in use after a request. It must exceed 1 s, the interval at which nginx's workers
+	// recentRequestWindow is how long a cluster counts as in use after a request. It must exceed 1 s, the interval at which nginx's workers
 	// report their activity.
-	recentRequest = 3 * time.Second
+	recentRequestWindow = 3 * time.Second
 )
 
 // Drain is the response of GET /clusters/{name}/drain.
@@ -203,8 +203,8 @@ func summarizeDrain(cluster string, hosts []HostDrain, sessionIdle time.Duration
 		}
 		if within(h.LastSession, sessionIdle) {
 			h.Left = append(h.Left, fmt.Sprintf("requests of sticky sessions in the last %s", sessionIdle))
-		} else if within(h.LastRequest, recentRequest) {
-			h.Left = append(h.Left, fmt.Sprintf("requests in the last %s", recentRequest))
+		} else if within(h.LastRequest, recentRequestWindow) {
+			h.Left = append(h.Left, fmt.Sprintf("requests in the last %s", recentRequestWindow))
 		}
 		if h.IdleConnections > 0 && len(h.Left) == 0 { // mention idle connections only when nothing else is left
 			h.Left = append(h.Left, "idle keepalive connections, which end after upstreamKeepAlive.timeout")

@@ -33,7 +33,7 @@ func (m *Manager) localDrainStatus(ctx context.Context, name string) HostDrain {
 	addresses := backendAddresses(applied, cluster)
 	err := m.countSockets(ctx, &status, applied.Result.Model, name, addresses)
 	// Some TCP and UDP Services are forwarded by the kernel. Their connections have no sockets, so read the kernel's counters.
-	if err == nil && slices.ContainsFunc(applied.Result.Model.Streams, (*model.Stream).InKernel) {
+	if err == nil && slices.ContainsFunc(applied.Result.Model.Streams, (*model.Stream).KernelCanForward) {
 		var counters map[forward.Key]forward.Stats
 		counters, err = m.host.ForwardingStats(ctx)
 		if err == nil {
@@ -105,7 +105,7 @@ func (m *Manager) countSockets(
 	status.LastRequest = activity.LastRequest
 	status.LastSession = activity.LastSession
 	transports := []model.Transport{model.TCP}
-	if slices.ContainsFunc(served.Streams, func(s *model.Stream) bool { return s.Transport == model.UDP && !s.InKernel() }) {
+	if slices.ContainsFunc(served.Streams, func(s *model.Stream) bool { return s.Transport == model.UDP && !s.KernelCanForward() }) {
 		transports = append(transports, model.UDP)
 	}
 	// List the open sockets of other processes. A socket is busy unless nginx reports it as an idle keepalive connection.
@@ -129,7 +129,7 @@ func (m *Manager) countSockets(
 func (h *HostDrain) countKernelFlows(served *model.Model, counters map[forward.Key]forward.Stats, addresses map[netip.AddrPort]bool) error {
 	for _, s := range served.Streams {
 		stats := counters[forward.KeyOf(s)]
-		if s.InKernel() && stats.Active > 0 && stats.ActiveByPeer == nil {
+		if s.KernelCanForward() && stats.Active > 0 && stats.ActiveByPeer == nil {
 			return errors.New("its VIP process is of an older release, and cannot count connections by cluster: restart headgate-vip")
 		}
 		for peer, active := range stats.ActiveByPeer {

@@ -37,23 +37,23 @@ const (
 
 type request struct {
 	Record Record `json:"record"`
-	// Proposal means that the receiver does not adopt the record, but only reports whether it could serve it.
-	Proposal bool `json:"proposal,omitempty"`
+	// DryRun means that the receiver does not adopt the record, but only reports whether it could serve it.
+	DryRun bool `json:"proposal,omitempty"`
 }
 
 type response struct {
 	Record Record `json:"record"`
-	// Serves is the fingerprint of the traffic shares that the host's proxy currently uses.
-	Serves string `json:"serves"`
-	// Troubled has an entry for each cluster in the host's configuration, which is true if the host has a problem with that cluster.
-	Troubled map[string]bool `json:"troubled,omitempty"`
+	// ServedFingerprint is the fingerprint of the traffic shares that the host's proxy currently uses.
+	ServedFingerprint string `json:"serves"`
+	// HasProblemByCluster has an entry for each cluster in the host's configuration, which is true if the host has a problem with that cluster.
+	HasProblemByCluster map[string]bool `json:"troubled,omitempty"`
 }
 
 // warnings describes each of this host's clusters that the responding host lacks, or has a problem with.
 func (r response) warnings(clusters []config.Cluster) []string {
 	var warnings []string
 	for _, c := range clusters {
-		if troubled, listed := r.Troubled[c.Name]; !listed {
+		if troubled, listed := r.HasProblemByCluster[c.Name]; !listed {
 			warnings = append(warnings, "its configuration has no cluster "+c.Name)
 		} else if troubled {
 			warnings = append(warnings, "it has a problem with cluster "+c.Name+"; run `headgate clusters` there")
@@ -101,13 +101,13 @@ func (m *Manager) servedFingerprint() string {
 // groupHandler responds to the requests of other hosts. A message's Head is its payload.
 func (m *Manager) groupHandler() http.Handler {
 	return group.Handler(func(_ context.Context, in group.Message[request]) group.Message[response] {
-		if in.Head.Proposal {
+		if in.Head.DryRun {
 			return group.Message[response]{Error: m.whyCannotApply(in.Head.Record)}
 		}
 		m.adopt(in.Head.Record)
-		out := response{Record: m.Record(), Serves: m.servedFingerprint(), Troubled: map[string]bool{}}
+		out := response{Record: m.Record(), ServedFingerprint: m.servedFingerprint(), HasProblemByCluster: map[string]bool{}}
 		for _, c := range m.clusterStatuses() {
-			out.Troubled[c.Name] = len(c.Problems) > 0
+			out.HasProblemByCluster[c.Name] = len(c.Problems) > 0
 		}
 		return group.Message[response]{Head: out}
 	})
@@ -160,7 +160,7 @@ func (m *Manager) describePartner(result group.Result[response]) Partner {
 	// A host without a list of clusters reports "". It serves a single cluster, which is taken to be the configured home.
 	// The fingerprint of a single cluster is its name.
 	configuredHome := Record{}.HomeAmong(clusters) // an empty record leaves the choice to the configuration
-	serves := cmp.Or(result.Response.Serves, configuredHome)
+	serves := cmp.Or(result.Response.ServedFingerprint, configuredHome)
 	if serves != m.wantedFingerprint() {
 		p.Error = fmt.Sprintf("it divides the traffic differently: run `headgate clusters` on %s, and compare the two configurations",
 			p.Name)
@@ -202,16 +202,16 @@ func (m *Manager) Update(ctx context.Context, change func(*Record) error) error 
 	if text, err := json.Marshal(next); err != nil || len(text) > group.MaxBodyBytes { // the record must fit into one message
 		return api.Errorf(http.StatusConflict, "too many namespaces have shares of their own: shift all traffic, or reset some namespaces")
 	}
-	next.Number = group.NextVersion(before.Number, time.Now())
+	next.Version = group.NextVersion(before.Version, time.Now())
 	next.Author = m.host.Name
 	// When a host removes a cluster from its configuration, it drops that cluster from its copy of the record, and counts that in
 	// Forgotten. The count refers to one version of the record, so it starts again at 0.
-	next.Forgotten = 0
+	next.ForgottenClusters = 0
 	// Store the new version, unless another host's record has arrived in the meantime. modify discards the change if the function returns
 	// false.
 	changedConcurrently := false
 	m.modify(func(s *state) bool {
-		changedConcurrently = s.record.Number != before.Number
+		changedConcurrently = s.record.Version != before.Version
 		s.record = next
 		return !changedConcurrently
 	})

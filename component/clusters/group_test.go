@@ -60,7 +60,7 @@ func newEdgeHost(t *testing.T, name, greenEndpoints string) *edgeHost {
 		{Name: "green", Kubeconfig: "/missing/green", Namespaces: []string{"*"}},
 		{Name: "blue", Kubeconfig: "/missing/blue", Namespaces: []string{"*"}, Home: true},
 	}}}
-	green := &member{folder: memberFolder(h.config.StateDir, "green")}
+	green := &clusterWatcher{folder: watcherFolder(h.config.StateDir, "green")}
 	if err := saveFile(green.file(), endpoints{Read: time.Now(), Objects: shopWith(greenEndpoints)}); err != nil {
 		t.Fatal(err)
 	}

@@ -31,7 +31,7 @@ func digestOfServer(url string) string { return fmt.Sprintf("%x", sha256.Sum256(
 func (m *Manager) VetKubeconfig(path, server string) error {
 	s := m.state.Load()
 	digest := digestOfServer(server)
-	fileOwner := s.members[s.ownerOf(path)]
+	fileOwner := s.watchers[s.ownerOf(path)]
 	if fileOwner == nil {
 		return nil // The file belongs to no member.
 	}
@@ -39,7 +39,7 @@ func (m *Manager) VetKubeconfig(path, server string) error {
 	if previousDigest == "" || previousDigest == digest {
 		return nil // The API server was not known before, or is unchanged.
 	}
-	for name, other := range s.members {
+	for name, other := range s.watchers {
 		if other.endpoints.Load().ServerDigest == digest {
 			return fmt.Errorf("%s belongs to cluster %s, but now names the API server of cluster %s: restore the file; "+
 				"if the change is intended, remove the outdated entry from clusters first", path, fileOwner.name, name)
@@ -51,7 +51,7 @@ func (m *Manager) VetKubeconfig(path, server string) error {
 // duplicateOf detects that one cluster is configured under two names. If candidate is the same cluster as the home, or as a member that
 // was added earlier, it returns that other name. Otherwise it returns "".
 // A duplicate looks healthy, but a migration to it would end in an outage when the "old" cluster is deleted.
-func (s *state) duplicateOf(candidate *member, home string, homeObjects *snapshot.Snapshot) string {
+func (s *state) duplicateOf(candidate *clusterWatcher, home string, homeObjects *snapshot.Snapshot) string {
 	objects := candidate.endpoints.Load().Objects
 	if sameCluster(objects, homeObjects) {
 		return home
@@ -61,7 +61,7 @@ func (s *state) duplicateOf(candidate *member, home string, homeObjects *snapsho
 		if name == candidate.name {
 			break
 		}
-		if other := s.members[name]; other != nil && sameCluster(objects, other.endpoints.Load().Objects) {
+		if other := s.watchers[name]; other != nil && sameCluster(objects, other.endpoints.Load().Objects) {
 			return name
 		}
 	}

@@ -40,7 +40,7 @@ func (m *Manager) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) {
 		if c.Home {
 			continue // its objects are base itself
 		}
-		cluster := s.members[c.Name] // nil if the cluster is not watched
+		cluster := s.watchers[c.Name] // nil if the cluster is not watched
 		if cluster == nil || s.duplicateOf(cluster, home, base) != "" {
 			c.Objects = &snapshot.Snapshot{}
 		} else {
@@ -95,7 +95,7 @@ func (m *Manager) awaitFirstReading(ctx context.Context) {
 
 // stillReading names a cluster that has neither been read nor failed yet, or returns "".
 func (m *Manager) stillReading() string {
-	for name, cluster := range m.state.Load().members {
+	for name, cluster := range m.state.Load().watchers {
 		if cluster.isStillReading() {
 			return name
 		}

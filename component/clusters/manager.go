@@ -39,8 +39,8 @@ type Manager struct {
 	state    *group.Replicated[state]
 	commands sync.Mutex // serializes Update
 
-	membersChanged chan struct{} // capacity 1: wakes run
-	exchangeNow    chan struct{} // capacity 1: wakes followGroup
+	watchersChanged chan struct{} // capacity 1: wakes run
+	exchangeNow     chan struct{} // capacity 1: wakes followGroup
 
 	starting  atomic.Bool                    // the first build waits until the clusters have been read
 	lastSync  atomic.Pointer[component.Sync] // the configuration that the proxy runs; nil without clusters
@@ -51,7 +51,7 @@ type Manager struct {
 type state struct {
 	clusters     []config.Cluster
 	testNetworks []netip.Prefix // client IPs that may choose a cluster with a request header
-	members      map[string]*member
+	watchers     map[string]*clusterWatcher
 	record       Record
 	// recordWasDamaged is set if the record's file was corrupt. The status reports that until a command or another host provides a record.
 	recordWasDamaged bool
@@ -60,7 +60,7 @@ type state struct {
 func newManager(h *component.Host, channel group.Channel) *Manager {
 	m := &Manager{
 		Notifier: layers.NewNotifier(), host: h, channel: channel, log: h.Log.With("component", "clusters"),
-		membersChanged: make(chan struct{}, 1), exchangeNow: make(chan struct{}, 1),
+		watchersChanged: make(chan struct{}, 1), exchangeNow: make(chan struct{}, 1),
 	}
 	m.state = group.NewReplicated(group.ReplicatedConfig[state]{Merge: m.mergeRecord, Save: m.saveRecord, OnChange: m.Notify})
 	return m
@@ -91,7 +91,7 @@ func (m *Manager) start(context.Context) error {
 // keep that share, and a new cluster of the same name would inherit it.
 func (m *Manager) CheckReload(file string, next config.Config) error {
 	s := m.state.Load()
-	if s.record.Shifted.IsZero() { // no command has shifted any traffic
+	if s.record.LastShiftAt.IsZero() { // no command has shifted any traffic
 		return nil
 	}
 	for _, c := range s.record.effectiveClusters(s.clusters, m.Home()) {
@@ -112,16 +112,16 @@ func (m *Manager) configure(c *config.Config) {
 		s.record.applyConfigChange(s.clusters, c.Clusters)
 		s.clusters = c.Clusters
 		s.testNetworks = c.ClusterTestNetworks
-		s.members = m.membersFor(c, s.members)
+		s.watchers = m.watchersFor(c, s.watchers)
 		return true
 	})
-	wakeup.Send(m.membersChanged)
+	wakeup.Send(m.watchersChanged)
 	wakeup.Send(m.exchangeNow)
 }
 
-// membersFor returns a watcher for each configured cluster. It reuses the watchers whose settings have not changed.
-func (m *Manager) membersFor(c *config.Config, before map[string]*member) map[string]*member {
-	members := map[string]*member{}
+// watchersFor returns a watcher for each configured cluster. It reuses the watchers whose settings have not changed.
+func (m *Manager) watchersFor(c *config.Config, before map[string]*clusterWatcher) map[string]*clusterWatcher {
+	watchers := map[string]*clusterWatcher{}
 	for _, cluster := range c.Clusters {
 		if cluster.Kubeconfig == "" {
 			continue // The objects come from a folder of manifests, so there is nothing to watch.
@@ -132,17 +132,17 @@ func (m *Manager) membersFor(c *config.Config, before map[string]*member) map[st
 			previous.lossGuard.SetLimits(assemble.LossGuard(*c), noAgeLimit)
 			// The kubeconfig file may have been replaced by one for another cluster. A reload counts as the administrator's consent.
 			previous.source.ConfirmKubeconfig()
-			members[cluster.Name] = previous
+			watchers[cluster.Name] = previous
 			continue
 		}
-		created, err := m.newMember(c, cluster, previous)
+		created, err := m.newWatcher(c, cluster, previous)
 		if err != nil {
 			m.log.Error("the cluster is not read", "cluster", cluster.Name, "err", err)
 			continue
 		}
-		members[cluster.Name] = created
+		watchers[cluster.Name] = created
 	}
-	return members
+	return watchers
 }
 
 // modify passes a copy of the state to change. If that returns true, the copy is stored and published. A full disk does not prevent
@@ -169,32 +169,32 @@ func (m *Manager) run(ctx context.Context) error {
 	var running sync.WaitGroup
 	defer running.Wait()
 	running.Go(func() { m.awaitFirstReading(ctx) })
-	stopByWatcher := map[*member]func(){}
+	stopByWatcher := map[*clusterWatcher]func(){}
 	for {
-		members := m.state.Load().members
+		watchers := m.state.Load().watchers
 		// Stop the watchers that were removed or replaced, and then start the new watchers.
 		for old, stop := range stopByWatcher {
-			if members[old.name] != old {
+			if watchers[old.name] != old {
 				stop()
 				delete(stopByWatcher, old)
 			}
 		}
-		m.removeCachesExcept(members)
-		for _, watcher := range members {
+		m.removeCachesExcept(watchers)
+		for _, watcher := range watchers {
 			if stopByWatcher[watcher] == nil {
-				stopByWatcher[watcher] = m.runMember(ctx, watcher, &running)
+				stopByWatcher[watcher] = m.runWatcher(ctx, watcher, &running)
 			}
 		}
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-m.membersChanged:
+		case <-m.watchersChanged:
 		}
 	}
 }
 
-// runMember returns a function that stops the watcher and waits for its end.
-func (m *Manager) runMember(ctx context.Context, watcher *member, running *sync.WaitGroup) func() {
+// runWatcher returns a function that stops the watcher and waits for its end.
+func (m *Manager) runWatcher(ctx context.Context, watcher *clusterWatcher, running *sync.WaitGroup) func() {
 	ctx, cancel := context.WithCancel(ctx)
 	ended := make(chan struct{})
 	running.Go(func() {
@@ -212,14 +212,14 @@ func (m *Manager) runMember(ctx context.Context, watcher *member, running *sync.
 }
 
 // removeCachesExcept deletes the cached endpoints of clusters that are no longer configured.
-func (m *Manager) removeCachesExcept(members map[string]*member) {
+func (m *Manager) removeCachesExcept(watchers map[string]*clusterWatcher) {
 	stateDir := m.host.Config.StateDir
-	entries, _ := os.ReadDir(memberFolder(stateDir, "")) // the parent of all watchers' folders, which is usually missing
+	entries, _ := os.ReadDir(watcherFolder(stateDir, "")) // the parent of all watchers' folders, which is usually missing
 	for _, entry := range entries {
-		if members[entry.Name()] != nil {
+		if watchers[entry.Name()] != nil {
 			continue
 		}
-		if err := os.RemoveAll(memberFolder(stateDir, entry.Name())); err != nil {
+		if err := os.RemoveAll(watcherFolder(stateDir, entry.Name())); err != nil {
 			m.log.Warn("cannot delete the stored copy of a removed cluster", "cluster", entry.Name(), "err", err)
 		}
 	}
@@ -230,7 +230,7 @@ func (m *Manager) Record() Record { return m.state.Load().record }
 
 // Client returns the Kubernetes client of a cluster, or nil if the cluster is unknown or not connected yet.
 func (m *Manager) Client(name string) kubernetes.Interface {
-	if watcher := m.state.Load().members[name]; watcher != nil {
+	if watcher := m.state.Load().watchers[name]; watcher != nil {
 		return watcher.source.Client()
 	}
 	return nil
@@ -239,7 +239,7 @@ func (m *Manager) Client(name string) kubernetes.Interface {
 // APIServers returns the sorted addresses of the API servers of all clusters, including homeServers. Routes must not target them.
 func (m *Manager) APIServers(homeServers []netip.Addr) []netip.Addr {
 	all := slices.Clone(homeServers)
-	for _, watcher := range m.state.Load().members {
+	for _, watcher := range m.state.Load().watchers {
 		all = slices.Concat(all, watcher.source.APIServers(), watcher.endpoints.Load().APIServers)
 	}
 	slices.SortFunc(all, netip.Addr.Compare)
@@ -249,7 +249,7 @@ func (m *Manager) APIServers(homeServers []netip.Addr) []netip.Addr {
 // Accept confirms the mass deletions that the loss guards of all clusters are holding back.
 // It returns the report of one guard that was holding something back, or the zero value.
 func (m *Manager) Accept() (released lossguard.Report) {
-	for _, watcher := range m.state.Load().members {
+	for _, watcher := range m.state.Load().watchers {
 		report := watcher.lossGuard.Accept()
 		if !report.Since.IsZero() { // Since is set if the guard was holding deletions back
 			released = report

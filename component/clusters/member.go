@@ -28,12 +28,12 @@ import (
 // saveInterval is the minimum time between two writes of a cluster's endpoints to disk.
 const saveInterval = 10 * time.Second
 
-// member watches the endpoints of one of the Kubernetes clusters behind the gateway, and caches them on disk. It shares no connection,
+// clusterWatcher watches the endpoints of one of the Kubernetes clusters behind the gateway, and caches them on disk. It shares no connection,
 // lock or file with other watchers, so one failing cluster does not affect the others.
 //
 // The daemon itself watches the home cluster, which defines the routes. The home still has a watcher, so that its endpoints are
 // available at once when another cluster becomes the home.
-type member struct {
+type clusterWatcher struct {
 	name          string
 	kubeconfig    string
 	watchSettings string // see watchSettingsOf
@@ -58,13 +58,13 @@ type endpoints struct {
 	live bool
 }
 
-func memberFolder(stateDir, name string) string {
+func watcherFolder(stateDir, name string) string {
 	return filepath.Join(Folder(stateDir), "endpoints", name)
 }
 
 // ServersFile returns the file that lists the API servers of a cluster.
 func ServersFile(stateDir, name string) string {
-	return filepath.Join(memberFolder(stateDir, name), "api-servers.json")
+	return filepath.Join(watcherFolder(stateDir, name), "api-servers.json")
 }
 
 // WatchedNamespaces returns the namespaces whose endpoints are read from a cluster, or nil for all.
@@ -80,11 +80,11 @@ func watchSettingsOf(c *config.Config, cluster config.Cluster) string {
 	return cluster.Kubeconfig + " " + strings.Join(WatchedNamespaces(c, cluster), ",")
 }
 
-// newMember creates a watcher. Until it has read the cluster, it uses the endpoints of previous, or the cache file if previous is nil.
-func (m *Manager) newMember(c *config.Config, cluster config.Cluster, previous *member) (*member, error) {
-	created := &member{
+// newWatcher creates a watcher. Until it has read the cluster, it uses the endpoints of previous, or the cache file if previous is nil.
+func (m *Manager) newWatcher(c *config.Config, cluster config.Cluster, previous *clusterWatcher) (*clusterWatcher, error) {
+	created := &clusterWatcher{
 		name: cluster.Name, kubeconfig: cluster.Kubeconfig, watchSettings: watchSettingsOf(c, cluster),
-		folder: memberFolder(c.StateDir, cluster.Name), log: m.log.With("cluster", cluster.Name), unsaved: make(chan struct{}, 1),
+		folder: watcherFolder(c.StateDir, cluster.Name), log: m.log.With("cluster", cluster.Name), unsaved: make(chan struct{}, 1),
 	}
 	// Besides Services and endpoints, only the objects that are needed to reach the pods are read.
 	features := slices.DeleteFunc(c.Features(), func(f snapshot.Feature) bool {
@@ -116,14 +116,14 @@ func (m *Manager) newMember(c *config.Config, cluster config.Cluster, previous *
 
 // EachWatch calls visit with the connection to each configured cluster.
 func (m *Manager) EachWatch(visit func(name string, watch *kubewatch.Source, guard *lossguard.Guard)) {
-	for name, watcher := range m.state.Load().members {
+	for name, watcher := range m.state.Load().watchers {
 		visit(name, watcher.source, watcher.lossGuard)
 	}
 }
 
-func (m *member) file() string { return filepath.Join(m.folder, "objects.json") }
+func (m *clusterWatcher) file() string { return filepath.Join(m.folder, "objects.json") }
 
-func (m *member) load() {
+func (m *clusterWatcher) load() {
 	stored, err := statefile.Load(m.file(), parseEndpoints)
 	if err != nil {
 		m.log.Warn("the stored copy of the cluster is damaged: it has no endpoints until its API server answers", "err", err)
@@ -150,7 +150,7 @@ func parseEndpoints(text []byte) (endpoints, error) {
 }
 
 // run watches the cluster until ctx ends, and calls changed after each change.
-func (m *member) run(ctx context.Context, changed func()) {
+func (m *clusterWatcher) run(ctx context.Context, changed func()) {
 	_ = os.MkdirAll(m.folder, folderMode) // save tries again, and reports a failure
 	var goroutines sync.WaitGroup
 	defer goroutines.Wait()
@@ -177,7 +177,7 @@ func (m *member) run(ctx context.Context, changed func()) {
 }
 
 // saveLoop writes the endpoints to disk, so that they can be served after a reboot while the API server is down.
-func (m *member) saveLoop(ctx context.Context) {
+func (m *clusterWatcher) saveLoop(ctx context.Context) {
 	for ctx.Err() == nil {
 		select {
 		case <-ctx.Done():
@@ -191,7 +191,7 @@ func (m *member) saveLoop(ctx context.Context) {
 	}
 }
 
-func (m *member) save() {
+func (m *clusterWatcher) save() {
 	err := saveFile(m.file(), m.endpoints.Load())
 	if err == nil {
 		m.saveError.Store(nil)
@@ -204,7 +204,7 @@ func (m *member) save() {
 	wakeup.Send(m.unsaved) // try again later
 }
 
-func (m *member) health() admin.Source {
+func (m *clusterWatcher) health() admin.Source {
 	health := m.source.Health()
 	source := assemble.ClusterHealth(m.kubeconfig, health)
 	source.Synced = health.Synced
@@ -213,17 +213,17 @@ func (m *member) health() admin.Source {
 
 // isStillReading reports whether the first attempt to read the cluster is still under way: it has neither succeeded nor failed, and
 // the guard is not withholding its result.
-func (m *member) isStillReading() bool {
+func (m *clusterWatcher) isStillReading() bool {
 	return !m.endpoints.Load().live && m.health().Error == "" && !m.lossGuard.Condition().Withheld
 }
 
 // problems lists the cluster's problems, except connection errors, which health reports.
-func (m *member) problems() []string {
+func (m *clusterWatcher) problems() []string {
 	var problems []string
 	if held := m.lossGuard.Condition().Report; !held.Since.IsZero() { // the guard is holding back deletions
 		problems = append(problems, held.String()+"; still serving the old endpoints; if they are really gone, run `headgate accept`")
 	}
-	for _, unread := range m.endpoints.Load().Objects.Unread { // the kinds of objects that could not be read
+	for _, unread := range m.endpoints.Load().Objects.UnreadableKinds { // the kinds of objects that could not be read
 		if unread.Kind == "Node" {
 			problems = append(problems, unread.Message)
 		}

@@ -22,7 +22,7 @@ func (m *Manager) Overview(ctx context.Context) Overview {
 		o.Hosts = m.partners(ctx)
 	}
 	o.Clusters = m.Details()
-	o.Shifted = m.Record().Shifted
+	o.Shifted = m.Record().LastShiftAt
 	return o
 }
 
@@ -85,7 +85,7 @@ func (m *Manager) statusOf(s *state, c *snapshot.Cluster) admin.Cluster {
 	if out.InUse {
 		out.Problems = s.problemsOfRecord(m.state.SaveError())
 	}
-	watcher := s.members[c.Name]
+	watcher := s.watchers[c.Name]
 	if watcher == nil { // the objects come from files, so there is no API server to watch
 		out.Source = admin.Source{Kind: "manifests", Synced: true, Healthy: true}
 		return out
@@ -118,7 +118,7 @@ func (s *state) problemsOfRecord(saveError error) []string {
 	if saveError != nil {
 		problems = append(problems, fmt.Sprintf("its share cannot be stored for the next restart: %v", saveError))
 	}
-	if s.recordWasDamaged && s.record.Number == 0 { // no command or other host has supplied a record since
+	if s.recordWasDamaged && s.record.Version == 0 { // no command or other host has supplied a record since
 		problems = append(problems, "its share and the home come from the configuration file, because the stored record was damaged: "+
 			"start another host of the group, or repeat `headgate clusters shift` and `headgate clusters home`")
 	}

@@ -20,7 +20,7 @@ func TestAHostThatLacksAClusterOfItsGroupHasAProblem(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			host := newEdgeHost(t, "late", greenPod) // the host's name, and the endpoints in the cluster green
-			c.record.Number = 1                      // makes the record newer than the host's own
+			c.record.Version = 1                     // makes the record newer than the host's own
 			host.adopt(c.record)                     // as if another host had sent it
 			firstClusterStatus := host.clusterStatuses()[0]
 			problems := strings.Join(firstClusterStatus.Problems, "\n")

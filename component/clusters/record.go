@@ -19,11 +19,11 @@ import (
 // In a typical migration, the administrator adds the cluster green, shifts the traffic from blue to green, makes green the home, and
 // removes blue.
 type Record struct {
-	Number uint64 `json:"number"`
+	Version uint64 `json:"number"`
 	// Author is the host that made the last change.
 	Author string `json:"author,omitempty"`
-	// Forgotten counts the clusters that this host has dropped from its copy, because they were removed from its configuration.
-	Forgotten int `json:"forgotten,omitempty"`
+	// ForgottenClusters counts the clusters that this host has dropped from its copy, because they were removed from its configuration.
+	ForgottenClusters int `json:"forgotten,omitempty"`
 
 	// Order lists the clusters in the order in which they were added. If two pod networks overlap, the gateway routes to the pods of the
 	// earlier cluster.
@@ -31,7 +31,7 @@ type Record struct {
 	// Home is empty unless a command has changed the home.
 	Home string `json:"home,omitempty"`
 
-	Shifted         time.Time         `json:"shifted,omitzero"` // the time of the last shift; zero if the configured weights apply
+	LastShiftAt     time.Time         `json:"shifted,omitzero"` // the time of the last shift; zero if the configured weights apply
 	Shares          Shares            `json:"shares,omitempty"`
 	NamespaceShares map[string]Shares `json:"namespaceShares,omitempty"`
 }
@@ -82,14 +82,14 @@ func (r Record) clone() Record {
 // supersedes reports whether r, another host's copy, should replace this host's copy. clusters is this host's configured list.
 // If two hosts have changed the record at the same time, the author's name breaks the tie.
 func (r Record) supersedes(local Record, clusters []config.Cluster) bool {
-	if order := cmp.Or(cmp.Compare(r.Number, local.Number), cmp.Compare(r.Author, local.Author)); order != 0 {
+	if order := cmp.Or(cmp.Compare(r.Version, local.Version), cmp.Compare(r.Author, local.Author)); order != 0 {
 		return order > 0
 	}
 	// The versions are equal, but the copies can still differ. Suppose that the administrator removes green from this host's
 	// configuration by mistake, and adds it again. This host has forgotten green's share, without a new version. The other host has
 	// forgotten nothing, so its copy restores the share. That must not happen while green is still missing here.
-	wasSetByCommand := r.Number > 0
-	hasForgottenLess := r.Forgotten < local.Forgotten
+	wasSetByCommand := r.Version > 0
+	hasForgottenLess := r.ForgottenClusters < local.ForgottenClusters
 	hasUnknownCluster := slices.ContainsFunc(r.Order, func(name string) bool { return !isListed(clusters, name) })
 	return wasSetByCommand && hasForgottenLess && !hasUnknownCluster
 }
@@ -98,7 +98,7 @@ func (r Record) supersedes(local Record, clusters []config.Cluster) bool {
 func (r *Record) applyConfigChange(before, next []config.Cluster) {
 	// A second cluster after a finished migration begins the next migration, to which the old home and shares must not apply.
 	if len(next) > 1 && r.isMigrationFinished(len(before)) {
-		*r = Record{Number: r.Number, Author: r.Author, Forgotten: r.Forgotten}
+		*r = Record{Version: r.Version, Author: r.Author, ForgottenClusters: r.ForgottenClusters}
 		return
 	}
 	for _, old := range before {
@@ -114,12 +114,12 @@ func (r *Record) applyConfigChange(before, next []config.Cluster) {
 // isMigrationFinished reports whether the record is left over from a completed migration: a cluster has been removed, and fewer than
 // two are configured.
 func (r Record) isMigrationFinished(configuredCount int) bool {
-	return r.Forgotten > 0 && configuredCount < 2
+	return r.ForgottenClusters > 0 && configuredCount < 2
 }
 
 // forget drops a removed cluster, so that a new cluster of the same name does not inherit its traffic.
 func (r *Record) forget(name string) {
-	r.Forgotten++
+	r.ForgottenClusters++
 	r.Order = slices.DeleteFunc(r.Order, func(other string) bool { return other == name })
 	if r.Home == name {
 		r.Home = ""

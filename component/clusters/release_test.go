@@ -32,7 +32,7 @@ func TestFilesOfRelease04(t *testing.T) {
 		t.Errorf("blue has the weight %d in the namespace default, want 70", got)
 	}
 	for _, cluster := range []string{"blue", "green"} {
-		m := member{folder: memberFolder(stateDir, cluster)}
+		m := clusterWatcher{folder: watcherFolder(stateDir, cluster)}
 		endpointsFile := m.file()
 		sample := samples.File(t, endpointsFile)
 		samples.Decode[endpoints](t, sample)

@@ -27,7 +27,7 @@ func (m *Manager) SecondariesInUse() (secondaries []SecondaryCluster) {
 		return nil
 	}
 	for _, c := range applied.Objects.Clusters {
-		if watcher := m.state.Load().members[c.Name]; watcher != nil && !c.Home && c.InUse() {
+		if watcher := m.state.Load().watchers[c.Name]; watcher != nil && !c.Home && c.InUse() {
 			holding := !watcher.lossGuard.Condition().Since.IsZero() // Since is when the guard began to hold deletions back
 			secondaries = append(secondaries, SecondaryCluster{
 				Name: c.Name, Watch: watcher.source, Failing: watcher.health().Failing(), Holding: holding,
@@ -65,7 +65,7 @@ func (m *Manager) Division(applied *component.Sync) (d Division) {
 	// After a finished migration, the old cluster has been removed on purpose, and does not count as missing.
 	knowsAllClusters := s.record.isMigrationFinished(len(s.clusters)) || len(s.record.missingFrom(s.clusters)) == 0
 	if knowsAllClusters && servedShares == m.wantedFingerprint() {
-		d.RecordVersion = s.record.Number
+		d.RecordVersion = s.record.Version
 	}
 	if isListed(s.clusters, s.record.Home) { // a command has chosen a home that this host knows
 		d.ChangingHome = s.homeOf(applied.Objects) != s.record.Home

@@ -70,9 +70,9 @@ func (s Shift) applyTo(r *Record, clusters []config.Cluster) error {
 	default:
 		r.NamespaceShares[s.Namespace] = shares
 	}
-	r.Shifted = time.Time{}
+	r.LastShiftAt = time.Time{}
 	if len(r.Shares)+len(r.NamespaceShares) > 0 {
-		r.Shifted = time.Now()
+		r.LastShiftAt = time.Now()
 	}
 	return nil
 }
@@ -210,7 +210,7 @@ func firstFew(names []string) string {
 func (m *Manager) whyPartnersCannotApply(ctx context.Context, r Record) string {
 	ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)
 	defer cancel()
-	call := group.NewCall[response](m.channel, request{Record: r, Proposal: true}) // a proposal is only checked, and not stored
+	call := group.NewCall[response](m.channel, request{Record: r, DryRun: true}) // a proposal is only checked, and not stored
 	results, err := group.CallAll(ctx, m.channel, call)
 	if err != nil { // The hosts cannot be listed, so report the error for the group as a whole.
 		results = []group.Result[response]{{Host: wholeGroup, Err: err}}

@@ -66,7 +66,7 @@ func installedFiles(h *component.Host) (names []string, known bool) {
 	for _, file := range h.CurrentIncludes() {
 		names = append(names, fmt.Sprintf("nginx file %s/%s", file.Context, file.Name))
 	}
-	if h.CurrentOptions().NoCountries == "" { // this field holds the reason why there is no country database
+	if h.CurrentOptions().WhyNoCountryLookup == "" { // this field holds the reason why there is no country database
 		names = append(names, "country database")
 	}
 	return names, true
@@ -76,7 +76,7 @@ func installedFiles(h *component.Host) (names []string, known bool) {
 // uses would differ, because they depend on each host's health checks and network routes.
 func servedItems(pushed luastate.State, r *compose.Result) iter.Seq2[string, string] {
 	return func(yield func(name, value string) bool) {
-		if !pushedItems(pushed, r.Providers, yield) {
+		if !pushedItems(pushed, r.IdentityProviders, yield) {
 			return
 		}
 		var text []byte
@@ -111,7 +111,7 @@ func pushedItems(pushed luastate.State, providers []*model.Shared, yield func(na
 	hashes := newCommonHashes(objects, providers)
 	var shared []string
 	for _, o := range objects {
-		kind, name, _ := strings.Cut(o.Pointer, "/") // such as "host/shop.example" or "setting/global"
+		kind, name, _ := strings.Cut(o.Key, "/") // such as "host/shop.example" or "setting/global"
 		switch {
 		case kind == "upstream": // servedItems lists the endpoints instead
 		case kind != "setting": // hosts, certificates and their SNI entries

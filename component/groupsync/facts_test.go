@@ -63,21 +63,21 @@ func proxyFactsOf(t *testing.T, hostNumber byte, issuer, audiences string) map[s
 			filters: [{type: ExtensionRef, extensionRef: {group: headgate.io, kind: EdgePolicy, name: tokens}}]}]`, i))
 	}
 	first := w.Build()
-	if len(first.Providers) != 1 || len(first.ExternalNames) != 1 {
-		t.Fatalf("the providers are %v, the names %v, and the problems %v", first.Providers, first.ExternalNames, first.Problems)
+	if len(first.IdentityProviders) != 1 || len(first.ExternalNames) != 1 {
+		t.Fatalf("the providers are %v, the names %v, and the problems %v", first.IdentityProviders, first.ExternalNames, first.Problems)
 	}
 	// The first build has requested the provider's keys and address. Add this host's own results to a copy of the snapshot, and build again.
 	w.Snapshot = new(*w.Snapshot)
 	address := netip.AddrFrom4([4]byte{10, 0, 0, hostNumber})
 	w.Snapshot.Resolutions = []*snapshot.Resolution{{Name: first.ExternalNames[0], Addresses: []netip.Addr{address}}}
 	w.Snapshot.Providers = []*snapshot.Provider{{
-		ID:        first.Providers[0].Value.(provider.Provider).Fetch.ID,
+		ID:        first.IdentityProviders[0].Value.(provider.Provider).Fetch.ID,
 		Keys:      []jwk.Key{{ID: "one", Type: "OKP"}},
 		KeysSince: int64(hostNumber),
 	}}
 	result := w.Build()
 	loop := reconcile.Status{Result: result, Objects: w.Snapshot, Pushed: luastate.NewEncoder().Encode(result.Model)}
-	if !slices.ContainsFunc(loop.Pushed.Objects(), func(o *luastate.Object) bool { return luastate.IsPage(o.Pointer) }) {
+	if !slices.ContainsFunc(loop.Pushed.Objects(), func(o *luastate.Object) bool { return luastate.IsPage(o.Key) }) {
 		t.Fatalf("no host has pages of rules: %v", result.Problems)
 	}
 	return maps.Collect(facts(hostWith(t, loop)).Items[drift.State])

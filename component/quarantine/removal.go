@@ -67,7 +67,7 @@ func (g *Guard) removeFromBuild(r *compose.Result) *compose.Result {
 	next := *r
 	next.Model = new(*r.Model)
 	view := g.currentView()
-	removed := view.wouldServe(quarantined) // The status lists only the quarantined endpoints that were really in use.
+	removed := view.usedByUpstreams(quarantined) // The status lists only the quarantined endpoints that were really in use.
 	g.removed.Store(&removed)
 	for _, u := range view.upstreams {
 		if peers := view.remainingPeers(u, quarantined); len(peers) < len(u.Peers) {
@@ -97,7 +97,7 @@ func (g *Guard) CorrectStored() (upstreams map[string]*luastate.Object, excluded
 	for _, u := range g.storedUpstreams() {
 		if peers, affected := remaining[u.ID]; affected {
 			object := u.WithPeers(peers)
-			nameInProxy := object.Pointer
+			nameInProxy := object.Key
 			upstreams[nameInProxy] = object
 		}
 	}

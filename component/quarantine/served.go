@@ -57,16 +57,16 @@ func (v servedView) leadsToACluster(u *model.Upstream) bool {
 	return !service.Applied()
 }
 
-// isAmbiguous reports whether a stored upstream could be either an external name or a hand-written EndpointSlice with pods. Both are
+// mayBeExternalName reports whether a stored upstream could be either an external name or a hand-written EndpointSlice with pods. Both are
 // stored with the flag Outside, and without the Service they cannot be told apart. Such an upstream is not probed. One of its
 // addresses is still quarantined if the cluster now lists it for a pod of another Service.
-func (v servedView) isAmbiguous(u *model.Upstream) bool {
+func (v servedView) mayBeExternalName(u *model.Upstream) bool {
 	return v.fromStoredState && u.Outside && v.findService(u) == nil
 }
 
 // withoutUnaffected removes the upstreams that cannot lead to the pods of a cluster.
 func (v servedView) withoutUnaffected() servedView {
-	v.upstreams = slices.DeleteFunc(v.upstreams, func(u *model.Upstream) bool { return !v.leadsToACluster(u) && !v.isAmbiguous(u) })
+	v.upstreams = slices.DeleteFunc(v.upstreams, func(u *model.Upstream) bool { return !v.leadsToACluster(u) && !v.mayBeExternalName(u) })
 	return v
 }
 
@@ -96,7 +96,7 @@ func (v servedView) probeTargets(unconfirmed map[string]clusterState) []Endpoint
 	targets := v.possiblePeers()
 	for u, e := range v.endpoints() {
 		isUDP := strings.Contains(string(u.ID), "#udp")
-		if !isUDP && !v.isAmbiguous(u) {
+		if !isUDP && !v.mayBeExternalName(u) {
 			targets = append(targets, e)
 		}
 	}
@@ -149,7 +149,7 @@ func (v servedView) findReassignedEndpoints(unconfirmed map[string]clusterState)
 			continue
 		}
 		isPod := func(owner lossguard.Owner) bool { return owner.Pod != "" }
-		if v.isAmbiguous(u) && !slices.ContainsFunc(owners, isPod) {
+		if v.mayBeExternalName(u) && !slices.ContainsFunc(owners, isPod) {
 			continue // several Services may share a server outside the cluster
 		}
 		inListing[e] = true
@@ -168,15 +168,15 @@ func (v servedView) findReassignedEndpoints(unconfirmed map[string]clusterState)
 
 // remainingPeers returns the peers of an upstream that are not quarantined. The list must be sorted.
 func (v servedView) remainingPeers(u *model.Upstream, quarantined []Endpoint) []model.Peer {
-	return slices.DeleteFunc(slices.Clone(u.Peers), func(p model.Peer) bool { return isListed(quarantined, v.endpointOf(u, p)) })
+	return slices.DeleteFunc(slices.Clone(u.Peers), func(p model.Peer) bool { return containsEndpoint(quarantined, v.endpointOf(u, p)) })
 }
 
-// wouldServe returns the quarantined endpoints that an upstream really uses. Others may never have been reachable, such as the pods of
+// usedByUpstreams returns the quarantined endpoints that an upstream really uses. Others may never have been reachable, such as the pods of
 // a cluster that is served through NodePorts.
-func (v servedView) wouldServe(quarantined []Endpoint) []Endpoint {
+func (v servedView) usedByUpstreams(quarantined []Endpoint) []Endpoint {
 	var list []Endpoint
 	for _, e := range v.endpoints() {
-		if isListed(quarantined, e) {
+		if containsEndpoint(quarantined, e) {
 			list = append(list, e)
 		}
 	}
@@ -184,7 +184,7 @@ func (v servedView) wouldServe(quarantined []Endpoint) []Endpoint {
 	return slices.Compact(list)
 }
 
-func isListed(sorted []Endpoint, e Endpoint) bool {
+func containsEndpoint(sorted []Endpoint, e Endpoint) bool {
 	_, found := slices.BinarySearchFunc(sorted, e, compareEndpoints)
 	return found
 }

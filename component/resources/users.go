@@ -59,7 +59,7 @@ func findConntrackUsers(ctx context.Context, proc string, m *model.Model, forwar
 	eachSocket(ctx, filepath.Join(proc, "net/tcp"), count)
 	eachSocket(ctx, filepath.Join(proc, "net/tcp6"), count)
 	for _, stream := range m.Streams {
-		if stream.InKernel() {
+		if stream.KernelCanForward() {
 			name := stream.Kind + " " + stream.Namespace + "/" + stream.Name
 			services[name] += int64(forwarded[forward.KeyOf(stream)].Active)
 		}

@@ -32,11 +32,11 @@ const savePause = 5 * time.Second
 // Daemon is what the component needs beyond the component.Host.
 type Daemon struct {
 	// Watch reads the "home" cluster, from which the routes come. It is nil if the routes come from manifest files instead.
-	Watch   *kubewatch.Source
-	Failing func() bool // reports whether the home cluster cannot be read
-	Holding func() bool // reports whether a suspicious mass deletion is being held back
-	// Beats is the heartbeat counter of the reconcile loop.
-	Beats func() uint64
+	Watch              *kubewatch.Source
+	IsHomeFailing      func() bool // reports whether the home cluster cannot be read
+	IsHoldingDeletions func() bool // reports whether a suspicious mass deletion is being held back
+	// LoopHeartbeats is the heartbeat counter of the reconcile loop.
+	LoopHeartbeats func() uint64
 }
 
 // Monitor runs the tracker. It is safe for concurrent use.
@@ -52,7 +52,7 @@ type Monitor struct {
 
 	mu                 sync.Mutex // guards the fields below
 	tracker            *served.Tracker
-	members            []string // the names of the known partners
+	partnerNames       []string // the names of the known partners
 	configuredPartners int      // the number of configured partners
 	hasObservedRun     bool     // the tracker has seen a configuration that this process has built
 }
@@ -106,7 +106,7 @@ func (monitor *Monitor) load(context.Context) error {
 		monitor.log.Warn("the record of the served state is damaged: this host learns the group's cluster from its partners", "err", err)
 	}
 	if monitor.host.FirstStart { // the proxy starts empty, so keep only what the file says about the group
-		memory = served.Memory{Group: memory.Group}
+		memory = served.Memory{GroupCluster: memory.GroupCluster}
 	}
 	monitor.mu.Lock()
 	defer monitor.mu.Unlock()

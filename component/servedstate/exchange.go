@@ -61,9 +61,9 @@ func (monitor *Monitor) ownMessage() (m group.Message[message]) {
 
 func (monitor *Monitor) handleMessage(m message) {
 	monitor.withTracker(func(t *served.Tracker, now time.Time) {
-		if !slices.Contains(monitor.members, m.From) { // a partner may call before this host has listed it
-			monitor.members = append(slices.Clip(monitor.members), m.From)
-			t.SetMembers(monitor.members, monitor.configuredPartners)
+		if !slices.Contains(monitor.partnerNames, m.From) { // a partner may call before this host has listed it
+			monitor.partnerNames = append(slices.Clip(monitor.partnerNames), m.From)
+			t.SetMembers(monitor.partnerNames, monitor.configuredPartners)
 		}
 		t.ReceiveReport(now, m.From, m.Clock, m.Report)
 	})
@@ -114,7 +114,7 @@ func (monitor *Monitor) updateMembers(ctx context.Context, partners map[string]*
 		}
 	}
 	monitor.withTracker(func(t *served.Tracker, _ time.Time) {
-		monitor.members = names
+		monitor.partnerNames = names
 		t.SetMembers(names, monitor.configuredPartners)
 		// A host without partners has nobody to compare itself with.
 		if monitor.configuredPartners == 0 && len(names) == 0 {

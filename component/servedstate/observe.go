@@ -74,7 +74,7 @@ func (o *observer) step() {
 	if o.daemon.Watch != nil {
 		o.log.Info("the state of this host keeps differing from a partner's: listing the cluster again")
 		o.daemon.Watch.Reconnect()
-	} else if !o.daemon.Failing() && o.host.LoopStatus().Err == nil {
+	} else if !o.daemon.IsHomeFailing() && o.host.LoopStatus().Err == nil {
 		// The routes come from manifest files. Readable files are always up to date, so count them as just listed.
 		o.listingsByCluster[homeKey] = kubewatch.Reading{Began: time.Now()}
 	}
@@ -85,7 +85,7 @@ func (o *observer) step() {
 
 // observation describes the health of each cluster's watch and, once the home has been read, the state that the proxy serves.
 func (o *observer) observation(run *component.Sync) served.Observation {
-	if beats := o.daemon.Beats(); beats != o.beats {
+	if beats := o.daemon.LoopHeartbeats(); beats != o.beats {
 		o.beats = beats
 		o.lastBeatAt = time.Now()
 	}
@@ -93,10 +93,10 @@ func (o *observer) observation(run *component.Sync) served.Observation {
 	secondaries := o.clusters.SecondariesInUse()
 	division := o.clusters.Division(run) // the clusters' shares of the traffic, and the chosen home
 	result := served.Observation{
-		Sources:       []served.Source{{Bit: served.HomeBit, Failing: o.daemon.Failing(), Listed: homeListing.Began}},
-		SourceIsLocal: o.digest.fromManifests && len(secondaries) == 0, // all objects come from local files, so listing them again costs nothing
-		Holding:       o.daemon.Holding(),                              // a suspicious mass deletion is being held back
-		Busy:          time.Since(o.lastBeatAt) > busyAfter,
+		Sources:         []served.Source{{Bit: served.MainSourceBit, Failing: o.daemon.IsHomeFailing(), ListedAt: homeListing.Began}},
+		SourceIsLocal:   o.digest.fromManifests && len(secondaries) == 0, // all objects come from local files, so listing them again costs nothing
+		LossGuardActive: o.daemon.IsHoldingDeletions(),                   // a suspicious mass deletion is being held back
+		Busy:            time.Since(o.lastBeatAt) > busyAfter,
 		// `headgate clusters home` is switching to another cluster. That does not count if the watch cannot use its kubeconfig.
 		ChangingHome: division.ChangingHome && o.daemon.Watch != nil && o.daemon.Watch.Health().KubeconfigError == "",
 	}
@@ -106,8 +106,8 @@ func (o *observer) observation(run *component.Sync) served.Observation {
 		// Each cluster has one bit in a 32-bit mask, and the home has the lowest.
 		const bitsForOtherClusters = 31
 		bitIndex := 1 + i%bitsForOtherClusters
-		result.Sources = append(result.Sources, served.Source{Bit: served.HomeBit << bitIndex, Failing: other.Failing, Listed: listed})
-		result.Holding = result.Holding || other.Holding
+		result.Sources = append(result.Sources, served.Source{Bit: served.MainSourceBit << bitIndex, Failing: other.Failing, ListedAt: listed})
+		result.LossGuardActive = result.LossGuardActive || other.Holding
 		secondaryNames = append(secondaryNames, other.Name)
 	}
 	if run == nil || homeListing.Began.IsZero() { // the proxy still serves saved data, because this process has not read the home yet
@@ -117,7 +117,7 @@ func (o *observer) observation(run *component.Sync) served.Observation {
 	o.state.Scope = o.comparisonScope(homeListing, secondaryNames)
 	o.state.Cluster = homeListing.Cluster
 	o.state.Shares = division.SharesFingerprint
-	o.state.Shift = division.RecordVersion // the number of the last `headgate clusters` command that was applied
+	o.state.SharesRevision = division.RecordVersion // the number of the last `headgate clusters` command that was applied
 	// `headgate clusters home` can make another cluster the home. During that switch, the listing and the run may come from different
 	// kubeconfigs. Wait until they agree, so that the new home's name is never reported with the old cluster's identity.
 	if homeListing.Kubeconfig == run.Objects.Kubeconfig {

@@ -93,7 +93,7 @@ func (r *reviewer) refreshObjects(p *Pass) {
 	objects.Resolutions = p.Objects.Resolutions
 	objects.Classless = &snapshot.Classless{Served: p.Classless}
 	r.state.Objects = &objects
-	r.state.Served = p.Result
+	r.state.LiveBuild = p.Result
 }
 
 func (r *reviewer) review(ctx context.Context, change admission.Change) (admission.Verdict, error) {

@@ -78,7 +78,7 @@ func Run(ctx context.Context, status func() admin.Status, heartbeats func() uint
 // what it serves. The summary is left out in the state Degraded, in which the host cannot do all of its work.
 func statusLine(s admin.Status) string {
 	served := fmt.Sprintf("revision %d: %d hosts, %d routes; %d problems",
-		s.Revision.Applied, s.Counts.Hosts, s.Counts.Routes, len(s.Problems))
+		s.Revision.Applied, s.Counts.Hostnames, s.Counts.Routes, len(s.Problems))
 	conditions := s.AllConditions()
 	if len(conditions) == 0 {
 		return served

@@ -15,7 +15,7 @@ import (
 )
 
 func readyStatus() admin.Status {
-	s := admin.Status{Ready: true, Revision: admin.Revision{Desired: 4, Applied: 4}, Counts: admin.Counts{Hosts: 2, Routes: 3}}
+	s := admin.Status{Ready: true, Revision: admin.Revision{Desired: 4, Applied: 4}, Counts: admin.Counts{Hostnames: 2, Routes: 3}}
 	s.Source.Synced = true
 	s.Source.Healthy = true
 	s.Proxy.Reachable = true

@@ -19,18 +19,18 @@ import (
 // routers announces this host's virtual IPs (VIPs) to the BGP peers, and keeps them on the loopback interface.
 // It implements speaker.Routers. The state machine in package speaker decides which VIPs this host serves.
 type routers struct {
-	host       string
-	bgp        *bgp.Speaker // runs the BGP sessions; unrelated to package speaker
-	loopback   *loopback
-	configured []speaker.VIP // all VIPs of the configuration
-	alone      bool          // gossip.members names no other host
-	resumed    bool          // a previous process served BGP VIPs, so their connections may still exist
-	plan       atomic.Pointer[bgpconfig.Plan]
-	kernelOnly atomic.Pointer[map[netip.Addr]bool] // addresses that work without nginx; never nil
-	changed    chan struct{}                       // signals that the results of Path may have changed; capacity 1
-	startingUp *atomic.Bool                        // set during startup, while nothing may be announced yet
-	rejoined   func(since time.Time) bool          // reports whether the host may announce again after being isolated
-	isolated   atomic.Bool                         // set from the loss of all BGP sessions until the host has rejoined its group
+	host           string
+	bgp            *bgp.Speaker // runs the BGP sessions; unrelated to package speaker
+	loopback       *loopback
+	configuredVIPs []speaker.VIP // all VIPs of the configuration
+	isSingleHost   bool          // gossip.members names no other host
+	resumed        bool          // a previous process served BGP VIPs, so their connections may still exist
+	plan           atomic.Pointer[bgpconfig.Plan]
+	kernelOnly     atomic.Pointer[map[netip.Addr]bool] // addresses that work without nginx; never nil
+	changed        chan struct{}                       // signals that the results of Path may have changed; capacity 1
+	startingUp     *atomic.Bool                        // set during startup, while nothing may be announced yet
+	rejoined       func(since time.Time) bool          // reports whether the host may announce again after being isolated
+	isolated       atomic.Bool                         // set from the loss of all BGP sessions until the host has rejoined its group
 
 	mu     sync.Mutex // guards wanted, and serializes the calls of bgp.Announce
 	wanted []netip.Addr
@@ -40,7 +40,7 @@ type routers struct {
 func (p *Process) openRouters() {
 	p.bgp = bgp.New(p.host, p.log.With("component", "bgp"))
 	r := &routers{
-		host: p.host, bgp: p.bgp, configured: configuredVIPs(p.config), alone: p.expectedMembers() == 0, changed: make(chan struct{}, 1),
+		host: p.host, bgp: p.bgp, configuredVIPs: configuredVIPs(p.config), isSingleHost: p.expectedMembers() == 0, changed: make(chan struct{}, 1),
 	}
 	// The kernel removes the loopback addresses after this lifetime unless they are renewed. If this process dies, they must outlast the
 	// draining of connections (KeepFlows) and a restart (longLifetime).
@@ -87,7 +87,7 @@ func modeOf(m bgpconfig.Mode) speaker.Mode {
 // With graceful restart, a router keeps a host's routes after the BGP session has ended. That helps a single host, whose nginx keeps
 // serving while this process restarts. In a group it stays off, because the routers should switch to the other hosts immediately.
 func (r *routers) setPlan(plan bgpconfig.Plan) {
-	if r.alone {
+	if r.isSingleHost {
 		plan = plan.WithGracefulRestart(longLifetime)
 	}
 	r.plan.Store(&plan)
@@ -192,7 +192,7 @@ func (r *routers) run(ctx context.Context) error {
 		}
 		if hadSession && !hasSession {
 			establishedAt = time.Time{}
-			r.setIsolated(!r.alone) // A single host has no group that it could be cut off from.
+			r.setIsolated(!r.isSingleHost) // A single host has no group that it could be cut off from.
 		}
 		if r.isolated.Load() && hasSession && r.rejoined(establishedAt) {
 			r.setIsolated(false)
@@ -208,7 +208,7 @@ func (p *Process) putBGPAddressesOnLoopback(groups []speaker.VIP) {
 		return
 	}
 	var addresses []netip.Addr
-	for _, v := range slices.Concat(p.routers.configured, groups) {
+	for _, v := range slices.Concat(p.routers.configuredVIPs, groups) {
 		for _, a := range v.Addresses {
 			if v.Mode.BGP() {
 				addresses = append(addresses, a.IP)

@@ -39,7 +39,7 @@ func (p *Process) serveBGP(w http.ResponseWriter, _ *http.Request) {
 		response.Routes = append(response.Routes, p.bgp.Routes()...)
 		// Report whether some addresses are announced both ways: the host that owns them by ARP also advertises them by BGP.
 		response.AddsToARP = slices.ContainsFunc(p.routers.plan.Load().Advertisements, func(ad bgpconfig.Advertisement) bool {
-			return ad.From == bgpconfig.ARPOwner
+			return ad.AnnouncedBy == bgpconfig.ARPOwner
 		})
 	}
 	p.throttle.yield() // This process has real-time priority, so it pauses for others before longer work.
@@ -64,7 +64,7 @@ func (p *Process) reloadBGP(ctx context.Context, _ vipclient.Order) (string, err
 	s.updateBGPPlan()
 	// s.desired holds the TCP and UDP services that the daemon has requested, and is nil until they are known. If they were set up with
 	// other BGP settings (another "plan"), set them up again.
-	if s.desired != nil && !s.appliedState.Load().plan.Equal(s.bgpPlan()) {
+	if s.desired != nil && !s.appliedState.Load().bgpPlan.Equal(s.bgpPlan()) {
 		s.reconcile(ctx, nil) // nil lets reconcile work out the placement of the addresses itself
 	}
 	return "the BGP settings are in force", nil

@@ -235,8 +235,8 @@ func (d *drainer) onUnplannedTransition(transition speaker.Transition, now time.
 	}
 }
 
-// setHolders records which other hosts may have connections for a VIP, and updates the ring. It runs in the speaker's goroutine.
-func (d *drainer) setHolders(vip string, otherHosts []speaker.Holder) {
+// setRingMembers records which other hosts may have connections for a VIP, and updates the ring. It runs in the speaker's goroutine.
+func (d *drainer) setRingMembers(vip string, otherHosts []speaker.Holder) {
 	d.ringMembers[vip] = otherHosts
 	// If another host is taking over this host's VIP, onTransition is about to update the ring.
 	beingTakenOver := d.owns(vip) && slices.ContainsFunc(otherHosts, func(h speaker.Holder) bool { return h.Owner })
@@ -359,14 +359,14 @@ func (d *drainer) applyToKernel(update forwardUpdate) {
 		if len(inFamily) == 0 || d.whyUnavailable[drainFamily{ipv6: ipv6}] != "" {
 			continue
 		}
-		if err := d.forwardTo(inFamily, update); err != nil {
+		if err := d.forwardToFirstUsableTarget(inFamily, update); err != nil {
 			d.log.Warn("open connections do not survive the move", "vip", update.vip, "addresses", update.targets, "err", err)
 		}
 	}
 }
 
-// forwardTo tries each address of the next host, until it finds one on a directly connected network.
-func (d *drainer) forwardTo(vips []netip.Addr, update forwardUpdate) error {
+// forwardToFirstUsableTarget tries each address of the next host, until it finds one on a directly connected network.
+func (d *drainer) forwardToFirstUsableTarget(vips []netip.Addr, update forwardUpdate) error {
 	err := errNoAddress
 	for _, a := range update.targets {
 		if a.Is6() != vips[0].Is6() {

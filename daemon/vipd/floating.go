@@ -29,11 +29,11 @@ const acceptDuration = 20 * time.Second
 // For example, a VIP moves from edge1 to edge2. edge2 runs the hook, and its assignment is "pending" until the hook succeeds. Meanwhile
 // the provider may still send the traffic to edge1, so edge1 keeps accepting it, and polls edge2 for the state of the assignment.
 type floatingIPs struct {
-	process   *Process
-	addresses map[string][]netip.Addr // by VIP name; immutable
-	timeout   time.Duration
-	assigner  *floating.Assigner // runs the hook for this host's VIPs
-	watcher   *floating.Watcher  // tracks the hooks of other hosts
+	process     *Process
+	addresses   map[string][]netip.Addr // by VIP name; immutable
+	hookTimeout time.Duration
+	assigner    *floating.Assigner // runs the hook for this host's VIPs
+	watcher     *floating.Watcher  // tracks the hooks of other hosts
 }
 
 // openFloatingIPs sets p.floating if vip.hook is configured.
@@ -42,25 +42,25 @@ func (p *Process) openFloatingIPs() {
 		return
 	}
 	// The hook applies to the configured VIPs that are announced by ARP (OnLinkVIPs). The connection drainer already has that list.
-	f := &floatingIPs{process: p, addresses: p.drainer.configured.addressesByVIP, timeout: time.Duration(p.config.VIP.HookTimeout)}
+	f := &floatingIPs{process: p, addresses: p.drainer.configured.addressesByVIP, hookTimeout: time.Duration(p.config.VIP.HookTimeout)}
 	var names []string
 	for _, g := range p.config.OnLinkVIPs().All() {
 		names = append(names, g.Name)
 	}
-	f.assigner = floating.NewAssigner(p.host, names, f.runHook, p.log.With("component", "hook"))
+	f.assigner = floating.NewAssigner(p.host, names, f.runHookForVIP, p.log.With("component", "hook"))
 	f.watcher = floating.NewWatcher(f)
 	// Do not probe these addresses for conflicts, because the provider's router may answer ARP for any address.
 	p.wire.unprobed = p.drainer.configured.allAddresses
 	p.floating = f
 }
 
-// runHook runs vip.hook with the VIP's addresses as further arguments. It implements floating.Hook.
-func (f *floatingIPs) runHook(ctx context.Context, vip string) error {
+// runHookForVIP runs vip.hook with the VIP's addresses as further arguments. It implements floating.Hook.
+func (f *floatingIPs) runHookForVIP(ctx context.Context, vip string) error {
 	argv := slices.Clone(f.process.config.VIP.Hook)
 	for _, a := range f.addresses[vip] {
 		argv = append(argv, a.String())
 	}
-	return runHook(ctx, argv, f.timeout)
+	return runHook(ctx, argv, f.hookTimeout)
 }
 
 // runHook runs a program. The error ends with the last line that the program has printed.
@@ -145,7 +145,7 @@ func (f *floatingIPs) status() *vipclient.Hook {
 		return nil
 	}
 	return &vipclient.Hook{
-		TimeoutSeconds: f.timeout.Seconds(),
+		TimeoutSeconds: f.hookTimeout.Seconds(),
 		Assignments:    append(f.assigner.Assignments(), f.watcher.Assignments()...),
 	}
 }
@@ -158,7 +158,7 @@ func (f *floatingIPs) finishDrain(ctx context.Context, beforeDrain vipclient.Sta
 		return "", nil
 	}
 	ctx = context.WithoutCancel(ctx) // The caller's deadline only covered the move itself.
-	waitCtx, cancel := context.WithTimeout(ctx, f.timeout)
+	waitCtx, cancel := context.WithTimeout(ctx, f.hookTimeout)
 	defer cancel()
 	var reasons, pending []string
 	for _, a := range f.watcher.Await(waitCtx) {
@@ -172,7 +172,7 @@ func (f *floatingIPs) finishDrain(ctx context.Context, beforeDrain vipclient.Sta
 	if len(pending) == 0 {
 		return notes, nil
 	}
-	failure := fmt.Errorf("the provider may still route to this host after %s (vip.hookTimeout): %s", f.timeout, strings.Join(reasons, "; "))
+	failure := fmt.Errorf("the provider may still route to this host after %s (vip.hookTimeout): %s", f.hookTimeout, strings.Join(reasons, "; "))
 	if beforeDrain.Draining { // The host was already drained before this command, so there is nothing to undo.
 		return "", fmt.Errorf("%w. This host keeps serving that traffic, so do not stop it", failure)
 	}

@@ -58,7 +58,7 @@ func (p *Process) holderOf(vip netip.Addr) string {
 		return ""
 	}
 	usedByOtherDevice := slices.ContainsFunc(vipStatus.Occupied, func(o speaker.Occupied) bool { return o.Address == address })
-	worksHere := vipStatus.State == speaker.Active && !usedByOtherDevice && !vipStatus.Unrouted
+	worksHere := vipStatus.State == speaker.Active && !usedByOtherDevice && !vipStatus.LacksBGPSession
 	if string(vipStatus.Owner) == p.host && !worksHere {
 		return ""
 	}

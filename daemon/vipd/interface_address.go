@@ -2,25 +2,25 @@ package vipd
 
 import "time"
 
-// muteGrace is how long an interface may lack the host's own IP address before its virtual IPs (VIPs) move away. Without that address,
+// unreachableGrace is how long an interface may lack the host's own IP address before its virtual IPs (VIPs) move away. Without that address,
 // the VIPs are unreachable. The grace period exists because systemd-networkd briefly removes the address when it reconfigures an interface.
-const muteGrace = 2 * time.Second
+const unreachableGrace = 2 * time.Second
 
-// muteState tracks how long an interface has been unreachable.
-type muteState struct {
+// unreachableState tracks how long an interface has been unreachable.
+type unreachableState struct {
 	hasWorked     bool      // there is no grace period for an interface that has never worked
 	since         time.Time // zero while the interface works
 	inGracePeriod bool      // unreachable for less than unreachableGrace
 }
 
 // next returns the state after another check of the interface.
-func (s muteState) next(unreachable bool, now time.Time) muteState { //nolint:revive // flag-parameter: it is a result
+func (s unreachableState) next(unreachable bool, now time.Time) unreachableState { //nolint:revive // flag-parameter: it is a result
 	if !unreachable {
-		return muteState{hasWorked: true}
+		return unreachableState{hasWorked: true}
 	}
 	if s.since.IsZero() {
 		s.since = now
 	}
-	s.inGracePeriod = s.hasWorked && now.Sub(s.since) < muteGrace
+	s.inGracePeriod = s.hasWorked && now.Sub(s.since) < unreachableGrace
 	return s
 }

@@ -9,7 +9,7 @@ import (
 // that never had an address gets no grace period.
 func TestGracePeriodAfterAnInterfaceLosesItsAddress(t *testing.T) {
 	start := time.Now()
-	var state muteState
+	var state unreachableState
 	for _, step := range []struct {
 		elapsed                      time.Duration
 		unreachable, wantGracePeriod bool
@@ -20,8 +20,8 @@ func TestGracePeriodAfterAnInterfaceLosesItsAddress(t *testing.T) {
 		{time.Hour + time.Second, true, true},
 		{time.Hour + time.Second, false, false},
 		{2 * time.Hour, true, true},
-		{2*time.Hour + muteGrace, true, false}, // the period has expired
-		{2*time.Hour + 2*muteGrace, true, false},
+		{2*time.Hour + unreachableGrace, true, false}, // the period has expired
+		{2*time.Hour + 2*unreachableGrace, true, false},
 		{3 * time.Hour, false, false},
 	} {
 		state = state.next(step.unreachable, start.Add(step.elapsed))

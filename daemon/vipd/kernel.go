@@ -22,24 +22,24 @@ import (
 // Each address has a lifetime in the kernel, and expires unless it is refreshed. The lifetime is normally short, so that a failed host
 // soon stops responding for a VIP that another host takes over. A host without a possible successor uses longLifetime instead.
 type kernel struct {
-	addresses    *addr.Set
-	markerFile   string        // path of the marker file
-	longLifetime time.Duration // the address lifetime that means that no other host could take over
-	log          *slog.Logger
-	markerExists bool
-	hasIPv4VIPs  map[string]bool       // the interfaces that have IPv4 VIPs
-	slash32VIPs  map[string]netip.Addr // for each interface with /32 VIPs, one of these VIPs
-	muteReasons  map[string]string     // the most recently logged reason, by interface
-	muteStates   map[string]muteState  // by interface; tracks the grace period before an interface counts as unreachable
-	recheckTimer *time.Timer           // checks the unreachable interfaces again
+	addresses          *addr.Set
+	keepVIPsMarkerFile string        // path of the marker file
+	longLifetime       time.Duration // the address lifetime that means that no other host could take over
+	log                *slog.Logger
+	markerExists       bool
+	hasIPv4VIPs        map[string]bool             // the interfaces that have IPv4 VIPs
+	slash32VIPs        map[string]netip.Addr       // for each interface with /32 VIPs, one of these VIPs
+	unreachableReasons map[string]string           // the most recently logged reason, by interface
+	unreachableStates  map[string]unreachableState // by interface; tracks the grace period before an interface counts as unreachable
+	recheckTimer       *time.Timer                 // checks the unreachable interfaces again
 }
 
 func newKernel(addresses *addr.Set, markerFile string, vips []config.VIPGroup, log *slog.Logger) *kernel {
 	k := &kernel{
-		addresses: addresses, markerFile: markerFile, longLifetime: longLifetime, log: log,
-		hasIPv4VIPs: map[string]bool{}, slash32VIPs: map[string]netip.Addr{}, muteReasons: map[string]string{},
-		muteStates:   map[string]muteState{},
-		recheckTimer: time.AfterFunc(muteRecheckInterval, addresses.Recheck),
+		addresses: addresses, keepVIPsMarkerFile: markerFile, longLifetime: longLifetime, log: log,
+		hasIPv4VIPs: map[string]bool{}, slash32VIPs: map[string]netip.Addr{}, unreachableReasons: map[string]string{},
+		unreachableStates: map[string]unreachableState{},
+		recheckTimer:      time.AfterFunc(unreachableRecheckInterval, addresses.Recheck),
 	}
 	k.recheckTimer.Stop() // unreachableReason starts it when needed.
 	for _, g := range vips {
@@ -89,12 +89,12 @@ func (k *kernel) updateMarker(lifetime time.Duration) {
 	}
 	var err error
 	if wantMarker {
-		err = os.WriteFile(k.markerFile, nil, 0o640)
+		err = os.WriteFile(k.keepVIPsMarkerFile, nil, 0o640)
 	} else {
-		err = statefile.Remove(k.markerFile)
+		err = statefile.Remove(k.keepVIPsMarkerFile)
 	}
 	if err != nil {
-		k.log.Warn("a cleanup after a crash may do the wrong thing", "file", k.markerFile, "err", err)
+		k.log.Warn("a cleanup after a crash may do the wrong thing", "file", k.keepVIPsMarkerFile, "err", err)
 		return
 	}
 	k.markerExists = wantMarker
@@ -121,38 +121,38 @@ func (k *kernel) Link(name string) (speaker.Link, error) {
 	}
 	link := speaker.Link{Up: l.Up, HardwareAddr: l.HardwareAddr}
 	if vip, hasSlash32 := k.slash32VIPs[name]; hasSlash32 && link.Up {
-		link.UnreachableReason = k.muteReason(name, vip)
+		link.UnreachableReason = k.unreachableReason(name, vip)
 	}
 	return link, nil
 }
 
-// muteRecheckInterval is how often an unreachable interface is polled, because no event reports that it has received an address.
-const muteRecheckInterval = time.Second
+// unreachableRecheckInterval is how often an unreachable interface is polled, because no event reports that it has received an address.
+const unreachableRecheckInterval = time.Second
 
-// muteReason returns why the IPv4 VIPs on an interface are unreachable and how to fix that, or "" if they work. It logs each change.
+// unreachableReason returns why the IPv4 VIPs on an interface are unreachable and how to fix that, or "" if they work. It logs each change.
 //
 // For example, the VIP is 192.0.2.10/32, and the host has no address of its own in 192.0.2.0/24. The kernel then has no route to that
 // network, so the responses cannot reach the clients.
-func (k *kernel) muteReason(name string, vip netip.Addr) string {
+func (k *kernel) unreachableReason(name string, vip netip.Addr) string {
 	why, err := k.addresses.UnreachableReason(name, vip)
 	if err != nil {
 		k.log.Debug("it is not known whether VIPs can answer", "iface", name, "err", err)
 	}
 	if why != "" {
 		why += fmt.Sprintf(": give it an address of that network, or write the VIP with the length of its prefix, such as %s/24", vip)
-		k.recheckTimer.Reset(muteRecheckInterval)
+		k.recheckTimer.Reset(unreachableRecheckInterval)
 	}
 	// Tolerate a brief loss of the address, as during a reconfiguration of the interface, so that it causes no failover.
 	isUnreachable := why != ""
-	state := k.muteStates[name].next(isUnreachable, time.Now())
-	k.muteStates[name] = state
+	state := k.unreachableStates[name].next(isUnreachable, time.Now())
+	k.unreachableStates[name] = state
 	if state.inGracePeriod {
 		why = ""
 	}
-	if why == k.muteReasons[name] {
+	if why == k.unreachableReasons[name] {
 		return why
 	}
-	k.muteReasons[name] = why
+	k.unreachableReasons[name] = why
 	if why == "" {
 		k.log.Info("IPv4 VIPs can answer from an interface again", "iface", name)
 	} else {

@@ -40,7 +40,7 @@ func groupName(a netip.Addr, plan bgpconfig.Plan) string {
 	}
 	lastByte := a.As16()[15]
 	name := fmt.Sprintf("ipv%d-%d", family, lastByte%groupsPerFamily)
-	switch plan.Mode(a) {
+	switch plan.SharingMode(a) {
 	case bgpconfig.Owner: // One host at a time announces the address by BGP.
 		name = "bgp-" + name
 	case bgpconfig.All: // All hosts serve these addresses, so one group is enough.
@@ -61,8 +61,8 @@ type hostNetwork struct {
 	reach.Host // its Addresses, its subnets (Networks) and its default routes (Defaults)
 	links      []net.Interface
 	// tunnels lists the tunnel interfaces that lead to pods, keyed by their underlying interface.
-	tunnels      map[string][]string
-	gatewayHosts []netip.Addr // the addresses of the edge hosts
+	tunnels   map[string][]string
+	edgeHosts []netip.Addr // the addresses of the edge hosts
 }
 
 // subnetIndexOf returns the index of the network that holds an address, or -1.
@@ -82,8 +82,8 @@ func (h hostNetwork) uplink(plan bgpconfig.Plan) string {
 			return h.Networks[at].Interface
 		}
 	}
-	if len(h.Defaults) > 0 {
-		return h.Defaults[0].Interface
+	if len(h.DefaultRoutes) > 0 {
+		return h.DefaultRoutes[0].Interface
 	}
 	return ""
 }
@@ -91,17 +91,17 @@ func (h hostNetwork) uplink(plan bgpconfig.Plan) string {
 // placement assigns the shared addresses to network interfaces and failover groups. It is immutable once it has been built.
 // It validates the addresses again, because the daemon derives them from untrusted objects, and the network may differ after a reboot.
 type placement struct {
-	network          *nat.Network                // the input for the kernel's NAT rules
-	plan             bgpconfig.Plan              // the BGP settings
-	groups           []speaker.VIP               // the failover groups of the service addresses
-	electedGroups    int                         // number of groups that do not just follow a configured VIP
-	offLink          []netip.Addr                // addresses outside the host's subnets, and not known to be routed to it
-	vipOf            map[netip.Addr]string       // the name of the VIP or group of each shared address
-	interfaces       map[netip.Addr]string       // the network interface of each shared address
-	modes            map[netip.Addr]speaker.Mode // ARP or BGP
-	refused          map[netip.Addr]error        // the service addresses that cannot be served, with the reason
-	reserved         map[netip.Addr]string       // addresses that no service may use, with the reason
-	gatewayAddresses map[netip.Addr]bool         // all addresses of the edge hosts, including shared addresses
+	network       *nat.Network                // the input for the kernel's NAT rules
+	bgpPlan       bgpconfig.Plan              // the BGP settings
+	groups        []speaker.VIP               // the failover groups of the service addresses
+	electedGroups int                         // number of groups that do not just follow a configured VIP
+	offLink       []netip.Addr                // addresses outside the host's subnets, and not known to be routed to it
+	vipOf         map[netip.Addr]string       // the name of the VIP or group of each shared address
+	interfaces    map[netip.Addr]string       // the network interface of each shared address
+	modes         map[netip.Addr]speaker.Mode // ARP or BGP
+	refused       map[netip.Addr]error        // the service addresses that cannot be served, with the reason
+	reserved      map[netip.Addr]string       // addresses that no service may use, with the reason
+	edgeAddresses map[netip.Addr]bool         // all addresses of the edge hosts, including shared addresses
 
 	controlPlane netip.Addr // the VIP of the Kubernetes API, or zero
 }
@@ -110,26 +110,26 @@ type placement struct {
 // the interface that its pool specifies, or to "".
 func newPlacement(c config.Config, plan bgpconfig.Plan, host hostNetwork, addresses map[netip.Addr]string) *placement {
 	p := &placement{
-		network: &nat.Network{Links: host.links}, plan: plan, interfaces: map[netip.Addr]string{}, modes: map[netip.Addr]speaker.Mode{},
+		network: &nat.Network{Links: host.links}, bgpPlan: plan, interfaces: map[netip.Addr]string{}, modes: map[netip.Addr]speaker.Mode{},
 		vipOf: map[netip.Addr]string{}, refused: map[netip.Addr]error{}, reserved: map[netip.Addr]string{},
-		gatewayAddresses: map[netip.Addr]bool{},
+		edgeAddresses: map[netip.Addr]bool{},
 	}
 	vipSubnets := p.addConfiguredVIPs(c, host)
 	host.Networks = slices.Concat(host.Networks, vipSubnets)
 	configured := c.VIP.All()
 	// Reserve the addresses that no service may take.
-	for _, a := range slices.Concat(host.Addresses, host.gatewayHosts, p.network.VIPs) {
+	for _, a := range slices.Concat(host.Addresses, host.edgeHosts, p.network.VIPs) {
 		p.reserved[a] = "an address of an edge host"
-		p.gatewayAddresses[a] = true
+		p.edgeAddresses[a] = true
 	}
-	for _, d := range host.Defaults {
+	for _, d := range host.DefaultRoutes {
 		p.reserved[d.Via] = "the default gateway"
 	}
 	for _, a := range slices.SortedFunc(maps.Keys(addresses), netip.Addr.Compare) {
 		if p.vipOf[a] != "" { // A pool may contain a configured VIP, which has been placed above.
 			continue
 		}
-		if err := p.add(c, configured, host, a, addresses[a]); err != nil {
+		if err := p.addServiceAddress(c, configured, host, a, addresses[a]); err != nil {
 			p.refused[a] = fmt.Errorf("the service address %s is not served: %w", a, err)
 		}
 	}
@@ -138,7 +138,7 @@ func newPlacement(c config.Config, plan bgpconfig.Plan, host hostNetwork, addres
 		p.controlPlane = plane.VIP()
 		p.network.Pooled = append(p.network.Pooled, p.controlPlane)
 	}
-	p.network.ReplyPaths = host.returnPaths(c.VIP.SNAT)
+	p.network.ReplyPaths = host.replyPaths(c.VIP.SNAT)
 	p.addBGPAddresses(host, c.VIP.SNAT == config.SNATAuto)
 	return p
 }
@@ -154,7 +154,7 @@ func (p *placement) addConfiguredVIPs(c config.Config, host hostNetwork) (vipSub
 			p.modes[a.IP] = v.Mode
 			p.interfaces[a.IP] = a.Interface
 			if v.Mode.BGP() {
-				p.interfaces[a.IP] = cmp.Or(host.uplink(p.plan), a.Interface)
+				p.interfaces[a.IP] = cmp.Or(host.uplink(p.bgpPlan), a.Interface)
 			} else if a.Bits < a.IP.BitLen() {
 				vipSubnets = append(vipSubnets, reach.Network{Prefix: netip.PrefixFrom(a.IP, a.Bits).Masked(), Interface: a.Interface})
 				host.Networks = slices.Concat(ownSubnets, vipSubnets) // The uplink of a later VIP may be in this subnet.
@@ -164,8 +164,8 @@ func (p *placement) addConfiguredVIPs(c config.Config, host hostNetwork) (vipSub
 	return vipSubnets
 }
 
-// add places a service address. iface is the interface that its pool specifies, or "".
-func (p *placement) add(c config.Config, configured []config.VIPGroup, host hostNetwork, a netip.Addr, iface string) (err error) {
+// addServiceAddress places a service address. iface is the interface that its pool specifies, or "".
+func (p *placement) addServiceAddress(c config.Config, configured []config.VIPGroup, host hostNetwork, a netip.Addr, iface string) (err error) {
 	switch {
 	case !forward.Routable(a):
 		return errors.New("it is not a routable unicast address: take it out of its pool")
@@ -174,7 +174,7 @@ func (p *placement) add(c config.Config, configured []config.VIPGroup, host host
 	case len(p.network.Pooled) == ipam.MaxAddresses: // Pooled lists the service addresses so far.
 		return fmt.Errorf("the limit is %d: let Services share addresses", ipam.MaxAddresses)
 	}
-	group := speaker.VIP{Name: groupName(a, p.plan), Mode: modeOf(p.plan.Mode(a))}
+	group := speaker.VIP{Name: groupName(a, p.bgpPlan), Mode: modeOf(p.bgpPlan.SharingMode(a))}
 	address := speaker.Address{IP: a, Bits: a.BitLen()}
 	// The router may have a static route for the pool, with a configured VIP as the next hop. Packets for the address then reach the host
 	// that owns that VIP, so the address must move together with it.
@@ -185,9 +185,9 @@ func (p *placement) add(c config.Config, configured []config.VIPGroup, host host
 		address.Routed = true
 	}
 	// An ARP address normally gets its interface from its subnet. If it is announced by BGP as well, it may be in none of them.
-	alsoByBGP := p.plan.UsesARPAndBGP(a)
+	alsoByBGP := p.bgpPlan.UsesARPAndBGP(a)
 	if alsoByBGP && host.subnetIndexOf(a) < 0 {
-		iface = cmp.Or(iface, c.VIP.Interface, host.uplink(p.plan))
+		iface = cmp.Or(iface, c.VIP.Interface, host.uplink(p.bgpPlan))
 	}
 	if !group.Mode.BGP() {
 		if address.Interface, err = host.interfaceOf(c, a, iface); err != nil {
@@ -198,7 +198,7 @@ func (p *placement) add(c config.Config, configured []config.VIPGroup, host host
 		return err
 	}
 	if group.Mode.BGP() {
-		p.interfaces[a] = cmp.Or(iface, host.uplink(p.plan), c.VIP.Interface)
+		p.interfaces[a] = cmp.Or(iface, host.uplink(p.bgpPlan), c.VIP.Interface)
 	} else if !address.Routed && !alsoByBGP && host.subnetIndexOf(a) < 0 {
 		p.offLink = append(p.offLink, a)
 	}
@@ -261,15 +261,15 @@ func (p *placement) addToGroup(c config.VIP, configured []config.VIPGroup, group
 	p.groups[at].Addresses = append(p.groups[at].Addresses, a)
 	p.network.Pooled = append(p.network.Pooled, a.IP)
 	p.vipOf[a.IP] = name
-	p.gatewayAddresses[a.IP] = true
+	p.edgeAddresses[a.IP] = true
 	p.interfaces[a.IP] = a.Interface
 	p.modes[a.IP] = group.Mode
 	return nil
 }
 
-// returnPaths lists the interfaces behind which pods can reply to a shared address, so that it can be the source of NAT.
+// replyPaths lists the interfaces behind which pods can reply to a shared address, so that it can be the source of NAT.
 // By default, that is assumed only within the host's own subnets. For other networks, the administrator must say so with vip.snat.
-func (h hostNetwork) returnPaths(snatMode string) (list []nat.ReplyPath) {
+func (h hostNetwork) replyPaths(snatMode string) (list []nat.ReplyPath) {
 	switch snatMode {
 	case config.SNATVIP: // The shared address is the NAT source everywhere.
 		return []nat.ReplyPath{{}} // The zero value matches all interfaces.
@@ -299,7 +299,7 @@ func (p *placement) validateService(s *forward.Service) (*forward.Service, error
 			return true
 		}
 		otherFamily := ip.Is4() != s.Address.Addr().Is4()
-		return otherFamily || p.gatewayAddresses[ip]
+		return otherFamily || p.edgeAddresses[ip]
 	}
 	at := slices.IndexFunc(s.Peers, isForbidden)
 	if at < 0 {

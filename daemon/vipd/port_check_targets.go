@@ -37,9 +37,9 @@ func (p *Process) portCheckTargets(ctx context.Context) map[netip.AddrPort]portT
 	listeners := slices.Concat(p.config.Listeners.HTTP, p.config.Listeners.HTTPS)
 	p.addHostTargets(targets, group, listeners)
 
-	owners := map[string]string{} // by the name of the VIP group
+	ownerByVIPName := map[string]string{} // by the name of the VIP group
 	for _, vip := range group.VIPs {
-		owners[vip.Name] = string(vip.Owner)
+		ownerByVIPName[vip.Name] = string(vip.Owner)
 	}
 	// addVIPPort adds a port of a VIP that has an owner. A wildcard address stands for all VIPs of its IP family.
 	addVIPPort := func(addrPort netip.AddrPort, service *forward.Service) {
@@ -48,7 +48,7 @@ func (p *Process) portCheckTargets(ctx context.Context) map[netip.AddrPort]portT
 			addresses = state.vipsOfWildcardListeners() // all VIPs except that of the Kubernetes API
 		}
 		for _, a := range addresses {
-			owner := owners[state.vipOf[a]]
+			owner := ownerByVIPName[state.vipOf[a]]
 			if owner == "" || a.Is4() != addrPort.Addr().Is4() {
 				continue
 			}
@@ -79,11 +79,11 @@ func (p *Process) portCheckTargets(ctx context.Context) map[netip.AddrPort]portT
 		}
 	}
 	// Add the daemon's own ports, which may listen on a VIP.
-	vipOwners := map[netip.Addr]string{}
+	ownerByAddress := map[netip.Addr]string{}
 	for _, a := range state.vipsOfWildcardListeners() {
-		vipOwners[a] = owners[state.vipOf[a]]
+		ownerByAddress[a] = ownerByVIPName[state.vipOf[a]]
 	}
-	for _, t := range daemonTargets(p.config, p.host, p.hostAddresses(group), vipOwners) {
+	for _, t := range daemonTargets(p.config, p.host, p.hostAddresses(group), ownerByAddress) {
 		if _, taken := targets[t.Address]; !taken {
 			targets[t.Address] = portTarget{Target: t}
 		}

@@ -267,16 +267,16 @@ func (p *Process) openSpeaker() error {
 		Host: election.Host(p.host), ExpectedMembers: p.expectedMembers(), Draining: drained,
 		Timing: speaker.Timing{LongLifetime: longLifetime},
 
-		VIPs:        p.routers.configured,
-		Groups:      p.services.speakerPlacement.groups, // the addresses of Services
-		Impeded:     p.services.blocked.Load().vips,     // the VIPs that this host cannot fully serve
-		Grade:       initialGrade(),                     // the host's health level
-		IgnoreGrade: !p.config.VIP.MoveByGrade,
+		VIPs:          p.routers.configuredVIPs,
+		AddressGroups: p.services.speakerPlacement.groups, // the addresses of Services
+		ImpededVIPs:   p.services.blocked.Load().vips,     // the VIPs that this host cannot fully serve
+		Grade:         initialGrade(),                     // the host's health level
+		IgnoreGrade:   !p.config.VIP.MoveByGrade,
 
 		// The speaker's outputs.
 		Kernel: p.kernel, Wire: p.wire, Publisher: p, Log: p.log.With("component", "speaker"), Observe: p.onTransition,
 		// Connection draining.
-		DrainTime: p.drainer.drainDuration(), DrainDeadlines: p.drainer.drainDeadlines(), OnHoldersChange: p.drainer.setHolders,
+		DrainTime: p.drainer.drainDuration(), DrainDeadlines: p.drainer.drainDeadlines(), OnHoldersChange: p.drainer.setRingMembers,
 		// BGP.
 		Routers: p.routers, RoutersChanged: p.routers.changed, OnServersChange: p.onServersChanged, Resumed: p.routers.resumed,
 		// The events to which the speaker reacts.

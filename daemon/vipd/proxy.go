@@ -40,8 +40,8 @@ type proxyCheck struct {
 	workerPIDs       []int  // of the workers, from the last response
 	luaBuild         string // version of nginx's Lua code, from the last response
 	buildWithoutEcho string // a version that is too old to support echoes
-	// newWorkers is set if the last poll found different workers. More may be starting, so the state must be polled again soon.
-	newWorkers bool
+	// workersChanged is set if the last poll found different workers. More may be starting, so the state must be polled again soon.
+	workersChanged bool
 }
 
 const (
@@ -90,7 +90,7 @@ func (p *proxyCheck) run(ctx context.Context, send func(speaker.Health)) error {
 			return nil
 		}
 		if current.Ready && p.relay.lost() {
-			current = speaker.Health{Why: speaker.ProxyUnresponsive, Reason: "the stream process does not answer: systemctl restart headgate-stream"}
+			current = speaker.Health{Cause: speaker.ProxyUnresponsive, Reason: "the stream process does not answer: systemctl restart headgate-stream"}
 		}
 		if why := p.veto(); why != "" {
 			current = speaker.Health{Reason: why}
@@ -155,7 +155,7 @@ func (p *proxyCheck) checkOnce(ctx context.Context, echoOverdue func() bool) spe
 			break
 		}
 	}
-	return speaker.Health{Why: speaker.ProxyUnresponsive, Reason: fmt.Sprintf("the proxy says nothing for %s", p.timeout)}
+	return speaker.Health{Cause: speaker.ProxyUnresponsive, Reason: fmt.Sprintf("the proxy says nothing for %s", p.timeout)}
 }
 
 // poll requests the proxy's state. If a worker crashes while it responds, poll tries again at once: a client may have caused the crash,
@@ -195,9 +195,9 @@ func (p *proxyCheck) evaluate(result pollResult) speaker.Health {
 		// Moving the VIP would cut every connection of this host, and bring the same load to the next one.
 		return speaker.Health{Ready: true, Reason: "the proxy is running, but has no free connection"}
 	case errors.Is(result.err, luapush.ErrUnreachable):
-		return speaker.Health{Why: speaker.ProxyDead, Reason: "nobody answers on the proxy's control socket"}
+		return speaker.Health{Cause: speaker.ProxyDead, Reason: "nobody answers on the proxy's control socket"}
 	case result.err != nil:
-		return speaker.Health{Why: speaker.ProxyUnresponsive, Reason: "the proxy's control socket: " + result.err.Error()}
+		return speaker.Health{Cause: speaker.ProxyUnresponsive, Reason: "the proxy's control socket: " + result.err.Error()}
 	}
 	before := p.workerPIDs
 	p.workerPIDs = nil
@@ -205,16 +205,16 @@ func (p *proxyCheck) evaluate(result pollResult) speaker.Health {
 	for _, w := range result.state.Workers {
 		p.workerPIDs = append(p.workerPIDs, w.PID)
 	}
-	p.newWorkers = before != nil && !slices.Equal(before, p.workerPIDs)
+	p.workersChanged = before != nil && !slices.Equal(before, p.workerPIDs)
 	switch {
 	case result.state.Revision == 0: // nginx has not received any routes yet.
-		return speaker.Health{Why: speaker.ProxyDead, Reason: "the proxy has no complete revision yet"}
+		return speaker.Health{Cause: speaker.ProxyDead, Reason: "the proxy has no complete revision yet"}
 	case len(result.state.Workers) == 0:
-		return speaker.Health{Why: speaker.ProxyDead, Reason: "no worker of the proxy reports"}
+		return speaker.Health{Cause: speaker.ProxyDead, Reason: "no worker of the proxy reports"}
 	case result.state.Listeners != nil && *result.state.Listeners == 0:
 		// If anything accepts connections on the VIP's ports, it must be another program.
 		return speaker.Health{
-			Why: speaker.ProxyDead, Reason: "the proxy has no listener yet: the configuration with the listeners was not loaded",
+			Cause: speaker.ProxyDead, Reason: "the proxy has no listener yet: the configuration with the listeners was not loaded",
 		}
 	}
 	return speaker.Health{Ready: true, Reason: "the proxy serves a complete revision"}

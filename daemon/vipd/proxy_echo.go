@@ -78,7 +78,7 @@ func (p *proxyCheck) runEchoSession(ctx context.Context) *echoSession {
 			sentAt = now
 			// A poll is due after pollAt, or if the last poll found new workers, because more may be starting. Send one more echo, and
 			// poll right after its reply. If the poll came an interval after a reply, a hang in between would be detected late.
-			e.endAfterReply.Store(p.newWorkers || now.After(pollAt))
+			e.endAfterReply.Store(p.workersChanged || now.After(pollAt))
 			e.unanswered.Store(true)
 			_ = conn.Ping() // readReplies notices a broken connection.
 		}

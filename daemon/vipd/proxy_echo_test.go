@@ -93,7 +93,7 @@ func TestWhenAnEchoSessionEnds(t *testing.T) {
 				begin := time.Now()
 				p := newEchoCheck(&c.worker)
 				p.veto = func() string { return c.veto }
-				p.newWorkers = c.workersChanged
+				p.workersChanged = c.workersChanged
 				session := p.runEchoSession(t.Context())
 				defer session.end()
 				if time.Since(begin) != c.wantDuration || session.overdue() != c.wantOverdue {

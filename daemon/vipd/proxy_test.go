@@ -72,7 +72,7 @@ func TestProxyHealth(t *testing.T) {
 			speaker.Health{Ready: true, Reason: "the proxy serves a complete revision"}, 90 * time.Millisecond,
 		},
 		"hung": {
-			fakeProxy{delay: neverResponds}, hung, speaker.Health{Why: speaker.ProxyUnresponsive, Reason: "the proxy says nothing for 100ms"},
+			fakeProxy{delay: neverResponds}, hung, speaker.Health{Cause: speaker.ProxyUnresponsive, Reason: "the proxy says nothing for 100ms"},
 			100 * time.Millisecond,
 		},
 		"starved": {
@@ -80,7 +80,7 @@ func TestProxyHealth(t *testing.T) {
 			speaker.Health{Ready: true, Reason: "the proxy serves a complete revision"}, 350 * time.Millisecond,
 		},
 		"starved too long": {
-			fakeProxy{delay: neverResponds}, starved, speaker.Health{Why: speaker.ProxyUnresponsive, Reason: "the proxy says nothing for 100ms"},
+			fakeProxy{delay: neverResponds}, starved, speaker.Health{Cause: speaker.ProxyUnresponsive, Reason: "the proxy says nothing for 100ms"},
 			time.Second,
 		},
 		"full": {
@@ -88,18 +88,18 @@ func TestProxyHealth(t *testing.T) {
 		},
 		"dead": {
 			fakeProxy{err: fmt.Errorf("dial: %w", luapush.ErrUnreachable)}, hung,
-			speaker.Health{Why: speaker.ProxyDead, Reason: "nobody answers on the proxy's control socket"}, 0,
+			speaker.Health{Cause: speaker.ProxyDead, Reason: "nobody answers on the proxy's control socket"}, 0,
 		},
 		"no revision": {
 			fakeProxy{state: luapush.State{Workers: []luapush.Worker{{PID: 1}}}}, hung,
-			speaker.Health{Why: speaker.ProxyDead, Reason: "the proxy has no complete revision yet"}, 0,
+			speaker.Health{Cause: speaker.ProxyDead, Reason: "the proxy has no complete revision yet"}, 0,
 		},
 		"no listener": {
 			fakeProxy{state: luapush.State{Revision: 1, Workers: []luapush.Worker{{PID: 1}}, Listeners: new(0)}}, hung,
-			speaker.Health{Why: speaker.ProxyDead, Reason: "the proxy has no listener yet: the configuration with the listeners was not loaded"}, 0,
+			speaker.Health{Cause: speaker.ProxyDead, Reason: "the proxy has no listener yet: the configuration with the listeners was not loaded"}, 0,
 		},
 		"no worker": {
-			fakeProxy{state: luapush.State{Revision: 1}}, hung, speaker.Health{Why: speaker.ProxyDead, Reason: "no worker of the proxy reports"}, 0,
+			fakeProxy{state: luapush.State{Revision: 1}}, hung, speaker.Health{Cause: speaker.ProxyDead, Reason: "no worker of the proxy reports"}, 0,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -31,30 +31,30 @@ const (
 // pod's reply can be traced to the right host.
 //
 // It works with three other parts of the Process: the speaker decides which virtual IPs (VIPs) this host serves, routers announces them
-// by BGP, and services programs the kernel's forwarding rules. routers.alone is set if the configuration names no other host.
+// by BGP, and services programs the kernel's forwarding rules. routers.isSingleHost is set if the configuration names no other host.
 type rehash struct {
 	process *Process
 	tunnel  *drain.Tunnel // nil on a single host, or if vip.flowPort is 0
-	// portShares lists the hosts of the ring in order. A host's position in it determines its range of source ports.
-	portShares atomic.Pointer[drain.Shares]
-	waiting    atomic.Bool   // set until this host may announce its addresses
-	wake       chan struct{} // capacity 1
+	// ringHosts lists the hosts of the ring in order. A host's position in it determines its range of source ports.
+	ringHosts     atomic.Pointer[drain.Shares]
+	waitingToJoin atomic.Bool   // set until this host may announce its addresses
+	wake          chan struct{} // capacity 1
 }
 
 // openRehash creates the rehash, and lets it delay this host's BGP announcements until the host is part of the ring.
 func (p *Process) openRehash() {
 	r := &rehash{process: p, wake: make(chan struct{}, 1)}
-	r.portShares.Store(&drain.Shares{p.host}) // At first, this host is alone in the ring, and has all ports.
+	r.ringHosts.Store(&drain.Shares{p.host}) // At first, this host is alone in the ring, and has all ports.
 	if port := p.config.VIP.FlowPort; p.gossip != nil && port != 0 {
-		r.waiting.Store(!p.routers.alone)
+		r.waitingToJoin.Store(!p.routers.isSingleHost)
 		r.tunnel = drain.NewTunnel(drain.TunnelConfig{
-			Host: p.host, Listen: netip.AddrPortFrom(p.gossip.Address().Addr(), uint16(port)), OnRingChange: r.setShares,
+			Host: p.host, Listen: netip.AddrPortFrom(p.gossip.Address().Addr(), uint16(port)), OnRingChange: r.setRingHosts,
 			Log: p.log.With("component", "flows"),
 		})
 	}
 	p.rehash = r
-	p.routers.startingUp = &r.waiting
-	p.routers.rejoined = r.rejoined
+	p.routers.startingUp = &r.waitingToJoin
+	p.routers.rejoined = r.mayAnnounceAgain
 }
 
 // refresh makes run reread the hosts and addresses. It does not block, and r may be nil.
@@ -73,14 +73,14 @@ func (r *rehash) expectRehash() {
 	r.refresh()
 }
 
-func (r *rehash) setShares(s drain.Shares) {
-	r.portShares.Store(&s)
+func (r *rehash) setRingHosts(s drain.Shares) {
+	r.ringHosts.Store(&s)
 	r.process.services.flowReplicator.NotifyPortsReassigned()
 	r.refresh()
 }
 
 // ownerOfPort returns the host whose range contains a NAT source port.
-func (r *rehash) ownerOfPort(port uint16) string { return r.portShares.Load().HostOfPort(port) }
+func (r *rehash) ownerOfPort(port uint16) string { return r.ringHosts.Load().HostOfPort(port) }
 
 // run keeps the tunnel and the range of source ports up to date until ctx ends. Without BGP addresses, it only waits for a change.
 func (r *rehash) run(ctx context.Context) error {
@@ -135,7 +135,7 @@ func (r *rehash) watchTables(ctx context.Context) error {
 // tryJoin allows announcements once this host is part of the ring, or the deadline has passed.
 // While a VIP is in the state Init, this host does not know the other hosts yet.
 func (r *rehash) tryJoin(deadline time.Time) (joined bool) {
-	if !r.waiting.Load() {
+	if !r.waitingToJoin.Load() {
 		return true
 	}
 	initializing := slices.ContainsFunc(r.process.speaker.Status().VIPs, func(v speaker.VIPStatus) bool {
@@ -145,7 +145,7 @@ func (r *rehash) tryJoin(deadline time.Time) (joined bool) {
 	if !ready && time.Now().Before(deadline) {
 		return false
 	}
-	r.waiting.Store(false)
+	r.waitingToJoin.Store(false)
 	r.process.routers.signalChange() // The addresses may now be announced.
 	return true
 }
@@ -156,10 +156,10 @@ func (r *rehash) prepared() bool {
 	return r.tunnel.Prepared() && r.process.services.dsrManager.PinsSynced()
 }
 
-// rejoined reports whether this host may announce again after its BGP sessions came back at the given time.
+// mayAnnounceAgain reports whether this host may announce again after its BGP sessions came back at the given time.
 // For example, its cable was unplugged, so it has also lost the other hosts and is alone in its ring. If it announced at once, it would
 // get packets of their connections that it could not pass on. So it first waits long enough to receive their heartbeats.
-func (r *rehash) rejoined(since time.Time) bool {
+func (r *rehash) mayAnnounceAgain(since time.Time) bool {
 	s := r.status()
 	waited := time.Since(since)
 	// Waiting is pointless if there is no working tunnel, and it must not last forever.
@@ -190,12 +190,12 @@ func (r *rehash) plan() drain.Plan {
 // sourcePortRange returns this host's lowest and highest NAT source port. It returns zeros if the tunnel does not work, because a
 // pod's reply could then reach a host that cannot pass it on.
 func (r *rehash) sourcePortRange() [2]uint16 {
-	if !r.process.routers.alone { // A single host needs no tunnel.
+	if !r.process.routers.isSingleHost { // A single host needs no tunnel.
 		if r.tunnel == nil || len(r.problems()) > 0 {
 			return [2]uint16{}
 		}
 	}
-	shares := *r.portShares.Load()
+	shares := *r.ringHosts.Load()
 	lowest, highest := shares.Ports(slices.Index(shares, r.process.host))
 	return [2]uint16{lowest, highest}
 }
@@ -254,7 +254,7 @@ func (p *placement) addBGPAddresses(host hostNetwork, autoSNAT bool) { //nolint:
 			p.network.Spread = append(p.network.Spread, a)
 		}
 	}
-	if uplink := host.uplink(p.plan); autoSNAT && uplink != "" && len(p.network.Routed) > 0 {
+	if uplink := host.uplink(p.bgpPlan); autoSNAT && uplink != "" && len(p.network.Routed) > 0 {
 		for _, iface := range append([]string{uplink}, host.tunnels[uplink]...) {
 			p.network.ReplyPaths = append(p.network.ReplyPaths, nat.ReplyPath{Interface: iface, Routed: true})
 		}

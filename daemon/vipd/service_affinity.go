@@ -50,8 +50,8 @@ func (s *services) Bindings() (all []conntrack.Flow, errs error) {
 		for client, b := range bindings {
 			// An entry travels in the form of a tracked connection, with 0 as the client's port.
 			all = append(all, conntrack.Flow{
-				Key:  conntrack.Key{Protocol: protocol, Client: netip.AddrPortFrom(client, 0), Service: netip.AddrPortFrom(ip, key.Address.Port())},
-				Peer: b.Peer, TimeoutSeconds: uint32(b.ExpiresIn / time.Second),
+				Key:     conntrack.Key{Protocol: protocol, Client: netip.AddrPortFrom(client, 0), Service: netip.AddrPortFrom(ip, key.Address.Port())},
+				Backend: b.Peer, TimeoutSeconds: uint32(b.ExpiresIn / time.Second),
 			})
 		}
 	}

@@ -120,7 +120,7 @@ func (s *services) whyDSRIsImpossible(state *serviceState, service *forward.Serv
 		node := n.Address.Addr()
 		nodeNetwork := s.localNetwork.subnetIndexOf(node)
 		switch {
-		case state.gatewayAddresses[node]:
+		case state.edgeAddresses[node]:
 			return fmt.Sprintf("the node %s is an edge host: run the pods on other nodes", node)
 		case nodeNetwork < 0:
 			return fmt.Sprintf("the node %s is in another subnet than edge host %s: run the pods on nodes in a network of all edge hosts",

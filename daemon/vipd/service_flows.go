@@ -26,7 +26,7 @@ func (s *services) maintainFlows(ctx context.Context) error {
 	const minPause = 100 * time.Millisecond // Pause between rounds, because each may scan all connections.
 	var replicating sync.WaitGroup
 	defer replicating.Wait()
-	startReplicator := sync.OnceFunc(func() { replicating.Go(func() { s.copyFlows(ctx) }) })
+	startReplicator := sync.OnceFunc(func() { replicating.Go(func() { s.runFlowReplicator(ctx) }) })
 	for {
 		select {
 		case <-ctx.Done():
@@ -50,8 +50,8 @@ func (s *services) maintainFlows(ctx context.Context) error {
 	}
 }
 
-// copyFlows runs the flow replicator, and restarts it after an error.
-func (s *services) copyFlows(ctx context.Context) {
+// runFlowReplicator runs the flow replicator, and restarts it after an error.
+func (s *services) runFlowReplicator(ctx context.Context) {
 	for ctx.Err() == nil {
 		s.replicationError.Store("")
 		if err := s.flowReplicator.Run(ctx); err != nil {
@@ -91,17 +91,17 @@ func (ss *serviceState) isStale(f conntrack.Flow) bool {
 		return false
 	}
 	service := ss.serviceOf(f)
-	if createdByOurRules := f.Marked; !createdByOurRules {
+	if createdByOurRules := f.HasHeadgateMark; !createdByOurRules {
 		return ss.bypassesService(f, service)
 	}
 	if service == nil {
 		// The service has been removed, so delete the flow if it was addressed to the edge hosts. Its VIP may have been removed too, and
 		// is then no longer listed. But a movable flow, which uses the service's address as its NAT source, was certainly to a VIP.
-		return ss.gatewayAddresses[f.Service.Addr()] || f.Movable()
+		return ss.edgeAddresses[f.Service.Addr()] || f.Movable()
 	}
 	// Move UDP flows and unanswered connection attempts away from endpoints that were removed.
 	canRebalance := f.Protocol == unix.IPPROTO_UDP || f.State == conntrack.SynSent
-	return canRebalance && !service.KeepsFlowsTo(f.Peer)
+	return canRebalance && !service.KeepsFlowsTo(f.Backend)
 }
 
 // bypassesService reports whether a UDP client began to send before its service existed. The kernel then tracked the flow without NAT,
@@ -111,8 +111,8 @@ func (ss *serviceState) bypassesService(f conntrack.Flow, service *forward.Servi
 	if !isForwarded || f.Protocol != unix.IPPROTO_UDP {
 		return false
 	}
-	hasNoNAT := f.Peer == f.Service
-	isInbound := ss.gatewayAddresses[f.Service.Addr()] && !ss.gatewayAddresses[f.Client.Addr()]
+	hasNoNAT := f.Backend == f.Service
+	isInbound := ss.edgeAddresses[f.Service.Addr()] && !ss.edgeAddresses[f.Client.Addr()]
 	return hasNoNAT && isInbound
 }
 
@@ -137,7 +137,7 @@ func (ss *serviceState) mayHaveStaleFlows(old *serviceState) bool {
 // connections, but keep their existing flows.
 func losesEndpoints(before, next *forward.Service) bool {
 	return !slices.Equal(before.BypassedNodePorts, next.BypassedNodePorts) ||
-		slices.ContainsFunc(before.Peers, func(p forward.Peer) bool { return !next.Has(p.Address) })
+		slices.ContainsFunc(before.Peers, func(p forward.Peer) bool { return !next.HasPeer(p.Address) })
 }
 
 // serviceOf returns the service for a flow's destination, falling back to a wildcard address. It returns nil if there is none.

@@ -53,7 +53,7 @@ func findBlockedServices(state *serviceState, paths *nat.PathChecker, applyErr e
 	}
 	// With BGP, the hosts may be in different subnets. An ARP address outside this host's subnets should go to a host in its subnet.
 	for _, a := range state.offLink {
-		if state.plan.ReplacesARP() { // Some addresses are announced by BGP alone.
+		if state.bgpPlan.HasBGPOnlyAddresses() { // Some addresses are announced by BGP alone.
 			vips[state.vipOf[a]] = true
 		}
 	}
@@ -65,7 +65,7 @@ func findBlockedServices(state *serviceState, paths *nat.PathChecker, applyErr e
 // checkObstacles updates the blocked services, and tells the VIP state machine (the speaker) which VIPs this host cannot serve.
 func (s *services) checkObstacles(ctx context.Context, state *serviceState, applyErr error) {
 	var defaultInterfaces []string // the interfaces of the host's default routes for IPv4
-	for _, route := range s.localNetwork.Defaults {
+	for _, route := range s.localNetwork.DefaultRoutes {
 		if route.To.Addr().Is4() {
 			defaultInterfaces = append(defaultInterfaces, route.Interface)
 		}

@@ -54,7 +54,7 @@ func removeServices(paths vipclient.Paths) error {
 	defer table.Close()
 	// Applying no services removes the rules. Then delete the connections that those rules have marked and translated.
 	rulesErr := rules.Apply(nil, &nat.Network{Links: links})
-	isTranslated := func(f conntrack.Flow) bool { return f.Peer != f.Service } // DNAT has replaced the service address with a backend's.
+	isTranslated := func(f conntrack.Flow) bool { return f.Backend != f.Service } // DNAT has replaced the service address with a backend's.
 	err = errors.Join(rulesErr, table.DeleteFunc(conntrack.Mark, isTranslated))
 	if err != nil {
 		return err

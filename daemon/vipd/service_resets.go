@@ -28,7 +28,7 @@ func (s *services) resetConnections(abandoned map[netip.AddrPort]bool) {
 	// The mark selects the connections of forwarded services. f.Peer is the endpoint.
 	err = table.DeleteFunc(conntrack.Mark, func(f conntrack.Flow) bool {
 		isOpenTCP := f.Protocol == unix.IPPROTO_TCP && f.IsOpen()
-		hangs := isOpenTCP && abandoned[f.Peer] && s.forwardsHere(f)
+		hangs := isOpenTCP && abandoned[f.Backend] && s.forwardsHere(f)
 		if hangs {
 			deleted = append(deleted, f.Key)
 		}

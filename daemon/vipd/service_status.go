@@ -177,7 +177,7 @@ func (s *services) countActive(state *serviceState, all map[forward.Key]forward.
 			return
 		}
 		stats := all[service.Key]
-		stats.AddActive(flow.Peer)
+		stats.AddActive(flow.Backend)
 		survivesFailover := isVIP && flow.Movable()
 		if !survivesFailover {
 			stats.Unprotected++

@@ -46,9 +46,9 @@ const (
 type services struct {
 	process        *Process
 	log            *slog.Logger
-	server         *forwarding.Server    // receives the desired services from the daemon, and stores them on disk
-	flowReplicator *conntracksync.Copier // replicates flows to other hosts; nil on a single host or if replication is off
-	dsrManager     *dsr.Manager          // manages direct server return (DSR)
+	server         *forwarding.Server        // receives the desired services from the daemon, and stores them on disk
+	flowReplicator *conntracksync.Replicator // replicates flows to other hosts; nil on a single host or if replication is off
+	dsrManager     *dsr.Manager              // manages direct server return (DSR)
 	// controlPlane balances the Kubernetes API servers. It is nil unless vip.controlPlane is configured.
 	controlPlane *controlplane.Balancer
 
@@ -100,10 +100,10 @@ func (p *Process) openServices(ctx context.Context) {
 	if port := p.config.VIP.FlowPort; p.gossip != nil && port != 0 {
 		s.flowReplicator = conntracksync.New(conntracksync.Config{
 			Listen: netip.AddrPortFrom(p.gossip.Address().Addr(), uint16(port)), Edge: s, Yield: p.throttle.yield,
-			Log:    p.log.With("component", "flowsync"),
-			Host:   p.host,
-			Spread: s.isECMP,             // reports whether all hosts serve a VIP at once
-			Home:   p.rehash.ownerOfPort, // returns the host that allocates a NAT source port of such a VIP
+			Log:        p.log.With("component", "flowsync"),
+			Host:       p.host,
+			IsSpread:   s.isECMP,             // reports whether all hosts serve a VIP at once
+			HomeOfPort: p.rehash.ownerOfPort, // returns the host that allocates a NAT source port of such a VIP
 		})
 	}
 	s.openDSR()
@@ -192,7 +192,7 @@ func (s *services) canReusePlacement(old *serviceState) bool {
 	if old.err != nil || old.desired.Empty() {
 		return false
 	}
-	return old.plan.Equal(s.bgpPlan()) && maps.Equal(old.desired.Addresses, s.desired.Addresses)
+	return old.bgpPlan.Equal(s.bgpPlan()) && maps.Equal(old.desired.Addresses, s.desired.Addresses)
 }
 
 // ensureOpen opens the nftables rules and the network watcher on first use, because a host without services needs neither.
@@ -219,7 +219,7 @@ func (s *services) ensureOpen() (err error) {
 
 // refreshNetwork reads the host's network into s.localNetwork, and reports whether it has changed.
 func (s *services) refreshNetwork() bool {
-	next := hostNetwork{gatewayHosts: s.process.edgeHosts()}
+	next := hostNetwork{edgeHosts: s.process.edgeHosts()}
 	var err error
 	if next.links, next.tunnels, err = hostnet.Links(); err != nil {
 		s.log.Debug("using the last list of interfaces", "err", err)
@@ -229,7 +229,7 @@ func (s *services) refreshNetwork() bool {
 		next.Host = s.hostWatcher.Host()
 		next.Routes = nil // Changes to other routes must not count as a change.
 	}
-	slices.SortFunc(next.gatewayHosts, netip.Addr.Compare)
+	slices.SortFunc(next.edgeHosts, netip.Addr.Compare)
 	old := s.localNetwork
 	s.localNetwork = next
 	return !reflect.DeepEqual(old, next)

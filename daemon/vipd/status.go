@@ -56,7 +56,7 @@ func (p *Process) status() vipclient.Status {
 	if p.speaker != nil { // The speaker elects and announces the VIPs. It is nil if no VIP is configured.
 		s.Flows = p.drainer.status() // the VIPs whose connections are being drained
 		s.Hook = p.floating.status() // the state of vip.hook, which moves a provider's floating IPs
-		s.Counts = p.transitionCounts.list()
+		s.TransitionCounts_SKIP = p.transitionCounts.list()
 	}
 	s.Services = p.services.status(s)
 	s.ControlPlane = p.services.controlPlaneStatus()
@@ -77,13 +77,13 @@ func (p *Process) status() vipclient.Status {
 // that they are encoded as [] in JSON.
 func (p *Process) groupStatus() vipclient.Status {
 	s := vipclient.Status{
-		Detectors: []heartbeat.MemberStatus{}, RejectedSenders: []heartbeat.RejectedSender{}, Flows: []vipclient.Flow{},
-		Counts: []vipclient.Count{}, Degraded: []string{},
+		Heartbeats: []heartbeat.MemberStatus{}, RejectedSenders: []heartbeat.RejectedSender{}, Flows: []vipclient.Flow{},
+		TransitionCounts_SKIP: []vipclient.Count{}, Degraded: []string{},
 	}
 	if p.speaker == nil { // no VIP is configured
 		s.RoutesOnly = true // the process only maintains the kernel's routes to pods
 		s.Status = speaker.Status{
-			Host: election.Host(p.host), VIPs: []speaker.VIPStatus{}, Members: []speaker.MemberStatus{}, Recent: []speaker.Transition{},
+			Host: election.Host(p.host), VIPs: []speaker.VIPStatus{}, Members: []speaker.MemberStatus{}, RecentTransitions: []speaker.Transition{},
 		}
 		return s
 	}
@@ -91,7 +91,7 @@ func (p *Process) groupStatus() vipclient.Status {
 	if p.gossip != nil {
 		g := p.gossip.Status()
 		s.Gossip = &g
-		s.Detectors = append(s.Detectors, p.detector.Status()...)
+		s.Heartbeats = append(s.Heartbeats, p.detector.Status()...)
 		s.RejectedSenders = append(s.RejectedSenders, p.detector.RejectedSenders()...)
 		s.DetectorStalls = p.detector.Stalls()
 	}
@@ -110,7 +110,7 @@ func toWallClock(s *vipclient.Status, now time.Time) {
 	// Copy the slices before changing them, because other goroutines read them too.
 	s.VIPs = slices.Clone(s.VIPs)
 	s.Members = slices.Clone(s.Members)
-	s.Recent = slices.Clone(s.Recent)
+	s.RecentTransitions = slices.Clone(s.RecentTransitions)
 	adjust(&s.Started)
 	for i := range s.VIPs {
 		adjust(&s.VIPs[i].Since)
@@ -123,14 +123,14 @@ func toWallClock(s *vipclient.Status, now time.Time) {
 	for i := range s.Members {
 		adjust(&s.Members[i].Since)
 	}
-	for i := range s.Recent {
-		adjust(&s.Recent[i].At)
+	for i := range s.RecentTransitions {
+		adjust(&s.RecentTransitions[i].At)
 	}
 	// s.Detectors has one entry for each other host, which in turn lists that host's heartbeat channels, such as UDP and TCP.
-	for i := range s.Detectors {
-		adjust(&s.Detectors[i].Since)
-		for j := range s.Detectors[i].Detectors {
-			adjust(&s.Detectors[i].Detectors[j].LastReceived)
+	for i := range s.Heartbeats {
+		adjust(&s.Heartbeats[i].Since)
+		for j := range s.Heartbeats[i].Channels {
+			adjust(&s.Heartbeats[i].Channels[j].LastReceived)
 		}
 	}
 	for i := range s.RejectedSenders {

@@ -54,7 +54,7 @@ func healthyStatus() vipclient.Status {
 				{
 					Name: "192.0.2.10", Addresses: []string{"192.0.2.10/32 eth0"}, State: speaker.Active, Owner: "edge1", Term: 3,
 					Since:  now.Add(-time.Minute),
-					Reason: speaker.OwnerCrashed, Priority: 100, Able: true, Intent: "serves it", Moves: 2,
+					Reason: speaker.OwnerCrashed, Priority: 100, Able: true, Intent: "serves it", Takeovers: 2,
 					Views: []speaker.View{
 						{Host: "edge1", Claim: "active", Able: true, Priority: 100, Term: 3},
 						{Host: "edge2", Claim: "none", Able: true, Priority: 90, Term: 3},
@@ -66,20 +66,20 @@ func healthyStatus() vipclient.Status {
 				},
 			},
 			Members: []speaker.MemberStatus{{Host: "edge2", Alive: true, Since: now.Add(-time.Hour), Ready: true}},
-			Recent: []speaker.Transition{
+			RecentTransitions: []speaker.Transition{
 				{
 					VIP: "192.0.2.10", From: speaker.Backup, To: speaker.Active, Term: 3, Reason: speaker.OwnerCrashed, Member: "edge2",
 					Detail: "its session ended", At: now.Add(-time.Minute),
 				},
 			},
 		},
-		Detectors: []heartbeat.MemberStatus{{
+		Heartbeats: []heartbeat.MemberStatus{{
 			Host: "edge2", Address: netip.MustParseAddrPort("10.0.0.12:7947"), Verdict: heartbeat.Up, VerdictName: "up", Crashes: 1,
-			Detectors: []heartbeat.DetectorStatus{{Detector: heartbeat.Session, LastReceived: now.Add(-20 * time.Millisecond), Heartbeats: 9}},
+			Channels: []heartbeat.DetectorStatus{{Channel: heartbeat.Session, LastReceived: now.Add(-20 * time.Millisecond), Heartbeats: 9}},
 		}},
-		Gossip: &gossip.Status{Members: []gossip.Member{{Name: "edge1"}, {Name: "edge2"}}, Counts: map[gossip.Kind]uint64{gossip.UDPBlocked: 1}},
-		Flows:  []vipclient.Flow{{VIP: "192.0.2.10", Role: "forwarding", To: "10.0.0.12", Until: now.Add(4 * time.Minute)}},
-		Counts: []vipclient.Count{{VIP: "192.0.2.10", State: "active", Reason: speaker.OwnerCrashed, Count: 2}},
+		Gossip:                &gossip.Status{Members: []gossip.Member{{Name: "edge1"}, {Name: "edge2"}}, TransitionCounts_SKIP: map[gossip.Kind]uint64{gossip.UDPBlocked: 1}},
+		Flows:                 []vipclient.Flow{{VIP: "192.0.2.10", Role: "forwarding", To: "10.0.0.12", Until: now.Add(4 * time.Minute)}},
+		TransitionCounts_SKIP: []vipclient.Count{{VIP: "192.0.2.10", State: "active", Reason: speaker.OwnerCrashed, Count: 2}},
 	}
 	s.Diagnose() // derives the list of faults from the fields above
 	return s
@@ -93,21 +93,21 @@ func brokenStatus() vipclient.Status {
 	s.Stalls = 2
 	s.VIPs[0] = speaker.VIPStatus{
 		Name: "192.0.2.10", Addresses: []string{"192.0.2.10/32 eth0"}, State: speaker.Backup, Reason: speaker.Started, Priority: 100,
-		Since: fixedTime(), Occupant: "aa:00:00:00:00:01", Intent: "refuses to take it", Released: true,
+		Since: fixedTime(), OccupantMAC: "aa:00:00:00:00:01", Intent: "refuses to take it", Released: true,
 		Obstacle:  "eth0 is down or does not exist",
-		Conflicts: 4, Rival: "aa:00:00:00:00:01",
+		Conflicts: 4, RivalMAC: "aa:00:00:00:00:01",
 	}
-	s.VIPs[1].Owner, s.VIPs[1].Intent, s.VIPs[1].Manual = "", "waits for the proxy", true
+	s.VIPs[1].Owner, s.VIPs[1].Intent, s.VIPs[1].Pinned = "", "waits for the proxy", true
 	s.Members = []speaker.MemberStatus{
 		{
 			Host: "edge2", Reason: "nothing for 150ms\nVIP fake", Since: fixedTime().Add(-time.Second), Crashed: true, Draining: true, Leaving: true,
 		},
 		{Host: "edge3", Alive: true, Since: fixedTime().Add(-time.Second)}, {Host: "edge4", Alive: true, Ready: true, Error: "version 2"},
 	}
-	s.Detectors[0].Detectors[0].Lost = true
-	s.Detectors = append(s.Detectors, heartbeat.MemberStatus{Host: "edge9", Address: netip.MustParseAddrPort("10.0.0.19:7947")})
+	s.Heartbeats[0].Channels[0].Lost = true
+	s.Heartbeats = append(s.Heartbeats, heartbeat.MemberStatus{Host: "edge9", Address: netip.MustParseAddrPort("10.0.0.19:7947")})
 	s.RejectedSenders = []heartbeat.RejectedSender{
-		{Detector: heartbeat.UDP, From: "10.0.0.99:1", Count: 3, Last: fixedTime(), Reason: "made with a key that this host does not have"},
+		{Channel: heartbeat.UDP, From: "10.0.0.99:1", Count: 3, Last: fixedTime(), Reason: "made with a key that this host does not have"},
 	}
 	s.Gossip.Clash = "another host is called edge1"
 	s.Gossip.Conditions = []gossip.Condition{{Kind: gossip.WrongKey, Peer: "10.0.0.12", Message: "it has another key"}}
@@ -264,7 +264,7 @@ func TestCommands(t *testing.T) {
 	if s.Host != "edge1" || s.VIPs[0].Owner != "edge1" {
 		t.Errorf("want edge1 as both the host and the VIP's owner: %+v", s)
 	}
-	if last := s.Counts[len(s.Counts)-1]; last.Count != 1 {
+	if last := s.TransitionCounts_SKIP[len(s.TransitionCounts_SKIP)-1]; last.Count != 1 {
 		t.Errorf("the last transition counter is %+v, want a count of 1", last)
 	}
 	for _, step := range []struct {
@@ -330,7 +330,7 @@ func TestCleanupKeepsVIPsThatNoOtherHostCanTake(t *testing.T) {
 	if err := os.Mkdir(paths.Dir, 0o750); err != nil {
 		t.Fatal(err)
 	}
-	k := &kernel{markerFile: paths.KeepVIPsMarker, longLifetime: longLifetime, log: slog.New(slog.DiscardHandler)}
+	k := &kernel{keepVIPsMarkerFile: paths.KeepVIPsMarker, longLifetime: longLifetime, log: slog.New(slog.DiscardHandler)}
 	k.updateMarker(longLifetime)
 	if text, err := Cleanup(c, slog.New(slog.DiscardHandler)); err != nil || !strings.HasPrefix(text, "the addresses stay") {
 		t.Errorf("%q, %v", text, err)

@@ -22,9 +22,9 @@ import (
 )
 
 const (
-	// maxRounds limits the trial builds for one version of an object. A build is repeated whenever it needed more information, such as a
+	// maxBuildRounds limits the trial builds for one version of an object. A build is repeated whenever it needed more information, such as a
 	// Secret that had to be fetched or a regular expression that nginx had to compile.
-	maxRounds = 6
+	maxBuildRounds = 6
 	// maxLookups bounds the objects that are looked up for one version, because each is a request to the API server.
 	maxLookups = 8
 	// maxCachedChecks is how many results of nginx checks a Validator caches before it resets itself. Without a limit, dry-run requests
@@ -62,8 +62,8 @@ type Config struct {
 // State is the current state of the cluster and the host, against which a change is validated.
 type State struct {
 	Objects *snapshot.Snapshot
-	// Served is the build that the daemon currently serves. It may be a little older than Objects.
-	Served *compose.Result
+	// LiveBuild is the build that the daemon currently serves. It may be a little older than Objects.
+	LiveBuild *compose.Result
 	// OwnAddresses and APIServers are the IP addresses of the gateway itself and of the Kubernetes API servers. No backend may use them.
 	OwnAddresses, APIServers []netip.Addr
 }
@@ -86,8 +86,8 @@ type Validator struct {
 	testedServers  map[string]bool
 	// unverifiedRegexes only got a rough syntax check, because the proxy was unavailable.
 	unverifiedRegexes []string
-	// trials counts the trial copies of objects, to give each copy a unique UID.
-	trials int
+	// lastTrialNumber counts the trial copies of objects, to give each copy a unique UID.
+	lastTrialNumber int
 }
 
 // New returns a Validator with empty caches.
@@ -101,14 +101,14 @@ func (v *Validator) Sync(ctx context.Context, state State, now time.Time) {
 	if len(v.testedProfiles)+len(v.testedServers)+len(v.unverifiedRegexes) > maxCachedChecks {
 		*v = *New(v.config)
 	}
-	v.markTested(state.Served.Model) // Settings that nginx already runs need no test.
+	v.markTested(state.LiveBuild.Model) // Settings that nginx already runs need no test.
 	// Catch up on the regular expressions that nginx could not check earlier.
 	v.recheckUnverifiedRegexes(ctx)
 	// Give the Builder the same facts about this host as the daemon has: the addresses that no backend may use, the ports that cannot
 	// be opened, and the UDP ports that other programs use.
 	v.builder.ForbidBackendAddresses(state.OwnAddresses, state.APIServers, nil) // nil: no further addresses of edge hosts
-	v.builder.RefusePorts(state.Served.RefusedPorts)
-	v.builder.ReportTakenUDP(state.Served.TakenUDP)
+	v.builder.RefusePorts(state.LiveBuild.RefusedPorts)
+	v.builder.ReportTakenUDP(state.LiveBuild.TakenUDP)
 	result := v.builder.Build(state.Objects, now)
 	needsRebuild := v.checkNewRegexes(ctx, result, &Verdict{}) // No object is under review, so the verdict is discarded.
 	if needsRebuild {
@@ -154,7 +154,7 @@ func (v *Validator) trialBuild(
 	var result *compose.Result
 	objects := state.Objects
 	lookedUp := map[objectID]bool{}
-	for range maxRounds {
+	for range maxBuildRounds {
 		// Put the object into a shallow copy of the snapshot, because the original is shared.
 		objects = new(*objects)
 		kind.Patch(objects, map[snapshot.Key]snapshot.Object{key: v.copyWithFreshUID(object)})
@@ -164,7 +164,7 @@ func (v *Validator) trialBuild(
 			continue
 		}
 		refs := referencesOf(result, object)
-		withFetched := v.fetchUnwatched(ctx, objects, state.Served, refs, lookedUp)
+		withFetched := v.fetchUnwatched(ctx, objects, state.LiveBuild, refs, lookedUp)
 		if withFetched != nil {
 			objects = withFetched
 			continue
@@ -188,14 +188,14 @@ func (v *Validator) copyWithFreshUID(object snapshot.Object) snapshot.Object {
 	if object == nil {
 		return nil
 	}
-	v.trials++
+	v.lastTrialNumber++
 	// The object is a pointer to a struct of any kind, so a shallow copy needs reflection.
 	copied := reflect.New(reflect.TypeOf(object).Elem())
 	copied.Elem().Set(reflect.ValueOf(object).Elem())
 	object = copied.Interface().(snapshot.Object)
 	// A Gateway keeps its UID, because its IP address is assigned by UID. It has no last good version anyway.
 	if _, isGateway := object.(*snapshot.Gateway); !isGateway {
-		object.Metadata().UID = fmt.Sprint("trial-", v.trials)
+		object.Metadata().UID = fmt.Sprint("trial-", v.lastTrialNumber)
 	}
 	return object
 }
@@ -204,7 +204,7 @@ func (v *Validator) copyWithFreshUID(object snapshot.Object) snapshot.Object {
 func (v *Validator) ReviewAll(ctx context.Context, s *snapshot.Snapshot, now time.Time) (Verdict, *compose.Result) {
 	var verdict Verdict
 	var result *compose.Result
-	for range maxRounds {
+	for range maxBuildRounds {
 		result = v.builder.Build(s, now)
 		needsRebuild := v.checkNewRegexes(ctx, result, &verdict)
 		if needsRebuild {

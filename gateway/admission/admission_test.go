@@ -121,10 +121,10 @@ func (f *fixture) review(name, manifest string) admission.Verdict {
 	if change.Old != nil {
 		*o.Metadata() = *change.Old.Metadata()
 	}
-	state := admission.State{Objects: f.Snapshot, Served: f.Build()}
+	state := admission.State{Objects: f.Snapshot, LiveBuild: f.Build()}
 	// The Validator trusts TLS settings that are already served, because a real daemon serves only what nginx has accepted. This build has
 	// not asked nginx, so remove its TLS settings to make the Validator test them.
-	state.Served.Model.HostTLS = model.HostTLS{}
+	state.LiveBuild.Model.HostTLS = model.HostTLS{}
 	f.validator.Sync(f.t.Context(), state, composetest.Now())
 	return f.validator.Review(f.t.Context(), state, change, composetest.Now())
 }

@@ -24,20 +24,20 @@ var errNoProxy = errors.New("there is no proxy")
 // checkNewRegexes has nginx compile the regular expressions that the build saw for the first time, and passes the results to the
 // Builder. If nginx is unavailable, it falls back to GuessRegexes. It returns true if there were any, so the caller must build again.
 func (v *Validator) checkNewRegexes(ctx context.Context, build *compose.Result, verdict *Verdict) bool {
-	if len(build.UnknownRegexes) == 0 {
+	if len(build.UnvalidatedRegexes) == 0 {
 		return false
 	}
 	var errorByPattern map[string]string
 	err := errNoProxy
 	if v.config.Proxy != nil {
-		errorByPattern, err = v.config.Proxy.CheckRegexes(ctx, build.UnknownRegexes)
+		errorByPattern, err = v.config.Proxy.CheckRegexes(ctx, build.UnvalidatedRegexes)
 	}
 	if err != nil {
-		errorByPattern = GuessRegexes(build.UnknownRegexes)
-		v.unverifiedRegexes = append(v.unverifiedRegexes, build.UnknownRegexes...)
+		errorByPattern = GuessRegexes(build.UnvalidatedRegexes)
+		v.unverifiedRegexes = append(v.unverifiedRegexes, build.UnvalidatedRegexes...)
 		verdict.addUnchecked(regexesUnchecked)
 	}
-	v.builder.LearnRegexes(errorByPattern)
+	v.builder.StoreRegexVerdicts(errorByPattern)
 	return true
 }
 
@@ -47,7 +47,7 @@ func (v *Validator) recheckUnverifiedRegexes(ctx context.Context) {
 		return
 	}
 	if errorByPattern, err := v.config.Proxy.CheckRegexes(ctx, v.unverifiedRegexes); err == nil {
-		v.builder.LearnRegexes(errorByPattern)
+		v.builder.StoreRegexVerdicts(errorByPattern)
 		v.unverifiedRegexes = nil
 	}
 }

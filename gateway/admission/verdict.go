@@ -181,7 +181,7 @@ func (v *Validator) pathTypeProblems(build *compose.Result, object snapshot.Obje
 		return nil
 	}
 	// Skip an Ingress that headgate does not serve, for example because it has another class.
-	if _, isServed := slices.BinarySearchFunc(build.Served[ingress.Kind], in.Key, snapshot.Key.Compare); !isServed {
+	if _, isServed := slices.BinarySearchFunc(build.ServedObjects[ingress.Kind], in.Key, snapshot.Key.Compare); !isServed {
 		return nil
 	}
 	var problems []problem.Problem

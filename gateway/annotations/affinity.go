@@ -27,12 +27,12 @@ func affinityFamily() []Annotation {
 		Parse: Word([]string{"balanced", "persistent"}, func(v *Values, word string) {
 			v.balancing().Cookie.Persistent = word == "persistent"
 		}),
-		NoEffectReason: requiresAffinity,
+		NoEffectReason: reasonIfAffinityOff,
 	}}
 }
 
-// requiresAffinity explains that an annotation has no effect because cookie affinity is off. It returns "" if affinity is on.
-func requiresAffinity(v *Values) string {
+// reasonIfAffinityOff explains that an annotation has no effect because cookie affinity is off. It returns "" if affinity is on.
+func reasonIfAffinityOff(v *Values) string {
 	if !v.Balancing.Affinity {
 		return `there is no affinity: "cookie"; write it, or remove this one`
 	}

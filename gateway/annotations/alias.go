@@ -20,8 +20,8 @@ func aliasFamily() []Annotation {
 		Values:  fmt.Sprintf("up to %d host names or one-label wildcards, separated by commas; no regular expressions", MaxEntries),
 		Default: "no aliases", Example: "shop.example.org, *.shop.example.org", Risk: High, Scope: Host, DefaultIfInvalid: true,
 		// Entries parses a list into v.Aliases, and leaves out invalid names. SkippedEntriesWarning reports those names.
-		Parse:   Entries(parseHostName, func(v *Values) *List { return &v.Aliases }),
-		Skipped: func(v *Values) string { return v.Aliases.Skipped },
+		Parse:                 Entries(parseHostName, func(v *Values) *List { return &v.Aliases }),
+		SkippedEntriesWarning: func(v *Values) string { return v.Aliases.Skipped },
 	}, {
 		Name: "from-to-www-redirect",
 		Doc: "Redirects www.HOST to each host of the Ingress (308), or HOST to a host that begins with \"www.\", unless the other name has a " +

@@ -87,11 +87,11 @@ type Of[S any] struct {
 	CheckConflict func(*S) error
 	// NoEffectReason explains why the annotation has no effect given the other annotations, or returns "" if it has one. May be nil.
 	NoEffectReason func(*S) string
-	// Incomplete reports that the annotation asks for an access check that cannot work, such as verifying client certificates without
+	// LeavesCheckIncomplete reports that the annotation asks for an access check that cannot work, such as verifying client certificates without
 	// a CA. The paths then fail closed. NoEffectReason must be set too, because it provides the message. May be nil.
-	Incomplete func(*S) bool
-	// Skipped is for an annotation whose value is a list. It returns a warning if some entries were ignored, and otherwise "". May be nil.
-	Skipped func(*S) string
+	LeavesCheckIncomplete func(*S) bool
+	// SkippedEntriesWarning is for an annotation whose value is a list. It returns a warning if some entries were ignored, and otherwise "". May be nil.
+	SkippedEntriesWarning func(*S) string
 }
 
 // RoutingAnnotations lists the annotations of an Ingress that belong to no filter. gateway/filter/all adds the others.
@@ -117,7 +117,7 @@ func RoutingAnnotations() []Annotation {
 		useRegex(),
 		whitelist(),
 	}
-	return slices.Concat(list, aliasFamily(), obsoleteFamily(), redirectFamily(), cipherFamily(), retryLimitAnnotations(), hashFamily(),
+	return slices.Concat(list, aliasFamily(), obsoleteFamily(), redirectFamily(), cipherFamily(), retryLimitAnnotations(), hashAnnotations(),
 		sessionCookieFamily(), timeoutFamily(),
 		proxySSLFamily(), bufferFamily(), affinityFamily())
 }
@@ -131,7 +131,7 @@ func ServiceAnnotations() []Annotation {
 		clusters(),
 		retryBudget(),
 	}
-	all = slices.Concat(all, ejectFamily(), healthCheckFamily(), limitFamily(), streamFamily(), OfAddresses())
+	all = slices.Concat(all, ejectFamily(), healthCheckFamily(), limitFamily(), streamFamily(), AddressAnnotations())
 	slices.SortFunc(all, func(a, b Annotation) int { return strings.Compare(a.Name, b.Name) })
 	return all
 }
@@ -186,7 +186,7 @@ func (v *Values) sourceRanges() *SourceRanges {
 	return v.SourceRanges
 }
 
-func (v *Values) peerTLS() *claim.PeerTLS {
+func (v *Values) ensurePeerTLS() *claim.PeerTLS {
 	if v.PeerTLS == nil {
 		v.PeerTLS = &claim.PeerTLS{}
 	}
@@ -201,11 +201,11 @@ func (v *Values) peerTLS() *claim.PeerTLS {
 //   - Unknown: no such annotation exists for this kind of object.
 type Reader struct {
 	prefix             string                // with "/"
-	known              map[string]Annotation // by name, without the prefix
+	annotationsByName  map[string]Annotation // by name, without the prefix
 	unknownConsequence string                // the end of the message about an unknown annotation
 	// misplaced holds the full names of headgate's annotations that belong on another kind of object.
-	misplaced map[string]struct{}
-	preset    preset // the administrator's defaults
+	misplaced     map[string]struct{}
+	adminDefaults preset // the administrator's defaults
 	// headgateReader knows headgate's own Ingress annotations, which have a different prefix. It is nil for other kinds of objects.
 	headgateReader *Reader
 }
@@ -229,9 +229,9 @@ func NewServiceReader() *Reader {
 }
 
 func newReader(prefix string, list []Annotation) *Reader {
-	r := &Reader{prefix: prefix + "/", known: map[string]Annotation{}, misplaced: map[string]struct{}{}}
+	r := &Reader{prefix: prefix + "/", annotationsByName: map[string]Annotation{}, misplaced: map[string]struct{}{}}
 	for _, annotation := range list {
-		r.known[annotation.Name] = annotation
+		r.annotationsByName[annotation.Name] = annotation
 	}
 	return r
 }
@@ -240,7 +240,7 @@ func newReader(prefix string, list []Annotation) *Reader {
 func (r *Reader) Prefix() string { return r.prefix }
 
 // Knows reports whether there is an annotation of that name, which is written without its prefix.
-func (r *Reader) Knows(name string) bool { return r.known[name].Name != "" }
+func (r *Reader) Knows(name string) bool { return r.annotationsByName[name].Name != "" }
 
 // Read parses an object's annotations that have the reader's prefix. It also reports annotations that belong on another kind
 // of object. The faults are sorted by name. If any fault is Invalid, the values are incomplete and may contradict each other.
@@ -268,7 +268,7 @@ func (r *Reader) Read(annotations map[string]string) (Values, []Fault) {
 //   - ignore-foreign-access-control, by which an author accepts that headgate does not enforce the policies of other products;
 //   - on an Ingress, the annotations for ACME and for policies.
 func (r *Reader) isParsedElsewhere(fullName string) bool {
-	if r.isTyped(fullName) || fullName == snapshot.IgnoreForeign {
+	if r.isSnippetReplacement(fullName) || fullName == snapshot.IgnoreForeignAnnotation {
 		return true
 	}
 	readsIngresses := r.headgateReader != nil
@@ -278,7 +278,7 @@ func (r *Reader) isParsedElsewhere(fullName string) bool {
 // readAnnotation parses one of an object's annotations into values.
 func (r *Reader) readAnnotation(fullName string, annotations map[string]string, values *Values) (fault Fault, hasFault bool) {
 	name, hasPrefix := strings.CutPrefix(fullName, r.prefix)
-	annotation, isKnown := r.known[name]
+	annotation, isKnown := r.annotationsByName[name]
 	if !isKnown || !hasPrefix {
 		// An unknown annotation is a fault unless it belongs to another product.
 		return r.unknownFault(fullName, annotations)
@@ -296,9 +296,9 @@ func (r *Reader) readAnnotation(fullName string, annotations map[string]string, 
 	if err := annotation.Parse(annotation.Trim(value), values); err != nil {
 		return r.handleParseError(annotation, err, annotations, values), true
 	}
-	if annotation.Skipped != nil && annotation.Skipped(values) != "" {
+	if annotation.SkippedEntriesWarning != nil && annotation.SkippedEntriesWarning(values) != "" {
 		// The value is a list, of which some entries were ignored.
-		return Fault{Name: fullName, Kind: Defaulted, Message: fmt.Sprintf("annotation %s: %s", fullName, annotation.Skipped(values))}, true
+		return Fault{Name: fullName, Kind: Defaulted, Message: fmt.Sprintf("annotation %s: %s", fullName, annotation.SkippedEntriesWarning(values))}, true
 	}
 	return Fault{}, false
 }
@@ -310,7 +310,7 @@ func (r *Reader) ignoredReason(annotation Annotation, annotations map[string]str
 		return ""
 	}
 	_, setOnObject := annotations[r.prefix+annotation.Needs]
-	setByDefault := r.preset.values[annotation.Needs] != ""
+	setByDefault := r.adminDefaults.values[annotation.Needs] != ""
 	if !setOnObject && !setByDefault {
 		if annotation.RestrictsAccess {
 			return annotation.Needs + " is not set, so this one keeps nobody out; add it"
@@ -329,7 +329,7 @@ func (r *Reader) checkCombinations(annotations map[string]string, values *Values
 	var faults []Fault
 	for fullName := range annotations {
 		name, hasPrefix := strings.CutPrefix(fullName, r.prefix)
-		annotation, isKnown := r.known[name]
+		annotation, isKnown := r.annotationsByName[name]
 		if !isKnown || !hasPrefix {
 			continue
 		}
@@ -342,7 +342,7 @@ func (r *Reader) checkCombinations(annotations map[string]string, values *Values
 
 // combinationFault checks one annotation against the values of all annotations, and returns the most serious fault.
 func combinationFault(annotation Annotation, fullName string, values *Values, earlierFaults []Fault) (fault Fault, hasFault bool) {
-	if annotation.Incomplete != nil && annotation.Incomplete(values) {
+	if annotation.LeavesCheckIncomplete != nil && annotation.LeavesCheckIncomplete(values) {
 		message := fmt.Sprintf(
 			"annotation %s: %s, or remove this one to open the paths to everybody", fullName, annotation.NoEffectReason(values))
 		return Fault{Name: fullName, Kind: Invalid, FailsClosed: true, Message: message}, true
@@ -371,11 +371,11 @@ func (r *Reader) AccessFingerprint(annotations map[string]string) string {
 	var restrictions []string
 	for fullName, value := range annotations {
 		name, hasPrefix := strings.CutPrefix(fullName, r.prefix)
-		if !hasPrefix || !r.known[name].RestrictsAccess {
+		if !hasPrefix || !r.annotationsByName[name].RestrictsAccess {
 			continue
 		}
 		isIPList := strings.HasSuffix(name, "-source-range")
-		if !isIPList && r.ignoredReason(r.known[name], annotations) == "" {
+		if !isIPList && r.ignoredReason(r.annotationsByName[name], annotations) == "" {
 			restrictions = append(restrictions, name+strconv.Quote(value))
 		}
 	}

@@ -21,7 +21,7 @@ func (r *Reader) OfCanary(annotations map[string]string) (effective map[string]s
 	effective = maps.Clone(annotations)
 	for fullName := range annotations {
 		name, hasPrefix := strings.CutPrefix(fullName, r.prefix)
-		annotation, known := r.known[name]
+		annotation, known := r.annotationsByName[name]
 		if hasPrefix && known && !appliesToCanary(name) {
 			delete(effective, fullName)
 			ignoresAccessControl = ignoresAccessControl || annotation.RestrictsAccess

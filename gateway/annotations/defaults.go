@@ -40,7 +40,7 @@ type preset struct {
 // WithDefaults returns a copy of the Reader that starts from d, and lets each object's annotations override it.
 func (r *Reader) WithDefaults(d Defaults) *Reader {
 	next := *r
-	next.preset = preset{values: d.Values}
+	next.adminDefaults = preset{values: d.Values}
 	if len(d.Allow)+len(d.Deny) > 0 {
 		ranges := &SourceRanges{Deny: d.Deny}
 		if len(d.Allow) > 0 {
@@ -48,19 +48,19 @@ func (r *Reader) WithDefaults(d Defaults) *Reader {
 			// field of the weaker spelling, so that an Ingress can override it with either.
 			ranges.Whitelist = d.Allow
 		}
-		next.preset.ranges, next.preset.allowList = ranges, ranges.AllowedIPs()
+		next.adminDefaults.ranges, next.adminDefaults.allowList = ranges, ranges.AllowedIPs()
 	}
 	return &next
 }
 
 // defaults returns the Values of an object that has no annotations.
 func (r *Reader) defaults() Values {
-	if len(r.preset.values) == 0 { // fast path: passing &values to a parser would move it to the heap
-		return Values{SourceRanges: r.preset.ranges}
+	if len(r.adminDefaults.values) == 0 { // fast path: passing &values to a parser would move it to the heap
+		return Values{SourceRanges: r.adminDefaults.ranges}
 	}
-	values := Values{SourceRanges: r.preset.ranges}
-	for name, value := range r.preset.values {
-		if a, known := r.known[name]; known {
+	values := Values{SourceRanges: r.adminDefaults.ranges}
+	for name, value := range r.adminDefaults.values {
+		if a, known := r.annotationsByName[name]; known {
 			_ = a.Parse(value, &values) // validated when the configuration was loaded
 		}
 	}
@@ -69,8 +69,8 @@ func (r *Reader) defaults() Values {
 
 // AllowListFor returns the client IPs that the values allow. For the default lists, it returns a precomputed result.
 func (r *Reader) AllowListFor(v *Values) *model.IPAllowList {
-	if v.SourceRanges == r.preset.ranges {
-		return r.preset.allowList
+	if v.SourceRanges == r.adminDefaults.ranges {
+		return r.adminDefaults.allowList
 	}
 	return v.SourceRanges.AllowedIPs()
 }

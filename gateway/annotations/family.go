@@ -24,21 +24,21 @@ func Family[S any](defaults S, members []Of[S]) []Annotation {
 	list := make([]Annotation, len(members))
 	for i, member := range members {
 		list[i] = Annotation{
-			Name:               member.Name,
-			Doc:                member.Doc,
-			Values:             member.Values,
-			Default:            member.Default,
-			Example:            member.Example,
-			Risk:               member.Risk,
-			Scope:              cmp.Or(member.Scope, Paths),
-			Needs:              member.Needs,
-			ImpliesRestriction: member.ImpliesRestriction,
-			DefaultIfInvalid:   member.DefaultIfInvalid,
-			ClampToMax:         member.ClampToMax,
-			CheckConflict:      adaptCallback(member.CheckConflict, settingsOf),
-			NoEffectReason:     adaptCallback(member.NoEffectReason, settingsOf),
-			Incomplete:         adaptCallback(member.Incomplete, settingsOf),
-			Skipped:            adaptCallback(member.Skipped, settingsOf),
+			Name:                  member.Name,
+			Doc:                   member.Doc,
+			Values:                member.Values,
+			Default:               member.Default,
+			Example:               member.Example,
+			Risk:                  member.Risk,
+			Scope:                 cmp.Or(member.Scope, Paths),
+			Needs:                 member.Needs,
+			ImpliesRestriction:    member.ImpliesRestriction,
+			DefaultIfInvalid:      member.DefaultIfInvalid,
+			ClampToMax:            member.ClampToMax,
+			CheckConflict:         adaptCallback(member.CheckConflict, settingsOf),
+			NoEffectReason:        adaptCallback(member.NoEffectReason, settingsOf),
+			LeavesCheckIncomplete: adaptCallback(member.LeavesCheckIncomplete, settingsOf),
+			SkippedEntriesWarning: adaptCallback(member.SkippedEntriesWarning, settingsOf),
 			Parse: func(text string, into *Values) error {
 				s := settingsOf(into)
 				err := member.Parse(text, s)

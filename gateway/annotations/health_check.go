@@ -35,21 +35,21 @@ func (v *Values) ensureHealthCheck() *model.HealthCheck {
 	return balancing.Check
 }
 
-// requiresHealthCheck explains that an annotation has no effect because health checks are off. Otherwise it returns "".
+// reasonIfHealthCheckOff explains that an annotation has no effect because health checks are off. Otherwise it returns "".
 // It runs after the annotation was parsed, which has allocated v.Balancing.Check.
-func requiresHealthCheck(v *Values) string {
+func reasonIfHealthCheckOff(v *Values) string {
 	if v.Balancing.Check.Protocol == "" {
 		return `there is no headgate.io/health-check; write it, or remove this one`
 	}
 	return ""
 }
 
-// requiresHTTPCheck is like reasonIfHealthCheckOff, for the annotations that do not apply to a TCP check.
-func requiresHTTPCheck(v *Values) string {
+// reasonIfNoHTTPCheck is like reasonIfHealthCheckOff, for the annotations that do not apply to a TCP check.
+func reasonIfNoHTTPCheck(v *Values) string {
 	if v.Balancing.Check.Protocol == model.ProtocolTCP {
 		return `headgate.io/health-check is "tcp", which asks nothing over the connection`
 	}
-	return requiresHealthCheck(v)
+	return reasonIfHealthCheckOff(v)
 }
 
 // healthCheck declares the Service annotation that enables active health checks, as in "headgate.io/health-check: http".
@@ -83,13 +83,13 @@ func healthCheckFamily() []Annotation {
 		Risk:    Low,
 		Scope:   Service,
 		Parse: func(value string, into *Values) error {
-			if err := checkRequestTarget(value); err != nil {
+			if err := validateRequestTarget(value); err != nil {
 				return err
 			}
 			into.ensureHealthCheck().Path = value
 			return nil
 		},
-		NoEffectReason: requiresHTTPCheck,
+		NoEffectReason: reasonIfNoHTTPCheck,
 	}, {
 		Name:    "health-check-host",
 		Doc:     "Host header of health-check, and server name for TLS.",
@@ -105,7 +105,7 @@ func healthCheckFamily() []Annotation {
 			}
 			return err
 		},
-		NoEffectReason: requiresHTTPCheck,
+		NoEffectReason: reasonIfNoHTTPCheck,
 	}, {
 		Name:           "health-check-interval",
 		Doc:            "Time between two health checks of an endpoint.",
@@ -115,7 +115,7 @@ func healthCheckFamily() []Annotation {
 		Risk:           Low,
 		Scope:          Service,
 		Parse:          Seconds(minCheckInterval, maxCheckInterval, func(v *Values, d time.Duration) { v.ensureHealthCheck().Interval = d }),
-		NoEffectReason: requiresHealthCheck,
+		NoEffectReason: reasonIfHealthCheckOff,
 	}, {
 		Name:    "health-check-timeout",
 		Doc:     "Time-out of a health check, at most health-check-interval.",
@@ -136,7 +136,7 @@ func healthCheckFamily() []Annotation {
 			}
 			return nil
 		},
-		NoEffectReason: requiresHealthCheck,
+		NoEffectReason: reasonIfHealthCheckOff,
 	}, {
 		Name:    "health-check-rise",
 		Doc:     "Number of successful health checks in a row after which a failed endpoint gets requests again.",
@@ -148,7 +148,7 @@ func healthCheckFamily() []Annotation {
 		Parse: Number(1, maxChecksInARow, func(v *Values, n int) {
 			v.ensureHealthCheck().Rise = uint8(n)
 		}),
-		NoEffectReason: requiresHealthCheck,
+		NoEffectReason: reasonIfHealthCheckOff,
 	}, {
 		Name:    "health-check-fall",
 		Doc:     "Number of failed health checks in a row after which an endpoint gets no more requests.",
@@ -160,7 +160,7 @@ func healthCheckFamily() []Annotation {
 		Parse: Number(1, maxChecksInARow, func(v *Values, n int) {
 			v.ensureHealthCheck().Fall = uint8(n)
 		}),
-		NoEffectReason: requiresHealthCheck,
+		NoEffectReason: reasonIfHealthCheckOff,
 	}, {
 		Name:    "health-check-status",
 		Doc:     "Statuses that count as a successful health check.",
@@ -176,12 +176,12 @@ func healthCheckFamily() []Annotation {
 			}
 			return err
 		},
-		NoEffectReason: requiresHTTPCheck,
+		NoEffectReason: reasonIfNoHTTPCheck,
 	}}
 }
 
-// checkRequestTarget checks that a path is valid in an HTTP request line (RFC 9112 section 3.2.1).
-func checkRequestTarget(value string) error {
+// validateRequestTarget checks that a path is valid in an HTTP request line (RFC 9112 section 3.2.1).
+func validateRequestTarget(value string) error {
 	if !strings.HasPrefix(value, "/") {
 		return fmt.Errorf("%s is not a path; begin it with \"/\"", problem.Quote(value))
 	}

@@ -17,7 +17,7 @@ func (r *Reader) closestName(name string) string {
 	best := ""
 	maxEdits := min(3, len(name)/3)
 	bestDistance := maxEdits + 1
-	for candidate := range r.known {
+	for candidate := range r.annotationsByName {
 		d := spelling.Distance(name, candidate)
 		winsTie := best != "" && d == bestDistance && candidate < best
 		if d < bestDistance || winsTie {
@@ -84,7 +84,7 @@ func (r *Reader) misspelledRestriction(fullName string, annotations map[string]s
 	name = strings.ToLower(strings.ReplaceAll(name, "_", "-"))
 	for _, reader := range r.readers() {
 		intended := reader.closestName(name)
-		annotation := reader.known[intended]
+		annotation := reader.annotationsByName[intended]
 		// Count only annotations that restrict access by themselves, without needing another annotation.
 		if !annotation.RestrictsAccess || annotation.Needs != "" {
 			continue

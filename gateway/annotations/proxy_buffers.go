@@ -148,7 +148,7 @@ func bufferFamily() []Annotation {
 // checkTotalBufferSize limits the product of proxy-buffer-size and proxy-buffers-number. For example, 256 buffers of 1 MiB are
 // too much for one connection, although each value is allowed by itself.
 func checkTotalBufferSize(v *Values) error {
-	sizeKiB, number := buffersOf(v.Proxying)
+	sizeKiB, number := effectiveBuffers(v.Proxying)
 	if totalBytes := int64(sizeKiB) * kib * int64(number); totalBytes > maxConnectionBufferBytes {
 		return fmt.Errorf("%d buffers of %dk are more than a connection may hold; write sizes whose product is at most %dm",
 			number, sizeKiB, maxConnectionBufferBytes/mib)
@@ -162,7 +162,7 @@ func checkBusyBuffersSize(v *Values) error {
 	if v.Proxying == nil || v.Proxying.BusyBuffers == 0 {
 		return nil // The annotation's value was invalid, so the default is used.
 	}
-	sizeKiB, number := buffersOf(v.Proxying)
+	sizeKiB, number := effectiveBuffers(v.Proxying)
 	busyKiB := int(v.Proxying.BusyBuffers)
 	maxBusyKiB := int(sizeKiB) * (int(number) - 1)
 	if busyKiB > maxBusyKiB {
@@ -171,8 +171,8 @@ func checkBusyBuffersSize(v *Values) error {
 	return nil
 }
 
-// buffersOf returns the size in KiB and the number of the response buffers, with defaults for values that are not set.
-func buffersOf(p *claim.Proxying) (sizeKiB, number uint16) {
+// effectiveBuffers returns the size in KiB and the number of the response buffers, with defaults for values that are not set.
+func effectiveBuffers(p *claim.Proxying) (sizeKiB, number uint16) {
 	if p != nil {
 		sizeKiB = p.BufferSize
 		number = p.Buffers

@@ -15,18 +15,18 @@ const MaxVerifyDepth = 100
 
 const maxObjectNameBytes = 253
 
-// requiresProxySSLSecret returns the reason why a proxy-ssl-… annotation has no effect, or "" if the annotation does take effect.
+// reasonIfNoSecretOrTLS returns the reason why a proxy-ssl-… annotation has no effect, or "" if the annotation does take effect.
 // As in ingress-nginx, all of these annotations require proxy-ssl-secret.
-func requiresProxySSLSecret(v *Values) string {
+func reasonIfNoSecretOrTLS(v *Values) string {
 	if v.PeerTLS.Secret == "" {
 		return "there is no proxy-ssl-secret, and as in ingress-nginx all of proxy-ssl-… counts only with it; " +
 			"name a Secret with ca.crt or tls.crt and tls.key"
 	}
-	return requiresTLSBackend(v)
+	return reasonIfNoTLSBackend(v)
 }
 
-// requiresTLSBackend returns "" if the backend is reached over TLS, and otherwise the reason why TLS settings have no effect.
-func requiresTLSBackend(v *Values) string {
+// reasonIfNoTLSBackend returns "" if the backend is reached over TLS, and otherwise the reason why TLS settings have no effect.
+func reasonIfNoTLSBackend(v *Values) string {
 	if v.Proxying != nil {
 		if protocol := v.Proxying.Protocol; protocol == model.ProtocolHTTPS || protocol == model.ProtocolGRPCS {
 			return ""
@@ -62,11 +62,11 @@ func proxySSLFamily() []Annotation {
 				// do not quote the value: a user may have pasted the private key
 				return errors.New("the value names no Secret; write namespace/name")
 			}
-			into.peerTLS().SecretNamespace = namespace
-			into.peerTLS().Secret = name
+			into.ensurePeerTLS().SecretNamespace = namespace
+			into.ensurePeerTLS().Secret = name
 			return nil
 		},
-		NoEffectReason: requiresTLSBackend,
+		NoEffectReason: reasonIfNoTLSBackend,
 	}, {
 		Name: "proxy-ssl-verify",
 		Doc: "Verifies the certificate of endpoints against ca.crt of proxy-ssl-secret, and its name against proxy-ssl-name. If that " +
@@ -76,8 +76,8 @@ func proxySSLFamily() []Annotation {
 		Example:        "on",
 		Risk:           Low,
 		Scope:          Paths,
-		Parse:          OnOff(func(v *Values, on bool) { v.peerTLS().Verify = on }),
-		NoEffectReason: requiresProxySSLSecret,
+		Parse:          OnOff(func(v *Values, on bool) { v.ensurePeerTLS().Verify = on }),
+		NoEffectReason: reasonIfNoSecretOrTLS,
 	}, {
 		Name: "proxy-ssl-verify-depth",
 		Doc: "Maximum number of intermediate authorities between the certificate of an endpoint and one in ca.crt, " +
@@ -89,9 +89,9 @@ func proxySSLFamily() []Annotation {
 		Scope:            Paths,
 		DefaultIfInvalid: true,
 		Parse: Number(1, MaxVerifyDepth, func(v *Values, n int) {
-			v.peerTLS().Depth = uint8(n)
+			v.ensurePeerTLS().Depth = uint8(n)
 		}),
-		NoEffectReason: requiresProxySSLSecret,
+		NoEffectReason: reasonIfNoSecretOrTLS,
 	}, {
 		Name:    "proxy-ssl-name",
 		Doc:     "Name that the certificate of endpoints must contain (proxy-ssl-verify), and that is sent to them (proxy-ssl-server-name).",
@@ -103,11 +103,11 @@ func proxySSLFamily() []Annotation {
 		Parse: func(value string, into *Values) error {
 			name, err := parseExactHostName(value)
 			if err == nil {
-				into.peerTLS().Name = name
+				into.ensurePeerTLS().Name = name
 			}
 			return err
 		},
-		NoEffectReason: requiresProxySSLSecret,
+		NoEffectReason: reasonIfNoSecretOrTLS,
 	}, {
 		Name:             "proxy-ssl-server-name",
 		Doc:              "Sends proxy-ssl-name to endpoints as the TLS server name (SNI).",
@@ -117,8 +117,8 @@ func proxySSLFamily() []Annotation {
 		Risk:             Low,
 		Scope:            Paths,
 		DefaultIfInvalid: true,
-		Parse:            OnOff(func(v *Values, on bool) { v.peerTLS().ServerName = on }),
-		NoEffectReason:   requiresProxySSLSecret,
+		Parse:            OnOff(func(v *Values, on bool) { v.ensurePeerTLS().ServerName = on }),
+		NoEffectReason:   reasonIfNoSecretOrTLS,
 	}, {
 		Name: "proxy-ssl-protocols",
 		Doc: "TLS versions for connections to endpoints. TLSv1 and TLSv1.1 also need ciphers that the system's OpenSSL refuses by default: " +
@@ -131,11 +131,11 @@ func proxySSLFamily() []Annotation {
 		Parse: func(value string, into *Values) error {
 			versions, err := parseTLSVersions(value)
 			if err == nil {
-				into.peerTLS().Protocols = versions
+				into.ensurePeerTLS().Protocols = versions
 			}
 			return err
 		},
-		NoEffectReason: requiresProxySSLSecret,
+		NoEffectReason: reasonIfNoSecretOrTLS,
 	}, {
 		Name:    "proxy-ssl-ciphers",
 		Doc:     "Ciphers for connections to endpoints up to TLS 1.2, in OpenSSL's notation.",
@@ -147,11 +147,11 @@ func proxySSLFamily() []Annotation {
 		Parse: func(value string, into *Values) error {
 			list, err := model.ParseCiphers(value)
 			if err == nil {
-				into.peerTLS().Ciphers = list
+				into.ensurePeerTLS().Ciphers = list
 			}
 			return err
 		},
-		NoEffectReason: requiresProxySSLSecret,
+		NoEffectReason: reasonIfNoSecretOrTLS,
 	}}
 }
 

@@ -41,7 +41,7 @@ func sessionCookieFamily() []Annotation {
 			into.balancing().Cookie.Name = value
 			return nil
 		},
-		NoEffectReason: requiresAffinity,
+		NoEffectReason: reasonIfAffinityOff,
 	}, {
 		Name: "session-cookie-path",
 		Doc: "Path attribute of the cookie of affinity. A regular expression cannot be used in a cookie: " +
@@ -60,7 +60,7 @@ func sessionCookieFamily() []Annotation {
 			into.balancing().Cookie.Path = value
 			return nil
 		},
-		NoEffectReason: requiresAffinity,
+		NoEffectReason: reasonIfAffinityOff,
 	}, {
 		Name:             "session-cookie-domain",
 		Doc:              "Domain attribute of the cookie of affinity: the client sends the cookie to this name and all names below it.",
@@ -77,7 +77,7 @@ func sessionCookieFamily() []Annotation {
 			}
 			return err
 		},
-		NoEffectReason: requiresAffinity,
+		NoEffectReason: reasonIfAffinityOff,
 	}, {
 		Name:             "session-cookie-expires",
 		Doc:              "Expires attribute of the cookie of affinity, in seconds after the answer. Clients prefer session-cookie-max-age.",
@@ -89,7 +89,7 @@ func sessionCookieFamily() []Annotation {
 		DefaultIfInvalid: true,
 		ClampToMax:       true,
 		Parse:            cookieAgeParser(func(v *Values, d time.Duration) { v.balancing().Cookie.Expires = d }),
-		NoEffectReason:   requiresAffinity,
+		NoEffectReason:   reasonIfAffinityOff,
 	}, {
 		Name:             "session-cookie-max-age",
 		Doc:              "Max-Age attribute of the cookie of affinity.",
@@ -101,7 +101,7 @@ func sessionCookieFamily() []Annotation {
 		DefaultIfInvalid: true,
 		ClampToMax:       true,
 		Parse:            cookieAgeParser(func(v *Values, d time.Duration) { v.balancing().Cookie.MaxAge = d }),
-		NoEffectReason:   requiresAffinity,
+		NoEffectReason:   reasonIfAffinityOff,
 	}, {
 		Name:             "session-cookie-conditional-samesite-none",
 		Doc:              "Omits SameSite=None for clients that are known to misinterpret it.",
@@ -113,7 +113,7 @@ func sessionCookieFamily() []Annotation {
 		DefaultIfInvalid: true,
 		Parse:            Boolean(func(v *Values, on bool) { v.balancing().Cookie.ConditionalSameSiteNone = on }),
 		NoEffectReason: func(v *Values) string {
-			if reason := requiresAffinity(v); reason != "" {
+			if reason := reasonIfAffinityOff(v); reason != "" {
 				return reason
 			}
 			if v.Balancing.Cookie.ConditionalSameSiteNone && v.Balancing.Cookie.SameSite != model.SameSiteNone {
@@ -131,7 +131,7 @@ func sessionCookieFamily() []Annotation {
 		Scope:            Paths,
 		DefaultIfInvalid: true,
 		Parse:            Boolean(func(v *Values, on bool) { v.balancing().Cookie.Secure = &on }),
-		NoEffectReason:   requiresAffinity,
+		NoEffectReason:   reasonIfAffinityOff,
 	}, {
 		Name:             "session-cookie-change-on-failure",
 		Doc:              "If the endpoint of a client fails, binds the client to the endpoint that answered instead.",
@@ -142,7 +142,7 @@ func sessionCookieFamily() []Annotation {
 		Scope:            Paths,
 		DefaultIfInvalid: true,
 		Parse:            Boolean(func(v *Values, on bool) { v.balancing().Cookie.ChangeOnFailure = on }),
-		NoEffectReason:   requiresAffinity,
+		NoEffectReason:   reasonIfAffinityOff,
 	}}
 }
 
@@ -218,6 +218,6 @@ func sessionCookieSameSite() Annotation {
 		Scope:            Paths,
 		DefaultIfInvalid: true,
 		Parse:            WordOfAnyCase(words, func(v *Values, word string) { v.balancing().Cookie.SameSite = model.SameSite(word) }),
-		NoEffectReason:   requiresAffinity,
+		NoEffectReason:   reasonIfAffinityOff,
 	}
 }

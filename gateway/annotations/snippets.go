@@ -7,17 +7,19 @@ import (
 )
 
 // Set parses value with the parser of the named annotation, and stores the result. The name has no prefix, and must be known.
-func (r *Reader) Set(name, value string, into *Values) error { return r.known[name].Parse(value, into) }
+func (r *Reader) Set(name, value string, into *Values) error {
+	return r.annotationsByName[name].Parse(value, into)
+}
 
-// isTyped reports whether an annotation is one of the "typed" annotations, such as headgate.io/deny-paths. They replace
+// isSnippetReplacement reports whether an annotation is one of the "typed" annotations, such as headgate.io/deny-paths. They replace
 // common uses of raw nginx snippets, and gateway/snippet parses them instead of this package.
-func (r *Reader) isTyped(fullName string) bool {
+func (r *Reader) isSnippetReplacement(fullName string) bool {
 	name, hasPrefix := strings.CutPrefix(fullName, snippet.TypedPrefix)
 	// headgateReader is the result of newHeadgateReader. Only the Reader for Ingresses has one.
 	if !hasPrefix || r.headgateReader == nil {
 		return false
 	}
-	declaration := r.headgateReader.known[name] // the zero value for an unknown name
+	declaration := r.headgateReader.annotationsByName[name] // the zero value for an unknown name
 	return declaration.Name != ""
 }
 
@@ -27,7 +29,7 @@ func newHeadgateReader(unknownConsequence string) *Reader {
 	r := newReader(ServicePrefix, nil) // The prefix is headgate.io, as on Services. The loop adds the annotations.
 	r.unknownConsequence = unknownConsequence
 	for _, a := range snippet.Typed() {
-		r.known[a.Name] = Annotation{Name: a.Name, RestrictsAccess: a.RestrictsAccess}
+		r.annotationsByName[a.Name] = Annotation{Name: a.Name, RestrictsAccess: a.RestrictsAccess}
 	}
 	return r
 }

@@ -66,9 +66,9 @@ var (
 	sharingKey = regexp.MustCompile(`^[ -~]{1,253}$`)
 )
 
-// OfAddresses declares the annotations with which a Service of type LoadBalancer requests its IP addresses.
+// AddressAnnotations declares the annotations with which a Service of type LoadBalancer requests its IP addresses.
 // They have the same names as in MetalLB.
-func OfAddresses() []Annotation {
+func AddressAnnotations() []Annotation {
 	const aliasNote = " It is also read with the prefixes metallb.io and metallb.universe.tf, and under Cilium's name for it."
 	patternParser := func(pattern *regexp.Regexp, expected string, set func(*Values, string)) func(string, *Values) error {
 		return func(value string, into *Values) error {

@@ -13,10 +13,10 @@ import (
 
 // The limits of upstream-hash-by. They bound the work for each request.
 const (
-	maxHashBytes = 512
-	maxHashParts = 8
-	minSubset    = 1
-	maxSubset    = 1000
+	maxHashBytes  = 512
+	maxHashParts  = 8
+	minSubsetSize = 1
+	maxSubsetSize = 1000
 )
 
 // hashVariables lists the nginx variables that may be hashed, besides $http_…, $cookie_… and $arg_….
@@ -28,10 +28,10 @@ func hashVariables() []string {
 	}
 }
 
-// hashFamily declares the Ingress annotations for consistent hashing. The default subset size is the same as in ingress-nginx.
+// hashAnnotations declares the Ingress annotations for consistent hashing. The default subset size is the same as in ingress-nginx.
 // Each Parse function stores its result in Values.Balancing, which balancing() creates on first use. Risk is the annotation's level
 // for ingress-nginx's setting annotations-risk-level.
-func hashFamily() []Annotation {
+func hashAnnotations() []Annotation {
 	return []Annotation{{
 		Name: "upstream-hash-by",
 		Doc: "Picks the endpoint by a consistent hash of the request. Requests with the same value reach the same endpoint; " +
@@ -68,14 +68,14 @@ func hashFamily() []Annotation {
 	}, {
 		Name:             "upstream-hash-by-subset-size",
 		Doc:              "Number of endpoints in a group of upstream-hash-by-subset.",
-		Values:           NumberValues(minSubset, maxSubset),
+		Values:           NumberValues(minSubsetSize, maxSubsetSize),
 		Default:          fmt.Sprint(claim.DefaultSubsetSize),
 		Example:          "3",
 		Risk:             Low,
 		Scope:            Paths,
 		DefaultIfInvalid: true,
 		ClampToMax:       true,
-		Parse:            Number(minSubset, maxSubset, func(v *Values, n int) { v.balancing().HashSubsetSize = n }),
+		Parse:            Number(minSubsetSize, maxSubsetSize, func(v *Values, n int) { v.balancing().HashSubsetSize = n }),
 		NoEffectReason: func(v *Values) string {
 			if reason := requiresHashBy(v); reason != "" {
 				return reason
@@ -140,7 +140,7 @@ func cutVariable(s string) (model.HashPart, string, error) {
 	if err != nil {
 		return model.HashPart{}, "", err
 	}
-	part, ok := hashPart(name)
+	part, ok := hashPartForVariable(name)
 	if !ok {
 		return model.HashPart{}, "", fmt.Errorf("%s cannot be hashed; write one of $%s, $http_NAME, $cookie_NAME or $arg_NAME",
 			problem.Quote("$"+name), strings.Join(hashVariables(), ", $"))
@@ -167,9 +167,9 @@ func cutHashVariableName(s string) (name, rest string, err error) {
 	return name, rest, nil
 }
 
-// hashPart converts the name of a variable, including the variables that ingress-nginx defines. As in nginx, the name is
+// hashPartForVariable converts the name of a variable, including the variables that ingress-nginx defines. As in nginx, the name is
 // case-insensitive. It returns false if the variable cannot be hashed.
-func hashPart(name string) (model.HashPart, bool) {
+func hashPartForVariable(name string) (model.HashPart, bool) {
 	lower := strings.ToLower(name)
 	switch lower { // These variants of $remote_addr and $http_host are accepted, although the error messages do not suggest them.
 	case "binary_remote_addr":

@@ -40,44 +40,44 @@ func (p Plan) Empty() bool { return len(p.Peers)+len(p.Advertisements) == 0 }
 // Equal reports whether both plans have the same content.
 func (p Plan) Equal(o Plan) bool { return reflect.DeepEqual(p, o) }
 
-// Mode returns how the hosts share an address: ARP, Owner or All. Owner wins if advertisements disagree.
+// SharingMode returns how the hosts share an address: ARP, Owner or All. Owner wins if advertisements disagree.
 //
 // It never returns ARPOwner. The hosts elect the owner of such an address and fail over exactly as they do without BGP, so the result
 // is ARP. Use UsesARPAndBGP to find out whether that owner also announces the address to routers.
-func (p Plan) Mode(a netip.Addr) Mode {
+func (p Plan) SharingMode(a netip.Addr) Mode {
 	mode := ARP
 	for i := range p.Advertisements {
 		ad := &p.Advertisements[i]
-		if ad.From == ARPOwner || !ad.Ranges.Contain(a) {
+		if ad.AnnouncedBy == ARPOwner || !ad.Ranges.Contain(a) {
 			continue
 		}
-		if ad.From == Owner {
+		if ad.AnnouncedBy == Owner {
 			return Owner
 		}
-		mode = ad.From
+		mode = ad.AnnouncedBy
 	}
 	return mode
 }
 
 // UsesARPAndBGP reports whether an address is announced both by ARP and by BGP.
 func (p Plan) UsesARPAndBGP(a netip.Addr) bool {
-	selected := slices.ContainsFunc(p.Advertisements, func(ad Advertisement) bool { return ad.From == ARPOwner && ad.Ranges.Contain(a) })
-	return selected && p.Mode(a) == ARP // Another advertisement with Owner or All turns ARP off for the address.
+	selected := slices.ContainsFunc(p.Advertisements, func(ad Advertisement) bool { return ad.AnnouncedBy == ARPOwner && ad.Ranges.Contain(a) })
+	return selected && p.SharingMode(a) == ARP // Another advertisement with Owner or All turns ARP off for the address.
 }
 
-// ReplacesARP reports whether any address is announced by BGP alone.
-func (p Plan) ReplacesARP() bool {
-	return slices.ContainsFunc(p.Advertisements, func(ad Advertisement) bool { return ad.From != ARPOwner })
+// HasBGPOnlyAddresses reports whether any address is announced by BGP alone.
+func (p Plan) HasBGPOnlyAddresses() bool {
+	return slices.ContainsFunc(p.Advertisements, func(ad Advertisement) bool { return ad.AnnouncedBy != ARPOwner })
 }
 
 // Merge combines two plans, giving priority to the peers of p. A peer of the other plan is dropped if p has a peer with the same name
 // or address, or if it is unnumbered (known only by its interface) and p has a peer on the same interface.
 func (p Plan) Merge(other Plan) Plan {
-	added := slices.DeleteFunc(slices.Clone(other.Peers), p.hasPeerLike)
+	added := slices.DeleteFunc(slices.Clone(other.Peers), p.hasConflictingPeer)
 	return Plan{Peers: slices.Concat(p.Peers, added), Advertisements: slices.Concat(p.Advertisements, other.Advertisements)}
 }
 
-func (p Plan) hasPeerLike(candidate Peer) bool {
+func (p Plan) hasConflictingPeer(candidate Peer) bool {
 	return slices.ContainsFunc(p.Peers, func(own Peer) bool {
 		sameLink := candidate.Unnumbered() && own.Interface() == candidate.Interface()
 		return own.Name == candidate.Name || own.Address.Addr() == candidate.Address.Addr() || sameLink
@@ -96,11 +96,11 @@ func (p Plan) WithGracefulRestart(restartTime time.Duration) Plan {
 
 // PeersOf returns the peers of one host.
 func (p Plan) PeersOf(host string) []Peer {
-	return slices.DeleteFunc(slices.Clone(p.Peers), func(peer Peer) bool { return !selects(peer.Hosts, host) })
+	return slices.DeleteFunc(slices.Clone(p.Peers), func(peer Peer) bool { return !isEmptyOrContains(peer.Hosts, host) })
 }
 
-// selects reports whether the list contains the name. An empty list selects every name.
-func selects(names []string, name string) bool {
+// isEmptyOrContains reports whether the list contains the name. An empty list selects every name.
+func isEmptyOrContains(names []string, name string) bool {
 	return len(names) == 0 || slices.Contains(names, name)
 }
 
@@ -143,8 +143,8 @@ type Peer struct {
 	BFD          BFD      `json:"bfd,omitzero"`
 }
 
-// Internal reports whether the session is iBGP.
-func (p Peer) Internal() bool { return p.ASN == p.LocalASN }
+// IsIBGP reports whether the session is iBGP.
+func (p Peer) IsIBGP() bool { return p.ASN == p.LocalASN }
 
 // UnnumberedAddress stands for the router at the other end of an interface, whose link-local address is not known yet.
 // For eth0 it is fe80::%eth0, the anycast address of the routers on that link (RFC 4291 section 2.6.1).

@@ -32,17 +32,17 @@ func TestJoinSortsAndMergesRanges(t *testing.T) {
 // An address that no advertisement covers has the mode ARP, and is not announced by BGP.
 func TestModesAndRoutes(t *testing.T) {
 	plan := Plan{Advertisements: []Advertisement{
-		{Ranges: parseRanges("192.0.2.1-192.0.2.1"), From: Owner, Attributes: Attributes{Communities: []Community{"2:2"}, MED: new(uint32(0))}},
+		{Ranges: parseRanges("192.0.2.1-192.0.2.1"), AnnouncedBy: Owner, Attributes: Attributes{Communities: []Community{"2:2"}, MED: new(uint32(0))}},
 		{
-			Ranges: parseRanges("192.0.2.1-192.0.2.9"), From: All, Peers: []string{"a"},
+			Ranges: parseRanges("192.0.2.1-192.0.2.9"), AnnouncedBy: All, Peers: []string{"a"},
 			Attributes: Attributes{Communities: []Community{"1:1"}, MED: new(uint32(5))},
 		},
-		{Ranges: parseRanges("192.0.2.1-192.0.2.9", "2001:db8::1-2001:db8::9"), From: All, Length4: 28, Length6: 64, Hosts: []string{"edge1"}},
+		{Ranges: parseRanges("192.0.2.1-192.0.2.9", "2001:db8::1-2001:db8::9"), AnnouncedBy: All, IPv4PrefixLength: 28, IPv6PrefixLength: 64, Hosts: []string{"edge1"}},
 	}}
 	var served []netip.Addr
 	for text, want := range map[string]Mode{"192.0.2.1": Owner, "192.0.2.9": All, "192.0.2.10": ARP, "2001:db8::1": All} {
 		served = append(served, netip.MustParseAddr(text))
-		if got := plan.Mode(netip.MustParseAddr(text)); got != want {
+		if got := plan.SharingMode(netip.MustParseAddr(text)); got != want {
 			t.Errorf("%s: mode %q, want %q", text, got, want)
 		}
 	}
@@ -89,14 +89,14 @@ func TestPasswordIsNotPrinted(t *testing.T) {
 func TestARPOwnerAddsBGPToARP(t *testing.T) {
 	arpAndBGP := netip.MustParseAddr("192.0.2.1")
 	lastInRange := netip.MustParseAddr("192.0.2.9")
-	plan := Plan{Advertisements: []Advertisement{{Ranges: parseRanges("192.0.2.1-192.0.2.9"), From: ARPOwner, Length4: 28}}}
-	if plan.Mode(arpAndBGP) != ARP || !plan.UsesARPAndBGP(arpAndBGP) {
-		t.Errorf("mode %q, adds to ARP: %t; want both ARP and BGP", plan.Mode(arpAndBGP), plan.UsesARPAndBGP(arpAndBGP))
+	plan := Plan{Advertisements: []Advertisement{{Ranges: parseRanges("192.0.2.1-192.0.2.9"), AnnouncedBy: ARPOwner, IPv4PrefixLength: 28}}}
+	if plan.SharingMode(arpAndBGP) != ARP || !plan.UsesARPAndBGP(arpAndBGP) {
+		t.Errorf("mode %q, adds to ARP: %t; want both ARP and BGP", plan.SharingMode(arpAndBGP), plan.UsesARPAndBGP(arpAndBGP))
 	}
 	if plan.UsesARPAndBGP(lastInRange.Next()) {
 		t.Error("an address outside the range is announced by BGP")
 	}
-	if plan.ReplacesARP() {
+	if plan.HasBGPOnlyAddresses() {
 		t.Error("the plan replaces ARP, although it only uses ARPOwner")
 	}
 	// The owner announces the aggregate, and a host route with the community no-export (65535:65281).
@@ -106,9 +106,9 @@ func TestARPOwnerAddsBGPToARP(t *testing.T) {
 	}
 
 	// An advertisement with the mode All overrides ARPOwner, so the address then uses only BGP.
-	plan = Plan{Advertisements: []Advertisement{{Ranges: parseRanges("192.0.2.9-192.0.2.9"), From: All}}}.Merge(plan)
-	if plan.Mode(lastInRange) != All || plan.UsesARPAndBGP(lastInRange) || !plan.ReplacesARP() {
-		t.Errorf("an address that all hosts announce has the mode %q", plan.Mode(lastInRange))
+	plan = Plan{Advertisements: []Advertisement{{Ranges: parseRanges("192.0.2.9-192.0.2.9"), AnnouncedBy: All}}}.Merge(plan)
+	if plan.SharingMode(lastInRange) != All || plan.UsesARPAndBGP(lastInRange) || !plan.HasBGPOnlyAddresses() {
+		t.Errorf("an address that all hosts announce has the mode %q", plan.SharingMode(lastInRange))
 	}
 }
 

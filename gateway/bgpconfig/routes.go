@@ -12,11 +12,11 @@ import (
 // Advertisement selects virtual IP addresses, and says how the gateway hosts announce them to their BGP peers.
 type Advertisement struct {
 	Ranges Ranges `json:"ranges"`
-	// From says which hosts announce an address: only its elected owner, or all hosts.
-	From Mode `json:"from"`
-	// Length4 and Length6 are the prefix lengths to announce for IPv4 and IPv6. 0 means a host route (/32 or /128).
-	Length4 int `json:"length4,omitempty"`
-	Length6 int `json:"length6,omitempty"`
+	// AnnouncedBy says which hosts announce an address: only its elected owner, or all hosts.
+	AnnouncedBy Mode `json:"from"`
+	// IPv4PrefixLength and Length6 are the prefix lengths to announce for IPv4 and IPv6. 0 means a host route (/32 or /128).
+	IPv4PrefixLength int `json:"length4,omitempty"`
+	IPv6PrefixLength int `json:"length6,omitempty"`
 	// Peers names the routers that receive the routes, and Hosts names the gateway hosts that send them. Empty means all.
 	Peers []string `json:"peers,omitempty"`
 	Hosts []string `json:"hosts,omitempty"`
@@ -86,7 +86,7 @@ func (p Plan) Routes(host, peer string, addresses []netip.Addr) map[netip.Prefix
 	routes := make(map[netip.Prefix]Attributes, len(addresses))
 	var needHostRoutes []netip.Addr
 	for _, ad := range p.Advertisements {
-		if !selects(ad.Hosts, host) || !selects(ad.Peers, peer) {
+		if !isEmptyOrContains(ad.Hosts, host) || !isEmptyOrContains(ad.Peers, peer) {
 			continue
 		}
 		attributes := ad.normalized()
@@ -100,7 +100,7 @@ func (p Plan) Routes(host, peer string, addresses []netip.Addr) map[netip.Prefix
 			} else {
 				routes[prefix] = attributes
 			}
-			if ad.From == ARPOwner && !prefix.IsSingleIP() {
+			if ad.AnnouncedBy == ARPOwner && !prefix.IsSingleIP() {
 				needHostRoutes = append(needHostRoutes, addr)
 			}
 		}
@@ -117,7 +117,7 @@ func (p Plan) Routes(host, peer string, addresses []netip.Addr) map[netip.Prefix
 // Announces reports whether a host that serves an address announces it to a peer.
 func (p Plan) Announces(host, peer string, addr netip.Addr) bool {
 	return slices.ContainsFunc(p.Advertisements, func(ad Advertisement) bool {
-		return selects(ad.Hosts, host) && selects(ad.Peers, peer) && ad.Ranges.Contain(addr)
+		return isEmptyOrContains(ad.Hosts, host) && isEmptyOrContains(ad.Peers, peer) && ad.Ranges.Contain(addr)
 	})
 }
 
@@ -138,9 +138,9 @@ func (p Plan) Hosts(addr netip.Addr) []string {
 
 // Prefix returns the prefix that is announced for an address.
 func (ad *Advertisement) Prefix(addr netip.Addr) netip.Prefix {
-	length := ad.Length6
+	length := ad.IPv6PrefixLength
 	if addr.Is4() {
-		length = ad.Length4
+		length = ad.IPv4PrefixLength
 	}
 	return netip.PrefixFrom(addr, cmp.Or(length, addr.BitLen())).Masked()
 }

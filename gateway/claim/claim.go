@@ -31,10 +31,10 @@ type Claim struct {
 	Meta *snapshot.Meta
 	// Object is the version that the claim was read from.
 	Object Object
-	// Derived is set if the claim also depends on permissions from other objects, as an HTTPRoute depends on its Gateway.
+	// DependsOnOtherObjects is set if the claim also depends on permissions from other objects, as an HTTPRoute depends on its Gateway.
 	// The previous claim of such an object is never served, because it could rely on a permission that has been withdrawn.
 	// The translator itself makes a new claim from the last good version instead.
-	Derived bool
+	DependsOnOtherObjects bool
 	// Newest is usually nil. Suppose that an edit adds /admin with a login, but also makes the object invalid. The translator may then
 	// make this claim from the earlier version. Newest is the claim of the edited version, and shows that /admin must be protected.
 	Newest *Claim
@@ -45,12 +45,12 @@ type Claim struct {
 	// class is also part of the keys in Hosts.
 	Class model.ClassName
 
-	// Listener holds the TLS settings of an Ingress.
-	Listener Listener
+	// IngressTLS holds the TLS settings of an Ingress.
+	IngressTLS Listener
 	// Hosts is sorted and has no duplicate keys. Either all hosts belong to a Gateway listener, or none does.
 	Hosts []Host
-	// Root is the redirect of the annotation app-root, or nil. It serves exactly "/" of each host, ahead of the paths of all claims.
-	Root *Path
+	// AppRootRedirect is the redirect of the annotation app-root, or nil. It serves exactly "/" of each host, ahead of the paths of all claims.
+	AppRootRedirect *Path
 	// UnmatchedFilters are the filters for requests that no path matches, on hosts where this is the oldest claim; may be nil.
 	UnmatchedFilters *Filters
 	// Streams are the TCP and UDP ports that the object wants to have forwarded.
@@ -64,8 +64,8 @@ type Claim struct {
 	// LosesClientIP is set if the requests of the object's Ingress class arrive through a proxy that hides the client IP.
 	// Checks of the client IP then fail closed.
 	LosesClientIP bool
-	// StringPrefixes is set if the object's access control was written for a gateway in which the prefix /admin also matches /admin.php.
-	StringPrefixes bool
+	// AssumesStringPrefixes is set if the object's access control was written for a gateway in which the prefix /admin also matches /admin.php.
+	AssumesStringPrefixes bool
 	// OnlyDenyList is set if IPAllowList comes from a deny-list, without an allow-list.
 	OnlyDenyList bool
 	// DenyRulesFingerprint identifies the access rules that only reject some paths, methods or user agents. They have a fingerprint of
@@ -76,9 +76,9 @@ type Claim struct {
 	AccessFingerprint string
 	// Policies are the EdgePolicies that the object references for all its paths.
 	Policies []PolicyRef
-	// Redirects is set if the object redirects its requests. If an invalid edit adds a redirect, the last good version is not served,
+	// HasRedirect is set if the object redirects its requests. If an invalid edit adds a redirect, the last good version is not served,
 	// because it would expose the backend that the redirect is meant to hide.
-	Redirects bool
+	HasRedirect bool
 	// SnippetPatterns are the regular expressions in the object's nginx snippets.
 	SnippetPatterns []Pattern
 	// UnvalidatedRegexes lists the regular expressions in matches that the proxy has not validated yet.
@@ -136,7 +136,7 @@ func CompareAge(a, b *Claim) int {
 	if order := cmp.Or(a.Meta.Created.Compare(b.Meta.Created), cmp.Compare(a.Kind, b.Kind)); order != 0 {
 		return order
 	}
-	if isGatewayAPI := a.Derived; !isGatewayAPI {
+	if isGatewayAPI := a.DependsOnOtherObjects; !isGatewayAPI {
 		return b.Meta.Compare(a.Meta.Key) // Descending order, as in ingress-nginx.
 	}
 	// Gateway API requires the ascending order of "namespace/name". The slash matters: "a-b/x" sorts before "a/x".

@@ -28,19 +28,19 @@ type PortListener struct {
 	Host     model.HostName
 	// Certificates are Secrets. A listener of the protocol TLS passes TLS through if both this list and Stored are empty.
 	Certificates []snapshot.Key
-	// Stored lists the certificates in the ACME store that may be served for Host, the preferred first. They are alternatives to
+	// StoredCertificates lists the certificates in the ACME store that may be served for Host, the preferred first. They are alternatives to
 	// Certificates.
-	Stored []snapshot.Key
+	StoredCertificates []snapshot.Key
 	// ACMEOrderName is the name whose certificate ACME is to provide, or "".
 	ACMEOrderName model.HostName
-	// OrdersForRoutes is set if Host matches many names, such as *.example.com, so
+	// HasCertificatePerRoute is set if Host matches many names, such as *.example.com, so
 	// certificates are ordered for the hostnames of the attached routes.
-	OrdersForRoutes bool
+	HasCertificatePerRoute bool
 	// OrdersOnlyListedNames restricts those orders to the domains and namespaces in the administrator's ACME settings.
 	OrdersOnlyListedNames bool
-	// NeverOrders is set if the listener orders no certificates, not even for its routes. It still falls back to a stored certificate
+	// FallsBackToStored is set if the listener orders no certificates, not even for its routes. It still falls back to a stored certificate
 	// if its Secrets have no valid certificate for a name.
-	NeverOrders bool
+	FallsBackToStored bool
 	// ClientCAs configures mutual TLS. It is nil if clients are not asked for a certificate.
 	ClientCAs *ClientAuthorities
 	// Closed is set if the listener's references cannot be resolved. The listener then opens no port, but still reserves its hostname,
@@ -97,9 +97,9 @@ type ListenerFaults struct {
 	Port, Protocol, Host string
 	// PortOnSomeAddresses says why the port is unavailable on some addresses, while the listener serves on others.
 	PortOnSomeAddresses string
-	// Certificate and Authority describe an unusable reference to a certificate or a CA. NoAuthority is set if no CA bundle is usable.
-	Certificate, Authority string
-	NoAuthority            bool
+	// Certificate and Authority describe an unusable reference to a certificate or a CA. NoUsableClientCA is set if no CA bundle is usable.
+	Certificate, ClientCA string
+	NoUsableClientCA      bool
 	// MissingSecret is set if Certificate is about a Secret that does not exist, or has no certificate yet.
 	MissingSecret problem.Ref
 }

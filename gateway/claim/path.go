@@ -65,10 +65,10 @@ func (p Position) IsFallback() bool { return p.Rule == FallbackRule }
 // Match is the condition on the path of a request. By default Value is a prefix of whole path elements.
 type Match struct {
 	Value string
-	// Unreadable says why the path is invalid. Value then holds only the start of the path, and requests that start with it get 503.
-	Unreadable string
-	Exact      bool
-	Regex      bool // Value is a PCRE
+	// InvalidReason says why the path is invalid. Value then holds only the start of the path, and requests that start with it get 503.
+	InvalidReason string
+	Exact         bool
+	Regex         bool // Value is a PCRE
 	// GRPC marks the match of a GRPCRoute.
 	GRPC bool
 	// When holds conditions on the method, headers and query. It is nil if only the path counts.

@@ -11,9 +11,9 @@ import (
 // If a reference cannot be resolved, the routes that use it fail closed.
 type PolicyRef struct {
 	snapshot.Key
-	// By is the object that has the reference, and Field is its field path. By is the zero value for a reference in headgate.yaml.
-	By    Key
-	Field string
+	// Referrer is the object that has the reference, and Field is its field path. By is the zero value for a reference in headgate.yaml.
+	Referrer Key
+	Field    string
 	// Invalid says why the reference cannot be parsed. It is then treated like a reference to a missing policy.
 	Invalid string
 	// Replaces lists the access rules of another gateway product that this policy replaces. The routes fail closed if those rules change.
@@ -57,7 +57,7 @@ func (c *Claim) ReferencesPolicies() bool {
 			return true
 		}
 		// Only Gateway API rules (Derived) can reference policies. The hosts of one route share their paths, so scan those only once.
-		if !c.Derived || len(host.Paths) == 0 {
+		if !c.DependsOnOtherObjects || len(host.Paths) == 0 {
 			continue
 		}
 		// Equal addresses of the first elements mean that this host shares the previous host's paths.

@@ -44,7 +44,7 @@ func (c *Claim) ProtectsItself(p *Path) bool {
 	}
 	// The path is exempt from the login, so only client certificates or another check can still protect it.
 	applies := func(check model.Filter) bool { return !p.isExemptFrom(check) }
-	return c.Listener.ClientCertificates != nil || slices.ContainsFunc(p.Filters.Checks, applies)
+	return c.IngressTLS.ClientCertificates != nil || slices.ContainsFunc(p.Filters.Checks, applies)
 }
 
 // SkipsLogin reports whether the path is exempt from the login of its object, as the path for ACME challenges is by default.
@@ -84,7 +84,7 @@ type MatchKey struct {
 func (c *Claim) MatchKeyOf(p *Path) MatchKey {
 	key := MatchKey{value: p.Value, when: p.When.String(), exact: p.Exact, grpc: p.GRPC}
 	if p.Regex {
-		isGatewayAPIRoute := c.Derived
+		isGatewayAPIRoute := c.DependsOnOtherObjects
 		key.regex = isGatewayAPIRoute || !p.HasOnlyPlainCharacters()
 	}
 	if !key.exact && !key.regex {

@@ -68,8 +68,8 @@ type StreamOptions struct {
 	DirectReturn Choice `json:"DirectReturn,omitzero"`
 }
 
-// NeedProcess reports whether the connections must pass through the headgate-stream process, instead of only through the kernel.
-func (o StreamOptions) NeedProcess() bool {
+// NeedStreamProcess reports whether the connections must pass through the headgate-stream process, instead of only through the kernel.
+func (o StreamOptions) NeedStreamProcess() bool {
 	return o.AcceptProxy || o.SendProxy != 0 || o.Retry || o.AccessLog
 }
 
@@ -88,8 +88,8 @@ type Addresses struct {
 	AddressWish
 	// Field is the field path of the request in the object, for error messages.
 	Field string
-	// Unreadable is set if the request is invalid. The object then keeps its current addresses, and gets no new ones.
-	Unreadable bool
+	// HasInvalidRequest is set if the request is invalid. The object then keeps its current addresses, and gets no new ones.
+	HasInvalidRequest bool
 	// Families is never empty. With AnyFamily, an address of one of the families is enough.
 	Families  []snapshot.Family
 	AnyFamily bool

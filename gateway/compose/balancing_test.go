@@ -68,7 +68,7 @@ func TestConfiguredDefaultsApplyUnlessOverridden(t *testing.T) {
 	options := Options{
 		Sources: ourIngresses(),
 		Defaults: Defaults{
-			Algorithm: model.EWMA, Budget: model.RetryBudget{Percent: 5}, Ejection: model.Ejection{Failures: 9, Base: time.Minute},
+			Algorithm: model.EWMA, RetryBudget: model.RetryBudget{Percent: 5}, Ejection: model.Ejection{Failures: 9, Base: time.Minute},
 			Timeouts: model.Timeouts{Read: time.Hour}, Retry: model.Retry{Tries: 7, Total: time.Second},
 		},
 		Settings: model.Settings{DefaultProfile: model.Profile{RetryOn: model.RetryError, RetryNonIdempotent: true}},
@@ -84,7 +84,7 @@ func TestConfiguredDefaultsApplyUnlessOverridden(t *testing.T) {
 
 	route, gotUpstream := routeAndUpstream(t, m, "usual")
 	wantUpstream := model.Upstream{
-		ID: "n/s/80", Algorithm: model.EWMA, Budget: options.Defaults.Budget, Peers: []model.Peer{},
+		ID: "n/s/80", Algorithm: model.EWMA, Budget: options.Defaults.RetryBudget, Peers: []model.Peer{},
 		// A failing endpoint is ejected for a time that grows from Base to Max. eject-max-time sets Max, and also caps the configured Base.
 		Ejection: model.Ejection{Failures: 9, Base: 30 * time.Second, Max: 30 * time.Second},
 	}

@@ -20,7 +20,7 @@ import (
 )
 
 // A Builder turns a snapshot of Kubernetes objects into the routing model. If an object becomes invalid, the Builder keeps using its last
-// good version. LastGood returns those versions for saving, and Restore loads them into a new Builder after a restart.
+// good version. PersistentState returns those versions for saving, and Restore loads them into a new Builder after a restart.
 // In the YAML of these tests, the test-only kind TestCertificate stands for a TLS Secret with a generated certificate.
 
 // snapshotWithHosts returns a snapshot in which each host has an Ingress with five paths and a Service with five endpoints.
@@ -175,7 +175,7 @@ func TestLastGoodOverRestart(t *testing.T) {
 	builder := compose.New(composetest.Defaults())
 	builder.Build(s, composetest.Now())
 	// The state always has a list of the served Ingresses without a class. That list is empty in this test.
-	if kept := builder.LastGood(); !kept.Equal(compose.PersistentState{Kept: snapshot.Kept{Classless: []snapshot.Key{}}}) {
+	if kept := builder.PersistentState(); !kept.Equal(compose.PersistentState{Kept: snapshot.Kept{Classless: []snapshot.Key{}}}) {
 		t.Errorf("last good versions although none is broken: %v", kept)
 	}
 	broken := appIngress(s.Ingresses[1].Key, 1, "/new/%d")
@@ -183,7 +183,7 @@ func TestLastGoodOverRestart(t *testing.T) {
 	next := *s
 	next.Ingresses = withReplaced(s.Ingresses, 1, broken)
 	before := builder.Build(&next, composetest.Now())
-	kept := builder.LastGood()
+	kept := builder.PersistentState()
 	if !kept.Equal(compose.PersistentState{Kept: snapshot.Kept{Ingresses: s.Ingresses[1:2], Classless: []snapshot.Key{}}}) {
 		t.Fatalf("last good versions %v", kept)
 	}
@@ -228,25 +228,25 @@ spec: {rules: [{host: a.example, http: {paths: [{path: "/[a-z]+", pathType: Impl
 		t.Helper()
 		r := builder.Build(s, composetest.Now())
 		verdicts := map[string]string{}
-		for _, pattern := range r.UnknownRegexes {
+		for _, pattern := range r.UnvalidatedRegexes {
 			verdicts[pattern] = "" // an empty error message means that the pattern is valid
 		}
-		builder.LearnRegexes(verdicts)
+		builder.StoreRegexVerdicts(verdicts)
 		return builder.Build(s, composetest.Now())
 	}
 	builder := compose.New(composetest.Defaults())
 	good := buildWithRegexes(builder, snapshotWith(service("u1", "p2c")+certificate))
-	// Identities are the client certificates for backend TLS, and PeerSecrets are the Secrets that they come from.
+	// Identities are the client certificates for backend TLS, and BackendSecrets are the Secrets that they come from.
 	if len(good.Model.Identities) != 1 || good.Model.Upstreams.Slice()[0].Algorithm != model.PowerOfTwo {
 		t.Fatalf("identities %v, upstream %+v", good.Model.Identities, good.Model.Upstreams.Slice()[0])
 	}
-	if kept := builder.LastGood(); len(kept.Services) != 0 || len(kept.PeerSecrets) != 1 {
+	if kept := builder.PersistentState(); len(kept.Services) != 0 || len(kept.BackendSecrets) != 1 {
 		t.Errorf("with valid objects, want only the Secret to be stored: %+v", kept)
 	}
 	broken := snapshotWith(service("u1", "best") + garbage) // "best" is not a valid algorithm
 	before := buildWithRegexes(builder, broken)
-	kept := builder.LastGood()
-	if again := builder.LastGood(); !again.Equal(kept) {
+	kept := builder.PersistentState()
+	if again := builder.PersistentState(); !again.Equal(kept) {
 		t.Error("LastGood returned a different state although nothing changed")
 	}
 	for name, s := range map[string]*snapshot.Snapshot{"broken": broken, "missing": snapshotWith(service("u1", "best"))} {
@@ -256,7 +256,7 @@ spec: {rules: [{host: a.example, http: {paths: [{path: "/[a-z]+", pathType: Impl
 		if diff := cmp.Diff(before.Model, after.Model, cmp.Transformer("Slice", sorted.List[*model.Upstream].Slice)); diff != "" {
 			t.Errorf("%s: the model changed over a restart (-before +after):\n%s", name, diff)
 		}
-		if got := restarted.LastGood(); len(got.Services) != 1 || len(got.PeerSecrets) != 1 {
+		if got := restarted.PersistentState(); len(got.Services) != 1 || len(got.BackendSecrets) != 1 {
 			t.Errorf("%s: kept after the restart: %+v", name, got)
 		}
 	}
@@ -267,7 +267,7 @@ spec: {rules: [{host: a.example, http: {paths: [{path: "/[a-z]+", pathType: Impl
 		t.Error("another Service of the name inherits the annotations of its predecessor")
 	}
 	r := buildWithRegexes(restarted, &snapshot.Snapshot{})
-	if len(restarted.LastGood().PeerSecrets) != 0 || len(r.BackendSecrets) != 0 {
+	if len(restarted.PersistentState().BackendSecrets) != 0 || len(r.BackendSecrets) != 0 {
 		t.Errorf("a Secret that nobody names is kept: %v", r.BackendSecrets)
 	}
 }
@@ -349,15 +349,15 @@ spec: {rules: [{host: a.example, http: {paths: [{path: "/[a]", backend: {service
 	for i := range 20_000 {
 		verdicts[fmt.Sprintf("/[%d]", i)] = ""
 	}
-	builder.LearnRegexes(verdicts)
-	if r := builder.Build(s, composetest.Now()); len(r.UnknownRegexes) != 0 {
-		t.Errorf("a verdict in use was evicted: %v", r.UnknownRegexes)
+	builder.StoreRegexVerdicts(verdicts)
+	if r := builder.Build(s, composetest.Now()); len(r.UnvalidatedRegexes) != 0 {
+		t.Errorf("a verdict in use was evicted: %v", r.UnvalidatedRegexes)
 	}
 	next := appIngress(snapshot.Key{Namespace: "ns", Name: "j"}, 1, "/[%d]")
 	next.Annotations["nginx.ingress.kubernetes.io/use-regex"] = "true"
 	more := &snapshot.Snapshot{Ingresses: append(slices.Clone(s.Ingresses), next)}
-	if r := builder.Build(more, composetest.Now()); len(r.UnknownRegexes) != 5 {
-		t.Errorf("unknown regexes %v, want the five that were evicted while unused", r.UnknownRegexes)
+	if r := builder.Build(more, composetest.Now()); len(r.UnvalidatedRegexes) != 5 {
+		t.Errorf("unknown regexes %v, want the five that were evicted while unused", r.UnvalidatedRegexes)
 	}
 }
 

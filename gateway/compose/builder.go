@@ -53,20 +53,20 @@ type Builder struct {
 	state *core.State
 
 	// The stages of a build. The package comment describes them by the name of their package.
-	certs     *certs.Stage
-	upstreams *upstream.Stage
-	routing   *routing.Stage
-	policies  *attach.Stage
-	intake    *intake.Stage
-	ingresses *ingresshost.Stage
-	rules     *rulehost.Stage
-	placement *placement.Stage
-	streams   *l4.Stage
-	conflicts *conflict.Stage
+	certs        *certs.Stage
+	upstreams    *upstream.Stage
+	routing      *routing.Stage
+	policies     *attach.Stage
+	intake       *intake.Stage
+	ingressHosts *ingresshost.Stage
+	ruleHosts    *rulehost.Stage
+	placement    *placement.Stage
+	streams      *l4.Stage
+	conflicts    *conflict.Stage
 
 	// These two caches stay valid while only endpoints change. nil means that the value must be computed again.
-	references *references      // the Secrets, ConfigMaps and regular expressions that objects reference
-	persistent *PersistentState // the costly parts of the state that survives a restart
+	references    *references      // the Secrets, ConfigMaps and regular expressions that objects reference
+	lastGoodCache *PersistentState // the costly parts of the state that survives a restart
 }
 
 // New returns a Builder that has seen no snapshot yet.
@@ -77,11 +77,11 @@ func New(o Options) *Builder {
 	b.routing = routing.New(b.state, b.certs, b.upstreams)
 	b.policies = attach.New(b.state, b.routing)
 	b.intake = intake.New(b.state, b.certs, b.upstreams, b.routing, b.policies)
-	b.ingresses = ingresshost.New(b.state, b.certs, b.routing)
-	b.rules = rulehost.New(b.state, b.routing)
-	b.placement = placement.New(b.state, b.certs, b.upstreams, b.policies, b.ingresses, b.rules)
-	b.streams = l4.New(b.state, b.upstreams, b.ingresses, b.placement)
-	b.conflicts = conflict.New(b.state, b.policies, b.ingresses, b.rules, b.placement)
+	b.ingressHosts = ingresshost.New(b.state, b.certs, b.routing)
+	b.ruleHosts = rulehost.New(b.state, b.routing)
+	b.placement = placement.New(b.state, b.certs, b.upstreams, b.policies, b.ingressHosts, b.ruleHosts)
+	b.streams = l4.New(b.state, b.upstreams, b.ingressHosts, b.placement)
+	b.conflicts = conflict.New(b.state, b.policies, b.ingressHosts, b.ruleHosts, b.placement)
 	return b
 }
 
@@ -90,18 +90,18 @@ func (b *Builder) Build(s *snapshot.Snapshot, now time.Time) *Result {
 	// Before the first build, preallocate the large maps.
 	if isFirstBuild := b.state.Presize(s); isFirstBuild {
 		b.intake.Reserve(len(s.Ingresses))
-		collection.Reserve(&b.ingresses.Hosts, len(s.Ingresses))
+		collection.Reserve(&b.ingressHosts.Hosts, len(s.Ingresses))
 	}
 
 	// Find out what has changed, and which version of each changed object to serve.
 	b.placement.MarkIfPoolsChanged(s) // Must run before Read, which replaces the previous snapshot that the pools are compared with.
 	b.intake.Read(s)
-	b.certs.Advance(now)                                  // Marks a Secret as changed if, for example, its certificate has expired.
+	b.certs.AdvanceClock(now)                             // Marks a Secret as changed if, for example, its certificate has expired.
 	objectsChanged := b.state.Inputs.TakeObjectsChanged() // false if only endpoints have changed
 	b.policies.Resolve()
 	b.intake.ChooseVersions()
-	b.intake.LimitMemory() // Makes all objects fit into the proxy's memory. Paths beyond a namespace's fair share return 503.
-	b.certs.ParseAhead()   // Parses the changed TLS Secrets in parallel, to fill the cache.
+	b.intake.LimitMemory()        // Makes all objects fit into the proxy's memory. Paths beyond a namespace's fair share return 503.
+	b.certs.ParseChangedSecrets() // Parses the changed TLS Secrets in parallel, to fill the cache.
 
 	// Build the hosts, listeners and streams. The gateway's own IP addresses are allocated first, because no route may use one of
 	// them as a backend.
@@ -118,7 +118,7 @@ func (b *Builder) Build(s *snapshot.Snapshot, now time.Time) *Result {
 	// requests that would bypass an access check because one route hides another.
 	b.conflicts.AssignHostNames(changedHosts)
 	b.conflicts.UpdateCertificateOrders(changedHosts)
-	b.conflicts.CloseGaps(changedHosts)
+	b.conflicts.BlockCheckBypasses(changedHosts)
 
 	// Add the upstreams and certificates that the hosts, listeners and streams use.
 	b.upstreams.Build()
@@ -126,7 +126,7 @@ func (b *Builder) Build(s *snapshot.Snapshot, now time.Time) *Result {
 
 	if objectsChanged || b.references == nil {
 		b.references = b.listReferences()
-		b.persistent = nil
+		b.lastGoodCache = nil
 	}
 	return b.collectResult(s)
 }
@@ -137,34 +137,34 @@ func (b *Builder) buildHosts() []model.HostKey {
 	changedHosts := make([]model.HostKey, 0, len(b.state.Inputs.DirtyHosts))
 	changedHosts = slices.AppendSeq(changedHosts, maps.Keys(b.state.Inputs.DirtyHosts))
 	b.routing.MarkDependents()
-	rebuiltGatewayHosts := b.buildMarkedHosts()
+	rebuiltGatewayHosts := b.buildDirtyHosts()
 	changedHosts = slices.AppendSeq(changedHosts, rebuiltGatewayHosts)
 
 	// Special TLS settings need a server block of their own in nginx.conf. Special proxy directives, such as buffer sizes, need a location
 	// of their own, called a profile. Each namespace may add only a limited number of both. Only now is it known how many each one wants.
 	// So the two Limit calls mark the hosts that gain or lose a server block or a profile as dirty, and build them again.
-	rebuild := func() { b.buildMarkedHosts() }
-	b.ingresses.LimitServers(rebuild)
-	extraServerBlocks := len(b.ingresses.HostTLS().Servers) // Each of them repeats all profiles.
+	rebuild := func() { b.buildDirtyHosts() }
+	b.ingressHosts.LimitServers(rebuild)
+	extraServerBlocks := len(b.ingressHosts.HostTLS().Servers) // Each of them repeats all profiles.
 	b.routing.LimitProfiles(extraServerBlocks, b.units, rebuild)
 	return changedHosts
 }
 
-// buildMarkedHosts builds all hosts that are marked as dirty. It returns only the hosts that belong to Gateway listeners.
-func (b *Builder) buildMarkedHosts() iter.Seq[model.HostKey] {
+// buildDirtyHosts builds all hosts that are marked as dirty. It returns only the hosts that belong to Gateway listeners.
+func (b *Builder) buildDirtyHosts() iter.Seq[model.HostKey] {
 	backends := routing.BackendCache{}
-	b.ingresses.Build(backends)
-	return b.rules.Build(backends)
+	b.ingressHosts.Build(backends)
+	return b.ruleHosts.Build(backends)
 }
 
 // units yields each unit of incremental building with its output. A unit is either a host of Ingresses or a Gateway API route.
 func (b *Builder) units(yield func(core.Unit, *routing.Output) bool) {
-	for key, host := range b.ingresses.Hosts {
+	for key, host := range b.ingressHosts.Hosts {
 		if !yield(core.HostUnit(key), &host.Output) {
 			return
 		}
 	}
-	for name, out := range b.rules.Outputs {
+	for name, out := range b.ruleHosts.Outputs {
 		if !yield(core.Unit{Object: name}, out) {
 			return
 		}

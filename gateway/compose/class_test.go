@@ -38,7 +38,7 @@ func defaultIngressClass(name, controller string) *snapshot.IngressClass {
 
 func servedNames(r *compose.Result) string {
 	var names []string
-	for _, key := range r.Served[ingress.Kind] {
+	for _, key := range r.ServedObjects[ingress.Kind] {
 		names = append(names, key.Name)
 	}
 	return strings.Join(names, " ")
@@ -131,7 +131,7 @@ func TestClasslessIngressStaysServed(t *testing.T) {
 	// restart simulates a restart of the daemon. It passes the builder's persistent state through JSON to a new builder.
 	restart := func() {
 		t.Helper()
-		text, err := json.Marshal(builder.LastGood())
+		text, err := json.Marshal(builder.PersistentState())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -150,7 +150,7 @@ func TestClasslessIngressStaysServed(t *testing.T) {
 	expectServed("the class is back", "old", allClasses, old)
 	expectServed("the Ingress is gone", "", allClasses)
 	expectServed("the Ingress is back", "old", allClasses, old)
-	builder = builder.Renew(composetest.Defaults())
+	builder = builder.WithOptions(composetest.Defaults())
 	expectServed("other options", "old", allClasses, old)
 	restart()
 	expectServed("after a restart", "old", allClasses, old)

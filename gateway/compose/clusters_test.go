@@ -144,7 +144,7 @@ func TestBackendUsesTheNodePortOfItsCompanionService(t *testing.T) {
   spec: {type: NodePort, externalTrafficPolicy: Local, ports: [{port: 80, nodePort: 31000}]}}`)
 		// The result has one backend for each cluster, in the order of this loop.
 		b := c.expectEndpoints(blueAndGreen).Backends.Slice()[i]
-		if !b.Companion || b.NodePort != 31000 || !b.Local {
+		if !b.UsesCompanion || b.NodePort != 31000 || !b.HasLocalTrafficPolicy {
 			t.Errorf("the companion is not used: %+v", b.BackendSettings)
 		}
 		w.Put("Service shop/headgate-np-web", nil)

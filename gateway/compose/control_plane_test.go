@@ -67,7 +67,7 @@ func TestClusterObjectsCannotUseTheControlPlane(t *testing.T) {
 // work although the Service's address and its endpoint are both known as API servers, because the kubeconfig may name either.
 func TestAppliedServiceBalancesTheAPIServerWithoutAStatus(t *testing.T) {
 	w := worldWithLoadBalancers()
-	w.Options.Addresses.ByStatus = true // Normally, an address is then served only once it appears in its object's status.
+	w.Options.Addresses.WaitsForStatus = true // Normally, an address is then served only once it appears in its object's status.
 	w.Options.APIServers = []netip.Addr{netip.MustParseAddr("192.0.2.10"), netip.MustParseAddr("10.0.0.1")}
 	// An origin that starts with "applied/" marks an object as coming from `headgate apply`.
 	addBalancer(w, "api", "192.0.2.10").Metadata().Origin = "applied/api:1"

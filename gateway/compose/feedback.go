@@ -11,9 +11,11 @@ import (
 // A build does no I/O, so the daemon uses the methods in this file to pass in facts about nginx, the host and the network. Each call
 // takes effect in the next build.
 
-// LearnRegexes records whether the proxy can compile the patterns in Result.UnknownRegexes. verdicts maps each pattern to its compile
+// StoreRegexVerdicts records whether the proxy can compile the patterns in Result.UnknownRegexes. verdicts maps each pattern to its compile
 // error, or to "" if the pattern is valid.
-func (b *Builder) LearnRegexes(verdicts map[string]string) { b.intake.LearnRegexes(verdicts) }
+func (b *Builder) StoreRegexVerdicts(verdicts map[string]string) {
+	b.intake.StoreRegexVerdicts(verdicts)
+}
 
 // RejectProfile records that `nginx -t` rejected a profile, which is a set of proxy settings in nginx.conf such as buffer sizes. The
 // routes that use the profile then return 503 and get the problem ConfigRejected. The call is ignored for the default profile, whose

@@ -61,12 +61,12 @@ func wantPorts(t *testing.T, w *composetest.World, want ...string) {
 	}
 }
 
-// With ByStatus, a Gateway is served only after its status records its address. A Gateway whose status already has the hosts' shared
+// With WaitsForStatus, a Gateway is served only after its status records its address. A Gateway whose status already has the hosts' shared
 // VIP, from before address pools were configured, stays there.
 func TestGatewayIsServedOnTheAddressInItsStatus(t *testing.T) {
 	vip := netip.MustParseAddr("192.0.2.10")
 	w := composetest.NewWorld()
-	w.Options.Addresses.ByStatus = true
+	w.Options.Addresses.WaitsForStatus = true
 	w.Options.VIPs = []netip.Addr{vip}
 	putGateway(w, "a/new", "", onPort80)
 	wantPorts(t, w)                                    // No port is open yet.

@@ -55,10 +55,10 @@ func TestHealthCheckResultsMarkEndpointsDown(t *testing.T) {
 	b := New(Options{Sources: ourIngresses()})
 	s := snapshotWithHealthCheck()
 	first := b.Build(s, testNow)
-	if first.Checks.Len() != 1 {
-		t.Fatalf("health checks %+v, want one", first.Checks.Slice())
+	if first.HealthChecks.Len() != 1 {
+		t.Fatalf("health checks %+v, want one", first.HealthChecks.Slice())
 	}
-	target := first.Checks.Slice()[0]
+	target := first.HealthChecks.Slice()[0]
 	if len(target.Peers) != 3 || target.Check.Protocol != model.ProtocolTCP {
 		t.Fatalf("health check %+v, want a TCP check of all three pods", target)
 	}
@@ -78,7 +78,7 @@ func TestHealthCheckResultsMarkEndpointsDown(t *testing.T) {
 	} {
 		before := b.Build(s, testNow).Model.Upstreams.Slice()[0]
 		next := *s
-		next.Verdicts = c.verdicts
+		next.HealthCheckResults = c.verdicts
 		result := b.Build(&next, testNow)
 		u := result.Model.Upstreams.Slice()[0]
 		var down []string
@@ -106,10 +106,10 @@ func TestHealthCheckResultsMarkEndpointsDown(t *testing.T) {
 	plain := *s.Services[0]
 	plain.Annotations = nil
 	unchecked.Services = []*snapshot.Service{&plain}
-	unchecked.Verdicts = downVerdicts(id, "10.0.0.1")
+	unchecked.HealthCheckResults = downVerdicts(id, "10.0.0.1")
 	result := b.Build(&unchecked, testNow)
-	if result.Checks.Len() != 0 {
-		t.Errorf("health checks %+v, want none", result.Checks.Slice())
+	if result.HealthChecks.Len() != 0 {
+		t.Errorf("health checks %+v, want none", result.HealthChecks.Slice())
 	}
 	endpoints := result.Model.Upstreams.Slice()[0].Peers
 	if slices.ContainsFunc(endpoints, func(p model.Peer) bool { return p.Down }) {

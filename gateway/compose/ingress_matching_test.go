@@ -228,7 +228,7 @@ func TestClosedRegexStaysClosed(t *testing.T) {
 // /admin.* has an IP allow-list and may be meant as a regex. Its requests must get 503 until the proxy has validated the pattern.
 func TestSpecialCharactersWaitForTheProxy(t *testing.T) {
 	b := New(Options{Sources: ourIngresses()})
-	b.LearnRegexes(map[string]string{"/(.*)": ""}) // "" means that the pattern is valid
+	b.StoreRegexVerdicts(map[string]string{"/(.*)": ""}) // "" means that the pattern is valid
 	r := b.Build(&snapshot.Snapshot{Ingresses: []*snapshot.Ingress{
 		newIngress("a/admin", 1, prefixPath, "/admin.*", "allowlist-source-range", "10.0.0.0/8"),
 		newIngress("a/site", 9, prefixPath, "/(.*)", "use-regex", "true"),
@@ -239,8 +239,8 @@ func TestSpecialCharactersWaitForTheProxy(t *testing.T) {
 	if got := servedBy(r, "/admin/x") + " " + servedBy(r, "/x"); got != "503 a/site" {
 		t.Errorf("GET /admin/x and /x: %s, want 503 a/site", got)
 	}
-	if !slices.Contains(r.UnknownRegexes, "/admin.*") {
-		t.Errorf("the proxy is asked to validate %q, want /admin.* among them", r.UnknownRegexes)
+	if !slices.Contains(r.UnvalidatedRegexes, "/admin.*") {
+		t.Errorf("the proxy is asked to validate %q, want /admin.* among them", r.UnvalidatedRegexes)
 	}
 }
 
@@ -269,9 +269,9 @@ func TestProtectedRegexStaysClosedAfterInvalidEdit(t *testing.T) {
 				}
 			}
 			check(b)
-			check(b.Renew(b.state.Options)) // Renew replaces the Builder, as a change of the configuration does
+			check(b.WithOptions(b.state.Options)) // Renew replaces the Builder, as a change of the configuration does
 			restarted := New(Options{Sources: ourIngresses()})
-			restarted.Restore(b.LastGood())
+			restarted.Restore(b.PersistentState())
 			check(restarted)
 			// The old version was stored only to close its paths. It must not be served after another invalid edit.
 			r := buildIngresses(restarted, site, admin(good, "load-balance", "2"))
@@ -422,7 +422,7 @@ func TestRegexIsServedAfterRenew(t *testing.T) {
 	api := newIngress("a/api", 1, prefixPath, "/v[0-9]+", "use-regex", "true")
 	b := New(Options{Sources: ourIngresses()})
 	buildIngresses(b, api)
-	if got := servedBy(buildIngresses(b.Renew(b.state.Options), api), "/v2"); got != "a/api" {
+	if got := servedBy(buildIngresses(b.WithOptions(b.state.Options), api), "/v2"); got != "a/api" {
 		t.Errorf("GET /v2: %s, want a/api", got)
 	}
 }

@@ -12,7 +12,7 @@ import (
 )
 
 // Each distinct TLS setting needs its own nginx server block. Their number is limited for each namespace and in total. When the total
-// is exceeded, a namespace with many server blocks gives one up. The limits are 32 (MaxServers) and 128 (MaxTotalServers).
+// is exceeded, a namespace with many server blocks gives one up. The limits are 32 (MaxServersPerNamespace) and 128 (MaxTotalServers).
 func TestTLSServerBlocksAreSharedFairly(t *testing.T) {
 	var list []*snapshot.Ingress
 	// addIngresses adds Ingresses named i0, i1 and so on. Each has unique ciphers, and is younger than the previous one.
@@ -39,12 +39,12 @@ func TestTLSServerBlocksAreSharedFairly(t *testing.T) {
 			t.Errorf("%d servers, denied %q; want %d, %q", len(r.Model.HostTLS.Servers), got, wantServers, wantDenied)
 		}
 	}
-	addIngresses("a", ingresshost.MaxServers+1)
-	check(list, ingresshost.MaxServers, "i32")
-	check(list[1:], ingresshost.MaxServers, "") // Deleting one Ingress makes room for i32.
+	addIngresses("a", ingresshost.MaxServersPerNamespace+1)
+	check(list, ingresshost.MaxServersPerNamespace, "i32")
+	check(list[1:], ingresshost.MaxServersPerNamespace, "") // Deleting one Ingress makes room for i32.
 	// Four full namespaces use up the total, and then a fifth asks for one more server block.
 	for _, namespace := range []string{"b", "c", "d"} {
-		addIngresses(namespace, ingresshost.MaxServers)
+		addIngresses(namespace, ingresshost.MaxServersPerNamespace)
 	}
 	addIngresses("e", 1)
 	check(list[1:], ingresshost.MaxTotalServers, "i128") // i128 is the youngest Ingress of d. The only Ingress of e is served.

@@ -19,17 +19,17 @@ type PersistentState struct {
 	snapshot.Kept
 	// Services holds the last good version of each Service whose current annotations are invalid.
 	Services []*LastGoodService `json:"Services"`
-	// PeerSecrets holds the last good version of every Secret that is referenced for TLS to backends. Valid Secrets are included, so that
+	// BackendSecrets holds the last good version of every Secret that is referenced for TLS to backends. Valid Secrets are included, so that
 	// routes do not return 503 if a Secret cannot be read when the daemon starts.
-	PeerSecrets []*LastGoodSecret `json:"PeerSecrets"`
+	BackendSecrets []*LastGoodSecret `json:"PeerSecrets"`
 	// Certificates holds the last good version of each invalid Secret that a Gateway listener uses. The listener's status must keep
 	// reporting that the old certificate is served.
 	Certificates []*LastGoodSecret `json:"Certificates,omitempty"`
 	// Leases records the IP addresses assigned to each object, oldest object first. It keeps an address stable if no object status
 	// records the address, or if its pool has been deleted.
 	Leases []ipam.Lease `json:"Leases,omitempty"`
-	// Freed records the addresses that objects have released. An object that is created again gets its old address back.
-	Freed ipam.History `json:"Freed,omitempty"`
+	// ReleasedAddresses records the addresses that objects have released. An object that is created again gets its old address back.
+	ReleasedAddresses ipam.History `json:"Freed,omitempty"`
 }
 
 type (
@@ -45,31 +45,31 @@ type (
 func (s PersistentState) Equal(other PersistentState) bool {
 	return s.Kept.Equal(other.Kept) &&
 		slices.Equal(s.Services, other.Services) &&
-		sorted.EqualSlices(s.PeerSecrets, other.PeerSecrets) &&
+		sorted.EqualSlices(s.BackendSecrets, other.BackendSecrets) &&
 		slices.Equal(s.Certificates, other.Certificates) &&
 		slices.EqualFunc(s.Leases, other.Leases, ipam.Lease.Equal) &&
-		sorted.EqualSlices(s.Freed, other.Freed)
+		sorted.EqualSlices(s.ReleasedAddresses, other.ReleasedAddresses)
 }
 
-// LastGood returns the state that must survive a restart of the daemon.
+// PersistentState returns the state that must survive a restart of the daemon.
 //
 // A Builder turns snapshots of the Kubernetes objects into the proxy's configuration. Each of its stages keeps a part of the state:
 // intake has the Ingresses and routes, upstreams the Services, certs the Secrets, policies the EdgePolicies, and placement the addresses.
-func (b *Builder) LastGood() PersistentState {
+func (b *Builder) PersistentState() PersistentState {
 	// These three lists are cached, because computing them visits all Services, Secrets and policies. Build drops the cache when needed.
-	if b.persistent == nil {
-		b.persistent = &PersistentState{Services: b.upstreams.LastGoodServices(), PeerSecrets: b.certs.LastGoodBackendSecrets()}
-		b.persistent.EdgePolicies = b.policies.LastGoodVersions()
+	if b.lastGoodCache == nil {
+		b.lastGoodCache = &PersistentState{Services: b.upstreams.LastGoodServices(), BackendSecrets: b.certs.LastGoodBackendSecrets()}
+		b.lastGoodCache.EdgePolicies = b.policies.LastGoodVersions()
 	}
 	objects := b.intake.PersistentState()
-	objects.EdgePolicies = b.persistent.EdgePolicies
+	objects.EdgePolicies = b.lastGoodCache.EdgePolicies
 	return PersistentState{
-		Kept:         objects,
-		Services:     b.persistent.Services,
-		PeerSecrets:  b.persistent.PeerSecrets,
-		Certificates: certs.SortedSecrets(b.placement.Gateways.LastGoodSecrets),
-		Leases:       b.placement.Leases,
-		Freed:        b.placement.Freed,
+		Kept:              objects,
+		Services:          b.lastGoodCache.Services,
+		BackendSecrets:    b.lastGoodCache.BackendSecrets,
+		Certificates:      certs.SortedSecrets(b.placement.Gateways.LastGoodSecrets),
+		Leases:            b.placement.Leases,
+		ReleasedAddresses: b.placement.Freed,
 	}
 }
 
@@ -77,19 +77,19 @@ func (b *Builder) LastGood() PersistentState {
 // under the present options.
 func (b *Builder) Restore(saved PersistentState) {
 	b.placement.Leases = saved.Leases
-	b.placement.Freed = saved.Freed
-	b.certs.Restore(saved.Certificates, saved.PeerSecrets)
+	b.placement.Freed = saved.ReleasedAddresses
+	b.certs.Restore(saved.Certificates, saved.BackendSecrets)
 	b.policies.Restore(saved.EdgePolicies)
 	b.intake.Restore(saved.Kept)
 	b.upstreams.Restore(saved.Services)
 }
 
-// Renew returns a new Builder for a changed configuration. The new Builder inherits the state of b, and its first Build is a full
+// WithOptions returns a new Builder for a changed configuration. The new Builder inherits the state of b, and its first Build is a full
 // build. b is not changed, so the caller can roll back to it.
 //
 // OwnAddresses, APIServers and EdgeAddresses are copied from b, because they change at run time, and b has their current values.
 // They are the addresses that must not be used as backends.
-func (b *Builder) Renew(options Options) *Builder {
+func (b *Builder) WithOptions(options Options) *Builder {
 	options.OwnAddresses = b.state.Options.OwnAddresses
 	options.APIServers = b.state.Options.APIServers
 	options.EdgeAddresses = b.state.Options.EdgeAddresses
@@ -103,7 +103,7 @@ func (b *Builder) inherit(from *Builder) {
 	b.state.RegexVerdicts = maps.Clone(from.state.RegexVerdicts) // which regular expressions the proxy accepts
 	b.certs.Inherit(from.certs)
 	b.upstreams.Inherit(from.upstreams)
-	b.routing.Inherit(from.routing)
+	b.routing.CopyRejectedProfiles(from.routing)
 	b.policies.Inherit(from.policies)
 	b.intake.Inherit(from.intake)
 	b.placement.Inherit(from.placement)

@@ -61,7 +61,7 @@ func (w *world) snapshot() *snapshot.Snapshot {
 	return &snapshot.Snapshot{
 		Ingresses: sortedValues(w.ingresses), IngressClasses: sortedValues(w.classes), Services: sortedValues(w.services),
 		EndpointSlices: sorted.Of(sortedValues(w.slices)...), Secrets: sortedValues(w.secrets), Resolutions: sortedValues(w.dnsResults),
-		Verdicts: w.verdicts, Classless: w.classless,
+		HealthCheckResults: w.verdicts, Classless: w.classless,
 	}
 }
 
@@ -319,23 +319,23 @@ func TestIncrementalEqualsFromScratch(t *testing.T) {
 			scratch.inherit(builder)
 			got, want := builder.Build(s, now), scratch.Build(s, now)
 			requireEqual(t, got, want)
-			kept := builder.LastGood()
+			kept := builder.PersistentState()
 			if !slices.Equal(kept.Services, builder.upstreams.LastGoodServices()) ||
-				!slices.Equal(kept.PeerSecrets, builder.certs.LastGoodBackendSecrets()) {
+				!slices.Equal(kept.BackendSecrets, builder.certs.LastGoodBackendSecrets()) {
 				t.Fatalf("the cached last good versions are stale: %+v", kept)
 			}
-			w.randomizeHealth(t, got.Checks.Slice())
+			w.randomizeHealth(t, got.HealthChecks.Slice())
 			// Imitate the proxy: it validates the regexes, rejects a profile, or has not responded yet.
 			switch rapid.IntRange(0, 5).Draw(t, "proxy") {
 			case 0, 1, 2:
 				verdicts := map[string]string{}
-				for _, pattern := range got.UnknownRegexes {
+				for _, pattern := range got.UnvalidatedRegexes {
 					verdicts[pattern] = "" // an empty error message means that the pattern is valid
 					if pattern == "/(" {
 						verdicts[pattern] = "missing )"
 					}
 				}
-				builder.LearnRegexes(verdicts)
+				builder.StoreRegexVerdicts(verdicts)
 			case 3:
 				builder.RejectProfile("p", "unknown directive")
 			}
@@ -354,10 +354,10 @@ func requireEqual(t *rapid.T, got, want *Result) {
 		return map[string]any{
 			"settings": r.Model.Settings, "hosts": slices.Concat(r.Model.Hosts), "upstreams": r.Model.Upstreams.Slice(),
 			"certificates": slices.Concat(r.Model.Certificates), "problems": slices.Concat(r.Problems),
-			"served": slices.Concat(r.Served[ingress.Kind]), "names": slices.Concat(r.ExternalNames), "regexes": slices.Concat(r.UnknownRegexes),
-			"checks": r.Checks.Slice(), "identities": slices.Concat(r.Model.Identities), "fastcgi": slices.Concat(r.Model.FastCGI),
+			"served": slices.Concat(r.ServedObjects[ingress.Kind]), "names": slices.Concat(r.ExternalNames), "regexes": slices.Concat(r.UnvalidatedRegexes),
+			"checks": r.HealthChecks.Slice(), "identities": slices.Concat(r.Model.Identities), "fastcgi": slices.Concat(r.Model.FastCGI),
 			"streams": slices.Concat(r.Model.Streams), "peer secrets": slices.Concat(r.BackendSecrets), "profiles": slices.Concat(r.Model.Profiles),
-			"certificate secrets": slices.Concat(r.CertificateSecrets), "orders": slices.Concat(r.Orders),
+			"certificate secrets": slices.Concat(r.CertificateSecrets), "orders": slices.Concat(r.CertificateOrders),
 		}
 	}
 	if want := profilesInUse(got.Model); !slices.Equal(got.Model.Profiles, want) {

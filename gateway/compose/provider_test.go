@@ -30,13 +30,13 @@ func TestAPolicyFollowsItsProvider(t *testing.T) {
 		if status := r.Policies[0]; status.Provider != want || status.Served == nil {
 			t.Fatalf("status %+v, want a served policy with the provider state %d", status, want)
 		}
-		if len(r.Providers) != 1 {
-			t.Fatalf("providers %v, want one", r.Providers)
+		if len(r.IdentityProviders) != 1 {
+			t.Fatalf("providers %v, want one", r.IdentityProviders)
 		}
 		if len(r.Model.Shared) > 0 {
 			t.Fatalf("nginx gets %v, although no route uses the policy", r.Model.Shared)
 		}
-		return r.Providers[0].Value.(provider.Provider).Fetch
+		return r.IdentityProviders[0].Value.(provider.Provider).Fetch
 	}
 	id := expectState(edgepolicy.ProviderPending).ID
 	// The keys have been fetched from a separate key server.
@@ -57,8 +57,8 @@ func TestAPolicyFollowsItsProvider(t *testing.T) {
 	expectState(edgepolicy.ProviderFailing)
 
 	w.Snapshot.EdgePolicies = nil
-	if r := w.Build(); len(r.Providers) > 0 || len(r.ExternalNames) > 0 {
-		t.Errorf("without the policy: providers %v, names %v", r.Providers, r.ExternalNames)
+	if r := w.Build(); len(r.IdentityProviders) > 0 || len(r.ExternalNames) > 0 {
+		t.Errorf("without the policy: providers %v, names %v", r.IdentityProviders, r.ExternalNames)
 	}
 }
 

@@ -70,18 +70,18 @@ func TestEndpointAddressDependsOnReachability(t *testing.T) {
 			t.Fatal(err)
 		}
 		o := composetest.Defaults()
-		o.Reconnect = time.Second
+		o.ReconnectTimeout = time.Second
 		b := compose.New(o)
 		builtWithoutTable := b.Build(s, composetest.Now())
 		table := &reach.Table{Nodes: map[string]*reach.NodeState{"n1": {
 			Pods: []reach.PrefixState{{To: netip.MustParsePrefix("10.244.1.0/24"), Way: reach.WayRoute, State: c.pods}},
 			// Both arrays have one element for IPv4 and one for IPv6.
-			Addresses: [2]netip.Addr{netip.MustParseAddr("10.50.0.11")}, NodePorts: [2]reach.State{reach.Up, reach.Down},
+			Addresses: [2]netip.Addr{netip.MustParseAddr("10.50.0.11")}, NodePortStates: [2]reach.State{reach.Up, reach.Down},
 		}}}
 		b.SetReachability(table, nil) // tells the builder how n1 is reached; nil means that no node has a problem
 		r := b.Build(s, composetest.Now())
 		u := r.Model.Upstreams.Slice()[0]
-		peer := r.Services()[0].Peers[0]
+		peer := r.ServiceReports()[0].Peers[0]
 		got := fmt.Sprintf("%s %s %s", peer.Way, peer.Address, u.Reconnect)
 		if u.Check != nil {
 			got += fmt.Sprintf(" %d%s", u.Check.Port, u.Check.Path)
@@ -116,8 +116,8 @@ func TestEndpointsOfAServiceWithoutASelectorAreWrittenByHand(t *testing.T) {
 		}
 		result := compose.New(composetest.Defaults()).Build(s, composetest.Now())
 		endpoint := result.Backends.Slice()[0].Endpoints[0]
-		if endpoint.ByHand != want {
-			t.Errorf("selector %s: ByHand is %t, want %t", selector, endpoint.ByHand, want)
+		if endpoint.ManuallyWritten != want {
+			t.Errorf("selector %s: ByHand is %t, want %t", selector, endpoint.ManuallyWritten, want)
 		}
 	}
 }

@@ -47,7 +47,7 @@ func TestRenew(t *testing.T) {
 
 	options := composetest.Defaults()
 	options.Settings.WorkerConnections = 99
-	renewed := old.Renew(options).Build(broken, composetest.Now())
+	renewed := old.WithOptions(options).Build(broken, composetest.Now())
 	if renewed.Model.Settings.WorkerConnections != 99 {
 		t.Errorf("want the new option WorkerConnections in the settings, got %+v", renewed.Model.Settings)
 	}
@@ -66,8 +66,8 @@ func TestRenew(t *testing.T) {
 
 	// If the new options select another ingress class, even the last good version must no longer be served.
 	options.Sources = []claim.Source{ingress.Source{IngressClass: "another"}}
-	if r := old.Renew(options).Build(broken, composetest.Now()); len(r.Served[ingress.Kind]) != 0 {
-		t.Errorf("served %v of another class", r.Served[ingress.Kind])
+	if r := old.WithOptions(options).Build(broken, composetest.Now()); len(r.ServedObjects[ingress.Kind]) != 0 {
+		t.Errorf("served %v of another class", r.ServedObjects[ingress.Kind])
 	}
 	// Renew must leave the old Builder's cache intact, so the same input must yield the very same Host pointers as before.
 	again := old.Build(broken, composetest.Now())

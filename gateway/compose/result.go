@@ -32,8 +32,8 @@ type Result struct {
 	Model *model.Model
 	// Problems is sorted and has no duplicates.
 	Problems []problem.Problem
-	// Served lists the objects that are meant for this gateway, by kind and sorted. headgate is responsible for their status.
-	Served map[string][]snapshot.Key
+	// ServedObjects lists the objects that are meant for this gateway, by kind and sorted. headgate is responsible for their status.
+	ServedObjects map[string][]snapshot.Key
 	// ListedClasses has the class of each served Ingress whose class is in the configuration's ingressClasses.
 	ListedClasses map[snapshot.Key]string
 	// Shadowed lists the served objects that another controller still owns, as during a migration. headgate routes their requests, but
@@ -43,32 +43,32 @@ type Result struct {
 	Report claim.Report
 	// Policies has all EdgePolicies, sorted by key.
 	Policies []*edgepolicy.Status
-	// Providers lists the identity providers (provider.Provider) to fetch, sorted. The daemon puts the results in Snapshot.Providers.
-	Providers []*model.Shared
+	// IdentityProviders lists the identity providers (provider.Provider) to fetch, sorted. The daemon puts the results in Snapshot.Providers.
+	IdentityProviders []*model.Shared
 	// Leases lists the IP addresses assigned to objects, oldest object first. Pools lists the address pools that they come from.
 	Leases []ipam.Lease
 	Pools  []ipam.Pool
-	// Direct says which ports use direct server return, where pods respond to the client without passing through the edge host.
-	Direct DirectReturn
+	// DirectReturn says which ports use direct server return, where pods respond to the client without passing through the edge host.
+	DirectReturn DirectReturn
 	// RefusedPorts lists the ports that a listener needs but this host cannot open, with the reason given to Builder.RefusePorts.
 	RefusedPorts map[netip.AddrPort]string
-	// ForwardedPorts lists the ports of TCP listeners on the edge hosts' own addresses. The daemon may refuse these ports too.
-	ForwardedPorts []netip.AddrPort
+	// ForwardedTCPPorts lists the ports of TCP listeners on the edge hosts' own addresses. The daemon may refuse these ports too.
+	ForwardedTCPPorts []netip.AddrPort
 	// UDPPorts lists the ports of UDP listeners on the edge hosts' own addresses.
 	UDPPorts []netip.AddrPort
 	// TakenUDP has the UDPPorts that other programs use, as reported to Builder.ReportTakenUDP.
 	TakenUDP map[netip.AddrPort]TakenPort
-	// ClosedStreams lists the TCP and UDP streams that are left out of the model until they have endpoints.
-	ClosedStreams []*model.Stream
+	// StreamsWithoutEndpoints lists the TCP and UDP streams that are left out of the model until they have endpoints.
+	StreamsWithoutEndpoints []*model.Stream
 	// ExternalNames lists the DNS names to resolve, sorted. The daemon puts the results in Snapshot.Resolutions.
 	ExternalNames []string
-	// Checks lists the active health checks to run, sorted by upstream. The daemon puts the results in Snapshot.Verdicts.
-	Checks sorted.List[*Check]
+	// HealthChecks lists the active health checks to run, sorted by upstream. The daemon puts the results in Snapshot.Verdicts.
+	HealthChecks sorted.List[*Check]
 	// Backends lists the backends whose pods must be reached, sorted by upstream. The daemon has gateway/reach decide how, for example
 	// directly or through a NodePort, and passes the resulting table to Builder.SetReachability for the next build.
 	Backends sorted.List[*reach.Backend]
-	// Ways is the table of those decisions that this build has used.
-	Ways *reach.Table
+	// Reachability is the table of those decisions that this build has used.
+	Reachability *reach.Table
 	// FailingServices holds the results of failed connectivity probes, as passed to WithServiceVerdicts.
 	FailingServices []reach.ServiceVerdict
 	// BackendSecrets lists the Secrets that objects reference for TLS to backends or for authentication, sorted. The daemon may not
@@ -77,17 +77,17 @@ type Result struct {
 	// CertificateSecrets lists the other Secrets that are referenced as certificates and may have type Opaque, sorted. The daemon must
 	// read these too.
 	CertificateSecrets []snapshot.Key
-	// Orders lists the hostnames that need a certificate from ACME, sorted. The daemon puts the issued certificates in Snapshot.Secrets,
+	// CertificateOrders lists the hostnames that need a certificate from ACME, sorted. The daemon puts the issued certificates in Snapshot.Secrets,
 	// under claim.IssuedKey.
-	Orders []claim.Order
+	CertificateOrders []claim.Order
 	// NextCertificateChange is when a certificate next becomes valid or expires. A build from then on may choose other certificates, even
 	// for the same snapshot. It is zero if there is no such moment.
 	NextCertificateChange time.Time
 	// ConfigMaps lists the ConfigMaps that objects reference, sorted. The daemon does not need to read any others.
 	ConfigMaps []snapshot.Key
-	// UnknownRegexes lists the patterns that the proxy must validate, sorted. Until Builder.LearnRegexes gets the result, the last good
+	// UnvalidatedRegexes lists the patterns that the proxy must validate, sorted. Until Builder.LearnRegexes gets the result, the last good
 	// version of an affected object is served. If there is none, its routes return 503.
-	UnknownRegexes []string
+	UnvalidatedRegexes []string
 }
 
 // WithProblems returns a copy of the result with additional problems.
@@ -105,15 +105,15 @@ func (r *Result) IsShadowed(o problem.Object) bool {
 	return found
 }
 
-// Services reports how the endpoints of each backend are reached.
-func (r *Result) Services() []reach.ServiceReport {
+// ServiceReports reports how the endpoints of each backend are reached.
+func (r *Result) ServiceReports() []reach.ServiceReport {
 	reports := make([]reach.ServiceReport, 0, r.Backends.Len())
 	for b := range r.Backends.All() {
 		// With several clusters, an upstream has a backend in each. Leave out the further clusters if the upstream may not use them.
 		isInPrimaryCluster := b.Cluster == ""
 		mayUseOtherClusters := b.HomeOnlyReason == ""
 		if isInPrimaryCluster || mayUseOtherClusters {
-			reports = append(reports, r.Ways.Describe(b, r.Model.UpstreamNamed(b.Upstream)))
+			reports = append(reports, r.Reachability.Describe(b, r.Model.UpstreamNamed(b.Upstream)))
 		}
 	}
 	return reports
@@ -122,7 +122,7 @@ func (r *Result) Services() []reach.ServiceReport {
 // collectResult assembles the Result from the output of all stages.
 func (b *Builder) collectResult(s *snapshot.Snapshot) *Result {
 	streams, streamsWithoutEndpoints := b.streams.Streams()
-	m := &model.Model{Streams: streams, HostTLS: b.ingresses.HostTLS()}
+	m := &model.Model{Streams: streams, HostTLS: b.ingressHosts.HostTLS()}
 	m.LoginDomains = b.references.loginDomains
 	// Each stage of the build fills in its own part of the model.
 	b.placement.AddTo(m)
@@ -140,32 +140,32 @@ func (b *Builder) collectResult(s *snapshot.Snapshot) *Result {
 	// Compute the statuses of objects. They may depend on further Secrets and ConfigMaps, which must then be read too.
 	report, secrets, configMaps := b.intake.Report(claim.Findings{Problems: problems, Placements: gateways.Placements})
 	return &Result{
-		Model:                 m,
-		Problems:              problems,
-		Served:                b.state.Inputs.Served.Sorted(),
-		ListedClasses:         b.state.Inputs.ListedClasses.All(),
-		Shadowed:              b.state.Inputs.Shadowed.Sorted(),
-		Report:                report,
-		Policies:              b.policies.Statuses(),
-		Providers:             b.policies.Providers(),
-		Leases:                b.placement.Leases,
-		Pools:                 b.placement.MetalLB.Pools,
-		Direct:                direct,
-		RefusedPorts:          gateways.Refused,
-		ForwardedPorts:        gateways.ForwardedTCP,
-		UDPPorts:              gateways.UDP,
-		TakenUDP:              b.placement.TakenUDP,
-		ClosedStreams:         streamsWithoutEndpoints,
-		ExternalNames:         b.upstreams.ExternalNames(),
-		Checks:                b.upstreams.HealthChecks(),
-		Backends:              b.upstreams.Backends(),
-		Ways:                  b.upstreams.Reachability,
-		BackendSecrets:        collection.Union(b.references.peerSecrets, secrets),
-		CertificateSecrets:    b.references.certificateSecrets,
-		Orders:                b.state.CertificateOrders.Sorted,
-		NextCertificateChange: b.certs.NextChange(),
-		ConfigMaps:            collection.Union(b.references.configMaps, configMaps),
-		UnknownRegexes:        b.references.unknownRegexes,
+		Model:                   m,
+		Problems:                problems,
+		ServedObjects:           b.state.Inputs.OurObjects.Sorted(),
+		ListedClasses:           b.state.Inputs.ListedClasses.All(),
+		Shadowed:                b.state.Inputs.ShadowedObjects.Sorted(),
+		Report:                  report,
+		Policies:                b.policies.Statuses(),
+		IdentityProviders:       b.policies.Providers(),
+		Leases:                  b.placement.Leases,
+		Pools:                   b.placement.MetalLB.Pools,
+		DirectReturn:            direct,
+		RefusedPorts:            gateways.Refused,
+		ForwardedTCPPorts:       gateways.ForwardedTCP,
+		UDPPorts:                gateways.ForwardedUDP,
+		TakenUDP:                b.placement.TakenUDP,
+		StreamsWithoutEndpoints: streamsWithoutEndpoints,
+		ExternalNames:           b.upstreams.ExternalNames(),
+		HealthChecks:            b.upstreams.HealthChecks(),
+		Backends:                b.upstreams.Backends(),
+		Reachability:            b.upstreams.Reachability,
+		BackendSecrets:          collection.Union(b.references.peerSecrets, secrets),
+		CertificateSecrets:      b.references.certificateSecrets,
+		CertificateOrders:       b.state.CertificateOrders.Sorted,
+		NextCertificateChange:   b.certs.NextChange(),
+		ConfigMaps:              collection.Union(b.references.configMaps, configMaps),
+		UnvalidatedRegexes:      b.references.unknownRegexes,
 	}
 }
 
@@ -197,7 +197,7 @@ func effectOfFault(f snapshot.Fault) problem.Effect {
 	switch {
 	case f.Warning:
 		return problem.Served
-	case f.LastGood:
+	case f.KeepsLastGood:
 		return problem.LastGood
 	}
 	return problem.LeftOut

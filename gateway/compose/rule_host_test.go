@@ -82,14 +82,14 @@ func (f *routeFixture) put(r *snapshot.HTTPRoute) {
 func (f *routeFixture) build(builder *compose.Builder) *compose.Result {
 	s := f.snapshot
 	r := builder.Build(&s, composetest.Now())
-	if len(r.UnknownRegexes) == 0 {
+	if len(r.UnvalidatedRegexes) == 0 {
 		return r
 	}
 	verdicts := map[string]string{}
-	for _, pattern := range r.UnknownRegexes {
+	for _, pattern := range r.UnvalidatedRegexes {
 		verdicts[pattern] = "" // no compile error
 	}
-	builder.LearnRegexes(verdicts)
+	builder.StoreRegexVerdicts(verdicts)
 	return builder.Build(&s, composetest.Now())
 }
 
@@ -126,7 +126,7 @@ func TestRulesChangeOnePageAndEqualThoseFromScratch(t *testing.T) {
 		want := fixture.build(compose.New(fixture.options))
 		state := encoder.Encode(got.Model)
 		wantState := luastate.NewEncoder().Encode(want.Model)
-		same := func(x, y *luastate.Object) bool { return x.Pointer == y.Pointer && x.Hash == y.Hash }
+		same := func(x, y *luastate.Object) bool { return x.Key == y.Key && x.Hash == y.Hash }
 		if !slices.EqualFunc(state.Objects(), wantState.Objects(), same) || !slices.Equal(got.Problems, want.Problems) {
 			t.Fatalf("step %d differs from a build from scratch:\n%s", step, cmp.Diff(string(composetest.Dump(want)), string(composetest.Dump(got))))
 		}
@@ -150,7 +150,7 @@ func checkHostDecodes(t *testing.T, state luastate.State, hostIndex int, want *m
 	hashByPointer := map[string]string{}
 	bodyByHash := map[string][]byte{}
 	for _, o := range state.Objects() {
-		hashByPointer[o.Pointer] = o.Hash
+		hashByPointer[o.Key] = o.Hash
 		bodyByHash[o.Hash] = o.Body
 	}
 	readByHash := func(hash string) ([]byte, error) { return bodyByHash[hash], nil }
@@ -213,7 +213,7 @@ func TestGlobalRestrictionsApplyToHTTPRoutes(t *testing.T) {
 	source.AnnotationDefaults.Values = map[string]string{"force-ssl-redirect": "true", "enable-modsecurity": "true"}
 	source.GlobalSnippets.Location = "deny 10.1.0.0/16;"
 	fixture.options.Sources[0] = source
-	fixture.options.RuleMaxBodyBytes = 5 << 20
+	fixture.options.HTTPRouteMaxBodyBytes = 5 << 20
 	fixture.options.Firewall.HasModule = true
 	fixture.put(fixture.newRoute("shop", "web", `rules: [{backendRefs: [{name: a, port: 80}]}]`))
 	m := fixture.build(compose.New(fixture.options)).Model

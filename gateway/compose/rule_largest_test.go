@@ -173,7 +173,7 @@ func countEncodedRoutes(t *testing.T, hosts []*model.Host) int {
 	t.Helper()
 	pointers, bodies := map[string]string{}, map[string][]byte{}
 	for _, o := range luastate.NewEncoder().Encode(&model.Model{Hosts: hosts}).Objects() {
-		pointers[o.Pointer] = o.Hash
+		pointers[o.Key] = o.Hash
 		bodies[o.Hash] = o.Body
 	}
 	summary, err := luastate.Summarize(pointers, func(hash string) ([]byte, error) { return bodies[hash], nil })

@@ -19,7 +19,7 @@ func (r *Result) ServicePaths(vips []netip.Addr) []reach.ServicePath {
 	// Collect, for each upstream, the VIPs through which TCP and UDP streams reach it.
 	vipsByUpstream := map[model.UpstreamID][]netip.Addr{}
 	for _, stream := range r.Model.Streams {
-		addresses := r.forwardedAddresses(stream, vips)
+		addresses := r.pathVIPs(stream, vips)
 		for _, b := range stream.AllBackends() {
 			vipsByUpstream[b.Upstream] = append(vipsByUpstream[b.Upstream], addresses...)
 		}
@@ -47,10 +47,10 @@ func (r *Result) ServicePaths(vips []netip.Addr) []reach.ServicePath {
 	return paths
 }
 
-// forwardedAddresses returns the VIP of each path of a TCP or UDP stream. For example, a stream that the kernel forwards from 0.0.0.0:53
+// pathVIPs returns the VIP of each path of a TCP or UDP stream. For example, a stream that the kernel forwards from 0.0.0.0:53
 // yields the zero address and every IPv4 VIP.
-func (r *Result) forwardedAddresses(stream *model.Stream, vips []netip.Addr) []netip.Addr {
-	if r.Direct.Serves(forward.KeyOf(stream)) {
+func (r *Result) pathVIPs(stream *model.Stream, vips []netip.Addr) []netip.Addr {
+	if r.DirectReturn.Serves(forward.KeyOf(stream)) {
 		return nil // With direct server return, the pods see the client IP, from which we cannot probe.
 	}
 	var hostsOwnAddress netip.Addr
@@ -78,7 +78,7 @@ func (r *Result) forwardedAddresses(stream *model.Stream, vips []netip.Addr) []n
 // connectsFromHostAddress reports whether the pods see the host's own address as the source of all connections of a stream. That is the
 // case if a process proxies the stream, or if the kernel masquerades it.
 func (r *Result) connectsFromHostAddress(stream *model.Stream) bool {
-	return !stream.InKernel() || r.Direct.Masquerades(forward.KeyOf(stream))
+	return !stream.KernelCanForward() || r.DirectReturn.Masquerades(forward.KeyOf(stream))
 }
 
 // WithServiceVerdicts returns a copy of the result with a problem for each Service whose probes fail. The problem is only a warning if

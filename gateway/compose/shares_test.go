@@ -50,7 +50,7 @@ func longPaths(prefix string, count, length int) []string {
 func checkHostRecord(t *testing.T, r *Result, name string) string {
 	t.Helper()
 	for _, o := range luastate.NewEncoder().Encode(r.Model).Objects() {
-		if o.Pointer == "host/"+name {
+		if o.Key == "host/"+name {
 			if len(o.Body) > luastate.MaxValueBytes {
 				t.Errorf("the record of %s has %d bytes: the proxy takes none of its changes any more", name, len(o.Body))
 			}
@@ -145,8 +145,8 @@ func TestAHostNeverGrowsTooLarge(t *testing.T) {
 			builder := New(Options{Sources: ourIngresses()})
 			build := func(shop *snapshot.Ingress) (*Result, *model.Host) {
 				r := builder.Build(snapshotWithIngresses(append(slices.Clone(c.greedyIngresses), shop, site)...), testNow)
-				if len(r.UnknownRegexes) > 0 {
-					t.Fatalf("the regex %q unexpectedly needs validation", r.UnknownRegexes[0])
+				if len(r.UnvalidatedRegexes) > 0 {
+					t.Fatalf("the regex %q unexpectedly needs validation", r.UnvalidatedRegexes[0])
 				}
 				checkHostRecord(t, r, host)
 				return r, r.Model.Hosts[0]
@@ -186,17 +186,17 @@ func buildAcceptingRegexes(b *Builder, s *snapshot.Snapshot) *Result {
 }
 
 // buildValidatingRegexes builds a snapshot. validate stands in for the proxy, and returns the error for a regex, or "".
-// The builder cannot validate every regex itself. It lists such regexes in UnknownRegexes, and needs a second build with the results.
+// The builder cannot validate every regex itself. It lists such regexes in UnvalidatedRegexes, and needs a second build with the results.
 func buildValidatingRegexes(b *Builder, s *snapshot.Snapshot, validate func(pattern string) string) *Result {
 	r := b.Build(s, testNow)
-	if len(r.UnknownRegexes) == 0 {
+	if len(r.UnvalidatedRegexes) == 0 {
 		return r
 	}
 	verdicts := map[string]string{}
-	for _, pattern := range r.UnknownRegexes {
+	for _, pattern := range r.UnvalidatedRegexes {
 		verdicts[pattern] = validate(pattern)
 	}
-	b.LearnRegexes(verdicts)
+	b.StoreRegexVerdicts(verdicts)
 	return b.Build(s, testNow)
 }
 
@@ -385,10 +385,10 @@ func TestEndpointLimitIsSharedFairly(t *testing.T) {
 	r = builder.Build(newSnapshot(40_000, "$host"), testNow)
 	for _, o := range luastate.NewEncoder().Encode(r.Model).Objects() {
 		if len(o.Body) > luastate.MaxValueBytes {
-			t.Errorf("%s has %d bytes, which exceeds the limit of a record", o.Pointer, len(o.Body))
+			t.Errorf("%s has %d bytes, which exceeds the limit of a record", o.Key, len(o.Body))
 		}
-		if strings.HasPrefix(o.Pointer, "upstream/n/") && len(o.Body) < luastate.MaxValueBytes*3/4 {
-			t.Errorf("%s has %d bytes, want at least three quarters of the limit", o.Pointer, len(o.Body))
+		if strings.HasPrefix(o.Key, "upstream/n/") && len(o.Body) < luastate.MaxValueBytes*3/4 {
+			t.Errorf("%s has %d bytes, want at least three quarters of the limit", o.Key, len(o.Body))
 		}
 	}
 }

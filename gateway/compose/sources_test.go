@@ -69,7 +69,7 @@ func TestObjectsOfTwoKindsShareAName(t *testing.T) {
 	// want lists the served Ingresses, the served Routes, and then each path with the kind of object that serves it.
 	expect := func(r *Result, want string) {
 		t.Helper()
-		got := fmt.Sprint(r.Served["Ingress"], r.Served["Route"])
+		got := fmt.Sprint(r.ServedObjects["Ingress"], r.ServedObjects["Route"])
 		for _, route := range r.Model.Hosts[0].Routes {
 			got += " " + route.Match.Path.Value + "=" + cmp.Or(route.Unavailable, route.Source.Kind)
 		}

@@ -30,7 +30,7 @@ func (c Combination) Add(blocks []Block) Combination {
 func AttachedBy(ref claim.PolicyRef, blocks []Block) []Block {
 	blocks = slices.Clone(blocks)
 	var owner filter.Owner
-	switch ref.By.Kind {
+	switch ref.Referrer.Kind {
 	case "": // no object has the reference, so it is in headgate.yaml
 		owner = filter.OwnerConfiguration
 	case "Gateway":

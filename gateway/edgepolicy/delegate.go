@@ -58,7 +58,7 @@ func readDelegations(block *filter.Block, list []Delegation) {
 				entry.Refuse(".paths", "%s is there with and without its last slash; write it once", problem.Quote(rawPath))
 			}
 			paths[prefix] = d.Paths[rawPath]
-			checkNamespaces(entry.At(".paths[%s]", problem.Quote(rawPath)), d.Paths[rawPath])
+			validateNamespaces(entry.At(".paths[%s]", problem.Quote(rawPath)), d.Paths[rawPath])
 		}
 		d.Paths = paths
 	}

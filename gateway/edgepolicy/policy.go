@@ -74,7 +74,7 @@ func Read(object *snapshot.EdgePolicy, kinds []filter.Kind) *Policy {
 			continue
 		}
 		p.readBlock(kind, spec[name])
-		if isCheck := kind.Access != filter.Open; isCheck {
+		if isCheck := kind.Access != filter.NeverRestricts; isCheck {
 			accessFields[name] = spec[name]
 		}
 	}
@@ -156,7 +156,7 @@ func refuseTargets(block *filter.Block, spec map[string]any) {
 // readBlock lets a kind of filter parse its block of the spec, such as spec.cache, and adds the result to the policy.
 func (p *Policy) readBlock(kind *filter.Kind, rawValue any) {
 	block := filter.NewBlock(&p.Meta, "spec."+kind.Policy.Name)
-	isCheck := kind.Access != filter.Open
+	isCheck := kind.Access != filter.NeverRestricts
 	if isCheck {
 		block.Origin.Except = p.Exceptions // each check carries the policy's exceptions to nginx
 	}
@@ -170,7 +170,7 @@ func (p *Policy) readBlock(kind *filter.Kind, rawValue any) {
 // unknown clients (deny-list), and a check that admits only known clients (login, allow-list).
 func strengthOf(kind *filter.Kind, block *filter.Block) claim.Strength {
 	switch {
-	case kind.Access == filter.Open:
+	case kind.Access == filter.NeverRestricts:
 		return claim.Unchecked
 	case kind.AdmitsAll:
 		return claim.Limits
@@ -201,7 +201,7 @@ func (p *Policy) validateOutsideSpec() {
 }
 
 func (p *Policy) validateCommonFields(block *filter.Block) {
-	checkNamespaces(block.At(".shareWith"), p.ShareWith)
+	validateNamespaces(block.At(".shareWith"), p.ShareWith)
 	readDelegations(block, p.Delegate)
 	block.CheckMaxLength(".except", len(p.Except), maxExceptions)
 	for i, exception := range p.Except {
@@ -209,7 +209,7 @@ func (p *Policy) validateCommonFields(block *filter.Block) {
 	}
 }
 
-func checkNamespaces(block *filter.Block, patterns []string) {
+func validateNamespaces(block *filter.Block, patterns []string) {
 	block.CheckMaxLength("", len(patterns), maxNamespaces)
 	for i, pattern := range patterns {
 		if !IsNamespacePattern(pattern) {

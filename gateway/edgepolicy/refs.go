@@ -25,7 +25,7 @@ var policyName = regexp.MustCompile(`^(?:([a-z0-9-]{1,63})/)?([a-z0-9][a-z0-9.-]
 // ParseRef parses a reference to an EdgePolicy, written as "name" or "namespace/name". referrer and field say where the text was found.
 // For malformed text it returns a reference with Invalid set, so that the referrer fails closed instead of losing its protection.
 func ParseRef(referrer claim.Key, field, text string) claim.PolicyRef {
-	ref := claim.PolicyRef{By: referrer, Field: field}
+	ref := claim.PolicyRef{Referrer: referrer, Field: field}
 	if parts := policyName.FindStringSubmatch(text); parts != nil {
 		ref.Key = claim.Ref{Namespace: parts[1], Name: parts[2]}.In(referrer.Namespace) // The namespace defaults to the referrer's.
 	} else {
@@ -39,7 +39,7 @@ func ParseRef(referrer claim.Key, field, text string) claim.PolicyRef {
 func RefsFromAnnotations(referrer claim.Key, objectAnnotations map[string]string) (refs []claim.PolicyRef) {
 	for name := range objectAnnotations {
 		if Misspelled(name) && strings.TrimSpace(objectAnnotations[name]) != "" {
-			refs = append(refs, claim.PolicyRef{By: referrer, Field: annotations.Field(name), Invalid: fmt.Sprintf(
+			refs = append(refs, claim.PolicyRef{Referrer: referrer, Field: annotations.Field(name), Invalid: fmt.Sprintf(
 				"annotation %s is unknown; write %s", problem.Quote(name), snapshot.PoliciesAnnotation)})
 		}
 	}
@@ -51,7 +51,7 @@ func RefsFromAnnotations(referrer claim.Key, objectAnnotations map[string]string
 	field := annotations.Field(snapshot.PoliciesAnnotation)
 	if n := strings.Count(list, ",") + 1; n > maxRefs {
 		return append(refs, claim.PolicyRef{
-			By: referrer, Field: field, Invalid: fmt.Sprintf("the annotation names %d policies; write at most %d", n, maxRefs),
+			Referrer: referrer, Field: field, Invalid: fmt.Sprintf("the annotation names %d policies; write at most %d", n, maxRefs),
 		})
 	}
 	for text := range strings.SplitSeq(list, ",") {
@@ -63,7 +63,7 @@ func RefsFromAnnotations(referrer claim.Key, objectAnnotations map[string]string
 // MisplacedRef returns an invalid reference for an object that has the policies annotation outside of metadata.annotations.
 func MisplacedRef(referrer claim.Key, field string) claim.PolicyRef {
 	return claim.PolicyRef{
-		By: referrer, Field: field, Invalid: snapshot.PoliciesAnnotation + " has no effect here; move it to metadata.annotations",
+		Referrer: referrer, Field: field, Invalid: snapshot.PoliciesAnnotation + " has no effect here; move it to metadata.annotations",
 	}
 }
 
@@ -96,8 +96,8 @@ type Default struct {
 	// Replaces lists the access control settings of other gateway products that this policy replaces, such as a Traefik Middleware.
 	// A fingerprint identifies the content of each replaced setting. If Replaces is set, Policy may be empty.
 	Replaces []claim.Replaced `json:"Replaces,omitempty"`
-	// WhereNamed selects the objects that reference an item of Replaces. It is an alternative to Namespaces and Targets.
-	WhereNamed bool `json:"WhereNamed,omitempty"`
+	// AppliesWhereReferenced selects the objects that reference an item of Replaces. It is an alternative to Namespaces and Targets.
+	AppliesWhereReferenced bool `json:"WhereNamed,omitempty"`
 }
 
 // Ref returns the policy reference that is added to each selected object.
@@ -107,7 +107,7 @@ func (d Default) Ref() claim.PolicyRef {
 
 // AppliesIn reports whether the entry selects all Ingresses and routes in the namespace.
 func (d Default) AppliesIn(namespace string) bool {
-	if d.WhereNamed || len(d.Targets) > 0 { // The entry selects individual objects.
+	if d.AppliesWhereReferenced || len(d.Targets) > 0 { // The entry selects individual objects.
 		return false
 	}
 	return len(d.Namespaces) == 0 || matchesAny(d.Namespaces, namespace)

@@ -33,17 +33,17 @@ func (s Settings) Add(name, value, defaultValue string) Settings {
 	return append(s, Setting{Name: name, Value: value, Default: value == defaultValue})
 }
 
-// Derived appends a value that headgate computes. It is marked as a default, so it is only reported when it changes.
-func (s Settings) Derived(name, value string) Settings {
+// AddComputed appends a value that headgate computes. It is marked as a default, so it is only reported when it changes.
+func (s Settings) AddComputed(name, value string) Settings {
 	return append(s, Setting{Name: name, Value: value, Default: true})
 }
 
 // HashPrefix starts the digest that replaces a secret key.
 const HashPrefix = "sha256:"
 
-// Secret appends a setting whose value is never shown. A value without HashPrefix is replaced by a fixed mark,
+// AddSecret appends a setting whose value is never shown. A value without HashPrefix is replaced by a fixed mark,
 // so its changes are not detected either.
-func (s Settings) Secret(name, hash string) Settings {
+func (s Settings) AddSecret(name, hash string) Settings {
 	if hash != "" && !strings.HasPrefix(hash, HashPrefix) {
 		hash = redact.Mark
 	}

@@ -64,19 +64,19 @@ type World interface {
 	OptionalConfigMap(claim.Ref, claim.Setting) (*snapshot.ConfigMap, error)
 	// Backend returns the upstream of a port of a Service.
 	Backend(claim.Callee) (model.UpstreamID, error)
-	// FirstPort returns the upstream of a Service's first TCP port. If there is none, it reports a warning and returns "".
+	// UpstreamOfFirstPort returns the upstream of a Service's first TCP port. If there is none, it reports a warning and returns "".
 	// protected means that requests which the gateway has denied must not reach the Service, not even to fetch an error page. That is
 	// the case if the Service, or the target of its ExternalName, is the backend of this path or of a path with access control.
-	FirstPort(snapshot.Key, claim.Setting) (id model.UpstreamID, protected bool)
-	// Remote finds the upstream behind a URL, such as auth-url. If this gateway itself serves the URL, the result tells the proxy to
+	UpstreamOfFirstPort(snapshot.Key, claim.Setting) (id model.UpstreamID, protected bool)
+	// ResolveRemoteURL finds the upstream behind a URL, such as auth-url. If this gateway itself serves the URL, the result tells the proxy to
 	// call that route internally. The problems are not reported yet, so that the caller can add to their messages.
-	Remote(*claim.URL, claim.Setting) (model.Remote, []problem.Problem, error)
-	// Server finds the upstream that an ordinary client would reach with a URL. It uses TLS even if this gateway serves the URL.
+	ResolveRemoteURL(*claim.URL, claim.Setting) (model.Remote, []problem.Problem, error)
+	// IdentityProviderUpstream finds the upstream that an ordinary client would reach with a URL. It uses TLS even if this gateway serves the URL.
 	// Any problem other than a warning means that the server cannot be used. The caller reports the problems.
-	Server(*claim.URL, claim.Setting) (model.UpstreamID, []problem.Problem)
-	// OwnListener is for a URL such as https://login.shop.test, whose hostname does not exist in DNS and whose port is one of the
+	IdentityProviderUpstream(*claim.URL, claim.Setting) (model.UpstreamID, []problem.Problem)
+	// OwnListenerUpstream is for a URL such as https://login.shop.test, whose hostname does not exist in DNS and whose port is one of the
 	// gateway's. It returns an upstream that leads to the HTTPS listener of this edge host. For any other URL, it returns "".
-	OwnListener(*claim.URL) model.UpstreamID
+	OwnListenerUpstream(*claim.URL) model.UpstreamID
 	// Provider returns the data that the daemon has fetched from an identity provider, or nil.
 	Provider(id string) *snapshot.Provider
 
@@ -87,10 +87,10 @@ type World interface {
 	// The name must begin with a prefix that the filter declares in Kind.Shared.
 	// value is only called if no other route has shared that name yet.
 	Share(name string, value func() any)
-	// ShareClients pushes a list of client IPs to the proxy and returns its name. It returns "" for nil.
-	ShareClients(*model.IPAllowList) string
-	// Tune overrides proxy settings of Env.Route, such as its timeouts.
-	Tune(*claim.Proxying)
+	// ShareAllowList pushes a list of client IPs to the proxy and returns its name. It returns "" for nil.
+	ShareAllowList(*model.IPAllowList) string
+	// SetProxySettings overrides proxy settings of Env.Route, such as its timeouts.
+	SetProxySettings(*claim.Proxying)
 	Report(problem.Problem)
 }
 
@@ -135,9 +135,9 @@ type memoized struct {
 	err   error
 }
 
-// Once returns the result of parse, and caches it for this version of the object. If the result also depends on something else, such as
+// ParseOnce returns the result of parse, and caches it for this version of the object. If the result also depends on something else, such as
 // the format in which a Secret is parsed, pass that as variant, which must be comparable. parse must not use the Env.
-func Once[T any](e *Env, object snapshot.Object, variant any, parse func() (T, error)) (T, error) {
+func ParseOnce[T any](e *Env, object snapshot.Object, variant any, parse func() (T, error)) (T, error) {
 	key := memoKey{object: object, variant: variant}
 	if _, known := e.Memo[key]; !known {
 		value, err := parse()

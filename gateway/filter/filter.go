@@ -62,9 +62,9 @@ type BodyReader interface {
 	ReadsBody() bool
 }
 
-// Hasher is a policy Filter that may verify passwords. Hashing needs nginx's thread pool, which is otherwise not set up for
+// PasswordHasher is a policy Filter that may verify passwords. Hashing needs nginx's thread pool, which is otherwise not set up for
 // Gateway API routes.
-type Hasher interface {
+type PasswordHasher interface {
 	HashesPasswords() bool
 }
 
@@ -78,33 +78,33 @@ const (
 	// MayRestrict marks a filter that is an access check only with certain values, such as an nginx snippet that contains "deny".
 	// The filter must then add those values to Claim.AccessFingerprint, so that headgate notices when an edit changes who has access.
 	MayRestrict
-	// Open marks a filter that is not an access check.
-	Open
+	// NeverRestricts marks a filter that is not an access check.
+	NeverRestricts
 )
 
 // Kind describes one type of Filter.
 type Kind struct {
-	// Zero is an empty value of the filter's struct, which identifies its Go type.
-	Zero   Filter
-	Access Access
+	// Prototype is an empty value of the filter's struct, which identifies its Go type.
+	Prototype Filter
+	Access    Access
 	// AdmitsAll marks an access check that every client can pass, such as a rate limit. It cannot substitute for a check such as a login.
 	AdmitsAll bool
 
 	// Module is the Lua module that runs the filter, relative to lua/headgate/filter. It is "" for a filter that only changes the
 	// route's nginx settings, such as compression.
 	Module string
-	// Skippable matters if an authentication server is itself behind this gateway. The proxy's calls to that server then go through
+	// SkippableInAuthCalls matters if an authentication server is itself behind this gateway. The proxy's calls to that server then go through
 	// the server's route, and may skip this filter there.
-	Skippable bool
-	// Ignored lists the JSON fields of an access check that do not affect who is admitted.
-	Ignored []string
+	SkippableInAuthCalls bool
+	// FieldsIrrelevantToAccess lists the JSON fields of an access check that do not affect who is admitted.
+	FieldsIrrelevantToAccess []string
 
 	// Annotations declares the filter's Ingress annotations. After they are parsed, Ingress is called to add the filter
 	// if they enable it. Both may be nil.
 	Annotations []annotations.Annotation
 	Ingress     func(*Ingress)
-	// Proofs documents the compatibility of these annotations with ingress-nginx.
-	Proofs []Proof
+	// CompatibilityNotes documents the compatibility of these annotations with ingress-nginx.
+	CompatibilityNotes []CompatibilityNote
 	// GatewayAPI parses the filter from a rule of a Gateway API route. It is unset if Gateway API has no such filter.
 	GatewayAPI RuleReader
 	// Policy parses the filter's block of an EdgePolicy, such as spec.cache. It is unset if there is no such block.
@@ -117,19 +117,19 @@ type Kind struct {
 }
 
 // Name returns the filter's key in the pushed JSON.
-func (k *Kind) Name() string { return k.Zero.Kind() }
+func (k *Kind) Name() string { return k.Prototype.Kind() }
 
 // Shared is a type of value that is pushed once for all routes that name it. Its fields use the struct tag "show" like a Filter's.
 type Shared struct {
 	// Prefix begins the names of the values. The rest is a hash of the content.
-	Prefix string
-	Zero   Describer // an empty value, which identifies the Go type
+	Prefix    string
+	Prototype Describer // an empty value, which identifies the Go type
 	// ShowName allows showing the names to users. Leave it unset if the hash would help to guess a secret in the content.
 	ShowName bool
 }
 
-// Proof says how some annotations differ from those of ingress-nginx. The first entry that matches an annotation applies to it.
-type Proof struct {
+// CompatibilityNote says how some annotations differ from those of ingress-nginx. The first entry that matches an annotation applies to it.
+type CompatibilityNote struct {
 	Names      string // space-separated patterns for annotation names, such as "limit-rate*"
 	Test       string // the test that covers the annotations
 	Difference string // "" if they behave the same

@@ -60,7 +60,7 @@ func TestOnceCachesByObjectAndVariant(t *testing.T) {
 	}
 	expectCall := func(object snapshot.Object, variant string, want int) {
 		t.Helper()
-		if got, _ := Once(env, object, variant, parse); got != want {
+		if got, _ := ParseOnce(env, object, variant, parse); got != want {
 			t.Errorf("got the result of call %d, want that of call %d", got, want)
 		}
 	}

@@ -42,7 +42,7 @@ func (in *Ingress) Read(kinds []Kind) {
 			kind.Ingress(in)
 		}
 		added := in.Filters.List[before:]
-		mayRestrictAccess := kind.Access != Open
+		mayRestrictAccess := kind.Access != NeverRestricts
 		// Even then, the added filters are no access checks if they all report that their settings make them optional.
 		if mayRestrictAccess && !model.AllOptional(added) {
 			in.Filters.Checks = append(in.Filters.Checks, added...)

@@ -95,7 +95,7 @@ func (r *Reader) classify(kind, name, value string) (Finding, bool) {
 		if isEnforcedOnIngresses {
 			canonicalName = product.AnnotationPrefixes[0] + shortName
 		}
-		isSnippet := product.ListsAnnotation(product.Snippets, canonicalName)                // raw nginx configuration
+		isSnippet := product.ListsAnnotation(product.SnippetAnnotations, canonicalName)      // raw nginx configuration
 		limitsExposure := product.ListsAnnotation(product.WarningAnnotations, canonicalName) // for example, a private load balancer
 		restrictsAccess := product.ListsAnnotation(product.Annotations, canonicalName)       // for example, a login
 		if !isSnippet && !limitsExposure && !restrictsAccess {
@@ -105,7 +105,7 @@ func (r *Reader) classify(kind, name, value string) (Finding, bool) {
 		if enforced || allowsEveryone(name, value) {
 			return Finding{}, false
 		}
-		if limitsExposure && isPublic(value) {
+		if limitsExposure && selectsPublicEndpoint(value) {
 			return Finding{}, false
 		}
 		f := Finding{Description: describeAnnotation(name, product.Name)}
@@ -161,8 +161,8 @@ func allowsEveryone(name, value string) bool {
 	return isSwitch && strings.EqualFold(value, "false")
 }
 
-// isPublic reports whether a value selects a public load balancer, or a Traefik entry point that is usually public, such as "web".
-func isPublic(value string) bool {
+// selectsPublicEndpoint reports whether a value selects a public load balancer, or a Traefik entry point that is usually public, such as "web".
+func selectsPublicEndpoint(value string) bool {
 	// "false" is the value of a switch that would otherwise make the load balancer internal.
 	public := strings.Fields("false external internet-facing loadbalancer web websecure http https")
 	return slices.ContainsFunc(strings.Split(strings.ToLower(value), ","), func(word string) bool {
@@ -185,5 +185,5 @@ func snippetRestrictsAccess(in snippet.Ingress) bool {
 		return false
 	}
 	failsClosed := slices.ContainsFunc(result.Findings, func(f snippet.Finding) bool { return f.FailsClosed })
-	return result.Rules.Restricts || failsClosed
+	return result.Rules.RestrictsAccess || failsClosed
 }

@@ -27,8 +27,8 @@ const maxChainMembers = 32
 
 // Objects is an immutable index of the "foreign" objects in a snapshot: the policies and filters of other gateway products.
 type Objects struct {
-	byKind map[string][]*snapshot.ForeignPolicy
-	unread []snapshot.Unread // the kinds that could not be listed, with the reason
+	byKind          map[string][]*snapshot.ForeignPolicy
+	unreadableKinds []snapshot.Unread // the kinds that could not be listed, with the reason
 	// byKey may have two objects for a key, because Traefik 2 serves its kinds in two API groups.
 	byKey map[claim.Key][]*snapshot.ForeignPolicy
 	// byTraefikName may have several objects for a name, because both shop/api-auth and shop-api/auth become "shop-api-auth".
@@ -41,7 +41,7 @@ type kindAndTraefikName struct{ kind, name string }
 // NewObjects indexes the foreign objects of a snapshot.
 func NewObjects(s *snapshot.Snapshot) *Objects {
 	o := &Objects{
-		byKind: s.ForeignPolicies, unread: s.Unread,
+		byKind: s.ForeignPolicies, unreadableKinds: s.UnreadableKinds,
 		byKey: map[claim.Key][]*snapshot.ForeignPolicy{}, byTraefikName: map[kindAndTraefikName][]claim.Key{},
 	}
 	for _, kind := range slices.Sorted(maps.Keys(s.ForeignPolicies)) {
@@ -109,7 +109,7 @@ func decodeManifest(kind snapshot.Kind, manifest map[string]any) (snapshot.Objec
 
 // Update returns the index for a newer snapshot. If nothing has changed, it returns the receiver. The receiver may be nil.
 func (o *Objects) Update(s *snapshot.Snapshot) (next *Objects, changed bool) {
-	if o != nil && slices.Equal(o.unread, s.Unread) && maps.EqualFunc(o.byKind, s.ForeignPolicies, slices.Equal) {
+	if o != nil && slices.Equal(o.unreadableKinds, s.UnreadableKinds) && maps.EqualFunc(o.byKind, s.ForeignPolicies, slices.Equal) {
 		return o, false
 	}
 	return NewObjects(s), true
@@ -121,7 +121,7 @@ func (o *Objects) Update(s *snapshot.Snapshot) (next *Objects, changed bool) {
 // in "h0.h1.h2". Verify only requires every current hash to be in that list. So it rejects a changed member, but accepts a deleted one,
 // which is what happens when the old product is uninstalled.
 func (o *Objects) Fingerprint(object string) string {
-	parts := o.fingerprintParts(claim.ParseTarget(object).Object)
+	parts := o.currentHashes(claim.ParseTarget(object).Object)
 	if len(parts) == 0 {
 		return Unchecked
 	}
@@ -140,8 +140,8 @@ func shortHash(texts ...string) string {
 	return "f" + hex.EncodeToString(sum[:8])[1:]
 }
 
-// fingerprintParts returns the hashes of an object and, recursively, of its chain members. It returns nil if the object does not exist.
-func (o *Objects) fingerprintParts(object claim.Key) []string {
+// currentHashes returns the hashes of an object and, recursively, of its chain members. It returns nil if the object does not exist.
+func (o *Objects) currentHashes(object claim.Key) []string {
 	// A Traefik IngressRoute has one hash for each of its routes.
 	if object.Kind == snapshot.KindIngressRoute {
 		return hashesOf(o.rulesOfIngressRoute(object))
@@ -186,14 +186,14 @@ func appendUnique[T comparable](list []T, more ...T) []T {
 // A deleted object is accepted, so that its replacement keeps working after the old product has been uninstalled.
 func (o *Objects) Verify(confirmed claim.Fingerprints) string {
 	for _, replaced := range confirmed.List() {
-		if why := o.verifyObject(replaced); why != "" {
+		if why := o.whyNotConfirmed(replaced); why != "" {
 			return why
 		}
 	}
 	return ""
 }
 
-func (o *Objects) verifyObject(replaced claim.Replaced) string {
+func (o *Objects) whyNotConfirmed(replaced claim.Replaced) string {
 	if replaced.Fingerprint == Unchecked {
 		return ""
 	}
@@ -202,9 +202,9 @@ func (o *Objects) verifyObject(replaced claim.Replaced) string {
 		return fmt.Sprintf("%s cannot be read (%s); apply the output of 'headgate rbac', or write fingerprint: %s for it in headgate.yaml",
 			name, why, Unchecked)
 	}
-	parts := o.fingerprintParts(replaced.Object)
-	confirmed := strings.Split(replaced.Fingerprint, ".")
-	isUnconfirmed := func(part string) bool { return !slices.Contains(confirmed, part) }
+	parts := o.currentHashes(replaced.Object)
+	confirmedHashes := strings.Split(replaced.Fingerprint, ".")
+	isUnconfirmed := func(part string) bool { return !slices.Contains(confirmedHashes, part) }
 	memberCount := len(parts) - 1 // the first part is the hash of the chain itself
 	// The parts of an IngressRoute stand for its routes, whose number is not limited.
 	isChainTooLong := memberCount > maxChainMembers && replaced.Object.Kind != snapshot.KindIngressRoute
@@ -224,7 +224,7 @@ func (o *Objects) verifyObject(replaced claim.Replaced) string {
 // whyUnreadable returns the error that prevents headgate from knowing the object's state, or "" if there is none.
 // If the API server is only failing, the last known version is trusted, so that a control plane outage does not block any traffic.
 func (o *Objects) whyUnreadable(object claim.Key) string {
-	for _, u := range o.unread {
+	for _, u := range o.unreadableKinds {
 		// u.Kind includes the API group, as in "Middleware.traefik.io".
 		if !strings.HasPrefix(u.Kind, object.Kind+".") {
 			continue

@@ -38,16 +38,16 @@ type Edits struct {
 	// Problems holds warnings about objects of the old gateway that headgate does not serve.
 	Problems []problem.Problem
 
-	// outdated maps each copy whose original has changed to the reference that makes it fail closed; see FailClosedRefs.
-	outdated map[claim.Key]claim.PolicyRef
-	// unserved lists, by namespace, the access rules of the old gateway that no copy enforces.
-	unserved map[string][]unservedCheck
-	// copies maps each copy to its first original, from which its routing rules were converted.
-	copies map[claim.Key]claim.Key
+	// outdatedCopies maps each copy whose original has changed to the reference that makes it fail closed; see FailClosedRefs.
+	outdatedCopies map[claim.Key]claim.PolicyRef
+	// unenforcedRules lists, by namespace, the access rules of the old gateway that no copy enforces.
+	unenforcedRules map[string][]unenforcedRule
+	// originalByCopy maps each copy to its first original, from which its routing rules were converted.
+	originalByCopy map[claim.Key]claim.Key
 }
 
-// unservedCheck is an access rule of the old gateway that may reject clients, and that headgate does not enforce.
-type unservedCheck struct {
+// unenforcedRule is an access rule of the old gateway that may reject clients, and that headgate does not enforce.
+type unenforcedRule struct {
 	object claim.Key // the object that has the rule
 	hosts  []string  // empty for all hosts
 	why    string
@@ -55,26 +55,26 @@ type unservedCheck struct {
 
 // HasSameEffect reports whether FailClosedRefs returns the same results for e and other.
 func (e Edits) HasSameEffect(other Edits) bool {
-	if !maps.Equal(e.outdated, other.outdated) || !reflect.DeepEqual(e.unserved, other.unserved) {
+	if !maps.Equal(e.outdatedCopies, other.outdatedCopies) || !reflect.DeepEqual(e.unenforcedRules, other.unenforcedRules) {
 		return false
 	}
 	// FailClosedRefs needs the originals of the copies only if there are unenforced rules.
-	return len(e.unserved) == 0 || maps.Equal(e.copies, other.copies)
+	return len(e.unenforcedRules) == 0 || maps.Equal(e.originalByCopy, other.originalByCopy)
 }
 
 // FailClosedRefs returns nil if no edit affects the object. Otherwise it returns a policy reference that names no policy, and only
 // carries a reason in UnappliedEdit. Like a reference to a missing policy, it makes the object fail closed.
 // Only copies and adopted Ingresses (of a class that headgate has taken over) can be affected.
 func (e Edits) FailClosedRefs(object *claim.Claim) []claim.PolicyRef {
-	if ref, found := e.outdated[object.Key()]; found {
+	if ref, found := e.outdatedCopies[object.Key()]; found {
 		return []claim.PolicyRef{ref}
 	}
-	original, isCopy := e.copies[object.Key()]
+	original, isCopy := e.originalByCopy[object.Key()]
 	isAdopted := object.ListedClass != ""
 	if !isAdopted && !isCopy {
 		return nil
 	}
-	for _, rule := range e.unserved[object.Meta.Namespace] {
+	for _, rule := range e.unenforcedRules[object.Meta.Namespace] {
 		// Suppose that an Ingress with a login gains the path /api. That counts as a new rule. But the login applies to all paths of the
 		// Ingress, so its own copy has it already, and can stay open. Only the other objects on the host might serve /api without it.
 		if rule.object == original && original.Kind == "Ingress" {
@@ -88,7 +88,7 @@ func (e Edits) FailClosedRefs(object *claim.Claim) []claim.PolicyRef {
 }
 
 // appliesToHost reports whether the rule's hosts overlap with the host. Either side may be a wildcard such as "*.example.com".
-func (u unservedCheck) appliesToHost(host claim.Host) bool {
+func (u unenforcedRule) appliesToHost(host claim.Host) bool {
 	matches := func(pattern, name string) bool {
 		if suffix, isWildcard := strings.CutPrefix(pattern, "*"); isWildcard {
 			return strings.HasSuffix(name, suffix)
@@ -114,9 +114,9 @@ type editDetector struct {
 	Edits                                 // the result
 	*Originals                            // computes the access rules of the originals
 	rules      map[claim.Key][]accessRule // a cache of rulesOf
-	// covered holds, for each original, the hashes of the access rules that a copy or headgate.yaml already handles.
+	// coveredHashes holds, for each original, the hashes of the access rules that a copy or headgate.yaml already handles.
 	// The special hash Unchecked covers all rules of the object.
-	covered map[claim.Key]map[string]bool
+	coveredHashes map[claim.Key]map[string]bool
 }
 
 // DetectEdits compares the copies with their originals, and looks for objects of the old gateway that have no copy.
@@ -124,9 +124,9 @@ type editDetector struct {
 func DetectEdits(s *snapshot.Snapshot, objects *Objects, entries []edgepolicy.Default) Edits {
 	d := &editDetector{
 		Edits: Edits{
-			outdated: map[claim.Key]claim.PolicyRef{}, unserved: map[string][]unservedCheck{}, copies: map[claim.Key]claim.Key{},
+			outdatedCopies: map[claim.Key]claim.PolicyRef{}, unenforcedRules: map[string][]unenforcedRule{}, originalByCopy: map[claim.Key]claim.Key{},
 		},
-		Originals: NewOriginals(s, objects), rules: map[claim.Key][]accessRule{}, covered: map[claim.Key]map[string]bool{},
+		Originals: NewOriginals(s, objects), rules: map[claim.Key][]accessRule{}, coveredHashes: map[claim.Key]map[string]bool{},
 	}
 	// First collect the rules that are covered, by headgate.yaml and by the copies. This also finds the outdated copies.
 	for _, entry := range entries {
@@ -138,18 +138,18 @@ func DetectEdits(s *snapshot.Snapshot, objects *Objects, entries []edgepolicy.De
 		kind, _ := snapshot.KindNamed(name)
 		for route := range kind.All(s) {
 			key := claim.Key{Kind: name, Key: route.Metadata().Key}
-			d.checkCopy(key, route.(snapshot.Route).Marked().Annotations)
+			d.checkCopy(key, route.(snapshot.Route).LabelsAndAnnotations().Annotations)
 		}
 	}
 	// Then find the rules that nothing covers: in the converted Ingresses and routes, and in Traefik's own objects.
 	byName := func(a, b claim.Key) int { return cmp.Or(cmp.Compare(a.Kind, b.Kind), a.Compare(b.Key)) }
-	for _, key := range slices.SortedFunc(maps.Keys(d.covered), byName) {
+	for _, key := range slices.SortedFunc(maps.Keys(d.coveredHashes), byName) {
 		if isIngressGatewayOrRoute(key.Kind) && key.Kind != "Gateway" {
-			d.recordUnserved(key, d.cachedRules(key), convertAgain)
+			d.recordUncovered(key, d.cachedRules(key), convertAgain)
 		}
 	}
 	for _, key := range slices.SortedFunc(maps.Keys(objects.byKey), byName) {
-		d.checkForeign(key, objects.byKey[key][0]) // A key can have a second object, because Traefik 2 has two API groups.
+		d.checkTraefikObject(key, objects.byKey[key][0]) // A key can have a second object, because Traefik 2 has two API groups.
 	}
 	if why := d.whyUnreadable(claim.Key{Kind: snapshot.KindIngressRoute}); why != "" {
 		const noField = ""
@@ -162,12 +162,12 @@ func DetectEdits(s *snapshot.Snapshot, objects *Objects, entries []edgepolicy.De
 
 // markCovered records the rules in a fingerprint, which is a dot-separated list of hashes, as covered.
 func (d *editDetector) markCovered(r claim.Replaced) {
-	if d.covered[r.Object] == nil {
-		d.covered[r.Object] = map[string]bool{}
+	if d.coveredHashes[r.Object] == nil {
+		d.coveredHashes[r.Object] = map[string]bool{}
 	}
 	for hash := range strings.SplitSeq(r.Fingerprint, ".") {
 		if hash != "" {
-			d.covered[r.Object][hash] = true
+			d.coveredHashes[r.Object][hash] = true
 		}
 	}
 }
@@ -192,7 +192,7 @@ func (d *editDetector) checkCopy(route claim.Key, annotations map[string]string)
 		}
 		return
 	}
-	d.copies[route] = originals[0].Object
+	d.originalByCopy[route] = originals[0].Object
 	// Iterate backwards, so that the message of the first changed original wins.
 	for _, original := range slices.Backward(originals) {
 		if original.Object.Namespace == route.Namespace || original.Object.Kind == snapshot.KindTLSOption {
@@ -200,7 +200,7 @@ func (d *editDetector) checkCopy(route claim.Key, annotations map[string]string)
 		}
 		if ref := d.checkOriginal(original); ref.UnappliedEdit != "" {
 			ref.UnappliedEdit += "; or detach this copy by removing its annotation " + OriginalsAnnotation
-			d.outdated[route] = ref
+			d.outdatedCopies[route] = ref
 		}
 	}
 }
@@ -219,8 +219,8 @@ func (d *editDetector) checkOriginal(original claim.Replaced) claim.PolicyRef {
 		return failClosed("its original %s cannot be read (%s); apply the output of 'headgate rbac'", key, why)
 	}
 	changed := failClosed("the access rules of its original %s have changed; %s", key, convertAgain)
-	if !isOriginal(key.Kind) { // for example, the Middleware of a Traefik entry point
-		if mismatch := d.verifyObject(original); mismatch != "" {
+	if !definesRouting(key.Kind) { // for example, the Middleware of a Traefik entry point
+		if mismatch := d.whyNotConfirmed(original); mismatch != "" {
 			return changed
 		}
 		return claim.PolicyRef{}
@@ -228,7 +228,7 @@ func (d *editDetector) checkOriginal(original claim.Replaced) claim.PolicyRef {
 	rules := d.cachedRules(key)
 	if len(rules) == 0 {
 		deleted := failClosed("its original %s no longer exists; delete this copy, too", key)
-		deleted.By = key
+		deleted.Referrer = key
 		return deleted
 	}
 	// Every converted rule must still exist. Added rules are left to recordUncovered.
@@ -248,9 +248,9 @@ func (d *editDetector) checkOriginal(original claim.Replaced) claim.PolicyRef {
 	return claim.PolicyRef{}
 }
 
-// checkForeign warns about a Traefik object whose rules are not covered by a copy or by headgate.yaml.
+// checkTraefikObject warns about a Traefik object whose rules are not covered by a copy or by headgate.yaml.
 // It checks IngressRoutes, and the default TLSOption if that requires client certificates.
-func (d *editDetector) checkForeign(key claim.Key, object *snapshot.ForeignPolicy) {
+func (d *editDetector) checkTraefikObject(key claim.Key, object *snapshot.ForeignPolicy) {
 	var rules []accessRule
 	switch {
 	case object.Ignored: // the user has accepted the risk with an annotation
@@ -259,14 +259,14 @@ func (d *editDetector) checkForeign(key claim.Key, object *snapshot.ForeignPolic
 		rules = d.cachedRules(key)
 	case key.Kind == snapshot.KindTLSOption && key.Name == defaultTLSOption && object.Restricts:
 		// The whole TLSOption counts as one rule for all hosts. The first part of its fingerprint is its own hash.
-		rules = []accessRule{{hash: d.fingerprintParts(key)[0], mayReject: true}}
+		rules = []accessRule{{hash: d.currentHashes(key)[0], mayReject: true}}
 	default:
 		return
 	}
-	advice := fmt.Sprintf(`%s, or accept the risk with the annotation %s: "true" on %s`, convertAgain, snapshot.IgnoreForeign, key)
+	advice := fmt.Sprintf(`%s, or accept the risk with the annotation %s: "true" on %s`, convertAgain, snapshot.IgnoreForeignAnnotation, key)
 	subject := problem.ObjectOf(key.Kind, &object.Meta)
 	subject.UID = "" // Suppress Kubernetes Events, because the object still belongs to the old gateway.
-	uncovered := d.recordUnserved(key, rules, advice)
+	uncovered := d.recordUncovered(key, rules, advice)
 	switch {
 	case slices.ContainsFunc(uncovered, func(r accessRule) bool { return r.mayReject }):
 		d.Problems = append(d.Problems, problem.New(subject, "spec", problem.ProtectionNotInForce, "headgate does not enforce its new access "+
@@ -277,17 +277,17 @@ func (d *editDetector) checkForeign(key claim.Key, object *snapshot.ForeignPolic
 	}
 }
 
-// recordUnserved returns the rules of an object that are not covered. Those that may reject clients are also recorded as unenforced.
+// recordUncovered returns the rules of an object that are not covered. Those that may reject clients are also recorded as unenforced.
 // The others belong to public routes.
-func (d *editDetector) recordUnserved(key claim.Key, rules []accessRule, advice string) (uncovered []accessRule) {
+func (d *editDetector) recordUncovered(key claim.Key, rules []accessRule, advice string) (uncovered []accessRule) {
 	for _, rule := range rules {
-		if covered := d.covered[key]; covered[Unchecked] || covered[rule.hash] || covered[rule.hashWithoutClass] {
+		if covered := d.coveredHashes[key]; covered[Unchecked] || covered[rule.hash] || covered[rule.hashWithoutClass] {
 			continue
 		}
 		uncovered = append(uncovered, rule)
 		if rule.mayReject {
 			why := fmt.Sprintf("%s has new access rules for a host of this object, and headgate cannot follow them; %s", key, advice)
-			d.unserved[key.Namespace] = append(d.unserved[key.Namespace], unservedCheck{object: key, hosts: rule.hosts, why: why})
+			d.unenforcedRules[key.Namespace] = append(d.unenforcedRules[key.Namespace], unenforcedRule{object: key, hosts: rule.hosts, why: why})
 		}
 	}
 	return uncovered

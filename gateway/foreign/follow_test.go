@@ -119,7 +119,7 @@ func TestUnconvertedObjectAffectsOnlyItsOwnNamespace(t *testing.T) {
 		Hosts: []claim.Host{{HostKey: model.HostKey{Name: "web.test"}}},
 	}
 	// Replacing the first "name" of a manifest with this text inserts the annotation by which a user accepts the unenforced rules.
-	const accepted = "annotations: {" + snapshot.IgnoreForeign + ": 'true'}, name"
+	const accepted = "annotations: {" + snapshot.IgnoreForeignAnnotation + ": 'true'}, name"
 	for name, c := range map[string]struct {
 		objects                     string
 		wantFailClosed, wantProblem bool

@@ -43,19 +43,19 @@ type Finding struct {
 	Effect Effect
 	// Annotation and Value are the name and the value of the annotation, if the finding is an annotation.
 	Annotation, Value string
-	// Object identifies the other product's policy or filter itself, if the finding is not an annotation.
-	Object claim.Key
+	// ForeignObject identifies the other product's policy or filter itself, if the finding is not an annotation.
+	ForeignObject claim.Key
 	// Advice tells the user how to replace the finding with an EdgePolicy in headgate.yaml. It may be empty.
 	Advice string
 }
 
 // OfPolicy returns the finding for one target of a policy.
-func OfPolicy(policy *snapshot.ForeignPolicy, on claim.Key, section string) Finding {
+func OfPolicy(policy *snapshot.ForeignPolicy, target claim.Key, section string) Finding {
 	f := Finding{
-		Target: on, Section: section, Description: fmt.Sprintf("%s %s (%s)", policy.Kind, policy.Key, policy.Product),
-		Policy: policy.Kind + "/" + policy.Name,
-		Object: claim.Key{Kind: policy.Kind, Key: policy.Key},
-		Effect: FailsClosed,
+		Target: target, Section: section, Description: fmt.Sprintf("%s %s (%s)", policy.Kind, policy.Key, policy.Product),
+		Policy:        policy.Kind + "/" + policy.Name,
+		ForeignObject: claim.Key{Kind: policy.Kind, Key: policy.Key},
+		Effect:        FailsClosed,
 	}
 	if !policy.Restricts {
 		f.Effect = Harmless
@@ -74,10 +74,10 @@ func AcceptRisk(findings []Finding) {
 	}
 }
 
-// CloseEntryPoints makes an Ingress fail closed if it selects a Traefik entry point with an unusual name, such as "internal".
+// FailClosedOnPrivateEntryPoints makes an Ingress fail closed if it selects a Traefik entry point with an unusual name, such as "internal".
 // Normally that only causes a warning. But if headgate has taken over Traefik's ingress class, the author has not chosen headgate,
 // and still expects the Ingress to be private.
-func CloseEntryPoints(findings []Finding) {
+func FailClosedOnPrivateEntryPoints(findings []Finding) {
 	for i := range findings {
 		f := &findings[i]
 		selectsPrivateEntryPoint := f.Effect == MayExpose && strings.HasPrefix(f.Annotation, "traefik.ingress.kubernetes.io/")
@@ -152,7 +152,7 @@ func (f *Finding) Problem(affected *claim.Claim, field string) problem.Problem {
 	// with an annotation. `headgate status` truncates long lines, so the safe way comes first.
 	return affected.Problem(field, problem.ForeignAccessControl, fmt.Sprintf(
 		`%s is not enforced, so %s; removing it lets everybody in, unless you first %s; so does %s: "true"%s`,
-		subject, consequence, alternative, snapshot.IgnoreForeign, whereToAnnotate))
+		subject, consequence, alternative, snapshot.IgnoreForeignAnnotation, whereToAnnotate))
 }
 
 // messagePartsFor returns two phrases for a kind: the consequence of failing closed, and a supported way to restrict access.

@@ -22,11 +22,11 @@ import (
 type Mappings struct {
 	// Entries holds the entries that have targets or replace something.
 	Entries []edgepolicy.Default `json:"Entries,omitempty"`
-	// Adopting is set if headgate serves objects that were written for another controller. Their authors are not expected to edit them,
+	// ServesForeignObjects is set if headgate serves objects that were written for another controller. Their authors are not expected to edit them,
 	// so error messages then suggest a mapping instead of an edit.
-	Adopting bool `json:"Adopting,omitempty"`
-	// Following is the setting followOldGateway. It makes headgate watch the old gateway's objects for changes after the migration.
-	Following bool `json:"Following,omitempty"`
+	ServesForeignObjects bool `json:"Adopting,omitempty"`
+	// FollowOldGateway is the setting followOldGateway. It makes headgate watch the old gateway's objects for changes after the migration.
+	FollowOldGateway bool `json:"Following,omitempty"`
 }
 
 // Mapper applies Mappings to findings, which are the foreign annotations and policies that headgate does not enforce.
@@ -54,7 +54,7 @@ type TargetAliases struct {
 // Replace returns the findings that have no mapping, with advice on how to add one. It also returns the policies that the caller must
 // attach to the findings' object, because the entries that replace the findings do not name that object themselves.
 func (m Mapper) Replace(findings []Finding, aliases TargetAliases) (unresolved []Finding, refs []claim.PolicyRef) {
-	if !m.Adopting {
+	if !m.ServesForeignObjects {
 		return findings, nil
 	}
 	for _, f := range findings {
@@ -78,7 +78,7 @@ func (m Mapper) Replace(findings []Finding, aliases TargetAliases) (unresolved [
 // references, or else the annotation itself. The list is never empty.
 func (m Mapper) RequiredMappings(f *Finding) []claim.Replaced {
 	if f.Annotation == "" {
-		return []claim.Replaced{{Object: f.Object}}
+		return []claim.Replaced{{Object: f.ForeignObject}}
 	}
 	var list []claim.Replaced
 	// Some annotations are a list of references, such as the names of Traefik Middlewares.
@@ -108,11 +108,11 @@ func (m Mapper) replacementsOf(needed claim.Replaced, f *Finding, aliases Target
 		if !slices.ContainsFunc(entry.Replaces, matches) {
 			continue
 		}
-		if covers(entry, f, aliases) {
+		if entryCoversFinding(entry, f, aliases) {
 			return nil, true
 		}
 		// The entry does not name the finding's object, but it may apply to every object that references the replaced item.
-		if entry.WhereNamed && !f.needsTarget() {
+		if entry.AppliesWhereReferenced && !f.needsTarget() {
 			refs = append(refs, entry.Ref())
 		}
 	}
@@ -124,8 +124,8 @@ func (m Mapper) replacementsOf(needed claim.Replaced, f *Finding, aliases Target
 // policy after the migration, the route would silently lose the replacement too.
 func (f *Finding) needsTarget() bool { return f.Policy != "" || f.Target.Kind == "Service" }
 
-// covers reports whether an entry attaches its policy to all requests that the finding affects.
-func covers(entry edgepolicy.Default, f *Finding, aliases TargetAliases) bool {
+// entryCoversFinding reports whether an entry attaches its policy to all requests that the finding affects.
+func entryCoversFinding(entry edgepolicy.Default, f *Finding, aliases TargetAliases) bool {
 	// An entry for a whole namespace applies only to its Ingresses and routes, not to Gateways or Services.
 	if entry.AppliesIn(f.Target.Namespace) {
 		return f.Target.Kind == "Ingress" || strings.HasSuffix(f.Target.Kind, "Route")

@@ -183,7 +183,7 @@ func isIngressGatewayOrRoute(kind string) bool {
 	return kind == "Ingress" || kind == "Gateway" || slices.Contains(routeKinds(), kind)
 }
 
-func isOriginal(kind string) bool {
+func definesRouting(kind string) bool {
 	return kind == snapshot.KindIngressRoute || isIngressGatewayOrRoute(kind)
 }
 
@@ -193,8 +193,8 @@ func (o *Originals) Fingerprints(objects []claim.Key) claim.Fingerprints {
 	var list []claim.Replaced
 	for _, key := range objects {
 		// A policy or filter has a hash for itself and for each member of its chain. An original has a hash for each access rule instead.
-		hashes := o.fingerprintParts(key)
-		if isOriginal(key.Kind) {
+		hashes := o.currentHashes(key)
+		if definesRouting(key.Kind) {
 			hashes = hashesOf(o.rulesOf(key))
 		}
 		if len(hashes) > 0 {
@@ -204,7 +204,7 @@ func (o *Originals) Fingerprints(objects []claim.Key) claim.Fingerprints {
 	return claim.FingerprintsOf(list)
 }
 
-// rulesOf returns the access rules of an original, or nil if it does not exist or has no routes. isOriginal must be true for its kind.
+// rulesOf returns the access rules of an original, or nil if it does not exist or has no routes. definesRouting must be true for its kind.
 func (o *Originals) rulesOf(key claim.Key) []accessRule {
 	if key.Kind == snapshot.KindIngressRoute {
 		return o.rulesOfIngressRoute(key)
@@ -287,7 +287,7 @@ func (o *Originals) rulesOfIngress(key claim.Key, ingress *snapshot.Ingress) (ru
 }
 
 func (o *Originals) rulesOfRoute(key claim.Key, route snapshot.Route) (rules []accessRule) {
-	routeChecks := o.checksOnObject(key, *route.Marked()) // Marked returns the route's labels and annotations
+	routeChecks := o.checksOnObject(key, *route.LabelsAndAnnotations()) // Marked returns the route's labels and annotations
 	// The outline is a view that is the same for all kinds of routes. Extensions and AuthServers are the objects that a rule's
 	// ExtensionRef and ExternalAuth filters name.
 	outline := snapshot.OutlineOf(route)

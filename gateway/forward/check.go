@@ -22,7 +22,7 @@ const (
 func (s *Service) Validate() error {
 	ip := s.Address.Addr()
 	usableIP := Routable(ip) || ip.IsUnspecified()
-	affinityInRange := s.Affinity >= time.Second && s.Affinity <= maxAffinity
+	affinityInRange := s.AffinityTimeout >= time.Second && s.AffinityTimeout <= maxAffinity
 	isInvalid := func(p netip.Prefix) bool { return !p.IsValid() }
 	switch {
 	case s.Transport != model.TCP && s.Transport != model.UDP:
@@ -33,8 +33,8 @@ func (s *Service) Validate() error {
 		return fmt.Errorf("the limits are %d endpoints and %d source ranges", MaxPeers, MaxSources)
 	case !s.sharesAreValid():
 		return fmt.Errorf("the limits are %d backends, each with a weight, and %d endpoints over all of them", maxShares, MaxPeers)
-	case s.Affinity != 0 && !affinityInRange:
-		return fmt.Errorf("the affinity of %s is not between 1s and %s", s.Affinity, maxAffinity)
+	case s.AffinityTimeout != 0 && !affinityInRange:
+		return fmt.Errorf("the affinity of %s is not between 1s and %s", s.AffinityTimeout, maxAffinity)
 	// disjointPrefixes sorts the ranges, and drops nested ranges and those of the other IP family. So it leaves a correct list unchanged.
 	case slices.ContainsFunc(s.Sources, isInvalid) || !slices.Equal(s.Sources, disjointPrefixes(s.Sources, ip)):
 		return errors.New("the source ranges are not sorted, disjoint networks of the service's address family")

@@ -20,7 +20,7 @@ const clusterScale = 1000
 func (s *Service) setClusterPeers(m *model.Model, backends []model.StreamBackend, maxPeers int) {
 	for _, backend := range backends {
 		upstream := m.UpstreamNamed(backend.Upstream)
-		s.Affinity = max(s.Affinity, upstream.ClientIP) // the timeout of client IP affinity
+		s.AffinityTimeout = max(s.AffinityTimeout, upstream.ClientIP) // the timeout of client IP affinity
 		weight := float64(max(backend.Weight, 1)) * clusterScale
 		clusters := peersByCluster(upstream, s.Address.Addr())
 		sharesBefore := len(s.Shares)

@@ -66,7 +66,7 @@ func TestSlotsAreDividedByClusterWeightAndHealth(t *testing.T) {
 		if err := service.Validate(); slots != c.wantSlots || err != nil {
 			t.Errorf("%s: the slots are %v (%v), want %v", name, slots, err, c.wantSlots)
 		}
-		if got := service.Has(c.bluePod.Address); got != c.keepsBlue {
+		if got := service.HasPeer(c.bluePod.Address); got != c.keepsBlue {
 			t.Errorf("%s: blue keeps its flows and bound clients: %t, want %t", name, got, c.keepsBlue)
 		}
 	}

@@ -45,7 +45,7 @@ func (d *Direct) Slots() []netip.AddrPort { return (&Service{Peers: d.Nodes}).Sl
 // Has reports whether a node gets new connections.
 func (d *Direct) Has(node netip.Addr) bool {
 	// Like Slots, this wraps the nodes in a temporary Service, to reuse its method.
-	return (&Service{Peers: d.Nodes}).Has(netip.AddrPortFrom(node, 0))
+	return (&Service{Peers: d.Nodes}).HasPeer(netip.AddrPortFrom(node, 0))
 }
 
 // NodesOf computes Direct.Nodes. pods has one entry for each pod, with the address of the pod's node.
@@ -87,18 +87,18 @@ type Verdict struct {
 	Obstacle string `json:"obstacle,omitempty"`
 	// InUse is set while DSR connections may still be open. The nodes must keep accepting the address during that time.
 	InUse bool `json:"inUse,omitempty"`
-	// LeftOut lists the nodes that get no new connections, because they fail their probes. Fault explains the cause and the fix.
-	LeftOut []netip.Addr `json:"leftOut,omitempty"`
-	Fault   string       `json:"fault,omitempty"`
-	// Fallback is set if all nodes fail their probes, so that new connections use NAT. Unlike an Obstacle, it keeps ipMode: VIP in the
+	// FailingNodes lists the nodes that get no new connections, because they fail their probes. Fault explains the cause and the fix.
+	FailingNodes []netip.Addr `json:"leftOut,omitempty"`
+	Fault        string       `json:"fault,omitempty"`
+	// FallsBackToNAT is set if all nodes fail their probes, so that new connections use NAT. Unlike an Obstacle, it keeps ipMode: VIP in the
 	// status, because probes can only detect a recovery while the nodes accept the address.
-	Fallback bool `json:"fallback,omitempty"`
+	FallsBackToNAT bool `json:"fallback,omitempty"`
 }
 
 // Equal reports whether both verdicts have the same content.
 func (v Verdict) Equal(o Verdict) bool {
 	return v.Ready == o.Ready && v.Obstacle == o.Obstacle && v.InUse == o.InUse &&
-		v.Fault == o.Fault && v.Fallback == o.Fallback && slices.Equal(v.LeftOut, o.LeftOut)
+		v.Fault == o.Fault && v.FallsBackToNAT == o.FallsBackToNAT && slices.Equal(v.FailingNodes, o.FailingNodes)
 }
 
 // SetMasquerade sets Service.Masquerade for all ports of these addresses, so that NAT uses the host's own address as the source.

@@ -46,8 +46,8 @@ type Service struct {
 	// BypassedNodePorts are former peers: NodePorts that are no longer needed, because this host now reaches the pods directly.
 	// They get no new connections, but keep their existing UDP flows.
 	BypassedNodePorts []netip.AddrPort `json:"bypassedNodePorts,omitempty"`
-	// Affinity is how long a client stays with its peer after its last new connection.
-	Affinity time.Duration `json:"affinity,omitempty"`
+	// AffinityTimeout is how long a client stays with its peer after its last new connection.
+	AffinityTimeout time.Duration `json:"affinity,omitempty"`
 	// If Restricted is set, only clients in Sources may connect.
 	Restricted bool           `json:"restricted,omitempty"`
 	Sources    []netip.Prefix `json:"sources,omitempty"`
@@ -85,19 +85,19 @@ func (s *Service) EqualExceptPeers(o *Service) bool {
 	if s == nil || o == nil {
 		return false
 	}
-	return s.Key == o.Key && s.Local == o.Local && s.Affinity == o.Affinity &&
+	return s.Key == o.Key && s.Local == o.Local && s.AffinityTimeout == o.AffinityTimeout &&
 		s.Restricted == o.Restricted && slices.Equal(s.Sources, o.Sources) && s.Direct.Equal(o.Direct) && s.Masquerade == o.Masquerade
 }
 
-// Has reports whether the address is one of the peers.
-func (s *Service) Has(peer netip.AddrPort) bool {
+// HasPeer reports whether the address is one of the peers.
+func (s *Service) HasPeer(peer netip.AddrPort) bool {
 	_, found := slices.BinarySearchFunc(s.Peers, peer, func(p Peer, a netip.AddrPort) int { return p.Address.Compare(a) })
 	return found
 }
 
 // KeepsFlowsTo reports whether existing UDP flows may stay with an address.
 func (s *Service) KeepsFlowsTo(address netip.AddrPort) bool {
-	return s.Has(address) || slices.Contains(s.BypassedNodePorts, address)
+	return s.HasPeer(address) || slices.Contains(s.BypassedNodePorts, address)
 }
 
 // Desired is everything that the VIP process should forward.
@@ -116,7 +116,7 @@ func (d Desired) Empty() bool { return len(d.Services)+len(d.Addresses) == 0 && 
 // Plan computes the desired kernel state for a model. vips are the virtual IP addresses from headgate.yaml.
 func Plan(m *model.Model, vips ...netip.Addr) Desired {
 	desired := Desired{Services: make(map[Key]*Service, len(m.Streams)), Addresses: make(map[netip.Addr]string, len(m.ServiceAddresses))}
-	desired.Peering = m.Peering
+	desired.Peering = m.BGPPeering
 	for _, a := range m.ServiceAddresses {
 		desired.Addresses[a.Address] = a.Interface
 	}
@@ -124,7 +124,7 @@ func Plan(m *model.Model, vips ...netip.Addr) Desired {
 	desired.openProxyPorts(m)
 	slotsByNamespace := map[string]int{}
 	for _, stream := range m.Streams {
-		service := &Service{Key: KeyOf(stream), Local: !stream.InKernel()}
+		service := &Service{Key: KeyOf(stream), Local: !stream.KernelCanForward()}
 		service.setSourceRanges(stream)
 		if service.Local {
 			if desired.localPortNeedsRules(service, vips) {
@@ -215,9 +215,9 @@ type Stats struct {
 	// Error says why the service is not served as desired.
 	Error string `json:"error,omitempty"`
 	// Active counts the open connections and UDP flows that this host forwards. Unprotected counts how many of them a failover would break.
-	Active      uint64 `json:"active,omitempty"`
-	Unprotected uint64 `json:"unprotected,omitempty"`
-	Connections uint64 `json:"connections,omitempty"` // the total so far
+	Active           uint64 `json:"active,omitempty"`
+	Unprotected      uint64 `json:"unprotected,omitempty"`
+	TotalConnections uint64 `json:"connections,omitempty"` // the total so far
 	// ActiveByPeer breaks Active down by peer, including removed peers. A node that uses direct server return has port 0.
 	ActiveByPeer map[netip.AddrPort]uint64 `json:"activeByPeer,omitempty"`
 	// BytesIn counts the bytes from clients, and BytesOut the bytes to clients. Both include the IP and TCP or UDP headers.

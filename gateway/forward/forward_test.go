@@ -33,8 +33,8 @@ func TestPlanPrefersHealthyPeers(t *testing.T) {
 		if got := fmt.Sprint(s.Peers); got != want {
 			t.Errorf("round %d: got the peers and weights %s, want %s", i, got, want)
 		}
-		if s.Affinity != time.Hour {
-			t.Errorf("round %d: the affinity is %s, want the upstream's client IP affinity of 1h", i, s.Affinity)
+		if s.AffinityTimeout != time.Hour {
+			t.Errorf("round %d: the affinity is %s, want the upstream's client IP affinity of 1h", i, s.AffinityTimeout)
 		}
 		if err := s.Validate(); err != nil {
 			t.Errorf("round %d: the service is invalid: %v", i, err)
@@ -83,7 +83,7 @@ func TestValidateRejectsInvalidServices(t *testing.T) {
 		{Key: Key{good.Address, "sctp"}},
 		{Key: Key{addrPort("127.0.0.1:80"), model.TCP}},
 		{Key: Key{addrPort("[::ffff:192.0.2.1]:80"), model.TCP}},
-		{Key: good, Affinity: -1},
+		{Key: good, AffinityTimeout: -1},
 		{Key: good, Sources: []netip.Prefix{{}}},
 		{Key: good, Sources: []netip.Prefix{prefix("::/0")}}, // wrong IP family
 		{Key: good, Peers: make([]Peer, MaxPeers+1)},

@@ -31,7 +31,7 @@ func (s *Service) setPeers(m *model.Model, backends []model.StreamBackend, maxPe
 		peers = peers[:min(len(peers), maxPeersPerBackend)]
 		s.Peers = append(s.Peers, peers...)
 		affinityTimeout := upstream.ClientIP // how long a client IP stays with the same peer
-		s.Affinity = max(s.Affinity, affinityTimeout)
+		s.AffinityTimeout = max(s.AffinityTimeout, affinityTimeout)
 		if len(backends) > 1 {
 			s.Shares = append(s.Shares, Share{Weight: backend.Weight, Peers: peers})
 		}

@@ -50,7 +50,7 @@ func (s *Service) Slots() []netip.AddrPort {
 		proportionalEnd := uint32((cumulativeWeight*uint64(size) + totalWeight/2) / totalWeight)
 		remainingShares := uint32(len(s.Shares) - 1 - i)
 		to := min(max(proportionalEnd, from+1), size-remainingShares)
-		usablePeers := slices.DeleteFunc(slices.Clone(share.Peers), func(p Peer) bool { return !s.Has(p.Address) })
+		usablePeers := slices.DeleteFunc(slices.Clone(share.Peers), func(p Peer) bool { return !s.HasPeer(p.Address) })
 		fillSlots(slots, from, to, usablePeers)
 		from = to
 	}

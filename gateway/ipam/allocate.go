@@ -19,19 +19,21 @@ type Config struct {
 	Pools []Pool `json:"Pools"`
 	// MetalLBNamespace is the namespace from which MetalLB's IPAddressPools are read. "" turns that off.
 	MetalLBNamespace string `json:"MetalLBNamespace"`
-	// ByStatus makes the Kubernetes status of the objects the source of truth for all hosts: an address is only served once it appears in
+	// WaitsForStatus makes the Kubernetes status of the objects the source of truth for all hosts: an address is only served once it appears in
 	// the status. Otherwise an address is served immediately.
-	ByStatus bool `json:"ByStatus"`
+	WaitsForStatus bool `json:"ByStatus"`
 	// ByHash picks an address by a hash of the object's name instead of taking the lowest free address. It is for hosts that cannot agree
 	// through a status.
 	ByHash bool `json:"ByHash"`
-	// PerNamespace limits how many objects in a namespace get addresses. 0 means no limit.
-	PerNamespace int `json:"PerNamespace"`
+	// MaxObjectsPerNamespace limits how many objects in a namespace get addresses. 0 means no limit.
+	MaxObjectsPerNamespace int `json:"PerNamespace"`
 }
 
 // ServesAtOnce reports whether an object's address is served without waiting for its status.
 // An object that was added with `headgate apply` is not in the cluster, so it never gets a status.
-func (c Config) ServesAtOnce(object *claim.Claim) bool { return !c.ByStatus || object.Meta.Applied() }
+func (c Config) ServesAtOnce(object *claim.Claim) bool {
+	return !c.WaitsForStatus || object.Meta.Applied()
+}
 
 // APIServer is the owner name in Input.Reserved for the address in the kubeconfig. A Service that was added with `headgate apply` may
 // still request that address, because it may be the load balancer for the API servers.
@@ -72,14 +74,14 @@ type request struct {
 	// Claim is the parsed Service or Gateway. Its field Addresses has the addresses that the object asks for (Wanted), the addresses in
 	// its Kubernetes status (Status), and the manifest field about which problems are reported (Field).
 	*claim.Claim
-	previous Lease
-	held     []model.ServiceAddress // the addresses that the object already uses
-	assigned []model.ServiceAddress // the result of this allocation
-	foreign  bool                   // another controller wrote its status
-	done     bool                   // the remaining passes skip the request
+	previousLease    Lease
+	current          []model.ServiceAddress // the addresses that the object already uses
+	assigned         []model.ServiceAddress // the result of this allocation
+	hasForeignStatus bool                   // another controller wrote its status
+	done             bool                   // the remaining passes skip the request
 }
 
-type port struct {
+type addressPort struct {
 	address   netip.Addr
 	number    uint16
 	transport model.Transport
@@ -90,15 +92,15 @@ type allocator struct {
 	Input
 	holdersByAddress      map[netip.Addr][]*request // the objects that use each address
 	addressesBySharingKey map[string][]netip.Addr   // addresses by sharing key, in the order of their allocation
-	ports                 map[port]*request         // the user of each port on an address that can be shared
+	holderByPort          map[addressPort]*request  // the user of each port on an address that can be shared
 	foreignOwners         map[netip.Addr]string     // the objects whose addresses another controller has assigned
 	namespaceLabels       map[string]map[string]string
 	holdersByNamespace    map[string]map[*request]struct{}
 	problems              []problem.Problem
 
 	// These two maps index Input.History. A higher number means that the address was released more recently.
-	formerAddresses map[claim.Key][]netip.Addr
-	freedSerials    map[netip.Addr]uint32
+	releasedAddressesByOwner map[claim.Key][]netip.Addr
+	releaseOrder             map[netip.Addr]uint32
 }
 
 func newAllocator(in Input) *allocator {
@@ -106,13 +108,13 @@ func newAllocator(in Input) *allocator {
 		Input:                 in,
 		holdersByAddress:      map[netip.Addr][]*request{},
 		addressesBySharingKey: map[string][]netip.Addr{},
-		ports:                 map[port]*request{},
+		holderByPort:          map[addressPort]*request{},
 		foreignOwners:         map[netip.Addr]string{},
 		namespaceLabels:       map[string]map[string]string{},
 		holdersByNamespace:    map[string]map[*request]struct{}{},
 	}
 	a.Pools = slices.SortedStableFunc(slices.Values(in.Pools), comparePools)
-	a.formerAddresses, a.freedSerials = in.History.index()
+	a.releasedAddressesByOwner, a.releaseOrder = in.History.index()
 	for _, n := range in.Namespaces {
 		a.namespaceLabels[n.Name] = n.Labels
 	}
@@ -129,7 +131,7 @@ func Allocate(in Input) ([]Lease, []problem.Problem) {
 	}
 	requests := make([]*request, len(in.Claims))
 	for i, c := range in.Claims {
-		requests[i] = &request{Claim: c, previous: previous[c.Key()]}
+		requests[i] = &request{Claim: c, previousLease: previous[c.Key()]}
 	}
 	// Each pass handles all objects before the next begins, so that a stronger right to an address wins regardless of age.
 	//
@@ -139,7 +141,7 @@ func Allocate(in Input) ([]Lease, []problem.Problem) {
 		a.keepCurrent,    // the address that the object already uses
 		a.renewPrevious,  // the address from the last allocation, which may not be in the status yet
 		a.assignExplicit, // the address that the object requests
-		a.assignFormer,   // the address that the object had before it was deleted and recreated
+		a.assignReleased, // the address that the object had before it was deleted and recreated
 		a.assignAny,      // any suitable address
 	}
 	for _, pass := range passes {
@@ -151,13 +153,13 @@ func Allocate(in Input) ([]Lease, []problem.Problem) {
 	}
 	var leases []Lease
 	for _, r := range requests {
-		if r.foreign {
+		if r.hasForeignStatus {
 			continue
 		}
 		lease := Lease{Owner: r.Key(), Assigned: r.assigned, Served: r.assigned}
 		if !in.ServesAtOnce(r.Claim) {
 			// Keep serving the current addresses until the new assignment appears in the status.
-			lease.Served = r.held
+			lease.Served = r.current
 		}
 		leases = append(leases, lease)
 	}
@@ -171,20 +173,20 @@ func (a *allocator) keepCurrent(r *request) {
 	current := status.Addresses
 	// An object that does not depend on its status keeps the addresses of the previous allocation.
 	if a.ServesAtOnce(r.Claim) && len(current) == 0 {
-		current = Addresses(r.previous.Served)
+		current = IPsOf(r.previousLease.Served)
 	}
 	// A hostname in the status comes from another controller, such as a cloud's load balancer.
-	r.foreign = status.HasHostname
+	r.hasForeignStatus = status.HasHostname
 	for _, address := range current {
 		held, ours := a.recognizeAddress(r, address)
-		r.held = append(r.held, held)
-		r.foreign = r.foreign || !ours
+		r.current = append(r.current, held)
+		r.hasForeignStatus = r.hasForeignStatus || !ours
 	}
-	if r.foreign {
+	if r.hasForeignStatus {
 		a.leaveToOtherController(r, current)
 		return
 	}
-	for _, held := range r.held {
+	for _, held := range r.current {
 		if err := a.checkSharable(r, held.Address); err != nil {
 			a.problems = append(a.problems, r.Warning(r.Addresses.Field, problem.AddressConflict,
 				err.Error()+"; until then both keep it, and a port that both have goes to the older one"))
@@ -195,8 +197,8 @@ func (a *allocator) keepCurrent(r *request) {
 		}
 		a.markInUse(r, held.Address)
 	}
-	r.assigned = r.held
-	r.done = r.Addresses.Unreadable // If the object's address settings are invalid, change nothing.
+	r.assigned = r.current
+	r.done = r.Addresses.HasInvalidRequest // If the object's address settings are invalid, change nothing.
 }
 
 // leaveToOtherController ends a request without an assignment, keeps its addresses from other objects, and warns the object's owner.
@@ -217,7 +219,7 @@ func (a *allocator) leaveToOtherController(r *request, addresses []netip.Addr) {
 // recognizeAddress returns an object's current address together with its pool. The second result is true if headgate manages that
 // address: it has assigned the address itself, or adopts it now.
 func (a *allocator) recognizeAddress(r *request, address netip.Addr) (model.ServiceAddress, bool) {
-	index := slices.Index(Addresses(r.previous.Served), address)
+	index := slices.Index(IPsOf(r.previousLease.Served), address)
 	wasServed := index >= 0
 	assignedByUs := wasServed || r.Addresses.Status.WrittenByHeadgate
 	if pool := a.poolOf(address); pool != nil {
@@ -230,7 +232,7 @@ func (a *allocator) recognizeAddress(r *request, address netip.Addr) (model.Serv
 	}
 	// The address is in no pool, for example because its pool was removed.
 	if wasServed {
-		return r.previous.Served[index], true
+		return r.previousLease.Served[index], true
 	}
 	return model.ServiceAddress{Address: address}, assignedByUs && address.IsGlobalUnicast()
 }
@@ -238,10 +240,10 @@ func (a *allocator) recognizeAddress(r *request, address netip.Addr) (model.Serv
 // renewPrevious repeats the previous assignment if it is still valid. It runs before any new assignment, because the address may be
 // about to appear in the object's status and must not go to a second object.
 func (a *allocator) renewPrevious(r *request) {
-	if len(r.previous.Assigned) == 0 {
+	if len(r.previousLease.Assigned) == 0 {
 		return
 	}
-	if chosen, err := a.choose(r); err == nil && slices.Equal(chosen, r.previous.Assigned) {
+	if chosen, err := a.choose(r); err == nil && slices.Equal(chosen, r.previousLease.Assigned) {
 		a.grant(r, chosen)
 	}
 }
@@ -253,9 +255,9 @@ func (a *allocator) assignExplicit(r *request) {
 	}
 }
 
-// assignFormer gives a recreated object its released address, before another object can take that address from a nearly full pool.
-func (a *allocator) assignFormer(r *request) {
-	former := a.formerAddresses[r.Key()]
+// assignReleased gives a recreated object its released address, before another object can take that address from a nearly full pool.
+func (a *allocator) assignReleased(r *request) {
+	former := a.releasedAddressesByOwner[r.Key()]
 	if len(former) == 0 {
 		return
 	}
@@ -273,9 +275,9 @@ func (a *allocator) assignAny(r *request) {
 	}
 	message := err.Error()
 	p := r.Problem(r.Addresses.Field, problem.AllocationFailed, message)
-	if len(r.held) > 0 {
+	if len(r.current) > 0 {
 		// This appends, for example, "; until then it keeps [192.0.2.20]" to the message.
-		p = p.UntilThen(problem.LastGood, fmt.Sprintf("it keeps %v", Addresses(r.held)))
+		p = p.UntilThen(problem.LastGood, fmt.Sprintf("it keeps %v", IPsOf(r.current)))
 	}
 	a.problems = append(a.problems, p)
 	r.done = true
@@ -299,7 +301,7 @@ func (a *allocator) markInUse(r *request, address netip.Addr) {
 			a.addressesBySharingKey[key] = append(a.addressesBySharingKey[key], address)
 		}
 		for _, s := range r.Streams { // the object's TCP and UDP ports
-			a.ports[port{address, s.Port, s.Transport}] = r
+			a.holderByPort[addressPort{address, s.Port, s.Transport}] = r
 		}
 	}
 	a.holdersByAddress[address] = append(a.holdersByAddress[address], r)
@@ -322,8 +324,8 @@ func (p *Pool) serviceAddress(a netip.Addr) model.ServiceAddress {
 	return model.ServiceAddress{Address: a, Pool: p.Name, Interface: p.Interface}
 }
 
-// Addresses returns the IP addresses in the list, without their pools and interfaces.
-func Addresses(list []model.ServiceAddress) []netip.Addr {
+// IPsOf returns the IP addresses in the list, without their pools and interfaces.
+func IPsOf(list []model.ServiceAddress) []netip.Addr {
 	var addresses []netip.Addr
 	for _, entry := range list {
 		addresses = append(addresses, entry.Address)

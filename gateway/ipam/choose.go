@@ -22,12 +22,12 @@ import (
 
 // choose selects one IP address per IP family for a Service or Gateway, without reserving them. The error tells the user how to fix it.
 func (a *allocator) choose(req *request) ([]model.ServiceAddress, error) {
-	isFirstAddress := len(req.held) == 0 // Otherwise the object already counts against the namespace's limit.
-	namespaceIsFull := a.PerNamespace > 0 && len(a.holdersByNamespace[req.Meta.Namespace]) >= a.PerNamespace
+	isFirstAddress := len(req.current) == 0 // Otherwise the object already counts against the namespace's limit.
+	namespaceIsFull := a.MaxObjectsPerNamespace > 0 && len(a.holdersByNamespace[req.Meta.Namespace]) >= a.MaxObjectsPerNamespace
 	if isFirstAddress && namespaceIsFull {
 		return nil,
 			fmt.Errorf("namespace %s has %d load balancers already; remove one, or have the administrator raise loadBalancer.perNamespace",
-				req.Meta.Namespace, a.PerNamespace)
+				req.Meta.Namespace, a.MaxObjectsPerNamespace)
 	}
 	spec := req.Addresses
 	for _, wanted := range spec.Wanted {
@@ -91,7 +91,7 @@ func (a *allocator) checkAddressLimit(chosen []model.ServiceAddress) error {
 //  5. An address that the object has released earlier.
 //  6. Any free address.
 func (a *allocator) chooseForFamily(req *request, family snapshot.Family, wanted netip.Addr) (model.ServiceAddress, error) {
-	for _, current := range req.held {
+	for _, current := range req.current {
 		inPool := req.Addresses.Pool == "" || req.Addresses.Pool == current.Pool
 		matchesRequest := !wanted.IsValid() || wanted == current.Address
 		if snapshot.FamilyOf(current.Address) == family && inPool && matchesRequest {
@@ -105,8 +105,8 @@ func (a *allocator) chooseForFamily(req *request, family snapshot.Family, wanted
 	if err != nil {
 		return model.ServiceAddress{}, err
 	}
-	preferred := slices.Concat(Addresses(req.previous.Assigned), a.addressesBySharingKey[req.Addresses.SharingKey])
-	for _, released := range a.formerAddresses[req.Key()] {
+	preferred := slices.Concat(IPsOf(req.previousLease.Assigned), a.addressesBySharingKey[req.Addresses.SharingKey])
+	for _, released := range a.releasedAddressesByOwner[req.Key()] {
 		if a.isFree(released) {
 			preferred = append(preferred, released)
 		}
@@ -161,11 +161,11 @@ func (a *allocator) longestUnused(addresses iter.Seq[netip.Addr]) (oldest netip.
 			continue
 		}
 		// Releases are numbered, so a lower serial means longer ago.
-		serial, wasUsed := a.freedSerials[address]
+		serial, wasUsed := a.releaseOrder[address]
 		if !wasUsed {
 			return address
 		}
-		if !oldest.IsValid() || serial < a.freedSerials[oldest] {
+		if !oldest.IsValid() || serial < a.releaseOrder[oldest] {
 			oldest = address
 		}
 	}
@@ -247,7 +247,7 @@ func (a *allocator) checkAvailable(req *request, address netip.Addr) error {
 		return err
 	}
 	for _, s := range req.Streams {
-		if other := a.ports[port{address, s.Port, s.Transport}]; other != nil && other != req {
+		if other := a.holderByPort[addressPort{address, s.Port, s.Transport}]; other != nil && other != req {
 			return fmt.Errorf("port %d/%s of %s belongs to %s; write another port, or ask for another address",
 				s.Port, s.Transport, address, other.Key())
 		}

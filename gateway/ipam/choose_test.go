@@ -33,7 +33,7 @@ func TestAPoolDoesNotHandOutAVIP(t *testing.T) {
 			Claims: []*claim.Claim{service},
 			VIPs:   []netip.Addr{netip.MustParseAddr("192.0.2.10")},
 		})
-		if got := fmt.Sprint(Addresses(leases[0].Assigned)); got != want {
+		if got := fmt.Sprint(IPsOf(leases[0].Assigned)); got != want {
 			t.Errorf("the pool %s assigned %s, want %s", addresses, got, want)
 		}
 	}
@@ -61,7 +61,7 @@ func TestAssignedAddressesAreStable(t *testing.T) {
 			Config: Config{Pools: []Pool{{Name: "lan", Ranges: []Range{poolRange}}}},
 			Claims: []*claim.Claim{service},
 		})
-		if got := fmt.Sprint(Addresses(leases[0].Assigned)); got != want {
+		if got := fmt.Sprint(IPsOf(leases[0].Assigned)); got != want {
 			t.Errorf("pool %s: got %s, want %s", addresses, got, want)
 		}
 	}

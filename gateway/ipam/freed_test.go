@@ -24,7 +24,7 @@ func (c *fakeCluster) applyAndExpect(want string) {
 	c.t.Helper()
 	pool := Pool{Name: "lan", Ranges: []Range{{First: netip.MustParseAddr("192.0.2.20"), Last: netip.MustParseAddr("192.0.2.24")}}}
 	for range 2 { // The first allocation assigns an address. The second finds it in the status, and serves it.
-		in := Input{Config: Config{Pools: []Pool{pool}, ByStatus: true}, Previous: c.leases}
+		in := Input{Config: Config{Pools: []Pool{pool}, WaitsForStatus: true}, Previous: c.leases}
 		for field := range strings.FieldsSeq(want) {
 			name, _, _ := strings.Cut(field, "=")
 			service := &claim.Claim{
@@ -32,7 +32,7 @@ func (c *fakeCluster) applyAndExpect(want string) {
 				Addresses: &claim.Addresses{Families: []snapshot.Family{snapshot.IPv4}},
 			}
 			if at := slices.IndexFunc(c.leases, func(l Lease) bool { return l.Owner == service.Key() }); at >= 0 {
-				service.Addresses.Status.Addresses = Addresses(c.leases[at].Assigned)
+				service.Addresses.Status.Addresses = IPsOf(c.leases[at].Assigned)
 			}
 			in.Claims = append(in.Claims, service)
 		}

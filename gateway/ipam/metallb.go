@@ -41,7 +41,7 @@ func WithMetalLB(configured []Pool, s *snapshot.Snapshot, namespace string) Meta
 	}
 	// s.Unread lists the kinds of objects that could not be read. If reading a MetalLB kind has failed, mark the BGP settings as
 	// incomplete, so that the previous settings stay active.
-	m.Peering.Incomplete = namespace != "" && slices.ContainsFunc(s.Unread, func(u snapshot.Unread) bool {
+	m.Peering.Incomplete = namespace != "" && slices.ContainsFunc(s.UnreadableKinds, func(u snapshot.Unread) bool {
 		kind, _ := snapshot.KindNamed(u.Kind)
 		isMetalLBKind := kind.Feature == snapshot.MetalLBPools || kind.Feature == snapshot.MetalLBBGP
 		return isMetalLBKind && u.Cause == snapshot.Failed
@@ -59,7 +59,7 @@ func (m *MetalLB) Outdated(old, next *snapshot.Snapshot) bool {
 		slices.Equal(old.BGPAdvertisements, next.BGPAdvertisements) &&
 		slices.Equal(old.BFDProfiles, next.BFDProfiles) &&
 		slices.Equal(old.Communities, next.Communities)
-	sameReadAccess := slices.Equal(old.Unread, next.Unread) && old.SecretGrants == next.SecretGrants
+	sameReadAccess := slices.Equal(old.UnreadableKinds, next.UnreadableKinds) && old.SecretGrants == next.SecretGrants
 	if !sameObjects || !sameReadAccess {
 		return true
 	}
@@ -93,11 +93,11 @@ func (m *MetalLB) addPool(ipPool *snapshot.IPAddressPool) error {
 	if len(advertised) == 0 {
 		remedy := "add one"
 		// If headgate lacks the permission to read BGPAdvertisements, that is the more likely cause.
-		at := slices.IndexFunc(m.objects.Unread, func(u snapshot.Unread) bool {
+		at := slices.IndexFunc(m.objects.UnreadableKinds, func(u snapshot.Unread) bool {
 			return u.Kind == "BGPAdvertisement" && u.Cause == snapshot.Forbidden
 		})
 		if at >= 0 {
-			remedy = m.objects.Unread[at].Message
+			remedy = m.objects.UnreadableKinds[at].Message
 		}
 		return errors.New("no L2Advertisement or usable BGPAdvertisement selects it: " + remedy)
 	}

@@ -46,7 +46,7 @@ func (m *MetalLB) convertBGPAdvertisements(
 		var ad bgpconfig.Advertisement
 		var err error
 		switch {
-		case !selectsAll(selectors, arpSelectors):
+		case !coversSelectors(selectors, arpSelectors):
 			err = errors.New("spec.serviceSelectors leave out Services of the pool's L2Advertisement, which would get routes, too: " +
 				"write the same selectors in both, or give these Services a pool of their own")
 		case len(converted) > 0 && !slices.Equal(serviceSelectors, selectors):
@@ -60,7 +60,7 @@ func (m *MetalLB) convertBGPAdvertisements(
 			continue
 		}
 		if len(arpSelectors) > 0 {
-			ad.From = bgpconfig.ARPOwner // only the host that answers ARP announces the route
+			ad.AnnouncedBy = bgpconfig.ARPOwner // only the host that answers ARP announces the route
 		}
 		converted = append(converted, ad)
 		serviceSelectors = selectors
@@ -68,8 +68,8 @@ func (m *MetalLB) convertBGPAdvertisements(
 	return converted, serviceSelectors
 }
 
-// selectsAll reports whether selectors is certain to match every Service that others matches.
-func selectsAll(selectors, others []string) bool {
+// coversSelectors reports whether selectors is certain to match every Service that others matches.
+func coversSelectors(selectors, others []string) bool {
 	if matchesEverything := slices.Contains(selectors, ""); matchesEverything {
 		return true
 	}
@@ -83,21 +83,21 @@ func selectsAll(selectors, others []string) bool {
 
 func (m *MetalLB) convertAdvertisement(source *snapshot.BGPAdvertisement, pool *Pool) (bgpconfig.Advertisement, error) {
 	// All hosts announce the routes. By default, each route is for a single address: /32 or /128.
-	ad := bgpconfig.Advertisement{From: bgpconfig.All, Length4: 32, Length6: 128, Peers: source.Peers}
-	if source.Length4 != nil {
-		ad.Length4 = *source.Length4
+	ad := bgpconfig.Advertisement{AnnouncedBy: bgpconfig.All, IPv4PrefixLength: 32, IPv6PrefixLength: 128, Peers: source.Peers}
+	if source.AggregationLengthV4 != nil {
+		ad.IPv4PrefixLength = *source.AggregationLengthV4
 	}
-	if source.Length6 != nil {
-		ad.Length6 = *source.Length6
+	if source.AggregationLengthV6 != nil {
+		ad.IPv6PrefixLength = *source.AggregationLengthV6
 	}
 	var ranges []bgpconfig.Range
 	for _, r := range pool.Ranges {
 		ranges = append(ranges, bgpconfig.Range(r))
 		field := "spec.aggregationLengthV6"
-		length := ad.Length6
+		length := ad.IPv6PrefixLength
 		if r.First.Is4() {
 			field = "spec.aggregationLength"
-			length = ad.Length4
+			length = ad.IPv4PrefixLength
 		}
 		// An aggregate must not be larger than the largest CIDR block in the range. The range 192.0.2.0/28 allows the lengths 28 to 32.
 		widest := slices.MinFunc(model.AddressRange(r).Prefixes(), func(a, b netip.Prefix) int { return a.Bits() - b.Bits() })
@@ -164,7 +164,7 @@ func (m *MetalLB) resolvePeer(source *snapshot.BGPPeer) (bgpconfig.Peer, error) 
 	return peer, nil
 }
 
-var interfaceName = regexp.MustCompile(`^[A-Za-z0-9._@-]{1,15}$`)
+var interfaceNamePattern = regexp.MustCompile(`^[A-Za-z0-9._@-]{1,15}$`)
 
 // convertPeer converts and validates a BGPPeer, except for its BFD profile and password.
 func convertPeer(source *snapshot.BGPPeer) (bgpconfig.Peer, error) {
@@ -189,7 +189,7 @@ func convertPeer(source *snapshot.BGPPeer) (bgpconfig.Peer, error) {
 		// In its native mode, MetalLB reaches a distant router even if the BGPPeer does not set ebgpMultiHop. Such a peer must keep working.
 		// The BGPPeer does not say which mode it was written for, but the native mode has no BFD. So every eBGP peer without BFD gets
 		// multihop. That does no harm if the router is in fact directly connected.
-		mayBeDistant := source.BFDProfile == "" && !peer.Internal()
+		mayBeDistant := source.BFDProfile == "" && !peer.IsIBGP()
 		peer.Multihop = source.Multihop || mayBeDistant
 		if source.DisableMultiprotocol { // The session carries only routes in the IP family of the router's address.
 			peer.Families = []bgpconfig.Family{bgpconfig.FamilyOf(peer.Address.Addr())}
@@ -205,7 +205,7 @@ func convertPeer(source *snapshot.BGPPeer) (bgpconfig.Peer, error) {
 		return peer, errors.New("spec.vrf is a VRF of the nodes: write the peer into bgp.peers of headgate.yaml")
 	case isUnnumbered && source.Address != "":
 		return peer, errors.New("it has both spec.peerAddress and spec.interface: keep one")
-	case isUnnumbered && !interfaceName.MatchString(source.Interface):
+	case isUnnumbered && !interfaceNamePattern.MatchString(source.Interface):
 		return peer, fmt.Errorf("spec.interface %s is not the name of an interface: write one such as eth0", problem.Quote(source.Interface))
 	case !isUnnumbered && address.Is6() && address.IsLinkLocalUnicast():
 		return peer, fmt.Errorf("spec.peerAddress %s does not say which link it is on: write spec.interface instead",

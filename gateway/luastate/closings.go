@@ -17,12 +17,12 @@ const (
 	fieldClosingExcept = "except"
 )
 
-// encodeClosings writes the closings for the proxy's Lua code. Each becomes a JSON object with:
+// encodeRejectedRequests writes the closings for the proxy's Lua code. Each becomes a JSON object with:
 //   - the path and the conditions of the protecting rule, such as the prefix /admin
 //   - "host" and "port", if the closing is limited to one hostname or port
 //   - "except": the paths and conditions of the rules that take precedence over the protecting rule, such as /admin/public
 //   - "source": the kind, namespace and name of the object that has the protecting rule
-func encodeClosings(j *jsonWriter, closings []model.Closing) {
+func encodeRejectedRequests(j *jsonWriter, closings []model.Closing) {
 	if len(closings) == 0 {
 		return
 	}
@@ -46,8 +46,8 @@ func encodeClosings(j *jsonWriter, closings []model.Closing) {
 	})
 }
 
-// describeClosings turns the encoded closings of a route into a human-readable setting. read decodes one field of a JSON object.
-func describeClosings(route fields) filter.Settings {
+// describeRejectedRequests turns the encoded closings of a route into a human-readable setting. read decodes one field of a JSON object.
+func describeRejectedRequests(route fields) filter.Settings {
 	var texts []string
 	for _, f := range read[[]fields](route, fieldClosings) {
 		c := model.Closing{Host: read[model.HostName](f, fieldClosingHost), Port: read[uint16](f, fieldClosingPort), Match: readMatch(f)}

@@ -26,9 +26,9 @@ type References struct {
 	// LookUpObject returns the JSON of another object, or nil if the key is unknown. It is used for IP allow-lists, and for the pages into
 	// which the rules of a large host are split.
 	LookUpObject func(pointer string) []byte
-	// MaxBody and DefaultBody are limits for request bodies in bytes, where 0 means no limit. MaxBody is in effect for a route of the
-	// default profile whose JSON has no limit of its own. DefaultBody is the configured default, for objects without an annotation.
-	MaxBody, DefaultBody int64
+	// DefaultProfileBodyLimit and BodyLimitWithoutAnnotation are limits for request bodies in bytes, where 0 means no limit. DefaultProfileBodyLimit is in effect for a route of the
+	// default profile whose JSON has no limit of its own. BodyLimitWithoutAnnotation is the configured default, for objects without an annotation.
+	DefaultProfileBodyLimit, BodyLimitWithoutAnnotation int64
 }
 
 // Describe turns an object that was encoded for nginx into human-readable settings, with secrets redacted.
@@ -58,7 +58,7 @@ func Describe(objectKey string, body []byte, refs References) []Part {
 		return []Part{{Settings: describeAllowList(listName, object, allowListLabel, denyListLabel)}}
 	case sharedTypeAt(objectKey) != nil:
 		// The object is a value that several routes share, such as a large access check. Zero gives the Go type to decode it into.
-		value := decodeAs(sharedTypeAt(objectKey).Zero, body)
+		value := decodeAs(sharedTypeAt(objectKey).Prototype, body)
 		settings := value.Describe()
 		// For each EdgePolicy that the value comes from, list the requests and client networks that are exempt from it.
 		for _, origin := range filter.Origins(value) {

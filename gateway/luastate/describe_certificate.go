@@ -39,7 +39,7 @@ func describeCertificate(object fields) filter.Settings {
 		sum := sha256.Sum256(block.Bytes)
 		fingerprints = append(fingerprints, hex.EncodeToString(sum[:])[:shownDigits]+"…")
 	}
-	return settings.Add("SHA-256 of the chain", strings.Join(fingerprints, " "), "").Secret("private key", read[string](object, fieldKey))
+	return settings.Add("SHA-256 of the chain", strings.Join(fingerprints, " "), "").AddSecret("private key", read[string](object, fieldKey))
 }
 
 // describeSettings turns the encoded global settings into human-readable settings, named after the keys of headgate.yaml.

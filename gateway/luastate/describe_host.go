@@ -21,7 +21,7 @@ import (
 // the zero value if the entry is missing. refs resolves the names of allow-lists and profiles.
 func describeHost(object fields, refs References) []Part {
 	h := hostReader{
-		routes: read[[]fields](object, fieldRoutes), described: map[int]filter.Settings{}, seen: map[string]bool{}, references: refs,
+		routes: read[[]fields](object, fieldRoutes), settingsByRouteNumber: map[int]filter.Settings{}, seen: map[string]bool{}, references: refs,
 	}
 	var hostSettings filter.Settings
 	hostSettings = hostSettings.Add("Strict-Transport-Security", filter.OnOff(read[bool](object, fieldHSTS)), "off")
@@ -44,11 +44,11 @@ func describeHost(object fields, refs References) []Part {
 
 // hostReader collects the paths of a host.
 type hostReader struct {
-	routes     []fields
-	described  map[int]filter.Settings // cached descriptions by route number, because many paths share a route
-	seen       map[string]bool         // names of the paths that were already added
-	references References
-	parts      []Part
+	routes                []fields
+	settingsByRouteNumber map[int]filter.Settings // cached descriptions by route number, because many paths share a route
+	seen                  map[string]bool         // names of the paths that were already added
+	references            References
+	parts                 []Part
 }
 
 // addPlainPaths adds the exact paths and the prefixes of a JSON object.
@@ -93,10 +93,10 @@ func (h *hostReader) addPath(path Part, routeNumber int) {
 		return
 	}
 	h.seen[path.Name] = true
-	settings, known := h.described[routeNumber]
+	settings, known := h.settingsByRouteNumber[routeNumber]
 	if !known {
 		settings = describeRoute(h.routes[routeNumber-1], h.references)
-		h.described[routeNumber] = settings
+		h.settingsByRouteNumber[routeNumber] = settings
 	}
 	path.Settings = slices.Concat(settings, path.Settings)
 	h.parts = append(h.parts, path)
@@ -114,7 +114,7 @@ func readRouteSource(encoded fields) model.Source {
 // so that workers of older releases, which would ignore those features, cannot serve the route.
 func unwrapRoute(encoded fields) fields {
 	route := encoded
-	for _, wrapper := range []string{fieldGuarded, fieldStepped} {
+	for _, wrapper := range []string{fieldAllowListWrapper, fieldFilterWrapper} {
 		if nested := read[fields](route, wrapper); nested != nil {
 			route = nested
 		}
@@ -125,7 +125,7 @@ func unwrapRoute(encoded fields) fields {
 // describeRoute turns one encoded route into human-readable settings.
 func describeRoute(encoded fields, refs References) filter.Settings {
 	source := readRouteSource(encoded)
-	rejectedRequests := describeClosings(encoded) // requests that the route rejects because another rule protects them
+	rejectedRequests := describeRejectedRequests(encoded) // requests that the route rejects because another rule protects them
 	route := unwrapRoute(encoded)
 	settings := append(describeBackend(route, source), rejectedRequests...)
 	if allowListName := read[string](route, fieldClients); allowListName != "" {
@@ -137,7 +137,7 @@ func describeRoute(encoded fields, refs References) filter.Settings {
 	settings = settings.Add("preserve-trailing-slash", strconv.FormatBool(read[bool](redirect, fieldKeepSlash)), "false")
 	settings = settings.Add("use-port-in-redirects", strconv.FormatBool(read[bool](redirect, fieldWithPort)), "false")
 	// If the rewrite target is a URL, its origin, such as "https://other.example", is stored apart from its path.
-	origin := read[string](route, fieldOrigin)
+	origin := read[string](route, fieldRewriteOrigin)
 	settings = settings.Add("rewrite-target", origin+rewriteTarget(read[[]any](route, fieldRewrite)), "")
 	settings = settings.Add("upstream-vhost", read[string](route, fieldPeerHost), "")
 	settings = settings.Add("session-cookie-path", readOr(route, fieldCookiePath, "/"), "/")
@@ -152,7 +152,7 @@ func describeRoute(encoded fields, refs References) filter.Settings {
 	}
 	settings = append(settings, describeFilters(read[fields](route, fieldSteps))...)
 	profile := read[string](route, fieldProfile) // names a set of nginx proxy settings; "" is the default profile
-	settings = settings.Add("proxy-body-size", sizeText(effectiveBodyLimit(route, profile, refs)), sizeText(refs.DefaultBody))
+	settings = settings.Add("proxy-body-size", sizeText(effectiveBodyLimit(route, profile, refs)), sizeText(refs.BodyLimitWithoutAnnotation))
 	if refs.Profile != nil {
 		settings = append(settings, refs.Profile(profile)...)
 	}
@@ -163,7 +163,7 @@ func describeRoute(encoded fields, refs References) filter.Settings {
 func effectiveBodyLimit(route fields, profile string, refs References) int64 {
 	if profile == "" {
 		// nginx.conf has a limit for the default profile, and the JSON does not repeat it.
-		return readOr(route, fieldMaxBody, refs.MaxBody)
+		return readOr(route, fieldMaxBody, refs.DefaultProfileBodyLimit)
 	}
 	return readOr(route, fieldMaxBody, int64(0))
 }
@@ -182,7 +182,7 @@ func describeBackend(route fields, source model.Source) filter.Settings {
 		return filter.Settings{}.Add("backend", strings.Join(backends, " and "), "")
 	}
 	// A working route needs no backend if it redirects to another site, or if one of its filters responds.
-	respondsItself := route[fieldOrigin] != nil || route[fieldSteps] != nil
+	respondsItself := route[fieldRewriteOrigin] != nil || route[fieldSteps] != nil
 	var backend string
 	switch {
 	case isAvailable && respondsItself:

@@ -39,7 +39,7 @@ func TestDescribeIPAllowList(t *testing.T) {
 		{many, nil, "10.9.0.0/24 and 3 more (clients-"}, // Only ten ranges are shown, followed by the list's ID.
 	} {
 		o := allowListObject(model.NewIPAllowList(c.allow, c.deny))
-		settings := Describe(o.Pointer, o.Body, References{})[0].Settings
+		settings := Describe(o.Key, o.Body, References{})[0].Settings
 		if got := settings[0].Name + " " + settings[0].Value; len(settings) != 1 || !strings.Contains(got, c.want) {
 			t.Errorf("allow %v, deny %v: got %q, want %q", c.allow, c.deny, got, c.want)
 		}

@@ -44,10 +44,10 @@ func describeUpstream(upstream fields) []Part {
 	settings = append(settings, describeRetryBudget(read[fields](upstream, fieldBudget))...)
 	settings = settings.Add("headgate.io/slow-start", filter.Milliseconds(read[int64](upstream, fieldSlowStartMs)), "0s")
 	// Derived marks values that headgate computes and users do not set. They are reported only when they change.
-	settings = settings.Derived("reach.connectTimeout", filter.Milliseconds(read[int64](upstream, fieldReconnectMs)))
+	settings = settings.AddComputed("reach.connectTimeout", filter.Milliseconds(read[int64](upstream, fieldReconnectMs)))
 	hasBackupEndpoints := read[bool](upstream, fieldReserve) // The draining endpoints take over if no ready endpoint is available.
-	settings = settings.Derived("endpoints in reserve", strconv.FormatBool(hasBackupEndpoints))
-	settings = settings.Derived("endpoints that are not pods", strconv.FormatBool(read[bool](upstream, fieldOutside)))
+	settings = settings.AddComputed("endpoints in reserve", strconv.FormatBool(hasBackupEndpoints))
+	settings = settings.AddComputed("endpoints that are not pods", strconv.FormatBool(read[bool](upstream, fieldOutside)))
 	return slices.Concat([]Part{{Settings: settings}}, describeClusters(upstream), describePeers(upstream))
 }
 
@@ -88,7 +88,7 @@ func formatHashKey(parts [][]string) string {
 	return b.String()
 }
 
-// describeCookie describes cookie-based session affinity. Settings.Secret adds a setting whose value is never shown.
+// describeCookie describes cookie-based session affinity. Settings.AddSecret adds a setting whose value is never shown.
 func describeCookie(upstream fields) filter.Settings {
 	cookie := read[fields](upstream, fieldCookie)
 	if cookie == nil {
@@ -101,7 +101,7 @@ func describeCookie(upstream fields) filter.Settings {
 	}
 	settings = settings.Add("affinity-mode", mode, "balanced")
 	settings = settings.Add("session-cookie-name", readOr(cookie, fieldName, "INGRESSCOOKIE"), "INGRESSCOOKIE")
-	settings = settings.Secret("key of the session cookie", read[string](cookie, fieldKey))
+	settings = settings.AddSecret("key of the session cookie", read[string](cookie, fieldKey))
 	settings = settings.Add("session-cookie-path", read[string](cookie, fieldPath), "")
 	settings = settings.Add("session-cookie-domain", read[string](cookie, fieldDomain), "")
 	settings = settings.Add("session-cookie-expires", filter.Number(read[int64](cookie, fieldExpires), ""), "")

@@ -28,9 +28,9 @@ func BodyBytes(length int) int64 { return entryBytes(bodyKeyBytes, length) }
 func (o *Object) dictBytes() int64 {
 	// A skipped object is not pushed, and the proxy keeps its current value. That value's size is unknown here, so count an empty body.
 	if o.IsSkipped() {
-		return PointerBytes(o.Pointer) + BodyBytes(0)
+		return PointerBytes(o.Key) + BodyBytes(0)
 	}
-	return PointerBytes(o.Pointer) + BodyBytes(len(o.Body))
+	return PointerBytes(o.Key) + BodyBytes(len(o.Body))
 }
 
 func entryBytes(keyLength, valueLength int) int64 {

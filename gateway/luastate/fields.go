@@ -18,29 +18,29 @@ const (
 
 	// Fields of a route. A route with an allow-list or filters is wrapped, as in {"unavailable": true, "guarded": {…the route…}}.
 	// An nginx worker of an older release does not know the wrapper, so it fails closed instead of skipping the checks.
-	fieldBackends    = "backends"
-	fieldWeights     = "weights"
-	fieldUnavailable = "unavailable" // the route responds with an error
-	fieldGuarded     = "guarded"     // wraps a route that has an IP allow-list
-	fieldStepped     = "stepped"     // wraps a route that has filters
-	fieldStored      = "stored"      // marks filters that reference a separately stored access check
-	fieldLoginHosts  = "loginHosts"  // in the global settings: hostnames on which login cookies are hidden from backends
-	fieldSteps       = "steps"       // the route's filters
-	fieldOptional    = "optional"    // all filters of the route are optional
-	fieldClients     = "clients"     // the name of the IP allow-list
-	fieldOrigin      = "origin"      // the other site to which a rewrite redirects
-	fieldRewrite     = "rewrite"
-	fieldRedirect    = "redirect" // the redirect to HTTPS, which has the next three fields
-	fieldStatus      = "status"
-	fieldKeepSlash   = "keepSlash" // keep the path's trailing slash
-	fieldWithPort    = "withPort"  // write the port even if it is 443
-	fieldPolicy      = "policy"    // timeouts and retry limits
-	fieldProfile     = "profile"   // the name of a set of proxy settings, such as buffer sizes
-	fieldPool        = "pool"      // the keepalive pool for backend connections
-	fieldMaxBody     = "maxBody"
-	fieldCookiePath  = "cookiePath"
-	fieldPeerHost    = "peerHost" // the Host header for the backend
-	fieldNoLog       = "noLog"
+	fieldBackends         = "backends"
+	fieldWeights          = "weights"
+	fieldUnavailable      = "unavailable" // the route responds with an error
+	fieldAllowListWrapper = "guarded"     // wraps a route that has an IP allow-list
+	fieldFilterWrapper    = "stepped"     // wraps a route that has filters
+	fieldStored           = "stored"      // marks filters that reference a separately stored access check
+	fieldLoginHosts       = "loginHosts"  // in the global settings: hostnames on which login cookies are hidden from backends
+	fieldSteps            = "steps"       // the route's filters
+	fieldOptional         = "optional"    // all filters of the route are optional
+	fieldClients          = "clients"     // the name of the IP allow-list
+	fieldRewriteOrigin    = "origin"      // the other site to which a rewrite redirects
+	fieldRewrite          = "rewrite"
+	fieldRedirect         = "redirect" // the redirect to HTTPS, which has the next three fields
+	fieldStatus           = "status"
+	fieldKeepSlash        = "keepSlash" // keep the path's trailing slash
+	fieldWithPort         = "withPort"  // write the port even if it is 443
+	fieldPolicy           = "policy"    // timeouts and retry limits
+	fieldProfile          = "profile"   // the name of a set of proxy settings, such as buffer sizes
+	fieldPool             = "pool"      // the keepalive pool for backend connections
+	fieldMaxBody          = "maxBody"
+	fieldCookiePath       = "cookiePath"
+	fieldPeerHost         = "peerHost" // the Host header for the backend
+	fieldNoLog            = "noLog"
 
 	fieldMustBuffer   = "mustBuffer"   // reject a request body that cannot be buffered
 	fieldFixedTimeout = "fixedTimeout" // the read timeout also applies to streamed responses

@@ -35,7 +35,7 @@ func encodeFilters(j *jsonWriter, filters []model.Filter) {
 // it also lists the exempt requests, and the owner that attached the policy (such as a Gateway) unless that is the route itself.
 //
 // pushed is the object "steps" that encodeFilters has written: the JSON of each filter by the name of its kind. Each setting has a name,
-// such as "except of shop/login", and a value. Settings.Secret adds a value that is compared but never shown.
+// such as "except of shop/login", and a value. Settings.AddSecret adds a value that is compared but never shown.
 func describeFilters(pushed fields) (settings filter.Settings) {
 	const noDefault = ""
 	// These maps are keyed by policy name. They remove duplicates, because every filter of a policy repeats the policy's exceptions.
@@ -57,10 +57,10 @@ func describeFilters(pushed fields) (settings filter.Settings) {
 		inlined, references := splitReferences(pushed[name])
 		// The name of a separately stored check is derived from its content, so it serves as the check's hash.
 		for _, reference := range references {
-			settings = settings.Secret(kind.Policy.Name+" of "+reference.Policy, filter.HashPrefix+reference.Name)
+			settings = settings.AddSecret(kind.Policy.Name+" of "+reference.Policy, filter.HashPrefix+reference.Name)
 			noteOwner(reference.Origin)
 		}
-		decoded := decodeAs(kind.Zero, inlined) // Zero is the zero value of the filter's Go type
+		decoded := decodeAs(kind.Prototype, inlined) // Zero is the zero value of the filter's Go type
 		settings = append(settings, decoded.Describe()...)
 		// An Origin identifies a policy that has contributed to the filter.
 		for _, origin := range filter.Origins(decoded) {
@@ -88,7 +88,7 @@ func describeExemptLists(s filter.Settings, policy string, names []string) filte
 		return s
 	}
 	distinct := slices.Compact(slices.Sorted(slices.Values(names)))
-	return s.Secret("networks in except of "+policy, filter.HashPrefix+strings.Join(distinct, " "))
+	return s.AddSecret("networks in except of "+policy, filter.HashPrefix+strings.Join(distinct, " "))
 }
 
 // storedCheckRef is a route's reference to a large check that is pushed, and described, as a separate object (filter.StoreIfLarge).
@@ -141,7 +141,7 @@ func sharedTypeAt(key string) *filter.Shared {
 		for _, kind := range all.Kinds() {
 			// The value is either a stored check of this filter kind, or one of the other shared types that the kind declares.
 			if prefix := filter.StoredPrefix(kind.Name()); strings.HasPrefix(name, prefix) {
-				return &filter.Shared{Prefix: prefix, Zero: kind.Zero}
+				return &filter.Shared{Prefix: prefix, Prototype: kind.Prototype}
 			}
 			if at := slices.IndexFunc(kind.Shared, func(s filter.Shared) bool { return strings.HasPrefix(name, s.Prefix) }); at >= 0 {
 				return &kind.Shared[at]

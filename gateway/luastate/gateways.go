@@ -16,25 +16,25 @@ import (
 // already has.
 const (
 	AuthoritiesPointer = "setting/listener-ca/" // the CAs that verify the client certificates of a listener
-	ListenerPointer    = "setting/listener/"    // one listener; see encodeListener
-	PortPointer        = "setting/port/"        // the listeners on one address and port; see encodePort
-	PortsPointer       = "setting/ports"        // the index of all addresses and ports
+	ListenerKeyPrefix  = "setting/listener/"    // one listener; see encodeListener
+	PortKeyPrefix      = "setting/port/"        // the listeners on one address and port; see encodePort
+	PortIndexPointer   = "setting/ports"        // the index of all addresses and ports
 )
 
 const (
-	fieldPEM          = "pem"
-	fieldClosed       = "closed"
-	fieldStream       = "stream"
-	fieldCertificates = "certificates"
-	fieldNames        = "names"
-	fieldWaiting      = "waiting"
-	fieldAuthorities  = "authorities"
-	fieldTLS          = "tls"
-	fieldShared       = "shared"
-	fieldListeners    = "listeners"
-	fieldKept         = "kept"
-	fieldAddresses    = "addresses"
-	fieldPorts        = "ports"
+	fieldPEM               = "pem"
+	fieldClosed            = "closed"
+	fieldStream            = "stream"
+	fieldCertificates      = "certificates"
+	fieldNames             = "names"
+	fieldWaiting           = "waiting"
+	fieldAuthorities       = "authorities"
+	fieldTLS               = "tls"
+	fieldShared            = "shared"
+	fieldListeners         = "listeners"
+	fieldReservedHostnames = "kept"
+	fieldAddresses         = "addresses"
+	fieldPorts             = "ports"
 )
 
 // gatewaySection caches the encoded objects of model.Gateways and model.Classes, sorted by key.
@@ -68,7 +68,7 @@ func (s *gatewaySection) encode(g *model.Gateways, classes model.Classes) (chang
 	addedAuthorities := map[string]bool{}
 	for _, l := range g.Listeners {
 		isStreamListener[l.ID] = l.Stream
-		add(ListenerPointer+string(l.ID), func(j *jsonWriter) { encodeListener(j, l) })
+		add(ListenerKeyPrefix+string(l.ID), func(j *jsonWriter) { encodeListener(j, l) })
 		// Listeners with the same CAs for client certificates share one object.
 		if clientCAs := l.Clients; clientCAs != nil && !addedAuthorities[clientCAs.ID] {
 			addedAuthorities[clientCAs.ID] = true
@@ -76,14 +76,14 @@ func (s *gatewaySection) encode(g *model.Gateways, classes model.Classes) (chang
 		}
 	}
 	for _, p := range g.Ports {
-		add(PortPointer+p.Address.String(), func(j *jsonWriter) { encodePort(j, p, isStreamListener) })
+		add(PortKeyPrefix+p.Address.String(), func(j *jsonWriter) { encodePort(j, p, isStreamListener) })
 	}
-	add(PortsPointer, func(j *jsonWriter) {
+	add(PortIndexPointer, func(j *jsonWriter) {
 		j.field(fieldAddresses).array(len(g.Addresses), func(i int) { j.text(g.Addresses[i].String()) })
 		j.field(fieldPorts).array(len(g.Ports), func(i int) { j.text(g.Ports[i].Address.String()) })
 		encodeClasses(j, classes)
 	})
-	slices.SortFunc(s.objects, func(a, b *Object) int { return strings.Compare(a.Pointer, b.Pointer) })
+	slices.SortFunc(s.objects, func(a, b *Object) int { return strings.Compare(a.Key, b.Key) })
 	return true
 }
 
@@ -126,7 +126,7 @@ func encodePort(j *jsonWriter, p *model.Port, isStreamListener map[model.Listene
 	// Some hostnames are reserved for the listener whose route had them first. For example, an HTTPRoute keeps shop.example.com when an
 	// Ingress for that name is created later.
 	if len(p.Kept) > 0 {
-		j.field(fieldKept).object(func() {
+		j.field(fieldReservedHostnames).object(func() {
 			for _, name := range slices.Sorted(maps.Keys(p.Kept)) {
 				j.field(string(name)).text(string(p.Kept[name]))
 			}
@@ -143,13 +143,13 @@ func describeGateways(pointer string, f fields) []Part {
 	case strings.HasPrefix(pointer, AuthoritiesPointer):
 		certificates := strings.Count(read[string](f, fieldPEM), "-----BEGIN")
 		settings = settings.Add("certificates in caCertificateRefs", filter.Number(certificates, ""), "") // 0 is formatted as ""
-	case strings.HasPrefix(pointer, ListenerPointer):
+	case strings.HasPrefix(pointer, ListenerKeyPrefix):
 		settings = describeListener(f)
-	case strings.HasPrefix(pointer, PortPointer):
+	case strings.HasPrefix(pointer, PortKeyPrefix):
 		settings = describeGatewayPort(f)
-	case pointer == PortsPointer:
+	case pointer == PortIndexPointer:
 		settings = settings.Add("addresses", strings.Join(read[[]string](f, fieldAddresses), ", "), "").
-			Derived("ports", strings.Join(read[[]string](f, fieldPorts), ", "))
+			AddComputed("ports", strings.Join(read[[]string](f, fieldPorts), ", "))
 		settings = describeClasses(settings, f)
 	default:
 		return nil
@@ -161,12 +161,12 @@ func describeGatewayPort(f fields) filter.Settings {
 	settings := filter.Settings{}.
 		Add("TLS", filter.OnOff(read[bool](f, fieldTLS)), "off").
 		Add("shared with Ingresses", filter.OnOff(read[bool](f, fieldShared)), "off").
-		Derived("listeners of protocol TLS", filter.OnOff(read[bool](f, fieldStream)))
+		AddComputed("listeners of protocol TLS", filter.OnOff(read[bool](f, fieldStream)))
 	listeners := read[map[model.HostName]string](f, fieldListeners)
 	for _, name := range slices.Sorted(maps.Keys(listeners)) {
 		settings = settings.Add("listener for "+name.String(), listeners[name], "")
 	}
-	reserved := read[map[model.HostName]string](f, fieldKept)
+	reserved := read[map[model.HostName]string](f, fieldReservedHostnames)
 	for _, name := range slices.Sorted(maps.Keys(reserved)) {
 		settings = settings.Add("listener that keeps "+name.String(), reserved[name], "")
 	}
@@ -183,7 +183,7 @@ func describeListener(f fields) filter.Settings {
 	return filter.Settings{}.Add("closed", filter.OnOff(read[bool](f, fieldClosed)), "off").
 		Add("protocol TLS", filter.OnOff(read[bool](f, fieldStream)), "off").
 		Add("certificateRefs", strings.Join(secrets, ", "), "").
-		Derived("certificates are for", strings.Join(namesAndAlgorithms, ", ")).
+		AddComputed("certificates are for", strings.Join(namesAndAlgorithms, ", ")).
 		Add("waits for ACME", strings.Join(read[[]string](f, fieldWaiting), ", "), "").
 		Add("caCertificateRefs", read[string](f, fieldAuthorities), "").
 		Add("AllowInsecureFallback", filter.OnOff(read[bool](f, fieldOptional)), "off")

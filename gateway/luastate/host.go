@@ -211,9 +211,9 @@ func encodeRoute(j *jsonWriter, r *model.Route, names *profileNames) {
 	j.object(func() {
 		if !isUnavailable(r) && mustHideFromOldWorkers(r) {
 			j.trueField(fieldUnavailable)
-			wrapper := fieldGuarded
+			wrapper := fieldAllowListWrapper
 			if len(r.Filters) > 0 {
-				wrapper = fieldStepped
+				wrapper = fieldFilterWrapper
 			}
 			j.field(wrapper).object(func() {
 				j.fieldIfNotEmpty(fieldClients, AllowListName(r.Clients))
@@ -222,7 +222,7 @@ func encodeRoute(j *jsonWriter, r *model.Route, names *profileNames) {
 		} else {
 			encodeRouteFields(j, r, names)
 		}
-		encodeClosings(j, r.Closings) // requests that the route rejects because another rule protects them
+		encodeRejectedRequests(j, r.Closings) // requests that the route rejects because another rule protects them
 		encodeSource(j, r.Source)
 	})
 }
@@ -357,7 +357,7 @@ func encodeInlineFilter(j *jsonWriter, f model.Inline) {
 			}
 		})
 	case model.RewritePath:
-		j.fieldIfNotEmpty(fieldOrigin, f.Origin)
+		j.fieldIfNotEmpty(fieldRewriteOrigin, f.Origin)
 		// A number stands for a capture group, so "/v2/$1" is written as ["/v2/", 1].
 		j.field(fieldRewrite).array(len(f.Parts), func(i int) {
 			if f.Parts[i].Group > 0 {

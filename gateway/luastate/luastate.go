@@ -41,19 +41,19 @@ const maxProfileNames = 10_000
 type Encoder struct {
 	profiles *profileNames // cached names of the sets of proxy settings
 	// Each section caches one list of the model together with its encoded objects.
-	certificates section[model.Certificate]
-	hosts        section[model.Host] // each host's routes ("host/NAME")
-	snis         section[model.Host] // each host's reference to its certificate ("sni/NAME")
-	upstreams    upstreamSection
-	allowLists   section[model.IPAllowList]
-	shared       section[model.Shared] // values that several routes reference
-	gateways     gatewaySection
-	pages        pagedHosts       // the rules of large Gateway API hosts, split into several objects, called pages
-	logins       loginHosts       // hosts that may receive the session cookie of a login
-	loginNames   []model.HostName // hostnames on which the proxy hides that cookie from backends
-	loginDomains []model.HostName // the cookie domains that loginNames was computed from
-	copies       *checkCopies     // copies access checks into routes for old nginx workers; nil unless CopyChecks was called
-	last         State            // the result of the previous Encode
+	certificates  section[model.Certificate]
+	hosts         section[model.Host] // each host's routes ("host/NAME")
+	snis          section[model.Host] // each host's reference to its certificate ("sni/NAME")
+	upstreams     upstreamSection
+	allowLists    section[model.IPAllowList]
+	shared        section[model.Shared] // values that several routes reference
+	gateways      gatewaySection
+	pages         pagedHosts       // the rules of large Gateway API hosts, split into several objects, called pages
+	logins        loginHosts       // hosts that may receive the session cookie of a login
+	loginNames    []model.HostName // hostnames on which the proxy hides that cookie from backends
+	loginDomains  []model.HostName // the cookie domains that loginNames was computed from
+	copies        *checkCopies     // copies access checks into routes for old nginx workers; nil unless CopyChecks was called
+	previousState State            // the result of the previous Encode
 }
 
 // NewEncoder returns an encoder that remembers nothing yet.
@@ -95,17 +95,17 @@ func (e *Encoder) Encode(m *model.Model) State {
 		delta.needsRebuild = true
 	}
 	settings := newObject(settingsPointer, encodeSettings(m.Settings, e.loginNames))
-	if old := e.last.Find(settingsPointer); old == nil || old.Hash != settings.Hash {
+	if old := e.previousState.Find(settingsPointer); old == nil || old.Hash != settings.Hash {
 		delta.replaced = append(delta.replaced, replacement{old, settings})
 	} else {
 		settings = old // Reuse the unchanged object, so that it keeps its memory address.
 	}
 	// Usually objects were only replaced, and the previous state can be patched. Otherwise, build the state from all sections.
-	next, ok := e.last.replace(delta.replaced)
+	next, ok := e.previousState.replace(delta.replaced)
 	if delta.needsRebuild || !ok {
 		next = e.assembleState(settings)
 	}
-	e.last = next
+	e.previousState = next
 	return next
 }
 
@@ -141,14 +141,14 @@ func (e *Encoder) assembleState(settings *Object) State {
 		}
 	}
 	// These pointers all start with "setting/". They need sorting, because shared values can fall anywhere between the others.
-	byPointer := func(a, b *Object) int { return strings.Compare(a.Pointer, b.Pointer) }
+	byPointer := func(a, b *Object) int { return strings.Compare(a.Key, b.Key) }
 	settingObjects := slices.Concat(e.allowLists.objects, []*Object{settings}, e.gateways.objects, e.pages.objects(), e.shared.objects)
 	slices.SortStableFunc(settingObjects, byPointer)
 	// The sections follow the alphabetical order of their prefixes: cert/, host/, setting/, sni/, upstream/.
 	all := slices.Concat(e.certificates.objects, e.hosts.objects, settingObjects, snis, e.upstreams.objects)
-	if !isStrictlySorted(all, e.last.Objects()) {
+	if !isStrictlySorted(all, e.previousState.Objects()) {
 		slices.SortStableFunc(all, byPointer)
-		all = slices.CompactFunc(all, func(a, b *Object) bool { return a.Pointer == b.Pointer })
+		all = slices.CompactFunc(all, func(a, b *Object) bool { return a.Key == b.Key })
 	}
 	return NewState(all...)
 }
@@ -160,13 +160,13 @@ func isStrictlySorted(all, previous []*Object) bool {
 	for i := 1; i < len(all); i++ {
 		left, right := all[i-1], all[i]
 		// Skip the entries of previous until left itself comes, or an object that sorts after it.
-		for len(previous) > 0 && previous[0] != left && previous[0].Pointer <= left.Pointer {
+		for len(previous) > 0 && previous[0] != left && previous[0].Key <= left.Key {
 			previous = previous[1:]
 		}
 		wereNeighbours := len(previous) > 1 && previous[0] == left && previous[1] == right
 		if wereNeighbours {
 			previous = previous[1:]
-		} else if left.Pointer >= right.Pointer {
+		} else if left.Key >= right.Key {
 			return false
 		}
 	}
@@ -182,7 +182,7 @@ func certificateBefore(a, b *model.Certificate) bool { return a.ID < b.ID }
 func certificateObject(c *model.Certificate) *Object {
 	// Keep is set if the Secret has become invalid. The proxy then keeps the certificate that it already has.
 	if c.Keep {
-		return &Object{Pointer: "cert/" + string(c.ID), Keep: true}
+		return &Object{Key: "cert/" + string(c.ID), Keep: true}
 	}
 	return newObject("cert/"+string(c.ID), encodeCertificate(c))
 }
@@ -200,5 +200,5 @@ func sniObject(h *model.Host) *Object {
 
 func newObject(pointer string, body []byte) *Object {
 	// Clone to drop the buffer's spare capacity, which would add up to megabytes with 50,000 routes.
-	return &Object{Pointer: pointer, Hash: Hash(body), Body: bytes.Clone(body)}
+	return &Object{Key: pointer, Hash: Hash(body), Body: bytes.Clone(body)}
 }

@@ -183,17 +183,17 @@ func TestEncode(t *testing.T) {
 	m.Hosts[1].Certificate = ""
 	var got []string
 	for _, o := range NewEncoder().Encode(m).Objects() {
-		got = append(got, o.Pointer)
-		wantKeep := o.Pointer == "cert/d/kept"
+		got = append(got, o.Key)
+		wantKeep := o.Key == "cert/d/kept"
 		if o.Keep != wantKeep {
-			t.Errorf("%s: Keep is %t, want %t", o.Pointer, o.Keep, wantKeep)
+			t.Errorf("%s: Keep is %t, want %t", o.Key, o.Keep, wantKeep)
 		}
 		if o.Keep {
 			if o.Hash != "" {
-				t.Errorf("%s: got the hash %q, want none", o.Pointer, o.Hash)
+				t.Errorf("%s: got the hash %q, want none", o.Key, o.Hash)
 			}
 		} else if o.Hash != Hash(o.Body) || len(o.Hash) != 32 {
-			t.Errorf("%s: got the hash %q, want the body's hash as 32 hex digits", o.Pointer, o.Hash)
+			t.Errorf("%s: got the hash %q, want the body's hash as 32 hex digits", o.Key, o.Hash)
 		}
 	}
 	want := []string{"cert/d/c", "cert/d/kept", "host/h0.test", "host/h1.test", "setting/global", "sni/h0.test", "upstream/d/a/80"}
@@ -283,12 +283,12 @@ func TestRedacted(t *testing.T) {
 
 	// Neither truncated JSON nor unexpected whitespace may reveal the key.
 	for _, body := range []string{`{"cookie":{"key":"very secret"`, `{"cookie": {"key": "very secret"}}`} {
-		state := NewState(&Object{Pointer: "upstream/x", Body: []byte(body)})
+		state := NewState(&Object{Key: "upstream/x", Body: []byte(body)})
 		if got := string(Redacted(state)); strings.Contains(got, "secret") {
 			t.Errorf("shows %s as %s", body, got)
 		}
 	}
-	damaged := NewState(&Object{Pointer: "cert/x", Body: []byte("PRIVATE KEY")})
+	damaged := NewState(&Object{Key: "cert/x", Body: []byte("PRIVATE KEY")})
 	if got := string(Redacted(damaged)); strings.Contains(got, "PRIVATE") {
 		t.Errorf("shows a certificate that it cannot read: %s", got)
 	}
@@ -394,7 +394,7 @@ func TestOlderLuaKeepsRoutesClosed(t *testing.T) {
 	})
 	var pointers []string
 	for _, o := range state.Objects() {
-		pointers = append(pointers, o.Pointer)
+		pointers = append(pointers, o.Key)
 	}
 	if want := []string{"host/h", "setting/clients-" + string(clients.ID), "setting/global"}; !slices.Equal(pointers, want) {
 		t.Fatalf("pointers %q, want %q", pointers, want)

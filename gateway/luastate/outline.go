@@ -32,7 +32,7 @@ func Outline(pointers map[string]string, loadBody func(hash string) ([]byte, err
 	}
 	m := &model.Model{}
 	m.Settings.DefaultCertificate = read[model.CertificateID](load(settingsPointer), fieldDefaultCertificate)
-	m.Settings.Classes = readClasses(load(PortsPointer))
+	m.Settings.Classes = readClasses(load(PortIndexPointer))
 	for _, objectKey := range slices.Sorted(maps.Keys(pointers)) {
 		switch kind, name, _ := strings.Cut(objectKey, "/"); kind {
 		case "host":
@@ -91,7 +91,7 @@ func (f outlinedFilter) Kind() string { return string(f) }
 func outlineRoute(path model.PathMatch, encoded fields) *model.Route {
 	source := read[[]string](encoded, fieldSource)
 	// A route with an allow-list or with filters is nested inside a wrapper object.
-	for _, wrapper := range []string{fieldGuarded, fieldStepped} {
+	for _, wrapper := range []string{fieldAllowListWrapper, fieldFilterWrapper} {
 		if inner := read[fields](encoded, wrapper); inner != nil {
 			encoded = inner
 		}

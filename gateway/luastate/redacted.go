@@ -27,7 +27,7 @@ import (
 // A short secret can be guessed from its digest, so use Concealed for output that users see.
 func Redacted(s State) []byte {
 	return renderState(s, func(o *Object) Object {
-		return Object{Pointer: o.Pointer, Hash: o.Hash, Body: RedactedBody(o.Pointer, o.Body)}
+		return Object{Key: o.Key, Hash: o.Hash, Body: RedactedBody(o.Key, o.Body)}
 	})
 }
 
@@ -36,11 +36,11 @@ func Redacted(s State) []byte {
 func Concealed(s State, hide redact.Hider) []byte {
 	hiddenKeys := 0
 	return renderState(s, func(o *Object) Object {
-		shown := Object{Pointer: ConcealedPointer(o.Pointer, hide), Hash: o.Hash}
+		shown := Object{Key: ConcealedKey(o.Key, hide), Hash: o.Hash}
 		// hide may replace every digest by the same text, redact.Mark. Such keys all look the same, so number them to keep them unique.
-		if shown.Pointer != o.Pointer && strings.HasSuffix(shown.Pointer, redact.Mark) {
+		if shown.Key != o.Key && strings.HasSuffix(shown.Key, redact.Mark) {
 			hiddenKeys++
-			shown.Pointer += "-" + strconv.Itoa(hiddenKeys)
+			shown.Key += "-" + strconv.Itoa(hiddenKeys)
 		}
 		if o.Keep { // a placeholder without a body: the proxy keeps its current value
 			return shown
@@ -50,7 +50,7 @@ func Concealed(s State, hide redact.Hider) []byte {
 			hasSecret = true
 			return hide(redact.Digest(secret))
 		}}
-		shown.Body = r.redactBody(o.Pointer, o.Body)
+		shown.Body = r.redactBody(o.Key, o.Body)
 		if hasSecret {
 			shown.Hash = hide(o.Hash)
 		}
@@ -58,8 +58,8 @@ func Concealed(s State, hide redact.Hider) []byte {
 	})
 }
 
-// ConcealedPointer hides the part of an object's key that is a hash of possibly secret content.
-func ConcealedPointer(key string, hide redact.Hider) string {
+// ConcealedKey hides the part of an object's key that is a hash of possibly secret content.
+func ConcealedKey(key string, hide redact.Hider) string {
 	// A value that several routes share has the key "setting/<prefix of its type><hash>". ShowName is set for the types without secrets.
 	if shared := sharedTypeAt(key); shared != nil && !shared.ShowName {
 		// A route refers to the value as "<prefix><hash>", and that whole string is hidden in the route's body. Digest the same string
@@ -89,7 +89,7 @@ func renderState(s State, redactObject func(*Object) Object) []byte {
 	j.object(func() {
 		for _, o := range s.Objects() {
 			shown := redactObject(o)
-			j.field(shown.Pointer).object(func() {
+			j.field(shown.Key).object(func() {
 				if o.Keep {
 					j.trueField("keep")
 					return
@@ -127,7 +127,7 @@ func (r *redactor) redactBody(key string, body []byte) []byte {
 	if json.Compact(&compact, body) != nil {
 		r.text(redact.Mark) // The body is not JSON, so hide all of it.
 	} else {
-		rule := ruleForPointer(key)
+		rule := ruleForKey(key)
 		rule(r, compact.Bytes())
 	}
 	return r.buf
@@ -250,8 +250,8 @@ func redactHeaderValues(r *redactor, value []byte) {
 	r.walk(value, func(text string) string { return r.hide.Value("", text) }, hideEveryField)
 }
 
-// hashSecretKey replaces a secret by its SHA-256. It is only for secrets that are too long to be guessed from their hash.
-func hashSecretKey(r *redactor, value []byte) {
+// hashLongSecret replaces a secret by its SHA-256. It is only for secrets that are too long to be guessed from their hash.
+func hashLongSecret(r *redactor, value []byte) {
 	r.walk(value, func(key string) string {
 		if strings.HasPrefix(key, filter.HashPrefix) { // already hashed
 			return key
@@ -306,9 +306,9 @@ func redactRewrite(r *redactor, parts []byte) {
 	})
 }
 
-// redactHashKey is the rule for the text by whose hash an upstream balances requests. It is a list of [kind, value] pairs. A value
+// redactBalancingHashInput is the rule for the text by whose hash an upstream balances requests. It is a list of [kind, value] pairs. A value
 // such as the name of a header is shown. Literal text may be a secret, so it is hidden unless it consists of separators, as "-" does.
-func redactHashKey(r *redactor, parts []byte) {
+func redactBalancingHashInput(r *redactor, parts []byte) {
 	r.eachElement(parts, func(_ int, part []byte) {
 		var kind model.HashKind
 		r.eachElement(part, func(i int, element []byte) {

@@ -16,11 +16,11 @@ import (
 // "cert" below shows the "chain" of a certificate, and replaces its "key" by a hash. The names are the keys of the JSON that Lua reads,
 // and a "pointer" is the name under which an object is pushed.
 
-// ruleForPointer returns the redaction rule for the object with the given key, such as "host/shop.example".
-func ruleForPointer(pointer string) redactionRule {
+// ruleForKey returns the redaction rule for the object with the given key, such as "host/shop.example".
+func ruleForKey(pointer string) redactionRule {
 	// A value that several routes share gets its rule from its Go type, of which the registry holds a zero value.
 	if shared := sharedTypeAt(pointer); shared != nil {
-		return ruleForType(reflect.TypeOf(shared.Zero))
+		return ruleForType(reflect.TypeOf(shared.Prototype))
 	}
 	kind, _, _ := strings.Cut(pointer, "/")
 	// A page holds some of the rules of a large host, and has the same format as a host. The other "setting/" objects have different
@@ -28,7 +28,7 @@ func ruleForPointer(pointer string) redactionRule {
 	if IsPage(pointer) {
 		kind = "host"
 	} else if kind == "setting" {
-		for _, prefix := range []string{allowListPointer, AuthoritiesPointer, ListenerPointer, PortPointer, PortsPointer, settingsPointer} {
+		for _, prefix := range []string{allowListPointer, AuthoritiesPointer, ListenerKeyPrefix, PortKeyPrefix, PortIndexPointer, settingsPointer} {
 			if strings.HasPrefix(pointer, prefix) {
 				kind = prefix
 			}
@@ -47,17 +47,17 @@ var rulesByKind = redactionRules{ //nolint:gochecknoglobals // never changed, an
 		"rules": matchRule("regex", nil),
 	}),
 	"upstream": objectRule("algorithm peers draining down pods", redactionRules{
-		"hash": redactHashKey, "cookie": objectRule("name path domain sameSite mark port", redactionRules{"key": hashSecretKey}),
+		"hash": redactBalancingHashInput, "cookie": objectRule("name path domain sameSite mark port", redactionRules{"key": hashLongSecret}),
 		"clusters": objectRule("first", redactionRules{"shares": objectRule("name peers", nil), "testClients": objectRule("ipv6", nil)}),
 	}),
-	"cert": objectRule("chain", redactionRules{"key": hashSecretKey}),
+	"cert": objectRule("chain", redactionRules{"key": hashLongSecret}),
 	"sni":  objectRule("certificate", nil),
 
 	allowListPointer:   objectRule("ipv6", nil),
 	AuthoritiesPointer: objectRule("pem", nil),
-	ListenerPointer:    objectRule("authorities waiting", redactionRules{"certificates": objectRule("certificate algorithm names", nil)}),
-	PortPointer:        objectRule("", redactionRules{"listeners": showMapValues, "kept": showMapValues}),
-	PortsPointer:       objectRule("addresses ports", nil),
+	ListenerKeyPrefix:  objectRule("authorities waiting", redactionRules{"certificates": objectRule("certificate algorithm names", nil)}),
+	PortKeyPrefix:      objectRule("", redactionRules{"listeners": showMapValues, "kept": showMapValues}),
+	PortIndexPointer:   objectRule("addresses ports", nil),
 	settingsPointer: objectRule("noTLSRedirect defaultCertificate userAgents referers unlogged hiddenHeaders loginHosts",
 		redactionRules{"admitted": objectRule("ipv6", nil), "setHeaders": redactHeaderLines}),
 }
@@ -85,7 +85,7 @@ func routeRule() redactionRule {
 func filterRedactionRules() redactionRules {
 	byName := redactionRules{}
 	for _, kind := range all.Kinds() {
-		byName[kind.Name()] = ruleForType(reflect.TypeOf(kind.Zero))
+		byName[kind.Name()] = ruleForType(reflect.TypeOf(kind.Prototype))
 	}
 	return byName
 }
@@ -102,7 +102,7 @@ func ruleForType(t reflect.Type) redactionRule {
 	// nameValueRule takes the index of the name and the index of the value.
 	byTag := redactionRules{
 		"plain": showStrings, "url": redactURLs, "value": redactHeaderValues, "headers": nameValueRule(0, 1), "edits": nameValueRule(1, 2),
-		"hash": hashSecretKey, "nothing": hideWholeValue,
+		"hash": hashLongSecret, "nothing": hideWholeValue,
 	}
 	byName := redactionRules{}
 	for _, f := range filter.Fields(t) {

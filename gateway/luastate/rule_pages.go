@@ -32,9 +32,9 @@ func IsPage(key string) bool { return strings.HasPrefix(key, pageKeyPrefix) }
 // page is a sequence of routes together with its encoding. A rule usually is one route. A rule with weighted backends may be several
 // adjacent routes, called variants, which always stay on the same page.
 type page struct {
-	routes  []*model.Route
-	full    bool      // false if the page ends only because the host has no more routes
-	objects []*Object // usually one; a page above MaxValueBytes is split into several
+	routes         []*model.Route
+	endsAtBoundary bool      // false if the page ends only because the host has no more routes
+	objects        []*Object // usually one; a page above MaxValueBytes is split into several
 }
 
 // pagedHosts remembers the pages of each large host by their first routes. An unchanged route keeps its address in memory from one
@@ -63,7 +63,7 @@ func (e ruleEncoding) encodeHost(h *model.Host) *Object {
 	if len(h.Routes) <= maxUnpagedRoutes {
 		if o := e.encodeUnpaged(h.Routes); len(o.Body) <= MaxValueBytes {
 			delete(e.pagesByHost, h.Key())
-			return &Object{Pointer: key, Hash: o.Hash, Body: o.Body}
+			return &Object{Key: key, Hash: o.Hash, Body: o.Body}
 		}
 	}
 	// Split the routes into pages, and reuse each unchanged page from the host's previous version.
@@ -126,7 +126,7 @@ func (p *page) isFirstPageOf(routes []*model.Route) bool {
 	}
 	// More routes follow. The page must not have room for them, and they must not add a backend to its last rule.
 	continuesLastRule := routes[n].Variant.ContinuesRule()
-	return p.full && !continuesLastRule
+	return p.endsAtBoundary && !continuesLastRule
 }
 
 // cutPage finds the end of the first page of routes, and returns that page without encoding it. It never separates the variants of a rule.
@@ -138,7 +138,7 @@ func cutPage(routes []*model.Route) *page {
 		routeCount += variantCount(routes[routeCount:]) // take all routes of this rule
 		endsAtBoundary = isPageBoundary(firstRouteOfRule) || routeCount >= maxPageRoutes
 	}
-	return &page{routes: slices.Clone(routes[:routeCount]), full: endsAtBoundary}
+	return &page{routes: slices.Clone(routes[:routeCount]), endsAtBoundary: endsAtBoundary}
 }
 
 // isPageBoundary reports whether a page ends after the rule of a route. That is true for about one in averagePageRules rules.
@@ -159,7 +159,7 @@ func encodePage(routes []*model.Route, names *profileNames) []*Object {
 		return append(encodePage(routes[:half], names), encodePage(routes[half:], names)...)
 	}
 	o := newObject(pageKeyPrefix, body)
-	o.Pointer += o.Hash
+	o.Key += o.Hash
 	return []*Object{o}
 }
 
@@ -180,6 +180,6 @@ func (p pagedHosts) objects() []*Object {
 			all = append(all, hostPage.objects...)
 		}
 	}
-	slices.SortFunc(all, func(a, b *Object) int { return strings.Compare(a.Pointer, b.Pointer) })
-	return slices.CompactFunc(all, func(a, b *Object) bool { return a.Pointer == b.Pointer })
+	slices.SortFunc(all, func(a, b *Object) int { return strings.Compare(a.Key, b.Key) })
+	return slices.CompactFunc(all, func(a, b *Object) bool { return a.Key == b.Key })
 }

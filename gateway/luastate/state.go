@@ -7,8 +7,8 @@ import (
 
 // Object is one entry of the configuration that the daemon pushes to nginx: a key and its JSON value (the body).
 type Object struct {
-	// Pointer is "host/<name>", "sni/<name>", "upstream/<id>", "cert/<id>" or "setting/<name>".
-	Pointer string
+	// Key is "host/<name>", "sni/<name>", "upstream/<id>", "cert/<id>" or "setting/<name>".
+	Key string
 	// Hash names the body: the first 128 bits of its SHA-256 as 32 hex digits; "" with Keep.
 	Hash string
 	// Body is JSON; nil with Keep. It may hold a private key: never log it.
@@ -18,7 +18,7 @@ type Object struct {
 }
 
 // TooLarge reports whether the object exceeds the size limits of the push protocol.
-func (o *Object) TooLarge() bool { return len(o.Body) > MaxValueBytes || len(o.Pointer) > MaxKeyBytes }
+func (o *Object) TooLarge() bool { return len(o.Body) > MaxValueBytes || len(o.Key) > MaxKeyBytes }
 
 // IsSkipped reports whether the object is not pushed, so that the proxy keeps its current value.
 func (o *Object) IsSkipped() bool { return o.Keep || o.TooLarge() }
@@ -28,7 +28,7 @@ func (o *Object) IsSkipped() bool { return o.Keep || o.TooLarge() }
 // and does not touch the other objects.
 type State struct {
 	chunks    []*chunk
-	kept      []*Object // see Object.IsSkipped
+	skipped   []*Object // see Object.IsSkipped
 	dictBytes int64
 }
 
@@ -81,7 +81,7 @@ func NewState(objects ...*Object) State {
 			current.buckets[i] = bucketOf(o.Hash)
 			s.dictBytes += o.dictBytes()
 			if o.IsSkipped() {
-				s.kept = append(s.kept, o)
+				s.skipped = append(s.skipped, o)
 			}
 		}
 		current.markOccupied()
@@ -107,8 +107,8 @@ func (s State) unsharedObjects(other State) []*Object {
 // Empty reports that there is no object.
 func (s State) Empty() bool { return len(s.chunks) == 0 }
 
-// Kept returns the objects that are not pushed, because they have Keep set or are too large. The list must not be changed.
-func (s State) Kept() []*Object { return s.kept }
+// Skipped returns the objects that are not pushed, because they have Keep set or are too large. The list must not be changed.
+func (s State) Skipped() []*Object { return s.skipped }
 
 // DictBytes returns the memory that the objects need in nginx's shared dict. A body that several keys share counts each time.
 func (s State) DictBytes() int64 { return s.dictBytes }
@@ -121,15 +121,15 @@ func (s State) Find(key string) *Object {
 	return nil
 }
 
-func comparePointer(o *Object, key string) int { return strings.Compare(o.Pointer, key) }
+func compareObjectKey(o *Object, key string) int { return strings.Compare(o.Key, key) }
 
 func (s State) search(key string) (chunkIndex, index int, found bool) {
 	// Find the first chunk whose last key is not less than the wanted key, and then search within that chunk.
 	chunkIndex, _ = slices.BinarySearchFunc(s.chunks, key, func(c *chunk, key string) int {
-		return comparePointer(c.objects[len(c.objects)-1], key)
+		return compareObjectKey(c.objects[len(c.objects)-1], key)
 	})
 	if chunkIndex < len(s.chunks) {
-		index, found = slices.BinarySearchFunc(s.chunks[chunkIndex].objects, key, comparePointer)
+		index, found = slices.BinarySearchFunc(s.chunks[chunkIndex].objects, key, compareObjectKey)
 	}
 	return chunkIndex, index, found
 }
@@ -142,14 +142,14 @@ func (s State) EachChange(next State, change func(old, next *Object)) {
 	// Merge the two sorted lists. Objects are compared by identity first, which saves most string comparisons.
 	for _, o := range after {
 		// Old objects that sort before o have no counterpart, so they were deleted.
-		for len(before) > 0 && before[0] != o && before[0].Pointer < o.Pointer {
+		for len(before) > 0 && before[0] != o && before[0].Key < o.Key {
 			change(before[0], nil)
 			before = before[1:]
 		}
 		var old *Object
 		if len(before) > 0 {
-			samePointer := before[0] == o || before[0].Pointer == o.Pointer
-			if samePointer {
+			sameKey := before[0] == o || before[0].Key == o.Key
+			if sameKey {
 				old = before[0]
 				before = before[1:]
 			}
@@ -200,13 +200,13 @@ func (s State) replace(list []replacement) (next State, ok bool) {
 	}
 	s.chunks = slices.Clone(s.chunks) // s is a copy of the caller's State, and becomes the result.
 	for _, change := range list {
-		if change.old == nil || change.next == nil || change.old.Pointer != change.next.Pointer {
+		if change.old == nil || change.next == nil || change.old.Key != change.next.Key {
 			return State{}, false
 		}
 		if change.old.IsSkipped() || change.next.IsSkipped() {
 			return State{}, false
 		}
-		chunkIndex, index, found := s.search(change.old.Pointer)
+		chunkIndex, index, found := s.search(change.old.Key)
 		if !found || s.chunks[chunkIndex].objects[index] != change.old {
 			return State{}, false
 		}

@@ -90,5 +90,5 @@ func (u StoredUpstream) WithPeers(peers []model.Peer) *Object {
 	}
 	maps.Copy(merged, encoded)
 	body, _ := json.Marshal(merged)
-	return newObject(u.object.Pointer, body)
+	return newObject(u.object.Key, body)
 }

@@ -28,7 +28,7 @@ func TestSummarize(t *testing.T) {
 	pointers := map[string]string{} // maps a key such as "host/a.test" to a hash
 	bodies := map[string][]byte{}   // maps a hash to JSON
 	for _, o := range state.Objects() {
-		pointers[o.Pointer] = o.Hash
+		pointers[o.Key] = o.Hash
 		bodies[o.Hash] = o.Body
 	}
 	loadBody := func(hash string) ([]byte, error) {

@@ -19,7 +19,7 @@ type upstreamSection struct {
 func (s *upstreamSection) encode(c *changes, upstreams sorted.List[*model.Upstream]) {
 	for old, next := range s.upstreams.Changes(upstreams) {
 		key := "upstream/" + string(cmp.Or(next, old).ID)
-		at, _ := slices.BinarySearchFunc(s.objects, key, comparePointer)
+		at, _ := slices.BinarySearchFunc(s.objects, key, compareObjectKey)
 		switch {
 		case next == nil: // deleted
 			s.objects = slices.Delete(s.objects, at, at+1)

@@ -41,7 +41,7 @@ const (
 func WholeRegex(pattern string) string {
 	// A pattern with simple syntax and no top-level "|" needs no group. Omit it, because a group would hide the pattern's literal prefix,
 	// which the router uses to skip regexes that cannot match.
-	if s := shapeOf(pattern); s.plain && !s.alternatives {
+	if s := shapeOf(pattern); s.isSupported && !s.hasTopLevelAlternatives {
 		return caseSensitivePrefix + strings.TrimPrefix(pattern, "^") + `\z`
 	}
 	return caseSensitivePrefix + "(?:" + pattern + `)\z`

@@ -19,8 +19,8 @@ const RouteVariablePrefix = "headgate_route_"
 
 const maxFormatBytes = 16 << 10
 
-// formatFamily matches variables whose suffix is a free name, such as $http_user_agent or $cookie_id.
-var formatFamily = regexp.MustCompile(`^(arg|cookie|http|sent_http|sent_trailer|upstream_cookie|upstream_http|upstream_trailer)_\w{1,128}$`)
+// variableFamilyPattern matches variables whose suffix is a free name, such as $http_user_agent or $cookie_id.
+var variableFamilyPattern = regexp.MustCompile(`^(arg|cookie|http|sent_http|sent_trailer|upstream_cookie|upstream_http|upstream_trailer)_\w{1,128}$`)
 
 // nativeVariables are the allowed variables that need no renaming.
 const nativeVariables = `args body_bytes_sent bytes_sent connection connection_requests connection_time content_length content_type
@@ -92,7 +92,7 @@ func ParseFormat(text string) (Format, error) {
 		if ours, found := renamed[name]; found {
 			return "${" + ours + "}"
 		}
-		supported := formatFamily.MatchString(name) || slices.Contains(native, name)
+		supported := variableFamilyPattern.MatchString(name) || slices.Contains(native, name)
 		if !supported && err == nil { // report only the first error
 			err = fmt.Errorf("%s is not a supported variable; write one that the page ingress-nginx-compatibility lists, "+
 				"or $literal_dollar for the sign", QuoteVariable(written))

@@ -16,14 +16,14 @@ type HTTPSettings struct {
 	KeepAliveRequests      int           `json:"KeepAliveRequests"`
 	MaxConcurrentStreams   int           `json:"MaxConcurrentStreams"`
 	// By default, nginx drops request headers whose names have underscores or invalid characters.
-	Underscores    bool `json:"Underscores"`
-	InvalidHeaders bool `json:"InvalidHeaders"`
+	AllowUnderscoresInHeaders bool `json:"Underscores"`
+	AllowInvalidHeaders       bool `json:"InvalidHeaders"`
 	// These two control the Server header of responses. ServerTokens adds the version of nginx to it.
-	ServerTokens     bool `json:"ServerTokens"`
-	PeerServerHeader bool `json:"PeerServerHeader"`
+	ServerTokens            bool `json:"ServerTokens"`
+	PassBackendServerHeader bool `json:"PeerServerHeader"`
 	// RealIP takes the client IP from a header if a trusted proxy sent the request. It does not trust the proxy's other headers.
-	RealIP       bool   `json:"RealIP"`
-	ClientHeader string `json:"ClientHeader"`
+	RealIP         bool   `json:"RealIP"`
+	ClientIPHeader string `json:"ClientHeader"`
 	// FullForwardedFor appends to the X-Forwarded-For of trusted proxies instead of replacing it.
 	FullForwardedFor bool `json:"FullForwardedFor"`
 	// NoRequestID stops the gateway from generating an X-Request-ID. Backends then get the header only if the client sent it.
@@ -61,8 +61,8 @@ type Compression struct {
 type PoolSettings struct {
 	Connections int           `json:"Connections"`
 	Requests    int           `json:"Requests"` // requests per connection
-	Time        time.Duration `json:"Time"`     // the lifetime of a connection
-	Timeout     time.Duration `json:"Timeout"`  // how long a connection may be idle
+	MaxLifetime time.Duration `json:"Time"`     // the lifetime of a connection
+	IdleTimeout time.Duration `json:"Timeout"`  // how long a connection may be idle
 }
 
 // DefaultHTTP returns the defaults of ingress-nginx, except that idle connections to backends are closed after one second.
@@ -72,14 +72,14 @@ func DefaultHTTP() *HTTPSettings {
 	return &HTTPSettings{
 		HeaderBufferBytes: 1 << 10, LargeHeaderBufferBytes: 8 << 10, LargeHeaderBuffers: 4, HeaderTimeout: time.Minute,
 		KeepAliveTimeout: 75 * time.Second, KeepAliveRequests: 1000, MaxConcurrentStreams: 128,
-		ClientHeader: "X-Forwarded-For", LogEscape: "default",
+		ClientIPHeader: "X-Forwarded-For", LogEscape: "default",
 		TLS: TLSSettings{
 			Protocols: []string{"TLSv1.2", "TLSv1.3"},
 			Ciphers: "ECDHE-ECDSA-AES128-GCM-SHA256:ECDHE-RSA-AES128-GCM-SHA256:ECDHE-ECDSA-AES256-GCM-SHA384:ECDHE-RSA-AES256-GCM-SHA384:" +
 				"ECDHE-ECDSA-CHACHA20-POLY1305:ECDHE-RSA-CHACHA20-POLY1305:DHE-RSA-AES128-GCM-SHA256:DHE-RSA-AES256-GCM-SHA384",
 			Curves: "auto", SessionCacheBytes: 10 << 20, BufferBytes: 16 << 10, SessionTimeout: 10 * time.Minute,
 		},
-		Pool: PoolSettings{Connections: 320, Requests: 10000, Time: time.Hour, Timeout: time.Second},
+		Pool: PoolSettings{Connections: 320, Requests: 10000, MaxLifetime: time.Hour, IdleTimeout: time.Second},
 	}
 }
 

@@ -58,8 +58,8 @@ func (l *IPAllowList) Intersect(other *IPAllowList) *IPAllowList {
 	case other == nil:
 		return l
 	}
-	both := l.setBuilder()
-	both.Intersect(buildSet(other.setBuilder()))
+	both := l.toIPSetBuilder()
+	both.Intersect(buildSet(other.toIPSetBuilder()))
 	return allowListFromSet(buildSet(both))
 }
 
@@ -116,8 +116,8 @@ func RangeOf(p netip.Prefix) AddressRange { return AddressRange{p.Addr(), netipx
 // IPRange converts the range for use with netipx. AddressRange is a type of its own because its JSON form is stored in files.
 func (r AddressRange) IPRange() netipx.IPRange { return netipx.IPRangeFrom(r.First, r.Last) }
 
-// setBuilder returns a builder that starts with the addresses of the list.
-func (l *IPAllowList) setBuilder() *netipx.IPSetBuilder {
+// toIPSetBuilder returns a builder that starts with the addresses of the list.
+func (l *IPAllowList) toIPSetBuilder() *netipx.IPSetBuilder {
 	builder := new(netipx.IPSetBuilder)
 	for _, r := range slices.Concat(l.IPv4, l.IPv6) {
 		builder.AddRange(r.IPRange())

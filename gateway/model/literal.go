@@ -25,7 +25,7 @@ func Lower(s string) string {
 // The result is "" if there is no such prefix, or if the pattern is too complex to be sure.
 func LiteralStart(pattern string) (text string, length int) {
 	body, _ := strings.CutPrefix(pattern, caseSensitivePrefix)
-	if s := shapeOf(body); !s.plain || s.alternatives {
+	if s := shapeOf(body); !s.isSupported || s.hasTopLevelAlternatives {
 		return "", 0
 	}
 	var literal strings.Builder
@@ -54,7 +54,7 @@ func LiteralStart(pattern string) (text string, length int) {
 // isLiteral is false if the pattern starts with anything else, such as `+` or `\d`.
 func cutLiteralByte(pattern string) (c byte, after string, isLiteral bool) {
 	if pattern[0] == '\\' {
-		if len(pattern) == 1 || !escapable(pattern[1]) {
+		if len(pattern) == 1 || !isLiteralWhenEscaped(pattern[1]) {
 			return 0, "", false
 		}
 		return pattern[1], pattern[2:], true
@@ -72,14 +72,14 @@ func cutLiteralByte(pattern string) (c byte, after string, isLiteral bool) {
 func CanCombineRegex(pattern string) bool {
 	rest, _ := strings.CutPrefix(pattern, caseSensitivePrefix)
 	s := shapeOf(rest)
-	return s.plain && !s.unjoinable
+	return s.isSupported && !s.cannotBeCombined
 }
 
 // regexShape holds the facts about a PCRE pattern that a simple scan can establish.
 type regexShape struct {
-	plain        bool // false if the pattern has \Q quoting, comments, options or nested classes
-	alternatives bool // there is a "|" outside of all groups
-	unjoinable   bool // it has a named group, a back reference, or a group with a {n} count
+	isSupported             bool // false if the pattern has \Q quoting, comments, options or nested classes
+	hasTopLevelAlternatives bool // there is a "|" outside of all groups
+	cannotBeCombined        bool // it has a named group, a back reference, or a group with a {n} count
 }
 
 // shapeOf scans a pattern. It gives up at syntax that it does not support, and then returns the zero value, in which isSupported is false.
@@ -93,7 +93,7 @@ func shapeOf(pattern string) regexShape {
 				return regexShape{}
 			}
 			// \1 to \9, \g and \k are back references, and \K resets the start of the match.
-			s.unjoinable = s.unjoinable || strings.IndexByte("123456789gkK", rest[1]) >= 0
+			s.cannotBeCombined = s.cannotBeCombined || strings.IndexByte("123456789gkK", rest[1]) >= 0
 			i++
 		case '[':
 			length := classLength(rest)
@@ -106,24 +106,24 @@ func shapeOf(pattern string) regexShape {
 			if !isSupported {
 				return regexShape{}
 			}
-			s.unjoinable = s.unjoinable || isNamed
+			s.cannotBeCombined = s.cannotBeCombined || isNamed
 			depth++
 		case ')':
 			depth--
-			s.unjoinable = s.unjoinable || strings.HasPrefix(rest, "){")
+			s.cannotBeCombined = s.cannotBeCombined || strings.HasPrefix(rest, "){")
 			if depth < 0 {
 				return regexShape{}
 			}
 		case '|':
-			s.alternatives = s.alternatives || depth == 0
+			s.hasTopLevelAlternatives = s.hasTopLevelAlternatives || depth == 0
 		}
 	}
-	s.plain = depth == 0
+	s.isSupported = depth == 0
 	return s
 }
 
-// escapable reports whether a backslash followed by c means the literal c. That holds for all ASCII except letters and digits.
-func escapable(c byte) bool {
+// isLiteralWhenEscaped reports whether a backslash followed by c means the literal c. That holds for all ASCII except letters and digits.
+func isLiteralWhenEscaped(c byte) bool {
 	return c < 0x80 && !isASCIILetterOrDigit(c)
 }
 

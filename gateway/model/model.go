@@ -48,8 +48,8 @@ type Model struct {
 	Gateways *Gateways `json:",omitempty"`
 	// ServiceAddresses are the IP addresses that are assigned to load balancers, sorted by address.
 	ServiceAddresses []ServiceAddress `json:",omitempty"`
-	// Peering holds the BGP sessions and announcements that are taken over from MetalLB's objects. It may hold passwords.
-	Peering bgpconfig.Plan `json:"-"`
+	// BGPPeering holds the BGP sessions and announcements that are taken over from MetalLB's objects. It may hold passwords.
+	BGPPeering bgpconfig.Plan `json:"-"`
 	// Profiles lists the distinct profiles (sets of nginx directives) of all routes, except Settings.DefaultProfile, sorted by name.
 	// If it is nil, the list has not been computed, and must be derived from the routes.
 	Profiles []Profile
@@ -109,10 +109,10 @@ type Settings struct {
 	StrictAnswers bool `json:"StrictAnswers"`
 }
 
-// LogPhase reports whether Lua must run at the end of each request, for metrics, tracing, load balancing or health checks.
+// NeedsLogPhase reports whether Lua must run at the end of each request, for metrics, tracing, load balancing or health checks.
 // The phase is written into nginx.conf, so a change of the result reloads nginx. Editing a Gateway API route must never cause a reload.
 // The phase is therefore always on if there is a Gateway, whether its routes need it or not.
-func (m *Model) LogPhase() bool {
+func (m *Model) NeedsLogPhase() bool {
 	observesRequests := m.Settings.RequestMetrics || m.Settings.Tracing.Enabled
 	return observesRequests || m.Gateways != nil || m.Upstreams.ContainsFunc((*Upstream).NeedsLogPhase)
 }

@@ -37,9 +37,9 @@ type Profile struct {
 	// Identity references the TLS settings for the backend. "" means no verification, no SNI and no client certificate.
 	Identity IdentityID `json:"Identity"`
 	FastCGI  FastCGIID  `json:"FastCGI"` // "" means no parameters beside nginx's usual ones
-	// BodyMinutes is client_body_timeout in minutes; 0 means 1. It is raised for routes that stream request bodies, such as gRPC, where
+	// BodyTimeoutMinutes is client_body_timeout in minutes; 0 means 1. It is raised for routes that stream request bodies, such as gRPC, where
 	// the client may be silent for as long as the backend.
-	BodyMinutes uint16 `json:"BodyMinutes"`
+	BodyTimeoutMinutes uint16 `json:"BodyMinutes"`
 	// RunsFilters adds the Lua phases that run Route.Filters.
 	RunsFilters bool `json:"Steps"`
 	// ErrorPages lists the statuses that get a custom error page. This covers the gateway's own errors, and with InterceptErrors
@@ -57,9 +57,9 @@ type Profile struct {
 	// Supervised means that Lua, instead of nginx directives, controls the retries and the TLS settings for the backend. The filter
 	// "delivery" sets them for each request. If that filter does not run, every TLS handshake with the backend fails (fail closed).
 	Supervised bool `json:"Supervised,omitzero"`
-	// Filters narrows RunsFilters: it says that the routes have Gateway API filters, as opposed to filters from Ingress annotations.
+	// HasGatewayFilterDirectives narrows RunsFilters: it says that the routes have Gateway API filters, as opposed to filters from Ingress annotations.
 	// Those never hash passwords, so the profile does not need the thread pool that Basic authentication uses.
-	Filters bool `json:"Filters,omitzero"`
+	HasGatewayFilterDirectives bool `json:"Filters,omitzero"`
 	// BodyFilter, with RunsFilters, adds the phase in which filters see the body of a response.
 	BodyFilter bool `json:"BodyFilter,omitzero"`
 	// Cache lets the cache filter store responses. It needs Buffering, and ProtocolHTTP or ProtocolHTTPS.
@@ -226,16 +226,16 @@ func (c BodyClass) Bytes() int64 {
 }
 
 // ExactBody is the class that stands for exactly so many bytes; 0 means no limit.
-func ExactBody(bytes int64) BodyClass {
+func ExactBody(size int64) BodyClass {
 	for _, c := range []BodyClass{Body1M, Body16M, Body256M, BodyUnlimited} {
-		if c.Bytes() == bytes {
+		if c.Bytes() == size {
 			return c
 		}
 	}
-	return BodyClass(strconv.FormatInt(bytes, 10))
+	return BodyClass(strconv.FormatInt(size, 10))
 }
 
-// Shared reports whether c is one of the four constants, as opposed to an exact number of bytes.
-func (c BodyClass) Shared() bool {
+// IsPredefined reports whether c is one of the four constants, as opposed to an exact number of bytes.
+func (c BodyClass) IsPredefined() bool {
 	return c == Body1M || c == Body16M || c == Body256M || c == BodyUnlimited
 }

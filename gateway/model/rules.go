@@ -9,10 +9,10 @@ type Rules struct {
 	Program *Program
 	// Summary describes the Program and its related settings for users, without secrets.
 	Summary []string
-	// Restricts is set if the rules reject some requests.
-	Restricts bool
-	// Everywhere is set if such a rejection can hit any path, because the Ingress has written it outside of all location blocks.
-	Everywhere bool
+	// RestrictsAccess is set if the rules reject some requests.
+	RestrictsAccess bool
+	// RestrictsAllPaths is set if such a rejection can hit any path, because the Ingress has written it outside of all location blocks.
+	RestrictsAllPaths bool
 	// Routes is set if the rules respond to some requests directly, or rewrite their path.
 	Routes bool
 }
@@ -24,19 +24,19 @@ type Program struct {
 	HTTP   Scope `json:"http"`
 	Server Scope `json:"server"`
 	Paths  Scope `json:"paths"`
-	// OwnAdd keeps Paths from inheriting add_header directives. In nginx, a block inherits them only if it has none of its own, and
+	// PathsOverrideAddHeaders keeps Paths from inheriting add_header directives. In nginx, a block inherits them only if it has none of its own, and
 	// ingress-nginx writes one for the annotation auth-url. So this is set for an Ingress with auth-url, which then behaves the same.
-	OwnAdd bool `json:"ownAdd,omitempty"`
-	// OwnErrorPages does the same for error_page directives. It is set for an Ingress with custom error pages.
-	OwnErrorPages bool `json:"ownErrorPages,omitempty"`
-	// Relative keeps a redirect to a path relative, instead of adding the scheme and host.
-	Relative bool `json:"relative,omitempty"`
+	PathsOverrideAddHeaders bool `json:"ownAdd,omitempty"`
+	// PathsOverrideErrorPages does the same for error_page directives. It is set for an Ingress with custom error pages.
+	PathsOverrideErrorPages bool `json:"ownErrorPages,omitempty"`
+	// RelativeRedirects keeps a redirect to a path relative, instead of adding the scheme and host.
+	RelativeRedirects bool `json:"relative,omitempty"`
 	// Variables lists the variables that actions and named regex groups set. They start empty.
 	Variables []string `json:"variables,omitempty"`
 	// Tables holds the map and geo blocks, by the name of the variable that each defines.
 	Tables map[string]*Table `json:"tables,omitempty"`
-	// FromAuth holds the variables of auth_request_set. In their values, $upstream_* refers to the authentication server's response.
-	FromAuth map[string]Template `json:"fromAuth,omitempty"`
+	// AuthVariables holds the variables of auth_request_set. In their values, $upstream_* refers to the authentication server's response.
+	AuthVariables map[string]Template `json:"fromAuth,omitempty"`
 }
 
 // JSON encodes the program. Equal programs result in equal bytes.
@@ -56,30 +56,30 @@ type Scope struct {
 	Internal bool `json:"internal,omitempty"`
 	// Methods lists the methods of a limit_except block: GET in "limit_except GET { deny all; }".
 	Methods []string `json:"methods,omitempty"`
-	// OtherMethods holds that block's allow and deny rules. For all other methods, they replace Access.
-	OtherMethods []AddressRule `json:"otherMethods,omitempty"`
+	// OtherMethodsAccess holds that block's allow and deny rules. For all other methods, they replace Access.
+	OtherMethodsAccess []AddressRule `json:"otherMethods,omitempty"`
 
 	// The next three lists add to the rules of the outer scope.
-	Input []HeaderRule `json:"input,omitempty"` // request headers, before authentication (more_set_input_headers)
-	Send  []HeaderRule `json:"send,omitempty"`  // request headers, after authentication (proxy_set_header)
-	Set   []HeaderRule `json:"set,omitempty"`   // response headers (more_set_headers)
+	InputHeaders []HeaderRule `json:"input,omitempty"` // request headers, before authentication (more_set_input_headers)
+	ProxyHeaders []HeaderRule `json:"send,omitempty"`  // request headers, after authentication (proxy_set_header)
+	Set          []HeaderRule `json:"set,omitempty"`   // response headers (more_set_headers)
 
 	// Each of the following fields is inherited from the outer scope if it is empty.
-	Access         []AddressRule `json:"access,omitempty"`         // allow and deny
-	Rates          []Limit       `json:"rates,omitempty"`          // limit_req
-	InFlight       []Limit       `json:"inFlight,omitempty"`       // limit_conn
-	RateStatus     int           `json:"rateStatus,omitempty"`     // limit_req_status
-	InFlightStatus int           `json:"inFlightStatus,omitempty"` // limit_conn_status
-	Target         Template      `json:"target,omitempty"`         // the encoded path and query for the backend
-	Hide           []string      `json:"hide,omitempty"`           // backend response headers to remove
-	Add            []HeaderRule  `json:"add,omitempty"`            // add_header
-	Expires        Template      `json:"expires,omitempty"`
-	ContentType    string        `json:"contentType,omitempty"` // for responses that the gateway generates
-	Cookies        []CookieRule  `json:"cookies,omitempty"`
-	Replace        [][2]Template `json:"replace,omitempty"`      // sub_filter, as {old, new}; at most MaxReplacements
-	ReplaceTypes   []string      `json:"replaceTypes,omitempty"` // sub_filter_types
-	ErrorPages     []ErrorRule   `json:"errorPages,omitempty"`
-	NoLog          bool          `json:"noLog,omitempty"` // access_log off
+	Access                []AddressRule `json:"access,omitempty"`         // allow and deny
+	RateLimits            []Limit       `json:"rates,omitempty"`          // limit_req
+	ConnectionLimits      []Limit       `json:"inFlight,omitempty"`       // limit_conn
+	RateLimitStatus       int           `json:"rateStatus,omitempty"`     // limit_req_status
+	ConnectionLimitStatus int           `json:"inFlightStatus,omitempty"` // limit_conn_status
+	Target                Template      `json:"target,omitempty"`         // the encoded path and query for the backend
+	HideHeaders           []string      `json:"hide,omitempty"`           // backend response headers to remove
+	Add                   []HeaderRule  `json:"add,omitempty"`            // add_header
+	Expires               Template      `json:"expires,omitempty"`
+	ContentType           string        `json:"contentType,omitempty"` // for responses that the gateway generates
+	Cookies               []CookieRule  `json:"cookies,omitempty"`
+	Replace               [][2]Template `json:"replace,omitempty"`      // sub_filter, as {old, new}; at most MaxReplacements
+	ReplaceTypes          []string      `json:"replaceTypes,omitempty"` // sub_filter_types
+	ErrorPages            []ErrorRule   `json:"errorPages,omitempty"`
+	NoLog                 bool          `json:"noLog,omitempty"` // access_log off
 }
 
 // Location is a Scope for some paths.
@@ -87,8 +87,8 @@ type Location struct {
 	// Match is nginx's location modifier: "" or "^~" for a prefix, "=" for an exact path, "~" for a regex, or "@" for a named error page.
 	Match string `json:"match"`
 	Path  string `json:"path"`
-	// Proxies is set if the location has a proxy_pass. Without it, a request to which no action responds gets 404.
-	Proxies bool `json:"proxies,omitempty"`
+	// HasProxyPass is set if the location has a proxy_pass. Without it, a request to which no action responds gets 404.
+	HasProxyPass bool `json:"proxies,omitempty"`
 	Scope
 }
 
@@ -102,8 +102,8 @@ const (
 	// DoIf enters the scope Then if Value matches Pattern, or equals Equals. Without either, it tests Value itself, like `if ($name)`.
 	// Negated inverts the test.
 	DoIf Verb = "if"
-	// DoAnswer responds with Status and the body Value, like `return 403 "denied"`.
-	DoAnswer Verb = "answer"
+	// DoRespond responds with Status and the body Value, like `return 403 "denied"`.
+	DoRespond Verb = "answer"
 	// DoRedirect redirects to the URL Value with Status.
 	DoRedirect Verb = "redirect"
 	// DoRewrite replaces a path that matches Pattern by Value, and adds Query. DropQuery discards the request's own query.

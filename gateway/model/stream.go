@@ -108,9 +108,9 @@ const (
 	UDP Transport = "udp"
 )
 
-// InKernel reports whether the kernel alone can forward the stream. It cannot if a feature must inspect the connection,
+// KernelCanForward reports whether the kernel alone can forward the stream. It cannot if a feature must inspect the connection,
 // or if the address is a loopback address.
-func (s *Stream) InKernel() bool {
+func (s *Stream) KernelCanForward() bool {
 	if s.Address.Addr().IsLoopback() {
 		return false
 	}

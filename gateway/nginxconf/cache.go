@@ -26,7 +26,7 @@ type renderInput struct {
 // Render returns the nginx.conf for a model. It calls the package's Render function only if the input has changed since the last
 // successful call. The caller must not change the result.
 func (c *Cache) Render(m *model.Model, l Layout) (Config, error) {
-	in := &renderInput{model: *m, layout: l, logPhase: m.LogPhase(), hasLimits: m.Upstreams.ContainsFunc(hasLimits)}
+	in := &renderInput{model: *m, layout: l, logPhase: m.NeedsLogPhase(), hasLimits: m.Upstreams.ContainsFunc(hasLimits)}
 	// Keep the profiles (sets of proxy settings, one per nginx location), and drop the data that reaches nginx without a reload.
 	in.model.Profiles = profilesOf(m)
 	in.model.Hosts = nil

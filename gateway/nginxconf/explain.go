@@ -27,7 +27,7 @@ const fakeBackendSocket = "explained.sock"
 // and prefix (a CIDR) determine how a directive's argument is formatted.
 func (c conf) writeExplainServers(w *writer) {
 	w.block(func() {
-		w.directive("server", path{"unix:" + c.explainedSocket.text}, literal("max_fails=0"))
+		w.directive("server", path{"unix:" + c.fakeBackendSocket.text}, literal("max_fails=0"))
 	}, "upstream headgate_explained")
 	for _, s := range []model.Scheme{model.HTTP, model.HTTPS} {
 		// The HTTP server always exists. The HTTPS server exists only if there is a real HTTPS listener.
@@ -37,7 +37,7 @@ func (c conf) writeExplainServers(w *writer) {
 	}
 	// This is the fake backend.
 	w.block(func() {
-		w.directive("listen", path{"unix:" + c.explainedSocket.text})
+		w.directive("listen", path{"unix:" + c.fakeBackendSocket.text})
 		w.lines(
 			"access_log off;",
 			"keepalive_timeout 0;",

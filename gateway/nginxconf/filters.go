@@ -42,8 +42,8 @@ func writeBodyFilter(w *writer, p profile) {
 	}
 }
 
-// writeFilterLocations writes the locations that requests with filters go to after an error.
-func (c conf) writeFilterLocations(w *writer) {
+// writeFilterErrorLocations writes the locations that requests with filters go to after an error.
+func (c conf) writeFilterErrorLocations(w *writer) {
 	if !c.hasFilters() {
 		return
 	}
@@ -72,7 +72,7 @@ func (c conf) hasFilters() bool {
 // mayHashPasswords reports whether any route may check passwords. Routes that have only Gateway API filters never do.
 func (c conf) mayHashPasswords() bool {
 	return slices.ContainsFunc(c.profiles, func(p profile) bool {
-		hasFilters, onlyGatewayAPIFilters := p.RunsFilters, p.Filters
+		hasFilters, onlyGatewayAPIFilters := p.RunsFilters, p.HasGatewayFilterDirectives
 		return hasFilters && !onlyGatewayAPIFilters
 	})
 }

@@ -18,9 +18,9 @@ func (c conf) writeGlobalRuleSettings(w *writer) {
 	}
 	// nginx is configured to accept names such as X_User, which backends may read as X-User. Lua must then remove such lookalikes of the
 	// client IP header and of the headers that the administrator sets.
-	if c.http.Underscores || c.http.InvalidHeaders {
+	if c.http.AllowUnderscoresInHeaders || c.http.AllowInvalidHeaders {
 		w.lines("odd_headers = true,")
-		configured := []name{name(c.http.ClientHeader)}
+		configured := []name{name(c.http.ClientIPHeader)}
 		for _, h := range c.http.RequestHeaders {
 			configured = append(configured, name(h.Name))
 		}

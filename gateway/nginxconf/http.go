@@ -11,14 +11,14 @@ import (
 	"headgate/gateway/model"
 )
 
-// checkHTTP validates every HTTP setting that is written into nginx.conf without quotes, and stores the settings in c.
+// setHTTPSettings validates every HTTP setting that is written into nginx.conf without quotes, and stores the settings in c.
 // brotliModule is the path of the Brotli module, or "" if it is not installed.
-func (c *conf) checkHTTP(s *model.HTTPSettings, brotliModule string) error {
+func (c *conf) setHTTPSettings(s *model.HTTPSettings, brotliModule string) error {
 	c.http = cmp.Or(s, model.DefaultHTTP())
 	h := c.http
 	_, err := model.ParseCiphers(h.TLS.Ciphers)
 	errs := []error{err, model.CheckCurves(h.TLS.Curves)}
-	names := append([]string{h.ClientHeader, h.LogEscape}, h.TLS.Protocols...)
+	names := append([]string{h.ClientIPHeader, h.LogEscape}, h.TLS.Protocols...)
 	for _, header := range h.RequestHeaders {
 		names = append(names, header.Name)
 	}
@@ -68,7 +68,7 @@ func formatDuration(d time.Duration) value {
 	return join{seconds(d + almostOneSecond), literal("s")}
 }
 
-// asNames converts texts that checkHTTP has validated into values that are written without quotes.
+// asNames converts texts that setHTTPSettings has validated into values that are written without quotes.
 func asNames(checked []string) []value {
 	values := make([]value, len(checked))
 	for i, text := range checked {
@@ -93,13 +93,13 @@ func (c conf) writeClientSettings(w *writer) {
 	if c.hasHTTP3() && !c.includesSetStreamBuffer {
 		w.directive("http3_stream_buffer_size", formatSize(uploadWindowKiB*1024)) // the window of a stream, in both directions
 	}
-	if h.Underscores {
+	if h.AllowUnderscoresInHeaders {
 		w.lines("underscores_in_headers on;")
 	}
-	if h.InvalidHeaders {
+	if h.AllowInvalidHeaders {
 		w.lines("ignore_invalid_headers off;")
 	}
-	if h.PeerServerHeader { // forward the backend's Server header
+	if h.PassBackendServerHeader { // forward the backend's Server header
 		w.lines("proxy_pass_header Server;", "grpc_pass_header Server;")
 	}
 }
@@ -170,7 +170,7 @@ const noKeepalive = literal("keepalive_requests 1;")
 func (c conf) writeKeepalive(w *writer, idleTimeout time.Duration) {
 	if p := c.http.Pool; p.Connections > 0 {
 		w.directive("keepalive", number(p.Connections))
-		w.directive("keepalive_time", formatDuration(p.Time))
+		w.directive("keepalive_time", formatDuration(p.MaxLifetime))
 		w.directive("keepalive_timeout", formatDuration(idleTimeout))
 		w.directive("keepalive_requests", number(p.Requests))
 	} else {

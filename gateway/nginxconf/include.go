@@ -196,8 +196,8 @@ func (c conf) writeIncludes(w *writer, context Context) {
 	}
 }
 
-// includeInServer writes the includes of a server that clients connect to.
-func (c conf) includeInServer(w *writer) {
+// writeServerIncludes writes the includes of a server that clients connect to.
+func (c conf) writeServerIncludes(w *writer) {
 	// A server block with any access_log directive inherits none from the http block. An include may have one, so repeat ours here.
 	if c.hasAccessLog && len(c.includes[ServerContext]) > 0 {
 		c.writeAccessLogFile(w)
@@ -205,8 +205,8 @@ func (c conf) includeInServer(w *writer) {
 	c.writeIncludes(w, ServerContext)
 }
 
-// includeInLocation writes the includes of a location that proxies client requests.
-func (c conf) includeInLocation(w *writer, p profile) {
+// writeLocationIncludes writes the includes of a location that proxies client requests.
+func (c conf) writeLocationIncludes(w *writer, p profile) {
 	// c.listener is nil while an internal server is being written.
 	if c.listener == nil || len(c.includes[LocationContext]) == 0 {
 		return

@@ -162,7 +162,7 @@ type conf struct {
 	controlSocket, unavailableSocket             path
 	unavailableHTTP2Socket, unavailableTLSSocket path
 	explainHTTPSocket, explainHTTPSSocket        path // accept the simulated requests of `headgate explain`
-	explainedSocket                              path // the stand-in backend for those simulated requests
+	fakeBackendSocket                            path // the stand-in backend for those simulated requests
 	retrySocket                                  path // serves a self-test of how this nginx retries requests
 	callsSocket                                  path // proxies the outgoing requests of Lua filters
 	errorLog, accessLog, stateLog                path
@@ -248,7 +248,7 @@ func (l Layout) toRenderInput(m *model.Model) (conf, error) {
 		parser.record("ControlSocket", fmt.Errorf("%q is too long for a unix socket; choose a runtime directory with a shorter name", longest))
 	}
 	c.proxyProtocol = slices.ContainsFunc(m.Listeners, func(li model.Listener) bool { return li.ProxyProtocol })
-	parser.errs = append(parser.errs, c.checkHTTP(m.Settings.HTTP, l.Brotli))
+	parser.errs = append(parser.errs, c.setHTTPSettings(m.Settings.HTTP, l.Brotli))
 
 	c.luaPath = parser.searchPath("LuaPath", l.LuaPath)
 	c.luaCPath = parser.searchPath("LuaCPath", l.LuaCPath)
@@ -276,7 +276,7 @@ func (c *conf) setSocketPaths(l Layout, parser *layoutParser) {
 	c.unavailableTLSSocket = parser.requiredPath(field, filepath.Join(folder, unavailableTLSSocket))
 	c.explainHTTPSocket = parser.requiredPath(field, l.ExplainSocket(model.HTTP))
 	c.explainHTTPSSocket = parser.requiredPath(field, l.ExplainSocket(model.HTTPS))
-	c.explainedSocket = parser.requiredPath(field, filepath.Join(folder, fakeBackendSocket))
+	c.fakeBackendSocket = parser.requiredPath(field, filepath.Join(folder, fakeBackendSocket))
 	c.retrySocket = parser.requiredPath(field, filepath.Join(folder, retrySocket))
 	c.callsSocket = parser.requiredPath(field, filepath.Join(folder, callsSocket))
 }

@@ -19,25 +19,25 @@ func (p profile) location() literal {
 		original = p.Name()
 	}
 	location := literal("@"+original) + literal(p.uploadCopy)
-	if p.limited {
+	if p.forConcurrencyLimits {
 		return location + "_limited"
 	}
 	return location
 }
 
-// writeLimitedLocations writes the "_limited" copies. gRPC needs none, because its servers stop working on a cancelled request.
-func (c conf) writeLimitedLocations(w *writer) {
+// writeConcurrencyLimitLocations writes the "_limited" copies. gRPC needs none, because its servers stop working on a cancelled request.
+func (c conf) writeConcurrencyLimitLocations(w *writer) {
 	if !c.hasConcurrencyLimits {
 		return
 	}
 	// c and p are values, not pointers, so the limited flag affects only the locations written here.
 	// A profile can have extra locations for large uploads, which get "_limited" copies too.
-	c.defaultProfile.limited = true
+	c.defaultProfile.forConcurrencyLimits = true
 	c.writeDefaultLocation(w, "@headgate_limited")
 	c.writeDefaultUploadCopies(w)
 	for _, p := range c.profiles {
 		if p.Protocol != model.ProtocolGRPC && p.Protocol != model.ProtocolGRPCS {
-			p.limited = true
+			p.forConcurrencyLimits = true
 			c.writeProfileWithCopies(w, p)
 		}
 	}
@@ -45,7 +45,7 @@ func (c conf) writeLimitedLocations(w *writer) {
 
 // writeIgnoreClientAbort makes a "_limited" location wait for the response after the client has left. module is "proxy" or "fastcgi".
 func writeIgnoreClientAbort(w *writer, module literal, p profile) {
-	if p.limited {
+	if p.forConcurrencyLimits {
 		w.lines(module + "_ignore_client_abort on;")
 	}
 }
@@ -58,8 +58,8 @@ func (c conf) writeLimitedPools(w *writer) {
 	}
 }
 
-// writeLimitedSettings tells Lua that the copies exist, and above which Content-Length "location /" responds with 413.
-func (c conf) writeLimitedSettings(w *writer) {
+// writeConcurrencyLimitSettings tells Lua that the copies exist, and above which Content-Length "location /" responds with 413.
+func (c conf) writeConcurrencyLimitSettings(w *writer) {
 	if !c.hasConcurrencyLimits {
 		return
 	}

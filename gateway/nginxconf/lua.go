@@ -106,7 +106,7 @@ func (c conf) writeLuaSettings(w *writer, generation name) {
 		c.assignValue(w, "body_folder", path{c.tempDir.text + "/client_body"})
 	}
 	c.writeCacheSettings(w)
-	c.writeLimitedSettings(w)
+	c.writeConcurrencyLimitSettings(w)
 	c.writeUploadSettings(w)
 	// By default, Lua does not retry a request of a Gateway API route after a read timeout. Configured retry conditions override that.
 	if c.explicitRetries || c.defaultProfile.RetryOn != 0 || c.defaultProfile.RetryNonIdempotent {

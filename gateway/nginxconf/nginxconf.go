@@ -47,7 +47,7 @@ type Config struct {
 	Refused map[string]string `json:"Refused"`
 	// Listeners names every listener ("https [::]:443 http2"), sorted.
 	Listeners []string `json:"Listeners"`
-	// LogPhase reports that Lua runs at the end of each request (see Model.LogPhase).
+	// LogPhase reports that Lua runs at the end of each request (see Model.NeedsLogPhase).
 	LogPhase bool `json:"LogPhase"`
 	// Passthrough reports that the proxy can hand TLS connections to the stream process, the separate nginx for TCP and UDP.
 	Passthrough bool `json:"Passthrough"`
@@ -131,7 +131,7 @@ func effectiveListeners(m *model.Model, layout Layout) []model.Listener {
 // layout says that the running nginx already has it.
 func (c *conf) chooseOptionalParts(m *model.Model, layout Layout) {
 	responsesUseDisk := c.usesCache() || c.reservesDiskForResponses()
-	needsLogPhase := m.LogPhase() || responsesUseDisk || c.hasAccessLog
+	needsLogPhase := m.NeedsLogPhase() || responsesUseDisk || c.hasAccessLog
 	c.logPhase = needsLogPhase || layout.KeepLogPhase
 
 	c.hasConcurrencyLimits = layout.KeepLimited || m.Upstreams.ContainsFunc(hasLimits)
@@ -159,10 +159,10 @@ func (c *Config) addProfileResources(profiles []profile, resolver profileResolve
 	addedIdentities := map[model.IdentityID]bool{}
 	addedFastCGI := map[model.FastCGIID]bool{}
 	for _, p := range profiles {
-		if id := p.Identity; p.identity != nil && !addedIdentities[id] {
+		if id := p.Identity; p.resolvedIdentity != nil && !addedIdentities[id] {
 			addedIdentities[id] = true
 			c.Identities = append(c.Identities, resolver.identities[id])
-			c.Files = append(c.Files, p.identity.files...)
+			c.Files = append(c.Files, p.resolvedIdentity.files...)
 		}
 		if id := p.FastCGI; p.Protocol == model.ProtocolFastCGI && id != "" && !addedFastCGI[id] {
 			addedFastCGI[id] = true

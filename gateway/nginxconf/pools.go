@@ -33,7 +33,7 @@ func (c conf) writePools(w *writer) {
 	for _, p := range otherProtocols {
 		needsPools := func(used profile) bool {
 			// Profiles with their own TLS settings (identity), or with TLS settings from Lua, use the separate pools below instead.
-			return used.Protocol == p.protocol && used.identity == nil && !used.hasDynamicTLS()
+			return used.Protocol == p.protocol && used.resolvedIdentity == nil && !used.hasDynamicTLS()
 		}
 		if slices.ContainsFunc(c.profiles, needsPools) {
 			c.writeShardedPools(w, p.suffix, p.fallback)
@@ -73,7 +73,7 @@ func (c conf) writeDedicatedPools(w *writer) {
 		// p.Identity is the ID of the profile's TLS identity. p.identity holds its settings, and is nil if there is no such identity.
 		key := poolKey{protocol: p.Protocol, id: p.Identity}
 		switch {
-		case p.identity != nil && !seen[key]:
+		case p.resolvedIdentity != nil && !seen[key]:
 			seen[key] = true
 			c.writeKeepalivePool(w, p.pool(), c.unavailableTLSSocket)
 		case p.Protocol == model.ProtocolFastCGI && !seen[fastCGIKey]:
@@ -100,6 +100,6 @@ func writePoolWithoutKeepalive(w *writer, name literal, fallback path) {
 func (c conf) writeKeepalivePool(w *writer, name value, fallback path) {
 	w.block(func() {
 		writeLuaBalancer(w, fallback)
-		c.writeKeepalive(w, c.http.Pool.Timeout)
+		c.writeKeepalive(w, c.http.Pool.IdleTimeout)
 	}, "upstream", name)
 }

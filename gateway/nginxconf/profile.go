@@ -20,14 +20,14 @@ import (
 type profile struct {
 	model.Profile
 	// The embedded Profile has only the IDs of these settings.
-	identity *identity // the TLS settings for backends; nil: no client certificate, and backends are not verified
-	fastcgi  fastcgi
-	firewall *firewall // ModSecurity; nil: requests are not inspected
+	resolvedIdentity *identity // the TLS settings for backends; nil: no client certificate, and backends are not verified
+	resolvedFastCGI  fastcgi
+	firewall         *firewall // ModSecurity; nil: requests are not inspected
 	// Some requests need a variant of the location, for example one that streams a large upload instead of buffering it.
 	// The variant is written from a copy of the profile, and the following fields are set only in such a copy.
-	limited    bool
-	uploadCopy uploadCopy // which of the variants for uploads this is, or ""
-	copyOf     string     // in a variant for uploads: the name of the original profile
+	forConcurrencyLimits bool
+	uploadCopy           uploadCopy // which of the variants for uploads this is, or ""
+	copyOf               string     // in a variant for uploads: the name of the original profile
 }
 
 // compareProfiles orders by name.
@@ -43,16 +43,16 @@ type profileResolver struct {
 
 // newProfileResolver indexes the model, and the entries that are kept from the running configuration. The model takes precedence.
 func newProfileResolver(m *model.Model, l Layout, tlsDir path) profileResolver {
-	p := profileResolver{identities: map[model.IdentityID]*model.Identity{}, fastcgi: map[model.FastCGIID]*model.FastCGI{}, tlsDir: tlsDir}
-	p.modSecurity = l.ModSecurity
-	p.coreRules = l.CoreRules
+	resolver := profileResolver{identities: map[model.IdentityID]*model.Identity{}, fastcgi: map[model.FastCGIID]*model.FastCGI{}, tlsDir: tlsDir}
+	resolver.modSecurity = l.ModSecurity
+	resolver.coreRules = l.CoreRules
 	for _, i := range slices.Concat(l.KeepIdentities, m.Identities) {
-		p.identities[i.ID] = i
+		resolver.identities[i.ID] = i
 	}
 	for _, f := range slices.Concat(l.KeepFastCGI, m.FastCGI) {
-		p.fastcgi[f.ID] = f
+		resolver.fastcgi[f.ID] = f
 	}
-	return p
+	return resolver
 }
 
 // resolve validates a profile. The error says which of its references is missing or invalid.
@@ -73,7 +73,7 @@ func (resolver profileResolver) resolve(p model.Profile) (profile, error) {
 		if !ok {
 			return resolved, fmt.Errorf("its TLS identity %q is missing", p.Identity)
 		}
-		resolved.identity, err = newIdentity(i, resolver.tlsDir)
+		resolved.resolvedIdentity, err = newIdentity(i, resolver.tlsDir)
 		return resolved, err
 	case model.ProtocolFastCGI:
 		if p.FastCGI == "" {
@@ -83,7 +83,7 @@ func (resolver profileResolver) resolve(p model.Profile) (profile, error) {
 		if !ok {
 			return resolved, fmt.Errorf("its FastCGI parameters %q are missing", p.FastCGI)
 		}
-		resolved.fastcgi, err = newFastCGI(f)
+		resolved.resolvedFastCGI, err = newFastCGI(f)
 		return resolved, err
 	case model.ProtocolTCP: // not proxied by nginx, so it gets the error below
 	}
@@ -91,8 +91,8 @@ func (resolver profileResolver) resolve(p model.Profile) (profile, error) {
 }
 
 // collectProfiles returns the distinct profiles that need a location, sorted by name, and the errors of the model's invalid profiles.
-// keep lists the profiles of the running configuration, which are dropped silently if they have become invalid.
-func collectProfiles(m *model.Model, keep []model.Profile, resolver profileResolver) (profiles []profile, errorsByName map[string]string) {
+// running lists the profiles of the running configuration, which are dropped silently if they have become invalid.
+func collectProfiles(m *model.Model, running []model.Profile, resolver profileResolver) (profiles []profile, errorsByName map[string]string) {
 	byName := map[string]profile{}
 	errorsByName = map[string]string{}
 	add := func(p model.Profile) error {
@@ -105,7 +105,7 @@ func collectProfiles(m *model.Model, keep []model.Profile, resolver profileResol
 		}
 		return err
 	}
-	for _, p := range keep {
+	for _, p := range running {
 		_ = add(p)
 	}
 	for _, p := range profilesOf(m) {
@@ -164,7 +164,7 @@ func (c conf) writeLocationBody(w *writer, p profile) {
 	case "", model.ProtocolHTTP, model.ProtocolHTTPS, model.ProtocolTCP:
 		c.writeHTTPProxy(w, p)
 	}
-	c.includeInLocation(w, p)
+	c.writeLocationIncludes(w, p)
 }
 
 // writeHTTPProxy writes the directives for an HTTP/1 backend, with or without TLS.
@@ -214,8 +214,8 @@ func (p profile) setsOwnHeaders() bool {
 // written as a constant, which saves nginx a lookup per request. In all other cases, Lua chooses the block.
 func (p profile) pool() value {
 	switch {
-	case p.identity != nil:
-		return p.identity.pool(p.Protocol)
+	case p.resolvedIdentity != nil:
+		return p.resolvedIdentity.pool(p.Protocol)
 	case p.Protocol == model.ProtocolFastCGI:
 		return fastCGIPool
 	}
@@ -338,7 +338,7 @@ func (c conf) writeRequestBodyLimits(w *writer, p profile) {
 		writeMaxBodySize(w, p.BodyClass)
 	}
 	// A client may pause in a streamed body, such as a gRPC stream, for at least a minute. Raise the global timeout if it is shorter.
-	maxPause := max(time.Minute, time.Duration(p.BodyMinutes)*time.Minute)
+	maxPause := max(time.Minute, time.Duration(p.BodyTimeoutMinutes)*time.Minute)
 	snippetSetsTimeout := p.Tuning.BodySeconds != 0
 	if p.StreamsRequestBody() && maxPause > c.bodyTimeout() && !snippetSetsTimeout {
 		w.directive("client_body_timeout", join{seconds(maxPause), literal("s")})
@@ -429,11 +429,11 @@ func (c conf) writeFastCGIProxy(w *writer, p profile) {
 	c.writeRequestBodyLimits(w, p)
 	writeRetryConditions(w, "fastcgi", p)
 	writeIgnoreClientAbort(w, "fastcgi", p)
-	if p.fastcgi.index != "" {
-		w.directive("fastcgi_index", p.fastcgi.index)
+	if p.resolvedFastCGI.index != "" {
+		w.directive("fastcgi_index", p.resolvedFastCGI.index)
 	}
 	writeDefaultParam := func(n name, v value, flags ...value) {
-		if !p.fastcgi.hasParam(n) {
+		if !p.resolvedFastCGI.hasParam(n) {
 			w.directive("fastcgi_param", append([]value{n, v}, flags...)...)
 		}
 	}
@@ -465,7 +465,7 @@ func (c conf) writeFastCGIProxy(w *writer, p profile) {
 		suffix := strings.ReplaceAll(strings.ToUpper(string(h.name)), "-", "_") // "X-Real-IP" becomes "X_REAL_IP"
 		writeDefaultParam(name("HTTP_"+suffix), h.value, literal("if_not_empty"))
 	}
-	for _, each := range p.fastcgi.params {
+	for _, each := range p.resolvedFastCGI.params {
 		w.directive("fastcgi_param", each.name, each.value)
 	}
 	w.directive("fastcgi_pass", p.pool())

@@ -23,7 +23,7 @@ func (c conf) addressFromHeader() bool {
 }
 
 func (c conf) addressFromForwardedFor() bool {
-	return c.addressFromHeader() && strings.EqualFold(c.http.ClientHeader, "X-Forwarded-For")
+	return c.addressFromHeader() && strings.EqualFold(c.http.ClientIPHeader, "X-Forwarded-For")
 }
 
 // appendsForwardedFor reports whether a trusted proxy's X-Forwarded-For is extended instead of replaced.
@@ -44,7 +44,7 @@ func (c conf) writeRealIP(w *writer) {
 	case c.addressFromForwardedFor():
 		w.lines("real_ip_header X-Forwarded-For;") // nginx reads repeated headers only with this exact spelling
 	default:
-		w.directive("real_ip_header", name(c.http.ClientHeader))
+		w.directive("real_ip_header", name(c.http.ClientIPHeader))
 	}
 	w.lines("real_ip_recursive on;")
 }

@@ -53,7 +53,7 @@ func (c conf) writeServerBody(w *writer, l model.Listener) {
 	if !c.trustsProxies() {
 		c.writeRequestHeaders(w, c.serverHeaders())
 	}
-	c.includeInServer(w)
+	c.writeServerIncludes(w)
 	// Write "location /" and one named location per profile (set of proxy settings). These locations also have variants ("copies")
 	// for large uploads, and for Services with concurrency limits.
 	c.writeDefaultLocation(w, "/")
@@ -61,10 +61,10 @@ func (c conf) writeServerBody(w *writer, l model.Listener) {
 	for _, p := range c.profiles {
 		c.writeProfileWithCopies(w, p)
 	}
-	c.writeLimitedLocations(w)
+	c.writeConcurrencyLimitLocations(w)
 	// The remaining locations handle errors.
 	w.block(func() { writeDeclinedRetryHandler(w) }, "location @headgate_refused")
-	c.writeFilterLocations(w)
+	c.writeFilterErrorLocations(w)
 	c.writeFullDiskLocation(w)
 }
 

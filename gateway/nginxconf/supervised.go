@@ -29,7 +29,7 @@ func (p profile) hasDynamicTLS() bool {
 
 // writeBackendTLS writes the TLS settings for backend connections; module is "proxy" or "grpc".
 func (p profile) writeBackendTLS(w *writer, module literal) {
-	p.identity.writeDirectives(w, module) // the proxy's client certificate, and how it verifies the backend
+	p.resolvedIdentity.writeDirectives(w, module) // the proxy's client certificate, and how it verifies the backend
 	if p.Supervised {
 		// Fail closed: require verification but trust no CA, so that a handshake fails unless ffi/hooks.lua has configured it.
 		w.lines(module + "_ssl_conf_command VerifyMode Peer;")
@@ -45,7 +45,7 @@ func (c conf) writeDynamicTLSPools(w *writer) {
 	for i := number(1); i <= dynamicTLSPools; i++ {
 		w.block(func() {
 			writeLuaBalancer(w, c.unavailableTLSSocket)
-			c.writeKeepalive(w, min(c.http.Pool.Timeout, dynamicTLSMaxIdle))
+			c.writeKeepalive(w, min(c.http.Pool.IdleTimeout, dynamicTLSMaxIdle))
 		}, "upstream", join{literal("headgate_https_"), i})
 	}
 	// Lua uses these pools without keepalive for gRPC, and for HTTPS if none of the pools above is available.
@@ -82,7 +82,7 @@ func (c conf) writeRetryLocation(w *writer, p profile) {
 		w.lines("rewrite_by_lua_block { headgate.retry() }")
 		// The backoff before a retry may last for hours, so nginx should abort the request when the client disconnects. The exception is a
 		// location for Services with concurrency limits: a disconnect must not abort the next attempt there, so only Lua watches the client.
-		if !p.limited {
+		if !p.forConcurrencyLimits {
 			w.lines("lua_check_client_abort on;")
 		}
 		c.writeResponsePhasesWith(w, c.bufferingCall(p)) // the Lua hooks for the response, with a call that reserves disk space for it

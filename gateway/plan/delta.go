@@ -54,14 +54,14 @@ func Changes(pointers map[string]string, bodies map[string]int, state luastate.S
 	usedHashes := make(map[string]struct{}, len(objects)) // hashes that stay
 	remainingPointers := 0                                // pointers that stay
 	for _, object := range objects {
-		currentHash, ok := pointers[object.Pointer]
+		currentHash, ok := pointers[object.Key]
 		if ok {
 			remainingPointers++
 		}
 		hash := object.Hash
 		keepCurrentBody := object.Keep
 		if object.TooLarge() {
-			d.TooLarge = append(d.TooLarge, object.Pointer)
+			d.TooLarge = append(d.TooLarge, object.Key)
 			keepCurrentBody = true
 		}
 		if keepCurrentBody {
@@ -78,7 +78,7 @@ func Changes(pointers map[string]string, bodies map[string]int, state luastate.S
 			}
 		}
 		if currentHash != hash {
-			d.SetPointers = append(d.SetPointers, Pointer{Name: object.Pointer, Hash: hash})
+			d.SetPointers = append(d.SetPointers, Pointer{Name: object.Key, Hash: hash})
 		}
 	}
 	// Search for obsolete pointers only if the count shows that there are any.
@@ -104,7 +104,7 @@ func (d *Delta) sort() {
 func obsoletePointers(pointers map[string]string, objects []*luastate.Object) []string {
 	want := make(map[string]struct{}, len(objects))
 	for _, o := range objects {
-		want[o.Pointer] = struct{}{}
+		want[o.Key] = struct{}{}
 	}
 	var names []string
 	for name := range pointers {

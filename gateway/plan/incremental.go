@@ -16,9 +16,9 @@ func (a Applied) changes(next luastate.State) Delta {
 	builder := deltaBuilder{applied: a, maybeUnused: map[string]struct{}{}, added: map[string]struct{}{}}
 	a.State.EachChange(next, builder.recordChange)
 	// Skipped objects are not pushed, so nginx keeps their old bodies. Report the objects that were skipped for their size.
-	for _, o := range next.Kept() {
+	for _, o := range next.Skipped() {
 		if o.TooLarge() {
-			builder.delta.TooLarge = append(builder.delta.TooLarge, o.Pointer)
+			builder.delta.TooLarge = append(builder.delta.TooLarge, o.Key)
 		}
 	}
 	builder.dropUnusedBodies(next)
@@ -50,19 +50,19 @@ func (b *deltaBuilder) set(o *luastate.Object) {
 			b.delta.AddBodies = append(b.delta.AddBodies, Body{Hash: o.Hash, Data: o.Body})
 		}
 	}
-	currentHash, ok := b.applied.Pointers[o.Pointer]
+	currentHash, ok := b.applied.Pointers[o.Key]
 	if currentHash == o.Hash {
 		return
 	}
-	b.delta.SetPointers = append(b.delta.SetPointers, Pointer{Name: o.Pointer, Hash: o.Hash})
+	b.delta.SetPointers = append(b.delta.SetPointers, Pointer{Name: o.Key, Hash: o.Hash})
 	if ok {
 		b.maybeUnused[currentHash] = struct{}{}
 	}
 }
 
 func (b *deltaBuilder) remove(o *luastate.Object) {
-	if currentHash, ok := b.applied.Pointers[o.Pointer]; ok { // a skipped object may never have been pushed
-		b.delta.DeletePointers = append(b.delta.DeletePointers, o.Pointer)
+	if currentHash, ok := b.applied.Pointers[o.Key]; ok { // a skipped object may never have been pushed
+		b.delta.DeletePointers = append(b.delta.DeletePointers, o.Key)
 		b.maybeUnused[currentHash] = struct{}{}
 	}
 }
@@ -74,8 +74,8 @@ func (b *deltaBuilder) dropUnusedBodies(next luastate.State) {
 	}
 	// A body stays if a pushed object has its hash, or if a skipped object still points to it.
 	next.RemoveUsedHashes(b.maybeUnused)
-	for _, o := range next.Kept() {
-		delete(b.maybeUnused, b.applied.Pointers[o.Pointer])
+	for _, o := range next.Skipped() {
+		delete(b.maybeUnused, b.applied.Pointers[o.Key])
 	}
 	for hash := range b.maybeUnused {
 		if _, stored := b.applied.Bodies[hash]; stored {

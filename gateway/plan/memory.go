@@ -48,7 +48,7 @@ const maxOversizeFactor = 8
 func desiredDictBytes(applied Applied, desired Desired, delta Delta) int64 {
 	size := max(applied.StateBytes, desired.StateBytes, luastate.SlabPageBytes)
 	need := estimateDictBytes(applied.Bodies, desired.State, delta)
-	if applied.MemoryRefused && size < maxOversizeFactor*need && size < MaxStateBytes {
+	if applied.DictWasFull && size < maxOversizeFactor*need && size < MaxStateBytes {
 		size *= 2
 	}
 	for size < need && size < MaxStateBytes {

@@ -66,8 +66,8 @@ type Applied struct {
 	BootID string
 	// StateBytes is the capacity of the dict; 0 when unknown, or when there is none.
 	StateBytes int64
-	// MemoryRefused reports that the proxy rejected the last push with HTTP 507, because the dict was full.
-	MemoryRefused bool
+	// DictWasFull reports that the proxy rejected the last push with HTTP 507, because the dict was full.
+	DictWasFull bool
 }
 
 // Desired is what the proxy should have.
@@ -125,7 +125,7 @@ func reloadReasons(applied Applied, desired Desired, neededBytes int64) []Reason
 		listenersChanged := !slices.Equal(applied.Config.Listeners, desired.Config.Listeners)
 		firstPassthroughHost := desired.Config.Passthrough && !applied.Config.Passthrough
 		addIf(listenersChanged || firstPassthroughHost, Listener)
-		hasNewProfile, hasNewIdentity := newProfiles(applied.Config, desired.Config)
+		hasNewProfile, hasNewIdentity := findNewProfiles(applied.Config, desired.Config)
 		firstConcurrencyLimit := desired.Config.Limited && !applied.Config.Limited
 		addIf(hasNewProfile || firstConcurrencyLimit, NewProfile)
 		addIf(hasNewIdentity, NewIdentity)
@@ -144,10 +144,10 @@ func reloadReasons(applied Applied, desired Desired, neededBytes int64) []Reason
 	return reasons
 }
 
-// newProfiles looks for profiles that nginx.conf lacks, and reports why they are needed. A profile includes its identity, which is the
+// findNewProfiles looks for profiles that nginx.conf lacks, and reports why they are needed. A profile includes its identity, which is the
 // certificate, CA and name for TLS to the backend. So renewing such a certificate also creates a profile. That sets hasNewIdentity, and
 // any other new profile sets hasNewProfile. Profiles that are no longer used are no reason to reload.
-func newProfiles(applied, desired nginxconf.Config) (hasNewProfile, hasNewIdentity bool) {
+func findNewProfiles(applied, desired nginxconf.Config) (hasNewProfile, hasNewIdentity bool) {
 	// Profiles maps each profile's name to a hash of its text in nginx.conf, and ProfileList holds the profiles themselves.
 	if maps.Equal(applied.Profiles, desired.Profiles) {
 		return false, false // a shortcut, because Profile.Name is expensive

@@ -19,7 +19,7 @@ import (
 
 // newObject returns one entry of nginx's shared dict. There, a pointer (a name such as "host/a") leads to a hash, and the hash to a body.
 func newObject(pointer, hash, body string) *luastate.Object {
-	return &luastate.Object{Pointer: pointer, Hash: hash, Body: []byte(body)}
+	return &luastate.Object{Key: pointer, Hash: hash, Body: []byte(body)}
 }
 
 // baseConfig describes an nginx.conf. Generation identifies the whole file, Globals stands for its global settings, and Profiles maps
@@ -58,9 +58,9 @@ func baseDesired() Desired {
 
 // putObject adds an object to the desired state, replacing any object with the same pointer.
 func putObject(d *Desired, o *luastate.Object) {
-	objects := slices.DeleteFunc(d.State.Objects(), func(old *luastate.Object) bool { return old.Pointer == o.Pointer })
+	objects := slices.DeleteFunc(d.State.Objects(), func(old *luastate.Object) bool { return old.Key == o.Key })
 	objects = append(objects, o)
-	slices.SortFunc(objects, func(a, b *luastate.Object) int { return strings.Compare(a.Pointer, b.Pointer) })
+	slices.SortFunc(objects, func(a, b *luastate.Object) int { return strings.Compare(a.Key, b.Key) })
 	d.State = luastate.NewState(objects...)
 }
 
@@ -180,11 +180,11 @@ func TestDelta(t *testing.T) {
 			func(a *Applied, d *Desired) {
 				a.Pointers["cert/c"] = "hash-c"
 				a.Bodies["hash-c"] = 5
-				putObject(d, &luastate.Object{Pointer: "cert/c", Keep: true})
+				putObject(d, &luastate.Object{Key: "cert/c", Keep: true})
 			}, Delta{}, false},
 		"Keep without an existing value": {
 			func(_ *Applied, d *Desired) {
-				putObject(d, &luastate.Object{Pointer: "cert/c", Keep: true})
+				putObject(d, &luastate.Object{Key: "cert/c", Keep: true})
 			}, Delta{}, false},
 		"an oversized body does not replace the existing one": {
 			func(_ *Applied, d *Desired) {
@@ -257,10 +257,10 @@ func TestStateBytes(t *testing.T) {
 		"an old body must fit until it is dropped": {func(a *Applied, _ *Desired) { a.Bodies["old"] = 1 << 20 }, 2 << 20, true},
 		"push refused by a nearly full dict": {
 			func(a *Applied, d *Desired) {
-				a.MemoryRefused = true
+				a.DictWasFull = true
 				d.State = largeState(10)
 			}, 2 << 20, true},
-		"push refused by a nearly empty dict": {func(a *Applied, _ *Desired) { a.MemoryRefused = true }, 1 << 20, false},
+		"push refused by a nearly empty dict": {func(a *Applied, _ *Desired) { a.DictWasFull = true }, 1 << 20, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			a, d := baseApplied(), baseDesired()
@@ -307,7 +307,7 @@ func TestPropertyDeltaLeadsToState(t *testing.T) {
 			var objects []*luastate.Object
 			for _, n := range names {
 				if rapid.IntRange(0, 9).Draw(t, "keep") == 0 { // Sometimes, ask to keep the dict's current value.
-					objects = append(objects, &luastate.Object{Pointer: n, Keep: true})
+					objects = append(objects, &luastate.Object{Key: n, Keep: true})
 					continue
 				}
 				b := rapid.SampledFrom([]string{"1", "2", "3", "4"}).Draw(t, "body")
@@ -348,9 +348,9 @@ func TestPropertyDeltaLeadsToState(t *testing.T) {
 			want := map[string]string{}
 			for _, o := range state.Objects() {
 				if !o.Keep {
-					want[o.Pointer] = o.Hash
-				} else if h, ok := before[o.Pointer]; ok {
-					want[o.Pointer] = h
+					want[o.Key] = o.Hash
+				} else if h, ok := before[o.Key]; ok {
+					want[o.Key] = h
 				}
 			}
 			if diff := cmp.Diff(want, pointers); diff != "" {
@@ -377,7 +377,7 @@ func BenchmarkDiff(b *testing.B) {
 	var objects []*luastate.Object
 	for i := range 40_000 {
 		o := newObject(fmt.Sprintf("upstream/%06d", i), fmt.Sprintf("%032x", i), "body")
-		a.Pointers[o.Pointer] = o.Hash
+		a.Pointers[o.Key] = o.Hash
 		a.Bodies[o.Hash] = len(o.Body)
 		objects = append(objects, o)
 	}

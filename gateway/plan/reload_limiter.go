@@ -31,9 +31,9 @@ type reloadRecord struct {
 	namespaces []string
 }
 
-// Wait returns how long a reload for these namespaces must wait, given the number of draining generations and their limit. 0 means
+// Delay returns how long a reload for these namespaces must wait, given the number of draining generations and their limit. 0 means
 // now.
-func (l *ReloadLimiter) Wait(namespaces []string, draining, maxDraining int, now time.Time) time.Duration {
+func (l *ReloadLimiter) Delay(namespaces []string, draining, maxDraining int, now time.Time) time.Duration {
 	l.recentReloads = slices.DeleteFunc(l.recentReloads, func(reload reloadRecord) bool { return now.Sub(reload.at) >= reloadWindow })
 	// Reload at once if any of the namespaces occupies fewer slots than are free. Each draining generation takes one slot.
 	freeSlots := maxDraining - draining

@@ -19,7 +19,7 @@ func TestReloadLimiter(t *testing.T) {
 	draining := 0
 	reloads := map[string]int{} // by namespace
 	requestReload := func(namespaces ...string) time.Duration {
-		wait := limiter.Wait(namespaces, draining, slots, now)
+		wait := limiter.Delay(namespaces, draining, slots, now)
 		if wait == 0 {
 			limiter.Record(namespaces, now)
 			draining++

@@ -35,13 +35,13 @@ type removedEndpoint struct {
 // recordRemoval remembers an endpoint whose connections may outlive it.
 func (p *Planner) recordRemoval(n *node, settings *BackendSettings, e Endpoint) {
 	// UDP flows move to another endpoint at once, and a manually written endpoint may not really be on this node.
-	if settings.UDP || e.ByHand {
+	if settings.UDP || e.ManuallyWritten {
 		return
 	}
-	if len(n.removals) >= maxPerNode {
-		n.removals = n.removals[1:] // forget the oldest removal
+	if len(n.removedEndpoints) >= maxPerNode {
+		n.removedEndpoints = n.removedEndpoints[1:] // forget the oldest removal
 	}
-	n.removals = append(n.removals, removedEndpoint{address: e.Address, nodePort: settings.NodePort, removedAt: p.input.Now})
+	n.removedEndpoints = append(n.removedEndpoints, removedEndpoint{address: e.Address, nodePort: settings.NodePort, removedAt: p.input.Now})
 }
 
 // findAbandoned returns the removed endpoints on dead nodes, and the NodePorts that led to them.
@@ -49,10 +49,10 @@ func (p *Planner) recordRemoval(n *node, settings *BackendSettings, e Endpoint) 
 // That happens to a node behind a router as soon as its last endpoint is removed.
 func (p *Planner) findAbandoned() []netip.AddrPort {
 	for _, n := range p.nodeList {
-		for len(n.removals) > 0 && p.input.Now.Sub(n.removals[0].removedAt) > removalRetention {
-			n.removals = n.removals[1:]
+		for len(n.removedEndpoints) > 0 && p.input.Now.Sub(n.removedEndpoints[0].removedAt) > removalRetention {
+			n.removedEndpoints = n.removedEndpoints[1:]
 		}
-		if len(n.removals) > 0 && p.liveness(n) != Up && p.isSurelyDead(n) {
+		if len(n.removedEndpoints) > 0 && p.liveness(n) != Up && p.isSurelyDead(n) {
 			p.abandonRemovals(n)
 		}
 	}
@@ -73,7 +73,7 @@ func (p *Planner) isSurelyDead(n *node) bool {
 	}
 	// The cause may be local if this host's link is down, or if most nodes were lost at the same moment. In the second case,
 	// the planner "freezes", which means that it does not act on the failed probes yet.
-	if n.linkDown || p.isHeldByFreeze(n) {
+	if n.linkDown || p.keepsLastGoodState(n) {
 		return false
 	}
 	resetAt := n.lostSince.Add(deadBeforeReset)
@@ -83,13 +83,13 @@ func (p *Planner) isSurelyDead(n *node) bool {
 // abandonRemovals marks the node's removed endpoints, and their NodePorts, as abandoned.
 func (p *Planner) abandonRemovals(n *node) {
 	until := p.input.Now.Add(abandonedRetention)
-	for _, r := range n.removals {
+	for _, r := range n.removedEndpoints {
 		p.abandoned[r.address] = until
 		if nodePort := n.nodePortFor(r.address, r.nodePort); nodePort.IsValid() {
 			p.abandoned[nodePort] = until
 		}
 	}
-	n.removals = nil
+	n.removedEndpoints = nil
 }
 
 // abandonDeletedNode handles a dead node that the administrator has deleted together with its pods.
@@ -98,7 +98,7 @@ func (p *Planner) abandonDeletedNode(n *node) {
 		return
 	}
 	for _, endpoint := range n.endpoints {
-		p.recordRemoval(n, endpoint.settings, Endpoint{Address: endpoint.address, ByHand: endpoint.manuallyWritten})
+		p.recordRemoval(n, endpoint.settings, Endpoint{Address: endpoint.address, ManuallyWritten: endpoint.manuallyWritten})
 	}
 	p.abandonRemovals(n)
 }

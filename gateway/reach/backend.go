@@ -27,16 +27,16 @@ type Backend struct {
 
 // BackendSettings are the settings of a Service that decide how one of its ports is reached.
 type BackendSettings struct {
-	Upstream   model.UpstreamID // the Service port that routes reference, such as "shop/web/80"
-	Service    snapshot.Key     // Service owns the pods. If Upstream names an ExternalName Service, this is its target.
-	Mode       model.ReachMode  // whether to use pod IPs, NodePorts or either
-	NodePort   uint16           // 0 if the port has no NodePort
-	Local      bool             // externalTrafficPolicy: Local
-	PreferIPv6 bool             // IPv6 is the Service's primary IP family
-	UDP        bool             // false for a TCP port
-	// Companion is set if NodePort and Local come from the companion Service.
-	Companion bool
-	Port      uint16 // the Service's port number
+	Upstream              model.UpstreamID // the Service port that routes reference, such as "shop/web/80"
+	Service               snapshot.Key     // Service owns the pods. If Upstream names an ExternalName Service, this is its target.
+	Mode                  model.ReachMode  // whether to use pod IPs, NodePorts or either
+	NodePort              uint16           // 0 if the port has no NodePort
+	HasLocalTrafficPolicy bool             // externalTrafficPolicy: Local
+	PreferIPv6            bool             // IPv6 is the Service's primary IP family
+	UDP                   bool             // false for a TCP port
+	// UsesCompanion is set if NodePort and Local come from the companion Service.
+	UsesCompanion bool
+	Port          uint16 // the Service's port number
 	// Cluster names the cluster that has the pods, or is "" for the home cluster. An upstream has one Backend for each cluster.
 	Cluster string
 }
@@ -45,9 +45,9 @@ type BackendSettings struct {
 type Endpoint struct {
 	Address netip.AddrPort
 	// Node and Pod are the names from the EndpointSlice, or "" if it has none.
-	Node, Pod string
-	Draining  bool
-	ByHand    bool // the EndpointSlice was written manually, so the address may not be a pod on that node
+	Node, Pod       string
+	Draining        bool
+	ManuallyWritten bool // the EndpointSlice was written manually, so the address may not be a pod on that node
 }
 
 // Compare sorts by address.
@@ -97,8 +97,10 @@ func (s *BackendSettings) namespace() string {
 	return namespace
 }
 
-// wantsPods reports whether pod IPs should be tried. They are also the fallback if the mode is NodePort but there is no NodePort.
-func (s *BackendSettings) wantsPods() bool { return s.Mode != model.ReachNodePort || s.NodePort == 0 }
+// allowsPodIPs reports whether pod IPs should be tried. They are also the fallback if the mode is NodePort but there is no NodePort.
+func (s *BackendSettings) allowsPodIPs() bool {
+	return s.Mode != model.ReachNodePort || s.NodePort == 0
+}
 
 func (s *BackendSettings) allowsNodePort() bool { return s.Mode != model.ReachPod && s.NodePort != 0 }
 
@@ -110,7 +112,7 @@ type nodeEndpoint struct {
 }
 
 func newNodeEndpoint(e Endpoint, settings *BackendSettings) nodeEndpoint {
-	return nodeEndpoint{address: e.Address, settings: settings, draining: e.Draining, manuallyWritten: e.ByHand}
+	return nodeEndpoint{address: e.Address, settings: settings, draining: e.Draining, manuallyWritten: e.ManuallyWritten}
 }
 
 // updateBackends updates the endpoint lists of the nodes whose endpoints have changed. The Planner decides for each Kubernetes node how
@@ -126,7 +128,7 @@ func (p *Planner) updateBackends(next sorted.List[*Backend]) {
 			p.removeBackend(old)
 			p.addBackend(current)
 		default: // Only the endpoints may differ.
-			settings := p.settings[current.ID()]
+			settings := p.settingsByBackendID[current.ID()]
 			removed, added := diffEndpoints(old.Endpoints, current.Endpoints)
 			p.removeEndpoints(settings, removed)
 			p.addEndpoints(settings, added)
@@ -138,14 +140,14 @@ func (p *Planner) updateBackends(next sorted.List[*Backend]) {
 func (p *Planner) addBackend(b *Backend) {
 	// Copy the settings. They outlive this version of the Backend, and a pointer into b would keep its list of endpoints in memory.
 	settings := new(b.BackendSettings)
-	p.settings[b.ID()] = settings
+	p.settingsByBackendID[b.ID()] = settings
 	p.addEndpoints(settings, b.Endpoints)
 }
 
 func (p *Planner) removeBackend(b *Backend) {
 	id := b.ID()
-	settings := p.settings[id]
-	delete(p.settings, id)
+	settings := p.settingsByBackendID[id]
+	delete(p.settingsByBackendID, id)
 	p.removeEndpoints(settings, b.Endpoints)
 }
 

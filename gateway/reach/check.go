@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// probeCheck is the state of one reachability probe: it tests whether this host reaches one node's pods by one method, such as a route
+// probeState is the state of one reachability probe: it tests whether this host reaches one node's pods by one method, such as a route
 // or a NodePort. A single pod may be blocked by a NetworkPolicy, so the probe tries other pods until one accepts. It uses three lists:
 //   - The candidates are all addresses that it may try, for example the 40 pods of a node.
 //   - The sample is the start of that list, for example 12 pods of different Services. It is tried without pauses.
@@ -18,7 +18,7 @@ import (
 //
 // There are two levels of success. The prober reports a probe as up if the targets respond at all, even with a TCP reset. But a firewall
 // on the way can send a reset too. Only an accepted connection proves that a pod was reached, so the search goes on until there is one.
-type probeCheck struct {
+type probeState struct {
 	key        ProbeKey
 	candidates []netip.AddrPort // in the order in which they are tried
 	targets    []netip.AddrPort // shared with the prober, so never modified in place
@@ -36,10 +36,10 @@ type probeCheck struct {
 	result       Probe     // the prober's last result; it has no attempts before the first round
 }
 
-func (probe *probeCheck) active() bool { return len(probe.targets) > 0 }
+func (probe *probeState) active() bool { return len(probe.targets) > 0 }
 
 // acceptingTargets lists the targets that accepted a connection in the last round.
-func (probe *probeCheck) acceptingTargets() []netip.AddrPort {
+func (probe *probeState) acceptingTargets() []netip.AddrPort {
 	var list []netip.AddrPort
 	for _, a := range probe.result.Attempts {
 		if a.Outcome == ProbeConnected {
@@ -49,15 +49,15 @@ func (probe *probeCheck) acceptingTargets() []netip.AddrPort {
 	return list
 }
 
-func (probe *probeCheck) acceptedInLastRound() bool { return probe.hadOutcome(ProbeConnected) }
+func (probe *probeState) acceptedInLastRound() bool { return probe.hadOutcome(ProbeConnected) }
 
 // hadOutcome reports whether an attempt of the last round had the outcome.
-func (probe *probeCheck) hadOutcome(outcome Outcome) bool {
+func (probe *probeState) hadOutcome(outcome Outcome) bool {
 	return slices.ContainsFunc(probe.result.Attempts, func(a Attempt) bool { return a.Outcome == outcome })
 }
 
 // searching reports whether it is too early to give up on a probe: a target has just accepted, or part of the sample is untried.
-func (probe *probeCheck) searching() bool {
+func (probe *probeState) searching() bool {
 	if probe.acceptedInLastRound() {
 		return !probe.result.Up // The prober changes its verdict only after several rounds.
 	}
@@ -72,18 +72,18 @@ func intersect(list, others []netip.AddrPort) []netip.AddrPort {
 	return slices.DeleteFunc(slices.Clone(list), func(a netip.AddrPort) bool { return !slices.Contains(others, a) })
 }
 
-// stopCheck discards the targets and results of a probe.
-func (p *Planner) stopCheck(probe *probeCheck) {
+// stopProbe discards the targets and results of a probe.
+func (p *Planner) stopProbe(probe *probeState) {
 	if probe.active() {
 		p.targetsChanged = true
 	}
-	*probe = probeCheck{stale: true}
+	*probe = probeState{stale: true}
 }
 
 // setCandidates sets the endpoints that a probe may connect to, and chooses its targets among them.
-func (p *Planner) setCandidates(probe *probeCheck, key ProbeKey, endpoints []nodeEndpoint) {
+func (p *Planner) setCandidates(probe *probeState, key ProbeKey, endpoints []nodeEndpoint) {
 	if probe.key != key || len(endpoints) == 0 {
-		p.stopCheck(probe)
+		p.stopProbe(probe)
 	}
 	// Probes use TCP, so use UDP endpoints only if there is no ready TCP endpoint.
 	isUDP := func(endpoint nodeEndpoint) bool { return endpoint.settings.UDP }
@@ -114,8 +114,8 @@ func (p *Planner) setCandidates(probe *probeCheck, key ProbeKey, endpoints []nod
 	p.setTargets(probe, slices.Concat(accepting, newCandidates, probe.candidates))
 }
 
-// sampledBackends is the size of a sample, unless more namespaces than this have pods on the node. Trying it takes four rounds.
-const sampledBackends = 4 * MaxProbeTargets
+// usualSampleSize is the size of a sample, unless more namespaces than this have pods on the node. Trying it takes four rounds.
+const usualSampleSize = 4 * MaxProbeTargets
 
 // candidatesOf orders the endpoints for probing, and returns the sample size. One endpoint per namespace comes first, and then one per
 // backend, because a NetworkPolicy usually blocks a whole namespace or Service. Terminating pods are skipped, because their failure to
@@ -145,14 +145,14 @@ func candidatesOf(endpoints []nodeEndpoint) (candidates []netip.AddrPort, sample
 			seenBackends[endpoint.settings] = true
 		}
 	}
-	// The sample covers all namespaces, and is filled with further backends up to sampledBackends.
-	sampleSize = min(len(onePerNamespace)+len(onePerBackend), sampledBackends)
+	// The sample covers all namespaces, and is filled with further backends up to usualSampleSize.
+	sampleSize = min(len(onePerNamespace)+len(onePerBackend), usualSampleSize)
 	sampleSize = max(sampleSize, len(onePerNamespace))
 	return slices.Concat(onePerNamespace, onePerBackend, rest), sampleSize
 }
 
 // setTargets makes the first MaxProbeTargets distinct addresses of a list the probe's targets.
-func (p *Planner) setTargets(probe *probeCheck, list []netip.AddrPort) {
+func (p *Planner) setTargets(probe *probeState, list []netip.AddrPort) {
 	var targets []netip.AddrPort
 	for _, a := range list {
 		if len(targets) < MaxProbeTargets && !slices.Contains(targets, a) {
@@ -170,8 +170,8 @@ func (p *Planner) setTargets(probe *probeCheck, list []netip.AddrPort) {
 	}
 }
 
-// evaluateCheck reads the result of a probe. If no target accepted a connection, the next round gets the next candidates.
-func (p *Planner) evaluateCheck(probe *probeCheck) State {
+// evaluateProbe reads the result of a probe. If no target accepted a connection, the next round gets the next candidates.
+func (p *Planner) evaluateProbe(probe *probeState) State {
 	if !probe.active() {
 		probe.result = Probe{}
 		return Pending
@@ -183,7 +183,7 @@ func (p *Planner) evaluateCheck(probe *probeCheck) State {
 	}
 	if result.Up {
 		probe.rejected = false
-	} else if probe.hadOutcome(ProbeRejected) {
+	} else if probe.hadOutcome(ProbeICMPRejected) {
 		probe.rejected = true
 	}
 	if probe.acceptedInLastRound() {
@@ -200,7 +200,7 @@ func (p *Planner) evaluateCheck(probe *probeCheck) State {
 
 // rotateTargets chooses new targets after a failed round. It tries the rest of the sample at once, and then other candidates once per probe
 // interval.
-func (p *Planner) rotateTargets(probe *probeCheck) {
+func (p *Planner) rotateTargets(probe *probeState) {
 	sample := probe.candidates[:probe.sampleSize]
 	for _, a := range probe.result.Attempts {
 		if slices.Contains(sample, a.Target) && !slices.Contains(probe.failed, a.Target) {

@@ -12,8 +12,8 @@ import (
 // Choice lists the addresses to which this host sends a backend's traffic, and the reachability problems found while choosing them.
 type Choice struct {
 	Peers []Peer
-	// Unreached are the live nodes whose ready pods cannot be reached by any method, sorted.
-	Unreached []string
+	// UnreachedNodes are the live nodes whose ready pods cannot be reached by any method, sorted.
+	UnreachedNodes []string
 	// Rejected is set if one of the Unreached nodes actively rejects the connections.
 	Rejected bool
 	// AllDown is set if no peer is reachable. The peers are kept anyway, because probes can be wrong and the alternative is a 503.
@@ -48,19 +48,19 @@ func (t *Table) Choose(b *Backend) Choice {
 		peers[i] = t.peerFor(b, e)
 	}
 	peers = t.dedupeDualStack(b, peers)
-	choice := Choice{Unreached: t.liveNodesWithUnreachablePods(peers)}
+	choice := Choice{UnreachedNodes: t.liveNodesWithUnreachablePods(peers)}
 	// Unless externalTrafficPolicy is Local, the NodePort of any other node forwards to the unreachable pods.
-	if len(choice.Unreached) > 0 && b.allowsNodePort() && !b.Local {
+	if len(choice.UnreachedNodes) > 0 && b.allowsNodePort() && !b.HasLocalTrafficPolicy {
 		noReadyPeerWorks := t.bestReadyRank(peers) == Down.rank()
 		if noReadyPeerWorks {
-			peers = append(peers, t.sparePeers(b)...) // the NodePorts of a few other nodes
+			peers = append(peers, t.sparePeers(b)...) // the NodePortStates of a few other nodes
 		}
 		isUsableNodePort := func(p Peer) bool { return p.Way == WayNodePort && p.State != Down && !p.Draining }
 		if slices.ContainsFunc(peers, isUsableNodePort) {
-			choice.Unreached = nil
+			choice.UnreachedNodes = nil
 		}
 	}
-	choice.Rejected = slices.ContainsFunc(choice.Unreached, func(name string) bool { return t.Nodes[name] != nil && t.Nodes[name].Rejects })
+	choice.Rejected = slices.ContainsFunc(choice.UnreachedNodes, func(name string) bool { return t.Nodes[name] != nil && t.Nodes[name].Rejects })
 
 	anyUsable := slices.ContainsFunc(peers, func(p Peer) bool { return p.State != Down })
 	choice.AllDown = len(peers) > 0 && !anyUsable
@@ -131,20 +131,20 @@ func (t *Table) peerFor(b *Backend, e Endpoint) Peer {
 		return pod
 	}
 	n := t.Nodes[e.Node]
-	if b.wantsPods() && pod.State != Down && !t.isPodUnlikelyToRespond(pod, n) {
+	if b.allowsPodIPs() && pod.State != Down && !t.isPodUnlikelyToRespond(pod, n) {
 		return pod
 	}
 	ipFamily := familyOf(e.Address.Addr())
-	// Without the node's address, its NodePort cannot be used. If the NodePorts of other ("spare") nodes can forward to the pod,
+	// Without the node's address, its NodePort cannot be used. If the NodePortStates of other ("spare") nodes can forward to the pod,
 	// mark the pod as down, so that Choose adds them.
 	if n == nil || !n.Addresses[ipFamily].IsValid() {
-		if len(t.Spares) > 0 && !b.Local {
+		if len(t.SpareNodes) > 0 && !b.HasLocalTrafficPolicy {
 			pod.State = Down
 		}
 		return pod
 	}
 	// The NodePort is down too, so it is no better than the pod IP.
-	if b.wantsPods() && n.NodePorts[ipFamily] == Down && !pod.ambiguous {
+	if b.allowsPodIPs() && n.NodePortStates[ipFamily] == Down && !pod.ambiguous {
 		return pod
 	}
 	return nodePortPeer(b, pod, n)
@@ -154,13 +154,13 @@ func (t *Table) peerFor(b *Backend, e Endpoint) Peer {
 func nodePortPeer(b *Backend, pod Peer, n *NodeState) Peer {
 	ipFamily := familyOf(pod.Address.Addr())
 	peer := Peer{
-		Address: netip.AddrPortFrom(n.Addresses[ipFamily], b.NodePort), Way: WayNodePort, State: n.NodePorts[ipFamily],
+		Address: netip.AddrPortFrom(n.Addresses[ipFamily], b.NodePort), Way: WayNodePort, State: n.NodePortStates[ipFamily],
 		Node: pod.Node, Pod: pod.Pod, Weight: pod.Weight, Draining: pod.Draining,
 	}
 	// With externalTrafficPolicy Local, the NodePort leads to this very pod. mergeNodePorts clears OnlyPod if the node has more pods.
-	createdByHeadgate := b.Companion
-	podNetworksOverlap := n.Unproven
-	if b.Local && (createdByHeadgate || podNetworksOverlap) {
+	createdByHeadgate := b.UsesCompanion
+	podNetworksOverlap := n.RequiresProbe
+	if b.HasLocalTrafficPolicy && (createdByHeadgate || podNetworksOverlap) {
 		peer.OnlyPod = pod.Address
 	}
 	return peer
@@ -262,17 +262,17 @@ func (t *Table) unprobedPreference(address netip.Addr) int {
 	if address.IsLoopback() || slices.ContainsFunc(t.Routed, isSpecificRoute) {
 		return preferencePod
 	}
-	if contains(t.Routed, address) {
+	if anyPrefixContains(t.Routed, address) {
 		return preferenceDefaultRoute
 	}
 	return preferenceNoRoute
 }
 
-// sparePeers returns the NodePorts of the spare nodes, which are used if a pod's own node is unreachable. For each node, it chooses the
+// sparePeers returns the NodePortStates of the spare nodes, which are used if a pod's own node is unreachable. For each node, it chooses the
 // IP family of the backend that has the better probe result.
 func (t *Table) sparePeers(b *Backend) []Peer {
 	var peers []Peer
-	for _, name := range t.Spares {
+	for _, name := range t.SpareNodes {
 		if snapshot.QualifierOfNode(name) != b.Cluster { // the node is in another cluster
 			continue
 		}
@@ -281,7 +281,7 @@ func (t *Table) sparePeers(b *Backend) []Peer {
 		// IPv4 addresses sort before IPv6 addresses, so the first and the last endpoint cover all IP families of the backend.
 		for _, e := range []Endpoint{b.Endpoints[0], b.Endpoints[len(b.Endpoints)-1]} {
 			ipFamily := familyOf(e.Address.Addr())
-			state := n.NodePorts[ipFamily]
+			state := n.NodePortStates[ipFamily]
 			if state.rank() > best.State.rank() {
 				address := netip.AddrPortFrom(n.Addresses[ipFamily], b.NodePort)
 				best = Peer{Address: address, Node: name, Way: WayNodePort, State: state, Weight: 1}

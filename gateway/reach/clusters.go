@@ -24,8 +24,8 @@ type cluster struct {
 	joinedLater bool
 	// overlappingCluster names the earlier cluster that has, or may have, the same pod addresses.
 	overlappingCluster string
-	// blocks is the set of the pod CIDRs of its nodes.
-	blocks prefixMap[bool]
+	// podCIDRs is the set of the pod CIDRs of its nodes.
+	podCIDRs prefixMap[bool]
 }
 
 // clustersOf returns the clusters of a snapshot in the order in which they joined. The snapshot itself holds the home cluster's objects.
@@ -65,19 +65,19 @@ func HasNodes(s *snapshot.Snapshot) bool {
 // mayOverlap reports whether two clusters may share pod addresses.
 // It assumes that they do if the earlier cluster's pod CIDRs are unknown.
 func (c *cluster) mayOverlap(earlier *cluster) bool {
-	if len(earlier.blocks.values) == 0 {
+	if len(earlier.podCIDRs.values) == 0 {
 		// Without known pod CIDRs, only a cluster that certainly has no nodes is safe.
 		// Unread lists the kinds of objects that could not be read.
-		nodesUnread := slices.ContainsFunc(earlier.objects.Unread, func(u snapshot.Unread) bool { return u.Kind == "Node" })
+		nodesUnread := slices.ContainsFunc(earlier.objects.UnreadableKinds, func(u snapshot.Unread) bool { return u.Kind == "Node" })
 		return len(earlier.objects.Nodes) > 0 || nodesUnread
 	}
-	return c.hasBlockIn(earlier) || earlier.hasBlockIn(c)
+	return c.hasPodCIDRIn(earlier) || earlier.hasPodCIDRIn(c)
 }
 
-// hasBlockIn reports whether a pod CIDR of c equals a pod CIDR of other, or lies within it.
-func (c *cluster) hasBlockIn(other *cluster) bool {
-	for cidr := range c.blocks.values {
-		if _, covered := other.blocks.find(cidr); covered {
+// hasPodCIDRIn reports whether a pod CIDR of c equals a pod CIDR of other, or lies within it.
+func (c *cluster) hasPodCIDRIn(other *cluster) bool {
+	for cidr := range c.podCIDRs.values {
+		if _, covered := other.podCIDRs.find(cidr); covered {
 			return true
 		}
 	}
@@ -91,8 +91,8 @@ func (p *Planner) separateClusters(clusters []*cluster) {
 		return
 	}
 	for _, n := range p.nodeList {
-		for _, cidr := range n.blocks {
-			n.cluster.blocks.add(cidr, true)
+		for _, cidr := range n.podCIDRs {
+			n.cluster.podCIDRs.add(cidr, true)
 		}
 	}
 	p.podNetworks = map[string]PodNetwork{}
@@ -105,8 +105,8 @@ func (p *Planner) separateClusters(clusters []*cluster) {
 	}
 	for _, n := range p.nodeList {
 		if n.cluster.overlappingCluster != "" {
-			n.blocks = nil
-			n.unproven = true // use the node's pod IPs only after a probe has succeeded
+			n.podCIDRs = nil
+			n.mayOverlapOtherCluster = true // use the node's pod IPs only after a probe has succeeded
 		}
 	}
 }
@@ -118,20 +118,20 @@ func (p *Planner) recordPodNetworks() {
 	}
 	for _, n := range p.nodeList {
 		network := p.podNetworks[n.cluster.qualifier]
-		network.Blocks = append(network.Blocks, n.blocks...)
+		network.PodCIDRs = append(network.PodCIDRs, n.podCIDRs...)
 		p.podNetworks[n.cluster.qualifier] = network
 	}
 }
 
 // PodNetwork says which pod addresses belong to one of several clusters.
 type PodNetwork struct {
-	Blocks []netip.Prefix `json:"blocks,omitempty"`
+	PodCIDRs []netip.Prefix `json:"blocks,omitempty"`
 	// Overlaps names the cluster that has the same addresses and keeps them. This cluster then has no pod CIDRs.
 	Overlaps string `json:"overlaps,omitempty"`
 }
 
 func (n PodNetwork) equal(o PodNetwork) bool {
-	return n.Overlaps == o.Overlaps && slices.Equal(n.Blocks, o.Blocks)
+	return n.Overlaps == o.Overlaps && slices.Equal(n.PodCIDRs, o.PodCIDRs)
 }
 
 // isAmbiguous reports whether another cluster might answer at the address of a pod.
@@ -151,7 +151,7 @@ func (t *Table) isAmbiguous(b *Backend, pod Peer) bool {
 	}
 	// If the pod networks overlap, or did so earlier, require a successful probe. With WayDirect (plain kernel routing), the pod
 	// is only assumed to be up.
-	if n.Unproven {
+	if n.RequiresProbe {
 		probeSucceeded := pod.Way != WayDirect && pod.State == Up
 		return !probeSucceeded
 	}
@@ -182,7 +182,7 @@ func (t *Table) isAmbiguousOnUnknownNode(b *Backend, pod Peer) bool {
 // inOtherCluster reports whether the address lies in a pod CIDR of any cluster except the one with the given qualifier.
 func (t *Table) inOtherCluster(qualifier string, a netip.Addr) bool {
 	for other, network := range t.PodNetworks {
-		if other != qualifier && contains(network.Blocks, a) {
+		if other != qualifier && anyPrefixContains(network.PodCIDRs, a) {
 			return true
 		}
 	}

@@ -55,9 +55,9 @@ func withGreen(t *testing.T, network int, share snapshot.Share) (*world, *reach.
 // addCompanion gives green's backend a companion: a NodePort Service that headgate creates for unreachable pods.
 func (w *world) addCompanion() *reach.Backend {
 	green := new(*w.others[0])
-	green.Companion = true
+	green.UsesCompanion = true
 	green.NodePort = 31000
-	green.Local = true // externalTrafficPolicy: Local
+	green.HasLocalTrafficPolicy = true // externalTrafficPolicy: Local
 	w.others = []*reach.Backend{green}
 	return green
 }
@@ -148,14 +148,14 @@ func TestAChangeOfHomeKeepsRoutesAndProbes(t *testing.T) {
 	w, _ := withGreen(t, 244, snapshot.Share{Weight: 100})
 	w.addCompanion()
 	w.settle()
-	probes := w.plan.Targets
+	probes := w.plan.ProbeTargets
 	w.makeGreenTheHome()
 	for range 4 {
 		w.step()
 		w.expectNow(allRoutes, greenNodePorts)
 		w.expectPeersOf(w.others[0], allPods)
-		if !maps.EqualFunc(probes, w.plan.Targets, slices.Equal) {
-			t.Fatalf("the probes changed from %v to %v", probes, w.plan.Targets)
+		if !maps.EqualFunc(probes, w.plan.ProbeTargets, slices.Equal) {
+			t.Fatalf("the probes changed from %v to %v", probes, w.plan.ProbeTargets)
 		}
 	}
 

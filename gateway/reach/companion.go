@@ -8,7 +8,7 @@ import "headgate/gateway/model"
 // An existing companion stays needed until a pod responds directly. So it is not deleted while the Service is scaled to zero or the
 // cluster is down.
 func (t *Table) NeedsCompanion(b *Backend) bool {
-	hasCompanion := b.Companion // if so, b.NodePort belongs to the companion
+	hasCompanion := b.UsesCompanion // if so, b.NodePort belongs to the companion
 	hasOwnNodePort := b.NodePort != 0 && !hasCompanion
 	if hasOwnNodePort || b.Mode == model.ReachPod { // ReachPod allows only pod IPs
 		return false

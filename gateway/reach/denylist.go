@@ -31,14 +31,14 @@ type Config struct {
 	Deny []netip.Prefix
 	// Allow makes exceptions from all rules, except for unspecified, loopback and multicast addresses and the ControlPlane.
 	Allow []netip.Prefix
-	// Own are the addresses of this host, its virtual ones included.
-	Own []netip.Addr
+	// OwnAddresses are the addresses of this host, its virtual ones included.
+	OwnAddresses []netip.Addr
 	// VIPs are the virtual IP addresses that the edge hosts share, no matter which host holds them now.
 	VIPs []netip.Addr
-	// Edge lists the addresses of the other edge hosts, including their public addresses. They are refused only at GatewayPorts, because
+	// OtherEdgeHosts lists the addresses of the other edge hosts, including their public addresses. They are refused only at GatewayPorts, because
 	// an edge host may also be a cluster node with legitimate endpoints.
-	Edge         []netip.Addr
-	GatewayPorts []uint16
+	OtherEdgeHosts []netip.Addr
+	GatewayPorts   []uint16
 	// APIServers are the addresses of the Kubernetes API.
 	APIServers []netip.Addr
 	// ControlPlane is refused even if Allow contains it.
@@ -55,32 +55,32 @@ type ControlPlane struct {
 // DenyList decides which addresses must not be used as upstreams. It keeps the author of an EndpointSlice or an ExternalName Service from
 // pointing the gateway at itself or at the API server (SSRF). It is immutable and safe for concurrent use.
 type DenyList struct {
-	allowLoopback   bool
-	deny, allow     []netip.Prefix
-	own, apiServers map[netip.Addr]struct{}
-	vips, edge      map[netip.Addr]struct{}
-	gatewayPorts    []uint16
-	controlPlane    ControlPlane
+	allowLoopback            bool
+	deny, allow              []netip.Prefix
+	ownAddresses, apiServers map[netip.Addr]struct{}
+	vips, otherEdgeHosts     map[netip.Addr]struct{}
+	gatewayPorts             []uint16
+	controlPlane             ControlPlane
 }
 
 // NewDenyList creates a DenyList. Prefixes and addresses may be IPv4-mapped (::ffff:0:0/96).
 func NewDenyList(c Config) *DenyList {
 	return &DenyList{
-		allowLoopback: c.AllowLoopback,
-		deny:          normalizePrefixes(c.Deny),
-		allow:         normalizePrefixes(c.Allow),
-		own:           addressSet(c.Own),
-		apiServers:    addressSet(c.APIServers),
-		vips:          addressSet(c.VIPs),
-		edge:          addressSet(c.Edge),
-		gatewayPorts:  slices.Clone(c.GatewayPorts),
-		controlPlane:  c.ControlPlane,
+		allowLoopback:  c.AllowLoopback,
+		deny:           normalizePrefixes(c.Deny),
+		allow:          normalizePrefixes(c.Allow),
+		ownAddresses:   addressSet(c.OwnAddresses),
+		apiServers:     addressSet(c.APIServers),
+		vips:           addressSet(c.VIPs),
+		otherEdgeHosts: addressSet(c.OtherEdgeHosts),
+		gatewayPorts:   slices.Clone(c.GatewayPorts),
+		controlPlane:   c.ControlPlane,
 	}
 }
 
-// RefuseAt returns the reason why requests must not be sent to an address and port. It returns Allowed if there is no such reason.
-func (l *DenyList) RefuseAt(a netip.AddrPort) Reason {
-	if why := l.Refuse(a.Addr()); why != Allowed {
+// WhyEndpointRefused returns the reason why requests must not be sent to an address and port. It returns Allowed if there is no such reason.
+func (l *DenyList) WhyEndpointRefused(a netip.AddrPort) Reason {
+	if why := l.WhyAddressRefused(a.Addr()); why != Allowed {
 		return why
 	}
 	addr := normalizeAddr(a.Addr())
@@ -94,7 +94,7 @@ func (l *DenyList) RefuseAt(a netip.AddrPort) Reason {
 	if !slices.Contains(l.gatewayPorts, a.Port()) {
 		return Allowed
 	}
-	if _, edge := l.edge[addr]; edge && !contains(l.allow, addr) {
+	if _, edge := l.otherEdgeHosts[addr]; edge && !anyPrefixContains(l.allow, addr) {
 		return Gateway
 	}
 	return Allowed
@@ -104,31 +104,31 @@ func (l *DenyList) RefuseAt(a netip.AddrPort) Reason {
 func (l *DenyList) IsEdge(a netip.Addr) bool {
 	a = normalizeAddr(a)
 	_, isVIP := l.vips[a]
-	_, isOtherEdgeHost := l.edge[a]
+	_, isOtherEdgeHost := l.otherEdgeHosts[a]
 	if isVIP || isOtherEdgeHost {
 		return true
 	}
-	_, isThisHost := l.own[a]
+	_, isThisHost := l.ownAddresses[a]
 	return isThisHost && !a.IsLoopback()
 }
 
-// Refuse says why requests must not be sent to a, whatever the port, or Allowed. An IPv4-mapped or NAT64 address (RFC 6052 section
+// WhyAddressRefused says why requests must not be sent to a, whatever the port, or Allowed. An IPv4-mapped or NAT64 address (RFC 6052 section
 // 2.1) is checked as the IPv4 address that it contains.
-func (l *DenyList) Refuse(a netip.Addr) Reason {
+func (l *DenyList) WhyAddressRefused(a netip.Addr) Reason {
 	if !a.IsValid() {
 		return Invalid
 	}
 	a = normalizeAddr(a)
-	if r := l.refuseNormalized(a); r != Allowed {
+	if r := l.whyNormalizedRefused(a); r != Allowed {
 		return r
 	}
 	if v4, ok := ipv4InNAT64(a); ok {
-		return l.refuseNormalized(v4)
+		return l.whyNormalizedRefused(v4)
 	}
 	return Allowed
 }
 
-func (l *DenyList) refuseNormalized(a netip.Addr) Reason {
+func (l *DenyList) whyNormalizedRefused(a netip.Addr) Reason {
 	switch {
 	case a.IsUnspecified() || thisNetwork().Contains(a):
 		return Unspecified
@@ -141,7 +141,7 @@ func (l *DenyList) refuseNormalized(a netip.Addr) Reason {
 		return Multicast
 	case a == l.controlPlane.VIP:
 		return VIP
-	case contains(l.allow, a): // The exceptions override only the rules below.
+	case anyPrefixContains(l.allow, a): // The exceptions override only the rules below.
 		return Allowed
 	case a.IsLinkLocalUnicast():
 		return LinkLocal
@@ -149,29 +149,29 @@ func (l *DenyList) refuseNormalized(a netip.Addr) Reason {
 	if _, ok := l.vips[a]; ok {
 		return VIP
 	}
-	if _, ok := l.own[a]; ok {
+	if _, ok := l.ownAddresses[a]; ok {
 		return Own
 	}
 	if _, ok := l.apiServers[a]; ok {
 		return APIServer
 	}
-	if contains(l.deny, a) {
+	if anyPrefixContains(l.deny, a) {
 		return Denied
 	}
 	return Allowed
 }
 
-// refuseNode checks a node's address, for use as a next hop or with a NodePort. It differs from WhyAddressRefused in two ways: a
+// whyNodeRefused checks a node's address, for use as a next hop or with a NodePort. It differs from WhyAddressRefused in two ways: a
 // loopback address is always refused, and the address of an API server is allowed, because the API server usually runs on a node.
-func (l *DenyList) refuseNode(a netip.Addr) Reason {
+func (l *DenyList) whyNodeRefused(a netip.Addr) Reason {
 	if a.IsLoopback() {
 		return Loopback
 	}
-	if why := l.Refuse(a); why != APIServer {
+	if why := l.WhyAddressRefused(a); why != APIServer {
 		return why
 	}
 	// The denied networks come after the API servers in the order of the rules, so they have not been checked yet.
-	if contains(l.deny, normalizeAddr(a)) {
+	if anyPrefixContains(l.deny, normalizeAddr(a)) {
 		return Denied
 	}
 	return Allowed
@@ -195,7 +195,7 @@ func ipv4InNAT64(a netip.Addr) (netip.Addr, bool) {
 	return netip.AddrFrom4([4]byte(b[12:])), true
 }
 
-func contains(prefixes []netip.Prefix, a netip.Addr) bool {
+func anyPrefixContains(prefixes []netip.Prefix, a netip.Addr) bool {
 	return slices.ContainsFunc(prefixes, func(p netip.Prefix) bool { return p.Contains(a) })
 }
 

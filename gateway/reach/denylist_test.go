@@ -12,7 +12,7 @@ import (
 // IPv4 address: c000:20a is 192.0.2.10, and c000:201 is 192.0.2.1.
 func TestRefuseTheGateway(t *testing.T) {
 	list := reach.NewDenyList(reach.Config{
-		VIPs: addrs("192.0.2.10", "2001:db8::10"), Edge: addrs("192.0.2.1", "192.0.2.2", "2001:db8::1"), GatewayPorts: []uint16{80, 443},
+		VIPs: addrs("192.0.2.10", "2001:db8::10"), OtherEdgeHosts: addrs("192.0.2.1", "192.0.2.2", "2001:db8::1"), GatewayPorts: []uint16{80, 443},
 		Allow: prefixes("192.0.2.2/32"),
 	})
 	for address, want := range map[string]reach.Reason{
@@ -31,7 +31,7 @@ func TestRefuseTheGateway(t *testing.T) {
 		"[2001:db8::1]:30080":         reach.Allowed,
 		"[2001:db8:64:ff9b::1:1]:443": reach.Allowed,
 	} {
-		if got := list.RefuseAt(netip.MustParseAddrPort(address)); got != want {
+		if got := list.WhyEndpointRefused(netip.MustParseAddrPort(address)); got != want {
 			t.Errorf("RefuseAt(%s) = %q, want %q", address, got, want)
 		}
 	}
@@ -42,8 +42,8 @@ func TestRefuse(t *testing.T) {
 		Deny: prefixes("10.9.0.0/16", "::ffff:10.8.0.0/112", "2001:db8:bad::/48"),
 		Allow: prefixes("10.9.1.0/24", "169.254.7.0/24", "192.0.2.10/32", "fe80::5/128",
 			"127.0.0.0/8", "224.0.0.0/4", "0.0.0.0/8"),
-		Own:        addrs("192.0.2.10", "192.0.2.11", "::ffff:192.0.2.12", "2001:db8::10"),
-		APIServers: addrs("198.51.100.1"),
+		OwnAddresses: addrs("192.0.2.10", "192.0.2.11", "::ffff:192.0.2.12", "2001:db8::10"),
+		APIServers:   addrs("198.51.100.1"),
 	})
 	// 64:ff9b::/96 is the NAT64 prefix, so 64:ff9b::7f00:1 means 127.0.0.1. Allow cannot lift the rules for loopback, multicast and
 	// unspecified addresses.
@@ -89,23 +89,23 @@ func TestRefuse(t *testing.T) {
 		"64:ff9b:1::7f00:1":        reach.Allowed,
 		"2001:db8::ffff:127.0.0.1": reach.Allowed,
 	} {
-		if got := list.Refuse(netip.MustParseAddr(address)); got != want {
+		if got := list.WhyAddressRefused(netip.MustParseAddr(address)); got != want {
 			t.Errorf("Refuse(%s) = %q, want %q", address, got, want)
 		}
 	}
-	if got := list.Refuse(netip.Addr{}); got != reach.Invalid {
+	if got := list.WhyAddressRefused(netip.Addr{}); got != reach.Invalid {
 		t.Errorf("Refuse of no address = %q", got)
 	}
 }
 
 func TestAllowLoopback(t *testing.T) {
-	list := reach.NewDenyList(reach.Config{AllowLoopback: true, Own: addrs("127.0.0.1")})
+	list := reach.NewDenyList(reach.Config{AllowLoopback: true, OwnAddresses: addrs("127.0.0.1")})
 	for _, address := range addrs("127.0.0.1", "::1", "::ffff:127.0.0.2") {
-		if got := list.Refuse(address); got != reach.Allowed {
+		if got := list.WhyAddressRefused(address); got != reach.Allowed {
 			t.Errorf("Refuse(%s) = %q although loopback is allowed", address, got)
 		}
 	}
-	if got := list.Refuse(netip.MustParseAddr("0.0.0.0")); got != reach.Unspecified {
+	if got := list.WhyAddressRefused(netip.MustParseAddr("0.0.0.0")); got != reach.Unspecified {
 		t.Errorf("Refuse(0.0.0.0) = %q", got)
 	}
 }
@@ -116,19 +116,19 @@ func FuzzRefuse(f *testing.F) {
 		b := netip.MustParseAddr(a).As4()
 		f.Add(b[:])
 	}
-	list := reach.NewDenyList(reach.Config{Own: addrs("192.0.2.11")})
+	list := reach.NewDenyList(reach.Config{OwnAddresses: addrs("192.0.2.11")})
 	f.Fuzz(func(t *testing.T, raw []byte) {
 		a, ok := netip.AddrFromSlice(raw)
 		if !ok || !a.Is4() {
 			return
 		}
-		want := list.Refuse(a)
-		if got := list.Refuse(netip.AddrFrom16(a.As16())); got != want {
+		want := list.WhyAddressRefused(a)
+		if got := list.WhyAddressRefused(netip.AddrFrom16(a.As16())); got != want {
 			t.Errorf("Refuse(::ffff:%s) = %q, want %q", a, got, want)
 		}
 		b := a.As4()
 		nat64 := netip.AddrFrom16([16]byte{0, 0x64, 0xff, 0x9b, 12: b[0], 13: b[1], 14: b[2], 15: b[3]})
-		if got := list.Refuse(nat64); got != want {
+		if got := list.WhyAddressRefused(nat64); got != want {
 			t.Errorf("Refuse(%s) = %q, want %q", nat64, got, want)
 		}
 	})

@@ -56,7 +56,7 @@ func homeServersOf(b *Backend) (servers []netip.Addr) {
 		return nil
 	}
 	for _, e := range b.Endpoints {
-		if e.Node == "" || e.ByHand { // A manually written EndpointSlice may list any server.
+		if e.Node == "" || e.ManuallyWritten { // A manually written EndpointSlice may list any server.
 			servers = append(servers, e.Address.Addr())
 		}
 	}
@@ -82,7 +82,7 @@ func (p *Planner) hijackReason(to netip.Prefix) string {
 	at, _ := slices.BinarySearchFunc(p.homeBackendIPs, to.Addr(), netip.Addr.Compare)
 	for ; at < len(p.homeBackendIPs) && to.Contains(p.homeBackendIPs[at]); at++ {
 		// If the address is in a pod block of the home cluster, this is an ordinary overlap, which separateClusters resolves.
-		if _, isPod := p.home.blocks.find(singleIPPrefix(p.homeBackendIPs[at])); !isPod {
+		if _, isPod := p.home.podCIDRs.find(singleIPPrefix(p.homeBackendIPs[at])); !isPod {
 			return fmt.Sprintf("it covers %s, which the home cluster uses as a backend", p.homeBackendIPs[at])
 		}
 	}
@@ -99,17 +99,17 @@ func (p *Planner) dropNodesInHomeBlocks() {
 		// A node has one site for each IP family, which holds its address and the next hop towards it.
 		// An address on a network that this host is directly connected to is always accepted.
 		for _, s := range n.accessByFamily {
-			if n.cluster.isHome() || !s.address.IsValid() || s.hop.connected {
+			if n.cluster.isHome() || !s.address.IsValid() || s.routeToNode.connected {
 				continue
 			}
 			// Ignore a block that is too large to be a plausible pod CIDR.
-			if block, found := p.home.blocks.find(singleIPPrefix(s.address)); found && block.Bits() >= minPrefixLen(block) {
+			if block, found := p.home.podCIDRs.find(singleIPPrefix(s.address)); found && block.Bits() >= minPrefixLen(block) {
 				n.addRefusal("status.addresses", fmt.Sprintf(
 					"the node is not used, because its address %s lies in the pod block %s of the home cluster; correct the address", s.address, block))
 				// Without addresses and blocks, the node gets no routes or NodePorts. Its pod IPs must not be used without a successful probe.
 				n.accessByFamily = [familyCount]nodeAccess{}
-				n.blocks = nil
-				n.unproven = true
+				n.podCIDRs = nil
+				n.mayOverlapOtherCluster = true
 			}
 		}
 	}

@@ -10,9 +10,9 @@ import (
 // example to 10.244.1.0/24 through 192.0.2.11. It is "on-link" if it needs no tunnel. The planner's input has the options, the current
 // time, and the routes that were observed on the host. This file delays the removal of the routes that a new plan has dropped.
 
-// leftover is an installed IP route to pods that the plan no longer contains, for example because its Node was deleted. It is kept
+// drainingRoute is an installed IP route to pods that the plan no longer contains, for example because its Node was deleted. It is kept
 // while endpoints depend on it, and then for the drain period, so that open connections can finish.
-type leftover struct {
+type drainingRoute struct {
 	route             Route
 	neededAtLastCheck bool
 	nextCheck         time.Time // zero before the first check
@@ -26,7 +26,7 @@ func (p *Planner) setRoutes(path *podPath, next []Route) {
 	// First turn all old routes into leftovers, and then take back the routes that next still contains, recording this path as their owner.
 	for _, r := range path.routes {
 		delete(p.routeOwners, r.To)
-		p.drainingRoutes[r.To] = &leftover{route: r}
+		p.drainingRoutes[r.To] = &drainingRoute{route: r}
 	}
 	for _, r := range next {
 		p.routeOwners[r.To] = path
@@ -52,7 +52,7 @@ func (p *Planner) adoptInstalledRoutes() {
 		}
 		// Until the VIP process responds, the list comes from the kernel, and only routes without a tunnel are adopted.
 		if vipProcessResponded || state.Route.isOnLink() {
-			p.drainingRoutes[to] = &leftover{route: state.Route}
+			p.drainingRoutes[to] = &drainingRoute{route: state.Route}
 		}
 	}
 	if !vipProcessResponded {
@@ -68,7 +68,7 @@ func (p *Planner) adoptInstalledRoutes() {
 
 // removeDrainedRoutes removes the leftovers that are drained or harmful.
 func (p *Planner) removeDrainedRoutes() {
-	var due prefixMap[*leftover] // the leftovers to check now, in a map with longest-prefix matching
+	var due prefixMap[*drainingRoute] // the leftovers to check now, in a map with longest-prefix matching
 	for to, l := range p.drainingRoutes {
 		switch {
 		case p.isHarmful(l.route):
@@ -85,7 +85,7 @@ func (p *Planner) removeDrainedRoutes() {
 	for to, l := range due.values {
 		isFirstCheck := l.nextCheck.IsZero()
 		// The proxy may still use the endpoints of an earlier plan, until it has applied the latest plan.
-		proxyIsBehind := !isFirstCheck && !p.input.Applied
+		proxyIsBehind := !isFirstCheck && !p.input.LastPlanIsApplied
 		keep := needed[to] || proxyIsBehind
 		// Remove a route only if it was unneeded at two consecutive checks, which are one drain period apart.
 		if !isFirstCheck && !keep && !l.neededAtLastCheck {
@@ -94,7 +94,7 @@ func (p *Planner) removeDrainedRoutes() {
 			continue
 		}
 		l.neededAtLastCheck = keep
-		l.nextCheck = p.input.Now.Add(p.input.Options.Drain)
+		l.nextCheck = p.input.Now.Add(p.input.Options.RouteDrainTime)
 		p.waitingUntil(l.nextCheck) // schedules a new plan for that time
 	}
 }
@@ -102,14 +102,14 @@ func (p *Planner) removeDrainedRoutes() {
 // isHarmful reports whether a route is forbidden, or sends the packets for pods of one node to another.
 func (p *Planner) isHarmful(r Route) bool {
 	options := &p.input.Options
-	if !options.Routes { // headgate may add no routes at all
+	if !options.MayAddRoutes { // headgate may add no routes at all
 		return true
 	}
 	needsTunnel := !r.isOnLink()
 	if needsTunnel && !options.VXLAN {
 		return true
 	}
-	if p.guard.whyForbidden(r.To) != "" || p.input.Deny.refuseNode(r.Via) != Allowed { // the destination or the next hop is denied
+	if p.guard.whyForbidden(r.To) != "" || p.input.Deny.whyNodeRefused(r.Via) != Allowed { // the destination or the next hop is denied
 		return true
 	}
 	// A route to a node of an additional cluster must not divert the traffic to a server that the main cluster uses.
@@ -126,7 +126,7 @@ func (p *Planner) isHarmful(r Route) bool {
 
 // neededLeftovers returns the leftover routes that are still the only route to some endpoint. That is the case if the endpoint's Node is
 // deleted or unusable, or if the link to it is down.
-func (p *Planner) neededLeftovers(routes *prefixMap[*leftover]) map[netip.Prefix]bool {
+func (p *Planner) neededLeftovers(routes *prefixMap[*drainingRoute]) map[netip.Prefix]bool {
 	needed := map[netip.Prefix]bool{}
 	for b := range p.backends.All() {
 		// A cluster whose pod network overlaps that of an earlier cluster is never reached by routes.
@@ -141,7 +141,7 @@ func (p *Planner) neededLeftovers(routes *prefixMap[*leftover]) map[netip.Prefix
 			}
 			n := p.nodes[e.Node]
 			// A node's site says how this host reaches the node itself, in one IP family.
-			hasNextHop := n != nil && n.accessByFamily[familyOf(podIP)].route.Via.IsValid()
+			hasNextHop := n != nil && n.accessByFamily[familyOf(podIP)].podRouteTemplate.Via.IsValid()
 			if !hasNextHop || n.linkDown {
 				needed[to] = true
 			}

@@ -13,7 +13,7 @@ import (
 // For example, if 8 of 10 ready nodes stop responding together, their pods stay in use. If only 2 do, their pods are marked as down.
 //
 // In each IP family, a node's pod addresses form two groups ("paths"), each with its own recurring TCP probe: the addresses to which
-// this host already has exact routes, and those for which headgate may add routes. The node's NodePorts have a third probe.
+// this host already has exact routes, and those for which headgate may add routes. The node's NodePortStates have a third probe.
 
 // lossWindow allows for the delay in detecting failures. Two nodes that fail at the same moment may be detected up to lossWindow plus
 // one probe interval apart.
@@ -28,13 +28,13 @@ func (p *Planner) addressesToWatch() []netip.Addr {
 	if !p.input.Options.WatchNodes {
 		return nil
 	}
-	list := make([]netip.Addr, 0, len(p.desired.Watch))
+	list := make([]netip.Addr, 0, len(p.desired.WatchedNodes))
 	readyCount := map[*cluster]int{}
 	for _, n := range p.nodeList {
 		if n.object.Ready {
 			readyCount[n.cluster]++
 		}
-		hasOrHadEndpoints := len(n.endpoints) > 0 || len(n.removals) > 0
+		hasOrHadEndpoints := len(n.endpoints) > 0 || len(n.removedEndpoints) > 0
 		isExpectedBack := n.object.Ready && n.dead
 		isReference := n.object.Ready && readyCount[n.cluster] <= referenceNodes
 		if !hasOrHadEndpoints && !isExpectedBack && !isReference {
@@ -61,30 +61,30 @@ func (p *Planner) readNeighbours(n *node) {
 		state := p.input.Observed.Neighbours[access.neighbour]
 		if state == NeighbourAlive {
 			alive = true
-			n.seenOnLink = true
+			n.hasAnsweredARP = true
 		}
-		if state == NeighbourDead && !n.seenOnLink && p.answersProbes(n) {
+		if state == NeighbourDead && !n.hasAnsweredARP && p.answersOverExistingRoutes(n) {
 			state = NeighbourUnknown // the node works without ARP, so it is not really on this link
 		}
 		// The node may be back, so forget that its pods were down, and let the probes decide again.
-		if n.silent[f] && state != NeighbourDead {
+		if n.ignoresARP[f] && state != NeighbourDead {
 			n.hostRoutedPath(f).state = Pending
 			n.managedPath(f).state = Pending
 		}
-		n.silent[f] = state == NeighbourDead
-		if access.hop.down { // this host's link towards the node
+		n.ignoresARP[f] = state == NeighbourDead
+		if access.routeToNode.down { // this host's link towards the node
 			n.linkDown = true
 		}
 	}
-	anySilent := n.silent[ipv4] || n.silent[ipv6]
+	anySilent := n.ignoresARP[ipv4] || n.ignoresARP[ipv6]
 	n.dead = anySilent && !alive
 }
 
-// answersProbes reports whether a node's pods respond to probes without any route that headgate has added.
-func (p *Planner) answersProbes(n *node) bool {
+// answersOverExistingRoutes reports whether a node's pods respond to probes without any route that headgate has added.
+func (p *Planner) answersOverExistingRoutes(n *node) bool {
 	for i := range n.paths {
 		path := &n.paths[i]
-		if path.check.active() && !path.useOwnRoutes && p.input.Probes[path.check.key].Up {
+		if path.check.active() && !path.wantsManagedRoutes && p.input.Probes[path.check.key].Up {
 			return true
 		}
 	}
@@ -104,11 +104,11 @@ func (p *Planner) liveness(n *node) State {
 		}
 		for _, podPath := range []*podPath{n.hostRoutedPath(f), n.managedPath(f)} {
 			probedUp := podPath.state == Up && podPath.check.active()
-			anyUp = anyUp || probedUp || podPath.rejects() // a node that rejects connections is alive, too
+			anyUp = anyUp || probedUp || podPath.nodeRejectsConnections() // a node that rejects connections is alive, too
 			anyDown = anyDown || podPath.state == Down
 		}
 		if n.nodePortChecks[f].active() {
-			state := n.state.NodePorts[f]
+			state := n.state.NodePortStates[f]
 			anyUp = anyUp || state == Up
 			anyPending = anyPending || state == Pending
 			anyDown = anyDown || state == Down
@@ -191,12 +191,12 @@ func (p *Planner) networkPolicyMayExplainLoss() bool {
 func (p *Planner) Frozen() bool { return p.freezeReason != "" }
 
 func (s *NodeState) anyUp() bool {
-	return slices.Contains(s.NodePorts[:], Up) || slices.ContainsFunc(s.Pods, func(prefix PrefixState) bool { return prefix.State == Up })
+	return slices.Contains(s.NodePortStates[:], Up) || slices.ContainsFunc(s.Pods, func(prefix PrefixState) bool { return prefix.State == Up })
 }
 
-// isHeldByFreeze reports whether a lost node keeps its last good state because of a freeze.
+// keepsLastGoodState reports whether a lost node keeps its last good state because of a freeze.
 // A node that died before the mass failure does not.
-func (p *Planner) isHeldByFreeze(n *node) bool {
+func (p *Planner) keepsLastGoodState(n *node) bool {
 	if !p.Frozen() || n.lastGood == nil || !n.object.Ready {
 		return false
 	}
@@ -207,10 +207,10 @@ func (p *Planner) isHeldByFreeze(n *node) bool {
 // stateToPublish returns the state of a node that is published in the Table, the planner's output from which endpoints are chosen.
 func (p *Planner) stateToPublish(n *node) *NodeState {
 	switch {
-	case p.isHeldByFreeze(n):
+	case p.keepsLastGoodState(n):
 		return n.lastGood
 	case n.linkDown && !p.Frozen(): // treat a node behind a broken link as dead
-		return &NodeState{Dead: true, Unproven: n.state.Unproven, Addresses: n.state.Addresses, NodePorts: n.state.NodePorts}
+		return &NodeState{Dead: true, RequiresProbe: n.state.RequiresProbe, Addresses: n.state.Addresses, NodePortStates: n.state.NodePortStates}
 	}
 	return n.state
 }
@@ -221,7 +221,7 @@ func (p *Planner) unreachablePrefixes() []netip.Prefix {
 	for _, n := range p.nodeList {
 		// If a node has never worked, failing probes are no news. Only ARP or NDP then proves that it is gone.
 		neverWorkedAndNotDead := n.lastGood == nil && !n.dead
-		if neverWorkedAndNotDead || p.isHeldByFreeze(n) {
+		if neverWorkedAndNotDead || p.keepsLastGoodState(n) {
 			continue
 		}
 		for i := range n.paths {
@@ -232,7 +232,7 @@ func (p *Planner) unreachablePrefixes() []netip.Prefix {
 		// List the node's own address if it does not answer ARP or NDP, or if it is lost although this host's link is up.
 		lostWithLinkUp := !n.linkDown && !n.lostSince.IsZero()
 		for f, a := range n.state.Addresses {
-			unreachable := n.silent[f] || lostWithLinkUp
+			unreachable := n.ignoresARP[f] || lostWithLinkUp
 			if a.IsValid() && unreachable {
 				list = append(list, singleIPPrefix(a))
 			}

@@ -12,8 +12,8 @@ import "net/netip"
 type Desired struct {
 	// Routes has at most one entry for each destination.
 	Routes []Route `json:"routes,omitempty"`
-	// Watch lists the node addresses on connected networks whose ARP or NDP state must be monitored, even if no route uses them.
-	Watch []netip.Addr `json:"watch,omitempty"`
+	// WatchedNodes lists the node addresses on connected networks whose ARP or NDP state must be monitored, even if no route uses them.
+	WatchedNodes []netip.Addr `json:"watch,omitempty"`
 	// Unreachable lists the pods and nodes that have stopped responding. Connections to them are aborted once they retransmit, so that
 	// the proxy tries another endpoint instead of waiting for its read timeout.
 	Unreachable []netip.Prefix `json:"unreachable,omitempty"`
@@ -85,8 +85,8 @@ type Host struct {
 	Networks []Network `json:"networks,omitempty"`
 	// Routes are the main table's routes that headgate did not add, except for default routes and the routes of connected networks.
 	Routes []ForeignRoute `json:"routes,omitempty"`
-	// Defaults are the default routes, the preferred one of each family first.
-	Defaults []ForeignRoute `json:"defaults,omitempty"`
+	// DefaultRoutes are the default routes, the preferred one of each family first.
+	DefaultRoutes []ForeignRoute `json:"defaults,omitempty"`
 	// Addresses are the host's addresses, except for VIPs, loopback and link-local addresses.
 	Addresses []netip.Addr `json:"addresses,omitempty"`
 	// Resolvers are the host's name servers. A route to pods must not cover any of them.
@@ -150,9 +150,9 @@ type Outcome string
 
 // The outcomes.
 const (
-	ProbeConnected   Outcome = "connected"
-	ProbeRefused     Outcome = "refused"     // a reset came back
-	ProbeTimedOut    Outcome = "timeout"     // also what most NetworkPolicies look like
-	ProbeRejected    Outcome = "rejected"    // ICMP "port unreachable" came back, as from the NetworkPolicies of k3s and kube-router
-	ProbeUnreachable Outcome = "unreachable" // no route, no neighbour, or another ICMP error
+	ProbeConnected    Outcome = "connected"
+	ProbeReset        Outcome = "refused"     // a reset came back
+	ProbeTimedOut     Outcome = "timeout"     // also what most NetworkPolicies look like
+	ProbeICMPRejected Outcome = "rejected"    // ICMP "port unreachable" came back, as from the NetworkPolicies of k3s and kube-router
+	ProbeUnreachable  Outcome = "unreachable" // no route, no neighbour, or another ICMP error
 )

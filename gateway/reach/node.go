@@ -11,14 +11,14 @@ import (
 )
 
 // The gateway host is outside Kubernetes, so it may have no route to the pods. The Planner finds out, node by node, what works: it probes
-// pods over TCP, adds IP routes where they are missing, and falls back to NodePorts. This file has three of its steps:
+// pods over TCP, adds IP routes where they are missing, and falls back to NodePortStates. This file has three of its steps:
 //   - assignDestinations decides which prefixes of a node need a route.
-//   - updateNode turns the probe results into a NodeState, which says which of the node's pods and NodePorts can get traffic.
-//   - updateSpares picks a few "spare" nodes, whose NodePorts lead to the pods of nodes that this host cannot reach.
+//   - updateNode turns the probe results into a NodeState, which says which of the node's pods and NodePortStates can get traffic.
+//   - updateSpares picks a few "spare" nodes, whose NodePortStates lead to the pods of nodes that this host cannot reach.
 //
 // The Planner may serve several clusters. The "home" cluster is the main one, and the others may use the same pod addresses as it does.
 
-// node is the planner's state for a Kubernetes Node: how this host reaches the node's pods and NodePorts, and whether that works.
+// node is the planner's state for a Kubernetes Node: how this host reaches the node's pods and NodePortStates, and whether that works.
 // For example, a node has the pod CIDR 10.244.1.0/24, and the pods 10.244.1.2 and 10.244.9.7:
 //   - Its only "block" is the pod CIDR.
 //   - Its "destinations", the prefixes that need an IP route, are that block and 10.244.9.7/32.
@@ -30,29 +30,29 @@ type node struct {
 	addresses      []netip.Addr            // all addresses in the Node object
 	accessByFamily [familyCount]nodeAccess // how this host reaches the node itself: its address and next hop
 	ignoreReason   string                  // why it gets neither routes nor probes
-	blocks         []netip.Prefix
+	podCIDRs       []netip.Prefix
 	blocksFrom     string    // the source from which the blocks were read
 	problems       []Problem // problems with its addresses and blocks
 
 	cluster *cluster
 	// probeName identifies the node in probe keys. It stays the same if the node's cluster prefix changes.
 	probeName string
-	// unproven is set when another cluster has the same pod addresses. It is cleared when a probe reaches one of this node's pods.
-	unproven bool
+	// mayOverlapOtherCluster is set when another cluster has the same pod addresses. It is cleared when a probe reaches one of this node's pods.
+	mayOverlapOtherCluster bool
 
-	// removals are the endpoints that were recently removed from the node, oldest first.
-	removals []removedEndpoint
+	// removedEndpoints are the endpoints that were recently removed from the node, oldest first.
+	removedEndpoints []removedEndpoint
 
 	endpoints         []nodeEndpoint
 	destinationsStale bool                     // the destinations must be recomputed
 	paths             [2 * familyCount]podPath // see hostRoutedPath and managedPath
-	nodePortChecks    [familyCount]probeCheck  // the probes of its NodePorts
+	nodePortChecks    [familyCount]probeState  // the probes of its NodePortStates
 
-	silent     [familyCount]bool // it does not respond to ARP or NDP
-	seenOnLink bool              // it has responded to ARP or NDP before
-	dead       bool              // it ignores ARP or NDP in some family, and answers in none
-	linkDown   bool              // this host's link to it is down
-	lostSince  time.Time         // since when it has been unreachable; zero if it is not
+	ignoresARP     [familyCount]bool // it does not respond to ARP or NDP
+	hasAnsweredARP bool              // it has responded to ARP or NDP before
+	dead           bool              // it ignores ARP or NDP in some family, and answers in none
+	linkDown       bool              // this host's link to it is down
+	lostSince      time.Time         // since when it has been unreachable; zero if it is not
 
 	state     *NodeState // the current state
 	lastGood  *NodeState // the last state in which a pod or NodePort was up
@@ -85,10 +85,10 @@ const maxPerNode = 1024
 // destination is a block of a node, or the address of a pod outside its node's blocks.
 type destination struct {
 	prefix        netip.Prefix
-	hostRoute     hop    // the entry of the host's routing table that applies if headgate adds no route; its To is its prefix
-	refusalReason string // why headgate must not add a route, or ""
-	outsideBlocks bool   // the address is in none of its node's blocks
-	blockOwner    *node  // the other node whose block contains the address, if any
+	hostRoute     hostRouteEntry // the entry of the host's routing table that applies if headgate adds no route; its To is its prefix
+	refusalReason string         // why headgate must not add a route, or ""
+	outsideBlocks bool           // the address is in none of its node's blocks
+	blockOwner    *node          // the other node whose block contains the address, if any
 	endpoints     []nodeEndpoint
 	// routeError says why a needed route could not be added. routePending is set while the route is being added.
 	routeError   string
@@ -116,8 +116,8 @@ func (p *Planner) assignDestinations(n *node) {
 		// would only prolong the outage. So if the node is on a connected network, add headgate's route at once.
 		hasOnlyDefaultRoute := d.hostRoute.To.Bits() <= 0 // Bits is 0 for the default route, and -1 without any route
 		hostRouteWasRemoved := hadSpecificRoute[d.prefix] && (newlyManaged || hasOnlyDefaultRoute)
-		if hostRouteWasRemoved && n.accessByFamily[f].route.isOnLink() {
-			n.managedPath(f).useOwnRoutes = true
+		if hostRouteWasRemoved && n.accessByFamily[f].podRouteTemplate.isOnLink() {
+			n.managedPath(f).wantsManagedRoutes = true
 		}
 		managed[f] = append(managed[f], d)
 	}
@@ -168,7 +168,7 @@ func (p *Planner) buildDestinations(n *node) []destination {
 		return &all[len(all)-1]
 	}
 	if p.input.Options.Mode != model.ReachNodePort { // include empty blocks, so their routes exist before the first pod starts
-		for _, block := range n.blocks {
+		for _, block := range n.podCIDRs {
 			findOrAdd(block)
 		}
 	}
@@ -204,8 +204,8 @@ func (p *Planner) refusalOutsideBlocks(n *node, to netip.Prefix, blockOwner *nod
 // destinationOf returns the prefix by which an endpoint is routed, or the zero prefix if the endpoint is not in the pod network.
 func (p *Planner) destinationOf(n *node, endpoint nodeEndpoint) netip.Prefix {
 	a := endpoint.address.Addr()
-	// No route is needed if the Service only uses NodePorts, or for a special address, or for a hostNetwork pod.
-	if !endpoint.settings.wantsPods() || !a.IsGlobalUnicast() || slices.Contains(n.addresses, a) {
+	// No route is needed if the Service only uses NodePortStates, or for a special address, or for a hostNetwork pod.
+	if !endpoint.settings.allowsPodIPs() || !a.IsGlobalUnicast() || slices.Contains(n.addresses, a) {
 		return netip.Prefix{}
 	}
 	block, owner := p.nodesByBlock.find(singleIPPrefix(a))
@@ -232,7 +232,7 @@ func (p *Planner) mayRouteSinglePod(n *node, endpoint nodeEndpoint, blockOwner *
 	if n.cluster.joinedLater {
 		return false // The address may belong to the cluster that joined first.
 	}
-	return !endpoint.manuallyWritten || contains(p.guard.podCIDRs, endpoint.address.Addr())
+	return !endpoint.manuallyWritten || anyPrefixContains(p.guard.podCIDRs, endpoint.address.Addr())
 }
 
 // hasReadyPod reports whether a ready pod of this node has the address.
@@ -258,9 +258,9 @@ func (p *Planner) updateNode(n *node) {
 		path := &n.paths[i]
 		p.advancePath(n, path)
 		if path.state == Up {
-			n.unproven = false
+			n.mayOverlapOtherCluster = false
 		}
-		if path.rejects() { // the node rejects connections to its pods, as some CNIs do for a NetworkPolicy
+		if path.nodeRejectsConnections() { // the node rejects connections to its pods, as some CNIs do for a NetworkPolicy
 			next.Rejects = true
 		}
 		for k := range path.destinations {
@@ -271,8 +271,8 @@ func (p *Planner) updateNode(n *node) {
 	}
 	// These two flags warn that another cluster may have the same pod addresses.
 	next.JoinedLater = n.cluster.joinedLater && n.ignoreReason == ""
-	next.Unproven = n.unproven && n.ignoreReason == ""
-	for f, silent := range n.silent {
+	next.RequiresProbe = n.mayOverlapOtherCluster && n.ignoreReason == ""
+	for f, silent := range n.ignoresARP {
 		if silent { // mark the node's own address as down too, for hostNetwork pods
 			next.Pods = append(next.Pods, PrefixState{To: singleIPPrefix(n.accessByFamily[f].neighbour), Way: WayNone, State: Down})
 		}
@@ -281,7 +281,7 @@ func (p *Planner) updateNode(n *node) {
 	slices.SortStableFunc(next.Pods, func(a, b PrefixState) int { return cmp.Compare(b.To.Bits(), a.To.Bits()) })
 	p.prefixBuffer = next.Pods
 	for f := range familyCount {
-		next.NodePorts[f] = p.updateNodePort(n, f, &next)
+		next.NodePortStates[f] = p.updateNodePort(n, f, &next)
 		next.Addresses[f] = n.accessByFamily[f].address
 	}
 	if !next.equal(n.state) {
@@ -290,16 +290,16 @@ func (p *Planner) updateNode(n *node) {
 	}
 }
 
-// updateNodePort returns the state of a node's NodePorts. They are probed only while some backend needs them.
+// updateNodePort returns the state of a node's NodePortStates. They are probed only while some backend needs them.
 func (p *Planner) updateNodePort(n *node, f family, nodeState *NodeState) State {
 	access := &n.accessByFamily[f]
 	check := &n.nodePortChecks[f]
-	noRouteToNode := !access.hop.usable() || n.linkDown
-	if noRouteToNode || n.dead || n.silent[f] {
-		p.stopCheck(check)
+	noRouteToNode := !access.routeToNode.usable() || n.linkDown
+	if noRouteToNode || n.dead || n.ignoresARP[f] {
+		p.stopProbe(check)
 		return Down
 	}
-	// A spare node is also probed on the NodePorts of Services whose own nodes are unreachable (see updateSpares).
+	// A spare node is also probed on the NodePortStates of Services whose own nodes are unreachable (see updateSpares).
 	isSpare := len(p.sparePorts[f]) > 0 && slices.Contains(p.spares, n.object.Name)
 	// Choose the ports to probe again if their inputs may have changed.
 	podStatesChanged := n.state == nil || !slices.Equal(nodeState.Pods, n.state.Pods)
@@ -316,7 +316,7 @@ func (p *Planner) updateNodePort(n *node, f family, nodeState *NodeState) State 
 		// A spare stays stale, so that the next update removes the extra ports if the node is then no longer a spare.
 		check.stale = isSpare
 	}
-	state := p.evaluateCheck(check)
+	state := p.evaluateProbe(check)
 	// A probe counts a TCP reset as success. But if a TCP NodePort has never accepted a connection, kube-proxy does not forward it.
 	if state == Up && !check.everAccepted && !check.udpOnly {
 		return Down
@@ -334,11 +334,11 @@ func (p *Planner) endpointsNeedingNodePort(n *node, f family, nodeState *NodeSta
 		way, state := nodeState.find(endpoint.address.Addr())
 		// If another cluster may have the same pod IPs, a request to a pod IP could reach the wrong cluster. Use the NodePort until a
 		// probe of the node's pods has succeeded.
-		mayOverlap := nodeState.JoinedLater || nodeState.Unproven
+		mayOverlap := nodeState.JoinedLater || nodeState.RequiresProbe
 		isProbed := way != WayDirect // WayDirect leaves an address to the kernel's routing, and counts as Up without a probe.
 		probeSucceeded := isProbed && state == Up
 		mayReachWrongCluster := mayOverlap && !probeSucceeded
-		if state == Down || mayReachWrongCluster || !endpoint.settings.wantsPods() {
+		if state == Down || mayReachWrongCluster || !endpoint.settings.allowsPodIPs() {
 			endpoints = append(endpoints, endpoint)
 		}
 	}
@@ -351,7 +351,7 @@ func endpointsInCluster(c *cluster, endpoints []nodeEndpoint) []nodeEndpoint {
 	return slices.DeleteFunc(slices.Clone(endpoints), func(endpoint nodeEndpoint) bool { return endpoint.settings.Cluster != c.qualifier })
 }
 
-// maxSpares is the number of spare nodes per cluster. Their NodePorts are used if a pod's own node is unreachable. Three are enough to
+// maxSpares is the number of spare nodes per cluster. Their NodePortStates are used if a pod's own node is unreachable. Three are enough to
 // survive the loss of two.
 const maxSpares = 3
 
@@ -367,14 +367,14 @@ func (p *Planner) updateSpares() bool {
 			sparesIn[n.cluster]++
 			spares = append(spares, n.object.Name)
 		}
-		// If a live node's NodePorts are down, its Services need the spares. Collect a few of their ports for probing. Skip Services with
+		// If a live node's NodePortStates are down, its Services need the spares. Collect a few of their ports for probing. Skip Services with
 		// externalTrafficPolicy Local, because other nodes do not forward their traffic.
 		for f := range familyCount {
 			hasPods := n.nodePortChecks[f].active() || len(n.managedPath(f).destinations)+len(n.hostRoutedPath(f).destinations) > 0
-			needsSpares := hasPods && n.state.NodePorts[f] == Down && !n.dead
+			needsSpares := hasPods && n.state.NodePortStates[f] == Down && !n.dead
 			if needsSpares && len(endpointsInCluster(n.cluster, ports[f])) < MaxProbeTargets {
 				endpoints := p.endpointsNeedingNodePort(n, f, n.state)
-				endpoints = slices.DeleteFunc(endpoints, func(endpoint nodeEndpoint) bool { return endpoint.settings.Local })
+				endpoints = slices.DeleteFunc(endpoints, func(endpoint nodeEndpoint) bool { return endpoint.settings.HasLocalTrafficPolicy })
 				ports[f] = append(ports[f], endpoints...)
 			}
 		}

@@ -55,7 +55,7 @@ func (p *Planner) syncNodes(clusters []*cluster) {
 	// The new nodes need their endpoints. addEndpoints skips nodes that are not in p.nodes, so the existing nodes are put back afterwards.
 	if len(p.nodes) > 0 {
 		for b := range p.backends.All() {
-			p.addEndpoints(p.settings[b.ID()], b.Endpoints)
+			p.addEndpoints(p.settingsByBackendID[b.ID()], b.Endpoints)
 		}
 	}
 	for _, n := range p.nodeList {

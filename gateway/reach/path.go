@@ -35,18 +35,18 @@ type podPath struct {
 	hostRouted   bool // the host already has exact routes to the destinations, so headgate adds none
 	destinations []destination
 
-	useOwnRoutes bool // this takes effect only if the node has a next hop; see usesManagedRoutes
-	routes       []Route
+	wantsManagedRoutes bool // this takes effect only if the node has a next hop; see usesManagedRoutes
+	routes             []Route
 	// These flags are set once a probe has succeeded through the respective routes.
-	hostRoutesWorked, ownRoutesWorked bool
-	failedTrials                      int // how often managed routes did not help
-	nextTrial                         time.Time
-	brokenSince                       time.Time // zero unless a managed route is missing from the kernel
+	hostRoutesWorked, managedRoutesWorked bool
+	failedTrials                          int // how often managed routes did not help
+	nextTrial                             time.Time
+	routeMissingSince                     time.Time // zero unless a managed route is missing from the kernel
 
-	way   Way        // how packets reach the pods, such as WayDefault or WayVXLAN
-	via   Route      // the next hop that the probes test
-	check probeCheck // the TCP probes of the pods
-	state State
+	way     Way        // how packets reach the pods, such as WayDefault or WayVXLAN
+	nextHop Route      // the next hop that the probes test
+	check   probeState // the TCP probes of the pods
+	state   State
 }
 
 // isOnLink reports whether r leads to a node on a connected network.
@@ -58,7 +58,7 @@ func (pa *podPath) hasEndpoints() bool {
 
 // hostRoute returns the route that the host uses if headgate adds none. It looks at the first destination with endpoints, or else at
 // the first destination.
-func (pa *podPath) hostRoute() *hop {
+func (pa *podPath) hostRoute() *hostRouteEntry {
 	at := slices.IndexFunc(pa.destinations, func(d destination) bool { return len(d.endpoints) > 0 })
 	return &pa.destinations[max(at, 0)].hostRoute
 }
@@ -80,23 +80,23 @@ func (p *Planner) advancePath(n *node, path *podPath) {
 	switch {
 	case len(path.destinations) == 0:
 		p.setRoutes(path, nil)
-		p.stopCheck(&path.check)
+		p.stopProbe(&path.check)
 		path.state = Pending
 		return
 	case n.linkDown: // probes would only fail; keep the routes for when the link is back
-		p.stopCheck(&path.check)
+		p.stopProbe(&path.check)
 		return
 	}
-	if !path.useOwnRoutes && !path.hostRouted {
-		path.useOwnRoutes = p.needsRoutes(n, path)
+	if !path.wantsManagedRoutes && !path.hostRouted {
+		path.wantsManagedRoutes = p.surelyNeedsManagedRoutes(n, path)
 	}
 	p.updatePathRoutes(n, path)
 	// A node that ignores ARP or NDP is surely down if it has answered before, or if our routes need it as their next hop.
-	ignoresARP := n.dead || n.silent[path.family]
-	isSurelyDown := ignoresARP && (n.seenOnLink || path.useOwnRoutes)
+	ignoresARP := n.dead || n.ignoresARP[path.family]
+	isSurelyDown := ignoresARP && (n.hasAnsweredARP || path.wantsManagedRoutes)
 	hasNoRoute := path.way == WayNone
 	if isSurelyDown || hasNoRoute {
-		p.stopCheck(&path.check)
+		p.stopProbe(&path.check)
 		path.state = Down
 		return
 	}
@@ -112,8 +112,8 @@ func (p *Planner) advancePath(n *node, path *podPath) {
 func (p *Planner) applyPathProbeResult(n *node, path *podPath, probeState State) {
 	if probeState == Up {
 		path.state = Up
-		path.ownRoutesWorked = path.ownRoutesWorked || path.hasOwnRoutes()
-		path.hostRoutesWorked = path.hostRoutesWorked || !path.useOwnRoutes
+		path.managedRoutesWorked = path.managedRoutesWorked || path.usesManagedRoutes()
+		path.hostRoutesWorked = path.hostRoutesWorked || !path.wantsManagedRoutes
 		return
 	}
 	if probeState != Down { // The probe has no result.
@@ -131,16 +131,16 @@ func (p *Planner) applyPathProbeResult(n *node, path *podPath, probeState State)
 	p.handleProbeFailure(n, path)
 }
 
-// rejects reports whether the node itself rejects connections to its pods. This is only certain with managed routes, because
+// nodeRejectsConnections reports whether the node itself rejects connections to its pods. This is only certain with managed routes, because
 // otherwise a router may have sent the rejection.
-func (pa *podPath) rejects() bool { return pa.hasOwnRoutes() && pa.check.rejected }
+func (pa *podPath) nodeRejectsConnections() bool { return pa.usesManagedRoutes() && pa.check.rejected }
 
-func (pa *podPath) hasOwnRoutes() bool { return pa.way == WayRoute || pa.way == WayVXLAN }
+func (pa *podPath) usesManagedRoutes() bool { return pa.way == WayRoute || pa.way == WayVXLAN }
 
-// canRoute reports whether headgate could add a route: the host has no exact route, the node has a next hop, the process that installs
+// canAddRoutes reports whether headgate could add a route: the host has no exact route, the node has a next hop, the process that installs
 // routes is available, and at least one destination is allowed.
-func (p *Planner) canRoute(n *node, path *podPath) bool {
-	hasNextHop := n.accessByFamily[path.family].route.Via.IsValid()
+func (p *Planner) canAddRoutes(n *node, path *podPath) bool {
+	hasNextHop := n.accessByFamily[path.family].podRouteTemplate.Via.IsValid()
 	canInstall := p.input.Observed.UnavailableReason == ""
 	if path.hostRouted || !hasNextHop || !canInstall {
 		return false
@@ -148,28 +148,28 @@ func (p *Planner) canRoute(n *node, path *podPath) bool {
 	return slices.ContainsFunc(path.destinations, func(d destination) bool { return d.refusalReason == "" })
 }
 
-// needsRoutes reports whether it is clear without a probe that the host's existing routes do not work.
-func (p *Planner) needsRoutes(n *node, path *podPath) bool {
+// surelyNeedsManagedRoutes reports whether it is clear without a probe that the host's existing routes do not work.
+func (p *Planner) surelyNeedsManagedRoutes(n *node, path *podPath) bool {
 	for i := range path.destinations {
 		// A route is still installed from before a restart, or from before the Node was recreated.
 		if p.drainingRoutes[path.destinations[i].prefix] != nil {
 			return true
 		}
 	}
-	if !p.canRoute(n, path) || p.waitingUntil(path.nextTrial) {
+	if !p.canAddRoutes(n, path) || p.waitingUntil(path.nextTrial) {
 		return false
 	}
 	for i := range path.destinations {
 		d := &path.destinations[i]
 		// The host has no route, or its route may still lead to another cluster that had the same pod addresses.
-		if !d.hostRoute.usable() || n.unproven {
+		if !d.hostRoute.usable() || n.mayOverlapOtherCluster {
 			return true
 		}
 		if d.blockOwner == nil {
 			continue
 		}
 		// The pod's address is in another node's pod CIDR. If headgate or the host routes that CIDR to that node, the pod needs a /32 or /128.
-		routedByHeadgate := d.blockOwner.managedPath(path.family).useOwnRoutes
+		routedByHeadgate := d.blockOwner.managedPath(path.family).wantsManagedRoutes
 		if routedByHeadgate || slices.Contains(d.blockOwner.addresses, d.hostRoute.Via) {
 			return true
 		}
@@ -179,11 +179,11 @@ func (p *Planner) needsRoutes(n *node, path *podPath) bool {
 }
 
 // chooseWay returns how packets reach the pods of the path, given the host's existing route and the route that headgate would add.
-func (pa *podPath) chooseWay(existing *hop, managed Route) Way {
+func (pa *podPath) chooseWay(existing *hostRouteEntry, managed Route) Way {
 	switch {
-	case pa.useOwnRoutes && managed.isOnLink():
+	case pa.wantsManagedRoutes && managed.isOnLink():
 		return WayRoute
-	case pa.useOwnRoutes && managed.Via.IsValid(): // a next hop that is not on the link is reached through the tunnel
+	case pa.wantsManagedRoutes && managed.Via.IsValid(): // a next hop that is not on the link is reached through the tunnel
 		return WayVXLAN
 	case !existing.usable():
 		return WayNone
@@ -195,16 +195,16 @@ func (pa *podPath) chooseWay(existing *hop, managed Route) Way {
 
 // updatePathRoutes sets the way and the next hop of a path, and the routes that it needs.
 func (p *Planner) updatePathRoutes(n *node, path *podPath) {
-	previousWay, previousNextHop := path.way, path.via
+	previousWay, previousNextHop := path.way, path.nextHop
 	existing := path.hostRoute()
-	managed := n.accessByFamily[path.family].route // a route via this node, which lacks only the destination
+	managed := n.accessByFamily[path.family].podRouteTemplate // a route via this node, which lacks only the destination
 	path.way = path.chooseWay(existing, managed)
-	if path.hasOwnRoutes() {
-		path.via = managed
+	if path.usesManagedRoutes() {
+		path.nextHop = managed
 	} else {
-		path.via = Route{Via: existing.Via, Interface: existing.Interface}
+		path.nextHop = Route{Via: existing.Via, Interface: existing.Interface}
 	}
-	if path.way != previousWay || path.via != previousNextHop { // the earlier probe results are now meaningless
+	if path.way != previousWay || path.nextHop != previousNextHop { // the earlier probe results are now meaningless
 		path.check.stale = true
 	}
 	p.updateDestinationRoutes(path)
@@ -218,10 +218,10 @@ func (p *Planner) updateDestinationRoutes(path *podPath) {
 		d := &path.destinations[i]
 		routeError := ""
 		routePending := false
-		if path.hasOwnRoutes() {
+		if path.usesManagedRoutes() {
 			routeError = p.whyRouteIsForbidden(path, d)
 			if routeError == "" {
-				route := path.via
+				route := path.nextHop
 				route.To = d.prefix
 				routes = append(routes, route)
 				routeError, routePending = p.installStatus(route)
@@ -240,7 +240,7 @@ func (p *Planner) updateDestinationRoutes(path *podPath) {
 		d.routePending = routePending
 	}
 	if !installFailed {
-		path.brokenSince = time.Time{}
+		path.routeMissingSince = time.Time{}
 	}
 	p.routeBuffer = routes
 	p.setRoutes(path, routes)
@@ -281,10 +281,10 @@ const noVIPProcess = "the VIP process, which adds routes, does not answer (syste
 
 // awaitRepair records that a route of the path is missing, and reports whether repairTime is still running.
 func (p *Planner) awaitRepair(path *podPath) bool {
-	if path.brokenSince.IsZero() {
-		path.brokenSince = p.input.Now
+	if path.routeMissingSince.IsZero() {
+		path.routeMissingSince = p.input.Now
 	}
-	return p.waitingUntil(path.brokenSince.Add(repairTime))
+	return p.waitingUntil(path.routeMissingSince.Add(repairTime))
 }
 
 // podsToProbe returns the endpoints of a path whose route is in place.
@@ -294,8 +294,8 @@ func (p *Planner) podsToProbe(n *node, path *podPath) []nodeEndpoint {
 	isBlockWithReadyPod := func(d destination) bool {
 		return !d.outsideBlocks && slices.ContainsFunc(d.endpoints, func(e nodeEndpoint) bool { return !e.draining })
 	}
-	managedRoutesUntried := !path.useOwnRoutes && path.failedTrials == 0
-	blocksOnly := managedRoutesUntried && p.canRoute(n, path) && slices.ContainsFunc(path.destinations, isBlockWithReadyPod)
+	managedRoutesUntried := !path.wantsManagedRoutes && path.failedTrials == 0
+	blocksOnly := managedRoutesUntried && p.canAddRoutes(n, path) && slices.ContainsFunc(path.destinations, isBlockWithReadyPod)
 	var endpoints []nodeEndpoint
 	for _, d := range path.destinations {
 		if blocksOnly && d.outsideBlocks {
@@ -311,16 +311,16 @@ func (p *Planner) podsToProbe(n *node, path *podPath) []nodeEndpoint {
 // probePath checks the pods whose route is installed.
 func (p *Planner) probePath(n *node, path *podPath) State {
 	check := &path.check
-	if !path.brokenSince.IsZero() && p.awaitRepair(path) { // a probe would fail while a route is being restored
-		p.stopCheck(check)
+	if !path.routeMissingSince.IsZero() && p.awaitRepair(path) { // a probe would fail while a route is being restored
+		p.stopProbe(check)
 		return Pending
 	}
 	if check.stale { // choose the endpoints to probe again
 		// The way and the next hop are part of the probe's key, so changing them discards the old results.
-		description := fmt.Sprintf("%s %t %s %s", path.way, path.hostRouted, path.via.Via, path.via.Tunnel.MAC)
+		description := fmt.Sprintf("%s %t %s %s", path.way, path.hostRouted, path.nextHop.Via, path.nextHop.Tunnel.MAC)
 		p.setCandidates(check, ProbeKey{Node: n.probeName, IPv6: path.family == ipv6, Path: description}, p.podsToProbe(n, path))
 	}
-	state := p.evaluateCheck(check)
+	state := p.evaluateProbe(check)
 	onlyResets := state == Up && !check.everAccepted // a probe counts a TCP reset as success
 	if onlyResets && p.distrustsResets(n, path) {
 		return Down
@@ -336,17 +336,17 @@ func (p *Planner) distrustsResets(n *node, path *podPath) bool {
 	}
 	// A pod that only serves UDP always responds to the TCP probe with a reset. So distrust it only if adding a route is the likely fix.
 	if path.check.udpOnly {
-		return p.canRoute(n, path) && p.ownRouteIsLikelyFix(n, path)
+		return p.canAddRoutes(n, path) && p.managedRouteIsLikelyFix(n, path)
 	}
 	return true
 }
 
-// shouldGiveUpOwnRoutes reports, after a failed probe, whether managed routes have never worked and are not worth keeping.
-func (p *Planner) shouldGiveUpOwnRoutes(n *node, path *podPath) bool {
-	if !path.hasOwnRoutes() || path.ownRoutesWorked {
+// shouldGiveUpManagedRoutes reports, after a failed probe, whether managed routes have never worked and are not worth keeping.
+func (p *Planner) shouldGiveUpManagedRoutes(n *node, path *podPath) bool {
+	if !path.usesManagedRoutes() || path.managedRoutesWorked {
 		return false
 	}
-	if path.way == WayVXLAN && !path.rejects() { // the tunnel gets no reply at all
+	if path.way == WayVXLAN && !path.nodeRejectsConnections() { // the tunnel gets no reply at all
 		return true
 	}
 	return p.hostRouteIsProven(n, path)
@@ -361,19 +361,19 @@ func (p *Planner) hostRouteIsProven(n *node, path *podPath) bool {
 func (p *Planner) handleProbeFailure(n *node, path *podPath) {
 	isFirstFailure := path.state != Down
 	path.state = Down
-	if path.check.searching() && !p.ownRouteIsLikelyFix(n, path) {
+	if path.check.searching() && !p.managedRouteIsLikelyFix(n, path) {
 		return // the probe has more pods to try, and a NetworkPolicy may block only some of them
 	}
-	canStartTrial := !path.useOwnRoutes && p.canRoute(n, path) && !p.waitingUntil(path.nextTrial)
+	canStartTrial := !path.wantsManagedRoutes && p.canAddRoutes(n, path) && !p.waitingUntil(path.nextTrial)
 	if canStartTrial {
-		path.useOwnRoutes = true
+		path.wantsManagedRoutes = true
 		p.needsAnotherRound = true
 		if isFirstFailure {
 			path.state = Pending // Do not report the path as down before the trial has a result.
 		}
 		return
 	}
-	if p.shouldGiveUpOwnRoutes(n, path) {
+	if p.shouldGiveUpManagedRoutes(n, path) {
 		p.endFailedTrial(path)
 	}
 }
@@ -389,15 +389,15 @@ func (p *Planner) endFailedTrial(path *podPath) {
 	firstDelay := trialIntervals * p.input.Options.ProbeInterval
 	backoff := retry.Backoff{Initial: firstDelay, Max: firstDelay << maxDoublings}
 	path.nextTrial = p.input.Now.Add(backoff.Delay(path.failedTrials))
-	path.useOwnRoutes = false
+	path.wantsManagedRoutes = false
 	p.needsAnotherRound = true
 	path.failedTrials++
 }
 
-// ownRouteIsLikelyFix reports whether a route via the node is probably the fix, so that one failed round is enough to add it. This is the
+// managedRouteIsLikelyFix reports whether a route via the node is probably the fix, so that one failed round is enough to add it. This is the
 // usual case: the node is on a connected network, and nothing suggests that the default route leads to pods.
-func (p *Planner) ownRouteIsLikelyFix(n *node, path *podPath) bool {
-	return path.way == WayDefault && n.accessByFamily[path.family].route.isOnLink() && !p.hostRouteIsProven(n, path)
+func (p *Planner) managedRouteIsLikelyFix(n *node, path *podPath) bool {
+	return path.way == WayDefault && n.accessByFamily[path.family].podRouteTemplate.isOnLink() && !p.hostRouteIsProven(n, path)
 }
 
 // hostRouteKey identifies one of the host's routes, as used for the pods of one cluster.
@@ -420,9 +420,9 @@ func (p *Planner) collectHostRouteStates() map[hostRouteKey]State {
 			if path.state != Up {
 				continue
 			}
-			if !path.useOwnRoutes {
+			if !path.wantsManagedRoutes {
 				evidence[n.hostRouteKey(path)] = Up
-			} else if path.ownRoutesWorked && evidence[n.hostRouteKey(path)] != Up {
+			} else if path.managedRoutesWorked && evidence[n.hostRouteKey(path)] != Up {
 				evidence[n.hostRouteKey(path)] = Down
 			}
 		}

@@ -14,16 +14,16 @@ import (
 
 // Options are the settings in the `reach` section of the configuration file.
 type Options struct {
-	Mode       model.ReachMode
-	Routes     bool // headgate may add IP routes to pods
-	VXLAN      bool // those routes may go through flannel's VXLAN
-	WatchNodes bool // monitor the nodes by ARP and NDP
-	VXLANPort  uint16
-	PodCIDRs   []netip.Prefix // if set, routes must stay within these networks
+	Mode         model.ReachMode
+	MayAddRoutes bool // headgate may add IP routes to pods
+	VXLAN        bool // those routes may go through flannel's VXLAN
+	WatchNodes   bool // monitor the nodes by ARP and NDP
+	VXLANPort    uint16
+	PodCIDRs     []netip.Prefix // if set, routes must stay within these networks
 	// Resolvers are name servers besides those of the host.
-	Resolvers     []netip.Addr
-	ProbeInterval time.Duration
-	Drain         time.Duration // how long an unneeded route is kept
+	Resolvers      []netip.Addr
+	ProbeInterval  time.Duration
+	RouteDrainTime time.Duration // how long an unneeded route is kept
 	// SNAT and VIPs decide the source addresses from which Services are probed.
 	SNAT SNAT
 	VIPs []netip.Addr
@@ -40,10 +40,10 @@ type Input struct {
 	Host      Host               // this host's networks and routes
 	Observed  Observed           // the installed routes and the ARP or NDP states
 	Probes    map[ProbeKey]Probe // the latest probe results
-	// Applied is true if the proxy already uses the endpoints of the last plan. Until then, it may still send new requests over a route
+	// LastPlanIsApplied is true if the proxy already uses the endpoints of the last plan. Until then, it may still send new requests over a route
 	// that is no longer wanted, so no such route is removed.
-	Applied bool
-	Now     time.Time
+	LastPlanIsApplied bool
+	Now               time.Time
 }
 
 // Plan is the planner's result: which pods are reachable, which routes to install, and which addresses to probe. It is immutable.
@@ -51,15 +51,15 @@ type Plan struct {
 	// Table says which pods and nodes are reachable. An unchanged Table keeps its pointer.
 	Table *Table
 	// Desired is the kernel state to install. It is nil until the existing routes are known, because they may be carrying traffic.
-	Desired *Desired
-	Targets map[ProbeKey][]netip.AddrPort // the addresses that each probe should connect to
+	Desired      *Desired
+	ProbeTargets map[ProbeKey][]netip.AddrPort // the addresses that each probe should connect to
 	// Recheck are probes that should run at once.
 	Recheck  []ProbeKey
 	Problems []Problem
-	// Waiting is set while the result of a probe, or a route to pods, is outstanding.
-	Waiting bool
-	// Next is when to plan again even if the input does not change. Zero means never.
-	Next time.Time
+	// HasPendingWork is set while the result of a probe, or a route to pods, is outstanding.
+	HasPendingWork bool
+	// NextPlanAt is when to plan again even if the input does not change. Zero means never.
+	NextPlanAt time.Time
 }
 
 // Problem describes a fault of a node.
@@ -83,18 +83,18 @@ type Problem struct {
 //     the destinations to which the host already has exact routes, and a "managed" path, for which headgate may add routes.
 //   - A freeze begins when most nodes are lost at once. That is probably this host's fault, so the nodes keep their last good state.
 type Planner struct {
-	input Input
-	last  Plan
+	input    Input
+	lastPlan Plan
 
-	backends sorted.List[*Backend]
-	settings map[string]*BackendSettings // by backend ID
-	nodes    map[string]*node
-	nodeList []*node
+	backends            sorted.List[*Backend]
+	settingsByBackendID map[string]*BackendSettings // by backend ID
+	nodes               map[string]*node
+	nodeList            []*node
 
-	hostRoutes   prefixMap[hop]   // the host's routing table without headgate's routes
-	nodesByBlock prefixMap[*node] // the owner of each pod CIDR
-	guard        *routeGuard      // decides which routes are forbidden
-	routed       []netip.Prefix   // the destinations of the host's existing routes, except for the pod CIDRs of nodes
+	hostRoutes            prefixMap[hostRouteEntry] // the host's routing table without headgate's routes
+	nodesByBlock          prefixMap[*node]          // the owner of each pod CIDR
+	guard                 *routeGuard               // decides which routes are forbidden
+	existingRoutePrefixes []netip.Prefix            // the destinations of the host's existing routes, except for the pod CIDRs of nodes
 
 	podNetworks map[string]PodNetwork // by cluster; empty if there is only one
 
@@ -104,9 +104,9 @@ type Planner struct {
 	// It remembers a deleted node while a route leads to it.
 	isNodeOfOtherCluster map[netip.Addr]bool
 
-	installedRoutesKnown bool                       // the routes from before the daemon's start are known
-	routeOwners          map[netip.Prefix]*podPath  // the path that owns each route
-	drainingRoutes       map[netip.Prefix]*leftover // routes that are draining before their removal
+	installedRoutesKnown bool                            // the routes from before the daemon's start are known
+	routeOwners          map[netip.Prefix]*podPath       // the path that owns each route
+	drainingRoutes       map[netip.Prefix]*drainingRoute // routes that are draining before their removal
 	desired              Desired
 	abandoned            map[netip.AddrPort]time.Time // endpoints whose connections are reset, with their expiry
 
@@ -129,8 +129,8 @@ type Planner struct {
 // NewPlanner makes a Planner that knows nothing yet.
 func NewPlanner() *Planner {
 	return &Planner{
-		input: Input{Snapshot: &snapshot.Snapshot{}}, last: Plan{Table: &Table{}}, abandoned: map[netip.AddrPort]time.Time{},
-		settings: map[string]*BackendSettings{}, routeOwners: map[netip.Prefix]*podPath{}, drainingRoutes: map[netip.Prefix]*leftover{},
+		input: Input{Snapshot: &snapshot.Snapshot{}}, lastPlan: Plan{Table: &Table{}}, abandoned: map[netip.AddrPort]time.Time{},
+		settingsByBackendID: map[string]*BackendSettings{}, routeOwners: map[netip.Prefix]*podPath{}, drainingRoutes: map[netip.Prefix]*drainingRoute{},
 	}
 }
 
@@ -162,13 +162,13 @@ func (p *Planner) Plan(in Input) Plan {
 	p.desired.Abandoned = p.findAbandoned()
 	p.updateFreeze()
 	p.removeDrainedRoutes()
-	p.last = Plan{
-		Table: p.buildTable(), Desired: p.buildDesired(), Targets: p.probeTargets(), Recheck: p.recheck,
-		Problems: p.problems(), Waiting: slices.ContainsFunc(p.nodeList, (*node).hasPendingWork), Next: p.nextPlanAt,
+	p.lastPlan = Plan{
+		Table: p.buildTable(), Desired: p.buildDesired(), ProbeTargets: p.probeTargets(), Recheck: p.recheck,
+		Problems: p.problems(), HasPendingWork: slices.ContainsFunc(p.nodeList, (*node).hasPendingWork), NextPlanAt: p.nextPlanAt,
 	}
 	p.routesChanged = false
 	p.targetsChanged = false
-	return p.last
+	return p.lastPlan
 }
 
 func (in *Input) topologyChanged(old *Input) bool {
@@ -206,7 +206,7 @@ func (p *Planner) waitingUntil(t time.Time) bool {
 
 // buildTable returns the reachability of all nodes. It returns the previous Table if nothing has changed.
 func (p *Planner) buildTable() *Table {
-	old := p.last.Table
+	old := p.lastPlan.Table
 	changed := len(old.Nodes) != len(p.nodeList)
 	for _, n := range p.nodeList {
 		state := p.stateToPublish(n)
@@ -215,7 +215,7 @@ func (p *Planner) buildTable() *Table {
 			changed = true
 		}
 	}
-	next := &Table{Spares: p.spares, AllProbesFail: p.allPodProbesFail(), Routed: p.routed, PodNetworks: p.podNetworks}
+	next := &Table{SpareNodes: p.spares, AllProbesFail: p.allPodProbesFail(), Routed: p.existingRoutePrefixes, PodNetworks: p.podNetworks}
 	if p.Frozen() { // keep the last good value, as for the nodes
 		next.AllProbesFail = old.AllProbesFail
 	}
@@ -256,24 +256,24 @@ func (p *Planner) buildDesired() *Desired {
 	if p.routesChanged {
 		d.Routes = p.listRoutes()
 	}
-	d.Watch = p.addressesToWatch()
+	d.WatchedNodes = p.addressesToWatch()
 	d.Unreachable = p.unreachablePrefixes()
 	d.LowerPriorityReason = p.freezeReason // while frozen, other hosts should be preferred for the VIPs
 	return new(*d)
 }
 
 // checks returns all probes of a node. Each of the two IP families has three: one for each of its two paths, and one for NodePorts.
-func (n *node) checks() [3 * familyCount]*probeCheck {
-	return [...]*probeCheck{
+func (n *node) checks() [3 * familyCount]*probeState {
+	return [...]*probeState{
 		&n.paths[0].check, &n.paths[1].check, &n.paths[2].check, &n.paths[3].check, &n.nodePortChecks[ipv4], &n.nodePortChecks[ipv6],
 	}
 }
 
 func (p *Planner) probeTargets() map[ProbeKey][]netip.AddrPort {
 	if !p.targetsChanged {
-		return p.last.Targets
+		return p.lastPlan.ProbeTargets
 	}
-	targets := make(map[ProbeKey][]netip.AddrPort, len(p.last.Targets))
+	targets := make(map[ProbeKey][]netip.AddrPort, len(p.lastPlan.ProbeTargets))
 	for _, n := range p.nodeList {
 		for _, c := range n.checks() {
 			if c.active() {
@@ -304,7 +304,7 @@ func (p *Planner) problems() []Problem {
 			continue
 		}
 		problems = append(problems, n.problems...)
-		if n.dead && n.object.Ready && !p.isHeldByFreeze(n) {
+		if n.dead && n.object.Ready && !p.keepsLastGoodState(n) {
 			problems = append(problems, Problem{Node: n.object, Message: "the node is Ready, but does not answer ARP or neighbor solicitations " +
 				"of the edge host; its pods get no requests while others are left; check the node and its link"})
 		}

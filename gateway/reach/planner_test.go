@@ -55,7 +55,7 @@ func TestADefaultRouteThatWorksIsEnough(t *testing.T) {
 	w.expect("", allPods) // the planner has tried its own routes, and has removed them again because they did not help
 	w.drops = noTraffic
 	w.routerKnowsPods = false
-	w.wait(w.plan.Next.Sub(w.Now)) // until the planner tries its routes again
+	w.wait(w.plan.NextPlanAt.Sub(w.Now)) // until the planner tries its routes again
 	w.expect(allRoutes, allPods)
 }
 
@@ -98,11 +98,11 @@ func TestARouteIsRemovedOnlyAfterDraining(t *testing.T) {
 		w.expect(allRoutes, allPods)
 	}
 	w.removePods("n3")
-	w.Applied = false // the proxy still uses the old list of endpoints
+	w.LastPlanIsApplied = false // the proxy still uses the old list of endpoints
 	for range 3 {
 		w.wait(time.Hour)
 	}
-	w.Applied = true
+	w.LastPlanIsApplied = true
 	w.wait(time.Hour) // the planner runs at the end of this hour, so the drain time starts only then
 	w.wait(59 * time.Second)
 	w.expect(allRoutes, "1.2 2.2")
@@ -144,7 +144,7 @@ func TestStaleRoutes(t *testing.T) {
 	w.expect(allRoutes+" 9.0/24>13", allPods)
 	w.wait(time.Minute)
 	w.expect(allRoutes, allPods)
-	w.Options.Routes = false
+	w.Options.MayAddRoutes = false
 	w.expect("", allPods)
 	w.expectWay("n1", reach.WayDefault, "reach.routes is off")
 }
@@ -228,7 +228,7 @@ func TestABlockedPodNetwork(t *testing.T) {
 	w.drops = podTraffic
 	w.expect(allRoutes, allPods)
 	choice := w.choice()
-	if !choice.AllDown || len(choice.Unreached) != 3 {
+	if !choice.AllDown || len(choice.UnreachedNodes) != 3 {
 		t.Errorf("without a NodePort, want all three nodes unreached: %+v", choice)
 	}
 	if unreachable := w.plan.Desired.Unreachable; len(unreachable) != 3 {
@@ -270,8 +270,8 @@ func TestNodePorts(t *testing.T) {
 	w.removePods("n2")
 	w.expect("", "11:30000")
 	w.drops = func(a netip.AddrPort) bool { return a.Addr() == ip("10.50.0.11") }
-	w.expect("", "12:30000 13:30000") // other nodes forward to the pod on n1
-	w.web.Local = true                // externalTrafficPolicy: Local rules that out
+	w.expect("", "12:30000 13:30000")  // other nodes forward to the pod on n1
+	w.web.HasLocalTrafficPolicy = true // externalTrafficPolicy: Local rules that out
 	w.expect("", "11:30000")
 	w.web.NodePort = 0
 	w.expect("1.0/24>11", "1.2")
@@ -441,7 +441,7 @@ func TestRefusedBlocks(t *testing.T) {
 		w := newWorld(t)
 		w.Options.PodCIDRs = []netip.Prefix{cidr("10.0.0.0/8")}
 		w.Deny = reach.NewDenyList(reach.Config{
-			VIPs: []netip.Addr{ip("10.1.0.1")}, APIServers: []netip.Addr{ip("10.2.0.1")}, Edge: []netip.Addr{ip("10.3.0.1")},
+			VIPs: []netip.Addr{ip("10.1.0.1")}, APIServers: []netip.Addr{ip("10.2.0.1")}, OtherEdgeHosts: []netip.Addr{ip("10.3.0.1")},
 			Deny: []netip.Prefix{cidr("10.4.4.0/24")},
 		})
 		w.cluster.Nodes[2].PodCIDRs = []netip.Prefix{netip.MustParsePrefix(block)}
@@ -528,7 +528,7 @@ func TestRandomHistories(t *testing.T) {
 				}
 			}
 			report := w.planner.Report()
-			if len(report.Leftovers) > 0 || report.Frozen != "" {
+			if len(report.DrainingRoutes) > 0 || report.FreezeReason != "" {
 				t.Errorf("want no unneeded routes and no freeze: %+v", report)
 			}
 		})

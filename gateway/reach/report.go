@@ -16,21 +16,21 @@ import (
 //
 // The plan is made for each podPath, which is a group of one node's pod prefixes (its destinations) that are routed and probed together.
 // For example, node a has an IPv4 path with the destination 10.244.1.0/24. Its Way is WayRoute, because headgate has added a route via
-// the node. Its State is Up, because its check, a repeated TCP probe of the pods, succeeds. If it goes Down, requests use NodePorts.
+// the node. Its State is Up, because its check, a repeated TCP probe of the pods, succeeds. If it goes Down, requests use NodePortStates.
 
 // Report describes how this host reaches the pods of each node and Service.
 // `headgate reach -o json` prints this type, so fields may be added but never removed.
 type Report struct {
 	Mode model.ReachMode `json:"mode"`
-	// Frozen holds an explanation if most nodes became unreachable at once. The fault is then probably in this host, so their
+	// FreezeReason holds an explanation if most nodes became unreachable at once. The fault is then probably in this host, so their
 	// endpoints stay in use.
-	Frozen string `json:"frozen,omitempty"`
+	FreezeReason string `json:"frozen,omitempty"`
 	// Notes describe missing prerequisites, such as the permission to read Nodes.
 	Notes []string     `json:"notes,omitempty"`
 	Nodes []NodeReport `json:"nodes"`
-	// Leftovers are routes that are no longer needed, but stay for a while so that running requests can finish.
-	Leftovers []Route         `json:"leftovers,omitempty"`
-	Services  []ServiceReport `json:"services"`
+	// DrainingRoutes are routes that are no longer needed, but stay for a while so that running requests can finish.
+	DrainingRoutes []Route         `json:"leftovers,omitempty"`
+	Services       []ServiceReport `json:"services"`
 }
 
 // NodeReport describes one node in one IP family. A node has two reports if the host already has routes to only some of its pod CIDRs.
@@ -42,10 +42,10 @@ type NodeReport struct {
 	Way       Way        `json:"way"`
 	State     State      `json:"state"`
 	Why       string     `json:"why"`
-	// Pods lists the node's pod CIDRs, and any pod addresses outside of them. BlocksFrom is the source of the CIDRs.
-	Pods       []netip.Prefix `json:"pods,omitempty"`
-	BlocksFrom string         `json:"blocksFrom,omitempty"`
-	Routes     []RouteState   `json:"routes,omitempty"`
+	// PodPrefixes lists the node's pod CIDRs, and any pod addresses outside of them. PodCIDRSource is the source of the CIDRs.
+	PodPrefixes   []netip.Prefix `json:"pods,omitempty"`
+	PodCIDRSource string         `json:"blocksFrom,omitempty"`
+	Routes        []RouteState   `json:"routes,omitempty"`
 	// Probes and NodePortProbes are the connection attempts of the last probe round.
 	Probes         []Attempt `json:"probes,omitempty"`
 	NodePortProbes []Attempt `json:"nodePortProbes,omitempty"`
@@ -67,7 +67,7 @@ type ServiceReport struct {
 
 // Summary holds the totals of a Report.
 type Summary struct {
-	Frozen string `json:"frozen,omitempty"`
+	FreezeReason string `json:"frozen,omitempty"`
 	// Ways counts the nodes by way, once for each IP family. Nodes that are down count as WayNone.
 	Ways          map[Way]int `json:"ways,omitempty"`
 	DeadNodes     int         `json:"deadNodes"`
@@ -77,7 +77,7 @@ type Summary struct {
 
 // Summary describes the last plan.
 func (p *Planner) Summary() Summary {
-	s := Summary{Frozen: p.freezeReason, Ways: map[Way]int{}}
+	s := Summary{FreezeReason: p.freezeReason, Ways: map[Way]int{}}
 	p.EachWay(func(_, _ string, way Way, state State) {
 		if state == Down {
 			way = WayNone
@@ -121,7 +121,7 @@ func (n *node) isReported(path *podPath) bool {
 	if path.hostRouted {
 		return false
 	}
-	// A node that is used only through its NodePorts has two empty paths, but still needs one line. The managed path provides it.
+	// A node that is used only through its NodePortStates has two empty paths, but still needs one line. The managed path provides it.
 	bothPathsAreEmpty := len(n.hostRoutedPath(path.family).destinations) == 0
 	return bothPathsAreEmpty && n.nodePortChecks[path.family].active()
 }
@@ -135,7 +135,7 @@ func (n *node) effectiveWay(path *podPath) (Way, State) {
 			state = s
 		}
 	}
-	nodePortState := n.state.NodePorts[path.family]
+	nodePortState := n.state.NodePortStates[path.family]
 	fallsBackToNodePort := state == Down && nodePortState != Down && n.nodePortChecks[path.family].active()
 	if len(path.destinations) == 0 || fallsBackToNodePort {
 		return WayNodePort, nodePortState
@@ -145,10 +145,10 @@ func (n *node) effectiveWay(path *podPath) (Way, State) {
 
 // Report describes the last plan, without the Services; see Table.Describe.
 func (p *Planner) Report() Report {
-	r := Report{Mode: cmp.Or(p.input.Options.Mode, model.ReachAuto), Frozen: p.freezeReason, Nodes: []NodeReport{}}
+	r := Report{Mode: cmp.Or(p.input.Options.Mode, model.ReachAuto), FreezeReason: p.freezeReason, Nodes: []NodeReport{}}
 	// Note the kinds of objects that could not be read. Skip kinds that are not installed, and kinds that do not affect reachability:
 	// those of Gateway API, and the policies of other products.
-	for _, u := range p.input.Snapshot.Unread {
+	for _, u := range p.input.Snapshot.UnreadableKinds {
 		kind, _ := snapshot.KindNamed(u.Kind)
 		affectsReachability := !kind.IsNeededForGateways() && !kind.Foreign()
 		if u.Cause != snapshot.NotInstalled && affectsReachability {
@@ -173,13 +173,13 @@ func (p *Planner) Report() Report {
 	}
 	for _, route := range p.desired.Routes {
 		if p.drainingRoutes[route.To] != nil {
-			r.Leftovers = append(r.Leftovers, route)
+			r.DrainingRoutes = append(r.DrainingRoutes, route)
 		}
 	}
 	return r
 }
 
-const silentNode = "the node does not answer ARP or neighbor solicitations"
+const silentNodeMessage = "the node does not answer ARP or neighbor solicitations"
 
 // describeIdle reports on a node that has neither routes nor probes.
 func describeIdle(n *node) NodeReport {
@@ -195,7 +195,7 @@ func describeIdle(n *node) NodeReport {
 		r.Way = WayNone
 		r.State = Down
 		r.Neighbour = NeighbourDead
-		r.Why = silentNode
+		r.Why = silentNodeMessage
 	}
 	return r
 }
@@ -208,16 +208,16 @@ func (p *Planner) describePath(n *node, path *podPath) NodeReport {
 		Address:        access.address,
 		Neighbour:      p.input.Observed.Neighbours[access.neighbour], // whether the node answers ARP or NDP
 		Why:            p.explainState(n, path) + n.probeHints(path),
-		BlocksFrom:     n.blocksFrom,
+		PodCIDRSource:  n.blocksFrom,
 		Probes:         path.check.result.Attempts,
 		NodePortProbes: n.nodePortChecks[path.family].result.Attempts,
 	}
 	r.Way, r.State = n.effectiveWay(path)
 	// List the pod prefixes. If headgate adds routes to them, also list each route, with the reason if it is not installed.
 	for _, d := range path.destinations {
-		r.Pods = append(r.Pods, d.prefix)
-		if path.hasOwnRoutes() {
-			route := RouteState{Route: path.via, Error: d.routeError}
+		r.PodPrefixes = append(r.PodPrefixes, d.prefix)
+		if path.usesManagedRoutes() {
+			route := RouteState{Route: path.nextHop, Error: d.routeError}
 			route.Route.To = d.prefix
 			if d.routeError == "" && !p.input.Observed.Installed(route.Route) {
 				route.Error = cmp.Or(p.input.Observed.Routes[d.prefix].Error, "it is being added")
@@ -228,17 +228,17 @@ func (p *Planner) describePath(n *node, path *podPath) NodeReport {
 	return r
 }
 
-// probeHints returns what the probes of a node's pods and NodePorts add to the explanation of its state. Each hint starts with "; ".
+// probeHints returns what the probes of a node's pods and NodePortStates add to the explanation of its state. Each hint starts with "; ".
 func (n *node) probeHints(path *podPath) string {
 	podCheck := &path.check
 	nodePortCheck := &n.nodePortChecks[path.family]
 	hints := ""
-	if nodePortCheck.active() && n.state.NodePorts[path.family] == Down {
+	if nodePortCheck.active() && n.state.NodePortStates[path.family] == Down {
 		hints += "; its NodePorts accept no connection"
 	}
 	// hadOutcome looks at the last round. The field rejected also remembers an ICMP rejection from an earlier round.
 	switch {
-	case podCheck.rejected || podCheck.hadOutcome(ProbeRejected) || nodePortCheck.rejected:
+	case podCheck.rejected || podCheck.hadOutcome(ProbeICMPRejected) || nodePortCheck.rejected:
 		hints += "; a NetworkPolicy or a firewall rejects connections from this host"
 	case podCheck.hadOutcome(ProbeTimedOut) || nodePortCheck.hadOutcome(ProbeTimedOut):
 		hints += "; a time-out can mean that a NetworkPolicy or a firewall drops connections from this host"
@@ -250,8 +250,8 @@ func (p *Planner) explainState(n *node, path *podPath) string {
 	switch {
 	case n.linkDown:
 		return "the link of this host to the node is down"
-	case n.dead || n.silent[path.family]:
-		return silentNode
+	case n.dead || n.ignoresARP[path.family]:
+		return silentNodeMessage
 	case n.cluster.overlappingCluster != "":
 		return n.cluster.whyNodePorts()
 	case len(path.destinations) == 0:
@@ -264,7 +264,7 @@ func (p *Planner) explainState(n *node, path *podPath) string {
 		return "this host has no route to the pods; " + p.whyNoRoute(n, path)
 	case !anyRoutable:
 		return "no route is added: " + path.destinations[0].routeError
-	case path.state == Down && path.hasOwnRoutes():
+	case path.state == Down && path.usesManagedRoutes():
 		return "pods do not answer through " + through
 	case path.state == Down:
 		return "pods do not answer through " + through + "; " + p.whyNoRoute(n, path)
@@ -279,7 +279,7 @@ func (p *Planner) explainState(n *node, path *podPath) string {
 func (pa *podPath) describeWay() string {
 	switch hostRoute := pa.hostRoute(); {
 	case pa.way == WayRoute:
-		return "headgate's route to the node, which is on the link " + pa.via.Interface
+		return "headgate's route to the node, which is on the link " + pa.nextHop.Interface
 	case pa.way == WayVXLAN:
 		return "flannel's VXLAN"
 	case pa.way == WayDefault:
@@ -302,7 +302,7 @@ func (p *Planner) whyNoRoute(n *node, path *podPath) string {
 		return noVIPProcess // The VIP process, which installs the routes, is unavailable.
 	case path.failedTrials == 0: // A route would be possible, but headgate has never tried one. So the destination must be forbidden.
 		return "no route is added: " + path.destinations[0].refusalReason
-	case access.route.isOnLink():
+	case access.podRouteTemplate.isOnLink():
 		return "a route through the node did not help"
 	}
 	// headgate has tried a route without success. The node is on no connected network, so that route used the VXLAN tunnel.
@@ -317,7 +317,7 @@ func (t *Table) Describe(b *Backend, u *model.Upstream) ServiceReport {
 	r := ServiceReport{Upstream: u.ID, Cluster: b.Cluster, Mode: cmp.Or(b.Mode, model.ReachAuto), Peers: []Peer{}}
 	// If requests go to the ClusterIP and the pods are only fallbacks, their failure does not make the Service unreachable.
 	if podsAreOnlyFallbacks := u.Reserve; !podsAreOnlyFallbacks {
-		r.UnreachableNodes = choice.Unreached
+		r.UnreachableNodes = choice.UnreachedNodes
 		r.Unreachable = choice.AllDown
 	}
 	chosen := make(map[netip.AddrPort]Peer, len(choice.Peers))
@@ -381,7 +381,7 @@ func (r Report) FilterByName(name string) Report {
 		services = append(services, s)
 	}
 	r.Services = services
-	r.Leftovers = nil
+	r.DrainingRoutes = nil
 	r.Nodes = slices.DeleteFunc(slices.Clone(r.Nodes), func(n NodeReport) bool { return !nodes[n.Node] })
 	return r
 }
@@ -395,6 +395,6 @@ func (p *Planner) CanRoute(node string, pod netip.Addr) bool {
 	if n == nil || hasSpecificRoute {
 		return false
 	}
-	hasNextHop := n.accessByFamily[familyOf(pod)].route.Via.IsValid()
+	hasNextHop := n.accessByFamily[familyOf(pod)].podRouteTemplate.Via.IsValid()
 	return hasNextHop && p.guard.whyForbidden(singleIPPrefix(pod)) == ""
 }

@@ -45,11 +45,11 @@ func (p *Planner) newRouteGuard() *routeGuard {
 	// A Reason is a text for messages. VIP, Own and APIServer are predefined texts, such as "an address of this edge host" for Own.
 	protect(VIP, slices.Collect(maps.Keys(denyList.vips))...)
 	protect(Own, host.Addresses...)
-	protect(Own, slices.Collect(maps.Keys(denyList.own))...)
-	protect("an address of an edge host", slices.Collect(maps.Keys(denyList.edge))...)
+	protect(Own, slices.Collect(maps.Keys(denyList.ownAddresses))...)
+	protect("an address of an edge host", slices.Collect(maps.Keys(denyList.otherEdgeHosts))...)
 	protect(APIServer, slices.Collect(maps.Keys(denyList.apiServers))...)
 	protect("a name server of this host", slices.Concat(host.Resolvers, p.input.Options.Resolvers)...)
-	for _, r := range host.Defaults { // the default routes; Via is the next hop
+	for _, r := range host.DefaultRoutes { // the default routes; Via is the next hop
 		protect("the default gateway", r.Via)
 	}
 	for _, n := range p.nodeList {

@@ -48,14 +48,14 @@ type ServiceRound struct {
 }
 
 // Answered reports whether packets have travelled in both directions.
-func (o Outcome) Answered() bool { return o == ProbeConnected || o == ProbeRefused }
+func (o Outcome) Answered() bool { return o == ProbeConnected || o == ProbeReset }
 
 const (
 	// confirmRounds must fail in a row before a Service is reported. A CNI takes some seconds to apply policies to a new pod, and a dead
 	// node takes some seconds to be noticed.
 	confirmRounds = 3
-	// controlEvery is the number of rounds after which the control port of a reachable Service is probed again.
-	controlEvery = 20
+	// roundsBetweenControlProbes is the number of rounds after which the control port of a reachable Service is probed again.
+	roundsBetweenControlProbes = 20
 )
 
 // ServiceMonitor turns the probe rounds of one ServicePath into a verdict. A ServicePath is a Service together with the way in which
@@ -67,7 +67,7 @@ type ServiceMonitor struct {
 	// Verdict has no State before the first result.
 	Verdict ServiceVerdict
 
-	failures     int  // rounds in a row without any answer
+	failedRounds int  // rounds in a row without any answer
 	sawRejection bool // one of these rounds got an ICMP rejection; ICMP is rate-limited, so the others may have timed out
 	// controlPortFiltered is set if the control port timed out at a time when the Service's port answered. A NetworkPolicy then admits
 	// only the Service's port, so a later timeout on the control port does not prove that the Service is blocked.
@@ -75,11 +75,11 @@ type ServiceMonitor struct {
 	roundsUntilControlProbe int
 }
 
-// Suspicious reports whether the last round failed, so that the next one should follow soon.
-func (m *ServiceMonitor) Suspicious() bool { return m.failures > 0 }
+// LastRoundFailed reports whether the last round failed, so that the next one should follow soon.
+func (m *ServiceMonitor) LastRoundFailed() bool { return m.failedRounds > 0 }
 
-// WantsControl reports whether the next round should probe the control port even if the Service answers.
-func (m *ServiceMonitor) WantsControl() bool { return m.roundsUntilControlProbe == 0 }
+// IsControlProbeDue reports whether the next round should probe the control port even if the Service answers.
+func (m *ServiceMonitor) IsControlProbeDue() bool { return m.roundsUntilControlProbe == 0 }
 
 // RecordRound updates the verdict with the result of a round.
 func (m *ServiceMonitor) RecordRound(path ServicePath, round ServiceRound) {
@@ -88,14 +88,14 @@ func (m *ServiceMonitor) RecordRound(path ServicePath, round ServiceRound) {
 		*m = ServiceMonitor{Verdict: ServiceVerdict{Upstream: path.Backend.Upstream, VIP: path.VIP, Source: round.Source.Address}}
 	}
 	controlAnswered := slices.ContainsFunc(round.ControlOutcomes, Outcome.Answered)
-	rejectedNow := slices.Contains(round.Outcomes, ProbeRejected) // an ICMP error, as a firewall sends it
+	rejectedNow := slices.Contains(round.Outcomes, ProbeICMPRejected) // an ICMP error, as a firewall sends it
 	switch {
 	case slices.Contains(round.Outcomes, ProbeConnected):
-		m.recordSuccess(ServiceOpen, round)
-	case slices.Contains(round.Outcomes, ProbeRefused): // a TCP reset from the pod
-		m.recordSuccess(ServiceRefusing, round)
+		m.recordAnswer(ServiceOpen, round)
+	case slices.Contains(round.Outcomes, ProbeReset): // a TCP reset from the pod
+		m.recordAnswer(ServiceRefusing, round)
 	case controlAnswered && !rejectedNow && !m.sawRejection: // the pod is reachable, but its accept queue is full
-		m.recordSuccess(ServiceFull, round)
+		m.recordAnswer(ServiceFull, round)
 	case rejectedNow || slices.Contains(round.Outcomes, ProbeTimedOut):
 		m.sawRejection = m.sawRejection || rejectedNow
 		m.recordFailure(path, round)
@@ -104,23 +104,23 @@ func (m *ServiceMonitor) RecordRound(path ServicePath, round ServiceRound) {
 	}
 }
 
-// recordSuccess records a round in which some pod has answered, even if only with a reset.
-func (m *ServiceMonitor) recordSuccess(state ServiceState, round ServiceRound) {
+// recordAnswer records a round in which some pod has answered, even if only with a reset.
+func (m *ServiceMonitor) recordAnswer(state ServiceState, round ServiceRound) {
 	m.Verdict.State = state
 	m.Verdict.Advice = ""
-	m.failures = 0
+	m.failedRounds = 0
 	m.sawRejection = false
 	m.roundsUntilControlProbe = max(m.roundsUntilControlProbe-1, 0)
 	if len(round.ControlOutcomes) > 0 {
 		m.controlPortFiltered = !slices.ContainsFunc(round.ControlOutcomes, Outcome.Answered)
-		m.roundsUntilControlProbe = controlEvery
+		m.roundsUntilControlProbe = roundsBetweenControlProbes
 	}
 }
 
 func (m *ServiceMonitor) recordFailure(path ServicePath, round ServiceRound) {
 	m.roundsUntilControlProbe = 0 // Once the user has corrected the NetworkPolicy, the control port may behave differently.
-	m.failures++
-	if m.failures >= confirmRounds {
+	m.failedRounds++
+	if m.failedRounds >= confirmRounds {
 		m.Verdict.State, m.Verdict.Advice = m.diagnoseFailure(path.Backend, round)
 	}
 }
@@ -135,7 +135,7 @@ func (m *ServiceMonitor) diagnoseFailure(b *Backend, round ServiceRound) (state 
 		b.Service.Namespace, admittingRule(round.Source.Address, b))
 	const possibleCauses = "either they accept no more connections, or a NetworkPolicy or a firewall drops them"
 	viaNodePort := round.Sample[0].Way == WayNodePort
-	if viaNodePort && !b.Local { // Unless externalTrafficPolicy is Local, kube-proxy replaces the source address.
+	if viaNodePort && !b.HasLocalTrafficPolicy { // Unless externalTrafficPolicy is Local, kube-proxy replaces the source address.
 		return ServiceSilent, fmt.Sprintf("the pods do not answer through NodePort %d: %s; a NetworkPolicy in namespace %s needs an ipBlock "+
 			"for the addresses of the nodes and for their pod blocks, because the nodes replace the source address",
 			b.NodePort, possibleCauses, b.Service.Namespace)

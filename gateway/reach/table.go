@@ -19,15 +19,15 @@ const (
 // rank is higher for the better state.
 func (s State) rank() int { return slices.Index([]State{Down, Pending, Up}, s) }
 
-// Table says which pods and NodePorts this host can reach. It is immutable. With the zero value, all endpoints count as reachable.
+// Table says which pods and NodePortStates this host can reach. It is immutable. With the zero value, all endpoints count as reachable.
 //
 // The gateway host is outside the cluster, so it finds out by probing. For example, if the pods in 10.244.1.0/24 are Down, but the
-// NodePorts of their node are Up, requests for these pods can go through a NodePort instead.
+// NodePortStates of their node are Up, requests for these pods can go through a NodePort instead.
 type Table struct {
 	// Nodes has the state of each node by name. An unchanged state keeps its pointer from one Table to the next.
 	Nodes map[string]*NodeState `json:"nodes,omitempty"`
-	// Spares are the nodes whose NodePorts are used if a pod's own node is unreachable.
-	Spares []string `json:"spares,omitempty"`
+	// SpareNodes are the nodes whose NodePortStates are used if a pod's own node is unreachable.
+	SpareNodes []string `json:"spares,omitempty"`
 	// AllProbesFail is set if probes fail and none succeeds: pods that are not probed yet will probably not answer either.
 	AllProbesFail bool `json:"blocked,omitempty"`
 	// Routed lists the destinations of the host's existing routes, except for the pod CIDRs of nodes.
@@ -37,7 +37,7 @@ type Table struct {
 	PodNetworks map[string]PodNetwork `json:"podNetworks,omitempty"`
 }
 
-// NodeState says which pods and NodePorts of one node are reachable.
+// NodeState says which pods and NodePortStates of one node are reachable.
 type NodeState struct {
 	Dead bool `json:"dead,omitempty"` // the node does not answer ARP or NDP
 	// AvoidNodePort is set for a node that is not ready, or excluded from load balancers: its NodePort is the second choice.
@@ -47,13 +47,13 @@ type NodeState struct {
 	// JoinedLater is set if the node's cluster was added after another cluster. The two may have the same pod IPs, so a pod of this
 	// node is used only if its IP is in one of the node's known pod CIDRs.
 	JoinedLater bool `json:"later,omitempty"`
-	// Unproven is set if another cluster has, or had, the same pod addresses. Pods are used only once they have answered a probe.
-	Unproven bool `json:"unproven,omitempty"`
+	// RequiresProbe is set if another cluster has, or had, the same pod addresses. Pods are used only once they have answered a probe.
+	RequiresProbe bool `json:"unproven,omitempty"`
 	// Pods is sorted with the longest prefixes first. An endpoint outside all of them is used without a probe.
 	Pods []PrefixState `json:"pods,omitempty"`
-	// Addresses are the node's IP addresses, and NodePorts says whether its NodePorts are reachable there. Index 0 is IPv4, and 1 is IPv6.
-	Addresses [familyCount]netip.Addr `json:"addresses"`
-	NodePorts [familyCount]State      `json:"nodePorts"`
+	// Addresses are the node's IP addresses, and NodePortStates says whether its NodePortStates are reachable there. Index 0 is IPv4, and 1 is IPv6.
+	Addresses      [familyCount]netip.Addr `json:"addresses"`
+	NodePortStates [familyCount]State      `json:"nodePorts"`
 }
 
 // PrefixState is the state of a block of pod addresses, or of a single one.
@@ -85,8 +85,8 @@ func (s *NodeState) equal(o *NodeState) bool {
 		s.Rejects == o.Rejects &&
 		s.Addresses == o.Addresses &&
 		s.JoinedLater == o.JoinedLater &&
-		s.Unproven == o.Unproven &&
-		s.NodePorts == o.NodePorts &&
+		s.RequiresProbe == o.RequiresProbe &&
+		s.NodePortStates == o.NodePortStates &&
 		slices.Equal(s.Pods, o.Pods)
 }
 
@@ -104,7 +104,7 @@ func (s *NodeState) find(a netip.Addr) (Way, State) {
 }
 
 func (t *Table) equalExceptNodes(o *Table) bool {
-	return t.AllProbesFail == o.AllProbesFail && slices.Equal(t.Spares, o.Spares) && slices.Equal(t.Routed, o.Routed) &&
+	return t.AllProbesFail == o.AllProbesFail && slices.Equal(t.SpareNodes, o.SpareNodes) && slices.Equal(t.Routed, o.Routed) &&
 		maps.EqualFunc(t.PodNetworks, o.PodNetworks, PodNetwork.equal)
 }
 
@@ -124,7 +124,7 @@ func (t *Table) Affects(old *Table) func(*Backend) bool {
 	}
 	allProbesFailChanged := t.AllProbesFail != old.AllProbesFail
 	routesChanged := !slices.Equal(t.Routed, old.Routed)
-	sparesChanged := !slices.Equal(t.Spares, old.Spares) || slices.ContainsFunc(t.Spares, func(name string) bool { return changedNodes[name] })
+	sparesChanged := !slices.Equal(t.SpareNodes, old.SpareNodes) || slices.ContainsFunc(t.SpareNodes, func(name string) bool { return changedNodes[name] })
 	nodePortFallbackChanged := allProbesFailChanged || sparesChanged
 	return func(b *Backend) bool {
 		if nodePortFallbackChanged && b.allowsNodePort() {

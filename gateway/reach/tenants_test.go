@@ -55,7 +55,7 @@ func TestBlockedNamespacesDoNotAffectOthers(t *testing.T) {
 					w.restart()
 					for range 10 {
 						w.step()
-						if !w.plan.Waiting || w.routes() != routes {
+						if !w.plan.HasPendingWork || w.routes() != routes {
 							w.expectNow(routes, peers)
 						}
 					}
@@ -70,7 +70,7 @@ func TestAManualEndpointSliceCannotHijackAPodAddress(t *testing.T) {
 	w.addPod("n2", ip("10.244.3.9")) // a real pod on n2 with an address from n3's CIDR
 	// Another tenant's hand-written EndpointSlice claims that this address and a second one are on n1. Neither may get a route to n1.
 	b := w.addService("other", "n1", ip("10.244.3.9"), ip("10.244.3.10"))
-	b.Endpoints[0].ByHand, b.Endpoints[1].ByHand = true, true
+	b.Endpoints[0].ManuallyWritten, b.Endpoints[1].ManuallyWritten = true, true
 	w.expect(allRoutes+" 3.9/32>12", allPods+" 3.9")
 }
 
@@ -99,7 +99,7 @@ func TestEndpointsCauseABoundedNumberOfRoutes(t *testing.T) {
 	w.restart()
 	w.addService("other", "n1", next)
 	w.cluster.Nodes = append(w.cluster.Nodes, numberedNode(4))
-	w.Host.Defaults = nil // without a default route, new routes are added without a probe
+	w.Host.DefaultRoutes = nil // without a default route, new routes are added without a probe
 	w.replan()
 	if added := len(w.plan.Desired.Routes) - len(w.Observed.Routes); added != 1 {
 		t.Errorf("%d new routes, want one for the new node and none for the new endpoint", added)

@@ -19,50 +19,50 @@ import (
 // addresses (Deny). A prefixMap does longest-prefix matching, like a routing table: find returns the longest stored prefix that covers
 // its argument, and that prefix's value.
 
-// hop is an entry of the host's routing table that headgate did not add.
-type hop struct {
+// hostRouteEntry is an entry of the host's routing table that headgate did not add.
+type hostRouteEntry struct {
 	ForeignRoute
 	connected bool // it is a directly connected network
 	down      bool // its link is down
 }
 
 // usable reports whether the entry exists, and is not a blackhole, unreachable or prohibit route.
-func (entry hop) usable() bool { return entry.To.IsValid() && !entry.Discards }
+func (entry hostRouteEntry) usable() bool { return entry.To.IsValid() && !entry.Discards }
 
-// hopsOf builds the host's routing table. The first entry for a prefix wins, so connected networks go first, and then routes by metric.
-func hopsOf(host Host) prefixMap[hop] {
-	var table prefixMap[hop]
+// buildHostRoutingTable builds the host's routing table. The first entry for a prefix wins, so connected networks go first, and then routes by metric.
+func buildHostRoutingTable(host Host) prefixMap[hostRouteEntry] {
+	var table prefixMap[hostRouteEntry]
 	for _, down := range []bool{false, true} { // working links come first, so they win if two links lead to one network
 		for _, n := range host.Networks {
 			if n.Down == down {
 				route := ForeignRoute{To: n.Prefix, Interface: n.Interface, Source: n.Source}
-				table.add(n.Prefix, hop{ForeignRoute: route, connected: true, down: down})
+				table.add(n.Prefix, hostRouteEntry{ForeignRoute: route, connected: true, down: down})
 			}
 		}
 	}
-	routes := slices.Concat(host.Routes, host.Defaults)
+	routes := slices.Concat(host.Routes, host.DefaultRoutes)
 	slices.SortStableFunc(routes, func(a, b ForeignRoute) int { return cmp.Compare(a.Metric, b.Metric) })
 	for _, r := range routes {
-		table.add(r.To, hop{ForeignRoute: r})
+		table.add(r.To, hostRouteEntry{ForeignRoute: r})
 	}
 	return table
 }
 
 // nodeAccess describes how this host reaches a node itself, in one IP family.
 type nodeAccess struct {
-	address netip.Addr // for NodePorts; zero if the node has none
-	hop     hop        // the host's route to address
-	// route is the template for routes to the node's pods, without a destination. It is zero if no route is possible, and noRouteReason
+	address     netip.Addr     // for NodePorts; zero if the node has none
+	routeToNode hostRouteEntry // the host's route to address
+	// podRouteTemplate is the template for routes to the node's pods, without a destination. It is zero if no route is possible, and noRouteReason
 	// then says why.
-	route         Route
-	noRouteReason string
+	podRouteTemplate Route
+	noRouteReason    string
 	// neighbour is the node's address on a connected network, or zero.
 	neighbour netip.Addr
 }
 
 // updateTopology finds the addresses and blocks of all nodes. It runs when a node, a block, the host or the options have changed.
 func (p *Planner) updateTopology() {
-	p.hostRoutes = hopsOf(p.input.Host)
+	p.hostRoutes = buildHostRoutingTable(p.input.Host)
 	p.nodesByBlock = prefixMap[*node]{}
 	clusters := clustersOf(p.input.Snapshot)
 	p.syncNodes(clusters)
@@ -85,7 +85,7 @@ func (p *Planner) updateTopology() {
 	p.guard = p.newRouteGuard()
 	p.assignBlocks()
 	p.recordPodNetworks()
-	p.routed = p.routedPrefixesOutsideBlocks()
+	p.existingRoutePrefixes = p.routedPrefixesOutsideBlocks()
 	p.routesChanged = true
 	p.targetsChanged = true
 }
@@ -116,16 +116,16 @@ func (p *Planner) readClusterNodes(c *cluster) {
 		name := strings.TrimPrefix(n.object.Name, c.qualifier+"/") // nodes of additional clusters have a prefix, as in "green/n1"
 		switch object := n.object; {
 		case len(cilium[name].PodCIDRs) > 0:
-			n.blocks = cilium[name].PodCIDRs
+			n.podCIDRs = cilium[name].PodCIDRs
 			n.blocksFrom = "CiliumNode"
 		case len(calico) > 0: // Calico's own IPAM ignores spec.podCIDRs, also on a node that has no block yet
-			n.blocks = calico[name]
+			n.podCIDRs = calico[name]
 			n.blocksFrom = "BlockAffinity"
 		case object.OVN != nil && len(object.OVN.Subnets) > 0:
-			n.blocks = object.OVN.Subnets
+			n.podCIDRs = object.OVN.Subnets
 			n.blocksFrom = "k8s.ovn.org/node-subnets"
 		default:
-			n.blocks = object.PodCIDRs
+			n.podCIDRs = object.PodCIDRs
 			n.blocksFrom = "spec.podCIDRs"
 		}
 		n.destinationsStale = true // the node's routes and probes must be recomputed
@@ -135,7 +135,7 @@ func (p *Planner) readClusterNodes(c *cluster) {
 		for f := range familyCount {
 			// After a route has failed, the planner waits before it tries again. If the route has changed, for example because the user has
 			// corrected reach.vxlanPort, end that wait.
-			if n.accessByFamily[f].route != before[f].route {
+			if n.accessByFamily[f].podRouteTemplate != before[f].podRouteTemplate {
 				n.managedPath(f).nextTrial = time.Time{}
 			}
 		}
@@ -161,13 +161,13 @@ func (p *Planner) pickNodeAddresses(n *node, cniAddresses []netip.Addr) {
 	var usable []netip.Addr
 	var deniedReason, inOwnBlockReason string
 	for _, a := range n.addresses {
-		denial := p.input.Deny.refuseNode(a)
+		denial := p.input.Deny.whyNodeRefused(a)
 		if isThisHost := denial == Loopback || denial == Own || slices.Contains(p.input.Host.Addresses, a); isThisHost {
 			n.ignoreReason = fmt.Sprintf("its address %s is one of this host", a)
 			return
 		}
 		// Oversized blocks, such as 0.0.0.0/0, do not count here, because they are refused later.
-		inOwnBlock := slices.ContainsFunc(n.blocks, func(b netip.Prefix) bool { return b.Contains(a) && b.Bits() >= minPrefixLen(b) })
+		inOwnBlock := slices.ContainsFunc(n.podCIDRs, func(b netip.Prefix) bool { return b.Contains(a) && b.Bits() >= minPrefixLen(b) })
 		switch {
 		case denial != Allowed:
 			deniedReason = fmt.Sprintf("its address %s is %s", a, denial)
@@ -200,26 +200,26 @@ func (p *Planner) accessTo(object *snapshot.Node, f family, addresses []netip.Ad
 		}
 		_, entry := p.hostRoutes.find(singleIPPrefix(a))
 		// For NodePorts, take the first address to which the host has a route, because kube-proxy may not accept them on later addresses.
-		if !access.hop.usable() {
+		if !access.routeToNode.usable() {
 			access.address = a
-			access.hop = entry
+			access.routeToNode = entry
 		}
 		// As the next hop to the pods, take the first address on a connected network.
 		if entry.connected && !access.neighbour.IsValid() {
 			access.neighbour = a
-			access.route = Route{Via: a, Interface: entry.Interface, Source: entry.Source}
+			access.podRouteTemplate = Route{Via: a, Interface: entry.Interface, Source: entry.Source}
 		}
 	}
 	switch {
-	case !p.input.Options.Routes:
-		access.route = Route{}
+	case !p.input.Options.MayAddRoutes:
+		access.podRouteTemplate = Route{}
 		access.noRouteReason = "reach.routes is off"
 	case !access.address.IsValid():
 		access.noRouteReason = "the node has no " + f.String() + " address"
-	case !access.hop.usable():
+	case !access.routeToNode.usable():
 		access.noRouteReason = "this host has no route to the node"
 	case !access.neighbour.IsValid(): // the node is not on a connected network
-		access.route, access.noRouteReason = p.tunnelTo(object, f, addresses)
+		access.podRouteTemplate, access.noRouteReason = p.tunnelTo(object, f, addresses)
 	}
 	return access
 }
@@ -260,7 +260,7 @@ func (p *Planner) connectedPodNetworks() map[netip.Prefix]bool {
 		if n.ignoreReason == "" {
 			continue
 		}
-		for _, block := range n.blocks {
+		for _, block := range n.podCIDRs {
 			_, entry := p.hostRoutes.find(block)
 			if entry.connected && block.Contains(entry.Source) { // entry.Source is the host's address on that network
 				networks[entry.To] = true
@@ -277,15 +277,15 @@ func (p *Planner) assignBlocks() {
 	slices.SortStableFunc(byAge, func(a, b *node) int { return a.object.Created.Compare(b.object.Created) })
 	podNetworks := p.connectedPodNetworks()
 	for _, n := range byAge {
-		claimed := n.blocks
-		n.blocks = nil
+		claimed := n.podCIDRs
+		n.podCIDRs = nil
 		if n.ignoreReason != "" { // an ignored node needs no routes
 			continue
 		}
 		for _, block := range claimed {
 			refusal := p.whyBlockIsRefused(n, block)
 			if refusal == "" {
-				n.blocks = append(n.blocks, block)
+				n.podCIDRs = append(n.podCIDRs, block)
 				p.nodesByBlock.add(block, n)
 				continue
 			}
@@ -293,7 +293,7 @@ func (p *Planner) assignBlocks() {
 			_, entry := p.hostRoutes.find(block)
 			connectedToPodNetwork := podNetworks[entry.To]
 			hasExactRoute := entry.To == block && !entry.connected && block.Bits() != 0 // a default route does not count
-			if p.input.Options.Routes && !connectedToPodNetwork && !hasExactRoute {
+			if p.input.Options.MayAddRoutes && !connectedToPodNetwork && !hasExactRoute {
 				n.addRefusal("", fmt.Sprintf("no route is added to the pod block %s (%s): %s; give the node another block",
 					block, n.blocksFrom, refusal))
 			}

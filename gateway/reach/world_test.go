@@ -51,10 +51,10 @@ func newWorld(t *testing.T) *world {
 		web: reach.Backend{BackendSettings: reach.BackendSettings{Upstream: "shop/web/80"}},
 	}
 	w.Input = reach.Input{
-		Options: reach.Options{Routes: true, VXLAN: true, VXLANPort: 8472, WatchNodes: true, ProbeInterval: 10 * time.Second, Drain: time.Minute},
+		Options: reach.Options{MayAddRoutes: true, VXLAN: true, VXLANPort: 8472, WatchNodes: true, ProbeInterval: 10 * time.Second, RouteDrainTime: time.Minute},
 		Deny:    reach.NewDenyList(reach.Config{APIServers: []netip.Addr{ip("10.50.0.11")}}), Host: hostOnSubnet(50),
-		Applied: true, // the proxy already uses the endpoints of the last plan
-		Now:     time.Unix(1e9, 0),
+		LastPlanIsApplied: true, // the proxy already uses the endpoints of the last plan
+		Now:               time.Unix(1e9, 0),
 	}
 	for i := 1; i <= 3; i++ {
 		w.cluster.Nodes = append(w.cluster.Nodes, numberedNode(i))
@@ -76,8 +76,8 @@ func hostOnSubnet(subnet int) reach.Host {
 			{Prefix: cidr("10.%d.0.0/16", subnet), Interface: "eth0", Source: source},
 			{Prefix: cidr("fd00:%d::/64", subnet), Interface: "eth0", Source: ip("fd00:%d::2", subnet)},
 		},
-		Defaults:  []reach.ForeignRoute{{To: cidr("0.0.0.0/0"), Via: ip("10.%d.0.1", subnet), Interface: "eth0", Source: source}},
-		Addresses: []netip.Addr{source}, Resolvers: []netip.Addr{ip("10.53.0.53")},
+		DefaultRoutes: []reach.ForeignRoute{{To: cidr("0.0.0.0/0"), Via: ip("10.%d.0.1", subnet), Interface: "eth0", Source: source}},
+		Addresses:     []netip.Addr{source}, Resolvers: []netip.Addr{ip("10.53.0.53")},
 	}
 }
 
@@ -143,7 +143,7 @@ func (w *world) step() {
 		if len(w.Observed.Routes) != len(desired.Routes) {
 			w.t.Fatalf("a destination has two routes: %v", desired.Routes)
 		}
-		for _, a := range desired.Watch {
+		for _, a := range desired.WatchedNodes {
 			w.Observed.Neighbours[a] = reach.NeighbourAlive
 			if slices.Contains(w.deadNodes, w.nodeAt(a)) || slices.Contains(w.noARP, a) {
 				w.Observed.Neighbours[a] = reach.NeighbourDead
@@ -151,7 +151,7 @@ func (w *world) step() {
 		}
 	}
 	w.Probes = map[reach.ProbeKey]reach.Probe{}
-	for key, targets := range w.plan.Targets {
+	for key, targets := range w.plan.ProbeTargets {
 		if len(targets) > reach.MaxProbeTargets {
 			w.t.Fatalf("too many targets: %v", targets)
 		}
@@ -162,9 +162,9 @@ func (w *world) step() {
 			case !w.arrives(key.Node, target):
 				outcome = reach.ProbeTimedOut
 			case w.rejects(target):
-				outcome = reach.ProbeRejected
+				outcome = reach.ProbeICMPRejected
 			case w.web.UDP: // probes use TCP, so the pod sends a reset, which counts as success
-				outcome = reach.ProbeRefused
+				outcome = reach.ProbeReset
 				p.Up = true
 			default:
 				outcome = reach.ProbeConnected
@@ -203,7 +203,7 @@ func (w *world) settle() {
 	}
 	table, routes := w.plan.Table, w.routes()
 	w.step()
-	if w.plan.Table != table || w.routes() != routes || w.plan.Waiting {
+	if w.plan.Table != table || w.routes() != routes || w.plan.HasPendingWork {
 		w.t.Fatalf("the plans do not come to rest: %+v", w.planner.Report())
 	}
 }

@@ -46,10 +46,10 @@ func Checks(route *model.Route) (checks []Check) {
 	for _, filterKind := range all.Kinds() { // every kind of filter that headgate has
 		i := slices.IndexFunc(route.Filters, func(f model.Filter) bool { return f.Kind() == filterKind.Name() })
 		// Skip the kinds that the route lacks, those that never restrict access (Open), and snippets without deny rules.
-		if i < 0 || filterKind.Access == filter.Open {
+		if i < 0 || filterKind.Access == filter.NeverRestricts {
 			continue
 		}
-		if rules, isSnippet := route.Filters[i].(snippet.Filter); isSnippet && !rules.Restricts {
+		if rules, isSnippet := route.Filters[i].(snippet.Filter); isSnippet && !rules.RestrictsAccess {
 			continue
 		}
 		// A filter can combine several policies, and has one origin for each of them. Policy.Name is the EdgePolicy section that

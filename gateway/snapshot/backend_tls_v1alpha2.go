@@ -29,7 +29,7 @@ func fromBackendTLSPolicyV1alpha2(in *BackendTLSPolicyV1alpha2) *BackendTLSPolic
 	target := &in.Spec.TargetRef
 	tls := &in.Spec.TLS
 	return &BackendTLSPolicy{
-		Meta: specMeta(&in.ObjectMeta), V1alpha2: true, TargetNamespace: target.Namespace, Spec: gatewayv1.BackendTLSPolicySpec{
+		Meta: metaWithoutResourceVersion(&in.ObjectMeta), V1alpha2: true, TargetNamespace: target.Namespace, Spec: gatewayv1.BackendTLSPolicySpec{
 			TargetRefs: []gatewayv1.LocalPolicyTargetReferenceWithSectionName{target.LocalPolicyTargetReferenceWithSectionName},
 			Validation: gatewayv1.BackendTLSPolicyValidation{
 				CACertificateRefs: tls.CACertRefs, WellKnownCACertificates: tls.WellKnownCACerts, Hostname: tls.Hostname,

@@ -17,8 +17,8 @@ import (
 // mutable memory with its source, except for the bytes of a Secret, which Kubernetes clients never modify. Strings that repeat across
 // objects, such as namespaces and node names, are interned. With 50,000 endpoints, that saves several megabytes.
 
-// lastApplied is an annotation that repeats the whole object. It is dropped to save memory.
-const lastApplied = "kubectl.kubernetes.io/last-applied-configuration"
+// lastAppliedAnnotation is an annotation that repeats the whole object. It is dropped to save memory.
+const lastAppliedAnnotation = "kubectl.kubernetes.io/last-applied-configuration"
 
 // ServicePrefix is the prefix of the Service annotations that are kept.
 const ServicePrefix = "headgate.io/"
@@ -33,7 +33,7 @@ func FromIngress(in *networkingv1.Ingress) *Ingress {
 		Annotations:            copyAnnotations(in.Annotations),
 		PoliciesWrittenAsLabel: in.Labels[PoliciesAnnotation] != "", // detects a user who wrote the policies annotation as a label
 		Spec:                   copyIngressSpec(&in.Spec),
-		Published:              copyPublished(in.Status.LoadBalancer.Ingress),
+		StatusAddresses:        copyIngressStatus(in.Status.LoadBalancer.Ingress),
 	}
 }
 
@@ -89,7 +89,7 @@ func FromEndpointSlice(in *discoveryv1.EndpointSlice) *EndpointSlice {
 	out := &EndpointSlice{Meta: fromMeta(&in.ObjectMeta)}
 	out.Service = Key{Namespace: out.Namespace, Name: intern(in.Labels[discoveryv1.LabelServiceName])}
 	// A slice counts as handwritten unless Kubernetes' own controller derived it from the selector of a Service.
-	out.ByHand = in.Labels[discoveryv1.LabelManagedBy] != "endpointslice-controller.k8s.io"
+	out.ManagedExternally = in.Labels[discoveryv1.LabelManagedBy] != "endpointslice-controller.k8s.io"
 	for i := range in.Ports {
 		p := &in.Ports[i]
 		out.Ports = append(out.Ports, EndpointPort{
@@ -139,7 +139,7 @@ func copyAnnotations(in map[string]string) map[string]string {
 	}
 	out := make(map[string]string, len(in))
 	for k, v := range in {
-		if k != lastApplied {
+		if k != lastAppliedAnnotation {
 			out[intern(k)] = v
 		}
 	}
@@ -216,7 +216,7 @@ func copyBackend(in *networkingv1.IngressBackend) *networkingv1.IngressBackend {
 	return out
 }
 
-func copyPublished(in []networkingv1.IngressLoadBalancerIngress) []networkingv1.IngressLoadBalancerIngress {
+func copyIngressStatus(in []networkingv1.IngressLoadBalancerIngress) []networkingv1.IngressLoadBalancerIngress {
 	if len(in) == 0 {
 		return nil
 	}

@@ -57,9 +57,9 @@ status: {loadBalancer: {ingress: [{ip: 192.0.2.1, ports: [{port: 80, protocol: T
 			Key: snapshot.Key{Namespace: "ns", Name: "i"}, UID: "u", ResourceVersion: "7", Generation: 3,
 			Created: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC),
 		},
-		Annotations: map[string]string{"a": "b"},
-		Spec:        src.Spec,
-		Published:   src.Status.LoadBalancer.Ingress,
+		Annotations:     map[string]string{"a": "b"},
+		Spec:            src.Spec,
+		StatusAddresses: src.Status.LoadBalancer.Ingress,
 	}
 	if diff := cmp.Diff(want, got, cmp.Comparer(time.Time.Equal)); diff != "" {
 		t.Errorf("Ingress (-want +got):\n%s", diff)
@@ -76,7 +76,7 @@ status: {loadBalancer: {ingress: [{ip: 192.0.2.1, ports: [{port: 80, protocol: T
 	if strings.Contains(text, "changed") {
 		t.Errorf("the copy shares memory with its source: %s", text)
 	}
-	if port := got.Published[0].Ports[0].Port; port != 80 {
+	if port := got.StatusAddresses[0].Ports[0].Port; port != 80 {
 		t.Errorf("the copy shares its status with its source: the port is %d, want 80", port)
 	}
 }

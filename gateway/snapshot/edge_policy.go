@@ -47,7 +47,7 @@ func fromEdgePolicy(in *rawPolicy) (*EdgePolicy, error) {
 		return nil, fmt.Errorf("spec: %w", err)
 	}
 	metadata := decodeLeniently[metav1.ObjectMeta]((*in)["metadata"])
-	out := &EdgePolicy{Meta: specMeta(&metadata), Spec: spec}
+	out := &EdgePolicy{Meta: metaWithoutResourceVersion(&metadata), Spec: spec}
 	for _, field := range slices.Sorted(maps.Keys(*in)) {
 		if !slices.Contains([]string{"apiVersion", "kind", "metadata", "spec", "status"}, field) {
 			out.Misplaced = append(out.Misplaced, field)
@@ -55,7 +55,7 @@ func fromEdgePolicy(in *rawPolicy) (*EdgePolicy, error) {
 	}
 	fields, _ := (*in)["spec"].(map[string]any)
 	// Look for targets of any kind, both inside the spec and beside it. The parser is the one for other products' policies.
-	kind := PolicyKind{onServices: true, onIngresses: true}
+	kind := PolicyKind{enforcedForServices: true, mayTargetIngress: true}
 	out.Targets = append(kind.targets(fields), kind.targets(*in)...)
 	return out, nil
 }

@@ -76,7 +76,7 @@ func foreignFilterKinds() []Kind {
 		for _, filter := range product.Filters {
 			kind := filter.asKind(func(in rawPolicy) *ForeignPolicy { return filter.readFilter(product.Name, in) })
 			kind.Feature = ForeignFilters
-			kind.Why = "With " + product.Name + ": routes fail closed if an object changes that an EdgePolicy replaces."
+			kind.RBACComment = "With " + product.Name + ": routes fail closed if an object changes that an EdgePolicy replaces."
 			kinds = append(kinds, kind)
 		}
 	}
@@ -96,7 +96,7 @@ func (k PolicyKind) readFilter(product string, in rawPolicy) *ForeignPolicy {
 		delete(rules, "spec")
 		maps.Copy(rules, spec)
 	}
-	out := &ForeignPolicy{Meta: specMeta(&meta), Product: product, Kind: k.Kind, Restricts: k.restricts(rules), Digest: k.digest(rules)}
+	out := &ForeignPolicy{Meta: metaWithoutResourceVersion(&meta), Product: product, Kind: k.Kind, Restricts: k.restricts(rules), Digest: k.digest(rules)}
 	if k.Kind == KindMiddleware {
 		chain := decodeLeniently[struct{ Middlewares []Key }](rules["chain"]) // a Middleware that runs other Middlewares
 		out.Members = chain.Middlewares

@@ -38,8 +38,8 @@ type Marks struct {
 	Annotations map[string]string `json:"Annotations,omitempty"`
 }
 
-// Marked returns m, so that an interface can expose the Marks of any type that embeds them.
-func (m *Marks) Marked() *Marks { return m }
+// LabelsAndAnnotations returns m, so that an interface can expose the Marks of any type that embeds them.
+func (m *Marks) LabelsAndAnnotations() *Marks { return m }
 
 func marksOf(in *metav1.ObjectMeta) Marks {
 	return Marks{Labels: in.Labels, Annotations: copyAnnotations(in.Annotations)}
@@ -105,8 +105,8 @@ type BackendTLSPolicy struct {
 	Unreadable bool `json:"Unreadable,omitempty"`
 }
 
-// Observed is the current status of an EdgePolicy or a Gateway API object in the cluster. It is not part of a Snapshot.
-type Observed struct {
+// ObservedStatus is the current status of an EdgePolicy or a Gateway API object in the cluster. It is not part of a Snapshot.
+type ObservedStatus struct {
 	Meta
 	Version string // the API version, such as "v1"
 	Status  []byte // JSON
@@ -121,8 +121,8 @@ func (k Kind) IsNeededForGateways() bool {
 // HasGatewayStatus reports whether the kind belongs to Gateway API and has a status.
 func (k Kind) HasGatewayStatus() bool { return k.Group == GatewayGroup && k.Name != "ReferenceGrant" }
 
-// HasStatus reports whether headgate writes conditions to the objects of the kind.
-func (k Kind) HasStatus() bool { return k.HasGatewayStatus() || k.Name == KindEdgePolicy }
+// HasHeadgateConditions reports whether headgate writes conditions to the objects of the kind.
+func (k Kind) HasHeadgateConditions() bool { return k.HasGatewayStatus() || k.Name == KindEdgePolicy }
 
 // gatewayKinds describes the kinds of Gateway API, followed by the policies that other products attach to them. In each entry:
 //   - OlderVersions lists the API versions to try if the cluster does not serve v1.
@@ -133,44 +133,44 @@ func gatewayKinds() []Kind {
 	backendTLSPoliciesField := func(s *Snapshot) *[]*BackendTLSPolicy { return &s.BackendTLSPolicies }
 	kinds := []Kind{{
 		Name: "GatewayClass", Resource: "gatewayclasses", OlderVersions: []string{"v1beta1"},
-		Why:  "Which Gateways are ours: the controller of their GatewayClass.",
-		List: listOf(infallible(fromGatewayClass), func(s *Snapshot) *[]*GatewayClass { return &s.GatewayClasses }),
+		RBACComment: "Which Gateways are ours: the controller of their GatewayClass.",
+		List:        listOf(infallible(fromGatewayClass), func(s *Snapshot) *[]*GatewayClass { return &s.GatewayClasses }),
 	}, {
 		Name: "Gateway", Resource: "gateways", Namespaced: true, OlderVersions: []string{"v1beta1"},
-		Why:  "Listeners and addresses.",
-		List: listOf(infallible(fromGateway), func(s *Snapshot) *[]*Gateway { return &s.Gateways }),
+		RBACComment: "Listeners and addresses.",
+		List:        listOf(infallible(fromGateway), func(s *Snapshot) *[]*Gateway { return &s.Gateways }),
 	}, {
 		Name: "ListenerSet", Resource: "listenersets", Namespaced: true,
-		Why:  "More listeners of a Gateway.",
-		List: listOf(infallible(fromListenerSet), func(s *Snapshot) *[]*ListenerSet { return &s.ListenerSets }),
+		RBACComment: "More listeners of a Gateway.",
+		List:        listOf(infallible(fromListenerSet), func(s *Snapshot) *[]*ListenerSet { return &s.ListenerSets }),
 	}, {
 		Name: "HTTPRoute", Resource: "httproutes", Namespaced: true, OlderVersions: []string{"v1beta1"},
-		Why:  "Matches, filters and backends for HTTP.",
-		List: listOf(infallible(fromHTTPRoute), func(s *Snapshot) *[]*HTTPRoute { return &s.HTTPRoutes }),
+		RBACComment: "Matches, filters and backends for HTTP.",
+		List:        listOf(infallible(fromHTTPRoute), func(s *Snapshot) *[]*HTTPRoute { return &s.HTTPRoutes }),
 	}, {
 		Name: "GRPCRoute", Resource: "grpcroutes", Namespaced: true, OlderVersions: []string{"v1alpha2"},
-		Why:  "Matches, filters and backends for gRPC.",
-		List: listOf(infallible(fromGRPCRoute), func(s *Snapshot) *[]*GRPCRoute { return &s.GRPCRoutes }),
+		RBACComment: "Matches, filters and backends for gRPC.",
+		List:        listOf(infallible(fromGRPCRoute), func(s *Snapshot) *[]*GRPCRoute { return &s.GRPCRoutes }),
 	}, {
 		Name: "TLSRoute", Resource: "tlsroutes", Namespaced: true, OlderVersions: []string{"v1alpha3", "v1alpha2"},
-		Why:  "Backends by TLS server name.",
-		List: listOf(infallible(fromTLSRoute), func(s *Snapshot) *[]*TLSRoute { return &s.TLSRoutes }),
+		RBACComment: "Backends by TLS server name.",
+		List:        listOf(infallible(fromTLSRoute), func(s *Snapshot) *[]*TLSRoute { return &s.TLSRoutes }),
 	}, {
 		Name: "TCPRoute", Resource: "tcproutes", Namespaced: true, OlderVersions: []string{"v1alpha2"},
-		Why:  "Backends for TCP.",
-		List: listOf(infallible(fromTCPRoute), func(s *Snapshot) *[]*TCPRoute { return &s.TCPRoutes }),
+		RBACComment: "Backends for TCP.",
+		List:        listOf(infallible(fromTCPRoute), func(s *Snapshot) *[]*TCPRoute { return &s.TCPRoutes }),
 	}, {
 		Name: "UDPRoute", Resource: "udproutes", Namespaced: true, OlderVersions: []string{"v1alpha2"},
-		Why:  "Backends for UDP.",
-		List: listOf(infallible(fromUDPRoute), func(s *Snapshot) *[]*UDPRoute { return &s.UDPRoutes }),
+		RBACComment: "Backends for UDP.",
+		List:        listOf(infallible(fromUDPRoute), func(s *Snapshot) *[]*UDPRoute { return &s.UDPRoutes }),
 	}, {
 		Name: "ReferenceGrant", Resource: "referencegrants", Namespaced: true, OlderVersions: []string{"v1beta1", "v1alpha2"},
-		Why:  "Which references may lead into another namespace.",
-		List: listOf(infallible(fromReferenceGrant), func(s *Snapshot) *[]*ReferenceGrant { return &s.ReferenceGrants }),
+		RBACComment: "Which references may lead into another namespace.",
+		List:        listOf(infallible(fromReferenceGrant), func(s *Snapshot) *[]*ReferenceGrant { return &s.ReferenceGrants }),
 	}, {
 		Name: "BackendTLSPolicy", Resource: "backendtlspolicies", Namespaced: true, OlderVersions: []string{"v1alpha3", "v1alpha2"},
-		Why:  "TLS to backends.",
-		List: listOf(infallible(fromBackendTLSPolicy), backendTLSPoliciesField),
+		RBACComment: "TLS to backends.",
+		List:        listOf(infallible(fromBackendTLSPolicy), backendTLSPoliciesField),
 		// v1alpha2 has different fields, so it needs its own conversion.
 		listsByOlderVersion: map[string]List{"v1alpha2": listOf(infallible(fromBackendTLSPolicyV1alpha2), backendTLSPoliciesField)},
 	}}
@@ -178,7 +178,7 @@ func gatewayKinds() []Kind {
 		k := &kinds[i]
 		k.Group = GatewayGroup
 		k.Version = "v1"
-		k.Custom = true // defined by a CRD
+		k.IsCustomResource = true // defined by a CRD
 		// A Feature is an optional capability of headgate, and a kind is watched only while its Feature is in use.
 		switch k.Name {
 		case "GatewayClass": // reveals whether the other kinds are needed
@@ -200,7 +200,7 @@ func (s *Snapshot) UsesGateways(controllers ...string) bool {
 }
 
 func fromGateway(in *gatewayv1.Gateway) *Gateway {
-	out := &Gateway{Meta: specMeta(&in.ObjectMeta), Spec: in.Spec, Labels: in.Labels, Annotations: copyAnnotations(in.Annotations)}
+	out := &Gateway{Meta: metaWithoutResourceVersion(&in.ObjectMeta), Spec: in.Spec, Labels: in.Labels, Annotations: copyAnnotations(in.Annotations)}
 	for _, entry := range in.Status.Addresses {
 		if a, err := netip.ParseAddr(entry.Value); err == nil {
 			out.Status.Addresses = append(out.Status.Addresses, a.Unmap().WithZone(""))
@@ -213,43 +213,43 @@ func fromGateway(in *gatewayv1.Gateway) *Gateway {
 }
 
 func fromGatewayClass(in *gatewayv1.GatewayClass) *GatewayClass {
-	return &GatewayClass{Meta: specMeta(&in.ObjectMeta), Spec: in.Spec}
+	return &GatewayClass{Meta: metaWithoutResourceVersion(&in.ObjectMeta), Spec: in.Spec}
 }
 
 func fromListenerSet(in *gatewayv1.ListenerSet) *ListenerSet {
-	return &ListenerSet{Meta: specMeta(&in.ObjectMeta), Marks: marksOf(&in.ObjectMeta), Spec: in.Spec}
+	return &ListenerSet{Meta: metaWithoutResourceVersion(&in.ObjectMeta), Marks: marksOf(&in.ObjectMeta), Spec: in.Spec}
 }
 
 func fromHTTPRoute(in *gatewayv1.HTTPRoute) *HTTPRoute {
-	return &HTTPRoute{Meta: specMeta(&in.ObjectMeta), Marks: marksOf(&in.ObjectMeta), Spec: in.Spec}
+	return &HTTPRoute{Meta: metaWithoutResourceVersion(&in.ObjectMeta), Marks: marksOf(&in.ObjectMeta), Spec: in.Spec}
 }
 
 func fromGRPCRoute(in *gatewayv1.GRPCRoute) *GRPCRoute {
-	return &GRPCRoute{Meta: specMeta(&in.ObjectMeta), Marks: marksOf(&in.ObjectMeta), Spec: in.Spec}
+	return &GRPCRoute{Meta: metaWithoutResourceVersion(&in.ObjectMeta), Marks: marksOf(&in.ObjectMeta), Spec: in.Spec}
 }
 
 func fromTLSRoute(in *gatewayv1.TLSRoute) *TLSRoute {
-	return &TLSRoute{Meta: specMeta(&in.ObjectMeta), Marks: marksOf(&in.ObjectMeta), Spec: in.Spec}
+	return &TLSRoute{Meta: metaWithoutResourceVersion(&in.ObjectMeta), Marks: marksOf(&in.ObjectMeta), Spec: in.Spec}
 }
 
 func fromTCPRoute(in *gatewayv1.TCPRoute) *TCPRoute {
-	return &TCPRoute{Meta: specMeta(&in.ObjectMeta), Marks: marksOf(&in.ObjectMeta), Spec: in.Spec}
+	return &TCPRoute{Meta: metaWithoutResourceVersion(&in.ObjectMeta), Marks: marksOf(&in.ObjectMeta), Spec: in.Spec}
 }
 
 func fromUDPRoute(in *gatewayv1.UDPRoute) *UDPRoute {
-	return &UDPRoute{Meta: specMeta(&in.ObjectMeta), Marks: marksOf(&in.ObjectMeta), Spec: in.Spec}
+	return &UDPRoute{Meta: metaWithoutResourceVersion(&in.ObjectMeta), Marks: marksOf(&in.ObjectMeta), Spec: in.Spec}
 }
 
 func fromReferenceGrant(in *gatewayv1.ReferenceGrant) *ReferenceGrant {
-	return &ReferenceGrant{Meta: specMeta(&in.ObjectMeta), Spec: in.Spec}
+	return &ReferenceGrant{Meta: metaWithoutResourceVersion(&in.ObjectMeta), Spec: in.Spec}
 }
 
 func fromBackendTLSPolicy(in *gatewayv1.BackendTLSPolicy) *BackendTLSPolicy {
-	return &BackendTLSPolicy{Meta: specMeta(&in.ObjectMeta), Spec: in.Spec}
+	return &BackendTLSPolicy{Meta: metaWithoutResourceVersion(&in.ObjectMeta), Spec: in.Spec}
 }
 
-// specMeta converts metadata without the resource version. It keeps the generation, which changes only when the spec does.
-func specMeta(in *metav1.ObjectMeta) Meta {
+// metaWithoutResourceVersion converts metadata without the resource version. It keeps the generation, which changes only when the spec does.
+func metaWithoutResourceVersion(in *metav1.ObjectMeta) Meta {
 	m := fromMeta(in)
 	m.ResourceVersion = ""
 	return m

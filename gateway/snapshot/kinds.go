@@ -20,68 +20,68 @@ var kinds = sync.OnceValue(listKinds) //nolint:gochecknoglobals // never changed
 func listKinds() []Kind {
 	basic := []Kind{{
 		Name: "IngressClass", Group: "networking.k8s.io", Version: "v1", Resource: "ingressclasses",
-		Why:  "Which Ingresses are ours: the controller of their IngressClass. IngressClasses belong to no namespace.",
-		List: listOf(infallible(FromIngressClass), func(s *Snapshot) *[]*IngressClass { return &s.IngressClasses }),
+		RBACComment: "Which Ingresses are ours: the controller of their IngressClass. IngressClasses belong to no namespace.",
+		List:        listOf(infallible(FromIngressClass), func(s *Snapshot) *[]*IngressClass { return &s.IngressClasses }),
 	}, {
 		Name: "Ingress", Group: "networking.k8s.io", Version: "v1", Resource: "ingresses", Namespaced: true,
-		Why:  "Hosts, paths and backends.",
-		List: listOf(infallible(FromIngress), func(s *Snapshot) *[]*Ingress { return &s.Ingresses }),
+		RBACComment: "Hosts, paths and backends.",
+		List:        listOf(infallible(FromIngress), func(s *Snapshot) *[]*Ingress { return &s.Ingresses }),
 	}, {
 		Name: "Service", Version: "v1", Resource: "services", Namespaced: true,
-		Why:  "Ports of the backends.",
-		List: listOf(infallible(FromService), func(s *Snapshot) *[]*Service { return &s.Services }),
+		RBACComment: "Ports of the backends.",
+		List:        listOf(infallible(FromService), func(s *Snapshot) *[]*Service { return &s.Services }),
 	}, {
 		Name: "EndpointSlice", Group: "discovery.k8s.io", Version: "v1", Resource: "endpointslices", Namespaced: true,
-		Why:  "Addresses of the pods.",
-		List: newEndpointSliceList(),
+		RBACComment: "Addresses of the pods.",
+		List:        newEndpointSliceList(),
 	}, {
 		Name: "Secret", Version: "v1", Resource: "secrets", Namespaced: true,
-		Selector: "type=kubernetes.io/tls", // keeps other Secrets, such as Helm releases, out of memory
-		Why: "Certificates, keys and passwords. Only those of type kubernetes.io/tls, and of type Opaque those that are named, " +
+		FieldSelector: "type=kubernetes.io/tls", // keeps other Secrets, such as Helm releases, out of memory
+		RBACComment: "Certificates, keys and passwords. Only those of type kubernetes.io/tls, and of type Opaque those that are named, " +
 			"are asked for; RBAC cannot say so.",
 		List: listOf(infallible(FromSecret), func(s *Snapshot) *[]*Secret { return &s.Secrets }),
 	}, {
-		Name: "ConfigMap", Version: "v1", Resource: "configmaps", Namespaced: true, Feature: NamedConfigMaps, ByName: true,
-		Why:  "Headers and FastCGI parameters. Only those that annotations name are asked for; RBAC cannot say so.",
-		List: listOf(infallible(FromConfigMap), func(s *Snapshot) *[]*ConfigMap { return &s.ConfigMaps }),
+		Name: "ConfigMap", Version: "v1", Resource: "configmaps", Namespaced: true, Feature: NamedConfigMaps, WatchedByName: true,
+		RBACComment: "Headers and FastCGI parameters. Only those that annotations name are asked for; RBAC cannot say so.",
+		List:        listOf(infallible(FromConfigMap), func(s *Snapshot) *[]*ConfigMap { return &s.ConfigMaps }),
 	}, {
 		Name: "Node", Version: "v1", Resource: "nodes", Feature: NodeAddresses,
-		Why:  "Addresses and pod networks of the nodes, for routes to pods and for NodePorts.",
-		List: listOf(infallible(FromNode), func(s *Snapshot) *[]*Node { return &s.Nodes }),
+		RBACComment: "Addresses and pod networks of the nodes, for routes to pods and for NodePorts.",
+		List:        listOf(infallible(FromNode), func(s *Snapshot) *[]*Node { return &s.Nodes }),
 	}, {
-		Name: "BlockAffinity", Group: "crd.projectcalico.org", Version: "v1", Resource: "blockaffinities", Custom: true, Feature: PodBlocks,
-		Why:  "With Calico: the pod networks of each node, for routes to pods.",
-		List: listOf(infallible(fromBlockAffinity), func(s *Snapshot) *[]*BlockAffinity { return &s.BlockAffinities }),
+		Name: "BlockAffinity", Group: "crd.projectcalico.org", Version: "v1", Resource: "blockaffinities", IsCustomResource: true, Feature: PodBlocks,
+		RBACComment: "With Calico: the pod networks of each node, for routes to pods.",
+		List:        listOf(infallible(fromBlockAffinity), func(s *Snapshot) *[]*BlockAffinity { return &s.BlockAffinities }),
 	}, {
-		Name: BlockAffinityV3, Group: "projectcalico.org", Version: "v3", Resource: "blockaffinities", Custom: true, Feature: PodBlocks,
+		Name: BlockAffinityV3, Group: "projectcalico.org", Version: "v3", Resource: "blockaffinities", IsCustomResource: true, Feature: PodBlocks,
 		// Calico can serve this API group in two ways. Real CRDs hold the only copy of the data, so they must be read. Calico's aggregated
 		// API server merely mirrors the v1 objects above, and may be down, so it is ignored. Only the CRDs include the resource ipamblocks.
 		RequiredSibling: "ipamblocks",
-		Why:             "With Calico's v3 CRDs: the pod networks of each node, for routes to pods.",
+		RBACComment:     "With Calico's v3 CRDs: the pod networks of each node, for routes to pods.",
 		List:            listOf(infallible(fromBlockAffinity), func(s *Snapshot) *[]*BlockAffinity { return &s.BlockAffinitiesV3 }),
 	}, {
-		Name: "CiliumNode", Group: "cilium.io", Version: "v2", Resource: "ciliumnodes", Custom: true, Feature: PodBlocks,
-		Why:  "With Cilium: the pod networks of each node, for routes to pods.",
-		List: listOf(infallible(fromCiliumNode), func(s *Snapshot) *[]*CiliumNode { return &s.CiliumNodes }),
+		Name: "CiliumNode", Group: "cilium.io", Version: "v2", Resource: "ciliumnodes", IsCustomResource: true, Feature: PodBlocks,
+		RBACComment: "With Cilium: the pod networks of each node, for routes to pods.",
+		List:        listOf(infallible(fromCiliumNode), func(s *Snapshot) *[]*CiliumNode { return &s.CiliumNodes }),
 	}, {
 		Name: "Namespace", Version: "v1", Resource: "namespaces", Feature: NamespaceLabels,
-		Why:  "Labels of namespaces, for address pools and Gateways that select by them.",
-		List: listOf(infallible(fromNamespace), func(s *Snapshot) *[]*Namespace { return &s.Namespaces }),
+		RBACComment: "Labels of namespaces, for address pools and Gateways that select by them.",
+		List:        listOf(infallible(fromNamespace), func(s *Snapshot) *[]*Namespace { return &s.Namespaces }),
 	}, {
-		Name: "IPAddressPool", Group: "metallb.io", Version: "v1beta1", Resource: "ipaddresspools", Namespaced: true, Custom: true,
-		Feature: MetalLBPools,
-		Why:     "The address pools of MetalLB, for Services of type LoadBalancer.",
-		List:    listOf(fromIPAddressPool, func(s *Snapshot) *[]*IPAddressPool { return &s.IPAddressPools }),
+		Name: "IPAddressPool", Group: "metallb.io", Version: "v1beta1", Resource: "ipaddresspools", Namespaced: true, IsCustomResource: true,
+		Feature:     MetalLBPools,
+		RBACComment: "The address pools of MetalLB, for Services of type LoadBalancer.",
+		List:        listOf(fromIPAddressPool, func(s *Snapshot) *[]*IPAddressPool { return &s.IPAddressPools }),
 	}, {
-		Name: "L2Advertisement", Group: "metallb.io", Version: "v1beta1", Resource: "l2advertisements", Namespaced: true, Custom: true,
-		Feature: MetalLBPools,
-		Why:     "Which pools of MetalLB are announced on the local network.",
-		List:    listOf(fromL2Advertisement, func(s *Snapshot) *[]*L2Advertisement { return &s.L2Advertisements }),
+		Name: "L2Advertisement", Group: "metallb.io", Version: "v1beta1", Resource: "l2advertisements", Namespaced: true, IsCustomResource: true,
+		Feature:     MetalLBPools,
+		RBACComment: "Which pools of MetalLB are announced on the local network.",
+		List:        listOf(fromL2Advertisement, func(s *Snapshot) *[]*L2Advertisement { return &s.L2Advertisements }),
 	}, {
-		Name: KindEdgePolicy, Group: PolicyGroup, Version: PolicyVersion, Resource: "edgepolicies", Namespaced: true, Custom: true,
-		Feature: EdgePolicies,
-		Why:     "Authentication, limits, caching and plugins, for the objects that name a policy.",
-		List:    listOf(fromEdgePolicy, func(s *Snapshot) *[]*EdgePolicy { return &s.EdgePolicies }),
+		Name: KindEdgePolicy, Group: PolicyGroup, Version: PolicyVersion, Resource: "edgepolicies", Namespaced: true, IsCustomResource: true,
+		Feature:     EdgePolicies,
+		RBACComment: "Authentication, limits, caching and plugins, for the objects that name a policy.",
+		List:        listOf(fromEdgePolicy, func(s *Snapshot) *[]*EdgePolicy { return &s.EdgePolicies }),
 	}}
 	return slices.Concat(basic, metalLBKinds(), gatewayKinds(), foreignFilterKinds())
 }
@@ -94,22 +94,22 @@ type Kind struct {
 	OlderVersions []string
 	// listsByOlderVersion has a List, by version, for each older version whose fields differ.
 	listsByOlderVersion map[string]List
-	// Custom is true if a CRD defines the kind, so a cluster may lack it. headgate declares its own Go types for such kinds, with only
+	// IsCustomResource is true if a CRD defines the kind, so a cluster may lack it. headgate declares its own Go types for such kinds, with only
 	// the fields that it reads. The exception is Gateway API, whose official types are used.
-	Custom bool
+	IsCustomResource bool
 	// RequiredSibling names another resource of the same group and version. The kind counts as installed only if discovery lists both.
 	RequiredSibling string
-	// Selector is a field selector that limits what is watched; "" means everything.
-	Selector string
+	// FieldSelector is a field selector that limits what is watched; "" means everything.
+	FieldSelector string
 	// Feature makes the kind optional. headgate watches it, and the generated RBAC role allows that, only if the feature is in use.
 	// If the kind cannot be read then, headgate carries on without it, and lists it in Snapshot.UnreadableKinds.
 	// Every new kind needs a Feature, because the RBAC roles of existing installations do not allow reading it.
 	Feature Feature
-	// ByName is true if an object of this kind is watched only while another object references it, as an annotation may name a ConfigMap.
+	// WatchedByName is true if an object of this kind is watched only while another object references it, as an annotation may name a ConfigMap.
 	// Such a kind never appears in Snapshot.UnreadableKinds.
-	ByName bool
-	// Why explains why headgate reads the kind. It is printed as a comment in the generated RBAC roles.
-	Why string
+	WatchedByName bool
+	// RBACComment explains why headgate reads the kind. It is printed as a comment in the generated RBAC roles.
+	RBACComment string
 	// List decodes objects of this kind, and finds and stores them in a Snapshot, for code that does not know their Go type.
 	List
 }

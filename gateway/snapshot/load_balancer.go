@@ -48,8 +48,8 @@ type LoadBalancer struct {
 // AddressStatus holds the addresses in the status of a Service or Gateway.
 type AddressStatus struct {
 	Addresses []netip.Addr `json:"Addresses"`
-	// Direct lists the addresses that kube-proxy intercepts inside the cluster, because their ipMode is not Proxy.
-	Direct []netip.Addr `json:"Direct,omitempty"`
+	// VIPModeAddresses lists the addresses that kube-proxy intercepts inside the cluster, because their ipMode is not Proxy.
+	VIPModeAddresses []netip.Addr `json:"Direct,omitempty"`
 	// LacksIPMode is set if the API server drops the field ipMode, as it does before Kubernetes 1.30.
 	LacksIPMode bool `json:"-"`
 	// HasHostname is set if there is an entry without an address, such as the host name of a cloud's load balancer.
@@ -103,7 +103,7 @@ func fromLoadBalancer(in *corev1.Service) *LoadBalancer {
 		out.Status.Addresses = append(out.Status.Addresses, address)
 		out.Status.LacksIPMode = entry.IPMode == nil
 		if valueOrZero(entry.IPMode) != corev1.LoadBalancerIPModeProxy {
-			out.Status.Direct = append(out.Status.Direct, address)
+			out.Status.VIPModeAddresses = append(out.Status.VIPModeAddresses, address)
 		}
 	}
 	out.Status.WrittenByHeadgate = wroteStatus(in.ManagedFields, "ingress") // the list status.loadBalancer.ingress

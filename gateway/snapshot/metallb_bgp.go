@@ -44,12 +44,12 @@ type BGPAdvertisement struct {
 	Meta
 	PoolSelection
 	// The prefix lengths of the announced routes, such as 24. If they are nil, single addresses are announced.
-	Length4       *int     `json:"Length4"`
-	Length6       *int     `json:"Length6"`
-	LocalPref     uint32   `json:"LocalPref"`
-	Communities   []string `json:"Communities"`
-	Peers         []string `json:"Peers"`
-	NodeSelectors []string `json:"NodeSelectors"`
+	AggregationLengthV4 *int     `json:"Length4"`
+	AggregationLengthV6 *int     `json:"Length6"`
+	LocalPref           uint32   `json:"LocalPref"`
+	Communities         []string `json:"Communities"`
+	Peers               []string `json:"Peers"`
+	NodeSelectors       []string `json:"NodeSelectors"`
 }
 
 // BFDProfile is a metallb.io/v1beta1 BFDProfile, with MetalLB's defaults.
@@ -80,27 +80,27 @@ type Community struct {
 func metalLBKinds() []Kind {
 	kinds := []Kind{{
 		Name: "BGPPeer", Version: "v1beta2", OlderVersions: []string{"v1beta1"}, Resource: "bgppeers",
-		Why:  "The routers to which the BGP pools of MetalLB are announced.",
-		List: listOf(fromBGPPeer, func(s *Snapshot) *[]*BGPPeer { return &s.BGPPeers }),
+		RBACComment: "The routers to which the BGP pools of MetalLB are announced.",
+		List:        listOf(fromBGPPeer, func(s *Snapshot) *[]*BGPPeer { return &s.BGPPeers }),
 	}, {
 		Name: "BGPAdvertisement", Resource: "bgpadvertisements",
-		Why:  "Which pools of MetalLB are announced by BGP.",
-		List: listOf(fromBGPAdvertisement, func(s *Snapshot) *[]*BGPAdvertisement { return &s.BGPAdvertisements }),
+		RBACComment: "Which pools of MetalLB are announced by BGP.",
+		List:        listOf(fromBGPAdvertisement, func(s *Snapshot) *[]*BGPAdvertisement { return &s.BGPAdvertisements }),
 	}, {
 		Name: "BFDProfile", Resource: "bfdprofiles",
-		Why:  "The BFD timers of MetalLB's BGP peers.",
-		List: listOf(infallible(fromBFDProfile), func(s *Snapshot) *[]*BFDProfile { return &s.BFDProfiles }),
+		RBACComment: "The BFD timers of MetalLB's BGP peers.",
+		List:        listOf(infallible(fromBFDProfile), func(s *Snapshot) *[]*BFDProfile { return &s.BFDProfiles }),
 	}, {
 		Name: "Community", Resource: "communities",
-		Why:  "The names of BGP communities in MetalLB's advertisements.",
-		List: listOf(infallible(fromCommunity), func(s *Snapshot) *[]*Community { return &s.Communities }),
+		RBACComment: "The names of BGP communities in MetalLB's advertisements.",
+		List:        listOf(infallible(fromCommunity), func(s *Snapshot) *[]*Community { return &s.Communities }),
 	}}
 	for i := range kinds {
 		k := &kinds[i]
 		k.Group = "metallb.io"
 		k.Version = cmp.Or(k.Version, "v1beta1")
 		k.Namespaced = true
-		k.Custom = true
+		k.IsCustomResource = true
 		k.Feature = MetalLBBGP
 	}
 	return kinds
@@ -155,15 +155,15 @@ func fromBGPPeer(in *rawBGPPeer) (*BGPPeer, error) {
 type rawBGPAdvertisement struct {
 	metav1.ObjectMeta `json:"metadata"`
 	Spec              struct {
-		Pools            []string               `json:"ipAddressPools"`
-		PoolSelectors    []metav1.LabelSelector `json:"ipAddressPoolSelectors"`
-		ServiceSelectors []metav1.LabelSelector `json:"serviceSelectors"`
-		NodeSelectors    []metav1.LabelSelector `json:"nodeSelectors"`
-		Length4          *int                   `json:"aggregationLength"`
-		Length6          *int                   `json:"aggregationLengthV6"`
-		LocalPref        uint32                 `json:"localPref"`
-		Communities      []string               `json:"communities"`
-		Peers            []string               `json:"peers"`
+		Pools               []string               `json:"ipAddressPools"`
+		PoolSelectors       []metav1.LabelSelector `json:"ipAddressPoolSelectors"`
+		ServiceSelectors    []metav1.LabelSelector `json:"serviceSelectors"`
+		NodeSelectors       []metav1.LabelSelector `json:"nodeSelectors"`
+		AggregationLengthV4 *int                   `json:"aggregationLength"`
+		AggregationLengthV6 *int                   `json:"aggregationLengthV6"`
+		LocalPref           uint32                 `json:"localPref"`
+		Communities         []string               `json:"communities"`
+		Peers               []string               `json:"peers"`
 	} `json:"spec"`
 }
 
@@ -175,7 +175,7 @@ func fromBGPAdvertisement(in *rawBGPAdvertisement) (*BGPAdvertisement, error) {
 		return nil, err
 	}
 	return &BGPAdvertisement{
-		Meta: unversioned(fromMeta(&in.ObjectMeta)), PoolSelection: selection, Length4: spec.Length4, Length6: spec.Length6,
+		Meta: unversioned(fromMeta(&in.ObjectMeta)), PoolSelection: selection, AggregationLengthV4: spec.AggregationLengthV4, AggregationLengthV6: spec.AggregationLengthV6,
 		LocalPref: spec.LocalPref, Communities: spec.Communities, Peers: spec.Peers, NodeSelectors: nodes,
 	}, nil
 }

@@ -15,8 +15,8 @@ type Product struct {
 	AnnotationPrefixes []string
 	// Annotations lists the annotations that restrict access, or reference something that may. A trailing "*" is a wildcard.
 	Annotations []string
-	// Snippets lists the annotations that contain nginx directives, which may or may not restrict access.
-	Snippets []string
+	// SnippetAnnotations lists the annotations that contain nginx directives, which may or may not restrict access.
+	SnippetAnnotations []string
 	// WarningAnnotations lists the annotations that hide a route without checking clients, for example by putting it on an internal
 	// load balancer or by redirecting all requests. headgate serves such a route, and only warns about it.
 	WarningAnnotations []string
@@ -35,11 +35,11 @@ type PolicyKind struct {
 	// restricts reports whether an object with this spec may keep clients out. The fields that select its targets, such as targetRefs,
 	// have been removed from the spec.
 	restricts func(spec map[string]any) bool
-	// onServices is set if the product's gateway enforces a policy that targets a Service, so that replacing the gateway loses the
+	// enforcedForServices is set if the product's gateway enforces a policy that targets a Service, so that replacing the gateway loses the
 	// protection. Otherwise such a policy is enforced by a service mesh, which stays in place, and headgate ignores it.
-	onServices bool
-	// onIngresses is set if a target may be an Ingress.
-	onIngresses bool
+	enforcedForServices bool
+	// mayTargetIngress is set if a target may be an Ingress.
+	mayTargetIngress bool
 	// clusterWide is set if the objects belong to no namespace.
 	clusterWide bool
 }
@@ -59,7 +59,7 @@ func ingressControllers() []Product {
 		Annotations: words("allowlist-source-range whitelist-source-range denylist-source-range auth-type auth-secret auth-url " +
 			"auth-tls-secret auth-tls-match-cn enable-modsecurity modsecurity-snippet"),
 		WarningAnnotations: words("permanent-redirect temporal-redirect"),
-		Snippets:           words("configuration-snippet server-snippet"),
+		SnippetAnnotations: words("configuration-snippet server-snippet"),
 	}, {
 		Name: "Kong", AnnotationPrefixes: words("konghq.com/"),
 		Annotations: words("plugins methods headers.* override"), ServiceAnnotations: words("plugins"), Filters: kongFilters(),
@@ -73,7 +73,7 @@ func ingressControllers() []Product {
 		WarningAnnotations: words("router.entrypoints frontend-entry-points"), Filters: traefikFilters(),
 	}, {
 		Name: "NGINX Ingress Controller", AnnotationPrefixes: words("nginx.org/ nginx.com/ appprotect.f5.com/"),
-		Annotations: words("policies basic-auth-secret jwt-key app-protect-enable"), Snippets: words("location-snippets server-snippets"),
+		Annotations: words("policies basic-auth-secret jwt-key app-protect-enable"), SnippetAnnotations: words("location-snippets server-snippets"),
 		Filters: []PolicyKind{
 			{APIVersion: "k8s.nginx.org/v1", Kind: KindNginxPolicy, Resource: "policies", restricts: hasFieldsOtherThan("cache cors rateLimit")},
 		},
@@ -178,7 +178,7 @@ func gatewayControllers() []Product {
 			{
 				APIVersion: "networking.gke.io/v1", Kind: "GCPBackendPolicy", Resource: "gcpbackendpolicies",
 				// The quotes around "iap" (Identity-Aware Proxy) keep it from matching inside a longer word of the JSON.
-				restricts: mentions(`"iap" securitypolicy`), onServices: true,
+				restricts: mentions(`"iap" securitypolicy`), enforcedForServices: true,
 			},
 			kind("networking.gke.io/v1", "GCPAuthzPolicy", "gcpauthzpolicies", alwaysRestricts),
 			kind("networking.gke.io/v1", "GCPTrafficExtension", "gcptrafficextensions", alwaysRestricts),

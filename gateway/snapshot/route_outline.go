@@ -10,8 +10,8 @@ import (
 // Route is a route of any kind of Gateway API.
 type Route interface {
 	Object
-	// Marked returns the route's labels and the annotations that headgate reads.
-	Marked() *Marks
+	// LabelsAndAnnotations returns the route's labels and the annotations that headgate reads.
+	LabelsAndAnnotations() *Marks
 }
 
 // RouteOutline summarizes the parts of a route that affect access control, so that two routes or two versions can be compared. Its

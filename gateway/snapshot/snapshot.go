@@ -89,16 +89,16 @@ type Snapshot struct {
 	ForeignPolicies map[string][]*ForeignPolicy `json:"ForeignPolicies,omitempty"`
 	// Plugins are the Lua plugins that the administrator has installed on this host, sorted by name.
 	Plugins []*Plugin `json:"Plugins,omitempty"`
-	// Unread lists the optional kinds that are needed but cannot be read, sorted by kind.
-	Unread []Unread `json:"Unread"`
+	// UnreadableKinds lists the optional kinds that are needed but cannot be read, sorted by kind.
+	UnreadableKinds []Unread `json:"Unread"`
 	// SecretGrants is set if headgate may read Secrets only in certain namespaces. It is nil if it may read them in all that it serves.
 	SecretGrants *SecretGrants `json:"SecretGrants,omitempty"`
 	// Resolutions holds the DNS results for the ExternalNames of the last build, sorted by name. A missing name has not been looked up yet.
 	Resolutions []*Resolution `json:"Resolutions"`
 	// Providers holds the endpoints and keys of identity providers, sorted by ID.
 	Providers []*Provider `json:"Providers,omitempty"`
-	// Verdicts are the results of active health checks, sorted by upstream and address. An endpoint without a result counts as healthy.
-	Verdicts []Verdict `json:"Verdicts"`
+	// HealthCheckResults are the results of active health checks, sorted by upstream and address. An endpoint without a result counts as healthy.
+	HealthCheckResults []Verdict `json:"Verdicts"`
 	// Faults are inputs that could not be read as objects at all, such as a broken YAML file.
 	Faults []Fault `json:"Faults"`
 	// Classless records which Ingresses without a class are served. The gateway hosts share this record. It may be nil.
@@ -170,8 +170,8 @@ type Ingress struct {
 	// PoliciesWrittenAsLabel is set if headgate.io/policies was written as a label instead of an annotation.
 	PoliciesWrittenAsLabel bool                     `json:"PolicyLabel,omitempty"`
 	Spec                   networkingv1.IngressSpec `json:"Spec"`
-	// Published holds the addresses in status.loadBalancer, so that headgate can tell whether the status needs an update.
-	Published []networkingv1.IngressLoadBalancerIngress `json:"Published"`
+	// StatusAddresses holds the addresses in status.loadBalancer, so that headgate can tell whether the status needs an update.
+	StatusAddresses []networkingv1.IngressLoadBalancerIngress `json:"Published"`
 }
 
 // IngressClass is a networking.k8s.io/v1 IngressClass.
@@ -264,10 +264,10 @@ type ServicePort struct {
 // (slices of type FQDN are left out by the source, with a Fault).
 type EndpointSlice struct {
 	Meta
-	Service   Key            `json:"Service"` // label kubernetes.io/service-name, in the slice's namespace
-	Ports     []EndpointPort `json:"Ports"`
-	Endpoints []Endpoint     `json:"Endpoints"`
-	ByHand    bool           `json:"ByHand"` // not written by Kubernetes' EndpointSlice controller
+	Service           Key            `json:"Service"` // label kubernetes.io/service-name, in the slice's namespace
+	Ports             []EndpointPort `json:"Ports"`
+	Endpoints         []Endpoint     `json:"Endpoints"`
+	ManagedExternally bool           `json:"ByHand"` // not written by Kubernetes' EndpointSlice controller
 }
 
 // EndpointPort is one entry of ports. Name matches the name of the service port ("" for unnamed).
@@ -334,8 +334,8 @@ type Fault struct {
 	Key     Key    `json:"Key"`     // as far as known
 	Message string `json:"Message"` // what is wrong and what to write instead
 	Warning bool   `json:"Warning"` // the input is used nevertheless, for example after converting an old API version
-	// LastGood is set if an earlier version of the input is kept in its place.
-	LastGood bool `json:"LastGood,omitempty"`
+	// KeepsLastGood is set if an earlier version of the input is kept in its place.
+	KeepsLastGood bool `json:"LastGood,omitempty"`
 	// Consequence repeats the last part of Message, which says what is served until the input is fixed. It may be empty.
 	Consequence string `json:"Consequence,omitempty"`
 }

@@ -57,9 +57,9 @@ func (b block) allowOrDeny(d directive) error {
 	}
 	// In ingress-nginx, the annotation allowlist-source-range produces allow and deny rules that decide about every client. Only
 	// a nested block of the snippet can replace them. So drop any other rule. A "remark" is an error value that is only a warning.
-	outsideLocations := b.level <= inPaths // the three outermost levels: http, server, and the top of a configuration-snippet
-	if b.in.HasAllowlist && outsideLocations {
-		return remark("as in ingress-nginx it has no effect, because allowlist-source-range decides first; " +
+	outsideLocations := b.level <= inConfigSnippet // the three outermost levels: http, server, and the top of a configuration-snippet
+	if b.ingress.HasAllowlist && outsideLocations {
+		return warningError("as in ingress-nginx it has no effect, because allowlist-source-range decides first; " +
 			"write the address there or in denylist-source-range")
 	}
 	b.scope.Access = append(b.scope.Access, rule)
@@ -98,7 +98,7 @@ func (b block) limitExcept(d directive) (err error) {
 	label := "methods other than " + strings.Join(b.scope.Methods, ", ")
 	nested := b.nestedBlock(inLimitExcept, &others, label)
 	nested.translateAll(d.Block)
-	b.scope.OtherMethods = others.Access
+	b.scope.OtherMethodsAccess = others.Access
 	return nil
 }
 
@@ -116,15 +116,15 @@ func parseNumber(text string, lowest, highest int) (int, error) {
 	return n, nil
 }
 
-// limitOf starts the limit for a limit_req or limit_conn. It also returns the directive that has defined the named zone, such as
+// newLimitForZone starts the limit for a limit_req or limit_conn. It also returns the directive that has defined the named zone, such as
 // "limit_req_zone $binary_remote_addr zone=api:10m rate=10r/s".
-func (b block) limitOf(d directive, name string) (limit model.Limit, zone directive, err error) {
+func (b block) newLimitForZone(d directive, name string) (limit model.Limit, zone directive, err error) {
 	zone = b.zones[name]
 	if zone.Name != d.Name+"_zone" { // limit_req needs a limit_req_zone, and limit_conn needs a limit_conn_zone
 		return limit, zone, fmt.Errorf("zone %.40q is not defined; write the annotation limit-rps or limit-connections, or add %s_zone",
 			name, d.Name)
 	}
-	if len(b.scope.Rates)+len(b.scope.InFlight) == maxLimits {
+	if len(b.scope.RateLimits)+len(b.scope.ConnectionLimits) == maxLimits {
 		return limit, zone, fmt.Errorf("there are too many limits; write at most %d", maxLimits)
 	}
 	// The key, such as $binary_remote_addr, is the zone's first argument that is not an option.
@@ -143,7 +143,7 @@ var rateOption = regexp.MustCompile(`^((zone|burst|delay)=.+|nodelay)$`)
 
 // limitReq translates a directive such as "limit_req zone=api burst=20 nodelay". The zone has the rate, such as "rate=10r/s".
 func (b block) limitReq(d directive) error {
-	limit, zone, err := b.limitOf(d, optionValue(d.Args, "zone"))
+	limit, zone, err := b.newLimitForZone(d, optionValue(d.Args, "zone"))
 	if err != nil {
 		return err
 	}
@@ -170,21 +170,21 @@ func (b block) limitReq(d directive) error {
 	if slices.Contains(d.Args, "nodelay") {
 		limit.Undelayed = limit.Burst
 	}
-	b.scope.Rates = append(b.scope.Rates, limit)
+	b.scope.RateLimits = append(b.scope.RateLimits, limit)
 	b.summarize("rate limit: %d requests in %d s for each %s, burst %d", limit.Requests, limit.Seconds, limit.Key, limit.Burst)
 	return nil
 }
 
 // limitConn translates a directive such as "limit_conn perip 10", whose arguments are the zone and the number of connections.
 func (b block) limitConn(d directive) error {
-	limit, _, err := b.limitOf(d, d.Args[0])
+	limit, _, err := b.newLimitForZone(d, d.Args[0])
 	if err != nil {
 		return err
 	}
 	if limit.Requests, err = parseNumber(d.Args[1], 1, maxCount); err != nil {
 		return err
 	}
-	b.scope.InFlight = append(b.scope.InFlight, limit)
+	b.scope.ConnectionLimits = append(b.scope.ConnectionLimits, limit)
 	b.summarize("at most %d requests in flight for each %s", limit.Requests, limit.Key)
 	return nil
 }
@@ -197,9 +197,9 @@ func (b block) limitStatus(d directive) error {
 		return harmlessError("the status is not an error; write one from 400 to 599")
 	}
 	if d.Name == "limit_req_status" {
-		b.scope.RateStatus = status
+		b.scope.RateLimitStatus = status
 	} else {
-		b.scope.InFlightStatus = status
+		b.scope.ConnectionLimitStatus = status
 	}
 	b.summarize("status over the limit: %d", status)
 	return nil

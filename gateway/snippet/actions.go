@@ -82,7 +82,7 @@ func (b block) returnDirective(d directive) (err error) {
 	if len(args) == 1 && absoluteURL.MatchString(args[0]) {
 		args = []string{strconv.Itoa(statusFound), args[0]}
 	}
-	action := model.Action{Verb: model.DoAnswer}
+	action := model.Action{Verb: model.DoRespond}
 	if action.Status, err = parseStatus(args[0]); err != nil {
 		return err
 	}
@@ -92,7 +92,7 @@ func (b block) returnDirective(d directive) (err error) {
 	}
 	if isRedirect(action.Status) && action.Value != "" {
 		action.Verb = model.DoRedirect
-		b.summarize("redirect (%d) to %s", action.Status, withoutQuery(args[1]))
+		b.summarize("redirect (%d) to %s", action.Status, urlForSummary(args[1]))
 	} else {
 		b.summarize("answer %d", action.Status)
 	}
@@ -105,15 +105,15 @@ const singlePageAppAdvice = "proxy_intercept_errors on; error_page 404 =200 /ind
 // tryFiles validates a directive such as "try_files $uri =404". As in ingress-nginx, no file ever exists, so the result is always the
 // last argument. Only an error status is supported there. No action is added here, because translateLocation adds that response.
 func (b block) tryFiles(d directive) error {
-	if b.level != inLocation || statusWithoutFiles(d) == 0 {
+	if b.level != inLocation || tryFilesStatus(d) == 0 {
 		return errors.New(`the gateway has no files; for a single-page application write "` + singlePageAppAdvice + `"`)
 	}
-	b.summarize("answer %d, because there are no files", statusWithoutFiles(d))
+	b.summarize("answer %d, because there are no files", tryFilesStatus(d))
 	return nil
 }
 
-// statusWithoutFiles returns the error status at the end of a try_files, such as 404 for "=404". It returns 0 for anything else.
-func statusWithoutFiles(d directive) int {
+// tryFilesStatus returns the error status at the end of a try_files, such as 404 for "=404". It returns 0 for anything else.
+func tryFilesStatus(d directive) int {
 	if d.Name != "try_files" || len(d.Args) == 0 {
 		return 0
 	}
@@ -124,8 +124,8 @@ func statusWithoutFiles(d directive) int {
 	return 0
 }
 
-// withoutQuery prepares a URL for the summary by removing the parts that may be secret.
-func withoutQuery(target string) string {
+// urlForSummary prepares a URL for the summary by removing the parts that may be secret.
+func urlForSummary(target string) string {
 	path, _, _ := strings.Cut(target, "?")
 	return redact.URL(path)
 }
@@ -150,7 +150,7 @@ func (b block) rewrite(d directive) error {
 	}
 	b.addAction(action)
 	if action.Status != 0 {
-		b.summarize("redirect (%d) %s to %s", action.Status, d.Args[0], withoutQuery(path))
+		b.summarize("redirect (%d) %s to %s", action.Status, d.Args[0], urlForSummary(path))
 	} else {
 		b.summarize("rewrite %s to %s", d.Args[0], path)
 	}
@@ -169,7 +169,7 @@ func (b block) applyRewriteFlag(action *model.Action, flag string) error {
 	default:
 		// The headgate.io annotations are translated like snippets. Only they may give a redirect status, such as 308, as the flag.
 		action.Status, _ = strconv.Atoi(flag)
-		if !b.src.typed || !isRedirect(action.Status) {
+		if !b.currentSource.isHeadgateAnnotation || !isRedirect(action.Status) {
 			return fmt.Errorf("%.20q is not a flag; write last, break, redirect or permanent", flag)
 		}
 	}
@@ -209,7 +209,7 @@ func (b block) ifDirective(d directive) error {
 	// At the server level, an "if" may change headers or the backend's path only if it also sends the response.
 	thenScope := action.Then
 	changesResponseHeaders := len(thenScope.Add) > 0 || len(thenScope.Set) > 0 || thenScope.Expires != ""
-	changesRequestHeaders := len(thenScope.Input) > 0
+	changesRequestHeaders := len(thenScope.InputHeaders) > 0
 	changesBackendPath := thenScope.Target != ""
 	changesHeadersOrPath := changesResponseHeaders || changesRequestHeaders || changesBackendPath
 	sendsResponse := slices.ContainsFunc(d.Block, named("return"))
@@ -296,7 +296,7 @@ func (b block) errorPage(d directive) (err error) {
 	}
 	b.scope.ErrorPages = append(b.scope.ErrorPages, rule)
 	b.ErrorPageStatuses = append(b.ErrorPageStatuses, rule.Statuses...)
-	b.summarize("error page for %s: %s", strings.Join(statuses, ", "), withoutQuery(target))
+	b.summarize("error page for %s: %s", strings.Join(statuses, ", "), urlForSummary(target))
 	return nil
 }
 
@@ -319,7 +319,7 @@ func (b block) proxyPass(d directive) (err error) {
 	b.scope.Target, err = b.parseTemplate(path)
 	if b.scope.Target != "" {
 		b.Rules.Routes = true // the snippet affects routing
-		b.summarize("ask the backend for %s", withoutQuery(path))
+		b.summarize("ask the backend for %s", urlForSummary(path))
 	}
 	return err
 }

@@ -16,13 +16,13 @@ type level uint8
 const (
 	inHTTP level = 1 << iota
 	inServer
-	inPaths // the top level of the annotation configuration-snippet, which applies to the Ingress's own paths
+	inConfigSnippet // the top level of the annotation configuration-snippet, which applies to the Ingress's own paths
 	inLocation
 	inIf
 	inLimitExcept
 
-	inBlocks = inHTTP | inServer | inPaths | inLocation
-	inScript = inServer | inPaths | inLocation | inIf // where set, return and rewrite are allowed
+	inBlocks = inHTTP | inServer | inConfigSnippet | inLocation
+	inScript = inServer | inConfigSnippet | inLocation | inIf // where set, return and rewrite are allowed
 	anywhere = inBlocks | inIf
 )
 
@@ -65,14 +65,14 @@ func describeDirective(d directive, known bool) string { //nolint:revive // flag
 
 // recordFailure records that a directive could not be translated, with the facts that decide later whether the route must fail closed.
 func (b block) recordFailure(d directive, err error) {
-	if !b.src.typed {
-		_, known := b.kinds[d.Name]
+	if !b.currentSource.isHeadgateAnnotation {
+		_, known := b.directiveKinds[d.Name]
 		err = fmt.Errorf("line %d: %s: %w", d.Line, describeDirective(d, known), err)
 	}
 	// Other snippets may depend on a directive that sets variables, the client IP or the path.
 	affectsOtherSnippets := strings.HasPrefix(d.Name, "set") || strings.HasPrefix(d.Name, "real_ip") || d.Name == "if" || d.Name == "rewrite"
 	b.failures = append(b.failures, failure{
-		src: b.src, err: err, affectsOtherSnippets: affectsOtherSnippets, dispensable: b.canDropDirective(d, err),
+		src: b.currentSource, err: err, affectsOtherSnippets: affectsOtherSnippets, safeToDrop: b.canDropDirective(d, err),
 	})
 }
 
@@ -82,7 +82,7 @@ func (b block) canDropDirective(d directive, err error) bool {
 	if !errors.As(err, new(harmlessError)) {
 		return false
 	}
-	if b.src.global { // The administrator's snippet is spared the further checks.
+	if b.currentSource.global { // The administrator's snippet is spared the further checks.
 		return true
 	}
 	return b.containsNoOtherDirective(d) && !mayRejectClients(d)
@@ -92,21 +92,21 @@ func (b block) canDropDirective(d directive, err error) bool {
 // block, or in its arguments if a semicolon is missing.
 func (b block) containsNoOtherDirective(d directive) bool {
 	return !d.HasBlock && !slices.ContainsFunc(d.Args, func(arg string) bool {
-		_, known := b.kinds[arg]
+		_, known := b.directiveKinds[arg]
 		return known || accessDirective.MatchString(arg)
 	})
 }
 
 func (b block) translate(d directive) error {
 	// Detect a missing semicolon that has turned an access rule into arguments, as in "add_header A b deny all;".
-	if name := swallowedDirective(d); name != "" && !b.src.typed {
+	if name := swallowedDirective(d); name != "" && !b.currentSource.isHeadgateAnnotation {
 		return fmt.Errorf(`its arguments run into %q; add the missing ";"`, name)
 	}
 	// Ignore oauth2-proxy's recommended Lua code for split cookies, because headgate forwards those cookies anyway.
-	if passesSplitCookie(d) {
+	if isSplitCookieWorkaround(d) {
 		return nil
 	}
-	spec, known := b.kinds[d.Name]
+	spec, known := b.directiveKinds[d.Name]
 	if !known {
 		return explainUnsupported(d)
 	}
@@ -127,8 +127,8 @@ func (b block) summarize(format string, args ...any) {
 }
 
 func (b block) summaryLine(text string) string {
-	name := b.src.name
-	if b.src.global {
+	name := b.currentSource.name
+	if b.currentSource.global {
 		name = "global " + name
 	}
 	line := fmt.Sprintf("%s: %.120s%.160s", name, b.summaryPrefix, text)
@@ -159,19 +159,19 @@ func (b block) translateLocation(d directive) error {
 	inner.translateAll(d.Block)
 	b.Rules.Routes = true
 	// If part of a location cannot be translated, its requests go to the backend, as if the location did not exist.
-	isError := func(f failure) bool { return !errors.As(f.err, new(remark)) }
+	isError := func(f failure) bool { return !errors.As(f.err, new(warningError)) }
 	incomplete := slices.ContainsFunc(b.failures[failuresBefore:], isError)
 	wantsBackend := incomplete || slices.ContainsFunc(d.Block, expectsBackend)
 	isNamed := loc.Match == "@" // as in "location @fallback"
-	loc.Proxies = wantsBackend && !isNamed && !respondsToAll(d.Block)
+	loc.HasProxyPass = wantsBackend && !isNamed && !respondsToAll(d.Block)
 	inner.respondForTryFiles(&loc, d.Block)
 	b.scope.Locations = append(b.scope.Locations, loc)
 	switch {
 	case b.isOutsideIngress(loc):
-		return remark("it lies outside the paths of this Ingress, and a snippet affects only those, " +
+		return warningError("it lies outside the paths of this Ingress, and a snippet affects only those, " +
 			"or for the oldest Ingress of a host also what no rule matches; add the path, or move the location to the Ingress that has it")
-	case loc.Proxies && !incomplete && !slices.ContainsFunc(d.Block, named("proxy_pass")):
-		return remark(`the backend gets the requests that it admits, while ingress-nginx answers 404; ` +
+	case loc.HasProxyPass && !incomplete && !slices.ContainsFunc(d.Block, named("proxy_pass")):
+		return warningError(`the backend gets the requests that it admits, while ingress-nginx answers 404; ` +
 			`add "proxy_pass http://upstream_balancer;" or "return 404;" to say which is meant`)
 	}
 	return nil
@@ -181,15 +181,15 @@ func (b block) translateLocation(d directive) error {
 // responds with its final status, and the backend gets no request.
 func (b block) respondForTryFiles(loc *model.Location, directives []directive) {
 	for _, d := range directives {
-		status := statusWithoutFiles(d)
+		status := tryFilesStatus(d)
 		if status == 0 { // d is not such a try_files.
 			continue
 		}
-		loc.Proxies = false
+		loc.HasProxyPass = false
 		// An ordinary location without a backend responds with 404 anyway, after it has applied its allow and deny rules.
 		isNamed := loc.Match == "@"
 		if status != statusNotFound || isNamed {
-			b.addAction(model.Action{Verb: model.DoAnswer, Status: status})
+			b.addAction(model.Action{Verb: model.DoRespond, Status: status})
 		}
 	}
 }
@@ -220,11 +220,11 @@ func (b block) isOutsideIngress(loc model.Location) bool {
 	if loc.Match == "~" || loc.Match == "@" || loc.Internal {
 		return false
 	}
-	if b.in.Paths == nil { // a path of the Ingress is a regular expression
+	if b.ingress.Paths == nil { // a path of the Ingress is a regular expression
 		return false
 	}
 	coversLocation := func(path string) bool { return strings.HasPrefix(loc.Path, strings.TrimSuffix(path, "/")) }
-	return !slices.ContainsFunc(b.in.Paths, coversLocation)
+	return !slices.ContainsFunc(b.ingress.Paths, coversLocation)
 }
 
 // parseLocationMatch parses the arguments of a location, such as ["=", "/health"], into the modifier (Match) and the Path.

@@ -38,7 +38,7 @@ func skipDirective(block, directive) error { return nil }
 //   - inBlocks: http, server, inConfigSnippet and location
 //   - inScript: server, inConfigSnippet, location and if, where nginx allows set, return and rewrite
 func requestKinds() []directiveKind {
-	const inLocations = inPaths | inLocation
+	const inLocations = inConfigSnippet | inLocation
 	return []directiveKind{
 		{
 			names: "if", usage: "(CONDITION) { … }", minArgs: 1, maxArgs: 5, levels: inServer | inLocations, translate: block.ifDirective,
@@ -173,8 +173,8 @@ func responseKinds() []directiveKind {
 		flag("gzip_vary", "Vary with compression", func(b block, v model.Toggle) { b.Tuning.GzipVary = v }),
 		flag("sub_filter_once", "replace only once", func(b block, v model.Toggle) { b.Tuning.ReplaceAll = v == model.ToggleOff }),
 		flag("sub_filter_last_modified", "keep Last-Modified", func(b block, v model.Toggle) { b.Tuning.KeepLastModified = v == model.ToggleOn }),
-		flag("proxy_intercept_errors", "error pages for the backend's errors", func(b block, v model.Toggle) { b.Intercept = v }),
-		flag("absolute_redirect", "absolute redirects", func(b block, v model.Toggle) { b.program.Relative = v == model.ToggleOff }),
+		flag("proxy_intercept_errors", "error pages for the backend's errors", func(b block, v model.Toggle) { b.InterceptBackendErrors = v }),
+		flag("absolute_redirect", "absolute redirects", func(b block, v model.Toggle) { b.program.RelativeRedirects = v == model.ToggleOff }),
 	}
 }
 

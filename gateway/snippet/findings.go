@@ -16,10 +16,10 @@ type harmlessError string
 
 func (h harmlessError) Error() string { return string(h) }
 
-// remark is a warning about a directive that is translated, but may not behave as its author expects.
-type remark string
+// warningError is a warning about a directive that is translated, but may not behave as its author expects.
+type warningError string
 
-func (r remark) Error() string { return string(r) }
+func (r warningError) Error() string { return string(r) }
 
 // failure is a directive, or a whole snippet, that could not be translated as written.
 type failure struct {
@@ -27,8 +27,8 @@ type failure struct {
 	err error
 	// affectsOtherSnippets is set if other snippets may depend on the directive: it sets variables or the path.
 	affectsOtherSnippets bool
-	// dispensable is set if dropping the directive cannot let any additional client in.
-	dispensable bool
+	// safeToDrop is set if dropping the directive cannot let any additional client in.
+	safeToDrop bool
 }
 
 const (
@@ -55,15 +55,15 @@ func (x *translation) findingFor(failed failure) Finding {
 	f := Finding{Source: src.name, Global: src.global, Message: failed.err.Error(), Cause: failed.err.Error()}
 	// A failure can also weaken another snippet of the Ingress. For example, server-snippet sets $blocked, and configuration-snippet
 	// returns 403 if $blocked is set.
-	anySnippetRestrictsAccess := x.Rules.Restricts
-	mayAffectAccess := src.restricts || (failed.affectsOtherSnippets && anySnippetRestrictsAccess)
+	anySnippetRestrictsAccess := x.Rules.RestrictsAccess
+	mayAffectAccess := src.mayRestrictAccess || (failed.affectsOtherSnippets && anySnippetRestrictsAccess)
 	switch {
-	case errors.As(failed.err, new(remark)):
+	case errors.As(failed.err, new(warningError)):
 		f.IsWarning = true
-	case src.typed: // a headgate.io annotation, not a snippet
+	case src.isHeadgateAnnotation: // a headgate.io annotation, not a snippet
 		f.Invalid = true // the last good version of the Ingress is served instead
-		f.FailsClosed = src.restricts
-	case mayAffectAccess && !failed.dispensable:
+		f.FailsClosed = src.mayRestrictAccess
+	case mayAffectAccess && !failed.safeToDrop:
 		f.FailsClosed = true
 		f.Message += failClosedSuffix
 	default:
@@ -72,15 +72,15 @@ func (x *translation) findingFor(failed failure) Finding {
 	return f
 }
 
-// ignoreSnippet is called for each source while snippets are turned off. For a snippet, it adds a Finding and returns true.
+// reportIfDisabled is called for each source while snippets are turned off. For a snippet, it adds a Finding and returns true.
 // For a headgate.io annotation, which still applies, it returns false.
-func (x *translation) ignoreSnippet(s source) bool {
-	if s.typed {
+func (x *translation) reportIfDisabled(s source) bool {
+	if s.isHeadgateAnnotation {
 		return false
 	}
 	const off = "snippets are turned off (snippets: ignore, or allow-snippet-annotations); write annotations instead"
 	f := Finding{Source: s.name, Message: off + servedWithoutSuffix, Cause: off}
-	if s.restricts {
+	if s.mayRestrictAccess {
 		f.FailsClosed = true
 		f.Message = off + failClosedSuffix
 	}
@@ -111,7 +111,7 @@ func mayRejectClients(d directive) bool {
 	switch {
 	case d.Name == "server", d.Name == "map", d.Name == "geo":
 		return false // Whatever these blocks contain, it is not an access rule for the Ingress's paths.
-	case passesSplitCookie(d):
+	case isSplitCookieWorkaround(d):
 		return false
 	case strings.EqualFold(d.Name, "return"):
 		// A return restricts access unless it is clearly a success or a redirect.
@@ -123,7 +123,7 @@ func mayRejectClients(d directive) bool {
 	case strings.Contains(d.Lua, "ngx.exit"): // Lua code can end the request
 		return true
 	}
-	name := strings.TrimFunc(d.Name, notASCII)
+	name := strings.TrimFunc(d.Name, isNotVisibleASCII)
 	turnedOff := slices.Equal(d.Args, []string{"off"})
 	if accessDirective.MatchString(name) && !turnedOff {
 		return true
@@ -140,8 +140,8 @@ func divertsSomeClients(d directive) bool {
 	return slices.ContainsFunc(d.Block, diverts)
 }
 
-// notASCII finds invisible or typographic characters that were pasted in around a name.
-func notASCII(r rune) bool { return r <= ' ' || r > '~' }
+// isNotVisibleASCII finds invisible or typographic characters that were pasted in around a name.
+func isNotVisibleASCII(r rune) bool { return r <= ' ' || r > '~' }
 
 // diverts reports whether a directive keeps a request from its normal destination. "return 204" does not count, because it is
 // the usual response to a CORS preflight.
@@ -186,9 +186,9 @@ func swallowedDirective(d directive) string {
 var splitCookie = regexp.MustCompile(
 	`^(ifngx\.var\.\w+~=""thenngx\.header\["Set-Cookie"\]="[\w-]+="\.\.ngx\.var\.\w+\.\.ngx\.var\.auth_cookie:match\("\(;\.\*\)"\)end)+$`)
 
-// passesSplitCookie recognizes the Lua code that oauth2-proxy's documentation recommends for session cookies that are split into
+// isSplitCookieWorkaround recognizes the Lua code that oauth2-proxy's documentation recommends for session cookies that are split into
 // parts. It can be ignored, because headgate passes on all cookies from auth-url anyway.
-func passesSplitCookie(d directive) bool {
+func isSplitCookieWorkaround(d directive) bool {
 	if d.Name != "access_by_lua_block" {
 		return false
 	}

@@ -32,14 +32,14 @@ func (x *translation) recordForgeableHeader(variable string) {
 	}
 	// A failure whose error is a remark is only a warning: the directive is still translated.
 	x.forgeryWarningsByHeader[name] = failure{
-		src: x.src, err: remark(fmt.Sprintf("line %d: directive %q reads the header %s, which clients can forge or leave out; "+
+		src: x.currentSource, err: warningError(fmt.Sprintf("line %d: directive %q reads the header %s, which clients can forge or leave out; "+
 			"restrict access by $remote_addr, $host or auth-url instead", x.currentDirective.Line, x.currentDirective.Name, name)),
 	}
 }
 
-// reportForgeable adds the recorded warnings to the result, but only if the snippet restricts access.
-func (x *translation) reportForgeable() {
-	if !x.Rules.Restricts {
+// reportForgeableHeaders adds the recorded warnings to the result, but only if the snippet restricts access.
+func (x *translation) reportForgeableHeaders() {
+	if !x.Rules.RestrictsAccess {
 		return
 	}
 	for _, name := range slices.Sorted(maps.Keys(x.forgeryWarningsByHeader)) {

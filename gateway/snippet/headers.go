@@ -63,7 +63,7 @@ func (b block) addBackendHeaderRule(rule model.HeaderRule) {
 	if rule.Variable != "" {
 		b.Tuning.Headers = true // makes nginx.conf read these headers from the variables
 	}
-	b.scope.Send = append(b.scope.Send, rule)
+	b.scope.ProxyHeaders = append(b.scope.ProxyHeaders, rule)
 	b.summarizeRequestRule(rule)
 }
 
@@ -75,7 +75,7 @@ func (b block) addClientHeaderRule(rule model.HeaderRule) {
 		b.addBackendHeaderRule(rule) // nginx.conf would overwrite a value that is set this early.
 		return
 	}
-	b.scope.Input = append(b.scope.Input, rule)
+	b.scope.InputHeaders = append(b.scope.InputHeaders, rule)
 	b.summarizeRequestRule(rule)
 }
 
@@ -92,16 +92,16 @@ func (b block) summarizeRequestRule(rule model.HeaderRule) {
 func (b block) proxySetHeader(d directive) error {
 	// In a snippet (unlike in a headgate.io annotation), skip a header that the gateway sends anyway. Also skip the
 	// directive for the other protocol, such as proxy_set_header for a gRPC backend.
-	if !b.src.typed {
+	if !b.currentSource.isHeadgateAnnotation {
 		forGRPC := d.Name == "grpc_set_header"
 		redundant := redundantHeader.MatchString(strings.Join(d.Args, " "))
-		if redundant || forGRPC != b.in.GRPC {
+		if redundant || forGRPC != b.ingress.GRPC {
 			return nil
 		}
 	}
-	atHTTPOrServerLevel := b.level < inPaths
+	atHTTPOrServerLevel := b.level < inConfigSnippet
 	if atHTTPOrServerLevel {
-		return remark("as in ingress-nginx it has no effect here; move it to configuration-snippet")
+		return warningError("as in ingress-nginx it has no effect here; move it to configuration-snippet")
 	}
 	rule, err := b.headerRule(d.Args[0], d.Args[1])
 	if err == nil {
@@ -242,7 +242,7 @@ func (b block) hideHeader(d directive) error {
 	}
 	rule, err := b.headerRule(d.Args[0], "")
 	if err == nil {
-		b.scope.Hide = append(b.scope.Hide, rule.Name)
+		b.scope.HideHeaders = append(b.scope.HideHeaders, rule.Name)
 		b.summarize("hide the backend's header %s", rule.Name)
 	}
 	return err

@@ -70,30 +70,30 @@ func parseModSecurity(text string) []directive {
 // readModSecurity translates modsecurity-snippet. Its lines are independent of each other, so the paths fail closed only if an
 // untranslated line could have blocked requests.
 func (x *translation) readModSecurity() {
-	if strings.TrimSpace(x.in.ModSecurity) == "" {
+	if strings.TrimSpace(x.ingress.ModSecurity) == "" {
 		return
 	}
-	x.src = &source{name: ModSecurity}
+	x.currentSource = &source{name: ModSecurity}
 	x.failures = nil
 	summaryLenBefore := len(x.Rules.Summary)
 	// Translate the snippet even if it will not be used, because the result tells whether the paths are safe without it.
 	x.translateModSecurityText()
 	// Protection is lost only if the engine would block requests, and a line that is not harmless could not be translated.
-	engineBlocks := x.Engine != "off" && x.Engine != "detectiononly"
+	engineBlocks := x.ModSecurityEngine != "off" && x.ModSecurityEngine != "detectiononly"
 	isSerious := func(f failure) bool { return !errors.As(f.err, new(harmlessError)) }
-	x.src.restricts = engineBlocks && slices.ContainsFunc(x.failures, isSerious)
+	x.currentSource.mayRestrictAccess = engineBlocks && slices.ContainsFunc(x.failures, isSerious)
 
-	modSecurityEnabled := x.in.Firewall
+	modSecurityEnabled := x.ingress.ModSecurityEnabled
 	switch {
-	case x.in.SnippetsDisabled:
+	case x.ingress.SnippetsDisabled:
 		// The whole snippet is ignored. If it has "SecRuleEngine On", that protection is lost too, and the paths fail closed.
-		turnsEngineOn := modSecurityEnabled && x.Engine == "on"
-		x.ignoreSnippet(source{name: ModSecurity, restricts: x.src.restricts || turnsEngineOn})
+		turnsEngineOn := modSecurityEnabled && x.ModSecurityEngine == "on"
+		x.reportIfDisabled(source{name: ModSecurity, mayRestrictAccess: x.currentSource.mayRestrictAccess || turnsEngineOn})
 		x.discardModSecurityResults(summaryLenBefore)
 	case !modSecurityEnabled:
-		if x.Engine != "off" {
-			warning := remark(`ModSecurity is off; add the annotation enable-modsecurity: "true"`)
-			x.failures = append(x.failures, failure{src: x.src, err: warning})
+		if x.ModSecurityEngine != "off" {
+			warning := warningError(`ModSecurity is off; add the annotation enable-modsecurity: "true"`)
+			x.failures = append(x.failures, failure{src: x.currentSource, err: warning})
 		}
 		x.reportFailures()
 		x.discardModSecurityResults(summaryLenBefore)
@@ -104,12 +104,12 @@ func (x *translation) readModSecurity() {
 
 // translateModSecurityText translates each directive of the snippet, and collects the errors in x.failures.
 func (x *translation) translateModSecurityText() {
-	if err := checkText(x.in.ModSecurity); err != nil {
-		x.failures = []failure{{src: x.src, err: err}}
+	if err := checkText(x.ingress.ModSecurity); err != nil {
+		x.failures = []failure{{src: x.currentSource, err: err}}
 		return
 	}
 	b := block{translation: x}
-	for _, d := range parseModSecurity(x.in.ModSecurity) {
+	for _, d := range parseModSecurity(x.ingress.ModSecurity) {
 		if err := b.translateSecDirective(d); err != nil {
 			b.recordFailure(d, err)
 		}
@@ -118,7 +118,7 @@ func (x *translation) translateModSecurityText() {
 
 // discardModSecurityResults undoes translateModSecurityText, and cuts the summary back to its earlier length.
 func (x *translation) discardModSecurityResults(summaryLen int) {
-	x.Engine = ""
+	x.ModSecurityEngine = ""
 	x.CoreRules = false
 	x.Tuning.SkippedRules = ""
 	x.Rules.Summary = x.Rules.Summary[:summaryLen]
@@ -143,7 +143,7 @@ func (b block) translateSecDirective(d directive) error {
 	value := strings.Trim(strings.Join(d.Args, " "), `"'`)
 	switch {
 	case name == "secruleengine" && slices.Contains([]string{"on", "off", "detectiononly"}, value):
-		b.Engine = value
+		b.ModSecurityEngine = value
 		b.summarize("rule engine: %s", value)
 		return nil
 	case name == "secruleremovebyid":

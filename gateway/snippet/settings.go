@@ -66,13 +66,13 @@ func routeWide(translateDirective translateFunc) translateFunc {
 
 // addSetting records a directive as if the equivalent annotation had been set. The caller of Translate parses the value.
 func (b block) addSetting(d directive, annotation, value, title string) {
-	if strings.HasPrefix(d.Name, "grpc_") && !b.in.GRPC { // The grpc_* directives affect only gRPC backends.
+	if strings.HasPrefix(d.Name, "grpc_") && !b.ingress.GRPC { // The grpc_* directives affect only gRPC backends.
 		return
 	}
 	// If an Ingress's own snippet restricts access, its settings are Required: an invalid value makes the paths fail closed.
 	b.Settings = append(b.Settings, Setting{
-		Source: b.src.name, Global: b.src.global, Directive: d.Name, Annotation: annotation, Value: value,
-		Summary: b.summaryLine(title + ": " + strings.Join(d.Args, " ")), Required: b.src.restricts && !b.src.global,
+		Source: b.currentSource.name, Global: b.currentSource.global, Directive: d.Name, Annotation: annotation, Value: value,
+		Summary: b.summaryLine(title + ": " + strings.Join(d.Args, " ")), FailClosedIfInvalid: b.currentSource.mayRestrictAccess && !b.currentSource.global,
 	})
 }
 
@@ -122,7 +122,7 @@ func (b block) annotationValue(d directive, annotation string) (string, error) {
 		conditions := strings.Fields("error timeout " + args)
 		slices.Sort(conditions)
 		return strings.Join(slices.Compact(conditions), " "), nil
-	case annotation == "proxy-ssl-verify" && (args != "on" || !b.in.HasProxySSLSecret):
+	case annotation == "proxy-ssl-verify" && (args != "on" || !b.ingress.HasProxySSLSecret):
 		return "", errors.New(`it needs "on" and certificate authorities; name their Secret in the annotation proxy-ssl-secret`)
 	case annotation == "satisfy" && args != "any" && args != "all":
 		return "", errors.New("the value is wrong; write any or all")

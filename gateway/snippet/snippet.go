@@ -48,12 +48,12 @@ type Ingress struct {
 	// Paths lists the paths of the Ingress, or is nil if any of them is a regular expression.
 	Paths []string
 	// These flags describe the other annotations of the Ingress.
-	GRPC              bool // the backend speaks gRPC
-	HasAuthURL        bool
-	HasAllowlist      bool // it has an IP allow-list
-	ErrorPages        bool // it has custom error pages
-	HasProxySSLSecret bool
-	Firewall          bool // enable-modsecurity is set
+	GRPC               bool // the backend speaks gRPC
+	HasAuthURL         bool
+	HasAllowlist       bool // it has an IP allow-list
+	HasErrorPages      bool // it has custom error pages
+	HasProxySSLSecret  bool
+	ModSecurityEnabled bool // enable-modsecurity is set
 }
 
 // Finding reports a part of a snippet that is not served as written.
@@ -77,34 +77,34 @@ type Setting struct {
 	Annotation, Value string // the equivalent annotation, such as proxy-read-timeout, and its value
 	// Summary is the setting's line in the human-readable summary of the rules.
 	Summary string
-	// Required means that the paths must respond with 503 if the value is invalid.
-	Required bool
+	// FailClosedIfInvalid means that the paths must respond with 503 if the value is invalid.
+	FailClosedIfInvalid bool
 }
 
 // Result is the translation of the snippets of one Ingress.
 type Result struct {
-	// MaySelectClients is set if the Ingress's own rules may admit only certain clients, on all its paths, as with "allow 10.0.0.0/8;
+	// MayAdmitOnlySomeClients is set if the Ingress's own rules may admit only certain clients, on all its paths, as with "allow 10.0.0.0/8;
 	// deny all;". That is stronger protection than rules that only block some locations, methods or user agents.
-	MaySelectClients bool
+	MayAdmitOnlySomeClients bool
 
 	Rules    model.Rules
 	Tuning   model.Tuning // proxy settings that have no equivalent annotation, such as compression
 	Settings []Setting
 	// ErrorPageStatuses lists the statuses that have an error_page.
 	ErrorPageStatuses []int
-	// Intercept is proxy_intercept_errors: whether the backend's errors get these pages too.
-	Intercept model.Toggle
+	// InterceptBackendErrors is proxy_intercept_errors: whether the backend's errors get these pages too.
+	InterceptBackendErrors model.Toggle
 	// AuthHeaders lists the headers of the auth-url response that auth_request_set reads.
 	AuthHeaders []string
 	// Patterns maps each regular expression to the name of its snippet, or to "" for a global snippet. They use PCRE syntax, so only
 	// nginx can validate them.
 	Patterns map[string]string
-	// HostWide is set if server-snippet restricts access. In ingress-nginx, such a restriction applied to the whole hostname.
-	HostWide bool
-	// Engine is the value of ModSecurity's SecRuleEngine in lower case, such as "detectiononly", or "".
-	Engine    string
-	CoreRules bool // whether the OWASP Core Rule Set is enabled
-	Findings  []Finding
+	// RestrictsWholeHost is set if server-snippet restricts access. In ingress-nginx, such a restriction applied to the whole hostname.
+	RestrictsWholeHost bool
+	// ModSecurityEngine is the value of ModSecurity's SecRuleEngine in lower case, such as "detectiononly", or "".
+	ModSecurityEngine string
+	CoreRules         bool // whether the OWASP Core Rule Set is enabled
+	Findings          []Finding
 }
 
 // Global holds the administrator's snippets, which apply to every Ingress.
@@ -137,7 +137,7 @@ func NewTranslator(g Global) *Translator {
 	sources := []source{
 		parse("http-snippet", g.HTTP, inHTTP).asGlobal(),
 		parse(Server, g.Server, inServer).asGlobal(),
-		parse("location-snippet", g.Location, inPaths).asGlobal(),
+		parse("location-snippet", g.Location, inConfigSnippet).asGlobal(),
 	}
 	return &Translator{global: slices.DeleteFunc(sources, source.empty)}
 }
@@ -150,7 +150,7 @@ func (t *Translator) Translate(in Ingress) *Result {
 	if !hasSnippet && len(ingressSources) == 0 && len(t.global) == 0 {
 		return nil
 	}
-	ingressSources = append(ingressSources, parse(Server, in.Server, inServer), parse(Configuration, in.Configuration, inPaths))
+	ingressSources = append(ingressSources, parse(Server, in.Server, inServer), parse(Configuration, in.Configuration, inConfigSnippet))
 	r := t.translate(in, slices.DeleteFunc(ingressSources, source.empty))
 	r.Findings = slices.DeleteFunc(r.Findings, func(f Finding) bool { return f.Global && !f.FailsClosed })
 	return r
@@ -158,13 +158,13 @@ func (t *Translator) Translate(in Ingress) *Result {
 
 // source is one snippet or typed annotation.
 type source struct {
-	name       string
-	global     bool  // it was written by the administrator
-	typed      bool  // it is a headgate.io annotation
-	level      level // the nginx context: http, server, or the Ingress's paths
-	directives []directive
-	err        error // the syntax error, if any
-	restricts  bool  // it may restrict access
+	name                 string
+	global               bool  // it was written by the administrator
+	isHeadgateAnnotation bool  // it is a headgate.io annotation
+	level                level // the nginx context: http, server, or the Ingress's paths
+	directives           []directive
+	err                  error // the syntax error, if any
+	mayRestrictAccess    bool  // it may restrict access
 }
 
 type directive = nginxsyntax.Directive
@@ -180,7 +180,7 @@ func parse(name, text string, at level) source {
 	s := source{name: name, level: at}
 	s.directives, s.err = parseBounded(text)
 	// A snippet that cannot be parsed might contain anything, so assume that it restricts access.
-	s.restricts = s.err != nil || slices.ContainsFunc(s.directives, mayRejectClients)
+	s.mayRestrictAccess = s.err != nil || slices.ContainsFunc(s.directives, mayRejectClients)
 	return s
 }
 
@@ -207,11 +207,11 @@ func parseBounded(text string) ([]directive, error) {
 // translation holds the state while one Ingress is translated.
 type translation struct {
 	Result
-	definitions // the variables, maps and limit zones that the snippets define
-	in          Ingress
-	program     *model.Program // the output, which the proxy's Lua code interprets
-	src         *source        // the source that is being translated
-	failures    []failure      // the directives that could not be translated
+	definitions   // the variables, maps and limit zones that the snippets define
+	ingress       Ingress
+	program       *model.Program // the output, which the proxy's Lua code interprets
+	currentSource *source        // the source that is being translated
+	failures      []failure      // the directives that could not be translated
 	// currentDirective is the directive that is being translated.
 	currentDirective directive
 	// forgeryWarningsByHeader has a warning for each header that clients can forge and that an access rule may depend on.
@@ -226,26 +226,26 @@ func (t *Translator) translate(in Ingress, ingressSources []source) *Result {
 	program := &model.Program{
 		// In nginx, a location that has an add_header or error_page directive inherits none from the server. ingress-nginx writes
 		// such directives for auth-url and for custom error pages, so the same must happen here.
-		OwnAdd:        in.HasAuthURL,
-		OwnErrorPages: in.ErrorPages,
+		PathsOverrideAddHeaders: in.HasAuthURL,
+		PathsOverrideErrorPages: in.HasErrorPages,
 	}
-	x := &translation{in: in, program: program, definitions: newDefinitions()}
+	x := &translation{ingress: in, program: program, definitions: newDefinitions()}
 	x.Rules.Program = program
 	x.Patterns = map[string]string{}
 	if in.SnippetsDisabled {
-		ingressSources = slices.DeleteFunc(ingressSources, x.ignoreSnippet) // Only the typed annotations remain.
+		ingressSources = slices.DeleteFunc(ingressSources, x.reportIfDisabled) // Only the typed annotations remain.
 	}
 	// Order the sources from the outermost nginx context inwards. Collect all definitions first, because a directive may use a
 	// variable that a later snippet defines.
 	sources := slices.Concat(ingressSources, t.global)
 	slices.SortStableFunc(sources, func(a, b source) int { return cmp.Compare(a.level, b.level) })
 	for _, s := range sources {
-		x.collect(s.directives)
+		x.collectDefinitions(s.directives)
 	}
 	for i := range sources {
 		x.translateSource(&sources[i])
 	}
-	x.reportForgeable()
+	x.reportForgeableHeaders()
 	x.reportFailures()
 	x.readModSecurity()
 	if more := len(x.Rules.Summary) - maxSummary; more > 0 {
@@ -257,16 +257,16 @@ func (t *Translator) translate(in Ingress, ingressSources []source) *Result {
 }
 
 func (x *translation) translateSource(s *source) {
-	x.src = s
+	x.currentSource = s
 	if s.err != nil {
 		x.failures = append(x.failures, failure{src: s, err: s.err})
 	}
-	scopes := map[level]*model.Scope{inHTTP: &x.program.HTTP, inServer: &x.program.Server, inPaths: &x.program.Paths}
+	scopes := map[level]*model.Scope{inHTTP: &x.program.HTTP, inServer: &x.program.Server, inConfigSnippet: &x.program.Paths}
 	topLevel := block{translation: x, level: s.level, scope: scopes[s.level]}
 	topLevel.translateAll(s.directives)
 
-	if s.restricts {
-		x.Rules.Restricts = true
+	if s.mayRestrictAccess {
+		x.Rules.RestrictsAccess = true
 	}
 	if !s.global {
 		x.classifyRestrictions(s)
@@ -275,18 +275,18 @@ func (x *translation) translateSource(s *source) {
 
 // classifyRestrictions records how far the access restrictions in one of the Ingress's own sources reach.
 func (x *translation) classifyRestrictions(s *source) {
-	if s.restricts && s.name == Server {
-		x.HostWide = true
+	if s.mayRestrictAccess && s.name == Server {
+		x.RestrictsWholeHost = true
 	}
 	// A restriction outside of any location applies to all paths of the Ingress.
 	restrictsAllPaths := slices.ContainsFunc(s.directives, func(d directive) bool { return d.Name != "location" && mayRejectClients(d) })
 	if !restrictsAllPaths {
 		return
 	}
-	x.Rules.Everywhere = true
+	x.Rules.RestrictsAllPaths = true
 	// A snippet may test anything, so assume that it admits only certain clients. Among the typed annotations, only require-headers
 	// does that. The others block things such as methods or paths.
-	if !s.typed || s.name == TypedPrefix+"require-headers" {
-		x.MaySelectClients = true
+	if !s.isHeadgateAnnotation || s.name == TypedPrefix+"require-headers" {
+		x.MayAdmitOnlySomeClients = true
 	}
 }

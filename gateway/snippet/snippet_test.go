@@ -136,13 +136,13 @@ func TestModSecurity(t *testing.T) {
 		"Include /own/rules.conf":             "closed closed",
 		"SecAuditEngine Off SecRuleEngine On": "closed closed",
 	} {
-		enabled := translate(Ingress{ModSecurity: text, Firewall: true})
-		disabled := translate(Ingress{ModSecurity: text, Firewall: true, SnippetsDisabled: true})
+		enabled := translate(Ingress{ModSecurity: text, ModSecurityEnabled: true})
+		disabled := translate(Ingress{ModSecurity: text, ModSecurityEnabled: true, SnippetsDisabled: true})
 		if got := outcome(enabled.Findings) + " " + outcome(disabled.Findings); got != want {
 			t.Errorf("%q: got %s, want %s: %v", text, got, want, enabled.Findings)
 		}
-		if disabled.Engine != "" {
-			t.Errorf("%q: SecRuleEngine is %q, want it unset while snippets are turned off", text, disabled.Engine)
+		if disabled.ModSecurityEngine != "" {
+			t.Errorf("%q: SecRuleEngine is %q, want it unset while snippets are turned off", text, disabled.ModSecurityEngine)
 		}
 	}
 }
@@ -208,7 +208,7 @@ func FuzzTranslate(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		r := translate(Ingress{Configuration: "deny all;" + text})
 		if outcome(r.Findings) != "closed" {
-			deniesFirst := r.Rules.Restricts && r.Rules.Program.Paths.Access[0].Value == "deny"
+			deniesFirst := r.Rules.RestrictsAccess && r.Rules.Program.Paths.Access[0].Value == "deny"
 			if !deniesFirst {
 				t.Errorf("%q opens the paths", text)
 			}

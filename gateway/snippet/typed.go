@@ -62,7 +62,7 @@ func withList(name string, leadingArgs ...string) func([]string) []directive {
 }
 
 // Typed lists the annotations, without their prefix, in the order in which they apply.
-// The level inServer is nginx's server block, and inPaths stands for the locations of the Ingress's paths.
+// The level inServer is nginx's server block, and inConfigSnippet stands for the locations of the Ingress's paths.
 func Typed() []Annotation {
 	const headerLinesHelp = "one `Name: value` per line; values may contain variables"
 	const headerNamesHelp = "header names; `*` at the end matches any rest"
@@ -99,7 +99,7 @@ func Typed() []Annotation {
 			Name: "respond", Values: "one `PATH STATUS TYPE TEXT` per line; `\\n` is a line break",
 			Example: `/robots.txt 200 text/plain Disallow: /\n`,
 			Doc:     "Fixed answers. They need no authentication.",
-			level:   inPaths, linePattern: responseLine,
+			level:   inConfigSnippet, linePattern: responseLine,
 			build: func(groups []string) []directive {
 				path, status, contentType, body := groups[0], groups[1], groups[2], groups[3]
 				setType := singleDirective("more_set_headers", "Content-Type: "+contentType)
@@ -111,22 +111,22 @@ func Typed() []Annotation {
 			Name: "redirects", Values: "one `REGEX TARGET STATUS` per line", Example: "^/old/(.*) /new/$1 308",
 			Doc: "Redirects paths that match. The query is kept unless the target ends in `?`.",
 			// Unlike nginx, headgate's rewrite accepts a status such as 308 as its flag.
-			level: inPaths, linePattern: redirectLine, build: withGroups("rewrite"),
+			level: inConfigSnippet, linePattern: redirectLine, build: withGroups("rewrite"),
 		},
 		{
 			Name: "rewrites", Values: "one `REGEX PATH` per line", Example: "^/api/(.*) /$1",
 			Doc:   "The first line that matches gives the path for the backend, instead of rewrite-target.",
-			level: inPaths, linePattern: rewriteLine, build: withGroups("rewrite", "break"),
+			level: inConfigSnippet, linePattern: rewriteLine, build: withGroups("rewrite", "break"),
 		},
 		{
 			Name: "remove-request-headers", Values: headerNamesHelp, Example: "X-Internal-*",
 			Doc:   "Removes headers that the client sent.",
-			level: inPaths, RestrictsAccess: true, linePattern: headerList, build: withList("more_clear_input_headers"),
+			level: inConfigSnippet, RestrictsAccess: true, linePattern: headerList, build: withList("more_clear_input_headers"),
 		},
 		{
 			Name: "request-headers", Values: headerLinesHelp, Example: "X-Tenant: north",
 			Doc:   "Sets headers for the backend.",
-			level: inPaths, linePattern: nameAndValue, build: withGroups("proxy_set_header"),
+			level: inConfigSnippet, linePattern: nameAndValue, build: withGroups("proxy_set_header"),
 		},
 		{
 			Name: "remove-response-headers", Values: headerNamesHelp, Example: "X-Powered-By",
@@ -144,22 +144,22 @@ func Typed() []Annotation {
 		{
 			Name: "cache-time", Values: "a time, max or epoch", Example: "7d",
 			Doc:   "Sets Cache-Control and Expires, except on errors.",
-			level: inPaths, linePattern: oneWord, build: withGroups("expires"),
+			level: inConfigSnippet, linePattern: oneWord, build: withGroups("expires"),
 		},
 		{
 			Name: "cookie-flags", Values: "secure, httponly, samesite=strict, lax or none", Example: "secure, samesite=lax",
 			Doc:   "Sets attributes of all cookies of the backend.",
-			level: inPaths, linePattern: anyLine, build: withList("proxy_cookie_flags", "~"), // the empty regex "~" matches every cookie
+			level: inConfigSnippet, linePattern: anyLine, build: withList("proxy_cookie_flags", "~"), // the empty regex "~" matches every cookie
 		},
 		{
 			Name: "gzip", Values: "media types, `*`, or off", Example: "application/json, text/css",
 			Doc:   "Compresses responses of these types and HTML.",
-			level: inPaths, linePattern: anyLine, build: gzipTypes,
+			level: inConfigSnippet, linePattern: anyLine, build: gzipTypes,
 		},
 		{
 			Name: "replace-body", Values: "one `TEXT => REPLACEMENT` per line", Example: `href="/ => href="/shop/`,
 			Doc:   "Replaces each occurrence in HTML. The backend is asked not to compress.",
-			level: inPaths, linePattern: replaceLine,
+			level: inConfigSnippet, linePattern: replaceLine,
 			build: func(groups []string) []directive {
 				return slices.Concat(singleDirective("sub_filter", groups...), singleDirective("sub_filter_once", "off"),
 					singleDirective("proxy_set_header", "Accept-Encoding", ""))
@@ -168,12 +168,12 @@ func Typed() []Annotation {
 		{
 			Name: "client-body-timeout", Values: "a time, up to 1d", Example: "5m",
 			Doc:   "How long a client may pause while it sends a body.",
-			level: inPaths, linePattern: oneWord, build: withGroups("client_body_timeout"),
+			level: inConfigSnippet, linePattern: oneWord, build: withGroups("client_body_timeout"),
 		},
 		{
 			Name: "client-send-timeout", Values: "a time, up to 1d", Example: "5m",
 			Doc:   "How long a client may pause while it reads a response.",
-			level: inPaths, linePattern: oneWord, build: withGroups("send_timeout"),
+			level: inConfigSnippet, linePattern: oneWord, build: withGroups("send_timeout"),
 		},
 	}
 }
@@ -213,7 +213,7 @@ func typedSources(in Ingress) []source {
 	var sources []source
 	for _, a := range Typed() {
 		if value, set := in.Annotations[TypedPrefix+a.Name]; set {
-			s := source{name: TypedPrefix + a.Name, typed: true, level: a.level, restricts: a.RestrictsAccess}
+			s := source{name: TypedPrefix + a.Name, isHeadgateAnnotation: true, level: a.level, mayRestrictAccess: a.RestrictsAccess}
 			s.directives, s.err = a.directives(value, in)
 			sources = append(sources, s)
 		}

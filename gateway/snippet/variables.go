@@ -40,22 +40,22 @@ var (
 
 // definitions holds the names that directives can refer to. They are collected from all snippets before the translation starts.
 type definitions struct {
-	kinds         map[string]directiveKind // the supported directives
-	declared      map[string]bool          // the variables that snippets set
-	locationNames map[string]bool
-	tables, zones map[string]directive // map and geo blocks; limit_req_zone and limit_conn_zone
+	directiveKinds    map[string]directiveKind // the supported directives
+	declaredVariables map[string]bool          // the variables that snippets set
+	locationNames     map[string]bool
+	tables, zones     map[string]directive // map and geo blocks; limit_req_zone and limit_conn_zone
 	// tableErrors caches the result of translating a table, which happens when its variable is first used. nil means that it is valid.
 	tableErrors map[string]error
 }
 
 func newDefinitions() definitions {
 	return definitions{
-		kinds:         kindsByName(),
-		declared:      map[string]bool{},
-		locationNames: map[string]bool{},
-		tables:        map[string]directive{},
-		zones:         map[string]directive{},
-		tableErrors:   map[string]error{},
+		directiveKinds:    kindsByName(),
+		declaredVariables: map[string]bool{},
+		locationNames:     map[string]bool{},
+		tables:            map[string]directive{},
+		zones:             map[string]directive{},
+		tableErrors:       map[string]error{},
 	}
 }
 
@@ -66,9 +66,9 @@ func isBuiltIn(name string) bool {
 	return builtIn.MatchString(name) || slices.Contains(model.TemplateVariables(), name)
 }
 
-// collect collects the definitions in a list of directives. The first definition of a name wins, so an Ingress cannot replace a
+// collectDefinitions collects the definitions in a list of directives. The first definition of a name wins, so an Ingress cannot replace a
 // definition from the administrator's global snippets.
-func (x *definitions) collect(list []directive) {
+func (x *definitions) collectDefinitions(list []directive) {
 	addIfNew := func(into map[string]directive, name string, d directive) {
 		if _, taken := into[name]; !taken {
 			into[name] = d
@@ -78,14 +78,14 @@ func (x *definitions) collect(list []directive) {
 		// A named group in a regular expression, such as (?<id>\d+), defines a variable.
 		// d.Name is searched too, because a row of a map block starts with its expression, which is parsed as the directive's name.
 		for _, group := range namedGroup.FindAllStringSubmatch(d.Name+strings.Join(d.Args, " "), -1) {
-			x.declared[variableName(group[1])] = true
+			x.declaredVariables[variableName(group[1])] = true
 		}
 		if len(d.Args) == 0 {
 			continue
 		}
 		switch d.Name {
 		case "set", "set_escape_uri", "auth_request_set":
-			x.declared[variableName(d.Args[0])] = true
+			x.declaredVariables[variableName(d.Args[0])] = true
 		case "map", "geo": // the last argument is the new variable, as in "map $host $tier"
 			addIfNew(x.tables, variableName(d.Args[len(d.Args)-1]), d)
 		case "limit_req_zone", "limit_conn_zone":
@@ -94,7 +94,7 @@ func (x *definitions) collect(list []directive) {
 		case "location":
 			x.locationNames[d.Args[0]] = true
 		}
-		x.collect(d.Block)
+		x.collectDefinitions(d.Block)
 	}
 }
 
@@ -156,7 +156,7 @@ func (x *translation) useVariable(written string) error {
 	if isTable {
 		return x.useTable(name)
 	}
-	if !x.declared[name] {
+	if !x.declaredVariables[name] {
 		return fmt.Errorf("%s is not a known variable; give it a value with set, or have the administrator define it in globalSnippets.http",
 			model.QuoteVariable(written))
 	}
@@ -185,8 +185,8 @@ func (x *translation) registerPattern(operator, text string) (string, error) {
 		text = "(?i)" + text
 	}
 	// Remember which snippet has the expression, for error messages. "" stands for a global snippet.
-	x.Patterns[text] = x.src.name
-	if x.src.global {
+	x.Patterns[text] = x.currentSource.name
+	if x.currentSource.global {
 		x.Patterns[text] = ""
 	}
 	return text, nil
@@ -208,10 +208,10 @@ func (b block) authRequestSet(d directive) error {
 	for _, header := range authHeader.FindAllStringSubmatch(string(value), -1) {
 		b.AuthHeaders = append(b.AuthHeaders, header[1])
 	}
-	if b.program.FromAuth == nil {
-		b.program.FromAuth = map[string]model.Template{}
+	if b.program.AuthVariables == nil {
+		b.program.AuthVariables = map[string]model.Template{}
 	}
-	b.program.FromAuth[name] = value
+	b.program.AuthVariables[name] = value
 	b.summarize("set $%s from the answer of auth-url", name)
 	return nil
 }

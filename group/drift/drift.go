@@ -95,14 +95,14 @@ const (
 // mismatch is a bucket whose checksum differs between this host (ourSide) and another member (theirSide).
 type mismatch struct {
 	values     [2]string    // the two checksums, or the two versions
-	since      [2]time.Time // when each value last changed
+	changedAt  [2]time.Time // when each value last changed
 	names      []string     // the items that differ
 	namesKnown bool         // whether names is up to date
 }
 
 func (m *mismatch) isPersistent() bool {
-	ours := time.Since(m.since[ourSide])
-	theirs := time.Since(m.since[theirSide])
+	ours := time.Since(m.changedAt[ourSide])
+	theirs := time.Since(m.changedAt[theirSide])
 	return min(ours, theirs) >= settleTime || max(ours, theirs) >= stuckTime
 }
 
@@ -127,11 +127,11 @@ type Comparer struct {
 	mu      sync.Mutex // guards the fields below, and the fields of each member
 	facts   Facts
 	summary *summary // nil before the first round
-	others  map[string]*member
+	members map[string]*member
 }
 
 // New returns a Comparer. Call Run to start it.
-func New(c Config) *Comparer { return &Comparer{cfg: c, others: map[string]*member{}} }
+func New(c Config) *Comparer { return &Comparer{cfg: c, members: map[string]*member{}} }
 
 // Run compares until ctx ends.
 func (c *Comparer) Run(ctx context.Context) error {
@@ -165,7 +165,7 @@ func (c *Comparer) setFacts(f Facts) {
 		return
 	}
 	c.summary = &s
-	for _, m := range c.others {
+	for _, m := range c.members {
 		m.hasOurSummary = false
 		c.updateMismatches(m, m.summary)
 	}
@@ -177,7 +177,7 @@ func (c *Comparer) runRound(ctx context.Context, hosts []string) {
 	defer requests.Wait() // runs after the deferred Unlock below, because the requests need the lock too
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	maps.DeleteFunc(c.others, func(name string, _ *member) bool { return !slices.Contains(hosts, name) })
+	maps.DeleteFunc(c.members, func(name string, _ *member) bool { return !slices.Contains(hosts, name) })
 	for _, name := range hosts {
 		m := c.getOrAddMember(name)
 		if !m.hasOurSummary && !time.Now().Before(m.nextAttempt) {
@@ -190,10 +190,10 @@ func (c *Comparer) runRound(ctx context.Context, hosts []string) {
 }
 
 func (c *Comparer) getOrAddMember(name string) *member {
-	if c.others[name] == nil {
-		c.others[name] = new(member)
+	if c.members[name] == nil {
+		c.members[name] = new(member)
 	}
-	return c.others[name]
+	return c.members[name]
 }
 
 // updateMismatches stores a member's summary, and compares it with ours. For each mismatch, it tracks when each side last changed.
@@ -210,9 +210,9 @@ func (c *Comparer) updateMismatches(m *member, theirs *summary) {
 			next = *before[id]
 		}
 		for side, value := range values {
-			if next.values[side] != value || next.since[side].IsZero() {
+			if next.values[side] != value || next.changedAt[side].IsZero() {
 				next.values[side] = value
-				next.since[side] = time.Now()
+				next.changedAt[side] = time.Now()
 				next.namesKnown = false // The differing items must be fetched again.
 			}
 		}
@@ -334,14 +334,14 @@ func (c *Comparer) Handler() http.Handler {
 func (c *Comparer) Differences() (compared int, list []Difference) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, m := range c.others {
+	for _, m := range c.members {
 		if m.summary != nil || m.isUnresponsive() {
 			compared++
 		}
 	}
 	for _, part := range Parts() {
-		for _, name := range slices.Sorted(maps.Keys(c.others)) {
-			d, differs := c.others[name].difference(part)
+		for _, name := range slices.Sorted(maps.Keys(c.members)) {
+			d, differs := c.members[name].difference(part)
 			if !differs {
 				continue
 			}

@@ -35,8 +35,8 @@ func channelConfig(secret Secret, localGreeting greeting) (*tls.Config, error) {
 	// Cluster is the name of the group of edge hosts, not of a Kubernetes cluster.
 	subject := pkix.Name{CommonName: localGreeting.Host, Organization: []string{localGreeting.Cluster}, SerialNumber: localGreeting.KeyID}
 	// If the client asks for a key that a rotation has replaced, the server sets Retired to the time at which that key was retired.
-	if localGreeting.Retired != "" {
-		subject.OrganizationalUnit = []string{localGreeting.Retired}
+	if localGreeting.RetiredAt != "" {
+		subject.OrganizationalUnit = []string{localGreeting.RetiredAt}
 	}
 	certificate, err := pinnedkey.Certificate(secret.Key(channelLabel), subject)
 	if err != nil {
@@ -56,10 +56,10 @@ func channelConfig(secret Secret, localGreeting greeting) (*tls.Config, error) {
 func greetingOf(state tls.ConnectionState) greeting {
 	subject := state.PeerCertificates[0].Subject // both sides require a certificate
 	return greeting{
-		Host:    subject.CommonName,
-		Cluster: strings.Join(subject.Organization, ","),
-		KeyID:   subject.SerialNumber,
-		Retired: strings.Join(subject.OrganizationalUnit, ","),
+		Host:      subject.CommonName,
+		Cluster:   strings.Join(subject.Organization, ","),
+		KeyID:     subject.SerialNumber,
+		RetiredAt: strings.Join(subject.OrganizationalUnit, ","),
 	}
 }
 
@@ -101,7 +101,7 @@ func (c Caller) checkServer(state tls.ConnectionState) error {
 	switch {
 	case server.Cluster != c.Cluster:
 		server.Verdict = otherCluster
-	case server.Retired != "":
+	case server.RetiredAt != "":
 		server.Verdict = keyWasRetired
 	case !provesSecret(state, c.Secret):
 		server.Verdict = unknownKey

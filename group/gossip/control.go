@@ -21,8 +21,8 @@ type greeting struct {
 	Cluster string `json:"cluster"` // the name of the group of edge hosts
 	Host    string `json:"host"`
 	KeyID   string `json:"key"` // the key that the sender uses
-	// Retired is set by a server that knows that the client's key was retired. It is the time of that, in RFC 3339 format.
-	Retired string `json:"retired,omitempty"`
+	// RetiredAt is set by a server that knows that the client's key was retired. It is the time of that, in RFC 3339 format.
+	RetiredAt string `json:"retired,omitempty"`
 	// Verdict is set by the server, and says whether it accepts the client.
 	Verdict verdict `json:"verdict,omitempty"`
 }
@@ -60,30 +60,30 @@ type request struct {
 
 	// If two hosts have the same name by mistake, one of them must refuse to serve. These four fields describe the sending process, so
 	// that both come to the same decision.
-	Instance uint64 `json:"instance"`          // a random number that the process draws at its start
-	AgeMs    int64  `json:"ageMs"`             // how long it has been running
-	Refused  bool   `json:"refused,omitempty"` // it already refuses to serve
-	Address  string `json:"address"`
+	Instance       uint64 `json:"instance"`          // a random number that the process draws at its start
+	AgeMs          int64  `json:"ageMs"`             // how long it has been running
+	RefusesToServe bool   `json:"refused,omitempty"` // it already refuses to serve
+	Address        string `json:"address"`
 
-	// Turn is the version of the sender's keyring, and increases whenever another secret comes into use.
-	Turn    uint64 `json:"turn"`
-	Payload []byte `json:"payload,omitempty"`
+	// KeyringVersion is the version of the sender's keyring, and increases whenever another secret comes into use.
+	KeyringVersion uint64 `json:"turn"`
+	Payload        []byte `json:"payload,omitempty"`
 }
 
 // peerResponse is the response to a request. The fields that a request has too describe the responding process.
 type peerResponse struct {
-	Error    string `json:"error,omitempty"`
-	Instance uint64 `json:"instance"`
-	AgeMs    int64  `json:"ageMs"`
-	Refused  bool   `json:"refused,omitempty"`
-	Turn     uint64 `json:"turn"`
+	Error          string `json:"error,omitempty"`
+	Instance       uint64 `json:"instance"`
+	AgeMs          int64  `json:"ageMs"`
+	RefusesToServe bool   `json:"refused,omitempty"`
+	KeyringVersion uint64 `json:"turn"`
 	// Secrets has the currently valid secrets. It is set only in response to a hello from a host with an older keyring.
 	Secrets []string `json:"secrets,omitempty"`
 	Payload []byte   `json:"payload,omitempty"`
 }
 
 func (g greeting) validate() error {
-	for _, text := range []string{g.Cluster, g.Host, g.KeyID, g.Retired} {
+	for _, text := range []string{g.Cluster, g.Host, g.KeyID, g.RetiredAt} {
 		if len(text) > maxNameLength {
 			return errors.New("a name in the greeting is too long")
 		}
@@ -101,9 +101,9 @@ func (g *Gossip) prepareRequest(r request) (Caller, request) {
 	ring := g.keyRing.Load() // the keyring; its first secret is the one in use
 	r.Instance = g.instance
 	r.AgeMs = g.age().Milliseconds()
-	r.Refused = g.refusesToServe()
+	r.RefusesToServe = g.refusesToServe()
 	r.Address = g.address.String()
-	r.Turn = ring.Turn
+	r.KeyringVersion = ring.Turn
 	return Caller{Cluster: g.cfg.Cluster, Host: g.cfg.Host, Secret: ring.Secrets[0]}, r
 }
 
@@ -115,58 +115,58 @@ func (g *Gossip) sendHello(ctx context.Context, address string) (greeting, peerR
 
 // serverGreeting returns this host's greeting, without a verdict, for a client that uses the given key.
 func (g *Gossip) serverGreeting(ring *keyring, clientKeyID string) greeting {
-	us := greeting{Cluster: g.cfg.Cluster, Host: g.cfg.Host, KeyID: ring.Secrets[0].ID()}
+	server := greeting{Cluster: g.cfg.Cluster, Host: g.cfg.Host, KeyID: ring.Secrets[0].ID()}
 	if at, retired := ring.retiredAt(clientKeyID); retired {
-		us.Retired = at.UTC().Format(time.RFC3339)
+		server.RetiredAt = at.UTC().Format(time.RFC3339)
 	}
-	return us
+	return server
 }
 
 // authenticate decides whether a client belongs to the group, and records a problem for the status if it does not.
 // The callback checks that the client knows the secret that its greeting refers
 // to. The result is this host's greeting with the verdict.
-func (g *Gossip) authenticate(peer string, them greeting, clientKnowsSecret func(Secret) bool) greeting {
+func (g *Gossip) authenticate(clientAddress string, client greeting, clientKnowsSecret func(Secret) bool) greeting {
 	ring := g.keyRing.Load()
-	us := g.serverGreeting(ring, them.KeyID)
-	secret, accepted := ring.byID(them.KeyID)
+	server := g.serverGreeting(ring, client.KeyID)
+	secret, accepted := ring.byID(client.KeyID)
 	switch {
-	case them.Cluster != us.Cluster:
-		us.Verdict = otherCluster
-		g.conditions.record(OtherCluster, peer, fmt.Sprintf("host %q says that its group is %q, and ours is %q: "+
-			"write the same gossip.group, or keep the groups apart", them.Host, them.Cluster, us.Cluster))
-	case us.Retired != "":
-		us.Verdict = keyWasRetired
-		g.conditions.record(RetiredKey, peer, fmt.Sprintf("host %q comes with the key %s, which was retired at %s while it was away: "+
-			"copy the keyring of a host to it, as its secret file", them.Host, them.KeyID, us.Retired))
+	case client.Cluster != server.Cluster:
+		server.Verdict = otherCluster
+		g.conditions.record(OtherCluster, clientAddress, fmt.Sprintf("host %q says that its group is %q, and ours is %q: "+
+			"write the same gossip.group, or keep the groups apart", client.Host, client.Cluster, server.Cluster))
+	case server.RetiredAt != "":
+		server.Verdict = keyWasRetired
+		g.conditions.record(RetiredKey, clientAddress, fmt.Sprintf("host %q comes with the key %s, which was retired at %s while it was away: "+
+			"copy the keyring of a host to it, as its secret file", client.Host, client.KeyID, server.RetiredAt))
 	case !accepted || !clientKnowsSecret(secret):
-		us.Verdict = unknownKey
-		g.conditions.record(WrongKey, peer, fmt.Sprintf("host %q says that its key is %s, and ours is %s: "+
-			"give all hosts the same secret", them.Host, them.KeyID, us.KeyID))
+		server.Verdict = unknownKey
+		g.conditions.record(WrongKey, clientAddress, fmt.Sprintf("host %q says that its key is %s, and ours is %s: "+
+			"give all hosts the same secret", client.Host, client.KeyID, server.KeyID))
 	default:
-		us.Verdict = welcome
-		g.conditions.clear(peer, OtherCluster, RetiredKey, WrongKey)
+		server.Verdict = welcome
+		g.conditions.clear(clientAddress, OtherCluster, RetiredKey, WrongKey)
 	}
-	return us
+	return server
 }
 
 // handleControl performs the control request of an authenticated client. A client whose hello shows that it has missed a rotation gets
 // the current secrets.
-func (g *Gossip) handleControl(peer string, them greeting, r request) peerResponse {
+func (g *Gossip) handleControl(clientAddress string, client greeting, r request) peerResponse {
 	response := g.applyOperation(r)
 	// Another process has our name. Decide which of the two must give way.
-	if them.Host == g.cfg.Host && r.Instance != g.instance {
+	if client.Host == g.cfg.Host && r.Instance != g.instance {
 		if _, err := netip.ParseAddrPort(r.Address); err != nil {
-			r.Address = peer // Fall back to the address from which the request came.
+			r.Address = clientAddress // Fall back to the address from which the request came.
 		}
 		age := time.Duration(r.AgeMs) * time.Millisecond
-		g.resolveNameClash(clashParty{address: r.Address, instance: r.Instance, age: age, refusesToServe: r.Refused})
+		g.resolveNameClash(clashParty{address: r.Address, instance: r.Instance, age: age, refusesToServe: r.RefusesToServe})
 	}
 	ring := g.keyRing.Load()
 	response.Instance = g.instance
 	response.AgeMs = g.age().Milliseconds()
-	response.Refused = g.refusesToServe()
-	response.Turn = ring.Turn
-	if r.Op == opHello && ring.Turn > r.Turn {
+	response.RefusesToServe = g.refusesToServe()
+	response.KeyringVersion = ring.Turn
+	if r.Op == opHello && ring.Turn > r.KeyringVersion {
 		for _, s := range ring.Secrets {
 			response.Secrets = append(response.Secrets, s.Reveal())
 		}

@@ -170,7 +170,7 @@ type Gossip struct {
 	instance       uint64 // a random number that tells two processes with one name apart
 	started        time.Time
 	address        netip.AddrPort // advertised to the others
-	list           *memberlist.Memberlist
+	memberlist     *memberlist.Memberlist
 	encryptionKeys *memberlist.Keyring          // memberlist's encryption keys, derived from the secrets
 	keyRing        atomic.Pointer[keyring]      // the shared secrets
 	meta           atomic.Pointer[[]byte]       // the value of SetMeta
@@ -251,7 +251,7 @@ func (g *Gossip) open() error {
 	g.channel = startChannelServer(g)
 	// The transport passes TLS connections and those in the legacy protocol to these handlers, and all other traffic to memberlist.
 	t.start(g.conditions.record, g.channel.handshake, g.serveLegacy)
-	g.list, err = memberlist.Create(conf)
+	g.memberlist, err = memberlist.Create(conf)
 	if err != nil {
 		g.channel.stop()
 		return errors.Join(err, t.Shutdown())
@@ -326,11 +326,11 @@ func (g *Gossip) Close() error {
 	var err error
 	g.closeOnce.Do(func() {
 		if !g.refusesToServe() {
-			if err := g.broadcastQuickly(g.list.Leave); err != nil {
+			if err := g.broadcastQuickly(g.memberlist.Leave); err != nil {
 				g.cfg.Log.Info("the others may see this host leave late", "err", err)
 			}
 		}
-		err = g.list.Shutdown()
+		err = g.memberlist.Shutdown()
 		g.channel.stop()
 		g.removeAllLinks()
 	})
@@ -392,7 +392,7 @@ func (g *Gossip) publishMeta(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-g.metaChanged:
-			_ = g.broadcastQuickly(g.list.UpdateNode) // after a timeout, regular gossip still delivers the update
+			_ = g.broadcastQuickly(g.memberlist.UpdateNode) // after a timeout, regular gossip still delivers the update
 		}
 	}
 }

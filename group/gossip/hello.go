@@ -50,7 +50,7 @@ func Hello(ctx context.Context, c Caller, address netip.AddrPort) (Agreement, er
 
 // probeHello returns a hello request with the highest possible keyring version (Turn).
 // A host sends its secrets to a client whose keyring is older, so this keeps secrets out of the response.
-func probeHello() request { return request{Op: opHello, Turn: math.MaxUint64} }
+func probeHello() request { return request{Op: opHello, KeyringVersion: math.MaxUint64} }
 
 func (c Caller) greeting() greeting {
 	return greeting{Cluster: c.Cluster, Host: c.Host, KeyID: c.Secret.ID()}

@@ -114,14 +114,14 @@ func (g *Gossip) join(ctx context.Context, address netip.AddrPort) {
 				address:        peer,
 				instance:       response.Instance,
 				age:            time.Duration(response.AgeMs) * time.Millisecond,
-				refusesToServe: response.Refused,
+				refusesToServe: response.RefusesToServe,
 			})
 		}
 		return
 	}
 	port := strconv.Itoa(int(address.Port()))
 	hostPort := net.JoinHostPort(address.Addr().String(), port)
-	if _, err := g.list.Join([]string{hostPort}); err != nil {
+	if _, err := g.memberlist.Join([]string{hostPort}); err != nil {
 		g.conditions.record(JoinFailed, peer, "join: "+err.Error())
 		return
 	}
@@ -174,7 +174,7 @@ func (g *Gossip) recordRefusal(peer string, peerGreeting greeting) {
 	case keyWasRetired:
 		g.conditions.record(RetiredKey, peer,
 			fmt.Sprintf("host %q says that our key %s was retired at %s, while this host was away: copy its keyring here, as the secret file",
-				peerGreeting.Host, localKeys.Secrets[0].ID(), peerGreeting.Retired))
+				peerGreeting.Host, localKeys.Secrets[0].ID(), peerGreeting.RetiredAt))
 	case unknownKey:
 		// The peer does not know our key. Its own key shows why: we still accept it, we have retired it, or we have never known it.
 		if _, accepted := localKeys.byID(peerGreeting.KeyID); accepted {

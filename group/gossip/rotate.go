@@ -288,11 +288,11 @@ func (g *Gossip) adoptPeerKeyring(response peerResponse) error {
 		peerSecrets = append(peerSecrets, s)
 	}
 	return g.updateKeyring(func(k keyring) (keyring, error) {
-		if response.Turn <= k.Turn {
+		if response.KeyringVersion <= k.Turn {
 			return k, nil // a rotation has updated this host in the meantime
 		}
 		next := k.withSecrets(peerSecrets, time.Now())
-		next.Turn = response.Turn
+		next.Turn = response.KeyringVersion
 		return next, nil
 	})
 }

@@ -30,7 +30,7 @@ func (g *Gossip) broadcastQuickly(broadcast func(timeout time.Duration) error) e
 					return
 				case <-time.After(spreadInterval):
 					// Ignore a failed ping, because memberlist's own probes detect failed members.
-					_, _ = g.list.Ping(m.Name, net.UDPAddrFromAddrPort(m.Address))
+					_, _ = g.memberlist.Ping(m.Name, net.UDPAddrFromAddrPort(m.Address))
 				}
 			}
 		})

@@ -27,7 +27,7 @@ func FuzzEnvelope(f *testing.F) {
 		if err != nil {
 			return
 		}
-		for _, text := range []string{e.Greeting.Cluster, e.Greeting.Host, e.Greeting.KeyID, e.Greeting.Retired} {
+		for _, text := range []string{e.Greeting.Cluster, e.Greeting.Host, e.Greeting.KeyID, e.Greeting.RetiredAt} {
 			if len(text) > maxNameLength || strings.ContainsAny(text, "\n\r\x00\x1b") {
 				t.Fatalf("accepted an unsafe name: %q", text)
 			}

@@ -60,8 +60,8 @@ type Statistics struct {
 	FailedMessages uint64 `json:"failedMessages"`
 	// DroppedRecords counts the records that were lost because a queue or the messages were full.
 	DroppedRecords uint64 `json:"droppedRecords"`
-	// Behind maps a host name to the error that prevents replication to or from that host.
-	Behind map[string]string `json:"behind,omitempty"`
+	// ErrorsByHost maps a host name to the error that prevents replication to or from that host.
+	ErrorsByHost map[string]string `json:"behind,omitempty"`
 }
 
 // Replicator sends and receives records for the local host. It is safe for concurrent use.
@@ -88,10 +88,10 @@ func (r *Replicator) Statistics() Statistics {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	s := r.stats
-	s.Behind = map[string]string{}
+	s.ErrorsByHost = map[string]string{}
 	for name, m := range r.members {
 		if why := m.errorText(); why != "" {
-			s.Behind[name] = why
+			s.ErrorsByHost[name] = why
 		}
 	}
 	return s

@@ -197,7 +197,7 @@ func TestAPartitionLosesRatesButNoQuotas(t *testing.T) {
 		if got := b.receivedCount("rate"); got != 5 {
 			t.Errorf("b knows of %d requests, want 5", got)
 		}
-		if got := a.Statistics().Behind; !maps.Equal(got, map[string]string{c.name: "cut off"}) {
+		if got := a.Statistics().ErrorsByHost; !maps.Equal(got, map[string]string{c.name: "cut off"}) {
 			t.Errorf("a reports %v as lagging, want only c", got)
 		}
 		n.withLock(func() { clear(n.faults) })
@@ -208,7 +208,7 @@ func TestAPartitionLosesRatesButNoQuotas(t *testing.T) {
 		if got := b.receivedCount("rate"); got != 5 {
 			t.Errorf("b knows of %d requests after the partition, want still 5", got)
 		}
-		if got := a.Statistics().Behind; len(got) > 0 {
+		if got := a.Statistics().ErrorsByHost; len(got) > 0 {
 			t.Errorf("a still reports %v as lagging", got)
 		}
 		messages := n.advance(time.Minute)

@@ -13,7 +13,7 @@ import (
 	"headgate/migrate/framework"
 )
 
-// This file converts the match conditions of Contour's HTTPProxies into Gateway API matches. Field.Close reports a condition that
+// This file converts the match conditions of Contour's HTTPProxies into Gateway API matches. Field.FailClosed reports a condition that
 // cannot be converted, and makes its route fail closed.
 //
 // An HTTPProxy can include others. For example, if it includes one with the prefix /shop, and that one has a route with the prefix
@@ -47,10 +47,10 @@ type valueCondition struct {
 	negated, matchesIfMissing bool
 }
 
-var slashes = regexp.MustCompile(`//+`)
+var repeatedSlashes = regexp.MustCompile(`//+`)
 
-// and returns c combined with a list of further conditions. Paths are concatenated.
-func (c conditions) and(list framework.Field) conditions {
+// combinedWith returns c combined with a list of further conditions. Paths are concatenated.
+func (c conditions) combinedWith(list framework.Field) conditions {
 	c.valueConditions = slices.Clone(c.valueConditions)
 	pathCount := 0
 	for _, item := range list.Items() {
@@ -62,14 +62,14 @@ func (c conditions) and(list framework.Field) conditions {
 			}
 			pathCount++
 			if pathCount > 1 || text[0] != '/' {
-				item.Close("Contour takes one path for each list of conditions, and it must begin with a slash")
+				item.FailClosed("Contour takes one path for each list of conditions, and it must begin with a slash")
 				continue
 			}
 			c.kind = pathKind(kind)
 			if c.kind == byRegex {
 				c.path = regexp.QuoteMeta(c.path) // the prefix so far becomes a literal part of the regex
 			}
-			c.path = slashes.ReplaceAllString(c.path+text, "/")
+			c.path = repeatedSlashes.ReplaceAllString(c.path+text, "/")
 		}
 		if header := item.Get("header"); header.Exists() {
 			c.valueConditions = append(c.valueConditions, readCondition(valueCondition{field: header, name: header.Get("name").Text()}))
@@ -113,7 +113,7 @@ func readCondition(c valueCondition) valueCondition {
 		c.negated = absent
 		c.matchesIfMissing = absent
 	case c.pattern == "":
-		c.field.Close("the condition compares nothing; write exact, contains, regex or present")
+		c.field.FailClosed("the condition compares nothing; write exact, contains, regex or present")
 		c.pattern = ".*"
 	}
 	return c
@@ -190,7 +190,7 @@ func (r *route) requireOppositeRoutes(byConditions map[string]*route) {
 		opposite.valueConditions[i].negated = false
 		opposite.valueConditions[i].matchesIfMissing = false
 		if byConditions[opposite.key()] == nil {
-			v.field.Close("Gateway API cannot match a missing header; add a route with the opposite condition, which then goes first")
+			v.field.FailClosed("Gateway API cannot match a missing header; add a route with the opposite condition, which then goes first")
 		}
 	}
 }
@@ -336,7 +336,7 @@ func addValueMatch(m *gatewayv1.HTTPRouteMatch, same []valueCondition) {
 	case name == ":method" && isExact:
 		m.Method = new(gatewayv1.HTTPMethod(value))
 	case strings.HasPrefix(name, ":"):
-		first.field.Close("of the pseudo-headers, a match can compare :authority, and :method exactly")
+		first.field.FailClosed("of the pseudo-headers, a match can compare :authority, and :method exactly")
 	default:
 		header := gatewayv1.HTTPHeaderMatch{Name: gatewayv1.HTTPHeaderName(name), Value: value}
 		if !isExact {

@@ -75,7 +75,7 @@ func convert(conversion *framework.Conversion) {
 	c := &converter{Conversion: conversion, included: map[*framework.Object]bool{}, portsWithProtocol: map[string]bool{}}
 	c.readSettings()
 	for _, delegation := range c.Objects(kindDelegation) {
-		delegation.Get("spec.delegations").Use() // mark as converted; the framework writes ReferenceGrants where needed
+		delegation.Get("spec.delegations").MarkConverted() // mark as converted; the framework writes ReferenceGrants where needed
 	}
 	c.addGlobalAuthToCopiedRoutes()
 	hosts := c.convertProxies()
@@ -86,7 +86,7 @@ func convert(conversion *framework.Conversion) {
 	// If a root HTTPProxy includes the namespace blog at /blog, that namespace must not be able to serve other paths afterwards.
 	c.delegatePaths(hosts)
 	// Link each route to the Contour installation that serves its class.
-	c.Assign(func(r *framework.Route) string { return classOf(r.Source) })
+	c.AssignInstallations(func(r *framework.Route) string { return classOf(r.Source) })
 	if c.hasGlobalAuth() {
 		for _, installation := range c.OwnInstallations() {
 			// Contour applies this check to the whole installation, but ExternalAuth exists only for single rules. Tell the framework
@@ -106,7 +106,7 @@ func (c *converter) addGlobalAuthToCopiedRoutes() {
 			}
 		}
 		if r.Kind == "GRPCRoute" && c.hasGlobalAuth() {
-			r.Source.Get("spec.rules").Close("globalExtAuth applies to it, and a GRPCRoute has no ExternalAuth filter; write an HTTPRoute")
+			r.Source.Get("spec.rules").FailClosed("globalExtAuth applies to it, and a GRPCRoute has no ExternalAuth filter; write an HTTPRoute")
 		}
 	}
 }

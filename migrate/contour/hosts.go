@@ -9,7 +9,7 @@ import (
 )
 
 // This file resolves the include trees of Contour's HTTPProxies, and turns each tree into Gateway API routes. Reading a
-// framework.Field marks it as converted. Field.Note and Field.Differs add a line to the migration report, and Field.Close also makes
+// framework.Field marks it as converted. Field.Note and Field.Differs add a line to the migration report, and Field.FailClosed also makes
 // the affected routes fail closed.
 //
 // For example, a root HTTPProxy has the virtual host shop.example.com, and includes the HTTPProxy cart at /cart. That is one host with
@@ -35,9 +35,9 @@ type host struct {
 type member struct {
 	proxy *framework.Object
 	// conditions combines the conditions of all includes that lead here. That is Contour's term for matches on the path, headers and query.
-	conditions conditions
-	via        []framework.Field // the includes that lead from the root to this HTTPProxy
-	routes     []*route
+	conditions   conditions
+	includeChain []framework.Field // the includes that lead from the root to this HTTPProxy
+	routes       []*route
 }
 
 // route is an entry of spec.routes, or an invalid include whose paths must fail closed.
@@ -67,7 +67,7 @@ func (c *converter) convertProxies() (hosts []*host) {
 	c.closeHostsThatContourRejects(hosts)
 	for _, h := range hosts {
 		if h.name == "" {
-			h.root.Get("spec").Close("the virtualhost has no fqdn, so Contour does not serve it")
+			h.root.Get("spec").FailClosed("the virtualhost has no fqdn, so Contour does not serve it")
 			continue
 		}
 		h.convert()
@@ -83,9 +83,9 @@ func (c *converter) closeHostsThatContourRejects(hosts []*host) {
 		fqdn := h.virtualHost.Get("fqdn")
 		switch {
 		case duplicate >= 0:
-			fqdn.Close("%s has the same host name, so Contour serves neither; remove one of them", hosts[duplicate].root)
+			fqdn.FailClosed("%s has the same host name, so Contour serves neither; remove one of them", hosts[duplicate].root)
 		case c.rootNamespaces != nil && !slices.Contains(c.rootNamespaces, h.root.Namespace):
-			fqdn.Close("the namespace is not among Contour's root namespaces, so Contour does not serve the host")
+			fqdn.FailClosed("the namespace is not among Contour's root namespaces, so Contour does not serve the host")
 		}
 	}
 }
@@ -149,8 +149,8 @@ func (h *host) convert() {
 	if strings.HasPrefix(h.name, "*") {
 		h.virtualHost.Get("fqdn").Note("the wildcard also matches names with further labels")
 	}
-	tlsListener := h.secureListener()      // nil if the host has no TLS
-	h.include(&member{proxy: h.root}, nil) // the root has no ancestors
+	tlsListener := h.convertTLSListener()        // nil if the host has no TLS
+	h.addMemberTree(&member{proxy: h.root}, nil) // the root has no ancestors
 	h.resolveRouteOverlaps()
 	// In Contour, a request for /a does not match the prefix /a/, and goes to another route, such as /. In Gateway API, it does match.
 	// If the two routes have different access checks, add an exact match for /a to the route that had the request in Contour.
@@ -164,9 +164,9 @@ func (h *host) convert() {
 	h.noteOverriddenChecks() // a root's access check that no route uses must not be reported as unconverted
 }
 
-// include adds an HTTPProxy and its includes to h.members, children first. In this order, a later route replaces an equal earlier one,
+// addMemberTree adds an HTTPProxy and its includes to h.members, children first. In this order, a later route replaces an equal earlier one,
 // as in Contour.
-func (h *host) include(m *member, ancestors []*framework.Object) {
+func (h *host) addMemberTree(m *member, ancestors []*framework.Object) {
 	h.included[m.proxy] = true
 	ancestors = append(slices.Clip(ancestors), m.proxy)
 	ignoreClass(m.proxy)
@@ -175,7 +175,7 @@ func (h *host) include(m *member, ancestors []*framework.Object) {
 		namespace := cmp.Or(include.Get("namespace").Text(), m.proxy.Namespace)
 		name := include.Get("name").Text()
 		child := h.Find(kindProxy, namespace, name)
-		combined := m.conditions.and(include.Get("conditions"))
+		combined := m.conditions.combinedWith(include.Get("conditions"))
 		key := combined.key()
 		addsCondition := key != m.conditions.key() // Several includes without conditions are normal.
 		if addsCondition && slices.Contains(includedKeys, key) {
@@ -184,7 +184,7 @@ func (h *host) include(m *member, ancestors []*framework.Object) {
 		}
 		// An invalid include gets a placeholder route, so that its paths fail closed and do not fall through to another route.
 		reject := func(format string, args ...any) {
-			include.Close(format, args...)
+			include.FailClosed(format, args...)
 			m.routes = append(m.routes, &route{field: include, conditions: combined, namespace: m.proxy.Namespace, invalidInclude: true})
 		}
 		switch {
@@ -200,11 +200,11 @@ func (h *host) include(m *member, ancestors []*framework.Object) {
 			reject("the host has more than %d includes; split it", maxMembers)
 		default:
 			includedKeys = append(includedKeys, key)
-			h.include(&member{proxy: child, conditions: combined, via: append(slices.Clip(m.via), include)}, ancestors)
+			h.addMemberTree(&member{proxy: child, conditions: combined, includeChain: append(slices.Clip(m.includeChain), include)}, ancestors)
 		}
 	}
 	for _, field := range m.proxy.Get("spec.routes").Items() {
-		m.routes = append(m.routes, &route{field: field, conditions: m.conditions.and(field.Get("conditions")), namespace: m.proxy.Namespace})
+		m.routes = append(m.routes, &route{field: field, conditions: m.conditions.combinedWith(field.Get("conditions")), namespace: m.proxy.Namespace})
 	}
 	h.members = append(h.members, m)
 }
@@ -242,7 +242,7 @@ func (h *host) addRoutes(m *member, tlsListener *framework.Listener) {
 	addHTTPRoute := func(name string, rules []*framework.Rule) *framework.Route {
 		return h.AddRoute(&framework.Route{
 			Source: m.proxy, Name: name, Hostnames: []string{h.name}, On: slices.Clone(listeners), Rules: rules,
-			From: slices.Concat(h.sharedFields, m.via),
+			From: slices.Concat(h.sharedFields, m.includeChain),
 		})
 	}
 	if tcpProxyTakesTLS { // No HTTPS request reaches these rules, so all that remains of them is the redirect.

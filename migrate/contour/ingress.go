@@ -43,7 +43,7 @@ func (c *converter) convertIngress(ingress *framework.Object) {
 		// Plain HTTP is forbidden. If the HTTP listener is the only one, report the annotation and make the route fail closed.
 		// Otherwise keep only the HTTPS listener.
 		if len(r.On) == 1 {
-			allowHTTP.Close("a host of the Ingress has no TLS either, so Contour does not serve it")
+			allowHTTP.FailClosed("a host of the Ingress has no TLS either, so Contour does not serve it")
 			return
 		}
 		r.On = slices.DeleteFunc(r.On, func(l framework.Listener) bool { return l.Protocol == gatewayv1.HTTPProtocolType })

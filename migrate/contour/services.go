@@ -13,13 +13,13 @@ import (
 )
 
 // This file converts the backends of Contour's HTTPProxies: weights, mirrors, protocols, load balancing and health checks. Field.Note
-// and Field.Differs add a line to the migration report, and Field.Close also makes the route fail closed.
+// and Field.Differs add a line to the migration report, and Field.FailClosed also makes the route fail closed.
 
 // addBackends adds the services of a route to a Gateway API rule.
 func (h *host) addBackends(rule *framework.Rule, r *route) {
 	services := r.field.Get("services").Items()
 	if services == nil {
-		r.field.Close("the route has neither services nor a redirect nor a direct response, so Contour does not serve it")
+		r.field.FailClosed("the route has neither services nor a redirect nor a direct response, so Contour does not serve it")
 	}
 	for _, service := range services {
 		backend := h.backend(service)
@@ -124,7 +124,7 @@ func (c *converter) setProtocol(field framework.Field, namespace, name string, p
 			field.Differs("the backend gets HTTP/1.1 over TLS; for HTTP/2, give it a BackendTLSPolicy and the appProtocol kubernetes.io/h2c")
 		}
 	default:
-		field.Close("the protocol is unknown; write h2, h2c or tls")
+		field.FailClosed("the protocol is unknown; write h2, h2c or tls")
 	}
 }
 

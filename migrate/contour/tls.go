@@ -15,7 +15,7 @@ import (
 // "root"), together with the HTTPProxies that it includes.
 //
 // A framework.Field is a position in an input object, such as spec.virtualhost.tls. Reading its value, for example with Text or Bool,
-// marks it as converted. Field.Differs adds a warning to the migration report. Field.Close makes the affected routes fail closed, and
+// marks it as converted. Field.Differs adds a warning to the migration report. Field.FailClosed makes the affected routes fail closed, and
 // so does an access setting that is never read.
 
 // parseKey parses "namespace/name", or a plain name in the given namespace.
@@ -48,12 +48,12 @@ func (c *converter) requireDelegation(field framework.Field, secret snapshot.Key
 			}
 		}
 	}
-	field.Close("no TLSCertificateDelegation in the input gives Secret %s to namespace %s; add it", secret, referringNamespace)
+	field.FailClosed("no TLSCertificateDelegation in the input gives Secret %s to namespace %s; add it", secret, referringNamespace)
 	return snapshot.Key{}
 }
 
-// secureListener returns the HTTPS or TLS listener of a virtual host, or nil if the host has no TLS.
-func (h *host) secureListener() *framework.Listener {
+// convertTLSListener returns the HTTPS or TLS listener of a virtual host, or nil if the host has no TLS.
+func (h *host) convertTLSListener() *framework.Listener {
 	tls := h.virtualHost.Get("tls")
 	if !tls.Exists() {
 		return nil
@@ -65,7 +65,7 @@ func (h *host) secureListener() *framework.Listener {
 	case isTCP:
 		listener.Protocol = gatewayv1.TLSProtocolType
 	case listener.Passthrough:
-		tls.Close("passthrough needs a tcpproxy, so Contour does not serve the host over TLS")
+		tls.FailClosed("passthrough needs a tcpproxy, so Contour does not serve the host over TLS")
 		listener.Passthrough = false
 	}
 	if name := tls.Get("secretName"); name.Text() != "" && !listener.Passthrough {
@@ -98,7 +98,7 @@ func warnAboutTLSVersions(lowest, highest framework.Field) {
 func (h *host) verifyClients(validation framework.Field) {
 	validation.Get("crlOnlyVerifyLeafCert").AcceptBool() // marks it as converted; it has no effect without crlSecret
 	if validation.Get("skipClientCertValidation").Bool() || validation.Get("caSecret").Text() == "" {
-		validation.Close(
+		validation.FailClosed(
 			"headgate verifies client certificates itself, and passes none on; name their authority in caSecret, without skipClientCertValidation")
 		return
 	}
@@ -117,7 +117,7 @@ func (h *host) verifyClients(validation framework.Field) {
 // convertTCP converts a tcpproxy into a TLSRoute. It follows the includes to the HTTPProxy that lists the Services.
 func (h *host) convertTCP(tlsListener *framework.Listener) {
 	if tlsListener == nil {
-		h.root.Get("spec.tcpproxy").Close("a tcpproxy needs tls.secretName or tls.passthrough, so Contour does not serve it")
+		h.root.Get("spec.tcpproxy").FailClosed("a tcpproxy needs tls.secretName or tls.passthrough, so Contour does not serve it")
 		return
 	}
 	// On lists the listeners of the route, and From lists the input fields whose findings affect it.
@@ -134,7 +134,7 @@ func (h *host) convertTCP(tlsListener *framework.Listener) {
 			if service.Get("validation").Exists() {
 				h.convertBackendProtocol(service, backend, "tls")
 			} else {
-				protocol.Close("headgate speaks TLS to the backend of a TLSRoute only if it can verify it; add validation")
+				protocol.FailClosed("headgate speaks TLS to the backend of a TLSRoute only if it can verify it; add validation")
 			}
 		}
 		backend.Weight = weightOf(service, services)
@@ -167,7 +167,7 @@ func (h *host) followTCPIncludes(tlsRoute *framework.Route) framework.Field {
 		namespace := cmp.Or(include.Get("namespace").Text(), current.Namespace)
 		child := h.Find(kindProxy, namespace, include.Get("name").Text())
 		if child == nil || slices.Contains(visited, child) || child.Get("spec.virtualhost").Exists() {
-			tcpProxy.Close("it has no services, and its include is missing from the input, a root, or part of a cycle")
+			tcpProxy.FailClosed("it has no services, and its include is missing from the input, a root, or part of a cycle")
 			return tcpProxy
 		}
 		ignoreClass(child)       // Only the root's ingress class has an effect.

@@ -53,13 +53,13 @@ type Options struct {
 type Report struct {
 	Products []string       `json:"products"`
 	Summary  report.Summary `json:"summary"`
-	// ServedWhole is the percentage of routes that behave as before, rounded down.
-	ServedWhole int              `json:"servedWhole"`
-	Findings    []report.Finding `json:"findings"`
-	Routes      []report.Route   `json:"routes"`
-	Settings    []report.Setting `json:"settings"` // the keys of headgate.yaml, with their origins
-	Plan        []report.Step    `json:"plan"`
-	WayBack     []report.Step    `json:"wayBack"` // the steps to roll back
+	// AlikePercent is the percentage of routes that behave as before, rounded down.
+	AlikePercent int              `json:"servedWhole"`
+	Findings     []report.Finding `json:"findings"`
+	Routes       []report.Route   `json:"routes"`
+	Settings     []report.Setting `json:"settings"` // the keys of headgate.yaml, with their origins
+	Plan         []report.Step    `json:"plan"`
+	Rollback     []report.Step    `json:"wayBack"` // the steps to roll back
 
 	// These are the contents of objects.yaml, secrets.yaml, headgate.yaml and rbac.yaml. Secrets is empty without Options.WithSecrets.
 	Objects, Secrets, Config, Roles []byte `json:"-"`
@@ -83,10 +83,10 @@ func (r *Report) Page() *report.Page {
 	if s.Others > 0 {
 		counts += fmt.Sprintf("; %d more of other controllers", s.Others)
 	}
-	headline := fmt.Sprintf("%d of %d %s served whole (%d%%)", s.Alike, s.Total(), noun, r.ServedWhole)
+	headline := fmt.Sprintf("%d of %d %s served whole (%d%%)", s.Alike, s.Total(), noun, r.AlikePercent)
 	return &report.Page{
 		From: strings.Join(r.Products, ", "), Installation: headline, Title: headline, Noun: "Routes", Counts: counts,
-		Summary: s, Findings: r.Findings, Routes: r.Routes, Settings: r.Settings, Plan: r.Plan, Rollback: r.WayBack,
+		Summary: s, Findings: r.Findings, Routes: r.Routes, Settings: r.Settings, Plan: r.Plan, Rollback: r.Rollback,
 	}
 }
 
@@ -109,7 +109,7 @@ func Run(ctx context.Context, in *framework.Input, o Options) (*Report, error) {
 		return nil, err
 	}
 	m.Result = framework.Convert(in, o.Products, m.converterOptions(o))
-	m.reviewInput()
+	m.reportUnconvertedRoutes()
 	if len(m.Result.Products) == 0 {
 		return nil, m.noProductError()
 	}
@@ -174,8 +174,8 @@ func (m *migration) addGeneralFinding(level report.Level, subject, format string
 	}
 }
 
-// reviewInput reports the routes that this migration does not convert: Ingresses of ingress-nginx, and routes that Helm charts generate.
-func (m *migration) reviewInput() {
+// reportUnconvertedRoutes reports the routes that this migration does not convert: Ingresses of ingress-nginx, and routes that Helm charts generate.
+func (m *migration) reportUnconvertedRoutes() {
 	isOfIngressNginx := func(o *framework.Object) bool {
 		if o.Kind != "Ingress" {
 			return false
@@ -183,11 +183,11 @@ func (m *migration) reviewInput() {
 		return framework.ClassOf(o) == "nginx" || len(o.Annotations("nginx.ingress.kubernetes.io/")) > 0
 	}
 	// m.Others holds the Ingresses and routes that none of the converted products serves.
-	if slices.ContainsFunc(m.Others, isOfIngressNginx) {
+	if slices.ContainsFunc(m.OfOtherControllers, isOfIngressNginx) {
 		m.addGeneralFinding(report.Alike,
 			"ingress-nginx", "headgate serves its Ingresses as they are; run 'headgate migrate ingress-nginx' for them")
 	}
-	m.findSharedHosts()
+	m.reportHostConflicts()
 	m.reportRoutesInHelmValues()
 }
 
@@ -204,15 +204,15 @@ func (m *migration) reportRoutesInHelmValues() {
 			charts++
 		}
 	}
-	if charts > 0 && !m.in.Live {
+	if charts > 0 && !m.in.IsFromCluster {
 		m.addGeneralFinding(report.Different, "Helm releases",
 			"the values of %d ask for routes, which only their charts can write; read the cluster to convert these, too", charts)
 	}
 }
 
-// findSharedHosts reports the Ingresses that headgate may already serve, and that would conflict with a converted route on the same
+// reportHostConflicts reports the Ingresses that headgate may already serve, and that would conflict with a converted route on the same
 // address.
-func (m *migration) findSharedHosts() {
+func (m *migration) reportHostConflicts() {
 	gatewaysHaveOwnAddresses := m.PoolReason != ""
 	if gatewaysHaveOwnAddresses {
 		return
@@ -223,7 +223,7 @@ func (m *migration) findSharedHosts() {
 			convertedHosts[host] = true
 		}
 	}
-	for _, o := range m.Others {
+	for _, o := range m.OfOtherControllers {
 		for _, rule := range o.Get("spec.rules").Items() {
 			host, _ := rule.Get("host").Peek().(string)
 			if convertedHosts[host] && slices.Contains([]string{"nginx", m.configFile.IngressClass}, framework.ClassOf(o)) {
@@ -271,8 +271,8 @@ func (m *migration) summarize() {
 	// Apply --accept before counting. At the end, add a note for each accepted ID that matches no finding.
 	m.Accepted.ApplyToRoutes(r.Routes)
 	r.Summary = report.Summarize(r.Routes)
-	r.ServedWhole = 100 * r.Summary.Alike / max(1, r.Summary.Total())
-	r.Summary.Others = len(m.Others)
+	r.AlikePercent = 100 * r.Summary.Alike / max(1, r.Summary.Total())
+	r.Summary.Others = len(m.OfOtherControllers)
 	r.Findings = append([]report.Finding{}, m.in.Findings...) // never nil, so that the JSON has a list
 	r.Findings = append(r.Findings, m.Findings...)
 	m.Accepted.Apply(r.Findings)

@@ -188,7 +188,7 @@ func (m *migration) planInPlace(apply string) {
 	m.addStep("When the old gateway gets no more requests, uninstall it. Keep your Ingresses, routes and Gateways, the Secrets that they " +
 		"name, and the CRDs of the old gateway as long as a chart creates such objects.")
 	// The steps to roll back.
-	m.report.WayBack = []report.Step{
+	m.report.Rollback = []report.Step{
 		{Text: "Set shadow: true for each class and Gateway in headgate.yaml, and restart headgate. It keeps serving, but writes no status."},
 		{Text: "Let the old controller write statuses again, or give it its DNS records back. Your objects were never changed."},
 	}

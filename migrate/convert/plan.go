@@ -79,7 +79,7 @@ func (m *migration) planWithConvertedRoutes(apply string) {
 		m.planDetaching()
 	}
 	m.addStep("When the old gateway gets no more requests, delete its routes and policies, and then the gateway.")
-	m.report.WayBack = []report.Step{
+	m.report.Rollback = []report.Step{
 		{Text: "Apply the old routes again if you have deleted them, and give the old gateway its addresses and DNS records back."},
 		{
 			Text:  "When headgate gets no more requests, delete the new objects.",

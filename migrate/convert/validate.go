@@ -203,7 +203,7 @@ func (m *migration) levelOfLintFinding(linted lint.Finding) (level report.Level,
 // checkReallyMissing reports whether an object that lint did not find will also be missing in the cluster. If the input comes from
 // files, the object is assumed to exist, and the report gets a general note about that.
 func (m *migration) checkReallyMissing(missing problem.Ref) bool {
-	if !m.in.Live {
+	if !m.in.IsFromCluster {
 		m.addGeneralFinding(report.Alike, "the input", "it lacks Services, Secrets or ConfigMaps that routes name; they are assumed to exist")
 		return false
 	}

@@ -11,7 +11,7 @@ import (
 
 // convertPreserveRouteOrder converts preserveRouteOrder of an EnvoyProxy. With that setting, the first matching rule gets a request. In
 // Gateway API, the most specific match wins, and its rule may lack the access checks of the first. Where the order cannot be reproduced,
-// Field.Close reports that and makes the rule fail closed.
+// Field.FailClosed reports that and makes the rule fail closed.
 //
 // For example, a route lists the prefix "/" with a login, and then "/docs" without one. Envoy sends /docs to the first rule, but
 // Gateway API would choose the second. So the conversion drops the second rule, which never got a request.
@@ -37,7 +37,7 @@ func (c conversion) convertPreserveRouteOrder() {
 			continue
 		}
 		if slices.ContainsFunc(r.Gateways, func(g *framework.Gateway) bool { return !preservesOrder(g) }) {
-			r.Source.Get("spec.parentRefs").Close("only some of its Gateways have preserveRouteOrder; write a route for each Gateway")
+			r.Source.Get("spec.parentRefs").FailClosed("only some of its Gateways have preserveRouteOrder; write a route for each Gateway")
 		} else {
 			orderRules(r)
 		}
@@ -54,7 +54,7 @@ func claimsOf(r *framework.Route) (claims []rule.Claim[*framework.Rule]) {
 		for _, written := range matches {
 			m, err := rule.FromGatewayAPI(written)
 			if err != nil {
-				r.Source.Get("spec.rules").Close("the order of its rules cannot be kept: %v; correct the regular expression", err)
+				r.Source.Get("spec.rules").FailClosed("the order of its rules cannot be kept: %v; correct the regular expression", err)
 			}
 			claims = append(claims, rule.Claim[*framework.Rule]{Match: m, Target: routeRule})
 		}
@@ -70,7 +70,7 @@ func orderRules(r *framework.Route) {
 	for _, claim := range rule.Order(claimsOf(r), sameRule) {
 		// StealsFrom is set if the match would still win against an earlier rule. From[0] is the rule's own field in the input.
 		if claim.StealsFrom != nil {
-			claim.Target.From[0].Close("it would take requests of an earlier rule; make the matches of the two rules disjoint")
+			claim.Target.From[0].FailClosed("it would take requests of an earlier rule; make the matches of the two rules disjoint")
 		}
 		matchesByRule[claim.Target] = append(matchesByRule[claim.Target], claim.ToGatewayAPI())
 	}
@@ -85,7 +85,7 @@ func orderRules(r *framework.Route) {
 		// Gateway API allows a prefix replacement only in a rule with exactly one match, which must be a prefix.
 		hasSinglePrefixMatch := len(routeRule.Matches) == 1 && kind == gatewayv1.PathMatchPathPrefix
 		if replacesPrefix(routeRule) && !hasSinglePrefixMatch {
-			routeRule.From[0].Close("it replaces a prefix, so no further match can keep it before the later rules; make their matches disjoint")
+			routeRule.From[0].FailClosed("it replaces a prefix, so no further match can keep it before the later rules; make their matches disjoint")
 			routeRule.Filters = nil // the API server would refuse the route
 		}
 		return false
@@ -141,7 +141,7 @@ func reportOverlap(r, other *framework.Route) {
 	}
 	nameField := r.Source.Get("metadata.name") // a finding on the name applies to the whole route
 	if slices.ContainsFunc(other.Rules, lacksCheck) {
-		nameField.Close(message, other.Source)
+		nameField.FailClosed(message, other.Source)
 	} else {
 		nameField.Differs(message, other.Source) // only a warning
 	}

@@ -26,7 +26,7 @@ const wholeObjectPath = "metadata.name"
 // annotations on backend Services to From, so that an unconverted konghq.com/plugins on a Service, for example, closes its rules.
 func (c *Conversion) checkRules(r *Route) {
 	for _, rule := range r.Rules {
-		// Choose the field for the findings below; Field.Close adds a finding of level Closed. A rule's first From is the rule in the input.
+		// Choose the field for the findings below; Field.FailClosed adds a finding of level Closed. A rule's first From is the rule in the input.
 		// If that lies in the route's source object, only this rule needs to be closed. Otherwise close the whole object.
 		findingField := r.Source.Get(wholeObjectPath)
 		if len(rule.From) > 0 && rule.From[0].object == r.Source {
@@ -34,20 +34,20 @@ func (c *Conversion) checkRules(r *Route) {
 		}
 		// Extensions are the rule's product-specific filters. Source.used holds the paths of the fields that a converter has read.
 		for _, e := range rule.Extensions {
-			if !r.Source.used[e.Field.path] {
-				e.Field.Close("the filter %s %s is not converted, and may restrict access", e.Kind, e.Name)
+			if !r.Source.convertedPaths[e.Field.path] {
+				e.Field.FailClosed("the filter %s %s is not converted, and may restrict access", e.Kind, e.Name)
 			}
 		}
 		for _, b := range rule.BackendRefs {
 			if !isService(&b.BackendObjectReference) {
-				findingField.Close("the backend %s is not a Service", b.Name)
+				findingField.FailClosed("the backend %s is not a Service", b.Name)
 				continue
 			}
 			key := serviceOf(r, &b.BackendObjectReference)
 			if b.Port == nil {
-				findingField.Close("the backend %s has no port", b.Name)
+				findingField.FailClosed("the backend %s has no port", b.Name)
 			} else if *b.Port < 0 || *b.Port > math.MaxUint16 {
-				findingField.Close("the backend %s has the port %d; write 1 to 65535", b.Name, *b.Port)
+				findingField.FailClosed("the backend %s has the port %d; write 1 to 65535", b.Name, *b.Port)
 			}
 			if service := c.Find("Service", key.Namespace, key.Name); service != nil {
 				for _, name := range service.Annotations("") { // The empty prefix selects all annotations.
@@ -58,7 +58,7 @@ func (c *Conversion) checkRules(r *Route) {
 			}
 		}
 		if !r.IsHTTP() && slices.ContainsFunc(slices.Concat(r.Policies, rule.Policies), (*Policy).RestrictsAccess) {
-			findingField.Close("an EdgePolicy checks only requests, and this is a %s", r.Kind)
+			findingField.FailClosed("an EdgePolicy checks only requests, and this is a %s", r.Kind)
 		}
 	}
 }
@@ -138,7 +138,7 @@ func (c *Conversion) usedObjects() map[*Object]bool {
 			used[f.object] = true
 		}
 	}
-	for _, installation := range c.installations {
+	for _, installation := range c.ownInstallations {
 		for _, check := range installation.Checks { // access control for all routes of one installation of the product
 			used[check.From.object] = true
 		}

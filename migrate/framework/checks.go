@@ -149,7 +149,7 @@ type policyAttachment struct {
 // converted. It runs after the routes have been converted, when it is known which rules are closed.
 func (c *Conversion) attachChecksToGateways() {
 	attachments := map[policyAttachment][]string{} // each with the hosts that are exempt from the policy
-	for _, installation := range c.installations {
+	for _, installation := range c.ownInstallations {
 		for _, g := range installation.Gateways {
 			// Close the Gateway if its own settings, or settings that affect all routes, may restrict access and were not converted.
 			g.Closed = g.Closed || closesRoutes(slices.Concat(c.affectsAllRoutes, g.fields())...)
@@ -186,7 +186,7 @@ func (c *Conversion) moveCheckToGateway(g *Gateway, check *Check, attachments ma
 // attachCheck attaches the policy of a check to a Gateway, and returns the hosts that it exempts. A Gateway's policy applies to all
 // its routes, so the hosts of routes that did not have the check must be exempt.
 func (c *Conversion) attachCheck(g *Gateway, check *Check) (exempt []string, attached bool) {
-	exempt = g.hostsWithout(check)
+	exempt = g.hostsToExempt(check)
 	if why := g.whyCannotAttach(exempt); why != "" {
 		c.deferGatewayWarning(g, check.From, "it cannot be attached to Gateway %s/%s, because %s; "+
 			"each route that you add later must name the EdgePolicy %s itself", g.Namespace, g.Name, why, check.Policy.Name)
@@ -221,8 +221,8 @@ func (g *Gateway) whyCannotAttach(exempt []string) string {
 	return ""
 }
 
-// hostsWithout returns the hosts on which a rule lacks the check.
-func (g *Gateway) hostsWithout(check *Check) (hosts []string) {
+// hostsToExempt returns the hosts on which a rule lacks the check.
+func (g *Gateway) hostsToExempt(check *Check) (hosts []string) {
 	// A rule without a backend is typically the redirect from HTTP to HTTPS, which often lacks the check. It needs no exemption from an
 	// IP allow-list, because its target rejects the same clients. It does from a login, which would ask for the password over plain HTTP.
 	checksOnlyClientIPs := len(check.Policy.Spec) == 1 && check.Policy.Spec["clients"] != nil

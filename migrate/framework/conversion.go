@@ -25,15 +25,15 @@ type Conversion struct {
 	pendingSettings []*settingRequest // the settings of headgate.yaml that the converter has asked for
 	// servesClassless is set if this product serves the Ingresses that name no class.
 	servesClassless bool
-	// values caches the values of the product's Helm releases; see Values.
-	values []Field
+	// helmValues caches the values of the product's Helm releases; see Values.
+	helmValues []Field
 	// replacementServices holds the Services that replace a Helm release's private Service, by the namespace and name of the release.
 	replacementServices map[string][]*Object
 	// affectsAllRoutes lists configuration that could not be read or converted. Its findings affect all routes.
 	affectsAllRoutes []Field
-	// installations lists the deployments of this product. exposures describes its workloads and Helm releases that are not public.
-	installations []*Installation
-	exposures     map[*Object]Exposure
+	// ownInstallations lists the deployments of this product. exposureByProxy describes its workloads and Helm releases that are not public.
+	ownInstallations []*Installation
+	exposureByProxy  map[*Object]Exposure
 }
 
 // Objects returns the input objects of a kind, sorted by namespace and name. For the product's own kinds, the API group must match too.
@@ -181,10 +181,10 @@ func (c *Conversion) Workloads() []*Object {
 // Values returns the values of the product's Helm releases (from Flux, k3s or Argo CD). Values that the converter ignores are not
 // reported.
 func (c *Conversion) Values() []Field {
-	if c.values != nil {
-		return c.values
+	if c.helmValues != nil {
+		return c.helmValues
 	}
-	c.values = []Field{}
+	c.helmValues = []Field{}
 	for _, o := range c.Objects("HelmRelease") { // Flux
 		c.addReleaseValues(c.chartOf(o), o.Get("spec.valuesFrom"), o.Get("spec.values"))
 	}
@@ -201,7 +201,7 @@ func (c *Conversion) Values() []Field {
 			c.addReleaseValues(chart, source.Get("helm.valueFiles"), source.Get("helm.valuesObject"), source.Get("helm.values"))
 		}
 	}
-	return c.values
+	return c.helmValues
 }
 
 // addReleaseValues appends the values of one Helm release to c.helmValues, if the release installs the product.
@@ -234,7 +234,7 @@ func (c *Conversion) addReleaseValues(chartReference string, externalValues Fiel
 	if isParentChart {
 		productValues = productValues.Key(subchartKey)
 	}
-	c.values = append(c.values, productValues)
+	c.helmValues = append(c.helmValues, productValues)
 }
 
 // chartOf returns the name or the URL of a HelmRelease's chart.
@@ -258,12 +258,12 @@ func (c *Conversion) chartOf(release *Object) string {
 func (in *Input) Installs(p Product) bool {
 	p.Annotations = nil // This is only a query. Without annotations, addReleaseValues adds no findings to the input.
 	c := &Conversion{run: &run{in: in}, product: p}
-	return in.Live || len(c.Workloads())+len(c.Values()) > 0
+	return in.IsFromCluster || len(c.Workloads())+len(c.Values()) > 0
 }
 
 // addChartObjects adds the objects that the product's Helm chart would create, if the input comes from files. Existing objects win.
 func (c *Conversion) addChartObjects() {
-	if c.in.Live || c.product.ChartObjects == nil {
+	if c.in.IsFromCluster || c.product.ChartObjects == nil {
 		return
 	}
 	for _, values := range c.Values() {
@@ -278,10 +278,10 @@ func (c *Conversion) addChartObjects() {
 }
 
 // RunsInCluster reports whether the input is a live cluster that runs the product. All objects that Helm generates are then in the input.
-func (c *Conversion) RunsInCluster() bool { return c.in.Live && len(c.Workloads()) > 0 }
+func (c *Conversion) RunsInCluster() bool { return c.in.IsFromCluster && len(c.Workloads()) > 0 }
 
 // ReadsCluster reports whether the input is a cluster, so that a missing object does not exist.
-func (c *Conversion) ReadsCluster() bool { return c.in.Live }
+func (c *Conversion) ReadsCluster() bool { return c.in.IsFromCluster }
 
 // OwnNamespace returns headgate's namespace. A converter needs it to reserve paths of a host for certain namespaces (path delegation):
 // only a Gateway in this namespace can enforce that even against Ingresses that are older than the Gateway.
@@ -289,7 +289,7 @@ func (c *Conversion) OwnNamespace() string { return c.options.OwnNamespace }
 
 // CloseAll closes all routes of the product. It is for configuration that may restrict any of them, and cannot be read.
 func (c *Conversion) CloseAll(at Field, format string, args ...any) {
-	at.Close(format, args...)
+	at.FailClosed(format, args...)
 	c.affectsAllRoutes = append(c.affectsAllRoutes, at)
 }
 
@@ -329,7 +329,7 @@ func (c *Conversion) Port(namespace, service string, port Field) int {
 			return number
 		}
 	}
-	port.Close("Gateway API needs the number of the port %q; add Service %s/%s to the input", name, namespace, service)
+	port.FailClosed("Gateway API needs the number of the port %q; add Service %s/%s to the input", name, namespace, service)
 	return 0
 }
 

@@ -360,8 +360,8 @@ func (c *Conversion) closeForOtherPolicies() {
 // closeForUnreadablePolicies handles the policies whose targets could not be parsed. c.in.Unreadable holds their raw text.
 // An object counts as a target, and fails closed, if that text mentions both its kind and its name.
 func (c *Conversion) closeForUnreadablePolicies() {
-	for _, origin := range slices.Sorted(maps.Keys(c.in.Unreadable)) {
-		words := strings.FieldsFunc(c.in.Unreadable[origin], func(r rune) bool { return strings.ContainsRune(" \t\r\n\"',{}[]", r) })
+	for _, origin := range slices.Sorted(maps.Keys(c.in.UnparsablePolicies)) {
+		words := strings.FieldsFunc(c.in.UnparsablePolicies[origin], func(r rune) bool { return strings.ContainsRune(" \t\r\n\"',{}[]", r) })
 		for o, owner := range c.owners {
 			if owner == c && slices.Contains(words, o.Name) && slices.Contains(words, o.Kind) {
 				o.Get(wholeObjectPath).FailClosed("the policy in %s names it, and cannot be read", origin)

@@ -82,17 +82,17 @@ func (f Field) YAML() Field {
 	return f
 }
 
-// Use marks the field and all its children as converted, and its parents as partly read.
-func (f Field) Use() {
+// MarkConverted marks the field and all its children as converted, and its parents as partly read.
+func (f Field) MarkConverted() {
 	if f.object == nil {
 		return
 	}
 	// For example, spec.rules[0] has the parents "" (the root of the object), "spec" and "spec.rules".
-	f.object.used[f.path] = true
-	f.object.entered[""] = true
+	f.object.convertedPaths[f.path] = true
+	f.object.visitedParents[""] = true
 	for i, r := range f.path {
 		if r == '.' || r == '[' {
-			f.object.entered[f.path[:i]] = true
+			f.object.visitedParents[f.path[:i]] = true
 		}
 	}
 }
@@ -113,7 +113,7 @@ func (f Field) AcceptInt() { _ = f.Int() }
 // Unread returns the non-empty values below a mapping that no converter has read. Use it for objects whose unread fields the framework
 // does not report by itself, such as Helm values.
 func (f Field) Unread() (all []Field) {
-	if f.object == nil || f.object.used[f.path] {
+	if f.object == nil || f.object.convertedPaths[f.path] {
 		return nil
 	}
 	turnsNothingOn := f.value == nil || f.value == false || f.value == ""
@@ -144,7 +144,7 @@ func (f Field) peekText() string {
 
 // Text reads a string. Numbers and booleans are converted to strings.
 func (f Field) Text() string {
-	f.Use()
+	f.MarkConverted()
 	switch f.value.(type) {
 	case Map, []any:
 		f.reportWrongType("a text")
@@ -184,7 +184,7 @@ func (f Field) Duration() time.Duration {
 
 // Texts reads a list of strings.
 func (f Field) Texts() (all []string) {
-	f.Use()
+	f.MarkConverted()
 	if _, ok := f.value.([]any); !ok && f.Exists() {
 		f.reportWrongType("a list")
 	}
@@ -196,7 +196,7 @@ func (f Field) Texts() (all []string) {
 
 // TextMap reads a mapping. The result is never nil.
 func (f Field) TextMap() map[string]string {
-	f.Use()
+	f.MarkConverted()
 	if _, ok := f.value.(Map); !ok && f.Exists() {
 		f.reportWrongType("a mapping")
 	}
@@ -209,7 +209,7 @@ func (f Field) TextMap() map[string]string {
 
 // Decode unmarshals the field into a pointer, and reports whether the field exists and is valid. Unknown keys make it invalid.
 func (f Field) Decode(into any) bool {
-	f.Use()
+	f.MarkConverted()
 	if !f.Exists() {
 		return false
 	}
@@ -233,8 +233,8 @@ func (f Field) Differs(format string, args ...any) {
 	f.addFinding(report.Different, fmt.Sprintf(format, args...))
 }
 
-// Close adds a finding that makes the rules converted from the field fail closed: they reject all requests.
-func (f Field) Close(format string, args ...any) {
+// FailClosed adds a finding that makes the rules converted from the field fail closed: they reject all requests.
+func (f Field) FailClosed(format string, args ...any) {
 	f.addFinding(report.Closed, fmt.Sprintf(format, args...))
 }
 
@@ -258,7 +258,7 @@ type finding struct {
 
 // addFinding marks the field as converted, and adds a finding to its object unless the same finding is already there.
 func (f Field) addFinding(level report.Level, message string) {
-	f.Use()
+	f.MarkConverted()
 	if f.object == nil {
 		return
 	}

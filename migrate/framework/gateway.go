@@ -165,7 +165,7 @@ func (c *Conversion) generateListeners() {
 // forgetListeners undoes generateListeners. An in-place migration needs that, because the routes that stay in place need no listeners.
 func (c *Conversion) forgetListeners() {
 	// Remove the step of the migration plan that asks for a default certificate, unless another product may have added it.
-	c.Steps = slices.DeleteFunc(c.Steps, func(s report.Step) bool { return s.Text == createDefaultCertificate && len(c.Products) == 1 })
+	c.Steps = slices.DeleteFunc(c.Steps, func(s report.Step) bool { return s.Text == defaultCertificateStepText && len(c.Products) == 1 })
 	for _, g := range c.gateways {
 		g.routes = nil
 		g.layout = gateways.Layout{Key: g.layout.Key}
@@ -183,7 +183,7 @@ func (c *Conversion) forgetListeners() {
 	}
 }
 
-const createDefaultCertificate = "Create the certificate for the hosts that name none. A listener has no self-signed one."
+const defaultCertificateStepText = "Create the certificate for the hosts that name none. A listener has no self-signed one."
 
 // placeholderCertificate is the Secret that the plan asks for if the Gateway needs a default certificate, and the input has none.
 func (g *Gateway) placeholderCertificate() snapshot.Key {
@@ -234,7 +234,7 @@ func (c *Conversion) addListener(r *Route, l Listener, host string, g *Gateway) 
 				l.Secret, g.secrets[listenerKey])
 		}
 		g.layout.Listen(l.Port, l.Protocol, host, terminateTLS(l.Protocol, l.Secret))
-	case l.ACME && host != "" && !c.ordersCertificates():
+	case l.ACME && host != "" && !c.tryEnableACME():
 		r.Source.Get("metadata.name").
 			Differs("it gets the default certificate, because ACME needs a valid email address; give --set acme.email=ADDRESS")
 	case l.ACME && host != "":
@@ -247,8 +247,8 @@ func (c *Conversion) addListener(r *Route, l Listener, host string, g *Gateway) 
 	}
 }
 
-// ordersCertificates writes acme.email into headgate.yaml, which enables ACME. It returns false if there is no valid address.
-func (c *Conversion) ordersCertificates() bool {
+// tryEnableACME writes acme.email into headgate.yaml, which enables ACME. It returns false if there is no valid address.
+func (c *Conversion) tryEnableACME() bool {
 	// The address comes from the old gateway's settings, or from the user's --set, which wins. options.Set reports whether the key ends up
 	// with a valid value. If the old gateway has no address, pass the invalid value "missing", so that only --set can make it succeed.
 	email := cmp.Or(c.settings["acme.email"], &settingRequest{values: []string{"missing"}})
@@ -271,7 +271,7 @@ func (c *Conversion) addDefaultListener(_ *Route, l Listener, host string, g *Ga
 	}
 	if g.DefaultCertificate.Name == "" {
 		g.DefaultCertificate = g.placeholderCertificate()
-		c.AddPlanStep(createDefaultCertificate,
+		c.AddPlanStep(defaultCertificateStepText,
 			report.Kubectl(g.Namespace, "create", "secret", "tls", g.DefaultCertificate.Name, "--cert", "CERTIFICATE", "--key", "KEY"))
 	}
 	// Only HTTPS gets a catch-all listener. A TLS listener may share the port, and at most one of them can omit the hostname.

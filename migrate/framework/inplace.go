@@ -82,7 +82,7 @@ func (c *Conversion) dropUnusedGateways() {
 	}
 	c.routes = slices.DeleteFunc(c.routes, func(r *Route) bool { return c.isPortRedirect(r) && slices.ContainsFunc(r.Gateways, unused) })
 	c.gateways = slices.DeleteFunc(c.gateways, unused)
-	for _, installation := range c.installations {
+	for _, installation := range c.ownInstallations {
 		installation.Gateways = slices.DeleteFunc(installation.Gateways, unused)
 	}
 	c.forgetListeners()

@@ -21,9 +21,9 @@ import (
 //
 // The Source of a Gateway or Route is its original object, and c.Adoption collects the settings for headgate.yaml.
 
-// describeGatewayAPI serializes each Gateway and route, without its policies. If the text is the same before and after the conversion,
+// serializeGatewaysAndRoutes serializes each Gateway and route, without its policies. If the text is the same before and after the conversion,
 // the original needs only policies, and can be served in place. The keys of the result are *Gateway and *Route.
-func (c *Conversion) describeGatewayAPI() map[any]string {
+func (c *Conversion) serializeGatewaysAndRoutes() map[any]string {
 	texts := map[any]string{}
 	for _, g := range c.gateways {
 		parts := []any{g.Spec.Listeners, g.Spec.TLS, g.Annotations}
@@ -48,9 +48,9 @@ func (c *Conversion) describeGatewayAPI() map[any]string {
 
 // adoptGateways serves a Gateway in place only if all its routes can stay too. On the same Gateway, the copy of a route would get no
 // requests, because Gateway API prefers the older of two routes with the same match.
-// originals is the result of describeGatewayAPI from before the conversion.
+// originals is the result of serializeGatewaysAndRoutes from before the conversion.
 func (c *Conversion) adoptGateways(originals map[any]string) {
-	converted := c.describeGatewayAPI()
+	converted := c.serializeGatewaysAndRoutes()
 	changed := func(part any) bool { return originals[part] != converted[part] }
 	candidates := slices.DeleteFunc(c.Gateways(), (*Gateway).isGenerated) // A generated Gateway has no original to adopt.
 	copyReasons := map[*Gateway]string{}
@@ -97,7 +97,7 @@ func (c *Conversion) spreadCopiesThroughRoutes(copyReasons map[*Gateway]string) 
 
 // whyGatewayIsCopied explains why a Gateway and its routes cannot be served in place, or returns "" if they can.
 func (c *Conversion) whyGatewayIsCopied(g *Gateway, changed func(any) bool) string {
-	for _, in := range c.installations {
+	for _, in := range c.ownInstallations {
 		if why := in.whyNotAdopted(); why != "" && slices.Contains(in.Gateways, g) {
 			return why
 		}
@@ -111,8 +111,8 @@ func (c *Conversion) whyGatewayIsCopied(g *Gateway, changed func(any) bool) stri
 	}
 	// The daemon blocks a Gateway that has an access policy of the old gateway, unless an EdgePolicy was made from that policy.
 	for _, f := range c.foreignPolicies(g.Source) {
-		if f.Effect == foreign.FailsClosed && !g.Closed && !slices.Contains(foreignSources(g.Policies), f.Object) {
-			return fmt.Sprintf("no policy for the whole Gateway replaces %s", f.Object)
+		if f.Effect == foreign.FailsClosed && !g.Closed && !slices.Contains(foreignSources(g.Policies), f.ForeignObject) {
+			return fmt.Sprintf("no policy for the whole Gateway replaces %s", f.ForeignObject)
 		}
 	}
 	for _, r := range g.routes {
@@ -137,7 +137,7 @@ func (c *Conversion) whyRouteIsCopied(r *Route) string {
 		}
 		// There are three ways to attach a rule's policies: by the rule's name, to the whole route, or through the rule's filters.
 		// The rule's index would not be safe, because a chart upgrade may insert a rule and so shift the protection.
-		if rule.Name == nil && !r.hasUniformChecks() && !c.policiesFollowFilters(r, rule) {
+		if rule.Name == nil && !r.hasUniformPolicies() && !c.policiesFollowFilters(r, rule) {
 			return fmt.Sprintf("the rules of %s have different policies, and no names by which to attach them", r.Source)
 		}
 		for _, b := range rule.BackendRefs {
@@ -150,8 +150,8 @@ func (c *Conversion) whyRouteIsCopied(r *Route) string {
 	return ""
 }
 
-// hasUniformChecks reports whether all rules of the route have the same policies.
-func (r *Route) hasUniformChecks() bool {
+// hasUniformPolicies reports whether all rules of the route have the same policies.
+func (r *Route) hasUniformPolicies() bool {
 	for _, rule := range r.Rules {
 		if r.policySignature(rule) != r.policySignature(r.Rules[0]) {
 			return false
@@ -171,7 +171,7 @@ func (c *Conversion) policiesFollowFilters(r *Route, rule *Rule) bool {
 func filtersOf(r *Route, rule *Rule) (findings []foreign.Finding) {
 	for _, e := range rule.Extensions {
 		object := claim.Key{Kind: e.Kind, Key: snapshot.Key{Namespace: r.Source.Namespace, Name: e.Name}}
-		findings = append(findings, foreign.Finding{Target: keyOf(r.Source), Object: object})
+		findings = append(findings, foreign.Finding{Target: keyOf(r.Source), ForeignObject: object})
 	}
 	return findings
 }
@@ -234,7 +234,7 @@ func (c *Conversion) adoptRoute(r *Route) {
 	}
 	findings := append(c.foreignAnnotations(r.Source), c.foreignPolicies(r.Source)...)
 	// If all rules have the same policies and none has a product-specific filter, one attachment for the whole route is enough.
-	if r.hasUniformChecks() && !slices.ContainsFunc(r.Rules, func(rule *Rule) bool { return len(rule.Extensions) > 0 }) {
+	if r.hasUniformPolicies() && !slices.ContainsFunc(r.Rules, func(rule *Rule) bool { return len(rule.Extensions) > 0 }) {
 		c.attachTo(r.Source, attachment{policies: r.policiesOf(r.Rules[0]), closed: r.Rules[0].closed, findings: findings})
 		return
 	}

@@ -41,7 +41,7 @@ type classPlan struct {
 // adoptClasses adds the Ingress class of each installation to headgate.yaml, unless all its Ingresses must be copied.
 func (c *Conversion) adoptClasses() {
 	var plans []*classPlan
-	for _, installation := range c.installations {
+	for _, installation := range c.ownInstallations {
 		p := c.planClass(installation)
 		if len(p.ingresses) == 0 {
 			continue
@@ -122,7 +122,7 @@ func (p *classPlan) whyNotAdopted() string {
 	if why := p.installation.whyNotAdopted(); why != "" {
 		return why
 	}
-	for _, other := range p.installations {
+	for _, other := range p.ownInstallations {
 		for _, name := range p.classNames {
 			servedByOther := other != p.installation && slices.Contains(other.Scope.Classes, name)
 			if servedByOther || p.Adoption.servesClass(name) {
@@ -144,7 +144,7 @@ func (p *classPlan) whyNotAdopted() string {
 	}
 	usesSharedAddresses := len(p.addresses) == 0
 	isSecondaryGateway := p.gateway.label != ""
-	severalGateways := isSecondaryGateway || len(p.installations) > 1 || len(p.Products) > 1
+	severalGateways := isSecondaryGateway || len(p.ownInstallations) > 1 || len(p.Products) > 1
 	if usesSharedAddresses && severalGateways {
 		return fmt.Sprintf("the input has several gateways, and one address would publish the routes of a private one; "+
 			"give --class-address %s=ADDRESS", p.classNames[0])
@@ -261,7 +261,7 @@ func (p *classPlan) whyCopied(o *Object) string {
 	if o.Get("spec.defaultBackend").Exists() && len(o.Get("spec.rules").Items()) > 0 {
 		return "it has both rules and a default backend"
 	}
-	if p.servesIngressNginx() && len(o.Annotations(annotations.DefaultPrefix+"/")) > 0 {
+	if p.inputHasIngressNginx() && len(o.Annotations(annotations.DefaultPrefix+"/")) > 0 {
 		return "headgate would apply its annotations for ingress-nginx"
 	}
 	if slices.ContainsFunc(p.gateway.checks, func(k gatewayCheck) bool { return slices.Contains(k.sourcesWithoutCheck, o) }) {
@@ -290,9 +290,9 @@ func (p *classPlan) whyCopied(o *Object) string {
 	return ""
 }
 
-// servesIngressNginx reports whether the input has Ingresses of ingress-nginx, which the same edge hosts may have to serve.
+// inputHasIngressNginx reports whether the input has Ingresses of ingress-nginx, which the same edge hosts may have to serve.
 // Such an Ingress has the class "nginx", and none of the converted products owns it.
-func (c *Conversion) servesIngressNginx() bool {
+func (c *Conversion) inputHasIngressNginx() bool {
 	return slices.ContainsFunc(c.in.Objects("Ingress"), func(o *Object) bool { return c.owners[o] == nil && ClassOf(o) == "nginx" })
 }
 
@@ -444,7 +444,7 @@ func (c *Conversion) setIngressDefaults(from Field, mode redirectMode) {
 		maxBodySize = setting.values
 	}
 	c.RequestSetting(from, "maxBodySize", maxBodySize...)
-	if !c.servesIngressNginx() {
+	if !c.inputHasIngressNginx() {
 		c.RequestSetting(from, "annotationsPrefix", unusedPrefix)
 	}
 	c.applySettings()

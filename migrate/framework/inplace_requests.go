@@ -78,9 +78,9 @@ func (p *classPlan) compareRequests(ingress *Object, mode redirectMode) comparis
 			redirects = len(p.secretsFor(ownPath.host)) > 0
 		}
 		for _, path := range p.samplePaths(ownPath.host, pathsOnHost) {
-			inHeadgate := chooseIngressPath(pathsOnHost, path)
-			oldHTTPRule := p.chooseRule(gatewayv1.HTTPProtocolType, ownPath.host, path)
-			oldHTTPSRule := p.chooseRule(gatewayv1.HTTPSProtocolType, ownPath.host, path)
+			inHeadgate := matchInHeadgate(pathsOnHost, path)
+			oldHTTPRule := p.oldGatewayRule(gatewayv1.HTTPProtocolType, ownPath.host, path)
+			oldHTTPSRule := p.oldGatewayRule(gatewayv1.HTTPSProtocolType, ownPath.host, path)
 			// Add a note if no Ingress matches the request, but the old gateway sent it to another object, such as a catch-all route.
 			// The redirect of a whole port to HTTPS does not count as such an object.
 			oldRoute := cmp.Or(oldHTTPSRule.route, oldHTTPRule.route)
@@ -218,8 +218,8 @@ func (p *classPlan) samplePaths(host string, paths []ingressPath) []string {
 	return slices.Compact(samples)
 }
 
-// chooseIngressPath prefers an exact path, and then the longest prefix. It returns the zero value if no path matches.
-func chooseIngressPath(paths []ingressPath, request string) (best ingressPath) {
+// matchInHeadgate prefers an exact path, and then the longest prefix. It returns the zero value if no path matches.
+func matchInHeadgate(paths []ingressPath, request string) (best ingressPath) {
 	for _, p := range paths {
 		if p.exact && p.path == request {
 			return p
@@ -235,9 +235,9 @@ func hasPathPrefix(request, prefix string) bool {
 	return strings.HasPrefix(request+"/", strings.TrimSuffix(prefix, "/")+"/")
 }
 
-// chooseRule returns the converted rule for a GET request without special headers. As in headgate, the most specific hostname goes
+// oldGatewayRule returns the converted rule for a GET request without special headers. As in headgate, the most specific hostname goes
 // first. Among its rules, an exact path goes before a pattern, a pattern before a prefix, and a longer one before a shorter one.
-func (p *classPlan) chooseRule(protocol gatewayv1.ProtocolType, host, path string) (best matchedRule) {
+func (p *classPlan) oldGatewayRule(protocol gatewayv1.ProtocolType, host, path string) (best matchedRule) {
 	isIngressListener := func(l Listener) bool {
 		onIngressPort := l.Port == 80 || l.Port == 443
 		return onIngressPort && l.Protocol == protocol

@@ -35,9 +35,9 @@ type Object struct {
 	UnreliableReason string
 
 	// These are sets of field paths. Converting spec.tls adds "spec.tls" to the first, and its parents "spec" and "" to the second.
-	used, entered map[string]bool
-	findings      []*finding      // messages about its fields, for the migration report
-	accepted      report.Accepted // the findings that the user has accepted with --accept
+	convertedPaths, visitedParents map[string]bool
+	findings                       []*finding      // messages about its fields, for the migration report
+	accepted                       report.Accepted // the findings that the user has accepted with --accept
 }
 
 // String returns "Kind namespace/name".
@@ -55,7 +55,7 @@ func (o *Object) Annotations(prefix string) []string {
 
 // NewObject wraps a manifest. namespace is used if the manifest has none.
 func NewObject(origin string, manifest Map, namespace string) *Object {
-	o := &Object{Origin: origin, Labels: map[string]string{}, used: map[string]bool{}, entered: map[string]bool{}}
+	o := &Object{Origin: origin, Labels: map[string]string{}, convertedPaths: map[string]bool{}, visitedParents: map[string]bool{}}
 	o.Field = Field{object: o, value: manifest}
 	meta := o.Key("metadata")
 	o.APIVersion = o.Key("apiVersion").peekText()
@@ -73,7 +73,7 @@ func NewObject(origin string, manifest Map, namespace string) *Object {
 }
 
 // Touched reports whether any field was read, or has a finding.
-func (o *Object) Touched() bool { return o.entered[""] }
+func (o *Object) Touched() bool { return o.visitedParents[""] }
 
 // Copy returns a deep copy of the manifest, with its namespace filled in.
 func (o *Object) Copy() Map {
@@ -95,14 +95,14 @@ type objectID struct{ group, kind, namespace, name string }
 
 // Input holds the objects for one conversion.
 type Input struct {
-	// Live is set if the input comes from a cluster instead of files. A missing object then really does not exist.
-	Live bool
+	// IsFromCluster is set if the input comes from a cluster instead of files. A missing object then really does not exist.
+	IsFromCluster bool
 	// FetchSecret reads a Secret from the cluster, and returns nil if there is none. The field may be nil.
 	FetchSecret func(snapshot.Key) Map
 	// Findings are about the input itself.
 	Findings []report.Finding
-	// Unreadable holds the text of each policy whose targets could not be parsed, by origin. Any route that the text mentions fails closed.
-	Unreadable map[string]string
+	// UnparsablePolicies holds the text of each policy whose targets could not be parsed, by origin. Any route that the text mentions fails closed.
+	UnparsablePolicies map[string]string
 	// Versions has the apiVersion that the cluster serves for each kind of Gateway API. Add fills in those that it sees.
 	Versions map[string]string
 
@@ -118,7 +118,7 @@ type Input struct {
 // NewInput returns an empty Input that accepts Secrets and the kinds that the products need.
 func NewInput(products []Product) *Input {
 	return &Input{
-		Unreadable: map[string]string{}, Versions: map[string]string{}, kinds: Kinds(products), objects: map[objectID]*Object{},
+		UnparsablePolicies: map[string]string{}, Versions: map[string]string{}, kinds: Kinds(products), objects: map[objectID]*Object{},
 		sortedByKind: map[string][]*Object{},
 		secrets:      map[snapshot.Key]*Object{}, secretLines: map[string]bool{}, disclosed: map[string]bool{},
 	}
@@ -167,7 +167,7 @@ func (o *Object) reportDuplicate(other *Object, kind Kind) {
 	const message = "it is also in %s, with other content; give each object once, as the cluster has it"
 	wholeObject := Field{object: o, path: "metadata.name"} // A finding at this path applies to the whole object.
 	if o.Kind == "Service" && o.differsInProductAnnotation(other) {
-		wholeObject.Close(message, other.Origin) // The affected routes reject all requests.
+		wholeObject.FailClosed(message, other.Origin) // The affected routes reject all requests.
 		return
 	}
 	// Most objects of these kinds have nothing to do with the gateway, so report the duplicate only if it is read.
@@ -178,7 +178,7 @@ func (o *Object) reportDuplicate(other *Object, kind Kind) {
 		return
 	}
 	if o.mayDifferInAccessControl(other, kind) {
-		wholeObject.Close(message, other.Origin)
+		wholeObject.FailClosed(message, other.Origin)
 	} else {
 		wholeObject.Differs(message, other.Origin) // only a warning
 	}

@@ -75,13 +75,13 @@ func (c *Conversion) AddInstallation(installation *Installation) *Installation {
 	if installation.Name == "" && installation.From.object != nil {
 		installation.Name = installation.From.object.Name
 	}
-	c.installations = append(c.installations, installation) // those of this product
-	c.Installations = append(c.Installations, installation) // those of all products, for the report
+	c.ownInstallations = append(c.ownInstallations, installation) // those of this product
+	c.Installations = append(c.Installations, installation)       // those of all products, for the report
 	return installation
 }
 
 // OwnInstallations returns the installations of this product.
-func (c *Conversion) OwnInstallations() []*Installation { return slices.Clone(c.installations) }
+func (c *Conversion) OwnInstallations() []*Installation { return slices.Clone(c.ownInstallations) }
 
 // installationsOf returns the installations that serve a class. Any of them may serve an object without a class.
 func (c *Conversion) installationsOf(class string) []*Installation {
@@ -123,19 +123,19 @@ func (c *Conversion) SeparateGateway(o *Object, class, label string) string {
 	return strings.Trim(label+"-"+installation.From.object.Namespace+"-"+installation.Name, "-")
 }
 
-// Assign gives each route its installation. classOf returns the class that a route asks for.
-func (c *Conversion) Assign(classOf func(*Route) string) {
+// AssignInstallations gives each route its installation. classOf returns the class that a route asks for.
+func (c *Conversion) AssignInstallations(classOf func(*Route) string) {
 	for _, r := range c.routes {
 		r.Installation = c.InstallationOf(r.Source, classOf(r))
 		if r.Installation == nil {
-			c.LeaveUnwatched(r.Source)
+			c.DropUnwatched(r.Source)
 		}
 	}
 }
 
-// LeaveUnwatched removes the routes of an object that no installation in the input serves. Converting it would publish it.
-func (c *Conversion) LeaveUnwatched(o *Object) {
-	o.Use() // Mark all fields as read, so that the report does not list each of them.
+// DropUnwatched removes the routes of an object that no installation in the input serves. Converting it would publish it.
+func (c *Conversion) DropUnwatched(o *Object) {
+	o.MarkConverted() // Mark all fields as read, so that the report does not list each of them.
 	o.Get("metadata.name").Differs("no installation of %s in the input watches its namespace, labels and kind, "+
 		"so it is not converted; if another installation serves it, add that one to the input", c.product.Name)
 	for _, r := range c.routes {
@@ -148,7 +148,7 @@ func (c *Conversion) LeaveUnwatched(o *Object) {
 // completeInstallations runs once the routes are attached. It finds the Gateways and the exposure of each installation.
 func (c *Conversion) completeInstallations() {
 	c.linkGatewaysToInstallations()
-	for _, installation := range c.installations {
+	for _, installation := range c.ownInstallations {
 		// Forget the Gateways that were dropped from the output.
 		installation.Gateways = slices.DeleteFunc(installation.Gateways, func(g *Gateway) bool { return !slices.Contains(c.gateways, g) })
 		c.applyExposureOfProxies(installation)
@@ -164,11 +164,11 @@ func (c *Conversion) linkGatewaysToInstallations() {
 		}
 	}
 	for _, g := range c.gateways {
-		if slices.ContainsFunc(c.installations, func(installation *Installation) bool { return slices.Contains(installation.Gateways, g) }) {
+		if slices.ContainsFunc(c.ownInstallations, func(installation *Installation) bool { return slices.Contains(installation.Gateways, g) }) {
 			continue
 		}
 		// A Gateway without routes does not show which installation serves it, so it gets the checks of all.
-		for _, installation := range c.installations {
+		for _, installation := range c.ownInstallations {
 			installation.Gateways = append(installation.Gateways, g)
 		}
 	}
@@ -178,8 +178,8 @@ func (c *Conversion) linkGatewaysToInstallations() {
 // the installation itself. But Kong and Contour run proxies and controllers as separate workloads, and the input does not show which
 // belong together. Such a separate proxy counts for all installations.
 func (c *Conversion) applyExposureOfProxies(installation *Installation) {
-	for proxy, exposure := range c.exposures {
-		isSeparateProxy := !slices.ContainsFunc(c.installations, func(other *Installation) bool { return other.From.object == proxy })
+	for proxy, exposure := range c.exposureByProxy {
+		isSeparateProxy := !slices.ContainsFunc(c.ownInstallations, func(other *Installation) bool { return other.From.object == proxy })
 		if installation.From.object == proxy || isSeparateProxy {
 			installation.Exposure = max(installation.Exposure, exposure) // The higher value is the more private one.
 		}

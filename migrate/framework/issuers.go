@@ -102,7 +102,7 @@ func (c *Conversion) planGatewaySolver(issuer *Object, solver Field, pointer str
 	for i, ref := range solver.Key("parentRefs").Items() {
 		// In a ClusterIssuer, a reference without a namespace means the namespace of each Certificate, so it can match any Gateway.
 		namespace := cmp.Or(ref.Key("namespace").peekText(), issuer.Namespace)
-		for _, installation := range c.installations {
+		for _, installation := range c.ownInstallations {
 			for _, g := range installation.Gateways {
 				// g is a Gateway that the migration creates, and g.Source is the old Gateway that it was copied from.
 				// If the solver names the old Gateway, point it to the copy, which has another name.

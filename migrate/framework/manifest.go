@@ -104,15 +104,15 @@ func (r *run) reserveName(wanted objectID, content any) (name string, isNew bool
 		wanted.name += copySuffix
 	}
 	// Try name, name-2, name-3 and so on.
-	text := report.CompactJSON(content)
+	contentJSON := report.CompactJSON(content)
 	id := wanted
 	for n := 2; ; n++ {
-		reservedContent, taken := r.names[id]
-		if taken && content != nil && reservedContent == text {
+		reservedContent, taken := r.contentByReservedName[id]
+		if taken && content != nil && reservedContent == contentJSON {
 			return id.name, false
 		}
 		if !taken && r.in.objects[id] == nil {
-			r.names[id] = text
+			r.contentByReservedName[id] = contentJSON
 			return id.name, true
 		}
 		id.name = fmt.Sprintf("%s-%d", wanted.name, n)
@@ -158,7 +158,7 @@ func (c *Conversion) inheritMetadata(m *Manifest, source *Object) {
 func productOf(annotation string) (found *snapshot.Product) {
 	for _, p := range snapshot.Products() {
 		// These two lists hold the product's annotations that can restrict access.
-		if p.ListsAnnotation(p.Annotations, annotation) || p.ListsAnnotation(p.Snippets, annotation) {
+		if p.ListsAnnotation(p.Annotations, annotation) || p.ListsAnnotation(p.SnippetAnnotations, annotation) {
 			return &p
 		}
 		// Any other annotation is recognized by its prefix. An empty prefix would match everything.
@@ -231,7 +231,7 @@ func (c *Conversion) annotateReplaced(m *Manifest, from []Field, policies []*Pol
 		isPolicyOfProduct := isPolicy && c.customResourceKindOf(o) != nil
 		isProtectedService := o.Kind == "Service" && hasAccessControl(o)
 		if isPolicyOfProduct || isProtectedService {
-			m.appendToAnnotation(snapshot.Replaces, o.Kind+"/"+o.Name)
+			m.appendToAnnotation(snapshot.ReplacesAnnotation, o.Kind+"/"+o.Name)
 		}
 	}
 }

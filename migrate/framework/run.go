@@ -59,8 +59,8 @@ type Result struct {
 	Secrets  []Secret                        // the Secrets that must be created
 	// Uncounted marks the objects in Verdicts that do not count as routes in the report, such as a Deployment that configures a redirect.
 	Uncounted map[*Object]bool
-	// Others are the Ingresses and routes that none of the products serves.
-	Others []*Object
+	// OfOtherControllers are the Ingresses and routes that none of the products serves.
+	OfOtherControllers []*Object
 	// HasAddresses is set if an original Gateway asks for an address.
 	HasAddresses bool
 	// PoolReason explains why the Gateways need an address pool, or is "".
@@ -76,10 +76,10 @@ type run struct {
 	owners  map[*Object]*Conversion
 	sources []*Object // the input objects that define routes
 
-	names    map[objectID]string          // maps each reserved output name to the content of the object that has it
-	renamed  map[*Object]string           // the new names of Gateways and ListenerSets
-	settings map[string]*settingRequest   // the requested settings of headgate.yaml, by key
-	grants   map[grant][]grantedReference // the references that need a ReferenceGrant
+	contentByReservedName map[objectID]string          // maps each reserved output name to the content of the object that has it
+	renamed               map[*Object]string           // the new names of Gateways and ListenerSets
+	settings              map[string]*settingRequest   // the requested settings of headgate.yaml, by key
+	grants                map[grant][]grantedReference // the references that need a ReferenceGrant
 
 	networkPolicies *netpol.Policies
 
@@ -97,7 +97,7 @@ type run struct {
 func Convert(in *Input, products []Product, o Options) *Result {
 	r := &run{
 		Result: Result{Verdicts: map[*Object]*report.Route{}, Uncounted: map[*Object]bool{}, Services: map[snapshot.Key]*ServiceChange{}},
-		in:     in, options: o, owners: map[*Object]*Conversion{}, names: map[objectID]string{}, renamed: map[*Object]string{},
+		in:     in, options: o, owners: map[*Object]*Conversion{}, contentByReservedName: map[objectID]string{}, renamed: map[*Object]string{},
 		settings: map[string]*settingRequest{}, grants: map[grant][]grantedReference{}, equivalents: map[claim.Key][]*Policy{},
 	}
 	if o.InPlace != nil {
@@ -118,7 +118,7 @@ func (r *run) findProductsInUse(products []Product) []*Conversion {
 	var found []*Conversion
 	for _, p := range products {
 		servesIngresses := len(p.Annotations) > 0 // Only a product that serves Ingresses declares their annotations.
-		c := &Conversion{run: r, product: p, replacementServices: map[string][]*Object{}, exposures: map[*Object]Exposure{}}
+		c := &Conversion{run: r, product: p, replacementServices: map[string][]*Object{}, exposureByProxy: map[*Object]Exposure{}}
 		c.servesClassless = servesIngresses && len(products) == 1
 		c.addChartObjects() // If the input comes from files, add the objects that the product's Helm chart would create.
 		if c.productInUse() {
@@ -139,7 +139,7 @@ func (c *Conversion) convertProduct() {
 	// Copy the product's Gateways and their routes, and then let the product's converter handle its own kinds and settings.
 	c.copyGatewayAPI()
 	c.reportUnreadHelmOverrides()
-	originals := c.describeGatewayAPI() // An in-place migration uses this to see what the converter changes.
+	originals := c.serializeGatewaysAndRoutes() // An in-place migration uses this to see what the converter changes.
 	c.product.Convert(c)
 
 	// Connect the routes to their Gateways, and add the settings and access control that apply to all routes.
@@ -287,8 +287,8 @@ func (r *run) recordUnconverted(o *Object) {
 		return kind != "Gateway" || r.in.objects[id] != nil
 	}
 	// No Gateway can be missing if the input is a live cluster, or if the object has no parents, like an Ingress.
-	if r.in.Live || len(parents) == 0 || slices.ContainsFunc(parents, isForeignParent) {
-		r.Others = append(r.Others, o)
+	if r.in.IsFromCluster || len(parents) == 0 || slices.ContainsFunc(parents, isForeignParent) {
+		r.OfOtherControllers = append(r.OfOtherControllers, o)
 		return
 	}
 	r.addToVerdict(o, []*finding{

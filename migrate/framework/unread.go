@@ -18,7 +18,7 @@ var listIndexes = regexp.MustCompile(`\[\d+\]`)
 func (c *Conversion) reportUnreadFields(o *Object) {
 	harmless := c.harmlessPaths(o)
 	// o.used holds the paths of the fields that have been read.
-	if c.convertsWhole(o) && !o.used[""] { // The path "" stands for the whole object.
+	if c.convertsWhole(o) && !o.convertedPaths[""] { // The path "" stands for the whole object.
 		for _, name := range o.Keys() {
 			if !slices.Contains([]string{"apiVersion", "kind", "metadata", "status"}, name) {
 				reportUnread(o.Key(name), harmless)
@@ -76,13 +76,13 @@ func reportUnread(f Field, harmless []string) {
 	_, isList := f.value.([]any)
 	isEmptyList := isList && len(children) == 0
 	isEmpty := f.value == nil || f.value == "" || isEmptyList
-	if isEmpty || f.object.used[f.path] {
+	if isEmpty || f.object.convertedPaths[f.path] {
 		return
 	}
 	// The harmless paths have no list indexes: they say spec.routes.priority rather than spec.routes[0].priority.
 	path := listIndexes.ReplaceAllString(f.path, "")
 	partlyHarmless := slices.ContainsFunc(harmless, func(h string) bool { return h != path && isWithin(h, path) })
-	partlyRead := f.object.entered[f.path]
+	partlyRead := f.object.visitedParents[f.path]
 	isContainer := isMap || isList
 	needsDetail := partlyRead || partlyHarmless || f.path == "spec"
 	if isContainer && needsDetail {
@@ -98,12 +98,12 @@ func reportUnread(f Field, harmless []string) {
 func reportForeignAnnotation(o *Object, name string) {
 	f := o.Annotation(name)
 	otherProduct := productOf(name)
-	if otherProduct == nil || o.used[f.path] || f.peekText() == "" {
+	if otherProduct == nil || o.convertedPaths[f.path] || f.peekText() == "" {
 		return
 	}
 	// These two lists hold that product's annotations that can restrict access. Such an annotation makes the routes fail closed.
-	if otherProduct.ListsAnnotation(otherProduct.Annotations, name) || otherProduct.ListsAnnotation(otherProduct.Snippets, name) {
-		f.Close("it is for %s, may restrict access, and is not converted", otherProduct.Name)
+	if otherProduct.ListsAnnotation(otherProduct.Annotations, name) || otherProduct.ListsAnnotation(otherProduct.SnippetAnnotations, name) {
+		f.FailClosed("it is for %s, may restrict access, and is not converted", otherProduct.Name)
 	} else {
 		f.Note("it is for %s, and is left out", otherProduct.Name)
 	}

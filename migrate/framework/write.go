@@ -27,9 +27,9 @@ const ClosedPolicy = "not-converted"
 
 // routePart holds the rules of one output object, and the policies that its annotation references.
 type routePart struct {
-	rules    []*Rule
-	policies []*Policy
-	matches  int // the number of matches in all its rules
+	rules      []*Rule
+	policies   []*Policy
+	matchCount int // the number of matches in all its rules
 }
 
 // split divides a route into parts that fit Gateway API's limits.
@@ -66,14 +66,14 @@ func addToFittingPart(parts []*routePart, rule *Rule, policies []*Policy) []*rou
 	// A route may have 2*maxMatches matches. Reserve one per rule, because a rule without matches gets a default match.
 	const maxMatchesPerPart = 2*maxMatches - MaxRules
 	for _, p := range parts {
-		hasRoom := len(p.rules) < MaxRules && p.matches+len(rule.Matches) <= maxMatchesPerPart
+		hasRoom := len(p.rules) < MaxRules && p.matchCount+len(rule.Matches) <= maxMatchesPerPart
 		if hasRoom && slices.Equal(p.policies, policies) {
 			p.rules = append(p.rules, rule)
-			p.matches += len(rule.Matches)
+			p.matchCount += len(rule.Matches)
 			return parts
 		}
 	}
-	return append(parts, &routePart{rules: []*Rule{rule}, policies: policies, matches: len(rule.Matches)})
+	return append(parts, &routePart{rules: []*Rule{rule}, policies: policies, matchCount: len(rule.Matches)})
 }
 
 // writeRoute adds a converted route to the migration's output, as one object for each part and each group of hostnames.
@@ -208,12 +208,12 @@ func (c *Conversion) finalizeRule(r *Route, rule *Rule) gatewayv1.HTTPRouteRule 
 }
 
 // restoreGRPCMatches returns the rules of a copied GRPCRoute with their original matches. A GRPCRoute has no timeouts or retries.
-func restoreGRPCMatches(from []*Rule, rules []gatewayv1.HTTPRouteRule) (all []Map) {
+func restoreGRPCMatches(originals []*Rule, rules []gatewayv1.HTTPRouteRule) (all []Map) {
 	for i, rule := range rules {
 		rule.Timeouts, rule.Retry = nil, nil
 		all = append(all, ToMap(rule))
-		if from[i].grpcMatches != nil {
-			all[i]["matches"] = from[i].grpcMatches
+		if originals[i].grpcMatches != nil {
+			all[i]["matches"] = originals[i].grpcMatches
 		}
 	}
 	return all

@@ -54,8 +54,8 @@ func filesOf(builds []*build) map[string]bool {
 	return files
 }
 
-// without returns a copy that lacks the objects of some files.
-func (b *build) without(files map[string]bool) *build {
+// withoutFiles returns a copy that lacks the objects of some files.
+func (b *build) withoutFiles(files map[string]bool) *build {
 	rest := *b
 	rest.objects = slices.DeleteFunc(slices.Clone(b.objects), func(o object) bool { return files[o.file] })
 	return &rest
@@ -84,7 +84,7 @@ func (f *Files) buildDeployment(d deployment) *build {
 	}
 	top := s.copyFolder(d.Folder, nil) // also copies the folders that it references; the top folder has no parent
 	// Argo CD does not run Kustomize on a folder without a kustomization. For such a folder, top.file is the folder itself.
-	lacksKustomization := top.file == top.sourceDir
+	lacksKustomization := top.kustomizationPath == top.sourceDir
 	isPlainFolder := d.By == byArgo && lacksKustomization && len(s.folders) == 1
 	if b.failure == "" && !isPlainFolder {
 		if err := s.runKustomize(top); err != nil {
@@ -140,7 +140,7 @@ func (s *stager) runKustomize(top *stagedFolder) (err error) {
 // sourceOf traces a built manifest back to its input object. Before the build, each input got a temporary annotation with its index in
 // s.inputs. sourceOf reads and removes that annotation. A manifest without it is attributed to the top kustomization.
 func (s *stager) sourceOf(manifest framework.Map, top *stagedFolder) object {
-	o := object{file: top.file, origin: s.displayName(top.file)}
+	o := object{file: top.kustomizationPath, origin: s.displayName(top.kustomizationPath)}
 	metadata, _ := manifest["metadata"].(framework.Map)
 	annotations, _ := metadata["annotations"].(framework.Map)
 	if index, err := strconv.Atoi(fmt.Sprint(annotations[sourceAnnotation])); err == nil && index >= 0 && index < len(s.inputs) {
@@ -197,7 +197,7 @@ func (s *stager) failWith(folder *stagedFolder, err error) {
 			text = text[matchEnd:]
 		}
 	}
-	s.fail(folder.file, "%s", withoutContent(text))
+	s.fail(folder.kustomizationPath, "%s", withoutContent(text))
 }
 
 // withoutContent shortens an error of Kustomize. Some of them quote a whole patch or object, which may be a Secret.
@@ -213,11 +213,11 @@ func withoutContent(text string) string {
 
 // finishObject applies the steps that follow Kustomize: Flux's variable substitution, and the default namespace. It returns at most
 // one document.
-func (f *Files) finishObject(b *build, o object, found *notes) []Document {
+func (f *Files) finishObject(b *build, o object, findings *notes) []Document {
 	text, err := yaml.Marshal(o.manifest)
 	meta := framework.NewObject("", o.manifest, "") // only for reading labels and annotations, so it needs no origin or namespace
-	const optOut = fluxGroup + "/substitute"
-	optsOut := meta.Labels[optOut] == "disabled" || meta.Annotation(optOut).Peek() == "disabled"
+	const substituteKey = fluxGroup + "/substitute"
+	optsOut := meta.Labels[substituteKey] == "disabled" || meta.Annotation(substituteKey).Peek() == "disabled"
 	if b.By == byFlux && !optsOut {
 		text = f.substitute(text, b.Variables)
 	}
@@ -225,8 +225,8 @@ func (f *Files) finishObject(b *build, o object, found *notes) []Document {
 	objects, fault := manifests.Split(o.origin, text)
 	if err != nil || fault != nil || len(objects) != 1 {
 		if f.input.Reads(o.kind) { // other kinds do not matter to the migration
-			found.add(report.NotServed, o.origin, "this %s is not valid YAML once its variables are substituted, so it is left out", o.kind)
-			found.recordUnreadablePolicy(o.kind, o.origin, string(text)) // routes that the text mentions fail closed
+			findings.add(report.NotServed, o.origin, "this %s is not valid YAML once its variables are substituted, so it is left out", o.kind)
+			findings.recordUnreadablePolicy(o.kind, o.origin, string(text)) // routes that the text mentions fail closed
 		}
 		return nil
 	}
@@ -236,7 +236,7 @@ func (f *Files) finishObject(b *build, o object, found *notes) []Document {
 	fromKustomization := string(f.substitute([]byte(o.namespace), b.Variables))
 	d.Key.Namespace = cmp.Or(fromKustomization, d.Key.Namespace, b.Namespace, f.Namespace)
 	if b.failure != "" {
-		d.Unreliable = b.failedFile + " cannot be built, and its patches may restrict access; see the finding for that file"
+		d.UnreliableReason = b.failedFile + " cannot be built, and its patches may restrict access; see the finding for that file"
 	}
 	return withoutEncryptedData([]Document{d})
 }

@@ -26,9 +26,9 @@ func (s *stager) replaceHelmCharts(folder *stagedFolder, k *types.Kustomization)
 			return content
 		})
 		// Write the HelmRelease into the in-memory folder on which Kustomize runs, and list it as a resource.
-		document := s.stageObject(folder, folder.file, s.displayName(folder.file), manifest)
+		document := s.stageObject(folder, folder.kustomizationPath, s.displayName(folder.kustomizationPath), manifest)
 		k.Resources = append(k.Resources, s.write(folder, document))
-		s.incomplete = true // the objects that the chart would generate are missing
+		s.hasMissingResources = true // the objects that the chart would generate are missing
 	}
 	k.HelmCharts = nil
 	k.HelmGlobals = nil

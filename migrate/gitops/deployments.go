@@ -53,7 +53,7 @@ type deployment struct {
 // failureOf returns deployment.Failure for a document, given the error from decoding it.
 func failureOf(d Document, err error) string {
 	switch {
-	case d.Unreliable != "": // the cluster's version of the object may differ from this one
+	case d.UnreliableReason != "": // the cluster's version of the object may differ from this one
 		return "the object that deploys it is encrypted, or comes from a kustomization that cannot be built"
 	case err != nil:
 		return "a field of its spec has the wrong type"
@@ -176,7 +176,7 @@ func (f *Files) argoDeployments(d Document) (all []deployment) {
 // children. So buildAll repeats until the list of deployments no longer changes.
 func (f *Files) buildAll() []*build {
 	const maxRounds = 20
-	candidateFolders := f.topFolders()
+	candidateFolders := f.kustomizationFolders()
 	cache := map[string]*build{}
 	buildCached := func(d deployment) *build {
 		key := report.CompactJSON(d) // the deployment as JSON
@@ -212,7 +212,7 @@ func (f *Files) buildUnreferenced(folders []string, managedFiles map[string]bool
 	reachedFiles := maps.Clone(managedFiles)
 	for _, folder := range folders {
 		if !reachedFiles[f.kustomizationIn(folder)] {
-			b := buildOne(deployment{By: byHand, Folder: folder}).without(managedFiles)
+			b := buildOne(deployment{By: byHand, Folder: folder}).withoutFiles(managedFiles)
 			maps.Copy(reachedFiles, b.files)
 			builds = append(builds, b)
 		}
@@ -220,9 +220,9 @@ func (f *Files) buildUnreferenced(folders []string, managedFiles map[string]bool
 	return builds
 }
 
-// topFolders returns the folders that have a kustomization, starting with those that no other kustomization references. The remaining
+// kustomizationFolders returns the folders that have a kustomization, starting with those that no other kustomization references. The remaining
 // folders matter only if no build reaches them, for example because they form a cycle.
-func (f *Files) topFolders() []string {
+func (f *Files) kustomizationFolders() []string {
 	var folders []string
 	referenced := map[string]bool{}
 	seen := map[string]bool{}

@@ -67,10 +67,10 @@ func (n *notes) merge(other notes) {
 type role int
 
 const (
-	// discovered is a file that was found in a folder. It may be anything, such as a Helm template.
-	discovered role = iota
-	// listed is a resource of a kustomization, so it must contain manifests.
-	listed
+	// foundInFolder is a file that was found in a folder. It may be anything, such as a Helm template.
+	foundInFolder role = iota
+	// listedAsResource is a resource of a kustomization, so it must contain manifests.
+	listedAsResource
 )
 
 // kindsIn guesses the kinds in a text that may be invalid YAML.
@@ -129,7 +129,7 @@ func suggestsHelmTemplate(parsed []manifests.Raw, fileName string, fileRole role
 	if slices.ContainsFunc(parsed, lacksRealName) {
 		return true
 	}
-	if fileRole != discovered {
+	if fileRole != foundInFolder {
 		return false
 	}
 	return len(parsed) == 0 || strings.Contains("/"+fileName, "/templates/")
@@ -226,7 +226,7 @@ func withoutEncryptedData(all []Document) (kept []Document) {
 			if d.Kind == "Secret" || d.Kind == "ConfigMap" {
 				continue
 			}
-			d.Unreliable = "SOPS has encrypted some of its values; pass the output of 'sops decrypt', or read the cluster"
+			d.UnreliableReason = "SOPS has encrypted some of its values; pass the output of 'sops decrypt', or read the cluster"
 		}
 		kept = append(kept, d)
 	}

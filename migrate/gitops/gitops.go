@@ -59,8 +59,8 @@ type Files struct {
 // Document is one object as it would be deployed. Its Key has the final namespace.
 type Document struct {
 	manifests.Raw // has the Kind, the Key (namespace and name), the JSON, and the Origin (file and line)
-	// Unreliable says why the cluster may have a different object, for example because its kustomization does not build. It is usually "".
-	Unreliable string
+	// UnreliableReason says why the cluster may have a different object, for example because its kustomization does not build. It is usually "".
+	UnreliableReason string
 	// Built is set if the object is the output of a build. Its line numbers then do not match the user's files, except for Origin.
 	Built bool
 
@@ -119,16 +119,16 @@ func (f *Files) Read(in *framework.Input) *strings.Replacer {
 	for _, finding := range fileNotes.findings {
 		f.addFinding(finding.Level, finding.Subject, "%s", finding.Message)
 	}
-	maps.Copy(in.Unreadable, fileNotes.unreadablePolicies) // the texts of policies that could not be parsed
+	maps.Copy(in.UnparsablePolicies, fileNotes.unreadablePolicies) // the texts of policies that could not be parsed
 	// Two overlays of one base can give the same object. If one of them does not build, its patch might have restricted access, so the
 	// object must fail closed. The input keeps the first of two equal objects, so add the unreliable objects first.
 	for _, d := range f.documents {
-		if d.Unreliable != "" {
+		if d.UnreliableReason != "" {
 			f.addObject(d)
 		}
 	}
 	for _, d := range f.documents {
-		if d.Unreliable == "" {
+		if d.UnreliableReason == "" {
 			f.addObject(d)
 		}
 	}
@@ -155,7 +155,7 @@ func (f *Files) readLooseFile(file string, fileNotes *notes) {
 func (f *Files) looseDocuments(file string, fileNotes *notes) (all []Document) {
 	content := f.substitute(f.content[file], nil) // fills in ${NAME}; nil because no Flux Kustomization supplies values
 	// The file may not be a manifest at all. parseFile records errors as findings.
-	objects, _ := f.parseFile(file, content, discovered, fileNotes)
+	objects, _ := f.parseFile(file, content, foundInFolder, fileNotes)
 	for _, raw := range objects {
 		raw.Key.Namespace = cmp.Or(raw.Key.Namespace, f.Namespace)
 		all = append(all, Document{Raw: raw, file: file, scope: path.Dir(file)})
@@ -173,16 +173,16 @@ func (f *Files) addObject(d Document) {
 	if err := json.Unmarshal(d.JSON, &manifest); err != nil {
 		return
 	}
-	if d.Unreliable != "" && d.Kind == "HelmRelease" {
-		markValuesAsIncomplete(manifest, d.Unreliable)
+	if d.UnreliableReason != "" && d.Kind == "HelmRelease" {
+		markValuesAsIncomplete(manifest, d.UnreliableReason)
 	}
 	o := framework.NewObject(d.Origin, manifest, d.Key.Namespace)
 	o.Namespace = d.Key.Namespace
-	if d.Unreliable != "" {
+	if d.UnreliableReason != "" {
 		if f.affectsRouting(o.Kind) || o.Kind == "Service" {
-			o.Get("metadata.name").Close("%s", d.Unreliable) // the routes that depend on the object fail closed
+			o.Get("metadata.name").FailClosed("%s", d.UnreliableReason) // the routes that depend on the object fail closed
 		} else {
-			o.UnreliableReason = d.Unreliable // only reported if a converter reads the object
+			o.UnreliableReason = d.UnreliableReason // only reported if a converter reads the object
 		}
 	}
 	// Note the variables that will reach the output. Objects with FromAnnotation are the output of an earlier migration.

@@ -36,7 +36,7 @@ func readArchive(archive string) string {
 	}
 	for _, d := range files.Documents() {
 		state := "object"
-		if d.Unreliable != "" {
+		if d.UnreliableReason != "" {
 			state = "unreliable"
 		}
 		fmt.Fprintf(&out, "%s %s %s from %s %s\n", state, d.Kind, d.Key, d.Origin, d.JSON)

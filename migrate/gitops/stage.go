@@ -50,8 +50,8 @@ type stager struct {
 	// inputs holds the objects before Kustomize has changed them, and kinds is the set of their kinds.
 	inputs []object
 	kinds  map[string]bool
-	// incomplete is set once resources were left out, such as those of a remote base or a chart.
-	incomplete bool
+	// hasMissingResources is set once resources were left out, such as those of a remote base or a chart.
+	hasMissingResources bool
 	// hasCustomSchema is set if a kustomization has the field openapi.
 	hasCustomSchema bool
 }
@@ -59,7 +59,7 @@ type stager struct {
 // stagedFolder is the copy of one folder.
 type stagedFolder struct {
 	// sourceDir and file are the absolute paths of the original and its kustomization. Without a kustomization, both are the folder.
-	sourceDir, file string
+	sourceDir, kustomizationPath string
 	// name is the name of the copy, such as k3.
 	name string
 	// namespace is the namespace that the outermost kustomization sets.
@@ -98,7 +98,7 @@ func (s *stager) write(staged *stagedFolder, content []byte) string {
 
 func (s *stager) writeAs(staged *stagedFolder, name string, content []byte) {
 	if err := s.memory.WriteFile(path.Join("/", staged.name, name), content); err != nil {
-		s.fail(staged.file, "%v", err)
+		s.fail(staged.kustomizationPath, "%v", err)
 	}
 }
 
@@ -110,7 +110,7 @@ func (s *stager) copyFile(staged *stagedFolder, name string) string {
 func (s *stager) readRequiredFile(staged *stagedFolder, name string) []byte {
 	content, found := s.readFile(resolvePath(staged.sourceDir, name))
 	if !found {
-		s.fail(staged.file, "%s", whyMissing(name))
+		s.fail(staged.kustomizationPath, "%s", whyMissing(name))
 	}
 	return content
 }
@@ -126,13 +126,13 @@ func whyMissing(name string) string {
 
 // copyFolder copies a folder with its kustomization, and returns the copy. parent is nil for the folder that is deployed.
 func (s *stager) copyFolder(folder string, parent *stagedFolder) *stagedFolder {
-	staged := &stagedFolder{sourceDir: folder, file: cmp.Or(s.kustomizationIn(folder), folder), parent: parent}
+	staged := &stagedFolder{sourceDir: folder, kustomizationPath: cmp.Or(s.kustomizationIn(folder), folder), parent: parent}
 	staged.name = "k" + strconv.Itoa(len(s.folders))
 	s.folders = append(s.folders, staged)
 	// Stop at a cycle, or if the build has grown too large.
 	for above := parent; above != nil; above = above.parent {
 		if above.sourceDir == folder || len(s.folders) > maxFolders {
-			s.fail(parent.file, "it includes itself, or more than %d folders", maxFolders)
+			s.fail(parent.kustomizationPath, "it includes itself, or more than %d folders", maxFolders)
 			return staged
 		}
 	}
@@ -161,7 +161,7 @@ func (s *stager) copyComponents(staged *stagedFolder, k *types.Kustomization) {
 	for i, name := range k.Components {
 		component := resolvePath(staged.sourceDir, name)
 		if s.kustomizationIn(component) == "" {
-			s.fail(staged.file, "%s", whyMissing(name))
+			s.fail(staged.kustomizationPath, "%s", whyMissing(name))
 			continue
 		}
 		k.Components[i] = "../" + s.copyFolder(component, staged).name
@@ -171,14 +171,14 @@ func (s *stager) copyComponents(staged *stagedFolder, k *types.Kustomization) {
 // readKustomization parses the kustomization of a folder. If it is missing or unparsable, it makes one up that lists the folder's
 // files. The role says whether the user has listed the resources, in which case they must be valid manifests.
 func (s *stager) readKustomization(staged *stagedFolder) (*types.Kustomization, role) {
-	hasKustomization := staged.file != staged.sourceDir
+	hasKustomization := staged.kustomizationPath != staged.sourceDir
 	if !hasKustomization {
-		return &types.Kustomization{Resources: slices.Clone(s.Resources)}, discovered
+		return &types.Kustomization{Resources: slices.Clone(s.Resources)}, foundInFolder
 	}
-	content, _ := s.readFile(staged.file) // kustomizationIn has loaded it
+	content, _ := s.readFile(staged.kustomizationPath) // kustomizationIn has loaded it
 	k := &types.Kustomization{}
 	if err := k.Unmarshal(content); err != nil {
-		s.fail(staged.file, "%s", withoutContent(err.Error())) // Kustomize's full error may quote a Secret.
+		s.fail(staged.kustomizationPath, "%s", withoutContent(err.Error())) // Kustomize's full error may quote a Secret.
 		// The build has failed, but its resources are still needed, because they must fail closed. Parse again and ignore unknown fields. If
 		// that fails too, guess the resources.
 		k = &types.Kustomization{}
@@ -186,11 +186,11 @@ func (s *stager) readKustomization(staged *stagedFolder) (*types.Kustomization, 
 			inFolder := s.resourcesIn(staged.sourceDir, nil) // all manifests and kustomizations below the folder; nil excludes none
 			resources := slices.Concat(inFolder, s.guessBases(staged.sourceDir, content))
 			slices.Sort(resources)
-			return &types.Kustomization{Resources: slices.Compact(resources)}, discovered
+			return &types.Kustomization{Resources: slices.Compact(resources)}, foundInFolder
 		}
 	}
 	k.FixKustomization()
-	return k, listed
+	return k, listedAsResource
 }
 
 // guessBases returns the files and folders that the text of an invalid kustomization mentions, such as ../base. Their routes must fail
@@ -238,15 +238,15 @@ func (s *stager) copyResources(staged *stagedFolder, k *types.Kustomization, fil
 		case s.kustomizationIn(resource) != "":
 			k.Resources = append(k.Resources, "../"+s.copyFolder(resource, staged).name)
 		case s.hasFolder(resource):
-			s.fail(staged.file, "the folder %s has no kustomization.yaml", name)
+			s.fail(staged.kustomizationPath, "the folder %s has no kustomization.yaml", name)
 			// Record the folder's objects anyway, so that they fail closed.
 			for _, file := range s.resourcesIn(resource, nil) {
 				content, _ := s.readFile(file)
-				s.copyManifests(staged, file, content, discovered)
+				s.copyManifests(staged, file, content, foundInFolder)
 			}
 		default:
-			s.incomplete = true
-			s.notes.add(report.Different, s.displayName(staged.file),
+			s.hasMissingResources = true
+			s.notes.add(report.Different, s.displayName(staged.kustomizationPath),
 				"%s; its objects may restrict access, so pass the output of 'kubectl kustomize' instead, or read the cluster",
 				whyMissing(name))
 		}
@@ -256,8 +256,8 @@ func (s *stager) copyResources(staged *stagedFolder, k *types.Kustomization, fil
 // copyManifests copies the objects of a file, and returns the name of the copy.
 func (s *stager) copyManifests(staged *stagedFolder, file string, content []byte, fileRole role) string {
 	objects, valid := s.parseFile(file, content, fileRole, &s.notes)
-	if !valid && fileRole == listed {
-		s.fail(staged.file, "%s is not valid YAML", s.displayName(file))
+	if !valid && fileRole == listedAsResource {
+		s.fail(staged.kustomizationPath, "%s is not valid YAML", s.displayName(file))
 	}
 	var text []byte
 	for _, raw := range objects {
@@ -266,7 +266,7 @@ func (s *stager) copyManifests(staged *stagedFolder, file string, content []byte
 			continue
 		}
 		// A file that was merely found in a folder may contain other YAML. Skip its documents that have no name.
-		if fileRole == listed || raw.Key.Name != "" {
+		if fileRole == listedAsResource || raw.Key.Name != "" {
 			text = append(text, s.stageObject(staged, file, raw.Origin, manifest)...)
 		}
 	}
@@ -288,7 +288,7 @@ func (s *stager) stageObject(staged *stagedFolder, file, origin string, manifest
 	}
 	text, err := yaml.Marshal(manifest)
 	if err != nil {
-		s.fail(staged.file, "%s cannot be read", origin)
+		s.fail(staged.kustomizationPath, "%s cannot be read", origin)
 	}
 	return append([]byte("---\n"), text...)
 }

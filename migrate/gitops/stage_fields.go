@@ -34,7 +34,7 @@ func (s *stager) copyGenerators(staged *stagedFolder, k *types.Kustomization) {
 
 // copyGenerator copies the files of one generator. If one is missing or encrypted, the generated object is removed after the build.
 func (s *stager) copyGenerator(staged *stagedFolder, kind string, g *types.GeneratorArgs) {
-	generated := object{kind: kind, file: staged.file, origin: s.displayName(staged.file), generator: g.Name}
+	generated := object{kind: kind, file: staged.kustomizationPath, origin: s.displayName(staged.kustomizationPath), generator: g.Name}
 	copyData := func(name string) string {
 		content, found := s.readFile(resolvePath(staged.sourceDir, name))
 		if !found {
@@ -126,12 +126,12 @@ func (s *stager) patchesMissingObject(staged *stagedFolder, patch []byte) bool {
 	targets, _ := manifests.Split("", patch)
 	// The targets are certainly missing only if some resources were left out, and the build has no object of their kinds.
 	buildHasKind := func(o manifests.Raw) bool { return s.kinds[o.Kind] }
-	if !s.incomplete || len(targets) == 0 || slices.ContainsFunc(targets, buildHasKind) {
+	if !s.hasMissingResources || len(targets) == 0 || slices.ContainsFunc(targets, buildHasKind) {
 		return false
 	}
 	for _, o := range targets {
 		if s.input.Reads(o.Kind) { // other kinds do not matter to the migration
-			s.notes.add(report.Different, s.displayName(staged.file),
+			s.notes.add(report.Different, s.displayName(staged.kustomizationPath),
 				"its patch for %s %s is not applied, because that object comes from a chart or a missing resource; read the cluster instead",
 				o.Kind, o.Key.Name)
 		}
@@ -145,35 +145,35 @@ func (s *stager) copyAllPlugins(staged *stagedFolder, k *types.Kustomization) {
 	generators := k.Generators
 	k.Generators = nil
 	for _, entry := range generators {
-		if name, refusedKind := s.copyPlugins(staged, entry); refusedKind == "" {
+		if name, refusedKind := s.copyPluginEntry(staged, entry); refusedKind == "" {
 			k.Generators = append(k.Generators, name)
 		} else {
-			s.notes.add(report.Different, s.displayName(staged.file), "its generator %s is a plugin, and migrate runs no plugins; "+
+			s.notes.add(report.Different, s.displayName(staged.kustomizationPath), "its generator %s is a plugin, and migrate runs no plugins; "+
 				"if it generates routes or policies, pass the output of 'kustomize build' instead", refusedKind)
 		}
 	}
 	for i, entry := range k.Transformers {
-		name, refusedKind := s.copyPlugins(staged, entry)
+		name, refusedKind := s.copyPluginEntry(staged, entry)
 		if refusedKind != "" {
-			s.fail(staged.file, "its transformer %s is a plugin, and migrate runs no plugins", refusedKind)
+			s.fail(staged.kustomizationPath, "its transformer %s is a plugin, and migrate runs no plugins", refusedKind)
 		}
 		k.Transformers[i] = name
 	}
 	k.Validators = nil // Validators cannot change an object, so skip them.
 }
 
-// copyPlugins copies one entry, and returns the name of the copy. It also returns the kind of a plugin that cannot be run, or "".
-func (s *stager) copyPlugins(staged *stagedFolder, entry string) (name, refusedKind string) {
+// copyPluginEntry copies one entry, and returns the name of the copy. It also returns the kind of a plugin that cannot be run, or "".
+func (s *stager) copyPluginEntry(staged *stagedFolder, entry string) (name, refusedKind string) {
 	const builtIn = `AnnotationsTransformer ConfigMapGenerator HashTransformer ImageTagTransformer LabelTransformer NamespaceTransformer
 		PatchJson6902Transformer PatchStrategicMergeTransformer PatchTransformer PrefixSuffixTransformer PrefixTransformer
 		ReplacementTransformer ReplicaCountTransformer SecretGenerator SuffixTransformer`
 	if !isInline(entry) && s.hasFolder(resolvePath(staged.sourceDir, entry)) {
-		s.fail(staged.file, "%s is a folder, and migrate reads generators and transformers only from files", entry)
+		s.fail(staged.kustomizationPath, "%s is a folder, and migrate reads generators and transformers only from files", entry)
 		return "", ""
 	}
 	configs, fault := manifests.Split(entry, s.readInlineOrFile(staged, entry))
 	if fault != nil {
-		s.fail(staged.file, "one of its generators or transformers is not valid YAML")
+		s.fail(staged.kustomizationPath, "one of its generators or transformers is not valid YAML")
 	}
 	var text []byte
 	for _, raw := range configs {

@@ -119,7 +119,7 @@ func (f *Files) valuesInConfigMap(in *framework.Input, release *framework.Object
 	}
 	// Otherwise use any ConfigMap of that name, unless it comes from a failed build.
 	for _, o := range in.Objects("ConfigMap") {
-		if o.Namespace == release.Namespace && o.Name == ref.Name && f.sources[o].Unreliable == "" {
+		if o.Namespace == release.Namespace && o.Name == ref.Name && f.sources[o].UnreliableReason == "" {
 			text, _ := o.Key("data").Key(key).Peek().(string)
 			return []byte(text)
 		}

@@ -92,7 +92,7 @@ func whyRestricted(c *claim.Claim, p *claim.Path) string {
 		return "it names policies"
 	case c.IPAllowList != nil:
 		return "it has a list of client addresses"
-	case authenticates || c.Listener.ClientCertificates != nil:
+	case authenticates || c.IngressTLS.ClientCertificates != nil:
 		return "it needs authentication"
 	case !snippetOf(p).Optional(): // the snippet restricts access, reroutes requests, or sets request headers
 		return "a snippet may control access"

@@ -86,7 +86,7 @@ func (t *translation) convertMirror(p path) []gatewayv1.HTTPRouteFilter {
 	shortHost := strings.TrimSuffix(m.URL.Host, ".cluster.local")
 	service, sameNamespace := strings.CutSuffix(shortHost, "."+p.ingress.Meta.Namespace+".svc")
 	// RequestMirror always sends the body and the original URI, over plain HTTP.
-	isWholeCopy := m.Body && m.Target == requestURI
+	isWholeCopy := m.IncludesBody && m.Target == requestURI
 	if !sameNamespace || !isWholeCopy || m.URL.TLS {
 		addFinding(&t.Lost, p.ingress, "mirror-target: only whole copies over http to a Service of the same namespace are translated")
 		return nil

@@ -72,7 +72,7 @@ const closedField = "closedRules"
 func (t *translation) closeRule(c *claim.Claim, why string) framework.Field {
 	t.closedRules++
 	field := t.source(c).Key(closedField).Key("rule" + strconv.Itoa(t.closedRules))
-	field.Close("%s", why)
+	field.FailClosed("%s", why)
 	return field
 }
 

@@ -54,10 +54,10 @@ func (t *translation) collectHosts(claims []*claim.Claim) []*host {
 	}
 	eachHost(func(c *claim.Claim, ingressHost *claim.Host, h *host) {
 		h.readTLS(c)
-		if c.Listener.ClientCertificates != nil {
+		if c.IngressTLS.ClientCertificates != nil {
 			h.failClosedReason = "its host asks for client certificates"
 		}
-		t.addPath(h, path{Path: c.Root, ingress: c}) // the redirect that the annotation app-root asks for, if any
+		t.addPath(h, path{Path: c.AppRootRedirect, ingress: c}) // the redirect that the annotation app-root asks for, if any
 		for i := range ingressHost.Paths {
 			t.addPath(h, path{Path: &ingressHost.Paths[i], ingress: c})
 		}
@@ -122,11 +122,11 @@ func (p path) sameMatch(o path) bool {
 // readTLS takes the host's certificate from the spec.tls of an Ingress, unless the host already has one. An entry that names the host
 // is preferred to an entry with a wildcard or without hosts.
 func (h *host) readTLS(c *claim.Claim) {
-	entry := c.Listener.TLSForHost(h.name)
-	for i, s := range c.Listener.TLS {
+	entry := c.IngressTLS.TLSForHost(h.name)
+	for i, s := range c.IngressTLS.TLS {
 		coversHost := slices.ContainsFunc(s.Hosts, func(n model.HostName) bool { return n.Covers(string(h.name)) })
 		if entry == nil && (len(s.Hosts) == 0 || coversHost) {
-			entry = &c.Listener.TLS[i]
+			entry = &c.IngressTLS.TLS[i]
 		}
 	}
 	if entry != nil && h.secret.Name == "" {
@@ -141,13 +141,13 @@ func (t *translation) applyHostWideSettings(h *host) {
 	hasRegexPath := slices.ContainsFunc(h.paths, func(p path) bool { return p.Regex })
 	for _, p := range h.paths {
 		switch {
-		case snippetOf(p.Path).HostWideField != "":
+		case snippetOf(p.Path).HostWideRestrictionField != "":
 			h.failClosedReason = "a server-snippet restricts its host"
 		case hasRegexPath && whyRestricted(p.ingress, p.Path) != "":
 			h.failClosedReason = "its host has restricted paths and regular expressions, which Gateway API matches in another order"
 		}
 		// For the following two settings, the oldest Ingress wins.
-		asksForPassthrough := p.ingress.Listener.Passthrough && p.Value == "/" && h.name != model.AnyHost
+		asksForPassthrough := p.ingress.IngressTLS.Passthrough && p.Value == "/" && h.name != model.AnyHost
 		if asksForPassthrough && h.passthrough == nil {
 			h.passthrough = &p
 		}

@@ -85,7 +85,7 @@ func intOrString(text string) any {
 	return text
 }
 
-func (c *chart) class() string { return c.valueOr("controller.ingressClass", defaultClass) }
+func (c *chart) ingressClass() string { return c.valueOr("controller.ingressClass", defaultClass) }
 
 func (c *chart) controllerClass() string {
 	return c.valueOr("controller.ingressClassResource.controllerValue", defaultController)
@@ -164,7 +164,7 @@ func (c *chart) args() []string {
 	args := []string{"/" + controllerBinary}
 	flag := func(name, value string) { args = append(args, "--"+name+"="+value) }
 	flag("controller-class", c.controllerClass())
-	flag("ingress-class", c.class())
+	flag("ingress-class", c.ingressClass())
 	flag("election-id", c.valueOr("controller.electionID", c.fullName+"-leader"))
 	flag("configmap", c.valueOr("controller.configMapNamespace", c.namespace)+"/"+c.controllerName)
 	if !c.isDisabled("controller.publishService.enabled") && !c.isDisabled("controller.service.enabled") {

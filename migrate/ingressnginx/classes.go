@@ -183,14 +183,14 @@ func (g *groupMigration) mergeKey(key string) {
 // headgate.yaml would apply to all classes, so the user is asked to forbid snippets in the ConfigMaps of the other controllers.
 func (g *groupMigration) askToIgnoreSnippets() {
 	for _, part := range g.parts {
-		key, _ := config.ParseKey(part.class.ConfigMap)
+		configMap, _ := config.ParseKey(part.class.ConfigMap)
 		if part.file.Snippets != config.IgnoreSnippets {
 			continue
 		}
 		patch := report.CompactJSON(jsonObject{"data": jsonObject{"allow-snippet-annotations": "false"}})
 		g.addFinding(Different, part.controller.String(),
 			"it runs no snippets of Ingresses, but headgate translates them unless the ConfigMap forbids it",
-			report.Kubectl(key.Namespace, "patch", "configmap", cmp.Or(key.Name, "CONFIGMAP"), "--type", "merge", "-p", patch))
+			report.Kubectl(configMap.Namespace, "patch", "configmap", cmp.Or(configMap.Name, "CONFIGMAP"), "--type", "merge", "-p", patch))
 	}
 }
 

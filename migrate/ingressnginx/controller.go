@@ -221,7 +221,7 @@ func (in *Input) selectControllers(name string) ([]*controller, error) {
 	text := "found no Deployment or DaemonSet that runs /" + controllerBinary +
 		"; add its manifest, the output of 'helm get manifest', or --kubeconfig FILE"
 	// Append the problems from reading the input, because they may explain why no controller was found.
-	for _, f := range slices.Concat(in.findings, in.faultFindings()) {
+	for _, f := range slices.Concat(in.findings, in.parseErrorFindings()) {
 		text += "\n  " + report.Printable(f.Subject+": "+f.Message)
 	}
 	return nil, errors.New(text)

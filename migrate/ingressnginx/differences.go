@@ -27,23 +27,23 @@ type comparison struct {
 	// builtHosts holds the virtual hosts that headgate would serve, by hostname.
 	builtHosts map[string]model.Host
 	paths      map[hostAndPath]bool // the set of all rules
-	// serverSnippets has, for each host, the Ingresses whose server-snippet ingress-nginx runs.
-	serverSnippets map[string][]snapshot.Key
-	endpoints      map[snapshot.Key][]*snapshot.EndpointSlice
-	// risky lists the annotations above the controller's annotations-risk-level. ingress-nginx ignores an Ingress that uses any of them.
-	risky []string
+	// snippetIngressesByHost has, for each host, the Ingresses whose server-snippet ingress-nginx runs.
+	snippetIngressesByHost map[string][]snapshot.Key
+	slicesByService        map[snapshot.Key][]*snapshot.EndpointSlice
+	// rejectedAnnotations lists the annotations above the controller's annotations-risk-level. ingress-nginx ignores an Ingress that uses any of them.
+	rejectedAnnotations []string
 }
 
 type hostAndPath struct{ host, path string }
 
 func (m *migration) newComparison(ingresses []*snapshot.Ingress, result *compose.Result) *comparison {
 	c := &comparison{
-		migration:      m,
-		builtHosts:     map[string]model.Host{},
-		paths:          map[hostAndPath]bool{},
-		serverSnippets: map[string][]snapshot.Key{},
-		endpoints:      map[snapshot.Key][]*snapshot.EndpointSlice{},
-		risky:          m.riskyAnnotations(),
+		migration:              m,
+		builtHosts:             map[string]model.Host{},
+		paths:                  map[hostAndPath]bool{},
+		snippetIngressesByHost: map[string][]snapshot.Key{},
+		slicesByService:        map[snapshot.Key][]*snapshot.EndpointSlice{},
+		rejectedAnnotations:    m.riskyAnnotations(),
 	}
 	for _, host := range result.Model.Hosts {
 		// If several controllers are migrated, m.class is this controller's class, and only its hosts count.
@@ -58,12 +58,12 @@ func (m *migration) newComparison(ingresses []*snapshot.Ingress, result *compose
 		// The migration sets IgnoreSnippets if the controller runs no snippets, so this tests whether the snippet is active today.
 		if m.annotation(ing, "server-snippet") != "" && m.effective.Snippets != config.IgnoreSnippets {
 			for _, host := range ingressHosts(ing) {
-				c.serverSnippets[host] = append(c.serverSnippets[host], ing.Key)
+				c.snippetIngressesByHost[host] = append(c.snippetIngressesByHost[host], ing.Key)
 			}
 		}
 	}
 	for slice := range m.objects.EndpointSlices.All() {
-		c.endpoints[slice.Service] = append(c.endpoints[slice.Service], slice)
+		c.slicesByService[slice.Service] = append(c.slicesByService[slice.Service], slice)
 	}
 	return c
 }
@@ -179,9 +179,9 @@ func (c *comparison) hostDifferences(ing *snapshot.Ingress) (findings []Finding)
 				newDifference("ingress-nginx gives %s the certificate of *.%s, and its redirect to https; headgate does not across namespaces; "+
 					"copy the Secret into this one, and add spec.tls", host, parentDomain))
 		}
-		hasOwnSnippet := slices.Contains(c.serverSnippets[host], ing.Key)
+		hasOwnSnippet := slices.Contains(c.snippetIngressesByHost[host], ing.Key)
 		if !hasOwnSnippet {
-			for _, other := range c.serverSnippets[host] {
+			for _, other := range c.snippetIngressesByHost[host] {
 				findings = append(findings, newDifference(
 					"the server-snippet of Ingress %s also covers these paths of %s in ingress-nginx, but not in headgate; "+
 						"copy its restrictions and headers into a configuration-snippet here", other, host))
@@ -198,9 +198,9 @@ func (c *comparison) annotationDifferences(ing *snapshot.Ingress) (findings []Fi
 	hasAnyAnnotation := func(names ...string) bool {
 		return slices.ContainsFunc(names, func(name string) bool { return c.annotation(ing, name) != "" })
 	}
-	if at := slices.IndexFunc(c.risky, func(name string) bool { return hasAnyAnnotation(name) }); at >= 0 {
+	if at := slices.IndexFunc(c.rejectedAnnotations, func(name string) bool { return hasAnyAnnotation(name) }); at >= 0 {
 		findings = append(findings, newDifference("ingress-nginx ignores the whole Ingress, because %s is above its annotations-risk-level; "+
-			"headgate has no such limit, so delete the Ingress if it must stay unreachable", c.risky[at]))
+			"headgate has no such limit, so delete the Ingress if it must stay unreachable", c.rejectedAnnotations[at]))
 	}
 	if isTrue(c.annotation(ing, "ssl-passthrough")) && !c.controller.flagEnabled("enable-ssl-passthrough") {
 		f := newDifference("ingress-nginx ends TLS itself, because it lacks --enable-ssl-passthrough; headgate passes TLS through; " +
@@ -251,7 +251,7 @@ func (c *comparison) backendDifferences(ing *snapshot.Ingress) (findings []Findi
 			findings = append(findings, Finding{Level: NotServed,
 				Message: fmt.Sprintf("no EndpointSlice of Service %s has a port named %q, as the Service has; headgate answers 503; "+
 					"give both ports the same name", key, name),
-				Lines: []string{report.Kubectl(key.Namespace, "edit", "endpointslice", c.endpoints[key][0].Name)}})
+				Lines: []string{report.Kubectl(key.Namespace, "edit", "endpointslice", c.slicesByService[key][0].Name)}})
 		}
 	}
 	return findings
@@ -264,11 +264,11 @@ func (c *comparison) missingEndpointPort(s *snapshot.Service, port networkingv1.
 		sameName := port.Name != "" && p.Name == port.Name
 		return sameName || int32(p.Number) == port.Number
 	})
-	if at < 0 || s.HasSelector || len(c.endpoints[s.Key]) == 0 {
+	if at < 0 || s.HasSelector || len(c.slicesByService[s.Key]) == 0 {
 		return "", false
 	}
 	name = s.Ports[at].Name
-	someSliceHasName := slices.ContainsFunc(c.endpoints[s.Key], func(slice *snapshot.EndpointSlice) bool {
+	someSliceHasName := slices.ContainsFunc(c.slicesByService[s.Key], func(slice *snapshot.EndpointSlice) bool {
 		return slices.ContainsFunc(slice.Ports, func(p snapshot.EndpointPort) bool { return p.Name == name })
 	})
 	return name, !someSliceHasName

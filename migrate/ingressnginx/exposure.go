@@ -107,7 +107,7 @@ func (m *migration) findExposure() exposure {
 	}
 	for _, ing := range m.objects.Ingresses {
 		if len(e.addresses) == 0 && m.controllerServes(ing) {
-			for _, entry := range ing.Published { // the addresses in the Ingress's status
+			for _, entry := range ing.StatusAddresses { // the addresses in the Ingress's status
 				e.addresses = append(e.addresses, cmp.Or(entry.IP, entry.Hostname))
 			}
 		}

@@ -59,13 +59,13 @@ func (in *Input) addDocument(document gitops.Document) {
 	}
 	isController := slices.ContainsFunc(in.controllers, func(c *controller) bool { return c.Key == ref.Key })
 	affectsRouting := document.Kind == "Ingress" || isController
-	if document.Unreliable != "" && affectsRouting {
-		in.findings = append(in.findings, Finding{Level: Different, Subject: ref.String(), Message: document.Unreliable})
+	if document.UnreliableReason != "" && affectsRouting {
+		in.findings = append(in.findings, Finding{Level: Different, Subject: ref.String(), Message: document.UnreliableReason})
 	}
-	for i := range in.faults[ref] { // the errors that were found in the object
+	for i := range in.parseErrors[ref] { // the errors that were found in the object
 		// In a generated document, such as Kustomize's output, an error's line number matches no file. Point to the document's source instead.
 		if document.Built {
-			in.faults[ref][i].Origin = document.Origin
+			in.parseErrors[ref][i].Origin = document.Origin
 		}
 	}
 }
@@ -77,7 +77,7 @@ func (in *Input) AddReleases(releases []framework.Release) {
 	for _, release := range releases {
 		helmChart := newChart(release)
 		isSameController := func(other *controller) bool {
-			return other.Namespace == helmChart.namespace && other.class() == helmChart.class()
+			return other.Namespace == helmChart.namespace && other.class() == helmChart.ingressClass()
 		}
 		if slices.ContainsFunc(knownControllers, isSameController) {
 			continue
@@ -105,7 +105,7 @@ func (in *Input) AddReleases(releases []framework.Release) {
 func (in *Input) restoreVariables(r *Report) (*Report, error) {
 	restore := cmp.Or(in.variableRestorer, strings.NewReplacer()).Replace // If no files were read, nothing is replaced.
 	r.Config = []byte(restore(string(r.Config)))
-	r.Roles = []byte(restore(string(r.Roles)))
+	r.RBACYAML = []byte(restore(string(r.RBACYAML)))
 	// To reach every other text of the report at once, replace in its JSON form.
 	if text := report.CompactJSON(r); restore(text) != text {
 		// Decoding into the same report keeps the fields that its JSON form lacks.

@@ -24,8 +24,8 @@ type Options struct {
 	Controller string
 	// ClassAddresses holds CLASS=ADDRESS pairs. It applies if there are several controllers, each of which becomes an ingress class.
 	ClassAddresses []string
-	// Set holds key=value pairs for headgate.yaml, with lists separated by commas. They override the derived values.
-	Set []string
+	// Overrides holds key=value pairs for headgate.yaml, with lists separated by commas. They override the derived values.
+	Overrides []string
 	// Accepted lists the differences that the user has declared harmless.
 	Accepted report.Accepted
 	// CompatibilityNote returns the manual's compatibility note for an annotation, and whether ingress-nginx knows that annotation.
@@ -60,7 +60,7 @@ type Report struct {
 	Rollback    []Step              `json:"wayBack"`
 
 	// These are the contents of headgate.yaml and rbac.yaml.
-	Config, Roles []byte `json:"-"`
+	Config, RBACYAML []byte `json:"-"`
 }
 
 // Ready reports whether the migration needs no manual decision or change.
@@ -130,7 +130,7 @@ func (m *migration) finish() (_ *Report, err error) {
 	if m.report.Config, err = m.renderConfig(); err != nil {
 		return nil, err
 	}
-	m.report.Roles = m.renderRoles()
+	m.report.RBACYAML = m.renderRoles()
 	m.report.Controller = m.describeController()
 	m.Accepted.Apply(m.report.Findings)
 	findings := append([]Finding{}, m.report.Findings...) // never nil, so that the JSON has an array

@@ -72,7 +72,7 @@ func migrateArchive(t *testing.T, archive *txtar.Archive) *Report {
 		case "--class-address":
 			opts.ClassAddresses = append(opts.ClassAddresses, value)
 		case "--set":
-			opts.Set = append(opts.Set, value)
+			opts.Overrides = append(opts.Overrides, value)
 		case "--namespace":
 			namespace = value
 		}
@@ -112,7 +112,7 @@ func assertNoSecrets(t *testing.T, r *Report) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, output := range [][]byte{r.Config, r.Roles, r.Page().Text(), page, data} {
+	for _, output := range [][]byte{r.Config, r.RBACYAML, r.Page().Text(), page, data} {
 		for line := range strings.Lines(string(output)) {
 			if strings.Contains(line, "hunter2") || strings.Contains(line, "aHVudGVyMg") {
 				t.Errorf("a secret is shown: %.400s", line)
@@ -251,7 +251,7 @@ func TestSetOptionOverridesKeysAndRejectsInvalidValues(t *testing.T) {
 		"reservedPorts": "22,9100",
 		"maxBodySize":   "0", "upstreams.readTimeout": "5m", "status.enabled": "true", "vip.priority": "150", "metrics.listen": "",
 	} {
-		opts.Set = append(opts.Set, key+"="+value)
+		opts.Overrides = append(opts.Overrides, key+"="+value)
 		if err := want.Set(key, settings.SplitList(value)...); err != nil {
 			t.Fatal(err)
 		}
@@ -271,7 +271,7 @@ func TestSetOptionOverridesKeysAndRejectsInvalidValues(t *testing.T) {
 		"vip.priority=999": "out of range",
 	} {
 		opts := testOptions()
-		opts.Set = []string{set}
+		opts.Overrides = []string{set}
 		if _, err := Migrate(inputOf(deployment("a", defaultArgs)), opts); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %s", set, err, want)
 		}

@@ -73,7 +73,7 @@ type Input struct {
 	fromCluster bool                                        // at least one object came from an API server
 	seen        map[Ref]bool                                // all objects that were added, including invalid ones
 	objects     map[string]map[snapshot.Key]snapshot.Object // by kind, then by name
-	faults      map[Ref][]snapshot.Fault                    // errors in the manifests of invalid objects
+	parseErrors map[Ref][]snapshot.Fault                    // errors in the manifests of invalid objects
 	// unreadableKinds holds the kinds that could not be read from the cluster.
 	unreadableKinds map[string]bool
 	findings        []Finding
@@ -92,7 +92,7 @@ type Input struct {
 // NewInput returns an empty Input.
 func NewInput() *Input {
 	return &Input{
-		seen: map[Ref]bool{}, objects: map[string]map[snapshot.Key]snapshot.Object{}, faults: map[Ref][]snapshot.Fault{},
+		seen: map[Ref]bool{}, objects: map[string]map[snapshot.Key]snapshot.Object{}, parseErrors: map[Ref][]snapshot.Fault{},
 		unreadableKinds: map[string]bool{},
 		services:        map[snapshot.Key]*corev1.Service{}, networkPolicies: netpol.New(), firstManifests: map[Ref]manifests.Raw{},
 	}
@@ -113,7 +113,7 @@ func (in *Input) addRaw(raw manifests.Raw) (ref Ref, added bool) {
 		raw.Key.Namespace = ""
 	}
 	ref = Ref{raw.Kind, raw.Key}
-	if !isRelevantKind(raw) || in.isDuplicate(ref, raw) {
+	if !isRelevantKind(raw) || in.recordAndCheckDuplicate(ref, raw) {
 		return ref, false
 	}
 	// Warnings are ignored. An object with errors is only recorded as faulty.
@@ -121,16 +121,16 @@ func (in *Input) addRaw(raw manifests.Raw) (ref Ref, added bool) {
 	faults = slices.DeleteFunc(faults, func(f snapshot.Fault) bool { return f.Warning })
 	if len(faults) > 0 {
 		in.seen[ref] = true
-		in.faults[ref] = faults
+		in.parseErrors[ref] = faults
 	} else if err := in.add(ref, object, raw.JSON); err != nil {
-		in.faults[ref] = []snapshot.Fault{{Origin: raw.Origin, Message: textfile.ValueError(err)}}
+		in.parseErrors[ref] = []snapshot.Fault{{Origin: raw.Origin, Message: textfile.ValueError(err)}}
 	}
 	return ref, true
 }
 
-// isDuplicate records a manifest, and reports whether the files have already defined the same object. If the two manifests differ, it
+// recordAndCheckDuplicate records a manifest, and reports whether the files have already defined the same object. If the two manifests differ, it
 // adds a finding. The first one wins, but it may be only a Kustomize patch, in which case the real object would be ignored.
-func (in *Input) isDuplicate(ref Ref, raw manifests.Raw) bool {
+func (in *Input) recordAndCheckDuplicate(ref Ref, raw manifests.Raw) bool {
 	first, found := in.firstManifests[ref]
 	if !found {
 		in.firstManifests[ref] = manifests.Raw{Origin: raw.Origin, JSON: raw.JSON} // without its parsed document

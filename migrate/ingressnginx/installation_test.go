@@ -39,7 +39,7 @@ func TestPrivateControllerBlocksAllClients(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			in := NewInput()
 			opts := testOptions()
-			opts.Set = c.overrides
+			opts.Overrides = c.overrides
 			manifests := strings.NewReplacer("SERVICE", c.service, " HOSTPORT", c.hostPort).Replace(controllerBehindService)
 			in.AddFile("controller.yaml", []byte(manifests), "edge") // The last argument is the objects' namespace.
 			result, err := Migrate(in, opts)

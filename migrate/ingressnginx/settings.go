@@ -189,11 +189,11 @@ func (m *migration) askForKey(key string, level report.Level, subject, message s
 
 // applyOverrides applies the user's --set options, and removes the findings that asked the user to set these keys.
 func (m *migration) applyOverrides() error {
-	for _, pair := range m.Set { // each option has the form KEY=VALUE
+	for _, pair := range m.Overrides { // each option has the form KEY=VALUE
 		key, _, _ := strings.Cut(pair, "=")
 		m.report.Findings = slices.DeleteFunc(m.report.Findings, func(f Finding) bool { return key != "" && f.Setting == key })
 	}
-	return m.file.Override(m.Set)
+	return m.file.Override(m.Overrides)
 }
 
 // renderConfig returns the text of headgate.yaml, which names the command and the controllers that it was generated from.

@@ -38,7 +38,7 @@ func (m *migration) evaluateIngresses() {
 		findings = append(findings, comparer.differences(ing)...) // behaviour that changes although the daemon sees no problem
 		m.addVerdict(Ingress{Namespace: ing.Namespace, Name: ing.Name, Origin: ing.Origin, Hosts: ingressHosts(ing)}, findings)
 	}
-	m.reportFaults()
+	m.reportParseErrors()
 	m.reviewSettings(problems)
 	m.reviewDefaultBackend(relevantIngresses)
 	m.countAnnotations(relevantIngresses)
@@ -80,7 +80,7 @@ func (m *migration) headgateServes(key snapshot.Key) bool {
 	if m.class != nil {
 		return m.built.ListedClasses[key] == m.class.Name
 	}
-	_, found := slices.BinarySearchFunc(m.built.Served["Ingress"], key, snapshot.Key.Compare)
+	_, found := slices.BinarySearchFunc(m.built.ServedObjects["Ingress"], key, snapshot.Key.Compare)
 	return found
 }
 
@@ -127,12 +127,12 @@ func (m *migration) buildRoutes() *compose.Result {
 	builder := compose.New(options)
 	result := builder.Build(&objects, m.Now)
 	// The daemon would now ask nginx to compile the regular expressions. Declare them valid instead, and build again.
-	if len(result.UnknownRegexes) > 0 {
+	if len(result.UnvalidatedRegexes) > 0 {
 		valid := map[string]string{}
-		for _, pattern := range result.UnknownRegexes {
+		for _, pattern := range result.UnvalidatedRegexes {
 			valid[pattern] = "" // no error message
 		}
-		builder.LearnRegexes(valid)
+		builder.StoreRegexVerdicts(valid)
 		result = builder.Build(&objects, m.Now)
 	}
 	return routing.WithProblems(result, applied.Problems)
@@ -227,11 +227,11 @@ func (m *migration) missingObjectFinding(ref Ref) Finding {
 	return Finding{Level: Alike, Message: ref.String() + " " + m.input.describeMissing(ref) + consequence}
 }
 
-// faultFindings returns a finding for each error in a manifest, except for Ingresses, which get a verdict instead.
-func (in *Input) faultFindings() []Finding {
+// parseErrorFindings returns a finding for each error in a manifest, except for Ingresses, which get a verdict instead.
+func (in *Input) parseErrorFindings() []Finding {
 	var findings []Finding
-	for _, ref := range slices.SortedFunc(maps.Keys(in.faults), Ref.compare) {
-		for _, f := range in.faults[ref] {
+	for _, ref := range slices.SortedFunc(maps.Keys(in.parseErrors), Ref.compare) {
+		for _, f := range in.parseErrors[ref] {
 			if ref.Kind != "Ingress" {
 				findings = append(findings, Finding{Level: Different, Subject: f.Origin, Message: fmt.Sprintf("%s is left out: %s", ref, f.Message)})
 			}
@@ -240,10 +240,10 @@ func (in *Input) faultFindings() []Finding {
 	return findings
 }
 
-// reportFaults adds the invalid manifests to the report. An invalid Ingress gets the verdict NotServed.
-func (m *migration) reportFaults() {
-	m.report.Findings = append(m.report.Findings, m.input.faultFindings()...)
-	for ref, faults := range m.input.faults {
+// reportParseErrors adds the invalid manifests to the report. An invalid Ingress gets the verdict NotServed.
+func (m *migration) reportParseErrors() {
+	m.report.Findings = append(m.report.Findings, m.input.parseErrorFindings()...)
+	for ref, faults := range m.input.parseErrors {
 		if ref.Kind != "Ingress" {
 			continue
 		}

@@ -328,7 +328,7 @@ func hoistSharedSettings(v *config.VIP) {
 // configureMembers builds the list of hosts that share the VIPs. It is sorted, so that it is the same on all hosts.
 func (t *translator) configureMembers(c *config.Config) {
 	slices.SortFunc(t.hosts, netip.Addr.Compare)
-	hosts := slices.DeleteFunc(slices.Compact(t.hosts), func(a netip.Addr) bool { return t.isVIP(c, a) })
+	hosts := slices.DeleteFunc(slices.Compact(t.hosts), func(a netip.Addr) bool { return t.rejectIfVIP(c, a) })
 	hostsV4 := slices.DeleteFunc(slices.Clone(hosts), netip.Addr.Is6)
 	hostsV6 := slices.DeleteFunc(slices.Clone(hosts), netip.Addr.Is4)
 	if len(hostsV4) > 0 && len(hostsV6) > 0 {
@@ -355,8 +355,8 @@ func (t *translator) configureMembers(c *config.Config) {
 	}
 }
 
-// isVIP reports whether the address of a member is a VIP, and adds a finding if so.
-func (t *translator) isVIP(c *config.Config, host netip.Addr) bool {
+// rejectIfVIP reports whether the address of a member is a VIP, and adds a finding if so.
+func (t *translator) rejectIfVIP(c *config.Config, host netip.Addr) bool {
 	found := slices.ContainsFunc(c.VIP.Groups, func(g config.VIPGroup) bool {
 		return slices.ContainsFunc(g.Addresses, func(text string) bool {
 			p, err := config.ParseVIP(text)

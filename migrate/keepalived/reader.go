@@ -27,13 +27,13 @@ func (e *SyntaxError) Error() string {
 // Limits on the input. The largest real files have a few thousand lines.
 const (
 	// MaxBytes bounds a file together with all that it includes.
-	MaxBytes        = 1 << 20
-	maxExpanded     = 1 << 20 // the total bytes that parameter substitution may produce
-	stepCost        = 64      // added for each substitution, so that their number is limited too
-	maxLines        = 100_000 // after substitution
-	maxFiles        = 100
-	maxIncludeDepth = 8
-	maxParameters   = 1000
+	MaxBytes                  = 1 << 20
+	maxExpanded               = 1 << 20 // the total bytes that parameter substitution may produce
+	extraBytesPerSubstitution = 64      // added for each substitution, so that their number is limited too
+	maxLines                  = 100_000 // after substitution
+	maxFiles                  = 100
+	maxIncludeDepth           = 8
+	maxParameters             = 1000
 )
 
 // line is a line of input with its position.
@@ -51,32 +51,32 @@ type line struct {
 //	@^lb1 $PRIO=100
 //	priority $PRIO # a comment
 type reader struct {
-	id       string                                       // this host's configuration ID, for @id conditions
-	include  func(from, pattern string) ([]Source, error) // reads included files; nil if includes are not followed
-	params   map[string]string                            // multi-line values contain \n
-	findings findings                                     // the messages for the migration report
-	lines    []line                                       // the output
-	budget   struct{ bytes, expanded, files int }         // how much of each limit is left
+	id        string                                       // this host's configuration ID, for @id conditions
+	include   func(from, pattern string) ([]Source, error) // reads included files; nil if includes are not followed
+	params    map[string]string                            // multi-line values contain \n
+	findings  findings                                     // the messages for the migration report
+	lines     []line                                       // the output
+	remaining struct{ bytes, expanded, files int }         // how much of each limit is left
 }
 
 func newReader(o Options) *reader {
 	// keepalived predefines ${_HASH} and ${_BANG} for the two comment characters, and ${_PWD} for the current file's folder.
 	r := &reader{id: o.ID, include: o.Include, params: map[string]string{"_HASH": "#", "_BANG": "!"}}
-	r.budget.bytes = MaxBytes
-	r.budget.expanded = maxExpanded
-	r.budget.files = maxFiles
+	r.remaining.bytes = MaxBytes
+	r.remaining.expanded = maxExpanded
+	r.remaining.files = maxFiles
 	return r
 }
 
 // readFile preprocesses one file, and appends the result to r.lines. depth is its include depth.
 func (r *reader) readFile(s Source, depth int) error {
 	wholeFile := Place{File: s.Name}
-	r.budget.bytes -= len(s.Text)
-	r.budget.files--
+	r.remaining.bytes -= len(s.Text)
+	r.remaining.files--
 	switch {
-	case r.budget.bytes < 0:
+	case r.remaining.bytes < 0:
 		return &SyntaxError{wholeFile, fmt.Sprintf("larger than %d bytes, with all that is included: this is not a keepalived.conf", MaxBytes)}
-	case r.budget.files < 0:
+	case r.remaining.files < 0:
 		return &SyntaxError{wholeFile, fmt.Sprintf("more than %d files are included", maxFiles)}
 	case depth > maxIncludeDepth:
 		return &SyntaxError{wholeFile, fmt.Sprintf("files include each other more than %d deep: is there a circle?", maxIncludeDepth)}
@@ -97,7 +97,7 @@ func stripComments(s Source) ([]line, error) {
 		if j := bytes.IndexFunc(b, isForbiddenControlCharacter); j >= 0 {
 			return nil, &SyntaxError{at, fmt.Sprintf("it contains the byte 0x%02x: this is not a text file, and not a keepalived.conf", b[j])}
 		}
-		text, errorMessage := uncomment(strings.Trim(string(b), " \t\r"))
+		text, errorMessage := cutComment(strings.Trim(string(b), " \t\r"))
 		if errorMessage != "" {
 			return nil, &SyntaxError{at, errorMessage}
 		}
@@ -116,9 +116,9 @@ func isForbiddenControlCharacter(c rune) bool {
 	return c < ' ' || c == 0x7f
 }
 
-// uncomment cuts a line at the first # or ! outside of double quotes. \# and \! are literal characters.
+// cutComment cuts a line at the first # or ! outside of double quotes. \# and \! are literal characters.
 // If the line is malformed, the second result says why.
-func uncomment(text string) (content, errorMessage string) {
+func cutComment(text string) (content, errorMessage string) {
 	var b strings.Builder
 	quoted := false
 	for i := 0; i < len(text); i++ {
@@ -250,7 +250,7 @@ func (r *reader) processLines(stack []line, file string, depth int) error {
 			r.findings.add(LeftOut, l.place, "~SEQ and ~LST are not expanded: write the lines out that they stand for")
 			continue
 		}
-		expanded, err := r.expand(l.place, text)
+		expanded, err := r.expandFirstParameter(l.place, text)
 		if err != nil {
 			return err
 		}
@@ -278,8 +278,8 @@ func parameterAt(text string, offsets []int) (name string, start, end int) {
 	return text[bareStart:bareEnd], matchStart, bareEnd // The white space after the name stays.
 }
 
-// expand substitutes the first defined parameter in a line, and returns the resulting lines. It returns nil if there is no such parameter.
-func (r *reader) expand(at Place, text string) ([]line, error) {
+// expandFirstParameter substitutes the first defined parameter in a line, and returns the resulting lines. It returns nil if there is no such parameter.
+func (r *reader) expandFirstParameter(at Place, text string) ([]line, error) {
 	for _, offsets := range parameter.FindAllStringSubmatchIndex(text, -1) {
 		name, start, end := parameterAt(text, offsets)
 		value, defined := r.params[name]
@@ -287,8 +287,8 @@ func (r *reader) expand(at Place, text string) ([]line, error) {
 			continue
 		}
 		substituted := text[:start] + value + text[end:]
-		r.budget.expanded -= len(substituted) + stepCost
-		if r.budget.expanded < 0 {
+		r.remaining.expanded -= len(substituted) + extraBytesPerSubstitution
+		if r.remaining.expanded < 0 {
 			return nil, &SyntaxError{at, "parameters ($) stand for more text than a configuration has: is one defined by itself?"}
 		}
 		lines := []line{}

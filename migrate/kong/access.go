@@ -59,7 +59,7 @@ func (c *converter) consumersOf(class string) []*consumer {
 			// An unreadable credential might be an acl that puts the consumer into a denied group. So the consumer may not log in at all.
 			if !c.readCredential(user, field) {
 				field.Differs("the input lacks this Secret, its type or a usable value, so the consumer is left out; add it, or read the cluster")
-				object.Key("credentials").Use()
+				object.Key("credentials").MarkConverted()
 				user.keys = nil
 				user.htpasswdLines = nil
 				user.signers = nil
@@ -155,7 +155,7 @@ func (r *rule) consumersWith(hasCredential func(*consumer) bool) (all []*consume
 	for _, user := range r.consumersOf(r.class) {
 		// r.From lists the inputs that the rule is made from, so findings about the consumer now affect this rule.
 		r.From = append(r.From, user.Field)
-		user.Annotation(annotationPrefix + "plugins").Use()
+		user.Annotation(annotationPrefix + "plugins").MarkConverted()
 		if hasCredential(user) {
 			r.applyConsumerPlugins(user)
 			all = append(all, user)
@@ -187,7 +187,7 @@ func (r *rule) convertKeyAuth(config framework.Field) {
 		}
 	}
 	if field := config.Key("key_in_header"); field.Exists() && !field.Bool() {
-		field.Close("headgate reads API keys from headers only")
+		field.FailClosed("headgate reads API keys from headers only")
 	}
 	if field := config.Key("key_in_query"); !field.Exists() || field.Bool() {
 		field.Differs("a key in the query is not read, so such requests get 401")
@@ -310,7 +310,7 @@ func (r *rule) applyConsumerPlugins(user *consumer) {
 	for _, object := range r.pluginsOf(user.Object) {
 		switch {
 		case object == nil: // the annotation names a plugin that is not in the input
-			field.Close(missingPluginMessage)
+			field.FailClosed(missingPluginMessage)
 		case object.Key("disabled").Bool():
 			object.Note("it is disabled, and is left out")
 		case slices.Contains(r.referencedPluginsByClass[r.class], object) && !slices.Contains(r.referencedPlugins, object):
@@ -342,11 +342,11 @@ func (r *rule) convertIPRestriction(config framework.Field) {
 			field.Differs("refused clients get 403 with headgate's page")
 		}
 	}
-	if r.seesOnlyProxy { // Kong gets client IPs from a proxy, and that setting was not converted
-		config.Close("headgate would judge the address of the proxy in front of it; write that proxy's networks into trusted_ips")
+	if r.lacksClientIP { // Kong gets client IPs from a proxy, and that setting was not converted
+		config.FailClosed("headgate would judge the address of the proxy in front of it; write that proxy's networks into trusted_ips")
 	}
 	if len(clients) == 0 {
-		config.Close("it has neither allow nor deny; write one")
+		config.FailClosed("it has neither allow nor deny; write one")
 		return
 	}
 	r.spec["clients"] = clients

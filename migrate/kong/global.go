@@ -19,7 +19,7 @@ func (c *converter) addGatewayWideChecks(rules []*rule) {
 		c.AddInstallation(&framework.Installation{Name: class, Scope: framework.Scope{Classes: []string{class}}})
 	}
 	for _, installation := range c.OwnInstallations() {
-		for _, policy := range c.sourceRanges {
+		for _, policy := range c.sourceRangePolicies {
 			installation.AddCheck(&framework.Check{From: policy.From(), Policy: policy})
 		}
 		c.addGlobalPluginChecks(installation, rules)

@@ -93,8 +93,8 @@ func (c *converter) addController(from framework.Field, options framework.Settin
 	c.ListUnknown(from, options, harmlessOption)
 }
 
-// readInstallations looks for restrictions that apply to all routes, in the proxy's pods and in its Helm values.
-func (c *converter) readInstallations() {
+// readProxies looks for restrictions that apply to all routes, in the proxy's pods and in its Helm values.
+func (c *converter) readProxies() {
 	for _, o := range append(c.Objects("Deployment"), c.Objects("DaemonSet")...) {
 		pod := o.Get("spec.template")
 		settings := map[string]framework.Field{}
@@ -173,7 +173,7 @@ func (c *converter) convertTrustedIPs(settings map[string]framework.Field) {
 	if len(networks) == 0 || header == "proxy_protocol" || trustsEverybody {
 		trusted.Differs("headgate sees the address of a proxy in front of it, until trustedProxies of headgate.yaml names its networks")
 		// Without the real client IP, Kong's plugin ip-restriction cannot be converted. This flag makes its routes fail closed.
-		c.seesOnlyProxy = true
+		c.lacksClientIP = true
 		return
 	}
 	// c.RequestSetting writes a key of headgate.yaml.
@@ -188,12 +188,12 @@ func (c *converter) readSourceRanges(service framework.Field) {
 	for _, ranges := range framework.SourceRangesIn(service) {
 		// The ranges check the connection's source, but with a trusted proxy, the policy would check the forwarded client IP instead.
 		// A second list cannot be converted either, because all routes get the same single policy.
-		if c.trustsProxy || len(c.sourceRanges) > 0 {
+		if c.trustsProxy || len(c.sourceRangePolicies) > 0 {
 			c.CloseAll(ranges,
 				"it is not converted beside trusted_ips or a second list; restrict the address in a firewall, and remove it from the input")
 			return
 		}
-		c.sourceRanges = []*framework.Policy{
+		c.sourceRangePolicies = []*framework.Policy{
 			c.Policy(ranges, "kong-clients", framework.Map{"clients": framework.Map{"allow": framework.NetworksOf(ranges)}}),
 		}
 	}

@@ -67,16 +67,16 @@ type converter struct {
 	referencedPluginsByClass map[string][]*framework.Object
 	// consumers caches the consumers of each ingress class.
 	consumers map[string][]*consumer
-	// counters maps each rate limit counter (a plugin, and the Service that references it) to the first route that uses it.
-	counters map[[2]*framework.Object]*framework.Object
+	// firstRouteByCounter maps each rate limit counter (a plugin, and the Service that references it) to the first route that uses it.
+	firstRouteByCounter map[[2]*framework.Object]*framework.Object
 	// classes lists the ingress classes of the installations.
 	classes []string
-	// sourceRanges holds the policy for loadBalancerSourceRanges, if there is one.
-	sourceRanges []*framework.Policy
+	// sourceRangePolicies holds the policy for loadBalancerSourceRanges, if there is one.
+	sourceRangePolicies []*framework.Policy
 	// trustsProxy is set if Kong gets client IPs from a proxy in front of it, and that setting was converted.
 	trustsProxy bool
-	// seesOnlyProxy is set if that setting could not be converted, so that headgate would see the proxy's IP instead of the client's.
-	seesOnlyProxy bool
+	// lacksClientIP is set if that setting could not be converted, so that headgate would see the proxy's IP instead of the client's.
+	lacksClientIP bool
 }
 
 // convert runs the whole conversion. Afterwards the framework reports each input field that was not marked as converted.
@@ -84,7 +84,7 @@ type converter struct {
 func convert(conversion *framework.Conversion) {
 	c := &converter{
 		Conversion: conversion, referencedPluginsByClass: map[string][]*framework.Object{}, consumers: map[string][]*consumer{},
-		counters: map[[2]*framework.Object]*framework.Object{},
+		firstRouteByCounter: map[[2]*framework.Object]*framework.Object{},
 	}
 	for _, g := range c.Gateways() {
 		// The controller writes these annotations itself, so just mark them as converted.
@@ -95,8 +95,8 @@ func convert(conversion *framework.Conversion) {
 	for _, o := range c.Ingresses() {
 		ingresses.Convert(c.Conversion, o, convertIngressMatches)
 	}
-	c.readControllers()   // finds the class and the namespaces of each controller
-	c.readInstallations() // finds the restrictions that apply to all routes
+	c.readControllers() // finds the class and the namespaces of each controller
+	c.readProxies()     // finds the restrictions that apply to all routes
 	c.findClasses()
 	// Create all rules before converting any, because a consumer's plugin depends on which routes reference it.
 	routes := c.Routes()
@@ -114,7 +114,7 @@ func convert(conversion *framework.Conversion) {
 	for _, r := range routes {
 		c.requireHTTPS(r) // takes an HTTPS-only route off its HTTP listeners
 	}
-	c.Assign(c.classOf) // links each route to the installation of its class
+	c.AssignInstallations(c.classOf) // links each route to the installation of its class
 	c.addGatewayWideChecks(rules)
 }
 
@@ -174,7 +174,7 @@ func (c *converter) prepareRoute(r *framework.Route) {
 	if r.IsHTTP() {
 		addAliases(r)
 	}
-	r.Policies = append(r.Policies, c.sourceRanges...)
+	r.Policies = append(r.Policies, c.sourceRangePolicies...)
 	noteIgnored(r.Source, serviceAnnotations)
 	if field := r.Source.Annotation(annotationPrefix + "response-buffering"); field.Exists() {
 		field.Note("headgate passes answers on as they arrive")
@@ -183,7 +183,7 @@ func (c *converter) prepareRoute(r *framework.Route) {
 
 // noteIgnored reports the listed annotations as skipped, because Kong does not read them on this kind of object.
 func noteIgnored(o *framework.Object, names string) {
-	o.Annotation(annotationPrefix + "tags").Use() // tags only label entities in Kong's admin API
+	o.Annotation(annotationPrefix + "tags").MarkConverted() // tags only label entities in Kong's admin API
 	for name := range strings.FieldsSeq(names) {
 		if field := o.Annotation(annotationPrefix + name); field.Exists() {
 			field.Note("Kong ignores it on this kind of object, so it is left out")

@@ -20,9 +20,9 @@ import (
 // Field.Text reads a value and marks it as converted, whereas peekText only reads it.
 
 var (
-	// patternSyntax matches regex metacharacters. The dot is excluded, because in a path it is usually meant literally.
-	patternSyntax = regexp.MustCompile(`[*+?()[\]{}|\\^$]`)
-	hostName      = regexp.MustCompile(`^(\*\.)?[a-z0-9]([-.a-z0-9]*[a-z0-9])?$`)
+	// regexMetacharacters matches regex metacharacters. The dot is excluded, because in a path it is usually meant literally.
+	regexMetacharacters = regexp.MustCompile(`[*+?()[\]{}|\\^$]`)
+	hostName            = regexp.MustCompile(`^(\*\.)?[a-z0-9]([-.a-z0-9]*[a-z0-9])?$`)
 )
 
 // prefixRegexMatch converts one of Kong's path regexes, which are anchored only at the start. headgate anchors a regex at both ends,
@@ -84,7 +84,7 @@ func regexOfIngressPath(pathField framework.Field) (pattern string, isRegex bool
 	path := pathField.Key("path").Text()
 	pathType := pathField.Key("pathType").Text()
 	afterMarker, hasRegexMarker := strings.CutPrefix(path, regexMarker(pathField.Object()))
-	hasMetacharacters := patternSyntax.MatchString(path)
+	hasMetacharacters := regexMetacharacters.MatchString(path)
 	if path == "" {
 		return "", false
 	}
@@ -107,7 +107,7 @@ func regexOfIngressPath(pathField framework.Field) (pattern string, isRegex bool
 	if !hasMetacharacters {
 		return "", false
 	}
-	pathField.Close("it is a regular expression before Kong 3 and with enableLegacyRegexDetection, and a plain prefix otherwise; " +
+	pathField.FailClosed("it is a regular expression before Kong 3 and with enableLegacyRegexDetection, and a plain prefix otherwise; " +
 		"write /~ before a regular expression")
 	// The rule now rejects its requests. If the path is a valid regex, let it reject the requests that the regex matches.
 	_, err := regexp.Compile(path)
@@ -126,7 +126,7 @@ func failClosedForDroppedRegexes(r *framework.Route, marker string) {
 			isRegex := strings.HasPrefix(peekText(pathField.Key("path")), marker)
 			comesFromPath := func(rule *framework.Rule) bool { return rule.From[0].Path() == pathField.Path() }
 			if isForThisHost && isRegex && !slices.ContainsFunc(r.Rules, comesFromPath) {
-				pathField.Close("a regular expression with an element that is empty or only dots is not converted; write .{1} for a dot")
+				pathField.FailClosed("a regular expression with an element that is empty or only dots is not converted; write .{1} for a dot")
 				// The match "/" is a placeholder. convertIngressMatches replaces it with the regex from pathField.
 				r.Rules = append(r.Rules, &framework.Rule{
 					From: []framework.Field{pathField}, HTTPRouteRule: gatewayv1.HTTPRouteRule{Matches: []gatewayv1.HTTPRouteMatch{framework.Prefix("/")}},
@@ -143,7 +143,7 @@ func methodsOf(ingress *framework.Object) []string {
 	methods := splitList(strings.ToUpper(field.Text()))
 	for _, method := range methods {
 		if !slices.Contains(strings.Fields("GET HEAD POST PUT DELETE CONNECT OPTIONS TRACE PATCH"), method) {
-			field.Close("Gateway API cannot match the method %s; remove it, or the annotation", method)
+			field.FailClosed("Gateway API cannot match the method %s; remove it, or the annotation", method)
 			return nil
 		}
 	}
@@ -196,7 +196,7 @@ func addAliases(r *framework.Route) {
 	field := r.Source.Annotation(annotationPrefix + "host-aliases")
 	for _, alias := range splitList(strings.ToLower(field.Text())) {
 		if !hostName.MatchString(alias) {
-			field.Close("Gateway API cannot match the host %s; write whole names, or a wildcard at the start", alias)
+			field.FailClosed("Gateway API cannot match the host %s; write whole names, or a wildcard at the start", alias)
 		} else if !slices.Contains(r.Hostnames, alias) {
 			r.Hostnames = append(r.Hostnames, alias)
 		}

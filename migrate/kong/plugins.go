@@ -106,7 +106,7 @@ func (r *rule) readRoutePlugins() (plugins []*framework.Object, reportAt framewo
 	reportAt.AcceptText() // marks the annotation as converted
 	for _, e := range r.Extensions {
 		if e.Group == kongAPIGroup && e.Kind == kindPlugin {
-			e.Field.Use()
+			e.Field.MarkConverted()
 			reportAt = r.reportField
 			plugins = append(plugins, r.findPlugin(source, e.Name))
 		}
@@ -185,9 +185,9 @@ func (r *rule) applyPlugins() {
 	for _, pluginType := range pluginTypes {
 		plugin := r.plugins[pluginType]
 		r.From = append(r.From, plugin.Field) // findings about the plugin now affect this rule
-		// accessKey identifies the rule's access control, so that rules with different checks can be told apart.
+		// accessFingerprint identifies the rule's access control, so that rules with different checks can be told apart.
 		if !isHarmless(pluginType) && !strings.HasSuffix(pluginType, "-transformer") {
-			r.accessKey += plugin.String()
+			r.accessFingerprint += plugin.String()
 		}
 		switch convert := converters[pluginType]; {
 		case convert != nil:
@@ -198,7 +198,7 @@ func (r *rule) applyPlugins() {
 		case isHarmless(pluginType):
 			plugin.Differs("the plugin %s is left out; headgate.yaml has the settings for logs, metrics, traces and request IDs", pluginType)
 		default:
-			plugin.Close("the plugin %s has no equivalent, and may restrict access; write an EdgePolicy in its place", pluginType)
+			plugin.FailClosed("the plugin %s has no equivalent, and may restrict access; write an EdgePolicy in its place", pluginType)
 		}
 	}
 }
@@ -210,7 +210,7 @@ func reportUnreadConfig(plugin *framework.Object) {
 	if field := plugin.Key("protocols"); field.Exists() {
 		protocols := field.Texts()
 		if !slices.Contains(protocols, "http") || !slices.Contains(protocols, "https") {
-			field.Close("a policy holds for both http and https; list both, or remove the field")
+			field.FailClosed("a policy holds for both http and https; list both, or remove the field")
 		}
 	}
 	for _, field := range plugin.Key("config").Unread() {
@@ -220,8 +220,8 @@ func reportUnreadConfig(plugin *framework.Object) {
 		if isHarmless(plugin.Key("plugin").Text()) {
 			field.Differs("it is not converted")
 		} else {
-			field.Close("it is not converted, and may restrict access")
+			field.FailClosed("it is not converted, and may restrict access")
 		}
 	}
-	plugin.Key("config").Use()
+	plugin.Key("config").MarkConverted()
 }

@@ -31,7 +31,7 @@ func (m *Migration) convertBGP(parsed ipam.MetalLB, s *snapshot.Snapshot, namesp
 		return nil
 	}
 	// Without routers, BGP can be dropped, unless some pool is announced by BGP only.
-	if len(s.BGPPeers) == 0 && !parsed.Peering.ReplacesARP() {
+	if len(s.BGPPeers) == 0 && !parsed.Peering.HasBGPOnlyAddresses() {
 		m.addNote("the input has no BGPPeer, so the pools with both kinds of advertisement are announced by ARP only")
 		return nil
 	}
@@ -53,7 +53,7 @@ func (m *Migration) convertBGP(parsed ipam.MetalLB, s *snapshot.Snapshot, namesp
 	}
 	for _, a := range parsed.Peering.Advertisements {
 		ad, hasPeer := convertAdvertisement(a, parsed.Pools, out.Peers)
-		if a.From == bgpconfig.ARPOwner { // only the host that answers ARP for an address announces it by BGP
+		if a.AnnouncedBy == bgpconfig.ARPOwner { // only the host that answers ARP for an address announces it by BGP
 			m.addNote("pool %s is announced by both ARP and BGP, from one host at a time; if no client is in its subnet, write from: all",
 				ad.Pools[0])
 		}
@@ -115,15 +115,15 @@ func convertAdvertisement(a bgpconfig.Advertisement, pools []ipam.Pool, peers []
 	poolIndex := slices.IndexFunc(pools, func(p ipam.Pool) bool { return a.Ranges.Contain(p.Ranges[0].First) })
 	pool := pools[poolIndex]
 	out := config.BGPAdvertisement{Pools: []string{pool.Name}, Communities: toStrings(a.Communities), Peers: a.Peers}
-	if a.From == bgpconfig.ARPOwner {
-		out.From = string(a.From)
+	if a.AnnouncedBy == bgpconfig.ARPOwner {
+		out.From = string(a.AnnouncedBy)
 	}
 	// /32 and /128 mean no aggregation, which is the default.
-	if a.Length4 < 32 {
-		out.AggregationLength = a.Length4
+	if a.IPv4PrefixLength < 32 {
+		out.AggregationLength = a.IPv4PrefixLength
 	}
-	if a.Length6 < 128 {
-		out.AggregationLengthV6 = a.Length6
+	if a.IPv6PrefixLength < 128 {
+		out.AggregationLengthV6 = a.IPv6PrefixLength
 	}
 	if a.LocalPref != nil {
 		out.LocalPref = new(int(*a.LocalPref))

@@ -185,15 +185,15 @@ func (p *Policies) evaluateHost(namespace string, target targetPods, edge netip.
 func rulesAdmit(rules []networkingv1.NetworkPolicyIngressRule, edge netip.Addr, target targetPods) tristate {
 	result := no
 	for _, rule := range rules {
-		source := tristateOf(len(rule.From) == 0)
-		port := tristateOf(len(rule.Ports) == 0)
+		sourceMatches := tristateOf(len(rule.From) == 0)
+		portMatches := tristateOf(len(rule.Ports) == 0)
 		for _, peer := range rule.From {
-			source = source.or(ipBlockContains(peer.IPBlock, edge))
+			sourceMatches = sourceMatches.or(ipBlockContains(peer.IPBlock, edge))
 		}
 		for _, rulePort := range rule.Ports {
-			port = port.or(target.matchesPort(rulePort))
+			portMatches = portMatches.or(target.matchesPort(rulePort))
 		}
-		result = result.or(source.and(port))
+		result = result.or(sourceMatches.and(portMatches))
 	}
 	return result
 }

@@ -57,8 +57,8 @@ func Product() framework.Product {
 // converter holds the state of one conversion.
 type converter struct {
 	*framework.Conversion
-	// configMaps maps each controller's ingress class to the entries of its ConfigMap.
-	configMaps map[string]framework.Field
+	// configEntriesByClass maps each controller's ingress class to the entries of its ConfigMap.
+	configEntriesByClass map[string]framework.Field
 	// classes lists the ingress classes that the input objects use.
 	classes []string
 	// owners maps each host to the Ingress or other object that has won it. The controller serves a host from only one object.
@@ -69,8 +69,8 @@ type converter struct {
 func convert(conversion *framework.Conversion) {
 	c := &converter{Conversion: conversion}
 	c.findInstallations()
-	for _, class := range slices.Sorted(maps.Keys(c.configMaps)) {
-		c.convertConfigMap(c.configMaps[class])
+	for _, class := range slices.Sorted(maps.Keys(c.configEntriesByClass)) {
+		c.convertConfigMap(c.configEntriesByClass[class])
 	}
 	c.assignHostOwners()
 	c.convertIngresses()
@@ -81,7 +81,7 @@ func convert(conversion *framework.Conversion) {
 		c.convertTransportServer(server)
 	}
 	// Link each route to the installation of its class.
-	c.Assign(func(r *framework.Route) string { return framework.ClassOf(r.Source) })
+	c.AssignInstallations(func(r *framework.Route) string { return framework.ClassOf(r.Source) })
 	c.addGatewayChecks() // The snippets in a ConfigMap become access checks for the whole Gateway.
 }
 

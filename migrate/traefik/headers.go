@@ -70,14 +70,14 @@ func convertHeadersMiddleware(result *step, config framework.Field) {
 	}
 	// Only mark these fields as converted. In headgate, the setting trustedProxies alone decides whether a proxy may name the host and
 	// scheme.
-	config.Get("hostsProxyHeaders").Use()
-	config.Get("sslProxyHeaders").Use()
+	config.Get("hostsProxyHeaders").MarkConverted()
+	config.Get("sslProxyHeaders").MarkConverted()
 	result.cors = readCORS(config)
 }
 
 // customHeaders converts a mapping from header names to values. It leaves out the headers that only the proxy may set.
 func customHeaders(config framework.Field) (headers []header) {
-	config.Use() // Mark the field as converted, even if it is empty.
+	config.MarkConverted() // Mark the field as converted, even if it is empty.
 	for _, name := range config.Keys() {
 		if value := config.Key(name); framingHeader.MatchString(name) {
 			value.Note("headgate sets this header itself, also for WebSockets")
@@ -115,7 +115,7 @@ func readCORS(config framework.Field) *gatewayv1.HTTPCORSFilter {
 	if config.Get("accessControlAllowCredentials").Bool() {
 		cors.AllowCredentials = new(true)
 	}
-	config.Get("addVaryHeader").Use() // Only mark the field as converted: the CORS filter has no such setting.
+	config.Get("addVaryHeader").MarkConverted() // Only mark the field as converted: the CORS filter has no such setting.
 	if patterns := config.Get("accessControlAllowOriginListRegex"); len(patterns.Texts()) > 0 {
 		patterns.Differs("these origins are not allowed; list them in the CORS filter, where https://*.example.com is possible")
 	}

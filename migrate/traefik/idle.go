@@ -47,9 +47,9 @@ func (t *translation) noteShadowed(e *entryPoint, routers []*router) {
 	}
 }
 
-// reportIdle adds the recorded reasons to the migration report. It skips objects that did produce a route, or whose router was merged
+// reportUnusedRouters adds the recorded reasons to the migration report. It skips objects that did produce a route, or whose router was merged
 // into another.
-func (t *translation) reportIdle() {
+func (t *translation) reportUnusedRouters() {
 	for _, r := range t.Routes() {
 		delete(t.idleReasons, r.Source)
 	}

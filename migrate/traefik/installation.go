@@ -36,8 +36,8 @@ type installation struct {
 	entryPoints []*entryPoint
 	// privateServices marks the chart's Services that cannot be reached from outside the cluster. The main Service has the key "default".
 	privateServices map[string]bool
-	// services are the public Services that expose Traefik in place of a private main Service.
-	services []*framework.Object
+	// replacementServices are the public Services that expose Traefik in place of a private main Service.
+	replacementServices []*framework.Object
 	// files are the documents of the file provider.
 	files []framework.Field
 }
@@ -46,9 +46,9 @@ type installation struct {
 type entryPoint struct {
 	*installation
 	name string
-	// port is the port that clients use, or 0 if the entry point is not exposed.
-	port, containerPort int
-	udp                 bool
+	// publicPort is the port that clients use, or 0 if the entry point is not exposed.
+	publicPort, containerPort int
+	udp                       bool
 	// service names the Service that exposes the entry point, unless that is the main Service.
 	service string
 
@@ -147,8 +147,8 @@ func (t *translation) readExposure(in *installation, values framework.Field) {
 	// The settings can be directly under "service", or under "service.spec".
 	for _, service := range []framework.Field{values.Get("service"), values.Get("service.spec")} {
 		if framework.IsPrivate(service, noDefaultServiceType) {
-			in.services = t.ReplaceService(values) // the public Services that select Traefik's pods
-			replacedByServices := len(in.services) > 0 && !values.Get("hostNetwork").Bool()
+			in.replacementServices = t.FindReplacementServices(values) // the public Services that select Traefik's pods
+			replacedByServices := len(in.replacementServices) > 0 && !values.Get("hostNetwork").Bool()
 			in.privateServices["default"] = replacedByServices || framework.HasHostPorts(values)
 		}
 		if !in.privateServices["default"] {
@@ -215,11 +215,11 @@ func (in *installation) setPortFromChart(e *entryPoint) {
 	}
 	hostPort, _ := strconv.Atoi(e.option("hostport").value)
 	port, _ := strconv.Atoi(e.option("exposedport").value)
-	e.port = hostPort
+	e.publicPort = hostPort
 	if exposed {
-		e.port = cmp.Or(port, e.containerPort)
-	} else if len(in.services) > 0 {
-		e.setPortFromServices(in.services, nil, e.name) // There is no pod spec with container ports. The port has the entry point's name.
+		e.publicPort = cmp.Or(port, e.containerPort)
+	} else if len(in.replacementServices) > 0 {
+		e.setPortFromServices(in.replacementServices, nil, e.name) // There is no pod spec with container ports. The port has the entry point's name.
 	}
 }
 
@@ -231,7 +231,7 @@ func (e *entryPoint) setPortFromServices(services []*framework.Object, container
 	for _, p := range containerPorts {
 		if p.Get("containerPort").Int() == e.containerPort {
 			targets = append(targets, p.Get("name").Text())
-			e.port = cmp.Or(p.Get("hostPort").Int(), e.port)
+			e.publicPort = cmp.Or(p.Get("hostPort").Int(), e.publicPort)
 		}
 	}
 	for i, svc := range services {
@@ -248,9 +248,9 @@ func (e *entryPoint) setPortFromServices(services []*framework.Object, container
 			if isUDP != e.udp {
 				continue
 			}
-			e.port = p.Get("port").Int()
+			e.publicPort = p.Get("port").Int()
 			// An additional Service with a web port, or for internal clients, gets a separate Gateway.
-			needsOwnGateway := e.port == 80 || e.port == 443 || strings.Contains(svc.Name, "internal")
+			needsOwnGateway := e.publicPort == 80 || e.publicPort == 443 || strings.Contains(svc.Name, "internal")
 			isMainService := i == 0
 			if !isMainService && needsOwnGateway {
 				e.service = svc.Name
@@ -261,14 +261,14 @@ func (e *entryPoint) setPortFromServices(services []*framework.Object, container
 	// No Service targets the entry point. On the host network, clients use the container port. If the input has no Services at all,
 	// assume the chart's port mapping.
 	hostNetwork := e.from.Get("hostNetwork").Bool()
-	if e.port != 0 || e.isInternal() {
+	if e.publicPort != 0 || e.isInternal() {
 		return
 	}
 	if hostNetwork {
-		e.port = e.containerPort
+		e.publicPort = e.containerPort
 	} else if len(services) == 0 {
 		chartPorts := map[int]int{8000: 80, 8443: 443}
-		e.port = cmp.Or(chartPorts[e.containerPort], e.containerPort)
+		e.publicPort = cmp.Or(chartPorts[e.containerPort], e.containerPort)
 	}
 }
 
@@ -300,7 +300,7 @@ func (in *installation) selectEntryPoints(names []string, field framework.Field)
 	anyDefault := slices.ContainsFunc(in.entryPoints, func(e *entryPoint) bool { return e.option("asdefault").isTrue() })
 	if len(names) == 0 {
 		for _, e := range in.entryPoints {
-			servesClients := e.port != 0 && !e.isInternal()
+			servesClients := e.publicPort != 0 && !e.isInternal()
 			if servesClients && (!anyDefault || e.option("asdefault").isTrue()) {
 				found = append(found, e)
 			}
@@ -319,7 +319,7 @@ func (in *installation) selectEntryPoints(names []string, field framework.Field)
 				"the port of entry point %s is unknown, so nothing is served there; add Traefik's Deployment or Helm values to the input", name)
 		case i < 0:
 			field.Note("%s has no entry point %s", in.name, name)
-		case in.entryPoints[i].port == 0:
+		case in.entryPoints[i].publicPort == 0:
 			field.Note("entry point %s cannot be reached from outside the cluster, so nothing is served there", name)
 		case !slices.Contains(found, in.entryPoints[i]):
 			found = append(found, in.entryPoints[i])
@@ -339,7 +339,7 @@ func (in *installation) allows(provider, key string) bool {
 // convertGlobalOptions converts the options that have an equivalent in headgate.yaml, and reports the others.
 func (t *translation) convertGlobalOptions(in *installation) {
 	for _, e := range in.entryPoints {
-		if e.port == 0 {
+		if e.publicPort == 0 {
 			continue
 		}
 		t.readTrustedProxies(e)
@@ -380,7 +380,7 @@ func (t *translation) reportUnconverted(in *installation) {
 	unknown := framework.Settings{}
 	for _, key := range in.unreadKeys() {
 		unreachable := slices.ContainsFunc(in.entryPoints, func(e *entryPoint) bool {
-			return e.port == 0 && strings.HasPrefix(key, "entrypoints."+e.name+".")
+			return e.publicPort == 0 && strings.HasPrefix(key, "entrypoints."+e.name+".")
 		})
 		turnedOff := strings.HasSuffix(key, ".enabled") && in.options[key].value == "false"
 		if unreachable || turnedOff || harmlessOption.MatchString(key) {

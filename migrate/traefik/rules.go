@@ -38,7 +38,7 @@ func (t *translation) addRule(route *framework.Route, claim rule.Claim[target], 
 			routeRule.BackendRefs, routeRule.Filters = nil, nil
 			handler.from.Note("%s gets 500 as before, because allowedHosts of a middleware does not list it", claim.Host.Name)
 		default: // The rule matches many hostnames, so it fails closed.
-			handler.from.Close("allowedHosts of its middleware does not list the host")
+			handler.from.FailClosed("allowedHosts of its middleware does not list the host")
 		}
 	}
 	replacesPrefix := applySteps(routeRule, handler.steps, branch{Match: claim.Match, effect: handler.effect}, scheme)
@@ -108,7 +108,7 @@ func applySteps(routeRule *framework.Rule, steps []*step, b branch, scheme strin
 	for i, middleware := range steps {
 		// Traefik shows the auth server the request as the earlier middlewares have changed it, but headgate shows it the original.
 		if middleware.callsAuthServer && rewritesPath && slices.ContainsFunc(steps[:i], isRewrite) {
-			routerField.Close("its authentication server would judge the path before it is rewritten; put forwardAuth first, and convert again")
+			routerField.FailClosed("its authentication server would judge the path before it is rewritten; put forwardAuth first, and convert again")
 		} else if middleware.callsAuthServer && len(requestHeaders) > 0 {
 			routerField.Note("its authentication server gets the headers before they are changed")
 		}

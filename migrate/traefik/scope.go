@@ -37,9 +37,9 @@ func (t *translation) register(install *installation) {
 	install.model.RisksInPlace = install.misleadingEntryPoints()
 }
 
-// onMainAddress reports whether clients reach the entry point through the main Service of its installation. port is 0 if the entry
+// onMainAddress reports whether clients reach the entry point through the main Service of its installation. publicPort is 0 if the entry
 // point is not exposed, and service is set only for an additional Service.
-func (e *entryPoint) onMainAddress() bool { return e.port != 0 && e.service == "" }
+func (e *entryPoint) onMainAddress() bool { return e.publicPort != 0 && e.service == "" }
 
 // privateDefaultReason explains why an Ingress that names no entry point is private, or returns "" if it is public. It is private if
 // some entry points are marked asDefault, and none of them is port 80 or 443 of the main Service.
@@ -49,7 +49,7 @@ func (in *installation) privateDefaultReason() string {
 		if !e.option("asdefault").isTrue() {
 			continue
 		}
-		isWebPort := e.port == 80 || e.port == 443
+		isWebPort := e.publicPort == 80 || e.publicPort == 443
 		if e.onMainAddress() && isWebPort {
 			return ""
 		}
@@ -165,7 +165,7 @@ func (t *translation) addGatewayChecks(e *entryPoint) {
 		// Neither is true for a middleware that the user has accepted as harmless.
 		isCheck := middleware.restrictsAccess && (middleware.policy != nil || middleware.from.ClosesRoutes())
 		if isCheck || len(middleware.allowedHosts) > 0 {
-			e.model.AddCheck(&framework.Check{From: middleware.from, Policy: middleware.policy, Ports: []int{e.port, e.containerPort}})
+			e.model.AddCheck(&framework.Check{From: middleware.from, Policy: middleware.policy, Ports: []int{e.publicPort, e.containerPort}})
 		}
 	}
 }
@@ -173,7 +173,7 @@ func (t *translation) addGatewayChecks(e *entryPoint) {
 // noteDefaultTLSOptions records the TLS options that a new Ingress would get. If they ask for client certificates, the class cannot be
 // migrated in place, because headgate cannot require client certificates for a whole Ingress class.
 func (t *translation) noteDefaultTLSOptions(e *entryPoint) {
-	if !e.onMainAddress() || e.port != 443 {
+	if !e.onMainAddress() || e.publicPort != 443 {
 		return
 	}
 	for _, option := range t.tlsOptionsFor(e, "", nil) { // without a host or routers, this yields the default options

@@ -28,10 +28,10 @@ type service struct {
 	// steps are the service's converted middlewares. There is also a step for each TraefikService and ServersTransport in use, so that
 	// findings about these objects apply to the rule.
 	steps []*step
-	// h2c are the backends that speak HTTP/2 without TLS.
-	h2c []servicePort
-	// internal is true for Traefik's built-in services, such as its dashboard.
-	internal bool
+	// h2cBackends are the backends that speak HTTP/2 without TLS.
+	h2cBackends []servicePort
+	// isBuiltIn is true for Traefik's built-in services, such as its dashboard.
+	isBuiltIn bool
 }
 
 type servicePort struct {
@@ -61,8 +61,8 @@ func (t *translation) readServices(s scope, items []framework.Field, depth int) 
 		combined.mirrors = append(combined.mirrors, member.mirrors...)
 		combined.steps = append(combined.steps, member.steps...)
 		combined.session = cmp.Or(combined.session, member.session)
-		combined.h2c = append(combined.h2c, member.h2c...)
-		combined.internal = member.internal && len(items) == 1
+		combined.h2cBackends = append(combined.h2cBackends, member.h2cBackends...)
+		combined.isBuiltIn = member.isBuiltIn && len(items) == 1
 		if len(items) > 1 {
 			hasOwnSettings := len(ref.Get("middlewares").Items()) > 0 || ref.Get("passHostHeader").Peek() == false
 			if hasOwnSettings {
@@ -84,16 +84,16 @@ func (t *translation) readService(s scope, ref framework.Field, depth int) *serv
 	name := ref.Get("name").Text()
 	namespace := cmp.Or(ref.Get("namespace").Text(), s.namespace)
 	for _, key := range []string{"nativeLB", "nodePortLB", "responseForwarding"} { // These options are dropped without a finding.
-		ref.Get(key).Use()
+		ref.Get(key).MarkConverted()
 	}
 	if ref.Get("kind").Text() == "TraefikService" || strings.Contains(name, "@") {
-		ref.Get("port").Use()
+		ref.Get("port").MarkConverted()
 		if name == "noop@internal" { // a placeholder for routers that only run middlewares
 			ref.Note("a request that no middleware answers gets 500 instead of 418")
 			return &service{}
 		}
 		if strings.HasSuffix(name, "@internal") { // one of Traefik's own pages
-			return &service{internal: true}
+			return &service{isBuiltIn: true}
 		}
 		return t.readTraefikService(s, t.resolveObject(s, "TraefikService", name, namespace, ref), depth)
 	}
@@ -116,7 +116,7 @@ func (t *translation) readKubernetesService(s scope, ref framework.Field, namesp
 	}
 	if o := t.Find("Service", namespace, name); o != nil {
 		for _, key := range o.Annotations(annotationPrefix) {
-			o.Annotation(key).Use() // Mark them as read: Traefik applies a Service's annotations only to Ingresses.
+			o.Annotation(key).MarkConverted() // Mark them as read: Traefik applies a Service's annotations only to Ingresses.
 		}
 	}
 	// "wrr" and "RoundRobin" both mean round robin. A missing strategy is "", which every string contains, so it is accepted too.
@@ -142,7 +142,7 @@ func (t *translation) readTraefikService(s scope, o *framework.Object, depth int
 	mirroring := o.Get("spec.mirroring")
 	switch {
 	case depth > maxNesting:
-		o.Get("spec").Close("it is nested too deeply, or contains itself")
+		o.Get("spec").FailClosed("it is nested too deeply, or contains itself")
 	case weighted.Exists():
 		result = t.readServices(s, weighted.Get("services").Items(), depth+1)
 		result.session = cmp.Or(convertStickyCookie(weighted.Get("sticky.cookie"), weighted.Get("sticky.cookie.name")), result.session)
@@ -151,7 +151,7 @@ func (t *translation) readTraefikService(s scope, o *framework.Object, depth int
 		for _, ref := range mirroring.Get("mirrors").Items() {
 			percent := int32(min(max(0, ref.Get("percent").Int()), 100))
 			mirrorService := t.readService(s, ref, depth+1)
-			result.h2c = append(result.h2c, mirrorService.h2c...)
+			result.h2cBackends = append(result.h2cBackends, mirrorService.h2cBackends...)
 			for _, b := range mirrorService.backends {
 				mirror := &gatewayv1.HTTPRequestMirrorFilter{BackendRef: b.BackendObjectReference, Percent: &percent}
 				result.mirrors = append(result.mirrors, gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterRequestMirror, RequestMirror: mirror})
@@ -185,13 +185,13 @@ func (t *translation) readIngressBackend(in *installation, namespace string, ref
 	port := t.Port(namespace, key.Name, portField)
 	result := &service{backends: []gatewayv1.HTTPBackendRef{t.Backend(namespace, key.Name, port)}}
 	serviceAnnotation := func(name string) framework.Field {
-		annotation(ref.Object(), name).Use() // Traefik ignores the annotation on the Ingress itself, so only mark it as read there.
+		annotation(ref.Object(), name).MarkConverted() // Traefik ignores the annotation on the Ingress itself, so only mark it as read there.
 		if o := t.Find("Service", namespace, key.Name); o != nil {
 			return annotation(o, name)
 		}
 		return ref.Key(name) // The Service is not in the input. ref has no such key, so this yields an absent field.
 	}
-	serviceAnnotation("service.nativelb").Use()
+	serviceAnnotation("service.nativelb").MarkConverted()
 	result.session = convertStickyCookie(serviceAnnotation("service.sticky.cookie"), serviceAnnotation("service.sticky.cookie.name"))
 	middlewares := serviceAnnotation("service.middlewares")
 	result.steps = t.resolveMiddlewareNames(in, middlewares.Text(), middlewares)
@@ -200,7 +200,7 @@ func (t *translation) readIngressBackend(in *installation, namespace string, ref
 	return result
 }
 
-const noALPN = "headgate speaks HTTP/1.1 to a backend with TLS, and does not ask it for HTTP/2; write a GRPCRoute for gRPC"
+const noALPNMessage = "headgate speaks HTTP/1.1 to a backend with TLS, and does not ask it for HTTP/2; write a GRPCRoute for gRPC"
 
 // defaultSchemeOf returns the scheme that Traefik uses for a port if none is configured: "https" if the port's number is 443 or its name
 // starts with "https", and otherwise "". kubeService is nil if the input lacks the Service.
@@ -233,7 +233,7 @@ func (t *translation) convertTransport(
 	scheme := cmp.Or(configuredScheme, defaultSchemeOf(kubeService, port))
 	if externalName != "" && !s.allows("kubernetescrd", "allowexternalnameservices") &&
 		!s.allows("kubernetesingress", "allowexternalnameservices") {
-		schemeField.Close("Traefik does not serve Service %s, because allowExternalNameServices is off", key)
+		schemeField.FailClosed("Traefik does not serve Service %s, because allowExternalNameServices is off", key)
 	}
 	if passHost.Exists() && !passHost.Bool() {
 		passHost.Note("Host is the name of the Service, and not the address of a pod")
@@ -264,15 +264,15 @@ func (t *translation) convertTransport(
 	}
 	switch {
 	case scheme == "h2c":
-		result.h2c = []servicePort{backend}
+		result.h2cBackends = []servicePort{backend}
 	case scheme != "https": // plain HTTP/1
 		t.http1Ports[backend] = true
 	case skipsVerification:
 		schemeField.Note("the certificate of the backend is not verified; write a BackendTLSPolicy to verify it")
-		schemeField.Note(noALPN)
+		schemeField.Note(noALPNMessage)
 		t.RequestAppProtocol(schemeField, key.Namespace, key.Name, port, "https") // the migration plan sets appProtocol on the Service's port
 	default:
-		schemeField.Note(noALPN)
+		schemeField.Note(noALPNMessage)
 		t.BackendTLS(schemeField, key, port, ca, serverName) // adds a BackendTLSPolicy
 	}
 }

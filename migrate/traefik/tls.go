@@ -42,8 +42,8 @@ func (t *translation) readTLS(s scope, f framework.Field) *routerTLS {
 	if name := f.Get("secretName").Text(); name != "" {
 		tls.secret = snapshot.Key{Namespace: s.namespace, Name: name}
 	}
-	f.Get("store").Use()   // Traefik has only the default store.
-	f.Get("domains").Use() // headgate orders a separate certificate for each host.
+	f.Get("store").MarkConverted()   // Traefik has only the default store.
+	f.Get("domains").MarkConverted() // headgate orders a separate certificate for each host.
 	optionName := f.Get("options.name").Text()
 	optionNamespace := f.Get("options.namespace").Text()
 	if optionName != "" && optionName != "default" {
@@ -57,7 +57,7 @@ func (t *translation) readIngressTLS(in *installation, o *framework.Object) *rou
 	options := annotation(o, "router.tls.options")
 	tls := &routerTLS{resolver: annotation(o, "router.tls.certresolver").Text()}
 	for _, name := range o.Annotations(annotationPrefix + "router.tls.domains.") {
-		o.Annotation(name).Use()
+		o.Annotation(name).MarkConverted()
 	}
 	if name := options.Text(); name != "" && name != "default" {
 		tls.option = t.findTLSOption(scope{installation: in}, name, "", options)
@@ -289,7 +289,7 @@ func (t *translation) applyTLSOption(listener *framework.Listener, spec framewor
 	// A field that is never read might restrict access, so its routes must fail closed. That is automatic for a TLSOption object, but not
 	// for options from a file or from Helm values.
 	if spec.Object().Kind != "TLSOption" {
-		spec.Get("labels").Use() // The chart only copies these labels to the TLSOption that it creates.
+		spec.Get("labels").MarkConverted() // The chart only copies these labels to the TLSOption that it creates.
 		failClosedOnUnreadFields(spec)
 	}
 }
@@ -303,7 +303,7 @@ func (t *translation) convertClientAuth(listener *framework.Listener, spec frame
 		return
 	}
 	if authType.Text() != "RequireAndVerifyClientCert" || len(caSecrets) == 0 || listener.Protocol != gatewayv1.HTTPSProtocolType {
-		authType.Close("only RequireAndVerifyClientCert with secretNames is converted, and only for HTTPS")
+		authType.FailClosed("only RequireAndVerifyClientCert with secretNames is converted, and only for HTTPS")
 		return
 	}
 	// listener.Gateway is the label of a generated Gateway, and "" for the main one. With the CA Secret shop/ca, the label "internal"

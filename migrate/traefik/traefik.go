@@ -206,7 +206,7 @@ func convert(c *framework.Conversion) {
 	t.chooseClientIPSource() // the connection's address, or X-Forwarded-For
 	t.addRoutes()
 	t.registerEquivalents() // records which policies replace each middleware
-	t.reportIdle()          // reports the routers that receive no requests
+	t.reportUnusedRouters() // reports the routers that receive no requests
 	t.applyMinTLSVersion()
 	if t.pendingSettings[readTimeoutKey] == nil {
 		// Add a step to the migration plan that the user reads.

@@ -93,7 +93,7 @@ func (s *Service) applyChange(ctx context.Context, in changeInput, prepare draft
 	// The exchange has the authenticated caller and the headers of the response. Only an Owner, such as root, may install plugins.
 	exchange := api.ExchangeOf(ctx)
 	draft, err := prepare(manifeststore.Request{
-		Name: in.Name, By: exchange.Caller.Name, IfMatch: in.IfMatch, IfNoneMatch: in.IfNoneMatch, MayInstall: exchange.Caller.Owner,
+		Name: in.Name, By: exchange.Caller.Name, IfMatch: in.IfMatch, IfNoneMatch: in.IfNoneMatch, MayChangePlugins: exchange.Caller.Owner,
 	})
 	if err != nil {
 		return Result{}, err
@@ -151,7 +151,7 @@ func blockingProblems(draft *manifeststore.Draft, report diffreport.Report, buil
 	// An Ingress of another class causes no problem, but would be ignored silently. It is reported only if nothing else was found.
 	// built.Served lists the served objects, sorted.
 	for _, o := range draft.Objects {
-		_, isServed := slices.BinarySearchFunc(built.Served[o.Kind], o.Metadata().Key, snapshot.Key.Compare)
+		_, isServed := slices.BinarySearchFunc(built.ServedObjects[o.Kind], o.Metadata().Key, snapshot.Key.Compare)
 		if o.Kind == ingress.Kind && !isServed && len(found) == 0 {
 			found = append(found, fmt.Sprintf("%s %s: its class is not one of this gateway: remove the class", o.Metadata().Origin, o.ID()))
 		}

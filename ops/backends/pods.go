@@ -182,7 +182,7 @@ func podsOfPeers(u *model.Upstream, view luapush.UpstreamPeers, endpoints []snap
 func nonPeerPods(built *compose.Result, part clusterPart, endpoints []snapshot.Endpoint) []Pod {
 	u := part.upstream
 	isPeer := map[netip.Addr]bool{}
-	eligible := map[netip.Addr]bool{}
+	couldServe := map[netip.Addr]bool{}
 	for _, p := range u.Peers {
 		isPeer[p.Address.Addr()] = true
 	}
@@ -190,25 +190,25 @@ func nonPeerPods(built *compose.Result, part clusterPart, endpoints []snapshot.E
 	// part.qualifier names the cluster, and is "" for the main cluster.
 	if backend := built.Backends.Find(reach.BackendKey(u.ID, part.qualifier)); backend != nil {
 		for _, e := range backend.Endpoints {
-			eligible[e.Address.Addr()] = true
+			couldServe[e.Address.Addr()] = true
 		}
 	}
 	// A peer that is not a pod address must be a NodePort or the ClusterIP.
-	indirect := slices.ContainsFunc(u.Peers, func(p model.Peer) bool { return !eligible[p.Address.Addr()] })
+	usesNodePortOrClusterIP := slices.ContainsFunc(u.Peers, func(p model.Peer) bool { return !couldServe[p.Address.Addr()] })
 	// A dual-stack pod has two endpoints. Identify it by its name, and skip it if either address is a peer or has been listed.
-	listed := map[string]bool{}
+	alreadyListed := map[string]bool{}
 	identity := func(e snapshot.Endpoint) string { return cmp.Or(e.Pod, e.Addresses[0].String()) }
 	for _, e := range endpoints {
 		if isPeer[e.Addresses[0].Unmap()] {
-			listed[identity(e)] = true
+			alreadyListed[identity(e)] = true
 		}
 	}
 	var pods []Pod
 	for _, e := range endpoints {
-		if listed[identity(e)] {
+		if alreadyListed[identity(e)] {
 			continue
 		}
-		listed[identity(e)] = true
+		alreadyListed[identity(e)] = true
 		p := Pod{Address: e.Addresses[0].String(), Name: e.Pod, Node: e.Node}
 		switch {
 		case !e.Ready && e.Terminating:
@@ -217,10 +217,10 @@ func nonPeerPods(built *compose.Result, part clusterPart, endpoints []snapshot.E
 		case !e.Ready:
 			p.State = NotReady
 			p.Why = "Kubernetes reports it as not ready; see `kubectl describe pod`"
-		case !eligible[e.Addresses[0].Unmap()]:
+		case !couldServe[e.Addresses[0].Unmap()]:
 			p.State = Unused
 			p.Why = "it does not have this port, or its address is refused"
-		case indirect:
+		case usesNodePortOrClusterIP:
 			p.State = Indirect
 			p.Why = "requests go through a NodePort or the ClusterIP; see `headgate reach`"
 		default:

@@ -178,30 +178,30 @@ func readIndex(in *tar.Reader) (*Archive, error) {
 
 // validate checks the index. Each entry needs a clean absolute path, a known kind, an allowed mode, and a folder that is listed before it.
 func (a *Archive) validate() error {
-	kinds := map[string]Kind{"/": Parent}
+	kindByPath := map[string]Kind{"/": Parent}
 	for _, e := range a.Entries {
 		allowedMode := fs.ModePerm
 		if e.isFolder() {
 			allowedMode = folderModeBits
 		}
-		parent := kinds[filepath.Dir(e.Path)]
+		parentKind := kindByPath[filepath.Dir(e.Path)]
 		writesKernelPath := isKernelPath(e.Path) && e.Kind != Parent // /dev may appear as the parent of /dev/shm, and is then left alone.
 		isFile := e.Kind == File || e.Kind == SystemFile || e.Kind == Log
 		switch {
 		case !filepath.IsAbs(e.Path) || filepath.Clean(e.Path) != e.Path || writesKernelPath:
 			return fmt.Errorf("the path %q is not allowed", e.Path)
-		case kinds[e.Path] != "":
+		case kindByPath[e.Path] != "":
 			return fmt.Errorf("%q is listed twice", e.Path)
-		case parent != Folder && parent != Parent:
+		case parentKind != Folder && parentKind != Parent:
 			return fmt.Errorf("the folder of %q is not listed", e.Path)
 		case !e.isFolder() && !isFile:
 			return fmt.Errorf("%q has the unknown kind %q", e.Path, e.Kind)
 		case e.Mode&^allowedMode != 0:
 			return fmt.Errorf("%q has the mode %s, which is not allowed", e.Path, e.Mode)
 		}
-		kinds[e.Path] = e.Kind
+		kindByPath[e.Path] = e.Kind
 	}
-	if kinds[a.ConfigFile] != File {
+	if kindByPath[a.ConfigFile] != File {
 		return fmt.Errorf("the configuration file %q is missing", a.ConfigFile)
 	}
 	return nil

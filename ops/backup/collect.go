@@ -108,9 +108,9 @@ func (c *collector) warn(format string, args ...any) {
 	}
 }
 
-// require records a path that is not archived, and that the administrator must install on a restored host. neededBy names the setting
+// addRequirement records a path that is not archived, and that the administrator must install on a restored host. neededBy names the setting
 // or file that references it.
-func (c *collector) require(path, neededBy string) {
+func (c *collector) addRequirement(path, neededBy string) {
 	if !slices.ContainsFunc(c.requirements, func(r Requirement) bool { return r.Path == path }) {
 		c.requirements = append(c.requirements, Requirement{Path: path, NeededBy: neededBy})
 	}
@@ -148,7 +148,7 @@ func (c *collector) addConfiguredPaths(named config.NamedPaths) {
 		case config.LogPath:
 			c.addLog(path, named.Key)
 		case config.InstalledPath:
-			c.require(path, named.Key)
+			c.addRequirement(path, named.Key)
 		case config.SearchPath:
 			c.requireSearchPath(path, named.Key)
 		default: // Collect adds stateDir itself, and runtimeDir does not outlive a reboot
@@ -188,7 +188,7 @@ func (c *collector) addAtDepth(path string, depth int) bool {
 		c.errs = append(c.errs, fmt.Errorf("%s: the folder is too large, or has a link to itself; name another, or remove the link", path))
 		return true
 	}
-	e, names, err := c.read(path)
+	e, childNames, err := c.read(path)
 	_, isForeignLink := errors.AsType[*foreignLinkError](err) // a symbolic link that an unprivileged user owns
 	switch {
 	case isMissing(err):
@@ -201,7 +201,7 @@ func (c *collector) addAtDepth(path string, depth int) bool {
 		return true
 	}
 	c.entries[path] = e
-	for _, name := range names {
+	for _, name := range childNames {
 		if child := filepath.Join(path, name); !c.state.excludes(child) && !isExcludedName(name) {
 			c.addAtDepth(child, depth+1) // a file that was removed in the meantime is not needed
 		}
@@ -306,7 +306,7 @@ func (c *collector) addLog(path, neededBy string) {
 	}
 	if err := c.addEmpty(path, Log); err != nil {
 		c.warn("%s names a log that a restore cannot create: %v", neededBy, err)
-		c.require(path, neededBy)
+		c.addRequirement(path, neededBy)
 	}
 }
 

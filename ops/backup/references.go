@@ -50,7 +50,7 @@ func (c *collector) addCommand(program string, args []string, neededBy string) {
 // interpreter are only required, because they must be installed from their packages.
 func (c *collector) addProgram(path, neededBy string) {
 	if !filepath.IsAbs(path) {
-		c.require(path, neededBy)
+		c.addRequirement(path, neededBy)
 		return
 	}
 	path = filepath.Clean(path)
@@ -65,13 +65,13 @@ func (c *collector) addProgram(path, neededBy string) {
 			words = words[1:]
 		}
 		if len(words) > 0 {
-			c.require(words[0], path)
+			c.addRequirement(words[0], path)
 		}
 	case e.Kind == SystemFile:
 		// Only its content has shown that this file in a folder such as /usr/bin is a binary. Take it out of the archive again.
 		delete(c.entries, path)
 		c.totalBytes -= len(e.Content)
-		c.require(path, neededBy)
+		c.addRequirement(path, neededBy)
 	}
 }
 
@@ -81,7 +81,7 @@ func (c *collector) requireSearchPath(searchPath, neededBy string) {
 		beforeName, _, _ := strings.Cut(pattern, "?")
 		folder := filepath.Dir(beforeName)
 		if _, err := os.Stat(c.pathOnDisk(folder)); err == nil && filepath.IsAbs(folder) {
-			c.require(folder, neededBy)
+			c.addRequirement(folder, neededBy)
 		}
 	}
 }
@@ -127,7 +127,7 @@ func (c *collector) addKubeconfigFiles(path string) {
 // addAcmeShFiles requires acme.sh, and adds the files that its credentials name, such as the key in NSUPDATE_KEY=/srv/update.key.
 func (c *collector) addAcmeShFiles(settings config.AcmeSh) {
 	if settings.Provider != "" && settings.Program == "" {
-		c.require("acme.sh", "acme.dns.acmeSh.provider")
+		c.addRequirement("acme.sh", "acme.dns.acmeSh.provider")
 	}
 	variables, err := dns01.ParseVariables(c.entries[filepath.Clean(settings.CredentialsFile)].Content)
 	if err != nil {
@@ -188,11 +188,11 @@ func (c *collector) addPathOfDirective(d nginxsyntax.Directive, neededBy string)
 	case inputDirective.MatchString(d.Name):
 		c.addOrWarn(path, neededBy)
 	case d.Name == "load_module":
-		c.require(path, neededBy)
+		c.addRequirement(path, neededBy)
 	case d.Name == "root" || d.Name == "alias":
 		if !c.hasEntry(path) { // a document root can have any size, so the administrator decides
 			c.warn("%s serves files from %s, which is not in the backup; add it with --include", neededBy, path)
-			c.require(path, neededBy)
+			c.addRequirement(path, neededBy)
 		}
 	case strings.HasSuffix(d.Name, "_cache_path") || strings.HasSuffix(d.Name, "_temp_path"):
 		c.addWorkingFolder(path, neededBy)
@@ -206,7 +206,7 @@ func (c *collector) addWorkingFolder(path, neededBy string) {
 		return
 	}
 	if err := c.addEmpty(path, Parent); err != nil {
-		c.require(path, neededBy)
+		c.addRequirement(path, neededBy)
 	}
 }
 

@@ -56,18 +56,18 @@ func (t tree) open(path string) (*os.File, error) {
 // openUpToLink opens a path that has no symbolic link. At the first trusted link it stops, and returns the path with that link replaced.
 // For example, if /var/run links to /run, the redirect for /var/run/headgate is /run/headgate.
 func (t tree) openUpToLink(path string) (file *os.File, redirect string, err error) {
-	folder, err := unix.Open(string(t), unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
+	folderFD, err := unix.Open(string(t), unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return nil, "", err
 	}
-	defer func() { _ = unix.Close(folder) }()
+	defer func() { _ = unix.Close(folderFD) }()
 	names := strings.Split(filepath.Clean(path)[1:], "/") // "/var/run" gives "var" and "run"
 	if names[0] == "" {                                   // The path is "/".
 		names[0] = "."
 	}
 	for i, name := range names {
-		here := "/" + filepath.Join(names[:i+1]...)
-		target, err := trustedLinkTarget(folder, name, here)
+		pathSoFar := "/" + filepath.Join(names[:i+1]...)
+		target, err := trustedLinkTarget(folderFD, name, pathSoFar)
 		if err != nil {
 			return nil, "", err
 		}
@@ -82,24 +82,24 @@ func (t tree) openUpToLink(path string) (file *os.File, redirect string, err err
 		if isLast {
 			flags = unix.O_RDONLY | unix.O_NONBLOCK | unix.O_NOCTTY
 		}
-		next, err := unix.Openat(folder, name, flags|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
+		nextFD, err := unix.Openat(folderFD, name, flags|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
 		if err != nil {
 			return nil, "", err
 		}
 		if isLast {
-			file = os.NewFile(uintptr(next), path)
+			file = os.NewFile(uintptr(nextFD), path)
 			break
 		}
-		_ = unix.Close(folder)
-		folder = next
+		_ = unix.Close(folderFD)
+		folderFD = nextFD
 	}
 	return file, "", nil
 }
 
 // trustedLinkTarget returns the absolute target if a name in a folder is a link that may be followed, and "" if it is a regular file or
 // a folder. Anything else is an error.
-func trustedLinkTarget(folder int, name, path string) (string, error) {
-	fd, err := unix.Openat(folder, name, unix.O_PATH|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
+func trustedLinkTarget(folderFD int, name, path string) (string, error) {
+	fd, err := unix.Openat(folderFD, name, unix.O_PATH|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return "", err
 	}

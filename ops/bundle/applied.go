@@ -33,7 +33,7 @@ func collectState(ctx context.Context, g *collector) ([]byte, error) {
 	var list []*luastate.Object
 	for _, pointer := range sortedKeys(objects) {
 		o := objects[pointer]
-		list = append(list, &luastate.Object{Pointer: pointer, Hash: o.Hash, Body: o.Body, Keep: o.Keep})
+		list = append(list, &luastate.Object{Key: pointer, Hash: o.Hash, Body: o.Body, Keep: o.Keep})
 	}
 	return luastate.Concealed(luastate.NewState(list...), g.scrubber.hash), nil
 }
@@ -87,7 +87,7 @@ func (s *scrubber) redactApplied(path string, value any) any {
 			inner = s.redactApplied(path+"/"+name, inner)
 			switch path {
 			case "/pointers":
-				name = luastate.ConcealedPointer(name, s.hash)
+				name = luastate.ConcealedKey(name, s.hash)
 			case "/bodies":
 				name = s.hash(name)
 			}

@@ -35,12 +35,12 @@ type Entry struct {
 	TookMs float64   `json:"tookMs"`
 	// Revision is the number of the configuration that the push has committed. It is left out if nothing was pushed.
 	Revision uint64 `json:"revision,omitempty"`
-	// Reload lists why nginx was reloaded, and Error says why that failed.
-	Reload []plan.Reason `json:"reload,omitempty"`
-	Error  string        `json:"error,omitempty"`
-	// Objects is the number of pushed objects, and PushedObjects lists the first 50. Their details may be omitted in a list of entries.
-	Objects int                 `json:"objects"`
-	Pushes  []diffreport.Change `json:"pushes"`
+	// ReloadReasons lists why nginx was reloaded, and Error says why that failed.
+	ReloadReasons []plan.Reason `json:"reload,omitempty"`
+	Error         string        `json:"error,omitempty"`
+	// ObjectCount is the number of pushed objects, and PushedObjects lists the first 50. Their details may be omitted in a list of entries.
+	ObjectCount   int                 `json:"objects"`
+	PushedObjects []diffreport.Change `json:"pushes"`
 }
 
 // record is an Entry plus the data from which its details are computed. It is immutable once it is in a list.
@@ -112,7 +112,7 @@ func (h *History) Reloaded(pass uint64, reload reconcile.Reload) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.lastID++
-	e := Entry{ID: h.lastID, Time: reload.Time, TookMs: milliseconds(reload.Took), Reload: reload.Reasons, Pushes: []diffreport.Change{}}
+	e := Entry{ID: h.lastID, Time: reload.Time, TookMs: milliseconds(reload.Took), ReloadReasons: reload.Reasons, PushedObjects: []diffreport.Change{}}
 	if reload.Err != nil {
 		e.Error = reload.Err.Error()
 		h.others.removeLastIf(func(r *record) bool { return r.Error == e.Error })
@@ -126,7 +126,7 @@ func (h *History) Pushed(pass uint64, p reconcile.Push) {
 	if p.Objects == 0 {
 		return
 	}
-	r := &record{Entry: Entry{Time: p.Time, TookMs: milliseconds(p.Took), Revision: p.Revision, Objects: p.Objects}}
+	r := &record{Entry: Entry{Time: p.Time, TookMs: milliseconds(p.Took), Revision: p.Revision, ObjectCount: p.Objects}}
 	for _, e := range p.Edits {
 		r.addEdit(e)
 	}
@@ -141,7 +141,7 @@ func (h *History) Pushed(pass uint64, p reconcile.Push) {
 	if reload != nil {
 		r.ID = reload.ID
 		r.Time = reload.Time
-		r.Reload = reload.Reload
+		r.ReloadReasons = reload.ReloadReasons
 		pushEnded := p.Time.Add(p.Took)
 		r.TookMs = milliseconds(pushEnded.Sub(reload.Time))
 	} else {
@@ -149,7 +149,7 @@ func (h *History) Pushed(pass uint64, p reconcile.Push) {
 		r.ID = h.lastID
 	}
 	changesOtherObjects := slices.ContainsFunc(p.Edits, func(e reconcile.Edit) bool { return !isUpstream(e) })
-	if r.Reload == nil && !changesOtherObjects {
+	if r.ReloadReasons == nil && !changesOtherObjects {
 		h.upstreams.add(r)
 	} else {
 		h.others.add(r)
@@ -178,7 +178,7 @@ func (r *record) addEdit(e reconcile.Edit) {
 		e.Before, e.After = luastate.RedactedBody(e.Pointer, e.Before), luastate.RedactedBody(e.Pointer, e.After)
 	}
 	r.bytes += cap(e.Before) + cap(e.After)
-	r.Pushes = append(r.Pushes, diff.ChangeOf(action, e.Pointer))
+	r.PushedObjects = append(r.PushedObjects, diff.ChangeOf(action, e.Pointer))
 	r.edits = append(r.edits, e)
 }
 
@@ -223,7 +223,7 @@ func (h *History) records(s Selection) []*record {
 func (h *History) List(s Selection) []Entry {
 	var entries []Entry
 	for _, r := range h.records(s) {
-		if s != Reloads || len(r.Reload) > 0 {
+		if s != Reloads || len(r.ReloadReasons) > 0 {
 			entries = append(entries, r.Entry)
 		}
 	}
@@ -234,10 +234,10 @@ func (h *History) List(s Selection) []Entry {
 // Text returns the text that a search is matched against.
 func (e Entry) Text() string {
 	words := []string{e.Error}
-	for _, reason := range e.Reload {
+	for _, reason := range e.ReloadReasons {
 		words = append(words, string(reason))
 	}
-	for _, c := range e.Pushes {
+	for _, c := range e.PushedObjects {
 		words = append(words, c.Kind, c.Name)
 	}
 	return strings.Join(words, " ")
@@ -255,7 +255,7 @@ func (h *History) Entry(id uint64) (e Entry, found bool) {
 	if len(r.edits) == 0 {
 		return e, true
 	}
-	e.Pushes = slices.Clone(e.Pushes)
+	e.PushedObjects = slices.Clone(e.PushedObjects)
 	// An object may also refer to another object of the same push, such as an IP allow-list. r.body looks such objects up.
 	references := r.glossary.References(r.body)
 	for i, edit := range r.edits {
@@ -263,7 +263,7 @@ func (h *History) Entry(id uint64) (e Entry, found bool) {
 		if len(lines) > maxDetails {
 			lines = append(lines[:maxDetails], "… and more")
 		}
-		e.Pushes[i].Details = lines
+		e.PushedObjects[i].Details = lines
 	}
 	return e, true
 }

@@ -36,7 +36,7 @@ func details(t *testing.T, h *History, id uint64) string {
 	if !found {
 		t.Fatalf("no entry %d", id)
 	}
-	return strings.Join(e.Pushes[0].Details, "\n")
+	return strings.Join(e.PushedObjects[0].Details, "\n")
 }
 
 // The first argument of Reloaded and Pushed is the pass of the reconcile loop. The three identical failed reloads must collapse into
@@ -54,7 +54,7 @@ func TestAReloadAndItsPushAreOneEntry(t *testing.T) {
 	h.Pushed(5, editPush("host/a", `{"hsts":true}`, `{}`))
 	var got []string
 	for _, e := range h.List(All) {
-		got = append(got, strings.TrimSpace(fmt.Sprintln(e.ID, e.Reload, e.Objects, e.Error)))
+		got = append(got, strings.TrimSpace(fmt.Sprintln(e.ID, e.ReloadReasons, e.ObjectCount, e.Error)))
 	}
 	if want := []string{"6 [] 1", "5 [new-profile] 0", "4 [new-profile] 1", "3 [new-profile] 0 failed"}; !slices.Equal(got, want) {
 		t.Errorf("%q, want %q", got, want)
@@ -118,7 +118,7 @@ func TestOnlyChangedPortsAreRecorded(t *testing.T) {
 	for _, retry := range []bool{false, false, true} {
 		h.RecordPorts(time.Time{}, []*model.Stream{unchanged, {Transport: model.TCP, Retry: retry}})
 	}
-	if all := h.List(Routing); len(all) != 1 || all[0].Objects != 1 || !strings.Contains(details(t, h, 1), "+ tries another endpoint") {
+	if all := h.List(Routing); len(all) != 1 || all[0].ObjectCount != 1 || !strings.Contains(details(t, h, 1), "+ tries another endpoint") {
 		t.Errorf("got %+v, want one entry for the retries of one port", all)
 	}
 }

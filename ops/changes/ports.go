@@ -36,9 +36,9 @@ func (h *History) RecordPorts(now time.Time, streams []*model.Stream) {
 	}
 	h.lastID++
 	// Pushes lists the changes that needed no reload of nginx, which includes the changes of ports.
-	entry := Entry{ID: h.lastID, Time: now, Objects: len(changed), Pushes: slices.Clone(changed[:min(len(changed), maxPorts)])}
-	for n := range entry.Pushes {
-		change := &entry.Pushes[n]
+	entry := Entry{ID: h.lastID, Time: now, ObjectCount: len(changed), PushedObjects: slices.Clone(changed[:min(len(changed), maxPorts)])}
+	for n := range entry.PushedObjects {
+		change := &entry.PushedObjects[n]
 		if more := len(change.Details) - maxPortLines; more > 0 {
 			change.Details = append(slices.Clone(change.Details[:maxPortLines]), fmt.Sprintf("and %d more", more))
 		}

@@ -90,7 +90,7 @@ func (c *Cluster) Apply(ctx context.Context, plan Plan) error {
 		case "Role", "ClusterRole":
 			err = c.applyRole(ctx, o, plan)
 		case "ValidatingAdmissionPolicy", "ValidatingAdmissionPolicyBinding":
-			err = c.applyPolicy(ctx, o, plan.Roles.Account)
+			err = c.applyAdmissionPolicy(ctx, o, plan.Roles.Account)
 		case "ClusterRoleBinding":
 			err = c.applyClusterBinding(ctx, o, plan)
 		default: // RoleBinding
@@ -226,10 +226,10 @@ func (c *Cluster) applyCRD(ctx context.Context) error {
 	return nil
 }
 
-// applyPolicy installs an admission policy that limits what headgate may write. If the cluster is too old for admission policies, that
+// applyAdmissionPolicy installs an admission policy that limits what headgate may write. If the cluster is too old for admission policies, that
 // is only a warning, because headgate must still write statuses. The exception is the policy for companions (NodePort Services that
 // headgate creates): that feature is optional, so its permission is never granted without the policy.
-func (c *Cluster) applyPolicy(ctx context.Context, policy *unstructured.Unstructured, account rbac.Account) error {
+func (c *Cluster) applyAdmissionPolicy(ctx context.Context, policy *unstructured.Unstructured, account rbac.Account) error {
 	err := c.overwrite(ctx, policy)
 	clusterIsTooOld := apierrors.IsNotFound(err) // The cluster does not know this kind.
 	if !clusterIsTooOld {

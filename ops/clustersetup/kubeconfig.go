@@ -46,7 +46,7 @@ func (c *Cluster) Kubeconfig(ctx context.Context, account rbac.Account, host, se
 	if err != nil {
 		return nil, withAdvice("create a token for the ServiceAccount "+account.Namespace+"/"+account.Name, err)
 	}
-	if err := c.verify(ctx, cluster, token.Status.Token); err != nil {
+	if err := c.verifyCredentials(ctx, cluster, token.Status.Token); err != nil {
 		return nil, err
 	}
 	expires := token.Status.ExpirationTimestamp.UTC()
@@ -129,9 +129,9 @@ func (c *Cluster) rootCA(ctx context.Context) ([]byte, error) {
 	return []byte(published.Data["ca.crt"]), nil
 }
 
-// verify tests the new credentials. An unreachable server causes only a warning, because the edge hosts may reach a server that this
+// verifyCredentials tests the new credentials. An unreachable server causes only a warning, because the edge hosts may reach a server that this
 // machine cannot.
-func (c *Cluster) verify(ctx context.Context, cluster *api.Cluster, token string) error {
+func (c *Cluster) verifyCredentials(ctx context.Context, cluster *api.Cluster, token string) error {
 	client, err := kubernetes.NewForConfig(&rest.Config{
 		Host: cluster.Server, BearerToken: token, Timeout: verifyTimeout,
 		TLSClientConfig: rest.TLSClientConfig{CAData: cluster.CertificateAuthorityData, ServerName: cluster.TLSServerName},

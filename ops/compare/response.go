@@ -68,8 +68,8 @@ type factCollector struct {
 }
 
 // summarizeResponse extracts the facts of a response. The request's secrets are redacted if the response echoes them.
-func summarizeResponse(r request, sent secrets, response *http.Response, gatewayAddress Address) responseSummary {
-	c := factCollector{facts: map[aspect]fact{}, secrets: sent}
+func summarizeResponse(r request, requestSecrets secrets, response *http.Response, gatewayAddress Address) responseSummary {
+	c := factCollector{facts: map[aspect]fact{}, secrets: requestSecrets}
 	c.addCookies(response.Header.Values("Set-Cookie"))
 	if location := response.Header.Get("Location"); location != "" {
 		c.addRedirect(normalizeLocation(location, r, gatewayAddress))

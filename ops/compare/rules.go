@@ -118,7 +118,7 @@ func (p *Plan) addIngress(in *snapshot.Ingress) {
 	base := rule{object: "Ingress " + in.String(), path: "/"}
 	// To reach a canary Ingress, a request needs its header. Without a configured value or pattern, the value "always" selects the canary.
 	if name := annotation("canary-by-header"); name != "" {
-		value := cmp.Or(annotation("canary-by-header-value"), sample(annotation("canary-by-header-pattern")), "always")
+		value := cmp.Or(annotation("canary-by-header-value"), exampleMatching(annotation("canary-by-header-pattern")), "always")
 		base.header = http.Header{name: {value}}
 	}
 	// fallback stands for the default backend, which gets the requests that match no path.
@@ -188,16 +188,16 @@ func upstreamsOf(namespace string, backend *networkingv1.IngressBackend) []strin
 func (p *Plan) routeHosts(
 	s *snapshot.Snapshot, namespace string, routeHostnames []gatewayv1.Hostname, parents []gatewayv1.ParentReference,
 ) []string {
-	wanted := len(p.Classes) == 0
+	hasWantedClass := len(p.Classes) == 0
 	var hosts []string
 	for _, parent := range parents {
 		class, names := listenersOf(s, namespace, parent)
 		if p.wantsClass(class) {
-			wanted = true
+			hasWantedClass = true
 			hosts = append(hosts, names...)
 		}
 	}
-	if !wanted {
+	if !hasWantedClass {
 		return nil
 	}
 	if len(routeHostnames) > 0 {
@@ -268,21 +268,21 @@ func routeRule(r rule, match gatewayv1.HTTPRouteMatch) rule {
 	r.query = url.Values{}
 	for _, h := range match.Headers {
 		if deref(h.Type) == gatewayv1.HeaderMatchRegularExpression {
-			h.Value = sample(h.Value)
+			h.Value = exampleMatching(h.Value)
 		}
 		r.header.Set(string(h.Name), h.Value)
 	}
 	for _, q := range match.QueryParams {
 		if deref(q.Type) == gatewayv1.QueryParamMatchRegularExpression {
-			q.Value = sample(q.Value)
+			q.Value = exampleMatching(q.Value)
 		}
 		r.query.Set(string(q.Name), q.Value)
 	}
 	return r
 }
 
-// sample returns one text that the pattern matches, or "".
-func sample(pattern string) string { return cmp.Or(samples(pattern)...) }
+// exampleMatching returns one text that the pattern matches, or "".
+func exampleMatching(pattern string) string { return cmp.Or(samples(pattern)...) }
 
 // deref returns *p, or the zero value if p is nil.
 func deref[T any](p *T) (v T) {

@@ -59,14 +59,14 @@ func kindRank(kind string) int {
 // displayName converts a key to the kind and name that the report shows. For example, "cert/shop/tls" becomes "certificate" and
 // "shop/tls".
 func displayName(key string) (kind, name string) {
-	if id, ok := strings.CutPrefix(key, luastate.ListenerPointer); ok {
+	if id, ok := strings.CutPrefix(key, luastate.ListenerKeyPrefix); ok {
 		return listenerKind, printable(id)
 	}
-	if address, ok := strings.CutPrefix(key, luastate.PortPointer); ok {
+	if address, ok := strings.CutPrefix(key, luastate.PortKeyPrefix); ok {
 		return portKind, address
 	}
 	// Some keys contain a hash of possibly secret content. Blank that part out.
-	prefix, name, _ := strings.Cut(luastate.ConcealedPointer(key, redact.Blank), "/")
+	prefix, name, _ := strings.Cut(luastate.ConcealedKey(key, redact.Blank), "/")
 	kindByPrefix := map[string]string{
 		"host": hostKind, "sni": sniKind, "upstream": upstreamKind, "cert": certificateKind, "setting": settingKind,
 	}

@@ -75,7 +75,7 @@ func compareObjects(
 	objects := new(*s) // a shallow copy, so that the caller's snapshot stays unchanged
 	// Reuse the daemon's DNS results, health check results and identity providers instead of fetching them again.
 	objects.Resolutions = current.Resolutions
-	objects.Verdicts = current.HealthCheckResults
+	objects.HealthCheckResults = current.HealthCheckResults
 	objects.Providers = current.Providers
 	c := comparison{current: current, daemon: daemon, report: &report}
 	if !current.Known {
@@ -92,8 +92,8 @@ func compareObjects(
 	references := c.references(ctx, desired, result.Model.Settings.DefaultProfile)
 	c.reportPushes(ctx, p.Delta, desired.State, references)
 	report.Pushes = append(report.Pushes, PortChanges(current.Streams, result.Model.Streams)...)
-	c.reportProblems(result.Problems, result.Orders)
-	c.notePendingCertificates(objects, result.Orders)
+	c.reportProblems(result.Problems, result.CertificateOrders)
+	c.notePendingCertificates(objects, result.CertificateOrders)
 	return report, result, nil
 }
 
@@ -131,13 +131,13 @@ func (c *comparison) build(ctx context.Context, objects *snapshot.Snapshot, now 
 	configMapProblems := c.useConfigMap(ctx, objects) // applies the settings of an ingress-nginx ConfigMap to c.current
 	options := c.current.Options.Options
 	options.ProfileName = nginxconf.ProfileName // a function, so it is missing from the options that the daemon sends as JSON
-	options.Addresses.ByStatus = false          // show new IP addresses as served without waiting for the Kubernetes status
+	options.Addresses.WaitsForStatus = false    // show new IP addresses as served without waiting for the Kubernetes status
 	builder := compose.New(options)
 	c.restoreDaemonState(builder, objects, now)
 	result := builder.Build(objects, now)
 	// Only nginx can validate regular expressions. Send it the unchecked patterns, then build again with the results.
-	if patterns := result.UnknownRegexes; len(patterns) > 0 {
-		builder.LearnRegexes(c.validateRegexes(ctx, patterns))
+	if patterns := result.UnvalidatedRegexes; len(patterns) > 0 {
+		builder.StoreRegexVerdicts(c.validateRegexes(ctx, patterns))
 		result = builder.Build(objects, now)
 	}
 	c.noteUnfetchedInputs(objects, result)
@@ -192,7 +192,7 @@ func (c *comparison) noteUnfetchedInputs(objects *snapshot.Snapshot, result *com
 			c.addNote("the external name %s is not resolved: its endpoints are not compared", name)
 		}
 	}
-	if provider.Pending(result.Providers) {
+	if provider.Pending(result.IdentityProviders) {
 		c.addNote("an identity provider has not been fetched: its keys and endpoints are not compared")
 	}
 }
@@ -214,7 +214,7 @@ func (c *comparison) appliedState() plan.Applied {
 	current := c.current
 	return plan.Applied{
 		Config: current.Config, Pointers: current.Pointers, Bodies: current.BodySizesByHash, Known: current.Known, Revision: current.Revision,
-		LuaBuild: current.LuaBuild, Schema: current.Schema, StateBytes: current.StateBytes, MemoryRefused: current.MemoryRefused,
+		LuaBuild: current.LuaBuild, Schema: current.Schema, StateBytes: current.StateBytes, DictWasFull: current.MemoryRefused,
 	}
 }
 
@@ -325,7 +325,7 @@ func (c *comparison) fetchObject(ctx context.Context, pointer, hash string) *obj
 func bodiesByPointer(s luastate.State) map[string][]byte {
 	bodies := map[string][]byte{}
 	for _, o := range s.Objects() {
-		bodies[o.Pointer] = o.Body
+		bodies[o.Key] = o.Body
 	}
 	return bodies
 }

@@ -103,7 +103,7 @@ func newFakeDaemon(t *testing.T, folder string) *fakeDaemon {
 	}
 	// Record the hash and the size of each object.
 	for _, o := range state.Objects() {
-		applied.Pointers[o.Pointer] = o.Hash
+		applied.Pointers[o.Key] = o.Hash
 		applied.BodySizesByHash[o.Hash] = len(o.Body)
 	}
 	for _, p := range result.Problems {
@@ -415,9 +415,9 @@ func TestHandlerNeverSendsPrivateKeys(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	objects := append(d.state.State.Objects(), &luastate.Object{Pointer: "cert/shop/tls", Hash: luastate.Hash(body), Body: body},
-		&luastate.Object{Pointer: "cert/shop/odd", Hash: "x", Body: []byte(`"` + "c2VjcmV0" + `"`)})
-	slices.SortStableFunc(objects, func(a, b *luastate.Object) int { return strings.Compare(a.Pointer, b.Pointer) })
+	objects := append(d.state.State.Objects(), &luastate.Object{Key: "cert/shop/tls", Hash: luastate.Hash(body), Body: body},
+		&luastate.Object{Key: "cert/shop/odd", Hash: "x", Body: []byte(`"` + "c2VjcmV0" + `"`)})
+	slices.SortStableFunc(objects, func(a, b *luastate.Object) int { return strings.Compare(a.Key, b.Key) })
 	d.state.State = luastate.NewState(objects...)
 	for _, path := range []string{
 		"/v1/applied", "/v1/applied?pointer=cert/shop/tls", "/v1/applied?pointer=cert/shop/odd", "/v1/applied?pointer=none",

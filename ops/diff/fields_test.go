@@ -86,10 +86,10 @@ func fillWithSamples(v reflect.Value, showTag string) {
 func sampleFilters() (filters []model.Filter, shared []*model.Shared) {
 	for _, kind := range all.Kinds() {
 		if kind.Module != "" {
-			filters = append(filters, newFilledValue(kind.Zero).(model.Filter))
+			filters = append(filters, newFilledValue(kind.Prototype).(model.Filter))
 		}
 		for _, s := range kind.Shared {
-			shared = append(shared, &model.Shared{Name: s.Prefix + "ab", Value: newFilledValue(s.Zero)})
+			shared = append(shared, &model.Shared{Name: s.Prefix + "ab", Value: newFilledValue(s.Prototype)})
 		}
 	}
 	return filters, shared
@@ -118,7 +118,7 @@ func fullModel(certificate []byte) *model.Model {
 				Protocol: model.ProtocolHTTPS, HTTP10: true, Buffering: true, RequestUnbuffered: true, RetryNonIdempotent: true,
 				BodyClass:  model.Body16M,
 				BodyBuffer: 16, RetryOn: model.RetryError, BufferSize: 64, Buffers: 8, BusyBuffers: 192, MaxTempFile: 5,
-				Identity: identity.ID, BodyMinutes: 10,
+				Identity: identity.ID, BodyTimeoutMinutes: 10,
 			},
 			Source: model.Source{Kind: "Ingress", Namespace: "shop", Name: "web", Service: "web", Port: "80"},
 		}
@@ -220,7 +220,7 @@ func diffModels(t *testing.T, before, after *model.Model) []diffreport.Change {
 		Identities: Identities(before.Identities),
 	}
 	for _, o := range state.Objects() {
-		daemonState.Pointers[o.Pointer] = o.Hash
+		daemonState.Pointers[o.Key] = o.Hash
 		daemonState.BodySizesByHash[o.Hash] = len(o.Body)
 	}
 	var report diffreport.Report
@@ -463,10 +463,10 @@ func TestDescriptionsNameOnlyRealAnnotations(t *testing.T) {
 		desired := plan.Desired{State: luastate.NewEncoder().Encode(m), Config: minimalNginxConfig(m)}
 		references := (&comparison{}).references(t.Context(), desired, model.Profile{})
 		for _, o := range desired.State.Objects() {
-			for _, part := range luastate.Describe(o.Pointer, o.Body, references) {
+			for _, part := range luastate.Describe(o.Key, o.Body, references) {
 				for _, s := range part.Settings {
 					if annotationLike.MatchString(s.Name) && !known[s.Name] {
-						t.Errorf("%s: there is no annotation %s", o.Pointer, s.Name)
+						t.Errorf("%s: there is no annotation %s", o.Key, s.Name)
 					}
 				}
 			}
@@ -511,7 +511,7 @@ func TestLuaReadsEveryField(t *testing.T) {
 			if o.Keep { // nginx keeps its current version, so nothing is pushed.
 				continue
 			}
-			kind, name, _ := strings.Cut(o.Pointer, "/")
+			kind, name, _ := strings.Cut(o.Key, "/")
 			if slices.ContainsFunc(after.Shared, func(s *model.Shared) bool { return s.Name == name }) {
 				kind = "shared"
 			}

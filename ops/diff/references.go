@@ -116,7 +116,7 @@ func (p profileDescriber) listSettings(profile model.Profile) filter.Settings {
 	}
 	// A size of 0 in a profile selects the default.
 	const defaultBodyBufferKiB, defaultBufferCount, defaultTempFileMiB = 8, 4, 1024
-	size := profile.BufferKiB()
+	bufferKiB := profile.BufferKiB()
 	tempFileMiB := max(0, cmp.Or(profile.MaxTempFile, defaultTempFileMiB)) // -1 disables temporary files, which nginx writes as 0.
 	settings := filter.Settings{
 		{Name: "backend-protocol", Value: protocol},
@@ -131,9 +131,9 @@ func (p profileDescriber) listSettings(profile model.Profile) filter.Settings {
 		{Name: "proxy-request-buffering", Value: onOff(!profile.RequestUnbuffered)},
 		{Name: "proxy-next-upstream", Value: annotations.FormatNextUpstream(profile.RetryOn, profile.RetryNonIdempotent)},
 		{Name: "client-body-buffer-size", Value: fmt.Sprintf("%dk", cmp.Or(profile.BodyBuffer, defaultBodyBufferKiB))},
-		{Name: "proxy-buffer-size", Value: fmt.Sprintf("%dk", size)},
+		{Name: "proxy-buffer-size", Value: fmt.Sprintf("%dk", bufferKiB)},
 		{Name: "proxy-buffers-number", Value: strconv.Itoa(int(cmp.Or(profile.Buffers, defaultBufferCount)))},
-		{Name: "proxy-busy-buffers-size", Value: fmt.Sprintf("%dk", cmp.Or(profile.BusyBuffers, 2*size))},
+		{Name: "proxy-busy-buffers-size", Value: fmt.Sprintf("%dk", cmp.Or(profile.BusyBuffers, 2*bufferKiB))},
 		{Name: "proxy-max-temp-file-size", Value: fmt.Sprintf("%dm", tempFileMiB)},
 	}
 	return slices.Concat(settings, p.backendTLSSettings(profile.Identity), p.fastCGISettings(profile.FastCGI))
@@ -151,22 +151,22 @@ func compression(profile model.Profile) string {
 }
 
 func (p profileDescriber) backendTLSSettings(id model.IdentityID) filter.Settings {
-	i, known := p.identities[id]
+	identity, known := p.identities[id]
 	if !known {
-		i.Content = string(id) // An older daemon sends no details. The ID is a hash too, so it still shows a change.
+		identity.Content = string(id) // An older daemon sends no details. The ID is a hash too, so it still shows a change.
 	}
-	secret := i.Content
+	secret := identity.Content
 	if secret != "" {
 		secret = "with content " + secret
 	}
 	return filter.Settings{
 		{Name: "proxy-ssl-secret", Value: secret},
-		{Name: "proxy-ssl-verify", Value: onOff(i.Verify)},
-		{Name: "proxy-ssl-verify-depth", Value: strconv.Itoa(int(max(1, i.Depth)))},
-		{Name: "proxy-ssl-name", Value: string(i.Name)},
-		{Name: "proxy-ssl-server-name", Value: onOff(i.ServerName)},
-		{Name: "proxy-ssl-protocols", Value: cmp.Or(strings.Join(i.Protocols, " "), "TLSv1.2 TLSv1.3")},
-		{Name: "proxy-ssl-ciphers", Value: cmp.Or(i.Ciphers, "DEFAULT")},
+		{Name: "proxy-ssl-verify", Value: onOff(identity.Verify)},
+		{Name: "proxy-ssl-verify-depth", Value: strconv.Itoa(int(max(1, identity.Depth)))},
+		{Name: "proxy-ssl-name", Value: string(identity.Name)},
+		{Name: "proxy-ssl-server-name", Value: onOff(identity.ServerName)},
+		{Name: "proxy-ssl-protocols", Value: cmp.Or(strings.Join(identity.Protocols, " "), "TLSv1.2 TLSv1.3")},
+		{Name: "proxy-ssl-ciphers", Value: cmp.Or(identity.Ciphers, "DEFAULT")},
 	}
 }
 

@@ -48,7 +48,7 @@ func (r *checker) hasAddress(address netip.Addr) bool {
 // servesUnlistedClasses reports whether any served Ingress has a class that ingressClasses does not list. r.built is the routing
 // configuration, or nil if it could not be built. Its ListedClasses maps each Ingress with a listed class to that class.
 func (r *checker) servesUnlistedClasses() bool {
-	return r.built != nil && len(r.built.Served["Ingress"]) > len(r.built.ListedClasses)
+	return r.built != nil && len(r.built.ServedObjects["Ingress"]) > len(r.built.ListedClasses)
 }
 
 func (r *checker) describeClass(class config.IngressClass) string {

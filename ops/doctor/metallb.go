@@ -15,7 +15,7 @@ func (r *checker) checkMetalLBPools(ctx context.Context) {
 	if r.built == nil { // The routing configuration could not be built.
 		return
 	}
-	fromMetalLB := r.built.Model.Peering // the BGP peers and advertisements from MetalLB's objects
+	fromMetalLB := r.built.Model.BGPPeering // the BGP peers and advertisements from MetalLB's objects
 	var pools []string
 	for _, pool := range r.built.Pools {
 		if len(pool.Ranges) > 0 && fromMetalLB.UsesARPAndBGP(pool.Ranges[0].First) {

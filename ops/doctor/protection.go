@@ -139,8 +139,8 @@ func (r *checker) buildFrom(
 	// The daemon would have nginx validate new regular expressions. Here their validity is estimated instead. That can take two rounds:
 	// if the first finds an invalid expression, the build falls back to the object's last good version, which has expressions of its own.
 	for range 2 {
-		if len(result.UnknownRegexes) > 0 {
-			builder.LearnRegexes(admission.GuessRegexes(result.UnknownRegexes))
+		if len(result.UnvalidatedRegexes) > 0 {
+			builder.StoreRegexVerdicts(admission.GuessRegexes(result.UnvalidatedRegexes))
 			result = builder.Build(objects, r.Host.Now())
 		}
 	}

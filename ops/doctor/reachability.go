@@ -38,8 +38,8 @@ func (r *checker) reportReachability(report reach.Report) {
 	const detailsCommand = "headgate reach"
 	// Frozen holds a message if most nodes became unreachable at once, which points to a fault of this host. "Graded down" means that
 	// the host reports worse health to its peers, so that a healthier host takes over the virtual IPs.
-	if report.Frozen != "" {
-		r.fail("check the link of this host to the nodes", "%s: their endpoints are kept, and this host is graded down", report.Frozen)
+	if report.FreezeReason != "" {
+		r.fail("check the link of this host to the nodes", "%s: their endpoints are kept, and this host is graded down", report.FreezeReason)
 	}
 	for _, note := range report.Notes {
 		r.warn(detailsCommand, "%s", note)

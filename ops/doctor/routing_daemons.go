@@ -29,8 +29,8 @@ var (
 func (r *checker) checkRoutingDaemons(context.Context) {
 	// The check applies only if some address is announced by BGP alone, according to the configuration or to MetalLB's objects. r.built
 	// is nil if the objects could not be read.
-	fromMetalLB := r.built != nil && r.built.Model.Peering.ReplacesARP()
-	if !r.Config.BGPPlan().ReplacesARP() && !fromMetalLB {
+	fromMetalLB := r.built != nil && r.built.Model.BGPPeering.HasBGPOnlyAddresses()
+	if !r.Config.BGPPlan().HasBGPOnlyAddresses() && !fromMetalLB {
 		return
 	}
 	const effect = "so it also announces headgate's addresses on lo, even while this host cannot serve them"

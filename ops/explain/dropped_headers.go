@@ -14,14 +14,14 @@ var unusualInHeaderName = regexp.MustCompile(`[^A-Za-z0-9_-]`)
 // its name, such as "X_User". The hint names the setting that lets the header through.
 func (e *explainer) hintAtDroppedHeaders() {
 	settings := cmp.Or(e.Settings.HTTP, model.DefaultHTTP())
-	if settings.InvalidHeaders { // nginx is configured to forward headers with any name
+	if settings.AllowInvalidHeaders { // nginx is configured to forward headers with any name
 		return
 	}
 	for _, line := range e.input.header {
 		switch name, _, _ := strings.Cut(line, ":"); {
 		case unusualInHeaderName.MatchString(name):
 			e.addHint("the header %q is dropped because of its name; to pass it on, set headers.ignoreInvalid: false in headgate.yaml", name)
-		case strings.Contains(name, "_") && !settings.Underscores:
+		case strings.Contains(name, "_") && !settings.AllowUnderscoresInHeaders:
 			e.addHint("the header %q is dropped because of its name; to pass it on, set headers.underscores: true in headgate.yaml", name)
 		}
 	}

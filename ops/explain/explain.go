@@ -328,7 +328,7 @@ func (e *explainer) addUpstream(ctx context.Context, proxy Proxy) error {
 		upstream.Among = routing.Route.Backends
 	}
 	e.Upstream = upstream
-	if routing.Upstream.Count == 0 { // The upstream has no endpoints.
+	if routing.Upstream.EndpointCount == 0 { // The upstream has no endpoints.
 		return nil
 	}
 	raw, err := proxy.Peers(ctx, upstream.ID)
@@ -400,9 +400,9 @@ func (e *explainer) addProfile(matched *luapush.RouteView) {
 	}
 	e.Profile.StreamsRequests = profile.StreamsRequestBody()
 	e.Profile.BuffersResponses = profile.Buffering
-	if matched.Policy != "" {
+	if matched.TimeoutsAndTries != "" {
 		// The router encodes the policy as "connect,send,read,tries". Values that cannot be parsed stay 0 and are not shown.
-		_, _ = fmt.Sscanf(matched.Policy, "%d,%d,%d,%d", &e.Profile.ConnectMs, &e.Profile.SendMs, &e.Profile.ReadMs, &e.Profile.Tries)
+		_, _ = fmt.Sscanf(matched.TimeoutsAndTries, "%d,%d,%d,%d", &e.Profile.ConnectMs, &e.Profile.SendMs, &e.Profile.ReadMs, &e.Profile.Tries)
 	}
 }
 
@@ -470,7 +470,7 @@ func isSamePathMatch(p model.PathMatch, found *luapush.RouteView) bool {
 // addCertificate describes the certificate of the probe's TLS handshake, and adds a hint if clients would reject it.
 func (e *explainer) addCertificate() {
 	leaf := e.probeResult.Certificate
-	closedWithoutResponse := e.probeResult.Router != nil && e.probeResult.Router.Closed
+	closedWithoutResponse := e.probeResult.Router != nil && e.probeResult.Router.ClosesConnection
 	if leaf == nil || closedWithoutResponse { // leaf is nil for plain HTTP.
 		return
 	}

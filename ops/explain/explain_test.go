@@ -110,7 +110,7 @@ func testDaemonState() DaemonState {
 				warningFor("Secret", "tls", problem.CertificateExpired),
 				errorFor("Service", "other", problem.PortNotFound),
 			},
-			Served: map[string][]snapshot.Key{"Ingress": {{Namespace: "shop", Name: "late"}, {Namespace: "shop", Name: "web"}}},
+			ServedObjects: map[string][]snapshot.Key{"Ingress": {{Namespace: "shop", Name: "late"}, {Namespace: "shop", Name: "web"}}},
 		},
 		Snapshot: &snapshot.Snapshot{
 			Ingresses: []*snapshot.Ingress{
@@ -142,7 +142,7 @@ func routerResult(host string, route *luapush.RouteView, upstream *luapush.Upstr
 func cartRoute() *luapush.RouteView {
 	return &luapush.RouteView{
 		Type: "prefix", Path: "/cart", Source: [5]string{"Ingress", "shop", "web", "cart", "80"},
-		Backends: []string{"shop/cart/80"}, Policy: "1000,60000,60000,2", Profile: "headgate_profile_x", MaxBody: 5 << 20,
+		Backends: []string{"shop/cart/80"}, TimeoutsAndTries: "1000,60000,60000,2", Profile: "headgate_profile_x", MaxBody: 5 << 20,
 	}
 }
 
@@ -178,7 +178,7 @@ type goldenCase struct {
 
 func goldenCases() []goldenCase {
 	upstreamWith := func(endpointCount int) *luapush.UpstreamView {
-		return &luapush.UpstreamView{ID: "shop/cart/80", Known: true, Count: endpointCount, Algorithm: "round_robin"}
+		return &luapush.UpstreamView{ID: "shop/cart/80", Known: true, EndpointCount: endpointCount, Algorithm: "round_robin"}
 	}
 	url := func(u string) Query { return Query{URL: u} }
 	catchAllHost := ""
@@ -186,7 +186,7 @@ func goldenCases() []goldenCase {
 	weighted.Backends = []string{"shop/cart/80", "shop/new/80"}
 	rewrites := cartRoute()
 	rewrites.Rewrites = true
-	rewrites.Policy = ""
+	rewrites.TimeoutsAndTries = ""
 	rewrites.Profile = ""
 	rewrites.MaxBody = 0
 	const serviceIndex = 3 // the position of the Service name in Source
@@ -242,7 +242,7 @@ func goldenCases() []goldenCase {
 		},
 		{
 			name: "host-unusable", query: url("http://shop.test/"), wantOutcome: Failure,
-			probeResult: luapush.ProbeResult{Status: 503, Router: &luapush.RouterView{Name: "shop.test", Broken: true}},
+			probeResult: luapush.ProbeResult{Status: 503, Router: &luapush.RouterView{Name: "shop.test", HostUndecodable: true}},
 		},
 		{
 			name: "no-path", query: url("http://shop.test/cart"), wantOutcome: Failure,

@@ -90,7 +90,7 @@ func (e *explainer) addRule() {
 	// After an invalid edit, the last good version of the object (Fallback) is served, so the rule number refers to that version.
 	if s := gatewayapi.FindStatus(statuses, routeKey); s != nil && s.Fallback != nil {
 		routeObject = s.Fallback
-		versionSuffix = " of " + gatewayapi.ServedRules(s.Fallback) // " of the last valid rules (generation 3)"
+		versionSuffix = " of " + gatewayapi.DescribeServedRules(s.Fallback) // " of the last valid rules (generation 3)"
 	}
 	ruleIndex := int(matched.Rule) - 1
 	if name := gatewayapi.RuleName(routeObject, ruleIndex); name != "" {
@@ -124,12 +124,12 @@ func (e *explainer) hintAtTrafficSplit(matched *model.Route) {
 func (e *explainer) explainListenerRefusal() {
 	r := e.probeResult.Router
 	e.Reason = HostNotFound
-	e.Why = r.Refusal
+	e.Why = r.ListenerRefusal
 	switch {
-	case r.Closed:
+	case r.ClosesConnection:
 		e.Status = 0 // There is no response.
 		e.Reason = ConnectionClosed
-		e.Why = "the connection is closed: " + r.Refusal
+		e.Why = "the connection is closed: " + r.ListenerRefusal
 	case e.Status == http.StatusMisdirectedRequest:
 		e.Reason = Misdirected
 	}

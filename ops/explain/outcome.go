@@ -34,7 +34,7 @@ func (e *explainer) addOutcome() {
 		e.explainInvalidRequest()
 		return
 	}
-	routerFailed := routing.Broken || routing.Error != "" // the host's entry is unreadable, or a regex has failed
+	routerFailed := routing.HostUndecodable || routing.Error != "" // the host's entry is unreadable, or a regex has failed
 	// Find out how far the request got: to a listener, to a host, or to a route. Notes are messages that filters left during the probe.
 	switch {
 	case routing.Route == nil && e.Status == http.StatusOK: // The gateway responded successfully without any route.
@@ -42,12 +42,12 @@ func (e *explainer) addOutcome() {
 		e.Hints = append(e.Hints, routing.Notes...)
 	case routing.Host == nil && len(routing.Notes) > 0: // A rule for all hosts stopped the request.
 		e.explainFilterResponse(routing.Notes[0])
-	case routing.Refusal != "":
+	case routing.ListenerRefusal != "":
 		e.explainListenerRefusal()
 	case routing.Listener != "" && routing.Route == nil && !routerFailed: // No rule of the Gateway's listener matches.
 		e.explainNoMatchingRule()
 	case routing.Host == nil:
-		e.explainNoHost(routing.Broken)
+		e.explainNoHost(routing.HostUndecodable)
 	case routing.Route == nil:
 		e.explainNoRoute(routing.Error)
 	default:
@@ -59,7 +59,7 @@ func (e *explainer) addOutcome() {
 func (e *explainer) explainResponseOfRoute() {
 	routing := e.probeResult.Router
 	switch {
-	case routing.Route.Protected: // The route exists only to block requests that would bypass access control.
+	case routing.Route.RejectedForProtection: // The route exists only to block requests that would bypass access control.
 		e.Reason = RouteUnavailable
 		e.Why = "the " + e.Source.Kind + " restricts access to this request, but the route of another object would serve it without that check"
 	case routing.Route.Unavailable:
@@ -72,12 +72,12 @@ func (e *explainer) explainResponseOfRoute() {
 		e.Reason = Ambiguous
 		e.Why = routing.Ambiguity
 		e.addHint("have the client send the URL in its plain form, or give both paths the same checks")
-	case e.Status == http.StatusForbidden && routing.Client != "" && !e.allowListAdmits(routing.Client):
-		e.explainClientRefused(routing.Client)
+	case e.Status == http.StatusForbidden && routing.CheckedClientIP != "" && !e.allowListAdmits(routing.CheckedClientIP):
+		e.explainClientRefused(routing.CheckedClientIP)
 	case e.Status == http.StatusRequestEntityTooLarge:
 		e.Reason = BodyTooLarge
 		e.Why = fmt.Sprintf("the Content-Length is larger than the %d bytes that the route allows", e.Profile.MaxBodyBytes)
-	case routing.Upstream != nil && routing.Upstream.Count == 0:
+	case routing.Upstream != nil && routing.Upstream.EndpointCount == 0:
 		e.explainNoEndpoints()
 	case len(routing.Notes) > 0:
 		e.explainFilterResponse(routing.Notes[len(routing.Notes)-1])
@@ -220,7 +220,7 @@ func (e *explainer) hintAtUnservedIngresses() {
 		return
 	}
 	for _, candidate := range e.ingressesOfHost() {
-		if slices.Contains(e.Result.Served[ingress.Kind], candidate.Key) {
+		if slices.Contains(e.Result.ServedObjects[ingress.Kind], candidate.Key) {
 			continue
 		}
 		class := candidate.Annotations["kubernetes.io/ingress.class"]

@@ -91,8 +91,8 @@ func (e *explainer) socketReceivesQuery(socket netip.AddrPort) bool {
 func (e *explainer) findPortOwner() (*model.Stream, *model.Listener) {
 	address := e.input.destination
 	var candidates []*model.Stream
-	// ClosedStreams are left out of the model until they have endpoints. Include them, so that the user learns why they are not served.
-	for _, s := range slices.Concat(e.Result.Model.Streams, e.Result.ClosedStreams) {
+	// StreamsWithoutEndpoints are left out of the model until they have endpoints. Include them, so that the user learns why they are not served.
+	for _, s := range slices.Concat(e.Result.Model.Streams, e.Result.StreamsWithoutEndpoints) {
 		isTLSRoute := len(s.ServerNames) > 0 // the caller handles these separately
 		if s.Transport != e.input.transport || !e.socketReceivesQuery(s.Address) || isTLSRoute {
 			continue
@@ -160,8 +160,8 @@ func (e *explainer) describeStream(stream *model.Stream, service *services.Servi
 	}
 	if service.Way == services.Direct { // Way is the forwarding method, and Direct is direct server return.
 		e.Filters = append(e.Filters, "direct return: pods see the address of the client, and nodes answer it themselves")
-	} else if service.NotDirect != "" {
-		e.addHint("it is served without direct return, because %s", service.NotDirect)
+	} else if service.NoDirectReturnReason != "" {
+		e.addHint("it is served without direct return, because %s", service.NoDirectReturnReason)
 	}
 	for _, n := range service.Nodes[:min(len(service.Nodes), maxListed)] {
 		e.Filters = append(e.Filters, fmt.Sprintf("hands packets to the node %s with weight %d", n.Address, n.Pods))

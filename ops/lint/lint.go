@@ -176,7 +176,7 @@ func (r *Report) countObjects(s *snapshot.Snapshot, built *compose.Result) {
 			if m.Origin == "" { // a placeholder that lint added itself
 				continue
 			}
-			_, ours := slices.BinarySearchFunc(built.Served[name], m.Key, snapshot.Key.Compare)
+			_, ours := slices.BinarySearchFunc(built.ServedObjects[name], m.Key, snapshot.Key.Compare)
 			if ours || name == snapshot.KindEdgePolicy { // An EdgePolicy has no class, and is always meant for headgate.
 				r.Objects++
 			} else {

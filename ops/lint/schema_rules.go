@@ -65,12 +65,12 @@ func gatewayRules() []fieldRule {
 		return strings.ReplaceAll(template, "FIELD", field)
 	}
 	return []fieldRule{
-		{between(1, math.MaxUint16), inAllReferences("port") + " listeners[].port perPort[].port requestRedirect.port"},
-		{between(0, 1_000_000), "backendRefs[].weight"},
-		{between(0, 100), "requestMirror.percent"},
-		{between(400, 599), "retry.codes[]"},
-		{between(0, math.MaxInt32), "fraction.numerator"},
-		{between(1, math.MaxInt32), "fraction.denominator cors.maxAge retry.attempts"},
+		{numberBetween(1, math.MaxUint16), inAllReferences("port") + " listeners[].port perPort[].port requestRedirect.port"},
+		{numberBetween(0, 1_000_000), "backendRefs[].weight"},
+		{numberBetween(0, 100), "requestMirror.percent"},
+		{numberBetween(400, 599), "retry.codes[]"},
+		{numberBetween(0, math.MaxInt32), "fraction.numerator"},
+		{numberBetween(1, math.MaxInt32), "fraction.denominator cors.maxAge retry.attempts"},
 
 		{maxEntries(8), "allowedRoutes.kinds infrastructure.labels"},
 		{maxEntries(9), "cors.allowMethods"},
@@ -82,15 +82,15 @@ func gatewayRules() []fieldRule {
 		{maxEntries(64), `spec.listeners rules[].matches tls.certificateRefs frontend.perPort cors.allowOrigins cors.allowHeaders
 			cors.exposeHeaders grpc.allowedHeaders http.allowedHeaders http.allowedResponseHeaders`},
 
-		{length(1, 63), inAllReferences("kind")},
-		{length(0, 128), "sessionPersistence.sessionName"},
-		{length(0, 253), inAllReferences("group") + " addresses[].type addresses[].value"},
-		{length(1, 253), inAllReferences("name") + " spec.gatewayClassName cors.allowOrigins[]"},
-		{length(1, 255), "listeners[].protocol"},
-		{length(1, 256), "add[].name set[].name headers[].name queryParams[].name cors.allowHeaders[] cors.exposeHeaders[]"},
-		{length(0, 1024), "path.value path.replaceFullPath path.replacePrefixMatch method.service method.method http.path"},
-		{length(1, 1024), "queryParams[].value"},
-		{length(1, 4096), "add[].value set[].value headers[].value"},
+		{lengthBetween(1, 63), inAllReferences("kind")},
+		{lengthBetween(0, 128), "sessionPersistence.sessionName"},
+		{lengthBetween(0, 253), inAllReferences("group") + " addresses[].type addresses[].value"},
+		{lengthBetween(1, 253), inAllReferences("name") + " spec.gatewayClassName cors.allowOrigins[]"},
+		{lengthBetween(1, 255), "listeners[].protocol"},
+		{lengthBetween(1, 256), "add[].name set[].name headers[].name queryParams[].name cors.allowHeaders[] cors.exposeHeaders[]"},
+		{lengthBetween(0, 1024), "path.value path.replaceFullPath path.replacePrefixMatch method.service method.method http.path"},
+		{lengthBetween(1, 1024), "queryParams[].value"},
+		{lengthBetween(1, 4096), "add[].value set[].value headers[].value"},
 
 		{checkHostName, "spec.hostnames[] listeners[].hostname"},
 		{checkDNSName, "listeners[].name rules[].name parentRefs[].sectionName requestRedirect.hostname urlRewrite.hostname"},
@@ -103,9 +103,9 @@ func gatewayRules() []fieldRule {
 	}
 }
 
-func between(low, high int) valueRule {
+func numberBetween(low, high int) valueRule {
 	return func(value any) string {
-		if n := as[float64](value); n < float64(low) || n > float64(high) {
+		if n := asOrZero[float64](value); n < float64(low) || n > float64(high) {
 			return fmt.Sprintf("write a number from %d to %d", low, high)
 		}
 		return ""
@@ -115,7 +115,7 @@ func between(low, high int) valueRule {
 // maxEntries bounds a list or a mapping.
 func maxEntries(limit int) valueRule {
 	return func(value any) string {
-		list, mapping := as[[]any](value), as[map[string]any](value) // at least one of them is nil
+		list, mapping := asOrZero[[]any](value), asOrZero[map[string]any](value) // at least one of them is nil
 		if len(list)+len(mapping) > limit {
 			return fmt.Sprintf("write at most %d entries", limit)
 		}
@@ -123,9 +123,9 @@ func maxEntries(limit int) valueRule {
 	}
 }
 
-func length(low, high int) valueRule {
+func lengthBetween(low, high int) valueRule {
 	return func(value any) string {
-		if n := len([]rune(as[string](value))); n < low || n > high {
+		if n := len([]rune(asOrZero[string](value))); n < low || n > high {
 			return fmt.Sprintf("write %d to %d characters", low, high)
 		}
 		return ""
@@ -143,35 +143,35 @@ func oneOf(allowed ...string) valueRule {
 }
 
 func checkDNSLabel(value any) string {
-	if len(validation.IsDNS1123Label(as[string](value))) > 0 {
+	if len(validation.IsDNS1123Label(asOrZero[string](value))) > 0 {
 		return `write at most 63 lower-case letters, digits and "-"`
 	}
 	return ""
 }
 
 func checkDNSName(value any) string {
-	if len(validation.IsDNS1123Subdomain(as[string](value))) > 0 {
+	if len(validation.IsDNS1123Subdomain(asOrZero[string](value))) > 0 {
 		return `write at most 253 lower-case letters, digits, "-" and "."`
 	}
 	return ""
 }
 
 func checkHostName(value any) string {
-	if checkDNSName(strings.TrimPrefix(as[string](value), "*.")) != "" {
+	if checkDNSName(strings.TrimPrefix(asOrZero[string](value), "*.")) != "" {
 		return "write a host name in lower case, such as shop.example.com or *.example.com"
 	}
 	return ""
 }
 
 func checkIngressHost(value any) string {
-	if _, err := netip.ParseAddr(as[string](value)); err == nil {
+	if _, err := netip.ParseAddr(asOrZero[string](value)); err == nil {
 		return "write a host name instead of an IP address, or leave the host out"
 	}
 	return checkHostName(value)
 }
 
 func checkPortName(value any) string {
-	if len(validation.IsValidPortName(as[string](value))) > 0 {
+	if len(validation.IsValidPortName(asOrZero[string](value))) > 0 {
 		return `write a port name of at most 15 lower-case letters, digits and "-", or use the field number`
 	}
 	return ""
@@ -180,16 +180,16 @@ func checkPortName(value any) string {
 var durationSyntax = regexp.MustCompile(`^(\d{1,5}(ms|[hms])){1,4}$`)
 
 func checkDuration(value any) string {
-	if !durationSyntax.MatchString(as[string](value)) {
+	if !durationSyntax.MatchString(asOrZero[string](value)) {
 		return "write whole numbers with the units h, m, s or ms, such as 1m30s"
 	}
 	return ""
 }
 
 func checkBackendPort(value any) string {
-	ref := as[map[string]any](value)
+	ref := asOrZero[map[string]any](value)
 	hasServiceKind := ref["kind"] == nil || ref["kind"] == "Service"
-	isService := as[string](ref["group"]) == "" && hasServiceKind
+	isService := asOrZero[string](ref["group"]) == "" && hasServiceKind
 	if isService && ref["port"] == nil {
 		return "add the port of the Service"
 	}
@@ -200,11 +200,11 @@ func checkBackendPort(value any) string {
 func checkRouteRules(value any) string {
 	const maxRules, maxMatches = 16, 128
 	matches := 0
-	for _, rule := range as[[]any](value) {
-		fields := as[map[string]any](rule)
-		matches += len(as[[]any](fields["matches"]))
+	for _, rule := range asOrZero[[]any](value) {
+		fields := asOrZero[map[string]any](rule)
+		matches += len(asOrZero[[]any](fields["matches"]))
 	}
-	if len(as[[]any](value)) > maxRules || matches > maxMatches {
+	if len(asOrZero[[]any](value)) > maxRules || matches > maxMatches {
 		return fmt.Sprintf("write at most %d rules with %d matches in total, and move the others to another route", maxRules, maxMatches)
 	}
 	return ""
@@ -219,16 +219,16 @@ var (
 const normalizePathAdvice = `write the path without "//", "%2F", and the segments "." and ".."`
 
 func checkIngressPath(value any) string {
-	path := as[map[string]any](value)
-	if path["pathType"] != "ImplementationSpecific" && unnormalizedPath.MatchString(as[string](path["path"])) {
+	path := asOrZero[map[string]any](value)
+	if path["pathType"] != "ImplementationSpecific" && unnormalizedPath.MatchString(asOrZero[string](path["path"])) {
 		return normalizePathAdvice
 	}
 	return ""
 }
 
 func checkRoutePath(value any) string {
-	path := as[map[string]any](value)
-	switch text := as[string](path["value"]); {
+	path := asOrZero[map[string]any](value)
+	switch text := asOrZero[string](path["value"]); {
 	case path["type"] == "RegularExpression":
 		return ""
 	case unnormalizedPath.MatchString(text):
@@ -239,8 +239,8 @@ func checkRoutePath(value any) string {
 	return ""
 }
 
-// as returns a JSON value as a T, or the zero value if it has another type.
-func as[T any](value any) T {
+// asOrZero returns a JSON value as a T, or the zero value if it has another type.
+func asOrZero[T any](value any) T {
 	typed, _ := value.(T)
 	return typed
 }

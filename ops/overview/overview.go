@@ -92,7 +92,7 @@ func Of(f Facts) Overview {
 // countBackends counts the distinct Services and pods. Until the daemon has built a model, it uses the totals of the state saved on disk.
 func (f Facts) countBackends() (services, pods int) {
 	if f.Upstreams == nil {
-		return f.Status.Counts.Upstreams, f.Status.Counts.Peers
+		return f.Status.Counts.Upstreams, f.Status.Counts.Endpoints
 	}
 	names := map[string]bool{}
 	addresses := map[netip.Addr]bool{}

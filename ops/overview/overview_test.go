@@ -83,7 +83,7 @@ func TestUnhealthyGroupMatchesGoldenFile(t *testing.T) {
 }
 
 // Each fault must produce exactly one attention item, whose remedy is the command in the map's key.
-// LossGuard.Held means that the gateway keeps serving objects after a suspicious mass deletion. Reach.Frozen means that most Kubernetes
+// LossGuard.HeldDeletion means that the gateway keeps serving objects after a suspicious mass deletion. Reach.Frozen means that most Kubernetes
 // nodes became unreachable at once. AllDown lists the upstreams without a healthy endpoint; the "#" in this one's ID needs shell quoting.
 func TestEachFaultHasARemedy(t *testing.T) {
 	if o := Of(healthyFacts()); len(o.Attention) > 0 || o.Hosts[0].Health != "healthy" {
@@ -92,11 +92,11 @@ func TestEachFaultHasARemedy(t *testing.T) {
 	for wantRemedy, injectFault := range map[string]func(*Facts){
 		"systemctl restart headgate-proxy": func(f *Facts) { f.Status.Proxy.Reachable = false },
 		"systemctl restart headgate-vip":   func(f *Facts) { f.Status.VIPProcess = &admin.Process{Error: "no answer"} },
-		"headgate accept":                  func(f *Facts) { f.Status.LossGuard.Held = &admin.Held{} },
-		"headgate reach":                   func(f *Facts) { f.Status.Reach.Frozen = "most nodes are lost" },
+		"headgate accept":                  func(f *Facts) { f.Status.LossGuard.HeldDeletion = &admin.Held{} },
+		"headgate reach":                   func(f *Facts) { f.Status.Reach.FreezeReason = "most nodes are lost" },
 		"headgate doctor":                  func(f *Facts) { f.Status.Source.Healthy = false },
 		"journalctl -u headgate -n 50":     func(f *Facts) { f.Status.Error = "no reload" },
-		"headgate backends 'a/b/80#1'":     func(f *Facts) { f.Status.Health.AllDown = []string{"a/b/80#1"} },
+		"headgate backends 'a/b/80#1'":     func(f *Facts) { f.Status.HealthChecks.AllDown = []string{"a/b/80#1"} },
 	} {
 		facts := healthyFacts()
 		injectFault(&facts)
@@ -114,7 +114,7 @@ func TestUnannouncedVIPIsCritical(t *testing.T) {
 		// All healthy hosts should announce this VIP (ByAll), but the only host is on standby.
 		{Name: "192.0.2.10", Mode: speaker.ByAll, State: speaker.Backup},
 		// Only the owner announces this VIP (ByOwner), and it has no BGP session (Unrouted).
-		{Name: "192.0.2.11", Mode: speaker.ByOwner, State: speaker.Active, Owner: "edge-1", Unrouted: true},
+		{Name: "192.0.2.11", Mode: speaker.ByOwner, State: speaker.Active, Owner: "edge-1", LacksBGPSession: true},
 	}}
 	facts.Group.BGP = []bgpconfig.Session{{Peer: "tor", Fault: bgpconfig.Lost, Message: "the port is closed"}}
 	facts.Status.Conditions = facts.Group.AllConditions()

@@ -97,14 +97,14 @@ func Render(ctx context.Context, c config.Config) (Output, error) {
 	options.Firewall = assemble.Firewall(c, hostLayout) // the web application firewall depends on the installed modules
 	builder := compose.New(options)
 	result := builder.Build(snapshot, time.Now())
-	uncheckedRegexes := result.UnknownRegexes
+	uncheckedRegexes := result.UnvalidatedRegexes
 	if len(uncheckedRegexes) > 0 {
 		// Only nginx can validate regular expressions. Mark them as valid (no compile error) and build again, so that their routes are shown.
 		compileErrors := make(map[string]string, len(uncheckedRegexes))
 		for _, pattern := range uncheckedRegexes {
 			compileErrors[pattern] = ""
 		}
-		builder.LearnRegexes(compileErrors)
+		builder.StoreRegexVerdicts(compileErrors)
 		result = builder.Build(snapshot, time.Now())
 	}
 	conf, err := nginxconf.Render(result.Model, hostLayout)

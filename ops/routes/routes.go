@@ -46,9 +46,9 @@ type Route struct {
 	Policies []string `json:"policies,omitempty"`
 	// Unavailable says why the route returns an error. The status is 500 if Invalid is set, and 503 otherwise. Partly means that only
 	// some of the route's backends are affected.
-	Unavailable string `json:"unavailable,omitempty"`
-	Invalid     bool   `json:"invalid,omitempty"`
-	Partly      bool   `json:"partly,omitempty"`
+	Unavailable       string `json:"unavailable,omitempty"`
+	Invalid           bool   `json:"invalid,omitempty"`
+	PartlyUnavailable bool   `json:"partly,omitempty"`
 	// Traffic is counted together for all paths with the same host, object and Service port.
 	Traffic traffic.Figures `json:"traffic"`
 	// Problems lists the problems of the route's object, Service, certificate and policies.

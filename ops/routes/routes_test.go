@@ -132,7 +132,7 @@ func TestAnOutlineListsTheSameRoutes(t *testing.T) {
 	pointers := map[string]string{} // the content hash of each pushed object
 	bodies := map[string][]byte{}   // the contents, by hash
 	for _, o := range luastate.NewEncoder().Encode(table.Model).Objects() {
-		pointers[o.Pointer] = o.Hash
+		pointers[o.Key] = o.Hash
 		bodies[o.Hash] = o.Body
 	}
 	table.Model = luastate.Outline(pointers, func(hash string) ([]byte, error) { return bodies[hash], nil })

@@ -82,7 +82,7 @@ func (t Table) Settings(hit Hit, defaultMaxBodyBytes int64) []Setting {
 	// A "pointer" is the name of an encoded object, and a "body" is its JSON.
 	bodies := map[string][]byte{}
 	for _, o := range luastate.NewEncoder().Encode(singleRouteModel).Objects() {
-		bodies[o.Pointer] = luastate.RedactedBody(o.Pointer, o.Body)
+		bodies[o.Key] = luastate.RedactedBody(o.Key, o.Body)
 	}
 	// The encoded route refers to its proxy settings (its profile) and to TLS identities by ID. The glossary resolves these IDs.
 	glossary := diff.Glossary{

@@ -30,7 +30,7 @@ func (t Table) addVariants(out *Route, hit Hit) {
 			out.Invalid = variant.Invalid
 		}
 	}
-	out.Partly = anyAvailable && out.Unavailable != "" // some backends are unavailable, but not all
+	out.PartlyUnavailable = anyAvailable && out.Unavailable != "" // some backends are unavailable, but not all
 }
 
 // appendMissing appends the elements of more that list does not contain yet. It modifies more.

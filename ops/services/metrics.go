@@ -28,10 +28,10 @@ func metricTable() metric.Table[List] {
 		metric.GaugeVec("headgate_service_direct_return",
 			"1 for a port with direct return, 0 for one that asks for it and is served without; others have no series.",
 			portLabels(), perPort(func(s Service, emit metric.Emit) {
-				// Way is the port's forwarding mechanism. NotDirect holds the reason why a request for direct return was not honored.
+				// Way is the port's forwarding mechanism. NoDirectReturnReason holds the reason why a request for direct return was not honored.
 				if s.Way == Direct {
 					emit(1)
-				} else if s.NotDirect != "" {
+				} else if s.NoDirectReturnReason != "" {
 					emit(0)
 				}
 			})),

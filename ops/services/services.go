@@ -54,10 +54,10 @@ type Service struct {
 	Clusters []luapush.ClusterShare `json:"clusters,omitempty"`
 	// MoreServerNames is the number of TLS server names in addition to ServerName.
 	MoreServerNames int `json:"moreServerNames,omitempty"`
-	// Nodes lists the nodes that get new connections if the port uses direct return. NotDirect says why a port that asks for direct
+	// Nodes lists the nodes that get new connections if the port uses direct return. NoDirectReturnReason says why a port that asks for direct
 	// return is served without it.
-	Nodes     []Node `json:"nodes,omitempty"`
-	NotDirect string `json:"notDirect,omitempty"`
+	Nodes                []Node `json:"nodes,omitempty"`
+	NoDirectReturnReason string `json:"notDirect,omitempty"`
 	// Traffic is nil if this host has no counters for the port.
 	Traffic *Traffic `json:"traffic,omitempty"`
 }
@@ -129,8 +129,8 @@ type Observer func(*model.Stream) (traffic *Traffic, failure string)
 func FromBuild(build *compose.Result, observe Observer) List {
 	list := List{Services: []Service{}, Pools: describePools(build), Notes: []string{}}
 	listed := map[problem.Object]bool{}
-	// ClosedStreams are left out of the model until they have endpoints, but the user should still see them.
-	for _, stream := range slices.Concat(build.Model.Streams, build.ClosedStreams) {
+	// StreamsWithoutEndpoints are left out of the model until they have endpoints, but the user should still see them.
+	for _, stream := range slices.Concat(build.Model.Streams, build.StreamsWithoutEndpoints) {
 		list.Services = append(list.Services, Describe(build, stream, observe))
 		listed[problem.Object{Kind: stream.Kind, Namespace: stream.Namespace, Name: stream.Name}] = true
 	}
@@ -189,7 +189,7 @@ func Describe(build *compose.Result, stream *model.Stream, observe Observer) Ser
 		service.Reason = formatShare(stream, refusedWeight) +
 			" of the connections are refused, because a backend is invalid or has no ready endpoint"
 	default:
-		service.Reason = build.Direct.Note(forward.KeyOf(stream)) // a remark about direct return, usually empty
+		service.Reason = build.DirectReturn.Note(forward.KeyOf(stream)) // a remark about direct return, usually empty
 	}
 	return service
 }
@@ -206,13 +206,13 @@ func poolNameOf(build *compose.Result, address netip.Addr) string {
 // addDirectReturn fills in the nodes of a port that uses direct return, or the reason why a port that asks for it cannot use it.
 func addDirectReturn(service *Service, build *compose.Result, stream *model.Stream) {
 	key := forward.KeyOf(stream)
-	if build.Direct.Serves(key) {
+	if build.DirectReturn.Serves(key) {
 		service.Way = Direct
-		for _, n := range build.Direct.Nodes(key) { // A node's weight is its number of pods.
+		for _, n := range build.DirectReturn.Nodes(key) { // A node's weight is its number of pods.
 			service.Nodes = append(service.Nodes, Node{Address: n.Address.Addr().String(), Pods: n.Weight})
 		}
 	}
-	service.NotDirect = build.Direct.Obstacles[key]
+	service.NoDirectReturnReason = build.DirectReturn.Obstacles[key]
 }
 
 // addBackends fills in the backends, and counts their endpoints. It returns the total weight of the backends that have none, and an
@@ -240,7 +240,7 @@ func addBackends(service *Service, build *compose.Result, stream *model.Stream) 
 
 // ForwardingMethodOf says whether the kernel or the stream process forwards the connections of a stream.
 func ForwardingMethodOf(stream *model.Stream) Way {
-	if stream.InKernel() {
+	if stream.KernelCanForward() {
 		return Kernel
 	}
 	return Process

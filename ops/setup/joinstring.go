@@ -26,7 +26,7 @@ type Join struct {
 	// Addresses are single virtual IP addresses (VIPs), and Groups are sets of VIPs that move together. The join string omits their
 	// network interface, which differs per host.
 	Addresses []string
-	Groups    []config.VIPGroup
+	VIPGroups []config.VIPGroup
 	// GossipPort and VIPPort are the ports of the settings gossip.listen and vip.listen.
 	GossipPort, VIPPort uint16
 	MTU                 int  // gossip.mtu, in bytes
@@ -76,7 +76,7 @@ func (j Join) Reveal() string {
 		Cluster: j.Cluster, Peers: j.Peers, Addresses: j.Addresses, GossipPort: j.GossipPort, VIPPort: j.VIPPort,
 		MTU: j.MTU, DirectReturn: j.DirectReturn, Secret: j.Secret.Reveal(), BGP: bgpForJoinString(j.BGP), ControlPlane: j.ControlPlane,
 	}
-	for _, g := range j.Groups {
+	for _, g := range j.VIPGroups {
 		p.Groups = append(p.Groups, payloadVIPGroup{Name: g.Name, Addresses: g.Addresses})
 	}
 	text, err := json.Marshal(p)
@@ -180,7 +180,7 @@ func (p joinPayload) toJoin() (Join, error) {
 		j.BGP = *p.BGP
 	}
 	for _, g := range p.Groups {
-		j.Groups = append(j.Groups, config.VIPGroup{Name: g.Name, Addresses: g.Addresses})
+		j.VIPGroups = append(j.VIPGroups, config.VIPGroup{Name: g.Name, Addresses: g.Addresses})
 	}
 	c := config.Default()
 	c.VIP.Interface = "eth0" // a placeholder: validation needs an interface, and the join string has none
@@ -198,7 +198,7 @@ func (j Join) applyTo(c *config.Config) {
 	c.Gossip.MTU = j.MTU
 	c.Gossip.Listen = withPort(c.Gossip.Listen, j.GossipPort)
 	c.VIP.Addresses = j.Addresses
-	c.VIP.Groups = j.Groups
+	c.VIP.Groups = j.VIPGroups
 	c.VIP = WithControlPlane(c.VIP, j.ControlPlane)
 	c.BGP = j.BGP
 	c.VIP.Listen = withPort(c.VIP.Listen, j.VIPPort)
@@ -208,7 +208,7 @@ func (j Join) applyTo(c *config.Config) {
 // JoinFromConfig extracts the content of the join string from a host's configuration and secret.
 func JoinFromConfig(c config.Config, secret gossip.Secret) Join {
 	j := Join{
-		Cluster: c.Gossip.Cluster, Peers: c.Gossip.Peers, Addresses: c.VIP.Addresses, Groups: c.VIP.Groups,
+		Cluster: c.Gossip.Cluster, Peers: c.Gossip.Peers, Addresses: c.VIP.Addresses, VIPGroups: c.VIP.Groups,
 		GossipPort: c.Gossip.Listen.Port(), VIPPort: c.VIP.Listen.Port(), MTU: c.Gossip.MTU, DirectReturn: c.LoadBalancer.DirectReturn,
 		Secret: secret,
 		BGP:    c.BGP,

@@ -29,7 +29,7 @@ func exampleJoin(t interface{ Fatal(...any) }) Join {
 	}
 	return Join{
 		Cluster: "edge", Peers: []string{"10.0.0.11", "edge2.example.com:7946"}, Addresses: []string{"192.0.2.10", "2001:db8::10/64"},
-		Groups:     []config.VIPGroup{{Name: "web", Addresses: []string{"192.0.2.11", "192.0.2.12"}}},
+		VIPGroups:  []config.VIPGroup{{Name: "web", Addresses: []string{"192.0.2.11", "192.0.2.12"}}},
 		GossipPort: 7946, VIPPort: 7947, MTU: 1500, Secret: secret,
 	}
 }

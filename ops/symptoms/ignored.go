@@ -23,7 +23,7 @@ type IgnoredIngress struct {
 // IgnoredIngresses finds the ignored Ingresses among objects. built is the result of computing the routes from those objects. An
 // Ingress for which built already reports a problem is left out, because that problem explains why it is not served.
 func IgnoredIngresses(built *compose.Result, objects *snapshot.Snapshot) (list []IgnoredIngress) {
-	served := built.Served[ingress.Kind] // the sorted keys of the Ingresses that are meant for this gateway
+	served := built.ServedObjects[ingress.Kind] // the sorted keys of the Ingresses that are meant for this gateway
 	if len(served) == len(objects.Ingresses) {
 		return nil
 	}
@@ -36,7 +36,7 @@ func IgnoredIngresses(built *compose.Result, objects *snapshot.Snapshot) (list [
 	for _, ing := range objects.Ingresses {
 		_, isServed := slices.BinarySearchFunc(served, ing.Key, snapshot.Key.Compare)
 		// Published holds the addresses in the Ingress's status. If there are any, another controller serves the Ingress.
-		if isServed || hasProblem[ing.Key] || len(ing.Published) > 0 {
+		if isServed || hasProblem[ing.Key] || len(ing.StatusAddresses) > 0 {
 			continue
 		}
 		ignored := IgnoredIngress{

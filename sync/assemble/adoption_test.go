@@ -167,7 +167,7 @@ func TestReplacedMiddlewareLifecycle(t *testing.T) {
 	// setReadError simulates that headgate cannot list Middlewares, for the given cause.
 	setReadError := func(cause snapshot.Cause) {
 		a.Snapshot = new(*a.Snapshot) // modify a copy
-		a.Snapshot.Unread = []snapshot.Unread{{Kind: strings.TrimSpace(middleware), Cause: cause, Message: "why"}}
+		a.Snapshot.UnreadableKinds = []snapshot.Unread{{Kind: strings.TrimSpace(middleware), Cause: cause, Message: "why"}}
 	}
 	setReadError(snapshot.Failed) // the last version that was read stays in use
 	a.expectRoutes(open...)
@@ -377,7 +377,7 @@ func TestAnAdoptedClass(t *testing.T) {
 
 	// The admission webhook must not reject an Ingress that the old controller can serve.
 	webhook := admission.New(admission.Config{Options: a.Options})
-	state := admission.State{Objects: a.Snapshot, Served: a.Build()}
+	state := admission.State{Objects: a.Snapshot, LiveBuild: a.Build()}
 	webhook.Sync(t.Context(), state, composetest.Now())
 	a.applyIngress("new", "haproxy.org/allow-list: 10.0.0.0/8")
 	kind, _ := snapshot.KindNamed("Ingress")

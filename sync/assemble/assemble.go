@@ -166,7 +166,7 @@ func SourceIdentity(c config.Config) string {
 
 // FolderSourceHealth converts the health of the manifest folders into the input of the loss guard.
 func FolderSourceHealth(h manifests.Health) lossguard.SourceHealth {
-	return lossguard.SourceHealth{Healthy: h.Healthy, LastFault: h.LastFault, FaultReason: h.FaultReason, Listed: h.Listed}
+	return lossguard.SourceHealth{Healthy: h.Healthy, LastFault: h.LastFault, FaultReason: h.FaultReason, LastListingStart: h.Listed}
 }
 
 // ClusterSourceHealth converts the health of the cluster connection into the input of the loss guard.
@@ -174,7 +174,7 @@ func ClusterSourceHealth(h kubewatch.Health) lossguard.SourceHealth {
 	// An error about the kubeconfig makes the source unhealthy, even while the existing connection works.
 	hasKubeconfigError := h.KubeconfigError != ""
 	return lossguard.SourceHealth{
-		Healthy: h.Healthy && !hasKubeconfigError, IsRemote: true, LastFault: h.LastFault, FaultReason: h.FaultReason, Listed: h.Listed,
+		Healthy: h.Healthy && !hasKubeconfigError, IsRemote: true, LastFault: h.LastFault, FaultReason: h.FaultReason, LastListingStart: h.Listed,
 	}
 }
 

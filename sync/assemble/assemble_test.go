@@ -303,7 +303,7 @@ func TestUpstreamDefaults(t *testing.T) {
 	upstreams.NextUpstreamTimeout = config.Duration(4 * time.Second)
 	upstreams.ReadTimeout = config.Duration(time.Hour)
 	want := compose.Defaults{
-		Algorithm: model.PowerOfTwo, ServiceUpstream: true, Budget: model.RetryBudget{Percent: 5},
+		Algorithm: model.PowerOfTwo, ServiceUpstream: true, RetryBudget: model.RetryBudget{Percent: 5},
 		Ejection: model.Ejection{Failures: 9, Base: time.Second, Max: 5 * time.Minute},
 		Timeouts: model.Timeouts{Connect: 5 * time.Second, Send: time.Minute, Read: time.Hour},
 		Retry:    model.Retry{Tries: annotations.UnlimitedTries, Total: 4 * time.Second},

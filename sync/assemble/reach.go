@@ -12,8 +12,8 @@ import (
 func ReachOptions(c config.Config) reach.Options {
 	r := c.Reach
 	options := reach.Options{
-		Mode: r.Mode, Routes: r.Routes, VXLAN: r.VXLAN, VXLANPort: uint16(r.VXLANPort), WatchNodes: r.WatchNodes, PodCIDRs: r.PodCIDRs,
-		ProbeInterval: time.Duration(r.ProbeInterval), Drain: time.Duration(r.Drain), VIPs: routing.VIPs(c.VIP),
+		Mode: r.Mode, MayAddRoutes: r.Routes, VXLAN: r.VXLAN, VXLANPort: uint16(r.VXLANPort), WatchNodes: r.WatchNodes, PodCIDRs: r.PodCIDRs,
+		ProbeInterval: time.Duration(r.ProbeInterval), RouteDrainTime: time.Duration(r.Drain), VIPs: routing.VIPs(c.VIP),
 		// SNAT says whether forwarded connections use the virtual IP as their source. Health probes must use the same source.
 		SNAT: reach.SNAT{AlwaysVIP: c.VIP.SNAT == config.SNATVIP, NeverVIP: c.VIP.SNAT == config.SNATHost, BGP: len(c.BGP.Peers) > 0},
 	}

@@ -52,8 +52,8 @@ func StatusWithoutCertificates(base admin.Status, reports Reports) admin.Status 
 		status.Revision = admin.Revision{Desired: loop.Proxy.Revision, Applied: loop.Proxy.Revision}
 		status.LastKnownGoodState = &admin.LastKnownGoodState{Revision: loop.Proxy.Revision, Pushed: reports.StoredState.Pushed}
 		status.Counts = admin.Counts{
-			Hosts: reports.StoredState.Hosts, Routes: reports.StoredState.Routes, Upstreams: reports.StoredState.Upstreams,
-			Peers:        reports.StoredState.Peers,
+			Hostnames: reports.StoredState.Hosts, Routes: reports.StoredState.Routes, Upstreams: reports.StoredState.Upstreams,
+			Endpoints:    reports.StoredState.Peers,
 			Certificates: reports.StoredState.Certificates,
 		}
 	}
@@ -72,13 +72,13 @@ func StatusWithoutCertificates(base admin.Status, reports Reports) admin.Status 
 	}
 	status.LastReload = lastReload(loop.LastReload)
 	status.Proxy = proxyStatus(status.Proxy.Mode, reports)
-	status.Health = healthCheckStatus(reports.HealthChecks)
+	status.HealthChecks = healthCheckStatus(reports.HealthChecks)
 	status.LossGuard = lossGuardStatus(reports.LossGuard)
 	status.Problems = convertProblems(loop.Problems)
 	if loop.Result != nil {
 		status.Counts = countModel(loop.Result.Model)
 		status.Counts.Gateways, status.Counts.UnprogrammedGateways = gatewayapi.StatusesOf(loop.Result.Report).CountGateways()
-		status.Health.AllDown = upstreamsAllDown(loop.Result.Checks)
+		status.HealthChecks.AllDown = upstreamsAllDown(loop.Result.HealthChecks)
 	}
 	return status
 }
@@ -86,7 +86,7 @@ func StatusWithoutCertificates(base admin.Status, reports Reports) admin.Status 
 func healthCheckStatus(h healthcheck.Stats) admin.Health {
 	return admin.Health{
 		Up: h.Up, Down: h.Down, Unknown: h.Unknown, Running: h.Running, LateMs: h.Late.Milliseconds(),
-		Succeeded: h.Succeeded, Failed: h.Failed, Void: h.Inconclusive, WentDown: h.WentDown, CameUp: h.CameUp,
+		Succeeded: h.Succeeded, Failed: h.Failed, Inconclusive: h.Inconclusive, WentDown: h.WentDown, CameUp: h.CameUp,
 	}
 }
 
@@ -120,7 +120,7 @@ func lossGuardStatus(c lossguard.Condition) admin.LossGuard {
 		Holds:         c.Holds, // how often the guard has held deletions back
 	}
 	if isHoldingNow := !c.Since.IsZero(); isHoldingNow {
-		out.Held = Held(c.Report)
+		out.HeldDeletion = Held(c.Report)
 	}
 	return out
 }
@@ -128,12 +128,12 @@ func lossGuardStatus(c lossguard.Condition) admin.LossGuard {
 // Held converts a report of the loss guard for the status. The loss guard holds back deletions when many objects vanish at once.
 func Held(r lossguard.Report) *admin.Held {
 	return &admin.Held{
-		Since:    r.Since,
-		Until:    r.Until,
-		Why:      r.Why,
-		Withheld: r.Withheld,             // true if the guard has passed on nothing at all since the daemon started
-		Before:   admin.Amount(r.Before), // the numbers of objects before and after the deletions
-		Now:      admin.Amount(r.Now),
+		Since:         r.Since,
+		Until:         r.Until,
+		Why:           r.Why,
+		SourceIgnored: r.Withheld,             // true if the guard has passed on nothing at all since the daemon started
+		Before:        admin.Amount(r.Before), // the numbers of objects before and after the deletions
+		Now:           admin.Amount(r.Now),
 	}
 }
 
@@ -179,7 +179,7 @@ func proxyStatus(mode string, reports Reports) admin.Proxy {
 
 func workerStatus(w luapush.Worker) admin.Worker {
 	return admin.Worker{
-		PID: w.PID, Generation: w.Generation, Revision: w.Revision, SeenMs: w.SeenMs, Errors: w.Errors, FailingTasks: w.FailingTasks,
+		PID: w.PID, Generation: w.Generation, Revision: w.Revision, SeenMs: w.ReportAgeMs, Errors: w.Errors, FailingTasks: w.FailingTasks,
 	}
 }
 
@@ -200,12 +200,12 @@ func Problem(p problem.Problem) admin.Problem {
 }
 
 func countModel(m *model.Model) admin.Counts {
-	c := admin.Counts{Hosts: len(m.Hosts), Upstreams: m.Upstreams.Len(), Certificates: len(m.Certificates)}
+	c := admin.Counts{Hostnames: len(m.Hosts), Upstreams: m.Upstreams.Len(), Certificates: len(m.Certificates)}
 	for _, h := range m.Hosts {
 		c.Routes += len(h.Routes)
 	}
 	for u := range m.Upstreams.All() {
-		c.Peers += len(u.Peers)
+		c.Endpoints += len(u.Peers)
 	}
 	return c
 }

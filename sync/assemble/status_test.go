@@ -50,7 +50,7 @@ func TestStatus(t *testing.T) {
 			// Any non-empty Boot ID means that the proxy has responded. Dict is nginx's shared memory.
 			Proxy: luapush.State{
 				Boot: "b", MasterPID: 9, NginxVersion: "1.22.1", LuaBuild: "l", Generation: "g",
-				Workers: []luapush.Worker{{PID: 10, Generation: "g", Revision: 6, SeenMs: 5, Errors: []string{"e"}}},
+				Workers: []luapush.Worker{{PID: 10, Generation: "g", Revision: 6, ReportAgeMs: 5, Errors: []string{"e"}}},
 				Dict:    luapush.Dict{Capacity: 100, Free: 40},
 			},
 			LastReload: reconcile.Reload{Time: now, Reasons: []plan.Reason{plan.FirstStart}, Err: errors.New("no")},
@@ -69,7 +69,7 @@ func TestStatus(t *testing.T) {
 		},
 		StateLog: admin.StateLog{Revision: 6, SizeBytes: 1000, Error: "disk"},
 		Ready:    true, Error: "push", RivalDaemon: "r", TooLarge: []string{"host/x"},
-		Counts:     admin.Counts{Hosts: 2, Routes: 3, Upstreams: 1, Peers: 1, Certificates: 2},
+		Counts:     admin.Counts{Hostnames: 2, Routes: 3, Upstreams: 1, Endpoints: 1, Certificates: 2},
 		LastReload: &admin.Reload{Time: now, Reasons: []string{"first-start"}, Error: "no"},
 		Reloads:    map[string]uint64{"first-start": 1}, Passes: 3, Pushes: 2, Failures: 1,
 		Problems: []admin.Problem{{
@@ -99,7 +99,7 @@ func TestStatusOfTheLastKnownGood(t *testing.T) {
 	if want := (admin.Revision{Desired: 5, Applied: 5}); got.Revision != want {
 		t.Errorf("revision %+v, want %+v", got.Revision, want)
 	}
-	if want := (admin.Counts{Hosts: 3, Routes: 4, Upstreams: 2, Peers: 6, Certificates: 1}); got.Counts != want {
+	if want := (admin.Counts{Hostnames: 3, Routes: 4, Upstreams: 2, Endpoints: 6, Certificates: 1}); got.Counts != want {
 		t.Errorf("serves %+v, want %+v", got.Counts, want)
 	}
 	if s := got.LastKnownGoodState; s == nil || s.Revision != 5 || !s.Pushed.Equal(pushed) {

@@ -32,7 +32,7 @@ func TestMoment(t *testing.T) {
 		}
 		desiredHashes := map[string]string{}
 		for _, o := range state.State.Objects() {
-			desiredHashes[o.Pointer] = luastate.Hash(o.Body)
+			desiredHashes[o.Key] = luastate.Hash(o.Body)
 		}
 		if d := cmp.Diff(state.Applied.Pointers, desiredHashes); d != "" {
 			t.Errorf("objects (-pointers +bodies):\n%s", d)

@@ -52,11 +52,11 @@ func (l *Loop) describePendingWork() string {
 		return "new settings or ports wait for their turn to reload nginx"
 	case l.lastBuild == nil || !l.retry.due().IsZero(): // the pass ended early without an error, and a retry is scheduled
 		return "the sync run waits for Secrets, ConfigMaps, DNS answers or probes"
-	case time.Now().Before(l.conflict.until()):
+	case time.Now().Before(l.daemonConflict.until()):
 		return "another daemon has pushed to the proxy"
 	case l.cfg.Resolver != nil && hasUnresolvedNames(l.builtSnapshot, l.lastBuild.ExternalNames):
 		return "external names are being resolved"
-	case l.cfg.Providers != nil && provider.Pending(l.lastBuild.Providers):
+	case l.cfg.Providers != nil && provider.Pending(l.lastBuild.IdentityProviders):
 		return "the keys of identity providers are being fetched"
 	case l.cfg.Reachability != nil && l.cfg.Reachability.Waiting():
 		return "new ways to pods are being probed"

@@ -46,9 +46,9 @@ type healthCheckBuilder struct{ *fakeBuilder }
 func (b healthCheckBuilder) Build(s *snapshot.Snapshot, now time.Time) *compose.Result {
 	r := b.fakeBuilder.Build(s, now)
 	for _, h := range r.Model.Hosts {
-		r.Checks = r.Checks.With(&compose.Check{Upstream: model.UpstreamID(h.Name)})
+		r.HealthChecks = r.HealthChecks.With(&compose.Check{Upstream: model.UpstreamID(h.Name)})
 	}
-	for _, v := range s.Verdicts {
+	for _, v := range s.HealthCheckResults {
 		r.Model.Hosts = append(r.Model.Hosts, &model.Host{Name: model.HostName("z-down-" + v.Upstream)})
 	}
 	return r
@@ -88,7 +88,7 @@ func TestLateChecksAreReportedOnTheirServices(t *testing.T) {
 		s.Services = append(s.Services, &snapshot.Service{Meta: snapshot.Meta{Key: key, UID: key.String()}})
 	}
 	// An upstream is named "namespace/service/port". A suffix after "#" marks a variant with other load-balancing settings.
-	r := &compose.Result{Checks: sorted.Of(
+	r := &compose.Result{HealthChecks: sorted.Of(
 		&compose.Check{Upstream: "shop/web/80"},
 		&compose.Check{Upstream: "slow/web/80"},
 		&compose.Check{Upstream: "slow/web/443#policy"},

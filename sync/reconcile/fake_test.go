@@ -268,7 +268,7 @@ func (c fakeControlClient) State(context.Context) (luapush.State, error) {
 	}
 	workers := []luapush.Worker{{PID: 2, Generation: c.generation, Revision: c.dict.revision}}
 	if c.beforeReload.Generation != "" {
-		workers = append(workers, luapush.Worker{PID: 3, Generation: c.beforeReload.Generation, Leaving: c.oldWorkerReports == 0})
+		workers = append(workers, luapush.Worker{PID: 3, Generation: c.beforeReload.Generation, ShuttingDown: c.oldWorkerReports == 0})
 		c.oldWorkerReports = max(0, c.oldWorkerReports-1)
 	}
 	return luapush.State{
@@ -377,8 +377,8 @@ type fakeBuilder struct {
 	edit                 func(*model.Host)        // changes each host at the end; may be nil
 }
 
-func (b *fakeBuilder) LearnRegexes(v map[string]string)    { maps.Copy(b.compileErrorsByRegex, v) }
-func (*fakeBuilder) RefusePorts(map[netip.AddrPort]string) {}
+func (b *fakeBuilder) StoreRegexVerdicts(v map[string]string) { maps.Copy(b.compileErrorsByRegex, v) }
+func (*fakeBuilder) RefusePorts(map[netip.AddrPort]string)    {}
 
 func (*fakeBuilder) ReportTakenUDP(map[netip.AddrPort]compose.TakenPort) {}
 
@@ -415,7 +415,7 @@ func (b *fakeBuilder) Build(s *snapshot.Snapshot, _ time.Time) *compose.Result {
 		switch {
 		case strings.HasPrefix(ingress.Name, "regex"):
 			if verdict, known := b.compileErrorsByRegex[ingress.Name]; !known {
-				result.UnknownRegexes = append(result.UnknownRegexes, ingress.Name)
+				result.UnvalidatedRegexes = append(result.UnvalidatedRegexes, ingress.Name)
 				route.Unavailable = "not validated"
 			} else if verdict != "" {
 				route.Unavailable = verdict
@@ -559,8 +559,8 @@ func (e *loopTestEnv) newDaemon(name string) {
 			ErrorLog: "stderr", StateLog: "/var/h/state.log", LuaDir: "/run/h/lua/build1", LuaBuild: "build1", TLSDir: "/run/h/tls",
 		},
 		Settings: e.builder.settings, Listeners: e.builder.listeners, AppliedFile: filepath.Join(e.dir, "applied.json"),
-		Applied: func(p Pass) { e.passes = append(e.passes, p) },
-		Log:     slog.New(slog.NewTextHandler(e.t.Output(), nil)),
+		OnApplied: func(p Pass) { e.passes = append(e.passes, p) },
+		Log:       slog.New(slog.NewTextHandler(e.t.Output(), nil)),
 	}
 }
 

@@ -46,11 +46,11 @@ func TestReloadsForHostTLSAreThrottled(t *testing.T) {
 }
 
 // While the loop searches for the cause of a failed `nginx -t`, only validated TLS servers may be loaded. Here, that is server 3.
-// passedSearch holds the IDs that have passed that test. ChangedHandshakes lists the hosts whose TLS settings differ, so an empty
+// validatedProfiles holds the IDs that have passed that test. ChangedHandshakes lists the hosts whose TLS settings differ, so an empty
 // result means that both are equal.
 func TestHostTLSDuringASearch(t *testing.T) {
 	desired := numberedHostTLS(3, 4, 5)
-	l := &Loop{passedSearch: map[string]bool{desired.Servers[0].ID: true}}
+	l := &Loop{validatedProfiles: map[string]bool{desired.Servers[0].ID: true}}
 	l.applied.Config.HostTLS = numberedHostTLS(1, 2)
 	got := l.hostTLSDuringSearch(desired)
 	if len(plan.ChangedHandshakes(got, numberedHostTLS(3, 2))) > 0 || len(got.Servers) != 2 {

@@ -21,7 +21,7 @@ func (l *Loop) withLateCheckWarnings(result *compose.Result, objects *snapshot.S
 		return result
 	}
 	late := map[snapshot.Key]bool{}
-	for check := range result.Checks.All() {
+	for check := range result.HealthChecks.All() {
 		// An upstream's ID has the form "namespace/service/port".
 		namespace, rest, _ := strings.Cut(string(check.Upstream), "/")
 		name, _, _ := strings.Cut(rest, "/")

@@ -70,8 +70,8 @@ type OnDemandFetcher interface {
 // *compose.Builder implements it.
 type Builder interface {
 	Build(*snapshot.Snapshot, time.Time) *compose.Result
-	// LearnRegexes takes nginx's compile error for each pattern, or "" for a valid one.
-	LearnRegexes(map[string]string)
+	// StoreRegexVerdicts takes nginx's compile error for each pattern, or "" for a valid one.
+	StoreRegexVerdicts(map[string]string)
 	// RejectProfile records that `nginx -t` has rejected a profile. Its routes then return 503.
 	RejectProfile(name, why string)
 	// RefusePorts sets the addresses on which this host cannot listen, each with the reason.
@@ -146,12 +146,12 @@ type Config struct {
 	Window, MaxDelay time.Duration
 	// ObservePeriod is the interval for polling nginx's state; 0 means 1 s.
 	ObservePeriod time.Duration
-	// Applied is called after each successful pass, on the loop's goroutine. It must not block, and may use the Builder. May be nil.
-	Applied func(Pass)
+	// OnApplied is called after each successful pass, on the loop's goroutine. It must not block, and may use the Builder. May be nil.
+	OnApplied func(Pass)
 	// Forward passes each build to the kernel's TCP and UDP forwarding, before nginx gets it. May be nil.
 	Forward func(context.Context, *compose.Result)
-	// Forwarded signals that the state of that forwarding has changed in a way that requires a new build. May be nil.
-	Forwarded <-chan struct{}
+	// ForwardingChanged signals that the state of that forwarding has changed in a way that requires a new build. May be nil.
+	ForwardingChanged <-chan struct{}
 	// Corrections is called instead of a build while the source is incomplete. It returns replacements for outdated objects in the state
 	// log, keyed by their names there. May be nil.
 	Corrections func(context.Context) map[string]*luastate.Object
@@ -225,24 +225,24 @@ type Loop struct {
 	failedReload     reloadBackoff      // delays another attempt after a failed reload
 	// If nginx -t rejects a configuration, a search tests the new profiles to find the faulty ones. It is nil unless one is running.
 	search *profileSearch
-	// passedSearch names the profiles that a search has found valid, and that nginx does not run yet.
-	passedSearch     map[string]bool
-	unreachableCause error                                   // the known cause of nginx not responding, or nil
-	waitingSince     time.Time                               // when the first pass began to wait for DNS or probes
-	fetches          struct{ secrets, configMaps fetchWait } // the waits for objects that are fetched on demand
-	renderCache      nginxconf.Cache
-	debounce         debouncer
-	retry            retrySchedule
-	conflict         daemonConflict // the backoff while a second daemon pushes to the same nginx
-	reloadLimiter    reloadLimiter  // limits how often a namespace may cause a reload
-	ports            portTracker    // which listener ports this host can open
+	// validatedProfiles names the profiles that a search has found valid, and that nginx does not run yet.
+	validatedProfiles     map[string]bool
+	unreachableCause      error                                   // the known cause of nginx not responding, or nil
+	firstPassWaitingSince time.Time                               // when the first pass began to wait for DNS or probes
+	fetches               struct{ secrets, configMaps fetchWait } // the waits for objects that are fetched on demand
+	renderCache           nginxconf.Cache
+	debounce              debouncer
+	retry                 retrySchedule
+	daemonConflict        daemonConflict // the backoff while a second daemon pushes to the same nginx
+	reloadLimiter         reloadLimiter  // limits how often a namespace may cause a reload
+	ports                 portTracker    // which listener ports this host can open
 	// wantedSecrets caches the last request for Secrets, so that a changed endpoint does not repeat it.
 	wantedSecrets wantedSecrets
 	// Routes normally refer to large access checks by name. Workers of release 0.3 do not understand that, so during an upgrade, the
 	// checks are copied into the routes until this time. It is zero otherwise.
 	copyChecksUntil time.Time
-	// certificatesChanged is the last Result.NextCertificateChange for which a pass was requested.
-	certificatesChanged time.Time
+	// handledCertificateChange is the last Result.NextCertificateChange for which a pass was requested.
+	handledCertificateChange time.Time
 }
 
 // New makes a loop; it starts nothing.
@@ -259,7 +259,7 @@ func New(cfg Config) *Loop {
 		reconfigureRequests: make(chan reconfigureRequest),
 		catchUpRequests:     make(chan chan catchUpResult),
 		rejectedProfiles:    make(map[string]bool),
-		passedSearch:        make(map[string]bool),
+		validatedProfiles:   make(map[string]bool),
 		debounce:            debouncer{window: cfg.Window, maxDelay: cfg.MaxDelay},
 	}
 	l.nextStatus.Reloads = make(map[plan.Reason]uint64)
@@ -300,7 +300,7 @@ func (l *Loop) Run(ctx context.Context) error {
 			l.debounce.noteChange(time.Now())
 		case <-l.reachabilityChanged():
 			l.debounce.noteChange(time.Now())
-		case <-l.cfg.Forwarded:
+		case <-l.cfg.ForwardingChanged:
 			l.debounce.noteChange(time.Now())
 		case <-l.streamsChanged():
 			l.debounce.noteChange(time.Now())
@@ -336,9 +336,9 @@ func (l *Loop) checkCertificateValidity(now time.Time) {
 	}
 	at := l.lastBuild.NextCertificateChange // the next such time, or zero if there is none
 	due := !at.IsZero() && !now.Before(at)
-	alreadyRequested := at.Equal(l.certificatesChanged)
+	alreadyRequested := at.Equal(l.handledCertificateChange)
 	if due && !alreadyRequested {
-		l.certificatesChanged = at
+		l.handledCertificateChange = at
 		l.debounce.noteChange(now)
 	}
 }
@@ -379,7 +379,7 @@ func (l *Loop) nextPassTime() time.Time {
 		}
 	}
 	// If another daemon pushes to the same proxy, nothing is due before our back-off ends.
-	if until := l.conflict.until(); next.Before(until) {
+	if until := l.daemonConflict.until(); next.Before(until) {
 		next = until
 	}
 	return next
@@ -426,7 +426,7 @@ func (l *Loop) scheduleRetryOfPass(err error) {
 	l.appliedIsStale = true
 	if errors.Is(err, errOtherDaemon) {
 		// The conflict has been logged, and has a back-off of its own.
-		l.retry.scheduleAfter(time.Now(), time.Until(l.conflict.until()))
+		l.retry.scheduleAfter(time.Now(), time.Until(l.daemonConflict.until()))
 		return
 	}
 	wait := l.retry.noteFailure(time.Now())

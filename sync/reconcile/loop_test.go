@@ -108,7 +108,7 @@ func TestFirstStartThenPushesOnly(t *testing.T) {
 func TestObjectsArePublishedWithTheResult(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
 		var seen []*snapshot.Snapshot
-		env.cfg.Applied = func(Pass) { seen = append(seen, env.loop.Status().Objects) }
+		env.cfg.OnApplied = func(Pass) { seen = append(seen, env.loop.Status().Objects) }
 		env.startAndServe("a")
 		env.updateAndExpect("a b", "push")
 		if len(seen) != 2 {

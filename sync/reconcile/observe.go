@@ -21,7 +21,7 @@ import (
 // A push is an update of the routes in nginx's shared memory. nginx remembers the ID of the daemon that has pushed last, the "pusher".
 // Each push is also written to the state log on disk. l.nextStatus collects the status that the loop will publish next.
 func (l *Loop) observe(ctx context.Context) {
-	l.handOver(ctx)
+	l.completeBinaryUpgrade(ctx)
 	observed, err := l.fetchProxyState(ctx)
 	if ctx.Err() != nil {
 		return
@@ -48,9 +48,9 @@ func (l *Loop) observe(ctx context.Context) {
 	l.debounce.noteChange(time.Now())
 }
 
-// handOver completes a binary upgrade of nginx, so that only one master has workers. Each master keeps the routes in its own shared
+// completeBinaryUpgrade completes a binary upgrade of nginx, so that only one master has workers. Each master keeps the routes in its own shared
 // memory (the shared dict), and an update (a push) would reach only one of them.
-func (l *Loop) handOver(ctx context.Context) {
+func (l *Loop) completeBinaryUpgrade(ctx context.Context) {
 	switched, err := l.cfg.Proxy.HandOver(ctx)
 	if err != nil {
 		l.log.Warn("proxy not handed over", "err", err)
@@ -102,8 +102,8 @@ func (l *Loop) detectConflict(observed luapush.State) bool {
 }
 
 func (l *Loop) backOffFrom(pusher string) {
-	l.conflict.notePush(pusher, time.Now())
-	l.log.Warn("another daemon pushes to this proxy", "pusher", pusher, "retryIn", time.Until(l.conflict.until()))
+	l.daemonConflict.notePush(pusher, time.Now())
+	l.log.Warn("another daemon pushes to this proxy", "pusher", pusher, "retryIn", time.Until(l.daemonConflict.until()))
 }
 
 // fetchProxyState fetches nginx's state, and records the result for Status.
@@ -135,7 +135,7 @@ func (l *Loop) resync(ctx context.Context) error {
 	observed, err := l.fetchProxyState(ctx)
 	if errors.Is(err, luapush.ErrUnreachable) {
 		// Remember only whether the shared memory has turned out to be too small.
-		l.applied = plan.Applied{MemoryRefused: l.applied.MemoryRefused}
+		l.applied = plan.Applied{DictWasFull: l.applied.DictWasFull}
 		l.publish() // report the outage now, because restarting nginx may take a while
 		return ctx.Err()
 	}
@@ -157,11 +157,11 @@ func (l *Loop) resync(ctx context.Context) error {
 	}
 	actual := plan.Applied{
 		Config: config, Revision: observed.Revision, LuaBuild: observed.LuaBuild, Schema: observed.Schema, BootID: observed.Boot,
-		StateBytes: observed.Dict.Capacity, MemoryRefused: l.applied.MemoryRefused,
+		StateBytes: observed.Dict.Capacity, DictWasFull: l.applied.DictWasFull,
 	}
 	// The contents are of no use if the Lua code has another version of the state format.
 	if observed.Schema == luastate.Schema {
-		if err := l.readKeys(ctx, observed, &actual); err != nil {
+		if err := l.readStoredObjects(ctx, observed, &actual); err != nil {
 			return err
 		}
 	}
@@ -172,15 +172,15 @@ func (l *Loop) resync(ctx context.Context) error {
 	return nil
 }
 
-// readKeys fills in the contents of the shared dict: the hash of each named object (Pointers), and the size for each hash (Bodies).
+// readStoredObjects fills in the contents of the shared dict: the hash of each named object (Pointers), and the size for each hash (Bodies).
 // If nginx's checksum matches the state log on disk, it copies them from the log. That avoids a listing, which stalls a worker for
 // tens of milliseconds with 100,000 keys, and locks the dict meanwhile.
-func (l *Loop) readKeys(ctx context.Context, observed luapush.State, actual *plan.Applied) error {
-	pointers, sizes := l.cfg.StateLog.PointersAndSizes()
+func (l *Loop) readStoredObjects(ctx context.Context, observed luapush.State, actual *plan.Applied) error {
+	hashByName, sizeByHash := l.cfg.StateLog.PointersAndSizes()
 	sameRevision := observed.Revision > 0 && observed.Revision == l.cfg.StateLog.Revision()
-	if sameRevision && observed.Checksum != nil && *observed.Checksum == luastate.Checksum(pointers, sizes) {
-		actual.Pointers = pointers
-		actual.Bodies = sizes
+	if sameRevision && observed.Checksum != nil && *observed.Checksum == luastate.Checksum(hashByName, sizeByHash) {
+		actual.Pointers = hashByName
+		actual.Bodies = sizeByHash
 		actual.Known = true
 		return nil
 	}
@@ -194,7 +194,7 @@ func (l *Loop) readKeys(ctx context.Context, observed luapush.State, actual *pla
 	actual.Bodies = make(map[string]int, len(keys.Bodies))
 	actual.Known = true
 	for _, hash := range keys.Bodies {
-		actual.Bodies[hash] = sizes[hash] // nginx lists no sizes. A body that the state log lacks gets the size 0.
+		actual.Bodies[hash] = sizeByHash[hash] // nginx lists no sizes. A body that the state log lacks gets the size 0.
 	}
 	return nil
 }
@@ -221,24 +221,24 @@ func (l *Loop) restoreKeptObjects(desired luastate.State) luastate.State {
 		if !o.Keep {
 			return false
 		}
-		_, exists := l.applied.Pointers[o.Pointer]
+		_, exists := l.applied.Pointers[o.Key]
 		return !exists
 	}
-	if !slices.ContainsFunc(desired.Kept(), isLost) {
+	if !slices.ContainsFunc(desired.Skipped(), isLost) {
 		return desired
 	}
 	loggedHashes, _ := l.cfg.StateLog.PointersAndSizes()
 	objects := desired.Objects()
 	for i, o := range objects {
-		if !isLost(o) || loggedHashes[o.Pointer] == "" {
+		if !isLost(o) || loggedHashes[o.Key] == "" {
 			continue
 		}
-		body, err := l.cfg.StateLog.Body(loggedHashes[o.Pointer])
+		body, err := l.cfg.StateLog.Body(loggedHashes[o.Key])
 		if err != nil {
-			l.log.Warn("last good object not read from the state log", "pointer", o.Pointer, "err", err)
+			l.log.Warn("last good object not read from the state log", "pointer", o.Key, "err", err)
 			continue
 		}
-		objects[i] = &luastate.Object{Pointer: o.Pointer, Hash: loggedHashes[o.Pointer], Body: body}
+		objects[i] = &luastate.Object{Key: o.Key, Hash: loggedHashes[o.Key], Body: body}
 	}
 	return luastate.NewState(objects...)
 }

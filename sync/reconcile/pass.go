@@ -114,13 +114,13 @@ func (l *Loop) pass(ctx context.Context) error {
 func (l *Loop) finishPass(p Pass) {
 	l.nextStatus.Ready = true
 	l.nextStatus.LastPass = time.Now()
-	l.conflict.markResolved()
+	l.daemonConflict.markResolved()
 	if p.Changed {
 		l.log.Info("applied", "revision", p.Revision, "took", p.Took)
 	}
 	l.publish()
-	if l.cfg.Applied != nil {
-		l.cfg.Applied(p)
+	if l.cfg.OnApplied != nil {
+		l.cfg.OnApplied(p)
 	}
 }
 
@@ -150,7 +150,7 @@ func (l *Loop) build(ctx context.Context, snap *snapshot.Snapshot) (*compose.Res
 		return nil, nil
 	}
 	// The build leaves out rules whose regular expressions nginx has not validated yet. Validate them, and build again.
-	if len(result.UnknownRegexes) == 0 {
+	if len(result.UnvalidatedRegexes) == 0 {
 		return result, nil
 	}
 	if err := l.refreshApplied(ctx); err != nil {
@@ -164,11 +164,11 @@ func (l *Loop) build(ctx context.Context, snap *snapshot.Snapshot) (*compose.Res
 	}
 	callCtx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	compileErrors, err := l.cfg.Control.CheckRegexes(callCtx, result.UnknownRegexes)
+	compileErrors, err := l.cfg.Control.CheckRegexes(callCtx, result.UnvalidatedRegexes)
 	if err != nil {
-		return nil, fmt.Errorf("check %d regular expressions: %w", len(result.UnknownRegexes), err)
+		return nil, fmt.Errorf("check %d regular expressions: %w", len(result.UnvalidatedRegexes), err)
 	}
-	l.cfg.Builder.LearnRegexes(compileErrors)
+	l.cfg.Builder.StoreRegexVerdicts(compileErrors)
 	result = l.buildWithUsablePorts(objects)
 	l.requestBackgroundWork(result) // the newly validated rules may add backends
 	if l.mustWaitForProbes() {
@@ -183,10 +183,10 @@ func (l *Loop) requestBackgroundWork(result *compose.Result) {
 		l.cfg.Resolver.Want(result.ExternalNames)
 	}
 	if l.cfg.Checker != nil {
-		l.cfg.Checker.SetChecks(result.Checks)
+		l.cfg.Checker.SetChecks(result.HealthChecks)
 	}
 	if l.cfg.Providers != nil {
-		l.cfg.Providers.Want(result.Providers, result.Model.Upstreams)
+		l.cfg.Providers.Want(result.IdentityProviders, result.Model.Upstreams)
 	}
 }
 
@@ -205,7 +205,7 @@ func (l *Loop) withBackgroundResults(snap *snapshot.Snapshot) *snapshot.Snapshot
 		s.Resolutions = l.cfg.Resolver.Resolutions()
 	}
 	if l.cfg.Checker != nil {
-		s.Verdicts = l.cfg.Checker.Verdicts()
+		s.HealthCheckResults = l.cfg.Checker.Verdicts()
 	}
 	if l.cfg.Providers != nil {
 		s.Providers = l.cfg.Providers.Known()
@@ -235,10 +235,10 @@ func hasUnresolvedNames(s *snapshot.Snapshot, names []string) bool {
 // delayFirstPass returns true until the first pass has waited for maxWait. It schedules a retry for the end of that time.
 func (l *Loop) delayFirstPass(maxWait time.Duration) bool {
 	now := time.Now()
-	if l.waitingSince.IsZero() {
-		l.waitingSince = now
+	if l.firstPassWaitingSince.IsZero() {
+		l.firstPassWaitingSince = now
 	}
-	remaining := maxWait - now.Sub(l.waitingSince)
+	remaining := maxWait - now.Sub(l.firstPassWaitingSince)
 	if remaining <= 0 {
 		return false
 	}
@@ -271,7 +271,7 @@ func (l *Loop) refreshApplied(ctx context.Context) error {
 // apply reloads nginx and pushes changes as the build result requires. changed reports whether it did either.
 // If the reload fails, it still pushes the changes that do not depend on the reload.
 func (l *Loop) apply(ctx context.Context, result *compose.Result) (changed bool, err error) {
-	l.handOver(ctx)
+	l.completeBinaryUpgrade(ctx)
 	if err := l.refreshApplied(ctx); err != nil {
 		return false, err
 	}
@@ -421,7 +421,7 @@ func (l *Loop) push(ctx context.Context, state luastate.State, delta plan.Delta)
 	}
 	delta.Apply(l.applied.Pointers, l.applied.Bodies) // updates the loop's record of the objects in the shared memory
 	l.applied.Revision = committed
-	l.applied.MemoryRefused = false
+	l.applied.DictWasFull = false
 	l.applied.State = state
 	l.stateLogInSync = true
 	l.nextStatus.Pushes++
@@ -461,16 +461,16 @@ func (l *Loop) handlePushError(err error) error {
 	var responseErr *luapush.ResponseError
 	switch {
 	case errors.Is(err, luapush.ErrMemory):
-		if l.applied.MemoryRefused {
+		if l.applied.DictWasFull {
 			return err // enlarging the shared memory did not help
 		}
-		l.applied.MemoryRefused = true // makes the next attempt enlarge the shared memory
+		l.applied.DictWasFull = true // makes the next attempt enlarge the shared memory
 		return errRebuild
 	case errors.Is(err, luapush.ErrBusy) && errors.As(err, &responseErr): // another process holds the push lock
-		if l.conflict.otherDaemon != responseErr.Pusher {
+		if l.daemonConflict.otherDaemon != responseErr.Pusher {
 			l.log.Warn("another daemon pushes to this proxy", "pusher", responseErr.Pusher)
 		}
-		l.conflict.noteLocked(responseErr.Pusher, time.Now())
+		l.daemonConflict.noteLocked(responseErr.Pusher, time.Now())
 		return fmt.Errorf("%w: %w", errOtherDaemon, err)
 	}
 	return err

@@ -41,8 +41,8 @@ type portTracker struct {
 	refused map[netip.AddrPort]string // the reason for each refused port
 	// serviceLastSeenAt records when a systemd service was last seen on a refused port.
 	serviceLastSeenAt map[netip.AddrPort]time.Time
-	// forwarded marks the forwarded TCP ports that were checked and have no conflict.
-	forwarded map[netip.AddrPort]bool
+	// conflictFreeForwarded marks the forwarded TCP ports that were checked and have no conflict.
+	conflictFreeForwarded map[netip.AddrPort]bool
 	// udp lists the UDP ports of the last build. takenUDP has the subset that other programs occupy.
 	udp      []netip.AddrPort
 	takenUDP map[netip.AddrPort]compose.TakenPort
@@ -86,7 +86,7 @@ func (l *Loop) checkPorts(result *compose.Result) *compose.Result {
 			return nil
 		}
 	}
-	hasEarlierGatewayPorts := len(l.storedConfig.Opened)+len(l.ports.refused)+len(l.ports.forwarded) > 0
+	hasEarlierGatewayPorts := len(l.storedConfig.Opened)+len(l.ports.refused)+len(l.ports.conflictFreeForwarded) > 0
 	if result.Model.Gateways == nil && !hasEarlierGatewayPorts {
 		return result
 	}
@@ -94,7 +94,7 @@ func (l *Loop) checkPorts(result *compose.Result) *compose.Result {
 	refused := map[netip.AddrPort]string{}
 	maps.Copy(refused, result.RefusedPorts)
 	refusedBefore := len(refused)
-	l.checkForwarded(result.ForwardedPorts, refused)
+	l.checkForwarded(result.ForwardedTCPPorts, refused)
 	adjusted := *result.Model
 	adjusted.Listeners = keepWildcards(adjusted.Listeners, l.storedConfig.Opened)
 	// storedConfig.Opened lists the Gateway listeners of the last applied nginx.conf. They are open only if nginx still runs that file.
@@ -161,14 +161,14 @@ func (l *Loop) checkForwarded(wanted []netip.AddrPort, refused map[netip.AddrPor
 	conflictFree := make(map[netip.AddrPort]bool, len(wanted))
 	for _, a := range wanted {
 		// Check each port only once. A private instance (Layout.Private) opens no public ports, and needs no check.
-		if refused[a] == "" && !l.ports.forwarded[a] && !l.cfg.Layout.Private {
+		if refused[a] == "" && !l.ports.conflictFreeForwarded[a] && !l.cfg.Layout.Private {
 			if reason := l.checkPort(a, l.cfg.Ports.InUse); reason != "" {
 				refused[a] = reason
 			}
 		}
 		conflictFree[a] = refused[a] == ""
 	}
-	l.ports.forwarded = conflictFree
+	l.ports.conflictFreeForwarded = conflictFree
 }
 
 // checkPort runs a check of the Ports interface and returns its message. If a systemd service has the port, it also records the time.
@@ -253,7 +253,7 @@ func (l *Loop) isReloadThrottled(namespaces []string) bool {
 	}
 	// The delay also depends on how many earlier configurations still have workers with open connections.
 	draining, maxDraining := l.cfg.Proxy.DrainingGenerations()
-	return l.reloadLimiter.Wait(namespaces, draining, maxDraining, time.Now()) > 0
+	return l.reloadLimiter.Delay(namespaces, draining, maxDraining, time.Now()) > 0
 }
 
 // retryPostponedChanges runs periodically. It requests a new build if a refused port has become free, if the UDP conflicts have

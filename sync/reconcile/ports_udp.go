@@ -23,8 +23,8 @@ func (l *Loop) updateUDPConflicts() bool {
 			}
 			taken[wanted] = compose.TakenPort{
 				// The user sees Why as a problem of the Gateway.
-				Why:    fmt.Sprintf("UDP port %s is taken by %s on an edge host", conflict, socket.Holder),
-				InPart: conflict != wanted,
+				Why:             fmt.Sprintf("UDP port %s is taken by %s on an edge host", conflict, socket.Holder),
+				OnSomeAddresses: conflict != wanted,
 			}
 		}
 	}

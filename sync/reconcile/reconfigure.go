@@ -76,7 +76,7 @@ func (l *Loop) setConfig(c Config) {
 // passNow runs a pass immediately, unless the loop is backing off because a second daemon updates the same nginx.
 func (l *Loop) passNow(ctx context.Context) error {
 	now := time.Now()
-	if now.Before(l.conflict.until()) {
+	if now.Before(l.daemonConflict.until()) {
 		l.debounce.noteChange(now) // schedules a pass for the end of the backoff
 		return errOtherDaemon
 	}

@@ -39,7 +39,7 @@ func TestReconfigure(t *testing.T) {
 		passes := 0
 		err := env.loop.Reconfigure(t.Context(), func(c *Config) {
 			c.Window, c.MaxDelay = 50*time.Millisecond, 80*time.Millisecond
-			c.Applied = func(Pass) { passes++ }
+			c.OnApplied = func(Pass) { passes++ }
 		})
 		if err != nil || passes != 1 {
 			t.Errorf("%v after %d passes, want success after one", err, passes)

@@ -153,7 +153,7 @@ func (l *Loop) reload(ctx context.Context, m *model.Model, p plan.Plan) error {
 	err = l.loadConfig(ctx, config, m, p)
 	var confErr *nginxproc.ConfError
 	if !errors.As(err, &confErr) {
-		clear(l.passedSearch) // nginx -t has rejected nothing, so earlier search results are obsolete
+		clear(l.validatedProfiles) // nginx -t has rejected nothing, so earlier search results are obsolete
 		return err
 	}
 	if l.proxyRunsKnownConfig() {
@@ -215,7 +215,7 @@ func (l *Loop) recordSuccessfulReload(config nginxconf.Config, m *model.Model, p
 	}
 	l.log.Info("proxy reloaded", "reasons", p.Reload, "took", l.nextStatus.LastReload.Took)
 	l.applied.Config = config
-	l.applied.MemoryRefused = false // the reload may have enlarged the shared dict
+	l.applied.DictWasFull = false // the reload may have enlarged the shared dict
 	l.storeConfig(config, m, p)
 }
 
@@ -246,7 +246,7 @@ func (l *Loop) awaitNewWorkers(ctx context.Context, config nginxconf.Config) err
 	if err := l.pollProxyState(ctx, newWorkersTimeout, isNewWorker); err != nil {
 		return err
 	}
-	isAcceptingOldWorker := func(w luapush.Worker) bool { return w.Generation != config.Generation && !w.Leaving }
+	isAcceptingOldWorker := func(w luapush.Worker) bool { return w.Generation != config.Generation && !w.ShuttingDown }
 	return l.pollProxyState(ctx, oldWorkersTimeout, func(s luapush.State) bool {
 		return !slices.ContainsFunc(s.Workers, isAcceptingOldWorker)
 	})

@@ -47,7 +47,7 @@ func (l *Loop) postponeReload(desired *model.Model, changes plan.Plan) *model.Mo
 	now := time.Now()
 	// The delay also depends on how many earlier configurations still have workers with open connections.
 	draining, maxDraining := l.cfg.Proxy.DrainingGenerations()
-	wait := l.reloadLimiter.Wait(requesters, draining, maxDraining, now)
+	wait := l.reloadLimiter.Delay(requesters, draining, maxDraining, now)
 	if len(requesters) == 0 || wait == 0 {
 		l.reloadLimiter.requesters = requesters
 		return nil

@@ -211,7 +211,7 @@ func serveSite(tb testing.TB, site *snapshot.Snapshot) (*loopTestEnv, *Loop) {
 	env.cfg.Settings = options.Settings
 	env.cfg.Control = discardingControl{fakeControlClient{env.nginx, "me"}} // "me" identifies this daemon as the sender of pushes.
 	env.cfg.Log = nil
-	env.cfg.Applied = nil // removes the fixture's callback after each pass
+	env.cfg.OnApplied = nil // removes the fixture's callback after each pass
 	env.source.snap = site
 	env.source.complete = true
 	loop := New(env.cfg)

@@ -96,10 +96,10 @@ func (l *Loop) finishSearch(result searchResult) {
 		l.recordRejectedConfig(s.generation, s.reasons, err)
 	}
 	for _, p := range result.validProfiles {
-		l.passedSearch[nginxconf.ProfileName(p)] = true
+		l.validatedProfiles[nginxconf.ProfileName(p)] = true
 	}
 	for _, id := range result.validTLSServers {
-		l.passedSearch[id] = true // this set holds the IDs of TLS servers too
+		l.validatedProfiles[id] = true // this set holds the IDs of TLS servers too
 	}
 	l.debounce.noteChange(time.Now()) // schedules the build
 }
@@ -150,7 +150,7 @@ func (l *Loop) splitSuspects(fullConf nginxconf.Config) (suspects, others []mode
 		// Profiles maps a name to a hash of the profile's text in nginx.conf. If that text has changed, the profile is a suspect again.
 		hash, known := l.applied.Config.Profiles[name]
 		isRunning := known && hash == fullConf.Profiles[name]
-		if isRunning || l.passedSearch[name] {
+		if isRunning || l.validatedProfiles[name] {
 			others = append(others, p)
 		} else {
 			suspects = append(suspects, p)
@@ -239,19 +239,19 @@ func withoutTenantReasons(reasons []plan.Reason) []plan.Reason {
 
 // reloadDuringSearch reloads nginx with only the profiles that are known to be valid: the running profiles, and new profiles that an
 // earlier search has validated. So a steady stream of faulty profiles cannot delay valid profiles forever.
-func (l *Loop) reloadDuringSearch(ctx context.Context, m *model.Model, p plan.Plan, fullConf nginxconf.Config) error {
+func (l *Loop) reloadDuringSearch(ctx context.Context, m *model.Model, reloadPlan plan.Plan, fullConf nginxconf.Config) error {
 	// As in newProfileTester, the model below has no hosts, and the layout's Keep fields choose what nginx.conf contains.
 	// Keep everything that the running nginx.conf has, and add the optional features that the new one needs.
 	running := l.applied.Config
 	layout := l.layout(slices.Clone(running.ProfileList))
 	layout.KeepIdentities = slices.Concat(running.Identities, fullConf.Identities)
 	layout.KeepFastCGI = slices.Concat(running.FastCGI, fullConf.FastCGI)
-	layout.KeepLogPhase = running.LogPhase || m.LogPhase()
+	layout.KeepLogPhase = running.LogPhase || m.NeedsLogPhase()
 	layout.KeepLimited = running.Limited || fullConf.Limited // the locations for concurrency limits
 	layout.KeepPassthrough = running.Passthrough || fullConf.Passthrough
 	// Add the new profiles that have been validated.
 	for _, profile := range fullConf.ProfileList {
-		if l.passedSearch[nginxconf.ProfileName(profile)] && l.isProfileMissing(m, profile) {
+		if l.validatedProfiles[nginxconf.ProfileName(profile)] && l.isProfileMissing(m, profile) {
 			layout.KeepProfiles = append(layout.KeepProfiles, profile)
 		}
 	}
@@ -260,13 +260,13 @@ func (l *Loop) reloadDuringSearch(ctx context.Context, m *model.Model, p plan.Pl
 	addsProfiles := len(layout.KeepProfiles) != len(running.ProfileList)
 	// If this reload would bring neither new profiles nor new TLS settings, remove those from its reasons. Others may remain.
 	if !addsProfiles && len(plan.ChangedHandshakes(running.HostTLS, hostTLS)) == 0 {
-		p.Reload = withoutTenantReasons(p.Reload)
+		reloadPlan.Reload = withoutTenantReasons(reloadPlan.Reload)
 	}
-	if len(p.Reload) == 0 {
+	if len(reloadPlan.Reload) == 0 {
 		return errSearching
 	}
 	withoutHosts := &model.Model{Settings: m.Settings, Listeners: m.Listeners, Gateways: m.Gateways, HostTLS: hostTLS}
-	config, err := renderFor(withoutHosts, p.StateBytes, layout)
+	config, err := renderFor(withoutHosts, reloadPlan.StateBytes, layout)
 	if err != nil {
 		return err
 	}
@@ -274,7 +274,7 @@ func (l *Loop) reloadDuringSearch(ctx context.Context, m *model.Model, p plan.Pl
 	if err := l.failedReload.recentError(config.Generation); err != nil {
 		return err
 	}
-	err = l.loadConfig(ctx, config, m, p)
+	err = l.loadConfig(ctx, config, m, reloadPlan)
 	var confErr *nginxproc.ConfError
 	if errors.As(err, &confErr) {
 		l.recordRejectedConfig(l.search.generation, l.search.reasons, err)
@@ -332,15 +332,15 @@ func (l *Loop) freezeWaitingHosts(m *model.Model, desired luastate.State) luasta
 	maps.DeleteFunc(removedDeps, func(key, _ string) bool { return luastate.HasReferences(key) })
 	objects := desired.Objects()
 	for i, o := range objects {
-		delete(removedDeps, o.Pointer)
-		if frozen[o.Pointer] {
-			objects[i] = &luastate.Object{Pointer: o.Pointer, Keep: true} // Keep makes nginx leave the object unchanged.
+		delete(removedDeps, o.Key)
+		if frozen[o.Key] {
+			objects[i] = &luastate.Object{Key: o.Key, Keep: true} // Keep makes nginx leave the object unchanged.
 		}
 	}
 	for key := range removedDeps {
-		objects = append(objects, &luastate.Object{Pointer: key, Keep: true})
+		objects = append(objects, &luastate.Object{Key: key, Keep: true})
 	}
-	slices.SortFunc(objects, func(a, b *luastate.Object) int { return strings.Compare(a.Pointer, b.Pointer) })
+	slices.SortFunc(objects, func(a, b *luastate.Object) int { return strings.Compare(a.Key, b.Key) })
 	return luastate.NewState(objects...)
 }
 

@@ -62,7 +62,7 @@ type faultyServer struct{ id, reason string }
 // isServerAccepted reports whether nginx already runs a TLS server, or has accepted it in a search.
 func (l *Loop) isServerAccepted(s *model.TLSServer) bool {
 	// The map has the profile names and the server IDs that have passed a search.
-	return l.passedSearch[s.ID] ||
+	return l.validatedProfiles[s.ID] ||
 		slices.ContainsFunc(l.applied.Config.HostTLS.Servers, func(running *model.TLSServer) bool { return running.ID == s.ID })
 }
 

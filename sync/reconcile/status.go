@@ -80,7 +80,7 @@ func (l *Loop) publish() {
 	s.Pushed = l.applied.State
 	s.Desired = max(l.revision, l.applied.Revision)
 	s.LogErr = l.cfg.StateLog.Condition()
-	s.OtherDaemon = l.conflict.otherDaemon
+	s.OtherDaemon = l.daemonConflict.otherDaemon
 	s.LastKnownGood = !s.Synced && s.ProxyErr == nil && s.Proxy.Revision > 0
 	s.Result = l.lastBuild
 	s.Opened = l.storedConfig.Opened

@@ -33,7 +33,7 @@ func (l *Loop) correctStoredState(ctx context.Context) error {
 	for _, pointer := range slices.Sorted(maps.Keys(l.applied.Pointers)) {
 		object, isCorrected := corrections[pointer]
 		if !isCorrected {
-			object = &luastate.Object{Pointer: pointer, Keep: true}
+			object = &luastate.Object{Key: pointer, Keep: true}
 		}
 		objects = append(objects, object)
 	}

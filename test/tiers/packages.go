@@ -59,9 +59,9 @@ func (t testPackages) below(folder string, exceptions ...string) []string {
 	return t.without(exceptions, func(name string) bool { return !strings.HasPrefix(name, folder+"/") })
 }
 
-// unitTestPackages returns the test packages outside test/. It omits the packages in kernelUnits, which need root privileges.
+// unitTestPackages returns the test packages outside test/. It omits the packages in kernelUnitTests, which need root privileges.
 func (t testPackages) unitTestPackages() []string {
-	return t.without([]string{kernelUnits}, func(name string) bool { return strings.HasPrefix(name, "test/") })
+	return t.without([]string{kernelUnitTests}, func(name string) bool { return strings.HasPrefix(name, "test/") })
 }
 
 // without returns all test packages except those that are in one of the space-separated lists, or for which unwanted returns true.

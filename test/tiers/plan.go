@@ -30,8 +30,8 @@ type stage struct {
 // which run in `make test` unless they are listed here. A single test can also move to `make test-integration`, by a name that ends in
 // "_Integration". The pattern integrationTests matches those names.
 const (
-	// kernelUnits lists the unit test packages that need root to change the kernel's network state. They run in `make test-system`.
-	kernelUnits = `vip/drain vip/conntracksync vip/nat vip/addr vip/arp vip/ndp vip/heartbeat vip/firewall
+	// kernelUnitTests lists the unit test packages that need root to change the kernel's network state. They run in `make test-system`.
+	kernelUnitTests = `vip/drain vip/conntracksync vip/nat vip/addr vip/arp vip/ndp vip/heartbeat vip/firewall
 		sync/backend/hostnet sync/backend/nodeprobe sync/backend/noderoutes test/kit/netns test/kit/viplab`
 	// kitWithServers lists the test helper packages that start an API server or a CA. They run in `make test-integration`.
 	kitWithServers = "test/kit/apiserver test/kit/pebble"
@@ -79,7 +79,7 @@ func checkTier(name string, packages testPackages, unitTests []job) tier {
 }
 
 func basicTier(packages testPackages) tier {
-	helperPackages := append(packages.below("test/kit", kernelUnits, kitWithServers), "test/tiers")
+	helperPackages := append(packages.below("test/kit", kernelUnitTests, kitWithServers), "test/tiers")
 	allPackages := slices.Concat(packages.below("test/e2e"), helperPackages, packages.unitTestPackages())
 	jobs := withoutIntegrationTests(testJobs(allPackages...))
 	return tier{name: "test", stages: []stage{
@@ -143,7 +143,7 @@ func systemTier(packages testPackages) tier {
 	suites := moveToFront(longSuites, testJobs(withoutOwnStage...))
 	// test-kernel runs qemu, which keeps one core busy while the other suites mostly wait. qemu's clock counts instructions, so the load
 	// of other jobs cannot make its tests time out.
-	severalHosts := slices.Concat(makeJobs("test-kernel QUICK=1"), suites, raceJobs(kernelUnits))
+	severalHosts := slices.Concat(makeJobs("test-kernel QUICK=1"), suites, raceJobs(kernelUnitTests))
 	return tier{name: "test-system", stages: []stage{
 		{name: "build", parallel: 1, essential: true, jobs: makeJobs("build testcluster testflannel testprovider")},
 		// These tests boot hosts with systemd, and must run alone. The scheduler shares the CPU by cgroup, so each unit of such a host

@@ -80,10 +80,10 @@ type Set struct {
 	changes   chan struct{}   // has capacity 1, so several changes coalesce into one signal
 	closed    atomic.Bool     // set when the event socket is closed
 
-	mu          sync.Mutex              // guards the fields below
-	owned       ledger                  // the contents of the state file
-	lastRefresh map[entry]refreshRecord // the lifetime that was last sent to the kernel for each address
-	links       map[string]Link         // the last known state of each watched interface; Index is 0 if it is missing
+	mu          sync.Mutex                   // guards the fields below
+	owned       ownedAddresses               // the contents of the state file
+	lastRefresh map[stateEntry]refreshRecord // the lifetime that was last sent to the kernel for each address
+	links       map[string]Link              // the last known state of each watched interface; Index is 0 if it is missing
 }
 
 // New reads the state file, and opens the netlink sockets in the network namespace of the calling thread. A damaged state file is logged
@@ -113,7 +113,7 @@ func New(c Config) (*Set, error) {
 	}
 	return &Set{
 		statePath: c.StateFile, log: c.Log, yield: c.Yield, kernel: kernel, batch: batch, events: events,
-		changes: make(chan struct{}, 1), owned: owned, lastRefresh: map[entry]refreshRecord{}, links: map[string]Link{},
+		changes: make(chan struct{}, 1), owned: owned, lastRefresh: map[stateEntry]refreshRecord{}, links: map[string]Link{},
 	}, nil
 }
 
@@ -169,7 +169,7 @@ func (s *Set) Apply(desired []Address) error {
 	// Add the new addresses before removing the old ones.
 	var changed changeLog
 	errs = append(errs, s.addOrRefresh(wanted, existing, &changed))
-	s.waitUntilReachable(changed.addedAddresses)
+	s.waitForLocalRoutes(changed.addedAddresses)
 	s.yield()
 	errs = append(errs, s.removeUnwanted(wanted, existing, &changed))
 	errs = append(errs, s.addSubnetRoutes(wanted, foreign))
@@ -198,16 +198,16 @@ const (
 	routePoll    = 300 * time.Microsecond
 )
 
-// waitUntilReachable waits until the kernel accepts packets for newly added addresses. The kernel adds the local route of an IPv6
+// waitForLocalRoutes waits until the kernel accepts packets for newly added addresses. The kernel adds the local route of an IPv6
 // address asynchronously. If the caller announced the address before that, the first packets would be lost.
-func (s *Set) waitUntilReachable(newAddresses []resolvedAddress) {
+func (s *Set) waitForLocalRoutes(newAddresses []resolvedAddress) {
 	var pending []resolvedAddress
 	for _, target := range newAddresses {
 		if target.IP.Is6() {
 			pending = append(pending, target)
 		}
 	}
-	pending = s.unreachable(pending)
+	pending = s.withoutLocalRoute(pending)
 	if len(pending) == 0 {
 		return
 	}
@@ -218,7 +218,7 @@ func (s *Set) waitUntilReachable(newAddresses []resolvedAddress) {
 	for len(pending) > 0 {
 		select {
 		case <-ticker.C:
-			pending = s.unreachable(pending)
+			pending = s.withoutLocalRoute(pending)
 		case <-timer.C:
 			s.log.Debug("the kernel takes no packets to a new address yet", "address", pending[0].IP, "iface", pending[0].Interface)
 			return // the interface may be down
@@ -226,8 +226,8 @@ func (s *Set) waitUntilReachable(newAddresses []resolvedAddress) {
 	}
 }
 
-// unreachable returns the addresses for which the kernel has no local route yet.
-func (s *Set) unreachable(addresses []resolvedAddress) []resolvedAddress {
+// withoutLocalRoute returns the addresses for which the kernel has no local route yet.
+func (s *Set) withoutLocalRoute(addresses []resolvedAddress) []resolvedAddress {
 	queries := make([]*nl.NetlinkRequest, len(addresses))
 	for i, target := range addresses {
 		queries[i] = routeQuery(target.IP, target.linkIndex)
@@ -248,7 +248,7 @@ func (s *Set) Add(addresses []Address) error {
 	defer s.mu.Unlock()
 	// Without a listing, a foreign address cannot be recognized in advance. So Add records every address as owned, and adds it with
 	// NLM_F_EXCL, which fails if the address exists. If such an address turns out to be foreign, Add takes it out of the state file again.
-	var noListing inventory
+	var noListing kernelListing
 	ownedBefore := s.owned
 	wanted, errs := s.resolveAll(addresses, noListing)
 	wanted, err := s.recordOwnership(wanted)
@@ -266,26 +266,26 @@ func (s *Set) Add(addresses []Address) error {
 		}
 		errs = append(errs, err)
 	}
-	s.waitUntilReachable(changed.addedAddresses)
+	s.waitForLocalRoutes(changed.addedAddresses)
 	changed.logTo(s.log)
 	return errors.Join(errs...)
 }
 
 // handleAddResult handles err, the kernel's response to adding target. If the address already exists, it is refreshed if it is in
 // ownedBefore, and reported as foreign otherwise. Only this case may need a listing of the kernel's addresses.
-func (s *Set) handleAddResult(target resolvedAddress, err error, ownedBefore ledger, changed *changeLog) error {
+func (s *Set) handleAddResult(target resolvedAddress, err error, ownedBefore ownedAddresses, changed *changeLog) error {
 	if err == nil {
 		s.recordRefresh(target)
 		changed.add(target)
 		return nil
 	}
 	if !errors.Is(err, unix.EEXIST) {
-		return addError(target, err)
+		return wrapAddError(target, err)
 	}
 	// For IPv4, EEXIST means that exactly this address exists, so an owned one only needs a refresh. For IPv6, the existing address may
 	// have another prefix length, which only the listing below shows.
 	if ownedBefore.has(target.entry()) && target.IP.Is4() {
-		var noListing inventory
+		var noListing kernelListing
 		var notLogged changeLog // A refresh is no change.
 		return s.replace([]resolvedAddress{target}, noListing, &notLogged)
 	}
@@ -300,7 +300,7 @@ func (s *Set) handleAddResult(target resolvedAddress, err error, ownedBefore led
 }
 
 // releaseOwnership removes an address from the state file after it has turned out to be foreign.
-func (s *Set) releaseOwnership(e entry) error {
+func (s *Set) releaseOwnership(e stateEntry) error {
 	remaining := s.owned.clone()
 	remaining.remove(e)
 	if err := saveState(s.statePath, remaining); err != nil {
@@ -387,8 +387,8 @@ type resolvedAddress struct {
 	linkIndex int
 }
 
-func (a resolvedAddress) entry() entry {
-	return entry{Interface: a.Interface, Index: a.linkIndex, IP: a.IP, Bits: a.Bits}
+func (a resolvedAddress) entry() stateEntry {
+	return stateEntry{Interface: a.Interface, Index: a.linkIndex, IP: a.IP, Bits: a.Bits}
 }
 
 // addressKey identifies an IP on an interface. It has no prefix length, because the kernel allows an IPv6 address only once per interface.
@@ -398,7 +398,7 @@ type addressKey struct {
 }
 
 // resolveAll validates the desired addresses and looks up their interfaces. Invalid, foreign and duplicate addresses yield errors.
-func (s *Set) resolveAll(desired []Address, existing inventory) ([]resolvedAddress, []error) {
+func (s *Set) resolveAll(desired []Address, existing kernelListing) ([]resolvedAddress, []error) {
 	var wanted []resolvedAddress
 	var errs []error
 	links := map[string]Link{}
@@ -487,7 +487,7 @@ func (s *Set) recordOwnership(wanted []resolvedAddress) ([]resolvedAddress, erro
 }
 
 // addOrRefresh sends each wanted address to the kernel, unless it is up to date.
-func (s *Set) addOrRefresh(wanted []resolvedAddress, existing inventory, changed *changeLog) error {
+func (s *Set) addOrRefresh(wanted []resolvedAddress, existing kernelListing, changed *changeLog) error {
 	var due []resolvedAddress
 	var errs []error
 	for _, target := range wanted {
@@ -505,7 +505,7 @@ func (s *Set) addOrRefresh(wanted []resolvedAddress, existing inventory, changed
 }
 
 // isUpToDate reports whether the kernel has the address, and its lifetime needs no refresh yet.
-func (s *Set) isUpToDate(target resolvedAddress, existing inventory) bool {
+func (s *Set) isUpToDate(target resolvedAddress, existing kernelListing) bool {
 	actual, ok := existing.find(target)
 	if !ok {
 		return false
@@ -523,7 +523,7 @@ func (s *Set) isUpToDate(target resolvedAddress, existing inventory) bool {
 }
 
 // replace does the equivalent of "ip addr replace" for each address.
-func (s *Set) replace(due []resolvedAddress, existing inventory, changed *changeLog) error {
+func (s *Set) replace(due []resolvedAddress, existing kernelListing, changed *changeLog) error {
 	var errs []error
 	for part := range slices.Chunk(due, batchSize) {
 		requests := make([]*nl.NetlinkRequest, len(part))
@@ -532,7 +532,7 @@ func (s *Set) replace(due []resolvedAddress, existing inventory, changed *change
 		}
 		for i, reply := range s.batch.sendAll(requests, s.yield) {
 			if reply.err != nil {
-				errs = append(errs, addError(part[i], reply.err))
+				errs = append(errs, wrapAddError(part[i], reply.err))
 				continue
 			}
 			s.recordRefresh(part[i])
@@ -548,8 +548,8 @@ func (s *Set) recordRefresh(target resolvedAddress) {
 	s.lastRefresh[target.entry()] = refreshRecord{target.Lifetime, time.Now()}
 }
 
-// addError wraps the kernel's error from adding an address. It returns nil if err is nil.
-func addError(target resolvedAddress, err error) error {
+// wrapAddError wraps the kernel's error from adding an address. It returns nil if err is nil.
+func wrapAddError(target resolvedAddress, err error) error {
 	switch {
 	case err == nil:
 		return nil
@@ -562,30 +562,30 @@ func addError(target resolvedAddress, err error) error {
 
 // removeOtherPrefix removes the IPv6 address of target if the interface has it with another prefix length. The kernel allows an IPv6
 // address only once per interface, whatever its prefix length.
-func (s *Set) removeOtherPrefix(target resolvedAddress, existing inventory, changed *changeLog) error {
+func (s *Set) removeOtherPrefix(target resolvedAddress, existing kernelListing, changed *changeLog) error {
 	if target.IP.Is4() {
 		return nil
 	}
 	var errs []error
 	for _, actual := range existing.byIP[target.IP] {
 		if actual.linkIndex == target.linkIndex && actual.bits != target.Bits {
-			errs = append(errs, s.remove([]kernelAddress{actual}, changed)...)
+			errs = append(errs, s.removeAndLog([]kernelAddress{actual}, changed)...)
 		}
 	}
 	return errors.Join(errs...)
 }
 
 // removeUnwanted removes the owned addresses that are not in wanted, first from the kernel and then from the state file.
-func (s *Set) removeUnwanted(wanted []resolvedAddress, existing inventory, changed *changeLog) error {
-	wantedEntries := map[entry]bool{}
+func (s *Set) removeUnwanted(wanted []resolvedAddress, existing kernelListing, changed *changeLog) error {
+	wantedEntries := map[stateEntry]bool{}
 	for _, target := range wanted {
 		wantedEntries[target.entry()] = true
 	}
 	if !s.owned.hasEntriesOutside(wantedEntries) {
 		return nil
 	}
-	var stale []entry
-	remaining := ledger{}
+	var stale []stateEntry
+	remaining := ownedAddresses{}
 	for _, e := range s.owned.list() {
 		if wantedEntries[e] {
 			remaining.add(e)
@@ -609,7 +609,7 @@ func (s *Set) removeUnwanted(wanted []resolvedAddress, existing inventory, chang
 }
 
 // removeEntries removes the addresses of the stale entries from the kernel. It returns one error per entry, which is nil on success.
-func (s *Set) removeEntries(stale []entry, wantedEntries map[entry]bool, existing inventory, changed *changeLog) []error {
+func (s *Set) removeEntries(stale []stateEntry, wantedEntries map[stateEntry]bool, existing kernelListing, changed *changeLog) []error {
 	// The addresses are removed in two groups: those that the kernel has listed, and those that may exist although it has not.
 	// Only the first group is logged.
 	var listed, unlisted []kernelAddress
@@ -634,13 +634,13 @@ func (s *Set) removeEntries(stale []entry, wantedEntries map[entry]bool, existin
 			errs[entryIndex] = errors.Join(errs[entryIndex], results[k])
 		}
 	}
-	addErrors(listedEntries, s.remove(listed, changed))
-	addErrors(unlistedEntries, removeAll(s.batch, unlisted, s.yield))
+	addErrors(listedEntries, s.removeAndLog(listed, changed))
+	addErrors(unlistedEntries, removeFromKernel(s.batch, unlisted, s.yield))
 	return errs
 }
 
 // isWantedUnderOtherLinkName reports whether the same kernel address is kept under another name of its interface.
-func isWantedUnderOtherLinkName(wantedEntries map[entry]bool, e entry) bool {
+func isWantedUnderOtherLinkName(wantedEntries map[stateEntry]bool, e stateEntry) bool {
 	for k := range wantedEntries {
 		if k.Index == e.Index && k.IP == e.IP && k.Bits == e.Bits {
 			return true
@@ -649,9 +649,9 @@ func isWantedUnderOtherLinkName(wantedEntries map[entry]bool, e entry) bool {
 	return false
 }
 
-// remove calls removeAll, and records the removed addresses in changed.
-func (s *Set) remove(addresses []kernelAddress, changed *changeLog) []error {
-	errs := removeAll(s.batch, addresses, s.yield)
+// removeAndLog calls removeFromKernel, and records the removed addresses in changed.
+func (s *Set) removeAndLog(addresses []kernelAddress, changed *changeLog) []error {
+	errs := removeFromKernel(s.batch, addresses, s.yield)
 	for i, err := range errs {
 		if err == nil {
 			changed.removed = append(changed.removed, addresses[i].String())
@@ -694,15 +694,15 @@ func Cleanup(stateFile string) error {
 	}
 	defer batch.close()
 	noYield := func() {}
-	errs := removeAll(batch, toRemove, noYield)
+	errs := removeFromKernel(batch, toRemove, noYield)
 	if err := errors.Join(errs...); err != nil {
 		return err
 	}
 	return statefile.Remove(stateFile)
 }
 
-// removeAll removes addresses from the kernel. It returns one error per address, which is nil if the address is gone.
-func removeAll(b *batchSocket, addresses []kernelAddress, yield func()) []error {
+// removeFromKernel removes addresses from the kernel. It returns one error per address, which is nil if the address is gone.
+func removeFromKernel(b *batchSocket, addresses []kernelAddress, yield func()) []error {
 	requests := make([]*nl.NetlinkRequest, len(addresses))
 	for i, actual := range addresses {
 		requests[i] = addressRequest(unix.RTM_DELADDR, 0, &netlink.Addr{IPNet: actual.ipNet(), LinkIndex: actual.linkIndex})

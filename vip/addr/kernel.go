@@ -21,8 +21,8 @@ type kernelAddress struct {
 }
 
 // entry converts the address to an entry of the state file, which lists the addresses that this package has added.
-func (a kernelAddress) entry() entry {
-	return entry{Interface: a.iface, Index: a.linkIndex, IP: a.ip, Bits: a.bits}
+func (a kernelAddress) entry() stateEntry {
+	return stateEntry{Interface: a.iface, Index: a.linkIndex, IP: a.ip, Bits: a.bits}
 }
 
 func (a kernelAddress) ipNet() *net.IPNet {
@@ -34,15 +34,15 @@ func (a kernelAddress) String() string {
 	return netip.PrefixFrom(a.ip, a.bits).String() + " on " + a.iface
 }
 
-// inventory is a snapshot of the addresses on all interfaces.
-type inventory struct {
+// kernelListing is a snapshot of the addresses on all interfaces.
+type kernelListing struct {
 	list    []kernelAddress
 	byIP    map[netip.Addr][]kernelAddress
 	partial bool // concurrent changes interrupted the listing, so addresses may be missing
 }
 
 // find returns the address that has the same IP, interface and prefix length as target.
-func (i inventory) find(target resolvedAddress) (kernelAddress, bool) {
+func (i kernelListing) find(target resolvedAddress) (kernelAddress, bool) {
 	for _, address := range i.byIP[target.IP] {
 		if address.linkIndex == target.linkIndex && address.bits == target.Bits {
 			return address, true
@@ -56,7 +56,7 @@ func (i inventory) find(target resolvedAddress) (kernelAddress, bool) {
 const maxDumpAttempts = 10
 
 // listAddresses reads all addresses from the kernel. If every attempt is interrupted, it returns the last result, marked as partial.
-func listAddresses(kernel *netlink.Handle) (inventory, error) {
+func listAddresses(kernel *netlink.Handle) (kernelListing, error) {
 	var list []netlink.Addr
 	var links []netlink.Link
 	var err error = netlink.ErrDumpInterrupted // makes the loop run at least once
@@ -71,7 +71,7 @@ func listAddresses(kernel *netlink.Handle) (inventory, error) {
 	}
 	partial := errors.Is(err, netlink.ErrDumpInterrupted)
 	if err != nil && !partial {
-		return inventory{}, fmt.Errorf("list the kernel's addresses: %w", err)
+		return kernelListing{}, fmt.Errorf("list the kernel's addresses: %w", err)
 	}
 	interfaceNames := map[int]string{}
 	for _, l := range links {
@@ -82,8 +82,8 @@ func listAddresses(kernel *netlink.Handle) (inventory, error) {
 	return found, nil
 }
 
-func newInventory(list []netlink.Addr, interfaceNames map[int]string) inventory {
-	result := inventory{byIP: map[netip.Addr][]kernelAddress{}}
+func newInventory(list []netlink.Addr, interfaceNames map[int]string) kernelListing {
+	result := kernelListing{byIP: map[netip.Addr][]kernelAddress{}}
 	for _, a := range list {
 		ip, ok := netip.AddrFromSlice(a.IP)
 		name, linkExists := interfaceNames[a.LinkIndex]

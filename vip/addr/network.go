@@ -26,7 +26,7 @@ const loopback = "lo"
 // foreignAddresses lists, by interface index, the addresses that are not VIPs of this Set, such as the host's own address.
 type foreignAddresses map[int][]netip.Prefix
 
-func (s *Set) findForeign(existing inventory) foreignAddresses {
+func (s *Set) findForeign(existing kernelListing) foreignAddresses {
 	foreign := foreignAddresses{}
 	for _, address := range existing.list {
 		if !s.owned.owns(address) {

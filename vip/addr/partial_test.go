@@ -29,7 +29,7 @@ func TestUnwantedAddressIsRemovedDespitePartialListing(t *testing.T) {
 	if err := set.Apply([]Address{kept, {IP: removedIP, Interface: "eth0"}}); err != nil {
 		t.Fatal(err)
 	}
-	partialListing := inventory{partial: true}
+	partialListing := kernelListing{partial: true}
 	wanted, errs := set.resolveAll([]Address{kept}, partialListing)
 	var changed changeLog
 	errs = append(errs, set.addOrRefresh(wanted, partialListing, &changed), set.removeUnwanted(wanted, partialListing, &changed))
@@ -41,7 +41,7 @@ func TestUnwantedAddressIsRemovedDespitePartialListing(t *testing.T) {
 	}
 	// After an interface is renamed, the state file lists the address under the old name too. Dropping that stale entry must not remove
 	// the address from the kernel.
-	set.owned.add(entry{Interface: "old0", Index: wanted[0].linkIndex, IP: keptIP, Bits: 32})
+	set.owned.add(stateEntry{Interface: "old0", Index: wanted[0].linkIndex, IP: keptIP, Bits: 32})
 	if err := set.removeUnwanted(wanted, partialListing, &changed); err != nil {
 		t.Fatal(err)
 	}

@@ -19,8 +19,8 @@ const schemaVersion = 1
 // stateFileMode is world-readable, because the file contains no secrets.
 const stateFileMode = 0o644
 
-// entry is one address in the state file.
-type entry struct {
+// stateEntry is one address in the state file.
+type stateEntry struct {
 	Interface string     `json:"interface"`
 	Index     int        `json:"index"` // the index of the interface
 	IP        netip.Addr `json:"ip"`
@@ -29,41 +29,41 @@ type entry struct {
 
 // matches reports whether the entry describes the kernel's address. Either the index or the name of the interface must match, because
 // a renamed interface keeps its index, and a recreated interface keeps its name.
-func (e entry) matches(actual kernelAddress) bool {
+func (e stateEntry) matches(actual kernelAddress) bool {
 	sameInterface := e.Index == actual.linkIndex || e.Interface == actual.iface
 	return sameInterface && e.IP == actual.ip && e.Bits == actual.bits
 }
 
 // toKernelAddress returns the address with the interface name and index that it had when it was added.
-func (e entry) toKernelAddress() kernelAddress {
+func (e stateEntry) toKernelAddress() kernelAddress {
 	return kernelAddress{linkIndex: e.Index, iface: e.Interface, ip: e.IP, bits: e.Bits}
 }
 
-func (e entry) valid() bool {
+func (e stateEntry) valid() bool {
 	validInterface := e.Interface != "" && e.Index > 0
 	validPrefix := e.IP.IsValid() && e.Bits > 0 && e.Bits <= e.IP.BitLen()
 	return validInterface && validPrefix
 }
 
-// ledger holds the entries of the state file in memory, indexed by IP.
-type ledger map[netip.Addr][]entry
+// ownedAddresses holds the entries of the state file in memory, indexed by IP.
+type ownedAddresses map[netip.Addr][]stateEntry
 
-func (l ledger) add(e entry) {
+func (l ownedAddresses) add(e stateEntry) {
 	if !l.has(e) {
 		l[e.IP] = append(l[e.IP], e)
 	}
 }
 
-func (l ledger) has(e entry) bool { return slices.Contains(l[e.IP], e) }
+func (l ownedAddresses) has(e stateEntry) bool { return slices.Contains(l[e.IP], e) }
 
 // owns reports whether this package has added the kernel's address.
-func (l ledger) owns(actual kernelAddress) bool {
-	return slices.ContainsFunc(l[actual.ip], func(e entry) bool { return e.matches(actual) })
+func (l ownedAddresses) owns(actual kernelAddress) bool {
+	return slices.ContainsFunc(l[actual.ip], func(e stateEntry) bool { return e.matches(actual) })
 }
 
 // checkNotForeign returns an error that wraps ErrForeign if another program has already added the IP of target to its interface.
 // target is an address that is about to be added, and existing holds the addresses that the kernel has now.
-func (l ledger) checkNotForeign(target resolvedAddress, existing inventory) error {
+func (l ownedAddresses) checkNotForeign(target resolvedAddress, existing kernelListing) error {
 	for _, actual := range existing.byIP[target.IP] {
 		if actual.linkIndex == target.linkIndex && !l.owns(actual) {
 			return fmt.Errorf("%s/%d on %s: %w: remove it (ip addr del %s/%d dev %s) or take it out of what configures it",
@@ -73,25 +73,25 @@ func (l ledger) checkNotForeign(target resolvedAddress, existing inventory) erro
 	return nil
 }
 
-func (l ledger) remove(e entry) {
-	l[e.IP] = slices.DeleteFunc(l[e.IP], func(other entry) bool { return other == e })
+func (l ownedAddresses) remove(e stateEntry) {
+	l[e.IP] = slices.DeleteFunc(l[e.IP], func(other stateEntry) bool { return other == e })
 	if len(l[e.IP]) == 0 {
 		delete(l, e.IP)
 	}
 }
 
 // hasEntriesOutside reports whether the ledger has entries that are not in keep.
-func (l ledger) hasEntriesOutside(keep map[entry]bool) bool {
+func (l ownedAddresses) hasEntriesOutside(keep map[stateEntry]bool) bool {
 	for _, entries := range l {
-		if slices.ContainsFunc(entries, func(e entry) bool { return !keep[e] }) {
+		if slices.ContainsFunc(entries, func(e stateEntry) bool { return !keep[e] }) {
 			return true
 		}
 	}
 	return false
 }
 
-func (l ledger) clone() ledger {
-	other := make(ledger, len(l))
+func (l ownedAddresses) clone() ownedAddresses {
+	other := make(ownedAddresses, len(l))
 	for ip, entries := range l {
 		other[ip] = slices.Clone(entries)
 	}
@@ -99,8 +99,8 @@ func (l ledger) clone() ledger {
 }
 
 // list returns the entries sorted by IP, so that equal ledgers produce equal files.
-func (l ledger) list() []entry {
-	all := []entry{}
+func (l ownedAddresses) list() []stateEntry {
+	all := []stateEntry{}
 	for _, ip := range slices.SortedFunc(maps.Keys(l), netip.Addr.Compare) {
 		all = append(all, l[ip]...)
 	}
@@ -108,23 +108,23 @@ func (l ledger) list() []entry {
 }
 
 type stateFile struct {
-	Schema    int     `json:"schema"`
-	Addresses []entry `json:"addresses"`
+	Schema    int          `json:"schema"`
+	Addresses []stateEntry `json:"addresses"`
 }
 
 // errInvalidState means that the state file is damaged or has an unknown format.
 var errInvalidState = errors.New("not a state file of VIP addresses")
 
 // loadState reads the state file. A missing file yields an empty ledger.
-func loadState(path string) (ledger, error) {
+func loadState(path string) (ownedAddresses, error) {
 	owned, err := statefile.Read(path, parseState)
 	if owned == nil {
-		owned = ledger{}
+		owned = ownedAddresses{}
 	}
 	return owned, err
 }
 
-func parseState(text []byte) (ledger, error) {
+func parseState(text []byte) (ownedAddresses, error) {
 	var f stateFile
 	if err := json.Unmarshal(text, &f); err != nil {
 		return nil, fmt.Errorf("%w: %w", errInvalidState, err)
@@ -132,7 +132,7 @@ func parseState(text []byte) (ledger, error) {
 	if f.Schema != schemaVersion {
 		return nil, fmt.Errorf("%w: schema %d, want %d", errInvalidState, f.Schema, schemaVersion)
 	}
-	owned := ledger{}
+	owned := ownedAddresses{}
 	for _, e := range f.Addresses {
 		if !e.valid() {
 			return nil, fmt.Errorf("%w: address %s/%d on %q", errInvalidState, e.IP, e.Bits, e.Interface)
@@ -143,7 +143,7 @@ func parseState(text []byte) (ledger, error) {
 }
 
 // loadOrSetAside is like loadState, but renames an invalid file, logs a warning, and continues with an empty ledger.
-func loadOrSetAside(path string, log *slog.Logger) (ledger, error) {
+func loadOrSetAside(path string, log *slog.Logger) (ownedAddresses, error) {
 	owned, err := loadState(path)
 	if errors.Is(err, errInvalidState) {
 		err = statefile.SetAside(path, err)
@@ -154,7 +154,7 @@ func loadOrSetAside(path string, log *slog.Logger) (ledger, error) {
 }
 
 // saveState replaces the state file atomically (fsync, then rename), so that a crash leaves either the old or the new file.
-func saveState(path string, owned ledger) error {
+func saveState(path string, owned ownedAddresses) error {
 	text, err := json.Marshal(stateFile{Schema: schemaVersion, Addresses: owned.list()})
 	if err != nil {
 		return err

@@ -20,8 +20,8 @@ type Sysctl struct {
 	Changed bool  // EnsureSysctls has changed the value
 	Err     error // why the setting could not be read or corrected; nil on success
 
-	why  string // the consequence of a wrong value, for the warning
-	path string // relative to /proc/sys
+	consequence string // the consequence of a wrong value, for the warning
+	path        string // relative to /proc/sys
 }
 
 // Warning returns a message for the administrator, including the command that fixes the setting. It is "" if the setting is correct.
@@ -30,15 +30,15 @@ func (s Sysctl) Warning() string {
 		return ""
 	}
 	return fmt.Sprintf("%s is %s, want %s (%s): run %s, and put it into /etc/sysctl.d to keep it: %v",
-		s.Key, s.Have, s.Want, s.why, sysctlCommand(s.path, s.Want), s.Err)
+		s.Key, s.Have, s.Want, s.consequence, sysctlCommand(s.path, s.Want), s.Err)
 }
 
 // AffectsARP reports whether this is one of the settings that keep a host from responding to ARP for another host's VIP.
 func (s Sysctl) AffectsARP() bool { return strings.Contains(s.path, "/arp_") }
 
-// interfaceName matches the names that the kernel accepts for an interface. A name becomes part of a path below /proc/sys, so
+// interfaceNamePattern matches the names that the kernel accepts for an interface. A name becomes part of a path below /proc/sys, so
 // EnsureSysctls also rejects "." and "..".
-var interfaceName = regexp.MustCompile(`^[^/\s:]{1,15}$`)
+var interfaceNamePattern = regexp.MustCompile(`^[^/\s:]{1,15}$`)
 
 // EnsureSysctls checks the kernel settings that VIPs on the interface need, and corrects wrong values. It returns one result per
 // setting. If a setting cannot be written, for example under systemd's ProtectKernelTunables, its result has an Err and a Warning.
@@ -51,7 +51,7 @@ var interfaceName = regexp.MustCompile(`^[^/\s:]{1,15}$`)
 //
 // The function itself fails only if the interface name is invalid, or with [ErrNoLink] if there is no such interface.
 func EnsureSysctls(iface string) ([]Sysctl, error) {
-	if !interfaceName.MatchString(iface) || iface == "." || iface == ".." {
+	if !interfaceNamePattern.MatchString(iface) || iface == "." || iface == ".." {
 		return nil, fmt.Errorf("interface %q: a name has 1 to 15 characters, without spaces, slashes and colons", iface)
 	}
 	if _, err := os.Stat(sysctlFile("net/ipv4/conf/" + iface)); errors.Is(err, fs.ErrNotExist) {
@@ -68,11 +68,11 @@ func EnsureSysctls(iface string) ([]Sysctl, error) {
 
 // sysctlRule describes the required value of one setting.
 type sysctlRule struct {
-	path       string // relative to /proc/sys
-	globalPath string // the same setting for all interfaces, or ""; the higher of the two values applies
-	want       string // the value to write if the current value is not acceptable
-	acceptable []string
-	why        string // the consequence of a wrong value
+	path        string // relative to /proc/sys
+	globalPath  string // the same setting for all interfaces, or ""; the higher of the two values applies
+	want        string // the value to write if the current value is not acceptable
+	acceptable  []string
+	consequence string // the consequence of a wrong value
 }
 
 const confDir, globalConfDir = "net/ipv4/conf/", "net/ipv4/conf/all/"
@@ -82,7 +82,7 @@ const confDir, globalConfDir = "net/ipv4/conf/", "net/ipv4/conf/all/"
 func arpIgnoreRule(iface string) sysctlRule {
 	return sysctlRule{
 		path: confDir + iface + "/arp_ignore", globalPath: globalConfDir + "arp_ignore", want: "1", acceptable: []string{"1", "2"},
-		why: "else hosts answer ARP for a VIP that is not theirs",
+		consequence: "else hosts answer ARP for a VIP that is not theirs",
 	}
 }
 
@@ -98,20 +98,20 @@ func sysctlRules(iface string) []sysctlRule {
 		arpIgnoreRule(iface),
 		{
 			path: confDir + iface + "/arp_announce", globalPath: globalConfDir + "arp_announce", want: "2", acceptable: []string{"2"},
-			why: "else a VIP becomes the sender of ARP requests",
+			consequence: "else a VIP becomes the sender of ARP requests",
 		},
 		{
 			path: confDir + iface + "/promote_secondaries", globalPath: globalConfDir + "promote_secondaries", want: "1", acceptable: []string{"1"},
-			why: "else a VIP that goes takes other addresses of its network along",
+			consequence: "else a VIP that goes takes other addresses of its network along",
 		},
-		{path: "net/ipv4/ip_nonlocal_bind", want: "1", acceptable: []string{"1"}, why: "else the proxy cannot listen on a VIP of another host"},
-		{path: "net/ipv6/ip_nonlocal_bind", want: "1", acceptable: []string{"1"}, why: "else the proxy cannot listen on a VIP of another host"},
+		{path: "net/ipv4/ip_nonlocal_bind", want: "1", acceptable: []string{"1"}, consequence: "else the proxy cannot listen on a VIP of another host"},
+		{path: "net/ipv6/ip_nonlocal_bind", want: "1", acceptable: []string{"1"}, consequence: "else the proxy cannot listen on a VIP of another host"},
 	}
 }
 
 // enforce reads the setting and corrects it if needed. It returns false if the kernel has no such setting.
 func (r sysctlRule) enforce() (_ Sysctl, exists bool) {
-	result := Sysctl{Key: sysctlKey(r.path), Want: r.want, why: r.why, path: r.path}
+	result := Sysctl{Key: sysctlKey(r.path), Want: r.want, consequence: r.consequence, path: r.path}
 	have, err := r.effectiveValue()
 	if errors.Is(err, fs.ErrNotExist) {
 		return result, false

@@ -71,8 +71,8 @@ func (t *Tracker) IsWatched(ip netip.Addr) bool {
 	return t.watched[ip] || len(t.probes[ip]) > 0
 }
 
-// Claim notes that another machine has claimed the address.
-func (t *Tracker) Claim(ip netip.Addr, claimant net.HardwareAddr) {
+// RecordForeignSender notes that another machine has claimed the address.
+func (t *Tracker) RecordForeignSender(ip netip.Addr, claimant net.HardwareAddr) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	claimant = slices.Clone(claimant)
@@ -95,9 +95,9 @@ func (t *Tracker) Claim(ip netip.Addr, claimant net.HardwareAddr) {
 // wakeDelivery makes deliverLoop read pending again, so that it does not keep trying to deliver an outdated conflict.
 func (t *Tracker) wakeDelivery() { wakeup.Send(t.wake) }
 
-// Probe returns a channel that receives the MAC address of the next machine that claims ip. The caller sends the probe packet itself,
+// SubscribeToReplies returns a channel that receives the MAC address of the next machine that claims ip. The caller sends the probe packet itself,
 // and calls stop when it no longer waits for a response.
-func (t *Tracker) Probe(ip netip.Addr) (response <-chan net.HardwareAddr, stop func()) {
+func (t *Tracker) SubscribeToReplies(ip netip.Addr) (response <-chan net.HardwareAddr, stop func()) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	result := make(chan net.HardwareAddr, 1) // buffers the first response until the caller reads it

@@ -36,11 +36,11 @@ func TestOnlyTheNewestClaimPerAddressIsDelivered(t *testing.T) {
 		tracker.Watch([]netip.Addr{ipv4, ipv6})
 		// Claim must not block although nobody reads the conflicts.
 		for range 1000 {
-			tracker.Claim(ipv4, macA)
-			tracker.Claim(ipv6, macA)
+			tracker.RecordForeignSender(ipv4, macA)
+			tracker.RecordForeignSender(ipv6, macA)
 		}
 		time.Sleep(time.Second) // advances the fake clock of synctest
-		tracker.Claim(ipv4, macB)
+		tracker.RecordForeignSender(ipv4, macB)
 		for _, want := range []struct {
 			mac net.HardwareAddr
 			ip  netip.Addr
@@ -53,7 +53,7 @@ func TestOnlyTheNewestClaimPerAddressIsDelivered(t *testing.T) {
 		if c, ok := nextConflict(tracker); ok {
 			t.Errorf("unexpected conflict: %+v", c)
 		}
-		tracker.Claim(ipv4, macA)
+		tracker.RecordForeignSender(ipv4, macA)
 		if c, ok := nextConflict(tracker); !ok || c.IP != ipv4 || !c.At.Equal(time.Now()) {
 			t.Errorf("got %+v, %t; want a conflict with the current time", c, ok)
 		}
@@ -64,13 +64,13 @@ func TestOnlyWatchedAddressesAreConflicts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tracker := addrconflict.Open()
 		defer tracker.Close()
-		tracker.Claim(ipv4, macA)
+		tracker.RecordForeignSender(ipv4, macA)
 		tracker.Watch([]netip.Addr{netip.AddrFrom16(ipv4.As16()), ipv6}) // an IPv4-mapped address counts as IPv4
 		if tracker.IsWatched(netip.MustParseAddr("192.0.2.9")) || !tracker.IsWatched(ipv4) {
 			t.Error("IsWatched does not match the watched addresses")
 		}
-		tracker.Claim(ipv4, macA)
-		tracker.Claim(ipv6, macA)
+		tracker.RecordForeignSender(ipv4, macA)
+		tracker.RecordForeignSender(ipv6, macA)
 		synctest.Wait()
 		tracker.Watch([]netip.Addr{ipv6}) // replaces the watched set, which drops the undelivered conflict of ipv4
 		if c, ok := nextConflict(tracker); !ok || c.IP != ipv6 {
@@ -88,11 +88,11 @@ func TestProbeGetsTheFirstResponse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tracker := addrconflict.Open()
 		defer tracker.Close()
-		first, stopFirst := tracker.Probe(ipv4)
-		second, stopSecond := tracker.Probe(ipv4)
-		tracker.Claim(ipv6, macB)
-		tracker.Claim(ipv4, macA)
-		tracker.Claim(ipv4, macB)
+		first, stopFirst := tracker.SubscribeToReplies(ipv4)
+		second, stopSecond := tracker.SubscribeToReplies(ipv4)
+		tracker.RecordForeignSender(ipv6, macB)
+		tracker.RecordForeignSender(ipv4, macA)
+		tracker.RecordForeignSender(ipv4, macB)
 		for _, response := range []<-chan net.HardwareAddr{first, second} {
 			if got := <-response; got.String() != macA.String() {
 				t.Errorf("answered by %s, want %s", got, macA)

@@ -81,7 +81,7 @@ func (l *Link) Announce(vip netip.Addr) error {
 // Probe checks whether another host uses the VIP. It sends up to two ARP probes (RFC 5227 section 2.1.1), and waits 20 ms after each.
 // It returns the hardware address of the first host that responds and true, or false if no host responds.
 func (l *Link) Probe(ctx context.Context, vip netip.Addr) (net.HardwareAddr, bool, error) {
-	replies, stop := l.conflicts.Probe(vip.Unmap()) // subscribes to the responses for this address; it sends nothing
+	replies, stop := l.conflicts.SubscribeToReplies(vip.Unmap()) // subscribes to the responses for this address; it sends nothing
 	defer stop()
 	timer := time.NewTimer(probeWait)
 	defer timer.Stop()
@@ -161,7 +161,7 @@ func (l *Link) listen() {
 			continue
 		}
 		if senderMAC.String() != localMAC.String() {
-			l.conflicts.Claim(ip, senderMAC)
+			l.conflicts.RecordForeignSender(ip, senderMAC)
 		}
 	}
 }

@@ -40,8 +40,8 @@ type Link struct {
 // Status is the state of a session.
 type Status struct {
 	State string // "up", "init" or "down"
-	// Detection is how long the router waits for a packet while the session is up.
-	Detection time.Duration
+	// DetectionTime is how long the router waits for a packet while the session is up.
+	DetectionTime time.Duration
 	// Broken is set from a failure until the session is up again, or until the router turns BFD off.
 	Broken bool
 }
@@ -180,7 +180,7 @@ func (l *Link) Run(ctx context.Context, onFailure, onChange func()) error {
 		if err == nil {
 			hasFailed = l.handlePacket(buffer[:n])
 		} else if errors.Is(err, os.ErrDeadlineExceeded) {
-			hasFailed = s.expire(readStart)
+			hasFailed = s.failIfSilentUntil(readStart)
 		}
 		wasBroken := l.Status().Broken
 		l.publishStatus()
@@ -192,7 +192,7 @@ func (l *Link) Run(ctx context.Context, onFailure, onChange func()) error {
 		}
 	}
 	s.setState(packet.StateAdminDown, packet.DiagnosticAdministrativelyDown)
-	l.send(s.header())
+	l.send(s.controlPacket())
 	return nil
 }
 
@@ -215,7 +215,7 @@ func (l *Link) handlePacket(data []byte) (failed bool) {
 	failed = l.session.receive(h, time.Now())
 	// A packet with the Poll bit must be answered at once with the Final bit (RFC 5880 section 6.5).
 	if h.Poll {
-		response := l.session.header()
+		response := l.session.controlPacket()
 		response.Final = true
 		l.send(response)
 	}
@@ -232,7 +232,7 @@ func (l *Link) send(h packet.BFDHeader) {
 func (l *Link) publishStatus() {
 	status := Status{State: l.session.state.String(), Broken: l.session.broken()}
 	if l.session.state == packet.StateUp {
-		status.Detection = l.session.transmitInterval() * time.Duration(l.session.timers.Multiplier)
+		status.DetectionTime = l.session.transmitInterval() * time.Duration(l.session.timers.Multiplier)
 	}
 	if status != l.Status() {
 		l.status.Store(new(status))

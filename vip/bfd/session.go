@@ -20,15 +20,15 @@ type session struct {
 	timers        bgpconfig.BFD // this host's configured intervals and detection multiplier
 	discriminator uint32        // this host's random ID for the session
 
-	state         packet.StateType
-	diagnostic    packet.DiagnosticType // the reason for the last change of state
-	polling       bool                  // a poll sequence is in progress: the router must confirm a new interval (section 6.5)
-	failed        bool                  // the session was up, has failed, and has not come up since
-	disabled      bool                  // the router's last packet said AdminDown
-	remote        packet.BFDHeader      // the last packet from the router
-	lastReceived  time.Time             // zero once the detection time is over
-	lastSent      time.Time             // zero if a packet is due immediately
-	jitterPercent int                   // the pause before the next packet, in percent of the transmit interval
+	state            packet.StateType
+	diagnostic       packet.DiagnosticType // the reason for the last change of state
+	polling          bool                  // a poll sequence is in progress: the router must confirm a new interval (section 6.5)
+	failedSinceUp    bool                  // the session was up, has failed, and has not come up since
+	disabledByRouter bool                  // the router's last packet said AdminDown
+	remote           packet.BFDHeader      // the last packet from the router
+	lastReceived     time.Time             // zero once the detection time is over
+	lastSent         time.Time             // zero if a packet is due immediately
+	jitterPercent    int                   // the pause before the next packet, in percent of the transmit interval
 }
 
 // newSession returns a session in the state Down.
@@ -43,7 +43,7 @@ func initialRemoteHeader() packet.BFDHeader { return packet.BFDHeader{RequiredMi
 
 func micros(n uint32) time.Duration { return time.Duration(n) * time.Microsecond }
 
-func (s *session) desiredInterval() time.Duration {
+func (s *session) desiredTransmitInterval() time.Duration {
 	if s.state == packet.StateUp {
 		return s.timers.Transmit
 	}
@@ -52,7 +52,7 @@ func (s *session) desiredInterval() time.Duration {
 
 // transmitInterval returns the negotiated time between two packets to the router.
 func (s *session) transmitInterval() time.Duration {
-	return max(s.desiredInterval(), micros(s.remote.RequiredMinRxInterval))
+	return max(s.desiredTransmitInterval(), micros(s.remote.RequiredMinRxInterval))
 }
 
 // nextPacketTime returns when the next periodic packet is due. If the router has asked for no packets, that time is far in the future.
@@ -79,11 +79,11 @@ func (s *session) nextWakeup() time.Time {
 	return s.expiry()
 }
 
-func (s *session) header() packet.BFDHeader {
+func (s *session) controlPacket() packet.BFDHeader {
 	return packet.BFDHeader{
 		Version: 1, Diagnostic: s.diagnostic, State: s.state, DetectTimeMultiplier: s.timers.Multiplier,
 		MyDiscriminator: s.discriminator, YourDiscriminator: s.remote.MyDiscriminator,
-		DesiredMinTxInterval: uint32(s.desiredInterval().Microseconds()), RequiredMinRxInterval: uint32(s.timers.Receive.Microseconds()),
+		DesiredMinTxInterval: uint32(s.desiredTransmitInterval().Microseconds()), RequiredMinRxInterval: uint32(s.timers.Receive.Microseconds()),
 	}
 }
 
@@ -93,7 +93,7 @@ func (s *session) periodicPacket(now time.Time) packet.BFDHeader {
 	s.lastSent = now
 	const minPercent, maxPercent = 75, 90
 	s.jitterPercent = minPercent + rand.N(maxPercent-minPercent+1)
-	h := s.header()
+	h := s.controlPacket()
 	h.Poll = s.polling
 	return h
 }
@@ -119,7 +119,7 @@ func (s *session) receive(h packet.BFDHeader, now time.Time) (justFailed bool) {
 	s.remote = h
 	s.lastReceived = now
 	s.polling = s.polling && !h.Final // the Final bit ends the poll sequence
-	s.disabled = h.State == packet.StateAdminDown
+	s.disabledByRouter = h.State == packet.StateAdminDown
 	// These are the transitions of section 6.8.6, by the router's state. A session comes up in a three-way handshake: Down means that
 	// a side hears nothing, Init that it hears the other side, and Up that both sides hear each other.
 	switch h.State {
@@ -128,7 +128,7 @@ func (s *session) receive(h packet.BFDHeader, now time.Time) (justFailed bool) {
 	case packet.StateDown:
 		if s.state == packet.StateUp {
 			s.setState(packet.StateDown, packet.DiagnosticNeighborSignaledSessionDown)
-			s.failed = true
+			s.failedSinceUp = true
 			return true
 		}
 		if s.state == packet.StateDown {
@@ -146,17 +146,17 @@ func (s *session) receive(h packet.BFDHeader, now time.Time) (justFailed bool) {
 
 func (s *session) markUp() {
 	s.setState(packet.StateUp, packet.DiagnosticNoDiagnostic)
-	s.failed = false
+	s.failedSinceUp = false
 }
 
-// expire takes the session down if no packet has arrived within the detection time. It returns true if the session was up until then.
-func (s *session) expire(now time.Time) (justFailed bool) {
+// failIfSilentUntil takes the session down if no packet has arrived within the detection time. It returns true if the session was up until then.
+func (s *session) failIfSilentUntil(now time.Time) (justFailed bool) {
 	if s.lastReceived.IsZero() || now.Before(s.expiry()) {
 		return false
 	}
 	wasUp := s.state == packet.StateUp
 	if wasUp {
-		s.failed = true
+		s.failedSinceUp = true
 	}
 	s.lastReceived = time.Time{}
 	s.remote = initialRemoteHeader()
@@ -166,7 +166,7 @@ func (s *session) expire(now time.Time) (justFailed bool) {
 
 // broken reports whether the path has failed and has not recovered since. It is false for a session that was never up, because the
 // router may not run BFD at all. It is also false while the router has turned the session off (RFC 5882 section 4.1).
-func (s *session) broken() bool { return s.failed && !s.disabled }
+func (s *session) broken() bool { return s.failedSinceUp && !s.disabledByRouter }
 
 // setState changes the state, and makes the next packet due immediately. Entering Up starts a poll sequence, because the transmit
 // interval becomes shorter.

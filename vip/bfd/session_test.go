@@ -12,7 +12,7 @@ import (
 var start = time.Unix(1000, 0)
 
 // establishedPair returns two BFD sessions with different timers, which have exchanged packets until both are up. In these tests, the
-// methods receive and expire return true if they detect a failure of the path. header returns the packet for a session's current state.
+// methods receive and expire return true if they detect a failure of the path. controlPacket returns the packet for a session's current state.
 // A discriminator is the ID with which each side identifies the session (RFC 5880).
 func establishedPair(t *testing.T) (local, router *session) {
 	t.Helper()
@@ -46,7 +46,7 @@ func TestTimersAreNegotiated(t *testing.T) {
 		t.Errorf("the next packet is due after %s", pause)
 	}
 	// A session announces new timers by setting the Poll bit, until the other side confirms them with the Final bit.
-	final := router.header()
+	final := router.controlPacket()
 	final.Final = true
 	if !local.periodicPacket(start).Poll {
 		t.Error("a session that has just come up must set the Poll bit")
@@ -61,11 +61,11 @@ func TestTimersAreNegotiated(t *testing.T) {
 
 	// The detection time is the router's multiplier of 5 times the local receive interval of 50 ms.
 	const detectionTime = 5 * 50 * time.Millisecond
-	failed = local.expire(start.Add(detectionTime - time.Millisecond))
+	failed = local.failIfSilentUntil(start.Add(detectionTime - time.Millisecond))
 	if failed {
 		t.Error("the session fails before the detection time is over")
 	}
-	failed = local.expire(start.Add(detectionTime))
+	failed = local.failIfSilentUntil(start.Add(detectionTime))
 	if !failed {
 		t.Error("the session outlives the detection time")
 	}
@@ -86,14 +86,14 @@ func TestTimersAreNegotiated(t *testing.T) {
 func TestAdminDownIsNotAFailure(t *testing.T) {
 	local, router := establishedPair(t)
 	router.setState(packet.StateAdminDown, packet.DiagnosticAdministrativelyDown)
-	failed := local.receive(router.header(), start)
+	failed := local.receive(router.controlPacket(), start)
 	if failed {
 		t.Error("AdminDown counts as a failure")
 	}
 	if local.state != packet.StateDown {
 		t.Errorf("the state is %s, want down", local.state)
 	}
-	failed = local.expire(start.Add(time.Hour))
+	failed = local.failIfSilentUntil(start.Add(time.Hour))
 	if failed {
 		t.Error("the silence after AdminDown counts as a failure")
 	}
@@ -107,7 +107,7 @@ func TestPacketsOfOtherSessionsAreRefused(t *testing.T) {
 		"no multiplier":         func(h *packet.BFDHeader) { h.DetectTimeMultiplier = 0 },
 		"authentication":        func(h *packet.BFDHeader) { h.AuthPresent = true },
 	} {
-		h := router.header()
+		h := router.controlPacket()
 		change(&h)
 		if local.accepts(h) {
 			t.Errorf("%s: accepted", name)
@@ -117,12 +117,12 @@ func TestPacketsOfOtherSessionsAreRefused(t *testing.T) {
 
 func TestPathStaysBrokenUntilUpOrAdminDown(t *testing.T) {
 	fresh := newSession(bgpconfig.BFD{Multiplier: 3})
-	failed := fresh.expire(start)
+	failed := fresh.failIfSilentUntil(start)
 	if failed || fresh.broken() {
 		t.Error("a session that was never up is broken")
 	}
 	local, router := establishedPair(t)
-	local.expire(start.Add(time.Second))
+	local.failIfSilentUntil(start.Add(time.Second))
 	if !local.broken() {
 		t.Error("the path is not broken after the detection time")
 	}
@@ -136,7 +136,7 @@ func TestPathStaysBrokenUntilUpOrAdminDown(t *testing.T) {
 		{routerState: packet.StateDown, wantBroken: true},
 	} {
 		router.setState(step.routerState, packet.DiagnosticNoDiagnostic)
-		local.receive(router.header(), start)
+		local.receive(router.controlPacket(), start)
 		if local.broken() != step.wantBroken {
 			t.Errorf("after the router said %s, broken is %t", step.routerState, local.broken())
 		}

@@ -16,9 +16,9 @@ import (
 type fault struct {
 	kind    bgpconfig.Fault // the category, for the status and the logs
 	message string
-	// refusalMessage is set if the router has given a reason for which it will also refuse later connections, such as a prefix limit. It
+	// rejectionReason is set if the router has given a reason for which it will also refuse later connections, such as a prefix limit. It
 	// is shown when those connections fail.
-	refusalMessage string
+	rejectionReason string
 }
 
 func (f *fault) Error() string { return f.message }

@@ -48,7 +48,7 @@ func (s *session) explainCease(n *packet.BGPNotification) error {
 	}
 	f := &fault{kind: bgpconfig.Lost, message: "the router has closed the session: " + reason}
 	if advice != "" {
-		f.refusalMessage = fmt.Sprintf("the router refuses connections since it closed the session (%s): %s", reason, advice)
+		f.rejectionReason = fmt.Sprintf("the router refuses connections since it closed the session (%s): %s", reason, advice)
 	}
 	if !s.established {
 		f.kind = bgpconfig.Rejected

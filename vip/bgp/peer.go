@@ -29,26 +29,26 @@ const routerPenaltyTime = 5 * time.Minute
 // peer maintains the BGP session with one router. It reconnects after each failure, and runs BFD (fast failure detection) if configured.
 type peer struct {
 	bgpconfig.Peer
-	speaker        *Speaker
-	log            *slog.Logger
-	stop           func()        // ends run and waits for it
-	routesChanged  chan struct{} // capacity 1; tells the session to update its announcements
-	bfdFailed      chan struct{} // capacity 1; tells the session that BFD has failed
-	stopBFD        func()
-	addresses      sessionAddresses // of the last connection attempt
-	openRefusedAt  time.Time        // when the exchange of OPEN messages last failed
-	refusalMessage string           // why the router rejects connections, if it has said so since the last session was established
-	openOptions    openOptions      // adjusted if the router rejects this host's OPEN
-	link           linkState        // for unnumbered BGP, in which neighbors find each other by IPv6 router advertisements
+	speaker         *Speaker
+	log             *slog.Logger
+	stop            func()        // ends run and waits for it
+	routesChanged   chan struct{} // capacity 1; tells the session to update its announcements
+	bfdFailed       chan struct{} // capacity 1; tells the session that BFD has failed
+	stopBFD         func()
+	addresses       sessionAddresses // of the last connection attempt
+	openFailedAt    time.Time        // when the exchange of OPEN messages last failed
+	rejectionReason string           // why the router rejects connections, if it has said so since the last session was established
+	openOptions     openOptions      // adjusted if the router rejects this host's OPEN
+	link            linkState        // for unnumbered BGP, in which neighbors find each other by IPv6 router advertisements
 
-	mu              sync.Mutex         // guards the fields below
-	state           bgpconfig.Session  // the status that operators see
-	password        bgpconfig.Password // the password of the last connection attempt
-	bfd             *bfd.Link
-	conn            *net.TCPConn                          // nil unless established
-	usableFamilies  []bgpconfig.Family                    // the negotiated families that have a next hop
-	announcedRoutes map[netip.Prefix]bgpconfig.Attributes // the announced routes; the map is replaced, never modified
-	revision        uint64                                // the revision of the speaker's desired state that announcedRoutes reflects
+	mu                sync.Mutex         // guards the fields below
+	state             bgpconfig.Session  // the status that operators see
+	password          bgpconfig.Password // the password of the last connection attempt
+	bfd               *bfd.Link
+	conn              *net.TCPConn                          // nil unless established
+	usableFamilies    []bgpconfig.Family                    // the negotiated families that have a next hop
+	announcedRoutes   map[netip.Prefix]bgpconfig.Attributes // the announced routes; the map is replaced, never modified
+	announcedRevision uint64                                // the revision of the speaker's desired state that announcedRoutes reflects
 }
 
 // sessionAddresses are the two ends of a BGP session, which BFD uses too.
@@ -112,7 +112,7 @@ func (p *peer) runSession(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if err := p.ensureBFD(ctx, router, path); err != nil {
+		if err := p.updateAddressesAndBFD(ctx, router, path); err != nil {
 			return err
 		}
 		password, err := readPassword(p.Peer)
@@ -132,9 +132,9 @@ func (p *peer) runSession(ctx context.Context) error {
 	return s.run(ctx)
 }
 
-// ensureBFD records the addresses of the next session in the status. If they are new and BFD is configured, it restarts BFD for them.
+// updateAddressesAndBFD records the addresses of the next session in the status. If they are new and BFD is configured, it restarts BFD for them.
 // Otherwise BFD keeps running between BGP sessions, because some routers accept a session only while BFD is up.
-func (p *peer) ensureBFD(ctx context.Context, router bgpconfig.Peer, path peerPath) error {
+func (p *peer) updateAddressesAndBFD(ctx context.Context, router bgpconfig.Peer, path peerPath) error {
 	addresses := sessionAddresses{local: path.source, router: router.Address.Addr()}
 	if addresses == p.addresses {
 		return nil
@@ -183,7 +183,7 @@ func (p *peer) withLock(f func()) {
 func (p *peer) markUp(s *session) {
 	p.withLock(func() {
 		p.conn = s.conn
-		p.revision = 0
+		p.announcedRevision = 0
 		p.usableFamilies = slices.DeleteFunc(slices.Clone(s.families), func(f bgpconfig.Family) bool { return s.nextHops[f] == nil })
 		p.state.Established = true
 		p.state.Since = time.Now()
@@ -193,8 +193,8 @@ func (p *peer) markUp(s *session) {
 		p.state.Families = s.families
 		p.state.HoldSeconds = int(s.holdTime / time.Second)
 	})
-	p.openRefusedAt = time.Time{}
-	p.refusalMessage = ""
+	p.openFailedAt = time.Time{}
+	p.rejectionReason = ""
 	p.log.Info("BGP session established", "address", p.status().Address, "asn", s.routerASN)
 	p.speaker.recomputeAllRoutes()
 }
@@ -204,9 +204,9 @@ func (p *peer) markDown(ctx context.Context, err error, level slog.Level) {
 	f := &fault{kind: bgpconfig.LocalError, message: err.Error()}
 	errors.As(err, &f) // replaces f if err is a fault
 	previous := p.status()
-	if f.refusalMessage != "" {
+	if f.rejectionReason != "" {
 		// For example, the router has closed the session at its prefix limit. It will reject later connections for the same reason.
-		p.refusalMessage = f.refusalMessage
+		p.rejectionReason = f.rejectionReason
 	} else if f.kind == bgpconfig.Rejected {
 		f = p.handleRejection(f)
 	}
@@ -236,8 +236,8 @@ func (p *peer) markDown(ctx context.Context, err error, level slog.Level) {
 
 // handleRejection handles a connection that the router has closed without giving a reason. It returns the fault to show.
 func (p *peer) handleRejection(f *fault) *fault {
-	if p.refusalMessage != "" {
-		return &fault{kind: bgpconfig.Rejected, message: p.refusalMessage}
+	if p.rejectionReason != "" {
+		return &fault{kind: bgpconfig.Rejected, message: p.rejectionReason}
 	}
 	// The router may know this host only by its interface. Send IPv6 router advertisements, so that it learns the address.
 	if p.Interface() != "" {
@@ -251,12 +251,12 @@ func (p *peer) handleRejection(f *fault) *fault {
 func (p *peer) trackOpenPenalty(f *fault) (isPenalty bool) {
 	switch f.kind {
 	case bgpconfig.WrongPeerASN, bgpconfig.WrongLocalASN, bgpconfig.WrongHoldTime, bgpconfig.ProtocolError:
-		p.openRefusedAt = time.Now()
+		p.openFailedAt = time.Now()
 		return false
 	case bgpconfig.Rejected, bgpconfig.PortClosed:
-		return !p.openRefusedAt.IsZero() && time.Since(p.openRefusedAt) < routerPenaltyTime
+		return !p.openFailedAt.IsZero() && time.Since(p.openFailedAt) < routerPenaltyTime
 	default:
-		p.openRefusedAt = time.Time{}
+		p.openFailedAt = time.Time{}
 		return false
 	}
 }
@@ -269,7 +269,7 @@ func (p *peer) status() bgpconfig.Session {
 	if p.bfd != nil {
 		bfdStatus := p.bfd.Status()
 		state.BFD = bfdStatus.State
-		state.BFDDetectionMillis = bfdStatus.Detection.Milliseconds()
+		state.BFDDetectionMillis = bfdStatus.DetectionTime.Milliseconds()
 		if bfdStatus.Broken && state.Established {
 			state.UnsentReason = "BFD has failed, so this router gets only the routes that no other router or edge host can serve: " +
 				"check the link to the router, and that UDP port 3784 (multihop: 4784) is open in both directions"
@@ -278,10 +278,10 @@ func (p *peer) status() bgpconfig.Session {
 	return state
 }
 
-// pathIsBroken reports whether BFD was up, has failed, and has not recovered. TCP may still work, for example if only one link of a
+// bfdIsBroken reports whether BFD was up, has failed, and has not recovered. TCP may still work, for example if only one link of a
 // bundle is bad. RFC 5882 section 4.1 suggests keeping the BGP session down in this state, but some routers run BFD only while that
 // session is up. So the session is established, and its routes are withheld instead.
-func (p *peer) pathIsBroken() bool {
+func (p *peer) bfdIsBroken() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.bfd != nil && p.bfd.Status().Broken
@@ -308,7 +308,7 @@ func (p *peer) hasDelivered(revision uint64) bool {
 	if p.conn == nil {
 		return true
 	}
-	return p.revision >= revision && acknowledged(p.conn)
+	return p.announcedRevision >= revision && acknowledged(p.conn)
 }
 
 // passwordChanged reports whether the password differs from the one used for the last connection. It returns false if the password

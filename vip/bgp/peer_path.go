@@ -43,7 +43,7 @@ func findPeerPath(p bgpconfig.Peer) (peerPath, error) {
 		return peerPath{}, newFault(bgpconfig.Unreachable, "this host has no address from which to reach %s", peerAddress)
 	}
 	if route.Gw != nil {
-		if !p.Multihop && !p.Internal() {
+		if !p.Multihop && !p.IsIBGP() {
 			return peerPath{}, newFault(bgpconfig.Unreachable,
 				"%s is not on a network of this host, but behind %s: write multihop: true, or check the address and the link", peerAddress, route.Gw)
 		}

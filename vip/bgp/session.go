@@ -48,7 +48,7 @@ type session struct {
 	nextHops      map[bgpconfig.Family][]netip.Addr
 	established   bool
 
-	sent         map[netip.Prefix]bgpconfig.Attributes // the routes that the router currently has from this host
+	sentRoutes   map[netip.Prefix]bgpconfig.Attributes // the routes that the router currently has from this host
 	endOfRIBSent bool
 }
 
@@ -99,7 +99,7 @@ func (s *session) sendLoop(ctx context.Context, readErr <-chan error, refresh <-
 		case <-s.peer.routesChanged:
 			err = s.syncRoutes()
 		case <-refresh:
-			err = s.write(s.announcements(s.sent, nil)...) // With nil, no route counts as already sent.
+			err = s.write(s.announcements(s.sentRoutes, nil)...) // With nil, no route counts as already sent.
 		case <-endOfRIBDue:
 			err = s.sendEndOfRIB()
 		case <-keepalive.C:
@@ -160,7 +160,7 @@ func (s *session) read() (packet.BGPBody, error) {
 	s.renewHoldTimer()
 	headerBytes, err := s.reader.Peek(packet.BGP_HEADER_LENGTH)
 	if err != nil {
-		return nil, s.explainIOError(err)
+		return nil, s.handleIOError(err)
 	}
 	var header packet.BGPHeader
 	if err := header.DecodeFromBytes(headerBytes); err != nil {
@@ -173,13 +173,13 @@ func (s *session) read() (packet.BGPBody, error) {
 	}
 	if header.Type == packet.BGP_MSG_UPDATE {
 		if _, err := s.reader.Discard(int(header.Len)); err != nil {
-			return nil, s.explainIOError(err)
+			return nil, s.handleIOError(err)
 		}
 		return nil, nil
 	}
 	data := make([]byte, header.Len) // includes the header, which Peek has not consumed
 	if _, err := io.ReadFull(s.reader, data); err != nil {
-		return nil, s.explainIOError(err)
+		return nil, s.handleIOError(err)
 	}
 	if header.Type == packet.BGP_MSG_OPEN {
 		body := data[packet.BGP_HEADER_LENGTH:]
@@ -214,9 +214,9 @@ func (s *session) renewHoldTimer() {
 	_ = s.conn.SetReadDeadline(deadline) // the read reports a closed connection
 }
 
-// explainIOError converts a read or write error into a fault, which is an error with a category and a message for the operator.
+// handleIOError converts a read or write error into a fault, which is an error with a category and a message for the operator.
 // After a timeout, it also tells the router that the hold timer has expired. It returns nil for nil.
-func (s *session) explainIOError(err error) error {
+func (s *session) handleIOError(err error) error {
 	switch {
 	case err == nil:
 		return nil
@@ -260,5 +260,5 @@ func (s *session) write(messages ...*packet.BGPMessage) error {
 	}
 	_ = s.conn.SetWriteDeadline(time.Now().Add(cmp.Or(s.holdTime, openTimeout))) // the write reports a closed connection
 	_, err := s.conn.Write(data)
-	return s.explainIOError(err)
+	return s.handleIOError(err)
 }

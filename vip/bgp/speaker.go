@@ -29,12 +29,12 @@ type Speaker struct {
 	// InNamespace wraps every function that opens sockets. Replace it before Run to open the sockets in another network namespace.
 	InNamespace func(open func() error) error
 
-	host       string // the name of this host
-	log        *slog.Logger
-	started    time.Time
-	configured chan struct{} // capacity 1; tells Run that there is a new plan
-	changed    chan struct{} // capacity 1; returned by Changed
-	keepRoutes atomic.Bool   // set by KeepRoutes
+	host        string // the name of this host
+	log         *slog.Logger
+	started     time.Time
+	planChanged chan struct{} // capacity 1; tells Run that there is a new plan
+	changed     chan struct{} // capacity 1; returned by Changed
+	keepRoutes  atomic.Bool   // set by KeepRoutes
 
 	mu      sync.Mutex // guards the fields below
 	desired desiredState
@@ -52,14 +52,14 @@ type desiredState struct {
 func New(host string, log *slog.Logger) *Speaker {
 	return &Speaker{
 		InNamespace: func(open func() error) error { return open() },
-		host:        host, log: log, started: time.Now(), configured: make(chan struct{}, 1), changed: make(chan struct{}, 1),
+		host:        host, log: log, started: time.Now(), planChanged: make(chan struct{}, 1), changed: make(chan struct{}, 1),
 	}
 }
 
 // Configure replaces the plan. A session is restarted only if the settings or the password of its peer have changed.
 func (s *Speaker) Configure(plan bgpconfig.Plan) {
 	s.updateDesired(func(desired *desiredState) { desired.plan = plan })
-	wakeup.Send(s.configured)
+	wakeup.Send(s.planChanged)
 	wakeup.Send(s.changed)
 }
 
@@ -123,7 +123,7 @@ func (s *Speaker) Reachability(a netip.Addr) Reachability {
 		if !wouldGetRoute {
 			continue
 		}
-		if !p.pathIsBroken() {
+		if !p.bfdIsBroken() {
 			return Reachable
 		}
 		best = Doubtful
@@ -181,7 +181,7 @@ func (s *Speaker) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			s.setPeers(ctx, nil)
 			return nil
-		case <-s.configured:
+		case <-s.planChanged:
 			desired, _ := s.snapshot()
 			s.setPeers(ctx, desired.plan.PeersOf(s.host))
 		}

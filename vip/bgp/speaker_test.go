@@ -40,7 +40,7 @@ func establish(t *testing.T, holdTime time.Duration) (*Speaker, router) {
 				HoldTime: holdTime, RouterID: vip,
 			},
 		},
-		Advertisements: []bgpconfig.Advertisement{{Ranges: bgpconfig.Ranges{{First: vip, Last: vip}}, From: bgpconfig.All}},
+		Advertisements: []bgpconfig.Advertisement{{Ranges: bgpconfig.Ranges{{First: vip, Last: vip}}, AnnouncedBy: bgpconfig.All}},
 	})
 	s.Announce([]netip.Addr{vip})
 	// t.Context ends before the cleanup functions run. Detach from it, so that the speaker runs until its own cleanup stops it.

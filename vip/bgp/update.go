@@ -31,21 +31,21 @@ func (s *session) syncRoutes() error {
 	desired, _ := p.speaker.snapshot()
 	addresses := desired.addresses
 	// If BFD to this router has failed, announce only the addresses that no healthy session can carry.
-	if p.pathIsBroken() {
+	if p.bfdIsBroken() {
 		addresses = slices.DeleteFunc(slices.Clone(addresses), func(a netip.Addr) bool { return p.speaker.Reachability(a) == Reachable })
 	}
 	routes := desired.plan.Routes(p.speaker.host, p.Name, addresses)
 	unsentReason := s.dropUnsendable(routes, desired.plan)
 	// Announce before withdrawing. If an aggregate replaces individual addresses, the router then has a route at all times.
-	updates := append(s.announcements(routes, s.sent), s.withdrawals(routes)...)
+	updates := append(s.announcements(routes, s.sentRoutes), s.withdrawals(routes)...)
 	if err := s.write(updates...); err != nil {
 		return err
 	}
-	s.sent = routes
+	s.sentRoutes = routes
 	// Publish the result for the status, and for callers that wait until this revision has been sent.
 	p.withLock(func() {
 		p.announcedRoutes = routes
-		p.revision = desired.revision
+		p.announcedRevision = desired.revision
 		p.state.UnsentReason = unsentReason
 	})
 	// With no routes yet, End-of-RIB is left to a timer, so that a router with graceful restart keeps the previous routes for a while.
@@ -150,7 +150,7 @@ func (s *session) newAnnouncement(prefixes []netip.Prefix, routeAttributes bgpco
 // withdrawals returns the UPDATE messages that withdraw the announced prefixes which are no longer in routes.
 func (s *session) withdrawals(routes map[netip.Prefix]bgpconfig.Attributes) (messages []*packet.BGPMessage) {
 	gone := map[bgpconfig.Family][]netip.Prefix{}
-	for prefix := range s.sent {
+	for prefix := range s.sentRoutes {
 		if _, stays := routes[prefix]; !stays {
 			family := bgpconfig.FamilyOf(prefix.Addr())
 			gone[family] = append(gone[family], prefix)
@@ -184,7 +184,7 @@ func (s *session) pathAttributes(a bgpconfig.Attributes) []packet.PathAttributeI
 	list := []packet.PathAttributeInterface{
 		packet.NewPathAttributeOrigin(packet.BGP_ORIGIN_ATTR_TYPE_IGP), packet.NewPathAttributeAsPath(s.asPath(a.Prepend)),
 	}
-	if s.peer.Internal() {
+	if s.peer.IsIBGP() {
 		localPref := uint32(defaultLocalPref)
 		if a.LocalPref != nil {
 			localPref = *a.LocalPref
@@ -215,7 +215,7 @@ func (s *session) pathAttributes(a bgpconfig.Attributes) []packet.PathAttributeI
 
 // asPath returns an AS_PATH that has the local ASN 1+prepend times. It is empty for an iBGP peer, which would treat its own ASN as a loop.
 func (s *session) asPath(prepend int) []packet.AsPathParamInterface {
-	if s.peer.Internal() {
+	if s.peer.IsIBGP() {
 		return nil
 	}
 	if s.fourOctetASNs {

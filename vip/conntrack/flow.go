@@ -30,13 +30,13 @@ type Key struct {
 // Flow is a TCP connection or an exchange of UDP datagrams.
 type Flow struct {
 	Key
-	// Peer and Source are the addresses after NAT: Peer is the backend, and Source is the source address that the backend sees.
-	Peer, Source netip.AddrPort
+	// Backend and Source are the addresses after NAT: Peer is the backend, and Source is the source address that the backend sees.
+	Backend, Source netip.AddrPort
 	// State is the TCP state. It is 0 for UDP, and in events that do not change the state.
 	State          uint8
 	TimeoutSeconds uint32
-	// Marked reports whether the conntrack mark has the bit Mark.
-	Marked bool
+	// HasHeadgateMark reports whether the conntrack mark has the bit Mark.
+	HasHeadgateMark bool
 	// Assured is the kernel's flag of that name. A UDP flow gets it when traffic continues for some time after the first reply.
 	Assured bool
 }
@@ -121,7 +121,7 @@ func decodeFlow(m nfnetlink.Message) Flow {
 			f.Protocol = uint8(value.At(tupleProto).At(protoNumber).Number())
 			f.Client, f.Service = decodeTuple(m.Family, value)
 		case ctaReply: // the addresses of the replies, which come from the backend
-			f.Peer, f.Source = decodeTuple(m.Family, value)
+			f.Backend, f.Source = decodeTuple(m.Family, value)
 		case ctaProtoInfo:
 			f.State = uint8(value.At(infoTCP).At(tcpState).Number())
 		case ctaStatus:
@@ -129,7 +129,7 @@ func decodeFlow(m nfnetlink.Message) Flow {
 		case ctaTimeout:
 			f.TimeoutSeconds = uint32(value.Number())
 		case ctaMark:
-			f.Marked = uint32(value.Number())&Mark != 0
+			f.HasHeadgateMark = uint32(value.Number())&Mark != 0
 		}
 	}
 	return f

@@ -125,7 +125,7 @@ func (t *Table) Add(f Flow) error {
 	reply := tupleKey(f.Protocol, f.Service, f.Client)
 	return t.request(msgNew, unix.NLM_F_CREATE|unix.NLM_F_EXCL, f.Key, nil,
 		reply.encodeTuple(ctaReply),
-		encodeNAT(ctaDestinationNAT, f.Peer),
+		encodeNAT(ctaDestinationNAT, f.Backend),
 		encodeNAT(ctaSourceNAT, f.Source),
 		encodeUint32(ctaStatus, seenReply|assured|confirmed),
 		encodeUint32(ctaTimeout, f.TimeoutSeconds),
@@ -145,8 +145,8 @@ func (t *Table) Put(f Flow) error {
 	if old.isTransit(f.Key) {
 		return nil
 	}
-	isOurs := found && old.Marked
-	sameNAT := old.Peer == f.Peer && old.Source == f.Source
+	isOurs := found && old.HasHeadgateMark
+	sameNAT := old.Backend == f.Backend && old.Source == f.Source
 	isOpen := old.State == 0 || old.State == Established // UDP has the state 0
 	if isOurs && sameNAT && isOpen {
 		if err := t.Renew(f); err == nil {
@@ -154,13 +154,13 @@ func (t *Table) Put(f Flow) error {
 		}
 	}
 	// The flow may also pass through this host on the backend's side, after another host has translated it.
-	toBackend := tupleKey(f.Protocol, f.Source, f.Peer)
+	toBackend := tupleKey(f.Protocol, f.Source, f.Backend)
 	backendSide, _ := t.Find(toBackend)
 	if backendSide.isTransit(toBackend) {
 		return nil
 	}
 	// Remove the conflicting entries of both sides, and try again.
-	fromBackend := tupleKey(f.Protocol, f.Peer, f.Source)
+	fromBackend := tupleKey(f.Protocol, f.Backend, f.Source)
 	return errors.Join(t.Delete(f.Key), t.Delete(fromBackend), t.Add(f))
 }
 
@@ -195,7 +195,7 @@ func (t *Table) setClosingState(k Key, state byte) error {
 
 // DeleteCopy deletes an entry only if it has headgate's mark, as the entries from Put do.
 func (t *Table) DeleteCopy(k Key) error {
-	if old, found := t.Find(k); !found || !old.Marked {
+	if old, found := t.Find(k); !found || !old.HasHeadgateMark {
 		return nil
 	}
 	return t.Delete(k)
@@ -210,4 +210,4 @@ func (t *Table) Find(k Key) (f Flow, found bool) {
 // isTransit reports whether the entry tracks packets that this host sees but that another host translates. This happens if the client
 // or the backend is on this host, or is routed through it.
 // Such an entry lacks headgate's mark, and k is its original tuple. The result is false for the zero Flow of a failed Find.
-func (f Flow) isTransit(k Key) bool { return !f.Marked && f.Key == k }
+func (f Flow) isTransit(k Key) bool { return !f.HasHeadgateMark && f.Key == k }

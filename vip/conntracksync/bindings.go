@@ -26,7 +26,7 @@ type sentBinding struct {
 
 // copyBindings replicates session affinity until ctx is canceled. In each round, it writes the bindings received from other hosts to
 // the kernel, and sends them the local changes. It polls, because the kernel has no events for bindings.
-func (c *Copier) copyBindings(ctx context.Context) {
+func (c *Replicator) copyBindings(ctx context.Context) {
 	var sent map[conntrack.Key]sentBinding
 	var previousDuration time.Duration
 	pause := bindingPollInterval
@@ -68,21 +68,21 @@ func (c *Copier) copyBindings(ctx context.Context) {
 //
 // On an address that all hosts serve at once (Spread), a binding that has just been received is not sent back. Otherwise the hosts
 // would keep renewing each other's copies, and the binding would never expire.
-func (c *Copier) changedBindings(bindings []conntrack.Flow, received map[conntrack.Key]netip.AddrPort,
+func (c *Replicator) changedBindings(bindings []conntrack.Flow, received map[conntrack.Key]netip.AddrPort,
 	previouslySent map[conntrack.Key]sentBinding, now time.Time,
 ) (records []byte, sent map[conntrack.Key]sentBinding) {
 	sent = make(map[conntrack.Key]sentBinding, len(bindings))
 	for _, b := range bindings {
 		known := previouslySent[b.Key]
 		remaining := time.Duration(b.TimeoutSeconds) * time.Second
-		current := sentBinding{peer: b.Peer, expires: now.Add(remaining)}
+		current := sentBinding{peer: b.Backend, expires: now.Add(remaining)}
 		tolerance := remaining/10 + 2*time.Second // the 2 s allow for rounding
 		wasExtended := known.expires.Sub(now) < remaining-tolerance
 		receivedPeer, wasReceived := received[b.Key]
 		switch {
-		case wasReceived && receivedPeer == b.Peer && c.Spread(b.Service.Addr()):
+		case wasReceived && receivedPeer == b.Backend && c.IsSpread(b.Service.Addr()):
 			known = current
-		case known.peer != b.Peer || wasExtended:
+		case known.peer != b.Backend || wasExtended:
 			known = current
 			records = appendRecord(records, opBind, b)
 		}
@@ -97,7 +97,7 @@ func (r *receiver) queueBinding(b conntrack.Flow) {
 	sender := r.host // each receiver handles the records of one other host
 	owner, _ := r.Edge.Owner(b.Service.Addr())
 	ownedByAnotherHost := owner != sender && owner != ""
-	if ownedByAnotherHost && !r.Spread(b.Service.Addr()) {
+	if ownedByAnotherHost && !r.IsSpread(b.Service.Addr()) {
 		return
 	}
 	r.mu.Lock()
@@ -106,7 +106,7 @@ func (r *receiver) queueBinding(b conntrack.Flow) {
 		r.pendingBindings = map[conntrack.Key]netip.AddrPort{}
 	}
 	if len(r.pendingBindings) < maxPendingBindings {
-		r.pendingBindings[b.Key] = b.Peer
+		r.pendingBindings[b.Key] = b.Backend
 	} else {
 		r.refused.Add(1)
 	}

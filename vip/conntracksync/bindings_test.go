@@ -13,18 +13,18 @@ import (
 // It sends the binding only after the client has extended it.
 func TestReceivedBindingIsSentOnlyAfterClientExtendsIt(t *testing.T) {
 	now := time.Now()
-	copier := new(Copier)
-	copier.Spread = func(netip.Addr) bool { return true }
+	copier := new(Replicator)
+	copier.IsSpread = func(netip.Addr) bool { return true }
 	const tcp = 6
 	// A binding covers all ports of its client, so the client's port is 0.
 	binding := conntrack.Flow{
-		Key:  conntrack.Key{Protocol: tcp, Client: netip.MustParseAddrPort("192.0.2.7:0"), Service: netip.MustParseAddrPort("192.0.2.10:22")},
-		Peer: netip.MustParseAddrPort("10.0.0.1:22"), TimeoutSeconds: 600,
+		Key:     conntrack.Key{Protocol: tcp, Client: netip.MustParseAddrPort("192.0.2.7:0"), Service: netip.MustParseAddrPort("192.0.2.10:22")},
+		Backend: netip.MustParseAddrPort("10.0.0.1:22"), TimeoutSeconds: 600,
 	}
 	// changedBindings takes the kernel's bindings, the bindings just received, its previous state and the time. It returns the encoded
 	// records to send, and its new state.
 	inKernel := []conntrack.Flow{binding}
-	received := map[conntrack.Key]netip.AddrPort{binding.Key: binding.Peer}
+	received := map[conntrack.Key]netip.AddrPort{binding.Key: binding.Backend}
 	echo, state := copier.changedBindings(inKernel, received, nil, now)
 	later, state := copier.changedBindings(inKernel, nil, state, now.Add(time.Second))
 	// Two minutes later the binding still has its full timeout, so the client must have used it again.

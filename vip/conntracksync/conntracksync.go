@@ -48,17 +48,17 @@ type Config struct {
 	Listen netip.AddrPort
 	Edge   Edge
 	Host   string // the name of this host
-	// Spread reports whether all hosts serve a VIP at once. If it is nil, no VIP is spread. It must be safe for concurrent use.
-	Spread func(netip.Addr) bool
-	// Home returns the host that allocates a NAT source port of a spread VIP. It must be safe for concurrent use.
-	Home func(port uint16) string
+	// IsSpread reports whether all hosts serve a VIP at once. If it is nil, no VIP is spread. It must be safe for concurrent use.
+	IsSpread func(netip.Addr) bool
+	// HomeOfPort returns the host that allocates a NAT source port of a spread VIP. It must be safe for concurrent use.
+	HomeOfPort func(port uint16) string
 	// Yield is called regularly during bulk work, so that more urgent goroutines can run.
 	Yield func()
 	Log   *slog.Logger
 }
 
-// Copier sends this host's flows to the other hosts, and receives their flows. Its methods are safe for concurrent use.
-type Copier struct {
+// Replicator sends this host's flows to the other hosts, and receives their flows. Its methods are safe for concurrent use.
+type Replicator struct {
 	Config
 
 	// These channels have capacity 1. They wake up the sender, which is the loop that sends conntrack events to the other hosts.
@@ -79,23 +79,23 @@ type Copier struct {
 }
 
 // New returns a Replicator, which does nothing until Run is called.
-func New(c Config) *Copier {
-	if c.Spread == nil {
-		c.Spread = func(netip.Addr) bool { return false }
+func New(c Config) *Replicator {
+	if c.IsSpread == nil {
+		c.IsSpread = func(netip.Addr) bool { return false }
 	}
-	return &Copier{
+	return &Replicator{
 		Config: c, flush: make(chan struct{}, 1), tookOver: make(chan struct{}, 1), connected: make(chan struct{}, 1), links: map[string]*link{},
 	}
 }
 
 // Flush makes the sender skip its usual short delay for new flows. Call it when a VIP may be about to move. It does not block.
-func (c *Copier) Flush() { wakeup.Send(c.flush) }
+func (c *Replicator) Flush() { wakeup.Send(c.flush) }
 
 // NotifyTakeover tells the Replicator that this host has become the owner of a VIP. It does not block.
-func (c *Copier) NotifyTakeover() { wakeup.Send(c.tookOver) }
+func (c *Replicator) NotifyTakeover() { wakeup.Send(c.tookOver) }
 
 // NotifyPortsReassigned tells the Replicator that the results of Config.HomeOfPort have changed. It does not block.
-func (c *Copier) NotifyPortsReassigned() {
+func (c *Replicator) NotifyPortsReassigned() {
 	c.portsReassigned.Store(true)
 	wakeup.Send(c.flush)
 }
@@ -119,7 +119,7 @@ type HostStatus struct {
 }
 
 // Status returns the present state.
-func (c *Copier) Status() Status {
+func (c *Replicator) Status() Status {
 	// Count the flows of the VIPs that this host owns, and the flows of spread VIPs whose source port it has allocated.
 	flows := c.sentFlows.Load() + c.spreadFlows.homeFlows.Load()
 	s := Status{Flows: flows, Refused: c.refused.Load(), Overruns: c.overruns.Load()}
@@ -128,7 +128,7 @@ func (c *Copier) Status() Status {
 	return s
 }
 
-func (c *Copier) eachLink(do func(*link)) {
+func (c *Replicator) eachLink(do func(*link)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, l := range c.links {
@@ -137,7 +137,7 @@ func (c *Copier) eachLink(do func(*link)) {
 }
 
 // Run replicates flows until ctx is canceled, and may then be called again. It returns an error only if it cannot start.
-func (c *Copier) Run(ctx context.Context) error {
+func (c *Replicator) Run(ctx context.Context) error {
 	table, err := conntrack.Open(c.Yield)
 	if err != nil {
 		return err
@@ -167,7 +167,7 @@ func (c *Copier) Run(ctx context.Context) error {
 }
 
 // maintainLinks keeps one outgoing link to each live host, and removes the links to hosts that are gone or have a new address.
-func (c *Copier) maintainLinks(ctx context.Context) {
+func (c *Replicator) maintainLinks(ctx context.Context) {
 	var running sync.WaitGroup
 	defer running.Wait()
 	for {
@@ -182,7 +182,7 @@ func (c *Copier) maintainLinks(ctx context.Context) {
 }
 
 // reconcileLinks makes the links match the current members. Each new link runs in a goroutine, which is added to running.
-func (c *Copier) reconcileLinks(ctx context.Context, running *sync.WaitGroup) {
+func (c *Replicator) reconcileLinks(ctx context.Context, running *sync.WaitGroup) {
 	members := c.Edge.Members()
 	c.mu.Lock()
 	defer c.mu.Unlock()

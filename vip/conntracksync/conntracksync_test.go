@@ -88,8 +88,8 @@ func TestOnlyTheOwnerReplacesCopies(t *testing.T) {
 	}
 	defer table.Close()
 	c := New(Config{Edge: fixedOwner{}})
-	owner := &receiver{Copier: c, host: "owner", table: table}
-	other := &receiver{Copier: c, host: "other", table: table}
+	owner := &receiver{Replicator: c, host: "owner", table: table}
+	other := &receiver{Replicator: c, host: "other", table: table}
 	address := func(host byte, port uint16) netip.AddrPort {
 		return netip.AddrPortFrom(netip.AddrFrom4([4]byte{192, 0, 2, host}), port)
 	}
@@ -112,8 +112,8 @@ func TestOnlyTheOwnerReplacesCopies(t *testing.T) {
 		clientNumber, backendNumber := step.flow/10, step.flow%10
 		// The service has the address 192.0.2.100, which is also the source address towards the backend.
 		f := conntrack.Flow{
-			Key:  conntrack.Key{Protocol: unix.IPPROTO_TCP, Client: address(clientNumber, 20000), Service: address(100, 80)},
-			Peer: address(backendNumber, 8080), Source: address(100, 20000), TimeoutSeconds: 3600,
+			Key:     conntrack.Key{Protocol: unix.IPPROTO_TCP, Client: address(clientNumber, 20000), Service: address(100, 80)},
+			Backend: address(backendNumber, 8080), Source: address(100, 20000), TimeoutSeconds: 3600,
 		}
 		for _, op := range []byte(step.ops) {
 			record := [recordBytes]byte(appendRecord(nil, op, f))
@@ -125,7 +125,7 @@ func TestOnlyTheOwnerReplacesCopies(t *testing.T) {
 		var got []byte
 		err := table.List(conntrack.Mark, func(f conntrack.Flow) {
 			client := f.Client.Addr().As4()[3]
-			backend := f.Peer.Addr().As4()[3]
+			backend := f.Backend.Addr().As4()[3]
 			got = append(got, 10*client+backend)
 		})
 		slices.Sort(got)

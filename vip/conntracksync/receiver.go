@@ -22,7 +22,7 @@ const maxSessions = 32
 
 // acceptConnections serves the connections over which other hosts replicate their conntrack entries to this host. A connection from an
 // address that belongs to no group member is closed before the TLS handshake.
-func (c *Copier) acceptConnections(ctx context.Context, listener net.Listener) {
+func (c *Replicator) acceptConnections(ctx context.Context, listener net.Listener) {
 	context.AfterFunc(ctx, func() { _ = listener.Close() })
 	var sessions errgroup.Group
 	sessions.SetLimit(maxSessions)
@@ -55,7 +55,7 @@ func (c *Copier) acceptConnections(ctx context.Context, listener net.Listener) {
 }
 
 // memberAt returns the name of the group member with the given address, or "".
-func (c *Copier) memberAt(remote net.Addr) string {
+func (c *Replicator) memberAt(remote net.Addr) string {
 	from, _ := netip.ParseAddrPort(remote.String())
 	for host, a := range c.Edge.Members() {
 		if a == from.Addr() {
@@ -67,7 +67,7 @@ func (c *Copier) memberAt(remote net.Addr) string {
 
 // receiveRecords applies the records from one host until the connection fails. It acknowledges each ping and each end of a snapshot,
 // and otherwise one record per pingInterval, so that the sender knows that the connection is alive.
-func (c *Copier) receiveRecords(ctx context.Context, tcpConn net.Conn, host string) error {
+func (c *Replicator) receiveRecords(ctx context.Context, tcpConn net.Conn, host string) error {
 	stop := context.AfterFunc(ctx, func() { _ = tcpConn.Close() })
 	defer stop()
 	config, err := newTLSConfig(c.Edge.Keys())
@@ -80,7 +80,7 @@ func (c *Copier) receiveRecords(ctx context.Context, tcpConn net.Conn, host stri
 	}
 	defer table.Close()
 	conn := tls.Server(tcpConn, config)
-	r := receiver{Copier: c, host: host, table: table}
+	r := receiver{Replicator: c, host: host, table: table}
 	input := bufio.NewReader(conn)
 	lastAck := time.Now()
 	_ = conn.SetDeadline(lastAck.Add(idleTimeout)) // on a closed connection, the next read fails too
@@ -115,7 +115,7 @@ func (c *Copier) receiveRecords(ctx context.Context, tcpConn net.Conn, host stri
 // receiver applies the records from one other host to the local conntrack table. With these copies, this host can continue the other
 // host's connections after a failover. A record is an operation and a flow, which is one conntrack entry.
 type receiver struct {
-	*Copier
+	*Replicator
 	host  string
 	table *conntrack.Table
 	// These maps describe the snapshot that is being received, and are nil between snapshots. A snapshot names some service addresses
@@ -134,7 +134,7 @@ func (r *receiver) fromOwner(f conntrack.Flow) bool {
 // entries, because a host that was partitioned can have outdated flows.
 func (r *receiver) applyRecord(op byte, f conntrack.Flow) error {
 	// An address that all hosts serve at once has no owner, and follows other rules.
-	if op != opCover && op != opBind && r.Spread(f.Service.Addr()) {
+	if op != opCover && op != opBind && r.IsSpread(f.Service.Addr()) {
 		return r.applySpreadRecord(r.table, op, f)
 	}
 	switch op {

@@ -19,7 +19,7 @@ var (
 			Service:  netip.MustParseAddrPort("192.0.2.24:5432"),
 		},
 		// These are the addresses after NAT: Peer is the backend, and Source is the address that the backend sees.
-		Peer:           netip.MustParseAddrPort("10.244.1.5:5433"),
+		Backend:        netip.MustParseAddrPort("10.244.1.5:5433"),
 		Source:         netip.MustParseAddrPort("192.0.2.1:50000"),
 		TimeoutSeconds: 86400,
 	}

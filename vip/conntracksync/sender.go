@@ -43,15 +43,15 @@ const (
 //   - opPut adds or renews a copy, and opDelete removes it.
 //   - A snapshot is one opCover for each address that it covers, an opPut for each flow of those addresses, and opEnd.
 type sender struct {
-	*Copier    // has the links, the channels that wake run, and Edge, which knows the owner of each address
-	table      *conntrack.Table
-	events     *conntrack.Events
-	pending    map[conntrack.Key]pendingFlow // new flows that wait for minAge
-	copyExpiry map[conntrack.Key]time.Time   // when each sent copy expires on the other hosts
-	records    []byte                        // encoded records for the next broadcast
+	*Replicator // has the links, the channels that wake run, and Edge, which knows the owner of each address
+	table       *conntrack.Table
+	events      *conntrack.Events
+	pending     map[conntrack.Key]pendingFlow // new flows that wait for minAge
+	copyExpiry  map[conntrack.Key]time.Time   // when each sent copy expires on the other hosts
+	records     []byte                        // encoded records for the next broadcast
 
 	sweepAt, snapshotAt time.Time // when the next sweep and the next snapshot are due
-	purgeAt             time.Time // when purgeIfDue runs again; zero if it is not scheduled
+	secondPurgeAt       time.Time // when purgeIfDue runs again; zero if it is not scheduled
 	// listInactive makes the next sweep also list the flows without the mark conntrack.Active, such as half-closed connections. It is set
 	// when such flows may not have been sent.
 	listInactive bool
@@ -62,9 +62,9 @@ type pendingFlow struct {
 	due time.Time
 }
 
-func newSender(c *Copier, table *conntrack.Table, events *conntrack.Events) *sender {
+func newSender(c *Replicator, table *conntrack.Table, events *conntrack.Events) *sender {
 	return &sender{
-		Copier: c, table: table, events: events,
+		Replicator: c, table: table, events: events,
 		pending: map[conntrack.Key]pendingFlow{}, copyExpiry: map[conntrack.Key]time.Time{},
 	}
 }
@@ -160,7 +160,7 @@ func (s *sender) processEvents(lookahead time.Duration) (busy bool) {
 // handleEvent schedules the copy of a new flow, or queues the deletion of the copies of a flow that has ended.
 func (s *sender) handleEvent(change conntrack.Change, f conntrack.Flow, now time.Time) {
 	switch {
-	case s.Spread(f.Service.Addr()):
+	case s.IsSpread(f.Service.Addr()):
 		s.handleSpreadEvent(change, f, now)
 	case change == conntrack.Opened:
 		s.scheduleCopy(f, now)
@@ -198,7 +198,7 @@ func (s *sender) deleteCopiesOfEndedFlow(change conntrack.Change, f conntrack.Fl
 
 // queueCopy queues a record that adds or renews the flow on the other hosts.
 func (s *sender) queueCopy(f conntrack.Flow, now time.Time) {
-	if s.Spread(f.Service.Addr()) {
+	if s.IsSpread(f.Service.Addr()) {
 		s.queueSpreadCopy(f, now)
 		return
 	}
@@ -247,7 +247,7 @@ func (s *sender) sweepIfDue(now time.Time) {
 	s.sweepAt = now.Add(sweepInterval)
 	// Find the addresses that this host is responsible for. A snapshot begins with one opCover record for each.
 	isLocal := map[netip.Addr]bool{}
-	singleOwnerAddresses := slices.DeleteFunc(s.Edge.Addresses(), s.Spread)
+	singleOwnerAddresses := slices.DeleteFunc(s.Edge.Addresses(), s.IsSpread)
 	for _, a := range singleOwnerAddresses {
 		_, isLocal[a] = s.Edge.Owner(a)
 		if isLocal[a] && isSnapshot {
@@ -314,7 +314,7 @@ func (s *sender) sweep(isLocal map[netip.Addr]bool, now time.Time) error {
 			continue
 		}
 		// The listing skips flows without the mark Active. Such a flow may still be alive: half closed, or added as a copy by release 0.2.
-		if f, found := s.table.Find(key); found && f.Marked {
+		if f, found := s.table.Find(key); found && f.HasHeadgateMark {
 			keepOrRenewCopy(f)
 		}
 		if _, open := s.copyExpiry[key]; !open {

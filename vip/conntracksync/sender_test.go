@@ -38,8 +38,8 @@ func (l *sweepLab) Owner(netip.Addr) (string, bool) { return "owner", l.ownsVIP 
 func flowFrom(port uint16) conntrack.Flow {
 	service := netip.MustParseAddrPort("192.0.2.100:80")
 	return conntrack.Flow{
-		Key:  conntrack.Key{Protocol: unix.IPPROTO_TCP, Client: netip.AddrPortFrom(netip.MustParseAddr("192.0.2.1"), port), Service: service},
-		Peer: netip.MustParseAddrPort("192.0.2.2:8080"), Source: netip.AddrPortFrom(service.Addr(), port), TimeoutSeconds: 3600,
+		Key:     conntrack.Key{Protocol: unix.IPPROTO_TCP, Client: netip.AddrPortFrom(netip.MustParseAddr("192.0.2.1"), port), Service: service},
+		Backend: netip.MustParseAddrPort("192.0.2.2:8080"), Source: netip.AddrPortFrom(service.Addr(), port), TimeoutSeconds: 3600,
 	}
 }
 

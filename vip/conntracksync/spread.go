@@ -108,7 +108,7 @@ func withTimeout(f conntrack.Flow, d time.Duration) conntrack.Flow {
 
 // applySpreadRecord applies a record about a spread flow to the local conntrack table. The record may come from any host, including
 // this one.
-func (c *Copier) applySpreadRecord(table *conntrack.Table, op byte, f conntrack.Flow) error {
+func (c *Replicator) applySpreadRecord(table *conntrack.Table, op byte, f conntrack.Flow) error {
 	now := time.Now()
 	if op == opPut {
 		// The snapshots of all hosts contain the flow, so the same record arrives several times. Skip one that does not extend the entry.
@@ -126,7 +126,7 @@ func (c *Copier) applySpreadRecord(table *conntrack.Table, op byte, f conntrack.
 	c.spreadFlows.closeMu.Lock()
 	defer c.spreadFlows.closeMu.Unlock()
 	local, found := table.Find(f.Key)
-	isSameFlow := found && local.Marked && local.Source == f.Source
+	isSameFlow := found && local.HasHeadgateMark && local.Source == f.Source
 	isOpening := local.State != 0 && local.State < conntrack.Established
 	if !isSameFlow || isOpening {
 		return nil // the entry is gone, or belongs to a new connection from the same client port
@@ -188,7 +188,7 @@ func (s *sender) queueSpreadCopy(f conntrack.Flow, now time.Time) {
 // entry if it is the home, or if the home is unreachable.
 func (s *sender) handOverToHome(f conntrack.Flow, now time.Time) {
 	op := byte(opClosed)
-	home := s.Home(f.Source.Port())
+	home := s.HomeOfPort(f.Source.Port())
 	if f.IsOpen() { // Only one side has sent its FIN.
 		op = opFIN
 	}
@@ -222,7 +222,7 @@ func (s *sender) endLocalEntry(op byte, f conntrack.Flow) {
 // sweepSpread lists the spread flows in the conntrack table. It renews the flows for which this host has seen packets, sends all flows
 // to newly connected hosts, and reports the FINs whose events were missed.
 func (s *sender) sweepSpread(newLinks []*link, now time.Time) error {
-	hasSpreadAddress := slices.ContainsFunc(s.Edge.Addresses(), s.Spread)
+	hasSpreadAddress := slices.ContainsFunc(s.Edge.Addresses(), s.IsSpread)
 	if !hasSpreadAddress {
 		return nil
 	}
@@ -232,11 +232,11 @@ func (s *sender) sweepSpread(newLinks []*link, now time.Time) error {
 	homeFlows := int64(0)
 	// List the flows that headgate forwards (Mark) and that have seen no FIN yet (Active).
 	err := s.table.List(conntrack.Mark|conntrack.Active, func(f conntrack.Flow) {
-		if _, isPending := s.pending[f.Key]; isPending || !s.Spread(f.Service.Addr()) || !worthCopying(f) {
+		if _, isPending := s.pending[f.Key]; isPending || !s.IsSpread(f.Service.Addr()) || !worthCopying(f) {
 			return
 		}
 		listed[f.Key] = true
-		if s.Home(f.Source.Port()) == s.Host {
+		if s.HomeOfPort(f.Source.Port()) == s.Host {
 			homeFlows++
 		}
 		listedAt := time.Now()
@@ -267,7 +267,7 @@ func (s *sender) sweepSpread(newLinks []*link, now time.Time) error {
 	}
 	// A flow that has left the listing without an event may be closing. If so, report it now.
 	for _, key := range s.spreadFlows.prune(listed, now) {
-		if f, found := s.table.Find(key); found && f.Marked && f.State > conntrack.Established {
+		if f, found := s.table.Find(key); found && f.HasHeadgateMark && f.State > conntrack.Established {
 			s.handOverToHome(f, now)
 		}
 	}
@@ -306,7 +306,7 @@ func (s *sender) renewSpread(f conntrack.Flow, now time.Time) bool {
 // the first packet would have given it one of the kernel's own timeouts.
 func (s *sender) isUnusedCopyFromBeforeRestart(f conntrack.Flow) bool {
 	hasTimeoutOfCopy := timeoutOf(f) > unacknowledgedTimeout && timeoutOf(f) <= spreadLifetime
-	return hasTimeoutOfCopy && s.Home(f.Source.Port()) != s.Host
+	return hasTimeoutOfCopy && s.HomeOfPort(f.Source.Port()) != s.Host
 }
 
 // copyRenewalThreshold returns the remaining time at which the copies of a flow are renewed: half of their lifetime, plus a margin of
@@ -332,17 +332,17 @@ func localRenewalThreshold(f conntrack.Flow) time.Duration {
 // settleDelay catches connections that were still closing. The result says whether that second pass is still to come.
 func (s *sender) purgeIfDue(now time.Time) (secondPassPending bool) {
 	if reassigned := s.portsReassigned.Swap(false); reassigned {
-		s.purgeAt = now.Add(settleDelay)
+		s.secondPurgeAt = now.Add(settleDelay)
 		s.purgeClosedFlowsOfOtherHomes()
 		return true
 	}
-	if s.purgeAt.IsZero() {
+	if s.secondPurgeAt.IsZero() {
 		return false
 	}
-	if now.Before(s.purgeAt) {
+	if now.Before(s.secondPurgeAt) {
 		return true
 	}
-	s.purgeAt = time.Time{}
+	s.secondPurgeAt = time.Time{}
 	s.purgeClosedFlowsOfOtherHomes()
 	return false
 }
@@ -353,7 +353,7 @@ func (s *sender) purgeClosedFlowsOfOtherHomes() {
 		if !closed || !f.Movable() {
 			return false
 		}
-		return s.Spread(f.Service.Addr()) && s.Home(f.Source.Port()) != s.Host
+		return s.IsSpread(f.Service.Addr()) && s.HomeOfPort(f.Source.Port()) != s.Host
 	})
 	if err != nil {
 		s.Log.Warn("closed connections may block the source ports of new ones for two minutes", "err", err)

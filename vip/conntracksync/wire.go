@@ -36,7 +36,7 @@ const (
 
 func appendRecord(b []byte, op byte, f conntrack.Flow) []byte {
 	b = append(b, op, f.Protocol)
-	for _, address := range []netip.AddrPort{f.Client, f.Service, f.Peer, f.Source} {
+	for _, address := range []netip.AddrPort{f.Client, f.Service, f.Backend, f.Source} {
 		ip := address.Addr().As16()
 		b = append(b, ip[:]...)
 		b = binary.BigEndian.AppendUint16(b, address.Port())
@@ -48,7 +48,7 @@ func parseRecord(b *[recordBytes]byte) (op byte, f conntrack.Flow) {
 	const addressesOffset, timeoutOffset = 2, recordBytes - 4
 	f.Protocol = b[1]
 	f.TimeoutSeconds = binary.BigEndian.Uint32(b[timeoutOffset:])
-	for i, address := range []*netip.AddrPort{&f.Client, &f.Service, &f.Peer, &f.Source} {
+	for i, address := range []*netip.AddrPort{&f.Client, &f.Service, &f.Backend, &f.Source} {
 		field := b[addressesOffset+i*addrPortBytes:]
 		ip := netip.AddrFrom16([16]byte(field)).Unmap()
 		port := binary.BigEndian.Uint16(field[16:])

@@ -55,17 +55,17 @@ type Config struct {
 //
 // It is safe for concurrent use, but must be called from the network namespace in which New ran.
 type Drainer struct {
-	log        *slog.Logger
-	interfaces []string
-	routes     *netlink.Handle
-	loopback   *addr.Set     // the VIPs that this host has added to the loopback interface
-	wake       chan struct{} // capacity 1; makes Run recompute the next deadline
+	log               *slog.Logger
+	interfaces        []string
+	routes            *netlink.Handle
+	loopbackAddresses *addr.Set     // the VIPs that this host has added to the loopback interface
+	wake              chan struct{} // capacity 1; makes Run recompute the next deadline
 
 	mu                sync.Mutex               // guards the fields below
 	socket            socket                   // the connection to nftables
 	loopbackDeadlines map[netip.Addr]time.Time // the VIPs on the loopback, with their deadlines
 	keptElements      map[netip.Addr]time.Time // the elements of the nftables set "kept", with their expiry
-	forwarded         map[netip.Addr]target    // by VIP: where its packets are forwarded
+	targetsByVIP      map[netip.Addr]target    // by VIP: where its packets are forwarded
 	tableWritten      map[string]bool          // by family: whether the table exists and this process has written it
 }
 
@@ -90,8 +90,8 @@ func New(c Config) (*Drainer, error) {
 		return nil, err
 	}
 	d := &Drainer{
-		log: c.Log, interfaces: slices.Clone(c.Interfaces), routes: routes, loopback: set, wake: make(chan struct{}, 1),
-		loopbackDeadlines: map[netip.Addr]time.Time{}, keptElements: map[netip.Addr]time.Time{}, forwarded: map[netip.Addr]target{},
+		log: c.Log, interfaces: slices.Clone(c.Interfaces), routes: routes, loopbackAddresses: set, wake: make(chan struct{}, 1),
+		loopbackDeadlines: map[netip.Addr]time.Time{}, keptElements: map[netip.Addr]time.Time{}, targetsByVIP: map[netip.Addr]target{},
 		tableWritten: map[string]bool{},
 	}
 	if err := d.adoptKernelState(); err != nil {
@@ -103,7 +103,7 @@ func New(c Config) (*Drainer, error) {
 
 // Close closes the sockets.
 func (d *Drainer) Close() {
-	d.loopback.Close()
+	d.loopbackAddresses.Close()
 	d.routes.Close()
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -112,7 +112,7 @@ func (d *Drainer) Close() {
 
 // adoptKernelState reads the VIPs that a previous process has left on the loopback, and its forwarding targets.
 func (d *Drainer) adoptKernelState() error {
-	held, err := d.loopback.Held()
+	held, err := d.loopbackAddresses.Held()
 	if err != nil {
 		return err
 	}
@@ -127,7 +127,7 @@ func (d *Drainer) adoptKernelState() error {
 			// Without nftables there is nothing to adopt; Available says why.
 			d.log.Debug("read no forwarded flows", "family", fam.name, "err", err)
 		}
-		maps.Copy(d.forwarded, found)
+		maps.Copy(d.targetsByVIP, found)
 		if len(d.desiredKeptElements(fam)) == 0 {
 			continue
 		}
@@ -223,7 +223,7 @@ func (d *Drainer) updateTargets(fam family, targets map[netip.Addr]target) bool 
 	toDelete := map[netip.Addr]target{}
 	now := time.Now()
 	for vip := range targets {
-		if t := d.forwarded[vip]; t.until.After(now) {
+		if t := d.targetsByVIP[vip]; t.until.After(now) {
 			toDelete[vip] = t
 		}
 	}
@@ -231,7 +231,7 @@ func (d *Drainer) updateTargets(fam family, targets map[netip.Addr]target) bool 
 		d.log.Debug("rewrite the table", "family", fam.name, "err", err)
 		return false
 	}
-	maps.Copy(d.forwarded, targets)
+	maps.Copy(d.targetsByVIP, targets)
 	d.wakeUp()
 	return true
 }
@@ -261,7 +261,7 @@ func checkDeadline(until time.Time) error {
 func (d *Drainer) activeTargets(fam family) map[netip.Addr]target {
 	now := time.Now()
 	found := map[netip.Addr]target{}
-	for vip, t := range d.forwarded {
+	for vip, t := range d.targetsByVIP {
 		if vip.Is4() == fam.isIPv4() && t.until.After(now) {
 			found[vip] = t
 		}
@@ -279,8 +279,8 @@ func (d *Drainer) rewriteTable(fam family, targets map[netip.Addr]target) error 
 	// Record the table's new contents. The entries of the other IP family stay.
 	maps.DeleteFunc(d.keptElements, func(vip netip.Addr, _ time.Time) bool { return vip.Is4() == fam.isIPv4() })
 	maps.Copy(d.keptElements, keptElements)
-	maps.DeleteFunc(d.forwarded, func(vip netip.Addr, _ target) bool { return vip.Is4() == fam.isIPv4() })
-	maps.Copy(d.forwarded, targets)
+	maps.DeleteFunc(d.targetsByVIP, func(vip netip.Addr, _ target) bool { return vip.Is4() == fam.isIPv4() })
+	maps.Copy(d.targetsByVIP, targets)
 	d.wakeUp()
 	return nil
 }
@@ -388,7 +388,7 @@ func (d *Drainer) Keep(vips []netip.Addr, until time.Time) error {
 		}
 	}
 	d.wakeUp()
-	return errors.Join(arpErr, d.loopback.Add(addresses))
+	return errors.Join(arpErr, d.loopbackAddresses.Add(addresses))
 }
 
 // desiredKeptElements returns the VIPs that belong in the nftables set "kept", with the expiry of each element. The set lists the VIPs
@@ -477,7 +477,7 @@ func (d *Drainer) syncLoopback() error {
 		}
 	}
 	slices.SortFunc(desired, func(a, b addr.Address) int { return a.IP.Compare(b.IP) })
-	return d.loopback.Apply(desired)
+	return d.loopbackAddresses.Apply(desired)
 }
 
 func (d *Drainer) stopForwarding(vips []netip.Addr) error {
@@ -517,7 +517,7 @@ func (d *Drainer) Sweep() error {
 func (d *Drainer) sweep() error {
 	errs := []error{d.syncLoopback()}
 	now := time.Now()
-	maps.DeleteFunc(d.forwarded, func(_ netip.Addr, t target) bool { return !t.until.After(now) })
+	maps.DeleteFunc(d.targetsByVIP, func(_ netip.Addr, t target) bool { return !t.until.After(now) })
 	for _, fam := range families() {
 		targets := d.activeTargets(fam)
 		if len(targets)+len(d.desiredKeptElements(fam)) == 0 && fam.tableExists() {
@@ -532,7 +532,7 @@ func (d *Drainer) Clear() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	clear(d.loopbackDeadlines)
-	clear(d.forwarded)
+	clear(d.targetsByVIP)
 	return d.sweep()
 }
 
@@ -572,7 +572,7 @@ func (d *Drainer) untilNextDeadline() (time.Duration, bool) {
 			earliest = t
 		}
 	}
-	for _, t := range d.forwarded {
+	for _, t := range d.targetsByVIP {
 		consider(t.until)
 	}
 	for _, until := range d.loopbackDeadlines {

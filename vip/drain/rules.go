@@ -179,7 +179,7 @@ func (fam family) fillArriving(add appendRuleFunc) {
 		noFirstSYN(), verdict(expr.VerdictGoto, chainReceivedCopy))
 	// A new connection always stays on this host. Record it in the set opened.
 	recordAsOpened := []expr.Any{
-		&expr.Dynset{SrcRegKey: regVIP, SetName: openedSet, SetID: openedID, Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: openedTimeout},
+		&expr.Dynset{SrcRegKey: regVIP, SetName: openedSet, SetID: openedSetID, Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: openedTimeout},
 	}
 	add(notFromLoopback(), protocol(unix.IPPROTO_TCP), firstSYN(expr.CmpOpEq), fam.lookupTarget(), fam.hasTakeoverID(),
 		fam.loadOpenedKey(), recordAsOpened)
@@ -206,7 +206,7 @@ func (fam family) fillHandshakeOrTimeWait(add appendRuleFunc) {
 	copiesOff := fam.compareCopyLimitWithZero(expr.CmpOpEq)
 	// A connection that has begun here since the takeover is certainly local. Its handshake is not copied, because a host whose nftables
 	// rules were flushed would respond to the copies with resets, and so break all new connections.
-	isInOpenedSet := []expr.Any{&expr.Lookup{SourceRegister: regVIP, SetName: openedSet, SetID: openedID}}
+	isInOpenedSet := []expr.Any{&expr.Lookup{SourceRegister: regVIP, SetName: openedSet, SetID: openedSetID}}
 	add(fam.lookupTarget(), fam.hasTakeoverID(), fam.loadOpenedKey(), isInOpenedSet, accept())
 	// Any other packet may belong to another host. If the other hosts do not recognize copies, the new owner forwards it.
 	add(fam.lookupTarget(), fam.hasTakeoverID(), copiesOff, verdict(expr.VerdictGoto, chainForwardAndDrop))
@@ -289,14 +289,14 @@ func (fam family) lookupTarget() []expr.Any {
 
 // toKeptVIP matches packets to a VIP in the set kept.
 func (fam family) toKeptVIP() []expr.Any {
-	return []expr.Any{fam.loadVIP(), &expr.Lookup{SourceRegister: regVIP, SetName: keptName, SetID: keptID}}
+	return []expr.Any{fam.loadVIP(), &expr.Lookup{SourceRegister: regVIP, SetName: keptSetName, SetID: keptSetID}}
 }
 
 // These methods return the registers that hold the fields after the target's address.
-func (fam family) regInterface() uint32  { return regTarget + fam.destination.length/wordBytes }
-func (fam family) regLimit() uint32      { return fam.regInterface() + 1 }
-func (fam family) regCopyLimit() uint32  { return fam.regInterface() + 2 }
-func (fam family) regTakeoverID() uint32 { return fam.regInterface() + 3 }
+func (fam family) regInterface() uint32    { return regTarget + fam.destination.length/wordBytes }
+func (fam family) regForwardLimit() uint32 { return fam.regInterface() + 1 }
+func (fam family) regCopyLimit() uint32    { return fam.regInterface() + 2 }
+func (fam family) regTakeoverID() uint32   { return fam.regInterface() + 3 }
 
 // hasTakeoverID matches if the target's takeover ID is not 0.
 func (fam family) hasTakeoverID() []expr.Any {
@@ -380,7 +380,7 @@ func (fam family) setHopLimit(register uint32) expr.Any {
 // arrives with 1 is not forwarded.
 func (fam family) lowerHopLimit() []expr.Any {
 	return slices.Concat(fam.hopLimitBetween(maxForwardedHops+1, math.MaxUint8), fam.lookupTarget(),
-		[]expr.Any{fam.setHopLimit(fam.regLimit())})
+		[]expr.Any{fam.setHopLimit(fam.regForwardLimit())})
 }
 
 // duplicate sends a duplicate of the packet to the target. The kernel decrements the duplicate's hop limit.

@@ -39,7 +39,7 @@ func (d *Drainer) Status() []DrainingVIP {
 	defer d.mu.Unlock()
 	now := time.Now()
 	var all []DrainingVIP
-	for vip, t := range d.forwarded {
+	for vip, t := range d.targetsByVIP {
 		if t.until.After(now) {
 			all = append(all, DrainingVIP{VIP: vip, Role: Forwarding, To: t.host, Until: t.until})
 		}
@@ -64,7 +64,7 @@ func Addresses() (all []netip.Addr) {
 	for _, fam := range families() {
 		table := &nftables.Table{Family: fam.tableFamily, Name: tableName}
 		// The keys of the map are the VIPs in the role Forwarding, and those of the set are the VIPs in the role Keeping.
-		for _, name := range []string{targetMapName, keptName} {
+		for _, name := range []string{targetMapName, keptSetName} {
 			// an error usually means that the table does not exist
 			list, _ := new(nftables.Conn).GetSetElements(&nftables.Set{Table: table, Name: name})
 			for _, e := range list {
@@ -90,5 +90,5 @@ func (d *Drainer) Forwards(vips []netip.Addr) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	now := time.Now()
-	return slices.ContainsFunc(vips, func(vip netip.Addr) bool { return d.forwarded[vip].until.After(now) })
+	return slices.ContainsFunc(vips, func(vip netip.Addr) bool { return d.targetsByVIP[vip].until.After(now) })
 }

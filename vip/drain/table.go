@@ -18,18 +18,18 @@ import (
 // For example, a VIP moves from edge1 to edge2. On edge2, the target map says that packets of unknown connections to this VIP go to the
 // old owner, edge1. edge1 lists the VIP in the set "kept", and goes on serving those connections. Both entries expire at a deadline.
 const (
-	tableName     = "headgate_flows"
-	probeName     = "headgate_flows_probe" // a temporary table for feature tests
-	targetMapName = "old_owner"            // maps a VIP to its target, the host that gets packets of unknown connections
-	keptName      = "kept"                 // VIPs that have moved away, but still have connections on this host
-	openedSet     = "opened"               // connections that began since this host took over their VIP
+	tableName            = "headgate_flows"
+	featureTestTableName = "headgate_flows_probe" // a temporary table for feature tests
+	targetMapName        = "old_owner"            // maps a VIP to its target, the host that gets packets of unknown connections
+	keptSetName          = "kept"                 // VIPs that have moved away, but still have connections on this host
+	openedSet            = "opened"               // connections that began since this host took over their VIP
 )
 
 // Rules use these IDs to refer to a map or set that is created in the same transaction.
 const (
 	targetMapID = 1
-	keptID      = 2
-	openedID    = 3
+	keptSetID   = 2
+	openedSetID = 3
 )
 
 const (
@@ -93,7 +93,7 @@ func familyOf(ip netip.Addr) (family, error) {
 }
 
 func (fam family) keptSet(table *nftables.Table) *nftables.Set {
-	return &nftables.Set{Table: table, ID: keptID, Name: keptName, HasTimeout: true, KeyType: fam.addressType}
+	return &nftables.Set{Table: table, ID: keptSetID, Name: keptSetName, HasTimeout: true, KeyType: fam.addressType}
 }
 
 // openedSet defines the set "opened". Its key includes an ID of the VIP's latest move to this host, so that entries from before
@@ -105,7 +105,7 @@ func (fam family) openedSet(table *nftables.Table) (*nftables.Set, error) {
 		return nil, err
 	}
 	return &nftables.Set{
-		Table: table, ID: openedID, Name: openedSet, HasTimeout: true, Timeout: openedTimeout, Dynamic: true, Size: maxFlowsPerSet, KeyType: flow,
+		Table: table, ID: openedSetID, Name: openedSet, HasTimeout: true, Timeout: openedTimeout, Dynamic: true, Size: maxFlowsPerSet, KeyType: flow,
 	}, nil
 }
 
@@ -316,20 +316,20 @@ func (fam family) checkKernelSupport() error {
 			return fam.populateTable(c, t, nil, nil, time.Time{})
 		}},
 	} {
-		if err := fam.tryInProbeTable(feature.add); err != nil {
+		if err := fam.tryInTemporaryTable(feature.add); err != nil {
 			return fmt.Errorf("flows of %s VIPs cannot be kept after a move: %s: %w", fam.label, feature.missing, err)
 		}
 	}
 	return nil
 }
 
-// tryInProbeTable creates a temporary table, calls add on it and deletes it again, all in one transaction.
-func (fam family) tryInProbeTable(add func(*nftables.Conn, *nftables.Table) error) error {
+// tryInTemporaryTable creates a temporary table, calls add on it and deletes it again, all in one transaction.
+func (fam family) tryInTemporaryTable(add func(*nftables.Conn, *nftables.Table) error) error {
 	conn, err := nftables.New()
 	if err != nil {
 		return err
 	}
-	table := conn.AddTable(&nftables.Table{Family: fam.tableFamily, Name: probeName})
+	table := conn.AddTable(&nftables.Table{Family: fam.tableFamily, Name: featureTestTableName})
 	if add != nil {
 		if err := add(conn, table); err != nil {
 			return err

@@ -69,22 +69,22 @@ type Tunnel struct {
 	plan           atomic.Pointer[Plan]
 	status         atomic.Pointer[TunnelStatus]
 	checkRequested atomic.Bool // Check was called
-	joined         atomic.Bool // all live hosts have this host in their rings
-	// rehashes counts the calls of ExpectRehash. appliedRehashes is the count up to which they have taken effect in the kernel.
-	rehashes, appliedRehashes atomic.Uint64
+	isInAllRings   atomic.Bool // all live hosts have this host in their rings
+	// requestedRehashes counts the calls of ExpectRehash. appliedRehashes is the count up to which they have taken effect in the kernel.
+	requestedRehashes, appliedRehashes atomic.Uint64
 
 	// Only the goroutine of Run uses the fields below.
-	peers     map[hostID]*peer  // the other hosts, with the results of probing them
-	tables    ringTables        // writes the tunnel's nftables tables
-	linkIndex int               // the VXLAN interface
-	socket    *ether.Socket     // for probes, which are ARP packets; nil until the interface exists
-	written   *layout           // the state in the kernel, or nil if that is unknown
-	shares    Shares            // the last argument of OnRingChange
-	packets   map[string]uint64 // the packet counters as last read from nftables
-	err       error             // the result of the last attempt to configure the kernel
-	started   time.Time         // when Run began
-	notBefore time.Time         // nothing is written to the kernel before this time
-	checkAt   time.Time         // when the kernel state is verified next
+	peers              map[hostID]*peer  // the other hosts, with the results of probing them
+	tables             ringTables        // writes the tunnel's nftables tables
+	linkIndex          int               // the VXLAN interface
+	socket             *ether.Socket     // for probes, which are ARP packets; nil until the interface exists
+	layoutInKernel     *layout           // the state in the kernel, or nil if that is unknown
+	reportedRing       Shares            // the last argument of OnRingChange
+	packets            map[string]uint64 // the packet counters as last read from nftables
+	err                error             // the result of the last attempt to configure the kernel
+	started            time.Time         // when Run began
+	noWritesBefore     time.Time         // nothing is written to the kernel before this time
+	nextVerificationAt time.Time         // when the kernel state is verified next
 }
 
 // layout holds all inputs for the tunnel's interface and nftables rules.
@@ -115,7 +115,7 @@ func (t *Tunnel) Set(p Plan) {
 // packet of an unknown flow may start a new flow, or belong to another host. Normally this host keeps such packets. For some minutes
 // after a rehash, it sends them around the ring first. The call does not block.
 func (t *Tunnel) ExpectRehash() {
-	t.rehashes.Add(1)
+	t.requestedRehashes.Add(1)
 	t.wakeUp()
 }
 
@@ -128,7 +128,7 @@ func (t *Tunnel) Check() {
 // Prepared reports whether it is safe for routers to send packets to this host. That is the case when all live hosts have it in their
 // rings, and ExpectRehash has taken effect.
 func (t *Tunnel) Prepared() bool {
-	return t.joined.Load() && t.appliedRehashes.Load() == t.rehashes.Load()
+	return t.isInAllRings.Load() && t.appliedRehashes.Load() == t.requestedRehashes.Load()
 }
 
 // Status returns the current status, or nil while there is no tunnel.
@@ -139,8 +139,8 @@ func (t *Tunnel) wakeUp() { wakeup.Send(t.wake) }
 // Run keeps the kernel state in line with the plan until ctx is canceled, and leaves that state in place when it returns. Failures
 // appear in the status, and are retried.
 func (t *Tunnel) Run(ctx context.Context) error {
-	var listener sync.WaitGroup
-	defer listener.Wait()
+	var probeReader sync.WaitGroup
+	defer probeReader.Wait()
 	defer t.close()
 	probeMessages := make(chan probeMessage, 4*MaxTunnelHosts) // room for two probes and two replies from each host
 	timer := time.NewTimer(0)
@@ -157,7 +157,7 @@ func (t *Tunnel) Run(ctx context.Context) error {
 		// reconcile opens the probe socket when the interface exists. Start the goroutine that reads from it only once.
 		if socket := t.socket; socket != nil && !listening {
 			listening = true
-			listener.Go(func() { receiveProbes(ctx, socket, probeMessages) })
+			probeReader.Go(func() { receiveProbes(ctx, socket, probeMessages) })
 		}
 		select {
 		case <-ctx.Done():
@@ -186,13 +186,13 @@ func (t *Tunnel) close() {
 func (t *Tunnel) adoptPeers(now time.Time) {
 	t.started = now
 	for id, address := range readRemotes() { // the hosts in the VXLAN interface's forwarding database
-		t.peers[id] = &peer{Host: Host{Address: address}, since: now, joinStarted: now}
+		t.peers[id] = &peer{Host: Host{Address: address}, appearedAt: now, lastJoinSignAt: now}
 	}
 	if len(t.peers) > 0 {
 		if socket, err := ether.Open(TunnelName, arpType); err == nil { // on an error, writeLayout tries again and reports it
 			t.socket = socket
 			// Wait for as long as it takes to declare a host lost: maxProbeMisses unanswered probes.
-			t.notBefore = now.Add(maxProbeMisses * fastProbeInterval)
+			t.noWritesBefore = now.Add(maxProbeMisses * fastProbeInterval)
 		}
 	}
 }
@@ -208,17 +208,17 @@ func (t *Tunnel) reconcile(now time.Time) time.Time {
 	t.syncPeers(plan.Hosts, now)
 	t.dropLostPeers(now)
 	t.verifyKernelStateIfDue(now)
-	if !t.notBefore.After(now) {
+	if !t.noWritesBefore.After(now) {
 		t.applyPlan(plan, now)
 	}
 	t.publishStatus(now)
 	// Without a socket, setting up the interface has failed. Run again for the next attempt.
 	if t.socket == nil {
-		return t.notBefore
+		return t.noWritesBefore
 	}
 	next := t.sendDueProbes(now)
-	if t.notBefore.After(now) && t.notBefore.Before(next) {
-		return t.notBefore
+	if t.noWritesBefore.After(now) && t.noWritesBefore.Before(next) {
+		return t.noWritesBefore
 	}
 	return next
 }
@@ -226,23 +226,23 @@ func (t *Tunnel) reconcile(now time.Time) time.Time {
 // verifyKernelStateIfDue checks on request, and once per probeInterval, that nobody has changed the interface or the rules.
 // The periodic check also reads the packet counters.
 func (t *Tunnel) verifyKernelStateIfDue(now time.Time) {
-	if t.written == nil {
+	if t.layoutInKernel == nil {
 		return
 	}
 	requested := t.checkRequested.Swap(false)
-	due := !t.checkAt.After(now)
+	due := !t.nextVerificationAt.After(now)
 	if !requested && !due {
 		return
 	}
 	if !t.tables.intact() || !deviceIntact(t.linkIndex) {
 		t.Log.Warn("somebody changed the tunnel between the hosts or its nftables rules; they are written again",
 			"iface", TunnelName, "table", ringTable)
-		t.written = nil
+		t.layoutInKernel = nil
 		return
 	}
 	if due {
 		t.packets = t.tables.counters()
-		t.checkAt = now.Truncate(probeInterval).Add(probeInterval)
+		t.nextVerificationAt = now.Truncate(probeInterval).Add(probeInterval)
 	}
 }
 
@@ -257,11 +257,11 @@ func (t *Tunnel) syncPeers(hosts []Host, now time.Time) {
 			continue
 		}
 		if t.peers[id] == nil {
-			t.peers[id] = &peer{since: now, joinStarted: now}
+			t.peers[id] = &peer{appearedAt: now, lastJoinSignAt: now}
 		}
 		// A host that is alive again is treated like a new one: it is probed quickly, and is not reported as unreachable at first.
 		if p := t.peers[id]; h.Alive && !p.Alive {
-			p.since, p.joinStarted = now, now
+			p.appearedAt, p.lastJoinSignAt = now, now
 		}
 		members[id] = true
 		t.peers[id].Host = h
@@ -291,11 +291,11 @@ func (t *Tunnel) desiredLayout(plan *Plan) *layout {
 func (t *Tunnel) applyPlan(plan *Plan, now time.Time) {
 	next := t.desiredLayout(plan)
 	var err error
-	rehashes := t.rehashes.Load()
+	rehashes := t.requestedRehashes.Load()
 	rehashPending := rehashes != t.appliedRehashes.Load()
-	if !next.equal(t.written) {
+	if !next.equal(t.layoutInKernel) {
 		// A new or changed ring counts as a rehash, even without a call of ExpectRehash.
-		rehashPending = rehashPending || t.written == nil || !slices.Equal(next.ring, t.written.ring)
+		rehashPending = rehashPending || t.layoutInKernel == nil || !slices.Equal(next.ring, t.layoutInKernel.ring)
 		err = t.writeLayout(next)
 	}
 	if rehashPending && err == nil {
@@ -307,12 +307,12 @@ func (t *Tunnel) applyPlan(plan *Plan, now time.Time) {
 			t.Log.Error("connections are cut when routers rehash them", "err", err)
 		}
 		t.err = err
-		t.written = nil
-		t.notBefore = now.Add(probeInterval)
+		t.layoutInKernel = nil
+		t.noWritesBefore = now.Add(probeInterval)
 		return
 	}
 	t.err = nil
-	t.written = next
+	t.layoutInKernel = next
 	t.appliedRehashes.Store(rehashes)
 	t.reportRingIfChanged(next.ring)
 }
@@ -326,8 +326,8 @@ func (t *Tunnel) reportRingIfChanged(ring []hostID) {
 			hostNames[i] = t.peers[id].Name
 		}
 	}
-	if !slices.Equal(hostNames, t.shares) {
-		t.shares = hostNames
+	if !slices.Equal(hostNames, t.reportedRing) {
+		t.reportedRing = hostNames
 		t.Log.Info("the ring of hosts has changed", "hosts", hostNames)
 		t.OnRingChange(hostNames)
 	}
@@ -340,7 +340,7 @@ func (l *layout) equal(o *layout) bool {
 
 // writeLayout configures the kernel. It writes the nftables rules first, so that the interface never exists without their protection.
 func (t *Tunnel) writeLayout(l *layout) (err error) {
-	if err := t.tables.write(l, t.written); err != nil {
+	if err := t.tables.write(l, t.layoutInKernel); err != nil {
 		return err
 	}
 	// Configure only the IP families in which an address is announced.
@@ -375,8 +375,8 @@ func (t *Tunnel) tearDown() {
 		return
 	}
 	clear(t.peers)
-	t.joined.Store(false)
-	t.written = nil
+	t.isInAllRings.Store(false)
+	t.layoutInKernel = nil
 	if RemoveTunnel() != nil {
 		t.Log.Warn(
 			"the tunnel between the hosts is no longer needed, but stays: run 'headgate vip cleanup --routes' while the VIP process is stopped")
@@ -386,14 +386,14 @@ func (t *Tunnel) tearDown() {
 // publishStatus updates the results of Status and Prepared.
 func (t *Tunnel) publishStatus(now time.Time) {
 	s := &TunnelStatus{Hosts: 1, Packets: t.packets}
-	joined := t.written != nil
+	joined := t.layoutInKernel != nil
 	if t.err != nil {
 		s.Error = t.err.Error()
 	}
 	for _, p := range t.peers {
 		if p.inRing {
 			s.Hosts++
-		} else if p.Alive && now.Sub(p.since) > aliveGrace {
+		} else if p.Alive && now.Sub(p.appearedAt) > aliveGrace {
 			s.Unreachable = append(s.Unreachable, p.Name)
 		}
 		// fullSizeMissed counts the peer's consecutive full-size probes that did not arrive.
@@ -409,7 +409,7 @@ func (t *Tunnel) publishStatus(now time.Time) {
 	slices.Sort(s.Unreachable)
 	slices.Sort(s.FullSizeLost)
 	t.status.Store(s)
-	t.joined.Store(joined)
+	t.isInAllRings.Store(joined)
 }
 
 // RemoveTunnel removes the interface, and then the tables that guard it.

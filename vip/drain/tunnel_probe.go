@@ -29,14 +29,14 @@ const (
 
 // peer holds the probe state of another host.
 type peer struct {
-	Host                  // its name and address, and whether its heartbeats arrive (Alive)
-	inRing      bool      // its kernel replies to probes
-	includesUs  bool      // its last probe said that this host is in its ring
-	since       time.Time // when it became known, or became alive again
-	joinStarted time.Time // the latest sign that it is about to join: it became known or alive, or has sent us a probe
-	lastReply   time.Time
-	lastProbe   time.Time // zero if a probe is due immediately
-	misses      int       // probes sent since the last reply
+	Host                       // its name and address, and whether its heartbeats arrive (Alive)
+	inRing           bool      // its kernel replies to probes
+	includesUs       bool      // its last probe said that this host is in its ring
+	appearedAt       time.Time // when it became known, or became alive again
+	lastJoinSignAt   time.Time // the latest sign that it is about to join: it became known or alive, or has sent us a probe
+	lastReply        time.Time
+	lastProbe        time.Time // zero if a probe is due immediately
+	unansweredProbes int       // probes sent since the last reply
 
 	fullSizeBytes  int       // the size of a full-size probe in bytes; 0 until the tunnel is configured
 	fullSizeSent   time.Time // when the last full-size probe was sent to it
@@ -45,7 +45,7 @@ type peer struct {
 
 func (p *peer) nextProbeTime() time.Time {
 	mayHaveFailed := p.inRing && !p.Alive
-	isJoining := !p.inRing && p.lastProbe.Sub(p.joinStarted) < joinPeriod
+	isJoining := !p.inRing && p.lastProbe.Sub(p.lastJoinSignAt) < joinPeriod
 	if mayHaveFailed || isJoining {
 		return p.lastProbe.Add(fastProbeInterval)
 	}
@@ -54,7 +54,7 @@ func (p *peer) nextProbeTime() time.Time {
 
 // isLost reports whether the peer has missed enough probes to leave the ring.
 func (p *peer) isLost(now time.Time) bool {
-	if p.misses < maxProbeMisses {
+	if p.unansweredProbes < maxProbeMisses {
 		return false
 	}
 	return !p.Alive || now.Sub(p.lastReply) > aliveGrace
@@ -149,7 +149,7 @@ func (t *Tunnel) handleProbeMessage(message probeMessage, now time.Time) {
 		p.fullSizeMissed = 0
 	case message.isReply:
 		p.lastReply = now
-		p.misses = 0
+		p.unansweredProbes = 0
 		if !p.inRing {
 			p.inRing = true
 			p.lastProbe = time.Time{} // probe at once, because the peer waits to learn that it is in the ring
@@ -162,12 +162,12 @@ func (t *Tunnel) handleProbeMessage(message probeMessage, now time.Time) {
 func (p *peer) handleSmallProbe(message probeMessage, now time.Time) {
 	p.includesUs = message.includesUs
 	if !p.inRing {
-		p.joinStarted = now // Probe the peer more often, so that it joins quickly.
+		p.lastJoinSignAt = now // Probe the peer more often, so that it joins quickly.
 		return
 	}
 	// We have the peer in our ring, but it does not have us in its ring. That is typical after its process has restarted. It then waits
 	// for our probe to learn that we still include it. So send one at once, unless our last probe still awaits its reply.
-	awaitsReply := p.misses != 0
+	awaitsReply := p.unansweredProbes != 0
 	if !p.includesUs && !awaitsReply {
 		p.lastProbe = time.Time{}
 	}
@@ -206,7 +206,7 @@ func (t *Tunnel) sendDueProbes(now time.Time) time.Time {
 	for id, p := range t.peers {
 		if !p.nextProbeTime().After(now) {
 			p.lastProbe = now
-			p.misses++ // The probe counts as missed until a reply resets the counter.
+			p.unansweredProbes++ // The probe counts as missed until a reply resets the counter.
 			t.sendProbes(id, p, now)
 		}
 		if p.nextProbeTime().Before(next) {

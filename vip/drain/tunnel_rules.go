@@ -112,7 +112,7 @@ type addRuleFunc = func(parts ...[]expr.Any)
 
 // addChain adds a chain, and returns a function that appends a rule to it. A chain must be added before any rule that jumps to it.
 func (r ringRules) addChain(c nftables.Chain) addRuleFunc {
-	c.Table = r.ringTable()
+	c.Table = r.tableOfRing()
 	r.conn.AddChain(&c)
 	return func(parts ...[]expr.Any) {
 		r.conn.AddRule(&nftables.Rule{Table: c.Table, Chain: &c, Exprs: slices.Concat(parts...)})
@@ -216,7 +216,7 @@ func (r ringRules) writeArriving() {
 
 	// failedSearchChain accepts a packet that has gone around the whole ring without finding its flow.
 	add = r.addRegularChain(failedSearchChain)
-	add(protocol(unix.IPPROTO_UDP), r.recordFlow(deliveredSet, udpIdleTimeout))
+	add(protocol(unix.IPPROTO_UDP), r.recordFlow(localUDPFlowsSet, udpIdleTimeout))
 	add(setMark(0), count(unclaimedCounter), accept())
 
 	// fromTunnelChain handles packets from the tunnel. They may not open a TCP connection, and are delivered only to BGP-announced
@@ -270,7 +270,7 @@ func (r ringRules) writeUnknown() {
 	// newUDPFlowChain accepts a new UDP flow. Shortly after a rehash it searches first, because another host may already have the flow.
 	add = r.addRegularChain(newUDPFlowChain)
 	add(rehashIsRecent(), withinAmbiguousRate(), goTo(startSearchChain))
-	add(markIs(Unclassified), r.recordFlow(deliveredSet, udpIdleTimeout))
+	add(markIs(Unclassified), r.recordFlow(localUDPFlowsSet, udpIdleTimeout))
 	add(setMark(0), accept())
 
 	// unknownFlowChain chooses among the chains above. If a packet was sent here directly, the sender's record is outdated, so search.
@@ -330,7 +330,7 @@ func (r ringRules) writeKnown() {
 	add(protocol(unix.IPPROTO_TCP), connectedSocket(), goTo(localFlowChain))
 	add(protocol(unix.IPPROTO_TCP), onlyListener(), verdict(expr.VerdictReturn, ""))
 	add(protocol(unix.IPPROTO_TCP), anySocket(), goTo(unsureSocketChain))
-	add(protocol(unix.IPPROTO_UDP), r.loadFlow(), inSet(deliveredSet), r.recordFlow(deliveredSet, udpIdleTimeout), goTo(localFlowChain))
+	add(protocol(unix.IPPROTO_UDP), r.loadFlow(), inSet(localUDPFlowsSet), r.recordFlow(localUDPFlowsSet, udpIdleTimeout), goTo(localFlowChain))
 }
 
 // recordFlow adds the packet's flow to a set, or renews its timeout there.

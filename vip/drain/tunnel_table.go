@@ -35,8 +35,8 @@ const (
 // The rules themselves fill these sets with flows. They also fill openedSet, with the TCP connections that began on this host since the
 // last rehash.
 const (
-	remoteFlowsSet = "strangers" // flows that were recently found on another host
-	deliveredSet   = "delivered" // UDP flows of local processes that connection tracking does not know
+	remoteFlowsSet   = "strangers" // flows that were recently found on another host
+	localUDPFlowsSet = "delivered" // UDP flows of local processes that connection tracking does not know
 )
 
 // foundSet returns the name of the set of flows that were found on the host at the given distance in the ring. One map would be
@@ -75,8 +75,8 @@ type ringTables struct {
 	stamp  []byte // the comment that was last written to stampChain
 }
 
-// ringTable returns the table of one IP family: IPv4 or IPv6.
-func (fam family) ringTable() *nftables.Table {
+// tableOfRing returns the table of one IP family: IPv4 or IPv6.
+func (fam family) tableOfRing() *nftables.Table {
 	return &nftables.Table{Family: fam.tableFamily, Name: ringTable}
 }
 
@@ -99,7 +99,7 @@ func (fam family) ringSets(hosts int) []*nftables.Set {
 		{Name: membersSet, KeyType: fam.addressType}, {Name: routedSet, KeyType: fam.addressType}, {Name: spreadSet, KeyType: fam.addressType},
 		{Name: recentRehashSet, KeyType: nftables.TypeInetProto, HasTimeout: true},
 	}
-	dynamicSets := []string{remoteFlowsSet, openedSet, deliveredSet}
+	dynamicSets := []string{remoteFlowsSet, openedSet, localUDPFlowsSet}
 	for steps := 1; steps < hosts; steps++ {
 		dynamicSets = append(dynamicSets, foundSet(steps))
 	}
@@ -109,7 +109,7 @@ func (fam family) ringSets(hosts int) []*nftables.Set {
 	for _, s := range sets {
 		// Rules refer to the sets by name, so the ID is arbitrary. Without one, the library would take it from a global counter.
 		s.ID = 1
-		s.Table = fam.ringTable()
+		s.Table = fam.tableOfRing()
 	}
 	return sets
 }
@@ -142,7 +142,7 @@ func (r *ringTables) write(l, old *layout) error {
 	r.stamp = userdata.AppendString(nil, userdata.TypeComment, rand.Text())
 	build := func(conn *nftables.Conn, fam family) error {
 		// Create the table, its sets and its counters. Existing ones stay as they are.
-		table := conn.AddTable(fam.ringTable())
+		table := conn.AddTable(fam.tableOfRing())
 		var errs []error
 		for _, s := range fam.ringSets(len(l.ring)) {
 			errs = append(errs, conn.AddSet(s, nil))
@@ -190,8 +190,8 @@ func (r *ringTables) write(l, old *layout) error {
 // packet for which this host has only an old socket in TIME_WAIT.
 func (r *ringTables) markRehash() error {
 	return r.transact(func(conn *nftables.Conn, fam family) error {
-		recentRehash := &nftables.Set{Table: fam.ringTable(), Name: recentRehashSet, HasTimeout: true}
-		conn.FlushSet(&nftables.Set{Table: fam.ringTable(), Name: openedSet})
+		recentRehash := &nftables.Set{Table: fam.tableOfRing(), Name: recentRehashSet, HasTimeout: true}
+		conn.FlushSet(&nftables.Set{Table: fam.tableOfRing(), Name: openedSet})
 		conn.FlushSet(recentRehash)
 		return conn.SetAddElements(recentRehash, []nftables.SetElement{
 			{Key: []byte{unix.IPPROTO_TCP}, Timeout: timeWaitTimeout}, {Key: []byte{unix.IPPROTO_UDP}, Timeout: udpIdleTimeout},
@@ -206,7 +206,7 @@ func (r *ringTables) intact() bool {
 		return false
 	}
 	for _, fam := range families() {
-		rules, err := conn.GetRules(fam.ringTable(), &nftables.Chain{Name: stampChain})
+		rules, err := conn.GetRules(fam.tableOfRing(), &nftables.Chain{Name: stampChain})
 		if err != nil || len(rules) != 1 || !bytes.Equal(rules[0].UserData, r.stamp) {
 			return false
 		}
@@ -222,7 +222,7 @@ func (r *ringTables) counters() map[string]uint64 {
 		return packets
 	}
 	for _, fam := range families() {
-		objects, _ := conn.GetObjects(fam.ringTable())
+		objects, _ := conn.GetObjects(fam.tableOfRing())
 		for _, o := range objects {
 			if c, ok := o.(*nftables.CounterObj); ok {
 				packets[c.Name] += c.Packets
@@ -236,7 +236,7 @@ func removeRingTables() error {
 	conn := new(nftables.Conn)
 	for _, fam := range families() {
 		if table, err := conn.ListTableOfFamily(ringTable, fam.tableFamily); err == nil && table != nil {
-			conn.DelTable(fam.ringTable())
+			conn.DelTable(fam.tableOfRing())
 		}
 	}
 	if err := conn.Flush(); err != nil {

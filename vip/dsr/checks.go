@@ -39,12 +39,12 @@ const (
 //   - A port check has a port, such as 192.0.2.20:443. It tests whether the node serves that service address and port.
 //   - A source check has no port. It tests whether packets with a client's source address reach the node.
 type checkKey struct {
-	node netip.Addr
-	port netip.AddrPort
+	node           netip.Addr
+	serviceAddress netip.AddrPort
 }
 
 // fault returns the fault that is reported if this check fails. For a source check, its Address is zero.
-func (key checkKey) fault() fault { return fault{Node: key.node, Address: key.port.Addr()} }
+func (key checkKey) fault() fault { return fault{Node: key.node, Address: key.serviceAddress.Addr()} }
 
 // job holds the parameters for one run of a check.
 type job struct {
@@ -70,14 +70,14 @@ type check struct {
 	failures    int           // consecutive failures
 	excluded    bool          // the failure is confirmed, and the node is excluded
 	lastFailure time.Time     // when a failure was last confirmed
-	hold        time.Duration // the current hold time; see minHold
+	holdTime    time.Duration // the current hold time; see minHold
 }
 
-// urgent reports whether the check has never run, or has an unconfirmed failure.
-func (c *check) urgent() bool { return c.nextRun.IsZero() || c.suspicious() }
+// isUrgent reports whether the check has never run, or has an unconfirmed failure.
+func (c *check) isUrgent() bool { return c.nextRun.IsZero() || c.hasUnconfirmedFailure() }
 
-// suspicious reports whether the check has failed, but not often enough to exclude the node.
-func (c *check) suspicious() bool { return c.failures > 0 && !c.excluded }
+// hasUnconfirmedFailure reports whether the check has failed, but not often enough to exclude the node.
+func (c *check) hasUnconfirmedFailure() bool { return c.failures > 0 && !c.excluded }
 
 // recordOutcome updates the check's state with the result of a run, and schedules the next run.
 func (c *check) recordOutcome(result outcome, now time.Time) {
@@ -92,7 +92,7 @@ func (c *check) recordOutcome(result outcome, now time.Time) {
 	} else if c.failures >= confirmFailures {
 		c.exclude(now)
 	}
-	if c.suspicious() {
+	if c.hasUnconfirmedFailure() {
 		c.nextRun = now.Add(retryInterval)
 	} else {
 		c.nextRun = now.Add(checkInterval)
@@ -102,9 +102,9 @@ func (c *check) recordOutcome(result outcome, now time.Time) {
 // exclude starts an exclusion of the node, and lengthens the hold time.
 func (c *check) exclude(now time.Time) {
 	if now.Sub(c.lastFailure) > 2*maxHold {
-		c.hold = 0 // the last exclusion was long ago, so start again at minHold
+		c.holdTime = 0 // the last exclusion was long ago, so start again at minHold
 	}
-	c.hold = retry.Backoff{Initial: minHold, Max: maxHold}.Next(c.hold)
+	c.holdTime = retry.Backoff{Initial: minHold, Max: maxHold}.Next(c.holdTime)
 	c.excluded = true
 	c.lastFailure = now
 }
@@ -117,7 +117,7 @@ func (c *check) reconsiderExclusion(result outcome, now time.Time) {
 		return
 	}
 	sinceFailure := now.Sub(c.lastFailure)
-	recovered := result == passed && sinceFailure >= c.hold
+	recovered := result == passed && sinceFailure >= c.holdTime
 	if recovered || sinceFailure >= maxHold {
 		c.excluded = false
 	}
@@ -150,7 +150,7 @@ func (manager *Manager) dueChecks(now time.Time) (jobs []job) {
 		if c.running || c.nextRun.After(now) {
 			continue
 		}
-		if c.suspicious() {
+		if c.hasUnconfirmedFailure() {
 			unconfirmed = append(unconfirmed, c)
 		} else {
 			others = append(others, c)
@@ -159,7 +159,7 @@ func (manager *Manager) dueChecks(now time.Time) (jobs []job) {
 	slices.SortFunc(others, func(a, b *check) int { return a.nextRun.Compare(b.nextRun) })
 	due := append(unconfirmed, others...)
 	for i, c := range due[:min(len(due), checksPerSecond)] {
-		if i >= routinePerSecond && !c.urgent() {
+		if i >= routinePerSecond && !c.isUrgent() {
 			break // Only routine checks are left.
 		}
 		c.running = true
@@ -215,10 +215,10 @@ func (manager *Manager) addJobs(jobs map[checkKey]job, p *port) {
 		// include this host's address (network.Source).
 		admitted := !s.Restricted || slices.ContainsFunc(s.Sources, func(r netip.Prefix) bool { return r.Contains(network.Source) })
 		if s.Transport == model.TCP && admitted {
-			j := job{checkKey: checkKey{node: node, port: s.Address}, network: network}
+			j := job{checkKey: checkKey{node: node, serviceAddress: s.Address}, network: network}
 			// Controls names a pod or NodePort on each node. A probe must never go to a forbidden address, such as a loopback address. The
 			// service's endpoints have been validated for that, so use the target only if it is one of them.
-			if control := p.requestedDSR.Controls[node]; s.Has(control) {
+			if control := p.requestedDSR.Controls[node]; s.HasPeer(control) {
 				j.controlTarget = control
 			}
 			jobs[j.checkKey] = j
@@ -243,10 +243,10 @@ func (manager *Manager) runCheck(ctx context.Context, j job) {
 	if c == nil { // the check was removed while it ran
 		return
 	}
-	portCheckPassed := j.port.IsValid() && result == passed
+	portCheckPassed := j.serviceAddress.IsValid() && result == passed
 	sourceCheck := manager.nodeChecks.all[checkKey{node: j.node}]
 	if portCheckPassed && sourceCheck != nil {
-		sourceCheck.servicePort = j.port // let the source check use a port that is known to respond
+		sourceCheck.servicePort = j.serviceAddress // let the source check use a port that is known to respond
 	}
 	wasExcluded := c.excluded
 	c.running = false

@@ -131,8 +131,8 @@ func expectNodes(t *testing.T, hosts []*host, reason string, want ...netip.Addr)
 		if !slices.Equal(got, want) {
 			t.Fatalf("host %s uses the nodes %v, want %v; verdict %+v", h.Host, got, want, v)
 		}
-		if masquerade := h.installed().masquerade; masquerade != fallback || v.Fallback != fallback {
-			t.Fatalf("host %s has masquerade %t and fallback %t, want %t for both", h.Host, masquerade, v.Fallback, fallback)
+		if masquerade := h.installed().masquerade; masquerade != fallback || v.FallsBackToNAT != fallback {
+			t.Fatalf("host %s has masquerade %t and fallback %t, want %t for both", h.Host, masquerade, v.FallsBackToNAT, fallback)
 		}
 		unexpectedFault := reason == "" && v.Fault != ""
 		if unexpectedFault || !strings.Contains(v.Fault, reason) {

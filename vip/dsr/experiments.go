@@ -41,7 +41,7 @@ func (j job) run(ctx context.Context, prober Prober) (outcome, error) {
 	if j.network.Down || !j.network.Source.IsValid() {
 		return inconclusive, nil
 	}
-	if j.port.IsValid() {
+	if j.serviceAddress.IsValid() {
 		return j.checkPort(ctx, prober)
 	}
 	// The check of source addresses needs an open TCP port on the node.
@@ -70,7 +70,7 @@ func (j job) run(ctx context.Context, prober Prober) (outcome, error) {
 // checkPort tests whether the node responds on the service address. The control probe connects from the same source address to
 // j.control, which is a pod or NodePort on the node.
 func (j job) checkPort(ctx context.Context, prober Prober) (outcome, error) {
-	path := j.pathTo(j.port)
+	path := j.pathTo(j.serviceAddress)
 	answered, err := prober.Answers(ctx, path)
 	switch {
 	case err != nil:

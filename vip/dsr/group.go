@@ -20,8 +20,8 @@ import (
 // to its Kubernetes node, and offers, which list the ports that a host can serve with DSR. Each host publishes a checksum of this
 // state in its gossip metadata. When that checksum changes, the other hosts fetch the changes page by page.
 const (
-	// markerPrefix precedes the checksum in the metadata.
-	markerPrefix = "direct="
+	// checksumPrefix precedes the checksum in the metadata.
+	checksumPrefix = "direct="
 	// maxPageBytes limits a page, because a response must fit into one gossip query.
 	maxPageBytes = 28 << 10
 	listBytes    = 256 // an upper bound for the JSON size of an empty pinList
@@ -66,7 +66,7 @@ type pinList struct {
 
 // offer lists the ports that a host can serve with DSR. Ports are identified by their fingerprints.
 type offer struct {
-	Able []byte `json:"able,omitempty"` // the concatenated fingerprints of these ports, big-endian
+	OfferedPorts []byte `json:"able,omitempty"` // the concatenated fingerprints of these ports, big-endian
 	// Obstacles says, for a limited number of other ports, why the host cannot serve them.
 	Obstacles map[uint32]string `json:"obstacles,omitempty"`
 	// Faults lists the nodes that fail the host's probes. They have a field of their own for the sake of hosts of release 0.3. On seeing
@@ -81,13 +81,13 @@ func fingerprint(port forward.Key) uint32 { return crc32.ChecksumIEEE([]byte(por
 
 // member holds the last known offer of another host, and the state of the exchange with it.
 type member struct {
-	// marker is the current checksum in the host's metadata. It is "" if the host has no DSR state, and so offers no ports.
-	marker string
-	// syncedMarker is the checksum at the last complete exchange.
-	syncedMarker string
-	syncing      bool // an exchange is in progress
-	lastError    string
-	nextRequest  syncRequest
+	// checksum is the current checksum in the host's metadata. It is "" if the host has no DSR state, and so offers no ports.
+	checksum string
+	// syncedChecksum is the checksum at the last complete exchange.
+	syncedChecksum string
+	syncing        bool // an exchange is in progress
+	lastError      string
+	nextRequest    syncRequest
 	// These four fields hold the host's offer.
 	offeredPorts map[uint32]bool
 	obstacles    map[uint32]string
@@ -112,7 +112,7 @@ func (manager *Manager) stateChecksum() string {
 	// The checksum covers the process ID, the sequence number of this host's newest pin, and the offer. It is cut to 24 bits.
 	state := fmt.Append(nil, manager.bootID, manager.pinStore.lastLocalSequence, manager.buildOffer())
 	checksum := crc32.ChecksumIEEE(state) >> 8
-	return fmt.Sprintf("%s%06x", markerPrefix, checksum)
+	return fmt.Sprintf("%s%06x", checksumPrefix, checksum)
 }
 
 func (manager *Manager) buildOffer() offer {
@@ -125,7 +125,7 @@ func (manager *Manager) buildOffer() offer {
 		// localVerdict says whether this host can serve the port with DSR. While a probe is pending, it has neither Ready nor Obstacle set.
 		switch verdict := manager.localVerdict(manager.ports[key]); {
 		case verdict.Ready:
-			o.Able = binary.BigEndian.AppendUint32(o.Able, fingerprint(key))
+			o.OfferedPorts = binary.BigEndian.AppendUint32(o.OfferedPorts, fingerprint(key))
 		case verdict.Obstacle != "" && len(o.Obstacles) < maxObstacles:
 			o.Obstacles[fingerprint(key)] = verdict.Obstacle[:min(len(verdict.Obstacle), maxObstacleBytes)]
 		}
@@ -207,7 +207,7 @@ func (manager *Manager) updateMembers(metadata map[string]string, now time.Time)
 		}
 	}
 	for name, text := range metadata {
-		marker := markerIn(text)
+		checksum := checksumIn(text)
 		m := manager.members[name]
 		if m == nil {
 			m = &member{}
@@ -215,20 +215,20 @@ func (manager *Manager) updateMembers(metadata map[string]string, now time.Time)
 			manager.members[name] = m
 		}
 		hasReturned := !m.leftAt.IsZero()
-		hadChecksum := m.marker != ""
-		hasChecksum := marker != ""
+		hadChecksum := m.checksum != ""
+		hasChecksum := checksum != ""
 		if hasReturned || hadChecksum != hasChecksum {
 			manager.needsAdapt = true
 		}
-		m.marker = marker
+		m.checksum = checksum
 		m.leftAt = time.Time{}
-		if marker == "" {
-			m.syncedMarker = ""
+		if checksum == "" {
+			m.syncedChecksum = ""
 			m.offeredPorts = nil
 			m.obstacles = nil
 			m.faults = nil
 			m.draining = nil
-		} else if marker != m.syncedMarker && !m.syncing {
+		} else if checksum != m.syncedChecksum && !m.syncing {
 			m.syncing = true
 			due = append(due, name)
 		}
@@ -236,9 +236,9 @@ func (manager *Manager) updateMembers(metadata map[string]string, now time.Time)
 	return due
 }
 
-func markerIn(metadata string) string {
+func checksumIn(metadata string) string {
 	for w := range strings.FieldsSeq(metadata) {
-		if strings.HasPrefix(w, markerPrefix) {
+		if strings.HasPrefix(w, checksumPrefix) {
 			return w
 		}
 	}
@@ -261,11 +261,11 @@ func (manager *Manager) PinsSynced() bool {
 		return true // a host without DSR ports needs no pins
 	}
 	for name, text := range metadata {
-		marker := markerIn(text)
-		if marker == "" {
+		checksum := checksumIn(text)
+		if checksum == "" {
 			continue
 		}
-		if m := manager.members[name]; m == nil || m.syncedMarker != marker {
+		if m := manager.members[name]; m == nil || m.syncedChecksum != checksum {
 			return false
 		}
 	}
@@ -276,7 +276,7 @@ func (manager *Manager) PinsSynced() bool {
 func (manager *Manager) syncWith(ctx context.Context, name string) {
 	manager.mu.Lock()
 	m := manager.members[name]
-	marker := m.marker
+	checksum := m.checksum
 	request := m.nextRequest
 	manager.mu.Unlock()
 	var response syncResponse
@@ -301,13 +301,13 @@ func (manager *Manager) syncWith(ctx context.Context, name string) {
 		m.lastError = err.Error() // the next tick tries again
 		return
 	}
-	m.syncedMarker = marker
+	m.syncedChecksum = checksum
 	m.offeredPorts = map[uint32]bool{}
 	m.obstacles = response.Offer.Obstacles
 	m.faults = response.Offer.Faults
 	m.draining = response.Offer.Draining
 	manager.needsAdapt = true
-	for b := response.Offer.Able; len(b) >= fingerprintBytes; b = b[fingerprintBytes:] {
+	for b := response.Offer.OfferedPorts; len(b) >= fingerprintBytes; b = b[fingerprintBytes:] {
 		m.offeredPorts[binary.BigEndian.Uint32(b)] = true
 	}
 	manager.Wake()
@@ -376,11 +376,11 @@ func (m *member) asBlocker(name string, port uint32) blocker {
 	if m.offeredPorts[port] {
 		return blocker{}
 	}
-	usesDSR := m.marker != ""
+	usesDSR := m.checksum != ""
 	if hasLeft := !m.leftAt.IsZero(); usesDSR && hasLeft {
 		return blocker{} // The host supports DSR, but cannot offer new ports while it is away.
 	}
-	offerIsKnown := m.syncedMarker != "" && m.lastError == ""
+	offerIsKnown := m.syncedChecksum != "" && m.lastError == ""
 	if usesDSR && !offerIsKnown {
 		return blocker{message: fmt.Sprintf("edge host %s does not say whether it can do it: see 'headgate gossip status'", name)}
 	}

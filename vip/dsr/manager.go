@@ -29,8 +29,8 @@ const (
 	// MaxPorts limits the ports with DSR, because every ICMP error has to pass one rule for each port.
 	MaxPorts = 2048
 	// Each host "offers" the ports that it can serve with DSR to the other hosts. If a host does not offer a port, that is reported only
-	// after gracePeriod, because the host may be restarting, or may not have read the Service yet.
-	gracePeriod = 10 * time.Second
+	// after offerGracePeriod, because the host may be restarting, or may not have read the Service yet.
+	offerGracePeriod = 10 * time.Second
 	// The flow tables of ports with pins are scanned every scanInterval. After a slow scan, the pause grows to scanPauseFactor times its
 	// duration, to limit the CPU load.
 	scanInterval    = 10 * time.Second
@@ -38,8 +38,8 @@ const (
 	// scansAfterChange is the number of scans after a port's nodes have changed. One is not enough, because a listing can miss entries
 	// while the kernel adds others.
 	scansAfterChange = 2
-	// probeInterval is the time between the ARP probes that test whether the nodes would take over a service's address.
-	probeInterval = 30 * time.Second
+	// arpProbeInterval is the time between the ARP probes that test whether the nodes would take over a service's address.
+	arpProbeInterval = 30 * time.Second
 	// inheritedPinLifetime is the lifetime of the pins that a new process finds in the kernel.
 	inheritedPinLifetime = 3 * time.Hour
 )
@@ -202,7 +202,7 @@ func (manager *Manager) adaptService(key forward.Key, p *port, s *forward.Servic
 	}
 	// If no node is usable, new connections fall back to NAT. They need this host's own address as their source (Masquerade), because
 	// nodes may drop packets from the service address.
-	s.Masquerade = s.Masquerade || p.choice.fallback
+	s.Masquerade = s.Masquerade || p.choice.fallsBackToNAT
 
 	if len(nodes) > 0 {
 		s.Direct = &forward.Direct{On: true, Nodes: nodes}
@@ -263,7 +263,7 @@ func (p *port) changesFlowHashing() bool {
 	if p.adapted == nil {
 		return false
 	}
-	return p.installed == nil || !p.installed.Direct.Equal(p.adapted.Direct) || p.installed.Affinity != p.adapted.Affinity
+	return p.installed == nil || !p.installed.Direct.Equal(p.adapted.Direct) || p.installed.AffinityTimeout != p.adapted.AffinityTimeout
 }
 
 // Run scans the flow tables, probes the nodes and synchronizes with the other hosts, until ctx is canceled.
@@ -339,7 +339,7 @@ func (manager *Manager) preparePeriodicScan() (list []*forward.Service) {
 			list = append(list, p.installed)
 		}
 		// While a port has fallen back to NAT, rerun Adapt regularly, because a node may have passed its probes in the meantime.
-		manager.needsAdapt = manager.needsAdapt || p.choice.fallback
+		manager.needsAdapt = manager.needsAdapt || p.choice.fallsBackToNAT
 	}
 	someExpired := manager.pinStore.expire(time.Now())
 	manager.needsAdapt = manager.needsAdapt || someExpired

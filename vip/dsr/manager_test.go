@@ -188,7 +188,7 @@ func TestPinsSyncedWaitsUntilPinsAreInstalled(t *testing.T) {
 		b := g.start("b", dsrTo(nodeB))
 		for waited := time.Duration(0); !b.PinsSynced(); waited += time.Millisecond {
 			advanceTime(time.Millisecond)
-			if waited > gracePeriod {
+			if waited > offerGracePeriod {
 				t.Fatal("the new host never reports its pins as synced")
 			}
 		}
@@ -210,7 +210,7 @@ func TestAHostThatOffersNothingHoldsTheGroupBack(t *testing.T) {
 			t.Errorf("got %+v and %+v, want no verdict and no rules during the grace period", a.Verdicts(), a.installed().direct)
 		}
 
-		advanceTime(2 * gracePeriod)
+		advanceTime(2 * offerGracePeriod)
 		if !strings.Contains(a.Verdicts()[portKey].Obstacle, "edge host old does not offer it") {
 			t.Errorf("got %+v, want an obstacle that names the old host", a.Verdicts())
 		}

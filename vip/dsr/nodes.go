@@ -86,10 +86,10 @@ type nodeChoice struct {
 	excluded []netip.Addr
 	cause    fault  // the fault of the first excluded node
 	reason   string // the explanation of cause
-	// fallback is set while no node is usable, so that new connections use NAT instead. allFailedAt is the last time at which every node
+	// fallsBackToNAT is set while no node is usable, so that new connections use NAT instead. allFailedAt is the last time at which every node
 	// had a fault.
-	fallback    bool
-	allFailedAt time.Time
+	fallsBackToNAT bool
+	allFailedAt    time.Time
 }
 
 // choose updates the choice, and returns the nodes that get new connections.
@@ -98,7 +98,7 @@ type nodeChoice struct {
 // to an untested node, clients would again be sent into a network that drops their packets.
 func (c *nodeChoice) choose(address netip.Addr, nodes []forward.Peer, results probeResults, now time.Time) (chosen []forward.Peer) {
 	// The requirement ends after maxHold (10 minutes), because the probes may stay inconclusive forever.
-	requirePass := c.fallback && now.Sub(c.allFailedAt) < maxHold
+	requirePass := c.fallsBackToNAT && now.Sub(c.allFailedAt) < maxHold
 	var next nodeChoice
 	hasUntested := false
 	for _, n := range nodes {
@@ -131,7 +131,7 @@ func (c *nodeChoice) choose(address netip.Addr, nodes []forward.Peer, results pr
 	// No node can be used.
 	everyNodeFails := len(nodes) > 0 && !hasUntested
 	if everyNodeFails {
-		next.fallback = true
+		next.fallsBackToNAT = true
 		next.allFailedAt = now
 		*c = next
 	} else if !requirePass {

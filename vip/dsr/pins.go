@@ -131,7 +131,7 @@ func needsPin(s *forward.Service, slots []netip.AddrPort, f Flow) bool {
 		// The node no longer gets new flows. A TCP connection would break if it moved, but a UDP flow or a client can go to another node.
 		return s.Transport == model.TCP && !isAffinityEntry
 	}
-	if s.Affinity > 0 && !isAffinityEntry {
+	if s.AffinityTimeout > 0 && !isAffinityEntry {
 		return false // The flow follows the affinity entry of its client, which gets a pin if it needs one.
 	}
 	return mayHashToOtherNode(f, slots)

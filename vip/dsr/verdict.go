@@ -55,7 +55,7 @@ func (manager *Manager) runARPProbes(ctx context.Context) {
 		if time.Now().Before(old.nextRun) {
 			continue
 		}
-		result := arpProbe{nextRun: time.Now().Add(probeInterval)}
+		result := arpProbe{nextRun: time.Now().Add(arpProbeInterval)}
 		mac, answered, err := manager.Probe(ctx, t.iface, t.clusterIP)
 		switch {
 		case err != nil: // the link is down; the next tick tries again
@@ -96,7 +96,7 @@ func (manager *Manager) localVerdict(p *port) forward.Verdict {
 
 // Verdicts says for each port whether all hosts can serve it with DSR, or else why not. Ports with an empty verdict are omitted.
 // Another host may neither offer DSR for a port nor name an obstacle, for example because it has not read the Service yet. The port is
-// then not ready, but that is reported as an obstacle only after gracePeriod.
+// then not ready, but that is reported as an obstacle only after offerGracePeriod.
 func (manager *Manager) Verdicts() map[forward.Key]forward.Verdict {
 	otherHosts := manager.Members() // the other hosts of the group, by name
 	manager.mu.Lock()
@@ -119,15 +119,15 @@ func (manager *Manager) Verdicts() map[forward.Key]forward.Verdict {
 				p.blockedSince = time.Now()
 			}
 			// An explicit blocker is an obstacle that the other host has reported itself, so it needs no grace period.
-			if blockedBy.explicit || time.Since(p.blockedSince) > gracePeriod {
+			if blockedBy.explicit || time.Since(p.blockedSince) > offerGracePeriod {
 				verdict.Obstacle = blockedBy.message
 			}
 		}
 		verdict.InUse = manager.inUse(key, p) // DSR connections may still exist
 		// Apart from the ARP probes above, each node is probed individually. p.choice holds the outcome.
-		verdict.LeftOut = p.choice.excluded  // the nodes that fail their probes
-		verdict.Fault = p.choice.reason      // why they fail
-		verdict.Fallback = p.choice.fallback // all nodes fail, so the port uses NAT
+		verdict.FailingNodes = p.choice.excluded         // the nodes that fail their probes
+		verdict.Fault = p.choice.reason                  // why they fail
+		verdict.FallsBackToNAT = p.choice.fallsBackToNAT // all nodes fail, so the port uses NAT
 		if !verdict.Equal(forward.Verdict{}) {
 			all[key] = verdict
 		}

@@ -67,7 +67,7 @@ func mergeIntoRanges(openings []Opening) (list []portRange) {
 // script builds the shell command line that is suggested to the administrator. It drops duplicates, and puts reload commands last.
 type script struct {
 	commands, reloads []string
-	volatile          bool // some of the changes do not survive a reboot
+	lostOnReboot      bool // some of the changes do not survive a reboot
 }
 
 func appendNew(list []string, command string) []string {
@@ -83,7 +83,7 @@ func (s *script) add(format string, args ...any) {
 
 func (s *script) String() string {
 	text := strings.Join(append(s.commands, s.reloads...), " && ")
-	if s.volatile {
+	if s.lostOnReboot {
 		text += ", and add that to the firewall's configuration"
 	}
 	return text
@@ -91,7 +91,7 @@ func (s *script) String() string {
 
 // insertAcceptRule adds the command that inserts an accept rule at the top of an nftables or iptables chain.
 func (s *script) insertAcceptRule(c Chain, nftMatch, iptablesMatch string) {
-	s.volatile = true
+	s.lostOnReboot = true
 	if t := c.table; t.program == nft {
 		s.add("nft insert rule %s %s %s %s accept", t.family, shell.Quote(t.name), shell.Quote(c.name), nftMatch)
 	} else {

@@ -40,8 +40,8 @@ type table struct {
 	// dropsPorts is set if a rule drops packets by port for all clients. Rules that ban certain addresses do not count, because they are
 	// no reason to open a port.
 	dropsPorts bool
-	// acceptsServices is set if a rule accepts the connections that headgate forwards in the kernel.
-	acceptsServices bool
+	// acceptsForwarded is set if a rule accepts the connections that headgate forwards in the kernel.
+	acceptsForwarded bool
 	// zones maps interfaces to their firewalld zones. An interface that is not listed is in the default zone.
 	zones map[string]string
 }
@@ -101,7 +101,7 @@ func (c Chain) AppliesTo(a netip.Addr) bool {
 // It omits forward chains that already accept headgate's connections.
 func (all Chains) DroppingByDefault(h Hook) Chains {
 	return all.filter(func(c Chain) bool {
-		alreadyOpen := h == Forward && c.table.acceptsServices
+		alreadyOpen := h == Forward && c.table.acceptsForwarded
 		return c.hook == h && c.dropsByDefault && !alreadyOpen
 	})
 }
@@ -114,7 +114,7 @@ func (all Chains) Suspects(h Hook, family netip.Addr) Chains {
 		}
 		mayDrop := c.dropsByDefault || c.table.dropsPorts
 		// A rule that accepts forwarded connections opens a forward or output chain, but does not help traffic to local processes.
-		alreadyOpen := h != Input && c.table.acceptsServices
+		alreadyOpen := h != Input && c.table.acceptsForwarded
 		return mayDrop && !alreadyOpen
 	})
 }

@@ -53,6 +53,6 @@ func parseLegacyRule(words []string) rule {
 	return rule{
 		drops: hasAny("-j DROP", "-j REJECT"), accepts: hasAny("-j ACCEPT"), conditional: slices.Index(words, "-j") != 0,
 		matchesPorts: hasAny("--dport", "--dports"), matchesAddresses: hasAny("-s", "-d", "--match-set"),
-		matchesServices: hasAny(iptablesMarkMatch()), // the rule tests the connection mark of headgate's TCP and UDP services
+		matchesForwarded: hasAny(iptablesMarkMatch()), // the rule tests the connection mark of headgate's TCP and UDP services
 	}
 }

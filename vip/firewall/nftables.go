@@ -90,8 +90,8 @@ type rule struct {
 	// conditional is set if the rule has any condition.
 	conditional                    bool
 	matchesPorts, matchesAddresses bool
-	// matchesServices is set if the rule selects the connections that headgate forwards in the kernel.
-	matchesServices bool
+	// matchesForwarded is set if the rule selects the connections that headgate forwards in the kernel.
+	matchesForwarded bool
 	// iface is the incoming interface that the rule matches, and target is the chain to which it jumps.
 	iface, target string
 }
@@ -102,8 +102,8 @@ func (all Chains) recordRule(t *table, chain string, r rule) {
 	if r.drops && r.matchesPorts && !r.matchesAddresses {
 		t.dropsPorts = true
 	}
-	if r.accepts && r.matchesServices {
-		t.acceptsServices = true
+	if r.accepts && r.matchesForwarded {
+		t.acceptsForwarded = true
 	}
 	// firewalld assigns an interface to a zone with a jump to the chain filter_IN_<zone>. The chains filter_IN_policy_* are no zones.
 	zone, hasPrefix := strings.CutPrefix(r.target, "filter_IN_")
@@ -170,7 +170,7 @@ func (r *rule) recordCondition(kind string, data nfnetlink.Attributes) {
 		// headgate's forwarded connections have a conntrack mark, and firewalld accepts them with "ct status dnat". We assume that any
 		// test of the mark or the status is meant for them.
 		key := data.At(unix.NFTA_CT_KEY).Number()
-		r.matchesServices = r.matchesServices || key == unix.NFT_CT_STATUS || key == unix.NFT_CT_MARK
+		r.matchesForwarded = r.matchesForwarded || key == unix.NFT_CT_STATUS || key == unix.NFT_CT_MARK
 	case "payload":
 		base := data.At(unix.NFTA_PAYLOAD_BASE).Number()
 		size := data.At(unix.NFTA_PAYLOAD_LEN).Number()
@@ -183,7 +183,7 @@ func (r *rule) recordCondition(kind string, data nfnetlink.Attributes) {
 		switch data.At(unix.NFTA_MATCH_NAME).Text() {
 		case "connmark": // Its settings begin with the mark to test for.
 			headgateMark := binary.NativeEndian.AppendUint32(nil, conntrack.Mark)
-			r.matchesServices = r.matchesServices || bytes.HasPrefix(data.At(unix.NFTA_MATCH_INFO), headgateMark)
+			r.matchesForwarded = r.matchesForwarded || bytes.HasPrefix(data.At(unix.NFTA_MATCH_INFO), headgateMark)
 		case "tcp", "udp", "multiport":
 			r.matchesPorts = true
 		case "set": // an ipset

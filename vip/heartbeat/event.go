@@ -65,8 +65,8 @@ func (k Kind) String() string {
 type Event struct {
 	Host string
 	Kind Kind
-	// Detector is set with Lost and Regained.
-	Detector DetectorName
+	// Channel is set with Lost and Regained.
+	Channel ChannelName
 	// State is the newest payload that the host has passed to Publish. It is set for every kind, and the receiver may keep it.
 	State []byte
 	// Incarnation is the random ID of the host's process. It changes when the process restarts.
@@ -79,16 +79,16 @@ type Event struct {
 	Reason string
 }
 
-// DetectorName names the channel through which heartbeats arrive: Session, UDP, or an Ethernet interface such as "link:eth0".
-type DetectorName string
+// ChannelName names the channel through which heartbeats arrive: Session, UDP, or an Ethernet interface such as "link:eth0".
+type ChannelName string
 
 // The channels that every member has.
 const (
-	Session DetectorName = "session"
-	UDP     DetectorName = "udp"
+	Session ChannelName = "session"
+	UDP     ChannelName = "udp"
 )
 
-func linkDetectorName(name string) DetectorName { return DetectorName("link:" + name) }
+func linkChannelName(name string) ChannelName { return ChannelName("link:" + name) }
 
 // MemberStatus holds the current verdict on a member, and its statistics.
 type MemberStatus struct {
@@ -111,12 +111,12 @@ type MemberStatus struct {
 	FalseSilences uint64 `json:"falseSilences"`
 	// DisprovedSuspicions counts suspected crashes that were never reported, because the member responded to a liveness challenge in time.
 	DisprovedSuspicions uint64           `json:"doubts"`
-	Detectors           []DetectorStatus `json:"detectors"`
+	Channels            []DetectorStatus `json:"detectors"`
 }
 
 // DetectorStatus holds the statistics of one channel for one member.
 type DetectorStatus struct {
-	Detector DetectorName `json:"detector"`
+	Channel ChannelName `json:"detector"`
 	// LastReceived is when this channel last accepted a packet from the member. It is zero if that has never happened.
 	LastReceived time.Time `json:"heard,omitzero"`
 	// Lost is true while this channel receives nothing, although another channel receives heartbeats.

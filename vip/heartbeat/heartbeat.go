@@ -112,12 +112,12 @@ type Detector struct {
 	incarnation     uint64        // the random ID of this process
 	sequenceNumber  atomic.Uint64 // the sequence number of the last packet sent
 	keys            atomic.Pointer[keyring]
-	state           atomic.Pointer[[]byte]   // the last argument of Publish
+	publishedState  atomic.Pointer[[]byte]   // the last argument of Publish
 	extraInterfaces atomic.Pointer[[]string] // the interfaces passed to AddInterfaces
 
 	listener        *net.TCPListener
 	udp             *net.UDPConn
-	datagrams       rawio.Conn // wraps udp
+	rawUDP          rawio.Conn // wraps udp
 	rejected        *rejectionLog
 	responseLimiter limiter // limits the rate of responses to challenges
 
@@ -129,16 +129,16 @@ type Detector struct {
 
 	// mu guards the fields below and responseLimiter. Each receiving goroutine processes its packets itself under this lock, because
 	// passing them to a central goroutine would wake a second thread for every heartbeat.
-	mu            sync.Mutex
-	monitor       *monitor             // decides which members are alive
-	wantedMembers []Member             // the last argument of SetMembers, without this host
-	syncMembers   func()               // starts and stops dial loops to match wantedMembers; nil before Run
-	dialLoops     map[string]*dialLoop // by host name: the goroutine that keeps a TCP session with the member
-	sessions      map[*session]struct{}
-	links         []*link     // the sockets for Ethernet heartbeats, one per interface
-	checkTimer    *time.Timer // triggers an extra check of the members between two heartbeats
-	beats         uint64      // the number of heartbeat rounds so far
-	stopped       bool
+	mu              sync.Mutex
+	monitor         *monitor             // decides which members are alive
+	wantedMembers   []Member             // the last argument of SetMembers, without this host
+	syncMembers     func()               // starts and stops dial loops to match wantedMembers; nil before Run
+	dialLoops       map[string]*dialLoop // by host name: the goroutine that keeps a TCP session with the member
+	sessions        map[*session]struct{}
+	links           []*link     // the sockets for Ethernet heartbeats, one per interface
+	checkTimer      *time.Timer // triggers an extra check of the members between two heartbeats
+	heartbeatRounds uint64      // the number of heartbeat rounds so far
+	stopped         bool
 }
 
 // New opens the TCP and UDP listeners. If the port is in use, the error names it. Run closes the listeners when it returns; call Close
@@ -168,13 +168,13 @@ func New(cfg Config) (*Detector, error) {
 		sessions:          map[*session]struct{}{},
 	}
 	d.keys.Store(&ring)
-	d.state.Store(&[]byte{})
+	d.publishedState.Store(&[]byte{})
 	d.monitor = newMonitor(monitorConfig{
 		self: cfg.Host, incarnation: d.incarnation, interval: cfg.Interval, misses: cfg.Misses, crashConfirmTimeout: cfg.CrashConfirmTimeout,
 	}, time.Now())
 	for _, name := range cfg.Interfaces {
 		d.links = append(d.links, &link{name: name})
-		d.monitor.detectors = append(d.monitor.detectors, linkDetectorName(name)) // Each interface is a heartbeat channel, such as "link:eth0".
+		d.monitor.channels = append(d.monitor.channels, linkChannelName(name)) // Each interface is a heartbeat channel, such as "link:eth0".
 	}
 	if err := d.listen(); err != nil {
 		return nil, fmt.Errorf("detectors: %w", err)
@@ -237,7 +237,7 @@ func (d *Detector) Publish(state []byte) error {
 		return fmt.Errorf("state of %d bytes: at most %d", len(state), MaxState)
 	}
 	state = slices.Clone(state)
-	d.state.Store(&state)
+	d.publishedState.Store(&state)
 	wakeup.Send(d.stateChanged)
 	return nil
 }
@@ -283,7 +283,7 @@ func (d *Detector) Run(ctx context.Context) error {
 	var running sync.WaitGroup
 	d.mu.Lock()
 	d.monitor.start(time.Now())
-	d.checkTimer = time.AfterFunc(d.cfg.Interval, func() { d.runMonitorStep(d.checkMembers) })
+	d.checkTimer = time.AfterFunc(d.cfg.Interval, func() { d.withMonitor(d.checkMembers) })
 	d.syncMembers = func() { d.reconcileMembers(ctx, &running) } // lets SetMembers start goroutines that end with this call of Run
 	d.syncMembers()
 	d.mu.Unlock()
@@ -292,7 +292,7 @@ func (d *Detector) Run(ctx context.Context) error {
 	running.Go(func() { failed <- d.receiveUDP(ctx) })
 	running.Go(func() {
 		failed <- tick.Every(ctx, d.cfg.Interval, func() {
-			d.runMonitorStep(func(now time.Time) {
+			d.withMonitor(func(now time.Time) {
 				d.checkMembers(now)
 				d.sendHeartbeats(now)
 			})
@@ -323,9 +323,9 @@ func (d *Detector) serve(ctx context.Context, failed <-chan error, running *sync
 			out = nil
 		case <-d.eventsQueued: // only wakes the loop; the events are handled below
 		case <-d.stateChanged:
-			d.runMonitorStep(func(time.Time) { d.sendAll(outgoing{kind: kindHeartbeat}) })
+			d.withMonitor(func(time.Time) { d.sendAll(outgoing{kind: kindHeartbeat}) })
 		case <-d.interfacesChanged:
-			d.runMonitorStep(func(time.Time) { d.addLinks(ctx, running) })
+			d.withMonitor(func(time.Time) { d.addLinks(ctx, running) })
 		}
 		// Log all new events in the monitor's queue at once, even if the reader of Events is slow. If no event is waiting for that reader,
 		// take the oldest one out of the queue.
@@ -345,9 +345,9 @@ func (d *Detector) serve(ctx context.Context, failed <-chan error, running *sync
 	}
 }
 
-// runMonitorStep runs f under the lock, unless the detector has stopped. Afterwards it sends the challenges that the monitor has queued,
+// withMonitor runs f under the lock, unless the detector has stopped. Afterwards it sends the challenges that the monitor has queued,
 // wakes serve for new events, and schedules an earlier check if the monitor needs one.
-func (d *Detector) runMonitorStep(f func(now time.Time)) {
+func (d *Detector) withMonitor(f func(now time.Time)) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.stopped {
@@ -363,14 +363,14 @@ func (d *Detector) runMonitorStep(f func(now time.Time)) {
 	if m.loggedCount < len(m.events) {
 		wakeup.Send(d.eventsQueued)
 	}
-	if m.advanceNextTick(now) {
+	if m.scheduleEarlierTick(now) {
 		d.checkTimer.Reset(time.Until(m.nextTick))
 	}
 }
 
 // checkMembers checks the members for crashes and timeouts. The caller holds d.mu.
 func (d *Detector) checkMembers(now time.Time) {
-	d.checkTimer.Stop() // runMonitorStep sets the timer again if the monitor still needs an early check
+	d.checkTimer.Stop() // withMonitor sets the timer again if the monitor still needs an early check
 	d.monitor.tick(now)
 }
 
@@ -384,8 +384,8 @@ func (d *Detector) logEvent(e Event) {
 	case Up, Left:
 		log.Info("state of a host changed")
 	case Lost:
-		log.Warn("detector lost: the other detectors still watch the host", "detector", string(e.Detector))
+		log.Warn("detector lost: the other detectors still watch the host", "detector", string(e.Channel))
 	case Regained:
-		log.Info("detector regained", "detector", string(e.Detector))
+		log.Info("detector regained", "detector", string(e.Channel))
 	}
 }

@@ -137,7 +137,7 @@ func TestHostsConnectAndExchangeState(t *testing.T) {
 			}
 			netns.Eventually(t, waitTimeout, "every detector of every peer is heard", func() bool {
 				for _, memberStatus := range a.Status() {
-					for _, detectorStatus := range memberStatus.Detectors {
+					for _, detectorStatus := range memberStatus.Channels {
 						if detectorStatus.Heartbeats < 2 {
 							return false
 						}
@@ -231,10 +231,10 @@ func TestKeyMismatchIsReportedOnBothSides(t *testing.T) {
 		receiver *runningDetector
 		member   string
 	}{{a, "b"}, {b, "a"}} {
-		for _, via := range []DetectorName{Session, UDP} {
+		for _, via := range []ChannelName{Session, UDP} {
 			netns.Eventually(t, waitTimeout, "a rejected sender on "+string(via), func() bool {
 				return slices.ContainsFunc(c.receiver.RejectedSenders(), func(s RejectedSender) bool {
-					fromMember := s.Detector == via && s.From == "127.0.0.1" && s.ClaimedHost == c.member
+					fromMember := s.Channel == via && s.From == "127.0.0.1" && s.ClaimedHost == c.member
 					return fromMember && s.Reason == errUnknownKey.Error() && s.Count > 0
 				})
 			})
@@ -258,7 +258,7 @@ func TestKeysRotateWithoutAGap(t *testing.T) {
 	b := startDetector(t, Config{Host: "b", Interval: 20 * time.Millisecond, Misses: 20})
 	connectAll(t, a, b)
 	old, fresh := secret("k"), secret("n")
-	heartbeatCount := func(d *runningDetector) uint64 { return d.Status()[0].Detectors[0].Heartbeats }
+	heartbeatCount := func(d *runningDetector) uint64 { return d.Status()[0].Channels[0].Heartbeats }
 	for _, keys := range [][][]byte{{old, fresh}, {fresh, old}, {fresh}} {
 		for _, d := range []*runningDetector{a, b} {
 			if err := d.SetKeys(keys); err != nil {
@@ -325,7 +325,7 @@ func (m *fakeMember) member() Member {
 // seal returns the member's next packet, encoded and authenticated. to is the recipient's host name, or "" for any member.
 func (m *fakeMember) seal(k kind, over channel, nonce [nonceBytes]byte, to string) []byte {
 	m.counter++
-	return m.ring[0].seal(packet{kind: k, channel: over, incarnation: m.incarnation, counter: m.counter, nonce: nonce, from: m.host, to: to})
+	return m.ring[0].seal(packet{kind: k, channel: over, incarnation: m.incarnation, sequence: m.counter, nonce: nonce, from: m.host, to: to})
 }
 
 func (m *fakeMember) sendUDP(to *runningDetector, b []byte) {
@@ -525,7 +525,7 @@ func TestForgedAndReplayedPacketsAreCountedAndRejected(t *testing.T) {
 			return s.Reason == errForged.Error() && s.ClaimedHost == "w"
 		})
 	})
-	udpStatus := func() DetectorStatus { return a.Status()[0].Detectors[1] }
+	udpStatus := func() DetectorStatus { return a.Status()[0].Channels[1] }
 	before := udpStatus()
 	fake.sendUDP(a, recorded)
 	netns.Eventually(t, waitTimeout, "the replay is counted", func() bool { return udpStatus().StalePackets == before.StalePackets+1 })
@@ -575,7 +575,7 @@ func TestNewMemberIsNoLongerListedAsRejected(t *testing.T) {
 	a := startDetector(t, Config{Host: "a"})
 	b := startDetector(t, Config{Host: "b"})
 	for _, name := range []string{"b", "c"} {
-		a.rejected.record(RejectedSender{Detector: UDP, From: "127.0.0.1", ClaimedHost: name, Reason: reasonNotAMember}, time.Now())
+		a.rejected.record(RejectedSender{Channel: UDP, From: "127.0.0.1", ClaimedHost: name, Reason: reasonNotAMember}, time.Now())
 	}
 	if err := a.SetMembers([]Member{{Host: "b", Address: b.Address()}}); err != nil {
 		t.Fatal(err)
@@ -589,7 +589,7 @@ func TestUnknownHostIsLoggedOnlyAfterGracePeriod(t *testing.T) {
 	log := &logBuffer{}
 	rejections := newRejectionLog(slog.New(slog.NewTextHandler(log, nil)))
 	now := time.Unix(1000, 0)
-	early := RejectedSender{Detector: UDP, From: "10.0.0.2", ClaimedHost: "b", Reason: reasonNotAMember}
+	early := RejectedSender{Channel: UDP, From: "10.0.0.2", ClaimedHost: "b", Reason: reasonNotAMember}
 	rejections.record(early, now)
 	rejections.record(early, now.Add(unknownHostGrace-1))
 	if log.String() != "" {
@@ -608,7 +608,7 @@ func TestRejectedSendersAreBounded(t *testing.T) {
 	now := time.Unix(1000, 0)
 	for i := range 1000 {
 		now = now.Add(time.Millisecond)
-		rejections.record(RejectedSender{Detector: UDP, From: netip.AddrFrom4([4]byte{10, 0, byte(i >> 8), byte(i)}).String(), Reason: "x"}, now)
+		rejections.record(RejectedSender{Channel: UDP, From: netip.AddrFrom4([4]byte{10, 0, byte(i >> 8), byte(i)}).String(), Reason: "x"}, now)
 	}
 	if n := len(rejections.list()); n != maxRejectedSenders {
 		t.Errorf("%d are kept, want %d", n, maxRejectedSenders)
@@ -618,7 +618,7 @@ func TestRejectedSendersAreBounded(t *testing.T) {
 	}
 	now = now.Add(rejectionLogInterval)
 	// 10.0.3.231 is the last sender of the loop above.
-	rejections.record(RejectedSender{Detector: UDP, From: "10.0.3.231", Reason: "x"}, now)
+	rejections.record(RejectedSender{Channel: UDP, From: "10.0.3.231", Reason: "x"}, now)
 	if got := rejections.list(); got[len(got)-1].Count != 2 {
 		t.Errorf("the newest is %+v, want the one that was noted twice", got[len(got)-1])
 	}

@@ -51,7 +51,7 @@ func (d *Detector) addLinks(ctx context.Context, running *sync.WaitGroup) {
 		}
 		l := &link{name: name}
 		d.links = append(d.links, l)
-		d.monitor.addOptionalDetector(linkDetectorName(name)) // tells the monitor that heartbeats need not arrive on this interface
+		d.monitor.addOptionalChannel(linkChannelName(name)) // tells the monitor that heartbeats need not arrive on this interface
 		running.Go(func() { d.runLink(ctx, l) })
 	}
 }
@@ -60,7 +60,7 @@ func (d *Detector) addLinks(ctx context.Context, running *sync.WaitGroup) {
 func (d *Detector) runLink(ctx context.Context, l *link) {
 	interfaceEvents := make(chan struct{}, 1) // signals coalesce, because the receiver reads the interface's current state
 	var watching sync.WaitGroup
-	watching.Go(func() { d.watchLinks(ctx, interfaceEvents) })
+	watching.Go(func() { d.watchInterfaces(ctx, interfaceEvents) })
 	defer watching.Wait()
 	loggedError := "" // the last error in the log, or "" while the link works
 	onOpen := func() {
@@ -108,13 +108,13 @@ func (d *Detector) serveLink(ctx context.Context, l *link, interfaceEvents <-cha
 	defer cancel()
 	var running sync.WaitGroup
 	// Enable sending and start receiving. Undo both when the interface goes away. withMonitor runs its argument while holding d.mu.
-	d.runMonitorStep(func(time.Time) {
+	d.withMonitor(func(time.Time) {
 		l.mac = iface.HardwareAddr
 		l.conn = raw
 	})
 	running.Go(func() { d.receiveLink(ctx, l, raw) })
 	err = d.waitUntilReplaced(ctx, iface, interfaceEvents)
-	d.runMonitorStep(func(time.Time) { l.mac = nil })
+	d.withMonitor(func(time.Time) { l.mac = nil })
 	cancel()
 	closeErr := conn.Close()
 	running.Wait()
@@ -159,7 +159,7 @@ func ethernetFrame(to, from net.HardwareAddr, payload []byte) []byte {
 
 // receiveLink passes each received frame to the Detector, which verifies it and may respond through reply.
 func (d *Detector) receiveLink(ctx context.Context, l *link, conn rawio.Conn) {
-	channelName := linkDetectorName(l.name) // names this interface in events and logs
+	channelName := linkChannelName(l.name) // names this interface in events and logs
 	reply := func(message outgoing) { d.sendLink(l, message) }
 	buffer := make([]byte, ethernetHeaderBytes+maxPacketBytes+1) // the extra byte reveals an oversized packet
 	for ctx.Err() == nil {
@@ -181,8 +181,8 @@ func (d *Detector) receiveLink(ctx context.Context, l *link, conn rawio.Conn) {
 	}
 }
 
-// watchLinks signals each link event of the kernel (rtnetlink(7), RTNLGRP_LINK). If that fails, it signals at intervals.
-func (d *Detector) watchLinks(ctx context.Context, interfaceEvents chan struct{}) {
+// watchInterfaces signals each link event of the kernel (rtnetlink(7), RTNLGRP_LINK). If that fails, it signals at intervals.
+func (d *Detector) watchInterfaces(ctx context.Context, interfaceEvents chan struct{}) {
 	conn, err := netlink.Dial(unix.NETLINK_ROUTE, &netlink.Config{Groups: unix.RTMGRP_LINK})
 	if err != nil {
 		d.cfg.Log.Warn("changes of interfaces are seen late", "err", err)

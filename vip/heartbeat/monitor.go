@@ -12,9 +12,9 @@ import (
 const (
 	// nonceLifetime is how long the response to a challenge is accepted as proof that the member is alive.
 	nonceLifetime = time.Second
-	// lostMisses is the number of intervals without packets after which a single channel is reported as Lost. It allows enough time for
+	// missesUntilChannelLost is the number of intervals without packets after which a single channel is reported as Lost. It allows enough time for
 	// a TCP retransmission.
-	lostMisses = 10
+	missesUntilChannelLost = 10
 	// keptIncarnations is how many earlier processes of a host are remembered. If one of them responds again, two processes are using the
 	// same host name.
 	keptIncarnations = 8
@@ -35,14 +35,14 @@ const (
 // After 300 ms it is declared Silent. If it responds to a later challenge, it is Up again.
 type monitor struct {
 	monitorConfig
-	detectors     []DetectorName
-	optional      []DetectorName // the channels that members need not use, and that are never reported as Lost
-	members       map[string]*member
-	lastTick      time.Time
-	nextTick      time.Time // the latest time for the next tick
-	graceUntil    time.Time // after this process has started or was stalled, no member is declared Silent before this time
-	stalls        uint64    // how often this process was stalled
-	duplicateSelf member    // stands for another process that uses this host's name, so that it can be challenged like a member
+	channels         []ChannelName
+	optionalChannels []ChannelName // the channels that members need not use, and that are never reported as Lost
+	members          map[string]*member
+	lastTick         time.Time
+	nextTick         time.Time // the latest time for the next tick
+	graceUntil       time.Time // after this process has started or was stalled, no member is declared Silent before this time
+	stalls           uint64    // how often this process was stalled
+	duplicateSelf    member    // stands for another process that uses this host's name, so that it can be challenged like a member
 
 	events      []Event           // undelivered events, oldest first
 	loggedCount int               // how many of the undelivered events have been logged
@@ -87,21 +87,21 @@ type member struct {
 	incarnation      uint64 // the process whose packets are accepted; 0 if there is none yet
 	pastIncarnations []uint64
 	verdict          Kind
-	since            time.Time // when the verdict was reached
+	verdictTime      time.Time // when the verdict was reached
 	reason           string
-	detectors        map[DetectorName]*detectorState
+	channels         map[ChannelName]*channelState
 
-	state         []byte // the payload that the member has published
-	stateSequence uint64 // the sequence number of the packet that carried state
+	publishedState []byte // the payload that the member has published
+	stateSequence  uint64 // the sequence number of the packet that carried state
 
 	nonce         [nonceBytes]byte // the nonce of the outstanding challenge
 	nonceCreated  time.Time        // zero if no challenge is outstanding
 	challengeSent time.Time
 
-	sessionClosed bool      // the process closed a TCP session, and has not proved to be alive since
-	suspected     bool      // a crash is suspected, because reconnecting has failed too
-	suspicion     string    // the reason for the suspicion
-	crashDeadline time.Time // when the suspected crash will be reported
+	sessionClosed  bool      // the process closed a TCP session, and has not proved to be alive since
+	crashSuspected bool      // a crash is suspected, because reconnecting has failed too
+	suspicion      string    // the reason for the suspicion
+	crashDeadline  time.Time // when the suspected crash will be reported
 
 	quietReported bool      // Quiet was reported, and no packet has arrived since
 	lastClash     time.Time // when Clash was last reported
@@ -110,15 +110,15 @@ type member struct {
 	crashes, silences, falseCrashes, falseSilences, disprovedSuspicions uint64
 }
 
-// detectorState is the state of one channel for a member.
-type detectorState struct {
+// channelState is the state of one channel for a member.
+type channelState struct {
 	DetectorStatus
 	highestSequence uint64 // the highest sequence number received
 }
 
 func newMonitor(c monitorConfig, now time.Time) *monitor {
 	return &monitor{
-		monitorConfig: c, detectors: []DetectorName{Session, UDP}, members: map[string]*member{}, lastTick: now, nextTick: now.Add(c.interval),
+		monitorConfig: c, channels: []ChannelName{Session, UDP}, members: map[string]*member{}, lastTick: now, nextTick: now.Add(c.interval),
 	}
 }
 
@@ -136,9 +136,9 @@ func (m *monitor) setMembers(members []Member) {
 		wanted[p.Host] = true
 		known := m.members[p.Host]
 		if known == nil {
-			known = &member{detectors: map[DetectorName]*detectorState{}}
-			for _, name := range m.detectors {
-				known.detectors[name] = &detectorState{DetectorStatus: DetectorStatus{Detector: name}}
+			known = &member{channels: map[ChannelName]*channelState{}}
+			for _, name := range m.channels {
+				known.channels[name] = &channelState{DetectorStatus: DetectorStatus{Channel: name}}
 			}
 			m.members[p.Host] = known
 		}
@@ -151,25 +151,25 @@ func (m *monitor) setMembers(members []Member) {
 	}
 }
 
-func (m *monitor) addOptionalDetector(name DetectorName) {
-	m.detectors = append(m.detectors, name)
-	m.optional = append(m.optional, name)
+func (m *monitor) addOptionalChannel(name ChannelName) {
+	m.channels = append(m.channels, name)
+	m.optionalChannels = append(m.optionalChannels, name)
 	for _, peer := range m.members {
-		peer.detectors[name] = &detectorState{DetectorStatus: DetectorStatus{Detector: name}}
+		peer.channels[name] = &channelState{DetectorStatus: DetectorStatus{Channel: name}}
 	}
 }
 
 // handlePacket processes an authenticated packet. If the sending process has not proved to be alive, the packet only triggers a
 // challenge. A packet that is not newer than the last packet on the same channel is counted and dropped.
-func (m *monitor) handlePacket(now time.Time, via DetectorName, p packet) {
+func (m *monitor) handlePacket(now time.Time, via ChannelName, p packet) {
 	peer := m.members[p.from]
-	if peer == nil || peer.detectors[via] == nil {
+	if peer == nil || peer.channels[via] == nil {
 		return
 	}
-	ch := peer.detectors[via]
+	ch := peer.channels[via]
 	if p.kind == kindResponse && m.isValidResponse(now, peer, p) {
 		m.markAlive(now, peer, p.incarnation)
-		ch.recordPacket(now, p.counter)
+		ch.recordPacket(now, p.sequence)
 		m.updateState(now, peer, p)
 		return
 	}
@@ -179,7 +179,7 @@ func (m *monitor) handlePacket(now time.Time, via DetectorName, p packet) {
 		m.challenge(now, peer)
 		return
 	}
-	if p.counter <= ch.highestSequence {
+	if p.sequence <= ch.highestSequence {
 		ch.StalePackets++
 		return
 	}
@@ -187,11 +187,11 @@ func (m *monitor) handlePacket(now time.Time, via DetectorName, p packet) {
 		m.handleFarewell(now, peer)
 		return
 	}
-	ch.recordPacket(now, p.counter)
+	ch.recordPacket(now, p.sequence)
 	m.updateState(now, peer, p)
 }
 
-func (s *detectorState) recordPacket(now time.Time, sequence uint64) {
+func (s *channelState) recordPacket(now time.Time, sequence uint64) {
 	s.LastReceived = now
 	s.Heartbeats++
 	s.highestSequence = max(s.highestSequence, sequence)
@@ -207,7 +207,7 @@ func (m *monitor) isValidResponse(now time.Time, peer *member, p packet) bool {
 func (m *monitor) handleHandshake(now time.Time, host string, incarnation uint64) {
 	if peer := m.members[host]; peer != nil {
 		m.markAlive(now, peer, incarnation)
-		peer.detectors[Session].LastReceived = now
+		peer.channels[Session].LastReceived = now
 	}
 }
 
@@ -243,18 +243,18 @@ func (m *monitor) acceptNewProcess(now time.Time, peer *member, incarnation uint
 	}
 	peer.incarnation = incarnation
 	peer.sessionClosed = false
-	peer.suspected = false
-	peer.state = nil
+	peer.crashSuspected = false
+	peer.publishedState = nil
 	peer.stateSequence = 0
-	for _, ch := range peer.detectors {
+	for _, ch := range peer.channels {
 		ch.highestSequence = 0
 	}
 	m.declareUp(now, peer, Event{Kind: Up, Reason: reason, Restarted: restarted})
 }
 
 func (m *monitor) clearSuspicion(peer *member) {
-	if peer.suspected {
-		peer.suspected = false
+	if peer.crashSuspected {
+		peer.crashSuspected = false
 		peer.disprovedSuspicions++
 	}
 }
@@ -268,7 +268,7 @@ func (m *monitor) revokeVerdict(now time.Time, peer *member) {
 		reason = "it lives: its crash is taken back"
 	case Silent:
 		peer.falseSilences++
-		reason = fmt.Sprintf("heard again after %v: its death is taken back", now.Sub(peer.since).Round(time.Millisecond))
+		reason = fmt.Sprintf("heard again after %v: its death is taken back", now.Sub(peer.verdictTime).Round(time.Millisecond))
 	default:
 		reason = "it came back after it had left"
 	}
@@ -277,9 +277,9 @@ func (m *monitor) revokeVerdict(now time.Time, peer *member) {
 
 func (m *monitor) declareUp(now time.Time, peer *member, e Event) {
 	peer.verdict = Up
-	peer.since = now
+	peer.verdictTime = now
 	peer.reason = e.Reason
-	for _, ch := range peer.detectors {
+	for _, ch := range peer.channels {
 		ch.Lost = false
 	}
 	m.emit(now, peer, e)
@@ -287,12 +287,12 @@ func (m *monitor) declareUp(now time.Time, peer *member, e Event) {
 
 // updateState stores the payload of a packet, unless a newer packet has already arrived through another channel.
 func (m *monitor) updateState(now time.Time, peer *member, p packet) {
-	if peer.verdict != Up || p.incarnation != peer.incarnation || p.counter <= peer.stateSequence {
+	if peer.verdict != Up || p.incarnation != peer.incarnation || p.sequence <= peer.stateSequence {
 		return
 	}
-	peer.stateSequence = p.counter
-	if !bytes.Equal(p.state, peer.state) {
-		peer.state = p.state
+	peer.stateSequence = p.sequence
+	if !bytes.Equal(p.state, peer.publishedState) {
+		peer.publishedState = p.state
 		m.emit(now, peer, Event{Kind: State, Reason: "published"})
 	}
 }
@@ -311,10 +311,10 @@ func (m *monitor) handleDialRefused(now time.Time, host, why string) {
 	if peer == nil || peer.verdict != Up {
 		return
 	}
-	if !peer.sessionClosed || peer.suspected {
+	if !peer.sessionClosed || peer.crashSuspected {
 		return
 	}
-	peer.suspected = true
+	peer.crashSuspected = true
 	peer.suspicion = "its session ended, and the redial: " + why
 	peer.crashDeadline = now.Add(m.crashConfirmTimeout)
 	peer.nonceCreated = time.Time{} // forces a new nonce, because a response in flight may predate the crash
@@ -335,7 +335,7 @@ func (m *monitor) nextDeadline() (time.Time, bool) {
 		if !peer.quietReported {
 			deadline = silentAt.Add(-m.quietLeadTime()) // Quiet is due before Silent
 		}
-		if peer.suspected && peer.crashDeadline.Before(deadline) {
+		if peer.crashSuspected && peer.crashDeadline.Before(deadline) {
 			deadline = peer.crashDeadline
 		}
 		if next.IsZero() || deadline.Before(next) {
@@ -345,8 +345,8 @@ func (m *monitor) nextDeadline() (time.Time, bool) {
 	return next, !next.IsZero()
 }
 
-// advanceNextTick brings the next tick forward if a verdict or another challenge is due before it, and reports whether it did.
-func (m *monitor) advanceNextTick(now time.Time) bool {
+// scheduleEarlierTick brings the next tick forward if a verdict or another challenge is due before it, and reports whether it did.
+func (m *monitor) scheduleEarlierTick(now time.Time) bool {
 	deadline, ok := m.nextDeadline()
 	if !ok {
 		return false
@@ -371,7 +371,7 @@ func (m *monitor) advanceNextTick(now time.Time) bool {
 // because the member's response may be waiting in a socket buffer.
 func (m *monitor) confirmCrashes(now time.Time) {
 	for _, peer := range m.sortedMembers() {
-		if !peer.suspected || now.Before(peer.crashDeadline) {
+		if !peer.crashSuspected || now.Before(peer.crashDeadline) {
 			continue
 		}
 		if now.Sub(peer.crashDeadline) > m.interval { // this process is late
@@ -379,27 +379,27 @@ func (m *monitor) confirmCrashes(now time.Time) {
 			m.challenge(now, peer)
 			continue
 		}
-		peer.suspected = false
+		peer.crashSuspected = false
 		peer.crashes++
 		m.declareDown(now, peer, Event{Kind: Crashed, Reason: peer.suspicion + ", and no detector answered"})
 	}
 }
 
 func (m *monitor) handleFarewell(now time.Time, peer *member) {
-	peer.suspected = false
+	peer.crashSuspected = false
 	m.declareDown(now, peer, Event{Kind: Left, Reason: "it said that it stops"})
 }
 
 func (m *monitor) declareDown(now time.Time, peer *member, e Event) {
 	peer.verdict = e.Kind
-	peer.since = now
+	peer.verdictTime = now
 	peer.reason = e.Reason
 	peer.nonceCreated = time.Time{}
 	peer.quietReported = false
 	m.emit(now, peer, e)
 }
 
-// tick checks for crashes and timeouts. It must be called once per interval, and sooner if advanceNextTick says so. A late call means
+// tick checks for crashes and timeouts. It must be called once per interval, and sooner if scheduleEarlierTick says so. A late call means
 // that this process was stalled and could not receive packets, so the timeouts of all members restart.
 func (m *monitor) tick(now time.Time) {
 	if now.Sub(m.nextTick) > m.stallThreshold() {
@@ -423,9 +423,9 @@ func (m *monitor) checkTimeouts(now time.Time, peer *member) {
 	switch {
 	case memberIdle > m.memberTimeout() && !now.Before(m.graceUntil):
 		peer.silences++
-		peer.suspected = false
+		peer.crashSuspected = false
 		m.declareDown(now, peer, Event{
-			Kind: Silent, Reason: fmt.Sprintf("all detectors (%s) quiet for %v", m.detectorNames(), memberIdle.Round(time.Millisecond)),
+			Kind: Silent, Reason: fmt.Sprintf("all detectors (%s) quiet for %v", m.channelNames(), memberIdle.Round(time.Millisecond)),
 		})
 		return
 	case memberIdle > m.quietThreshold():
@@ -442,18 +442,18 @@ func (m *monitor) checkTimeouts(now time.Time, peer *member) {
 	if now.Before(m.graceUntil) {
 		return
 	}
-	for _, name := range m.detectors {
-		if !slices.Contains(m.optional, name) {
-			m.checkDetector(now, peer, peer.detectors[name], memberIdle)
+	for _, name := range m.channels {
+		if !slices.Contains(m.optionalChannels, name) {
+			m.checkChannel(now, peer, peer.channels[name], memberIdle)
 		}
 	}
 }
 
-// checkDetector reports Lost if one channel receives nothing while the member is otherwise alive, and Regained when it recovers.
+// checkChannel reports Lost if one channel receives nothing while the member is otherwise alive, and Regained when it recovers.
 // memberIdle is the time since the last packet on any channel.
-func (m *monitor) checkDetector(now time.Time, peer *member, ch *detectorState, memberIdle time.Duration) {
-	channelIdle := now.Sub(later(ch.LastReceived, peer.since))
-	channelTimedOut := channelIdle > lostMisses*m.interval
+func (m *monitor) checkChannel(now time.Time, peer *member, ch *channelState, memberIdle time.Duration) {
+	channelIdle := now.Sub(later(ch.LastReceived, peer.verdictTime))
+	channelTimedOut := channelIdle > missesUntilChannelLost*m.interval
 	memberIsAlive := memberIdle <= m.memberTimeout()
 	receivedRecently := !ch.LastReceived.IsZero() && now.Sub(ch.LastReceived) <= m.memberTimeout()
 	switch {
@@ -464,11 +464,11 @@ func (m *monitor) checkDetector(now time.Time, peer *member, ch *detectorState, 
 		if ch.LastReceived.IsZero() {
 			reason = "never heard there"
 		}
-		m.emit(now, peer, Event{Kind: Lost, Detector: ch.Detector, Reason: reason})
+		m.emit(now, peer, Event{Kind: Lost, Channel: ch.Channel, Reason: reason})
 	case ch.Lost && receivedRecently:
 		ch.Lost = false
 		ch.Regains++
-		m.emit(now, peer, Event{Kind: Regained, Detector: ch.Detector, Reason: "heard again"})
+		m.emit(now, peer, Event{Kind: Regained, Channel: ch.Channel, Reason: "heard again"})
 	}
 }
 
@@ -479,13 +479,13 @@ func (m *monitor) checkDetector(now time.Time, peer *member, ch *detectorState, 
 // this host Silent, it sends a challenge over TCP too, and this host responds there.
 func (m *monitor) udpSuffices(now time.Time, host string) bool {
 	peer := m.members[host]
-	return len(m.members) >= largeGroupSize && peer != nil && now.Sub(peer.detectors[UDP].LastReceived) < m.quietThreshold()
+	return len(m.members) >= largeGroupSize && peer != nil && now.Sub(peer.channels[UDP].LastReceived) < m.quietThreshold()
 }
 
 // lastHeard returns the time of the member's last packet on any channel, or the time of its verdict if that is later.
 func (m *member) lastHeard() time.Time {
-	last := m.since
-	for _, ch := range m.detectors {
+	last := m.verdictTime
+	for _, ch := range m.channels {
 		last = later(last, ch.LastReceived)
 	}
 	return last
@@ -544,7 +544,7 @@ func (m *monitor) emit(now time.Time, peer *member, e Event) {
 	e.Host = peer.Host
 	e.At = now
 	e.Incarnation = peer.incarnation
-	e.State = peer.state
+	e.State = peer.publishedState
 	m.enqueue(e)
 }
 
@@ -585,9 +585,9 @@ func (m *monitor) sortedMembers() []*member {
 	return list
 }
 
-func (m *monitor) detectorNames() string {
-	words := make([]string, 0, len(m.detectors))
-	for _, name := range m.detectors {
+func (m *monitor) channelNames() string {
+	words := make([]string, 0, len(m.channels))
+	for _, name := range m.channels {
 		words = append(words, string(name))
 	}
 	return strings.Join(words, ", ")
@@ -597,7 +597,7 @@ func (m *monitor) status() []MemberStatus {
 	list := make([]MemberStatus, 0, len(m.members))
 	for _, peer := range m.sortedMembers() {
 		s := MemberStatus{
-			Host: peer.Host, Address: peer.Address, Verdict: peer.verdict, VerdictName: "unknown", Since: peer.since, Reason: peer.reason,
+			Host: peer.Host, Address: peer.Address, Verdict: peer.verdict, VerdictName: "unknown", Since: peer.verdictTime, Reason: peer.reason,
 			Incarnation: peer.incarnation,
 			Crashes:     peer.crashes, Silences: peer.silences, FalseCrashes: peer.falseCrashes,
 			FalseSilences: peer.falseSilences, DisprovedSuspicions: peer.disprovedSuspicions,
@@ -605,8 +605,8 @@ func (m *monitor) status() []MemberStatus {
 		if peer.verdict != 0 { // 0 means that the member has never responded.
 			s.VerdictName = peer.verdict.String()
 		}
-		for _, name := range m.detectors {
-			s.Detectors = append(s.Detectors, peer.detectors[name].DetectorStatus)
+		for _, name := range m.channels {
+			s.Channels = append(s.Channels, peer.channels[name].DetectorStatus)
 		}
 		list = append(list, s)
 	}

@@ -46,7 +46,7 @@ func newMonitorFixture(t *testing.T) *monitorFixture {
 	start := time.Unix(1000, 0)
 	m := newMonitor(monitorConfig{self: "self", incarnation: 1, interval: 4 * step, misses: 3, crashConfirmTimeout: 5 * time.Millisecond},
 		start)
-	m.detectors = append(m.detectors, linkDetectorName("eth0"))
+	m.channels = append(m.channels, linkChannelName("eth0"))
 	m.setMembers([]Member{
 		{Host: "alpha", Address: netip.MustParseAddrPort("192.0.2.1:1")}, {Host: "beta", Address: netip.MustParseAddrPort("192.0.2.2:1")},
 	})
@@ -56,7 +56,7 @@ func newMonitorFixture(t *testing.T) *monitorFixture {
 
 // advance moves the clock forward by d, in steps. At each step, each of the hosts sends a heartbeat on each detector in via.
 // Without any hosts, the time passes in silence.
-func (f *monitorFixture) advance(d time.Duration, via []DetectorName, hosts ...string) {
+func (f *monitorFixture) advance(d time.Duration, via []ChannelName, hosts ...string) {
 	for end := f.now.Add(d); f.now.Before(end); {
 		f.now = f.now.Add(step)
 		for _, h := range hosts {
@@ -68,9 +68,9 @@ func (f *monitorFixture) advance(d time.Duration, via []DetectorName, hosts ...s
 	}
 }
 
-func (f *monitorFixture) sendFrom(host string, via DetectorName, k kind) {
+func (f *monitorFixture) sendFrom(host string, via ChannelName, k kind) {
 	f.counter++
-	f.handlePacket(f.now, via, packet{kind: k, from: host, incarnation: f.incarnationOf(host), counter: f.counter})
+	f.handlePacket(f.now, via, packet{kind: k, from: host, incarnation: f.incarnationOf(host), sequence: f.counter})
 }
 
 // incarnationOf derives a fixed incarnation from the first letter of the host's name.
@@ -82,7 +82,7 @@ func (f *monitorFixture) respond(host string, incarnation uint64) {
 		if challenge.host == host {
 			f.counter++
 			f.handlePacket(f.now, UDP, packet{
-				kind: kindResponse, from: host, to: "self", incarnation: incarnation, counter: f.counter, nonce: challenge.nonce,
+				kind: kindResponse, from: host, to: "self", incarnation: incarnation, sequence: f.counter, nonce: challenge.nonce,
 			})
 		}
 	}
@@ -103,8 +103,8 @@ func (f *monitorFixture) takeEvents() string {
 		if e.Restarted {
 			word += " restarted"
 		}
-		if e.Detector != "" {
-			word += " " + string(e.Detector)
+		if e.Channel != "" {
+			word += " " + string(e.Channel)
 		}
 		words = append(words, word)
 	}
@@ -128,13 +128,13 @@ func (f *monitorFixture) connect(hosts ...string) {
 	f.takeEvents()
 }
 
-func allDetectors() []DetectorName { return []DetectorName{Session, UDP, linkDetectorName("eth0")} }
+func allDetectors() []ChannelName { return []ChannelName{Session, UDP, linkChannelName("eth0")} }
 
 func TestMemberIsUpOnlyAfterRespondingToAChallenge(t *testing.T) {
 	f := newMonitorFixture(t)
 	f.advance(time.Second, allDetectors(), "alpha")
 	f.wantEvents("heartbeats alone", "")
-	if got := f.status()[alphaStatusIndex]; got.Detectors[udpDetectorIndex].Unproven == 0 || got.VerdictName != "unknown" {
+	if got := f.status()[alphaStatusIndex]; got.Channels[udpDetectorIndex].Unproven == 0 || got.VerdictName != "unknown" {
 		t.Errorf("status %+v: want heartbeats counted as unproven", got)
 	}
 	f.respond("alpha", f.incarnationOf("alpha"))
@@ -146,15 +146,15 @@ func TestMemberIsSilentOnlyIfAllDetectorsTimeOut(t *testing.T) {
 	f.connect("alpha", "beta")
 	f.advance(time.Second, allDetectors(), "alpha", "beta")
 	f.wantEvents("both heard", "")
-	f.advance(300*time.Millisecond, []DetectorName{linkDetectorName("eth0")}, "alpha")
+	f.advance(300*time.Millisecond, []ChannelName{linkChannelName("eth0")}, "alpha")
 	f.wantEvents("beta quiet for three intervals", "beta quiet")
-	f.advance(step, []DetectorName{linkDetectorName("eth0")}, "alpha")
+	f.advance(step, []ChannelName{linkChannelName("eth0")}, "alpha")
 	f.wantEvents("beta quiet for longer", "beta silent")
-	f.advance(time.Second, []DetectorName{linkDetectorName("eth0")}, "alpha")
+	f.advance(time.Second, []ChannelName{linkChannelName("eth0")}, "alpha")
 	f.wantEvents("alpha heard on the link alone", "alpha lost session, alpha lost udp")
 	f.advance(step, allDetectors(), "alpha")
 	f.wantEvents("alpha heard on all detectors again", "alpha regained session, alpha regained udp")
-	if s := f.status()[alphaStatusIndex].Detectors[udpDetectorIndex]; s.Losses != 1 || s.Regains != 1 || s.Lost {
+	if s := f.status()[alphaStatusIndex].Channels[udpDetectorIndex]; s.Losses != 1 || s.Regains != 1 || s.Lost {
 		t.Errorf("counted %+v, want one loss and one regain", s)
 	}
 }
@@ -197,7 +197,7 @@ func TestExtraTicksAreRequestedOnlyForOverdueMembers(t *testing.T) {
 		}
 		f.now = f.now.Add(f.interval / 2)
 		f.tick(f.now)
-		wantsExtraTick := f.advanceNextTick(f.now) // moves f.nextTick to an earlier time if necessary, and reports whether it did
+		wantsExtraTick := f.scheduleEarlierTick(f.now) // moves f.nextTick to an earlier time if necessary, and reports whether it did
 		if wantsExtraTick {
 			t.Fatal("a healthy member caused an extra tick")
 		}
@@ -207,7 +207,7 @@ func TestExtraTicksAreRequestedOnlyForOverdueMembers(t *testing.T) {
 	for f.members["alpha"].verdict == Up {
 		f.now = f.nextTick
 		f.tick(f.now)
-		f.advanceNextTick(f.now)
+		f.scheduleEarlierTick(f.now)
 	}
 	f.wantEvents("silence", "alpha quiet, alpha silent")
 	if took := f.now.Sub(heard); took > f.memberTimeout()+time.Millisecond {
@@ -234,7 +234,7 @@ func TestOwnStallIsNotMistakenForSilence(t *testing.T) {
 				f.advance(2*time.Second, allDetectors(), "alpha")
 				f.now = f.now.Add(phase)
 				f.tick(f.now)
-				f.advanceNextTick(f.now)
+				f.scheduleEarlierTick(f.now)
 				f.tick(f.nextTick.Add(late))
 				if f.members["alpha"].verdict != Up {
 					t.Fatalf("%d misses: silent at a tick that is %v late, %v after a heartbeat", misses, late, phase)
@@ -247,7 +247,7 @@ func TestOwnStallIsNotMistakenForSilence(t *testing.T) {
 func TestDetectorThatNeverReceivesIsReportedLost(t *testing.T) {
 	f := newMonitorFixture(t)
 	f.connect("alpha")
-	f.advance(2*time.Second, []DetectorName{Session, UDP}, "alpha")
+	f.advance(2*time.Second, []ChannelName{Session, UDP}, "alpha")
 	f.wantEvents("a link that carries nothing", "alpha lost link:eth0")
 }
 
@@ -272,7 +272,7 @@ func TestOnlyAChallengeResponseRevivesAMember(t *testing.T) {
 func TestInvalidChallengeResponsesAreIgnored(t *testing.T) {
 	// The first heartbeat of beta makes the monitor queue a challenge. In the response, the incarnation and the counter are arbitrary.
 	validResponse := func(f *monitorFixture) packet {
-		return packet{kind: kindResponse, from: "beta", to: "self", incarnation: 77, counter: 1e6, nonce: f.challenges[0].nonce}
+		return packet{kind: kindResponse, from: "beta", to: "self", incarnation: 77, sequence: 1e6, nonce: f.challenges[0].nonce}
 	}
 	for name, invalidate := range map[string]func(*monitorFixture, *packet){
 		"another nonce":    func(_ *monitorFixture, p *packet) { p.nonce[0]++ },
@@ -342,7 +342,7 @@ func TestRefusedDialIsNoCrashUnlessTheCurrentSessionClosed(t *testing.T) {
 	f.handleDialRefused(f.now, "beta", "refused")
 	f.handleSessionClosed("gamma", 1) // gamma is not a member
 	f.handleDialRefused(f.now, "gamma", "refused")
-	if f.members["beta"].suspected {
+	if f.members["beta"].crashSuspected {
 		t.Error("beta is suspected")
 	}
 	f.confirmCrashes(f.now.Add(time.Second))
@@ -395,18 +395,18 @@ func TestCrashDeadlineIsExtendedAfterOwnStall(t *testing.T) {
 func TestReplaysAndOldPacketsChangeNothing(t *testing.T) {
 	f := newMonitorFixture(t)
 	f.connect("beta")
-	newest := packet{kind: kindHeartbeat, from: "beta", incarnation: f.incarnationOf("beta"), counter: 10, state: []byte("ten")}
+	newest := packet{kind: kindHeartbeat, from: "beta", incarnation: f.incarnationOf("beta"), sequence: 10, state: []byte("ten")}
 	f.handlePacket(f.now, UDP, newest)
 	f.wantEvents("a new state", "beta state")
 	old := newest
-	old.counter = 9
+	old.sequence = 9
 	old.state = []byte("nine")
 	for _, p := range []packet{newest, old} {
 		f.handlePacket(f.now.Add(time.Second), UDP, p)
 	}
 	f.handlePacket(f.now, Session, old) // a slower channel
 	f.wantEvents("a duplicate, a reordered packet, a slower channel", "")
-	udp := f.status()[betaStatusIndex].Detectors[udpDetectorIndex]
+	udp := f.status()[betaStatusIndex].Channels[udpDetectorIndex]
 	if udp.StalePackets != 2 {
 		t.Errorf("%d stale packets counted, want 2", udp.StalePackets)
 	}
@@ -419,10 +419,10 @@ func TestReplaysAndOldPacketsChangeNothing(t *testing.T) {
 	f.takeEvents()
 	f.handleHandshake(f.now, "beta", secondIncarnation)
 	f.wantEvents("a new process", "beta up restarted")
-	newest.counter = 1e9
+	newest.sequence = 1e9
 	f.handlePacket(f.now, UDP, newest)
 	f.wantEvents("a replay from the earlier process", "")
-	if got := f.members["beta"].state; bytes.Equal(got, []byte("ten")) {
+	if got := f.members["beta"].publishedState; bytes.Equal(got, []byte("ten")) {
 		t.Error("the state of the earlier process was accepted")
 	}
 }
@@ -448,7 +448,7 @@ func TestDuplicateHostNameIsReported(t *testing.T) {
 	f.wantEvents("the clash is reported only once", "")
 
 	// Another process uses this host's own name. The monitor challenges it, and keeps the nonce in duplicateSelf.
-	recorded := packet{kind: kindHeartbeat, from: "self", incarnation: 2, counter: 5}
+	recorded := packet{kind: kindHeartbeat, from: "self", incarnation: 2, sequence: 5}
 	f.handleOwnName(f.now, recorded)
 	f.wantEvents("this host's name in a heartbeat, which may be a replay", "")
 	f.handleOwnName(f.now, packet{kind: kindResponse, from: "self", to: "self", incarnation: 2, nonce: f.duplicateSelf.nonce})
@@ -473,7 +473,7 @@ func TestASlowReaderGetsTheNewestStateAndEveryVerdict(t *testing.T) {
 	publish := func(host, text string) {
 		f.counter++
 		f.handlePacket(f.now, UDP, packet{
-			kind: kindHeartbeat, from: host, incarnation: f.incarnationOf(host), counter: f.counter, state: []byte(text),
+			kind: kindHeartbeat, from: host, incarnation: f.incarnationOf(host), sequence: f.counter, state: []byte(text),
 		})
 	}
 	publish("beta", "1")
@@ -503,7 +503,7 @@ func TestMemberSurvivesLossAndReordering(t *testing.T) {
 			f.now = f.now.Add(step)
 			stateVersion := byte(i / 100)
 			p := packet{
-				kind: kindHeartbeat, from: "beta", incarnation: f.incarnationOf("beta"), counter: uint64(i + 1), state: []byte{stateVersion},
+				kind: kindHeartbeat, from: "beta", incarnation: f.incarnationOf("beta"), sequence: uint64(i + 1), state: []byte{stateVersion},
 			}
 			sent = append(sent, p)
 			sinceLastDelivery += step
@@ -545,7 +545,7 @@ func TestUDPSufficesOnlyInALargeGroup(t *testing.T) {
 	if !f.udpSuffices(f.now, "alpha") {
 		t.Error("a large group does not skip TCP heartbeats")
 	}
-	f.advance(f.quietThreshold(), []DetectorName{Session}, "alpha")
+	f.advance(f.quietThreshold(), []ChannelName{Session}, "alpha")
 	if f.udpSuffices(f.now, "alpha") {
 		t.Error("TCP heartbeats are skipped although no UDP packet arrives")
 	}

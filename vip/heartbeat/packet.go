@@ -63,7 +63,7 @@ type packet struct {
 	kind        kind
 	channel     channel
 	incarnation uint64
-	counter     uint64
+	sequence    uint64
 	nonce       [nonceBytes]byte
 	from, to    string
 	state       []byte
@@ -106,7 +106,7 @@ func (k key) seal(p packet) []byte {
 	b = append(b, byte(p.kind), byte(p.channel))
 	b = append(b, k.id[:]...)
 	b = binary.BigEndian.AppendUint64(b, p.incarnation)
-	b = binary.BigEndian.AppendUint64(b, p.counter)
+	b = binary.BigEndian.AppendUint64(b, p.sequence)
 	b = append(b, p.nonce[:]...)
 	b = append(b, byte(len(p.from)))
 	b = append(b, p.from...)
@@ -170,7 +170,7 @@ func parsePacket(b []byte) (p packet, id [keyIDBytes]byte, signedLen int, err er
 	offset += copy(id[:], b[offset:])
 	p.incarnation = binary.BigEndian.Uint64(b[offset:])
 	offset += 8
-	p.counter = binary.BigEndian.Uint64(b[offset:])
+	p.sequence = binary.BigEndian.Uint64(b[offset:])
 	offset += 8
 	offset += copy(p.nonce[:], b[offset:])
 	var ok bool

@@ -29,7 +29,7 @@ func testKeyring(t testing.TB, secrets ...string) keyring {
 // largestPacket returns a packet whose host names and state have their maximum lengths. The numbers in it are arbitrary.
 func largestPacket() packet {
 	return packet{
-		kind: kindResponse, channel: overLink, incarnation: 1<<63 + 7, counter: 42, nonce: [nonceBytes]byte{1, 2, 3},
+		kind: kindResponse, channel: overLink, incarnation: 1<<63 + 7, sequence: 42, nonce: [nonceBytes]byte{1, 2, 3},
 		from: strings.Repeat("a", MaxHost), to: strings.Repeat("b", MaxHost), state: bytes.Repeat([]byte{0xff}, MaxState),
 	}
 }
@@ -38,7 +38,7 @@ func TestPacketRoundTrip(t *testing.T) {
 	ring := testKeyring(t, "k")
 	for name, p := range map[string]packet{
 		"full":  largestPacket(),
-		"small": {kind: kindHeartbeat, channel: overUDP, counter: 1, from: "a", state: []byte{}},
+		"small": {kind: kindHeartbeat, channel: overUDP, sequence: 1, from: "a", state: []byte{}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			b := ring[0].seal(p)
@@ -64,7 +64,7 @@ func TestPacketRoundTrip(t *testing.T) {
 // The HMAC covers every byte, so flipping any bit or truncating the packet must get it rejected.
 func TestModifiedPacketIsRejected(t *testing.T) {
 	ring := testKeyring(t, "k")
-	good := ring[0].seal(packet{kind: kindHeartbeat, channel: overUDP, counter: 9, from: "alpha", to: "beta", state: []byte("state")})
+	good := ring[0].seal(packet{kind: kindHeartbeat, channel: overUDP, sequence: 9, from: "alpha", to: "beta", state: []byte("state")})
 	for i := range good {
 		for bit := range 8 {
 			b := bytes.Clone(good)
@@ -83,7 +83,7 @@ func TestModifiedPacketIsRejected(t *testing.T) {
 
 func TestRejectionReasons(t *testing.T) {
 	ours, theirs := testKeyring(t, "k"), testKeyring(t, "x")
-	p := packet{kind: kindHeartbeat, channel: overUDP, counter: 1, from: "alpha"}
+	p := packet{kind: kindHeartbeat, channel: overUDP, sequence: 1, from: "alpha"}
 	forged := ours[0].seal(p)
 	forged[len(forged)-1] ^= 1 // flips a bit of the HMAC
 	for name, c := range map[string]struct {
@@ -112,7 +112,7 @@ func TestRejectionReasons(t *testing.T) {
 func TestKeyringAcceptsAllItsKeys(t *testing.T) {
 	// During a key rotation, a keyring has a new and an old key. The first key signs.
 	both, old := testKeyring(t, "n", "o"), testKeyring(t, "o")
-	p := packet{kind: kindHeartbeat, channel: overUDP, counter: 1, from: "alpha"}
+	p := packet{kind: kindHeartbeat, channel: overUDP, sequence: 1, from: "alpha"}
 	if _, err := both.open(old[0].seal(p), overUDP); err != nil {
 		t.Errorf("the old key during a rotation: %v", err)
 	}

@@ -9,8 +9,8 @@ import (
 
 // RejectedSender is a source of heartbeat packets that this host has rejected, for example because they were signed with another key.
 type RejectedSender struct {
-	// Detector is where the packets arrived, for example "udp".
-	Detector DetectorName `json:"detector"`
+	// Channel is where the packets arrived, for example "udp".
+	Channel ChannelName `json:"detector"`
 	// From is the sender's IP or MAC address.
 	From string `json:"from"`
 	// ClaimedHost is the unverified host name in the packets. It is empty if they could not be parsed.
@@ -73,14 +73,14 @@ func (l *rejectionLog) record(sender RejectedSender, now time.Time) {
 	entry.lastLogged = now
 	l.linesInWindow++
 	if l.linesInWindow <= rejectionLogBurst {
-		l.log.Warn("packet rejected", "detector", string(entry.Detector), "from", entry.From, "claims", entry.ClaimedHost,
+		l.log.Warn("packet rejected", "detector", string(entry.Channel), "from", entry.From, "claims", entry.ClaimedHost,
 			"reason", entry.Reason, "count", entry.Count)
 	}
 }
 
 func (l *rejectionLog) findOrAdd(sender RejectedSender, now time.Time) *senderRecord {
 	for _, entry := range l.senders {
-		sameSender := entry.Detector == sender.Detector && entry.From == sender.From && entry.ClaimedHost == sender.ClaimedHost
+		sameSender := entry.Channel == sender.Channel && entry.From == sender.From && entry.ClaimedHost == sender.ClaimedHost
 		if sameSender && entry.Reason == sender.Reason {
 			return entry
 		}

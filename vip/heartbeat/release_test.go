@@ -15,7 +15,7 @@ func packetsOfRelease04() map[string]packet {
 	// The values are arbitrary. The channel is the transport: UDP, raw Ethernet (a link) or TCP (a session).
 	sample := func(k kind, over channel) packet {
 		return packet{
-			kind: k, channel: over, incarnation: 1 << 40, counter: 7, nonce: [nonceBytes]byte{1, 2, 3},
+			kind: k, channel: over, incarnation: 1 << 40, sequence: 7, nonce: [nonceBytes]byte{1, 2, 3},
 			from: "edge1", to: "edge2", state: []byte("state"),
 		}
 	}

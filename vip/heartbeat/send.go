@@ -18,8 +18,8 @@ type outgoing struct {
 func (d *Detector) seal(message outgoing, over channel) []byte {
 	ring := *d.keys.Load()
 	return ring[0].seal(packet{
-		kind: message.kind, channel: over, incarnation: d.incarnation, counter: d.sequenceNumber.Add(1),
-		nonce: message.nonce, from: d.cfg.Host, to: message.to, state: *d.state.Load(),
+		kind: message.kind, channel: over, incarnation: d.incarnation, sequence: d.sequenceNumber.Add(1),
+		nonce: message.nonce, from: d.cfg.Host, to: message.to, state: *d.publishedState.Load(),
 	})
 }
 
@@ -29,7 +29,7 @@ const keepaliveIntervals = 5
 
 // sendHeartbeats runs once per interval, and also closes sessions that have been idle for too long. The caller holds d.mu.
 func (d *Detector) sendHeartbeats(now time.Time) {
-	d.beats++
+	d.heartbeatRounds++
 	for s := range d.sessions {
 		// idleNanos grows by one interval per round, and each received packet resets it to 0.
 		idleTime := time.Duration(s.idleNanos.Add(int64(d.cfg.Interval)))
@@ -45,7 +45,7 @@ func (d *Detector) sendHeartbeats(now time.Time) {
 // sessionNeedsHeartbeat reports whether a TCP session gets a heartbeat in this round. It gets only occasional keepalives if it is a
 // spare, or if the UDP heartbeats are enough for its member.
 func (d *Detector) sessionNeedsHeartbeat(s *session, now time.Time) bool {
-	if d.beats%keepaliveIntervals == 0 {
+	if d.heartbeatRounds%keepaliveIntervals == 0 {
 		return true
 	}
 	return !d.isSpare(s) && !d.monitor.udpSuffices(now, s.host)
@@ -82,7 +82,7 @@ func (d *Detector) sendDatagrams(message outgoing) {
 	}
 	sealed := d.seal(message, overUDP)
 	for _, peer := range d.dialLoops { // one entry per member
-		_ = d.datagrams.SendTo(sealed, peer.address) // a failed send counts as a lost packet
+		_ = d.rawUDP.SendTo(sealed, peer.address) // a failed send counts as a lost packet
 	}
 }
 

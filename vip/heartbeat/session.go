@@ -57,7 +57,7 @@ type session struct {
 	conn        net.Conn
 	raw         rawio.Conn // wraps conn
 	reader      *bufio.Reader
-	from        netip.Addr   // the remote IP; the port is omitted because it changes with every connection
+	remoteIP    netip.Addr   // the remote IP; the port is omitted because it changes with every connection
 	host        string       // the member's name; empty for an accepted connection until its handshake is done
 	incarnation uint64       // the random ID of the member's process
 	dialed      bool         // this host opened the connection
@@ -71,7 +71,7 @@ func newSession(conn net.Conn) (*session, error) {
 		return nil, errors.Join(err, conn.Close())
 	}
 	from, _ := conn.RemoteAddr().(*net.TCPAddr) // nil gives the zero address
-	return &session{conn: conn, raw: raw, reader: bufio.NewReader(raw), from: from.AddrPort().Addr().Unmap()}, nil
+	return &session{conn: conn, raw: raw, reader: bufio.NewReader(raw), remoteIP: from.AddrPort().Addr().Unmap()}, nil
 }
 
 // reconcileMembers starts a dial loop for each new or moved member in d.wantedMembers, and stops obsolete loops. It also passes the
@@ -118,7 +118,7 @@ func (d *Detector) keepSession(ctx context.Context, remote Member, redialNow <-c
 			}
 		case indicatesCrash(err):
 			// withMonitor runs its argument while holding d.mu, and then sends any challenge that the monitor has queued.
-			d.runMonitorStep(func(now time.Time) { d.monitor.handleDialRefused(now, remote.Host, err.Error()) })
+			d.withMonitor(func(now time.Time) { d.monitor.handleDialRefused(now, remote.Host, err.Error()) })
 		}
 		select {
 		case <-ctx.Done():
@@ -182,7 +182,7 @@ func (d *Detector) clientHandshake(s *session) error {
 	}
 	if greeting.from != s.host {
 		d.rejected.record(RejectedSender{
-			Detector: Session, From: s.conn.RemoteAddr().String(), ClaimedHost: greeting.from, Reason: "at this address " + s.host + " was expected",
+			Channel: Session, From: s.conn.RemoteAddr().String(), ClaimedHost: greeting.from, Reason: "at this address " + s.host + " was expected",
 		}, time.Now())
 		return errors.New("another host answers at this address")
 	}
@@ -273,14 +273,14 @@ func (d *Detector) serveSession(ctx context.Context, s *session, releaseSlot fun
 	}
 	releaseSlot()
 	if s.host == d.cfg.Host {
-		d.runMonitorStep(d.monitor.reportOwnNameClash)
+		d.withMonitor(d.monitor.reportOwnNameClash)
 		_ = s.conn.Close() // the monitor reports the duplicate host name
 		return
 	}
 	end := d.runSession(ctx, s)
 	// If the member has closed the session, dial it at once to find out whether it has crashed.
 	if end == endedByMember {
-		d.runMonitorStep(func(time.Time) {
+		d.withMonitor(func(time.Time) {
 			if loop := d.dialLoops[s.host]; loop != nil {
 				wakeup.Send(loop.redialNow)
 			}
@@ -299,7 +299,7 @@ const (
 func (d *Detector) runSession(ctx context.Context, s *session) sessionEnd {
 	stop := context.AfterFunc(ctx, func() { _ = s.conn.Close() })
 	defer stop()
-	d.runMonitorStep(func(now time.Time) { d.addSession(now, s) })
+	d.withMonitor(func(now time.Time) { d.addSession(now, s) })
 	reply := func(message outgoing) { d.sendSession(s, message) }
 	err := s.conn.SetDeadline(time.Time{}) // no deadline is needed, because sendHeartbeats closes idle sessions
 	for err == nil {
@@ -307,14 +307,14 @@ func (d *Detector) runSession(ctx context.Context, s *session) sessionEnd {
 		p, err = d.readPacket(s)
 		if err == nil && p.from == s.host {
 			s.idleNanos.Store(0)
-			d.handleAuthenticated(Session, p, &s.from, reply)
+			d.handleAuthenticated(Session, p, &s.remoteIP, reply)
 		}
 	}
 	end := endedLocally
 	if ctx.Err() == nil && closedByMember(err) {
 		end = endedByMember
 	}
-	d.runMonitorStep(func(time.Time) {
+	d.withMonitor(func(time.Time) {
 		delete(d.sessions, s)
 		if end == endedByMember {
 			d.monitor.handleSessionClosed(s.host, s.incarnation)
@@ -368,7 +368,7 @@ func (d *Detector) readPacket(s *session) (packet, error) {
 	}
 	p, err := d.keys.Load().open(b, overSession)
 	if err != nil {
-		d.rejected.record(RejectedSender{Detector: Session, From: s.from.String(), ClaimedHost: p.from, Reason: err.Error()}, time.Now())
+		d.rejected.record(RejectedSender{Channel: Session, From: s.remoteIP.String(), ClaimedHost: p.from, Reason: err.Error()}, time.Now())
 		return packet{}, err
 	}
 	return p, nil

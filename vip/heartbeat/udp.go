@@ -30,7 +30,7 @@ func (d *Detector) listen() error {
 	}
 	d.udp = udp.(*net.UDPConn)
 	// All further I/O on the UDP socket goes through this wrapper, whose sends never block.
-	d.datagrams, err = rawio.New(d.udp)
+	d.rawUDP, err = rawio.New(d.udp)
 	if err != nil {
 		return errors.Join(err, d.Close())
 	}
@@ -50,7 +50,7 @@ func explainListenError(err error) error {
 func (d *Detector) receiveUDP(ctx context.Context) error {
 	buffer := make([]byte, maxPacketBytes+1) // with the extra byte, an oversized packet is not truncated to a valid length
 	for {
-		n, from, err := d.datagrams.ReadFrom(buffer)
+		n, from, err := d.rawUDP.ReadFrom(buffer)
 		switch {
 		case ctx.Err() != nil || errors.Is(err, net.ErrClosed):
 			return nil //nolint:nilerr // a normal shutdown
@@ -76,16 +76,16 @@ func isTemporary(err error) bool {
 
 // sendUDP encodes and signs (seals) a message, and sends it as one datagram.
 func (d *Detector) sendUDP(to netip.AddrPort, message outgoing) {
-	_ = d.datagrams.SendTo(d.seal(message, overUDP), to) // a failed send counts as a lost packet, which the protocol tolerates
+	_ = d.rawUDP.SendTo(d.seal(message, overUDP), to) // a failed send counts as a lost packet, which the protocol tolerates
 }
 
 // receive authenticates a raw packet and passes it to handleAuthenticated. If the packet is invalid, it records the sender. via names
 // the path on which the packet arrived, and receivedOn is the code for that path in the wire format.
-func (d *Detector) receive(via DetectorName, receivedOn channel, data []byte, from fmt.Stringer, reply func(outgoing)) {
+func (d *Detector) receive(via ChannelName, receivedOn channel, data []byte, from fmt.Stringer, reply func(outgoing)) {
 	// open decodes the packet and verifies its signature. If only the verification fails, p still has the name that the sender claims.
 	p, err := d.keys.Load().open(data, receivedOn)
 	if err != nil {
-		d.rejected.record(RejectedSender{Detector: via, From: from.String(), ClaimedHost: p.from, Reason: err.Error()}, time.Now())
+		d.rejected.record(RejectedSender{Channel: via, From: from.String(), ClaimedHost: p.from, Reason: err.Error()}, time.Now())
 		return
 	}
 	d.handleAuthenticated(via, p, from, reply)
@@ -93,12 +93,12 @@ func (d *Detector) receive(via DetectorName, receivedOn channel, data []byte, fr
 
 // handleAuthenticated passes a packet to the monitor, which decides whether members are alive. If the packet is a challenge, which
 // asks this host to prove that it is alive, it first echoes the nonce through reply.
-func (d *Detector) handleAuthenticated(via DetectorName, p packet, from fmt.Stringer, reply func(outgoing)) {
+func (d *Detector) handleAuthenticated(via ChannelName, p packet, from fmt.Stringer, reply func(outgoing)) {
 	// The incarnation is the random ID of the sending process.
 	if p.from == d.cfg.Host && p.incarnation == d.incarnation {
 		return // this process's own broadcast, reflected by a bridge
 	}
-	d.runMonitorStep(func(now time.Time) {
+	d.withMonitor(func(now time.Time) {
 		if p.kind == kindChallenge && p.to == d.cfg.Host && d.responseLimiter.allow(now) {
 			reply(outgoing{kind: kindResponse, nonce: p.nonce, to: p.from})
 		}
@@ -106,7 +106,7 @@ func (d *Detector) handleAuthenticated(via DetectorName, p packet, from fmt.Stri
 		case p.from == d.cfg.Host: // another process uses this host's name
 			d.monitor.handleOwnName(now, p)
 		case d.monitor.members[p.from] == nil:
-			d.rejected.record(RejectedSender{Detector: via, From: from.String(), ClaimedHost: p.from, Reason: reasonNotAMember}, now)
+			d.rejected.record(RejectedSender{Channel: via, From: from.String(), ClaimedHost: p.from, Reason: reasonNotAMember}, now)
 		default:
 			d.monitor.handlePacket(now, via, p)
 		}

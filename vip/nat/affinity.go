@@ -12,7 +12,7 @@ import (
 
 // HasAffinity reports whether the kernel keeps session affinity for a service, so that a client IP always reaches the same backend
 // (peer). s.Affinity is the timeout. A Local service is served by a process on this host, and has no backends. s may be nil.
-func HasAffinity(s *forward.Service) bool { return s != nil && s.Affinity > 0 && !s.Local }
+func HasAffinity(s *forward.Service) bool { return s != nil && s.AffinityTimeout > 0 && !s.Local }
 
 // affinityMaps returns the names of a service's two nftables maps from client IP to backend: one for the address and one for the port.
 // There are two because nft 1.0.6 cannot load a rule that stores both in one map.
@@ -46,7 +46,7 @@ func (t *table) refillAffinityChain() {
 		// update stores a value in a map under the client's IP, and renews the entry's timeout.
 		update := func(set string, value part) part {
 			return slices.Concat(t.loadIP(source, regFirst), value, part{
-				&expr.Dynset{SrcRegKey: regFirst, SrcRegData: regSpare, SetName: set, Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: s.Affinity},
+				&expr.Dynset{SrcRegKey: regFirst, SrcRegData: regSpare, SetName: set, Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: s.AffinityTimeout},
 			})
 		}
 		// Recognize the service by the connection's original protocol, port and address, which conntrack has kept.

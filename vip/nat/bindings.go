@@ -88,7 +88,7 @@ func Rebind(s *forward.Service, list []Rebinding, yield func()) (err error) {
 		// An element's value cannot be overwritten, so delete the old elements, and add the new ones in the same transaction.
 		var old, oldKeys, next []nftables.SetElement
 		for _, r := range list {
-			if !s.Has(r.To) || !t.hasFamilyOf(r.Client) { // not a backend of the service, or a client of the other IP family
+			if !s.HasPeer(r.To) || !t.hasFamilyOf(r.Client) { // not a backend of the service, or a client of the other IP family
 				continue
 			}
 			key := r.Client.AsSlice()
@@ -96,7 +96,7 @@ func Rebind(s *forward.Service, list []Rebinding, yield func()) (err error) {
 				old = append(old, nftables.SetElement{Key: key, Val: value})
 				oldKeys = append(oldKeys, nftables.SetElement{Key: key})
 			}
-			next = append(next, nftables.SetElement{Key: key, Val: encodeBackend(r.To)[i], Timeout: s.Affinity})
+			next = append(next, nftables.SetElement{Key: key, Val: encodeBackend(r.To)[i], Timeout: s.AffinityTimeout})
 		}
 		// An old element may have expired by now, and deleting it would then fail the whole transaction. So add it again first.
 		t.addElements(set, old...)

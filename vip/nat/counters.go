@@ -67,7 +67,7 @@ func ReadServiceStats(yield func()) (map[forward.Key]forward.Stats, error) {
 		t := table{family: f, yieldCPU: yield, reader: reader}
 		err := t.list(unix.NFT_MSG_GETOBJ, func(a nfnetlink.Attributes) {
 			// A counter's object name encodes its service and its meaning. Other objects are skipped.
-			if key, counterName, ok := parseName(a.At(unix.NFTA_OBJ_NAME).Text()); ok {
+			if key, counterName, ok := parseServiceObjectName(a.At(unix.NFTA_OBJ_NAME).Text()); ok {
 				all[key] = withCounter(all[key], counterName, a.At(unix.NFTA_OBJ_DATA))
 			}
 		})
@@ -84,7 +84,7 @@ func withCounter(stats forward.Stats, counterName string, counter nfnetlink.Attr
 	bytes := counter.At(unix.NFTA_COUNTER_BYTES).Number()
 	switch counterName {
 	case "connections":
-		stats.Connections = packets
+		stats.TotalConnections = packets
 	case "in":
 		stats.BytesIn = bytes
 	case "out":

@@ -42,10 +42,10 @@ const (
 	openTimeout  = 3 * time.Hour    // for an open TCP connection; longer than TCP's default keepalive time
 	briefTimeout = dsr.BriefTimeout // for a TCP connection that is opening or closing
 	udpTimeout   = 2 * time.Minute
-	// directHops caps the hop limit (TTL) of a duplicate. A node that does not serve the address routes the packet back to this host,
+	// maxDirectHops caps the hop limit (TTL) of a duplicate. A node that does not serve the address routes the packet back to this host,
 	// and the packet then loops between the two. The cap ends that loop early. It is even, so that the limit runs out on this host, which
 	// drops the packet silently. The node would send an ICMP error instead, which aborts the client's handshake.
-	directHops = 16
+	maxDirectHops = 16
 	// These priorities label a duplicate on its way out. The kernel sets the DF flag in every duplicate, so mayFragmentPriority records
 	// that the original did not have that flag.
 	duplicatePriority   = 0x68680000
@@ -97,7 +97,7 @@ func (t *table) writeDirect(s *forward.Service, addFilterRule func(...part)) []s
 	p.writeHandOver()
 	p.writeSend()
 	p.writeKnown()
-	p.writeUnknown()
+	p.writeNodeChoice()
 	p.writeError()
 	addFilterRule(part{&expr.Verdict{Kind: expr.VerdictJump, Chain: p.objectName("direct")}})
 	return sets
@@ -166,7 +166,7 @@ func lookupNode(name string) part {
 	return setMeta(expr.MetaKeyMARK, lookupInMap(loadHash(), name, regFirst))
 }
 
-func (p directPort) isReady() part { return inSet(loadNodeNumber(regFirst), p.readySet) }
+func (p directPort) nodeIsReady() part { return inSet(loadNodeNumber(regFirst), p.readySet) }
 
 // recordFlow adds the flow to the flow table, or updates its timeout. It never changes the node of an existing entry. If the table is
 // full, the rest of the rule is skipped.
@@ -205,7 +205,7 @@ func (p directPort) writeHandOver() {
 	}}
 	const tooFewHops = 2
 	addRule(compare(hops, expr.CmpOpLte, tooFewHops), drop())
-	addRule(compare(hops, expr.CmpOpGt, directHops), constant(directHops), storeHops)
+	addRule(compare(hops, expr.CmpOpGt, maxDirectHops), constant(maxDirectHops), storeHops)
 	// Label the packet for the output hook, and note whether an IPv4 packet lacks the DF flag.
 	addRule(setMeta(expr.MetaKeyPRIORITY, constant(nativeEndian(duplicatePriority)...)))
 	if p.unspecified.Is4() { // This is the IPv4 table.
@@ -225,9 +225,9 @@ func (p directPort) writeSend() {
 	addRule := p.newChain("send")
 	handOver := goTo(p.objectName("hand_over"))
 	addRule(count(p.objectName("in")))
-	if p.Affinity > 0 {
+	if p.AffinityTimeout > 0 {
 		// Also record the node under the client's hash, and then switch back to the flow's hash.
-		addRule(p.isReady(), p.clientHash(p.sender()), p.recordFlow(max(p.Affinity, p.idleTimeout())))
+		addRule(p.nodeIsReady(), p.clientHash(p.sender()), p.recordFlow(max(p.AffinityTimeout, p.idleTimeout())))
 		addRule(p.flowHash(p.sender()))
 	}
 	if p.Transport == model.TCP {
@@ -273,14 +273,14 @@ func (p directPort) writeKnown() {
 	if p.Transport == model.TCP {
 		addRule(syn(expr.CmpOpNeq), p.flowHash(p.sender()), lookupNode(p.objectName(flowsMap)), goTo(p.objectName("send")))
 	} else {
-		addRule(p.flowHash(p.sender()), lookupNode(p.objectName(flowsMap)), p.isReady(), goTo(p.objectName("send")))
+		addRule(p.flowHash(p.sender()), lookupNode(p.objectName(flowsMap)), p.nodeIsReady(), goTo(p.objectName("send")))
 	}
 }
 
-// writeUnknown writes the chain "direct", which picks a node. It tries the flow table, then the pins, and then the hash.
+// writeNodeChoice writes the chain "direct", which picks a node. It tries the flow table, then the pins, and then the hash.
 // Two kinds of packets return to the calling chain and use NAT instead: those of connections that began with NAT, and those of clients
 // on this host.
-func (p directPort) writeUnknown() {
+func (p directPort) writeNodeChoice() {
 	const confirmed = 1 << 3 // IPS_CONFIRMED: conntrack already tracks the connection, so it began with NAT.
 	addRule := p.newChain("direct")
 	send := goTo(p.objectName("send"))
@@ -304,11 +304,11 @@ func (p directPort) writeUnknown() {
 	}
 	addRule(startsFlow, count(p.objectName("connections")))
 	// With session affinity, forget the flow's own entry, and do the following lookups with the client's hash.
-	if p.Affinity > 0 {
+	if p.AffinityTimeout > 0 {
 		addRule(p.deleteFlow(), p.clientHash(p.sender()))
 	}
 	// pick sends the packet if a lookup yields a ready node. It restores the flow's hash first.
-	pick := func(node part) { addRule(node, p.isReady(), p.flowHash(p.sender()), send) }
+	pick := func(node part) { addRule(node, p.nodeIsReady(), p.flowHash(p.sender()), send) }
 	pick(lookupNode(p.objectName(flowsMap)))
 	addRule(p.deleteFlow()) // the recorded node, if any, is not ready
 	pick(lookupNode(p.objectName(pinsMap)))
@@ -322,7 +322,7 @@ func (p directPort) writeError() {
 	// q is one possible layout of the quoted packet, whose receiver is the client. Look in the same places as for the client's packets.
 	for _, q := range p.quotedPackets(p.Key) {
 		hashes := []part{p.flowHash(q.receiver)}
-		if p.Affinity > 0 {
+		if p.AffinityTimeout > 0 {
 			hashes = append(hashes, p.clientHash(q.receiver))
 		}
 		for _, hash := range hashes {

@@ -188,7 +188,7 @@ func (r *Rules) DirectPorts() (map[forward.Key]*dsr.Pins, error) {
 	for _, t := range r.tables {
 		var keys []forward.Key
 		errs = append(errs, t.list(unix.NFT_MSG_GETSET, func(a nfnetlink.Attributes) {
-			if key, mapName, ok := parseName(a.At(unix.NFTA_SET_NAME).Text()); ok && mapName == pinsMap {
+			if key, mapName, ok := parseServiceObjectName(a.At(unix.NFTA_SET_NAME).Text()); ok && mapName == pinsMap {
 				keys = append(keys, key)
 			}
 		}))

@@ -14,26 +14,26 @@ import (
 
 // family holds the parameters that differ between the IPv4 and the IPv6 rules.
 type family struct {
-	table        *nftables.Table
-	addressType  nftables.SetDatatype
-	sourceOffset uint32     // of the source address in the IP header; the destination follows it
-	icmp         byte       // the protocol number of ICMP or ICMPv6
-	unreachable  uint8      // the code for "port unreachable"
-	loopback     []byte     // the leading bytes of a loopback address
-	unspecified  netip.Addr // 0.0.0.0 or ::
+	table               *nftables.Table
+	addressType         nftables.SetDatatype
+	sourceOffset        uint32     // of the source address in the IP header; the destination follows it
+	icmp                byte       // the protocol number of ICMP or ICMPv6
+	portUnreachableCode uint8      // the code for "port unreachable"
+	loopbackPrefix      []byte     // the leading bytes of a loopback address
+	unspecified         netip.Addr // 0.0.0.0 or ::
 }
 
 func families() []family {
 	return []family{
 		{
 			table:       &nftables.Table{Family: nftables.TableFamilyIPv4, Name: TableName},
-			addressType: nftables.TypeIPAddr, sourceOffset: 12, icmp: unix.IPPROTO_ICMP, unreachable: 3,
-			loopback: []byte{127}, unspecified: netip.IPv4Unspecified(),
+			addressType: nftables.TypeIPAddr, sourceOffset: 12, icmp: unix.IPPROTO_ICMP, portUnreachableCode: 3,
+			loopbackPrefix: []byte{127}, unspecified: netip.IPv4Unspecified(),
 		},
 		{
 			table:       &nftables.Table{Family: nftables.TableFamilyIPv6, Name: TableName},
-			addressType: nftables.TypeIP6Addr, sourceOffset: 8, icmp: unix.IPPROTO_ICMPV6, unreachable: 4,
-			loopback: netip.IPv6Loopback().AsSlice(), unspecified: netip.IPv6Unspecified(),
+			addressType: nftables.TypeIP6Addr, sourceOffset: 8, icmp: unix.IPPROTO_ICMPV6, portUnreachableCode: 4,
+			loopbackPrefix: netip.IPv6Loopback().AsSlice(), unspecified: netip.IPv6Unspecified(),
 		},
 	}
 }

@@ -58,7 +58,7 @@ func (f family) clientHash(c clientFields) part {
 // slotHash selects one of a service's slots, the hash buckets that map to its backends. With session affinity it ignores the port, so
 // that all connections of a client get the same slot.
 func (f family) slotHash(s *forward.Service, c clientFields, slots int) part {
-	if s.Affinity > 0 {
+	if s.AffinityTimeout > 0 {
 		c.port = nil
 	}
 	return f.hash(c, uint32(slots), firstSlot)

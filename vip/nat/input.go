@@ -43,9 +43,9 @@ func (t *table) writeInput() {
 	// This priority puts the chain after the firewalls' filter chains, and just before the usual source NAT chains.
 	addRule := t.resetBaseChain("delivered", nftables.ChainTypeNAT, nftables.ChainHookInput, *nftables.ChainPriorityNATSource-10)
 	addRule(t.recordPort(portsAfterFirewall))
-	// Connections to local processes on virtual IP addresses (sharedSet) are not replicated to other hosts, so they need only the
+	// Connections to local processes on virtual IP addresses (allVIPsSet) are not replicated to other hosts, so they need only the
 	// conntrack events that flow loggers use: NEW, RELATED and DESTROY.
-	t.addEventMaskRule(addRule, loggedEvents, inSet(t.loadIP(destination, regFirst), sharedSet))
+	t.addEventMaskRule(addRule, loggedEvents, inSet(t.loadIP(destination, regFirst), allVIPsSet))
 }
 
 // BlockedPorts returns the TCP ports that clients have recently tried, but on which no connection got past the firewalls. The address

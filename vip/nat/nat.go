@@ -57,14 +57,14 @@ type ReplyPath struct {
 // Rules changes two kinds of sysctls: IP forwarding, and conntrack's "liberal" mode, which relaxes the check of TCP sequence numbers.
 // That mode is needed when this host takes over a connection, whose numbers have advanced while another host forwarded it.
 type Rules struct {
-	stateFile string
-	reader    *nfnetlink.Socket
-	tables    []*table
-	anchors   []*table      // helper tables that keep connections alive when a firewall runs "nft flush ruleset"
-	changes   sysctlChanges // the sysctls that were changed and must be restored
+	stateFile      string
+	reader         *nfnetlink.Socket
+	tables         []*table
+	anchors        []*table      // helper tables that keep connections alive when a firewall runs "nft flush ruleset"
+	changedSysctls sysctlChanges // the sysctls that were changed and must be restored
 	// These fields hold the Network of the last Apply, and whether IP forwarding was needed then.
-	network  [2]*Network
-	forwards [2]bool
+	lastNetwork     [2]*Network
+	needsForwarding [2]bool
 }
 
 // Open returns Rules without changing the kernel yet. The caller must close them. stateFile records which sysctls were changed, and
@@ -74,7 +74,7 @@ func Open(stateFile string, yield func()) (*Rules, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &Rules{stateFile: stateFile, changes: c}
+	r := &Rules{stateFile: stateFile, changedSysctls: c}
 	r.reader, err = nfnetlink.Open()
 	if err != nil {
 		return nil, err
@@ -119,12 +119,12 @@ func (r *Rules) Apply(services map[forward.Key]*forward.Service, n *Network) err
 	for i, t := range r.tables {
 		if err := r.applyFamily(i, services, n); err != nil {
 			t.close() // makes the next Apply rewrite the table
-			r.network[i] = nil
+			r.lastNetwork[i] = nil
 			errs = append(errs, fmt.Errorf("nftables table %s %s: %w", familyName(uint8(t.table.Family)), TableName, err))
 			continue
 		}
 		anchor := r.anchors[i]
-		if !r.forwards[i] {
+		if !r.needsForwarding[i] {
 			anchor.close() // There are no forwarded connections to protect.
 			continue
 		}
@@ -133,10 +133,10 @@ func (r *Rules) Apply(services map[forward.Key]*forward.Service, n *Network) err
 		}
 	}
 	// Once neither family forwards, turn conntrack's liberal TCP mode off again if this package has turned it on.
-	anyForwards := slices.Contains(r.forwards[:], true)
-	if r.changes.Liberal && !anyForwards && len(errs) == 0 {
-		r.changes.Liberal = false
-		return errors.Join(setSysctl(liberalKey, "0"), r.changes.store(r.stateFile))
+	anyForwards := slices.Contains(r.needsForwarding[:], true)
+	if r.changedSysctls.Liberal && !anyForwards && len(errs) == 0 {
+		r.changedSysctls.Liberal = false
+		return errors.Join(setSysctl(liberalKey, "0"), r.changedSysctls.store(r.stateFile))
 	}
 	return errors.Join(errs...)
 }
@@ -157,16 +157,16 @@ func (r *Rules) applyFamily(i int, services map[forward.Key]*forward.Service, n 
 		}
 	}
 	// Keep forwarding on while the table exists. A service that a local process now serves may still have forwarded connections.
-	hasEnabledForwardingSysctls := !r.changes.Forwarding[i].equal(forwardingScope{}) // possibly in a previous process
-	wasForwarding := r.forwards[i] || hasEnabledForwardingSysctls
+	hasEnabledForwardingSysctls := !r.changedSysctls.Forwarding[i].equal(forwardingScope{}) // possibly in a previous process
+	wasForwarding := r.needsForwarding[i] || hasEnabledForwardingSysctls
 	if needsTable && wasForwarding {
 		forwards = true
 	}
 	// The general setup must be redone if the network or the need for forwarding has changed, or if the table must be created or removed.
 	hasTable := t.conn != nil
-	needsSetup := r.network[i] != n || r.forwards[i] != forwards || needsTable != hasTable
-	r.network[i] = n
-	r.forwards[i] = forwards
+	needsSetup := r.lastNetwork[i] != n || r.needsForwarding[i] != forwards || needsTable != hasTable
+	r.lastNetwork[i] = n
+	r.needsForwarding[i] = forwards
 	if !needsTable {
 		if !needsSetup {
 			return nil // The table has already been removed.
@@ -195,7 +195,7 @@ func (t *table) allowDraining(addresses ...netip.Addr) {
 // restrict forwarding are in place.
 func (r *Rules) configure(i int, n *Network) error {
 	t := r.tables[i]
-	nextChanges := r.changes
+	nextChanges := r.changedSysctls
 	isNewTable := t.conn == nil
 	if isNewTable {
 		if err := t.open(); err != nil {
@@ -209,19 +209,19 @@ func (r *Rules) configure(i int, n *Network) error {
 	withoutARP := t.coveringRanges(n, n.WithoutARP)
 	spreadChanged := isNewTable || !slices.Equal(t.spread, spread)
 	replyPathsChanged := !slices.Equal(t.replyPaths, n.ReplyPaths) || !slices.Equal(t.routed, routed) ||
-		!slices.Equal(t.unanswered, withoutARP)
+		!slices.Equal(t.withoutARP, withoutARP)
 	if spreadChanged || replyPathsChanged {
 		t.replyPaths = n.ReplyPaths
 		t.routed = routed
 		t.spread = spread
-		t.unanswered = withoutARP
-		t.writeMovable()            // the chains that use a shared address as the NAT source
+		t.withoutARP = withoutARP
+		t.writeSNATToVIP()          // the chains that use a shared address as the NAT source
 		t.writeSource(n.ReplyPaths) // the chain that chooses between a shared address and the host's own
 	}
 	// Find out on which interfaces IP forwarding must be turned on. Also plan additions to the host's routing rules that select by source
 	// address, such as "ip rule from 192.0.2.0/24 lookup 100", so that they also apply to the packets of translated connections.
 	routing := sourceRouting{networks: t.sourceRouted}
-	if r.forwards[i] {
+	if r.needsForwarding[i] {
 		nextChanges.Forwarding[i] = t.forwardingSysctls().neededScope(nextChanges.Forwarding[i], n.Links)
 		if plan, err := t.planSourceRouting(n); err == nil { // After an error, the rules stay as they are until SettingsChanged notices.
 			routing = plan
@@ -240,7 +240,7 @@ func (r *Rules) configure(i int, n *Network) error {
 	if isNewTable {
 		t.handle = t.readHandle() // lets Intact notice if the table is replaced
 	}
-	if !r.forwards[i] {
+	if !r.needsForwarding[i] {
 		return nil
 	}
 	return r.enableForwarding(i, n, nextChanges, routing)
@@ -253,11 +253,11 @@ func (r *Rules) enableForwarding(i int, n *Network, nextChanges sysctlChanges, r
 	if !nextChanges.Liberal && sysctl(liberalKey) == "0" {
 		nextChanges.Liberal = true // The mode is off now, so this package must turn it off again later.
 	}
-	if nextChanges.Liberal != r.changes.Liberal || !t.forwarding.equal(r.changes.Forwarding[i]) {
+	if nextChanges.Liberal != r.changedSysctls.Liberal || !t.forwarding.equal(r.changedSysctls.Forwarding[i]) {
 		if err := nextChanges.store(r.stateFile); err != nil {
 			return err
 		}
-		r.changes = nextChanges
+		r.changedSysctls = nextChanges
 	}
 	liberalErr := setSysctl(liberalKey, "1")
 	forwardingErr := t.forwardingSysctls().set(t.forwarding, n.Links, "1")
@@ -289,7 +289,7 @@ func (t *table) fillAddresses(n *Network) {
 	}
 	t.replaceSet(hardwareSet, hardware)
 	t.replaceSet(pooledSet, pooled)
-	t.replaceSet(sharedSet, shared)
+	t.replaceSet(allVIPsSet, shared)
 	t.allowDraining(n.VIPs...)
 	t.replaceSet(drainableSet, t.drainable)
 }
@@ -297,13 +297,13 @@ func (t *table) fillAddresses(n *Network) {
 // removeFamily removes a family's table and restores its sysctls. It turns forwarding off before it removes the rules that restrict it.
 func (r *Rules) removeFamily(i int, n *Network) error {
 	t := r.tables[i]
-	if old := r.changes.Forwarding[i]; !old.equal(forwardingScope{}) {
+	if old := r.changedSysctls.Forwarding[i]; !old.equal(forwardingScope{}) {
 		s := t.forwardingSysctls()
 		if err := s.set(s.neededScope(old, n.Links), n.Links, "0"); err != nil {
 			return err
 		}
-		r.changes.Forwarding[i] = forwardingScope{}
-		if err := r.changes.store(r.stateFile); err != nil {
+		r.changedSysctls.Forwarding[i] = forwardingScope{}
+		if err := r.changedSysctls.store(r.stateFile); err != nil {
 			return err
 		}
 	}

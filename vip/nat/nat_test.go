@@ -73,7 +73,7 @@ func serviceWithFeatures(address netip.AddrPort, features int) *forward.Service 
 		s.Transport = model.UDP
 	}
 	if has(withAffinity) {
-		s.Affinity = 2 * time.Minute
+		s.AffinityTimeout = 2 * time.Minute
 	}
 	ip := netip.MustParseAddr("10.0.0.0")
 	if address.Addr().Is6() {

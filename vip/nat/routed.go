@@ -21,8 +21,8 @@ import (
 // from conntrack. t.routed and t.spread list the two kinds of addresses as ranges.
 
 const (
-	sortChain   = "sort"   // see writeClassification
-	spreadChain = "spread" // the source NAT for spread addresses
+	classificationChain = "sort"   // see writeClassification
+	spreadChain         = "spread" // the source NAT for spread addresses
 )
 
 // addrRange is an inclusive range of IP addresses. The rules compare a connection's original destination with ranges, because they
@@ -56,9 +56,9 @@ func (f family) coveringRanges(n *Network, selected []netip.Addr) (list []addrRa
 	return list
 }
 
-// returnRanges returns the VIPs of this family to which, according to r, backends can send replies. r selects either all routed VIPs,
+// rangesOfReplyPath returns the VIPs of this family to which, according to r, backends can send replies. r selects either all routed VIPs,
 // or the addresses of one network.
-func (t *table) returnRanges(r ReplyPath) []addrRange {
+func (t *table) rangesOfReplyPath(r ReplyPath) []addrRange {
 	switch {
 	case r.Routed:
 		return t.routed
@@ -74,11 +74,11 @@ func (t *table) returnRanges(r ReplyPath) []addrRange {
 func (r *Rules) SetPorts(lowest, highest uint16) error {
 	var errs []error
 	for _, t := range r.tables {
-		t.ports = [2]uint16{lowest, highest}
+		t.sourcePortRange = [2]uint16{lowest, highest}
 		if t.conn == nil { // the table has not been written yet
 			continue
 		}
-		t.writeSpread()
+		t.writeSpreadSNAT()
 		if err := t.commit(); err != nil {
 			t.close()
 			errs = append(errs, err)
@@ -87,10 +87,10 @@ func (r *Rules) SetPorts(lowest, highest uint16) error {
 	return errors.Join(errs...)
 }
 
-// writeMovable writes the chains that use the service's VIP as the NAT source. Replies then follow the VIP, so another host can take
+// writeSNATToVIP writes the chains that use the service's VIP as the NAT source. Replies then follow the VIP, so another host can take
 // over the connection.
-func (t *table) writeMovable() {
-	t.writeSpread()
+func (t *table) writeSNATToVIP() {
+	t.writeSpreadSNAT()
 	addRule := t.resetChain(&nftables.Chain{Name: "movable"})
 	for _, addresses := range t.spread {
 		addRule(addresses.matches(ct(expr.CtKeyDST)), goTo(spreadChain))
@@ -100,10 +100,10 @@ func (t *table) writeMovable() {
 	addRule(ct(expr.CtKeyDST), part{&expr.NAT{Type: expr.NATTypeSourceNAT, Family: uint32(t.table.Family), RegAddrMin: regFirst}})
 }
 
-// writeSpread writes the source NAT for spread addresses, with this host's share of the ports.
-func (t *table) writeSpread() {
+// writeSpreadSNAT writes the source NAT for spread addresses, with this host's share of the ports.
+func (t *table) writeSpreadSNAT() {
 	addRule := t.resetChain(&nftables.Chain{Name: spreadChain})
-	lowest, highest := t.ports[0], t.ports[1]
+	lowest, highest := t.sourcePortRange[0], t.sourcePortRange[1]
 	if lowest == 0 {
 		// There is no share yet. Masquerade, and count the connection as one that a failover would break.
 		addRule(count(unprotectedCounter), part{&expr.Masq{}})
@@ -142,7 +142,7 @@ func hasDrainMark(kind uint32) part {
 func (t *table) writeClassification() {
 	const confirmed = 1 << 3 // IPS_CONFIRMED
 	const localFlow = 0
-	addRule := t.resetChain(&nftables.Chain{Name: sortChain})
+	addRule := t.resetChain(&nftables.Chain{Name: classificationChain})
 	returnToCaller := part{&expr.Verdict{Kind: expr.VerdictReturn}}
 	tracked := anyBit(ct(expr.CtKeySTATUS), confirmed)
 	// Flows that this host knows: forwarded ones, and then any other tracked ones.

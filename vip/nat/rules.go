@@ -25,7 +25,7 @@ import (
 // These sets hold addresses.
 const (
 	pooledSet    = "service_addresses"  // VIPs that services got from a pool
-	sharedSet    = "shared_addresses"   // all VIPs, pooled or configured
+	allVIPsSet   = "shared_addresses"   // all VIPs, pooled or configured
 	drainableSet = "kept_addresses"     // VIPs whose packets vip/drain may send to another host
 	hardwareSet  = "hardware_addresses" // the MAC addresses of the host's interfaces
 )
@@ -78,7 +78,7 @@ func (t *table) resetChain(c *nftables.Chain) func(...part) {
 	c.Table = t.table
 	t.conn.FlushChain(t.conn.AddChain(c))
 	return func(parts ...part) {
-		t.weight += ruleWeight // tracks the size of the pending transaction
+		t.transactionWeight += ruleWeight // tracks the size of the pending transaction
 		t.conn.AddRule(&nftables.Rule{Table: t.table, Chain: c, Exprs: slices.Concat(parts...)})
 	}
 }
@@ -93,7 +93,7 @@ func (t *table) resetBaseChain(
 func (t *table) writeBase() {
 	t.conn.AddTable(t.table)
 	t.addSet(&nftables.Set{Name: pooledSet, KeyType: t.addressType})
-	t.addSet(&nftables.Set{Name: sharedSet, KeyType: t.addressType})
+	t.addSet(&nftables.Set{Name: allVIPsSet, KeyType: t.addressType})
 	t.addSet(&nftables.Set{Name: drainableSet, KeyType: t.addressType})
 	t.addSet(&nftables.Set{Name: hardwareSet, KeyType: nftables.TypeEtherAddr})
 	addServiceSets := func(suffix string, keyFields ...nftables.SetDatatype) {
@@ -140,9 +140,9 @@ func (t *table) dispatchToService(addRule func(...part), end packetEnd, mapName 
 	}
 	// t.loopback holds the leading bytes of every loopback address, such as 127 for IPv4. Load only that many bytes.
 	startOfIP := part{&expr.Payload{
-		DestRegister: regFirst, Base: expr.PayloadBaseNetworkHeader, Offset: ipOffset, Len: uint32(len(t.loopback)),
+		DestRegister: regFirst, Base: expr.PayloadBaseNetworkHeader, Offset: ipOffset, Len: uint32(len(t.loopbackPrefix)),
 	}}
-	notLoopback := compare(startOfIP, expr.CmpOpNeq, t.loopback...)
+	notLoopback := compare(startOfIP, expr.CmpOpNeq, t.loopbackPrefix...)
 	hasWildcardService := inSet(loadPortKey(end, regFirst), serviceSet+wildcardSuffix)
 	notPooled := notInSet(t.loadIP(end, regFirst), pooledSet)
 	goToService := dispatch(loadPortKey(end, regFirst), mapName+wildcardSuffix)
@@ -155,7 +155,7 @@ func (t *table) preferLocalListeners(addRule func(...part)) {
 	for _, inKernel := range []part{
 		inSet(t.loadServiceKey(destination), kernelSet), inSet(loadPortKey(destination, regFirst), kernelSet+wildcardSuffix),
 	} {
-		notToVIP := t.destinationNotIn(sharedSet)
+		notToVIP := t.destinationNotIn(allVIPsSet)
 		addRule(inKernel, notToVIP, hasSocket(), accept())
 	}
 }
@@ -230,7 +230,7 @@ func (t *table) writeStrayReplies() {
 func (t *table) writeIncomingScreen() {
 	addRule := t.resetBaseChain("screen", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, afterConntrack)
 	// vip/drain marks the packets to VIPs that are announced over BGP as Unclassified. Tell it whether conntrack knows their flow.
-	addRule(hasDrainMark(drain.Unclassified), part{&expr.Verdict{Kind: expr.VerdictJump, Chain: sortChain}})
+	addRule(hasDrainMark(drain.Unclassified), part{&expr.Verdict{Kind: expr.VerdictJump, Chain: classificationChain}})
 	addRule(isReply(), accept())
 	addRule(isServiceFlow(), dispatch(t.loadServiceKey(destination), screenMap)) // the common case: a flow that is forwarded already
 	t.preferLocalListeners(addRule)
@@ -248,7 +248,7 @@ func (t *table) writeIncomingScreen() {
 	t.dispatchToService(addRule, destination, screenMap, nil)
 	// No service has matched. All other ports of a pooled VIP are closed, but a configured VIP may serve any local program.
 	addRule(t.destinationIn(pooledSet), goTo("closed"))
-	addRule(isUnknownFlow, mayBeReply(), t.destinationIn(sharedSet), continuesTCP(), goTo("stray"))
+	addRule(isUnknownFlow, mayBeReply(), t.destinationIn(allVIPsSet), continuesTCP(), goTo("stray"))
 }
 
 // writeClosed writes the chain for the closed ports of pooled addresses. While the services are still being loaded, it drops a SYN
@@ -286,7 +286,7 @@ func (t *table) writeTranslation() {
 // The VIP is preferred. After a failover, the backend's replies then follow the VIP to the new host, and the connection survives.
 // Where backends cannot reply to the VIP, the connection gets this host's address (masquerade), and a failover breaks it.
 // The chain runs before any masquerade rule of the host.
-func (t *table) writeSource(returns []ReplyPath) {
+func (t *table) writeSource(replyPaths []ReplyPath) {
 	addRule := t.resetBaseChain("source", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, *nftables.ChainPriorityNATSource-10)
 	serviceAddress := ct(expr.CtKeyDST) // the connection's original destination, from conntrack
 	masquerade := part{&expr.Masq{}}
@@ -300,15 +300,15 @@ func (t *table) writeSource(returns []ReplyPath) {
 	// A NAT chain sees only a connection's first packet. If that is no SYN, the connection has arrived without its replicated entry.
 	addRule(isServiceFlow(), continuesTCP(), count(uncopiedCounter))
 	// Backends cannot reply to VIPs for which no host answers ARP.
-	for _, addresses := range t.unanswered {
+	for _, addresses := range t.withoutARP {
 		addRule(isServiceFlow(), addresses.matches(serviceAddress), count(unprotectedCounter), masquerade)
 	}
 	// Each reply path names an interface, and the VIPs to which its backends can reply. The chain "movable" makes the VIP the source.
-	for _, r := range returns {
+	for _, r := range replyPaths {
 		if coversEverything := r == (ReplyPath{}); coversEverything {
 			addRule(isServiceFlow(), goTo("movable"))
 		}
-		for _, addresses := range t.returnRanges(r) {
+		for _, addresses := range t.rangesOfReplyPath(r) {
 			leavesByInterface := compare(meta(expr.MetaKeyOIFNAME, regFirst), expr.CmpOpEq, interfaceText(r.Interface)...)
 			addRule(isServiceFlow(), leavesByInterface, addresses.matches(serviceAddress), goTo("movable"))
 		}

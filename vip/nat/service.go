@@ -43,8 +43,8 @@ func serviceObjectName(k forward.Key, objectKind string) string {
 	return fmt.Sprintf("%s/%s/%d/%s", k.Transport, strings.ReplaceAll(k.Address.Addr().String(), ":", "_"), k.Address.Port(), objectKind)
 }
 
-// parseName is the inverse of serviceObjectName.
-func parseName(text string) (k forward.Key, objectKind string, ok bool) {
+// parseServiceObjectName is the inverse of serviceObjectName.
+func parseServiceObjectName(text string) (k forward.Key, objectKind string, ok bool) {
 	words := strings.Split(text, "/")
 	if len(words) != 4 {
 		return k, "", false
@@ -56,8 +56,8 @@ func parseName(text string) (k forward.Key, objectKind string, ok bool) {
 	return k, objectKind, ipErr == nil && err == nil
 }
 
-// slotsName returns the name of the map from slots to backends. It includes the size, because the size of a map cannot change.
-func slotsName(s *forward.Service) string {
+// slotMapName returns the name of the map from slots to backends. It includes the size, because the size of a map cannot change.
+func slotMapName(s *forward.Service) string {
 	return serviceObjectName(s.Key, "slots"+strconv.Itoa(s.SlotCount()))
 }
 
@@ -80,8 +80,8 @@ func serviceSetKey(k forward.Key) (key []byte, suffix string) {
 	return append(k.Address.Addr().AsSlice(), key...), ""
 }
 
-// peerBytes encodes a backend as a value of the map from slots to backends: the address, and the port padded to 4 bytes.
-func peerBytes(p netip.AddrPort) []byte {
+// slotMapValue encodes a backend as a value of the map from slots to backends: the address, and the port padded to 4 bytes.
+func slotMapValue(p netip.AddrPort) []byte {
 	return slices.Concat(p.Addr().AsSlice(), bigEndian(p.Port()), []byte{0, 0})
 }
 
@@ -152,7 +152,7 @@ func (t *table) deleteService(k forward.Key) {
 	for _, objectKind := range serviceCounters() {
 		t.conn.DeleteObject(&nftables.CounterObj{Table: t.table, Name: serviceObjectName(k, objectKind)})
 	}
-	t.weight += 10 * ruleWeight // weight estimates the size of the pending transaction; the deletions count as ten rules
+	t.transactionWeight += 10 * ruleWeight // transactionWeight estimates the size of the pending transaction; the deletions count as ten rules
 	delete(t.services, k)
 }
 
@@ -220,9 +220,9 @@ func (t *table) writePick(s *forward.Service) []string {
 	// the host's own address.
 	addRule(count(serviceObjectName(s.Key, "connections")), markFlow(conntrack.Mark))
 	if !s.Masquerade {
-		addRule(t.destinationIn(sharedSet), markFlow(conntrack.Active))
+		addRule(t.destinationIn(allVIPsSet), markFlow(conntrack.Active))
 	}
-	if s.Affinity > 0 {
+	if s.AffinityTimeout > 0 {
 		sets = append(sets, t.pickByAffinity(s, addRule)...)
 	}
 
@@ -236,7 +236,7 @@ func (t *table) writePick(s *forward.Service) []string {
 	// The last rule is reached only if the slot has no backend. It responds with a TCP reset, or with an ICMP error for UDP.
 	refuse := reset()
 	if s.Transport == model.UDP {
-		refuse = part{&expr.Reject{Type: unix.NFT_REJECT_ICMP_UNREACH, Code: t.unreachable}}
+		refuse = part{&expr.Reject{Type: unix.NFT_REJECT_ICMP_UNREACH, Code: t.portUnreachableCode}}
 	}
 	addRule(transport, count(serviceObjectName(s.Key, "refused")), refuse)
 	return sets
@@ -244,7 +244,7 @@ func (t *table) writePick(s *forward.Service) []string {
 
 // createSlotMap creates and fills the service's map from slots to backends, and returns its name.
 func (t *table) createSlotMap(s *forward.Service) string {
-	name := slotsName(s)
+	name := slotMapName(s)
 	backendType := nftables.MustConcatSetType(t.addressType, nftables.TypeInetService)
 	t.addSet(&nftables.Set{
 		Name: name, KeyType: nftables.TypeClassID, KeyByteOrder: binaryutil.NativeEndian, IsMap: true, DataType: backendType,
@@ -293,9 +293,9 @@ func (t *table) writeSlots(s *forward.Service, old []netip.AddrPort) {
 			deleted = append(deleted, nftables.SetElement{Key: nativeEndian(firstSlot + uint32(i))})
 		}
 		if next != nil && next[i].IsValid() {
-			added = append(added, nftables.SetElement{Key: nativeEndian(firstSlot + uint32(i)), Val: peerBytes(next[i])})
+			added = append(added, nftables.SetElement{Key: nativeEndian(firstSlot + uint32(i)), Val: slotMapValue(next[i])})
 		}
 	}
-	t.deleteElements(slotsName(s), deleted...)
-	t.addElements(slotsName(s), added...)
+	t.deleteElements(slotMapName(s), deleted...)
+	t.addElements(slotMapName(s), added...)
 }

@@ -133,11 +133,11 @@ func (s forwardingSysctls) setGlobal(links []net.Interface, value string) error 
 // r.tables, r.forwards and r.network each have one element for IPv4 and one for IPv6. t.forwarding is the scope that was last applied.
 func (r *Rules) SettingsChanged() bool {
 	for i, t := range r.tables {
-		if !r.forwards[i] || r.network[i] == nil { // this family does not forward, or has not been applied
+		if !r.needsForwarding[i] || r.lastNetwork[i] == nil { // this family does not forward, or has not been applied
 			continue
 		}
 		s := t.forwardingSysctls()
-		links := r.network[i].Links
+		links := r.lastNetwork[i].Links
 		// With an empty old scope, neededScope returns only the places where forwarding is currently off.
 		isOff := !s.neededScope(forwardingScope{}, links).equal(forwardingScope{})
 		// The scope changes, for example, if the administrator enables forwarding globally.
@@ -145,7 +145,7 @@ func (r *Rules) SettingsChanged() bool {
 		if isOff || scopeChanged {
 			return true
 		}
-		if sysctl(liberalKey) == "0" || t.sourceRoutingChanged(r.network[i]) {
+		if sysctl(liberalKey) == "0" || t.sourceRoutingChanged(r.lastNetwork[i]) {
 			return true
 		}
 	}

@@ -23,8 +23,8 @@ import (
 // and a jump rule lets them skip the administrator's rule: "fwmark <requestMark> goto <the priority of the next rule>".
 
 const (
-	// twinProtocol is the protocol number that identifies the twins and jumps as headgate's. The IP routes of headgate use it too.
-	twinProtocol = 171
+	// headgateRuleProtocol is the protocol number that identifies the twins and jumps as headgate's. The IP routes of headgate use it too.
+	headgateRuleProtocol = 171
 	// The marks have the form 0x3NN00000. The 3 is markBits, the two bits that headgate reserves in the packet mark. In a reply's mark,
 	// NN is the index of its network, from 0x00 to 0xfe. Requests use 0xff. The low 20 bits stay clear, because other programs use them.
 	networkShift = 20
@@ -38,8 +38,8 @@ func networkMark(number int) uint32 { return markBits | uint32(number)<<networkS
 // sourceRouting is the plan of the changes that the host's routing rules need for one address family.
 type sourceRouting struct {
 	// networks lists the source networks of rules that contain a VIP, with the most specific network first.
-	networks       []netip.Prefix
-	missing, stale []netlink.Rule // the twins and jumps to add, and to delete
+	networks        []netip.Prefix
+	toAdd, toDelete []netlink.Rule // the twins and jumps to add, and to delete
 }
 
 // planSourceRouting reads the host's routing rules of one IP family, and works out which twins and jumps to add and to delete.
@@ -55,8 +55,8 @@ func (f family) planSourceRouting(n *Network) (sourceRouting, error) {
 	// Find the source networks that contain a VIP. Also put all existing twins and jumps on the list for deletion. The steps below take
 	// the rules that are still needed off that list again.
 	for _, r := range rules {
-		if r.Protocol == twinProtocol {
-			plan.stale = append(plan.stale, r)
+		if r.Protocol == headgateRuleProtocol {
+			plan.toDelete = append(plan.toDelete, r)
 			continue
 		}
 		from := sourceOf(r)
@@ -72,11 +72,11 @@ func (f family) planSourceRouting(n *Network) (sourceRouting, error) {
 	for _, r := range rules {
 		for number, network := range plan.networks {
 			if from := sourceOf(r); from.Bits() <= network.Bits() && from.Contains(network.Addr()) {
-				plan.planRule(r, networkMark(number))
+				plan.ensureMarkRule(r, networkMark(number))
 			}
 		}
 	}
-	administratorRules := slices.DeleteFunc(rules, func(r netlink.Rule) bool { return r.Protocol == twinProtocol })
+	administratorRules := slices.DeleteFunc(rules, func(r netlink.Rule) bool { return r.Protocol == headgateRuleProtocol })
 	plan.planJumps(administratorRules)
 	return plan, nil
 }
@@ -101,7 +101,7 @@ func (s *sourceRouting) planJumps(rules []netlink.Rule) {
 			jump.Priority = r.Priority - 1
 		case jump != nil && mustNotSkip[r.Priority]: // the sequence ends at this rule
 			jump.Goto = r.Priority
-			s.planRule(*jump, requestMark)
+			s.ensureMarkRule(*jump, requestMark)
 			jump = nil
 		}
 	}
@@ -123,32 +123,32 @@ func sourceOf(r netlink.Rule) netip.Prefix {
 	return netip.PrefixFrom(ip, bits).Masked()
 }
 
-// planRule makes sure that the kernel will have a twin or a jump: the given rule, with a match on mark in place of its source.
+// ensureMarkRule makes sure that the kernel will have a twin or a jump: the given rule, with a match on mark in place of its source.
 // If that rule exists already, it is taken off the list for deletion. Otherwise it is added.
-func (s *sourceRouting) planRule(twin netlink.Rule, mark uint32) {
-	twin.Src = nil
-	twin.Mark = mark
-	twin.Protocol = twinProtocol
-	at := slices.IndexFunc(s.stale, func(r netlink.Rule) bool {
-		sameSelector := r.Mark == mark && r.Dst.String() == twin.Dst.String()
-		sameAction := r.Table == twin.Table && r.Goto == twin.Goto && r.SuppressPrefixlen == twin.SuppressPrefixlen
-		return r.Priority == twin.Priority && sameSelector && sameAction
+func (s *sourceRouting) ensureMarkRule(wanted netlink.Rule, mark uint32) {
+	wanted.Src = nil
+	wanted.Mark = mark
+	wanted.Protocol = headgateRuleProtocol
+	at := slices.IndexFunc(s.toDelete, func(r netlink.Rule) bool {
+		sameSelector := r.Mark == mark && r.Dst.String() == wanted.Dst.String()
+		sameAction := r.Table == wanted.Table && r.Goto == wanted.Goto && r.SuppressPrefixlen == wanted.SuppressPrefixlen
+		return r.Priority == wanted.Priority && sameSelector && sameAction
 	})
 	if at < 0 {
-		s.missing = append(s.missing, twin)
+		s.toAdd = append(s.toAdd, wanted)
 	} else {
-		s.stale = slices.Delete(s.stale, at, at+1)
+		s.toDelete = slices.Delete(s.toDelete, at, at+1)
 	}
 }
 
 func (s *sourceRouting) apply() error {
 	var errs []error
-	for _, r := range s.stale {
+	for _, r := range s.toDelete {
 		if err := netlink.RuleDel(&r); !errors.Is(err, unix.ENOENT) {
 			errs = append(errs, err)
 		}
 	}
-	for _, r := range s.missing {
+	for _, r := range s.toAdd {
 		if err := netlink.RuleAdd(&r); !errors.Is(err, unix.EEXIST) {
 			errs = append(errs, err)
 		}
@@ -204,5 +204,5 @@ func (t *table) sourceRoutingChanged(n *Network) bool {
 	if err != nil {
 		return false
 	}
-	return len(plan.missing) > 0 || len(plan.stale) > 0 || !slices.Equal(plan.networks, t.sourceRouted)
+	return len(plan.toAdd) > 0 || len(plan.toDelete) > 0 || !slices.Equal(plan.networks, t.sourceRouted)
 }

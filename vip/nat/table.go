@@ -37,9 +37,9 @@ type table struct {
 	reader       *nfnetlink.Socket // for queries; changes go through conn
 	limitsEvents bool              // suppress unneeded conntrack events
 
-	conn   *nftables.Conn // nil while the kernel's state is unknown
-	socket *netlink.Conn  // the socket of conn, for setting deadlines
-	weight int            // the size of the pending transaction
+	conn              *nftables.Conn // nil while the kernel's state is unknown
+	socket            *netlink.Conn  // the socket of conn, for setting deadlines
+	transactionWeight int            // the size of the pending transaction
 	// addAffinityRule appends to the chain that records the session affinity of all services. A change to a service empties that chain.
 	// The field is set from then on, until the chain has been refilled at the end of the update.
 	addAffinityRule func(...part)
@@ -57,9 +57,9 @@ type table struct {
 
 	routed     []addrRange // the virtual IP addresses that are announced over BGP
 	spread     []addrRange // the BGP addresses that all hosts serve at once (ECMP)
-	unanswered []addrRange // the BGP addresses for which no host answers ARP
-	// ports holds the lowest and highest NAT source port that this host uses on the addresses that all hosts serve at once.
-	ports [2]uint16
+	withoutARP []addrRange // the BGP addresses for which no host answers ARP
+	// sourcePortRange holds the lowest and highest NAT source port that this host uses on the addresses that all hosts serve at once.
+	sourcePortRange [2]uint16
 	// sourceRouted lists the networks whose packets are marked for source routing rules.
 	sourceRouted []netip.Prefix
 	drops        dropDetector // notices connections that a firewall drops
@@ -80,13 +80,13 @@ func (t *table) open() error {
 	t.directUnhooked = false
 	// Chains and sets with names such as "tcp/192.0.2.10/5432/pick" show which services a previous process has left in the kernel.
 	chainsErr := t.list(unix.NFT_MSG_GETCHAIN, func(a nfnetlink.Attributes) {
-		if key, _, ok := parseName(a.At(unix.NFTA_CHAIN_NAME).Text()); ok {
+		if key, _, ok := parseServiceObjectName(a.At(unix.NFTA_CHAIN_NAME).Text()); ok {
 			t.services[key] = installedService{}
 		}
 	})
 	setsErr := t.list(unix.NFT_MSG_GETSET, func(a nfnetlink.Attributes) {
 		set := a.At(unix.NFTA_SET_NAME).Text()
-		if key, _, ok := parseName(set); ok {
+		if key, _, ok := parseServiceObjectName(set); ok {
 			t.services[key] = installedService{sets: append(t.services[key].sets, set)}
 		}
 	})
@@ -115,15 +115,15 @@ func (t *table) close() {
 		_ = t.conn.CloseLasting() // nothing is buffered
 	}
 	t.conn = nil
-	t.weight = 0
+	t.transactionWeight = 0
 	t.err = nil
 	t.addAffinityRule = nil
 }
 
 // These are types of netlink attributes.
 const (
-	tableAttribute = 1 // the table's name; it has this type in messages about tables, chains, rules and sets alike
-	tableHandle    = 4 // NFTA_TABLE_HANDLE
+	tableNameAttribute   = 1 // the table's name; it has this type in messages about tables, chains, rules and sets alike
+	tableHandleAttribute = 4 // NFTA_TABLE_HANDLE
 )
 
 // request builds a netlink message about this table. Its type has the netfilter subsystem in the high byte, and the operation in the
@@ -131,7 +131,7 @@ const (
 func (t *table) request(messageType, flags uint16, attributes ...byte) nfnetlink.Message {
 	return nfnetlink.Message{
 		Type: unix.NFNL_SUBSYS_NFTABLES<<8 | messageType, Flags: flags, Family: uint8(t.table.Family),
-		Attributes: append(nfnetlink.Text(tableAttribute, TableName), attributes...),
+		Attributes: append(nfnetlink.Text(tableNameAttribute, TableName), attributes...),
 	}
 }
 
@@ -140,7 +140,7 @@ func (t *table) request(messageType, flags uint16, attributes ...byte) nfnetlink
 func (t *table) list(messageType uint16, visit func(nfnetlink.Attributes), filter ...byte) error {
 	err := t.reader.Do(t.request(messageType, unix.NLM_F_DUMP, filter...), func(m nfnetlink.Message) {
 		t.yieldCPU()
-		if m.Attributes.At(tableAttribute).Text() == TableName {
+		if m.Attributes.At(tableNameAttribute).Text() == TableName {
 			visit(m.Attributes)
 		}
 	})
@@ -161,7 +161,7 @@ func (t *table) listElements(set string, visit func(key, element nfnetlink.Attri
 
 // readHandle returns the kernel's handle of the table, or 0 if there is no table. A recreated table has a new handle.
 func (t *table) readHandle() (handle uint64) {
-	_ = t.reader.Do(t.request(unix.NFT_MSG_GETTABLE, 0), func(m nfnetlink.Message) { handle = m.Attributes.At(tableHandle).Number() })
+	_ = t.reader.Do(t.request(unix.NFT_MSG_GETTABLE, 0), func(m nfnetlink.Message) { handle = m.Attributes.At(tableHandleAttribute).Number() })
 	return handle
 }
 
@@ -191,7 +191,7 @@ func (t *table) deleteElements(set string, elements ...nftables.SetElement) {
 }
 
 func (t *table) changeElements(operation func(*nftables.Set, []nftables.SetElement) error, set string, elements []nftables.SetElement) {
-	t.weight += len(elements)
+	t.transactionWeight += len(elements)
 	for batch := range slices.Chunk(elements, elementsPerMessage) {
 		t.yieldCPU()
 		t.err = cmp.Or(t.err, operation(t.set(set), batch))
@@ -214,7 +214,7 @@ func (t *table) replaceSet(set string, keys map[string]bool) {
 
 func (t *table) commit() error {
 	defer t.yieldCPU()
-	t.weight = 0
+	t.transactionWeight = 0
 	if t.err != nil {
 		return t.err
 	}
@@ -226,7 +226,7 @@ func (t *table) commit() error {
 }
 
 func (t *table) commitIfFull() error {
-	if t.weight < maxWeight {
+	if t.transactionWeight < maxWeight {
 		return nil
 	}
 	return t.commit()

@@ -47,7 +47,7 @@ const (
 type Link struct {
 	log      *slog.Logger
 	sender   *ether.Socket
-	messages *ipv6.PacketConn // receives ICMPv6 messages
+	receiver *ipv6.PacketConn // receives ICMPv6 messages
 	// conflicts is told whenever another host claims an address. It passes that on to a running Probe, and to the channel Conflicts.
 	conflicts *addrconflict.Tracker
 	closed    chan struct{}
@@ -63,16 +63,16 @@ func Open(iface string, log *slog.Logger) (*Link, error) {
 	if err != nil {
 		return nil, err
 	}
-	messages, err := openReceiver()
+	receiver, err := openReceiver()
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("interface %s: %w", iface, err), sender.Close())
 	}
-	local, err := openLinkLocalCache()
+	linkLocal, err := openLinkLocalCache()
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("interface %s: %w", iface, err), sender.Close(), messages.Close())
+		return nil, errors.Join(fmt.Errorf("interface %s: %w", iface, err), sender.Close(), receiver.Close())
 	}
 	l := &Link{
-		log: log.With("iface", iface), sender: sender, messages: messages, linkLocal: local,
+		log: log.With("iface", iface), sender: sender, receiver: receiver, linkLocal: linkLocal,
 		conflicts: addrconflict.Open(), closed: make(chan struct{}),
 	}
 	l.reader.Go(l.listen)
@@ -85,18 +85,18 @@ func openReceiver() (*ipv6.PacketConn, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open an ICMPv6 socket (it needs IPv6 and CAP_NET_RAW): %w", err)
 	}
-	messages := ipv6.NewPacketConn(conn)
+	receiver := ipv6.NewPacketConn(conn)
 	var filter ipv6.ICMPFilter
 	filter.SetAll(true) // block all message types but the following
 	filter.Accept(ipv6.ICMPTypeNeighborAdvertisement)
 	filter.Accept(ipv6.ICMPTypeNeighborSolicitation)
 	err = errors.Join(
-		messages.SetICMPFilter(&filter),
-		messages.SetControlMessage(ipv6.FlagHopLimit|ipv6.FlagInterface, true))
+		receiver.SetICMPFilter(&filter),
+		receiver.SetControlMessage(ipv6.FlagHopLimit|ipv6.FlagInterface, true))
 	if err != nil {
 		return nil, errors.Join(err, conn.Close())
 	}
-	return messages, nil
+	return receiver, nil
 }
 
 func rawSocket() (net.PacketConn, error) {
@@ -114,7 +114,7 @@ func (l *Link) Close() error {
 	var err error
 	l.closeOnce.Do(func() {
 		close(l.closed)
-		err = errors.Join(l.sender.Close(), l.messages.Close())
+		err = errors.Join(l.sender.Close(), l.receiver.Close())
 		l.reader.Wait()
 		l.conflicts.Close()
 		err = errors.Join(err, l.linkLocal.close())
@@ -140,7 +140,7 @@ func (l *Link) Announce(vip netip.Addr) error {
 // Probe checks whether another host uses the VIP. It sends up to two neighbor solicitations (RFC 4861 section 7.2.2), and waits 20 ms
 // after each. It returns the hardware address of the first host that responds.
 func (l *Link) Probe(ctx context.Context, vip netip.Addr) (ownerMAC net.HardwareAddr, inUse bool, _ error) {
-	replies, stop := l.conflicts.Probe(vip) // Subscribe before sending, so that no reply is missed.
+	replies, stop := l.conflicts.SubscribeToReplies(vip) // Subscribe before sending, so that no reply is missed.
 	defer stop()
 	from := l.probeSource(time.Now())
 	timer := time.NewTimer(probeWait)
@@ -204,7 +204,7 @@ func (l *Link) Conflicts() <-chan Conflict { return l.conflicts.Conflicts() }
 func (l *Link) listen() {
 	buffer := make([]byte, messageBytes)
 	for {
-		length, control, from, err := l.messages.ReadFrom(buffer)
+		length, control, from, err := l.receiver.ReadFrom(buffer)
 		if errors.Is(err, net.ErrClosed) {
 			return
 		}
@@ -218,7 +218,7 @@ func (l *Link) listen() {
 		// A host claims an address by advertising it, or by using it as the source of a solicitation.
 		ip, senderMAC, ok := parseClaim(buffer[:length], sourceIP(from))
 		if ok && l.conflicts.IsWatched(ip) && l.isOwnInterface(control.IfIndex) {
-			l.reportIfForeign(ip, senderMAC)
+			l.reportIfFromOtherHost(ip, senderMAC)
 		}
 	}
 }
@@ -229,14 +229,14 @@ func (l *Link) isOwnInterface(index int) bool {
 	return err == nil && own == index
 }
 
-func (l *Link) reportIfForeign(ip netip.Addr, senderMAC net.HardwareAddr) {
+func (l *Link) reportIfFromOtherHost(ip netip.Addr, senderMAC net.HardwareAddr) {
 	localMAC, err := l.sender.HardwareAddr()
 	if err != nil {
 		l.log.Debug("heard a claim on an interface that has gone", "vip", ip.String(), "err", err)
 		return
 	}
 	if senderMAC.String() != localMAC.String() {
-		l.conflicts.Claim(ip, senderMAC)
+		l.conflicts.RecordForeignSender(ip, senderMAC)
 	}
 }
 

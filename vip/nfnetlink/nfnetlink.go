@@ -215,13 +215,13 @@ func Text(kind uint16, text string) Attributes { return Attribute(kind, append([
 // All iterates over the type and the value of each attribute.
 func (a Attributes) All(yield func(uint16, Attributes) bool) {
 	for len(a) >= unix.NLA_HDRLEN {
-		n := int(binary.NativeEndian.Uint16(a))
+		length := int(binary.NativeEndian.Uint16(a))
 		const flagBits = unix.NLA_F_NESTED | unix.NLA_F_NET_BYTEORDER // the two highest bits of the type field
 		kind := binary.NativeEndian.Uint16(a[2:]) &^ flagBits
-		if n < unix.NLA_HDRLEN || n > len(a) || !yield(kind, a[unix.NLA_HDRLEN:n]) {
+		if length < unix.NLA_HDRLEN || length > len(a) || !yield(kind, a[unix.NLA_HDRLEN:length]) {
 			return
 		}
-		a = a[min(aligned(n), len(a)):]
+		a = a[min(aligned(length), len(a)):]
 	}
 }
 

@@ -79,7 +79,7 @@ func (h *handshake) send(ipPacket []byte) error {
 // sendSYNWithRetries sends the SYN, and repeats it a few times until a response arrives.
 func (h *handshake) sendSYNWithRetries(ctx context.Context) (response segment, answered bool, err error) {
 	anyResponse := func(segment) bool { return true }
-	for range attempts {
+	for range maxAttempts {
 		response, answered, err = h.sendSYN(ctx, anyResponse)
 		if answered || err != nil {
 			break
@@ -191,7 +191,7 @@ func resolveMAC(ctx context.Context, linkIndex int, node netip.Addr) (net.Hardwa
 	if node.Is4() {
 		family = unix.AF_INET
 	}
-	for range attempts {
+	for range maxAttempts {
 		entries, err := netlink.NeighList(linkIndex, family)
 		if err != nil {
 			return nil, fmt.Errorf("read the neighbor table: %w", err)

@@ -19,10 +19,10 @@ import (
 const (
 	// A probe sends its packet up to attempts times, and waits attemptTimeout for each response. That is enough, because the node is on
 	// the same link.
-	attempts, attemptTimeout = 3, 250 * time.Millisecond
+	maxAttempts, attemptTimeout = 3, 250 * time.Millisecond
 	// settleTime lets the node process an ICMP error before the next SYN, which may arrive on another of its CPUs.
 	settleTime     = 20 * time.Millisecond
-	connectTimeout = attempts * attemptTimeout
+	connectTimeout = maxAttempts * attemptTimeout
 )
 
 // ErrNoHandshake means that Delivers has no result, because the port does not respond to a SYN with a SYN-ACK.
@@ -81,7 +81,7 @@ func (Prober) Delivers(ctx context.Context, path Path, source netip.Addr) (bool,
 		gotSynAckAgain = gotSynAckAgain || s.isSynAck()
 		return s.isSynAck() && s.sequence != first.sequence
 	}
-	for range attempts {
+	for range maxAttempts {
 		sendErr := h.send(unreachablePacket(source, first))
 		retry.Sleep(ctx, settleTime)
 		if err := errors.Join(sendErr, ctx.Err()); err != nil {

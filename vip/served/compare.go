@@ -30,11 +30,11 @@ type Summary struct {
 	Routes uint32        `json:"routes"`
 	// Shares is a hash of how the host divides traffic among clusters, for example 90% to one cluster and 10% to another.
 	Shares uint32 `json:"shares"`
-	// Shift is the serial number of the last change of that division that the host has applied. `headgate clusters` makes such changes.
-	Shift uint64 `json:"shift"`
-	// Unread has one bit set for each source that the host cannot read. MainSourceBit is the bit of the main source.
-	Unread uint32 `json:"unread"`
-	Flags  Flags  `json:"flags"`
+	// SharesRevision is the serial number of the last change of that division that the host has applied. `headgate clusters` makes such changes.
+	SharesRevision uint64 `json:"shift"`
+	// FailingSources has one bit set for each source that the host cannot read. MainSourceBit is the bit of the main source.
+	FailingSources uint32 `json:"unread"`
+	Flags          Flags  `json:"flags"`
 }
 
 // Flags holds the boolean properties of a Summary. They are sent in heartbeats, so add new flags only at the end.
@@ -174,7 +174,7 @@ func compareGrades(own, other *Host) Verdict {
 // compareFaults compares hosts that serve the same state. It examines each kind of fault separately, so that a fault which both hosts
 // have does not hide a fault that only one has.
 func compareFaults(own, other *Host) Verdict {
-	ownFailing, otherFailing := own.unreadSources(), other.unreadSources()
+	ownFailing, otherFailing := own.failingSources(), other.failingSources()
 	onlyOwnFailing := ownFailing &^ otherFailing
 	onlyOtherFailing := otherFailing &^ ownFailing
 	switch {
@@ -195,18 +195,18 @@ func compareFaults(own, other *Host) Verdict {
 	return Equal
 }
 
-// unreadSources returns one bit for each source whose next change would not reach the host's proxy.
-func (h *Host) unreadSources() uint32 {
+// failingSources returns one bit for each source whose next change would not reach the host's proxy.
+func (h *Host) failingSources() uint32 {
 	if h.withoutDaemon() {
 		return ^uint32(0) // all sources
 	}
 	// These faults name no particular source, so they count against the main source.
 	isBehind := h.Grade.Has(grade.Starting) || h.Grade.Has(grade.ProxyOutdated)
-	unnamedSourceFails := h.Grade.Has(grade.SourceUnreadable) && h.State.Unread == 0
+	unnamedSourceFails := h.Grade.Has(grade.SourceUnreadable) && h.State.FailingSources == 0
 	if isBehind || unnamedSourceFails {
-		return h.State.Unread | HomeBit
+		return h.State.FailingSources | MainSourceBit
 	}
-	return h.State.Unread
+	return h.State.FailingSources
 }
 
 func (h *Host) withoutDaemon() bool {
@@ -246,13 +246,13 @@ func (h *Host) UnfitComparedTo(other *Host) bool {
 		return false
 	}
 	sameCluster := ours.Cluster == theirs.Cluster
-	hasOutdatedShares := sameCluster && ours.Shift < theirs.Shift && ours.Shares != theirs.Shares
+	hasOutdatedShares := sameCluster && ours.SharesRevision < theirs.SharesRevision && ours.Shares != theirs.Shares
 	if hasOutdatedShares {
 		return true
 	}
 	// A new host with 3 routes is unfit next to a host with 200. But if that host can no longer read their common cluster, its extra
 	// routes may have been deleted in the meantime.
-	otherCannotReadCluster := sameCluster && ours.Cluster != 0 && theirs.Unread&HomeBit != 0
+	otherCannotReadCluster := sameCluster && ours.Cluster != 0 && theirs.FailingSources&MainSourceBit != 0
 	return ours.Is(Newcomer) && isLessThanHalf(ours.Routes, theirs.Routes) && !otherCannotReadCluster
 }
 

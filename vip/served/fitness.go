@@ -47,7 +47,7 @@ func knownToDiffer(a, b string) bool { return a != "" && b != "" && a != b }
 // confirmCluster makes this host's cluster the group's cluster.
 func (t *Tracker) confirmCluster() {
 	if localState := &t.memory.State; localState.Cluster != "" {
-		t.memory.Group = GroupCluster{Identity: localState.Cluster, Number: t.memory.Group.Number + 1, Home: localState.Home}
+		t.memory.GroupCluster = GroupCluster{Identity: localState.Cluster, Number: t.memory.GroupCluster.Number + 1, Home: localState.Home}
 	}
 }
 
@@ -66,20 +66,20 @@ func (t *Tracker) allReadOurCluster() bool {
 			agreeing++
 		}
 	}
-	if t.memory.Group.Identity == "" {
+	if t.memory.GroupCluster.Identity == "" {
 		return agreeing > 0 // one partner suffices at first, because older releases report no cluster
 	}
 	// To replace a confirmed cluster, all other hosts must agree. That includes configured hosts that are down, and live hosts that are
 	// not configured. Right after a start, this host may not know all of them yet.
 	otherHosts := max(t.expectedMembers, len(t.aliveMembers))
-	return agreeing >= otherHosts && t.checked
+	return agreeing >= otherHosts && t.startupCheckDone
 }
 
 // updateFitness determines whether this host is unfit. It also confirms a cluster that all hosts read, and records when a new host has
 // received the routes of its group.
 func (t *Tracker) updateFitness(now time.Time) {
 	memory := &t.memory
-	readsUnconfirmedCluster := t.hasAppliedState() && memory.State.Cluster != memory.Group.Identity
+	readsUnconfirmedCluster := t.hasAppliedState() && memory.State.Cluster != memory.GroupCluster.Identity
 	if readsUnconfirmedCluster && !t.observed.ChangingHome && t.allReadOurCluster() {
 		t.confirmCluster()
 	}
@@ -89,11 +89,11 @@ func (t *Tracker) updateFitness(now time.Time) {
 	}
 	t.unfitReason = found
 	// Remember the lack of routes until they have arrived, even if the partner that revealed it disappears.
-	memory.Lacking = memory.Lacking || found.Fault == MissingRoutes
-	awaitsRoutes := memory.Lacking || !memory.Established
+	memory.LacksGroupRoutes = memory.LacksGroupRoutes || found.Fault == MissingRoutes
+	awaitsRoutes := memory.LacksGroupRoutes || !memory.HasServedGroupRoutes
 	if found.Fault == "" && awaitsRoutes && t.hasRoutesOfGroup(now) {
-		memory.Established = true
-		memory.Lacking = false
+		memory.HasServedGroupRoutes = true
+		memory.LacksGroupRoutes = false
 	}
 }
 
@@ -101,7 +101,7 @@ func (t *Tracker) updateFitness(now time.Time) {
 func (t *Tracker) findFault() Finding {
 	localState := &t.memory.State
 	differencesAreExpected := t.observed.ChangingHome // The operator is moving the group to another home cluster.
-	if knownToDiffer(localState.Cluster, t.memory.Group.Identity) && !differencesAreExpected {
+	if knownToDiffer(localState.Cluster, t.memory.GroupCluster.Identity) && !differencesAreExpected {
 		return Finding{Fault: OtherCluster}
 	}
 	if !localState.isKnown() {
@@ -112,7 +112,7 @@ func (t *Tracker) findFault() Finding {
 			continue
 		}
 		// For example, `headgate clusters` has changed the shares from 90:10 to 50:50, and only the partner has applied that.
-		hasOutdatedShares := p.State.Shift > localState.Shift && p.State.Shares != localState.Shares
+		hasOutdatedShares := p.State.SharesRevision > localState.SharesRevision && p.State.Shares != localState.Shares
 		if hasOutdatedShares && !differencesAreExpected {
 			return Finding{Fault: OutdatedShares, Partner: p.name}
 		}
@@ -128,7 +128,7 @@ func (t *Tracker) isReference(p *partner) bool {
 	if !p.State.isKnown() || p.Unfit {
 		return false
 	}
-	readsOtherCluster := knownToDiffer(p.State.Cluster, t.memory.Group.Identity)
+	readsOtherCluster := knownToDiffer(p.State.Cluster, t.memory.GroupCluster.Identity)
 	return !readsOtherCluster && t.isAlive(p)
 }
 
@@ -141,18 +141,18 @@ func (t *Tracker) isReference(p *partner) bool {
 func (t *Tracker) lacksRoutesOf(p *partner) bool {
 	memory := &t.memory
 	switch {
-	case !isLessThanHalf(memory.MostRoutes, p.State.Routes):
+	case !isLessThanHalf(memory.PeakRoutes, p.State.Routes):
 		return false
-	case p.Holding: // The partner's loss guard still serves vanished routes, which this host never had.
+	case p.LossGuardActive: // The partner's loss guard still serves vanished routes, which this host never had.
 		return true
-	case memory.Lacking: // The fault is already known.
+	case memory.LacksGroupRoutes: // The fault is already known.
 		return true
-	case memory.Established: // A host that has served the group's routes before stays fit.
+	case memory.HasServedGroupRoutes: // A host that has served the group's routes before stays fit.
 		return false
 	}
 	// This host is new. It ignores an outdated partner on the same cluster, whose extra routes may have been deleted since.
-	canReadMainSource := p.Unread&HomeBit == 0
-	isCurrent := p.Live && canReadMainSource
+	canReadMainSource := p.FailingSources&MainSourceBit == 0
+	isCurrent := p.HasAppliedState && canReadMainSource
 	sameCluster := memory.State.Cluster != "" && memory.State.Cluster == p.State.Cluster
 	return isCurrent || !sameCluster
 }
@@ -168,7 +168,7 @@ func (t *Tracker) hasRoutesOfGroup(now time.Time) bool {
 		if !t.isReference(p) {
 			continue
 		}
-		if isLessThanHalf(t.memory.MostRoutes, p.State.Routes) {
+		if isLessThanHalf(t.memory.PeakRoutes, p.State.Routes) {
 			return false
 		}
 		// A partner without routes counts only if all live hosts have reported. Otherwise a host that is still silent may have the routes.
@@ -179,7 +179,7 @@ func (t *Tracker) hasRoutesOfGroup(now time.Time) bool {
 	if compared {
 		return true
 	}
-	return !t.memory.Lacking && t.memory.State.Routes > 0 && now.Sub(t.firstAppliedAt) >= establishedAfter
+	return !t.memory.LacksGroupRoutes && t.memory.State.Routes > 0 && now.Sub(t.firstAppliedAt) >= establishedAfter
 }
 
 // Accept implements `headgate accept`. It makes this host's cluster the group's cluster, or stops waiting for missing routes. It
@@ -190,7 +190,7 @@ func (t *Tracker) hasRoutesOfGroup(now time.Time) bool {
 func (t *Tracker) Accept(now time.Time) (Fault, error) {
 	memory := &t.memory
 	fault := t.unfitReason.Fault
-	mostRoutes := memory.MostRoutes
+	mostRoutes := memory.PeakRoutes
 	for _, p := range t.partners {
 		if !t.isReference(p) {
 			continue
@@ -213,7 +213,7 @@ func (t *Tracker) Accept(now time.Time) (Fault, error) {
 	if fault == OtherCluster {
 		t.confirmCluster()
 	} else {
-		memory.MostRoutes = mostRoutes // act as if this host had once served the partners' routes
+		memory.PeakRoutes = mostRoutes // act as if this host had once served the partners' routes
 	}
 	t.evaluate(now) // recompute the fitness
 	return fault, nil

@@ -35,7 +35,7 @@ func (p *pair) expectFaults(observedByA, observedByB Observation, wantA, wantB F
 	p.b.SetMembers([]string{"a"}, 1)
 	for range 10 {
 		p.now = p.now.Add(time.Second)
-		observedByA.Sources = []Source{{Bit: HomeBit, Listed: p.now}} // The main cluster has just been listed in full.
+		observedByA.Sources = []Source{{Bit: MainSourceBit, ListedAt: p.now}} // The main cluster has just been listed in full.
 		observedByB.Sources = observedByA.Sources
 		p.a.Observe(p.now, observedByA)
 		p.b.Observe(p.now, observedByB)
@@ -93,7 +93,7 @@ func TestAcceptRefusesAClusterWithoutMostRoutes(t *testing.T) {
 // the routes and accepted their deletion, a is behind. If b is new and has never had them, b is the one at fault.
 func TestHeldRoutesCountOnlyAgainstAHostThatNeverHadThem(t *testing.T) {
 	holding := reads("blue", 20)
-	holding.Holding = true
+	holding.LossGuardActive = true
 	newPair(t).expectFaults(holding, reads("blue", 0), MissedChanges, "")
 
 	p := newPair(t)

@@ -18,10 +18,10 @@ const maxMissed = 32
 // missed change, and forgets it when its own sum becomes B. If that takes too long, it asks for a new listing.
 type partner struct {
 	Report
-	name         string
-	previousSums *Sums                  // the sums of the partner's previous Report, until the new one has been compared
-	differences  map[int]difference     // by bucket
-	missed       map[int][]missedChange // by bucket, with the oldest change first
+	name           string
+	previousSums   *Sums                  // the sums of the partner's previous Report, until the new one has been compared
+	differences    map[int]difference     // by bucket
+	missedByBucket map[int][]missedChange // by bucket, with the oldest change first
 }
 
 // difference is a bucket in which two hosts have different sums.
@@ -46,7 +46,7 @@ func (t *Tracker) findOrAddPartner(name string) *partner {
 			return p
 		}
 	}
-	p := &partner{name: name, differences: map[int]difference{}, missed: map[int][]missedChange{}}
+	p := &partner{name: name, differences: map[int]difference{}, missedByBucket: map[int][]missedChange{}}
 	t.partners = append(t.partners, p)
 	return p
 }
@@ -67,13 +67,13 @@ func (t *Tracker) compareWith(p *partner, now time.Duration) {
 	defer func() { p.previousSums = theirs }()
 	if !t.canCompare(p) || *ours == *theirs {
 		clear(p.differences)
-		clear(p.missed)
+		clear(p.missedByBucket)
 		return
 	}
 	for bucket := range p.differences {
 		if ours[bucket] == theirs[bucket] {
 			delete(p.differences, bucket)
-			delete(p.missed, bucket)
+			delete(p.missedByBucket, bucket)
 		}
 	}
 	for bucket, sum := range ours {
@@ -91,7 +91,7 @@ func (t *Tracker) compareBucket(p *partner, bucket int, now time.Duration) {
 	if diff.ours != ours || diff.theirs != theirs {
 		diff = difference{ours: ours, theirs: theirs, since: now, permanent: diff.permanent}
 	}
-	bothListedSince := t.listedAt > diff.since && p.Listed > diff.since
+	bothListedSince := t.listedAt > diff.since && p.ListedAt > diff.since
 	if bothListedSince {
 		diff.permanent = true
 	}
@@ -105,23 +105,23 @@ func (t *Tracker) compareBucket(p *partner, bucket int, now time.Duration) {
 		missed = append(missed, missedChange{sum: theirs, asOf: p.AsOf, receivedAt: now})
 	}
 	if len(missed) == 0 || diff.permanent {
-		delete(p.missed, bucket)
+		delete(p.missedByBucket, bucket)
 	} else {
-		p.missed[bucket] = missed
+		p.missedByBucket[bucket] = missed
 	}
 }
 
 // stillMissedChanges returns the missed changes of a bucket without the ones that this host has caught up with.
 func (t *Tracker) stillMissedChanges(p *partner, bucket int) []missedChange {
 	ours, theirs := t.memory.State.Sums[bucket], p.State.Sums[bucket]
-	missed := p.missed[bucket]
+	missed := p.missedByBucket[bucket]
 	// Search from the newest change, because catching up with one change includes all earlier changes.
 	for i, change := range slices.Backward(missed) {
 		hasItsSum := change.sum == ours
 		listedSince := change.asOf <= t.listedAt
 		// Suppose that the partner reported B and then C, while this host went from A to C and on to D. It has overtaken the partner,
 		// although it never had B.
-		hadPartnerSumUntil := t.history[bucketSum{bucket: bucket, sum: theirs}] // 0 if this host did not have that sum recently
+		hadPartnerSumUntil := t.formerSums[bucketSum{bucket: bucket, sum: theirs}] // 0 if this host did not have that sum recently
 		overtookPartner := hadPartnerSumUntil > change.receivedAt
 		if hasItsSum || listedSince || overtookPartner {
 			return missed[i+1:]
@@ -137,10 +137,10 @@ func (t *Tracker) partnerIsAhead(p *partner, bucket int) bool {
 	if p.AsOf <= t.listedAt {
 		return false // this host's listing is at least as recent
 	}
-	if hadUntil, hadSameSum := t.history[bucketSum{bucket: bucket, sum: theirs}]; hadSameSum {
+	if hadUntil, hadSameSum := t.formerSums[bucketSum{bucket: bucket, sum: theirs}]; hadSameSum {
 		// This host went from A to B, and the partner reports A, so usually the partner is behind. But the cluster may have gone back to A,
 		// because etcd was restored or a new object was deleted again. Either of two observations shows that.
-		provenByListing := p.Listed > hadUntil // The partner has re-read the cluster since this host left that sum.
+		provenByListing := p.ListedAt > hadUntil // The partner has re-read the cluster since this host left that sum.
 		// The partner had this host's current sum in its previous report, so its new sum must be the later one.
 		justLeftOurSum := justChanged && p.previousSums[bucket] == t.memory.State.Sums[bucket]
 		return provenByListing || justLeftOurSum
@@ -149,7 +149,7 @@ func (t *Tracker) partnerIsAhead(p *partner, bucket int) bool {
 	if p.AsOf > t.memory.AsOf {
 		return true
 	}
-	if !p.Live || p.Waiting {
+	if !p.HasAppliedState || p.HasMissedChanges {
 		return false
 	}
 	// The partner reads its source and misses nothing itself. So it is also ahead if it has just changed the bucket, or if both states
@@ -158,24 +158,24 @@ func (t *Tracker) partnerIsAhead(p *partner, bucket int) bool {
 }
 
 func (t *Tracker) hasMissedChanges() bool {
-	return slices.ContainsFunc(t.partners, func(p *partner) bool { return len(p.missed) > 0 })
+	return slices.ContainsFunc(t.partners, func(p *partner) bool { return len(p.missedByBucket) > 0 })
 }
 
 // completeUntil returns the time up to which this host has all changes: just before the first missed change, but at most limit. This
 // way, a watch that delivers every change 20 s late does not make the state look recent.
 func (t *Tracker) completeUntil(limit time.Duration) time.Duration {
 	for _, p := range t.partners {
-		for _, missed := range p.missed {
+		for _, missed := range p.missedByBucket {
 			limit = min(limit, missed[0].asOf-time.Nanosecond)
 		}
 	}
 	return limit
 }
 
-// missedFor returns how long this host has been waiting for a change that a partner has.
-func (t *Tracker) missedFor(p *partner, now time.Duration) (longest time.Duration) {
-	for _, missed := range p.missed {
-		waitingSince := max(missed[0].receivedAt, t.busyAt) // A delay does not count while the daemon is busy applying a state.
+// longestWaitFor returns how long this host has been waiting for a change that a partner has.
+func (t *Tracker) longestWaitFor(p *partner, now time.Duration) (longest time.Duration) {
+	for _, missed := range p.missedByBucket {
+		waitingSince := max(missed[0].receivedAt, t.lastBusyAt) // A delay does not count while the daemon is busy applying a state.
 		longest = max(longest, now-waitingSince)
 	}
 	return longest
@@ -185,14 +185,14 @@ func (t *Tracker) missedFor(p *partner, now time.Duration) (longest time.Duratio
 // Differences from a partner that is known to be behind do not count.
 func (t *Tracker) needsListing(now time.Duration) bool {
 	for _, p := range t.partners {
-		if t.missedFor(p, now) >= relistAfter {
+		if t.longestWaitFor(p, now) >= relistAfter {
 			return true
 		}
-		if p.Waiting || p.AsOf < t.memory.AsOf { // the partner is behind
+		if p.HasMissedChanges || p.AsOf < t.memory.AsOf { // the partner is behind
 			continue
 		}
 		for _, d := range p.differences {
-			age := now - max(d.since, t.busyAt)
+			age := now - max(d.since, t.lastBusyAt)
 			listedSince := t.listedAt > d.since
 			if !d.permanent && !listedSince && age >= relistAfter {
 				return true

@@ -34,8 +34,8 @@ const Buckets = 256
 // Sums holds the checksums of a state. Each Kubernetes object adds its checksum to the bucket that its name selects.
 type Sums [Buckets]uint32
 
-// fold combines all buckets into a single checksum.
-func (s *Sums) fold() (digest uint32) {
+// digest combines all buckets into a single checksum.
+func (s *Sums) digest() (digest uint32) {
 	const prime = 16777619 // the 32-bit FNV prime
 	for _, sum := range s {
 		digest = digest*prime + sum
@@ -43,16 +43,16 @@ func (s *Sums) fold() (digest uint32) {
 	return digest
 }
 
-// HomeBit is the Source.Bit of the host's main source: its "home" cluster, or its manifest folders.
-const HomeBit = 1
+// MainSourceBit is the Source.Bit of the host's main source: its "home" cluster, or its manifest folders.
+const MainSourceBit = 1
 
 // Source is one of the clusters that a host reads.
 type Source struct {
 	// Bit is a single bit, which stands for the same source on all hosts.
 	Bit     uint32
 	Failing bool
-	// Listed is the start time of the last complete listing whose result the proxy serves.
-	Listed time.Time
+	// ListedAt is the start time of the last complete listing whose result the proxy serves.
+	ListedAt time.Time
 }
 
 // State describes the routing state that a host's proxy (nginx) serves.
@@ -66,8 +66,8 @@ type State struct {
 	Routes uint32 `json:"routes"` // the number of routes
 	// Shares describes how the host divides traffic among clusters.
 	Shares string `json:"shares,omitempty"`
-	// Shift is the serial number of the last `headgate clusters` command that the host has applied.
-	Shift uint64 `json:"shift,omitempty"`
+	// SharesRevision is the serial number of the last `headgate clusters` command that the host has applied.
+	SharesRevision uint64 `json:"shift,omitempty"`
 	// Home is the name of the home cluster, if `headgate clusters home` has chosen it.
 	Home string `json:"home,omitempty"`
 }
@@ -81,8 +81,8 @@ type Observation struct {
 	Sources []Source
 	// SourceIsLocal is set if the source is on this host, so that a new listing costs nothing.
 	SourceIsLocal bool
-	// Holding is set while the loss guard, which protects against suspicious mass deletions, keeps serving objects that have vanished.
-	Holding bool
+	// LossGuardActive is set while the loss guard, which protects against suspicious mass deletions, keeps serving objects that have vanished.
+	LossGuardActive bool
 	// Busy is set while the daemon is slowly applying a state. New changes have to wait for that, so a new listing would not help.
 	Busy bool
 	// ChangingHome is set while the daemon reads the cluster that is about to become its home.
@@ -92,29 +92,29 @@ type Observation struct {
 // Memory is the part of a Tracker that is saved to disk, because the proxy keeps serving the same state after a restart of the daemon
 // or a reboot. AsOf is the last time at which State was known to be up to date.
 type Memory struct {
-	State State         `json:"state"`
-	AsOf  time.Duration `json:"asOf"`
-	Group GroupCluster  `json:"group"` // the cluster that all hosts should read
-	// Established is set once the host has served the routes of its group.
-	Established bool `json:"established,omitempty"`
-	// Lacking is set while the host is known to lack most of those routes.
-	Lacking bool `json:"lacking,omitempty"`
-	// MostRoutes is the highest number of routes that the host has served.
-	MostRoutes uint32 `json:"mostRoutes"`
+	State        State         `json:"state"`
+	AsOf         time.Duration `json:"asOf"`
+	GroupCluster GroupCluster  `json:"group"` // the cluster that all hosts should read
+	// HasServedGroupRoutes is set once the host has served the routes of its group.
+	HasServedGroupRoutes bool `json:"established,omitempty"`
+	// LacksGroupRoutes is set while the host is known to lack most of those routes.
+	LacksGroupRoutes bool `json:"lacking,omitempty"`
+	// PeakRoutes is the highest number of routes that the host has served.
+	PeakRoutes uint32 `json:"mostRoutes"`
 }
 
 // Report is the message that a daemon sends to the other hosts' daemons. Reports can be compared with ==.
 type Report struct {
-	State  State         `json:"state"`
-	AsOf   time.Duration `json:"asOf"`             // when State was last known to be up to date
-	Listed time.Duration `json:"listed"`           // when the last listing began; like AsOf, on the clock that Tracker describes
-	Group  GroupCluster  `json:"group"`            // the cluster that all hosts should read
-	Unread uint32        `json:"unread,omitempty"` // the bits of the failing sources
-	// Live is false after a restart, while State still comes from the host's Memory.
-	Live    bool `json:"live,omitempty"`
-	Holding bool `json:"holding,omitempty"` // as in Observation
-	Unfit   bool `json:"unfit,omitempty"`   // the host should not serve, for example because it reads the wrong cluster
-	Waiting bool `json:"waiting,omitempty"` // another host has a change that this host lacks
+	State          State         `json:"state"`
+	AsOf           time.Duration `json:"asOf"`             // when State was last known to be up to date
+	ListedAt       time.Duration `json:"listed"`           // when the last listing began; like AsOf, on the clock that Tracker describes
+	GroupCluster   GroupCluster  `json:"group"`            // the cluster that all hosts should read
+	FailingSources uint32        `json:"unread,omitempty"` // the bits of the failing sources
+	// HasAppliedState is false after a restart, while State still comes from the host's Memory.
+	HasAppliedState  bool `json:"live,omitempty"`
+	LossGuardActive  bool `json:"holding,omitempty"` // as in Observation
+	Unfit            bool `json:"unfit,omitempty"`   // the host should not serve, for example because it reads the wrong cluster
+	HasMissedChanges bool `json:"waiting,omitempty"` // another host has a change that this host lacks
 }
 
 // Tracker compares this host's state with the states of the other gateway hosts, its partners. It determines how recent the state is,
@@ -128,7 +128,7 @@ type Tracker struct {
 	digest          uint32                      // all of memory.State.Sums in one checksum
 	clusterHash     uint32                      // the hash of memory.State.Cluster
 	failingSources  uint32                      // the bits of the sources that are failing
-	history         map[bucketSum]time.Duration // the sums that this host has had, and until when
+	formerSums      map[bucketSum]time.Duration // the sums that this host has had, and until when
 	partners        []*partner
 	aliveMembers    []string // the other hosts that are alive
 	expectedMembers int      // the number of other hosts in the configuration
@@ -138,15 +138,15 @@ type Tracker struct {
 	listedAtLocalTime time.Time     // the start of the last listing
 	listedAt          time.Duration // the same time on the group's clock
 	changedAt         time.Duration // when the state last changed
-	busyAt            time.Duration // when the daemon was last Busy
+	lastBusyAt        time.Duration // when the daemon was last Busy
 	prunedAt          time.Duration // when history was last pruned
 
 	nextListing  time.Time     // the earliest time for another listing
 	listingPause time.Duration // the current backoff between listings
 
-	checked     bool    // a partner's Report has arrived, or SkipCheck was called
-	unfitReason Finding // why this host is unfit; the zero value if it is fit
-	unfitSince  time.Duration
+	startupCheckDone bool    // a partner's Report has arrived, or SkipCheck was called
+	unfitReason      Finding // why this host is unfit; the zero value if it is fit
+	unfitSince       time.Duration
 }
 
 type bucketSum struct {
@@ -158,9 +158,9 @@ type bucketSum struct {
 func NewTracker(now time.Time, m Memory) *Tracker {
 	// Resume the group's clock shortly after the saved time. usualLag is the normal delay between two healthy hosts.
 	clock := m.AsOf + usualLag
-	t := &Tracker{memory: m, epoch: now.Add(-clock), history: map[bucketSum]time.Duration{}}
+	t := &Tracker{memory: m, epoch: now.Add(-clock), formerSums: map[bucketSum]time.Duration{}}
 	if m.State.isKnown() {
-		t.digest = m.State.Sums.fold()
+		t.digest = m.State.Sums.digest()
 	}
 	t.clusterHash = crc32.ChecksumIEEE([]byte(m.State.Cluster))
 	t.updateFitness(now)
@@ -184,7 +184,7 @@ func (t *Tracker) SetMembers(alive []string, expected int) {
 
 // SkipCheck stops waiting for the first Report, for example because all partners run an older release that sends none.
 // Summary then no longer marks this host as Unchecked, which means that it has not compared itself with a partner yet.
-func (t *Tracker) SkipCheck() { t.checked = true }
+func (t *Tracker) SkipCheck() { t.startupCheckDone = true }
 
 // Observe updates the Tracker with the daemon's own state. Call it each time a state has been applied, and also once a second.
 func (t *Tracker) Observe(now time.Time, o Observation) {
@@ -197,7 +197,7 @@ func (t *Tracker) Observe(now time.Time, o Observation) {
 		}
 	}
 	if o.Busy {
-		t.busyAt = clock
+		t.lastBusyAt = clock
 	}
 	changed := false
 	if o.State != nil {
@@ -215,7 +215,7 @@ func (t *Tracker) Observe(now time.Time, o Observation) {
 	}
 	if clock-t.prunedAt > historyRetention {
 		t.prunedAt = clock
-		maps.DeleteFunc(t.history, func(_ bucketSum, until time.Duration) bool { return clock-until > historyRetention })
+		maps.DeleteFunc(t.formerSums, func(_ bucketSum, until time.Duration) bool { return clock-until > historyRetention })
 	}
 }
 
@@ -223,12 +223,12 @@ func (t *Tracker) Observe(now time.Time, o Observation) {
 func (t *Tracker) setState(clock time.Duration, next State) (changed bool) {
 	old := t.memory.State
 	t.memory.State = next
-	t.memory.MostRoutes = max(t.memory.MostRoutes, next.Routes)
+	t.memory.PeakRoutes = max(t.memory.PeakRoutes, next.Routes)
 	if next.Cluster != old.Cluster {
 		t.clusterHash = crc32.ChecksumIEEE([]byte(next.Cluster))
 	}
 	// The operator has chosen a new home cluster. Make it the group's cluster, unless another host has already done so.
-	if next.Home != "" && next.Home != old.Home && next.Home != t.memory.Group.Home {
+	if next.Home != "" && next.Home != old.Home && next.Home != t.memory.GroupCluster.Home {
 		t.confirmCluster()
 	}
 	unchanged := old.Sums == next.Sums // Comparing the pointers is usually enough.
@@ -238,10 +238,10 @@ func (t *Tracker) setState(clock time.Duration, next State) (changed bool) {
 	if unchanged {
 		return false
 	}
-	t.digest = next.Sums.fold()
+	t.digest = next.Sums.digest()
 	for bucket, sum := range next.Sums {
 		if old.Sums != nil && old.Sums[bucket] != sum {
-			t.history[bucketSum{bucket: bucket, sum: old.Sums[bucket]}] = clock
+			t.formerSums[bucketSum{bucket: bucket, sum: old.Sums[bucket]}] = clock
 		}
 	}
 	return true
@@ -253,7 +253,7 @@ func (t *Tracker) updateListingTime() {
 	failingEverywhere := t.failingSources // the bits of the sources that fail here and on every live partner
 	for _, p := range t.partners {
 		if t.isAlive(p) {
-			failingEverywhere &= p.Unread
+			failingEverywhere &= p.FailingSources
 		}
 	}
 	var oldest *Source
@@ -262,16 +262,16 @@ func (t *Tracker) updateListingTime() {
 		if s.Bit&failingEverywhere != 0 {
 			continue
 		}
-		if oldest == nil || s.Listed.Before(oldest.Listed) {
+		if oldest == nil || s.ListedAt.Before(oldest.ListedAt) {
 			oldest = s
 		}
 	}
-	if oldest == nil || t.observed.Holding { // A listing does not count while the loss guard keeps its result from being served.
+	if oldest == nil || t.observed.LossGuardActive { // A listing does not count while the loss guard keeps its result from being served.
 		return
 	}
-	if oldest.Listed.After(t.listedAtLocalTime) {
-		t.listedAtLocalTime = oldest.Listed
-		t.listedAt = t.Clock(oldest.Listed)
+	if oldest.ListedAt.After(t.listedAtLocalTime) {
+		t.listedAtLocalTime = oldest.ListedAt
+		t.listedAt = t.Clock(oldest.ListedAt)
 		t.memory.AsOf = max(t.memory.AsOf, t.listedAt)
 	}
 }
@@ -292,10 +292,10 @@ func (t *Tracker) ReceiveReport(now time.Time, host string, clock time.Duration,
 	p := t.findOrAddPartner(host)
 	p.previousSums = p.State.Sums
 	p.Report = r
-	t.checked = true
+	t.startupCheckDone = true
 	// Adopt a more recent decision about the group's cluster.
-	if r.Group.Number > t.memory.Group.Number {
-		t.memory.Group = r.Group
+	if r.GroupCluster.Number > t.memory.GroupCluster.Number {
+		t.memory.GroupCluster = r.GroupCluster
 	}
 	t.evaluate(now)
 }
@@ -309,7 +309,7 @@ func (t *Tracker) evaluate(now time.Time) {
 	for _, p := range t.partners {
 		// If this host has all of the partner's changes, its state is at least as recent as the partner's.
 		// completeUntil lowers that time to just before the first change that this host has missed from any other partner.
-		if t.canCompare(p) && len(p.missed) == 0 {
+		if t.canCompare(p) && len(p.missedByBucket) == 0 {
 			t.memory.AsOf = max(t.memory.AsOf, t.completeUntil(p.AsOf))
 		}
 	}
@@ -318,8 +318,8 @@ func (t *Tracker) evaluate(now time.Time) {
 // Report returns the message to send to the partners.
 func (t *Tracker) Report() Report {
 	return Report{
-		State: t.memory.State, AsOf: t.memory.AsOf, Listed: t.listedAt, Group: t.memory.Group, Unread: t.failingSources,
-		Live: t.hasAppliedState(), Holding: t.observed.Holding, Unfit: t.unfitReason.Fault != "", Waiting: t.hasMissedChanges(),
+		State: t.memory.State, AsOf: t.memory.AsOf, ListedAt: t.listedAt, GroupCluster: t.memory.GroupCluster, FailingSources: t.failingSources,
+		HasAppliedState: t.hasAppliedState(), LossGuardActive: t.observed.LossGuardActive, Unfit: t.unfitReason.Fault != "", HasMissedChanges: t.hasMissedChanges(),
 	}
 }
 
@@ -327,17 +327,17 @@ func (t *Tracker) Report() Report {
 func (t *Tracker) Summary(now time.Time) Summary {
 	m := &t.memory
 	s := Summary{
-		Scope: m.State.Scope, Cluster: t.clusterHash, Digest: t.digest, AsOf: m.AsOf, Routes: m.State.Routes, Unread: t.failingSources,
+		Scope: m.State.Scope, Cluster: t.clusterHash, Digest: t.digest, AsOf: m.AsOf, Routes: m.State.Routes, FailingSources: t.failingSources,
 	}
 	s.Shares = crc32.ChecksumIEEE([]byte(m.State.Shares))
-	s.Shift = m.State.Shift
+	s.SharesRevision = m.State.SharesRevision
 	if t.unfitReason.Fault != "" {
 		s.Flags |= Unfit
 	}
-	if !t.checked {
+	if !t.startupCheckDone {
 		s.Flags |= Unchecked
 	}
-	if !m.Established {
+	if !m.HasServedGroupRoutes {
 		s.Flags |= Newcomer
 	}
 	if t.Clock(now)-t.changedAt < usualLag {
@@ -357,7 +357,7 @@ func (t *Tracker) Finding(now time.Time) Finding {
 		return t.unfitReason
 	}
 	for _, p := range t.partners {
-		if t.missedFor(p, clock) >= staleAfter {
+		if t.longestWaitFor(p, clock) >= staleAfter {
 			return Finding{Fault: MissedChanges, Partner: p.name}
 		}
 	}
@@ -371,7 +371,7 @@ func (t *Tracker) StartListing(now time.Time) bool {
 		readable = readable || !s.Failing
 	}
 	// List only if it can help: a source is readable, the first sync is done, and the loss guard would not hold the result back.
-	if !readable || !t.hasAppliedState() || t.observed.Holding {
+	if !readable || !t.hasAppliedState() || t.observed.LossGuardActive {
 		return false
 	}
 	// The pause must be over, and a difference from a partner must have lasted for relistAfter.

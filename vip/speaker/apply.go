@@ -65,15 +65,15 @@ const refreshesPerLifetime = 6
 // desiredAddresses returns the addresses that should be on this host's interfaces. The result is cached until a VIP is gained or lost,
 // because it may hold a thousand addresses and is needed for every event.
 func (m *machine) desiredAddresses() []Address {
-	if m.desiredCache == nil {
-		m.desiredCache = []Address{}
+	if m.desiredAddressesCache == nil {
+		m.desiredAddressesCache = []Address{}
 		for _, vip := range m.vipStates {
 			if vip.isActiveOnLink() {
-				m.desiredCache = append(m.desiredCache, vip.Addresses...)
+				m.desiredAddressesCache = append(m.desiredAddressesCache, vip.Addresses...)
 			}
 		}
 	}
-	return m.desiredCache
+	return m.desiredAddressesCache
 }
 
 // sameAddresses reports whether two lists are equal. It skips the comparison of elements if both are the same slice.
@@ -168,9 +168,9 @@ func (m *machine) handleKernelError(now time.Time, err error) {
 			continue
 		}
 		vip.kernelRefusals++
-		pause := retry.Backoff{Initial: refusalPause, Max: maxRefusalPause}.Delay(vip.kernelRefusals - 1)
+		pause := retry.Backoff{Initial: minKernelBackoff, Max: maxKernelBackoff}.Delay(vip.kernelRefusals - 1)
 		m.giveUp(vip, now, stateChange{to: Backup, reason: KernelRefused, detail: err.Error()})
-		vip.blockedUntil = now.Add(pause)
+		vip.kernelBackoffUntil = now.Add(pause)
 	}
 	m.Log.Error("the kernel did not accept all address changes", "err", err)
 	m.watchForConflicts()
@@ -223,7 +223,7 @@ func (m *machine) finishStop(now time.Time) {
 // delaysShutdown reports whether a VIP is still on its way to another host.
 func (m *machine) delaysShutdown(vip *vipState, now time.Time) bool {
 	if vip.state != Active {
-		return vip.converging(now) // BGP routers may not have processed its withdrawal yet.
+		return vip.routersMayStillSend(now) // BGP routers may not have processed its withdrawal yet.
 	}
 	if vip.offer.to != "" { // It is offered to a successor.
 		return true
@@ -262,12 +262,12 @@ func (m *machine) buildMessage(now time.Time) *message {
 		RingEnabled:  m.DrainTime > 0,
 
 		// The "grade" rates this host's health, so that healthier hosts are preferred as owners. Old releases send no grade.
-		Graded:    true,
-		Level:     m.grade.Grade.Level(), // from 0 (healthy) to 3 (down)
-		Facts:     m.grade.Bits(),        // the causes of that level, as a bit set
-		HoldsBack: m.holdsBack(now),      // this host wants no VIPs from equally healthy hosts yet
+		HasGrade:    true,
+		Level:       m.grade.Grade.Level(),        // from 0 (healthy) to 3 (down)
+		GradeCauses: m.grade.Bits(),               // the causes of that level, as a bit set
+		HoldsBack:   m.isReluctantToTakeVIPs(now), // this host wants no VIPs from equally healthy hosts yet
 		// Impeded says that this host cannot fully serve some VIPs. Their entries below have the lowest priority.
-		Impeded:      len(m.Impeded) > 0,
+		Impeded:      len(m.ImpededVIPs) > 0,
 		LoadedConfig: m.loadedConfig, // lets the members compare whose proxy has the newer configuration
 		MACAddresses: m.publishedMACAddresses(),
 	}
@@ -373,10 +373,10 @@ func (m *machine) nextWakeup(now time.Time) time.Time {
 			wakeBy(vip.nextAnnounce(now))
 			wakeBy(vip.rivalProbeAt) // the next check whether another machine also responds for the VIP
 		}
-		if vip.state == Backup && !vip.freeSince.IsZero() {
-			// Candidates try to take an unowned VIP in the order of their rank, one claimStep apart. Wake up at each of these turns.
+		if vip.state == Backup && !vip.unownedSince.IsZero() {
+			// Candidates try to take an unowned VIP in the order of their rank, one takeoverStagger apart. Wake up at each of these turns.
 			for rank := range MaxHosts {
-				wakeIfUpcoming(vip.freeSince.Add(time.Duration(rank) * claimStep))
+				wakeIfUpcoming(vip.unownedSince.Add(time.Duration(rank) * takeoverStagger))
 			}
 			wakeIfUpcoming(vip.nextProbe)
 		}

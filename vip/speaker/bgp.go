@@ -55,14 +55,14 @@ const (
 
 // bgpState is the part of a VIP's state that only BGP needs.
 type bgpState struct {
-	// path combines the paths of all addresses. Excluded is set if it is set for all addresses, and the other flags if they are set for
+	// combinedPath combines the paths of all addresses. Excluded is set if it is set for all addresses, and the other flags if they are set for
 	// any address.
-	path        Path
-	kernelOnly  []netip.Addr // the addresses with Path.KernelOnly
-	withARP     []netip.Addr // the addresses with Path.WithARP
-	scope       announceScope
-	lingerUntil time.Time // the VIP is still announced until this time after a handover
-	withdrawnAt time.Time
+	combinedPath        Path
+	kernelOnlyAddresses []netip.Addr // the addresses with Path.KernelOnly
+	addressesAlsoOnARP  []netip.Addr // the addresses with Path.WithARP
+	scope               announceScope
+	lingerUntil         time.Time // the VIP is still announced until this time after a handover
+	withdrawnAt         time.Time
 
 	joiningSince       time.Time // when this host began preparing to announce the VIP; zero if it is not preparing
 	leavingSince       time.Time // when better hosts began to serve the VIP; zero if there are none
@@ -73,7 +73,7 @@ type bgpState struct {
 // readBGPPaths caches the results of Routers.Path in the VIP's state, because a VIP may have a thousand addresses.
 func (m *machine) readBGPPaths(vip *vipState) {
 	combined := Path{Excluded: len(vip.Addresses) > 0}
-	vip.bgp.kernelOnly = nil
+	vip.bgp.kernelOnlyAddresses = nil
 	for _, a := range vip.Addresses {
 		p := m.Routers.Path(a.IP)
 		if combined.Refusal == "" {
@@ -84,32 +84,32 @@ func (m *machine) readBGPPaths(vip *vipState) {
 		combined.Impeded = combined.Impeded || p.Impeded
 		if p.KernelOnly {
 			combined.KernelOnly = true
-			vip.bgp.kernelOnly = append(vip.bgp.kernelOnly, a.IP)
+			vip.bgp.kernelOnlyAddresses = append(vip.bgp.kernelOnlyAddresses, a.IP)
 		}
 	}
-	vip.bgp.path = combined
+	vip.bgp.combinedPath = combined
 }
 
 // readARPPaths is readBGPPaths for the mode ByARP. It ignores a missing BGP session, because clients on the local link need none.
 func (m *machine) readARPPaths(vip *vipState) {
-	vip.bgp.path = Path{}
-	vip.bgp.withARP = nil
+	vip.bgp.combinedPath = Path{}
+	vip.bgp.addressesAlsoOnARP = nil
 	for _, a := range vip.Addresses {
 		if p := m.Routers.Path(a.IP); p.WithARP {
-			vip.bgp.withARP = append(vip.bgp.withARP, a.IP)
-			vip.bgp.path.Impeded = vip.bgp.path.Impeded || p.Impeded
+			vip.bgp.addressesAlsoOnARP = append(vip.bgp.addressesAlsoOnARP, a.IP)
+			vip.bgp.combinedPath.Impeded = vip.bgp.combinedPath.Impeded || p.Impeded
 		}
 	}
 }
 
-// updateImpeded marks a VIP that this host cannot fully serve, either according to Config.Impeded or according to its BGP path.
+// updateImpeded marks a VIP that this host cannot fully serve, either according to Config.ImpededVIPs or according to its BGP path.
 func (m *machine) updateImpeded(vip *vipState) {
-	vip.impeded = slices.Contains(m.Impeded, vip.Name) || vip.bgp.path.Impeded
+	vip.impeded = slices.Contains(m.ImpededVIPs, vip.Name) || vip.bgp.combinedPath.Impeded
 }
 
 // bgpObstacle returns why this host cannot announce the VIP, or "" if it can.
 func (m *machine) bgpObstacle(vip *vipState) string {
-	p := vip.bgp.path
+	p := vip.bgp.combinedPath
 	switch {
 	case p.Excluded:
 		return "its advertisements name other hosts"
@@ -145,7 +145,7 @@ func (m *machine) anotherHostCanServe(vip *vipState) bool {
 // addresses stay announced until a ready host announces them.
 func (m *machine) wantedScope(vip *vipState, now time.Time) announceScope {
 	switch {
-	case vip.isActiveOnLink() && len(vip.bgp.withARP) > 0:
+	case vip.isActiveOnLink() && len(vip.bgp.addressesAlsoOnARP) > 0:
 		// This host owns the VIP by ARP, and is configured to announce it by BGP as well.
 		return announceAll
 	case !vip.Mode.BGP():
@@ -155,10 +155,10 @@ func (m *machine) wantedScope(vip *vipState, now time.Time) announceScope {
 		return announceNone
 	case m.healthFor(vip).Ready:
 		return announceAll
-	case m.proxyHealth.Why == ProxyUnresponsive && !m.isAnnouncedAbove(vip, tierNotReady):
+	case m.proxyHealth.Cause == ProxyUnresponsive && !m.isAnnouncedAbove(vip, tierNotReady):
 		// No host with a ready proxy announces the VIP.
 		return announceAll
-	case m.proxyHealth.Why != MustNotServe && vip.bgp.path.KernelOnly:
+	case m.proxyHealth.Cause != MustNotServe && vip.bgp.combinedPath.KernelOnly:
 		// The proxy cannot serve, but the host itself still may, so keep the addresses that the kernel forwards.
 		return announceKernelOnly
 	}
@@ -179,13 +179,13 @@ func (m *machine) advertise(now time.Time) {
 				vip.bgp.withdrawnAt = now
 			}
 			vip.bgp.scope = scope
-			m.readvertise = true
+			m.advertisedIsStale = true
 		}
 	}
-	if !m.readvertise && m.advertised != nil {
+	if !m.advertisedIsStale && m.advertised != nil {
 		return
 	}
-	m.readvertise = false
+	m.advertisedIsStale = false
 	if list := m.announcedAddresses(); m.advertised == nil || !slices.Equal(list, m.advertised) {
 		m.advertised = list
 		m.Routers.Announce(list)
@@ -200,20 +200,20 @@ func (m *machine) announcedAddresses() []netip.Addr {
 		}
 		switch {
 		case !vip.Mode.BGP():
-			list = append(list, vip.bgp.withARP...)
+			list = append(list, vip.bgp.addressesAlsoOnARP...)
 		case vip.bgp.scope == announceAll:
 			for _, a := range vip.Addresses {
 				list = append(list, a.IP)
 			}
 		default:
-			list = append(list, vip.bgp.kernelOnly...)
+			list = append(list, vip.bgp.kernelOnlyAddresses...)
 		}
 	}
 	return list
 }
 
-// converging reports that routers may still send packets of a VIP that this host has given up.
-func (s *vipState) converging(now time.Time) bool {
+// routersMayStillSend reports that routers may still send packets of a VIP that this host has given up.
+func (s *vipState) routersMayStillSend(now time.Time) bool {
 	if s.state == Active {
 		return false
 	}

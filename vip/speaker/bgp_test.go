@@ -294,8 +294,8 @@ func TestRandomFaultsWithBGP(t *testing.T) {
 		for _, h := range sim.hosts {
 			h.routers.setSessionDown(false)
 		}
-		// Wait for longer than skipPause, the time for which a host that has ignored a handover is not offered another one.
-		sim.wantStableAfter(skipPause+2*time.Second, 2*time.Second)
+		// Wait for longer than ignoredOfferBackoff, the time for which a host that has ignored a handover is not offered another one.
+		sim.wantStableAfter(ignoredOfferBackoff+2*time.Second, 2*time.Second)
 		if !sim.announcedBy(sim.hosts...)() || len(sim.announcers(sim.vips[1].Addresses[0].IP)) != 1 {
 			sim.fail("seed %d: the wrong hosts announce", seed)
 		}

@@ -28,7 +28,7 @@ func (m *machine) obstacle(vip *vipState, now time.Time) string {
 		return "none of its addresses is known to be free"
 	case vip.releasedByAdmin:
 		return "released by the administrator: 'headgate undrain' or 'headgate vip move' makes it a candidate again"
-	case now.Before(vip.blockedUntil):
+	case now.Before(vip.kernelBackoffUntil):
 		return "the kernel refused its addresses"
 	case vip.Mode.BGP():
 		return m.bgpObstacle(vip)
@@ -54,7 +54,7 @@ func (m *machine) candidates(vip *vipState, now time.Time) []election.Candidate 
 		since, able := peer.canOwnSince[vip.id]
 		list = append(list, election.Candidate{
 			Host: peer.host, Priority: peerEntry.Priority, Draining: peer.lastMessage.Draining,
-			Ready:   able && !now.Before(vip.skippedUntil[peer.host]),
+			Ready:   able && !now.Before(vip.noOfferUntil[peer.host]),
 			Settled: able && now.Sub(since) >= vip.PreemptDelay,
 		})
 	}

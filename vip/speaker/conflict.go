@@ -44,7 +44,7 @@ func (m *machine) handleProbeResult(now time.Time, result probeResult) {
 			m.handleTakeoverProbe(vip, now, result)
 		case vip.earlyProbe.token == result.token: // see probeEarly
 			vip.earlyProbe.token = 0
-			vip.earlyProbe.free = result.err == nil && m.otherResponder(result) == nil
+			vip.earlyProbe.foundFree = result.err == nil && m.otherResponder(result) == nil
 		case vip.rivalProbe.token == result.token: // see handleConflict
 			vip.rivalProbe = runningProbe{}
 			m.handleRivalProbe(vip, now, result)
@@ -55,8 +55,8 @@ func (m *machine) handleProbeResult(now time.Time, result probeResult) {
 // probeEarly probes a VIP once when its owner's heartbeats become overdue, if this host is next in rank. If they then time out, the
 // failover need not wait for a probe.
 func (m *machine) probeEarly(vip *vipState, owner *member, now time.Time) {
-	isNewGap := owner.quietSince.After(vip.earlyProbe.began)
-	isRecentGap := now.Sub(owner.quietSince) < earlyProbeValidity
+	isNewGap := owner.overdueSince.After(vip.earlyProbe.began)
+	isRecentGap := now.Sub(owner.overdueSince) < earlyProbeValidity
 	if !isNewGap || !isRecentGap {
 		return
 	}
@@ -79,7 +79,7 @@ func (m *machine) useEarlyProbe(vip *vipState, now time.Time) bool {
 	if owner == nil || owner.host != early.owner {
 		return false
 	}
-	if early.began.Before(owner.quietSince) || now.Sub(early.began) >= earlyProbeValidity {
+	if early.began.Before(owner.overdueSince) || now.Sub(early.began) >= earlyProbeValidity {
 		return false
 	}
 	vip.earlyProbe.owner = "" // an early probe is used only once
@@ -87,7 +87,7 @@ func (m *machine) useEarlyProbe(vip *vipState, now time.Time) bool {
 		vip.takeoverProbe = runningProbe{token: early.token}
 		vip.earlyProbe.token = 0
 	}
-	return early.free && m.mayStillTake(vip, now)
+	return early.foundFree && m.mayStillTake(vip, now)
 }
 
 // handleTakeoverProbe takes an unowned VIP if no other machine has responded to the probe.
@@ -144,12 +144,12 @@ func (m *machine) mayStillTake(vip *vipState, now time.Time) bool {
 // postponeTakeover leaves a VIP to the machine that responds for it, and schedules another probe with backoff.
 func (m *machine) postponeTakeover(vip *vipState, now time.Time, occupant net.HardwareAddr) {
 	peer := m.memberWithMAC(occupant)
-	maxBackoff := maxProbePause
+	maxBackoff := maxProbeBackoff
 	if peer == nil { // The machine is not a member.
-		maxBackoff = maxForeignPause
+		maxBackoff = maxForeignProbeBackoff
 	}
-	// The pause starts at probePause, and grows by half each time.
-	vip.probeBackoff = min(max(probePause, vip.probeBackoff*3/2), maxBackoff)
+	// The pause starts at minProbeBackoff, and grows by half each time.
+	vip.probeBackoff = min(max(minProbeBackoff, vip.probeBackoff*3/2), maxBackoff)
 	vip.nextProbe = now.Add(vip.probeBackoff)
 	if bytes.Equal(vip.occupantMAC, occupant) { // this machine has already been logged
 		return
@@ -261,7 +261,7 @@ func (m *machine) handleRivalProbe(vip *vipState, now time.Time, result probeRes
 	}
 	m.giveUp(vip, now, c)
 	vip.occupantMAC = hardware
-	vip.nextProbe = now.Add(probePause)
+	vip.nextProbe = now.Add(minProbeBackoff)
 }
 
 // winsConflict reports whether this host keeps a VIP for which another machine responds. Against a member that is configured for the

@@ -77,7 +77,7 @@ func (m *machine) decideActive(vip *vipState, now time.Time) {
 //
 // Normally the owner with the lower term gives up at once; with equal terms, the rank decides. But heartbeats may get through in only
 // one direction. This host then sees a rival with a lower term, which never learns that it should give up. To end the conflict, this
-// host gives up instead: after conflictTimeout if the rival has the better rank, and in any case after unheardTimeout.
+// host gives up instead: after conflictTimeout if the rival has the better rank, and in any case after maxConflictDuration.
 func (m *machine) reasonToYield(vip *vipState, rival *member, rivalEntry *entry, now time.Time) Reason {
 	rivalRanksFirst := ranksBefore(vip, rival, rivalEntry, m.Host, vip.priority())
 	rivalAcceptedOffer := rivalEntry.Term > vip.term && vip.offer.to == rival.host
@@ -104,7 +104,7 @@ func (m *machine) reasonToYield(vip *vipState, rival *member, rivalEntry *entry,
 	switch conflictAge := now.Sub(vip.conflictSince); {
 	case rivalRanksFirst && conflictAge > conflictTimeout:
 		return LowerRank
-	case conflictAge > unheardTimeout:
+	case conflictAge > maxConflictDuration:
 		return DeafRival
 	}
 	vip.markContested(now, contestedAnnounceInterval)
@@ -138,7 +138,7 @@ func (m *machine) evacuate(vip *vipState, now time.Time) {
 		vip.evacuation.successorSince = now
 	}
 	// If all proxies were unresponsive, they probably had a common cause. Now that one has recovered, give this host's proxy a moment too.
-	mayRecoverToo := vip.evacuation.hadNoSuccessor && m.proxyHealth.Why == ProxyUnresponsive
+	mayRecoverToo := vip.evacuation.hadNoSuccessor && m.proxyHealth.Cause == ProxyUnresponsive
 	if mayRecoverToo && now.Sub(vip.evacuation.successorSince) < commonStallGrace {
 		return
 	}
@@ -155,12 +155,12 @@ func (m *machine) evacuate(vip *vipState, now time.Time) {
 func (m *machine) keepUnserved(vip *vipState, now time.Time) {
 	vip.offer = offer{}
 	vip.evacuation = evacuation{hadNoSuccessor: true}
-	deadForLong := m.proxyHealth.Why == ProxyDead && now.Sub(vip.unreadySince) >= evacuationTimeout
+	deadForLong := m.proxyHealth.Cause == ProxyDead && now.Sub(vip.unreadySince) >= evacuationTimeout
 	leaveToSilentMember := deadForLong && m.hasSilentMember()
 	switch {
 	case vip.releasedByAdmin:
 		m.giveUp(vip, now, stateChange{to: Backup, reason: Released, detail: "no other host can serve it"})
-	case m.proxyHealth.Why == MustNotServe || leaveToSilentMember:
+	case m.proxyHealth.Cause == MustNotServe || leaveToSilentMember:
 		m.giveUp(vip, now, stateChange{to: Backup, reason: ProxyNotReady, detail: m.proxyHealth.Reason})
 	}
 }
@@ -178,7 +178,7 @@ func (m *machine) hasSilentMember() bool {
 // isHeartbeatOverdue reports whether a host has just missed heartbeats, and may soon be declared silent.
 func (m *machine) isHeartbeatOverdue(host election.Host, now time.Time) bool {
 	peer := m.members[host]
-	return peer != nil && !peer.quietSince.IsZero() && now.Sub(peer.quietSince) < earlyProbeValidity
+	return peer != nil && !peer.overdueSince.IsZero() && now.Sub(peer.overdueSince) < earlyProbeValidity
 }
 
 // chooseNextOwner returns the host that should own the VIP, according to the election or the administrator. That may be this host.
@@ -218,10 +218,10 @@ func (m *machine) updateOffer(vip *vipState, now time.Time) {
 		m.Log.Debug("offering a VIP", "vip", vip.Name, "to", successor)
 	case now.Sub(vip.offer.at) >= m.Timing.OfferTimeout:
 		m.Log.Warn("the successor does not take the VIP over: it stays, and the next one is asked", "vip", vip.Name, "successor", successor)
-		if vip.skippedUntil == nil {
-			vip.skippedUntil = map[election.Host]time.Time{}
+		if vip.noOfferUntil == nil {
+			vip.noOfferUntil = map[election.Host]time.Time{}
 		}
-		vip.skippedUntil[successor] = now.Add(skipPause)
+		vip.noOfferUntil[successor] = now.Add(ignoredOfferBackoff)
 		vip.moveTarget = ""
 		vip.offer = offer{}
 		m.updateOffer(vip, now) // choose again without the skipped host
@@ -260,7 +260,7 @@ func (m *machine) decideBackup(vip *vipState, now time.Time) {
 func (m *machine) decideWithLiveOwner(vip *vipState, owner *member, ownerEntry *entry, now time.Time) {
 	isFit := m.isFitToTake(vip, now)
 	// Cancel any attempt to take the VIP as a free one.
-	vip.freeSince = time.Time{}
+	vip.unownedSince = time.Time{}
 	vip.takeoverProbe = runningProbe{}
 	vip.nextProbe = time.Time{}
 	vip.occupantMAC = nil
@@ -286,8 +286,8 @@ func (m *machine) decideWithLiveOwner(vip *vipState, owner *member, ownerEntry *
 
 func (m *machine) decideWithoutOwner(vip *vipState, now time.Time) {
 	isFit := m.isFitToTake(vip, now)
-	if vip.freeSince.IsZero() {
-		vip.freeSince = now
+	if vip.unownedSince.IsZero() {
+		vip.unownedSince = now
 	}
 	// After this process was stalled, it takes nothing for a moment, because the owner's heartbeats may still be queued.
 	if !isFit || now.Before(m.stallGraceUntil) {
@@ -295,7 +295,7 @@ func (m *machine) decideWithoutOwner(vip *vipState, now time.Time) {
 		return
 	}
 	wait, isCandidate := m.claimDelay(vip, now)
-	if !isCandidate || now.Before(vip.freeSince.Add(wait)) {
+	if !isCandidate || now.Before(vip.unownedSince.Add(wait)) {
 		return
 	}
 	free := m.assessVacancy(vip, now)
@@ -332,11 +332,11 @@ func (m *machine) isOfferOverdue(vip *vipState, owner *member, now time.Time) bo
 }
 
 // claimDelay returns how long this host waits before it takes a free VIP, and whether it is a candidate. The best candidate does not
-// wait, and each further one waits claimStep longer.
+// wait, and each further one waits takeoverStagger longer.
 func (m *machine) claimDelay(vip *vipState, now time.Time) (time.Duration, bool) {
 	ranked := election.Rank(vip.Name, m.candidates(vip, now))
 	rank := slices.IndexFunc(ranked, func(c election.Candidate) bool { return c.Host == m.Host })
-	return time.Duration(rank) * claimStep, rank >= 0
+	return time.Duration(rank) * takeoverStagger, rank >= 0
 }
 
 // vacancy describes why a VIP has no owner, and how to take it safely.

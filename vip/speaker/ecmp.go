@@ -61,7 +61,7 @@ func (m *machine) isAnnouncedAbove(vip *vipState, tier serviceTier) bool {
 func (m *machine) decideECMP(vip *vipState, now time.Time) {
 	if vip.state == Active {
 		// Track for how long other hosts have been healthier than this one. yieldsToHealthier is true once that has lasted long enough.
-		m.updateHandoverTimers(vip, m.buildECMPView(vip).best, now)
+		m.updateHandoverTimers(vip, m.buildECMPView(vip).bestVerdict, now)
 	}
 	withdrawal, shouldAnnounce := m.checkWithdrawal(vip, now)
 	wantsToWithdraw := vip.state == Active && !shouldAnnounce
@@ -75,7 +75,7 @@ func (m *machine) decideECMP(vip *vipState, now time.Time) {
 	}
 	waitsToLeave := leavesToBetterHosts && now.Sub(vip.bgp.leavingSince) < leaveDelay
 	// Even without a ready proxy, the kernel may serve some addresses by itself.
-	hasSomethingToServe := m.healthFor(vip).Ready || vip.bgp.path.KernelOnly
+	hasSomethingToServe := m.healthFor(vip).Ready || vip.bgp.combinedPath.KernelOnly
 	switch {
 	case wantsToWithdraw && !waitsToLeave:
 		// Withdraw. Remember if poor health is the cause, because the conditions for joining again are then stricter.
@@ -115,10 +115,10 @@ func (m *machine) checkWithdrawal(vip *vipState, now time.Time) (withdrawal stat
 // servesWithoutReadyProxy reports whether announcing is useful although the proxy is not ready. Either the kernel serves some
 // addresses by itself, or the proxy is merely unresponsive and no ready host announces the VIP.
 func (m *machine) servesWithoutReadyProxy(vip *vipState) bool {
-	if m.proxyHealth.Why != MustNotServe && vip.bgp.path.KernelOnly {
+	if m.proxyHealth.Cause != MustNotServe && vip.bgp.combinedPath.KernelOnly {
 		return true
 	}
-	return m.proxyHealth.Why == ProxyUnresponsive && !m.isAnnouncedAbove(vip, tierNotReady)
+	return m.proxyHealth.Cause == ProxyUnresponsive && !m.isAnnouncedAbove(vip, tierNotReady)
 }
 
 // join announces the VIP after joinDelay, or at once if no other host serves it. It does not block: the first call starts the delay, and

@@ -50,7 +50,7 @@ func (s *Speaker) SetFitness(ctx context.Context, f Fitness) error {
 	})
 }
 
-// SetImpeded replaces Config.Impeded, the names of the VIPs that this host cannot fully serve.
+// SetImpeded replaces Config.ImpededVIPs, the names of the VIPs that this host cannot fully serve.
 func (s *Speaker) SetImpeded(ctx context.Context, vips []string) error {
 	return s.runInLoop(ctx, func(time.Time) error {
 		s.machine.setImpeded(vips)
@@ -59,7 +59,7 @@ func (s *Speaker) SetImpeded(ctx context.Context, vips []string) error {
 }
 
 func (m *machine) setImpeded(vips []string) {
-	m.Impeded = vips
+	m.ImpededVIPs = vips
 	for _, vip := range m.vipStates {
 		m.updateImpeded(vip)
 	}
@@ -69,8 +69,8 @@ func (m *machine) setImpeded(vips []string) {
 type recovery struct {
 	faultSince     time.Time     // zero while the host has no fault
 	causedHandover bool          // the present fault has lasted long enough to move VIPs
-	wait           time.Duration // the latest recovery delay
-	until          time.Time     // the end of that delay
+	lastDelay      time.Duration // the latest recovery delay
+	delayEnd       time.Time     // the end of that delay
 }
 
 // setGrade stores this host's grade, logs a change, and updates the recovery backoff.
@@ -104,20 +104,20 @@ func (m *machine) logGradeChange(assessment grade.Assessment) {
 // endFault records that the host is healthy again. If the fault lasted long enough to move VIPs, a recovery delay begins.
 func (r *recovery) endFault(now time.Time) {
 	if r.causedHandover {
-		healthyFor := r.faultSince.Sub(r.until) // from the end of the previous recovery delay to the start of this fault
+		healthyFor := r.faultSince.Sub(r.delayEnd) // from the end of the previous recovery delay to the start of this fault
 		if healthyFor > forgetFaultsAfter {
-			r.wait = 0
+			r.lastDelay = 0
 		}
-		r.wait = retry.Backoff{Initial: initialRecoveryDelay, Max: maxRecoveryDelay}.Next(r.wait)
-		r.until = now.Add(r.wait)
+		r.lastDelay = retry.Backoff{Initial: initialRecoveryDelay, Max: maxRecoveryDelay}.Next(r.lastDelay)
+		r.delayEnd = now.Add(r.lastDelay)
 	}
 	r.faultSince = time.Time{}
 	r.causedHandover = false
 }
 
-// holdsBack reports that this host takes no VIP from an equally healthy host for now.
-func (m *machine) holdsBack(now time.Time) bool {
-	return m.preparing || now.Before(m.recovery.until)
+// isReluctantToTakeVIPs reports that this host takes no VIP from an equally healthy host for now.
+func (m *machine) isReluctantToTakeVIPs(now time.Time) bool {
+	return m.preparing || now.Before(m.recovery.delayEnd)
 }
 
 // isBooting reports whether this host has not yet loaded a complete configuration since it started.
@@ -191,7 +191,7 @@ func (m *machine) level(vip *vipState) int {
 
 // levelOf returns a member's health level for the VIP that the entry e describes.
 func (m *machine) levelOf(peer *member, e *entry) int {
-	sendsGrade := peer.lastMessage.Graded // false for an older release
+	sendsGrade := peer.lastMessage.HasGrade // false for an older release
 	// An older release signals that it is down by publishing the lowest priority. A current release does the same for a single impeded
 	// VIP, because its grade applies to the whole host.
 	signalsByPriority := !sendsGrade || peer.lastMessage.Impeded
@@ -219,7 +219,7 @@ func (m *machine) lowersPriority(vip *vipState, now time.Time) bool {
 		return false
 	}
 	isDown := m.grade.Grade == grade.Down && !m.IgnoreGrade // IgnoreGrade configures a host to keep its VIPs despite its grade.
-	unhealthyOrRecovering := m.grade.Grade != grade.Current || m.holdsBack(now)
+	unhealthyOrRecovering := m.grade.Grade != grade.Current || m.isReluctantToTakeVIPs(now)
 	unwillingBackup := vip.state != Active && unhealthyOrRecovering // This host does not own the VIP, and does not want it.
 	for _, peer := range m.members {
 		e := peer.lastMessage.find(vip.id)
@@ -230,7 +230,7 @@ func (m *machine) lowersPriority(vip *vipState, now time.Time) bool {
 		if !peer.lastMessage.LoadedConfig.Known() && m.mismatchesGroup() {
 			return true // an older release would hand the VIP to this host again and again
 		}
-		if peer.lastMessage.Graded { // The member's release understands grades, and needs no other signal.
+		if peer.lastMessage.HasGrade { // The member's release understands grades, and needs no other signal.
 			continue
 		}
 		// If this host is merely unwilling, it stays available to a member that is itself down.
@@ -252,7 +252,7 @@ func declinesOffer(vip *vipState, owner *member, offer *entry) bool {
 	if !ownerCanServe || ownerIsLeaving || offer.Manual {
 		return false
 	}
-	return vip.priorityLowered && !owner.lastMessage.Graded
+	return vip.priorityLowered && !owner.lastMessage.HasGrade
 }
 
 // pin keeps a VIP that the administrator has moved here, until the health of this host gets worse than it is now.

@@ -39,7 +39,7 @@ func (s *simulation) withoutGrade(state []byte) []byte {
 	if err != nil {
 		return state
 	}
-	m.Graded = false
+	m.HasGrade = false
 	return m.encode()
 }
 

@@ -25,11 +25,11 @@ type addressGroup struct {
 	backoff  time.Duration // the current backoff between probes
 }
 
-// SetGroups replaces Config.Groups, the VIPs whose addresses change at run time. When it returns, the removed addresses are out of the
+// SetGroups replaces Config.AddressGroups, the VIPs whose addresses change at run time. When it returns, the removed addresses are out of the
 // kernel.
 func (s *Speaker) SetGroups(ctx context.Context, groups []VIP) error {
 	c := s.config
-	c.Groups = groups
+	c.AddressGroups = groups
 	if err := c.validate(); err != nil {
 		return err
 	}
@@ -73,7 +73,7 @@ func (m *machine) updateConfiguredVIPs(now time.Time, vips []VIP) {
 			vip.Addresses = spec.Addresses
 			vip.addressStrings = newVIPState(spec).addressStrings
 			// Make the state machine recompute the addresses for the kernel, and read the interfaces again.
-			m.desiredCache = nil
+			m.desiredAddressesCache = nil
 			m.linksStale = true
 		}
 	}
@@ -90,7 +90,7 @@ func (m *machine) removeUnlistedGroups(now time.Time, groups []VIP) {
 		}
 		// In case the group was announced by BGP, report that no host serves it, and update the announced routes.
 		m.setServers(vip, nil)
-		m.readvertise = true
+		m.advertisedIsStale = true
 		return true
 	})
 }
@@ -122,7 +122,7 @@ func (m *machine) findOrAddVIP(spec VIP, now time.Time) *vipState {
 	vip.since = now
 	// The machine may already know two things about this name. The VIP is "impeded" if this host cannot fully serve it. And a previous
 	// process may have left connections to the VIP, which may finish until the drain deadline.
-	vip.impeded = slices.Contains(m.Impeded, spec.Name)
+	vip.impeded = slices.Contains(m.ImpededVIPs, spec.Name)
 	vip.drainUntil = m.DrainDeadlines[spec.Name]
 	// The term rises with each change of owner. To take the VIP, this host must exceed the highest term that the other hosts report.
 	for _, peer := range m.members {
@@ -156,7 +156,7 @@ func (m *machine) updateGroupAddresses(vip *vipState) {
 	vip.interfaces = fresh.interfaces
 	vip.addressStrings = append([]string{}, fresh.addressStrings...)
 	vip.onlyIPv4Slash32 = fresh.onlyIPv4Slash32
-	m.desiredCache = nil
+	m.desiredAddressesCache = nil
 	m.linksStale = true
 }
 
@@ -184,7 +184,7 @@ func (m *machine) probeNewAddresses(vip *vipState, now time.Time) {
 func (m *machine) handlePendingProbe(vip *vipState, now time.Time, result probeResult) {
 	g := vip.group
 	admittedBefore := len(vip.Addresses)
-	g.backoff = min(max(probePause, g.backoff*3/2), maxForeignPause) // back off by a factor of 1.5
+	g.backoff = min(max(minProbeBackoff, g.backoff*3/2), maxForeignProbeBackoff) // back off by a factor of 1.5
 	g.probe = runningProbe{}
 	g.probeAt = now.Add(g.backoff)
 	// Admit all addresses, and then mark the failed and the occupied ones as pending again.

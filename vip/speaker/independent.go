@@ -9,7 +9,7 @@ package speaker
 // healthFor returns the proxy's health, or "ready" for an independent VIP. The exception is a host that is forbidden to serve at all,
 // for example because another host has the same name.
 func (m *machine) healthFor(vip *vipState) Health {
-	if vip.Independent && m.proxyHealth.Why != MustNotServe {
+	if vip.Independent && m.proxyHealth.Cause != MustNotServe {
 		return Health{Ready: true}
 	}
 	return m.proxyHealth

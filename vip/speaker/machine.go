@@ -44,7 +44,7 @@ type machine struct {
 	// The fields below track the VIPs' addresses in the kernel. Kernel.Apply installs them with a limited lifetime and must refresh them
 	// regularly, so that they disappear by themselves if this process dies or stalls (does not get to run).
 	nothingApplied          bool      // the kernel may still have the addresses of the previous process
-	desiredCache            []Address // the result of desiredAddresses; nil if it is outdated
+	desiredAddressesCache   []Address // the result of desiredAddresses; nil if it is outdated
 	addressesMayHaveChanged bool      // another program may have changed the addresses
 	linksStale              bool      // the links must be read again
 
@@ -63,8 +63,8 @@ type machine struct {
 	stallGraceUntil time.Time // after a stall, no unowned VIP is taken before this time, because events may still be queued
 	stalls          uint64    // how often this process was stalled
 
-	advertised  []netip.Addr // the addresses last announced by BGP; nil before the first announcement
-	readvertise bool         // advertised may be outdated
+	advertised        []netip.Addr // the addresses last announced by BGP; nil before the first announcement
+	advertisedIsStale bool         // advertised may be outdated
 }
 
 func newMachine(c Config, bootID uint64) *machine {
@@ -75,8 +75,8 @@ func newMachine(c Config, bootID uint64) *machine {
 	m.grade.Grade = cmp.Or(c.Grade.Grade, grade.Current) // Without a configured grade, the host starts as fully healthy.
 	for _, v := range c.VIPs {
 		vip := newVIPState(v)
-		vip.drainUntil = c.DrainDeadlines[v.Name]        // the previous process may have left connections to drain
-		vip.impeded = slices.Contains(c.Impeded, v.Name) // this host cannot fully serve the VIP
+		vip.drainUntil = c.DrainDeadlines[v.Name]            // the previous process may have left connections to drain
+		vip.impeded = slices.Contains(c.ImpededVIPs, v.Name) // this host cannot fully serve the VIP
 		m.vipStates = append(m.vipStates, vip)
 	}
 	slices.SortFunc(m.vipStates, func(a, b *vipState) int { return cmp.Compare(a.Name, b.Name) })
@@ -145,7 +145,7 @@ func (m *machine) step(now time.Time) time.Time {
 
 // readLinks refreshes the cached state of the interfaces and of the BGP sessions. An interface that cannot be read counts as down.
 func (m *machine) readLinks() {
-	m.readvertise = true
+	m.advertisedIsStale = true
 	for _, vip := range m.vipStates {
 		if vip.Mode.BGP() {
 			m.readBGPPaths(vip)

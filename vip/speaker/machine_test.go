@@ -786,8 +786,8 @@ func TestAddressOfAnUnknownMachineIsNotTaken(t *testing.T) {
 	}
 	for _, h := range sim.hosts {
 		s := h.machine.snapshot(h.clock()).VIPs[0]
-		if s.Occupant != "aa:00:00:00:00:01" || s.Intent != "refuses to take it: aa:00:00:00:00:01 answers for it" {
-			t.Errorf("%s: occupant %q, %q", h.name, s.Occupant, s.Intent)
+		if s.OccupantMAC != "aa:00:00:00:00:01" || s.Intent != "refuses to take it: aa:00:00:00:00:01 answers for it" {
+			t.Errorf("%s: occupant %q, %q", h.name, s.OccupantMAC, s.Intent)
 		}
 	}
 	sim.foreign[sim.vips[0].Addresses[0].IP] = false

@@ -22,7 +22,7 @@ type member struct {
 	aliveChangedAt time.Time
 	downReason     string           // why the member is not alive
 	crashed        bool             // the member's process is known to have ended, and is not merely unreachable
-	quietSince     time.Time        // when its heartbeats last became overdue
+	overdueSince   time.Time        // when its heartbeats last became overdue
 	lastMessage    *message         // nil if none has arrived, or if it could not be decoded
 	decodeError    string           // why its last message could not be decoded, or ""
 	grade          grade.Assessment // the member's health, decoded from lastMessage

@@ -31,7 +31,7 @@ func (m *machine) handleMemberEvent(now time.Time, event MemberEvent) {
 		m.reannounceAfterLoss(now, peer)
 		peer.markDead(now, event.Reason)
 	case MemberQuiet: // its heartbeats are overdue, but have not timed out yet
-		peer.quietSince = now
+		peer.overdueSince = now
 	case MemberGone: // it was removed from the group
 		peer.markDead(now, event.Reason)
 		// Remember a member that may still have a VIP in its kernel, because the takeover depends on its last state.

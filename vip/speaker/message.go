@@ -84,12 +84,12 @@ type message struct {
 	Entries      []entry
 	Requests     []moveRequest
 
-	// Graded is false for release 0.3 and older, which send none of the following fields.
-	Graded    bool
-	Level     int    // the host's health grade, from 0 (healthy) to 3 (down)
-	Facts     uint32 // one bit per cause of that grade; see grade.Assessment.Bits
-	HoldsBack bool   // the host does not yet want VIPs from an equally healthy host
-	Impeded   bool   // the host cannot fully serve some VIPs, and has marked their entries with the lowest priority
+	// HasGrade is false for release 0.3 and older, which send none of the following fields.
+	HasGrade    bool
+	Level       int    // the host's health grade, from 0 (healthy) to 3 (down)
+	GradeCauses uint32 // one bit per cause of that grade; see grade.Assessment.Bits
+	HoldsBack   bool   // the host does not yet want VIPs from an equally healthy host
+	Impeded     bool   // the host cannot fully serve some VIPs, and has marked their entries with the lowest priority
 
 	// LoadedConfig summarizes the configuration that the host's proxy has loaded. Release 0.4 and older do not send it.
 	LoadedConfig served.Summary
@@ -128,7 +128,7 @@ func (r moveRequest) value64() uint64 { return uint64(r.Nonce)<<32 | uint64(r.To
 
 // records returns the move requests, followed by the extension records.
 func (m *message) records() []moveRequest {
-	if !m.Graded {
+	if !m.HasGrade {
 		return m.Requests
 	}
 	levelAndFlags := uint32(m.Level) // a level is 0 to 3
@@ -138,7 +138,7 @@ func (m *message) records() []moveRequest {
 	if m.Impeded {
 		levelAndFlags |= gradeImpeded
 	}
-	gradeRecord := extensionRecord(levelAndFlags, m.Facts)
+	gradeRecord := extensionRecord(levelAndFlags, m.GradeCauses)
 	return slices.Concat(m.Requests, summaryRecords(m.LoadedConfig), []moveRequest{gradeRecord})
 }
 
@@ -151,8 +151,8 @@ func summaryRecords(s served.Summary) []moveRequest {
 		extensionRecord(s.Scope, s.Digest),
 		extensionRecord64(uint64(s.AsOf)),
 		extensionRecord(s.Cluster, s.Routes),
-		extensionRecord(s.Unread, uint32(s.Flags)),
-		extensionRecord64(s.Shift),
+		extensionRecord(s.FailingSources, uint32(s.Flags)),
+		extensionRecord64(s.SharesRevision),
 		extensionRecord(s.Shares, 0),
 	}
 }
@@ -168,9 +168,9 @@ func summaryOf(records []moveRequest) served.Summary {
 	s.Scope, s.Digest = records[0].slots()
 	s.AsOf = time.Duration(records[1].value64())
 	s.Cluster, s.Routes = records[2].slots()
-	s.Unread, flags = records[3].slots()
+	s.FailingSources, flags = records[3].slots()
 	s.Flags = served.Flags(flags)
-	s.Shift = records[4].value64()
+	s.SharesRevision = records[4].value64()
 	s.Shares, _ = records[5].slots()
 	return s
 }
@@ -183,19 +183,19 @@ func (m *message) addRecord(r moveRequest) {
 		return
 	}
 	levelAndFlags, causes := r.slots()
-	m.Graded = true
+	m.HasGrade = true
 	m.Level = int(levelAndFlags & gradeLevelMask)
-	m.Facts = causes
+	m.GradeCauses = causes
 	m.HoldsBack = levelAndFlags&gradeHoldsBack != 0
 	m.Impeded = levelAndFlags&gradeImpeded != 0
 }
 
 // assessment returns the health grade that the host has sent. It does not take Ready into account, and is empty for an older release.
 func (m *message) assessment() grade.Assessment {
-	if m == nil || !m.Graded {
+	if m == nil || !m.HasGrade {
 		return grade.Assessment{}
 	}
-	return grade.FromBits(m.Level, m.Facts)
+	return grade.FromBits(m.Level, m.GradeCauses)
 }
 
 // These are the bits in the flags byte of a message.
@@ -211,7 +211,7 @@ const (
 // These are the bits in the flags byte of an entry.
 const (
 	entryClaimMask      = 0b11
-	entryAble           = 1 << 2
+	entryCanServe       = 1 << 2
 	entryManual         = 1 << 3
 	entrySuccessorShift = 4 // the upper four bits are a 1-based index into the successors; 0 means no offer
 )
@@ -302,7 +302,7 @@ func (e entry) appendTo(b []byte, successors []uint32) []byte {
 	successorNumber := 1 + slices.Index(successors, e.OfferedTo) // 0 without an offer, because Index then returns -1
 	bits := byte(e.Claim) | byte(successorNumber)<<entrySuccessorShift
 	if e.CanServe {
-		bits |= entryAble
+		bits |= entryCanServe
 	}
 	if e.Manual {
 		bits |= entryManual
@@ -398,7 +398,7 @@ func (r *reader) entry(successors []uint32) entry {
 	e := entry{ID: r.u32()}
 	bits := r.byte()
 	e.Claim = claimState(bits & entryClaimMask)
-	e.CanServe = bits&entryAble != 0
+	e.CanServe = bits&entryCanServe != 0
 	e.Manual = bits&entryManual != 0
 	if number := int(bits >> entrySuccessorShift); number > len(successors) {
 		r.fault = true

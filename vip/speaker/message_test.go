@@ -38,10 +38,10 @@ func drawMessage(t *rapid.T) *message {
 		vip := rapid.Uint32Min(1).Draw(t, "vip")
 		m.Requests = append(m.Requests, moveRequest{Nonce: rapid.Uint32().Draw(t, "nonce"), VIP: vip, To: rapid.Uint32().Draw(t, "to")})
 	}
-	m.Graded = rapid.Bool().Draw(t, "graded") // Older releases send no health grade.
-	if m.Graded {
+	m.HasGrade = rapid.Bool().Draw(t, "graded") // Older releases send no health grade.
+	if m.HasGrade {
 		m.Level = rapid.IntRange(0, gradeLevelMask).Draw(t, "level")
-		m.Facts = rapid.Uint32().Draw(t, "facts")
+		m.GradeCauses = rapid.Uint32().Draw(t, "facts")
 		m.HoldsBack = rapid.Bool().Draw(t, "holdsBack")
 		m.Impeded = rapid.Bool().Draw(t, "impeded")
 	}
@@ -73,7 +73,7 @@ func TestMessageRoundTrip(t *testing.T) {
 
 // The largest possible message has full lists, and the maximum value in every variable-length number.
 func TestLargestMessageFits(t *testing.T) {
-	m := &message{BootID: math.MaxUint64, Sequence: math.MaxInt64, Graded: true}
+	m := &message{BootID: math.MaxUint64, Sequence: math.MaxInt64, HasGrade: true}
 	m.LoadedConfig.Scope = 1 // LoadedConfig summarizes the host's routes, and is encoded only if it is not zero.
 	for range maxMACAddresses {
 		m.MACAddresses = append(m.MACAddresses, net.HardwareAddr{1, 2, 3, 4, 5, 6})
@@ -142,10 +142,10 @@ func FuzzDecode(f *testing.F) {
 // The configuration summary (LoadedConfig) and the health grade (Level and Facts) are both encoded as extra records. Release 0.4 knows no
 // summary and reads the last extra record as the grade, so the grade must come last.
 func TestSummaryPrecedesTheGrade(t *testing.T) {
-	sent := &message{Graded: true, Level: 2, Facts: 8}
+	sent := &message{HasGrade: true, Level: 2, GradeCauses: 8}
 	// The values are arbitrary. AsOf and Shift use both halves of their 64 bits.
 	sent.LoadedConfig = served.Summary{
-		Scope: 1, Cluster: 2, Digest: 3, AsOf: 4<<40 + 5, Routes: 6, Shares: 7, Shift: 8<<40 + 9, Unread: 1, Flags: 2,
+		Scope: 1, Cluster: 2, Digest: 3, AsOf: 4<<40 + 5, Routes: 6, Shares: 7, SharesRevision: 8<<40 + 9, FailingSources: 1, Flags: 2,
 	}
 	if got, err := decode(sent.encode()); err != nil || !cmp.Equal(sent, got) {
 		t.Errorf("decoded as %+v, %v", got, err)
@@ -154,7 +154,7 @@ func TestSummaryPrecedesTheGrade(t *testing.T) {
 	for _, r := range sent.records() {
 		readByRelease04.addRecord(r)
 	}
-	if diff := cmp.Diff(message{Graded: true, Level: 2, Facts: 8}, readByRelease04); diff != "" {
+	if diff := cmp.Diff(message{HasGrade: true, Level: 2, GradeCauses: 8}, readByRelease04); diff != "" {
 		t.Error(diff)
 	}
 }

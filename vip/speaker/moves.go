@@ -81,8 +81,8 @@ func (m *machine) mismatchesGroup() bool {
 	return m.loadedConfig.Is(served.Unfit)
 }
 
-// awaitsGroupCheck reports whether a host has just started, and has yet to compare its configuration with the partner's.
-func awaitsGroupCheck(host, partner served.Summary) bool {
+// hasUncheckedConfig reports whether a host has just started, and has yet to compare its configuration with the partner's.
+func hasUncheckedConfig(host, partner served.Summary) bool {
 	return host.Is(served.Unchecked) && partner.Known()
 }
 
@@ -168,7 +168,7 @@ func (m *machine) rateCandidates(vip *vipState, candidates []election.Candidate)
 		if !c.Ready || c.Draining {
 			continue
 		}
-		if !vip.Independent && awaitsGroupCheck(peer.lastMessage.LoadedConfig, m.loadedConfig) {
+		if !vip.Independent && hasUncheckedConfig(peer.lastMessage.LoadedConfig, m.loadedConfig) {
 			continue
 		}
 		peerEntry := peer.lastMessage.find(vip.id)
@@ -204,12 +204,12 @@ func (m *machine) bothWithoutDaemon(peer *member) bool {
 
 // ecmpView compares this host with the members that could announce a VIP in the mode ByAll, where many hosts announce it at once.
 type ecmpView struct {
-	hosts      int // the hosts that could announce the VIP, including this host
-	ahead      int // the members that are healthier, or equally healthy with a name that sorts first
-	asGood     int // the members that announce the VIP and serve at least as well as this host
-	announcing int // the members that announce the VIP
-	// best is the highest verdict about a host that announces the VIP.
-	best served.Verdict
+	hosts                int // the hosts that could announce the VIP, including this host
+	rankedAhead          int // the members that are healthier, or equally healthy with a name that sorts first
+	announcingAndNoWorse int // the members that announce the VIP and serve at least as well as this host
+	announcing           int // the members that announce the VIP
+	// bestVerdict is the highest verdict about a host that announces the VIP.
+	bestVerdict served.Verdict
 	// mayServeWorse is set if this host might serve worse than one that announces the VIP.
 	mayServeWorse bool
 }
@@ -225,32 +225,32 @@ func (m *machine) buildECMPView(vip *vipState) ecmpView {
 		verdict := m.compareMember(vip, peer, peerEntry)
 		winsTie := verdict == served.Equal && peer.host < m.Host
 		if verdict > served.Equal || winsTie {
-			view.ahead++
+			view.rankedAhead++
 		}
 		if peerEntry.Claim != claimActive { // the member does not announce the VIP
 			continue
 		}
 		view.announcing++
 		if verdict >= served.Equal && !m.bothWithoutDaemon(peer) {
-			view.asGood++
+			view.announcingAndNoWorse++
 		}
 		// The member may have a better configuration: it is not comparable, it is better for a reason other than a partial fault of this
 		// host, or this host has not compared their configurations yet.
 		betterForOtherReason := verdict > served.Equal && verdict != served.LessImpaired
-		notComparedYet := awaitsGroupCheck(m.loadedConfig, peer.lastMessage.LoadedConfig)
+		notComparedYet := hasUncheckedConfig(m.loadedConfig, peer.lastMessage.LoadedConfig)
 		if verdict == served.Unrelated || betterForOtherReason || notComparedYet {
 			view.mayServeWorse = true
 		}
 		// Do not leave the VIP to a member whose own configuration is still unchecked.
-		if vip.Independent || !awaitsGroupCheck(peer.lastMessage.LoadedConfig, m.loadedConfig) {
-			view.best = max(view.best, verdict)
+		if vip.Independent || !hasUncheckedConfig(peer.lastMessage.LoadedConfig, m.loadedConfig) {
+			view.bestVerdict = max(view.bestVerdict, verdict)
 		}
 	}
 	// A partial fault must not cost more than half of the capacity. Suppose that the disks of three of four hosts are full. All hosts rank
 	// each other in the same order, so only the last two withdraw, and only while the first two announce the VIP.
-	canBeSpared := view.ahead >= view.half() && view.asGood >= view.half()
-	if view.best == served.LessImpaired && !canBeSpared {
-		view.best = served.Equal
+	canBeSpared := view.rankedAhead >= view.half() && view.announcingAndNoWorse >= view.half()
+	if view.bestVerdict == served.LessImpaired && !canBeSpared {
+		view.bestVerdict = served.Equal
 	}
 	return view
 }
@@ -265,9 +265,9 @@ func (m *machine) yieldsToHealthier(vip *vipState, now time.Time) bool {
 	}
 	view := m.buildECMPView(vip)
 	if vip.Independent {
-		return view.best > served.Equal
+		return view.bestVerdict > served.Equal
 	}
-	if view.mayServeWorse || view.best > served.Equal {
+	if view.mayServeWorse || view.bestVerdict > served.Equal {
 		return true
 	}
 	if view.announcing > 0 && m.mismatchesGroup() {
@@ -276,6 +276,6 @@ func (m *machine) yieldsToHealthier(vip *vipState, now time.Time) bool {
 	// A host that is recovering, starting or still faulty may have an older configuration than the others, even if their health level is
 	// as bad. It joins only if fewer than half of the hosts announce the VIP and serve at least as well.
 	stillFaulty := vip.bgp.withdrawnForHealth && m.level(vip) > 0
-	mayBeOutdated := m.holdsBack(now) || m.isBooting() || stillFaulty
-	return mayBeOutdated && view.asGood >= view.half()
+	mayBeOutdated := m.isReluctantToTakeVIPs(now) || m.isBooting() || stillFaulty
+	return mayBeOutdated && view.announcingAndNoWorse >= view.half()
 }

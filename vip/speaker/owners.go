@@ -99,7 +99,7 @@ func (o *ownership) describeChange(status *Status, vip *VIPStatus) OwnerChange {
 	}
 	// Add an explanation, if one is known.
 	switch {
-	case vip.Manual:
+	case vip.Pinned:
 		c.Detail = "the administrator moved it"
 	case !previousOwner.Alive:
 		c.Detail = previousOwner.Reason

@@ -110,18 +110,18 @@ type Conflict struct {
 // Health reports whether the proxy can serve.
 type Health struct {
 	Ready  bool
-	Why    NotReady // only meaningful if Ready is false
-	Reason string   // human-readable: why the proxy is not ready, or which configuration it serves
+	Cause  NotReadyCause // only meaningful if Ready is false
+	Reason string        // human-readable: why the proxy is not ready, or which configuration it serves
 }
 
-// NotReady is why a proxy is not ready. It decides what happens to a VIP that no other host can serve either.
-type NotReady int
+// NotReadyCause is why a proxy is not ready. It decides what happens to a VIP that no other host can serve either.
+type NotReadyCause int
 
 // The reasons why a proxy is not ready.
 const (
-	MustNotServe      NotReady = iota // this host must not serve: the VIP is given up
-	ProxyDead                         // the proxy is down: the VIP stays, unless a member whose heartbeats do not arrive might serve it
-	ProxyUnresponsive                 // the proxy's health check times out, but it may only be busy: the VIP stays
+	MustNotServe      NotReadyCause = iota // this host must not serve: the VIP is given up
+	ProxyDead                              // the proxy is down: the VIP stays, unless a member whose heartbeats do not arrive might serve it
+	ProxyUnresponsive                      // the proxy's health check times out, but it may only be busy: the VIP stays
 )
 
 // VIP is one or more addresses that are elected and move together.
@@ -148,11 +148,11 @@ type VIP struct {
 type Config struct {
 	Host election.Host
 	VIPs []VIP // at most MaxVIPs
-	// Groups are address groups, not groups of hosts: VIPs whose addresses SetGroups can change at run time. They count towards MaxVIPs.
+	// AddressGroups are address groups, not groups of hosts: VIPs whose addresses SetGroups can change at run time. They count towards MaxVIPs.
 	// A group that has the name of an entry in VIPs is not elected separately, but adds routed addresses to that VIP.
-	Groups []VIP
-	// Impeded names the VIPs and groups that this host cannot fully serve. In their elections, it has the worst health grade.
-	Impeded []string
+	AddressGroups []VIP
+	// ImpededVIPs names the VIPs and groups that this host cannot fully serve. In their elections, it has the worst health grade.
+	ImpededVIPs []string
 	// Grade is the health of this host until SetFitness is called. The zero value means healthy.
 	Grade grade.Assessment
 	// IgnoreGrade makes this host keep its VIPs although another host would serve better.
@@ -200,7 +200,7 @@ type Timing struct {
 	// The kernel may keep the address up to 0.3 s longer.
 	Lifetime     time.Duration
 	LongLifetime time.Duration // replaces Lifetime while no member could take over; default 60 s
-	Settle       time.Duration // how long to wait for the members at start-up before taking a VIP; default 400 ms
+	StartupWait  time.Duration // how long to wait for the members at start-up before taking a VIP; default 400 ms
 	OfferTimeout time.Duration // how long a successor gets to take an offered VIP; default 1 s
 	StopTimeout  time.Duration // how long the handovers at shutdown may take; default 3 s
 }
@@ -213,7 +213,7 @@ func (t Timing) withDefaults() Timing {
 	}
 	setDefault(&t.Lifetime, 2*time.Second)
 	setDefault(&t.LongLifetime, time.Minute)
-	setDefault(&t.Settle, 400*time.Millisecond)
+	setDefault(&t.StartupWait, 400*time.Millisecond)
 	setDefault(&t.OfferTimeout, time.Second)
 	setDefault(&t.StopTimeout, 3*time.Second)
 	return t
@@ -258,7 +258,7 @@ func (c Config) validate() error {
 	if c.Host == "" || c.Log == nil || lacksDependency {
 		return errors.New("a speaker needs a host, a kernel, a wire, a publisher and a log")
 	}
-	configured, separateGroups := mergeIntoVIPs(c.VIPs, c.Groups) // separateGroups do not have the name of a configured VIP
+	configured, separateGroups := mergeIntoVIPs(c.VIPs, c.AddressGroups) // separateGroups do not have the name of a configured VIP
 	c.VIPs = slices.Concat(configured, separateGroups)
 	if len(c.VIPs) > MaxVIPs {
 		return fmt.Errorf("%d VIPs are too many, at most %d are elected one by one: let addresses move together", len(c.VIPs), MaxVIPs)
@@ -290,9 +290,9 @@ func (c Config) validate() error {
 // maxSleep is the longest wait of the loop, so a longer gap shows that the process was stopped or starved.
 const maxSleep = 100 * time.Millisecond
 
-// conflictBatch is how long conflicts are collected before a step. Another host may announce a thousand addresses at once, and a step
+// conflictBatchWindow is how long conflicts are collected before a step. Another host may announce a thousand addresses at once, and a step
 // for each would keep this real-time process busy for a second.
-const conflictBatch = 2 * time.Millisecond
+const conflictBatchWindow = 2 * time.Millisecond
 
 // Run manages the VIPs until ctx ends. It then hands them over, and returns within StopTimeout. The heartbeats, Wire and Kernel must
 // keep working until then. Run always returns nil, because failures are logged and retried.
@@ -328,7 +328,7 @@ func (s *Speaker) Run(ctx context.Context) error {
 		case c := <-s.config.Conflicts:
 			now := time.Now()
 			s.machine.handleConflict(now, c)
-			if wait := conflictBatch - now.Sub(lastStep); wait > 0 {
+			if wait := conflictBatchWindow - now.Sub(lastStep); wait > 0 {
 				timer.Reset(wait)
 				continue
 			}

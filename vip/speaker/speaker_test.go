@@ -120,7 +120,7 @@ func TestRun(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Millisecond) // lets the hosts exchange their messages
-		if owner.owns() || !other.owns() || !other.Status().VIPs[0].Manual {
+		if owner.owns() || !other.owns() || !other.Status().VIPs[0].Pinned {
 			t.Errorf("not moved: %+v", other.Status().VIPs[0])
 		}
 		if err := owner.Drain(t.Context()); err != nil {

@@ -24,7 +24,7 @@ func (m *machine) start(now time.Time) {
 	isMissing := missingFrom(inKernel)
 	// Add the groups, which are VIPs whose addresses change at run time. An address that is not in the kernel yet is probed first, to
 	// make sure that no other machine uses it.
-	m.setGroups(now, m.Groups, isMissing)
+	m.setGroups(now, m.AddressGroups, isMissing)
 	for _, vip := range m.vipStates {
 		vip.since = now
 		// If a previous process has served the BGP VIPs (Resumed), this host may still have their connections. It keeps serving these
@@ -51,7 +51,7 @@ func (m *machine) beginStartupWait(now time.Time) {
 		h := fnv.New32a()
 		_, _ = h.Write([]byte(m.Host)) // documented never to fail
 		jitter := time.Duration(h.Sum32()%maxJitterMillis) * time.Millisecond
-		m.startupWaitEnd = now.Add(m.Timing.Settle + jitter)
+		m.startupWaitEnd = now.Add(m.Timing.StartupWait + jitter)
 	}
 }
 
@@ -114,7 +114,7 @@ func (m *machine) isLastResort(vip *vipState, now time.Time) bool {
 		}
 	}
 	// Why is the reason for which the proxy is not ready. MustNotServe rules this host out even as the last resort.
-	if !m.proxyHealthKnown || m.proxyHealth.Why == MustNotServe || alive < m.ExpectedMembers {
+	if !m.proxyHealthKnown || m.proxyHealth.Cause == MustNotServe || alive < m.ExpectedMembers {
 		return false
 	}
 	ableHosts := election.Rank(vip.Name, m.candidates(vip, now)) // Rank lists only the hosts that can serve the VIP.

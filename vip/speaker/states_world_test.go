@@ -210,7 +210,7 @@ func (e *edgeHost) updateHealth(group int) bool {
 		return true
 	}
 	// A host "holds back" while it takes no VIP from an equally healthy host, for example just after it has recovered.
-	return last.LoadedConfig != m.loadedConfig || last.HoldsBack != m.holdsBack(e.site.now) || last.Draining != m.draining
+	return last.LoadedConfig != m.loadedConfig || last.HoldsBack != m.isReluctantToTakeVIPs(e.site.now) || last.Draining != m.draining
 }
 
 // decide runs one decision of the state machine, and reports whether a move is in progress. ARP probes finish at once, with no response.
@@ -225,7 +225,7 @@ func (e *edgeHost) decide(group int, now time.Time) bool {
 	}
 	changed := claimBefore != m.claimOf(state) || successorBefore != state.offer.to
 	// The machine waits a moment before it leaves the VIP to better BGP hosts, and before it takes a VIP that has no owner.
-	waitsForTimer := !state.bgp.leavingSince.IsZero() || !state.freeSince.IsZero()
+	waitsForTimer := !state.bgp.leavingSince.IsZero() || !state.unownedSince.IsZero()
 	return changed || waitsForTimer
 }
 
@@ -266,7 +266,7 @@ func (e *edgeHost) boot() {
 		m.proxyHealth.Ready = true
 		m.links[v.Addresses[0].Interface] = Link{Up: true}
 		m.vipStates[0].state = Backup
-		m.vipStates[0].bgp.path.Connected = true
+		m.vipStates[0].bgp.combinedPath.Connected = true
 		e.machines[group] = m
 	}
 	e.machines[mainGroup].Observe = e.checkMove // counts each move, and fails the test if traffic moves to a worse host
@@ -330,8 +330,8 @@ func (e *edgeHost) readCluster() {
 		}
 	}
 	e.tracker.Observe(s.now, served.Observation{State: e.state, Busy: e.slowBuild, Sources: []served.Source{
-		{Bit: served.HomeBit, Failing: e.noSource || e.slowReadyz, Listed: e.lastListStart}, // the main cluster
-		{Bit: 2, Failing: e.noStandby, Listed: e.lastListStart},                             // the standby cluster
+		{Bit: served.MainSourceBit, Failing: e.noSource || e.slowReadyz, ListedAt: e.lastListStart}, // the main cluster
+		{Bit: 2, Failing: e.noStandby, ListedAt: e.lastListStart},                                   // the standby cluster
 	}})
 	if e.tracker.StartListing(s.now) {
 		e.pendingListStart = s.now
@@ -346,16 +346,16 @@ func (e *edgeHost) serveVersion(version int) {
 		e.appliedAt = append(e.appliedAt, e.site.now)
 	}
 	// Only states with the same Scope can be compared. Shares stands for the weights of the clusters, and Shift counts their changes.
-	e.state = &served.State{Scope: 1, Cluster: "blue", Sums: e.site.versions[version].sums, Routes: 20, Shares: "new", Shift: 2}
+	e.state = &served.State{Scope: 1, Cluster: "blue", Sums: e.site.versions[version].sums, Routes: 20, Shares: "new", SharesRevision: 2}
 	e.misconfigured = e.otherCluster || e.oldShares || e.empty
 	switch {
 	case e.otherCluster:
 		e.state = &served.State{Scope: 2, Cluster: "cluster of " + e.name, Sums: &served.Sums{2}, Routes: 20}
 	case e.empty:
-		e.state = &served.State{Scope: 3, Sums: &served.Sums{}, Shares: "new", Shift: 2}
+		e.state = &served.State{Scope: 3, Sums: &served.Sums{}, Shares: "new", SharesRevision: 2}
 	case e.oldShares:
 		e.state.Shares = "old"
-		e.state.Shift = 1
+		e.state.SharesRevision = 1
 	}
 }
 

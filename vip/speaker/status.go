@@ -31,33 +31,33 @@ type Status struct {
 	Stalls          uint64         `json:"stalls"` // how often this process was paused for so long that its addresses expired
 	VIPs            []VIPStatus    `json:"vips"`
 	Members         []MemberStatus `json:"peers"`
-	// Recent lists the latest state changes of VIPs on this host, oldest first.
-	Recent []Transition `json:"recent"`
+	// RecentTransitions lists the latest state changes of VIPs on this host, oldest first.
+	RecentTransitions []Transition `json:"recent"`
 	// OwnerChanges lists the latest moves of VIPs between any hosts, oldest first.
 	OwnerChanges []OwnerChange `json:"ownerChanges,omitempty"`
 }
 
 // VIPStatus is what this host knows of one VIP.
 type VIPStatus struct {
-	Name      string        `json:"name"`
-	Addresses []string      `json:"addresses"` // with prefix and interface: "192.0.2.10/32 eth0"
-	State     State         `json:"state"`
-	Owner     election.Host `json:"owner"`  // as far as this host knows; "" for nobody
-	Term      uint32        `json:"term"`   // a counter that rises with each change of owner
-	Since     time.Time     `json:"since"`  // when State last changed
-	Reason    Reason        `json:"reason"` // why State last changed
-	Priority  uint8         `json:"priority"`
-	Able      bool          `json:"able"`          // this host could own the VIP, provided that its proxy is ready
-	Obstacle  string        `json:"why,omitempty"` // why Able is false, such as a link that is down
-	Intent    string        `json:"wants"`         // what this host is doing about the VIP, such as "stands by"
-	Successor election.Host `json:"successor"`     // the host to which this host is handing the VIP
-	Occupant  string        `json:"occupant"`      // the MAC address of a machine that already uses the VIP, or ""
-	Conflicts uint64        `json:"conflicts"`     // how often other machines announced the VIP while this host owned it
-	Rival     string        `json:"rival"`         // the MAC address of the other machine in the last conflict
-	Manual    bool          `json:"manual"`        // the administrator has moved the VIP to this host
-	Released  bool          `json:"released"`      // the administrator has told this host to give the VIP up
-	Moves     uint64        `json:"becameActive"`  // how often this host has taken the VIP
-	Views     []View        `json:"views"`         // one per host, including this host
+	Name        string        `json:"name"`
+	Addresses   []string      `json:"addresses"` // with prefix and interface: "192.0.2.10/32 eth0"
+	State       State         `json:"state"`
+	Owner       election.Host `json:"owner"`  // as far as this host knows; "" for nobody
+	Term        uint32        `json:"term"`   // a counter that rises with each change of owner
+	Since       time.Time     `json:"since"`  // when State last changed
+	Reason      Reason        `json:"reason"` // why State last changed
+	Priority    uint8         `json:"priority"`
+	Able        bool          `json:"able"`          // this host could own the VIP, provided that its proxy is ready
+	Obstacle    string        `json:"why,omitempty"` // why Able is false, such as a link that is down
+	Intent      string        `json:"wants"`         // what this host is doing about the VIP, such as "stands by"
+	Successor   election.Host `json:"successor"`     // the host to which this host is handing the VIP
+	OccupantMAC string        `json:"occupant"`      // the MAC address of a machine that already uses the VIP, or ""
+	Conflicts   uint64        `json:"conflicts"`     // how often other machines announced the VIP while this host owned it
+	RivalMAC    string        `json:"rival"`         // the MAC address of the other machine in the last conflict
+	Pinned      bool          `json:"manual"`        // the administrator has moved the VIP to this host
+	Released    bool          `json:"released"`      // the administrator has told this host to give the VIP up
+	Takeovers   uint64        `json:"becameActive"`  // how often this host has taken the VIP
+	Views       []View        `json:"views"`         // one per host, including this host
 	// OwnerSince is when this host first saw Owner.
 	OwnerSince time.Time `json:"ownerSince,omitzero"`
 	// Occupied lists addresses that were assigned to the VIP at run time, but are left out because other machines use them.
@@ -69,8 +69,8 @@ type VIPStatus struct {
 	Servers []Server `json:"servers,omitempty"`
 	// Excluded is set if the configured BGP advertisements select only other hosts for the VIP.
 	Excluded bool `json:"excluded,omitempty"`
-	// Unrouted is set if this host wants to announce the VIP, but has no established BGP session for it.
-	Unrouted bool `json:"unrouted,omitempty"`
+	// LacksBGPSession is set if this host wants to announce the VIP, but has no established BGP session for it.
+	LacksBGPSession bool `json:"unrouted,omitempty"`
 	// IsLastServer is set if this host announces the VIP, and every other host is drained or unable to serve it.
 	IsLastServer bool `json:"needed,omitempty"`
 	// Converging is set while routers may still send packets here after a withdrawal.
@@ -116,20 +116,20 @@ type MemberStatus struct {
 // snapshot builds the Status.
 func (m *machine) snapshot(now time.Time) Status {
 	s := Status{
-		Host:            m.Host,
-		Time:            now,
-		Ready:           m.proxyHealth.Ready,
-		Health:          m.proxyHealth.Reason,
-		Draining:        m.draining,
-		Grade:           m.assessment(),
-		Recovering:      m.grade.Grade == grade.Current && now.Before(m.recovery.until), // Current is the grade of a healthy host.
-		DegradedReason:  m.degradedReason(),
-		Stopping:        !m.stoppingSince.IsZero(),
-		HasLongLifetime: m.appliedLifetime >= m.Timing.LongLifetime,
-		Stalls:          m.stalls,
-		Recent:          m.recentTransitions,
-		VIPs:            []VIPStatus{},
-		Members:         []MemberStatus{},
+		Host:              m.Host,
+		Time:              now,
+		Ready:             m.proxyHealth.Ready,
+		Health:            m.proxyHealth.Reason,
+		Draining:          m.draining,
+		Grade:             m.assessment(),
+		Recovering:        m.grade.Grade == grade.Current && now.Before(m.recovery.delayEnd), // Current is the grade of a healthy host.
+		DegradedReason:    m.degradedReason(),
+		Stopping:          !m.stoppingSince.IsZero(),
+		HasLongLifetime:   m.appliedLifetime >= m.Timing.LongLifetime,
+		Stalls:            m.stalls,
+		RecentTransitions: m.recentTransitions,
+		VIPs:              []VIPStatus{},
+		Members:           []MemberStatus{},
 	}
 	for _, vip := range m.vipStates {
 		s.VIPs = append(s.VIPs, m.vipStatus(vip, now))
@@ -161,7 +161,7 @@ func (m *machine) memberStatus(peer *member) MemberStatus {
 
 // memberServesBetter reports whether a member's health or configuration is so much better than this host's that VIPs should move there.
 func (m *machine) memberServesBetter(peer *member) bool {
-	if !peer.alive || !peer.lastMessage.Ready || !peer.lastMessage.Graded { // Old releases send no grade.
+	if !peer.alive || !peer.lastMessage.Ready || !peer.lastMessage.HasGrade { // Old releases send no grade.
 		return false
 	}
 	thisHost := served.Host{Grade: m.grade, Level: m.grade.Grade.Level(), State: m.loadedConfig}
@@ -173,30 +173,30 @@ func (m *machine) memberServesBetter(peer *member) bool {
 func (m *machine) vipStatus(vip *vipState, now time.Time) VIPStatus {
 	obstacle := m.obstacle(vip, now)
 	s := VIPStatus{
-		Name:       vip.Name,
-		Addresses:  vip.addressStrings,
-		State:      vip.state,
-		Term:       vip.highestTerm(),
-		Since:      vip.since,
-		Reason:     vip.reason,
-		Priority:   vip.priority(),
-		Able:       obstacle == "",
-		Obstacle:   obstacle,
-		Intent:     m.describeIntent(vip, now),
-		Successor:  vip.offer.to,
-		Occupant:   macString(vip.occupantMAC),
-		Conflicts:  vip.conflicts,
-		Rival:      macString(vip.rivalMAC),
-		Manual:     vip.pinned,
-		Released:   vip.releasedByAdmin,
-		Moves:      vip.takeovers,
-		Mode:       vip.Mode,
-		Servers:    vip.bgp.servers,
-		Excluded:   vip.bgp.path.Excluded,
-		Converging: vip.converging(now),
+		Name:        vip.Name,
+		Addresses:   vip.addressStrings,
+		State:       vip.state,
+		Term:        vip.highestTerm(),
+		Since:       vip.since,
+		Reason:      vip.reason,
+		Priority:    vip.priority(),
+		Able:        obstacle == "",
+		Obstacle:    obstacle,
+		Intent:      m.describeIntent(vip, now),
+		Successor:   vip.offer.to,
+		OccupantMAC: macString(vip.occupantMAC),
+		Conflicts:   vip.conflicts,
+		RivalMAC:    macString(vip.rivalMAC),
+		Pinned:      vip.pinned,
+		Released:    vip.releasedByAdmin,
+		Takeovers:   vip.takeovers,
+		Mode:        vip.Mode,
+		Servers:     vip.bgp.servers,
+		Excluded:    vip.bgp.combinedPath.Excluded,
+		Converging:  vip.routersMayStillSend(now),
 	}
 	if vip.Mode.BGP() && vip.state == Active {
-		s.Unrouted = !vip.bgp.path.Connected
+		s.LacksBGPSession = !vip.bgp.combinedPath.Connected
 		s.IsLastServer = !slices.ContainsFunc(m.candidates(vip, now), func(c election.Candidate) bool {
 			return c.Host != m.Host && c.Ready && !c.Draining
 		})

@@ -123,7 +123,7 @@ func (m *machine) changeState(vip *vipState, now time.Time, c stateChange) {
 	vip.state = c.to
 	vip.since = now
 	vip.reason = c.reason
-	m.desiredCache = nil // the list of addresses for the kernel must be computed again
+	m.desiredAddressesCache = nil // the list of addresses for the kernel must be computed again
 	// After a planned move or any BGP withdrawal, this host keeps serving its open connections for the configured time.
 	keepsConnections := c.reason == HandedOver || vip.Mode.BGP()
 	if t.From == Active && keepsConnections {

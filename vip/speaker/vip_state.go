@@ -56,12 +56,12 @@ type vipState struct {
 	lastHolders     []Holder  // the other hosts with connections, as last passed to Config.OnHoldersChange
 	holdersReported bool      // Config.OnHoldersChange has been called
 
-	blockedUntil   time.Time // the end of the backoff after the kernel has refused the addresses
-	kernelRefusals int       // consecutive refusals, which lengthen that backoff
+	kernelBackoffUntil time.Time // the end of the backoff after the kernel has refused the addresses
+	kernelRefusals     int       // consecutive refusals, which lengthen that backoff
 
 	// These fields are used in the state Backup.
 	lastRelease   releaseNotice
-	freeSince     time.Time // zero while somebody owns the VIP
+	unownedSince  time.Time // zero while somebody owns the VIP
 	takeoverProbe runningProbe
 	earlyProbe    earlyProbe
 	nextProbe     time.Time
@@ -72,7 +72,7 @@ type vipState struct {
 
 	// These fields are used in the state Active.
 	offer                  offer
-	skippedUntil           map[election.Host]time.Time // hosts that ignored an offer, and until when they are skipped
+	noOfferUntil           map[election.Host]time.Time // hosts that ignored an offer, and until when they are skipped
 	scheduledAnnouncements []time.Time                 // the times of the scheduled announcements, in order
 	contestedUntil         time.Time                   // until then, another kernel may respond too, so announcements repeat
 	lastAnnounced          time.Time
@@ -120,10 +120,10 @@ type offer struct {
 
 // earlyProbe is a probe that starts when the owner first misses heartbeats. If the owner becomes silent, the result is already known.
 type earlyProbe struct {
-	owner election.Host // "" if there is no early probe
-	began time.Time
-	token uint64 // identifies the probe while it runs
-	free  bool   // no other machine has responded
+	owner     election.Host // "" if there is no early probe
+	began     time.Time
+	token     uint64 // identifies the probe while it runs
+	foundFree bool   // no other machine has responded
 }
 
 // earlyProbeValidity is how long the result of an early probe may be used. It is longer than the time from the first missed heartbeats
@@ -137,17 +137,17 @@ type runningProbe struct {
 
 // The timing of probes, announcements and handovers.
 const (
-	// claimStep staggers takeovers: each candidate for an unowned VIP waits this much longer than the next better candidate.
-	claimStep = 200 * time.Millisecond
+	// takeoverStagger staggers takeovers: each candidate for an unowned VIP waits this much longer than the next better candidate.
+	takeoverStagger = 200 * time.Millisecond
 	// claimTimeout is how long this host defers to another host that is about to take the VIP.
 	claimTimeout = time.Second
 	// releaseValidFor is how long an owner's report that it gave a VIP up makes a probe unnecessary.
 	releaseValidFor = 2 * time.Second
-	// probePause and maxProbePause bound the time between probes while a silent host's kernel still responds for a VIP.
-	probePause    = 100 * time.Millisecond
-	maxProbePause = 200 * time.Millisecond
-	// maxForeignPause replaces maxProbePause if the responding machine is not part of the group.
-	maxForeignPause = 5 * time.Second
+	// minProbeBackoff and maxProbeBackoff bound the time between probes while a silent host's kernel still responds for a VIP.
+	minProbeBackoff = 100 * time.Millisecond
+	maxProbeBackoff = 200 * time.Millisecond
+	// maxForeignProbeBackoff replaces maxProbeBackoff if the responding machine is not part of the group.
+	maxForeignProbeBackoff = 5 * time.Second
 	// probeRetry is the delay after a probe that could not be sent.
 	probeRetry = 300 * time.Millisecond
 	// defenceGap is the minimum time between two responses to conflicting announcements.
@@ -161,8 +161,8 @@ const (
 	// conflictTimeout applies if two hosts own the VIP. The one with the lower term should give way as soon as it hears from the other.
 	// If it has not after this time, it probably gets no heartbeats from this host. So this host gives way, if the other ranks better.
 	conflictTimeout = time.Second
-	// unheardTimeout is how long such a conflict may last before this host gives way even though it ranks better.
-	unheardTimeout = 3 * time.Second
+	// maxConflictDuration is how long such a conflict may last before this host gives way even though it ranks better.
+	maxConflictDuration = 3 * time.Second
 	// evacuationTimeout is how long an owner whose proxy has failed waits for a successor to take the VIP.
 	evacuationTimeout = 100 * time.Millisecond
 	// commonStallGrace applies if the proxies of all hosts were unresponsive at the same time, and another host's proxy has recovered
@@ -175,11 +175,11 @@ const (
 	routineAnnounceInterval = 30 * time.Second
 	// kernelMargin allows for the kernel keeping an address beyond its lifetime (measured: up to 0.3 s).
 	kernelMargin = 400 * time.Millisecond
-	// refusalPause is the first backoff after the kernel has refused an address. It doubles up to maxRefusalPause.
-	refusalPause    = time.Second
-	maxRefusalPause = 30 * time.Second
-	// skipPause is how long a host gets no further offer after it has ignored one.
-	skipPause = 10 * time.Second
+	// minKernelBackoff is the first backoff after the kernel has refused an address. It doubles up to maxKernelBackoff.
+	minKernelBackoff = time.Second
+	maxKernelBackoff = 30 * time.Second
+	// ignoredOfferBackoff is how long a host gets no further offer after it has ignored one.
+	ignoredOfferBackoff = 10 * time.Second
 	// moveRequestLifetime is how long a request for a move is published.
 	moveRequestLifetime = 2 * time.Second
 	// conflictLogGap is the shortest time between two log lines about conflicts of one VIP.
@@ -273,7 +273,7 @@ func (s *vipState) nextAnnounce(now time.Time) time.Time {
 func (s *vipState) requestMove(to election.Host, now time.Time) {
 	s.moveTarget = to
 	s.moveRequestedAt = now
-	delete(s.skippedUntil, to)
+	delete(s.noOfferUntil, to)
 }
 
 // reset clears the fields that belong to the state Active or Backup. It is called when this host takes or gives up the VIP.
@@ -292,8 +292,8 @@ func (s *vipState) reset() {
 	s.takeoverProbe = runningProbe{}
 	s.rivalProbe = runningProbe{}
 	s.earlyProbe = earlyProbe{}
-	s.skippedUntil = nil
-	s.freeSince = time.Time{}
+	s.noOfferUntil = nil
+	s.unownedSince = time.Time{}
 	s.nextProbe = time.Time{}
 	s.probeBackoff = 0
 	s.occupantMAC = nil

@@ -174,9 +174,9 @@ func (h *simHost) health() Health {
 	health := Health{Ready: h.proxyServes(), Reason: "simulated"}
 	switch {
 	case !h.proxyUp:
-		health.Why = ProxyDead
+		health.Cause = ProxyDead
 	case h.proxyHangs:
-		health.Why = ProxyUnresponsive
+		health.Cause = ProxyUnresponsive
 	}
 	return health
 }

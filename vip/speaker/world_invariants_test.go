@@ -134,7 +134,7 @@ func (h *simHost) observe(t Transition) {
 	droppedWithoutSuccessor := t.From == Active && t.Reason == ProxyNotReady && t.Member == ""
 	if droppedWithoutSuccessor {
 		hasSingleOwner := h.vipState(VIP{Name: t.VIP}).Mode != ByAll // With ByAll, every healthy host announces the VIP.
-		mayServe := h.machine.proxyHealth.Why != MustNotServe
+		mayServe := h.machine.proxyHealth.Cause != MustNotServe
 		if hasSingleOwner && mayServe && !h.givingUpHelps(t.VIP) {
 			h.sim.fail("%s gives %s away because of its proxy, and nobody can take it", h.name, t.VIP)
 		}
@@ -156,7 +156,7 @@ func (h *simHost) givingUpHelps(vip string) bool {
 			return true
 		}
 		isSilent := !peer.alive && !peer.crashed
-		if isSilent && h.machine.proxyHealth.Why == ProxyDead {
+		if isSilent && h.machine.proxyHealth.Cause == ProxyDead {
 			return true
 		}
 	}

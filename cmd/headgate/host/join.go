@@ -103,7 +103,7 @@ func (f *joinFlags) run(cmd *cobra.Command, args []string) error {
 	}
 	// The addresses of the VIPs and of the routers reveal which network interface to use. ControlPlane is set if the group also
 	// load-balances the Kubernetes API servers, which takes one more VIP.
-	vips := config.VIP{Addresses: invitation.Addresses, Groups: invitation.Groups}
+	vips := config.VIP{Addresses: invitation.Addresses, Groups: invitation.VIPGroups}
 	allVIPs := setup.WithControlPlane(vips, invitation.ControlPlane)
 	interfaceHints := setup.InterfaceHints(allVIPs, invitation.BGP)
 	// Prompt for missing values, unless standard input has already been used for the join string.
@@ -141,7 +141,7 @@ func (f *joinFlags) run(cmd *cobra.Command, args []string) error {
 
 func joinedVIPs(invitation setup.Join) []string {
 	vips := slices.Clone(invitation.Addresses)
-	for _, g := range invitation.Groups {
+	for _, g := range invitation.VIPGroups {
 		vips = append(vips, g.Addresses...)
 	}
 	if invitation.ControlPlane != nil {

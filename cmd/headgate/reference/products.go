@@ -116,7 +116,7 @@ func renderProductsPage() string {
 	for _, p := range snapshot.Products() {
 		if len(p.AnnotationPrefixes) > 0 {
 			fmt.Fprintf(&annotationRows, "| %s | %s | %s | %s | %s |\n",
-				p.Name, codeList(p.AnnotationPrefixes), codeList(slices.Concat(p.Annotations, p.Snippets)),
+				p.Name, codeList(p.AnnotationPrefixes), codeList(slices.Concat(p.Annotations, p.SnippetAnnotations)),
 				codeList(p.ServiceAnnotations), codeList(p.WarningAnnotations))
 		}
 		policyRows.WriteString(formatKindsRow(p.Name, p.Policies))

@@ -48,7 +48,7 @@ func Versions(w io.Writer, list []manifeststore.Version) error {
 	fmt.Fprintln(table, "NAME\tVERSION\tOBJECTS\tCHANGE\tTIME\tBY")
 	for _, v := range list {
 		fmt.Fprintf(table, "%s\t%d\t%d\t%s\t%s\t%s\n",
-			v.Name, v.Version, v.Objects, describeVersionChange(v), v.Time.Format(time.RFC3339), admin.OneLine(v.By))
+			v.Name, v.Version, v.ObjectCount, describeVersionChange(v), v.Time.Format(time.RFC3339), admin.OneLine(v.By))
 	}
 	return table.Flush()
 }

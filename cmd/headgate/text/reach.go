@@ -18,13 +18,13 @@ func Reach(w io.Writer, report reach.Report) error {
 	fmt.Fprintf(table, "mode: %s\n", report.Mode)
 	// If most nodes become unreachable at once, the fault is probably on this host. The endpoints are then frozen instead of removed.
 	// "Graded down" means that the host reports worse health, so that other hosts are preferred for the virtual IPs.
-	if report.Frozen != "" {
-		fmt.Fprintf(table, "FROZEN: %s; their endpoints are kept, and this host is graded down\n", report.Frozen)
+	if report.FreezeReason != "" {
+		fmt.Fprintf(table, "FROZEN: %s; their endpoints are kept, and this host is graded down\n", report.FreezeReason)
 	}
 	for _, note := range report.Notes {
 		fmt.Fprintf(table, "note: %s\n", note)
 	}
-	for _, route := range report.Leftovers { // kernel routes that are no longer needed
+	for _, route := range report.DrainingRoutes { // kernel routes that are no longer needed
 		fmt.Fprintf(table, "removed once it is drained: %s\n", formatPodRoute(reach.RouteState{Route: route}))
 	}
 	if len(report.Nodes) > 0 {

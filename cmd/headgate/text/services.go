@@ -40,9 +40,9 @@ func Services(w io.Writer, list services.List) error {
 		if s.Traffic != nil {
 			connectionColumns = fmt.Sprintf("%d\t%d", s.Traffic.Active, s.Traffic.Connections)
 		}
-		// With direct server return, responses bypass the gateway. NotDirect says why this port cannot use it.
-		if s.NotDirect != "" {
-			s.Reason = cmp.Or(s.Reason, "without direct return, because "+s.NotDirect)
+		// With direct server return, responses bypass the gateway. NoDirectReturnReason says why this port cannot use it.
+		if s.NoDirectReturnReason != "" {
+			s.Reason = cmp.Or(s.Reason, "without direct return, because "+s.NoDirectReturnReason)
 		}
 		if s.Clusters != nil { // the traffic is divided among several clusters
 			s.Reason = strings.TrimPrefix(s.Reason+"; "+formatClusterShares(s.Clusters), "; ")

@@ -28,7 +28,7 @@ func Status(w io.Writer, s admin.Status) error {
 	p.printProcess("vip", s.VIPProcess)
 	p.printProcess("stream", s.StreamProcess)
 	p.printGroup(s.Group)
-	p.printHealthChecks(s.Health)
+	p.printHealthChecks(s.HealthChecks)
 	p.printResources(s)
 	p.printActivity(s)
 	printFailures(&p.Page, s.FailedRequests)
@@ -107,7 +107,7 @@ func (p *statusPage) printRevision(s admin.Status) {
 		p.AddLine("serves", "the state in the proxy; it cannot be counted, because the state log has another revision")
 	} else {
 		p.AddLine("serves", "%d hosts, %d routes, %d upstreams, %d endpoints, %d certificates",
-			s.Counts.Hosts, s.Counts.Routes, s.Counts.Upstreams, s.Counts.Peers, s.Counts.Certificates)
+			s.Counts.Hostnames, s.Counts.Routes, s.Counts.Upstreams, s.Counts.Endpoints, s.Counts.Certificates)
 	}
 	if l := s.LastKnownGoodState; l != nil {
 		age := ""
@@ -165,7 +165,7 @@ func (p *statusPage) printProcess(label string, process *admin.Process) {
 // the conditions in the summary.
 func (p *statusPage) printGroup(g admin.Group) {
 	// Compared is the number of hosts whose state was compared with this host's. Behind lists the hosts with which replication fails.
-	if g.Compared == 0 && len(g.Replication.Behind) == 0 {
+	if g.Compared == 0 && len(g.Replication.ErrorsByHost) == 0 {
 		return
 	}
 	p.AddLine("group", "compared with %d other host%s: %s",

@@ -36,7 +36,7 @@ func (v TopView) Top(w io.Writer, o overview.Overview) error {
 	var page strings.Builder
 	table := tabwriter.NewWriter(&page, 0, 0, columnGap, ' ', 0)
 	fmt.Fprintf(table, "%s  %s  revision %d: %d hosts, %d routes, %d endpoints\n\n",
-		o.Host, o.Time.Format(time.TimeOnly), o.Revision, o.Counts.Hosts, o.Counts.Routes, o.Counts.Peers)
+		o.Host, o.Time.Format(time.TimeOnly), o.Revision, o.Counts.Hostnames, o.Counts.Routes, o.Counts.Endpoints)
 	v.printAttentionItems(table, o)
 	v.printResources(table, o.Resources)
 	shown := o.Traffic

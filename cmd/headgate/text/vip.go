@@ -39,7 +39,7 @@ func VIPStatus(w io.Writer, s vipclient.Status) error {
 	}
 	p.printServices(s.Services)
 	p.printFlows(s.Flows)
-	p.printTransitions(s.Recent)
+	p.printTransitions(s.RecentTransitions)
 	return p.Print(w)
 }
 
@@ -154,7 +154,7 @@ func (p *vipPage) printVIP(v speaker.VIPStatus) {
 	if v.Reason != "" {
 		p.AddLine("", "it has been %s%s, because %s", v.State, p.forDuration(v.Since), explainReason(v.Reason))
 	}
-	if v.Manual {
+	if v.Pinned {
 		p.AddLine("", "moved here by the administrator: it stays while this host can serve it")
 	}
 	if v.Obstacle != "" {
@@ -162,7 +162,7 @@ func (p *vipPage) printVIP(v speaker.VIPStatus) {
 	}
 	if v.Conflicts > 0 {
 		// Rival is the MAC address of the other machine that has announced the VIP.
-		p.AddLine("", "%d conflicting announcements while this host owned it, the last by %s", v.Conflicts, v.Rival)
+		p.AddLine("", "%d conflicting announcements while this host owned it, the last by %s", v.Conflicts, v.RivalMAC)
 	}
 	for _, s := range v.Servers { // with BGP, the hosts that have or are about to get connections
 		if s.Role != speaker.Serving {
@@ -196,21 +196,21 @@ func andMore(n int) string {
 func (p *vipPage) printHosts(s vipclient.Status) {
 	// s.Detectors has the heartbeat statistics of each host. Hosts are removed from this map as they are printed.
 	detectors := map[string]heartbeat.MemberStatus{}
-	for _, d := range s.Detectors {
+	for _, d := range s.Heartbeats {
 		detectors[d.Host] = d
 	}
 	for _, member := range s.Members {
 		p.printMember(member, detectors[string(member.Host)])
 		delete(detectors, string(member.Host))
 	}
-	for _, d := range s.Detectors {
+	for _, d := range s.Heartbeats {
 		if _, notPrinted := detectors[d.Host]; notPrinted {
 			p.AddLine("member", "%s at %s: no heartbeat yet", d.Host, d.Address)
 		}
 	}
 	for _, sender := range s.RejectedSenders {
 		p.AddLine("unknown host", "%s over %s: %d packets, the last %s: %s",
-			sender.From, sender.Detector, sender.Count, p.ago(sender.Last), sender.Reason)
+			sender.From, sender.Channel, sender.Count, p.ago(sender.Last), sender.Reason)
 	}
 }
 
@@ -229,12 +229,12 @@ func (p *vipPage) printMember(member speaker.MemberStatus, heartbeats heartbeat.
 	if member.Alive && member.Grade.Grade != "" {
 		p.AddLine("", "grade %s", member.Grade)
 	}
-	for _, detector := range heartbeats.Detectors { // one for each way in which heartbeats are received
+	for _, detector := range heartbeats.Channels { // one for each way in which heartbeats are received
 		lost := ""
 		if detector.Lost {
 			lost = ", LOST"
 		}
-		p.AddLine("", "%s: heard %s, %d heartbeats%s", detector.Detector, p.ago(detector.LastReceived), detector.Heartbeats, lost)
+		p.AddLine("", "%s: heard %s, %d heartbeats%s", detector.Channel, p.ago(detector.LastReceived), detector.Heartbeats, lost)
 	}
 	if heartbeats.Host != "" { // there are heartbeat statistics for this member
 		p.AddLine("", "declared dead: %d times after a crash (%d wrongly), %d times after silence (%d wrongly)",

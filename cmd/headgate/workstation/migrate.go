@@ -175,7 +175,7 @@ func (f *convertFlags) readCluster(ctx context.Context, input *framework.Input, 
 	if err != nil {
 		return clusterError(err)
 	}
-	input.Live = true // An object that is not found then really does not exist.
+	input.IsFromCluster = true // An object that is not found then really does not exist.
 	input.FetchSecret = func(key snapshot.Key) (secret framework.Map) {
 		err := cluster.Get(ctx, framework.SecretKind(), key, func(_ framework.Kind, o *unstructured.Unstructured) error {
 			secret = framework.ToMap(o.Object)

@@ -73,7 +73,7 @@ func (f *ingressNginxFlags) run(cmd *cobra.Command, paths []string) error {
 	f.CompatibilityNote = proofs.Difference // looks up how headgate treats an annotation differently
 	f.Now = time.Now()
 	// Pass the flags --set and --accept on to the migration's options.
-	f.Set = f.set
+	f.Overrides = f.set
 	f.Accepted = report.Accept(f.accept)
 	input := ingressnginx.NewInput()
 	sources, err := readGitOps(cmd, paths, f.namespace, f.variables)
@@ -91,7 +91,7 @@ func (f *ingressNginxFlags) run(cmd *cobra.Command, paths []string) error {
 	if err != nil {
 		return cli.UsageError(err)
 	}
-	files := map[string][]byte{"headgate.yaml": result.Config, "rbac.yaml": result.Roles}
+	files := map[string][]byte{"headgate.yaml": result.Config, "rbac.yaml": result.RBACYAML}
 	if err := f.writeResults(cmd, result, result.Page(), files); err != nil {
 		return err
 	}

@@ -55,24 +55,24 @@ func (Key) GoString() string { return "[redacted]" }
 type State struct {
 	// The next three fields decide, in this sequence, which of two states wins a merge.
 
-	// After is the Number of the certificate that the writing host had. Suppose that edge1 has got a new certificate, while edge2 was
+	// CertificateNumber is the Number of the certificate that the writing host had. Suppose that edge1 has got a new certificate, while edge2 was
 	// cut off and has recorded five failed orders. edge1's state wins, although edge2's has the higher Version.
-	After   int64  `json:"after,omitempty"`
-	Version int    `json:"version"` // increases with each edit
-	Writer  string `json:"writer"`  // the gateway host that wrote this state
+	CertificateNumber int64  `json:"after,omitempty"`
+	Version           int    `json:"version"` // increases with each edit
+	Writer            string `json:"writer"`  // the gateway host that wrote this state
 	// Namespace is the Kubernetes namespace that requested the last order, which began at Started.
 	Namespace string    `json:"namespace,omitempty"`
 	Started   time.Time `json:"started,omitzero"`
-	// Renewal is set if the name already had a certificate when that order began.
-	Renewal bool `json:"renewal,omitempty"`
-	// Ordering is the host whose order is in progress, or "". Every host must be able to respond to the Challenge of that order.
-	Ordering  string    `json:"ordering,omitempty"`
-	Challenge Challenge `json:"challenge,omitzero"`
+	// IsRenewal is set if the name already had a certificate when that order began.
+	IsRenewal bool `json:"renewal,omitempty"`
+	// LockHolder is the host whose order is in progress, or "". Every host must be able to respond to the Challenge of that order.
+	LockHolder string    `json:"ordering,omitempty"`
+	Challenge  Challenge `json:"challenge,omitzero"`
 	// RenewAt is the planned time of renewal. It applies only while the certificate's Number equals RenewFor.
 	RenewAt  time.Time `json:"renewAt,omitzero"`
 	RenewFor int64     `json:"of,omitempty"`
-	// Forced is set if the administrator requested the renewal. The CA's suggested time then does not override RenewAt.
-	Forced bool `json:"forced,omitempty"`
+	// RenewalForced is set if the administrator requested the renewal. The CA's suggested time then does not override RenewAt.
+	RenewalForced bool `json:"forced,omitempty"`
 	// Failure is the error of the last order, and Failures counts the consecutive failures. FailedCA is the URL of the CA at which they
 	// happened, and RetryAt is the end of the backoff.
 	Failure  string    `json:"failure,omitempty"`
@@ -102,8 +102,8 @@ type State struct {
 // Circumstances describe the situation in which an order has failed.
 type Circumstances struct {
 	// These hashes show later whether the user has changed something.
-	Settings  string `json:"settings,omitempty"`  // of the settings of the host that ordered
-	Addresses string `json:"addresses,omitempty"` // of the name's addresses in DNS
+	SettingsHash  string `json:"settings,omitempty"`  // of the settings of the host that ordered
+	AddressesHash string `json:"addresses,omitempty"` // of the name's addresses in DNS
 	// PointedHere is set if those addresses belonged to the gateway.
 	PointedHere bool `json:"pointedHere,omitempty"`
 	// CABusy is set if the CA was unavailable or had reached a rate limit, so that the name itself was not at fault.
@@ -184,7 +184,7 @@ func compareStates(a, b State) int {
 	encodedA := (&Record{State: a}).Encode()
 	encodedB := (&Record{State: b}).Encode()
 	return cmp.Or(
-		cmp.Compare(a.After, b.After),
+		cmp.Compare(a.CertificateNumber, b.CertificateNumber),
 		cmp.Compare(a.Version, b.Version),
 		cmp.Compare(a.Writer, b.Writer),
 		bytes.Compare(encodedA, encodedB))

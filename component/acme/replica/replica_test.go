@@ -111,13 +111,13 @@ func TestStore(t *testing.T) {
 		t.Fatal(err)
 	}
 	editRecord(t, s, func(r *Record) { r.State.Failures = 1 })
-	if err := s.Save(); err == nil {
+	if err := s.RetryFailedWrites(); err == nil {
 		t.Error("Save does not report that the record cannot be written")
 	}
 	if s.Get("a.test").State.Failures != 1 {
 		t.Error("the edit that cannot be written is not kept in memory")
 	}
-	if err := errors.Join(os.Remove(dir), s.Save()); err != nil {
+	if err := errors.Join(os.Remove(dir), s.RetryFailedWrites()); err != nil {
 		t.Fatal(err)
 	}
 	if openStore(t, dir, "a").Get("a.test").State.Failures != 1 {
@@ -145,7 +145,7 @@ func TestUnwritableDiskIsReportedWithAStableError(t *testing.T) {
 	}
 	s := openStore(t, filepath.Join(blocked, "acme"), "a")
 	editRecord(t, s, func(r *Record) { r.State.Failures = 1 })
-	if first, second := s.Save(), s.Save(); first == nil || first.Error() != second.Error() {
+	if first, second := s.RetryFailedWrites(), s.RetryFailedWrites(); first == nil || first.Error() != second.Error() {
 		t.Errorf("want the same error twice, got %v, and then %v", first, second)
 	}
 }
@@ -158,11 +158,11 @@ func TestFailuresEndWithACertificate(t *testing.T) {
 	for range 3 {
 		editRecord(t, b, func(r *Record) {
 			r.State.Failure = "refused"
-			r.State.Ordering = "b"
+			r.State.LockHolder = "b"
 		})
 	}
 	mergedOnA := a.Merge(b.Get("a.test"))
-	if mergedOnA.State.Failure != "" || mergedOnA.State.Ordering != "" {
+	if mergedOnA.State.Failure != "" || mergedOnA.State.LockHolder != "" {
 		t.Errorf("want no failure and no running order after the partition, got %+v", mergedOnA.State)
 	}
 	mergedOnB := b.Merge(mergedOnA)

@@ -164,7 +164,7 @@ func (s *Store) Edit(name string, change func(*Record) error) (*Record, error) {
 	}
 	// When hosts merge their copies, these three fields decide which order state wins: first the number of the certificate that the
 	// writer had, then the version, and finally the writer's name.
-	next.State.After = next.Issued.Number
+	next.State.CertificateNumber = next.Issued.Number
 	next.State.Version = before.State.Version + 1
 	next.State.Writer = s.host
 	if err := next.finalize(); err != nil { // computes the digest, and validates the certificate
@@ -198,8 +198,8 @@ func (s *Store) replace(records []*Record) {
 	s.changed()
 }
 
-// Save retries the writes that have failed, and returns an error if one fails again.
-func (s *Store) Save() error {
+// RetryFailedWrites retries the writes that have failed, and returns an error if one fails again.
+func (s *Store) RetryFailedWrites() error {
 	s.writeMu.Lock()
 	defer s.writeMu.Unlock()
 	for name := range s.unsaved {

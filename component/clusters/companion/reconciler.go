@@ -66,7 +66,7 @@ type entry struct {
 	due        time.Time // zero while there is nothing to do
 	retryDelay time.Duration
 	refusal    string            // why the last write was refused, for the user
-	idle       map[Port]idlePort // the timers of the ports that wait for their removal
+	idlePorts  map[Port]idlePort // the timers of the ports that wait for their removal
 }
 
 // schedule makes the entry due at the given time, unless it is already due earlier.
@@ -86,8 +86,8 @@ func New(config Config) *Reconciler {
 	return r
 }
 
-// Want replaces the list of Services and ports for which this host needs companions.
-func (r *Reconciler) Want(demands Demands) {
+// SetDemands replaces the list of Services and ports for which this host needs companions.
+func (r *Reconciler) SetDemands(demands Demands) {
 	r.demands.Store(&demands)
 	wakeup.Send(r.wake)
 }
@@ -130,7 +130,7 @@ func (r *Reconciler) Run(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 		case <-r.wake:
-			r.takeDemands()
+			r.scheduleChangedDemands()
 		case <-due:
 			r.attempt(ctx, key, next)
 		}
@@ -151,8 +151,8 @@ func (r *Reconciler) nextDueEntry() (key snapshot.Key, first *entry) {
 	return key, first
 }
 
-// takeDemands schedules the Services for which something has changed.
-func (r *Reconciler) takeDemands() {
+// scheduleChangedDemands schedules the Services for which something has changed.
+func (r *Reconciler) scheduleChangedDemands() {
 	demands := *r.demands.Load()
 	restartRemovalDelays := r.restartRemovalDelays.Swap(false)
 	maps.DeleteFunc(r.entries, func(key snapshot.Key, _ *entry) bool {
@@ -169,7 +169,7 @@ func (r *Reconciler) takeDemands() {
 			r.entries[key] = e
 		}
 		if restartRemovalDelays {
-			e.idle = nil
+			e.idlePorts = nil
 		}
 		e.Demand = demand
 		if r.isLeader.Load() {

@@ -38,8 +38,8 @@ func keptPorts(existing *corev1.Service, needed []Port) map[Port]bool {
 // e holds the state of one Service. e.Needed lists the ports that this host cannot reach without the companion, and e.Routed lists all
 // ports to which it sends traffic, by whichever way.
 func (e *entry) retireUnneededPorts(unusedByPort map[Port]bool, period time.Duration, now time.Time) {
-	before := e.idle
-	e.idle = map[Port]idlePort{}
+	before := e.idlePorts
+	e.idlePorts = map[Port]idlePort{}
 	for port, marked := range unusedByPort {
 		if slices.Contains(e.Needed, port) {
 			continue
@@ -55,13 +55,13 @@ func (e *entry) retireUnneededPorts(unusedByPort map[Port]bool, period time.Dura
 		case now.Sub(idle.since) < wait: // keep waiting
 		case marked: // the second period is over
 			delete(unusedByPort, port)
-			e.idle[port] = idle // keep the timer, in case the removal cannot be written
+			e.idlePorts[port] = idle // keep the timer, in case the removal cannot be written
 			continue
 		default: // the first period is over
 			unusedByPort[port] = true
 			idle = idlePort{since: now, marked: true}
 		}
-		e.idle[port] = idle
+		e.idlePorts[port] = idle
 		e.schedule(idle.since.Add(wait))
 	}
 }

@@ -32,7 +32,7 @@ func TestWhenAPortIsRemoved(t *testing.T) {
 	} {
 		reconciler := New(Config{})
 		reconciler.SetUpToDate(true)
-		reconciler.Want(Demands{key: c.demand})
+		reconciler.SetDemands(Demands{key: c.demand})
 		ports := map[Port]bool{port: false} // the value is the "unused" mark
 		got := never
 		for minute := 0; minute < 300 && got == never; minute++ {
@@ -40,8 +40,8 @@ func TestWhenAPortIsRemoved(t *testing.T) {
 				reconciler.SetUpToDate(false)
 				reconciler.SetUpToDate(true)
 			}
-			// Run one round of the reconciler by hand. takeDemands updates the Service's entry, and retire marks or deletes its idle ports.
-			reconciler.takeDemands()
+			// Run one round of the reconciler by hand. scheduleChangedDemands updates the Service's entry, and retire marks or deletes its idle ports.
+			reconciler.scheduleChangedDemands()
 			reconciler.entries[key].retireUnneededPorts(ports, defaultLinger, time.Unix(int64(60*minute), 0))
 			if len(ports) == 0 {
 				got = minute

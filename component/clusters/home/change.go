@@ -23,10 +23,10 @@ import (
 
 const (
 	// ChangeTimeout limits a whole change. It is long because the new home is read twice: once for the comparison, and once to serve it.
-	ChangeTimeout = 3 * time.Minute
-	readTimeout   = time.Minute
-	spreadTimeout = 15 * time.Second // for the handover to reach all hosts
-	pollPeriod    = 200 * time.Millisecond
+	ChangeTimeout   = 3 * time.Minute
+	readTimeout     = time.Minute
+	handoverTimeout = 15 * time.Second // for the handover to reach all hosts
+	pollPeriod      = 200 * time.Millisecond
 )
 
 // Request is the body of POST /clusters/home.
@@ -126,7 +126,7 @@ func (k *Coordinator) compareAndCommit(ctx context.Context, r Request, change *C
 	if err := k.layer.save(); err != nil {
 		return err
 	}
-	lacking := k.awaitHosts(ctx, spreadTimeout, func(response hostResponse) bool { return response.Number == previewed.handover.Number })
+	lacking := k.awaitHosts(ctx, handoverTimeout, func(response hostResponse) bool { return response.HandoverNumber == previewed.handover.Number })
 	if len(lacking) > 0 && !r.Force {
 		return fmt.Errorf("the addresses and keys to carry over have not reached %s: try again", strings.Join(lacking, ", "))
 	}
@@ -187,7 +187,7 @@ func (k *Coordinator) awaitHosts(ctx context.Context, timeout time.Duration, don
 		if err != nil {
 			pending = append(pending, "the other hosts")
 		}
-		ownResponse := hostResponse{Number: k.currentHandover().Number, Home: k.servedHome()}
+		ownResponse := hostResponse{HandoverNumber: k.currentHandover().Number, Home: k.servedHome()}
 		own := group.Result[hostResponse]{Host: k.host.Name, Response: ownResponse}
 		for _, r := range append(results, own) {
 			if r.Err != nil || !done(r.Response) {

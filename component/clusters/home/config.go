@@ -72,7 +72,7 @@ func reloadError(before, next *config.Config, record clusters.Record, isHome fun
 	chosen := record.Home
 	// The other hosts may have chosen a home that this host has never listed. Allow the reload that adds it, so that this host can follow.
 	// That exception does not apply if this host once listed the cluster. Forgotten counts the clusters removed from its configuration.
-	removedOnThisHost := record.Forgotten != 0
+	removedOnThisHost := record.ForgottenClusters != 0
 	neverListed := clusterNamed(before, chosen) == nil && !removedOnThisHost
 	if neverListed && isHome(next.Kubeconfig) {
 		return "", ""

@@ -43,8 +43,8 @@ const (
 type Daemon struct {
 	// Watch reads the home. It is nil if the routes do not come from a cluster.
 	Watch *kubewatch.Source
-	// Guarded provides the snapshots of Watch, with suspicious mass deletions held back.
-	Guarded layers.Source
+	// GuardedSource provides the snapshots of Watch, with suspicious mass deletions held back.
+	GuardedSource layers.Source
 	// Clusters manages the other clusters, and the record in which the group stores its home.
 	Clusters *clusters.Manager
 	// CurrentBaseline returns what the proxy serves, to compare with.
@@ -96,14 +96,14 @@ func Component(h *component.Host, d Daemon) (component.Component, *Coordinator) 
 	coordinator.channel = h.Channel(topic)
 	coordinator.layer = newLayer(h.Paths.Handover, coordinator.log)
 	coordinator.fallback = newFallback(fallbackConfig{
-		source: d.Guarded,
+		source: d.GuardedSource,
 		file:   h.Paths.HomeCopy,
 		// The scope describes what the daemon reads. A copy that was stored with another scope may lack objects, and is not valid.
 		scope:                  fmt.Sprint(copyFormat, h.Config.Namespaces, h.Config.Features(), h.Config.ConfigMaps()),
 		secrets:                assemble.Secrets(h.Config),
 		enabled:                func() bool { return len(h.CurrentConfig().Clusters) > 1 },
 		isConfiguredKubeconfig: func(kubeconfig string) bool { return clusterNameOf(h.CurrentConfig(), kubeconfig) != "" },
-		failing:                func() bool { return assemble.ClusterHealth("", d.Watch.Health()).Error != "" },
+		homeReadHasFailed:      func() bool { return assemble.ClusterHealth("", d.Watch.Health()).Error != "" },
 		proxyObjectHashes:      d.ProxyObjectHashes,
 		log:                    coordinator.log,
 	})
@@ -203,17 +203,17 @@ func (k *Coordinator) overwrittenHome(wanted string) string {
 func (k *Coordinator) follow(ctx context.Context) error {
 	var lastSync time.Time
 	for {
-		wanted := k.wantedKubeconfig()
-		if lost := k.overwrittenHome(wanted); lost != "" {
+		wantedKubeconfig := k.wantedKubeconfig()
+		if lost := k.overwrittenHome(wantedKubeconfig); lost != "" {
 			if err := k.recordHome(ctx, lost); err != nil {
 				return fmt.Errorf("record again that cluster %s is the home: %w", lost, err)
 			}
 			continue
 		}
-		homeName := clusterNameOf(k.host.CurrentConfig(), wanted) // "" if the configuration lists no clusters
-		watched, _ := k.daemon.Watch.Kubeconfig()
+		homeName := clusterNameOf(k.host.CurrentConfig(), wantedKubeconfig) // "" if the configuration lists no clusters
+		watchedKubeconfig, _ := k.daemon.Watch.Kubeconfig()
 		// A host that was down may learn of the new home before it has the handover. It must not switch yet, or it would assign new addresses.
-		switching := wanted != watched && homeName != ""
+		switching := wantedKubeconfig != watchedKubeconfig && homeName != ""
 		// This is a function, because the sync below can change the answer. A handover's To is the cluster that it is for.
 		lacksHandover := func() bool { return switching && k.currentHandover().To != homeName }
 		needsPeriodicSync := homeName != "" || !k.currentHandover().empty()
@@ -228,7 +228,7 @@ func (k *Coordinator) follow(ctx context.Context) error {
 		if err != nil && lacksHandover() {
 			return fmt.Errorf("cluster %s is the home now, and this host waits for the addresses and keys from the previous one: %w", homeName, err)
 		}
-		k.daemon.Watch.UseKubeconfig(wanted) // does nothing if the watch already uses it
+		k.daemon.Watch.UseKubeconfig(wantedKubeconfig) // does nothing if the watch already uses it
 		if err := k.layer.save(); err != nil {
 			return err
 		}

@@ -38,14 +38,14 @@ const (
 //   - The file has a digest of the proxy's routes, access rules and certificates, and is used only if that digest still matches.
 type fallback struct {
 	fallbackConfig
-	changed chan struct{} // signals the loop that there is a new snapshot
-	synced  chan struct{} // signals that there is something to save
+	changed    chan struct{} // signals the loop that there is a new snapshot
+	saveNeeded chan struct{} // signals that there is something to save
 
 	mu           sync.Mutex         // guards the fields below, and the renaming and removal of the file
-	stored       *storedHome        // the copy in use, or nil
+	copyInUse    *storedHome        // the copy in use, or nil
 	lastSnapshot *snapshot.Snapshot // the last snapshot returned to the loop
 	pending      *gatewayState      // the state that the proxy has last accepted, until it is saved
-	onDisk       bool               // the file may exist
+	fileMayExist bool               // the file may exist
 	rejectReason string             // why the copy is not used
 }
 
@@ -60,8 +60,8 @@ type fallbackConfig struct {
 	enabled func() bool
 	// isConfiguredKubeconfig reports whether one of the configured clusters has this kubeconfig.
 	isConfiguredKubeconfig func(kubeconfig string) bool
-	// failing reports whether an attempt to read the home has failed.
-	failing func() bool
+	// homeReadHasFailed reports whether an attempt to read the home has failed.
+	homeReadHasFailed func() bool
 	// proxyObjectHashes returns the hash of each configuration object in the proxy, by name. known is false if the proxy's state is
 	// uncertain.
 	proxyObjectHashes func() (hashes map[string]string, known bool)
@@ -69,8 +69,8 @@ type fallbackConfig struct {
 }
 
 func newFallback(c fallbackConfig) *fallback {
-	// onDisk starts as true, because an earlier run of the daemon may have left the file.
-	return &fallback{fallbackConfig: c, changed: make(chan struct{}, 1), synced: make(chan struct{}, 1), onDisk: true}
+	// fileMayExist starts as true, because an earlier run of the daemon may have left the file.
+	return &fallback{fallbackConfig: c, changed: make(chan struct{}, 1), saveNeeded: make(chan struct{}, 1), fileMayExist: true}
 }
 
 // Changed implements layers.Source.
@@ -83,17 +83,17 @@ func (f *fallback) Snapshot() (*snapshot.Snapshot, bool) {
 	defer f.mu.Unlock()
 	// The home has not been read yet, so use the stored copy if there is one.
 	if !complete {
-		if f.stored == nil {
+		if f.copyInUse == nil {
 			return objects, false
 		}
-		f.lastSnapshot = f.stored.Objects
+		f.lastSnapshot = f.copyInUse.Objects
 		return f.lastSnapshot, true
 	}
 	// Live objects replace the copy. Delete the file if more than endpoints and nodes have changed.
-	if f.onDisk && !sameRules(f.lastSnapshot, objects) {
+	if f.fileMayExist && !sameRules(f.lastSnapshot, objects) {
 		f.removeFile()
 	}
-	f.stored = nil
+	f.copyInUse = nil
 	f.rejectReason = ""
 	f.lastSnapshot = objects
 	return objects, true
@@ -108,14 +108,14 @@ func (f *fallback) removeFile() {
 	if err != nil && !os.IsNotExist(err) {
 		f.log.Warn("the outdated copy of the home cluster cannot be removed", "err", err)
 	}
-	f.onDisk = false
+	f.fileMayExist = false
 }
 
 // inUse returns the copy if it is currently replacing the home. If a copy was needed but unusable, rejected says why.
 func (f *fallback) inUse() (stored *storedHome, rejected string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.stored, f.rejectReason
+	return f.copyInUse, f.rejectReason
 }
 
 // afterSync schedules a save, once the proxy has the configuration that was built from the last snapshot. If only one cluster is left
@@ -123,9 +123,9 @@ func (f *fallback) inUse() (stored *storedHome, rejected string) {
 func (f *fallback) afterSync(result *compose.Result) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.onDisk || f.enabled() {
+	if f.fileMayExist || f.enabled() {
 		f.pending = &gatewayState{objects: f.lastSnapshot, result: result}
-		wakeup.Send(f.synced)
+		wakeup.Send(f.saveNeeded)
 	}
 }
 
@@ -172,7 +172,7 @@ func (f *fallback) run(ctx context.Context) error {
 		}
 		select {
 		case <-ctx.Done():
-		case <-f.synced:
+		case <-f.saveNeeded:
 		}
 	}
 }
@@ -180,12 +180,12 @@ func (f *fallback) run(ctx context.Context) error {
 // restore puts the copy in use if the home cannot be read. It returns false if it is too early to decide.
 func (f *fallback) restore() (decided bool) {
 	f.mu.Lock()
-	hasObjects := f.lastSnapshot != nil || f.stored != nil
+	hasObjects := f.lastSnapshot != nil || f.copyInUse != nil
 	f.mu.Unlock()
 	if hasObjects { // The copy is not needed.
 		return true
 	}
-	if !f.failing() { // The first attempt to read the home is still running.
+	if !f.homeReadHasFailed() { // The first attempt to read the home is still running.
 		return false
 	}
 	hashes, known := f.proxyObjectHashes()
@@ -206,7 +206,7 @@ func (f *fallback) restore() (decided bool) {
 		f.log.Warn("the home cluster cannot be read, and no stored copy can replace it: changes of all clusters wait", "err", err)
 		return true
 	}
-	f.stored = stored
+	f.copyInUse = stored
 	f.log.Warn("the home cluster cannot be read: using its stored copy", "storedAt", stored.ReadAt)
 	wakeup.Send(f.changed)
 	return true
@@ -223,8 +223,8 @@ func (f *fallback) save() error {
 	}
 	pending := f.pending
 	readAt := time.Now()
-	if f.stored != nil { // objects that came from the copy keep their original time
-		readAt = f.stored.ReadAt
+	if f.copyInUse != nil { // objects that came from the copy keep their original time
+		readAt = f.copyInUse.ReadAt
 	}
 	f.mu.Unlock()
 	if pending == nil {
@@ -244,6 +244,6 @@ func (f *fallback) save() error {
 	if !sameRules(pending.objects, f.lastSnapshot) {
 		return statefile.Remove(f.stagingFile())
 	}
-	f.onDisk = true
+	f.fileMayExist = true
 	return os.Rename(f.stagingFile(), f.file)
 }

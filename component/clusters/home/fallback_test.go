@@ -37,7 +37,7 @@ func savedHome(t *testing.T, s gatewayState) (*fakeHome, *fallback) {
 		source: h, file: filepath.Join(t.TempDir(), "home.json"), log: slog.New(slog.DiscardHandler),
 		enabled:                func() bool { return !h.singleCluster },
 		isConfiguredKubeconfig: func(string) bool { return true }, // The cluster that the copy comes from is still configured.
-		failing:                func() bool { return h.objects == nil },
+		homeReadHasFailed:      func() bool { return h.objects == nil },
 		proxyObjectHashes:      func() (map[string]string, bool) { return h.proxyHashes, h.proxyHashes != nil },
 	}
 	f := newFallback(h.config)
@@ -76,7 +76,7 @@ func TestStoredCopyServesWhatTheHomeServed(t *testing.T) {
 	}
 
 	h.objects = blue.objects
-	if objects, _ := f.Snapshot(); objects != blue.objects || f.stored != nil {
+	if objects, _ := f.Snapshot(); objects != blue.objects || f.copyInUse != nil {
 		t.Error("the copy stays in use although the home is back")
 	}
 }

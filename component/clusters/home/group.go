@@ -36,7 +36,7 @@ type hostRequest struct {
 }
 
 type hostResponse struct {
-	Number uint64 `json:"number"`
+	HandoverNumber uint64 `json:"number"`
 	// Home is the cluster whose routes the host's proxy has.
 	Home string `json:"home,omitempty"`
 	// Size and Digest describe the whole JSON. They are only set if a chunk was requested.
@@ -54,7 +54,7 @@ func (k *Coordinator) handleRequest(ctx context.Context, in group.Message[hostRe
 		k.handoverOutdated.Store(true)
 		k.wakeUp()
 	}
-	out := group.Message[hostResponse]{Head: hostResponse{Number: current.Number, Home: k.servedHome()}}
+	out := group.Message[hostResponse]{Head: hostResponse{HandoverNumber: current.Number, Home: k.servedHome()}}
 	if request.Candidate != "" {
 		if err := k.checkCandidate(ctx, request.Candidate); err != nil {
 			out.Error = err.Error()
@@ -121,7 +121,7 @@ func (k *Coordinator) syncHandover(ctx context.Context) error {
 
 // fetchNewerHandover downloads another host's handover in chunks. It returns nil if the host's response shows that it has no newer one.
 func (k *Coordinator) fetchNewerHandover(ctx context.Context, host string, response hostResponse) (*handover, error) {
-	if response.Number <= k.layer.current.Load().Number {
+	if response.HandoverNumber <= k.layer.current.Load().Number {
 		return nil, nil
 	}
 	var text []byte

@@ -113,7 +113,7 @@ func (h *handover) next(current gatewayState, newHomeObjects *snapshot.Snapshot,
 // The preview of the change then reports the address as lost.
 func (h *handover) carryAddresses(lease ipam.Lease, successor snapshot.Object) {
 	status := addressStatus(successor)
-	addresses := ipam.Addresses(lease.Served)
+	addresses := ipam.IPsOf(lease.Served)
 	if status == nil || len(addresses) == 0 || slices.Equal(status.Addresses, addresses) {
 		return
 	}
@@ -130,7 +130,7 @@ func (h *handover) withoutFinished(objects *snapshot.Snapshot) *handover {
 	next := *h
 	next.Addresses = slices.DeleteFunc(slices.Clone(h.Addresses), func(entry carriedAddresses) bool {
 		object := entry.find(objects)
-		return object != nil && !entry.appliesTo(object)
+		return object != nil && !entry.isStatusUnchanged(object)
 	})
 	if h.Webhook != nil {
 		// A Secret with the same UID is the original in the old home. Another UID means that the new home has created its own.
@@ -144,8 +144,8 @@ func (h *handover) withoutFinished(objects *snapshot.Snapshot) *handover {
 	return &next
 }
 
-// appliesTo reports whether the object's status is still as it was at the time of the change.
-func (c carriedAddresses) appliesTo(object snapshot.Object) bool {
+// isStatusUnchanged reports whether the object's status is still as it was at the time of the change.
+func (c carriedAddresses) isStatusUnchanged(object snapshot.Object) bool {
 	status := addressStatus(object)
 	return status != nil && slices.Equal(status.Addresses, c.Replaces)
 }

@@ -118,7 +118,7 @@ func (l *layer) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) {
 }
 
 // changesTo returns modified copies of the objects that inherit something. Each entry of the handover names one object by its UID.
-// entry.find returns that object or nil, and entry.appliesTo reports whether its status is still as it was when the home changed.
+// entry.find returns that object or nil, and entry.isStatusUnchanged reports whether its status is still as it was when the home changed.
 func (h *handover) changesTo(base *snapshot.Snapshot) map[claim.Key]snapshot.Object {
 	changes := map[claim.Key]snapshot.Object{}
 	// modifiable returns the object's copy in changes, and creates that copy on first use.
@@ -135,7 +135,7 @@ func (h *handover) changesTo(base *snapshot.Snapshot) map[claim.Key]snapshot.Obj
 		}
 	}
 	for _, entry := range h.Addresses {
-		if object := entry.find(base); entry.appliesTo(object) {
+		if object := entry.find(base); entry.isStatusUnchanged(object) {
 			// Pretend that headgate has written these addresses. Carried says that the real status does not have them yet.
 			status := addressStatus(modifiable(entry.Object, object))
 			*status = snapshot.AddressStatus{Addresses: entry.Addresses, WrittenByHeadgate: true, Carried: true}

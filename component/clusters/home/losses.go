@@ -189,8 +189,8 @@ func keepsChecks(old, next *model.Route) bool {
 // isCheck reports whether a filter is of a kind that controls access.
 func isCheck(f model.Filter) bool {
 	for _, kind := range all.Kinds() {
-		controlsAccess := kind.Access != filter.Open
-		if controlsAccess && kind.Zero.Kind() == f.Kind() { // Zero is an empty filter of this kind
+		controlsAccess := kind.Access != filter.NeverRestricts
+		if controlsAccess && kind.Prototype.Kind() == f.Kind() { // Zero is an empty filter of this kind
 			return true
 		}
 	}
@@ -289,8 +289,8 @@ func (c *comparison) compareAddresses() {
 	// A lease records the addresses of one Service or Gateway.
 	leases := indexBy(c.next.result.Leases, func(l ipam.Lease) claim.Key { return l.Owner })
 	for _, old := range c.old.result.Leases {
-		kept := ipam.Addresses(leases[old.Owner].Assigned)
-		for _, address := range ipam.Addresses(old.Served) {
+		kept := ipam.IPsOf(leases[old.Owner].Assigned)
+		for _, address := range ipam.IPsOf(old.Served) {
 			if !slices.Contains(kept, address) {
 				c.addLoss("address", "%s would lose the address %s", old.Owner, address)
 			}

@@ -169,9 +169,9 @@ func withHome(table *reach.Table, oldHome, newHome string) *reach.Table {
 	out := *table
 	out.Nodes = renameKeys(table.Nodes, rename)
 	out.PodNetworks = renameKeys(table.PodNetworks, requalify)
-	out.Spares = nil
-	for _, node := range table.Spares { // the nodes whose NodePorts serve as a fallback
-		out.Spares = append(out.Spares, rename(node))
+	out.SpareNodes = nil
+	for _, node := range table.SpareNodes { // the nodes whose NodePorts serve as a fallback
+		out.SpareNodes = append(out.SpareNodes, rename(node))
 	}
 	return &out
 }

@@ -150,7 +150,7 @@ func withSecretsInUse(s gatewayState, configured []snapshot.Key) *snapshot.Snaps
 	}
 	// Also keep all TLS Secrets of the served Ingresses. A host name can have several certificates, but the model lists only the best.
 	for _, ingress := range s.objects.Ingresses {
-		_, isServed := slices.BinarySearchFunc(s.result.Served["Ingress"], ingress.Key, snapshot.Key.Compare)
+		_, isServed := slices.BinarySearchFunc(s.result.ServedObjects["Ingress"], ingress.Key, snapshot.Key.Compare)
 		if isServed {
 			for _, tls := range ingress.Spec.TLS {
 				used[ingress.Namespace+"/"+tls.SecretName] = true

@@ -51,9 +51,9 @@ type Step struct {
 	objects *objects
 }
 
-// settings is the content of a case's options.yaml. RegexErrors and SkipRegexValidation are copied to the Case. The other fields stand
+// optionsFile is the content of a case's options.yaml. RegexErrors and SkipRegexValidation are copied to the Case. The other fields stand
 // for settings of headgate.yaml.
-type settings struct {
+type optionsFile struct {
 	TakeOver            bool              `json:"takeOver"`
 	WatchWithoutClass   bool              `json:"watchWithoutClass"`
 	NoSSLRedirect       bool              `json:"noSSLRedirect"`
@@ -76,11 +76,11 @@ func Load(files fs.FS, name string) (*Case, error) {
 		return nil, fmt.Errorf("reading a golden case: %w", err)
 	}
 	c := &Case{Name: strings.TrimSuffix(filepath.Base(name), ".txtar"), archive: txtar.Parse(data)}
-	var s settings
+	var s optionsFile
 	if err := yaml.UnmarshalStrict(c.File("options.yaml"), &s); err != nil {
 		return nil, fmt.Errorf("reading options.yaml of %s: %w", name, err)
 	}
-	c.Options = s.options()
+	c.Options = s.composeOptions()
 	c.RegexErrors = s.RegexErrors
 	c.SkipRegexValidation = s.SkipRegexValidation
 	// Read the steps from in.yaml, 2/in.yaml, 3/in.yaml and so on, until a file is missing.
@@ -107,11 +107,11 @@ func Load(files fs.FS, name string) (*Case, error) {
 
 // Defaults returns the options of a case without options.yaml. They match an empty headgate.yaml.
 func Defaults() compose.Options {
-	var s settings
-	return s.options()
+	var s optionsFile
+	return s.composeOptions()
 }
 
-func (s *settings) options() compose.Options {
+func (s *optionsFile) composeOptions() compose.Options {
 	maxBody := int64(defaultMaxBodyBytes)
 	if s.MaxBodySize != nil {
 		maxBody = *s.MaxBodySize
@@ -151,15 +151,15 @@ func (c *Case) Run(shuffle *rand.Rand) []*compose.Result {
 	b := compose.New(c.Options)
 	var results []*compose.Result
 	for _, step := range c.Steps {
-		s := step.objects.snapshot(shuffle)
+		s := step.objects.orderedSnapshot(shuffle)
 		r := b.Build(s, Now())
 		// Act as the daemon does: report which regexes the proxy can compile, and build again.
-		if len(r.UnknownRegexes) > 0 && !c.SkipRegexValidation {
+		if len(r.UnvalidatedRegexes) > 0 && !c.SkipRegexValidation {
 			compileErrors := map[string]string{}
-			for _, pattern := range r.UnknownRegexes {
+			for _, pattern := range r.UnvalidatedRegexes {
 				compileErrors[pattern] = c.RegexErrors[pattern] // "" means that the regex is valid
 			}
-			b.LearnRegexes(compileErrors)
+			b.StoreRegexVerdicts(compileErrors)
 			r = b.Build(s, Now())
 		}
 		results = append(results, r)
@@ -173,7 +173,7 @@ func Snapshot(text []byte) (*snapshot.Snapshot, error) {
 	if err != nil {
 		return nil, err
 	}
-	return o.snapshot(nil), nil
+	return o.orderedSnapshot(nil), nil
 }
 
 // File returns the contents of a file in the archive, or nil.

@@ -33,15 +33,15 @@ func Dump(r *compose.Result) []byte {
 	for _, s := range r.Model.Streams { // forwarded TCP and UDP ports
 		fmt.Fprintf(&w, "stream %s %s %q of %s/%s upstream=%q sources=%v\n",
 			s.Transport, s.Address, s.ServerName, s.Namespace, s.Name, s.Upstream, s.Sources)
-		if s.Listener != "" { // The stream belongs to a Gateway listener. InKernel means that the kernel forwards it instead of nginx.
-			fmt.Fprintf(&w, "  on %s kernel=%t names=%v certificates=%v\n", s.Listener, s.InKernel(), s.ServerNames, s.Certificates)
+		if s.Listener != "" { // The stream belongs to a Gateway listener. KernelCanForward means that the kernel forwards it instead of nginx.
+			fmt.Fprintf(&w, "  on %s kernel=%t names=%v certificates=%v\n", s.Listener, s.KernelCanForward(), s.ServerNames, s.Certificates)
 		}
 		for _, b := range s.Backends { // "proxy" is the version of the PROXY protocol.
 			fmt.Fprintf(&w, "  to %q weight=%d proxy=%d tls=%t\n", b.Upstream, b.Weight, b.SendProxy, b.TLS != nil)
 		}
 	}
 	for _, i := range r.Model.Identities {
-		dumpIdentity(&w, i)
+		dumpBackendTLS(&w, i)
 	}
 	for _, s := range r.Model.HostTLS.Servers { // nginx server blocks with their own ciphers or client CAs; "ca" counts the PEM blocks
 		fmt.Fprintf(&w, "tls server %s ca=%d depth=%d ciphers=%+v\n", s.ID, strings.Count(s.CA, "BEGIN"), s.Depth, s.Ciphers)
@@ -58,7 +58,7 @@ func Dump(r *compose.Result) []byte {
 	for _, c := range r.Model.Clients { // IP allow-lists
 		fmt.Fprintf(&w, "clients %s ipv4=%v ipv6=%v\n", c.ID, c.IPv4, c.IPv6)
 	}
-	for c := range r.Checks.All() { // active health checks
+	for c := range r.HealthChecks.All() { // active health checks
 		fmt.Fprintf(&w, "check %s %+v of %d peers\n", c.Upstream, c.Check, len(c.Peers))
 	}
 	for _, c := range r.Model.Certificates {
@@ -67,16 +67,16 @@ func Dump(r *compose.Result) []byte {
 	if id := r.Model.Settings.DefaultCertificate; id != "" {
 		fmt.Fprintf(&w, "default certificate %s\n", id)
 	}
-	for _, key := range r.Served[ingress.Kind] {
+	for _, key := range r.ServedObjects[ingress.Kind] {
 		fmt.Fprintf(&w, "served %s\n", key)
 	}
-	for _, o := range r.Orders { // ACME certificate orders
+	for _, o := range r.CertificateOrders { // ACME certificate orders
 		fmt.Fprintf(&w, "order %s for %s\n", o.Name, o.Object)
 	}
 	for _, name := range r.ExternalNames {
 		fmt.Fprintf(&w, "resolve %s\n", name)
 	}
-	for _, pattern := range r.UnknownRegexes { // regular expressions that nginx has yet to validate
+	for _, pattern := range r.UnvalidatedRegexes { // regular expressions that nginx has yet to validate
 		fmt.Fprintf(&w, "check %q\n", pattern)
 	}
 	return w.Bytes()
@@ -190,7 +190,7 @@ func dumpProxySettings(w io.Writer, r *model.Route) {
 	profile := r.Profile
 	profile.BodyClass = ""
 	profile.RunsFilters = false
-	profile.Filters = false
+	profile.HasGatewayFilterDirectives = false
 	writeNonZeroFields(w, profile)
 }
 
@@ -234,8 +234,8 @@ func dumpUpstream(w io.Writer, u *model.Upstream) {
 	}
 }
 
-// dumpIdentity writes the TLS settings for a backend. It shows whether there is a private key, but never the key itself.
-func dumpIdentity(w io.Writer, identity *model.Identity) {
+// dumpBackendTLS writes the TLS settings for a backend. It shows whether there is a private key, but never the key itself.
+func dumpBackendTLS(w io.Writer, identity *model.Identity) {
 	pemHeader := []byte("BEGIN CERTIFICATE")
 	fmt.Fprintf(w, "identity %s certificates=%d key=%v ca=%d", identity.ID,
 		bytes.Count(identity.Certificate, pemHeader), len(identity.Key) > 0, bytes.Count(identity.CA, pemHeader))

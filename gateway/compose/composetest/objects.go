@@ -32,7 +32,7 @@ func parseObjects(text []byte) (*objects, error) {
 			return nil, fmt.Errorf("document %d: %w", i+1, err)
 		}
 	}
-	o.Snapshot = *o.snapshot(nil) // sorts the lists
+	o.Snapshot = *o.orderedSnapshot(nil) // sorts the lists
 	return o, nil
 }
 
@@ -90,14 +90,14 @@ func decode[T any](document []byte, add func(*T)) error {
 	return nil
 }
 
-// snapshot returns a copy of the Snapshot. Its lists are sorted, or in random order if shuffle is not nil. That lets tests check that
+// orderedSnapshot returns a copy of the Snapshot. Its lists are sorted, or in random order if shuffle is not nil. That lets tests check that
 // the order does not affect a build. The list of EndpointSlices is always sorted, so only the endpoints within each slice are shuffled.
-func (o *objects) snapshot(shuffle *rand.Rand) *snapshot.Snapshot {
+func (o *objects) orderedSnapshot(shuffle *rand.Rand) *snapshot.Snapshot {
 	return &snapshot.Snapshot{
 		Ingresses:      sortOrShuffle(o.Ingresses, shuffle, func(v *snapshot.Ingress) string { return v.String() }),
 		IngressClasses: sortOrShuffle(o.IngressClasses, shuffle, func(v *snapshot.IngressClass) string { return v.String() }),
 		Services:       sortOrShuffle(o.Services, shuffle, func(v *snapshot.Service) string { return v.String() }),
-		EndpointSlices: sorted.Of(o.shuffledSlices(shuffle)...),
+		EndpointSlices: sorted.Of(o.slicesWithShuffledEndpoints(shuffle)...),
 		Secrets:        sortOrShuffle(o.Secrets, shuffle, func(v *snapshot.Secret) string { return v.String() }),
 		ConfigMaps:     sortOrShuffle(o.ConfigMaps, shuffle, func(v *snapshot.ConfigMap) string { return v.String() }),
 		Resolutions:    sortOrShuffle(o.Resolutions, shuffle, func(v *snapshot.Resolution) string { return v.Name }),
@@ -105,8 +105,8 @@ func (o *objects) snapshot(shuffle *rand.Rand) *snapshot.Snapshot {
 	}
 }
 
-// shuffledSlices returns the EndpointSlices. If shuffle is not nil, the endpoints in each are in random order.
-func (o *objects) shuffledSlices(shuffle *rand.Rand) []*snapshot.EndpointSlice {
+// slicesWithShuffledEndpoints returns the EndpointSlices. If shuffle is not nil, the endpoints in each are in random order.
+func (o *objects) slicesWithShuffledEndpoints(shuffle *rand.Rand) []*snapshot.EndpointSlice {
 	if shuffle == nil {
 		return o.EndpointSlices.Slice()
 	}

@@ -33,8 +33,8 @@ type World struct {
 	// ClockOffset is added to Now(), which is a fixed date, to get the time of a build.
 	ClockOffset time.Duration
 
-	builder *compose.Builder
-	edits   int64 // the number of calls of Put
+	builder  *compose.Builder
+	putCount int64 // the number of calls of Put
 }
 
 // NewWorld returns a World that serves Ingresses on port 80, and assigns addresses to Gateways starting at 192.0.2.10.
@@ -65,9 +65,9 @@ func (w *World) UseACME(a claim.ACME) {
 	w.Options.Sources[gatewayIndex] = gatewaySource
 }
 
-// splitName parses "Kind namespace/name" or "Kind name". Besides the key, it returns a snapshot.List, which holds no objects itself:
+// parseObjectName parses "Kind namespace/name" or "Kind name". Besides the key, it returns a snapshot.List, which holds no objects itself:
 // it has the operations that create, find and store objects of that kind in any snapshot.
-func splitName(kindAndName string) (snapshot.List, snapshot.Key) {
+func parseObjectName(kindAndName string) (snapshot.List, snapshot.Key) {
 	kindName, rest, _ := strings.Cut(kindAndName, " ")
 	kind, _ := snapshot.KindNamed(kindName)
 	if namespace, name, found := strings.Cut(rest, "/"); found {
@@ -83,7 +83,7 @@ func (w *World) Spec(name string, entries ...string) snapshot.Object {
 
 // Apply creates or replaces an object from YAML.
 func (w *World) Apply(name, text string) snapshot.Object {
-	kindAccessor, _ := splitName(name)
+	kindAccessor, _ := parseObjectName(name)
 	apiObject := kindAccessor.New()
 	if err := yaml.UnmarshalStrict([]byte(text), apiObject); err != nil {
 		panic(fmt.Sprintf("%s: %v\n%s", name, err, text))
@@ -98,10 +98,10 @@ func (w *World) Apply(name, text string) snapshot.Object {
 
 // Put stores an object, or deletes it if o is nil. Each call increases the generation, and a new object gets the latest creation time.
 func (w *World) Put(name string, o snapshot.Object) {
-	kindAccessor, key := splitName(name)
-	w.edits++
+	kindAccessor, key := parseObjectName(name)
+	w.putCount++
 	if o != nil {
-		*o.Metadata() = snapshot.Meta{Key: key, Generation: w.edits, Created: Now().Add(time.Duration(w.edits) * time.Second), Origin: w.Origin}
+		*o.Metadata() = snapshot.Meta{Key: key, Generation: w.putCount, Created: Now().Add(time.Duration(w.putCount) * time.Second), Origin: w.Origin}
 		if old := kindAccessor.Find(w.Snapshot, key); old != nil {
 			o.Metadata().Created = old.Metadata().Created
 		}
@@ -126,11 +126,11 @@ func (w *World) ReportTakenUDP(taken map[netip.AddrPort]compose.TakenPort) {
 
 // FromScratch does a full build without caches, for comparison with the last Build. It keeps the Builder's other state,
 // such as the last valid version of an object that has become invalid.
-func (w *World) FromScratch() *compose.Result { return w.buildWith(w.builder.Renew(w.Options)) }
+func (w *World) FromScratch() *compose.Result { return w.buildWith(w.builder.WithOptions(w.Options)) }
 
 // Restart simulates a restart of the daemon: a new Builder gets only the state that is stored on disk. It returns that state.
 func (w *World) Restart() compose.PersistentState {
-	stored, err := json.Marshal(w.builder.LastGood())
+	stored, err := json.Marshal(w.builder.PersistentState())
 	if err != nil {
 		panic(err)
 	}
@@ -146,17 +146,17 @@ func (w *World) Restart() compose.PersistentState {
 // buildWith builds the snapshot, and simulates a proxy that rejects every regex that contains the word "broken".
 func (w *World) buildWith(b *compose.Builder) *compose.Result {
 	r := b.Build(w.Snapshot, Now().Add(w.ClockOffset))
-	if len(r.UnknownRegexes) == 0 {
+	if len(r.UnvalidatedRegexes) == 0 {
 		return r
 	}
 	// The build has found regexes that the proxy has not checked yet. Tell the Builder the compile error of each, and build again.
 	compileErrors := map[string]string{}
-	for _, pattern := range r.UnknownRegexes {
+	for _, pattern := range r.UnvalidatedRegexes {
 		compileErrors[pattern] = "" // The pattern is valid.
 		if strings.Contains(pattern, "broken") {
 			compileErrors[pattern] = "missing parenthesis"
 		}
 	}
-	b.LearnRegexes(compileErrors)
+	b.StoreRegexVerdicts(compileErrors)
 	return b.Build(w.Snapshot, Now().Add(w.ClockOffset))
 }

@@ -31,14 +31,14 @@ return {
 			continue
 		}
 		want += fmt.Sprintf("    { name = %q, module = %q", kind.Name(), kind.Module)
-		if kind.Access != filter.Open { // The filter can deny access, which makes it a "check".
+		if kind.Access != filter.NeverRestricts { // The filter can deny access, which makes it a "check".
 			want += ", check = true"
 		}
-		if kind.Skippable { // The proxy may skip the filter when it calls an authentication server behind this gateway.
+		if kind.SkippableInAuthCalls { // The proxy may skip the filter when it calls an authentication server behind this gateway.
 			want += ", skippable = true"
 		}
-		if kind.Ignored != nil { // the fields of a check that do not affect which clients it admits
-			want += ",\n        ignored = { \"" + strings.Join(kind.Ignored, `", "`) + `" }`
+		if kind.FieldsIrrelevantToAccess != nil { // the fields of a check that do not affect which clients it admits
+			want += ",\n        ignored = { \"" + strings.Join(kind.FieldsIrrelevantToAccess, `", "`) + `" }`
 		}
 		want += " },\n"
 		if _, err := os.Stat(luaFolder + strings.ReplaceAll(kind.Module, ".", "/") + ".lua"); err != nil {
@@ -60,7 +60,7 @@ return {
 func TestEachKindFollowsTheConventions(t *testing.T) {
 	seen := map[string]bool{}
 	for _, kind := range Kinds() {
-		folder := path.Base(reflect.TypeOf(kind.Zero).PkgPath()) // Zero is an empty value of the filter's type.
+		folder := path.Base(reflect.TypeOf(kind.Prototype).PkgPath()) // Zero is an empty value of the filter's type.
 		hasLua := kind.Module != ""
 		if seen[kind.Name()] {
 			t.Errorf("%s: another filter has the same name", kind.Name())
@@ -102,16 +102,16 @@ func TestWhichAnnotationsFailClosed(t *testing.T) {
 // a route's policy would replace the same check of its Gateway's policy.
 func TestChecksOfPoliciesAddUp(t *testing.T) {
 	for _, kind := range Kinds() {
-		isPolicyCheck := kind.Policy.Name != "" && kind.Access != filter.Open
+		isPolicyCheck := kind.Policy.Name != "" && kind.Access != filter.NeverRestricts
 		if !isPolicyCheck {
 			continue
 		}
-		if _, merges := kind.Zero.(filter.Merger); !merges {
+		if _, merges := kind.Prototype.(filter.Merger); !merges {
 			t.Errorf("the block %s is a check, so its filter must implement filter.Merger", kind.Policy.Name)
 		}
 		// A check's JSON must be a single list, with one entry for each policy. The proxy splits that list by who has attached each
 		// policy (Gateway, route, …), and would drop any other field.
-		if !filter.IsPolicyCheck(kind.Zero) || string(filter.Encode(kind.Zero)) != `{"list":[]}` {
+		if !filter.IsPolicyCheck(kind.Prototype) || string(filter.Encode(kind.Prototype)) != `{"list":[]}` {
 			t.Errorf("the block %s is a check, so its filter must push only a field List whose entries embed filter.Origin", kind.Policy.Name)
 		}
 	}

@@ -20,10 +20,10 @@ const (
 // Kind returns this filter's entry in the list of all filter kinds.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Zero:   Filter{},         // identifies the Go type
-		Access: filter.Restricts, // the filter is an access check
-		Module: "allow.handler",  // the Lua module that runs the filter
-		Policy: filter.ReadsBlock("allow", readBlock),
+		Prototype: Filter{},         // identifies the Go type
+		Access:    filter.Restricts, // the filter is an access check
+		Module:    "allow.handler",  // the Lua module that runs the filter
+		Policy:    filter.ReadsBlock("allow", readBlock),
 	}
 }
 

@@ -23,12 +23,12 @@ const maxMethods = 16
 // Kind returns the entry that registers this filter with the gateway.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Zero:   Filter{},               // identifies the Go type of the settings
-		Access: filter.Restricts,       // The filter is an access check.
-		Module: "authenticate.handler", // the Lua module that runs it
+		Prototype: Filter{},               // identifies the Go type of the settings
+		Access:    filter.Restricts,       // The filter is an access check.
+		Module:    "authenticate.handler", // the Lua module that runs it
 		// Changing these pushed fields does not change who is admitted. "heirs" is the JSON name of Entry.Inheritors.
-		Ignored: []string{"heirs", "realm", "namespace"},
-		Policy:  filter.ReadsBlock("authenticate", readBlock),
+		FieldsIrrelevantToAccess: []string{"heirs", "realm", "namespace"},
+		Policy:                   filter.ReadsBlock("authenticate", readBlock),
 		// API keys and identity providers are pushed to the proxy once, and routes refer to them by name.
 		Shared: []filter.Shared{apikey.Shared(), provider.Shared()},
 		// The daemon keeps only those entries of Secrets that some filter may read.
@@ -181,7 +181,7 @@ func (f Filter) hasMethod(wanted func(Method) bool) bool {
 // Describe lists the filter's settings for display to users.
 func (f Filter) Describe() (settings filter.Settings) {
 	for _, e := range f.List {
-		settings = settings.Derived("policies that read the claims of "+e.Policy, strings.Join(e.Inheritors, ", "))
+		settings = settings.AddComputed("policies that read the claims of "+e.Policy, strings.Join(e.Inheritors, ", "))
 		for i := range e.Methods {
 			for _, adapter := range methodAdapters(&Spec{}, &e.Methods[i]) {
 				for _, s := range adapter.describe() {

@@ -15,24 +15,24 @@ import (
 // Kind describes the filter.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Zero:        Filter{},
-		Access:      filter.Restricts,
-		Module:      "basicauth.handler",            // the Lua module that runs the filter
-		Ignored:     []string{"realm", "namespace"}, // the JSON fields that do not change who is admitted
-		Annotations: slices.Concat(declareAnnotations(), forwardauth.Annotations()), Ingress: fromIngress,
+		Prototype:                Filter{},
+		Access:                   filter.Restricts,
+		Module:                   "basicauth.handler",            // the Lua module that runs the filter
+		FieldsIrrelevantToAccess: []string{"realm", "namespace"}, // the JSON fields that do not change who is admitted
+		Annotations:              slices.Concat(declareAnnotations(), forwardauth.Annotations()), Ingress: fromIngress,
 		// A list of users is sent to the proxy once, as a separate object that all its routes refer to.
-		Shared: []filter.Shared{{Prefix: usersPrefix, Zero: Users{}}},
+		Shared: []filter.Shared{{Prefix: usersPrefix, Prototype: Users{}}},
 		// The daemon keeps only those entries of Secrets that some filter may read.
 		ReadsKey: func(key string, value []byte) bool {
 			return key == htpasswd.FileKey || htpasswd.IsEntry(value) || htpasswd.IsFile(value)
 		},
 		// For the manual: the test that shows each annotation's compatibility with ingress-nginx, and any difference.
-		Proofs: append([]filter.Proof{
+		CompatibilityNotes: append([]filter.CompatibilityNote{
 			{Names: "auth-secret", Test: "TestBasicAuth", Difference: filter.SecretMustBeInOwnNamespace},
 			{Names: "auth-type", Test: "TestBasicAuth", Difference: filter.EmptyValueFailsClosed},
 			{Names: "auth-secret-type satisfy", Test: "TestBasicAuth"},
 			{Names: "auth-realm", Test: "TestDigestAuth"},
-		}, forwardauth.Proofs()...),
+		}, forwardauth.CompatibilityNotes()...),
 	}
 }
 
@@ -78,7 +78,7 @@ func (f Filter) Describe() filter.Settings {
 		// The value of a Secret setting is never shown. It is only compared, to detect a change. p.Users is the name of the user list.
 		s = s.Add("auth-type", filter.IfElse(p.Digest, "digest", "basic"), "").
 			Add("auth-realm", p.Realm, "").
-			Secret("auth-secret", filter.HashPrefix+p.Namespace+p.Users)
+			AddSecret("auth-secret", filter.HashPrefix+p.Namespace+p.Users)
 	}
 	if f.External != nil {
 		s = append(s, f.External.Describe()...)

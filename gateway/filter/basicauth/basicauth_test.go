@@ -15,11 +15,11 @@ func TestPushedJSON(t *testing.T) {
 		Any: true, ByAddress: true, Password: &Password{Digest: true, Realm: "staff", Users: "users-abc", Namespace: "shop"},
 		External: &forwardauth.Server{
 			Upstream: "shop/web/80", TLS: true, Host: "auth.test", Target: "/check", Method: "POST", TimeoutMs: 1000,
-			Headers: [][2]string{{"Token", "very secret"}}, Copied: []string{"User"}, SignIn: "/login", AlwaysSetCookie: true,
+			Headers: [][2]string{{"Token", "very secret"}}, CopiedResponseHeaders: []string{"User"}, SignIn: "/login", AlwaysSetCookie: true,
 			// Keep one idle connection, which serves up to two requests and closes after 1000 ms without one.
 			Keepalive: [3]int64{1, 2, 1000},
 			// Cache responses with status 200 for 60,000 ms.
-			Cache: forwardauth.Cache{Key: "${http_cookie}", Scope: "abc", Times: [][2]int64{{200, 60_000}}},
+			Cache: forwardauth.Cache{Key: "${http_cookie}", Scope: "abc", TTLs: [][2]int64{{200, 60_000}}},
 		},
 	}
 	filtertest.ExpectPushedJSON(t, filter.Encode(f),

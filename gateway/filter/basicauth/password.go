@@ -41,7 +41,7 @@ type Users struct {
 // Describe returns the users as one secret setting, whose value is never shown. The prefix "sha256:" (HashPrefix) marks the value as
 // safe to compare, so that a changed password is detected.
 func (u Users) Describe() filter.Settings {
-	return filter.Settings{}.Secret("users of auth-secret", filter.HashPrefix+string(u.Lines))
+	return filter.Settings{}.AddSecret("users of auth-secret", filter.HashPrefix+string(u.Lines))
 }
 
 // userFile is the result of parsing a Secret with users.
@@ -77,7 +77,7 @@ func (p Password) Resolve(env *filter.Env) (*Password, error) {
 		format.Realm = p.Realm
 	}
 	// Once parses each version of the Secret only once for each format.
-	file, err := filter.Once(env, secret, format, func() (userFile, error) { return readUsers(secret, format) })
+	file, err := filter.ParseOnce(env, secret, format, func() (userFile, error) { return readUsers(secret, format) })
 	if err != nil {
 		return nil, env.Refuse(p.Setting, problem.InvalidUsers, fmt.Sprintf("Secret %s: %v", secret.Key, err))
 	}

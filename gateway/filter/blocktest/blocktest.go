@@ -139,8 +139,8 @@ func (w *World) LargeConfigMap(ref claim.Ref, s claim.Setting) (*snapshot.Config
 	return w.ConfigMap(ref, s)
 }
 
-// Remote returns an upstream named "HOST:PORT" for any URL, except that it fails for the host refused.test.
-func (w *World) Remote(url *claim.URL, _ claim.Setting) (model.Remote, []problem.Problem, error) {
+// ResolveRemoteURL returns an upstream named "HOST:PORT" for any URL, except that it fails for the host refused.test.
+func (w *World) ResolveRemoteURL(url *claim.URL, _ claim.Setting) (model.Remote, []problem.Problem, error) {
 	if url.Host == "refused.test" {
 		return model.Remote{}, nil, errors.New("the host has no address that may be used")
 	}
@@ -149,18 +149,18 @@ func (w *World) Remote(url *claim.URL, _ claim.Setting) (model.Remote, []problem
 	}, nil, nil
 }
 
-// Server is like Remote, but returns only the upstream's ID, and turns the error into a problem.
-func (w *World) Server(url *claim.URL, s claim.Setting) (model.UpstreamID, []problem.Problem) {
-	to, _, err := w.Remote(url, s)
+// IdentityProviderUpstream is like Remote, but returns only the upstream's ID, and turns the error into a problem.
+func (w *World) IdentityProviderUpstream(url *claim.URL, s claim.Setting) (model.UpstreamID, []problem.Problem) {
+	to, _, err := w.ResolveRemoteURL(url, s)
 	if err != nil {
 		return "", []problem.Problem{w.Env().Claim.Problem(s.Field, problem.AddressRefused, err.Error())}
 	}
 	return to.Upstream, nil
 }
 
-// OwnListener always returns "". The real method falls back on the gateway's own listener for a hostname that is missing in DNS,
+// OwnListenerUpstream always returns "". The real method falls back on the gateway's own listener for a hostname that is missing in DNS,
 // and the fake does not simulate such names.
-func (w *World) OwnListener(*claim.URL) model.UpstreamID { return "" }
+func (w *World) OwnListenerUpstream(*claim.URL) model.UpstreamID { return "" }
 
 func (w *World) Provider(string) *snapshot.Provider { return w.Fetched }
 
@@ -171,8 +171,8 @@ func (w *World) Share(name string, value func() any) {
 	w.Shared[name] = value()
 }
 
-// ShareClients records an IP allow-list in w.Shared, and returns its name there.
-func (w *World) ShareClients(c *model.IPAllowList) string {
+// ShareAllowList records an IP allow-list in w.Shared, and returns its name there.
+func (w *World) ShareAllowList(c *model.IPAllowList) string {
 	if c == nil {
 		return ""
 	}

@@ -14,11 +14,11 @@ import (
 // Kind returns the filter's registration: its Go type, the Lua module that runs it, and the reader of its EdgePolicy block.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Zero:      Filter{},
-		Access:    filter.Open, // the filter is not an access check
-		Module:    "breaker.handler",
-		Skippable: true, // the proxy may skip it when it calls an authentication server behind this gateway
-		Policy:    filter.ReadsBlock("breaker", readBlock),
+		Prototype:            Filter{},
+		Access:               filter.NeverRestricts, // the filter is not an access check
+		Module:               "breaker.handler",
+		SkippableInAuthCalls: true, // the proxy may skip it when it calls an authentication server behind this gateway
+		Policy:               filter.ReadsBlock("breaker", readBlock),
 	}
 }
 

@@ -21,12 +21,12 @@ import (
 // Kind returns this filter's entry in the list of all filter kinds.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Zero:   Filter{},        // identifies the Go type
-		Access: filter.Open,     // the filter is not an access check
-		Module: "cache.handler", // the Lua module that runs the filter
+		Prototype: Filter{},              // identifies the Go type
+		Access:    filter.NeverRestricts, // the filter is not an access check
+		Module:    "cache.handler",       // the Lua module that runs the filter
 		// If an authentication server is itself behind this gateway, the proxy may call it without running this filter.
-		Skippable: true,
-		Policy:    filter.ReadsBlock("cache", readBlock),
+		SkippableInAuthCalls: true,
+		Policy:               filter.ReadsBlock("cache", readBlock),
 	}
 }
 
@@ -66,11 +66,11 @@ type Filter struct {
 }
 
 const (
-	maxDuration  = 365 * 24 * time.Hour
-	maxNames     = 16
-	maxNameBytes = 64
-	maxVersion   = 1e14 - 1 // Lua formats numbers with at most 14 digits
-	matchDigits  = 32       // the length of the hash in Filter.Match
+	maxDuration          = 365 * 24 * time.Hour
+	maxNames             = 16
+	maxNameBytes         = 64
+	maxVersion           = 1e14 - 1 // Lua formats numbers with at most 14 digits
+	conditionsHashDigits = 32       // the length of the hash in Filter.Match
 )
 
 // cookieName matches a name such as "theme", a prefix such as "_ga*", or "*" alone.
@@ -164,7 +164,7 @@ func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 	profile.Cache = true
 	if conditions := route.Match.When; conditions != nil { // on the method, headers or query
 		text, _ := json.Marshal(conditions) // The conditions consist of strings, so this cannot fail.
-		f.Match = filter.Hash(text)[:matchDigits]
+		f.Match = filter.Hash(text)[:conditionsHashDigits]
 	}
 	return f, nil
 }
@@ -182,6 +182,6 @@ func (f Filter) Describe() filter.Settings {
 		Add("cache.keyHeaders", strings.Join(f.KeyHeaders, ", "), "").
 		Add("cache.ignoreCookies", strings.Join(f.IgnoreCookies, ", "), "").
 		Add("cache.version", strconv.FormatInt(f.Version, 10), "0").
-		Derived("buffering of responses that are not cached", filter.IfElse(f.Buffered, "on", "")).
-		Derived("conditions in the key of the cache", f.Match)
+		AddComputed("buffering of responses that are not cached", filter.IfElse(f.Buffered, "on", "")).
+		AddComputed("conditions in the key of the cache", f.Match)
 }

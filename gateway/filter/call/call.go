@@ -144,8 +144,8 @@ func (c Call) Describe(name string) filter.Settings {
 	}
 	return filter.Settings{}.
 		Add(name+".backendRef", string(c.To.Upstream), "").
-		Derived(name+" speaks", httpVersion).
-		Derived(name+" has BackendTLSPolicy", cmp.Or(c.To.TLS, "none")).
-		Derived(name+" follows header changes", filter.Number(c.After, "0")).
-		Derived(name+" gets path", c.Path.String())
+		AddComputed(name+" speaks", httpVersion).
+		AddComputed(name+" has BackendTLSPolicy", cmp.Or(c.To.TLS, "none")).
+		AddComputed(name+" follows header changes", filter.Number(c.After, "0")).
+		AddComputed(name+" gets path", c.Path.String())
 }

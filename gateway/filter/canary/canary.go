@@ -14,13 +14,13 @@ import (
 // Kind describes the filter.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Zero:        Filter{},
-		Access:      filter.Open,      // The filter does no access control.
-		Module:      "canary.handler", // the Lua module that runs the filter
-		Skippable:   true,             // The proxy may skip the filter when it calls an authentication server behind this gateway.
-		Annotations: declareAnnotations(),
+		Prototype:            Filter{},
+		Access:               filter.NeverRestricts, // The filter does no access control.
+		Module:               "canary.handler",      // the Lua module that runs the filter
+		SkippableInAuthCalls: true,                  // The proxy may skip the filter when it calls an authentication server behind this gateway.
+		Annotations:          declareAnnotations(),
 		// For the manual: the test that shows each annotation's compatibility with ingress-nginx, and any difference.
-		Proofs: []filter.Proof{
+		CompatibilityNotes: []filter.CompatibilityNote{
 			{Names: "canary", Test: "TestCanaries", Difference: "The main Ingress must be in the same namespace."},
 			{Names: "*", Test: "TestCanaries"}, // all other annotations of this filter
 		},

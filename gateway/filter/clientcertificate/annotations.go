@@ -38,7 +38,7 @@ func fromIngress(in *filter.Ingress) {
 	} else if verificationOff {
 		return
 	}
-	in.Listener.ClientCertificates = &config
+	in.IngressTLS.ClientCertificates = &config
 	// Suppose that an edit changes "optional" to "on", but also has a mistake elsewhere. The last good version of the Ingress would
 	// admit too many clients. It stays in use only if its fingerprint equals that of the new version, so these settings are part of it.
 	in.AccessFingerprint += fmt.Sprint(config.Verify, config.Depth)
@@ -75,7 +75,7 @@ func declareAnnotations() []annotations.Annotation {
 		Values: annotations.WordValues(verifyModes), Default: "on", Example: "optional", Risk: annotations.Medium, Scope: annotations.Host,
 		DefaultIfInvalid: true, NoEffectReason: missingCAReason, // Falling back is safe, because the default is the strictest value.
 		// An explicit "on" without a CA shows that access was meant to be restricted, so the paths fail closed.
-		Incomplete: func(v *settings) bool {
+		LeavesCheckIncomplete: func(v *settings) bool {
 			return v.Verify == model.VerifyAlways && missingCAReason(v) != ""
 		},
 		Parse: annotations.Word(verifyModes, func(v *settings, word string) { v.Verify = model.ClientVerification(word) }),
@@ -94,8 +94,8 @@ func declareAnnotations() []annotations.Annotation {
 		Default: "any subject", Example: "^CN=pay$", Risk: annotations.High, Scope: annotations.Host,
 		NoEffectReason: missingCAReason,
 		// Without a CA, the subject cannot be checked, so the paths fail closed.
-		Incomplete: func(v *settings) bool { return missingCAReason(v) != "" },
-		Parse:      annotations.CheckedText(checkSubjectPattern, func(v *settings, pattern string) { v.Subject = pattern }),
+		LeavesCheckIncomplete: func(v *settings) bool { return missingCAReason(v) != "" },
+		Parse:                 annotations.CheckedText(checkSubjectPattern, func(v *settings, pattern string) { v.Subject = pattern }),
 		CheckConflict: func(v *settings) error {
 			if v.Secret.Name != "" && v.Verify == model.VerifyNothing {
 				return errors.New(

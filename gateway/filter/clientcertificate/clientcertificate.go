@@ -16,13 +16,13 @@ import (
 // Kind describes the filter.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Zero:        Filter{},
-		Access:      filter.Restricts,
-		Module:      "clientcertificate.handler",   // the Lua module that runs the filter
-		Ignored:     []string{"errorPage", "pass"}, // the JSON fields that do not change who is admitted
-		Annotations: declareAnnotations(), Ingress: fromIngress,
+		Prototype:                Filter{},
+		Access:                   filter.Restricts,
+		Module:                   "clientcertificate.handler",   // the Lua module that runs the filter
+		FieldsIrrelevantToAccess: []string{"errorPage", "pass"}, // the JSON fields that do not change who is admitted
+		Annotations:              declareAnnotations(), Ingress: fromIngress,
 		// For the manual: the test that shows each annotation's compatibility with ingress-nginx, and any difference.
-		Proofs: []filter.Proof{
+		CompatibilityNotes: []filter.CompatibilityNote{
 			{
 				Names: secretAnnotation, Test: "TestClientCertificates",
 				Difference: filter.SecretMustBeInOwnNamespace + " " + filter.EmptyValueFailsClosed,

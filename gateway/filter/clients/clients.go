@@ -11,11 +11,11 @@ import (
 // Kind tells the gateway how to read this filter from an EdgePolicy, and how to run it.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Zero:    Filter{},            // identifies the Go type
-		Access:  filter.Restricts,    // the filter is an access check
-		Module:  "clients.handler",   // the Lua module that runs the filter
-		Ignored: []string{"summary"}, // the JSON fields that do not affect which clients are allowed
-		Policy:  filter.ReadsBlock("clients", readBlock),
+		Prototype:                Filter{},            // identifies the Go type
+		Access:                   filter.Restricts,    // the filter is an access check
+		Module:                   "clients.handler",   // the Lua module that runs the filter
+		FieldsIrrelevantToAccess: []string{"summary"}, // the JSON fields that do not affect which clients are allowed
+		Policy:                   filter.ReadsBlock("clients", readBlock),
 	}
 }
 

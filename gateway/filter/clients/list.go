@@ -93,7 +93,7 @@ func (l *List) Resolve(env *filter.Env) (*List, error) {
 		return nil, env.Refuse(l.Setting, problem.GeoIPUnavailable, "the list names countries, but "+env.NoCountriesReason)
 	}
 	resolved := *l
-	resolved.Addresses = env.ShareClients(l.Networks)
+	resolved.Addresses = env.ShareAllowList(l.Networks)
 	return &resolved, nil
 }
 
@@ -115,5 +115,5 @@ func (l *List) Describe(s filter.Settings, name string) filter.Settings {
 		networksID = "all " + networksID
 	}
 	// Add takes the name, the value and the default. The value of Secret is compared, but never shown.
-	return s.Add(name, l.String(), "").Secret("networks in "+name, filter.HashPrefix+networksID)
+	return s.Add(name, l.String(), "").AddSecret("networks in "+name, filter.HashPrefix+networksID)
 }

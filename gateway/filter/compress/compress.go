@@ -15,9 +15,9 @@ import (
 func Kind() filter.Kind {
 	read := func(b *filter.Block, on *Spec) { b.Add(Filter{On: bool(*on)}) }
 	return filter.Kind{
-		Zero:   Filter{},                            // identifies the filter's Go type
-		Access: filter.Open,                         // The filter is not an access check.
-		Policy: filter.ReadsBlock("compress", read), // parses spec.compress of an EdgePolicy
+		Prototype: Filter{},                            // identifies the filter's Go type
+		Access:    filter.NeverRestricts,               // The filter is not an access check.
+		Policy:    filter.ReadsBlock("compress", read), // parses spec.compress of an EdgePolicy
 	}
 }
 

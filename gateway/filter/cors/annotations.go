@@ -86,8 +86,8 @@ func declareAnnotations() []annotations.Annotation {
 			`"*", or up to %d of scheme://host[:port] and "null", separated by commas; "*." in front of a host stands for one label`,
 			annotations.MaxEntries),
 		Default: "*", Example: "https://shop.example.com, https://*.example.org:8443", Risk: annotations.Medium,
-		Parse:   annotations.Entries(parseOrigin, func(v *settings) *annotations.List { return &v.Origins }),
-		Skipped: func(v *settings) string { return v.Origins.Skipped },
+		Parse:                 annotations.Entries(parseOrigin, func(v *settings) *annotations.List { return &v.Origins }),
+		SkippedEntriesWarning: func(v *settings) string { return v.Origins.Skipped },
 	}, {
 		Name: "cors-allow-methods", Doc: "Value of Access-Control-Allow-Methods.",
 		Values: "methods, separated by commas", Default: defaultMethods, Example: "GET, POST", Risk: annotations.Medium,

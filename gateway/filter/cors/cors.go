@@ -13,14 +13,14 @@ import (
 // Kind returns the entry that registers this filter with the gateway.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Zero:      Filter{},       // identifies the Go type of the settings
-		Access:    filter.Open,    // The filter is not an access check.
-		Module:    "cors.handler", // the Lua module that runs it
-		Skippable: true,           // The proxy's own requests to an authentication server may skip it.
+		Prototype:            Filter{},              // identifies the Go type of the settings
+		Access:               filter.NeverRestricts, // The filter is not an access check.
+		Module:               "cors.handler",        // the Lua module that runs it
+		SkippableInAuthCalls: true,                  // The proxy's own requests to an authentication server may skip it.
 		// The settings come from the annotations of an Ingress, or from the CORS filter of an HTTPRoute rule.
 		Annotations: declareAnnotations(), Ingress: fromIngress, GatewayAPI: filter.Reads(gatewayv1.HTTPRouteFilterCORS, fromRule),
 		// For the manual: the test that shows each annotation's compatibility with ingress-nginx, and any difference.
-		Proofs: []filter.Proof{
+		CompatibilityNotes: []filter.CompatibilityNote{
 			{Names: "cors-allow-origin", Test: "TestCORS", Difference: "Without a valid entry, no origin is allowed. A list adds Vary: Origin."},
 			{Names: "*", Test: "TestCORS"}, // all other annotations
 		},

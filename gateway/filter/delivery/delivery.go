@@ -15,11 +15,11 @@ import (
 // Kind returns the filter's registration: its Go type, the Lua module that runs it, and the type of value that its routes share.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Zero:   Filter{},
-		Access: filter.Open, // the filter is not an access check
-		Module: "delivery.handler",
+		Prototype: Filter{},
+		Access:    filter.NeverRestricts, // the filter is not an access check
+		Module:    "delivery.handler",
 		// TLS settings are sent to the proxy once, and routes refer to them by name. That name reveals no secret, so it may be shown.
-		Shared: []filter.Shared{{Prefix: TLSPrefix, Zero: TLS{}, ShowName: true}},
+		Shared: []filter.Shared{{Prefix: TLSPrefix, Prototype: TLS{}, ShowName: true}},
 	}
 }
 
@@ -83,7 +83,7 @@ func (f Filter) Describe() filter.Settings {
 		Add("sessionPersistence.type", filter.IfElse(f.Session.Header, "Header", "Cookie"), "Cookie").
 		Add("sessionPersistence.absoluteTimeout", filter.Milliseconds(f.Session.LifetimeMs), "0s").
 		Add("sessionPersistence.cookieConfig.lifetimeType", filter.IfElse(f.Session.Permanent, "Permanent", "Session"), "Session").
-		Secret("key of the sessions", string(f.Session.Key))
+		AddSecret("key of the sessions", string(f.Session.Key))
 }
 
 // TLSPrefix begins the names of shared values of the type TLS.
@@ -142,5 +142,5 @@ func (t TLS) Describe() filter.Settings {
 		Add("validation.wellKnownCACertificates", filter.OnOff(t.SystemCA), "off").
 		Add("validation.caCertificateRefs", digest(t.CA), "").
 		Add("clientCertificateRef", digest(t.Chain), "").
-		Secret("private key", string(t.Key))
+		AddSecret("private key", string(t.Key))
 }

@@ -21,13 +21,13 @@ import (
 // Kind returns the entry that registers this filter with the gateway.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Zero:        Filter{},             // identifies the Go type of the settings
-		Access:      filter.Open,          // The filter is not an access check.
-		Module:      "errorpages.handler", // the Lua module that runs it
-		Skippable:   true,                 // The proxy's own requests to an authentication server may skip it.
-		Annotations: declareAnnotations(), Ingress: fromIngress,
+		Prototype:            Filter{},              // identifies the Go type of the settings
+		Access:               filter.NeverRestricts, // The filter is not an access check.
+		Module:               "errorpages.handler",  // the Lua module that runs it
+		SkippableInAuthCalls: true,                  // The proxy's own requests to an authentication server may skip it.
+		Annotations:          declareAnnotations(), Ingress: fromIngress,
 		// For the manual: the test that shows each annotation's compatibility with ingress-nginx, and any difference.
-		Proofs: []filter.Proof{
+		CompatibilityNotes: []filter.CompatibilityNote{
 			{
 				Names: statusesAnnotation, Test: "TestErrorPages",
 				Difference: "Without a Service for the pages, a plain page keeps the original status.",
@@ -96,7 +96,7 @@ func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 // resolvePageService returns the upstream of the Service for the pages, or "" if it cannot be used. The Service is protected if it has
 // access control anywhere, or if it is the route's own Service.
 func resolvePageService(env *filter.Env, service snapshot.Key, setting claim.Setting) (upstream model.UpstreamID, protected bool) {
-	upstream, protected = env.FirstPort(service, setting)
+	upstream, protected = env.UpstreamOfFirstPort(service, setting)
 	ownService := snapshot.Key{Namespace: env.Route.Source.Namespace, Name: env.Route.Source.Service}
 	if upstream != "" && service == ownService {
 		protected = true
@@ -109,8 +109,8 @@ func (f Filter) Describe() filter.Settings {
 	return filter.Settings{}.
 		Add(statusesAnnotation, string(f.Statuses), "").
 		Add(filter.IfElse(f.IsFallbackBackend, "default-backend", "errorBackend"), string(f.Upstream), "").
-		Derived("service is missing", strconv.FormatBool(f.BackendMissing)).
-		Derived("error pages for refused clients", filter.OnOff(!f.UpstreamIsProtected))
+		AddComputed("service is missing", strconv.FormatBool(f.BackendMissing)).
+		AddComputed("error pages for refused clients", filter.OnOff(!f.UpstreamIsProtected))
 }
 
 // fromIngress adds the filter to the paths of an Ingress that has the annotation custom-http-errors or default-backend.

@@ -22,13 +22,13 @@ import (
 // ConfigMap, once for the policy. Finally, Fit adapts the nginx settings of each route that the policy applies to.
 func PagesKind() filter.Kind {
 	return filter.Kind{
-		Zero:      Pages{},
-		Access:    filter.Open,        // The filter does no access control.
-		Module:    "errorpages.pages", // the Lua module that runs the filter
-		Skippable: true,               // The proxy may skip the filter when it calls an authentication server behind this gateway.
-		Policy:    filter.ReadsBlock("pages", readPages),
+		Prototype:            Pages{},
+		Access:               filter.NeverRestricts, // The filter does no access control.
+		Module:               "errorpages.pages",    // the Lua module that runs the filter
+		SkippableInAuthCalls: true,                  // The proxy may skip the filter when it calls an authentication server behind this gateway.
+		Policy:               filter.ReadsBlock("pages", readPages),
 		// The texts are pushed to the proxy once for all routes. Their name is a hash that reveals no secret, so it may be shown.
-		Shared: []filter.Shared{{Prefix: textsPrefix, Zero: Texts{}, ShowName: true}},
+		Shared: []filter.Shared{{Prefix: textsPrefix, Prototype: Texts{}, ShowName: true}},
 	}
 }
 

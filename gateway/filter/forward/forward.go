@@ -18,7 +18,7 @@ import (
 // Kind returns this filter's entry in the list of all filter kinds.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Zero:      Filter{},          // identifies the Go type
+		Prototype: Filter{},          // identifies the Go type
 		Access:    filter.Restricts,  // the filter counts as access control
 		AdmitsAll: true,              // it identifies no client, so it cannot substitute for another access check
 		Module:    "forward.handler", // the Lua module that runs the filter

@@ -28,9 +28,9 @@ type settings struct {
 	NoGlobal        bool           // enable-global-auth is "false"
 }
 
-// Proofs lists, for each annotation, how it differs from ingress-nginx and which test covers it.
-func Proofs() []filter.Proof {
-	return []filter.Proof{
+// CompatibilityNotes lists, for each annotation, how it differs from ingress-nginx and which test covers it.
+func CompatibilityNotes() []filter.CompatibilityNote {
+	return []filter.CompatibilityNote{
 		{Names: "auth-keepalive-share-vars", Test: "TestEveryAnnotationIsDocumentedAndParsesItsExample", Difference: filter.NoEffect},
 		{Names: "auth-keepalive-*", Test: "TestEveryAnnotationIsDocumentedAndParsesItsExample"},
 		{Names: "auth-signin-redirect-param", Test: "TestGoldens"},
@@ -64,7 +64,7 @@ func FromIngress(in *filter.Ingress) *Server {
 	server.HeadersSetting = in.Setting("auth-proxy-set-headers")
 	// Account for the memory that the URL and the ConfigMap with headers take in the proxy.
 	in.Filters.Bytes += filter.URLBytes
-	if server.HeadersFrom.Name != "" {
+	if server.HeadersConfigMap.Name != "" {
 		in.Filters.Bytes += claim.MaxConfigMapBytes
 	}
 	return server
@@ -91,8 +91,8 @@ func ServerOf(v *annotations.Values) *Server {
 	}
 	if server.Cache.Key == "" {
 		server.Cache = Cache{}
-	} else if server.Cache.Times == nil {
-		server.Cache.Times, _ = parseCacheTimes(defaultCacheTimes)
+	} else if server.Cache.TTLs == nil {
+		server.Cache.TTLs, _ = parseCacheTimes(defaultCacheTimes)
 	}
 	return &server
 }
@@ -134,14 +134,14 @@ func Annotations() []annotations.Annotation {
 		Doc:    "Headers of the answer of auth-url that the backend gets. What the client sent under these names is always removed.",
 		Values: fmt.Sprintf("at most %d header names with commas between them", maxAuthHeaders), Default: "none",
 		Example: "Remote-User, Remote-Groups", Risk: annotations.Medium,
-		Parse: annotations.ParsedBy(parseResponseHeaders, func(v *settings, names []string) { v.Copied = names }),
+		Parse: annotations.ParsedBy(parseResponseHeaders, func(v *settings, names []string) { v.CopiedResponseHeaders = names }),
 	}, {
 		Name: "auth-proxy-set-headers",
 		Doc: "A ConfigMap in the namespace of the Ingress, or one of sharedConfigMaps, with more headers for the request to auth-url. " +
 			"Values may contain variables; an empty one removes the header. " +
 			"While it is missing or invalid, the paths return 503.",
 		Values: "name or namespace/name", Default: "none", Example: "auth-headers", Risk: annotations.Medium,
-		Parse: annotations.ParsedBy(annotations.ParseRef, func(v *settings, ref claim.Ref) { v.HeadersFrom = ref }),
+		Parse: annotations.ParsedBy(annotations.ParseRef, func(v *settings, ref claim.Ref) { v.HeadersConfigMap = ref }),
 	}, {
 		Name: "auth-snippet",
 		Doc: "Sets headers of the request to auth-url. The text is translated and never reaches nginx.conf. " +
@@ -187,7 +187,7 @@ func Annotations() []annotations.Annotation {
 		Doc:    "How long answers of auth-url are cached with auth-cache-key, by status. A time without a status is for 200.",
 		Values: `statuses or "any", then a time with its unit; several of these with commas between them`, Default: defaultCacheTimes,
 		Example: "200 202 10m, 401 30s", Risk: annotations.Medium,
-		Parse: annotations.ParsedBy(parseCacheTimes, func(v *settings, times []statusAndTTL) { v.Cache.Times = times }),
+		Parse: annotations.ParsedBy(parseCacheTimes, func(v *settings, times []statusAndTTL) { v.Cache.TTLs = times }),
 	}}
 	for i := range needingAuthURL {
 		needingAuthURL[i].Needs = authURLName // each of them is ignored without auth-url

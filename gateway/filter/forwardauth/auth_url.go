@@ -35,9 +35,9 @@ type Server struct {
 	// Headers lists [name, template] pairs for the request to the server. A later pair overrides an earlier one with the same name,
 	// and an empty template removes the header.
 	Headers []headerPair `json:"headers" show:"headers"`
-	// Copied lists the headers that are copied from the server's response to the backend request.
+	// CopiedResponseHeaders lists the headers that are copied from the server's response to the backend request.
 	// The client's own headers of these names are removed.
-	Copied []string `json:"copied" show:"plain"`
+	CopiedResponseHeaders []string `json:"copied" show:"plain"`
 	// SnippetHeaders lists the response headers that snippets read with auth_request_set (model.Program.FromAuth).
 	// The names are in lower case, with "_" instead of "-".
 	SnippetHeaders []string `json:"kept,omitzero" show:"plain"`
@@ -45,16 +45,16 @@ type Server struct {
 	SignIn model.Template `json:"signIn,omitzero" show:"url"`
 	// AlwaysSetCookie passes the server's cookies to the client with errors, too.
 	AlwaysSetCookie bool `json:"alwaysCookie"`
-	// Relays passes the server's responses with a status from 300 to 499 to the client unchanged. Only a policy can set it.
-	Relays bool `json:"relays,omitzero"`
+	// RelaysDenials passes the server's responses with a status from 300 to 499 to the client unchanged. Only a policy can set it.
+	RelaysDenials bool `json:"relays,omitzero"`
 	// Keepalive limits the reuse of connections to the server. The zero value keeps no connection.
 	Keepalive keepaliveLimits `json:"keepalive,omitzero"`
 	Cache     Cache           `json:"cache,omitzero"`
 
 	// The remaining fields are the input of Resolve, and are not sent to the proxy.
 	URL *claim.URL `json:"-"`
-	// HeadersFrom names a ConfigMap with more headers.
-	HeadersFrom claim.Ref `json:"-"`
+	// HeadersConfigMap names a ConfigMap with more headers.
+	HeadersConfigMap claim.Ref `json:"-"`
 	// These identify the annotations or policy fields, for error messages.
 	URLSetting, HeadersSetting claim.Setting `json:"-"`
 }
@@ -78,8 +78,8 @@ type Cache struct {
 	Key model.Template `json:"key" show:"value"`
 	// Scope is a hash of the Ingress, the path and the settings. Responses are never shared between scopes.
 	Scope string `json:"scope"`
-	// Times lists [status, TTL in milliseconds] pairs. The first match applies, and the status 0 matches any response.
-	Times []statusAndTTL `json:"times"`
+	// TTLs lists [status, TTL in milliseconds] pairs. The first match applies, and the status 0 matches any response.
+	TTLs []statusAndTTL `json:"times"`
 }
 
 // defaultServer returns the settings that apply if only auth-url is set.
@@ -103,7 +103,7 @@ func NewServer(url *claim.URL, signIn string) (_ *Server, err error) {
 // Resolve returns a copy of s in which the URL is resolved to an upstream, and the headers from the ConfigMap are filled in.
 // env looks up Kubernetes objects, and describes the user of the server: one path (env.Path) of an Ingress (env.Claim), or a policy.
 func (s Server) Resolve(env *filter.Env) (*Server, error) {
-	remote, problems, err := env.Remote(s.URL, s.URLSetting)
+	remote, problems, err := env.ResolveRemoteURL(s.URL, s.URLSetting)
 	for _, p := range problems {
 		p.Message = s.URLSetting.Title + ": " + p.Message
 		// For an Ingress, tell the user that its paths fail closed. For a policy, env.Path and env.Route are nil.
@@ -123,7 +123,7 @@ func (s Server) Resolve(env *filter.Env) (*Server, error) {
 		readTimeout := cmp.Or(env.Route.Timeouts.Read, maxTimeout)
 		s.TimeoutMs = min(readTimeout, maxTimeout).Milliseconds()
 	}
-	if s.HeadersFrom.Name != "" {
+	if s.HeadersConfigMap.Name != "" {
 		if s.Headers, err = s.allHeaders(env); err != nil {
 			return nil, err
 		}
@@ -139,14 +139,14 @@ func (s Server) Resolve(env *filter.Env) (*Server, error) {
 
 // allHeaders returns the headers from the ConfigMap, followed by s.Headers, which therefore take precedence.
 func (s Server) allHeaders(env *filter.Env) ([]headerPair, error) {
-	configMap, err := env.ConfigMap(s.HeadersFrom, s.HeadersSetting)
+	configMap, err := env.ConfigMap(s.HeadersConfigMap, s.HeadersSetting)
 	if err != nil {
 		return nil, err
 	}
 	// Many paths share this result, so it is cached for each version of the ConfigMap. It also depends on s.Headers, but a slice cannot
 	// be part of a cache key. Parsing an Ingress creates both s.Headers and s.URL anew, so the pointer s.URL identifies s.Headers too.
 	ownHeadersIdentity := s.URL
-	headers, err := filter.Once(env, configMap, ownHeadersIdentity, func() ([]headerPair, error) {
+	headers, err := filter.ParseOnce(env, configMap, ownHeadersIdentity, func() ([]headerPair, error) {
 		var headers []headerPair
 		for _, name := range slices.Sorted(maps.Keys(configMap.Data)) {
 			header, err := model.ParseTemplateHeader(name, configMap.Data[name])
@@ -167,7 +167,7 @@ func (s Server) allHeaders(env *filter.Env) ([]headerPair, error) {
 // second argument for 0.
 func (s Server) Describe() filter.Settings {
 	var times []string
-	for _, t := range s.Cache.Times {
+	for _, t := range s.Cache.TTLs {
 		status, ttlMs := t[0], t[1]
 		times = append(times, filter.Number(status, "any")+" "+filter.Milliseconds(ttlMs))
 	}
@@ -175,13 +175,13 @@ func (s Server) Describe() filter.Settings {
 	url := scheme + cmp.Or(s.Host, model.HostOfRequest) + string(s.Target)
 	return filter.Settings{}.
 		Add("auth-url", url, "").
-		Derived("upstream of auth-url", cmp.Or(string(s.Upstream), "this gateway")+s.describeClass()).
-		Derived("time-out of auth-url", filter.Milliseconds(s.TimeoutMs)).
-		Add("style of the server", filter.IfElse(s.Relays, "forward-auth", "auth-request"), "auth-request").
+		AddComputed("upstream of auth-url", cmp.Or(string(s.Upstream), "this gateway")+s.describeClass()).
+		AddComputed("time-out of auth-url", filter.Milliseconds(s.TimeoutMs)).
+		Add("style of the server", filter.IfElse(s.RelaysDenials, "forward-auth", "auth-request"), "auth-request").
 		Add("auth-method", s.Method, "GET").
-		Secret("headers for auth-url", filter.HashPrefix+filter.Hash(filter.Encode(s.Headers))). // they may hold a token
-		Add("auth-response-headers", strings.Join(s.Copied, ", "), "").
-		Derived("headers for auth_request_set", strings.Join(s.SnippetHeaders, ", ")).
+		AddSecret("headers for auth-url", filter.HashPrefix+filter.Hash(filter.Encode(s.Headers))). // they may hold a token
+		Add("auth-response-headers", strings.Join(s.CopiedResponseHeaders, ", "), "").
+		AddComputed("headers for auth_request_set", strings.Join(s.SnippetHeaders, ", ")).
 		Add("auth-signin", string(s.SignIn), "").
 		Add("auth-always-set-cookie", filter.IfElse(s.AlwaysSetCookie, "true", "false"), "false").
 		Add("auth-keepalive", filter.Number(s.Keepalive[idleConnections], "0"), "128").
@@ -189,7 +189,7 @@ func (s Server) Describe() filter.Settings {
 		Add("auth-keepalive-timeout", filter.Milliseconds(cmp.Or(s.Keepalive[idleTimeoutMs], 60_000)), "60s").
 		Add("auth-cache-key", string(s.Cache.Key), "").
 		Add("auth-cache-duration", strings.Join(times, ", "), "").
-		Derived("cache of auth-url", s.Cache.Scope)
+		AddComputed("cache of auth-url", s.Cache.Scope)
 }
 
 // describeClass names the class whose route serves the URL. That only applies if the URL points to this gateway,

@@ -18,12 +18,12 @@ import (
 // Kind returns the entry that registers this filter with the gateway.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Zero:   Filter{},                // identifies the Go type of the settings
-		Access: filter.Restricts,        // The filter is an access check.
-		Module: "forwardauth.ext_authz", // the Lua module that runs it
+		Prototype: Filter{},                // identifies the Go type of the settings
+		Access:    filter.Restricts,        // The filter is an access check.
+		Module:    "forwardauth.ext_authz", // the Lua module that runs it
 		// Ignored names the JSON fields that do not change who is admitted. Both belong to call.Call.
-		Ignored:    []string{"path", "profile"},
-		GatewayAPI: filter.Reads(gatewayv1.HTTPRouteFilterExternalAuth, fromRule),
+		FieldsIrrelevantToAccess: []string{"path", "profile"},
+		GatewayAPI:               filter.Reads(gatewayv1.HTTPRouteFilterExternalAuth, fromRule),
 	}
 }
 

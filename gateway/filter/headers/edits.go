@@ -51,7 +51,7 @@ func describe(direction string, edits Edits, set [][2]string) (s filter.Settings
 		name := direction + "HeaderModifier"
 		s = s.Add(name, edits.Summary, noDefault)
 		// The values are never shown. Their hash only reveals whether they have changed.
-		s = s.Secret("values of "+name, filter.HashPrefix+edits.ID)
+		s = s.AddSecret("values of "+name, filter.HashPrefix+edits.ID)
 	}
 	for _, header := range set {
 		name, value := header[0], header[1]

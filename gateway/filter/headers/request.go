@@ -15,14 +15,14 @@ import (
 // RequestKind registers the filter Request.
 func RequestKind() filter.Kind {
 	return filter.Kind{
-		Zero:        Request{},         // identifies the Go type
-		Access:      filter.Open,       // the filter is not an access check
-		Module:      "headers.request", // the Lua module that runs the filter
-		Skippable:   true,              // the proxy may skip the filter when it calls an authentication server behind this gateway
-		Annotations: requestAnnotations(), Ingress: requestFromIngress,
+		Prototype:            Request{},             // identifies the Go type
+		Access:               filter.NeverRestricts, // the filter is not an access check
+		Module:               "headers.request",     // the Lua module that runs the filter
+		SkippableInAuthCalls: true,                  // the proxy may skip the filter when it calls an authentication server behind this gateway
+		Annotations:          requestAnnotations(), Ingress: requestFromIngress,
 		GatewayAPI: filter.Reads(gatewayv1.HTTPRouteFilterRequestHeaderModifier, requestFromRule),
 		// For the manual: the test that shows each annotation's compatibility with ingress-nginx, and any difference.
-		Proofs: []filter.Proof{
+		CompatibilityNotes: []filter.CompatibilityNote{
 			{Names: "connection-proxy-header", Test: "TestHeaderAnnotations", Difference: "WebSockets keep working."},
 			{Names: "*", Test: "TestHeaderAnnotations"},
 		},

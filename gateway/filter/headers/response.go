@@ -17,15 +17,15 @@ import (
 // ResponseKind registers the filter Response.
 func ResponseKind() filter.Kind {
 	return filter.Kind{
-		Zero:        Response{},
-		Access:      filter.Open,        // it does not restrict access
-		Module:      "headers.response", // the Lua module that runs the filter
-		Skippable:   true,               // it may be skipped in the gateway's own calls to an authentication server
-		Annotations: responseAnnotations(), Ingress: responseFromIngress,
+		Prototype:            Response{},
+		Access:               filter.NeverRestricts, // it does not restrict access
+		Module:               "headers.response",    // the Lua module that runs the filter
+		SkippableInAuthCalls: true,                  // it may be skipped in the gateway's own calls to an authentication server
+		Annotations:          responseAnnotations(), Ingress: responseFromIngress,
 		GatewayAPI: filter.Reads(gatewayv1.HTTPRouteFilterResponseHeaderModifier, responseFromRule),
 		// For the manual: the test that shows each annotation's compatibility with ingress-nginx, and any difference.
 		// "*" stands for all annotations of this filter.
-		Proofs: []filter.Proof{
+		CompatibilityNotes: []filter.CompatibilityNote{
 			{Names: "*", Test: "TestHeaderAnnotations", Difference: "A ConfigMap of another namespace must be in sharedConfigMaps."},
 		},
 	}
@@ -69,7 +69,7 @@ func (h configMapHeaders) Resolve(env *filter.Env) (filter.Filter, error) {
 		return nil, err
 	}
 	// Once caches the result, because many paths may use the same ConfigMap.
-	h.Set, err = filter.Once(env, configMap, h.Kind(), func() ([][2]string, error) {
+	h.Set, err = filter.ParseOnce(env, configMap, h.Kind(), func() ([][2]string, error) {
 		return parseHeaders(configMap.Data, env.AllowedResponseHeaders)
 	})
 	if err != nil {

@@ -15,13 +15,13 @@ import (
 // Kind describes the filter.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Zero:        Filter{},
-		Access:      filter.MayRestrict,
-		Module:      "inspection.handler", // the Lua module that runs the filter
-		Skippable:   true,                 // it may be skipped in the gateway's own calls to an authentication server
-		Annotations: declareAnnotations(), Ingress: fromIngress,
+		Prototype:            Filter{},
+		Access:               filter.MayRestrict,
+		Module:               "inspection.handler", // the Lua module that runs the filter
+		SkippableInAuthCalls: true,                 // it may be skipped in the gateway's own calls to an authentication server
+		Annotations:          declareAnnotations(), Ingress: fromIngress,
 		// For the manual: the test that shows each annotation's compatibility with ingress-nginx, and any difference.
-		Proofs: []filter.Proof{{Names: "*", Test: "TestModSecurityDetects", Difference: "Needs the packages of the module and its rules."}},
+		CompatibilityNotes: []filter.CompatibilityNote{{Names: "*", Test: "TestModSecurityDetects", Difference: "Needs the packages of the module and its rules."}},
 	}
 }
 

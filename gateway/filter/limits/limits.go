@@ -16,12 +16,12 @@ import (
 // Kind describes the filter.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Zero:      Filter{},
-		Access:    filter.Restricts, // a limit can reject requests, so it counts as an access check
-		AdmitsAll: true,             // a limit does not check who the client is, so it cannot replace another access check
-		Module:    "limits.handler", // the Lua module that runs the filter
-		Skippable: true,             // limits do not apply to the gateway's own calls to an authentication server
-		Policy:    filter.ReadsBlock("limits", readBlock),
+		Prototype:            Filter{},
+		Access:               filter.Restricts, // a limit can reject requests, so it counts as an access check
+		AdmitsAll:            true,             // a limit does not check who the client is, so it cannot replace another access check
+		Module:               "limits.handler", // the Lua module that runs the filter
+		SkippableInAuthCalls: true,             // limits do not apply to the gateway's own calls to an authentication server
+		Policy:               filter.ReadsBlock("limits", readBlock),
 	}
 }
 
@@ -48,15 +48,15 @@ type Filter struct {
 // Limit is the validated form of a Spec, which is sent to the proxy. The tag show:"plain" allows displaying a field to users.
 type Limit struct {
 	filter.Origin // its field Policy names the EdgePolicy
-	// Counters is a hash that identifies this limit's counters.
-	Counters   string            `json:"counters" show:"plain"`
+	// CounterID is a hash that identifies this limit's counters.
+	CounterID  string            `json:"counters" show:"plain"`
 	Requests   int64             `json:"requests"`
 	Per        string            `json:"per" show:"plain"`
 	By         string            `json:"by" show:"plain"`
 	Claims     claims.Conditions `json:"claims,omitzero" show:"plain"`
 	IPv6Prefix int               `json:"ipv6Prefix"`
-	// Group makes the limit apply to all edge hosts together, instead of to each host.
-	Group bool `json:"group,omitzero"`
+	// SharedByAllHosts makes the limit apply to all edge hosts together, instead of to each host.
+	SharedByAllHosts bool `json:"group,omitzero"`
 }
 
 const (
@@ -69,8 +69,8 @@ const (
 	maxQuota  = 1_000_000_000 // per hour, day or month
 
 	// The range of ipv6Prefix.
-	shortestPrefix = 32
-	ipv6Length     = 128
+	minIPv6Prefix = 32
+	maxIPv6Prefix = 128
 )
 
 // readBlock validates the limits of one policy, and adds their filter to b. The methods of b take the path of a field, relative to the
@@ -81,7 +81,7 @@ func readBlock(b *filter.Block, specs *[]Spec) {
 	for i, spec := range *specs {
 		element := b.At("[%d]", i)
 		limit := readLimit(element, &spec)
-		if duplicate := slices.IndexFunc(f.List, func(l Limit) bool { return l.Counters == limit.Counters }); duplicate >= 0 {
+		if duplicate := slices.IndexFunc(f.List, func(l Limit) bool { return l.CounterID == limit.CounterID }); duplicate >= 0 {
 			element.Refuse("", "it counts the same requests in the same period as entry %d; remove one of them", duplicate)
 		}
 		f.List = append(f.List, limit)
@@ -94,7 +94,7 @@ func readLimit(b *filter.Block, spec *Spec) Limit {
 		Origin: b.Origin, Requests: spec.Requests, Per: spec.Per, Claims: claims.Read(b, ".claims", spec.Claims),
 		IPv6Prefix: spec.IPv6Prefix,
 	}
-	limit.Group = spec.Scope == "group"
+	limit.SharedByAllHosts = spec.Scope == "group"
 	maxRequests := int64(maxQuota)
 	if spec.Per == "second" || spec.Per == "minute" {
 		maxRequests = maxRate
@@ -102,11 +102,11 @@ func readLimit(b *filter.Block, spec *Spec) Limit {
 	if spec.Requests < 1 || spec.Requests > maxRequests {
 		b.Refuse(".requests", "%d is out of range; write from 1 to %d", spec.Requests, maxRequests)
 	}
-	if spec.IPv6Prefix < shortestPrefix || spec.IPv6Prefix > ipv6Length {
-		b.Refuse(".ipv6Prefix", "%d is out of range; write from %d to %d", spec.IPv6Prefix, shortestPrefix, ipv6Length)
+	if spec.IPv6Prefix < minIPv6Prefix || spec.IPv6Prefix > maxIPv6Prefix {
+		b.Refuse(".ipv6Prefix", "%d is out of range; write from %d to %d", spec.IPv6Prefix, minIPv6Prefix, maxIPv6Prefix)
 	}
 	limit.By = readClientKey(b, spec.By)
-	limit.Counters = counterID(&limit)
+	limit.CounterID = counterID(&limit)
 	return limit
 }
 
@@ -164,13 +164,13 @@ func (f Filter) Describe() filter.Settings {
 		if len(l.Claims) > 0 {
 			text += " with " + l.Claims.String()
 		}
-		if l.Group {
+		if l.SharedByAllHosts {
 			text += ", on all hosts together"
 		}
 		settings = settings.
 			Add(name+" of "+l.Policy, text, "").
 			Add(name+".ipv6Prefix of "+l.Policy, filter.Number(l.IPv6Prefix, ""), "64").
-			Derived("counters of "+name+" of "+l.Policy, l.Counters)
+			AddComputed("counters of "+name+" of "+l.Policy, l.CounterID)
 	}
 	return settings
 }

@@ -26,7 +26,7 @@ func TestPushedJSON(t *testing.T) {
 func TestWhichEditsKeepTheCounts(t *testing.T) {
 	lastCounterID := func(text string) string {
 		list := blocktest.Read(t, Kind(), text).Filters[0].(Filter).List
-		return list[len(list)-1].Counters
+		return list[len(list)-1].CounterID
 	}
 	before := lastCounterID(`[{requests: 9, per: day, by: sub, claims: {plan: [a, b]}}]`)
 	for text, want := range map[string]bool{

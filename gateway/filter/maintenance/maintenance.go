@@ -13,11 +13,11 @@ import (
 // Kind describes the filter.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Zero:    Filter{},
-		Access:  filter.Restricts,
-		Module:  "maintenance.handler",             // the Lua module that runs the filter
-		Ignored: []string{"retryAfter", "summary"}, // the JSON fields that do not change who is admitted
-		Policy:  filter.ReadsBlock("maintenance", readBlock),
+		Prototype:                Filter{},
+		Access:                   filter.Restricts,
+		Module:                   "maintenance.handler",             // the Lua module that runs the filter
+		FieldsIrrelevantToAccess: []string{"retryAfter", "summary"}, // the JSON fields that do not change who is admitted
+		Policy:                   filter.ReadsBlock("maintenance", readBlock),
 	}
 }
 

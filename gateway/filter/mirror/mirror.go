@@ -19,16 +19,16 @@ import (
 // Kind returns this filter's entry in the list of all filter kinds.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Zero:   Filter{},         // identifies the Go type
-		Access: filter.Open,      // the filter is not an access check
-		Module: "mirror.handler", // the Lua module that runs the filter
+		Prototype: Filter{},              // identifies the Go type
+		Access:    filter.NeverRestricts, // the filter is not an access check
+		Module:    "mirror.handler",      // the Lua module that runs the filter
 		// If another route uses this route as its authentication server, the proxy may skip the mirror for those calls.
-		Skippable:   true,
-		Annotations: declareAnnotations(),
-		Ingress:     fromIngress,
-		GatewayAPI:  filter.Reads(gatewayv1.HTTPRouteFilterRequestMirror, fromRule),
+		SkippableInAuthCalls: true,
+		Annotations:          declareAnnotations(),
+		Ingress:              fromIngress,
+		GatewayAPI:           filter.Reads(gatewayv1.HTTPRouteFilterRequestMirror, fromRule),
 		// For the manual: the test that shows each annotation's compatibility with ingress-nginx, and any difference.
-		Proofs: []filter.Proof{{Names: "*", Test: "TestMirror"}},
+		CompatibilityNotes: []filter.CompatibilityNote{{Names: "*", Test: "TestMirror"}},
 	}
 }
 
@@ -41,9 +41,9 @@ type Filter struct {
 	Host     string           `json:"host" show:"plain"`
 	Target   model.Template   `json:"target" show:"url"`
 	// Namespace is the namespace against whose limit the mirrored requests in flight are counted.
-	Namespace string `json:"namespace" show:"plain"`
-	TLS       bool   `json:"tls"`
-	Body      bool   `json:"body"` // the copies include the request body
+	Namespace    string `json:"namespace" show:"plain"`
+	TLS          bool   `json:"tls"`
+	IncludesBody bool   `json:"body"` // the copies include the request body
 	// Copies are backends that receive the request with its original host and path.
 	Copies []Copy `json:"copies,omitzero"`
 
@@ -55,8 +55,8 @@ type Filter struct {
 // Copy mirrors a share of the requests to one backend.
 type Copy struct {
 	call.Call // the backend, and how the request is sent to it
-	// Share is the mirrored fraction as {numerator, denominator}.
-	Share [2]int32 `json:"share"`
+	// Fraction is the mirrored fraction as {numerator, denominator}.
+	Fraction [2]int32 `json:"share"`
 }
 
 func (Filter) Kind() string { return "mirror" }
@@ -65,7 +65,7 @@ func (Filter) Kind() string { return "mirror" }
 func (Filter) Optional() bool { return true }
 
 // ReadsBody reports whether the filter needs the request body. It implements filter.BodyReader.
-func (f Filter) ReadsBody() bool { return f.Body }
+func (f Filter) ReadsBody() bool { return f.IncludesBody }
 
 // MergeAfter combines f with the mirrors that come earlier in the same rule (filter.Merger). Each mirror sees the request as the filters
 // before it have left it. For example, with "mirror to A, set a header, mirror to B", only B gets the header.
@@ -107,7 +107,7 @@ func (f *Filter) resolveURL(env *filter.Env) (usable bool) {
 	if env.Route.RespondsItself() { // the route has no backend
 		return false
 	}
-	remote, problems, err := env.Remote(f.URL, f.Setting)
+	remote, problems, err := env.ResolveRemoteURL(f.URL, f.Setting)
 	leadsToThisGateway := err == nil && remote.Upstream == ""
 	if leadsToThisGateway {
 		problems = append(problems, env.Claim.Problem(f.Setting.Field, problem.AddressRefused,
@@ -123,11 +123,11 @@ func (f *Filter) resolveURL(env *filter.Env) (usable bool) {
 	if err != nil || leadsToThisGateway {
 		return false
 	}
-	if f.Body && env.Route.Profile.StreamsRequestBody() {
+	if f.IncludesBody && env.Route.Profile.StreamsRequestBody() {
 		env.Warn(f.Setting, problem.UnusedAnnotation,
 			"copies have no body, because waiting for it would delay a request that is streamed; buffer requests, "+
 				"or turn the body off for the mirror")
-		f.Body = false
+		f.IncludesBody = false
 	}
 	f.Upstream = remote.Upstream
 	f.TLS = remote.TLS
@@ -140,14 +140,14 @@ func (f Filter) Describe() (s filter.Settings) {
 	for i, c := range f.Copies {
 		name := fmt.Sprintf("requestMirror[%d]", i)
 		s = append(s, c.Describe(name)...)
-		s = s.Add(name+".fraction", fmt.Sprintf("%d/%d", c.Share[0], c.Share[1]), "100/100")
+		s = s.Add(name+".fraction", fmt.Sprintf("%d/%d", c.Fraction[0], c.Fraction[1]), "100/100")
 	}
 	target := string(f.Upstream) + " " + string(f.Target)
 	const emptyTarget = " " // Without a URL, only the separator is left.
 	return s.Add("mirror-target", target, emptyTarget).
 		Add("TLS to the mirror", filter.OnOff(f.TLS), "off").
 		Add("mirror-host", f.Host, "").
-		Add("mirror-request-body", filter.OnOff(f.Body), "on").
+		Add("mirror-request-body", filter.OnOff(f.IncludesBody), "on").
 		Add("copies count for namespace", f.Namespace, "")
 }
 
@@ -168,8 +168,8 @@ func fromRule(r *filter.Rule, m *gatewayv1.HTTPRequestMirrorFilter) {
 	}
 	backendCall := call.FromRule(r, m.BackendRef)
 	if backendCall.Callee.Backend.Invalid == "" && numerator > 0 {
-		mirrored := Copy{Call: backendCall, Share: [2]int32{numerator, denominator}}
-		r.Add(Filter{Body: true, Copies: []Copy{mirrored}})
+		mirrored := Copy{Call: backendCall, Fraction: [2]int32{numerator, denominator}}
+		r.Add(Filter{IncludesBody: true, Copies: []Copy{mirrored}})
 	}
 }
 
@@ -187,7 +187,7 @@ func fromIngress(in *filter.Ingress) {
 func declareAnnotations() []annotations.Annotation {
 	noEffectWithoutTarget := annotations.NoEffectIf("there is no valid mirror-target; write one, or remove this annotation",
 		func(f *Filter) bool { return f.URL == nil })
-	return annotations.Family(Filter{Body: true}, []annotations.Of[Filter]{{
+	return annotations.Family(Filter{IncludesBody: true}, []annotations.Of[Filter]{{
 		Name: "mirror-target",
 		Doc: "Sends a copy of each admitted request, with its credentials, to this URL and ignores the answer. Without a path, the copy " +
 			"has the path and query of the client. NAME.NAMESPACE.svc means the endpoints of that Service. A slow mirror never delays " +
@@ -215,6 +215,6 @@ func declareAnnotations() []annotations.Annotation {
 			`proxy-request-buffering: "off") are always left out.`,
 		Values: annotations.OnOffValues, Default: "on", Example: "off", Risk: annotations.Low,
 		DefaultIfInvalid: true, NoEffectReason: noEffectWithoutTarget,
-		Parse: annotations.OnOff(func(v *Filter, on bool) { v.Body = on }),
+		Parse: annotations.OnOff(func(v *Filter, on bool) { v.IncludesBody = on }),
 	}})
 }

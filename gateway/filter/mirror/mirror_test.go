@@ -14,10 +14,10 @@ func TestPushedJSON(t *testing.T) {
 	// A profile is the nginx location through which a copy is sent. Its name contains a hash of its settings.
 	http2OverTLS := call.Profiles()[2].Name()
 	f := Filter{
-		Upstream: "shop/new/80", TLS: true, Host: "copy.test", Target: "/", Body: true, Namespace: "shop",
+		Upstream: "shop/new/80", TLS: true, Host: "copy.test", Target: "/", IncludesBody: true, Namespace: "shop",
 		Copies: []Copy{{
-			Call:  call.Call{To: call.Target{Upstream: "shop/new/80", Profile: http2OverTLS, HTTP2: new(true), TLS: "backend-tls-abc"}},
-			Share: [2]int32{1, 3}, // one request in three
+			Call:     call.Call{To: call.Target{Upstream: "shop/new/80", Profile: http2OverTLS, HTTP2: new(true), TLS: "backend-tls-abc"}},
+			Fraction: [2]int32{1, 3}, // one request in three
 		}},
 	}
 	filtertest.ExpectPushedJSON(t, filter.Encode(f),

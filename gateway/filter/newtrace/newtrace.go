@@ -11,13 +11,13 @@ import (
 // Kind returns this filter's entry for the registry of all filters.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Zero:        Filter{},           // identifies the filter's Go type
-		Access:      filter.Open,        // The filter is not an access check.
-		Module:      "newtrace.handler", // the Lua module that runs it
-		Skippable:   true,               // The proxy's own calls to an authentication server behind this gateway may skip it.
-		Annotations: declareAnnotations(), Ingress: fromIngress,
+		Prototype:            Filter{},              // identifies the filter's Go type
+		Access:               filter.NeverRestricts, // The filter is not an access check.
+		Module:               "newtrace.handler",    // the Lua module that runs it
+		SkippableInAuthCalls: true,                  // The proxy's own calls to an authentication server behind this gateway may skip it.
+		Annotations:          declareAnnotations(), Ingress: fromIngress,
 		// For the manual: the test that shows each annotation's compatibility with ingress-nginx, and any difference.
-		Proofs: []filter.Proof{{Names: "*", Test: "TestTracing_Integration", Difference: "Spans are sent over OTLP/HTTP."}},
+		CompatibilityNotes: []filter.CompatibilityNote{{Names: "*", Test: "TestTracing_Integration", Difference: "Spans are sent over OTLP/HTTP."}},
 	}
 }
 

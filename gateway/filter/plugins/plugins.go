@@ -23,25 +23,25 @@ const (
 
 // Some values are not part of a route, but are pushed to the proxy once, under a name to which routes refer. These are their prefixes.
 const (
-	codePrefix = "plugin-code-" // the plugin's source
-	usePrefix  = "plugin-use-"  // the settings that one policy gives to the plugin
-	taskPrefix = "plugin-task-" // the plugin's periodic background job for one policy
+	codePrefix     = "plugin-code-" // the plugin's source
+	settingsPrefix = "plugin-use-"  // the settings that one policy gives to the plugin
+	taskPrefix     = "plugin-task-" // the plugin's periodic background job for one policy
 )
 
 // Kind returns this filter's entry for the registry of all filters. Plugins count as an access check, because they can reject requests.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Zero:   Filter{}, // identifies the Go type
-		Access: filter.Restricts,
-		Module: "plugins.handler", // the Lua module that runs the filter
-		Policy: filter.ReadsBlock("plugins", readBlock),
+		Prototype: Filter{}, // identifies the Go type
+		Access:    filter.Restricts,
+		Module:    "plugins.handler", // the Lua module that runs the filter
+		Policy:    filter.ReadsBlock("plugins", readBlock),
 		// The name of a pushed value ends in a hash of its content. A short password in the settings could be guessed from that hash,
 		// so only the names with ShowName are displayed.
 		Shared: []filter.Shared{
-			{Prefix: codePrefix, Zero: Code{}, ShowName: true},
-			{Prefix: usePrefix, Zero: Use{}},
-			{Prefix: taskPrefix, Zero: Task{}},
-			{Prefix: taskListName, Zero: TaskList{}, ShowName: true},
+			{Prefix: codePrefix, Prototype: Code{}, ShowName: true},
+			{Prefix: settingsPrefix, Prototype: Use{}},
+			{Prefix: taskPrefix, Prototype: Task{}},
+			{Prefix: taskListName, Prototype: TaskList{}, ShowName: true},
 		},
 		// A plugin's configuration may name any entry of a Secret, so the daemon must keep all entries that are small enough.
 		ReadsKey: func(_ string, value []byte) bool { return len(value) <= maxSecretBytes },
@@ -100,8 +100,8 @@ type Entry struct {
 	// Hooks lists the request phases in which the plugin runs. A worker needs them before it has loaded the code.
 	Hooks []string `json:"hooks" show:"plain"`
 	// These are the names under which the plugin's source and this entry's settings are pushed.
-	Code string `json:"code" show:"plain"`
-	Use  string `json:"use"`
+	CodeName     string `json:"code" show:"plain"`
+	SettingsName string `json:"use"`
 
 	// Spec and its field path are only needed by Resolve.
 	Spec  *Spec  `json:"-"`
@@ -131,31 +131,31 @@ func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 
 // resolve looks up the entry's plugin, validates its configuration, and pushes both to the proxy.
 func (e *Entry) resolve(env *filter.Env) error {
-	b := filter.NewBlock(env.Claim.Meta, e.Field) // collects the problems of this entry's fields
+	block := filter.NewBlock(env.Claim.Meta, e.Field) // collects the problems of this entry's fields
 	plugin := env.Plugin(e.Name)
 	if plugin == nil {
-		return env.Refuse(b.Setting(".name"), problem.PluginNotFound,
+		return env.Refuse(block.Setting(".name"), problem.PluginNotFound,
 			fmt.Sprintf("the plugin %s is not installed on this host; correct the name, or have the administrator install %[1]s.lua", e.Name))
 	}
-	use, err := buildUse(env, b, plugin.Schema, e.Spec)
-	for _, p := range b.Problems {
+	settings, err := buildSettings(env, block, plugin.Schema, e.Spec)
+	for _, p := range block.Problems {
 		env.Report(p)
 	}
-	if b.Invalid {
-		return errors.New(problem.Text(b.Problems[0].Field, b.Problems[0].Message))
+	if block.Invalid {
+		return errors.New(problem.Text(block.Problems[0].Field, block.Problems[0].Message))
 	}
 	if err != nil {
 		return err
 	}
 	// The names are hashes of the content, so equal values are pushed only once.
-	code := Code{Name: plugin.Name, Source: filter.Secret(plugin.Source), Hooks: plugin.Hooks, Finite: plugin.Finite}
+	code := Code{Name: plugin.Name, Source: filter.Secret(plugin.Source), Hooks: plugin.Hooks, IsLoopFree: plugin.Finite}
 	e.Hooks = plugin.Hooks
-	e.Code = codePrefix + filter.Hash(filter.Encode(code))
-	e.Use = usePrefix + filter.Hash(fmt.Appendf(nil, "%s %s %s", e.Policy, e.Name, filter.Encode(use)))
-	env.Share(e.Code, func() any { return code }) // pushes the value to the proxy under this name
-	env.Share(e.Use, func() any { return use })
+	e.CodeName = codePrefix + filter.Hash(filter.Encode(code))
+	e.SettingsName = settingsPrefix + filter.Hash(fmt.Appendf(nil, "%s %s %s", e.Policy, e.Name, filter.Encode(settings)))
+	env.Share(e.CodeName, func() any { return code }) // pushes the value to the proxy under this name
+	env.Share(e.SettingsName, func() any { return settings })
 	if slices.Contains(plugin.Hooks, "task") {
-		task := Task{Policy: e.Policy, Name: e.Name, Code: e.Code, Use: e.Use}
+		task := Task{Policy: e.Policy, Name: e.Name, CodeName: e.CodeName, SettingsName: e.SettingsName}
 		env.Share(taskPrefix+filter.Hash(filter.Encode(task)), func() any { return task })
 	}
 	return nil
@@ -175,25 +175,25 @@ func (f Filter) Describe() (s filter.Settings) {
 	for i, e := range f.List {
 		label := fmt.Sprintf("plugin %d of %s", i+1, e.Policy)
 		s = s.Add(label, e.Name+filter.IfElse(e.Optional, " (optional)", ""), "").
-			Derived(label+": hooks", strings.Join(e.Hooks, ", ")).
-			Derived(label+": version", strings.TrimPrefix(e.Code, codePrefix)).
-			Secret(label+": config", filter.HashPrefix+e.Use)
+			AddComputed(label+": hooks", strings.Join(e.Hooks, ", ")).
+			AddComputed(label+": version", strings.TrimPrefix(e.CodeName, codePrefix)).
+			AddSecret(label+": config", filter.HashPrefix+e.SettingsName)
 	}
 	return s
 }
 
 // Code is a plugin as the proxy loads it. The source is never displayed, because it may contain a credential.
 type Code struct {
-	Name   string        `json:"name" show:"plain"`
-	Source filter.Secret `json:"source" show:"hash"`
-	Hooks  []string      `json:"hooks" show:"plain"`
-	Finite bool          `json:"finite,omitzero"` // the code is known to terminate, so it may be JIT-compiled
+	Name       string        `json:"name" show:"plain"`
+	Source     filter.Secret `json:"source" show:"hash"`
+	Hooks      []string      `json:"hooks" show:"plain"`
+	IsLoopFree bool          `json:"finite,omitzero"` // the code is known to terminate, so it may be JIT-compiled
 }
 
 func (c Code) Describe() filter.Settings {
 	return filter.Settings{}.
 		Add("plugin", c.Name, "").
-		Secret("source", string(c.Source)).
-		Derived("hooks", strings.Join(c.Hooks, ", ")).
-		Derived("runs compiled", filter.OnOff(c.Finite))
+		AddSecret("source", string(c.Source)).
+		AddComputed("hooks", strings.Join(c.Hooks, ", ")).
+		AddComputed("runs compiled", filter.OnOff(c.IsLoopFree))
 }

@@ -57,7 +57,7 @@ func TestPushedJSON(t *testing.T) {
 
 // If some of the values for the proxy are background tasks of plugins, WithTaskList inserts one more value that lists their names.
 func TestTaskListNamesTheTasks(t *testing.T) {
-	plain := []*model.Shared{{Name: "keys-1"}, {Name: usePrefix + "1"}}
+	plain := []*model.Shared{{Name: "keys-1"}, {Name: settingsPrefix + "1"}}
 	if got := WithTaskList(plain); !slices.Equal(got, plain) {
 		t.Errorf("without tasks: %v", got)
 	}
@@ -95,12 +95,12 @@ func TestConfigGetsDefaultsSecretsAndEndpoints(t *testing.T) {
 			t.Fatalf("%s: %v", entryYAML, err)
 		}
 		entry := resolved[0].(Filter).List[0]
-		use := w.Shared[entry.Use].(Use)
+		use := w.Shared[entry.SettingsName].(Use)
 		got := string(use.Config)
 		for _, e := range use.Endpoints {
 			got += fmt.Sprint(" ", e.Host, " ", string(e.Target), " ", e.To.TLS != "")
 		}
-		if got != want || w.Shared[entry.Code].(Code).Source != "source" {
+		if got != want || w.Shared[entry.CodeName].(Code).Source != "source" {
 			t.Errorf("%s: got %s, want %s", entryYAML, got, want)
 		}
 		env := w.Env()

@@ -17,9 +17,9 @@ const taskListName = "plugin-tasks"
 type Task struct {
 	Policy string `json:"policy" show:"plain"`
 	Name   string `json:"name" show:"plain"`
-	// Code and Use are the names under which the plugin's source and its configuration are pushed to the proxy.
-	Code string `json:"code" show:"plain"`
-	Use  string `json:"use"`
+	// CodeName and Use are the names under which the plugin's source and its configuration are pushed to the proxy.
+	CodeName     string `json:"code" show:"plain"`
+	SettingsName string `json:"use"`
 }
 
 // Describe lists the task as human-readable settings. Add takes a name, a value and a default value. A Derived value is reported only
@@ -27,8 +27,8 @@ type Task struct {
 func (t Task) Describe() filter.Settings {
 	return filter.Settings{}.
 		Add("task of "+t.Policy, t.Name, "").
-		Derived("version", strings.TrimPrefix(t.Code, codePrefix)).
-		Secret("config", filter.HashPrefix+t.Use)
+		AddComputed("version", strings.TrimPrefix(t.CodeName, codePrefix)).
+		AddSecret("config", filter.HashPrefix+t.SettingsName)
 }
 
 // TaskList lists the names under which all Tasks are pushed.
@@ -39,8 +39,8 @@ type TaskList struct {
 // Describe reports the number of tasks, and a hash that changes whenever the list changes.
 func (l TaskList) Describe() filter.Settings {
 	return filter.Settings{}.
-		Derived("tasks of plugins", strconv.Itoa(len(l.Names))).
-		Secret("their versions", filter.HashPrefix+filter.Hash(filter.Encode(l)))
+		AddComputed("tasks of plugins", strconv.Itoa(len(l.Names))).
+		AddSecret("their versions", filter.HashPrefix+filter.Hash(filter.Encode(l)))
 }
 
 // WithTaskList takes the values that are pushed once for all routes, sorted by name. If any of them is a Task,

@@ -47,7 +47,7 @@ type Endpoint struct {
 // Describe lists the settings for display to users. Of the configuration, which may hold secrets, it gives only a hash.
 func (u Use) Describe() filter.Settings {
 	configHash := filter.Hash(filter.Encode(u))
-	s := filter.Settings{}.Secret("config", filter.HashPrefix+configHash)
+	s := filter.Settings{}.AddSecret("config", filter.HashPrefix+configHash)
 	for i, e := range u.Endpoints {
 		name := fmt.Sprintf("URL %d", i+1)
 		scheme := "http://"
@@ -56,7 +56,7 @@ func (u Use) Describe() filter.Settings {
 		}
 		reachedBy := fmt.Sprint(e.To.Upstream, " ", e.To.Profile, " ", e.To.TLS)
 		s = s.Add(name, scheme+e.Host, "") // "" is the setting's default
-		s = s.Derived(name+" is reached by", strings.TrimSpace(reachedBy))
+		s = s.AddComputed(name+" is reached by", strings.TrimSpace(reachedBy))
 	}
 	return s
 }
@@ -70,9 +70,9 @@ type useBuilder struct {
 	err error
 }
 
-// buildUse validates a plugin's configuration, and resolves its Secrets and URLs. It reports invalid values to b,
+// buildSettings validates a plugin's configuration, and resolves its Secrets and URLs. It reports invalid values to b,
 // and returns an error if a referenced object is unusable. schema may be nil.
-func buildUse(env *filter.Env, b *filter.Block, schema *snapshot.PluginField, spec *Spec) (Use, error) {
+func buildSettings(env *filter.Env, b *filter.Block, schema *snapshot.PluginField, spec *Spec) (Use, error) {
 	builder := useBuilder{env: env}
 	builder.ca, builder.err = call.ReadCABundle(env, b.Ref(spec.CA), b.Setting(".ca"))
 	if builder.err != nil {
@@ -137,7 +137,7 @@ func (u *useBuilder) addEndpoint(b *filter.Block, text string) {
 		b.Refuse("", "%v", err)
 		return
 	}
-	id, problems := u.env.Server(server, b.Setting(""))
+	id, problems := u.env.IdentityProviderUpstream(server, b.Setting(""))
 	for _, p := range problems {
 		// A hostname that does not resolve is only a warning. Calls to it fail, and the plugin decides how to handle that.
 		p.Warning = p.Warning || p.Reason == problem.UnresolvedExternalName

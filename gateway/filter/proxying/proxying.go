@@ -13,10 +13,10 @@ import (
 // Kind describes the filter.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Zero:    Filter{},
-		Access:  filter.Open,               // The filter does no access control.
-		Ingress: recordExplicitAnnotations, // runs for each Ingress, after its annotations are parsed
-		Policy:  filter.ReadsBlock("proxy", readBlock),
+		Prototype: Filter{},
+		Access:    filter.NeverRestricts,     // The filter does no access control.
+		Ingress:   recordExplicitAnnotations, // runs for each Ingress, after its annotations are parsed
+		Policy:    filter.ReadsBlock("proxy", readBlock),
 	}
 }
 
@@ -69,18 +69,18 @@ func (Filter) Describe() filter.Settings { return nil }
 // Fit applies the policy's settings to a route through env.Tune. It leaves out those that the Ingress or route object sets itself.
 func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 	p := f.Settings
-	isIngress := !env.Claim.Derived // Claim is the object that defines the route. Gateway API routes are marked as derived.
+	isIngress := !env.Claim.DependsOnOtherObjects // Claim is the object that defines the route. Gateway API routes are marked as derived.
 	switch {
 	case env.Route.RespondsItself(): // There is no backend, so the settings do not apply.
 	case isIngress:
-		env.Tune(mergeWithAnnotations(p, env.Path.Settings))
+		env.SetProxySettings(mergeWithAnnotations(p, env.Path.Settings))
 	default: // a Gateway API route
 		if !env.Route.Profile.RequestUnbuffered {
 			// Gateway API routes turn request buffering off wherever they can. This route has not, because a retry or a filter needs the
 			// whole body, or because its protocol has no such setting. The policy must not change that.
 			p.RequestBuffering = nil
 		}
-		env.Tune(&p)
+		env.SetProxySettings(&p)
 		// An explicit timeout turns off the longer idle timeout that streams on Gateway API routes otherwise get.
 		env.Route.FixedTimeout = env.Route.FixedTimeout || p.Read > 0
 	}

@@ -18,7 +18,7 @@ type recordingWorld struct {
 	applied claim.Proxying
 }
 
-func (w *recordingWorld) Tune(p *claim.Proxying) { w.applied = *p }
+func (w *recordingWorld) SetProxySettings(p *claim.Proxying) { w.applied = *p }
 
 // A policy that sets every field is applied to different routes. Explicit annotations take precedence over it, but defaults do not.
 func TestPrecedenceOfPolicyAndAnnotations(t *testing.T) {
@@ -55,7 +55,7 @@ func TestPrecedenceOfPolicyAndAnnotations(t *testing.T) {
 		// Fit applies the filter to one route. Claim describes the object that defines the route, and Derived marks a Gateway API object.
 		// This filter only changes settings, so Fit must return no filter for nginx to run on each request.
 		runtimeFilter, err := f.Fit(&filter.Env{
-			World: w, Claim: &claim.Claim{Derived: c.isGatewayAPIRule}, Path: &claim.Path{Settings: &c.settings},
+			World: w, Claim: &claim.Claim{DependsOnOtherObjects: c.isGatewayAPIRule}, Path: &claim.Path{Settings: &c.settings},
 			Route: &model.Route{Profile: model.Profile{RequestUnbuffered: c.streamsRequests}},
 		})
 		if runtimeFilter != nil || err != nil {

@@ -13,15 +13,15 @@ import (
 // Kind returns this filter's entry for the registry of all filters.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Zero:      Filter{},            // identifies the filter's Go type
-		Access:    filter.Restricts,    // The filter counts as an access check.
-		Module:    "ratelimit.handler", // the Lua module that runs it
-		Skippable: true,                // The proxy's own calls to an authentication server behind this gateway may skip the limits.
+		Prototype:            Filter{},            // identifies the filter's Go type
+		Access:               filter.Restricts,    // The filter counts as an access check.
+		Module:               "ratelimit.handler", // the Lua module that runs it
+		SkippableInAuthCalls: true,                // The proxy's own calls to an authentication server behind this gateway may skip the limits.
 		// Ignored names the JSON fields that do not change who is admitted.
-		Ignored:     []string{"zone", "rateStatus", "inFlightStatus"},
-		Annotations: declareAnnotations(), Ingress: fromIngress,
+		FieldsIrrelevantToAccess: []string{"zone", "rateStatus", "inFlightStatus"},
+		Annotations:              declareAnnotations(), Ingress: fromIngress,
 		// For the manual: the test that shows each annotation's compatibility with ingress-nginx, and any difference.
-		Proofs: []filter.Proof{
+		CompatibilityNotes: []filter.CompatibilityNote{
 			{Names: "limit-whitelist", Test: "TestGoldens"},
 			{Names: "limit-connections", Test: "TestLimitConnections", Difference: "Counted for each edge host."},
 			{Names: "limit-rate*", Test: "TestLimitRate"},
@@ -62,7 +62,7 @@ func (Filter) Optional() bool { return true }
 func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 	const zoneDigits = 16
 	f.Zone = filter.Hash([]byte(env.Claim.Key().String()))[:zoneDigits]
-	f.Exempt = env.ShareClients(f.Allowlist)
+	f.Exempt = env.ShareAllowList(f.Allowlist)
 	if f.BytesPerSecond > 0 && !env.Route.Profile.Buffering {
 		setting := env.Claim.Object.Setting("limit-rate")
 		env.Warn(setting, problem.UnusedAnnotation,
@@ -91,5 +91,5 @@ func (f Filter) Describe() filter.Settings {
 		Add("limit-rate", kib(f.BytesPerSecond), "0").
 		Add("limit-rate-after", kib(f.AfterBytes), "0").
 		Add("limit-allowlist", f.Exempt, "").
-		Derived("counters of the limits", f.Zone)
+		AddComputed("counters of the limits", f.Zone)
 }

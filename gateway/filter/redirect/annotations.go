@@ -35,13 +35,13 @@ func fromIngress(in *filter.Ingress) {
 	temporal, _ := in.RawAnnotation("temporal-redirect")
 	// A rewrite-target such as https://example.com/ redirects too.
 	rewritesToURL := values.RewriteURL != "" || values.RewriteTarget.Origin != ""
-	in.Redirects = permanent != "" || temporal != "" || rewritesToURL
+	in.HasRedirect = permanent != "" || temporal != "" || rewritesToURL
 	if parsed.AppRoot != "" {
-		in.Root = &claim.Path{
+		in.AppRootRedirect = &claim.Path{
 			Match: claim.Match{Value: "/", Exact: true}, Filters: &claim.Filters{}, Settings: in.Settings,
 			Backend: claim.Backend{Invalid: "a redirect has no backend"},
 		}
-		filter.Add(in.Root.Filters, Filter{Status: movedTemporarily, To: parsed.AppRoot, Relative: values.RelativeRedirects})
+		filter.Add(in.AppRootRedirect.Filters, Filter{Status: movedTemporarily, To: parsed.AppRoot, Relative: values.RelativeRedirects})
 	}
 }
 

@@ -19,12 +19,12 @@ const movedPermanently, movedTemporarily = 301, 302
 // Kind tells the gateway how to read this filter from an Ingress or an HTTPRoute, and how to run it.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Zero:        Filter{},           // identifies the Go type
-		Access:      filter.Open,        // a redirect is not an access check
-		Module:      "redirect.handler", // the Lua module that runs the filter
+		Prototype:   Filter{},              // identifies the Go type
+		Access:      filter.NeverRestricts, // a redirect is not an access check
+		Module:      "redirect.handler",    // the Lua module that runs the filter
 		Annotations: declareAnnotations(), Ingress: fromIngress, GatewayAPI: filter.Reads(gatewayv1.HTTPRouteFilterRequestRedirect, fromRule),
 		// For the manual: the tests that show the annotations' compatibility with ingress-nginx. "*" matches any annotation.
-		Proofs: []filter.Proof{{Names: "permanent-redirect-code", Test: "TestGoldens"}, {Names: "*", Test: "TestRedirectAnnotations"}},
+		CompatibilityNotes: []filter.CompatibilityNote{{Names: "permanent-redirect-code", Test: "TestGoldens"}, {Names: "*", Test: "TestRedirectAnnotations"}},
 	}
 }
 

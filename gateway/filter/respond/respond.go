@@ -12,10 +12,10 @@ import (
 // Kind returns this filter's entry in the list of all filter kinds.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Zero:   Filter{},          // identifies the Go type
-		Access: filter.Open,       // the filter is not an access check
-		Module: "respond.handler", // the Lua module that runs the filter
-		Policy: filter.ReadsBlock("respond", readBlock),
+		Prototype: Filter{},              // identifies the Go type
+		Access:    filter.NeverRestricts, // the filter is not an access check
+		Module:    "respond.handler",     // the Lua module that runs the filter
+		Policy:    filter.ReadsBlock("respond", readBlock),
 	}
 }
 

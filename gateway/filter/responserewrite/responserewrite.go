@@ -16,14 +16,14 @@ import (
 // Kind describes the filter.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Zero:        Filter{},
-		Access:      filter.Open,               // The filter is not an access check.
-		Module:      "responserewrite.handler", // the Lua module that runs the filter
-		Skippable:   true,                      // The proxy may skip it when calling an authentication server behind this gateway.
-		Annotations: declareAnnotations(),
-		Ingress:     fromIngress,
+		Prototype:            Filter{},
+		Access:               filter.NeverRestricts,     // The filter is not an access check.
+		Module:               "responserewrite.handler", // the Lua module that runs the filter
+		SkippableInAuthCalls: true,                      // The proxy may skip it when calling an authentication server behind this gateway.
+		Annotations:          declareAnnotations(),
+		Ingress:              fromIngress,
 		// This test shows that all the annotations ("*") are compatible with ingress-nginx.
-		Proofs: []filter.Proof{{Names: "*", Test: "TestHeaderAnnotations"}},
+		CompatibilityNotes: []filter.CompatibilityNote{{Names: "*", Test: "TestHeaderAnnotations"}},
 	}
 }
 

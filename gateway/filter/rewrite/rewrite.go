@@ -16,9 +16,9 @@ import (
 // Kind returns this filter's entry for the registry of all filters.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Zero:       Filter{},          // identifies the filter's Go type
-		Access:     filter.Open,       // The filter is not an access check.
-		Module:     "rewrite.handler", // the Lua module that runs it
+		Prototype:  Filter{},              // identifies the filter's Go type
+		Access:     filter.NeverRestricts, // The filter is not an access check.
+		Module:     "rewrite.handler",     // the Lua module that runs it
 		GatewayAPI: filter.Reads(gatewayv1.HTTPRouteFilterURLRewrite, fromRule),
 	}
 }

@@ -23,9 +23,9 @@ import (
 func Kind() filter.Kind {
 	const test = "TestSnippetCases"
 	return filter.Kind{
-		Zero: Filter{}, Access: filter.MayRestrict, Module: "snippet.handler", Annotations: declareAnnotations(),
+		Prototype: Filter{}, Access: filter.MayRestrict, Module: "snippet.handler", Annotations: declareAnnotations(),
 		// For the manual: the test that shows each annotation's compatibility with ingress-nginx, and any difference.
-		Proofs: []filter.Proof{
+		CompatibilityNotes: []filter.CompatibilityNote{
 			{Names: snippet.Configuration, Test: test, Difference: "Translated, never pasted."},
 			{Names: snippet.Server, Test: test, Difference: "Translated, and only for the paths of its own Ingress."},
 			{Names: snippet.ModSecurity, Test: test, Difference: "Rules of your own are not run."},
@@ -42,10 +42,10 @@ type Filter struct {
 	Summary []string        `json:"summary" show:"plain"` // lines of the form "source: what the rule does"
 	// Path is the route's path, or the literal prefix of its regular expression. A server-snippet can have location blocks that compete
 	// with the route. For example, "location /api/admin" beats the route /api, but not the route /api/admin/users.
-	Path       string         `json:"path" show:"plain"`
-	PathType   model.PathType `json:"pathType" show:"plain"`
-	Restricts  bool           `json:"restricts"`
-	Everywhere bool           `json:"everywhere"` // false if the program restricts access only inside location blocks
+	Path              string         `json:"path" show:"plain"`
+	PathType          model.PathType `json:"pathType" show:"plain"`
+	RestrictsAccess   bool           `json:"restricts"`
+	RestrictsAllPaths bool           `json:"everywhere"` // false if the program restricts access only inside location blocks
 	// NoBackend is set if the route has no backend. Requests for which the program sends no response then get 503.
 	NoBackend bool `json:"noBackend"`
 
@@ -55,12 +55,12 @@ type Filter struct {
 	SetsHeaders bool         `json:"-"`
 	Tuning      model.Tuning `json:"-"` // nginx directives for the route's location
 	// RequestHeaders are the rules that give a request header a value, anywhere in the program.
-	RequestHeaders []model.HeaderRule `json:"-"`
-	Statuses       []int              `json:"-"` // from error_page directives
-	Intercept      model.Toggle       `json:"-"` // whether those pages also replace the backend's error responses
-	// HostWideField is used for a warning. In ingress-nginx, "deny all" in a server-snippet protects the whole host, but here it
+	RequestHeaders          []model.HeaderRule `json:"-"`
+	ErrorPageStatuses       []int              `json:"-"` // from error_page directives
+	InterceptsBackendErrors model.Toggle       `json:"-"` // whether those pages also replace the backend's error responses
+	// HostWideRestrictionField is used for a warning. In ingress-nginx, "deny all" in a server-snippet protects the whole host, but here it
 	// only protects the paths of this Ingress. This is the manifest field of such a restriction, or "" if there is none.
-	HostWideField string `json:"-"`
+	HostWideRestrictionField string `json:"-"`
 }
 
 // New creates the filter from a translation's result. gateway/compose later fills in the path of each route.
@@ -70,26 +70,26 @@ func New(result *snippet.Result) Filter {
 	// A program has two scopes, which correspond to blocks of nginx.conf: the server, and the location of each path.
 	serverScope, locationScope := &rules.Program.Server, &rules.Program.Paths
 	// Request headers can be changed before authentication (Input) or after it (Send).
-	setsHeaders := len(locationScope.Input) > 0 || len(locationScope.Send) > 0
+	setsHeaders := len(locationScope.InputHeaders) > 0 || len(locationScope.ProxyHeaders) > 0
 	return Filter{
-		Program:        program,
-		ID:             filter.Hash(program),
-		Summary:        rules.Summary,
-		Restricts:      rules.Restricts,
-		Everywhere:     rules.Everywhere,
-		AffectsRouting: rules.Routes,
-		SetsHeaders:    setsHeaders,
-		Tuning:         result.Tuning,
-		Statuses:       result.ErrorPageStatuses,
-		Intercept:      result.Intercept,
-		RequestHeaders: append(requestHeaders(serverScope), requestHeaders(locationScope)...),
+		Program:                 program,
+		ID:                      filter.Hash(program),
+		Summary:                 rules.Summary,
+		RestrictsAccess:         rules.RestrictsAccess,
+		RestrictsAllPaths:       rules.RestrictsAllPaths,
+		AffectsRouting:          rules.Routes,
+		SetsHeaders:             setsHeaders,
+		Tuning:                  result.Tuning,
+		ErrorPageStatuses:       result.ErrorPageStatuses,
+		InterceptsBackendErrors: result.InterceptBackendErrors,
+		RequestHeaders:          append(requestHeaders(serverScope), requestHeaders(locationScope)...),
 	}
 }
 
 // requestHeaders collects the rules that give a request header a value, in a scope and in those nested in it.
 func requestHeaders(scope *model.Scope) []model.HeaderRule {
 	removesHeader := func(rule model.HeaderRule) bool { return rule.Value == "" }
-	rules := slices.DeleteFunc(slices.Concat(scope.Input, scope.Send), removesHeader)
+	rules := slices.DeleteFunc(slices.Concat(scope.InputHeaders, scope.ProxyHeaders), removesHeader)
 	for _, action := range scope.Actions {
 		if action.Then != nil { // the body of an "if"
 			rules = append(rules, requestHeaders(action.Then)...)
@@ -109,7 +109,7 @@ func (f Filter) AnswersAll() bool { return f.NoBackend }
 
 // Optional reports whether the route may be served without this filter. It may not if the program restricts access,
 // affects routing, or sets request headers, which the backend might trust.
-func (f Filter) Optional() bool { return !f.Restricts && !f.AffectsRouting && !f.SetsHeaders }
+func (f Filter) Optional() bool { return !f.RestrictsAccess && !f.AffectsRouting && !f.SetsHeaders }
 
 // Describe lists the rules for display. It includes only a hash of the program. Derived adds values that headgate has computed.
 func (f Filter) Describe() (s filter.Settings) {
@@ -120,13 +120,13 @@ func (f Filter) Describe() (s filter.Settings) {
 		s = s.Add("["+effect+"]", source, noDefault)
 	}
 	restriction := "no"
-	if f.Restricts {
-		restriction = filter.IfElse(f.Everywhere, "on all paths", "in locations")
+	if f.RestrictsAccess {
+		restriction = filter.IfElse(f.RestrictsAllPaths, "on all paths", "in locations")
 	}
-	return s.Secret("rules", filter.HashPrefix+f.ID).
-		Derived("path of the rules", string(f.PathType)+" "+f.Path).
-		Derived("rules restrict access", restriction).
-		Derived("only rules answer", strconv.FormatBool(f.NoBackend))
+	return s.AddSecret("rules", filter.HashPrefix+f.ID).
+		AddComputed("path of the rules", string(f.PathType)+" "+f.Path).
+		AddComputed("rules restrict access", restriction).
+		AddComputed("only rules answer", strconv.FormatBool(f.NoBackend))
 }
 
 // declareAnnotations declares the snippet annotations so that they are known and documented. gateway/snippet parses their values.

@@ -14,8 +14,8 @@ import (
 // encoded. Restricts and Everywhere say that the rules reject requests on any path. Routes is not part of the JSON.
 func TestPushedJSON(t *testing.T) {
 	f := New(&snippet.Result{Rules: model.Rules{
-		Program: &model.Program{Paths: model.Scope{Send: []model.HeaderRule{{Name: "Token", Value: "very secret"}}}},
-		Summary: []string{"server-snippet: deny all"}, Restricts: true, Everywhere: true, Routes: true,
+		Program: &model.Program{Paths: model.Scope{ProxyHeaders: []model.HeaderRule{{Name: "Token", Value: "very secret"}}}},
+		Summary: []string{"server-snippet: deny all"}, RestrictsAccess: true, RestrictsAllPaths: true, Routes: true,
 	}})
 	f.Path, f.PathType = "/stepped", model.PathExact
 	filtertest.ExpectPushedJSON(t, filter.Encode(f),

@@ -189,11 +189,11 @@ func (r *route) matchListeners(b *binding, p *parent, names []model.HostName) ([
 			continue
 		}
 		anySectionMatches = true
-		if !slices.Contains(l.kinds, r.kind) {
+		if !slices.Contains(l.allowedKinds, r.kind) {
 			continue
 		}
 		anyAllowsKind = true
-		if !r.lookup.admits(l.namespaces, r.meta) {
+		if !r.lookup.admits(l.allowedNamespaces, r.meta) {
 			continue
 		}
 		anyAllowsNamespace = true

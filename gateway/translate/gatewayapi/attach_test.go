@@ -88,7 +88,7 @@ func TestManifestsNeedNoNamespaceObject(t *testing.T) {
 	s.expect("shop = ok")
 	// If headgate is forbidden to read Namespaces, the labels are unknown, and the selector must fail closed.
 	s.Snapshot = new(*s.Snapshot) // a copy, so that the next build sees a change
-	s.Snapshot.Unread = []snapshot.Unread{{Kind: "Namespace", Cause: snapshot.Forbidden}}
+	s.Snapshot.UnreadableKinds = []snapshot.Unread{{Kind: "Namespace", Cause: snapshot.Forbidden}}
 	s.expect("shop = !Accepted:NotAllowedByListeners")
 }
 

@@ -73,7 +73,7 @@ func joinBundles(bundles []caBundle) (joined []byte, firstFault *fault) {
 		switch {
 		case b.unsupportedKind:
 			firstFault = cmp.Or(firstFault,
-				newFault(field, gatewayv1.BackendTLSPolicyReasonInvalidKind, wrongKind(b.ref.Group, b.ref.Kind, "ConfigMap or Secret")))
+				newFault(field, gatewayv1.BackendTLSPolicyReasonInvalidKind, wrongKindMessage(b.ref.Group, b.ref.Kind, "ConfigMap or Secret")))
 		case why != "":
 			message := fmt.Sprintf("%s %s cannot be used: %s", b.ref.Kind, b.key, why)
 			f := newFault(field, gatewayv1.BackendTLSPolicyReasonInvalidCACertificateRef, message)

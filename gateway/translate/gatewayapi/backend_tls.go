@@ -33,16 +33,16 @@ var absoluteURI = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9+.-]*:[!-~]+$`)
 // It is cached and shared by all routes, because parsing is slow.
 type parsedTLSPolicy struct {
 	bundles []caBundle
-	// refused makes the condition Accepted false. The backends then get no requests.
-	refused *fault
-	// unresolved makes the condition ResolvedRefs false. It describes a CA bundle that cannot be used.
-	unresolved     *fault
-	tls            *model.BackendTLS
-	byClientSecret map[snapshot.Key]policyClient // keyed by the client certificate's Secret
+	// acceptedFault makes the condition Accepted false. The backends then get no requests.
+	acceptedFault *fault
+	// resolvedRefsFault makes the condition ResolvedRefs false. It describes a CA bundle that cannot be used.
+	resolvedRefsFault *fault
+	tls               *model.BackendTLS
+	byClientSecret    map[snapshot.Key]tlsWithClientCertificate // keyed by the client certificate's Secret
 }
 
-// policyClient holds a policy's TLS settings combined with a Gateway's client certificate. tls is nil if the certificate is unusable.
-type policyClient struct {
+// tlsWithClientCertificate holds a policy's TLS settings combined with a Gateway's client certificate. tls is nil if the certificate is unusable.
+type tlsWithClientCertificate struct {
 	secret *snapshot.Secret
 	tls    *model.BackendTLS
 }
@@ -61,7 +61,7 @@ func backendTLS(ctx *routeContext, backend claim.Backend, port *snapshot.Service
 		return nil, ""
 	}
 	parsed := ctx.parseTLSPolicy(policy)
-	if parsed.refused != nil {
+	if parsed.acceptedFault != nil {
 		return nil, fmt.Sprintf("BackendTLSPolicy %s cannot be used", policy.Key)
 	}
 	// The Gateway may name a Secret with a client certificate for its backends. The key is empty if it does not.
@@ -85,7 +85,7 @@ func (p *parsedTLSPolicy) withClientSecret(key snapshot.Key, secret *snapshot.Se
 	cached := p.byClientSecret[key]
 	// Objects are immutable, so a different pointer means that the Secret has changed and must be parsed again.
 	if cached.secret != secret {
-		cached = policyClient{secret: secret, tls: withClientCertificate(*p.tls, secret)}
+		cached = tlsWithClientCertificate{secret: secret, tls: withClientCertificate(*p.tls, secret)}
 		p.byClientSecret[key] = cached
 	}
 	return cached.tls
@@ -119,26 +119,26 @@ func (l *lookup) parseTLSPolicy(p *snapshot.BackendTLSPolicy) *parsedTLSPolicy {
 	if cached := l.index.parsedTLSPolicies[p]; cached != nil && slices.Equal(cached.bundles, bundles) {
 		return cached
 	}
-	parsed := &parsedTLSPolicy{bundles: bundles, byClientSecret: map[snapshot.Key]policyClient{}}
+	parsed := &parsedTLSPolicy{bundles: bundles, byClientSecret: map[snapshot.Key]tlsWithClientCertificate{}}
 	var tls model.BackendTLS
-	tls, parsed.refused = readValidation(validation)
+	tls, parsed.acceptedFault = readValidation(validation)
 	// Fail closed on unknown fields, because they might ask for stricter verification.
 	const anyFieldPrefix = ""
 	if why := checkUnknownAccessFields(&p.Meta, backendTLSFields, anyFieldPrefix); why != "" {
-		parsed.refused = newFault("spec", gatewayv1.PolicyReasonInvalid, why+"; remove it; until then the backends get no requests")
+		parsed.acceptedFault = newFault("spec", gatewayv1.PolicyReasonInvalid, why+"; remove it; until then the backends get no requests")
 	}
 	if p.Unreadable {
-		parsed.refused = newFault("spec", gatewayv1.PolicyReasonInvalid,
+		parsed.acceptedFault = newFault("spec", gatewayv1.PolicyReasonInvalid,
 			"the manifest cannot be read; correct it; until then the backends get no requests")
 	}
-	tls.CA, parsed.unresolved = joinBundles(bundles)
-	if parsed.refused == nil && !tls.SystemCA && len(tls.CA) == 0 {
-		parsed.refused = newFault("spec.validation.caCertificateRefs", gatewayv1.BackendTLSPolicyReasonNoValidCACertificate,
+	tls.CA, parsed.resolvedRefsFault = joinBundles(bundles)
+	if parsed.acceptedFault == nil && !tls.SystemCA && len(tls.CA) == 0 {
+		parsed.acceptedFault = newFault("spec.validation.caCertificateRefs", gatewayv1.BackendTLSPolicyReasonNoValidCACertificate,
 			"none of them can be used; until one can, the backends get no requests")
 	}
 	// If the policy was written as v1alpha2, use that version's field names in the messages.
-	parsed.refused = withOriginalFieldNames(p, parsed.refused)
-	parsed.unresolved = withOriginalFieldNames(p, parsed.unresolved)
+	parsed.acceptedFault = withOriginalFieldNames(p, parsed.acceptedFault)
+	parsed.resolvedRefsFault = withOriginalFieldNames(p, parsed.resolvedRefsFault)
 	parsed.tls = model.NewBackendTLS(tls)
 	l.index.parsedTLSPolicies[p] = parsed
 	return parsed
@@ -205,20 +205,20 @@ func policyConditions(l *lookup, p *snapshot.BackendTLSPolicy) ([]metav1.Conditi
 		}
 	}
 	// If no target is usable, the policy has no effect at all. The first target's fault then replaces any fault in its settings.
-	notAccepted := parsed.refused
+	notAccepted := parsed.acceptedFault
 	if noTargetIsUsable := len(targetFaults) > 0 && len(targetFaults) == len(p.Spec.TargetRefs); noTargetIsUsable {
 		notAccepted = targetFaults[0]
 	} else {
-		addProblems(c, parsed.refused) // skips a nil fault
+		addProblems(c, parsed.acceptedFault) // skips a nil fault
 	}
-	addProblems(c, append(targetFaults, parsed.unresolved)...)
+	addProblems(c, append(targetFaults, parsed.resolvedRefsFault)...)
 	if len(p.Spec.Options) > 0 {
 		c.Problems = append(c.Problems,
 			c.Warning("spec.options", problem.DoubtfulInput, "headgate has no options and ignores these; remove them"))
 	}
 	return []metav1.Condition{
 		conditionTrueUnless(&p.Meta, gatewayv1.PolicyConditionAccepted, notAccepted),
-		conditionTrueUnless(&p.Meta, gatewayv1.BackendTLSPolicyConditionResolvedRefs, parsed.unresolved),
+		conditionTrueUnless(&p.Meta, gatewayv1.BackendTLSPolicyConditionResolvedRefs, parsed.resolvedRefsFault),
 	}, c.Problems
 }
 
@@ -227,7 +227,7 @@ func (l *lookup) checkPolicyTarget(
 	p *snapshot.BackendTLSPolicy, field string, ref gatewayv1.LocalPolicyTargetReferenceWithSectionName,
 ) *fault {
 	if ref.Group != "" || ref.Kind != kindService {
-		return newFault(field, gatewayv1.PolicyReasonInvalid, wrongKind(ref.Group, ref.Kind, kindService))
+		return newFault(field, gatewayv1.PolicyReasonInvalid, wrongKindMessage(ref.Group, ref.Kind, kindService))
 	}
 	if isCrossNamespace(p) {
 		return newFault(field+".namespace", gatewayv1.PolicyReasonInvalid, "a Service of another namespace is not supported; create the policy "+

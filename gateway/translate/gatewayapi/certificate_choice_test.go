@@ -179,7 +179,7 @@ func TestAListenerThatLosesItsAnnotationKeepsItsCertificate(t *testing.T) {
 
 		s.Put("Secret @acme/x.example", wildcardCertificate())
 		s.expectCertificates(want)
-		if orders := s.Build().Orders; len(orders) > 0 {
+		if orders := s.Build().CertificateOrders; len(orders) > 0 {
 			t.Errorf("a listener that references a Secret and has no annotation orders %v", orders)
 		}
 

@@ -54,7 +54,7 @@ func (c *routeContext) resolveBackend(field string, ref gatewayv1.BackendObjectR
 	group := valueOr(ref.Group, "")
 	kind := valueOr(ref.Kind, kindService)
 	if group != "" || kind != kindService {
-		return fail(gatewayv1.RouteReasonInvalidKind, wrongKind(group, kind, kindService))
+		return fail(gatewayv1.RouteReasonInvalidKind, wrongKindMessage(group, kind, kindService))
 	}
 	key := refKey(c.meta.Namespace, ref.Namespace, ref.Name)
 	// A reference to another namespace needs a ReferenceGrant.

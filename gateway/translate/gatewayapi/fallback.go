@@ -18,15 +18,15 @@ import (
 // generation 1, and reports the typo twice: as a fault, for the route's status conditions, and as a problem, for Events and headgate
 // status.
 type history struct {
-	// valid holds the newest fully valid version of each route.
-	valid map[claim.Key]snapshot.Object
-	// outdated holds those of these versions that an invalid edit has replaced. The cluster no longer has them, so they must be saved.
-	outdated map[claim.Key]snapshot.Object
+	// lastValid holds the newest fully valid version of each route.
+	lastValid map[claim.Key]snapshot.Object
+	// superseded holds those of these versions that an invalid edit has replaced. The cluster no longer has them, so they must be saved.
+	superseded map[claim.Key]snapshot.Object
 }
 
 func (h history) drop(key claim.Key) {
-	delete(h.valid, key)
-	delete(h.outdated, key)
+	delete(h.lastValid, key)
+	delete(h.superseded, key)
 }
 
 // fallback records that an earlier version of a route is served, because the newest version has these faults.
@@ -35,10 +35,10 @@ type fallback struct {
 	faults []*fault
 }
 
-func (f *fallback) String() string { return ServedRules(f.served) + " are served" }
+func (f *fallback) String() string { return DescribeServedRules(f.served) + " are served" }
 
-// ServedRules describes the earlier version of a route in messages. Objects from manifest files have no generation.
-func ServedRules(o snapshot.Object) string {
+// DescribeServedRules describes the earlier version of a route in messages. Objects from manifest files have no generation.
+func DescribeServedRules(o snapshot.Object) string {
 	if generation := o.Metadata().Generation; generation > 0 {
 		return fmt.Sprintf("the last valid rules (generation %d)", generation)
 	}
@@ -56,11 +56,11 @@ func (r *reader) chooseRules(rt *route, newest *claim.Claim, paths []claim.Path)
 	regexFaults, regexProblems := r.validateRegexes(rt, newest, paths)
 	faults := slices.Concat(rt.bindings[0].invalid, regexFaults)
 	if len(faults) == 0 {
-		r.history.valid[key] = rt.object
-		delete(r.history.outdated, key)
+		r.history.lastValid[key] = rt.object
+		delete(r.history.superseded, key)
 		return newest
 	}
-	lastValid := r.history.valid[key]
+	lastValid := r.history.lastValid[key]
 	// A route with another UID was deleted and recreated, so it is not an earlier version.
 	hasEarlierVersion := lastValid != nil && lastValid != rt.object && lastValid.Metadata().UID == rt.meta.UID
 	// The Gateway API demands that a TCP, UDP or TLS route without backends rejects connections, so it must not fall back.
@@ -69,7 +69,7 @@ func (r *reader) chooseRules(rt *route, newest *claim.Claim, paths []claim.Path)
 		r.history.drop(key)
 		return newest
 	}
-	r.history.outdated[key] = lastValid
+	r.history.superseded[key] = lastValid
 	earlier := routeOf(lastValid)
 	// Do not fall back if the earlier version could bypass an access check of the newest version.
 	if !earlier.isSafeFallbackFor(rt, faults) {
@@ -104,7 +104,7 @@ func (f *fallback) mergeProblems(served, newest []problem.Problem) []problem.Pro
 	for p, in := range foundIn {
 		switch in {
 		case inServed:
-			p.Message = "in " + ServedRules(f.served) + ": " + p.Message
+			p.Message = "in " + DescribeServedRules(f.served) + ": " + p.Message
 		case inNewest:
 			p.Message += "; meanwhile " + f.String()
 			p.Effect = problem.LastGood
@@ -150,7 +150,7 @@ func (r *reader) UseRegexVerdicts(verdict claim.RegexVerdict) {
 // Keep exports the last valid versions of currently invalid routes, so that they survive a restart.
 func (r *reader) Keep(_ []*claim.Claim, into *snapshot.Kept) {
 	byKey := func(a, b snapshot.Object) int { return a.Metadata().Compare(b.Metadata().Key) }
-	for _, o := range slices.SortedFunc(maps.Values(r.history.outdated), byKey) {
+	for _, o := range slices.SortedFunc(maps.Values(r.history.superseded), byKey) {
 		switch o := o.(type) {
 		case *snapshot.HTTPRoute:
 			into.HTTPRoutes = append(into.HTTPRoutes, o)
@@ -185,7 +185,7 @@ func rememberAll[T snapshot.Object](r *reader, routes []T) {
 // Inherit copies the last valid route versions from the reader that this reader replaces.
 func (r *reader) Inherit(from claim.Reader) {
 	if before, ok := from.(*reader); ok {
-		for _, o := range before.history.valid {
+		for _, o := range before.history.lastValid {
 			r.remember(o)
 		}
 	}
@@ -194,7 +194,7 @@ func (r *reader) Inherit(from claim.Reader) {
 // remember stores a valid version of a route. The next Read checks whether the route still exists and whether it has changed.
 func (r *reader) remember(o snapshot.Object) {
 	key := routeOf(o).key()
-	r.history.valid[key] = o
-	r.history.outdated[key] = o // Keep saving it until that Read shows that the current version is valid.
+	r.history.lastValid[key] = o
+	r.history.superseded[key] = o // Keep saving it until that Read shows that the current version is valid.
 	r.stale.add(key.Kind, key.Key)
 }

@@ -160,10 +160,10 @@ func TestRulesServeUntilANewRegexIsChecked(t *testing.T) {
 	s.Spec("HTTPRoute a/shop", toEdge, rules(regexRule("/a+")))
 	waiting := b.Build(s.Snapshot, composetest.Now())
 	verdicts := map[string]string{}
-	for _, pattern := range waiting.UnknownRegexes {
+	for _, pattern := range waiting.UnvalidatedRegexes {
 		verdicts[pattern] = "" // an empty error means that the regex is valid
 	}
-	b.LearnRegexes(verdicts)
+	b.StoreRegexVerdicts(verdicts)
 	checked := b.Build(s.Snapshot, composetest.Now())
 	if got := servedPaths(waiting); got != "/" || len(waiting.Problems) > 0 {
 		t.Errorf("before the check, %q is served, want / and no problems\n%s", got, composetest.Problems(waiting))

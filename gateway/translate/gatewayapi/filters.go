@@ -135,7 +135,7 @@ func (c *routeContext) readExtension(r *filter.Rule, ref *gatewayv1.LocalObjectR
 	// The filter names an object of another ("foreign") product, such as the Traefik Middleware "login". Ask whether headgate.yaml
 	// replaces that object with EdgePolicies, either for the whole route or for the current rule. c.sections has that rule's name and index.
 	object := keyOf(string(ref.Kind), snapshot.Key{Namespace: c.meta.Namespace, Name: string(ref.Name)})
-	finding := foreign.Finding{Target: c.claim.Key(), Object: object}
+	finding := foreign.Finding{Target: c.claim.Key(), ForeignObject: object}
 	unmapped, replacements := c.replaceForeign([]foreign.Finding{finding}, foreign.TargetAliases{Sections: c.sections})
 	if len(unmapped) == 0 {
 		r.Filters.Policies = replacements

@@ -25,8 +25,8 @@ const maxForeignProblems = 16
 // A finding's Section names the listener or rule that it affects, and "" stands for the whole object. A claim is the translated form
 // of an object, and carries its problems.
 type foreignIndex struct {
-	annotations *foreign.Reader
-	ignore      bool // the administrator accepts that risk for all objects
+	annotationReader *foreign.Reader
+	acceptsAllRisks  bool // the administrator accepts that risk for all objects
 	// policies is keyed by the namespace and name of each target. A target with a label selector has an empty name.
 	policies relation[snapshot.Key, *snapshot.ForeignPolicy]
 	mappings foreign.Mappings // the replacements that headgate.yaml defines
@@ -36,7 +36,7 @@ type foreignIndex struct {
 
 // updateForeignObjects refreshes the index of other products' objects from a snapshot, if headgate serves another controller's objects.
 func (index *index) updateForeignObjects(s *snapshot.Snapshot) {
-	if !index.foreign.mappings.Adopting {
+	if !index.foreign.mappings.ServesForeignObjects {
 		return
 	}
 	var changed bool
@@ -111,9 +111,9 @@ func (l *lookup) collectForeignFindings(
 	affected, class claim.Key, metadata snapshot.Marks, findings []foreign.Finding,
 ) (remaining []foreign.Finding, replacements []claim.PolicyRef) {
 	findings = append(findings, l.foreignPolicies(affected, affected.Kind, affected.Name, metadata.Labels)...)
-	findings = foreign.RemoveReplaced(findings, metadata.Annotations[snapshot.Replaces])
+	findings = foreign.RemoveReplaced(findings, metadata.Annotations[snapshot.ReplacesAnnotation])
 	findings, replacements = l.replaceForeign(findings, foreign.TargetAliases{Class: class})
-	if l.index.foreign.ignore || snapshot.IgnoresForeign(metadata.Annotations) {
+	if l.index.foreign.acceptsAllRisks || snapshot.IgnoresForeign(metadata.Annotations) {
 		foreign.AcceptRisk(findings)
 	}
 	// Sort for stable output. Findings that fail closed come first, so that the limit on problems does not hide them.
@@ -134,14 +134,14 @@ func reportForeign(c *claim.Claim, findings []foreign.Finding, field string) {
 // readForeign finds the foreign setting, if any, that closes each listener. A setting for the whole Gateway also covers its ListenerSets.
 func (g *gateway) readForeign(l *lookup) {
 	obj := g.gatewayObject
-	findInAnnotations := l.index.foreign.annotations.Read
+	findInAnnotations := l.index.foreign.annotationReader.Read
 	// A Gateway has three more sources besides its own policies: spec.infrastructure, the policies of its class, and its annotations.
 	infrastructureFindings := findInAnnotations(g.key(), infrastructureOf(obj).Annotations)
 	for i := range infrastructureFindings {
 		infrastructureFindings[i].Field = strings.Replace(infrastructureFindings[i].Field, "metadata.", "spec.infrastructure.", 1)
 	}
 	classFindings := l.foreignPolicies(g.key(), KindGatewayClass, string(obj.Spec.GatewayClassName), nil)
-	metadata := marksOf(obj)
+	metadata := metadataIncludingDraft(obj)
 	gatewayFindings, replacements := l.collectForeignFindings(g.key(), classKey(obj), metadata,
 		slices.Concat(findInAnnotations(g.key(), metadata.Annotations), infrastructureFindings, classFindings))
 	g.replacementPolicies = replacements
@@ -149,14 +149,14 @@ func (g *gateway) readForeign(l *lookup) {
 	for _, p := range g.members {
 		memberFindings := gatewayFindings
 		if p != g.parent {
-			metadata := marksOf(find(l.index.latestSnapshot.ListenerSets, p.key().Key))
+			metadata := metadataIncludingDraft(find(l.index.latestSnapshot.ListenerSets, p.key().Key))
 			memberFindings, p.replacementPolicies = l.collectForeignFindings(p.key(), claim.Key{}, metadata,
 				findInAnnotations(p.key(), metadata.Annotations))
 		}
 		for _, lis := range p.listeners {
 			onListener := foreign.FirstFailClosed(memberFindings, string(lis.spec.Name))
 			onWholeGateway := foreign.FirstFailClosed(gatewayFindings, "")
-			lis.foreign = cmp.Or(onListener, onWholeGateway)
+			lis.closedByForeignSetting = cmp.Or(onListener, onWholeGateway)
 		}
 		// A finding for a listener that does not exist gets a warning instead of the usual problem.
 		effective := slices.DeleteFunc(slices.Clone(memberFindings), p.warnIfListenerMissing)
@@ -188,10 +188,10 @@ func toStringMap[K, V ~string](in map[K]V) map[string]string {
 	return out
 }
 
-// marksOf returns the labels and annotations of a Gateway, ListenerSet or route. Suppose that an edit adds a foreign annotation for a
+// metadataIncludingDraft returns the labels and annotations of a Gateway, ListenerSet or route. Suppose that an edit adds a foreign annotation for a
 // login, but also has a mistake. The old version is then still served, and the new one is kept as its draft. The login must not be
 // missed, so the result combines both versions.
-func marksOf(o snapshot.Object) snapshot.Marks {
+func metadataIncludingDraft(o snapshot.Object) snapshot.Marks {
 	served := labelsAndAnnotationsOf(o)
 	draft := o.Metadata().Draft
 	if draft == nil {
@@ -203,7 +203,7 @@ func marksOf(o snapshot.Object) snapshot.Marks {
 	}
 	bothAcceptRisk := snapshot.IgnoresForeign(served.Annotations) && snapshot.IgnoresForeign(newest.Annotations)
 	if !bothAcceptRisk {
-		delete(combined.Annotations, snapshot.IgnoreForeign)
+		delete(combined.Annotations, snapshot.IgnoreForeignAnnotation)
 	}
 	return combined
 }
@@ -214,8 +214,8 @@ func labelsAndAnnotationsOf(o snapshot.Object) snapshot.Marks {
 		return snapshot.Marks{Labels: g.Labels, Annotations: g.Annotations}
 	}
 	// ListenerSets and all kinds of routes have this method.
-	withMetadata := o.(interface{ Marked() *snapshot.Marks })
-	return *withMetadata.Marked()
+	withMetadata := o.(interface{ LabelsAndAnnotations() *snapshot.Marks })
+	return *withMetadata.LabelsAndAnnotations()
 }
 
 func mergeStringMaps(base, overrides map[string]string) map[string]string {
@@ -228,8 +228,8 @@ func mergeStringMaps(base, overrides map[string]string) map[string]string {
 // rules, because the name may be mistyped, and because older CRDs drop rule names.
 // The labels and annotations come from r. version, which may be another version of the same route, supplies only the rule names.
 func (r *route) foreignOnRules(version *route) ([]foreign.Finding, []claim.PolicyRef) {
-	metadata := marksOf(r.object)
-	ofAnnotations := r.lookup.index.foreign.annotations.Read(r.key(), metadata.Annotations)
+	metadata := metadataIncludingDraft(r.object)
+	ofAnnotations := r.lookup.index.foreign.annotationReader.Read(r.key(), metadata.Annotations)
 	findings, replacements := r.lookup.collectForeignFindings(r.key(), claim.Key{}, metadata, ofAnnotations)
 	isStreamRoute := r.translatePaths == nil // TCP, UDP and TLS routes are always affected as a whole.
 	for i := range findings {
@@ -266,8 +266,8 @@ func (f *ruleFaults) recordFailClosed(finding *foreign.Finding, c *claim.Claim) 
 	return finding.Why()
 }
 
-// foreignOnBackend says why a backend must get no requests, or returns "". A route can accept the risk only within its namespace.
-func (c *routeContext) foreignOnBackend(field string, backend claim.Backend) string {
+// whyForeignSettingClosesBackend says why a backend must get no requests, or returns "". A route can accept the risk only within its namespace.
+func (c *routeContext) whyForeignSettingClosesBackend(field string, backend claim.Backend) string {
 	key := snapshot.Key{Namespace: backend.Namespace, Name: backend.Service}
 	service := c.service(key)
 	// The second result lists the policies that replace the Service's settings. gateway/compose attaches those itself.
@@ -298,11 +298,11 @@ func failClosedFilters(filters *claim.Filters, why string) *claim.Filters {
 
 // pathsOn returns the paths of a route for one listener. If a foreign setting closes the listener, they reject all requests.
 func pathsOn(l *listener, paths []claim.Path) []claim.Path {
-	if l.foreign == nil {
+	if l.closedByForeignSetting == nil {
 		return paths
 	}
 	paths = slices.Clone(paths)
-	why := l.foreign.Why()
+	why := l.closedByForeignSetting.Why()
 	for i := range paths {
 		paths[i].Filters = failClosedFilters(paths[i].Filters, why)
 	}
@@ -325,15 +325,15 @@ func failClosedBackends(backends []claim.StreamBackend, why string) []claim.Stre
 // reportClosedListeners adds a problem to the route for each foreign setting that closes one of its listeners.
 // b is the route's attachment to one parent, a Gateway or ListenerSet.
 func (b *binding) reportClosedListeners(c *claim.Claim) {
-	var last *foreign.Finding
+	var lastReported *foreign.Finding
 	for _, a := range b.attached {
-		f := a.listener.foreign
+		f := a.listener.closedByForeignSetting
 		if f == nil {
 			continue
 		}
 		// Consecutive listeners often share one setting of their Gateway. Report it only once.
-		if last == nil || *f != *last {
-			last = f
+		if lastReported == nil || *f != *lastReported {
+			lastReported = f
 			b.recordFailClosed(f, c)
 			c.Problems = append(c.Problems, f.Problem(c, b.field))
 		}

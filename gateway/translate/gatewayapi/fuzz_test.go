@@ -100,7 +100,7 @@ func FuzzDamagedObjects(f *testing.F) {
 			r := s.Build()
 			for _, o := range luastate.NewEncoder().Encode(r.Model).Objects() {
 				if !o.Keep && !json.Valid(o.Body) { // Keep means that nginx retains its current value, so nothing is sent.
-					t.Fatalf("%s is not JSON: %s", o.Pointer, o.Body)
+					t.Fatalf("%s is not JSON: %s", o.Key, o.Body)
 				}
 			}
 			for _, p := range r.Problems {

@@ -49,7 +49,7 @@ func (p *parent) sameForRoutes(other *parent) bool {
 		return false
 	}
 	return slices.EqualFunc(p.listeners, other.listeners, func(a, b *listener) bool {
-		return reflect.DeepEqual(a.spec, b.spec) && reflect.DeepEqual(a.foreign, b.foreign) && slices.Equal(a.policies, b.policies)
+		return reflect.DeepEqual(a.spec, b.spec) && reflect.DeepEqual(a.closedByForeignSetting, b.closedByForeignSetting) && slices.Equal(a.policies, b.policies)
 	})
 }
 
@@ -67,13 +67,13 @@ type gateway struct {
 
 // readGateways translates all Gateways that have changed, and marks the affected routes for translation.
 func (r *reader) readGateways() {
-	stale := r.stale.take(KindGateway)
-	if len(stale) == 0 {
+	staleGateways := r.stale.take(KindGateway)
+	if len(staleGateways) == 0 {
 		return
 	}
 	// Remove all changed Gateways before adding any of them again, because a ListenerSet may have moved between two of them.
 	oldParents := map[claim.Key]*parent{}
-	for key := range stale {
+	for key := range staleGateways {
 		if g := r.gateways[key]; g != nil {
 			for _, p := range g.members {
 				oldParents[p.key()] = p
@@ -83,7 +83,7 @@ func (r *reader) readGateways() {
 		delete(r.gateways, key)
 		r.statuses.staleGateways[key] = struct{}{}
 	}
-	for key := range stale {
+	for key := range staleGateways {
 		g, warning := r.readGateway(key)
 		if g == nil {
 			delete(oldParents, keyOf(KindGateway, key))
@@ -229,7 +229,7 @@ func checkListenerCount(listeners []gatewayv1.Listener) *fault {
 }
 
 // readListenerSets adds the Gateway's ListenerSets to its members, oldest first.
-func (g *gateway) readListenerSets(l *lookup) {
+func (g *gateway) readListenerSets(objects *lookup) {
 	var allowed namespaceFilter
 	if a := g.gatewayObject.Spec.AllowedListeners; a != nil && a.Namespaces != nil {
 		var f *fault
@@ -239,14 +239,14 @@ func (g *gateway) readListenerSets(l *lookup) {
 	}
 	listenersByNamespace := map[string]int{}
 	oldestFirst := func(a, b *snapshot.ListenerSet) int { return byAge(&a.Meta, &b.Meta) }
-	sets := slices.SortedFunc(maps.Keys(l.index.listenerSets[g.gatewayObject.Key]), oldestFirst)
+	sets := slices.SortedFunc(maps.Keys(objects.index.listenerSets[g.gatewayObject.Key]), oldestFirst)
 	for _, set := range sets {
 		member := &parent{claim: newClaim(KindListenerSet, &set.Meta), gatewayObject: g.gatewayObject, controller: g.controller}
 		member.claim.Shadow = g.claim.Shadow
 		g.members = append(g.members, member)
 		specs := listenersOfSet(set)
 		switch {
-		case !l.admits(allowed, &set.Meta):
+		case !objects.admits(allowed, &set.Meta):
 			member.refused = newFault("spec.parentRef", gatewayv1.ListenerSetReasonNotAllowed, fmt.Sprintf(
 				"%s does not admit ListenerSets of namespace %s; have it added to spec.allowedListeners of the Gateway", g.key(), set.Namespace))
 		case g.claim.Gateway == nil: // The Gateway itself is not served.
@@ -260,7 +260,7 @@ func (g *gateway) readListenerSets(l *lookup) {
 		}
 		if member.refused == nil {
 			listenersByNamespace[set.Namespace] += len(specs)
-			g.readListeners(l, member, specs)
+			g.readListeners(objects, member, specs)
 		}
 	}
 }

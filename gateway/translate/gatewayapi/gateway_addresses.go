@@ -20,9 +20,9 @@ const maxAddresses = 16
 
 // addressRequest is a parsed entry of a Gateway's spec.addresses. The zero value requests any free address.
 type addressRequest struct {
-	ip    netip.Addr
-	name  model.HostName // a DNS name, which is only copied to the status and never resolved
-	fault *fault         // set if the entry is invalid
+	ip      netip.Addr
+	dnsName model.HostName // a DNS name, which is only copied to the status and never resolved
+	fault   *fault         // set if the entry is invalid
 }
 
 func parseAddressRequest(field string, a gatewayv1.GatewaySpecAddress) addressRequest {
@@ -37,7 +37,7 @@ func parseAddressRequest(field string, a gatewayv1.GatewaySpecAddress) addressRe
 		if err != nil || name == model.AnyHost {
 			return fail("%s is not a DNS name, and headgate assigns none; write one such as edge.example.org", a.Value)
 		}
-		request.name = name
+		request.dnsName = name
 	case kind != gatewayv1.IPAddressType:
 		return fail("the type %s is not supported; write IPAddress or Hostname", string(kind))
 	case a.Value != "":
@@ -54,42 +54,42 @@ func parseAddressRequest(field string, a gatewayv1.GatewaySpecAddress) addressRe
 // LoadBalancer Services choose an address or a pool. They may be in spec.infrastructure or on the Gateway itself.
 //
 // The result is the input of the address allocation, which Gateways share with Services.
-func (g *gateway) readAddresses() (out *claim.Addresses, unsupported *fault) {
+func (g *gateway) readAddresses() (addresses *claim.Addresses, addressFault *fault) {
 	obj := g.gatewayObject
-	out = &claim.Addresses{Field: "spec.addresses", Labels: obj.Labels, Status: obj.Status}
+	addresses = &claim.Addresses{Field: "spec.addresses", Labels: obj.Labels, Status: obj.Status}
 	// The allocation takes a host name in the status as a sign that another load balancer serves the object. That only holds for
 	// Services. On a Gateway, headgate itself has copied the name from the spec.
-	out.Status.HasHostname = false
+	addresses.Status.HasHostname = false
 	if infrastructureLabels := infrastructureOf(obj).Labels; len(infrastructureLabels) > 0 {
-		out.Labels = mergeStringMaps(obj.Labels, infrastructureLabels)
+		addresses.Labels = mergeStringMaps(obj.Labels, infrastructureLabels)
 	}
 	var values annotations.Values
-	for _, a := range annotations.OfAddresses() {
+	for _, a := range annotations.AddressAnnotations() {
 		field, text := addressSetting(obj, a.Name)
 		if text == "" {
 			continue
 		}
 		if err := a.Parse(strings.TrimSpace(text), &values); err != nil {
-			unsupported = newFault(field, gatewayv1.GatewayReasonUnsupportedAddress, err.Error())
+			addressFault = newFault(field, gatewayv1.GatewayReasonUnsupportedAddress, err.Error())
 		}
 	}
-	out.AddressWish = values.Addresses // the addresses or the pool that the annotations ask for
+	addresses.AddressWish = values.Addresses // the addresses or the pool that the annotations ask for
 	for i, a := range obj.Spec.Addresses {
 		request := parseAddressRequest(fmt.Sprintf("spec.addresses[%d]", i), a)
 		g.requestedAddresses = append(g.requestedAddresses, request)
 		// The caller reports the returned fault. Any further fault is added to the Gateway's problems here.
-		if unsupported == nil {
-			unsupported = request.fault
+		if addressFault == nil {
+			addressFault = request.fault
 		} else {
 			addProblems(g.claim, request.fault)
 		}
-		if request.ip.IsValid() && !slices.Contains(out.Wanted, request.ip) {
-			out.Wanted = append(out.Wanted, request.ip)
+		if request.ip.IsValid() && !slices.Contains(addresses.Wanted, request.ip) {
+			addresses.Wanted = append(addresses.Wanted, request.ip)
 		}
 	}
 	// With an invalid request, the Gateway keeps its current addresses and gets no new ones.
-	out.Unreadable = unsupported != nil
-	return out, unsupported
+	addresses.HasInvalidRequest = addressFault != nil
+	return addresses, addressFault
 }
 
 // addressSetting returns the field path and the value of an address annotation. It prefers headgate's annotation, and falls back to the
@@ -148,7 +148,7 @@ func (g *gateway) whyAddressNotGranted(request addressRequest, placement *claim.
 	if g.claim.Gateway == nil {
 		return "the Gateway is not accepted"
 	}
-	isDNSName := request.name != "" // needs no allocation
+	isDNSName := request.dnsName != "" // needs no allocation
 	if isDNSName || slices.Contains(placement.Addresses, request.ip) {
 		return ""
 	}
@@ -164,8 +164,8 @@ func (g *gateway) statusAddresses(placement *claim.Placement) []gatewayv1.Gatewa
 	// List a requested DNS name only if the Gateway is reachable: on its own addresses, or on those of the edge hosts (OnHosts).
 	reachable := len(placement.Addresses) > 0 || placement.OnHosts
 	for _, request := range g.requestedAddresses {
-		if request.name != "" && reachable {
-			list = append(list, gatewayv1.GatewayStatusAddress{Type: new(gatewayv1.HostnameAddressType), Value: string(request.name)})
+		if request.dnsName != "" && reachable {
+			list = append(list, gatewayv1.GatewayStatusAddress{Type: new(gatewayv1.HostnameAddressType), Value: string(request.dnsName)})
 		}
 	}
 	return list[:min(len(list), maxAddresses)]

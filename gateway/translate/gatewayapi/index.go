@@ -35,7 +35,7 @@ func newIndex(s Source) *index {
 	return &index{
 		acme: s.ACME,
 		foreign: foreignIndex{
-			annotations: foreign.NewReader(s.AnnotationPrefix), ignore: s.IgnoreForeign, mappings: s.Mappings,
+			annotationReader: foreign.NewReader(s.AnnotationPrefix), acceptsAllRisks: s.IgnoreForeign, mappings: s.Mappings,
 			policies: relation[snapshot.Key, *snapshot.ForeignPolicy]{},
 		},
 		dependencies: newDependencies(), latestSnapshot: &snapshot.Snapshot{}, keyPairErrors: map[snapshot.Key]error{},
@@ -72,34 +72,34 @@ func eachChangedKey[T any, P objectPointer[T]](kind string, old, next []*T, chan
 
 // applySnapshot replaces the snapshot, and marks as stale all objects that have changed or that depend on a changed object.
 func (index *index) applySnapshot(s *snapshot.Snapshot) {
-	last := index.latestSnapshot
+	previous := index.latestSnapshot
 	index.latestSnapshot = s
 	// Objects of Gateway API are translated again when they change.
-	eachChangedKey(KindGatewayClass, last.GatewayClasses, s.GatewayClasses, index.stale.add)
-	eachChangedKey(KindGateway, last.Gateways, s.Gateways, index.stale.add)
-	eachChangedKey(KindHTTPRoute, last.HTTPRoutes, s.HTTPRoutes, index.stale.add)
-	eachChangedKey(KindGRPCRoute, last.GRPCRoutes, s.GRPCRoutes, index.stale.add)
-	eachChangedKey(KindTLSRoute, last.TLSRoutes, s.TLSRoutes, index.stale.add)
-	eachChangedKey(KindTCPRoute, last.TCPRoutes, s.TCPRoutes, index.stale.add)
-	eachChangedKey(KindUDPRoute, last.UDPRoutes, s.UDPRoutes, index.stale.add)
-	eachChange(last.ListenerSets, s.ListenerSets, index.updateListenerSet)
-	eachChange(last.ReferenceGrants, s.ReferenceGrants, index.updateReferenceGrant)
-	eachChange(last.BackendTLSPolicies, s.BackendTLSPolicies, index.updateBackendTLSPolicy)
-	index.updateForeignPolicies(last.ForeignPolicies, s.ForeignPolicies)
+	eachChangedKey(KindGatewayClass, previous.GatewayClasses, s.GatewayClasses, index.stale.add)
+	eachChangedKey(KindGateway, previous.Gateways, s.Gateways, index.stale.add)
+	eachChangedKey(KindHTTPRoute, previous.HTTPRoutes, s.HTTPRoutes, index.stale.add)
+	eachChangedKey(KindGRPCRoute, previous.GRPCRoutes, s.GRPCRoutes, index.stale.add)
+	eachChangedKey(KindTLSRoute, previous.TLSRoutes, s.TLSRoutes, index.stale.add)
+	eachChangedKey(KindTCPRoute, previous.TCPRoutes, s.TCPRoutes, index.stale.add)
+	eachChangedKey(KindUDPRoute, previous.UDPRoutes, s.UDPRoutes, index.stale.add)
+	eachChange(previous.ListenerSets, s.ListenerSets, index.updateListenerSet)
+	eachChange(previous.ReferenceGrants, s.ReferenceGrants, index.updateReferenceGrant)
+	eachChange(previous.BackendTLSPolicies, s.BackendTLSPolicies, index.updateBackendTLSPolicy)
+	index.updateForeignPolicies(previous.ForeignPolicies, s.ForeignPolicies)
 	index.updateForeignObjects(s)
 	if len(index.dependenciesByReader) == 0 { // Nothing has any dependencies, so Gateway API is not in use.
 		clear(index.keyPairErrors)
 		return
 	}
 	// The following objects are only read by the translation of other objects.
-	eachChangedKey(kindService, last.Services, s.Services, index.markChanged)
+	eachChangedKey(kindService, previous.Services, s.Services, index.markChanged)
 	// A Resolution is the DNS result for an ExternalName Service.
-	snapshot.EachChange(last.Resolutions, s.Resolutions, keyOfResolution, func(key snapshot.Key, _, _ *snapshot.Resolution) {
+	snapshot.EachChange(previous.Resolutions, s.Resolutions, keyOfResolution, func(key snapshot.Key, _, _ *snapshot.Resolution) {
 		index.markChanged(queryDNSResult, key)
 	})
-	eachChangedKey(kindConfigMap, last.ConfigMaps, s.ConfigMaps, index.markChanged)
-	eachChangedKey(kindNamespace, last.Namespaces, s.Namespaces, index.markChanged)
-	eachChange(last.Secrets, s.Secrets, func(key snapshot.Key, old, next *snapshot.Secret) {
+	eachChangedKey(kindConfigMap, previous.ConfigMaps, s.ConfigMaps, index.markChanged)
+	eachChangedKey(kindNamespace, previous.Namespaces, s.Namespaces, index.markChanged)
+	eachChange(previous.Secrets, s.Secrets, func(key snapshot.Key, old, next *snapshot.Secret) {
 		delete(index.keyPairErrors, key)
 		index.markChanged(kindSecret, key)
 		// Depending on kindSecret makes the daemon fetch a Secret. This query is for translations that only use it if it is there anyway.
@@ -110,7 +110,7 @@ func (index *index) applySnapshot(s *snapshot.Snapshot) {
 		}
 	})
 	// Check for changes in the kinds that headgate fails to read, and in the namespaces whose Secrets it may read.
-	if !slices.Equal(last.Unread, s.Unread) || last.SecretGrants != s.SecretGrants {
+	if !slices.Equal(previous.UnreadableKinds, s.UnreadableKinds) || previous.SecretGrants != s.SecretGrants {
 		index.markChanged(queryUnreadKinds, snapshot.Key{})
 	}
 }

@@ -26,13 +26,13 @@ const (
 type listener struct {
 	// The translation of routes may read only this first group of fields. If any other field changes, for example the certificate, the
 	// routes are not translated again. They then keep pointing to the previous listener struct, whose other fields are outdated.
-	id         model.ListenerID
-	spec       gatewayv1.Listener
-	host       model.HostName
-	kinds      []string // the route kinds that may attach
-	namespaces namespaceFilter
-	// foreign is an access rule for another gateway product, or nil. headgate cannot enforce it, so the listener's routes fail closed.
-	foreign *foreign.Finding
+	id                model.ListenerID
+	spec              gatewayv1.Listener
+	host              model.HostName
+	allowedKinds      []string // the route kinds that may attach
+	allowedNamespaces namespaceFilter
+	// closedByForeignSetting is an access rule for another gateway product, or nil. headgate cannot enforce it, so the listener's routes fail closed.
+	closedByForeignSetting *foreign.Finding
 	// policies are the EdgePolicies that the listener inherits from its Gateway and its ListenerSet.
 	policies []claim.PolicyRef
 
@@ -139,10 +139,10 @@ func (l *listener) readAllowedRoutes(c *claim.Claim) {
 	namespaces := valueOr(allowed.Namespaces, gatewayv1.RouteNamespaces{})
 	from := valueOr(namespaces.From, gatewayv1.NamespacesFromSame)
 	filter, filterFault := readNamespaces(l.field+".allowedRoutes.namespaces", c.Meta.Namespace, from, namespaces.Selector)
-	l.namespaces = filter
+	l.allowedNamespaces = filter
 	l.refused = cmp.Or(l.refused, filterFault) // an earlier fault takes precedence
 	if len(allowed.Kinds) == 0 {
-		l.kinds = possible
+		l.allowedKinds = possible
 	}
 	for i, k := range allowed.Kinds {
 		kind := string(k.Kind)
@@ -151,8 +151,8 @@ func (l *listener) readAllowedRoutes(c *claim.Claim) {
 			message := fmt.Sprintf("%s cannot attach to the protocol %s; write %s of group %s",
 				problem.Quote(kind), l.spec.Protocol, strings.Join(possible, " or "), snapshot.GatewayGroup)
 			l.reportUnresolved(c, newFault(field, gatewayv1.ListenerReasonInvalidRouteKinds, message))
-		} else if !slices.Contains(l.kinds, kind) {
-			l.kinds = append(l.kinds, kind)
+		} else if !slices.Contains(l.allowedKinds, kind) {
+			l.allowedKinds = append(l.allowedKinds, kind)
 		}
 	}
 }

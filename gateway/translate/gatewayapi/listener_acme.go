@@ -41,23 +41,23 @@ func (l *listener) useACME(objects *lookup, c *claim.Claim, preference claim.ACM
 
 	// Without the annotation, a certificate is ordered only if the administrator has listed the namespace or the domain.
 	if l.servesManyNames() {
-		l.translated.OrdersForRoutes = true
+		l.translated.HasCertificatePerRoute = true
 		l.translated.OrdersOnlyListedNames = !isRequested
 	}
 	if isRequested || acme.AppliesByDefault(c.Meta.Namespace, l.host) {
 		name, whyNotOrdered := acme.NameFor(l.host)
 		l.translated.ACMEOrderName = name
-		if whyNotOrdered != "" && !l.translated.OrdersForRoutes {
+		if whyNotOrdered != "" && !l.translated.HasCertificatePerRoute {
 			c.Problems = append(c.Problems, c.Warning(l.field+".hostname", problem.CertificateNotIssued, whyNotOrdered))
 		}
 	}
 
 	ordersForOwnName := l.translated.ACMEOrderName != ""
-	if l.translated.OrdersForRoutes && !ordersForOwnName {
+	if l.translated.HasCertificatePerRoute && !ordersForOwnName {
 		return true // gateway/compose later finds the stored certificates for each route
 	}
 	l.addStoredCertificates(objects)
-	return ordersForOwnName || len(l.translated.Stored) > 0
+	return ordersForOwnName || len(l.translated.StoredCertificates) > 0
 }
 
 // servesManyNames reports whether the routes of a listener can have host names that each need a certificate of their own.
@@ -69,11 +69,11 @@ func (l *listener) servesManyNames() bool {
 // fallBackToStoredCertificates lets a listener that orders no certificates fall back to stored certificates, if there are any.
 func (l *listener) fallBackToStoredCertificates(objects *lookup) {
 	if l.servesManyNames() {
-		l.translated.OrdersForRoutes = objects.hasStoredCertificateUnder(l.host)
+		l.translated.HasCertificatePerRoute = objects.hasStoredCertificateUnder(l.host)
 	} else {
 		l.addStoredCertificates(objects)
 	}
-	l.translated.NeverOrders = l.translated.OrdersForRoutes || len(l.translated.Stored) > 0
+	l.translated.FallsBackToStored = l.translated.HasCertificatePerRoute || len(l.translated.StoredCertificates) > 0
 }
 
 // hasStoredCertificateUnder reports whether a stored ACME certificate exists for any name that host, a wildcard or model.AnyHost, matches.
@@ -100,7 +100,7 @@ func (l *listener) addStoredCertificates(objects *lookup) {
 	for _, key := range objects.index.acme.StoredFor(l.host) {
 		objects.dependOn(queryLoadedSecret, key)
 		if find(objects.index.latestSnapshot.Secrets, key) != nil {
-			l.translated.Stored = append(l.translated.Stored, key)
+			l.translated.StoredCertificates = append(l.translated.StoredCertificates, key)
 		}
 	}
 }
@@ -122,14 +122,14 @@ func (l *listener) lacksCertificate() bool {
 	if l.waitsForACME {
 		return true
 	}
-	return l.translated.NeverOrders && l.translated.OrdersForRoutes && len(l.translated.Certificates) == 0
+	return l.translated.FallsBackToStored && l.translated.HasCertificatePerRoute && len(l.translated.Certificates) == 0
 }
 
 // hasSecret reports whether any reference to a certificate resolves.
 func (l *listener) hasSecret(objects *lookup, c *claim.Claim) bool {
 	return l.spec.TLS != nil && slices.ContainsFunc(l.spec.TLS.CertificateRefs, func(ref gatewayv1.SecretObjectReference) bool {
 		const noField, noReason = "", "" // They would only describe the error, which is not reported here.
-		_, f := objects.tlsSecret(c.Key(), noField, ref, noReason)
+		_, f := objects.resolveCertificateRef(c.Key(), noField, ref, noReason)
 		return f == nil
 	})
 }

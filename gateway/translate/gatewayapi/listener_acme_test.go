@@ -27,7 +27,7 @@ func TestEditingTheACMEAnnotationTakesEffect(t *testing.T) {
 		s.Snapshot = new(*s.Snapshot)
 		s.Snapshot.Gateways = []*snapshot.Gateway{&edited}
 		r := s.Build()
-		got := fmt.Sprintf("%d orders, %d problems, %s", len(r.Orders), len(r.Problems), r.Model.Gateways.Listeners[0].Certificates[0].ID)
+		got := fmt.Sprintf("%d orders, %d problems, %s", len(r.CertificateOrders), len(r.Problems), r.Model.Gateways.Listeners[0].Certificates[0].ID)
 		if got != want {
 			t.Errorf("with %q: %s, want %s", annotation, got, want)
 		}
@@ -47,7 +47,7 @@ func (s scene) expectOrdersAndCertificates(want string) {
 	s.t.Helper()
 	r := s.Build()
 	var got []string
-	for _, o := range r.Orders {
+	for _, o := range r.CertificateOrders {
 		got = append(got, fmt.Sprintf("%s for %s/%s", o.Name, o.Object.Namespace, o.Object.Name))
 	}
 	for _, c := range r.Model.Gateways.Listeners[0].Certificates {

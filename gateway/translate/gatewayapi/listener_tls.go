@@ -57,7 +57,7 @@ func (l *listener) readTLS(objects *lookup, c *claim.Claim, acme claim.ACMEPrefe
 	// none is stored yet, it has to wait.
 	coveredByACME := l.useACME(objects, c, acme)
 	if coveredByACME && !l.hasSecret(objects, c) {
-		if l.translated.ACMEOrderName != "" && len(l.translated.Stored) == 0 {
+		if l.translated.ACMEOrderName != "" && len(l.translated.StoredCertificates) == 0 {
 			l.waitForACME(c, field)
 		}
 		return
@@ -67,9 +67,9 @@ func (l *listener) readTLS(objects *lookup, c *claim.Claim, acme claim.ACMEPrefe
 	}
 	// A broken reference is no error if the listener has a stored certificate that ACME keeps renewing. A certificate that it only falls
 	// back to is not renewed.
-	hasRenewedCertificate := len(l.translated.Stored) > 0 && !l.translated.NeverOrders
+	hasRenewedCertificate := len(l.translated.StoredCertificates) > 0 && !l.translated.FallsBackToStored
 	for i, ref := range tls.CertificateRefs {
-		key, f := objects.tlsSecret(c.Key(), fmt.Sprintf("%s[%d]", field, i), ref, invalidRefReason)
+		key, f := objects.resolveCertificateRef(c.Key(), fmt.Sprintf("%s[%d]", field, i), ref, invalidRefReason)
 		switch {
 		case f != nil && !hasRenewedCertificate:
 			l.reportUnresolved(c, f)
@@ -78,7 +78,7 @@ func (l *listener) readTLS(objects *lookup, c *claim.Claim, acme claim.ACMEPrefe
 		}
 	}
 	// Without a usable Secret and without a fallback, the listener serves nothing.
-	l.translated.Closed = len(l.translated.Certificates) == 0 && !l.translated.NeverOrders
+	l.translated.Closed = len(l.translated.Certificates) == 0 && !l.translated.FallsBackToStored
 }
 
 // clientValidation is the client certificate validation for one port, from spec.tls.frontend.
@@ -125,7 +125,7 @@ func (g *gateway) applyClientValidation(objects *lookup, l *listener, c *claim.C
 	}
 	if l.spec.Protocol != gatewayv1.HTTPSProtocolType {
 		// Warn only about a listener that terminates TLS, which is the case if it has certificates.
-		if len(l.translated.Certificates)+len(l.translated.Stored) > 0 {
+		if len(l.translated.Certificates)+len(l.translated.StoredCertificates) > 0 {
 			c.Problems = append(c.Problems, c.Warning(l.field, problem.Unsupported, "clients of this listener are not verified: "+
 				"spec.tls.frontend holds for HTTPS only; write the mode Passthrough and verify them in the backend, or exempt the port in perPort"))
 		}
@@ -171,7 +171,7 @@ func (l *lookup) loadClientCABundle(field, namespace string, ref gatewayv1.Objec
 	bundle := claim.Bundle{From: key.String()}
 	isSupportedKind := key.Kind == kindConfigMap || key.Kind == kindSecret
 	if ref.Group != "" || !isSupportedKind {
-		return bundle, newFault(field, gatewayv1.ListenerReasonInvalidCACertificateKind, wrongKind(ref.Group, ref.Kind, "ConfigMap or Secret"))
+		return bundle, newFault(field, gatewayv1.ListenerReasonInvalidCACertificateKind, wrongKindMessage(ref.Group, ref.Kind, "ConfigMap or Secret"))
 	}
 	if why := l.whyNotPermitted(KindGateway, namespace, key.Kind, key.Key); why != "" {
 		return bundle, newFault(field, gatewayv1.ListenerReasonRefNotPermitted, why)

@@ -65,7 +65,7 @@ func (l *lookup) backendTLSPolicies(service snapshot.Key) []*snapshot.BackendTLS
 // isKindUnreadable reports whether headgate failed to read a kind of object, so that the snapshot may be incomplete.
 func (l *lookup) isKindUnreadable(kind string) bool {
 	l.dependOn(queryUnreadKinds, snapshot.Key{})
-	return slices.ContainsFunc(l.index.latestSnapshot.Unread, func(u snapshot.Unread) bool {
+	return slices.ContainsFunc(l.index.latestSnapshot.UnreadableKinds, func(u snapshot.Unread) bool {
 		return u.Kind == kind && u.Cause != snapshot.NotInstalled
 	})
 }
@@ -98,20 +98,20 @@ func (l *lookup) whyNotPermitted(fromKind, fromNamespace, toKind string, to snap
 		toKind, to, to.Namespace, fromKind, fromNamespace, toKind)
 }
 
-// wrongKind returns the error message for a reference to an unsupported kind.
-func wrongKind(group gatewayv1.Group, kind gatewayv1.Kind, wanted string) string {
+// wrongKindMessage returns the error message for a reference to an unsupported kind.
+func wrongKindMessage(group gatewayv1.Group, kind gatewayv1.Kind, wanted string) string {
 	return fmt.Sprintf(`kind %s of group %s is not supported; write kind %s and group ""`,
 		problem.Quote(string(kind)), problem.Quote(string(group)), wanted)
 }
 
-// tlsSecret resolves a reference to a certificate Secret. A fault is an error for the object's status. Its reason is RefNotPermitted
+// resolveCertificateRef resolves a reference to a certificate Secret. A fault is an error for the object's status. Its reason is RefNotPermitted
 // for a missing ReferenceGrant, and otherwise invalidReason, such as "InvalidCertificateRef".
-func (l *lookup) tlsSecret(from claim.Key, field string, ref gatewayv1.SecretObjectReference, invalidReason string) (snapshot.Key, *fault) {
+func (l *lookup) resolveCertificateRef(from claim.Key, field string, ref gatewayv1.SecretObjectReference, invalidReason string) (snapshot.Key, *fault) {
 	key := refKey(from.Namespace, ref.Namespace, ref.Name)
 	group := valueOr(ref.Group, "")
 	kind := valueOr(ref.Kind, kindSecret)
 	if group != "" || kind != kindSecret {
-		return key, newFault(field, invalidReason, wrongKind(group, kind, kindSecret))
+		return key, newFault(field, invalidReason, wrongKindMessage(group, kind, kindSecret))
 	}
 	if why := l.whyNotPermitted(from.Kind, from.Namespace, kindSecret, key); why != "" {
 		return key, newFault(field, gatewayv1.ListenerReasonRefNotPermitted, why)
@@ -165,8 +165,8 @@ func (l *lookup) checkClientCertificate(g *snapshot.Gateway) (snapshot.Key, *fau
 		return snapshot.Key{}, nil
 	}
 	const field = "spec.tls.backend.clientCertificateRef"
-	const invalid = string(gatewayv1.GatewayReasonInvalidClientCertificateRef)
-	key, f := l.tlsSecret(keyOf(KindGateway, g.Key), field, *ref, invalid)
+	const invalidReason = string(gatewayv1.GatewayReasonInvalidClientCertificateRef)
+	key, f := l.resolveCertificateRef(keyOf(KindGateway, g.Key), field, *ref, invalidReason)
 	if f != nil {
 		return key, f
 	}
@@ -177,7 +177,7 @@ func (l *lookup) checkClientCertificate(g *snapshot.Gateway) (snapshot.Key, *fau
 		l.index.keyPairErrors[key] = err
 	}
 	if err := l.index.keyPairErrors[key]; err != nil {
-		return key, newFault(field, invalid, fmt.Sprintf("Secret %s cannot be used; %v", key, err))
+		return key, newFault(field, invalidReason, fmt.Sprintf("Secret %s cannot be used; %v", key, err))
 	}
 	return key, nil
 }

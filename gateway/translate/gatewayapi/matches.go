@@ -93,7 +93,7 @@ func (m *matchReader) result() claim.Match {
 func (m *matchReader) reportInvalid(field, format string, args ...any) {
 	message := fmt.Sprintf(format, args...)
 	m.ctx.reportUnsupported(m.field+"."+field, message)
-	m.Unreadable = cmp.Or(m.Unreadable, message)
+	m.InvalidReason = cmp.Or(m.InvalidReason, message)
 }
 
 // readPath sets the path of the match.

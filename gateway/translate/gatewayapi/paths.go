@@ -28,7 +28,7 @@ type requestRule struct {
 	name              string
 	field             string // such as "spec.rules[0]"
 	matches           []claim.Match
-	filters           filterReader
+	readFilters       filterReader
 	backends          []ruleBackend
 	timeouts          *gatewayv1.HTTPRouteTimeouts
 	retry             *gatewayv1.HTTPRouteRetry
@@ -41,29 +41,29 @@ type filterReader func(field string, match claim.Match) *claim.Filters
 
 // ruleBackend is an entry of backendRefs. All fields except ref and filters are set by resolveBackends.
 type ruleBackend struct {
-	ref     gatewayv1.BackendRef
-	filters filterReader
-	field   string
-	path    claim.Path // has the backend, its settings and its weight; each match completes a copy
-	// closedReason is set if the Service has access control of another gateway product. The backend must then get no requests.
-	closedReason string
+	ref          gatewayv1.BackendRef
+	readFilters  filterReader
+	field        string
+	pathTemplate claim.Path // has the backend, its settings and its weight; each match completes a copy
+	// unenforceableReason is set if the Service has access control of another gateway product. The backend must then get no requests.
+	unenforceableReason string
 }
 
 func httpPaths(ctx *routeContext, route *snapshot.HTTPRoute) []claim.Path {
-	reader := func(filters []gatewayv1.HTTPRouteFilter) filterReader {
+	newFilterReader := func(filters []gatewayv1.HTTPRouteFilter) filterReader {
 		return func(field string, match claim.Match) *claim.Filters { return httpFilters(ctx, field, filters, match) }
 	}
 	var paths []claim.Path
 	for i, spec := range atLeastOne(route.Spec.Rules) {
 		r := requestRule{
-			index: i, name: string(valueOr(spec.Name, "")), field: fmt.Sprintf("spec.rules[%d]", i), filters: reader(spec.Filters),
+			index: i, name: string(valueOr(spec.Name, "")), field: fmt.Sprintf("spec.rules[%d]", i), readFilters: newFilterReader(spec.Filters),
 			timeouts: spec.Timeouts, retry: spec.Retry, session: spec.SessionPersistence, checksFingerprint: httpChecksFingerprint(&spec),
 		}
 		for k, match := range atLeastOne(spec.Matches) {
 			r.matches = append(r.matches, httpMatch(ctx, fmt.Sprintf("%s.matches[%d]", r.field, k), match))
 		}
 		for _, b := range spec.BackendRefs {
-			r.backends = append(r.backends, ruleBackend{ref: b.BackendRef, filters: reader(b.Filters)})
+			r.backends = append(r.backends, ruleBackend{ref: b.BackendRef, readFilters: newFilterReader(b.Filters)})
 		}
 		paths = append(paths, r.paths(ctx)...)
 	}
@@ -71,20 +71,20 @@ func httpPaths(ctx *routeContext, route *snapshot.HTTPRoute) []claim.Path {
 }
 
 func grpcPaths(ctx *routeContext, route *snapshot.GRPCRoute) []claim.Path {
-	reader := func(filters []gatewayv1.GRPCRouteFilter) filterReader {
+	newFilterReader := func(filters []gatewayv1.GRPCRouteFilter) filterReader {
 		return func(field string, _ claim.Match) *claim.Filters { return grpcFilters(ctx, field, filters) }
 	}
 	var paths []claim.Path
 	for i, spec := range route.Spec.Rules {
 		r := requestRule{
-			index: i, name: string(valueOr(spec.Name, "")), field: fmt.Sprintf("spec.rules[%d]", i), filters: reader(spec.Filters),
+			index: i, name: string(valueOr(spec.Name, "")), field: fmt.Sprintf("spec.rules[%d]", i), readFilters: newFilterReader(spec.Filters),
 			session: spec.SessionPersistence, checksFingerprint: grpcChecksFingerprint(&spec),
 		}
 		for k, match := range atLeastOne(spec.Matches) {
 			r.matches = append(r.matches, grpcMatch(ctx, fmt.Sprintf("%s.matches[%d]", r.field, k), match))
 		}
 		for _, b := range spec.BackendRefs {
-			r.backends = append(r.backends, ruleBackend{ref: b.BackendRef, filters: reader(b.Filters)})
+			r.backends = append(r.backends, ruleBackend{ref: b.BackendRef, readFilters: newFilterReader(b.Filters)})
 		}
 		paths = append(paths, r.paths(ctx)...)
 	}
@@ -116,7 +116,7 @@ func (r *requestRule) paths(ctx *routeContext) []claim.Path {
 	}
 	var paths []claim.Path
 	for i, match := range r.matches {
-		filters := mergeFilters(configuredFilters, r.filters(r.field+".filters", match))
+		filters := mergeFilters(configuredFilters, r.readFilters(r.field+".filters", match))
 		if unenforceableReason != "" {
 			filters = failClosedFilters(filters, unenforceableReason)
 		}
@@ -163,11 +163,11 @@ func (r *requestRule) resolveBackends(ctx *routeContext, settings *claim.Setting
 		// has access control for another gateway product.
 		if port != nil {
 			withProtocol, backend.Invalid = backendSettings(ctx, b.field, settings, backend, port)
-			b.closedReason = ctx.foreignOnBackend(b.field, backend)
+			b.unenforceableReason = ctx.whyForeignSettingClosesBackend(b.field, backend)
 		}
-		b.path = claim.Path{Backend: backend, Settings: cmp.Or(withProtocol, settings)}
+		b.pathTemplate = claim.Path{Backend: backend, Settings: cmp.Or(withProtocol, settings)}
 		if weight := valueOr(b.ref.Weight, 1); weight >= 0 && weight <= maxRuleWeight {
-			b.path.Variant.Weight = uint32(weight)
+			b.pathTemplate.Variant.Weight = uint32(weight)
 		} else {
 			invalidReason = fmt.Sprintf("the weight %d is out of range; write 0 to %d", weight, maxRuleWeight)
 			ctx.reportUnsupported(b.field+".weight", invalidReason)
@@ -182,9 +182,9 @@ func (r *requestRule) variants(match claim.Match, filters *claim.Filters) []clai
 	var paths []claim.Path
 	var number uint16 // the variants are numbered from 1
 	for _, b := range r.backends {
-		p := b.path
-		merged := mergeFilters(filters, b.filters(b.field+".filters", match))
-		p.Filters = failClosedFilters(merged, b.closedReason)
+		p := b.pathTemplate
+		merged := mergeFilters(filters, b.readFilters(b.field+".filters", match))
+		p.Filters = failClosedFilters(merged, b.unenforceableReason)
 		if p.Variant.Weight > 0 || r.session != nil {
 			number++
 			p.Variant.Number = number

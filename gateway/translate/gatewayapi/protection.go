@@ -26,27 +26,27 @@ import (
 // httpChecksFingerprint returns a fingerprint of the filters of a rule that may restrict access, or "" if there are none.
 // Comparing fingerprints shows whether an edit has changed the rule's protection.
 func httpChecksFingerprint(rule *gatewayv1.HTTPRouteRule) string {
-	fingerprint := guardsOf(0, rule.Filters)
+	fingerprint := accessFiltersFingerprint(0, rule.Filters)
 	for i := range rule.BackendRefs {
-		fingerprint += guardsOf(i+1, rule.BackendRefs[i].Filters)
+		fingerprint += accessFiltersFingerprint(i+1, rule.BackendRefs[i].Filters)
 	}
 	return fingerprint
 }
 
 func grpcChecksFingerprint(rule *gatewayv1.GRPCRouteRule) string {
-	fingerprint := guardsOf(0, asHTTPFilters(rule.Filters))
+	fingerprint := accessFiltersFingerprint(0, asHTTPFilters(rule.Filters))
 	for i := range rule.BackendRefs {
-		fingerprint += guardsOf(i+1, asHTTPFilters(rule.BackendRefs[i].Filters))
+		fingerprint += accessFiltersFingerprint(i+1, asHTTPFilters(rule.BackendRefs[i].Filters))
 	}
 	return fingerprint
 }
 
-// guardsOf hashes the filters that may restrict access. An unknown filter is assumed to do so.
+// accessFiltersFingerprint hashes the filters that may restrict access. An unknown filter is assumed to do so.
 // position is 0 for the filters of the rule itself, and n for the filters of its nth backend.
-func guardsOf(position int, filters []gatewayv1.HTTPRouteFilter) (fingerprint string) {
+func accessFiltersFingerprint(position int, filters []gatewayv1.HTTPRouteFilter) (fingerprint string) {
 	for _, f := range filters {
 		kind := filterKindFor(f.Type)
-		typeMayRestrict := kind == nil || kind.Access != filter.Open // Open means that the filter is no access check
+		typeMayRestrict := kind == nil || kind.Access != filter.NeverRestricts // Open means that the filter is no access check
 		// Test the settings too, in case the filter's type is wrong.
 		if typeMayRestrict || f.ExternalAuth != nil || f.ExtensionRef != nil {
 			text, _ := json.Marshal(f) // cannot fail, because f was decoded from JSON
@@ -91,16 +91,16 @@ func (r *reader) readDraft(rt *route) *claim.Claim {
 	// buildClaim can combine the parents of one version with the rules of another. Here both come from the draft.
 	c, _ := draft.buildClaim(draft)
 	if rt.meta.OnlyDraft() { // The route has never had a valid version.
-		draft.guardVerifiedHosts(c)
+		draft.protectClientCertificateHosts(c)
 	}
 	return c
 }
 
-// guardVerifiedHosts marks the paths of a route as protected on the listeners that require a client certificate.
+// protectClientCertificateHosts marks the paths of a route as protected on the listeners that require a client certificate.
 //
 // Suppose that a new route for admin.example relies only on its listener's client certificates, and has a mistake, so that it is not
 // served. If an Ingress has the same host, it would get those requests, without any certificate check. Marked paths fail closed instead.
-func (r *route) guardVerifiedHosts(c *claim.Claim) {
+func (r *route) protectClientCertificateHosts(c *claim.Claim) {
 	// Find the listeners that accept the route and require a valid client certificate. There is one binding for each parent of the route.
 	verifiesClients := map[model.ListenerID]bool{}
 	for _, b := range r.bindings {

@@ -35,7 +35,7 @@ func newReader(s Source) *reader {
 		Source: s, index: newIndex(s), statuses: newStatusCache(s),
 		gateways: map[snapshot.Key]*gateway{}, parents: map[claim.Key]*parent{}, routes: map[claim.Key]*route{},
 		gatewayRefsByService: map[snapshot.Key]map[snapshot.Key]int{}, claims: map[claim.Key]*claim.Claim{},
-		history: history{valid: map[claim.Key]snapshot.Object{}, outdated: map[claim.Key]snapshot.Object{}},
+		history: history{lastValid: map[claim.Key]snapshot.Object{}, superseded: map[claim.Key]snapshot.Object{}},
 	}
 }
 

@@ -248,8 +248,8 @@ func (r *route) translateRules(version *route, gateway *snapshot.Gateway, c *cla
 	ctx := &routeContext{lookup: r.lookup, kind: r.kind, meta: r.meta, gateway: gateway, claim: c, filtersByField: map[string]*claim.Filters{}}
 	// Find the "foreign" access control, which was written for other gateway products, and the annotations that waive or replace it.
 	ctx.foreign, _ = r.foreignOnRules(version) // buildClaim has already attached the replacement policies
-	ctx.ignoresForeign = snapshot.IgnoresForeign(marksOf(r.object).Annotations)
-	ctx.replaces = marksOf(r.object).Annotations[snapshot.Replaces]
+	ctx.ignoresForeign = snapshot.IgnoresForeign(metadataIncludingDraft(r.object).Annotations)
+	ctx.replaces = metadataIncludingDraft(r.object).Annotations[snapshot.ReplacesAnnotation]
 	if r.isStreamRoute() {
 		return &translation{routeContext: ctx}
 	}

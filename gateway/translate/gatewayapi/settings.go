@@ -111,16 +111,16 @@ func (r *settingsReader) session(in *gatewayv1.SessionPersistence) *model.Sessio
 		return nil
 	}
 	const fieldPrefix = "sessionPersistence."
-	route := r.ctx.kind + " " + r.ctx.meta.String()
+	routeName := r.ctx.kind + " " + r.ctx.meta.String()
 	// The default name contains a hash, so that each rule gets its own cookie.
-	ruleHash := sha256.Sum256([]byte(route + " " + r.rulePath))
+	ruleHash := sha256.Sum256([]byte(routeName + " " + r.rulePath))
 	out := &model.Session{
 		Name:     cmp.Or(valueOr(in.SessionName, ""), "headgate-session-"+hex.EncodeToString(ruleHash[:4])),
 		Lifetime: r.duration(fieldPrefix+"absoluteTimeout", in.AbsoluteTimeout, 0),
 	}
 	// Derive the secret that signs session tokens from the route's UID, which all edge hosts know and clients do not. A route from
 	// a manifest file has no UID, so use its name. FormerUID is the UID before a move to another cluster, and lets sessions survive it.
-	seed := cmp.Or(r.ctx.meta.FormerUID, r.ctx.meta.UID, route)
+	seed := cmp.Or(r.ctx.meta.FormerUID, r.ctx.meta.UID, routeName)
 	key := sha256.Sum256([]byte("headgate session " + seed + " " + out.Name))
 	out.Key = hex.AppendEncode(nil, key[:16])
 
@@ -140,8 +140,8 @@ func (r *settingsReader) session(in *gatewayv1.SessionPersistence) *model.Sessio
 		r.reportInvalid(fieldPrefix+"type", problem.Quote(string(kind))+" is not supported; write Cookie or Header")
 	}
 	cookieConfig := valueOr(in.CookieConfig, gatewayv1.CookieConfig{})
-	lifetime := valueOr(cookieConfig.LifetimeType, gatewayv1.SessionCookieLifetimeType)
-	switch lifetime {
+	lifetimeType := valueOr(cookieConfig.LifetimeType, gatewayv1.SessionCookieLifetimeType)
+	switch lifetimeType {
 	case gatewayv1.SessionCookieLifetimeType: // The cookie ends with the browser session, which is the default.
 	case gatewayv1.PermanentCookieLifetimeType:
 		out.Permanent = true
@@ -149,7 +149,7 @@ func (r *settingsReader) session(in *gatewayv1.SessionPersistence) *model.Sessio
 			r.reportInvalid(fieldPrefix+"absoluteTimeout", "a Permanent cookie needs a lifetime; write one, such as 24h")
 		}
 	default:
-		r.reportInvalid(fieldPrefix+"cookieConfig.lifetimeType", problem.Quote(string(lifetime))+" is not supported; write Session or Permanent")
+		r.reportInvalid(fieldPrefix+"cookieConfig.lifetimeType", problem.Quote(string(lifetimeType))+" is not supported; write Session or Permanent")
 	}
 	return out
 }
@@ -164,7 +164,7 @@ func backendSettings(
 		return rule, invalidReason
 	}
 	http2 := false
-	switch app := strings.ToLower(port.AppProtocol); app {
+	switch appProtocol := strings.ToLower(port.AppProtocol); appProtocol {
 	case "kubernetes.io/h2c", "h2c", "http2", "grpc":
 		http2 = true
 	case "kubernetes.io/wss", "https":
@@ -175,7 +175,7 @@ func backendSettings(
 	case "kubernetes.io/ws": // WebSockets work over plain HTTP/1.1.
 	default:
 		// Any other custom value is treated as HTTP/1.1, but a standard protocol that headgate does not know is an error.
-		if strings.HasPrefix(app, "kubernetes.io/") {
+		if strings.HasPrefix(appProtocol, "kubernetes.io/") {
 			invalidReason = fmt.Sprintf(
 				"port %d of Service %s/%s has appProtocol %s; write kubernetes.io/h2c, kubernetes.io/ws, kubernetes.io/wss, http or https",
 				port.Number, backend.Namespace, backend.Service, problem.Quote(port.AppProtocol))

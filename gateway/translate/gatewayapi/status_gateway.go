@@ -24,7 +24,7 @@ const conditionDefault = "DefaultGateway"
 type gatewayOutcome struct {
 	placementPointer *claim.Placement // the original pointer, to detect changes; nil if the Gateway is not served
 	claim.Placement
-	addressProblem       *fault
+	addressFault         *fault
 	acceptedListenerSets int32 // the number of ListenerSets with at least one valid listener
 }
 
@@ -60,12 +60,12 @@ func (o *gatewayOutcome) evaluateListener(l *listener) listenerVerdict {
 			faultIfMessage(l.field, gatewayv1.ListenerReasonHostnameConflict, placementErrors.Host)),
 		unresolved: cmp.Or(l.unresolved,
 			faultIfMessage(l.field, gatewayv1.ListenerReasonInvalidCertificateRef, placementErrors.Certificate),
-			faultIfMessage("", gatewayv1.ListenerReasonInvalidCACertificateRef, placementErrors.Authority)),
+			faultIfMessage("", gatewayv1.ListenerReasonInvalidCACertificateRef, placementErrors.ClientCA)),
 	}
 	verdict.notAccepted = cmp.Or(verdict.conflict, l.refused,
 		faultIfMessage(l.field, gatewayv1.ListenerReasonPortUnavailable, placementErrors.Port))
-	if placementErrors.NoAuthority {
-		verdict.notAccepted = cmp.Or(verdict.notAccepted, newFault("", gatewayv1.ListenerReasonNoValidCACertificate, placementErrors.Authority))
+	if placementErrors.NoUsableClientCA {
+		verdict.notAccepted = cmp.Or(verdict.notAccepted, newFault("", gatewayv1.ListenerReasonNoValidCACertificate, placementErrors.ClientCA))
 	}
 	switch {
 	case verdict.conflict != nil:
@@ -84,9 +84,9 @@ func (o *gatewayOutcome) evaluateListener(l *listener) listenerVerdict {
 
 // listenerSummary sums up the state of all listeners of a Gateway or ListenerSet.
 type listenerSummary struct {
-	// A valid listener can serve traffic. An accepted listener may still be invalid, for example because its certificate is missing.
-	accepted, valid     int
-	invalid, unresolved *fault // each names the affected listeners, or is nil
+	// A validCount listener can serve traffic. An accepted listener may still be invalid, for example because its certificate is missing.
+	acceptedCount, validCount int
+	invalid, unresolved       *fault // each names the affected listeners, or is nil
 }
 
 func (o *gatewayOutcome) summarize(p *parent) listenerSummary {
@@ -95,7 +95,7 @@ func (o *gatewayOutcome) summarize(p *parent) listenerSummary {
 	for _, l := range p.listeners {
 		verdict := o.evaluateListener(l)
 		if verdict.notAccepted == nil {
-			s.accepted++
+			s.acceptedCount++
 		}
 		if verdict.invalid != nil {
 			invalid = append(invalid, string(l.spec.Name))
@@ -104,10 +104,10 @@ func (o *gatewayOutcome) summarize(p *parent) listenerSummary {
 			unresolved = append(unresolved, string(l.spec.Name))
 		}
 	}
-	s.valid = len(p.listeners) - len(invalid)
+	s.validCount = len(p.listeners) - len(invalid)
 	if len(invalid) > 0 {
 		s.invalid = newFault("", gatewayv1.GatewayReasonListenersNotValid,
-			fmt.Sprintf("%d of %d listeners are valid, but not %s", s.valid, len(p.listeners), strings.Join(invalid, ", ")))
+			fmt.Sprintf("%d of %d listeners are valid, but not %s", s.validCount, len(p.listeners), strings.Join(invalid, ", ")))
 	}
 	if len(unresolved) > 0 {
 		s.unresolved = newFault("", gatewayv1.GatewayReasonListenersNotResolved,
@@ -118,7 +118,7 @@ func (o *gatewayOutcome) summarize(p *parent) listenerSummary {
 
 // pendingReason returns the fault for valid listeners that wait for their Gateway to get an address, or nil.
 func (o *gatewayOutcome) pendingReason() *fault {
-	if o.addressProblem == nil {
+	if o.addressFault == nil {
 		return nil
 	}
 	// A Gateway that cannot get the address it asks for keeps serving on the address it has, so its listeners are not pending.
@@ -127,7 +127,7 @@ func (o *gatewayOutcome) pendingReason() *fault {
 	if hasAddress && !awaitsStatusWrite {
 		return nil
 	}
-	return newFault("", gatewayv1.ListenerReasonPending, o.addressProblem.message)
+	return newFault("", gatewayv1.ListenerReasonPending, o.addressFault.message)
 }
 
 // updateParentStatuses recomputes the statuses of the Gateways and ListenerSets that are stale, or whose placement has changed.
@@ -143,12 +143,12 @@ func (r *reader) updateParentStatuses(placements map[snapshot.Key]*claim.Placeme
 			continue
 		}
 		outcome := &gatewayOutcome{placementPointer: placements[key], Placement: valueOr(placements[key], claim.Placement{})}
-		outcome.addressProblem = g.addressFault(&outcome.Placement)
+		outcome.addressFault = g.addressFault(&outcome.Placement)
 		cache.outcomes[key] = outcome
 		// The members are the Gateway itself (g.parent) and its ListenerSets.
 		for _, p := range g.members {
 			cache.staleParents[p.key()] = struct{}{}
-			if p != g.parent && outcome.summarize(p).valid > 0 {
+			if p != g.parent && outcome.summarize(p).validCount > 0 {
 				outcome.acceptedListenerSets++
 			}
 		}
@@ -181,12 +181,12 @@ func (c *statusCache) gatewayStatus(g *gateway) *Status[gatewayv1.GatewayStatus]
 	outcome := c.outcomes[g.gatewayObject.Key]
 	summary := outcome.summarize(g.parent)
 	refused := g.refused
-	unprogrammed := outcome.addressProblem
+	unprogrammed := outcome.addressFault
 	// The Gateway as a whole fails only if neither its own listeners nor its ListenerSets are usable.
-	if summary.accepted == 0 && outcome.acceptedListenerSets == 0 {
+	if summary.acceptedCount == 0 && outcome.acceptedListenerSets == 0 {
 		refused = cmp.Or(refused, summary.invalid)
 	}
-	if summary.valid == 0 && outcome.acceptedListenerSets == 0 {
+	if summary.validCount == 0 && outcome.acceptedListenerSets == 0 {
 		unprogrammed = cmp.Or(unprogrammed, newFault("", gatewayv1.GatewayReasonInvalid, "no listener is valid"))
 	}
 	conditions := []metav1.Condition{
@@ -232,7 +232,7 @@ func (c *statusCache) listenerSetStatus(p *parent) *Status[gatewayv1.ListenerSet
 	outcome := c.outcomes[p.gatewayObject.Key]
 	summary := outcome.summarize(p)
 	refused := p.refused
-	if summary.valid == 0 {
+	if summary.validCount == 0 {
 		refused = cmp.Or(refused, summary.invalid)
 	}
 	s := &Status[gatewayv1.ListenerSetStatus]{Meta: meta, Parent: &Parent{Gateway: p.gatewayObject, Shadow: p.claim.Shadow}}
@@ -274,7 +274,7 @@ func (c *statusCache) listenerStatus(meta *snapshot.Meta, l *listener, outcome *
 	if overlap != nil {
 		s.Conditions = append(s.Conditions, conditionTrue(meta, gatewayv1.ListenerConditionOverlappingTLSConfig, overlap))
 	}
-	for _, kind := range l.kinds {
+	for _, kind := range l.allowedKinds {
 		s.SupportedKinds = append(s.SupportedKinds, gatewayv1.RouteGroupKind{
 			Group: new(gatewayv1.Group(snapshot.GatewayGroup)), Kind: gatewayv1.Kind(kind),
 		})

@@ -43,8 +43,8 @@ func routeStreams(ctx *routeContext, rules [][]gatewayv1.BackendRef, attachments
 		}
 		stream.Backends = failClosedBackends(stream.Backends, closedReason)
 		// The listener may have an access rule of another product too.
-		if a.listener.foreign != nil {
-			stream.Backends = failClosedBackends(stream.Backends, a.listener.foreign.Why())
+		if a.listener.closedByForeignSetting != nil {
+			stream.Backends = failClosedBackends(stream.Backends, a.listener.closedByForeignSetting.Why())
 		}
 		switch ctx.kind {
 		case KindUDPRoute:
@@ -106,7 +106,7 @@ func streamBackends(ctx *routeContext, rules [][]gatewayv1.BackendRef, attachmen
 		usable := port != nil
 		if usable {
 			// A Service with access control for another gateway product must get no connections.
-			backend.Invalid = ctx.foreignOnBackend(field, backend)
+			backend.Invalid = ctx.whyForeignSettingClosesBackend(field, backend)
 			usable = backend.Invalid == ""
 		}
 		b := claim.StreamBackend{Backend: backend, Field: field, Weight: uint32(weight)}

@@ -140,7 +140,7 @@ func TestUDPPortInUseByAnotherProgram(t *testing.T) {
 			// Report every UDP port that the build needs as taken. FromScratch, below, builds again without any cached results.
 			taken := map[netip.AddrPort]compose.TakenPort{}
 			for _, a := range s.Build().UDPPorts {
-				taken[a] = compose.TakenPort{Why: "taken", InPart: c.takenOnSomeAddresses}
+				taken[a] = compose.TakenPort{Why: "taken", OnSomeAddresses: c.takenOnSomeAddresses}
 			}
 			s.ReportTakenUDP(taken)
 			s.expect("edge.udp = 1 "+c.want, "edge.tcp = 0 ok")

@@ -128,7 +128,7 @@ func (r *reader) ownsByDefault(c, lastGood *claim.Claim) (bool, []problem.Proble
 
 // ownsAfterDefaultWasDeleted keeps serving an Ingress without a class, so that deleting the default IngressClass causes no outage.
 func (r *reader) ownsAfterDefaultWasDeleted(c *claim.Claim) (bool, []problem.Problem) {
-	if !r.defaultWasDeleted() || !r.servedWithoutClass(c.Meta.Key) {
+	if !r.defaultWasDeleted() || !r.isRecordedAsServed(c.Meta.Key) {
 		return false, nil
 	}
 	r.classless.add(c.Meta.Key)
@@ -159,8 +159,8 @@ func (r *reader) defaultWasDeleted() bool {
 	return missing(r.IngressClass) || takenOverClassMissing
 }
 
-// servedWithoutClass reports whether this or another edge host has served the Ingress because of a default class.
-func (r *reader) servedWithoutClass(key snapshot.Key) bool {
+// isRecordedAsServed reports whether this or another edge host has served the Ingress because of a default class.
+func (r *reader) isRecordedAsServed(key snapshot.Key) bool {
 	// An older headgate release does not record its Ingresses. The shared record then has All set, and Has is true for every key.
 	// That is good enough while our class is the default, but without a default we require that this very Ingress was recorded.
 	shared := r.lastSnapshot.Classless

@@ -36,8 +36,8 @@ func (in *parser) readFilters() {
 	case sslRedirect:
 		in.filters.ToHTTPS = claim.RedirectWithTLS // only for hosts that have TLS
 	}
-	in.Listener.Passthrough = values.Passthrough
-	in.Listener.Ciphers = values.Ciphers
+	in.IngressTLS.Passthrough = values.Passthrough
+	in.IngressTLS.Ciphers = values.Ciphers
 	// Let each kind of filter, such as CORS or authentication, read its own annotations.
 	in.filterInput().Read(all.Kinds())
 	in.addSnippets()                 // adds a filter for the remaining snippet directives, such as "return 403"

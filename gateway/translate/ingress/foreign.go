@@ -21,10 +21,10 @@ func (in *parser) readForeign(mapper foreign.Mapper) {
 	findings := in.reader.foreign.Read(in.Key(), allAnnotations)
 	if in.ListedClass != "" { // the class is listed in headgate.yaml, so it may come from another controller
 		// An Ingress for a private Traefik entry point must fail closed, instead of becoming public.
-		foreign.CloseEntryPoints(findings)
+		foreign.FailClosedOnPrivateEntryPoints(findings)
 		// In Traefik, the prefix /admin also matches /admin.php. With the setting followOldGateway, the checks must cover such paths too.
-		followsOldGateway := mapper.Following
-		in.StringPrefixes = followsOldGateway && allAnnotations[foreign.RouterMiddlewares] != ""
+		followsOldGateway := mapper.FollowOldGateway
+		in.AssumesStringPrefixes = followsOldGateway && allAnnotations[foreign.RouterMiddlewares] != ""
 	}
 	// Policies in headgate.yaml can replace the access rules that were found. Attach those policies, and all that target this Ingress.
 	// Replace returns the findings that remain. Aliases let a policy target an object indirectly, such as a Gateway through its class.
@@ -48,7 +48,7 @@ func (in *parser) readForeign(mapper foreign.Mapper) {
 // rereadForeign parses the Ingresses with foreign annotations again if an object that such annotations can refer to has changed,
 // for example a Traefik Middleware. It passes each new result to change.
 func (r *reader) rereadForeign(s *snapshot.Snapshot, change func(claim.Key, *claim.Claim)) {
-	if !r.Mappings.Adopting { // headgate serves no objects that were written for another controller.
+	if !r.Mappings.ServesForeignObjects { // headgate serves no objects that were written for another controller.
 		return
 	}
 	var changed bool

@@ -46,16 +46,16 @@ type Source struct {
 	// LimitRateStatus and LimitInFlightStatus are the status codes for requests that exceed a limit. 0 means 503.
 	LimitRateStatus     int `json:"LimitRateStatus"`
 	LimitInFlightStatus int `json:"LimitInFlightStatus"`
-	// LimitForGroup makes limit-rps and limit-rpm apply to all edge hosts together, instead of to each host.
-	LimitForGroup bool `json:"LimitForGroup,omitzero"`
+	// SharesLimitsAcrossHosts makes limit-rps and limit-rpm apply to all edge hosts together, instead of to each host.
+	SharesLimitsAcrossHosts bool `json:"LimitForGroup,omitzero"`
 	// FirewallBlocks makes ModSecurity block requests instead of only logging them. A listed class can have its own ingress-nginx
 	// ConfigMap, and this is set for a class whose ConfigMap has "SecRuleEngine On".
 	FirewallBlocks bool `json:"FirewallBlocks,omitzero"`
 	// IgnoreSnippets turns the translation of snippet annotations off.
 	IgnoreSnippets bool `json:"IgnoreSnippets"`
-	// TypedResponseHeaders applies with IgnoreSnippets. Only these response headers can then be set by the headgate.io annotations
+	// AllowedResponseHeaders applies with IgnoreSnippets. Only these response headers can then be set by the headgate.io annotations
 	// that are offered in place of snippets.
-	TypedResponseHeaders []string `json:"TypedResponseHeaders"`
+	AllowedResponseHeaders []string `json:"TypedResponseHeaders"`
 	// IgnoreForeign serves paths even if they have access rules for other products, which headgate does not enforce.
 	IgnoreForeign bool       `json:"IgnoreForeign,omitempty"`
 	ACME          claim.ACME `json:"IngressACME,omitzero"` // the JSON name must differ from that of compose.Options.ACME
@@ -79,7 +79,7 @@ func (s Source) newReader() *reader {
 	annotationReader := all.NewReader(s.AnnotationPrefix) // knows the annotations of all filters
 	options := filter.IngressOptions{
 		NoAuthLocations: s.NoAuthLocations, LimitRateStatus: s.LimitRateStatus, LimitInFlightStatus: s.LimitInFlightStatus,
-		LimitForGroup:  s.LimitForGroup,
+		LimitForGroup:  s.SharesLimitsAcrossHosts,
 		FirewallBlocks: s.FirewallBlocks,
 	}
 	if values, errs := annotationReader.Parse(s.GlobalAuth); len(errs) > 0 {

@@ -47,7 +47,7 @@ func TestIngressesOutliveTheirClass(t *testing.T) {
 	w.Spec("Ingress shop/later", rules("later.test", 1))
 	for _, when := range []string{"before a restart", "after it"} {
 		result := w.Build()
-		if served := result.Served["Ingress"]; len(served) != 2 {
+		if served := result.ServedObjects["Ingress"]; len(served) != 2 {
 			t.Errorf("%s, want the two earlier Ingresses served, got %v", when, served)
 		}
 		// ClassNotFound is the warning for shop/named, and ClassMissing is the warning for shop/classless.
@@ -57,7 +57,7 @@ func TestIngressesOutliveTheirClass(t *testing.T) {
 		w.Restart()
 	}
 	w.Spec("IngressClass headgate", "controller: example.org/other")
-	if served := w.Build().Served["Ingress"]; len(served) != 0 {
+	if served := w.Build().ServedObjects["Ingress"]; len(served) != 0 {
 		t.Errorf("%v are served, although the class belongs to another controller", served)
 	}
 }

@@ -117,11 +117,11 @@ func (in *parser) requireClientIP() {
 	if !in.LosesClientIP {
 		return
 	}
-	annotated := in.snippetsOf()
+	annotated := in.snippetAnnotations()
 	global := in.reader.GlobalSnippets
 	snippetTexts := []string{annotated.Server, annotated.Configuration, global.HTTP, global.Server, global.Location}
 	hasIPAllowList := in.IPAllowList != nil
-	snippetChecksIP := in.snippets != nil && in.snippets.Rules.Restricts && slices.ContainsFunc(snippetTexts, testsClientIP.MatchString)
+	snippetChecksIP := in.snippets != nil && in.snippets.Rules.RestrictsAccess && slices.ContainsFunc(snippetTexts, testsClientIP.MatchString)
 	if hasIPAllowList || snippetChecksIP {
 		in.FailClosedReason = cmp.Or(in.FailClosedReason, in.WhyNoClientIP()) // Withheld is the reason why all paths fail closed.
 		p := in.Problem(in.Object.RulesField(), problem.ClosedForProtection, in.WhyNoClientIP())

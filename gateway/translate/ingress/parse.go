@@ -25,9 +25,9 @@ type parser struct {
 	// filters and settings come from the annotations, and are shared by all paths.
 	filters  *claim.Filters
 	settings *claim.Settings
-	// perhapsRegex is true if use-regex or rewrite-target is invalid, so that it is unknown whether the paths are regular expressions.
-	perhapsRegex bool
-	isCanary     bool
+	// hasInvalidRegexAnnotation is true if use-regex or rewrite-target is invalid, so that it is unknown whether the paths are regular expressions.
+	hasInvalidRegexAnnotation bool
+	isCanary                  bool
 	// snippets holds the translated nginx snippet annotations, or nil.
 	snippets *snippet.Result
 	// aliases is the set of alias names that have been added to any host.
@@ -112,7 +112,7 @@ func (in *parser) readAnnotations(reader *annotations.Reader) {
 			}
 			name := strings.TrimPrefix(f.Name, reader.Prefix())
 			if name == useRegex || name == rewriteTarget {
-				in.perhapsRegex = true
+				in.hasInvalidRegexAnnotation = true
 			}
 		case annotations.Unknown, annotations.NoEffect, annotations.Defaulted: // an unknown name, no effect, or a bad value with a default
 			if !edgepolicy.Misspelled(f.Name) { // a misspelled policy annotation fails closed and is reported elsewhere

@@ -100,7 +100,7 @@ func (in *parser) handleInvalidPath(p claim.Path, why string) (claim.Path, bool)
 	// Mark the path as an invalid regex, because such a path matches every request that begins with its literal prefix.
 	p.Value = validPathPrefix(p.Value)
 	p.Regex = true
-	p.Unreadable = why
+	p.InvalidReason = why
 	p.Backend.Invalid = why
 	return p, true
 }
@@ -128,7 +128,7 @@ func (in *parser) readPath(rule, index int, src *networkingv1.HTTPIngressPath) (
 func (in *parser) isRegexPath(m *claim.Match) bool {
 	// With an invalid value such as use-regex: "maybe", the path "/admin/.*" is still treated as a regex. As a literal it would match no real
 	// request, and another path, perhaps without access control, would serve /admin/users.
-	if in.perhapsRegex && !m.HasOnlyPlainCharacters() {
+	if in.hasInvalidRegexAnnotation && !m.HasOnlyPlainCharacters() {
 		return true
 	}
 	target := in.values.RewriteTarget.Text
@@ -195,7 +195,7 @@ func (in *parser) readDefaultBackend() {
 	fallback := in.newPath(claim.Position{Rule: claim.FallbackRule}, "/")
 	if hasNoRules {
 		fallback.Filters = forCatchAll(in.filters) // without redirects and rewrites, as in ingress-nginx
-		in.Root = nil                              // Drop the special route for "/", which the annotation app-root adds.
+		in.AppRootRedirect = nil                   // Drop the special route for "/", which the annotation app-root adds.
 	} else {
 		fallback.Regex = in.isRegexPath(&fallback.Match)
 	}

@@ -26,9 +26,9 @@ import (
 // A parser translates one Ingress (in.src). in.values has its parsed annotations, in.reader has the gateway's configuration, and the
 // embedded Claim receives the result.
 
-// snippetsOf returns the snippet annotations of the original Ingress. The result also carries all other annotations, because the
+// snippetAnnotations returns the snippet annotations of the original Ingress. The result also carries all other annotations, because the
 // translator handles the headgate.io annotations that replace common snippets, such as headgate.io/deny-paths, too.
-func (in *parser) snippetsOf() snippet.Ingress {
+func (in *parser) snippetAnnotations() snippet.Ingress {
 	all := ingressOf(in.Claim).Annotations
 	prefix := in.reader.annotations.Prefix()
 	return snippet.Ingress{
@@ -39,11 +39,11 @@ func (in *parser) snippetsOf() snippet.Ingress {
 
 // restrictsBySnippet reports whether the Ingress's snippets may restrict access. It is used for canaries, whose snippets are not applied.
 func (in *parser) restrictsBySnippet() bool {
-	result := new(snippet.Translator).Translate(in.snippetsOf())
+	result := new(snippet.Translator).Translate(in.snippetAnnotations())
 	if result == nil {
 		return false
 	}
-	return result.Rules.Restricts || slices.ContainsFunc(result.Findings, func(f snippet.Finding) bool { return f.FailsClosed })
+	return result.Rules.RestrictsAccess || slices.ContainsFunc(result.Findings, func(f snippet.Finding) bool { return f.FailsClosed })
 }
 
 // translateSnippets translates the snippets. Directives that equal an annotation, such as proxy_read_timeout, are merged into the
@@ -69,9 +69,9 @@ func (in *parser) translateSnippets() {
 // directives. For example, "allow" has no effect beside allowlist-source-range.
 func (in *parser) snippetTranslatorInput() snippet.Ingress {
 	values := &in.values
-	src := in.snippetsOf()
+	src := in.snippetAnnotations()
 	src.SnippetsDisabled = in.reader.IgnoreSnippets
-	src.AllowedHeaders = in.reader.TypedResponseHeaders
+	src.AllowedHeaders = in.reader.AllowedResponseHeaders
 	src.Paths = in.literalPaths()
 	if values.Proxying != nil {
 		src.GRPC = values.Proxying.Protocol == model.ProtocolGRPC || values.Proxying.Protocol == model.ProtocolGRPCS
@@ -80,10 +80,10 @@ func (in *parser) snippetTranslatorInput() snippet.Ingress {
 	src.HasAuthURL = authServer != nil
 	// A sign-in URL counts as an error page, because it replaces the response 401.
 	hasSignInURL := authServer != nil && authServer.SignIn != ""
-	src.ErrorPages = annotations.Get[errorpages.Filter](values).Statuses != "" || hasSignInURL
+	src.HasErrorPages = annotations.Get[errorpages.Filter](values).Statuses != "" || hasSignInURL
 	src.HasAllowlist = in.hasAnnotation("allowlist-source-range") || in.hasAnnotation("whitelist-source-range")
 	src.HasProxySSLSecret = values.PeerTLS != nil && values.PeerTLS.Secret != ""
-	src.Firewall = annotations.Get[model.Firewall](values).Enabled
+	src.ModSecurityEnabled = annotations.Get[model.Firewall](values).Enabled
 	return src
 }
 
@@ -91,9 +91,9 @@ func (in *parser) snippetTranslatorInput() snippet.Ingress {
 func (in *parser) applyModSecuritySnippet() {
 	values := &in.values
 	firewall := annotations.Get[model.Firewall](values)
-	firewall.Enabled = firewall.Enabled && in.snippets.Engine != "off"
+	firewall.Enabled = firewall.Enabled && in.snippets.ModSecurityEngine != "off"
 	firewall.CoreRules = firewall.CoreRules || in.snippets.CoreRules
-	if in.snippets.Engine == "on" {
+	if in.snippets.ModSecurityEngine == "on" {
 		firewall.Block = true
 		in.AccessFingerprint += " blocking" // A firewall that blocks is an access check; see addSnippetsToFingerprint.
 	}
@@ -178,7 +178,7 @@ func (in *parser) applySnippetSetting(setting snippet.Setting) {
 	}
 	if err := in.reader.annotations.Set(setting.Annotation, setting.Value, &in.values); err != nil {
 		f.Message = fmt.Sprintf("directive %q: %v; until then the paths are served without it", setting.Directive, err)
-		if setting.Required {
+		if setting.FailClosedIfInvalid {
 			f.FailsClosed = true
 			f.Message = fmt.Sprintf("directive %q: %v; until then the paths return 503, because the snippet may restrict access",
 				setting.Directive, err)
@@ -231,16 +231,16 @@ func (in *parser) addSnippets() {
 	}
 	// The configured statuses for exceeded limits apply unless a snippet sets its own.
 	httpBlock := &snippets.Rules.Program.HTTP
-	httpBlock.RateStatus = cmp.Or(httpBlock.RateStatus, in.reader.LimitRateStatus)
-	httpBlock.InFlightStatus = cmp.Or(httpBlock.InFlightStatus, in.reader.LimitInFlightStatus)
+	httpBlock.RateLimitStatus = cmp.Or(httpBlock.RateLimitStatus, in.reader.LimitRateStatus)
+	httpBlock.ConnectionLimitStatus = cmp.Or(httpBlock.ConnectionLimitStatus, in.reader.LimitInFlightStatus)
 	f := snippetfilter.New(snippets)
 	// In ingress-nginx, a restriction in server-snippet also covers the paths of other Ingresses on the host, and its author may rely on
 	// that. Name the annotation in the filter, for the later step that sees all Ingresses of the host.
-	if snippets.HostWide {
-		f.HostWideField = annotations.Field(in.annotationName(snippet.Server))
+	if snippets.RestrictsWholeHost {
+		f.HostWideRestrictionField = annotations.Field(in.annotationName(snippet.Server))
 	}
 	filter.Add(in.filters, f)
-	if f.Restricts {
+	if f.RestrictsAccess {
 		in.filters.Checks = append(in.filters.Checks, f)
 	}
 	in.addSnippetsToFingerprint(" rules " + f.ID)
@@ -257,10 +257,10 @@ func (in *parser) addSnippets() {
 // AccessFingerprint is a text that identifies all access checks of the Ingress. After an invalid edit, the last good version is only
 // served if that text is unchanged.
 func (in *parser) addSnippetsToFingerprint(rulesFingerprint string) {
-	if in.snippets.Rules.Restricts {
+	if in.snippets.Rules.RestrictsAccess {
 		in.AccessFingerprint += rulesFingerprint
 		// Rules that only block some paths, methods or user agents are also recorded separately, because they are no substitute for a login.
-		if !in.snippets.MaySelectClients {
+		if !in.snippets.MayAdmitOnlySomeClients {
 			in.DenyRulesFingerprint = rulesFingerprint
 		}
 		return

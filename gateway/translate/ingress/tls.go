@@ -32,13 +32,13 @@ func (in *parser) readTLS() {
 		// If all hosts of the entry were ignored, it must not be mistaken for an entry without hosts, which applies to every host.
 		// Keep it in a separate list, because its certificate may still be valid for the hosts of the rules.
 		if len(section.Hosts) == 0 && len(src.Hosts) > 0 {
-			in.Listener.UnmatchedTLS = append(in.Listener.UnmatchedTLS, section)
+			in.IngressTLS.UnmatchedTLS = append(in.IngressTLS.UnmatchedTLS, section)
 			continue
 		}
 		sections = append(sections, section)
 	}
-	in.Listener.SetTLS(sections)
-	in.Listener.ACME = in.reader.ACME.ParseAnnotation(in.Claim, in.src.Annotations) // whether the Ingress asks for automatic certificates
+	in.IngressTLS.SetTLS(sections)
+	in.IngressTLS.ACME = in.reader.ACME.ParseAnnotation(in.Claim, in.src.Annotations) // whether the Ingress asks for automatic certificates
 }
 
 // servesTLSHost reports whether a rule or an alias of the Ingress matches the TLS host name, which may be a wildcard.

@@ -196,7 +196,7 @@ func TestAddressesOfTheEdge(t *testing.T) {
 func TestAllocationByHashIsStable(t *testing.T) {
 	clusterWith := func(prefixLength string, names ...string) *cluster {
 		c := newCluster(t, pool("lan", "192.0.2.0/"+prefixLength))
-		c.options.Addresses.ByStatus, c.options.Addresses.ByHash = false, true
+		c.options.Addresses.WaitsForStatus, c.options.Addresses.ByHash = false, true
 		for _, name := range names {
 			c.restart()
 			c.applyLoadBalancer(name, "", "")
@@ -283,7 +283,7 @@ func TestIngressIsRecheckedWhenAnAddressIsAllocated(t *testing.T) {
 
 func TestNoMoreAddressesThanTheHostsCanShare(t *testing.T) {
 	c := newCluster(t, pool("lan", "2001:db8::/64"))
-	c.options.Addresses.ByStatus, c.options.Addresses.ByHash = false, true
+	c.options.Addresses.WaitsForStatus, c.options.Addresses.ByHash = false, true
 	c.restart()
 	for i := range ipam.MaxAddresses + 1 {
 		c.applyLoadBalancer(fmt.Sprint("s", i), "", "ipFamilies: [IPv6]")

@@ -18,7 +18,7 @@ func TestBGPObjectsOfMetalLB(t *testing.T) {
 	c.apply("BGPPeer", "a/tenant", "", "spec: {myASN: 1, peerASN: 2, peerAddress: 10.0.0.9}")
 	c.apply("BGPAdvertisement", "a/tenant", "", "")
 	c.apply("BGPAdvertisement", "metallb/all", "", "spec: {communities: [inside, 'large:1:2:3'], localPref: 50, aggregationLength: 29}")
-	c.expectPrinted(c.expect("", "define the name in a Community", "no L2Advertisement or usable").Peering.Empty(), "true")
+	c.expectPrinted(c.expect("", "define the name in a Community", "no L2Advertisement or usable").BGPPeering.Empty(), "true")
 
 	c.apply("Community", "metallb/names", "", "spec: {communities: [{name: inside, value: '65535:65281'}]}")
 	c.applyLoadBalancer("web", "", "")
@@ -28,7 +28,7 @@ func TestBGPObjectsOfMetalLB(t *testing.T) {
 	c.expectPrinted(c.build().BackendSecrets, "[metallb/tor]") // the build asks the daemon to fetch the missing Secret
 
 	c.apply("Secret", "metallb/tor", "", "type: kubernetes.io/basic-auth, stringData: {password: sesame}")
-	plan := c.expect("web .8:25").Peering
+	plan := c.expect("web .8:25").BGPPeering
 	peer := plan.Peers[0]
 	// BFD prints as its transmit interval, receive interval and multiplier. The first and the last have their default values.
 	c.expectPrinted([]any{len(plan.Peers), peer.Address, string(peer.Password), peer.BFD}, "[1 10.0.0.1:179 sesame {300ms 50ms 3}]")
@@ -40,11 +40,11 @@ func TestBGPObjectsOfMetalLB(t *testing.T) {
 	c.apply("BGPAdvertisement", "metallb/wide", "", "spec: {aggregationLength: 0}")
 	c.apply("BGPPeer", "metallb/rack", "", "spec: {myASN: 1, peerASN: 2, peerAddress: 10.0.0.2, nodeSelectors: [{matchLabels: {rack: a}}]}")
 	problems := []string{"spec.serviceSelectors differ", "spec.aggregationLength 0 does not fit", "select nodes, not edge hosts"}
-	c.expectPrinted(c.expect("web .8:25", problems...).Peering.Equal(plan), "true")
+	c.expectPrinted(c.expect("web .8:25", problems...).BGPPeering.Equal(plan), "true")
 
 	// If the BGPPeers cannot be listed, the configuration is marked as incomplete.
-	c.objects.Unread = []snapshot.Unread{{Kind: "BGPPeer", Cause: snapshot.Failed}}
-	c.expectPrinted(c.expect("web .8:25", problems...).Peering.Incomplete, "true")
+	c.objects.UnreadableKinds = []snapshot.Unread{{Kind: "BGPPeer", Cause: snapshot.Failed}}
+	c.expectPrinted(c.expect("web .8:25", problems...).BGPPeering.Incomplete, "true")
 }
 
 func TestPoolWithBothKindsOfAdvertisement(t *testing.T) {
@@ -55,17 +55,17 @@ func TestPoolWithBothKindsOfAdvertisement(t *testing.T) {
 	c.apply("L2Advertisement", "metallb/l2", "", "")
 	c.apply("BGPAdvertisement", "metallb/all", "", "")
 	c.applyLoadBalancer("web", "", "")
-	plan := c.expect("web .8:25").Peering
+	plan := c.expect("web .8:25").BGPPeering
 	c.expectPrinted([]any{plan.UsesARPAndBGP(address), len(plan.Peers)}, "[true 1]") // announced by both ARP and BGP, to one peer
 
 	// The BGPAdvertisement does not select this Service. As in MetalLB, it is then announced only on layer 2.
 	c.apply("BGPAdvertisement", "metallb/all", "", "spec: {serviceSelectors: [{matchLabels: {tier: public}}]}")
-	c.expectPrinted(c.expect("web .8:25", "leave out Services of the pool's L2Advertisement").Peering.Empty(), "true")
+	c.expectPrinted(c.expect("web .8:25", "leave out Services of the pool's L2Advertisement").BGPPeering.Empty(), "true")
 
 	// As in MetalLB, the Service is announced by BGP even if the L2Advertisement selects other Services.
 	c.apply("BGPAdvertisement", "metallb/all", "", "")
 	c.apply("L2Advertisement", "metallb/l2", "", "spec: {serviceSelectors: [{matchLabels: {tier: public}}]}")
-	c.expectPrinted(c.expect("web .8:25").Peering.UsesARPAndBGP(address), "true")
+	c.expectPrinted(c.expect("web .8:25").BGPPeering.UsesARPAndBGP(address), "true")
 }
 
 func TestPeersThatMetalLBAccepts(t *testing.T) {
@@ -86,7 +86,7 @@ func TestPeersThatMetalLBAccepts(t *testing.T) {
 		"interface: eth1":                               "[[fe80::%eth1]:179 false true]",
 	} {
 		applyPeer(fields)
-		peer := c.expect("").Peering.Peers[0]
+		peer := c.expect("").BGPPeering.Peers[0]
 		c.expectPrinted([]any{peer.Address, peer.Multihop, peer.HoldTimeIsDefault}, want)
 	}
 	for fields, problem := range map[string]string{
@@ -96,6 +96,6 @@ func TestPeersThatMetalLBAccepts(t *testing.T) {
 		"interface: eth1, peerAddress: 10.0.0.1": "keep one",
 	} {
 		applyPeer(fields)
-		c.expectPrinted(len(c.expect("", problem).Peering.Peers), "0")
+		c.expectPrinted(len(c.expect("", problem).BGPPeering.Peers), "0")
 	}
 }

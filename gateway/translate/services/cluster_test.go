@@ -62,7 +62,7 @@ func keyOf(name string) snapshot.Key {
 }
 
 // newCluster returns a cluster in which headgate serves two sources of ports:
-//   - LoadBalancer Services with the class "us" or without a class. They get addresses from the pools. Because of ByStatus, an address is
+//   - LoadBalancer Services with the class "us" or without a class. They get addresses from the pools. Because of WaitsForStatus, an address is
 //     served only after it has been written to the Service's status.
 //   - The ConfigMaps n/tcp and n/udp, which are ingress-nginx's tcp-services and udp-services. Both start empty.
 //
@@ -72,7 +72,7 @@ func newCluster(t failer, pools ...ipam.Pool) *cluster {
 		Sources: []claim.Source{
 			services.LoadBalancers{Class: "us", WithoutClass: true}, services.PortMaps{TCP: keyOf("n/tcp"), UDP: keyOf("n/udp")},
 		},
-		Addresses: ipam.Config{Pools: pools, ByStatus: true, MetalLBNamespace: "metallb"},
+		Addresses: ipam.Config{Pools: pools, WaitsForStatus: true, MetalLBNamespace: "metallb"},
 		HostPorts: []compose.HostPort{{Port: 22, Setting: "reservedPorts"}},
 		Listeners: []model.Listener{
 			{Address: netip.MustParseAddrPort("0.0.0.0:80"), Scheme: model.HTTP}, {Address: netip.MustParseAddrPort("[::]:80"), Scheme: model.HTTP},
@@ -90,7 +90,7 @@ func newLAN(t *testing.T) *cluster { return newCluster(t, pool("lan", "192.0.2.1
 // restart simulates a restart of the daemon. The new Builder gets the current options and the state that would be saved to disk.
 func (c *cluster) restart() {
 	var kept compose.PersistentState
-	text, _ := json.Marshal(c.builder.LastGood())
+	text, _ := json.Marshal(c.builder.PersistentState())
 	if err := json.Unmarshal(text, &kept); err != nil {
 		c.t.Fatalf("%v", err)
 	}
@@ -161,7 +161,7 @@ func (c *cluster) writeAssignedAddresses(lease ipam.Lease) bool {
 	if fmt.Sprint(lease.Assigned) == fmt.Sprint(lease.Served) {
 		return false
 	}
-	c.writeStatus(lease.Owner.Key.String(), snapshot.AddressStatus{Addresses: ipam.Addresses(lease.Assigned), WrittenByHeadgate: true})
+	c.writeStatus(lease.Owner.Key.String(), snapshot.AddressStatus{Addresses: ipam.IPsOf(lease.Assigned), WrittenByHeadgate: true})
 	return true
 }
 

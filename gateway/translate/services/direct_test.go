@@ -40,7 +40,7 @@ func TestDirectReturnFollowsVerdictAndStatus(t *testing.T) {
 		t.Helper()
 		c.builder.UseDirectVerdicts(map[forward.Key]forward.Verdict{smtp: verdict})
 		c.expect("x .1:25", problems...)
-		d := c.build().Direct
+		d := c.build().DirectReturn
 		c.expectPrinted(d.Addresses[keyOf("x")], wantVIPModeAddresses)
 		if d.Ports[smtp].On != wantDirect {
 			t.Fatalf("with %+v: got %+v, want On to be %t", verdict, d.Ports[smtp], wantDirect)
@@ -54,26 +54,26 @@ func TestDirectReturnFollowsVerdictAndStatus(t *testing.T) {
 	expectAfterVerdict(notKnownYet, "[]", dsrOff)
 	expectAfterVerdict(forward.Verdict{Ready: true}, "[192.0.2.1]", dsrOff)
 	// The status now shows ipMode VIP, for the addresses in the field Direct.
-	c.writeStatus("x", snapshot.AddressStatus{Addresses: addresses("192.0.2.1"), Direct: addresses("192.0.2.1"), WrittenByHeadgate: true})
+	c.writeStatus("x", snapshot.AddressStatus{Addresses: addresses("192.0.2.1"), VIPModeAddresses: addresses("192.0.2.1"), WrittenByHeadgate: true})
 	expectAfterVerdict(forward.Verdict{Ready: true}, "[192.0.2.1]", dsrOn)
 	// A missing verdict does not end DSR, but an obstacle does. The obstacle's text continues the word "because" in the message.
 	expectAfterVerdict(notKnownYet, "[192.0.2.1]", dsrOn)
 	expectAfterVerdict(forward.Verdict{Obstacle: "of a subnet"}, "[]", dsrOff,
 		"192.0.2.1 is served without direct return, because of a subnet")
 	// Each node is printed as {address weight}, and is weighted by its number of ready pods. Terminating pods count only if no pod is ready.
-	c.expectPrinted(c.build().Direct.Ports[smtp].Nodes, "[{10.0.0.1:0 1} {10.0.0.2:0 2}]")
+	c.expectPrinted(c.build().DirectReturn.Ports[smtp].Nodes, "[{10.0.0.1:0 1} {10.0.0.2:0 2}]")
 
 	const terminating = "conditions: {ready: false, serving: true, terminating: true}"
 	c.applyEndpointSlice("x", "x", "{port: 25}",
 		"{addresses: [10.1.0.1], nodeName: n1, "+terminating+"}, {addresses: [10.1.0.2], nodeName: n2}")
-	c.expectPrinted(c.build().Direct.Ports[smtp].Nodes, "[{10.0.0.2:0 1}]")
+	c.expectPrinted(c.build().DirectReturn.Ports[smtp].Nodes, "[{10.0.0.2:0 1}]")
 	c.applyEndpointSlice("x", "x", "{port: 25}", "{addresses: [10.1.0.1], nodeName: n1, "+terminating+"}")
-	c.expectPrinted(c.build().Direct.Ports[smtp].Nodes, "[{10.0.0.1:0 1}]")
+	c.expectPrinted(c.build().DirectReturn.Ports[smtp].Nodes, "[{10.0.0.1:0 1}]")
 	// The pods of a deleted Node stay in the EndpointSlice for a while. That must not end direct return for the other nodes.
 	c.builder.UseDirectVerdicts(map[forward.Key]forward.Verdict{smtp: {Ready: true}})
 	c.applyEndpointSlice("x", "x", "{port: 25}", "{addresses: [10.1.0.1], nodeName: n1}, {addresses: [10.1.0.4], nodeName: deleted}")
 	c.expect("x .1:25")
-	c.expectPrinted(c.build().Direct.Ports[smtp].Nodes, "[{10.0.0.1:0 1}]")
+	c.expectPrinted(c.build().DirectReturn.Ports[smtp].Nodes, "[{10.0.0.1:0 1}]")
 	c.applyEndpointSlice("x", "x", "{port: 25}", "{addresses: [10.1.0.4], nodeName: deleted}")
 	c.expect("x .1:25", "the node of the endpoint 10.1.0.4 is not known")
 	c.applyEndpointSlice("x", "x", "{port: 25}", "{addresses: [10.1.0.1]}, {addresses: [10.1.0.2], nodeName: n2}")
@@ -91,23 +91,23 @@ func newDirectService(t *testing.T) *cluster {
 }
 
 // statusVIP is a status whose address has ipMode VIP.
-var statusVIP = snapshot.AddressStatus{Addresses: addresses("192.0.2.1"), Direct: addresses("192.0.2.1"), WrittenByHeadgate: true}
+var statusVIP = snapshot.AddressStatus{Addresses: addresses("192.0.2.1"), VIPModeAddresses: addresses("192.0.2.1"), WrittenByHeadgate: true}
 
 // First one node fails its probes and is left out. Then the whole port falls back from DSR to NAT (masquerading).
 func TestFailingNodesAreReported(t *testing.T) {
 	c := newDirectService(t)
 	// Controls maps each node to one of its pods, such as 10.0.0.1 to 10.1.0.1:25. If the node fails a DSR probe, a normal connection to
 	// that pod shows whether DSR is the cause.
-	c.expectPrinted(c.build().Direct.Ports[smtp].Controls, "map[10.0.0.1:10.1.0.1:25 10.0.0.2:10.1.0.2:25]")
+	c.expectPrinted(c.build().DirectReturn.Ports[smtp].Controls, "map[10.0.0.1:10.1.0.1:25 10.0.0.2:10.1.0.2:25]")
 
-	c.builder.UseDirectVerdicts(map[forward.Key]forward.Verdict{smtp: {Ready: true, LeftOut: addresses("10.0.0.2"), Fault: "it is silent"}})
+	c.builder.UseDirectVerdicts(map[forward.Key]forward.Verdict{smtp: {Ready: true, FailingNodes: addresses("10.0.0.2"), Fault: "it is silent"}})
 	c.expect("x .1:25", "1 node gets no new connections to 192.0.2.1, because it is silent")
-	c.expectPrinted(c.build().Direct.Serves(smtp), "true")
-	c.expectPrinted(c.build().Direct.Nodes(smtp), "[{10.0.0.1:0 1}]")
+	c.expectPrinted(c.build().DirectReturn.Serves(smtp), "true")
+	c.expectPrinted(c.build().DirectReturn.Nodes(smtp), "[{10.0.0.1:0 1}]")
 
-	c.builder.UseDirectVerdicts(map[forward.Key]forward.Verdict{smtp: {Ready: true, Fallback: true, Fault: "of a filter"}})
+	c.builder.UseDirectVerdicts(map[forward.Key]forward.Verdict{smtp: {Ready: true, FallsBackToNAT: true, Fault: "of a filter"}})
 	c.expect("x .1:25", "192.0.2.1 is served without direct return, because of a filter")
-	d := c.build().Direct
+	d := c.build().DirectReturn
 	if d.Serves(smtp) || !d.Masquerades(smtp) || d.Obstacles[smtp] != "of a filter" {
 		t.Errorf("the fallback is not shown: %+v", d)
 	}
@@ -133,7 +133,7 @@ func TestTheIPModeStaysVIPWhileConnectionsDrain(t *testing.T) {
 			c.writeStatus("x", statusVIP)
 			expect := func(when string, drains bool) {
 				t.Helper()
-				d := c.build().Direct
+				d := c.build().DirectReturn
 				keepsVIPMode := len(d.Addresses[keyOf("x")]) == 1
 				if keepsVIPMode != drains || d.Masquerades(smtp) != drains {
 					t.Errorf("%s: want draining to be %t, got %+v", when, drains, d)
@@ -176,6 +176,6 @@ func TestDirectReturnIsRefused(t *testing.T) {
 	} {
 		c.applyLoadBalancer("x", test.annotations, test.spec)
 		c.expect("x .1:25", test.wantProblem)
-		c.expectPrinted(len(c.build().Direct.Ports), "0")
+		c.expectPrinted(len(c.build().DirectReturn.Ports), "0")
 	}
 }

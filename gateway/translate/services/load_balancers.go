@@ -144,12 +144,12 @@ func dropOptionalFamily(families []snapshot.Family, lb *snapshot.LoadBalancer, w
 func readAddressRequest(c *claim.Claim, s *snapshot.Service) {
 	request := c.Addresses
 	fail := func(field string, err error) {
-		request.Unreadable = true // The allocator then leaves the Service's current addresses alone, and assigns no new ones.
+		request.HasInvalidRequest = true // The allocator then leaves the Service's current addresses alone, and assigns no new ones.
 		p := c.Problem(field, problem.AllocationFailed, err.Error())
 		c.Problems = append(c.Problems, p.UntilThen(problem.LastGood, "its addresses stay as they are"))
 	}
 	var values annotations.Values
-	for _, a := range annotations.OfAddresses() {
+	for _, a := range annotations.AddressAnnotations() {
 		if name, value := findAddressAnnotation(s, a.Name); value != "" {
 			request.Field = annotations.Field(name)
 			if err := a.Parse(strings.TrimSpace(value), &values); err != nil {

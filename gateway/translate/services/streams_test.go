@@ -106,7 +106,7 @@ func TestStreamAnnotations(t *testing.T) {
 	c.expectPrinted(tcp.Retry, "true")
 	c.expectPrinted(tcp.AccessLog, "true")
 	c.expectPrinted(tcp.Upstream, "a/x/25#tcp")
-	c.expectPrinted(udp.InKernel(), "true") // the annotations do not apply to UDP
+	c.expectPrinted(udp.KernelCanForward(), "true") // the annotations do not apply to UDP
 }
 
 // This tests the tcp-services and udp-services ConfigMaps. Port 22 is reserved for the edge host, and nginx uses port 80.
@@ -137,7 +137,7 @@ func TestPortMaps(t *testing.T) {
 	c.expect(served, "its last good value holds")
 	// An unreadable ConfigMap keeps its ports, even with a new builder. A deleted ConfigMap loses them.
 	c.set("ConfigMap", "n/tcp", &snapshot.ConfigMap{Meta: snapshot.Meta{Key: keyOf("n/tcp")}, Unreadable: "forbidden"})
-	c.builder = c.builder.Renew(c.options)
+	c.builder = c.builder.WithOptions(c.options)
 	c.expect(served, "forbidden")
 	c.set("ConfigMap", "n/tcp", nil)
 	c.expect("udp 0.0.0.0:80/udp", "does not exist")
@@ -146,7 +146,7 @@ func TestPortMaps(t *testing.T) {
 // A namespace is limited to one load balancer here, and to 256 ports with an access log. Namespace b must not be affected.
 func TestPerNamespaceLimits(t *testing.T) {
 	c := newLAN(t)
-	c.options.Addresses.PerNamespace = 1
+	c.options.Addresses.MaxObjectsPerNamespace = 1
 	c.restart()
 	const logged = "headgate.io/access-log: 'true'"
 	for _, name := range []string{"p", "q", "b/r"} {

@@ -25,10 +25,10 @@ type Match struct {
 	// standard method. Methods that Gateway API lacks, such as PROPFIND, are then not matched at all.
 	FromNegatedMethod bool
 
-	// complexHost marks a HostRegexp that cannot be written as hostnames, and notHosts holds the negated Host matchers. resolveHost
+	// complexHost marks a HostRegexp that cannot be written as hostnames, and negatedHosts holds the negated Host matchers. resolveHost
 	// evaluates and clears both after the whole rule has been parsed.
-	complexHost bool
-	notHosts    []Host
+	complexHost  bool
+	negatedHosts []Host
 }
 
 // Condition matches the value of a header or a query parameter.
@@ -101,7 +101,7 @@ func (m Match) Intersect(other Match) (both Match, found bool) {
 		both.OmittedMatcher = "ClientIP twice"
 	}
 	both.DeniedClientIPs = slices.Concat(m.DeniedClientIPs, other.DeniedClientIPs)
-	both.notHosts = slices.Concat(m.notHosts, other.notHosts)
+	both.negatedHosts = slices.Concat(m.negatedHosts, other.negatedHosts)
 	both.complexHost = m.complexHost || other.complexHost
 	both.FromNegatedMethod = m.FromNegatedMethod || other.FromNegatedMethod
 	return both, pathsOverlap && headersOverlap && queriesOverlap
@@ -158,7 +158,7 @@ func (m Match) coversIgnoringPath(other Match) bool {
 func (m Match) complement() (all []Match) {
 	switch {
 	case m.Host != Host{}:
-		return []Match{{notHosts: []Host{m.Host}}}
+		return []Match{{negatedHosts: []Host{m.Host}}}
 	case len(m.Path.required) > 0: // A Path lists the matchers that a path must satisfy, and those that it must not.
 		return []Match{{Path: Path{excluded: m.Path.required}}}
 	case m.ClientIP != "":
@@ -182,14 +182,14 @@ func (m Match) resolveHost() (Match, bool) {
 	excluded := false
 	switch {
 	case m.Host.IsExact():
-		excluded = slices.ContainsFunc(m.notHosts, func(h Host) bool { return h.includesInTraefik(m.Host) })
+		excluded = slices.ContainsFunc(m.negatedHosts, func(h Host) bool { return h.includesInTraefik(m.Host) })
 	case m.complexHost:
 		m.OmittedMatcher = "a HostRegexp that is neither a list of names nor a wildcard"
-	case len(m.notHosts) > 0:
+	case len(m.negatedHosts) > 0:
 		m.OmittedMatcher = "a negated host"
 	}
 	m.complexHost = false
-	m.notHosts = nil
+	m.negatedHosts = nil
 	return m, !excluded
 }
 

@@ -139,47 +139,47 @@ func (p Path) ToGatewayAPI() (Kind, string) {
 		return SegmentPrefix, "/"
 	}
 	if len(p.required) == 1 && len(p.excluded) == 0 && plainPath.MatchString(p.required[0].text) {
-		switch a := p.required[0]; {
-		case a.kind == Exact || a.kind == SegmentPrefix:
-			return a.kind, a.text
-		case a.kind == StringPrefix && strings.HasSuffix(a.text, "/"):
-			return SegmentPrefix, strings.TrimSuffix(a.text, "/")
+		switch matcher := p.required[0]; {
+		case matcher.kind == Exact || matcher.kind == SegmentPrefix:
+			return matcher.kind, matcher.text
+		case matcher.kind == StringPrefix && strings.HasSuffix(matcher.text, "/"):
+			return SegmentPrefix, strings.TrimSuffix(matcher.text, "/")
 		}
 	}
 	// Anything else becomes a regular expression, with a lookahead for each matcher except the first required one.
 	// For example, the string prefix /a without the exact path /a/b becomes (?!/a/b$)/a.*
 	var text strings.Builder
-	for _, a := range p.excluded {
-		text.WriteString("(?!" + a.lookahead() + ")")
+	for _, matcher := range p.excluded {
+		text.WriteString("(?!" + matcher.lookahead() + ")")
 	}
 	if len(p.required) == 0 {
 		return Pattern, text.String() + "/.*"
 	}
-	for _, a := range p.required[1:] {
-		text.WriteString("(?=" + a.lookahead() + ")")
+	for _, matcher := range p.required[1:] {
+		text.WriteString("(?=" + matcher.lookahead() + ")")
 	}
 	return Pattern, text.String() + p.required[0].pattern()
 }
 
 // intersect returns the paths that are in both sets, dropping redundant matchers. found is false if there are certainly none.
 func (p Path) intersect(q Path) (both Path, found bool) {
-	for _, a := range slices.Concat(p.required, q.required) {
-		if slices.ContainsFunc(both.required, a.isDisjoint) {
+	for _, matcher := range slices.Concat(p.required, q.required) {
+		if slices.ContainsFunc(both.required, matcher.isDisjoint) {
 			return both, false
 		}
 		// Of two nested matchers, keep only the narrower one.
-		if !slices.ContainsFunc(both.required, a.contains) {
-			both.required = slices.DeleteFunc(both.required, func(b pathMatcher) bool { return b.contains(a) })
-			both.required = append(both.required, a)
+		if !slices.ContainsFunc(both.required, matcher.contains) {
+			both.required = slices.DeleteFunc(both.required, func(kept pathMatcher) bool { return kept.contains(matcher) })
+			both.required = append(both.required, matcher)
 		}
 	}
-	for _, a := range slices.Concat(p.excluded, q.excluded) {
+	for _, matcher := range slices.Concat(p.excluded, q.excluded) {
 		// No path is left if this matcher excludes all paths of a required one.
-		if slices.ContainsFunc(both.required, a.contains) {
+		if slices.ContainsFunc(both.required, matcher.contains) {
 			return both, false
 		}
-		if !both.excludes(a) {
-			both.excluded = append(both.excluded, a)
+		if !both.excludes(matcher) {
+			both.excluded = append(both.excluded, matcher)
 		}
 	}
 	return both, true

@@ -55,12 +55,12 @@ func AdoptedGatewayKeys(c config.Config) (keys []snapshot.Key) {
 // topLevelPolicies converts the top-level "policies" list of the configuration.
 //
 // An entry can replace another product's access control, such as a Traefik Middleware. If the entry has neither namespaces nor
-// targets, it applies to every object that references that Middleware (WhereNamed). In the policy list of an Ingress class, the same
+// targets, it applies to every object that references that Middleware (AppliesWhereReferenced). In the policy list of an Ingress class, the same
 // entry would apply to the whole class instead.
 func topLevelPolicies(c config.Config) []edgepolicy.Default {
 	list := defaultPolicies(c.Policies)
 	for i, d := range list {
-		list[i].WhereNamed = len(d.Replaces) > 0 && len(d.Namespaces) == 0 && len(d.Targets) == 0
+		list[i].AppliesWhereReferenced = len(d.Replaces) > 0 && len(d.Namespaces) == 0 && len(d.Targets) == 0
 	}
 	return list
 }
@@ -89,7 +89,7 @@ func defaultPolicies(entries []config.DefaultPolicy) (list []edgepolicy.Default)
 // "replaces".
 func foreignMappings(c config.Config) foreign.Mappings {
 	// Adopting is set during a migration. Following keeps watching the old product's objects for changes afterwards.
-	m := foreign.Mappings{Adopting: c.Adopting(), Following: c.FollowOldGateway}
+	m := foreign.Mappings{ServesForeignObjects: c.Adopting(), FollowOldGateway: c.FollowOldGateway}
 	for _, d := range topLevelPolicies(c) {
 		if len(d.Targets) > 0 || len(d.Replaces) > 0 {
 			m.Entries = append(m.Entries, d)

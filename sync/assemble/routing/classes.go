@@ -32,7 +32,7 @@ func ingressSource(c config.Config, acme claim.ACME) ingress.Source {
 			// Settings that differ from the global ones, such as a timeout, become default annotations of the class's Ingresses.
 			converted.Defaults.AnnotationDefaults = classConfig.ClassAnnotations(c)
 			// The response headers that an Ingress may set always come from the global configuration.
-			converted.Defaults.TypedResponseHeaders = c.AllowedResponseHeaders
+			converted.Defaults.AllowedResponseHeaders = c.AllowedResponseHeaders
 			// The class can turn on ModSecurity's blocking for its own Ingresses, if it is not already on globally.
 			converted.Defaults.FirewallBlocks = classConfig.ModSecurity.Block && !c.ModSecurity.Block
 			// nginx takes the client IP only from the globally trusted proxies, such as a CDN. If the class is behind other proxies, the
@@ -56,16 +56,16 @@ func sourceWithoutClasses(c config.Config, acme claim.ACME) ingress.Source {
 		SSLRedirect:       c.SSLRedirect,
 		IgnoreForeign:     c.IgnoreForeignAccessControl,
 
-		GlobalAuth:          c.GlobalAuth.Annotations(),
-		NoAuthLocations:     c.NoAuthLocations,
-		AnnotationDefaults:  c.IngressDefaults.Annotations(),
-		LimitRateStatus:     c.LimitReqStatusCode,
-		LimitInFlightStatus: c.LimitConnStatusCode,
-		LimitForGroup:       c.LimitScope == config.GroupScope,
+		GlobalAuth:              c.GlobalAuth.Annotations(),
+		NoAuthLocations:         c.NoAuthLocations,
+		AnnotationDefaults:      c.IngressDefaults.Annotations(),
+		LimitRateStatus:         c.LimitReqStatusCode,
+		LimitInFlightStatus:     c.LimitConnStatusCode,
+		SharesLimitsAcrossHosts: c.LimitScope == config.GroupScope,
 
-		IgnoreSnippets:       c.Snippets == config.IgnoreSnippets,
-		TypedResponseHeaders: c.AllowedResponseHeaders,
-		GlobalSnippets:       snippet.Global{HTTP: c.GlobalSnippets.HTTP, Server: c.GlobalSnippets.Server, Location: c.GlobalSnippets.Location},
+		IgnoreSnippets:         c.Snippets == config.IgnoreSnippets,
+		AllowedResponseHeaders: c.AllowedResponseHeaders,
+		GlobalSnippets:         snippet.Global{HTTP: c.GlobalSnippets.HTTP, Server: c.GlobalSnippets.Server, Location: c.GlobalSnippets.Location},
 	}
 }
 

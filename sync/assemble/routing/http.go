@@ -29,10 +29,10 @@ func httpSettings(c config.Config) *model.HTTPSettings {
 		KeepAliveTimeout: time.Duration(c.HTTP.KeepAliveTimeout), KeepAliveRequests: c.HTTP.KeepAliveRequests,
 		MaxConcurrentStreams: c.HTTP.MaxConcurrentStreams,
 
-		Underscores: headers.Underscores, InvalidHeaders: !headers.IgnoreInvalid, ServerTokens: headers.ServerTokens,
+		AllowUnderscoresInHeaders: headers.Underscores, AllowInvalidHeaders: !headers.IgnoreInvalid, ServerTokens: headers.ServerTokens,
 		// This setting passes the backend's Server header on to the client.
-		PeerServerHeader: headers.BackendServer,
-		RealIP:           headers.RealIP, ClientHeader: headers.ForwardedFor, FullForwardedFor: headers.FullForwardedFor,
+		PassBackendServerHeader: headers.BackendServer,
+		RealIP:                  headers.RealIP, ClientIPHeader: headers.ForwardedFor, FullForwardedFor: headers.FullForwardedFor,
 		NoRequestID:    !headers.GenerateRequestID,
 		RequestHeaders: parseAll(headers.Request, model.ParseFormatHeader),
 
@@ -45,7 +45,7 @@ func httpSettings(c config.Config) *model.HTTPSettings {
 			SessionTickets: tlsConfig.SessionTickets,
 		},
 		Pool: model.PoolSettings{
-			Connections: pool.Connections, Requests: pool.Requests, Time: time.Duration(pool.Time), Timeout: time.Duration(pool.Timeout),
+			Connections: pool.Connections, Requests: pool.Requests, MaxLifetime: time.Duration(pool.Time), IdleTimeout: time.Duration(pool.Timeout),
 		},
 	}
 }

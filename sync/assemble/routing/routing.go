@@ -38,38 +38,38 @@ func BuildOptions(c config.Config) compose.Options {
 		Mappings:      foreignMappings(c),
 	}
 	// withStreamOptions adds the options for TCP and UDP traffic, such as Services of type LoadBalancer.
-	return withServices(c, compose.Options{
+	return withStreamOptions(c, compose.Options{
 		ACME: acme,
 		// Each source translates one Kubernetes API into routes.
-		Sources:             []claim.Source{ingressSource(c, acme), gatewayAPISource},
-		Dashboard:           dashboard(c.Dashboard),
-		AllowLoopback:       c.Upstreams.AllowLoopback,
-		Deny:                c.Upstreams.Deny,
-		Allow:               c.Upstreams.Allow,
-		VIPs:                VIPs(c.VIP.WithoutControlPlane()),
-		PublicAddresses:     publicAddresses(c),
-		GatewayPorts:        gatewayPorts(c),
-		Settings:            Settings(c),
-		Listeners:           Listeners(c),
-		DefaultMaxBodyBytes: int64(c.MaxBodySize),
-		RuleMaxBodyBytes:    int64(c.HTTPRouteMaxBodySize),
-		Defaults:            upstreamDefaults(c),
-		Reach:               c.Reach.Mode, // how this host reaches pods
+		Sources:               []claim.Source{ingressSource(c, acme), gatewayAPISource},
+		Dashboard:             dashboard(c.Dashboard),
+		AllowLoopback:         c.Upstreams.AllowLoopback,
+		Deny:                  c.Upstreams.Deny,
+		Allow:                 c.Upstreams.Allow,
+		VIPs:                  VIPs(c.VIP.WithoutControlPlane()),
+		PublicAddresses:       publicAddresses(c),
+		GatewayPorts:          gatewayPorts(c),
+		Settings:              Settings(c),
+		Listeners:             Listeners(c),
+		DefaultMaxBodyBytes:   int64(c.MaxBodySize),
+		HTTPRouteMaxBodyBytes: int64(c.HTTPRouteMaxBodySize),
+		Defaults:              upstreamDefaults(c),
+		DefaultReachMode:      c.Reach.Mode, // how this host reaches pods
 		// a short connect timeout, after which the proxy tries a new connection
-		Reconnect:   time.Duration(c.Reach.ConnectTimeout),
-		ProfileName: nginxconf.ProfileName,
+		ReconnectTimeout: time.Duration(c.Reach.ConnectTimeout),
+		ProfileName:      nginxconf.ProfileName,
 
 		AllowedResponseHeaders: c.AllowedResponseHeaders,
 		RedirectStatus:         c.HTTP.RedirectCode,
 		RequireReferenceGrants: c.Upstreams.RequireReferenceGrants,
 		SharedConfigMaps:       parseObjectKeys(c.SharedConfigMaps...),
 		Policies:               topLevelPolicies(c),
-		Mappings:               foreignMappings(c),
+		MigrationMappings:      foreignMappings(c),
 		ExclusiveAddresses:     exclusiveAddresses(c), // addresses that are reserved for certain Gateways
 		ClassPolicies:          classPolicies(c),
 		OwnNamespace:           c.Status.LeaseNamespace,            // the namespace of headgate itself
 		ErrorBackend:           parseObjectKeys(c.ErrorBackend)[0], // the default Service for error pages; the zero key if none is configured
-		NoCountries:            whyNoCountryLookup,
+		WhyNoCountryLookup:     whyNoCountryLookup,
 	})
 }
 
@@ -123,9 +123,9 @@ func retryProfile(u config.Upstreams) model.Profile {
 func upstreamDefaults(c config.Config) compose.Defaults {
 	upstreams := c.Upstreams
 	result := compose.Defaults{
-		SameEndpoints:   c.Compat.IngressNginx.SameEndpoints, // hash to the same endpoints as ingress-nginx
-		Algorithm:       model.Algorithm(upstreams.LoadBalance),
-		ServiceUpstream: upstreams.ServiceUpstream,
+		IngressNginxHashing: c.Compat.IngressNginx.SameEndpoints, // hash to the same endpoints as ingress-nginx
+		Algorithm:           model.Algorithm(upstreams.LoadBalance),
+		ServiceUpstream:     upstreams.ServiceUpstream,
 		Timeouts: model.Timeouts{
 			Connect: time.Duration(upstreams.ConnectTimeout), Send: time.Duration(upstreams.SendTimeout), Read: time.Duration(upstreams.ReadTimeout),
 		},
@@ -143,7 +143,7 @@ func upstreamDefaults(c config.Config) compose.Defaults {
 	builtIn := config.Default().Upstreams
 	budget, err := annotations.ParseRetryBudget(upstreams.RetryBudget)
 	if err == nil && upstreams.RetryBudget != builtIn.RetryBudget {
-		result.Budget = budget
+		result.RetryBudget = budget
 	}
 	// Ejection takes an endpoint out of rotation for a while after repeated failures.
 	if !upstreams.Eject {

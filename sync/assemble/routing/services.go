@@ -8,16 +8,16 @@ import (
 	"headgate/gateway/translate/services"
 )
 
-// withServices adds the options for TCP and UDP traffic: Services of type LoadBalancer, ingress-nginx's tcp-services and udp-services
+// withStreamOptions adds the options for TCP and UDP traffic: Services of type LoadBalancer, ingress-nginx's tcp-services and udp-services
 // ConfigMaps, the virtual IP of the Kubernetes control plane, and the reserved ports.
 // Each entry of options.Sources is a translator that reads one kind of Kubernetes object for the build of the routing model.
-func withServices(c config.Config, options compose.Options) compose.Options {
+func withStreamOptions(c config.Config, options compose.Options) compose.Options {
 	if lb := c.LoadBalancer; lb.Enabled() {
 		options.Sources = append(options.Sources, services.LoadBalancers{Class: lb.Class, WithoutClass: lb.WithoutClass})
-		// All edge hosts must give a Service the same address. With a cluster, they agree through the Service's status (ByStatus). Without
+		// All edge hosts must give a Service the same address. With a cluster, they agree through the Service's status (WaitsForStatus). Without
 		// one, each derives the address from a hash of the name (ByHash).
 		options.Addresses = ipam.Config{
-			MetalLBNamespace: lb.MetalLBNamespace, PerNamespace: lb.PerNamespace, ByStatus: c.Kubeconfig != "", ByHash: c.Kubeconfig == "",
+			MetalLBNamespace: lb.MetalLBNamespace, MaxObjectsPerNamespace: lb.PerNamespace, WaitsForStatus: c.Kubeconfig != "", ByHash: c.Kubeconfig == "",
 		}
 		options.DirectReturn = lb.DirectReturn // pods respond to clients without passing through the edge host
 		for _, p := range lb.Pools {

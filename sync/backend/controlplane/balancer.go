@@ -128,7 +128,7 @@ func (b *Balancer) selectPeers(port uint16) []forward.Peer {
 		switch {
 		case !b.isDown(endpoint):
 			healthy = append(healthy, peer)
-		case last.alive():
+		case last.succeededOrWasLate():
 			slowOrRecovering = append(slowOrRecovering, peer)
 		case last.connected:
 			listening = append(listening, peer)
@@ -198,7 +198,7 @@ func (b *Balancer) probe(ctx context.Context, endpoint netip.AddrPort) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	// The checker signals only changes between healthy and down. Signal the finer changes that selectPeers depends on.
-	if last := b.results[endpoint]; last.connected != result.connected || last.alive() != result.alive() {
+	if last := b.results[endpoint]; last.connected != result.connected || last.succeededOrWasLate() != result.succeededOrWasLate() {
 		wakeup.Send(b.changed)
 	}
 	b.results[endpoint] = result

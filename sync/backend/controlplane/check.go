@@ -25,8 +25,8 @@ func (r checkResult) accessDenied() bool {
 	return r.status == http.StatusUnauthorized || r.status == http.StatusForbidden
 }
 
-// alive reports that the check succeeded, or failed only because the response was late.
-func (r checkResult) alive() bool {
+// succeededOrWasLate reports that the check succeeded, or failed only because the response was late.
+func (r checkResult) succeededOrWasLate() bool {
 	if !r.connected {
 		return false
 	}

@@ -132,7 +132,7 @@ func TestNoOtherServiceCanUseTheVIP(t *testing.T) {
 	b := New(config.ControlPlane{Address: "192.0.2.9", Nodes: []string{"192.0.2.21"}, Port: 6443}, slog.New(slog.DiscardHandler))
 
 	got := b.AddTo(fromDaemon).Services
-	if !got[api].Has(netip.MustParseAddrPort("192.0.2.21:6443")) {
+	if !got[api].HasPeer(netip.MustParseAddrPort("192.0.2.21:6443")) {
 		t.Errorf("the API port is not forwarded to the control-plane node: %v", got)
 	}
 	if got[otherPort] != nil {

@@ -141,26 +141,26 @@ type outcome struct {
 // Upstreams with the same peer and policy share one probe.
 type scheduler struct {
 	*Checker
-	applied         sorted.List[*compose.Check] // the value of wanted from which the probes were made
-	probes          map[probeKey]*probe
-	upstreams       map[model.UpstreamID]*checkedUpstream
-	queue           queue              // the probes that are not running, ordered by due time
-	tenants         map[string]*tenant // namespaces that have a running or waiting check
-	stalls          stallDetector      // measures how long this process itself did not run, for example while its VM was paused
-	running         int                // the number of checks in progress
-	results         chan outcome
-	counters        Stats
-	verdictsChanged bool      // the verdicts must be published
-	changeLog       changeLog // logs peers that go down or come up, at a limited rate
-	shortageLogged  bool      // the lack of resources has been logged
-	tasks           sync.WaitGroup
+	applied          sorted.List[*compose.Check] // the value of wanted from which the probes were made
+	probes           map[probeKey]*probe
+	upstreams        map[model.UpstreamID]*checkedUpstream
+	queue            queue              // the probes that are not running, ordered by due time
+	slotsByNamespace map[string]*tenant // namespaces that have a running or waiting check
+	stalls           stallDetector      // measures how long this process itself did not run, for example while its VM was paused
+	running          int                // the number of checks in progress
+	results          chan outcome
+	counters         Stats
+	verdictsChanged  bool      // the verdicts must be published
+	changeLog        changeLog // logs peers that go down or come up, at a limited rate
+	shortageLogged   bool      // the lack of resources has been logged
+	tasks            sync.WaitGroup
 
 	delayedAt map[string]time.Time // when the checks of a namespace were last seen late
 }
 
 // checkedUpstream holds the probes of one upstream (a Service port).
 type checkedUpstream struct {
-	check  compose.Check
+	spec   compose.Check
 	policy *policy // nil if the check is invalid
 	probes []*probe
 }
@@ -170,7 +170,7 @@ func (c *Checker) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	sched := &scheduler{
 		Checker: c, probes: map[probeKey]*probe{}, upstreams: map[model.UpstreamID]*checkedUpstream{}, results: make(chan outcome),
-		tenants: map[string]*tenant{}, changeLog: changeLog{log: c.log}, delayedAt: map[string]time.Time{},
+		slotsByNamespace: map[string]*tenant{}, changeLog: changeLog{log: c.log}, delayedAt: map[string]time.Time{},
 	}
 	defer sched.tasks.Wait()
 	defer cancel()
@@ -373,38 +373,38 @@ func (sched *scheduler) applyWantedChecks(ticker *time.Ticker) {
 }
 
 // applyCheck updates the probes of one upstream, unless its peers and settings are unchanged.
-func (sched *scheduler) applyCheck(check compose.Check) {
-	old := sched.upstreams[check.Upstream]
-	if old != nil && samePeers(old.check.Peers, check.Peers) && sameSettings(old.check.Check, check.Check) {
-		old.check = check
+func (sched *scheduler) applyCheck(spec compose.Check) {
+	old := sched.upstreams[spec.Upstream]
+	if old != nil && samePeers(old.spec.Peers, spec.Peers) && sameSettings(old.spec.Check, spec.Check) {
+		old.spec = spec
 		return
 	}
-	next := &checkedUpstream{check: check}
-	sched.upstreams[check.Upstream] = next
-	if old != nil && sameSettings(old.check.Check, check.Check) {
+	next := &checkedUpstream{spec: spec}
+	sched.upstreams[spec.Upstream] = next
+	if old != nil && sameSettings(old.spec.Check, spec.Check) {
 		next.policy = old.policy
 	} else {
 		var err error
-		next.policy, err = newPolicy(check.Check)
+		next.policy, err = newPolicy(spec.Check)
 		if err != nil {
-			sched.log.Warn("the endpoints of an upstream are not checked", "upstream", check.Upstream, "err", err)
+			sched.log.Warn("the endpoints of an upstream are not checked", "upstream", spec.Upstream, "err", err)
 		}
 	}
 	if next.policy != nil {
-		next.probes = sched.acquireProbes(check, next.policy, old)
+		next.probes = sched.acquireProbes(spec, next.policy, old)
 	}
 	if old != nil {
-		sched.releaseUnused(check.Upstream, old.probes, next.probes)
+		sched.releaseUnused(spec.Upstream, old.probes, next.probes)
 	}
 }
 
 // acquireProbes finds or creates a probe for each peer, in order, and adds the upstream to the probe. If the check's settings have
 // changed, the new probe starts with the state of the old one.
-func (sched *scheduler) acquireProbes(check compose.Check, checkPolicy *policy, old *checkedUpstream) []*probe {
+func (sched *scheduler) acquireProbes(spec compose.Check, checkPolicy *policy, old *checkedUpstream) []*probe {
 	now := time.Now()
-	probes := make([]*probe, 0, len(check.Peers))
-	for i := range check.Peers {
-		k := probeKey{check.Peers[i].Address, checkPolicy.fingerprint}
+	probes := make([]*probe, 0, len(spec.Peers))
+	for i := range spec.Peers {
+		k := probeKey{spec.Peers[i].Address, checkPolicy.fingerprint}
 		peerProbe := sched.probes[k]
 		if peerProbe == nil {
 			// A heapIndex of -1 means that the probe is in no queue yet.
@@ -417,8 +417,8 @@ func (sched *scheduler) acquireProbes(check compose.Check, checkPolicy *policy, 
 			sched.queue.add(peerProbe)
 			sched.adjustPeerCount(peerProbe.state, 1)
 		}
-		if _, known := peerProbe.upstreams[check.Upstream]; !known {
-			peerProbe.upstreams[check.Upstream] = struct{}{}
+		if _, known := peerProbe.upstreams[spec.Upstream]; !known {
+			peerProbe.upstreams[spec.Upstream] = struct{}{}
 			// Verdicts are listed per upstream, so an upstream that joins a probe whose peer is down needs a verdict of its own.
 			if peerProbe.state == down {
 				sched.verdictsChanged = true

@@ -27,7 +27,7 @@ func (sched *scheduler) tenantOf(p *probe) *tenant {
 	var leastBusy *tenant
 	for id := range p.upstreams { // the upstreams that share the probe
 		name := namespaceOf(id)
-		t := sched.tenants[name]
+		t := sched.slotsByNamespace[name]
 		if t == nil {
 			t = &tenant{name: name}
 		}
@@ -35,7 +35,7 @@ func (sched *scheduler) tenantOf(p *probe) *tenant {
 			leastBusy = t
 		}
 	}
-	sched.tenants[leastBusy.name] = leastBusy
+	sched.slotsByNamespace[leastBusy.name] = leastBusy
 	return leastBusy
 }
 
@@ -89,7 +89,7 @@ func (sched *scheduler) releaseSlot(p *probe, now time.Time) {
 		sched.queue.add(next)
 	}
 	if t.running == 0 && len(t.waiting) == 0 {
-		delete(sched.tenants, t.name)
+		delete(sched.slotsByNamespace, t.name)
 	}
 }
 
@@ -116,7 +116,7 @@ func (sched *scheduler) earliestDue() time.Time {
 		}
 	}
 	consider(sched.queue)
-	for _, t := range sched.tenants {
+	for _, t := range sched.slotsByNamespace {
 		consider(t.waiting)
 	}
 	return due

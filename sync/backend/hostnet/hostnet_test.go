@@ -32,7 +32,7 @@ func describe(h reach.Host) string {
 	for _, r := range h.Routes {
 		text += fmt.Sprintln("route", r)
 	}
-	for _, r := range h.Defaults {
+	for _, r := range h.DefaultRoutes {
 		text += fmt.Sprintln("default", r)
 	}
 	return strings.ReplaceAll(text, "invalid IP", "-")

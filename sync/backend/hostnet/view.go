@@ -16,12 +16,12 @@ import (
 // It leaves out virtual IP addresses (VIPs), because they can move to another host at any time.
 type stateBuilder struct {
 	State
-	vips    map[netip.Addr]bool
-	sources map[int][]netip.Addr // usable source addresses by link index, the preferred one first
+	vips               map[netip.Addr]bool
+	sourcesByLinkIndex map[int][]netip.Addr // usable source addresses by link index, the preferred one first
 }
 
 func newStateBuilder(links []netlink.Link, vips map[netip.Addr]bool) *stateBuilder {
-	builder := &stateBuilder{State: State{Links: map[int]netlink.Link{}}, vips: vips, sources: map[int][]netip.Addr{}}
+	builder := &stateBuilder{State: State{Links: map[int]netlink.Link{}}, vips: vips, sourcesByLinkIndex: map[int][]netip.Addr{}}
 	for _, l := range links {
 		builder.Links[l.Attrs().Index] = l
 	}
@@ -44,7 +44,7 @@ func (s *stateBuilder) addAddresses(addresses []netlink.Addr) {
 		if a.Flags&unusable != 0 {
 			continue
 		}
-		s.sources[a.LinkIndex] = append(s.sources[a.LinkIndex], ip)
+		s.sourcesByLinkIndex[a.LinkIndex] = append(s.sourcesByLinkIndex[a.LinkIndex], ip)
 		if prefix := Prefix(a.IPNet); !prefix.IsSingleIP() {
 			s.addNetwork(prefix, a.LinkIndex, ip)
 		}
@@ -104,7 +104,7 @@ func (s *stateBuilder) addForeignRoute(to netip.Prefix, r netlink.Route) {
 	}
 	switch {
 	case to.Bits() == 0:
-		s.Defaults = append(s.Defaults, foreign)
+		s.DefaultRoutes = append(s.DefaultRoutes, foreign)
 	case foreign.Via.IsValid() || foreign.Discards:
 		s.Routes = append(s.Routes, foreign)
 	default:
@@ -157,7 +157,7 @@ func (s *stateBuilder) sourceAddress(foreign reach.ForeignRoute, r netlink.Route
 		}
 	}
 	var firstOfFamily netip.Addr
-	for _, a := range s.sources[r.LinkIndex] {
+	for _, a := range s.sourcesByLinkIndex[r.LinkIndex] {
 		if foreign.To.Contains(a) {
 			return a
 		}
@@ -177,7 +177,7 @@ func (s *stateBuilder) sortedState() State {
 	// Sort stably, because among equal routes the kernel prefers the one that it lists first.
 	order := func(a, b reach.ForeignRoute) int { return cmp.Or(a.To.Compare(b.To), cmp.Compare(a.Metric, b.Metric)) }
 	slices.SortStableFunc(s.Routes, order)
-	slices.SortStableFunc(s.Defaults, order)
+	slices.SortStableFunc(s.DefaultRoutes, order)
 	return s.State
 }
 

@@ -82,7 +82,7 @@ func (a *fetchAttempt) run(ctx context.Context) (result fetchResult, err error) 
 // metadata is the provider's discovery document (OpenID Connect Discovery, section 4.2).
 type metadata struct {
 	Issuer        string   `json:"issuer"`
-	Keys          string   `json:"jwks_uri"`
+	JWKSURI       string   `json:"jwks_uri"`
 	Authorization string   `json:"authorization_endpoint"`
 	Token         string   `json:"token_endpoint"`
 	UserInfo      string   `json:"userinfo_endpoint"`
@@ -121,7 +121,7 @@ func (a *fetchAttempt) discover(ctx context.Context) (endpoints snapshot.Provide
 		}
 		return url
 	}
-	endpoints.JWKS = requireURL("jwks_uri", discovered.Keys)
+	endpoints.JWKS = requireURL("jwks_uri", discovered.JWKSURI)
 	if a.settings.Login {
 		endpoints.Authorization = requireURL("authorization_endpoint", discovered.Authorization)
 		endpoints.Token = requireURL("token_endpoint", discovered.Token)

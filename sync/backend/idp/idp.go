@@ -28,7 +28,7 @@ import (
 )
 
 const (
-	minRetry, maxRetry = time.Second, 30 * time.Second
+	minRetryDelay, maxRetryDelay = time.Second, 30 * time.Second
 	// unusedRetention is how long a provider's keys are kept after the last policy has stopped using it. A policy may be missing only
 	// briefly, for example while its ConfigMap has not been read after a restart.
 	unusedRetention = 10 * time.Minute
@@ -46,7 +46,7 @@ type Cache struct {
 	saveNeeded    chan struct{} // the file must be written
 
 	mu              sync.Mutex                 // guards the fields below
-	shared          []*model.Shared            // argument of the last Want, to detect changes
+	lastProviders   []*model.Shared            // argument of the last Want, to detect changes
 	wanted          map[string]*provider.Fetch // each provider's settings by its ID; nil before the first build
 	upstreams       sorted.List[*model.Upstream]
 	nextBuild       chan struct{}                 // each Want closes and replaces it, to wake the fetches that wait for a build
@@ -72,18 +72,18 @@ func New(file string, log *slog.Logger) *Cache {
 
 // Want sets the providers to refresh, and the upstreams through which they are reached. Both come from the same build.
 // model.Shared is the model's wrapper for any value that several routes use. Here, each must hold a provider.Provider. Want never blocks.
-func (c *Cache) Want(shared []*model.Shared, upstreams sorted.List[*model.Upstream]) {
+func (c *Cache) Want(providers []*model.Shared, upstreams sorted.List[*model.Upstream]) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.upstreams = upstreams
 	close(c.nextBuild)
 	c.nextBuild = make(chan struct{})
-	if c.wanted != nil && slices.Equal(shared, c.shared) {
+	if c.wanted != nil && slices.Equal(providers, c.lastProviders) {
 		return
 	}
-	c.shared = shared
+	c.lastProviders = providers
 	c.wanted = map[string]*provider.Fetch{}
-	for _, s := range shared {
+	for _, s := range providers {
 		settings := s.Value.(provider.Provider).Fetch
 		c.wanted[settings.ID] = settings
 	}
@@ -210,12 +210,12 @@ func (c *Cache) evictUnused(wanted map[string]*provider.Fetch, unusedSince map[s
 
 // refreshLoop fetches one provider whenever its keys expire, and retries failures with backoff.
 func (c *Cache) refreshLoop(ctx context.Context, id string, refreshNow <-chan struct{}) {
-	retryDelay := minRetry
+	retryDelay := minRetryDelay
 	for {
 		c.mu.Lock()
 		settings := c.wanted[id]
 		c.mu.Unlock()
-		pause := minRetry
+		pause := minRetryDelay
 		if settings != nil { // if it is nil, this job is about to be stopped
 			found, err := (&fetchAttempt{cache: c, settings: settings}).run(ctx)
 			if ctx.Err() != nil {
@@ -224,10 +224,10 @@ func (c *Cache) refreshLoop(ctx context.Context, id string, refreshNow <-chan st
 			c.recordResult(settings, found, err)
 			if err == nil {
 				pause = found.lifetime
-				retryDelay = minRetry
+				retryDelay = minRetryDelay
 			} else {
 				pause = retryDelay
-				retryDelay = retry.Backoff{Initial: minRetry, Max: maxRetry}.Next(retryDelay)
+				retryDelay = retry.Backoff{Initial: minRetryDelay, Max: maxRetryDelay}.Next(retryDelay)
 			}
 		}
 		select {

@@ -64,9 +64,9 @@ func connectFrom(ctx context.Context, source netip.Addr, target netip.AddrPort, 
 	case errors.Is(err, unix.ECONNRESET), errors.Is(err, unix.EPIPE): // the target accepted the connection, and reset it at once
 		return reach.ProbeConnected
 	case errors.Is(err, unix.ECONNREFUSED) && receivedTCPSegment(socket):
-		return reach.ProbeRefused // a TCP reset: the target is reachable, but the port is closed
+		return reach.ProbeReset // a TCP reset: the target is reachable, but the port is closed
 	case errors.Is(err, unix.ECONNREFUSED):
-		return reach.ProbeRejected // an ICMP error, as from a firewall
+		return reach.ProbeICMPRejected // an ICMP error, as from a firewall
 	case errors.As(err, &failure) && failure.Timeout(), errors.Is(err, unix.ECONNABORTED):
 		// ECONNABORTED means that headgate's VIP process has destroyed the socket, because its SYN got no reply.
 		return reach.ProbeTimedOut

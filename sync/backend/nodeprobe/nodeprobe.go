@@ -54,10 +54,10 @@ type Prober struct {
 // fields Up and Attempts), and the delay between rounds while the path is down (backoff).
 type entry struct {
 	verdict
-	targets []netip.AddrPort // nil: the key was removed
-	timer   *time.Timer
-	busy    bool // queued or in a round, instead of waiting for timer
-	rerun   bool // another round was requested while it was busy
+	targets        []netip.AddrPort // nil: the key was removed
+	timer          *time.Timer
+	busy           bool // queued or in a round, instead of waiting for timer
+	rerunRequested bool // another round was requested while it was busy
 }
 
 // New makes a Prober without keys.
@@ -168,17 +168,17 @@ func (e *entry) stopTimer() {
 // enqueue schedules a round for the entry, or requests a rerun if the entry is busy. The caller must hold p.mu.
 func (p *Prober) enqueue(e *entry) {
 	if e.busy {
-		e.rerun = true
+		e.rerunRequested = true
 		return
 	}
-	e.rerun = false
+	e.rerunRequested = false
 	e.stopTimer()
 	e.busy = true
 	p.queue = append(p.queue, e)
-	p.signal()
+	p.wakeRun()
 }
 
-func (p *Prober) signal() { wakeup.Send(p.wake) }
+func (p *Prober) wakeRun() { wakeup.Send(p.wake) }
 
 // dequeue returns the next due entry and its targets. It returns nil if none is due, or if too many rounds are running.
 func (p *Prober) dequeue() (*entry, []netip.AddrPort) {
@@ -189,7 +189,7 @@ func (p *Prober) dequeue() (*entry, []netip.AddrPort) {
 	}
 	e := p.queue[0]
 	p.queue = p.queue[1:]
-	e.rerun = false // A request that has arrived while the entry was queued is served by this round.
+	e.rerunRequested = false // A request that has arrived while the entry was queued is served by this round.
 	p.running++
 	return e, e.targets
 }
@@ -223,14 +223,14 @@ func (p *Prober) finishRound(e *entry, attempts []reach.Attempt) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.running--
-	p.signal()
+	p.wakeRun()
 	if e.targets == nil { // the key was removed during the round
 		return false
 	}
 	before := e.Probe
 	wait := e.recordRound(attempts, p.config) // updates the verdict, and returns the delay until the next round
 	e.busy = false
-	if e.rerun {
+	if e.rerunRequested {
 		wait = 0
 	}
 	e.timer = time.AfterFunc(wait, func() {

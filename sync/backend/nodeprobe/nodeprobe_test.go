@@ -89,7 +89,7 @@ func TestRiseAndFall(t *testing.T) {
 		prober.Recheck(key, reach.ProbeKey{Node: "unknown"})
 		prober.expectAfter(t, time.Second, "up")
 		prober.expectAfter(t, time.Second, "down")
-		prober.outcome.Store(reach.ProbeRefused) // a reset proves that the network path works
+		prober.outcome.Store(reach.ProbeReset) // a reset proves that the network path works
 		prober.expectAfter(t, time.Second, "down")
 		prober.expectAfter(t, time.Second, "up")
 		prober.outcome.Store(inconclusive) // says nothing about the path, so the verdict stays
@@ -162,9 +162,9 @@ func TestOutcomesOfARealKernel(t *testing.T) {
 	}
 	for target, want := range map[string]reach.Outcome{
 		"10.50.0.11:80": reach.ProbeConnected, "[fd00::11]:80": reach.ProbeConnected,
-		"10.50.0.11:81": reach.ProbeRefused, "[fd00::11]:81": reach.ProbeRefused,
+		"10.50.0.11:81": reach.ProbeReset, "[fd00::11]:81": reach.ProbeReset,
 		"10.50.0.11:82": reach.ProbeTimedOut, "[fd00::11]:82": reach.ProbeTimedOut,
-		"10.50.0.11:83": reach.ProbeRejected, "[fd00::11]:83": reach.ProbeRejected,
+		"10.50.0.11:83": reach.ProbeICMPRejected, "[fd00::11]:83": reach.ProbeICMPRejected,
 		"10.51.0.11:80": reach.ProbeUnreachable, "[fd01::11]:80": reach.ProbeUnreachable,
 	} {
 		timeout := time.Minute

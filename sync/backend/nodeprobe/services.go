@@ -160,18 +160,18 @@ func (s *Services) nextBatch(now time.Time) []*pathEntry {
 		if e.due.After(now) {
 			continue
 		}
-		if e.monitor.Suspicious() {
-			suspects = keepOldest(suspects, e, batchSize/2)
+		if e.monitor.LastRoundFailed() {
+			suspects = insertIfAmongMostOverdue(suspects, e, batchSize/2)
 		} else {
-			others = keepOldest(others, e, batchSize)
+			others = insertIfAmongMostOverdue(others, e, batchSize)
 		}
 	}
 	room := batchSize - len(suspects)
 	return append(suspects, others[:min(len(others), room)]...)
 }
 
-// keepOldest inserts an entry into a list that is sorted by due time and has at most limit entries.
-func keepOldest(list []*pathEntry, e *pathEntry, limit int) []*pathEntry {
+// insertIfAmongMostOverdue inserts an entry into a list that is sorted by due time and has at most limit entries.
+func insertIfAmongMostOverdue(list []*pathEntry, e *pathEntry, limit int) []*pathEntry {
 	if len(list) == limit && !e.due.Before(list[limit-1].due) {
 		return list
 	}
@@ -244,7 +244,7 @@ func (s *Services) runRound(ctx context.Context, entry *pathEntry, round reach.S
 		outcomes := s.connectAll(ctx, round.Source, slices.Concat(otherTargets, controls))
 		round.Outcomes = append(round.Outcomes, outcomes[:len(otherTargets)]...)
 		round.ControlOutcomes = outcomes[len(otherTargets):]
-	case entry.monitor.WantsControl() && len(controls) > 0: // the monitor occasionally tests the control port of a working Service too
+	case entry.monitor.IsControlProbeDue() && len(controls) > 0: // the monitor occasionally tests the control port of a working Service too
 		round.ControlOutcomes = s.connectAll(ctx, round.Source, controls[:1])
 	}
 
@@ -257,7 +257,7 @@ func (s *Services) runRound(ctx context.Context, entry *pathEntry, round reach.S
 	switch {
 	case entry.monitor.Verdict.Failing():
 		entry.due = started.Add(s.config.Interval)
-	case entry.monitor.Suspicious(): // a failure is not confirmed yet, so probe again in the next batch
+	case entry.monitor.LastRoundFailed(): // a failure is not confirmed yet, so probe again in the next batch
 		entry.due = started
 	default:
 		entry.due = started.Add(healthyIntervals * s.config.Interval)

@@ -49,15 +49,15 @@ type fakeCluster struct {
 
 func withFakeCluster(t *testing.T, test func(*testing.T, *fakeCluster)) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &fakeCluster{Services: NewServices(Config{}), respond: byPort(reach.ProbeConnected, reach.ProbeRefused)}
+		c := &fakeCluster{Services: NewServices(Config{}), respond: byPort(reach.ProbeConnected, reach.ProbeReset)}
 		c.probes.Host.Networks = []reach.Network{{Prefix: netip.MustParsePrefix("10.50.0.0/24"), Interface: "eth0", Source: hostAddress}}
 		c.probes.Table = &reach.Table{Nodes: map[string]*reach.NodeState{}}
 		for i := range 3 {
 			// Each node is reachable, and an IP route leads to its pods. The arrays hold IPv4 first, and IPv6 is unset.
 			c.probes.Table.Nodes[fmt.Sprint("n", i)] = &reach.NodeState{
-				Pods:      []reach.PrefixState{{To: netip.MustParsePrefix("10.128.0.0/9"), Way: reach.WayRoute, State: reach.Up}},
-				Addresses: [2]netip.Addr{netip.AddrFrom4([4]byte{10, 50, 0, byte(11 + i)})},
-				NodePorts: [2]reach.State{reach.Up},
+				Pods:           []reach.PrefixState{{To: netip.MustParsePrefix("10.128.0.0/9"), Way: reach.WayRoute, State: reach.Up}},
+				Addresses:      [2]netip.Addr{netip.AddrFrom4([4]byte{10, 50, 0, byte(11 + i)})},
+				NodePortStates: [2]reach.State{reach.Up},
 			}
 		}
 		c.network = network{connect: c.connect, sourceFor: func(netip.AddrPort) netip.Addr { return hostAddress }, addressesOf: c.addresses}
@@ -130,12 +130,12 @@ func TestOnlyABlockedServiceIsCalledBlocked(t *testing.T) {
 		respond responder
 		want    reach.ServiceState
 	}{
-		"healthy":               {byPort(reach.ProbeConnected, reach.ProbeRefused), reach.ServiceOpen},
+		"healthy":               {byPort(reach.ProbeConnected, reach.ProbeReset), reach.ServiceOpen},
 		"only its port is open": {byPort(reach.ProbeConnected, reach.ProbeTimedOut), reach.ServiceOpen},
-		"starting":              {byPort(reach.ProbeRefused, reach.ProbeRefused), reach.ServiceRefusing},
-		"accept queue is full":  {byPort(reach.ProbeTimedOut, reach.ProbeRefused), reach.ServiceFull},
+		"starting":              {byPort(reach.ProbeReset, reach.ProbeReset), reach.ServiceRefusing},
+		"accept queue is full":  {byPort(reach.ProbeTimedOut, reach.ProbeReset), reach.ServiceFull},
 		"dropped":               {byPort(reach.ProbeTimedOut, reach.ProbeTimedOut), reach.ServiceBlocked},
-		"rejected":              {byPort(reach.ProbeRejected, reach.ProbeRejected), reach.ServiceBlocked},
+		"rejected":              {byPort(reach.ProbeICMPRejected, reach.ProbeICMPRejected), reach.ServiceBlocked},
 		"one pod hangs": {func(_ netip.Addr, to netip.AddrPort) reach.Outcome {
 			if to.Addr() == backend(0).Endpoints[0].Address.Addr() {
 				return reach.ProbeTimedOut
@@ -166,7 +166,7 @@ func TestANewPodGetsTimeForItsPolicies(t *testing.T) {
 		c.locked(func() { c.respond = byPort(reach.ProbeTimedOut, reach.ProbeTimedOut) })
 		c.setPaths(reach.ServicePath{Backend: backend(0)})
 		<-time.After(10 * time.Second)
-		c.locked(func() { c.respond = byPort(reach.ProbeConnected, reach.ProbeRefused) })
+		c.locked(func() { c.respond = byPort(reach.ProbeConnected, reach.ProbeReset) })
 		c.expectVerdicts(t, "10.50.0.101 open")
 	})
 }
@@ -188,7 +188,7 @@ func TestASilentNodePortIsNotCalledBlocked(t *testing.T) {
 		b := backend(0)
 		b.Mode = model.ReachNodePort
 		b.NodePort = 30080
-		c.locked(func() { c.respond = byPort(reach.ProbeTimedOut, reach.ProbeRefused) })
+		c.locked(func() { c.respond = byPort(reach.ProbeTimedOut, reach.ProbeReset) })
 		c.setPaths(reach.ServicePath{Backend: b})
 		c.expectVerdicts(t, "10.50.0.101 silent")
 		advice := c.Failing()[0].Advice

@@ -28,19 +28,19 @@ const (
 //   - An endpoint is "abandoned": its node is dead, and the cluster has removed it too. All its connections are aborted.
 type connectionAborter struct {
 	config          Config
-	socket          *nl.SocketHandle
+	netlinkSocket   *nl.SocketHandle
 	openErr         error // set if the netlink socket could not be opened
 	warned          bool  // a failure has been logged
 	lastUnreachable []netip.Prefix
 	changedAt       time.Time // when lastUnreachable changed
 	nextScan        time.Time
-	// abandoned are the abandoned endpoints whose connections have been aborted already.
-	abandoned []netip.AddrPort
+	// lastAbandoned are the abandoned endpoints whose connections have been aborted already.
+	lastAbandoned []netip.AddrPort
 }
 
 func openAborter(c Config) *connectionAborter {
 	socket, err := nl.Subscribe(unix.NETLINK_SOCK_DIAG)
-	return &connectionAborter{config: c, socket: &nl.SocketHandle{Socket: socket}, openErr: err}
+	return &connectionAborter{config: c, netlinkSocket: &nl.SocketHandle{Socket: socket}, openErr: err}
 }
 
 // abortStuck aborts the retransmitting connections to the unreachable networks, if a scan is due. It is called twice per second.
@@ -56,7 +56,7 @@ func (a *connectionAborter) abortStuck(unreachable []netip.Prefix) {
 	stuck, examinedCount, err := a.findSockets(func(s tcpSocket) bool {
 		// After activePeriod, a new connection is not a request, but a probe that tests whether the node is back.
 		isProbe := s.state() == netlink.TCP_SYN_SENT && time.Since(a.changedAt) > activePeriod
-		if isProbe || !s.retransmits() {
+		if isProbe || !s.isRetransmitting() {
 			return false
 		}
 		return slices.ContainsFunc(unreachable, func(p netip.Prefix) bool { return p.Contains(s.remote()) })
@@ -68,17 +68,17 @@ func (a *connectionAborter) abortStuck(unreachable []netip.Prefix) {
 	a.destroySockets(stuck, err)
 }
 
-// resetAbandoned aborts all connections to the endpoints that were added to the list since the last call. That includes idle
+// abortAbandoned aborts all connections to the endpoints that were added to the list since the last call. That includes idle
 // connections, such as a quiet WebSocket.
-func (a *connectionAborter) resetAbandoned(abandoned []netip.AddrPort) {
+func (a *connectionAborter) abortAbandoned(abandoned []netip.AddrPort) {
 	added := map[netip.AddrPort]bool{}
 	for _, endpoint := range abandoned {
 		added[endpoint] = true
 	}
-	for _, endpoint := range a.abandoned {
+	for _, endpoint := range a.lastAbandoned {
 		delete(added, endpoint)
 	}
-	a.abandoned = abandoned
+	a.lastAbandoned = abandoned
 	if len(added) == 0 {
 		return
 	}
@@ -111,11 +111,11 @@ func (a *connectionAborter) destroySockets(sockets []tcpSocket, findErr error) {
 }
 
 // findSockets returns the proxy's outgoing connections for which shouldAbort is true, and the number of sockets that it has examined.
-func (a *connectionAborter) findSockets(shouldAbort func(tcpSocket) bool) (stuck []tcpSocket, examinedCount int, err error) {
+func (a *connectionAborter) findSockets(shouldAbort func(tcpSocket) bool) (found []tcpSocket, examinedCount int, err error) {
 	if a.openErr != nil {
 		return nil, 0, a.openErr
 	}
-	listening := map[uint16]bool{}
+	listeningPorts := map[uint16]bool{}
 	edgeHosts := a.config.OtherEdgeHosts()
 	// visit handles one socket of the kernel's list. It always returns true, to continue with the next socket.
 	visit := func(message []byte) bool {
@@ -126,13 +126,13 @@ func (a *connectionAborter) findSockets(shouldAbort func(tcpSocket) bool) (stuck
 		}
 		s := tcpSocket(message)
 		if s.state() == netlink.TCP_LISTEN {
-			listening[s.localPort()] = true
+			listeningPorts[s.localPort()] = true
 			return true
 		}
 		// Spare connections to other edge hosts, because an aborted heartbeat connection would look like a crash.
 		mayAbort := a.config.IsProxy(s.uid()) && !slices.Contains(edgeHosts, s.remote())
 		if mayAbort && shouldAbort(s) {
-			stuck = append(stuck, s)
+			found = append(found, s)
 		}
 		return true
 	}
@@ -144,7 +144,7 @@ func (a *connectionAborter) findSockets(shouldAbort func(tcpSocket) bool) (stuck
 		}
 	}
 	// Spare incoming connections: pods and nodes can also be clients of the proxy.
-	return slices.DeleteFunc(stuck, func(s tcpSocket) bool { return listening[s.localPort()] }), examinedCount, nil
+	return slices.DeleteFunc(found, func(s tcpSocket) bool { return listeningPorts[s.localPort()] }), examinedCount, nil
 }
 
 // newDiagRequest builds a request with a struct inet_diag_req_v2. The netlink library's own functions can neither pause during a dump
@@ -153,7 +153,7 @@ func (a *connectionAborter) newDiagRequest(kind, flags int, family byte, id []by
 	// The TCP states to list, with one bit per state.
 	const states = 1<<netlink.TCP_ESTABLISHED | 1<<netlink.TCP_SYN_SENT | 1<<netlink.TCP_LISTEN
 	r := nl.NewNetlinkRequest(kind, flags)
-	r.Sockets = map[int]*nl.SocketHandle{unix.NETLINK_SOCK_DIAG: a.socket}
+	r.Sockets = map[int]*nl.SocketHandle{unix.NETLINK_SOCK_DIAG: a.netlinkSocket}
 	header := []byte{family, unix.IPPROTO_TCP, 0, 0} // the zeros are idiag_ext (no extra information) and padding
 	r.AddRawData(slices.Concat(header, nl.Uint32Attr(states), id))
 	return r
@@ -168,13 +168,13 @@ func (a *connectionAborter) newDiagRequest(kind, flags int, family byte, id []by
 //	64  user ID of the socket's owner
 type tcpSocket [72]byte
 
-func (s tcpSocket) family() byte       { return s[0] }
-func (s tcpSocket) state() byte        { return s[1] }
-func (s tcpSocket) retransmits() bool  { return s[3] > 0 }
-func (s tcpSocket) id() []byte         { return s[4:52] }
-func (s tcpSocket) localPort() uint16  { return binary.BigEndian.Uint16(s[4:]) }
-func (s tcpSocket) remotePort() uint16 { return binary.BigEndian.Uint16(s[6:]) }
-func (s tcpSocket) uid() int           { return int(binary.NativeEndian.Uint32(s[64:])) }
+func (s tcpSocket) family() byte           { return s[0] }
+func (s tcpSocket) state() byte            { return s[1] }
+func (s tcpSocket) isRetransmitting() bool { return s[3] > 0 }
+func (s tcpSocket) id() []byte             { return s[4:52] }
+func (s tcpSocket) localPort() uint16      { return binary.BigEndian.Uint16(s[4:]) }
+func (s tcpSocket) remotePort() uint16     { return binary.BigEndian.Uint16(s[6:]) }
+func (s tcpSocket) uid() int               { return int(binary.NativeEndian.Uint32(s[64:])) }
 
 func (s tcpSocket) remote() netip.Addr {
 	if s.family() == unix.AF_INET {

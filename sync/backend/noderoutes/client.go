@@ -37,12 +37,12 @@ type Client struct {
 	log        *slog.Logger
 	readRoutes func() (map[netip.Prefix]reach.RouteState, error)
 	ready      chan struct{}
-	once       sync.Once // closes ready
+	readyOnce  sync.Once // closes ready
 
-	mu        sync.Mutex     // guards the fields below
-	desired   *reach.Desired // nil before the first Set
-	interrupt func()         // cancels the current long poll
-	observed  reach.Observed
+	mu             sync.Mutex     // guards the fields below
+	desired        *reach.Desired // nil before the first Set
+	cancelLongPoll func()         // cancels the current long poll
+	observed       reach.Observed
 }
 
 // NewClient returns a client for the VIP process's socket at path. Run calls changed whenever the result of Observed changes. changed
@@ -50,7 +50,7 @@ type Client struct {
 func NewClient(path string, changed func(), log *slog.Logger) *Client {
 	return &Client{
 		http: socket.Client(path, 2*longPollTimeout), onChange: changed, log: log, readRoutes: readInstalledRoutes,
-		ready: make(chan struct{}), interrupt: func() {},
+		ready: make(chan struct{}), cancelLongPoll: func() {},
 	}
 }
 
@@ -63,13 +63,13 @@ func (c *Client) Set(d reach.Desired) {
 		return
 	}
 	c.desired = &d
-	c.interrupt()
+	c.cancelLongPoll()
 }
 
 func equalDesiredStates(a, b *reach.Desired) bool {
 	return a.LowerPriorityReason == b.LowerPriorityReason &&
 		slices.Equal(a.Routes, b.Routes) &&
-		slices.Equal(a.Watch, b.Watch) &&
+		slices.Equal(a.WatchedNodes, b.WatchedNodes) &&
 		slices.Equal(a.Unreachable, b.Unreachable) &&
 		slices.Equal(a.Abandoned, b.Abandoned)
 }
@@ -136,7 +136,7 @@ func (c *Client) exchange(ctx context.Context, s *session) error {
 	// Let Set interrupt a long poll, but never a PUT. The VIP process might still apply a cancelled PUT after the next one, and would
 	// then be left with the older state.
 	if alreadySent {
-		c.interrupt = cancel
+		c.cancelLongPoll = cancel
 	}
 	c.mu.Unlock()
 	method := http.MethodGet
@@ -224,7 +224,7 @@ func (c *Client) publish(o reach.Observed) {
 		c.observed = o
 	}
 	c.mu.Unlock()
-	c.once.Do(func() { close(c.ready) })
+	c.readyOnce.Do(func() { close(c.ready) })
 	if !same {
 		c.onChange()
 	}

@@ -81,7 +81,7 @@ func writeDesired(w io.Writer, d reach.Desired, yield func()) error {
 		for _, r := range d.Routes {
 			add(line{Route: r})
 		}
-		for _, a := range d.Watch {
+		for _, a := range d.WatchedNodes {
 			add(line{Watch: a})
 		}
 		for _, p := range d.Unreachable {
@@ -103,7 +103,7 @@ func readDesired(r io.Reader, yield func()) (reach.Desired, error) {
 			d.Routes = append(d.Routes, l.Route)
 		}
 		if l.Watch.IsValid() {
-			d.Watch = append(d.Watch, l.Watch)
+			d.WatchedNodes = append(d.WatchedNodes, l.Watch)
 		}
 		if l.Unreachable.IsValid() {
 			d.Unreachable = append(d.Unreachable, l.Unreachable)

@@ -46,7 +46,7 @@ func newRouteValidator(s hostnet.State, vips, otherEdgeHosts []netip.Addr) *rout
 	protect("a VIP", vips...)
 	protect("another edge host", otherEdgeHosts...)
 	protect("a name server of this host", s.Resolvers...)
-	for _, d := range s.Defaults {
+	for _, d := range s.DefaultRoutes {
 		protect("the default gateway", d.Via)
 	}
 	slices.SortStableFunc(v.protected, func(a, b protectedAddress) int { return a.address.Compare(b.address) })

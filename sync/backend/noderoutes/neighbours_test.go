@@ -20,7 +20,7 @@ func TestNodeDiesAndReturns(t *testing.T) {
 	l.runOnEdge("ip neigh add 10.50.0.12 dev eth0 lladdr 02:00:00:00:00:12 nud permanent")
 	v4, v6 := addr("10.50.0.11"), addr("fd00:50::11")
 	// The last three addresses must get no verdict: one has a static entry, one is on another network, and one is this host's.
-	l.client.Set(reach.Desired{Watch: []netip.Addr{v4, v6, addr("10.50.0.12"), addr("10.51.0.11"), addr("10.50.0.2")}})
+	l.client.Set(reach.Desired{WatchedNodes: []netip.Addr{v4, v6, addr("10.50.0.12"), addr("10.51.0.11"), addr("10.50.0.2")}})
 	awaitVerdict := func(want reach.Neighbour) {
 		t.Helper()
 		began := time.Now()

@@ -48,23 +48,23 @@ const desiredStateTTL = time.Minute
 // Reconciler manages the routes marked with hostnet.Protocol in the network namespace in which it was created. In each pass, it
 // compares the desired routes with the kernel's, and applies the differences.
 type Reconciler struct {
-	config     Config
-	kernel     *kernel
-	events     *hostnet.Events    // triggers a pass when the kernel's links or routes change
-	neighbours *neighbourMonitor  // detects dead nodes
-	aborter    *connectionAborter // aborts the proxy's connections to dead nodes
-	unsaved    chan struct{}      // signals that desired must be saved; capacity 1
-	ended      chan struct{}      // closed when Run returns
-	failing    bool               // the last pass failed
+	config         Config
+	kernel         *kernel
+	events         *hostnet.Events    // triggers a pass when the kernel's links or routes change
+	neighbours     *neighbourMonitor  // detects dead nodes
+	aborter        *connectionAborter // aborts the proxy's connections to dead nodes
+	saveRequests   chan struct{}      // signals that desired must be saved; capacity 1
+	ended          chan struct{}      // closed when Run returns
+	lastPassFailed bool               // the last pass failed
 
 	mu                sync.Mutex // guards the fields below; their slices and maps are replaced, never modified
 	desired           reach.Desired
-	generation        uint64         // the number of desired states received from the daemon
+	desiredGeneration uint64         // the number of desired states received from the daemon
 	appliedGeneration uint64         // the generation that the last completed pass has applied
 	lastContact       time.Time      // time of the daemon's last request
 	host              hostnet.State  // the host's networks as of the last pass, for the neighbour checks
 	observed          reach.Observed // Routes is nil before the first pass
-	version           string         // random ID that changes whenever observed does
+	observedVersion   string         // random ID that changes whenever observed does
 	updated           chan struct{}  // closed and replaced after each pass, and when a neighbour's state changes
 }
 
@@ -81,7 +81,7 @@ func New(c Config) (*Reconciler, error) {
 	}
 	return &Reconciler{
 		config: c, kernel: kernel, events: events, neighbours: &neighbourMonitor{netlink: kernel.Netlink, yield: c.Yield, log: c.Log},
-		aborter: openAborter(c), unsaved: make(chan struct{}, 1), ended: make(chan struct{}), updated: make(chan struct{}),
+		aborter: openAborter(c), saveRequests: make(chan struct{}, 1), ended: make(chan struct{}), updated: make(chan struct{}),
 	}, nil
 }
 
@@ -89,7 +89,7 @@ func New(c Config) (*Reconciler, error) {
 func (reconciler *Reconciler) Close() {
 	reconciler.events.Close()
 	reconciler.kernel.close()
-	reconciler.aborter.socket.Close()
+	reconciler.aborter.netlinkSocket.Close()
 }
 
 // Run reconciles the routes until ctx is cancelled. It leaves them in the kernel when it returns.
@@ -103,10 +103,10 @@ func (reconciler *Reconciler) Run(ctx context.Context) error {
 		// Run calls the function after each change in the kernel or of the desired state, and again later if it returns false.
 		return reconciler.events.Run(ctx, func() bool {
 			err := reconciler.reconcile(stored)
-			if err != nil && !reconciler.failing {
+			if err != nil && !reconciler.lastPassFailed {
 				reconciler.config.Log.Error("cannot check the routes to pods; trying again", "err", err)
 			}
-			reconciler.failing = err != nil
+			reconciler.lastPassFailed = err != nil
 			return err == nil
 		})
 	})
@@ -126,23 +126,23 @@ func (reconciler *Reconciler) setDesired(d reach.Desired) uint64 {
 	defer reconciler.mu.Unlock()
 	reconciler.desired = d
 	reconciler.lastContact = time.Now()
-	reconciler.generation++
+	reconciler.desiredGeneration++
 	reconciler.events.Trigger()
-	wakeup.Send(reconciler.unsaved)
-	return reconciler.generation
+	wakeup.Send(reconciler.saveRequests)
+	return reconciler.desiredGeneration
 }
 
 // reconcile runs one pass. stored are the routes from Config.File, which only the first pass may use.
 func (reconciler *Reconciler) reconcile(stored []reach.Route) error {
 	reconciler.mu.Lock()
 	desired := reconciler.desired
-	generation := reconciler.generation
+	generation := reconciler.desiredGeneration
 	previousRoutes := reconciler.observed.Routes
 	reconciler.mu.Unlock()
 	isFirstPass := previousRoutes == nil
 	// After a successful pass, skip reading the routing table if no route is installed or desired, and no node is watched.
-	nothingToManage := len(previousRoutes) == 0 && len(desired.Routes) == 0 && len(desired.Watch) == 0
-	if nothingToManage && !isFirstPass && !reconciler.failing {
+	nothingToManage := len(previousRoutes) == 0 && len(desired.Routes) == 0 && len(desired.WatchedNodes) == 0
+	if nothingToManage && !isFirstPass && !reconciler.lastPassFailed {
 		reconciler.publish(desired.Routes, generation, hostnet.State{}, previousRoutes)
 		return nil
 	}
@@ -185,12 +185,12 @@ func (reconciler *Reconciler) publish(
 ) {
 	reconciler.mu.Lock()
 	defer reconciler.mu.Unlock()
-	if reconciler.generation == 0 { // until the daemon sends a state, the inherited routes count as desired
+	if reconciler.desiredGeneration == 0 { // until the daemon sends a state, the inherited routes count as desired
 		reconciler.desired.Routes = routes
 	}
 	if reconciler.observed.Routes == nil || !maps.Equal(reconciler.observed.Routes, states) {
 		reconciler.observed.Routes = states
-		reconciler.version = rand.Text()
+		reconciler.observedVersion = rand.Text()
 	}
 	reconciler.appliedGeneration = generation
 	// Keep only the parts that the neighbour checks need.
@@ -238,18 +238,18 @@ func (reconciler *Reconciler) monitor(ctx context.Context) {
 		reconciler.checkNeighbours(desired, host)
 		// Unreachable lists the networks of unreachable nodes. Abandoned lists the removed endpoints whose nodes are dead.
 		reconciler.aborter.abortStuck(desired.Unreachable)
-		reconciler.aborter.resetAbandoned(desired.Abandoned)
+		reconciler.aborter.abortAbandoned(desired.Abandoned)
 	}
 }
 
 // checkNeighbours tests whether the watched nodes respond to ARP or neighbour discovery, and publishes any change.
 func (reconciler *Reconciler) checkNeighbours(desired reach.Desired, host hostnet.State) {
-	states := reconciler.neighbours.check(desired.Watch, host)
+	states := reconciler.neighbours.check(desired.WatchedNodes, host)
 	reconciler.mu.Lock()
 	defer reconciler.mu.Unlock()
 	if !maps.Equal(reconciler.observed.Neighbours, states) {
 		reconciler.observed.Neighbours = states
-		reconciler.version = rand.Text()
+		reconciler.observedVersion = rand.Text()
 		reconciler.notifyWaiters()
 	}
 }

@@ -48,8 +48,8 @@ func (reconciler *Reconciler) ServeHTTP(w http.ResponseWriter, r *http.Request) 
 	}
 	reconciler.mu.Lock()
 	observed := reconciler.observed
-	w.Header().Set(versionHeader, reconciler.version)
-	w.Header().Set(inheritedHeader, strconv.FormatBool(reconciler.generation == 0))
+	w.Header().Set(versionHeader, reconciler.observedVersion)
+	w.Header().Set(inheritedHeader, strconv.FormatBool(reconciler.desiredGeneration == 0))
 	reconciler.mu.Unlock()
 	w.Header().Set("Content-Type", "application/jsonl")
 	_ = writeObserved(w, observed, reconciler.config.Yield) // an error only means that the client has disconnected
@@ -65,7 +65,7 @@ func (reconciler *Reconciler) awaitState(ctx context.Context, generation uint64,
 		reconciler.lastContact = time.Now() // shows that the daemon is alive, so that its desired state does not expire
 		hasState := reconciler.observed.Routes != nil
 		updated := reconciler.updated // closed at the next change
-		ready := hasState && reconciler.appliedGeneration >= generation && reconciler.version != knownVersion
+		ready := hasState && reconciler.appliedGeneration >= generation && reconciler.observedVersion != knownVersion
 		reconciler.mu.Unlock()
 		if ready {
 			return true

@@ -32,12 +32,12 @@ func (reconciler *Reconciler) saveLoop(ctx context.Context, saved []reach.Route)
 		select {
 		case <-ctx.Done():
 			stopping = true
-		case <-reconciler.unsaved: // the daemon has sent a new desired state
+		case <-reconciler.saveRequests: // the daemon has sent a new desired state
 		case <-retry:
 		}
 		reconciler.mu.Lock()
 		routes := reconciler.desired.Routes
-		generation := reconciler.generation
+		generation := reconciler.desiredGeneration
 		reconciler.mu.Unlock()
 		if generation == 0 || slices.Equal(routes, saved) { // generation 0 means that the daemon has sent no routes yet
 			continue

@@ -24,8 +24,8 @@ import (
 // The timeout allows for one retransmitted SYN, which the kernel sends after 1 s. Two timeouts and the pause between the probes add up
 // to 3.4 s, after which a blocked network path is marked as down.
 const (
-	probeTimeout = 1200 * time.Millisecond
-	probeFall    = 2 // consecutive failed probes that mark a path as down
+	probeTimeout      = 1200 * time.Millisecond
+	failuresUntilDown = 2 // consecutive failed probes that mark a path as down
 )
 
 // Config configures a Manager.
@@ -64,9 +64,9 @@ func New(c Config) *Manager {
 	}
 	m.noNodes.Store(true)
 	m.routes = noderoutes.NewClient(c.Socket, m.routesChanged, c.Log)
-	m.nodeProber = nodeprobe.New(nodeprobe.Config{Changed: m.signal, Interval: c.ProbeInterval, Timeout: probeTimeout, Fall: probeFall})
-	m.serviceProber = nodeprobe.NewServices(nodeprobe.Config{Changed: m.signal, Interval: c.ProbeInterval, Timeout: probeTimeout})
-	m.host, m.hostErr = hostnet.NewWatcher(c.VIPs, m.signal, c.Log)
+	m.nodeProber = nodeprobe.New(nodeprobe.Config{Changed: m.requestPlan, Interval: c.ProbeInterval, Timeout: probeTimeout, Fall: failuresUntilDown})
+	m.serviceProber = nodeprobe.NewServices(nodeprobe.Config{Changed: m.requestPlan, Interval: c.ProbeInterval, Timeout: probeTimeout})
+	m.host, m.hostErr = hostnet.NewWatcher(c.VIPs, m.requestPlan, c.Log)
 	if m.hostErr != nil {
 		c.Log.Error("the routes of this host cannot be read: endpoints are used as they are", "err", m.hostErr)
 	}
@@ -94,13 +94,13 @@ func (m *Manager) Run(ctx context.Context) error {
 // Changed signals that Plan should be called again.
 func (m *Manager) Changed() <-chan struct{} { return m.changed }
 
-func (m *Manager) signal() { wakeup.Send(m.changed) }
+func (m *Manager) requestPlan() { wakeup.Send(m.changed) }
 
 // routesChanged asks for a new plan after a report from the VIP process. Without Nodes, that is needed only to deal with leftover routes.
 func (m *Manager) routesChanged() {
 	hasNodes := !m.noNodes.Load()
 	if hasNodes || len(m.routes.Observed().Routes) > 0 {
-		m.signal()
+		m.requestPlan()
 	}
 }
 
@@ -116,7 +116,7 @@ func (m *Manager) Plan(input reach.Input) reach.Plan {
 	m.noNodes.Store(!hasNodes)
 	input.Host = m.host.Host()
 	input.Probes = m.nodeProber.Results()
-	input.Applied = m.appliedTable == m.plan.Table // true if the proxy has received the previous plan
+	input.LastPlanIsApplied = m.appliedTable == m.plan.Table // true if the proxy has received the previous plan
 	awaitingRoutes := false
 	select {
 	case <-m.routes.Ready():
@@ -127,7 +127,7 @@ func (m *Manager) Plan(input reach.Input) reach.Plan {
 	}
 	previousTable := m.plan.Table
 	m.plan = m.planner.Plan(input)
-	m.plan.Waiting = m.plan.Waiting || awaitingRoutes
+	m.plan.HasPendingWork = m.plan.HasPendingWork || awaitingRoutes
 	m.executePlan()
 	if m.plan.Table != previousTable {
 		m.changeLog.logWayChanges(m.planner) // a "way" is how pods are reached, such as by IP route or by NodePort
@@ -138,18 +138,18 @@ func (m *Manager) Plan(input reach.Input) reach.Plan {
 // executePlan requests the plan's routes, starts its probes, and schedules the next plan. The caller must hold the lock.
 func (m *Manager) executePlan() {
 	if desired := m.plan.Desired; desired != nil {
-		m.routes.Set(restrictUnreachable(*desired, m.appliedUnreachable))
+		m.routes.Set(holdBackNewUnreachable(*desired, m.appliedUnreachable))
 		// If most nodes become unreachable at once, this host is probably at fault. The planner then "freezes" its decisions, and asks
 		// that other hosts be preferred for the VIPs. Log when that begins and ends.
 		m.changeLog.logFreeze(desired.LowerPriorityReason)
 	}
-	m.nodeProber.Set(m.plan.Targets)
+	m.nodeProber.Set(m.plan.ProbeTargets)
 	m.nodeProber.Recheck(m.plan.Recheck...)
 	if m.timer != nil {
 		m.timer.Stop()
 	}
-	if !m.plan.Next.IsZero() {
-		m.timer = time.AfterFunc(time.Until(m.plan.Next), m.signal)
+	if !m.plan.NextPlanAt.IsZero() {
+		m.timer = time.AfterFunc(time.Until(m.plan.NextPlanAt), m.requestPlan)
 	}
 }
 
@@ -172,9 +172,9 @@ func (m *Manager) ProbeServices(paths func() []reach.ServicePath, snat reach.SNA
 // ServiceVerdicts returns the probe results of all Services.
 func (m *Manager) ServiceVerdicts() []reach.ServiceVerdict { return m.serviceProber.Verdicts() }
 
-// Applied records that the proxy has received the endpoints of the last plan. Only now may connections to newly unreachable nodes be
+// MarkApplied records that the proxy has received the endpoints of the last plan. Only now may connections to newly unreachable nodes be
 // aborted.
-func (m *Manager) Applied() {
+func (m *Manager) MarkApplied() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.appliedTable = m.plan.Table
@@ -184,10 +184,10 @@ func (m *Manager) Applied() {
 	}
 }
 
-// restrictUnreachable keeps only those networks in d.Unreachable that are in the sorted list knownToProxy. Suppose that a node dies. The
+// holdBackNewUnreachable keeps only those networks in d.Unreachable that are in the sorted list knownToProxy. Suppose that a node dies. The
 // VIP process aborts the stuck connections to it, and the proxy retries them. If the proxy still had that node's endpoints, it could
 // retry on the same dead node. So a newly unreachable network is held back until the proxy has the new endpoints.
-func restrictUnreachable(d reach.Desired, knownToProxy []netip.Prefix) reach.Desired {
+func holdBackNewUnreachable(d reach.Desired, knownToProxy []netip.Prefix) reach.Desired {
 	d.Unreachable = slices.DeleteFunc(slices.Clone(d.Unreachable), func(p netip.Prefix) bool {
 		_, found := slices.BinarySearchFunc(knownToProxy, p, netip.Prefix.Compare)
 		return !found
@@ -199,7 +199,7 @@ func restrictUnreachable(d reach.Desired, knownToProxy []netip.Prefix) reach.Des
 func (m *Manager) Waiting() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.plan.Waiting
+	return m.plan.HasPendingWork
 }
 
 // Summary returns counts of the network paths and routes to nodes.

@@ -36,8 +36,8 @@ type Result struct {
 	LastGood Set
 	// Refused has one message per rejected file, with the path and, if known, the line number.
 	Refused []string
-	// Missing has one message per unusable file, which says what applies instead.
-	Missing []string
+	// Unusable has one message per unusable file, which says what applies instead.
+	Unusable []string
 }
 
 // Accept reads the files in Dir, and returns a set of them that nginx accepts together. A rejected file falls back to its version in
@@ -69,7 +69,7 @@ func (v Validator) Accept(ctx context.Context, lastGood Set) Result {
 			result.Files = result.Files.with(replacement)
 		}
 		result.LastGood = result.LastGood.with(file)
-		result.Missing = append(result.Missing, fmt.Sprintf("%s (%s)", pathOf(v.Dir, file), effect))
+		result.Unusable = append(result.Unusable, fmt.Sprintf("%s (%s)", pathOf(v.Dir, file), effect))
 	}
 	return result
 }

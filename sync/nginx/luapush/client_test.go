@@ -66,8 +66,8 @@ func TestState(t *testing.T) {
 	}
 	want := State{
 		Boot: "b", Schema: 1, LuaBuild: "l", Generation: "g", Revision: 41, NginxVersion: "1.22.1", MasterPID: 7,
-		Workers: []Worker{{PID: 8, Generation: "g", Revision: 40, SeenMs: 12},
-			{PID: 9, Generation: "f", Revision: 39, SeenMs: 5, Errors: []string{"host/x: no JSON"}}},
+		Workers: []Worker{{PID: 8, Generation: "g", Revision: 40, ReportAgeMs: 12},
+			{PID: 9, Generation: "f", Revision: 39, ReportAgeMs: 5, Errors: []string{"host/x: no JSON"}}},
 		Dict: Dict{Capacity: 100, Free: 50}, Loaded: Loaded{From: "log", Revision: 3}, Pusher: "me",
 	}
 	if d := cmp.Diff(want, got); d != "" {

@@ -75,20 +75,20 @@ type RouterView struct {
 	Host *string `json:"host"`
 	// Listener is the model.ListenerID of the Gateway listener that accepted the request, if any. Host belongs to that listener.
 	Listener string `json:"listener"`
-	// Refusal is the reason why no listener accepts the request.
-	Refusal string `json:"refusal"`
-	// Closed is true if the proxy would close the connection without a response.
-	Closed bool `json:"closed"`
-	// Broken is true if the virtual host exists, but the worker could not decode its data.
-	Broken bool `json:"broken"`
+	// ListenerRefusal is the reason why no listener accepts the request.
+	ListenerRefusal string `json:"refusal"`
+	// ClosesConnection is true if the proxy would close the connection without a response.
+	ClosesConnection bool `json:"closed"`
+	// HostUndecodable is true if the virtual host exists, but the worker could not decode its data.
+	HostUndecodable bool `json:"broken"`
 	// Path is the path that was matched: decoded and normalised.
 	Path string `json:"path"`
 	// Error is set if one of the host's regular expressions failed to run on Path.
 	Error string `json:"error"`
-	// Client is the client IP that was checked against the route's IP allow-list. It is empty if the route has no such list.
-	Client   string        `json:"client"`
-	Route    *RouteView    `json:"route"`
-	Upstream *UpstreamView `json:"upstream"`
+	// CheckedClientIP is the client IP that was checked against the route's IP allow-list. It is empty if the route has no such list.
+	CheckedClientIP string        `json:"client"`
+	Route           *RouteView    `json:"route"`
+	Upstream        *UpstreamView `json:"upstream"`
 	// Notes describe what the route's filters did. If a filter sent the response, the last note says why.
 	Notes []string `json:"notes"`
 	// Ambiguity is set if the request was rejected because a backend could interpret it as a request with different access control.
@@ -108,13 +108,13 @@ type RouteView struct {
 	Source [5]string `json:"Source"`
 	// Unavailable is true if the route's Kubernetes objects are invalid.
 	Unavailable bool `json:"Unavailable"`
-	// Protected is true if the proxy rejects the request to keep it from bypassing an access check. For example, an HTTPRoute requires a
+	// RejectedForProtection is true if the proxy rejects the request to keep it from bypassing an access check. For example, an HTTPRoute requires a
 	// login for /admin, but a public Ingress has won the hostname. A request for /admin is then rejected, and Source names the HTTPRoute.
-	Protected bool `json:"Protected"`
+	RejectedForProtection bool `json:"Protected"`
 	// MaxBody is the body size limit in bytes that the router enforces. If it is 0, the limit of the nginx location applies.
 	MaxBody int64 `json:"MaxBody"`
-	// Policy has the timeouts in milliseconds and the number of tries, as "connect,send,read,tries". It is empty for the defaults.
-	Policy string `json:"Policy"`
+	// TimeoutsAndTries has the timeouts in milliseconds and the number of tries, as "connect,send,read,tries". It is empty for the defaults.
+	TimeoutsAndTries string `json:"Policy"`
 	// Profile names the nginx location that proxies the request. It is empty for the default location.
 	Profile string `json:"Profile"`
 	// Redirects and Rewrites report whether the route has a redirect filter or a rewrite filter.
@@ -126,10 +126,10 @@ type RouteView struct {
 
 // UpstreamView describes the chosen upstream, as the responding worker sees it.
 type UpstreamView struct {
-	ID        string `json:"id"`
-	Known     bool   `json:"known"` // the worker has the upstream's data
-	Count     int    `json:"count"` // number of endpoints
-	Algorithm string `json:"algorithm"`
+	ID            string `json:"id"`
+	Known         bool   `json:"known"` // the worker has the upstream's data
+	EndpointCount int    `json:"count"` // number of endpoints
+	Algorithm     string `json:"algorithm"`
 }
 
 // Explain sends p and returns how the proxy handled it. It returns ErrUnreachable if no proxy listens on the socket, and

@@ -71,7 +71,7 @@ func testProbe() Probe {
 func TestExplain(t *testing.T) {
 	host := "h"
 	route := &RouteView{
-		Type: "exact", Path: "/e", Source: [5]string{"Ingress", "n", "i", "s", "80"}, MaxBody: 5, Policy: "1,2,3,4",
+		Type: "exact", Path: "/e", Source: [5]string{"Ingress", "n", "i", "s", "80"}, MaxBody: 5, TimeoutsAndTries: "1,2,3,4",
 		Profile: "p", Redirects: true, Rewrites: true, Backends: []string{"u"}, Unavailable: true,
 	}
 	for _, c := range []struct {
@@ -93,7 +93,7 @@ func TestExplain(t *testing.T) {
 				`X-Headgate-Sent: {"request":"PUT /a b HTTP/1.1","host":"h:1"}` + "\r\n\r\n",
 			ProbeResult{
 				Status: 200, Sent: &BackendRequest{Method: "PUT", URI: "/a b", Host: "h:1"},
-				Router: &RouterView{Host: &host, Route: route, Upstream: &UpstreamView{ID: "u", Known: true, Count: 2, Algorithm: "a"}},
+				Router: &RouterView{Host: &host, Route: route, Upstream: &UpstreamView{ID: "u", Known: true, EndpointCount: 2, Algorithm: "a"}},
 			}, "",
 		},
 		{"no HTTP", "hello\r\n\r\n", ProbeResult{}, "read the answer"},

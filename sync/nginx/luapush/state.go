@@ -51,12 +51,12 @@ type Worker struct {
 	Generation string `json:"generation"`
 	// Revision is the revision that the worker used last.
 	Revision uint64 `json:"revision"`
-	// SeenMs is the age of the report in milliseconds.
-	SeenMs int64 `json:"seenMs"`
+	// ReportAgeMs is the age of the report in milliseconds.
+	ReportAgeMs int64 `json:"seenMs"`
 	// Errors names the pushed objects that the worker could not decode.
 	Errors []string `json:"errors"`
-	// Leaving is true if the worker accepts no new connections, because a reload has replaced it.
-	Leaving bool `json:"leaving"`
+	// ShuttingDown is true if the worker accepts no new connections, because a reload has replaced it.
+	ShuttingDown bool `json:"leaving"`
 	// FailingTasks has the last error of each plugin task that fails. Only the worker that runs the tasks reports any.
 	FailingTasks map[string]string `json:"failingTasks,omitempty"`
 }
@@ -223,21 +223,21 @@ func compileErrorText(text *string) string {
 // splitPatterns splits the patterns into batches that stay below the control socket's client_body_buffer_size.
 func splitPatterns(patterns []string) [][]string {
 	const maxBytes = 128 << 10
-	var parts [][]string
+	var batches [][]string
 	start, size := 0, 0
 	for i, p := range patterns {
 		encodedSize := 2*len(p) + 3 // escaping usually doubles the length at most; add two quotes and a comma
 		if i > start && size+encodedSize > maxBytes {
-			parts = append(parts, patterns[start:i])
+			batches = append(batches, patterns[start:i])
 			start = i
 			size = 0
 		}
 		size += encodedSize
 	}
 	if start < len(patterns) {
-		parts = append(parts, patterns[start:])
+		batches = append(batches, patterns[start:])
 	}
-	return parts
+	return batches
 }
 
 // Peers returns one worker's view of an upstream's endpoints as raw JSON, for display (GET /v1/peers).

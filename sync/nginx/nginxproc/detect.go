@@ -157,7 +157,7 @@ const minVersion = "1.19.10"
 // versionLine captures the product and the version: "openresty" and "1.27.1" in "nginx version: openresty/1.27.1.2".
 var versionLine = regexp.MustCompile(`(?m)^nginx version: ([a-zA-Z-]+)/(\d+\.\d+\.\d+)`)
 
-func parseVersion(text string) (buildInfo, error) {
+func parseBuildInfo(text string) (buildInfo, error) {
 	m := versionLine.FindStringSubmatch(text)
 	if m == nil {
 		return buildInfo{}, fmt.Errorf("%.100q contains no nginx version", text)
@@ -201,7 +201,7 @@ func readBuildInfo(ctx context.Context, binary string, credential *syscall.Crede
 	if err != nil {
 		return buildInfo{}, fmt.Errorf("run %s -V: %w: %.200s", binary, err, out)
 	}
-	info, err := parseVersion(string(out))
+	info, err := parseBuildInfo(string(out))
 	if err != nil {
 		return buildInfo{}, fmt.Errorf("run %s -V: %w", binary, err)
 	}

@@ -341,7 +341,7 @@ func TestFeatures(t *testing.T) {
 		"nginx version: nginx/1.25.3\n" + http3Args:                               {HTTP2Directive: true, HTTP3: true},
 		"nginx version: nginx/1.31.0\nconfigure arguments: --with-http_v2_module": {HTTP2Directive: true, NoThreads: true},
 	} {
-		b, err := parseVersion(text)
+		b, err := parseBuildInfo(text)
 		if got := b.features(); err != nil || got != want {
 			t.Errorf("%s: %+v, %v; want %+v", text, got, err, want)
 		}

@@ -15,7 +15,7 @@ func FuzzParseVersion(f *testing.F) {
 	f.Add("")
 	versionPattern := regexp.MustCompile(`^[0-9]+\.[0-9]+\.[0-9]+$`)
 	f.Fuzz(func(t *testing.T, text string) {
-		info, err := parseVersion(text)
+		info, err := parseBuildInfo(text)
 		if err == nil && !versionPattern.MatchString(info.version) {
 			t.Errorf("version %q", info.version)
 		}

@@ -172,12 +172,12 @@ func (s *inheritedSockets) close() {
 }
 
 // waitForFirstWorker polls until a new master has a worker that accepts connections. It fails if the master exits or logs a fatal error.
-func (p *Proxy) waitForFirstWorker(ctx context.Context, logs *logTails, master process) error {
+func (p *Proxy) waitForFirstWorker(ctx context.Context, logs *failureDiagnosis, master process) error {
 	var startErr error
 	pollErr := p.pollMaster(ctx, master, 5*time.Millisecond, func() (done bool) {
 		if !master.alive() {
 			startErr = errExited
-		} else if hasFatalError(logs.text()) {
+		} else if hasFatalError(logs.newLogLines()) {
 			startErr = errGaveUp
 		}
 		return startErr != nil || hasActiveWorker(master)
@@ -187,7 +187,7 @@ func (p *Proxy) waitForFirstWorker(ctx context.Context, logs *logTails, master p
 
 // replaceOrphans stops the orphans once the new master serves. If the new master fails to start a worker, the orphans keep serving.
 // logs has nginx's messages since the new master was started.
-func (p *Proxy) replaceOrphans(ctx context.Context, logs *logTails, newMaster process, inherited inheritedSockets) error {
+func (p *Proxy) replaceOrphans(ctx context.Context, logs *failureDiagnosis, newMaster process, inherited inheritedSockets) error {
 	if err := p.waitForFirstWorker(ctx, logs, newMaster); err != nil {
 		return err
 	}

@@ -51,9 +51,9 @@ func (e *ReloadError) Error() string {
 func (e *ReloadError) Unwrap() error { return e.Cause }
 
 // newReloadError describes a failed operation, with nginx's recent log lines and any port conflicts.
-func (p *Proxy) newReloadError(operation string, diagnosis *logTails, cause error) *ReloadError {
-	tail := diagnosis.text()
-	e := &ReloadError{Operation: operation, LogTail: tail, Taken: p.findAddressesInUse(diagnosis.binds), Cause: cause}
+func (p *Proxy) newReloadError(operation string, diagnosis *failureDiagnosis, cause error) *ReloadError {
+	tail := diagnosis.newLogLines()
+	e := &ReloadError{Operation: operation, LogTail: tail, Taken: p.findAddressesInUse(diagnosis.addressesToBind), Cause: cause}
 	for _, address := range parseBindFailures(tail) {
 		if !slices.ContainsFunc(e.Taken, func(t TakenAddress) bool { return t.Address == address }) {
 			e.Taken = append(e.Taken, TakenAddress{Address: address}) // the conflicting process has since released the address
@@ -87,7 +87,7 @@ const anyGeneration = ""
 
 // reload reloads nginx, and waits until a worker reports the generation. binds lists the listen addresses that the new configuration adds.
 func (p *Proxy) reload(ctx context.Context, generation string, binds []listenAddress) error {
-	diagnosis := p.openTails(binds)
+	diagnosis := p.prepareDiagnosis(binds)
 	if err := p.triggerReload(ctx); err != nil {
 		return err
 	}
@@ -139,7 +139,7 @@ func (p *Proxy) startWith(ctx context.Context, generation string, inherited inhe
 		return fmt.Errorf("open the output of nginx: %w", err)
 	}
 	defer func() { _ = out.Close() }() // nginx has its own copy of the descriptor
-	diagnosis := p.openTails(p.configuredAddresses())
+	diagnosis := p.prepareDiagnosis(p.configuredAddresses())
 	cmd := exec.CommandContext(context.WithoutCancel(ctx), p.cfg.Binary, p.arguments(p.cfg.Conf)...)
 	cmd.Env = append(nginxEnv(), inherited.environment()...)
 	cmd.ExtraFiles = inherited.files
@@ -200,7 +200,7 @@ const bindTimeout = 3 * time.Second
 
 // awaitState polls the proxy's state until done returns true. It fails at the deadline, when nginx logs that it gave up, when another
 // program holds an address, or when the master ends.
-func (p *Proxy) awaitState(ctx context.Context, diagnosis *logTails, done func(luapush.State) bool, master process) error {
+func (p *Proxy) awaitState(ctx context.Context, diagnosis *failureDiagnosis, done func(luapush.State) bool, master process) error {
 	var failure error
 	nextPortCheck := time.Now().Add(bindTimeout)
 	// pollMaster calls the function until it returns true. It extends its deadline while nginx is busy starting workers.
@@ -216,13 +216,13 @@ func (p *Proxy) awaitState(ctx context.Context, diagnosis *logTails, done func(l
 		if err == nil && done(s) {
 			return true
 		}
-		if hasFatalError(diagnosis.text()) {
+		if hasFatalError(diagnosis.newLogLines()) {
 			failure = errGaveUp
 			return true
 		}
 		if time.Now().After(nextPortCheck) {
 			nextPortCheck = nextPortCheck.Add(bindTimeout)
-			if len(p.findAddressesInUse(diagnosis.binds)) > 0 {
+			if len(p.findAddressesInUse(diagnosis.addressesToBind)) > 0 {
 				failure = errGaveUp
 				return true
 			}
@@ -321,13 +321,13 @@ func (p *Proxy) stopMaster(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// logTails holds what is needed to explain a failed start or reload: where nginx's new log lines begin, and which ports it needs.
-type logTails struct {
+// failureDiagnosis holds what is needed to explain a failed start or reload: where nginx's new log lines begin, and which ports it needs.
+type failureDiagnosis struct {
 	paths   []string
-	offsets []int64 // the size of each file in paths when openTails was called
-	// binds lists the addresses that nginx is about to bind. They are checked for conflicts directly, because there is no log file to
+	offsets []int64 // the size of each file in paths when prepareDiagnosis was called
+	// addressesToBind lists the addresses that nginx is about to bind. They are checked for conflicts directly, because there is no log file to
 	// read if systemd runs nginx.
-	binds []listenAddress
+	addressesToBind []listenAddress
 }
 
 // configuredAddresses returns the listen addresses of the nginx.conf on disk.
@@ -339,10 +339,10 @@ func (p *Proxy) configuredAddresses() []listenAddress {
 	return parseListenAddresses(text)
 }
 
-// openTails records the current size of nginx's error log and of the file that receives its stdout and stderr. Call it before an
+// prepareDiagnosis records the current size of nginx's error log and of the file that receives its stdout and stderr. Call it before an
 // operation, so that newLogLines returns only the lines of that operation.
-func (p *Proxy) openTails(binds []listenAddress) *logTails {
-	t := &logTails{binds: binds}
+func (p *Proxy) prepareDiagnosis(binds []listenAddress) *failureDiagnosis {
+	t := &failureDiagnosis{addressesToBind: binds}
 	for _, path := range []string{p.cfg.ErrorLog, p.cfg.Output} {
 		if path == "" {
 			continue
@@ -357,8 +357,8 @@ func (p *Proxy) openTails(binds []listenAddress) *logTails {
 	return t
 }
 
-// text returns the new lines of all logs, joined by " | ".
-func (t *logTails) text() string {
+// newLogLines returns the new lines of all logs, joined by " | ".
+func (t *failureDiagnosis) newLogLines() string {
 	var lines []string
 	for i, path := range t.paths {
 		lines = append(lines, readLinesAfter(path, t.offsets[i])...)

@@ -80,7 +80,7 @@ func (p *Proxy) Launch(ctx context.Context) error {
 	}
 	// nginx logs to standard error here, so a failure cannot quote a log file. With the listen addresses, it can still name a port
 	// that another program occupies.
-	diagnosis := &logTails{binds: p.configuredAddresses()}
+	diagnosis := &failureDiagnosis{addressesToBind: p.configuredAddresses()}
 	knownMaster, err := p.startDetached(ctx, &inherited)
 	if err != nil {
 		return p.newReloadError("start", diagnosis, err)
@@ -251,7 +251,7 @@ func (p *Proxy) Upgrade(ctx context.Context) (stillDraining bool, err error) {
 	}
 	newMaster, err := p.awaitNewMaster(ctx, oldMaster)
 	if err != nil {
-		return false, p.newReloadError("upgrade", &logTails{}, err)
+		return false, p.newReloadError("upgrade", &failureDiagnosis{}, err)
 	}
 	if err := p.completeUpgrade(ctx, oldMaster, newMaster); err != nil {
 		return false, err
@@ -292,7 +292,7 @@ func (p *Proxy) completeUpgrade(ctx context.Context, oldMaster, newMaster proces
 	if err := oldMaster.signal(unix.SIGWINCH); err != nil {
 		return err
 	}
-	noDiagnosis := &logTails{} // There is no log file to quote, and an upgrade binds no new ports.
+	noDiagnosis := &failureDiagnosis{} // There is no log file to quote, and an upgrade binds no new ports.
 	err := p.pollMaster(ctx, newMaster, 5*time.Millisecond, func() bool { return !hasActiveWorker(oldMaster) })
 	if err == nil {
 		isReady := func(s luapush.State) bool { return s.MasterPID == newMaster.pid && hasWorkerOf(s, anyGeneration) }

@@ -70,13 +70,13 @@ func (l *Log) nextTask() maintenanceTask {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
-	case l.detached && l.appended: // this process has pushes that the file lacks
+	case l.appendingSuspended && l.hasOwnPushes: // this process has pushes that the file lacks
 		return dueCompaction
-	case l.detached:
+	case l.appendingSuspended:
 		// This process has pushed nothing, so leave the file alone. It may be the proxy's only copy of the state, or another process may be
 		// writing it.
 		return dueNothing
-	case l.size > 2*l.liveSize && l.size > l.cfg.CompactBytes: // more than half of the file is obsolete, and the file is not tiny
+	case l.size > 2*l.liveSize && l.size > l.cfg.MinCompactionBytes: // more than half of the file is obsolete, and the file is not tiny
 		return dueCompaction
 	case l.needsSync:
 		return dueSync
@@ -88,7 +88,7 @@ func (l *Log) nextTask() maintenanceTask {
 func (l *Log) recordFailure(err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.detach(err)
+	l.suspendAppending(err)
 }
 
 func (l *Log) sync() error {
@@ -155,7 +155,7 @@ func (l *Log) beginCompaction() (stateSnapshot, error) {
 	if err := l.takeLock(); err != nil { // the file lock that keeps other processes from writing the log
 		return stateSnapshot{}, err
 	}
-	l.pendingPushes = &tail{bodyOffsets: make(map[string]int64)}
+	l.pendingPushes = &pushBuffer{bodyOffsets: make(map[string]int64)}
 	return stateSnapshot{revision: l.revision, pointers: maps.Clone(l.pointers), bodies: maps.Clone(l.bodies), file: l.file}, nil
 }
 
@@ -229,10 +229,10 @@ func (l *Log) switchToFile(f *os.File, path string, bodyOffsets map[string]int64
 	l.size = snapshotSize + int64(len(pending.bytes))
 	l.needsSync = len(pending.bytes) > 0
 	l.liveSize = liveBytes(l.pointers, l.bodies)
-	if l.detached {
+	if l.appendingSuspended {
 		l.cfg.Log.Info("state log written again", "revision", l.revision)
 	}
-	l.detached = false
+	l.appendingSuspended = false
 	l.err = nil
 	if l.needsSync {
 		l.wakeRun()
@@ -241,7 +241,7 @@ func (l *Log) switchToFile(f *os.File, path string, bodyOffsets map[string]int64
 }
 
 // add collects a push during a compaction. If a body occurs twice, its first offset is kept.
-func (t *tail) add(e encodedPush) {
+func (t *pushBuffer) add(e encodedPush) {
 	for hash, offset := range e.bodyOffsets {
 		if _, exists := t.bodyOffsets[hash]; !exists {
 			t.bodyOffsets[hash] = int64(len(t.bytes)) + offset

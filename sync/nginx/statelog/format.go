@@ -166,27 +166,27 @@ func (w *writer) finish() encodedPush {
 	return encodedPush{bytes: w.out, bodyOffsets: w.bodyOffsets}
 }
 
-// contents is the state that results from replaying a log file.
-type contents struct {
-	pointers map[string]string       // name → hash of a body
-	bodies   map[string]bodyLocation // hash → position of the body in the file
-	revision uint64
-	end      int64 // offset after the last complete push; 0 if the magic is incomplete
-	fileSize int64
+// replayedLog is the state that results from replaying a log file.
+type replayedLog struct {
+	pointers   map[string]string       // name → hash of a body
+	bodies     map[string]bodyLocation // hash → position of the body in the file
+	revision   uint64
+	validBytes int64 // offset after the last complete push; 0 if the magic is incomplete
+	fileSize   int64
 }
 
 // readLog replays all complete pushes of f. It stops without an error at the first truncated or corrupt push.
 // It returns only I/O errors and *IncompatibleError.
-func readLog(f *os.File) (contents, error) {
+func readLog(f *os.File) (replayedLog, error) {
 	info, err := f.Stat()
 	if err != nil {
-		return contents{}, err
+		return replayedLog{}, err
 	}
 	return readFrom(f, info.Size())
 }
 
-func readFrom(r io.ReaderAt, fileSize int64) (contents, error) {
-	c := contents{pointers: make(map[string]string), bodies: make(map[string]bodyLocation), fileSize: fileSize}
+func readFrom(r io.ReaderAt, fileSize int64) (replayedLog, error) {
+	c := replayedLog{pointers: make(map[string]string), bodies: make(map[string]bodyLocation), fileSize: fileSize}
 	head := make([]byte, min(int64(len(magic)), fileSize))
 	if _, err := r.ReadAt(head, 0); err != nil && !errors.Is(err, io.EOF) {
 		return c, err
@@ -197,10 +197,10 @@ func readFrom(r io.ReaderAt, fileSize int64) (contents, error) {
 	if len(head) < len(magic) { // a crash has left only a part of the magic, which counts as an empty log
 		return c, nil
 	}
-	c.end = int64(len(magic))
+	c.validBytes = int64(len(magic))
 	for {
-		p, err := readPush(r, c.end, fileSize)
-		if errors.Is(err, errCorruptPush) { // This is also how the regular end of the file shows.
+		p, err := readPush(r, c.validBytes, fileSize)
+		if errors.Is(err, errNoCompletePush) { // This is also how the regular end of the file shows.
 			return c, nil
 		}
 		if err != nil {
@@ -212,8 +212,8 @@ func readFrom(r io.ReaderAt, fileSize int64) (contents, error) {
 	}
 }
 
-// errCorruptPush means that no complete push follows: the file ends there, or the push is truncated or corrupt.
-var errCorruptPush = errors.New("no whole push")
+// errNoCompletePush means that no complete push follows: the file ends there, or the push is truncated or corrupt.
+var errNoCompletePush = errors.New("no whole push")
 
 // parsedPush is a push that was read from the file. It has only the locations of the bodies, not their data.
 type parsedPush struct {
@@ -241,7 +241,7 @@ func readPush(r io.ReaderAt, offset, fileSize int64) (parsedPush, error) {
 			return p, err
 		}
 		if !first && revision != p.revision {
-			return p, errCorruptPush
+			return p, errNoCompletePush
 		}
 		p.revision = revision
 		if err := p.parseBatch(payload, offset+batchHeaderBytes); err != nil {
@@ -250,7 +250,7 @@ func readPush(r io.ReaderAt, offset, fileSize int64) (parsedPush, error) {
 		offset += int64(batchHeaderBytes + len(payload))
 		if flags&flagLast != 0 {
 			if p.commits != 1 {
-				return p, errCorruptPush
+				return p, errNoCompletePush
 			}
 			p.end = offset
 			return p, nil
@@ -260,7 +260,7 @@ func readPush(r io.ReaderAt, offset, fileSize int64) (parsedPush, error) {
 
 func readBatch(r io.ReaderAt, offset, fileSize int64) (payload []byte, flags uint32, revision uint64, err error) {
 	if fileSize-offset < batchHeaderBytes {
-		return nil, 0, 0, errCorruptPush
+		return nil, 0, 0, errNoCompletePush
 	}
 	var header [batchHeaderBytes]byte
 	if _, err := r.ReadAt(header[:], offset); err != nil && !errors.Is(err, io.EOF) {
@@ -269,19 +269,19 @@ func readBatch(r io.ReaderAt, offset, fileSize int64) (payload []byte, flags uin
 	flags = binary.BigEndian.Uint32(header[batchFlagsOffset:])
 	hasUnknownFlags := flags&^flagLast != 0
 	if string(header[:len(batchMagic)]) != batchMagic || hasUnknownFlags {
-		return nil, 0, 0, errCorruptPush
+		return nil, 0, 0, errNoCompletePush
 	}
 	length := int64(binary.BigEndian.Uint32(header[batchLengthOffset:]))
 	bytesLeft := fileSize - offset - batchHeaderBytes
 	if length > largestRecordBytes || length > bytesLeft {
-		return nil, 0, 0, errCorruptPush
+		return nil, 0, 0, errNoCompletePush
 	}
 	batch := make([]byte, batchHeaderBytes+length)
 	if _, err := r.ReadAt(batch, offset); err != nil && !errors.Is(err, io.EOF) {
 		return nil, 0, 0, err
 	}
 	if checksum(batch) != binary.BigEndian.Uint32(header[batchChecksumOffset:]) {
-		return nil, 0, 0, errCorruptPush
+		return nil, 0, 0, errNoCompletePush
 	}
 	return batch[batchHeaderBytes:], flags, binary.BigEndian.Uint64(header[batchRevisionOffset:]), nil
 }
@@ -303,7 +303,7 @@ func (p *parsedPush) parseBatch(payload []byte, offset int64) error {
 	for len(rest) > 0 {
 		rec, after, err := luastate.ParseRecord(rest)
 		if err != nil {
-			return errCorruptPush
+			return errNoCompletePush
 		}
 		rest = after
 		if !p.hasSchema {
@@ -322,12 +322,12 @@ func (p *parsedPush) parseBatch(payload []byte, offset int64) error {
 			parsed.hash = string(rec.Value)
 		case luastate.OpRevision: // the commit record
 			if string(rec.Value) != strconv.FormatUint(p.revision, 10) {
-				return errCorruptPush
+				return errNoCompletePush
 			}
 			p.commits++
 		case luastate.OpDeletePointer, luastate.OpDeleteBody: // they remove a pointer and a body, and need only the key
 		default:
-			return errCorruptPush
+			return errNoCompletePush
 		}
 		p.records = append(p.records, parsed)
 	}
@@ -338,7 +338,7 @@ func (p *parsedPush) parseBatch(payload []byte, offset int64) error {
 }
 
 // apply replays a push. If the push refers to a missing body, it changes nothing and returns false.
-func (c *contents) apply(p parsedPush) bool {
+func (c *replayedLog) apply(p parsedPush) bool {
 	if !c.hasAllBodies(p) {
 		return false
 	}
@@ -358,12 +358,12 @@ func (c *contents) apply(p parsedPush) bool {
 		}
 	}
 	c.revision = p.revision
-	c.end = p.end
+	c.validBytes = p.end
 	return true
 }
 
 // hasAllBodies reports whether every pointer in p refers to an existing body or to a body that p adds.
-func (c *contents) hasAllBodies(p parsedPush) bool {
+func (c *replayedLog) hasAllBodies(p parsedPush) bool {
 	added := make(map[string]bool)
 	for _, r := range p.records {
 		switch r.op {

@@ -30,15 +30,15 @@ type Config struct {
 	GID int
 	// Log receives warnings and errors; nil discards them.
 	Log *slog.Logger
-	// CompactBytes is the size below which the file is never compacted; 0 means 1 MiB.
-	CompactBytes int64
+	// MinCompactionBytes is the size below which the file is never compacted; 0 means 1 MiB.
+	MinCompactionBytes int64
 }
 
 // ErrLocked reports that another process writes this log.
 var ErrLocked = errors.New("another process holds the state log")
 
-// errDetached means that appending is suspended after a write error, until Run has rewritten the file.
-var errDetached = errors.New("the state log is not being written")
+// errAppendingSuspended means that appending is suspended after a write error, until Run has rewritten the file.
+var errAppendingSuspended = errors.New("the state log is not being written")
 
 // notWritten takes the place of the file offset for a push that could not be written.
 const notWritten = -1
@@ -49,20 +49,20 @@ type Log struct {
 	cfg  Config
 	wake chan struct{} // wakes Run; capacity 1, so that wake-ups coalesce
 
-	mu            sync.Mutex              // guards everything below
-	lock          *os.File                // the flock file; nil unless this process holds the lock
-	file          *os.File                // nil if the file could not be opened
-	size          int64                   // length of the file up to the end of the last complete push
-	liveSize      int64                   // approximate size of the file after a compaction
-	pointers      map[string]string       // name → hash
-	bodies        map[string]bodyLocation // hash → location
-	revision      uint64
-	appended      bool   // Append was called in this process
-	detached      bool   // the file is behind the state in memory, and must be rewritten
-	needsSync     bool   // something was written and not yet fsynced
-	err           error  // why the last attempt to write failed; nil when all is well
-	failures      uint64 // the number of failed attempts to write
-	pendingPushes *tail  // pushes that arrive during a compaction; otherwise nil
+	mu                 sync.Mutex              // guards everything below
+	lock               *os.File                // the flock file; nil unless this process holds the lock
+	file               *os.File                // nil if the file could not be opened
+	size               int64                   // length of the file up to the end of the last complete push
+	liveSize           int64                   // approximate size of the file after a compaction
+	pointers           map[string]string       // name → hash
+	bodies             map[string]bodyLocation // hash → location
+	revision           uint64
+	hasOwnPushes       bool        // Append was called in this process
+	appendingSuspended bool        // the file is behind the state in memory, and must be rewritten
+	needsSync          bool        // something was written and not yet fsynced
+	err                error       // why the last attempt to write failed; nil when all is well
+	failures           uint64      // the number of failed attempts to write
+	pendingPushes      *pushBuffer // pushes that arrive during a compaction; otherwise nil
 }
 
 // bodyLocation says where a body is stored: in the file, or in memory if the file could not be written.
@@ -72,8 +72,8 @@ type bodyLocation struct {
 	memory []byte // nil when the file has it
 }
 
-// tail collects the encoded pushes that arrive during a compaction. The offsets are relative to the start of bytes.
-type tail struct {
+// pushBuffer collects the encoded pushes that arrive during a compaction. The offsets are relative to the start of bytes.
+type pushBuffer struct {
 	bytes       []byte
 	bodyOffsets map[string]int64
 }
@@ -94,8 +94,8 @@ func Open(cfg Config) (*Log, Recovery) {
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
-	if cfg.CompactBytes <= 0 {
-		cfg.CompactBytes = 1 << 20
+	if cfg.MinCompactionBytes <= 0 {
+		cfg.MinCompactionBytes = 1 << 20
 	}
 	l := &Log{
 		cfg:      cfg,
@@ -105,7 +105,7 @@ func Open(cfg Config) (*Log, Recovery) {
 	}
 	recovery, err := l.loadFile()
 	if err != nil {
-		l.detach(err)
+		l.suspendAppending(err)
 	}
 	return l, recovery
 }
@@ -138,16 +138,16 @@ func (l *Log) loadFile() (Recovery, error) {
 		return Recovery{}, fmt.Errorf("read the state log %s: %w", l.cfg.Path, err)
 	}
 	l.file = f
-	l.size = loaded.end
+	l.size = loaded.validBytes
 	l.pointers = loaded.pointers
 	l.bodies = loaded.bodies
 	l.revision = loaded.revision
 	l.liveSize = liveBytes(l.pointers, l.bodies)
-	recovery := Recovery{Revision: loaded.revision, CutBytes: loaded.fileSize - loaded.end}
+	recovery := Recovery{Revision: loaded.revision, CutBytes: loaded.fileSize - loaded.validBytes}
 	if lockErr != nil {
 		return recovery, lockErr
 	}
-	return recovery, l.truncateCorruptTail(loaded)
+	return recovery, l.repairFile(loaded)
 }
 
 // replaceIncompatibleFile moves a file of an unknown format aside, and creates an empty log.
@@ -161,18 +161,18 @@ func (l *Log) replaceIncompatibleFile(incompatible *IncompatibleError) (Recovery
 	return Recovery{FormatErr: incompatible}, l.createEmptyFile()
 }
 
-// truncateCorruptTail prepares a loaded file for appending: it sets the permissions, and removes all bytes after the last complete push.
-func (l *Log) truncateCorruptTail(c contents) error {
+// repairFile prepares a loaded file for appending: it sets the permissions, and removes all bytes after the last complete push.
+func (l *Log) repairFile(c replayedLog) error {
 	if err := l.setPermissions(l.file); err != nil {
 		return err
 	}
-	hasCorruptTail := c.fileSize > c.end
-	lacksHeader := c.end == 0 // The file is empty, or has only a part of the magic.
+	hasCorruptTail := c.fileSize > c.validBytes
+	lacksHeader := c.validBytes == 0 // The file is empty, or has only a part of the magic.
 	if !hasCorruptTail && !lacksHeader {
 		return nil
 	}
 	if hasCorruptTail {
-		l.cfg.Log.Warn("state log had a broken tail", "cutBytes", c.fileSize-c.end, "revision", c.revision)
+		l.cfg.Log.Warn("state log had a broken tail", "cutBytes", c.fileSize-c.validBytes, "revision", c.revision)
 	}
 	if lacksHeader {
 		if err := l.file.Truncate(0); err != nil {
@@ -182,7 +182,7 @@ func (l *Log) truncateCorruptTail(c contents) error {
 			return fmt.Errorf("begin the state log: %w", err)
 		}
 		l.size = int64(len(magic))
-	} else if err := l.file.Truncate(c.end); err != nil {
+	} else if err := l.file.Truncate(c.validBytes); err != nil {
 		return fmt.Errorf("cut the broken tail of the state log: %w", err)
 	}
 	if err := l.file.Sync(); err != nil {
@@ -216,7 +216,7 @@ func (l *Log) Append(revision uint64, records []luastate.Record) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	offset, err := l.write(data.bytes)
-	l.appended = true
+	l.hasOwnPushes = true
 	l.applyInMemory(revision, records, data, offset)
 	if isCompacting := l.pendingPushes != nil; isCompacting {
 		l.pendingPushes.add(data)
@@ -227,14 +227,14 @@ func (l *Log) Append(revision uint64, records []luastate.Record) error {
 
 // write appends b to the file and returns its offset, or notWritten after an error.
 func (l *Log) write(b []byte) (int64, error) {
-	if l.detached {
-		return notWritten, fmt.Errorf("%w: %w", errDetached, l.err)
+	if l.appendingSuspended {
+		return notWritten, fmt.Errorf("%w: %w", errAppendingSuspended, l.err)
 	}
 	offset := l.size
 	if _, err := l.file.WriteAt(b, offset); err != nil {
 		// Remove a partly written push, because a reader would stop there and miss all later pushes.
 		err = errors.Join(fmt.Errorf("append to the state log: %w", err), l.file.Truncate(offset))
-		l.detach(err)
+		l.suspendAppending(err)
 		return notWritten, err
 	}
 	l.size += int64(len(b))
@@ -242,12 +242,12 @@ func (l *Log) write(b []byte) (int64, error) {
 	return offset, nil
 }
 
-// detach stops appending to the file after an error, and wakes Run to rewrite the file.
-func (l *Log) detach(err error) {
-	if !l.detached {
+// suspendAppending stops appending to the file after an error, and wakes Run to rewrite the file.
+func (l *Log) suspendAppending(err error) {
+	if !l.appendingSuspended {
 		l.cfg.Log.Error("state log not written: a proxy restart now would load an older state", "err", err)
 	}
-	l.detached = true
+	l.appendingSuspended = true
 	l.err = err
 	l.failures++
 	l.wakeRun()
@@ -365,7 +365,7 @@ func (l *Log) Close() error {
 		}
 	}
 	l.file, l.lock = nil, nil
-	l.detached = true
+	l.appendingSuspended = true
 	l.err = os.ErrClosed
 	return errors.Join(errs...)
 }

@@ -264,7 +264,7 @@ func TestIncompatibleFilesAreMovedAside(t *testing.T) {
 // Each of 500 pushes replaces the same body. A compaction must shrink the file to the last body, and later pushes must still be stored.
 func TestCompaction(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "state.log")
-	l, _ := Open(Config{Path: path, CompactBytes: 4096})
+	l, _ := Open(Config{Path: path, MinCompactionBytes: 4096})
 	for i := range uint64(500) {
 		hash := fmt.Sprintf("hash-%d", i)
 		p := []luastate.Record{addBody(hash, strings.Repeat("x", 50)), setPointer("host/a", hash), commit(i + 1)}
@@ -516,7 +516,7 @@ func TestRandomOperationsLoseNoData(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		n++
 		path := filepath.Join(root, strconv.Itoa(n)+".log")
-		l, _ := Open(Config{Path: path, CompactBytes: 1})
+		l, _ := Open(Config{Path: path, MinCompactionBytes: 1})
 		want := logState{Pointers: map[string]string{}, Bodies: map[string]string{}}
 		for range rapid.IntRange(1, 30).Draw(t, "steps") {
 			switch rapid.IntRange(0, 4).Draw(t, "step") {
@@ -526,7 +526,7 @@ func TestRandomOperationsLoseNoData(t *testing.T) {
 				if err := l.Close(); err != nil {
 					t.Fatal(err)
 				}
-				l, _ = Open(Config{Path: path, CompactBytes: 1})
+				l, _ = Open(Config{Path: path, MinCompactionBytes: 1})
 			default: // three steps out of five append a push
 				want.Revision++
 				data := rapid.StringN(0, 20, 40).Draw(t, "data") // 0 to 20 runes, at most 40 bytes
@@ -590,8 +590,8 @@ func FuzzRead(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if replayed.end > replayed.fileSize { // end is the offset after the last complete push
-			t.Fatalf("end %d of %d", replayed.end, replayed.fileSize)
+		if replayed.validBytes > replayed.fileSize { // end is the offset after the last complete push
+			t.Fatalf("end %d of %d", replayed.validBytes, replayed.fileSize)
 		}
 		for name, hash := range replayed.pointers {
 			if strings.HasPrefix(name, "host/") && hash == "" {
@@ -606,7 +606,7 @@ func FuzzRead(f *testing.F) {
 			}
 		}
 		// Reading only the valid prefix must give the same state.
-		again, err := readFrom(bytes.NewReader(b[:replayed.end]), replayed.end)
+		again, err := readFrom(bytes.NewReader(b[:replayed.validBytes]), replayed.validBytes)
 		if err != nil || again.revision != replayed.revision || !cmp.Equal(again.pointers, replayed.pointers) {
 			t.Fatalf("the valid prefix reads differently: %v", err)
 		}

@@ -52,7 +52,7 @@ func (s *session) addFilterKinds(config Config) {
 	}
 	for _, kind := range snapshot.Kinds() {
 		if kind.Feature == snapshot.ForeignFilters {
-			s.filters.kinds = append(s.filters.kinds, s.newOptionalKind(kind, config))
+			s.foreignFilterKinds.kinds = append(s.foreignFilterKinds.kinds, s.newOptionalKind(kind, config))
 		}
 	}
 }

@@ -30,20 +30,20 @@ const maxConfigMapBytes = 2 << 20
 
 // These errors mean that the API server works, but the ConfigMap with the CA bundle cannot be used.
 var (
-	ErrAuthoritiesForbidden = errors.New("the roles do not allow reading it")
-	ErrAuthoritiesMissing   = errors.New("it does not exist")
-	ErrAuthoritiesUnrelated = errors.New("it does not verify the certificate of the API server")
+	ErrCABundleForbidden = errors.New("the roles do not allow reading it")
+	ErrCABundleMissing   = errors.New("it does not exist")
+	ErrCABundleUnrelated = errors.New("it does not verify the certificate of the API server")
 )
 
-// learnedAuthorities is the last CA bundle that this host has accepted from the cluster. It is saved across restarts.
-type learnedAuthorities struct {
-	// Anchor identifies the cluster that Bundle belongs to. It is a hash of the server URL and the CA in the kubeconfig. If the
+// learnedCABundle is the last CA bundle that this host has accepted from the cluster. It is saved across restarts.
+type learnedCABundle struct {
+	// ClusterHash identifies the cluster that Bundle belongs to. It is a hash of the server URL and the CA in the kubeconfig. If the
 	// administrator installs a kubeconfig for another cluster, the hash differs, and Bundle is no longer trusted.
-	Anchor string `json:"anchor"`
-	Bundle string `json:"bundle"`
-	// RotatedUnder is the hash of the whole kubeconfig that was in use when the cluster added a CA. The connection's health reports the
+	ClusterHash string `json:"anchor"`
+	Bundle      string `json:"bundle"`
+	// KubeconfigHashAtRotation is the hash of the whole kubeconfig that was in use when the cluster added a CA. The connection's health reports the
 	// rotation until that kubeconfig has been replaced.
-	RotatedUnder string `json:"rotatedUnder,omitempty"`
+	KubeconfigHashAtRotation string `json:"rotatedUnder,omitempty"`
 }
 
 // OwnNamespace returns the namespace of the kubeconfig's ServiceAccount. It returns "" if a rotation cannot be followed, because
@@ -56,8 +56,8 @@ func OwnNamespace(config *rest.Config) string {
 	return AccountOf(config).Namespace
 }
 
-// ReadAuthorities returns the CA bundle that the cluster publishes, but only if the bundle can verify the server that delivered it.
-func ReadAuthorities(ctx context.Context, config *rest.Config, client *http.Client, namespace string) (string, error) {
+// ReadCABundle returns the CA bundle that the cluster publishes, but only if the bundle can verify the server that delivered it.
+func ReadCABundle(ctx context.Context, config *rest.Config, client *http.Client, namespace string) (string, error) {
 	server, _, err := rest.DefaultServerUrlFor(config)
 	if err != nil {
 		return "", err
@@ -79,9 +79,9 @@ func ReadAuthorities(ctx context.Context, config *rest.Config, client *http.Clie
 	switch response.StatusCode {
 	case http.StatusOK:
 	case http.StatusForbidden:
-		return "", ErrAuthoritiesForbidden
+		return "", ErrCABundleForbidden
 	case http.StatusNotFound:
-		return "", ErrAuthoritiesMissing
+		return "", ErrCABundleMissing
 	default:
 		return "", fmt.Errorf("the API server responds with status %d", response.StatusCode)
 	}
@@ -91,7 +91,7 @@ func ReadAuthorities(ctx context.Context, config *rest.Config, client *http.Clie
 	}
 	bundle := published.Data[corev1.ServiceAccountRootCAKey]
 	if !verifiesConnection(bundle, response.TLS) {
-		return "", ErrAuthoritiesUnrelated
+		return "", ErrCABundleUnrelated
 	}
 	return bundle, nil
 }
@@ -105,49 +105,49 @@ func verifiesConnection(bundle string, connection *tls.ConnectionState) bool {
 	return certchain.Verify(connection.PeerCertificates, x509.VerifyOptions{Roots: roots}) == nil
 }
 
-// addsAuthority reports whether a bundle has a certificate that the other bundle lacks.
-func addsAuthority(bundle, other []byte) bool {
+// hasCANotIn reports whether a bundle has a certificate that the other bundle lacks.
+func hasCANotIn(bundle, other []byte) bool {
 	offered, _ := cert.ParseCertsPEM(bundle) // An invalid bundle has no certificates.
 	known, _ := cert.ParseCertsPEM(other)
 	return slices.ContainsFunc(offered, func(c *x509.Certificate) bool { return !slices.ContainsFunc(known, c.Equal) })
 }
 
-// anchor hashes the server URL and the CA in the kubeconfig file. Unlike the hash of the whole kubeconfig,
+// clusterHash hashes the server URL and the CA in the kubeconfig file. Unlike the hash of the whole kubeconfig,
 // it stays the same when only the credentials change.
-func (l loadedKubeconfig) anchor() string {
+func (l loadedKubeconfig) clusterHash() string {
 	serverAndCA := slices.Concat([]byte(l.config.Host+"\n"), l.fileCA)
 	return fmt.Sprintf("%x", sha256.Sum256(serverAndCA))
 }
 
-// withAuthorities returns a kubeconfig that trusts the learned bundle in addition to the CA in its file.
-func (k *knownServers) withAuthorities(file loadedKubeconfig) loadedKubeconfig {
+// withLearnedCABundle returns a kubeconfig that trusts the learned bundle in addition to the CA in its file.
+func (k *knownServers) withLearnedCABundle(file loadedKubeconfig) loadedKubeconfig {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if learned := k.stored.Authorities; learned.Anchor == file.anchor() {
+	if learned := k.stored.CABundle; learned.ClusterHash == file.clusterHash() {
 		file.config = rest.CopyConfig(file.config)
 		file.config.CAData = slices.Concat(file.fileCA, []byte("\n"+learned.Bundle))
 	}
 	return file
 }
 
-// acceptAuthorities stores a bundle that ReadCABundle has returned.
-func (k *knownServers) acceptAuthorities(file loadedKubeconfig, bundle string) {
+// storeCABundle stores a bundle that ReadCABundle has returned.
+func (k *knownServers) storeCABundle(file loadedKubeconfig, bundle string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	before := k.stored.Authorities
-	next := learnedAuthorities{Anchor: file.anchor(), Bundle: bundle}
+	before := k.stored.CABundle
+	next := learnedCABundle{ClusterHash: file.clusterHash(), Bundle: bundle}
 	// A CA that the kubeconfig lacks proves no rotation, because some distributions always publish several CAs. So a rotation is
 	// detected only if there is an earlier bundle of the same cluster, and that bundle lacks the CA too.
-	if before.Anchor == next.Anchor {
-		next.RotatedUnder = before.RotatedUnder
+	if before.ClusterHash == next.ClusterHash {
+		next.KubeconfigHashAtRotation = before.KubeconfigHashAtRotation
 		trustedBefore := slices.Concat(file.fileCA, []byte("\n"+before.Bundle))
-		if addsAuthority([]byte(bundle), trustedBefore) {
-			next.RotatedUnder = fmt.Sprintf("%x", file.contentHash)
+		if hasCANotIn([]byte(bundle), trustedBefore) {
+			next.KubeconfigHashAtRotation = fmt.Sprintf("%x", file.contentHash)
 		}
 	}
 	// Save the bundle if it has changed, or if the last attempt to save failed.
 	if next != before || k.lastSaveFailed {
-		k.stored.Authorities = next
+		k.stored.CABundle = next
 		k.save()
 	}
 }
@@ -156,11 +156,11 @@ func (k *knownServers) acceptAuthorities(file loadedKubeconfig, bundle string) {
 func (k *knownServers) predatesRotation(file loadedKubeconfig) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return k.stored.Authorities.RotatedUnder == fmt.Sprintf("%x", file.contentHash)
+	return k.stored.CABundle.KubeconfigHashAtRotation == fmt.Sprintf("%x", file.contentHash)
 }
 
-// followAuthorities polls the bundle until ctx ends. When the trusted CAs change, it requests a new session (client and informers).
-func (s *Source) followAuthorities(ctx context.Context, sess *session) {
+// followCARotation polls the bundle until ctx ends. When the trusted CAs change, it requests a new session (client and informers).
+func (s *Source) followCARotation(ctx context.Context, sess *session) {
 	namespace := OwnNamespace(sess.restConfig)
 	if namespace == "" || !s.config.SaveServers { // SaveServers allows this process to save what it learns.
 		return
@@ -173,15 +173,15 @@ func (s *Source) followAuthorities(ctx context.Context, sess *session) {
 	defer poll.Stop()
 	renewalRequested := false
 	for {
-		if bundle, err := ReadAuthorities(ctx, sess.restConfig, sess.httpClient, namespace); err != nil {
+		if bundle, err := ReadCABundle(ctx, sess.restConfig, sess.httpClient, namespace); err != nil {
 			sess.log.Debug("a rotation of the cluster's CA cannot be followed", "err", err) // `headgate doctor` reports this to the user.
 		} else {
-			s.servers.acceptAuthorities(sess.kubeconfig, bundle)
+			s.servers.storeCABundle(sess.kubeconfig, bundle)
 		}
-		trustedNow := s.servers.withAuthorities(sess.kubeconfig).config.CAData
+		trustedNow := s.servers.withLearnedCABundle(sess.kubeconfig).config.CAData
 		trustedBySession := sess.restConfig.CAData
-		caAdded := addsAuthority(trustedNow, trustedBySession)
-		caRemoved := addsAuthority(trustedBySession, trustedNow)
+		caAdded := hasCANotIn(trustedNow, trustedBySession)
+		caRemoved := hasCANotIn(trustedBySession, trustedNow)
 		if (caAdded || caRemoved) && !renewalRequested {
 			sess.log.Info("the cluster's CA bundle has changed: connecting again with it")
 			sess.requestRenewal(relist) // With the reason relist, the reconnect does not count as a fault of the connection.

@@ -16,6 +16,6 @@ func ClientConfig(config Config) (*rest.Config, error) {
 	}
 	// The saved CAs are stored together with the list of known API servers.
 	saved := loadServers(config, slog.New(slog.DiscardHandler))
-	withSavedCAs := saved.withAuthorities(file)
+	withSavedCAs := saved.withLearnedCABundle(file)
 	return withSavedCAs.config, nil
 }

@@ -35,7 +35,7 @@ func (c ConfigMaps) Want(keys []snapshot.Key) bool {
 	current := s.current.Load()
 	allSettled := false
 	for _, sess := range s.sessions() {
-		done := sess.configMaps.want(keys)
+		done := sess.configMaps.setWanted(keys)
 		if sess == current {
 			allSettled = done
 		}
@@ -93,7 +93,7 @@ func (c *configMaps) stop() {
 	c.running.Wait()
 }
 
-func (c *configMaps) want(keys []snapshot.Key) (allSettled bool) {
+func (c *configMaps) setWanted(keys []snapshot.Key) (allSettled bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.wanted = keys
@@ -249,5 +249,5 @@ func (c *configMaps) trim(in any) (any, error) {
 	if !c.isPinned(trimmed.Key) {
 		trimmed = trimmed.Bounded()
 	}
-	return &cachedObject{id: objectID{configMapKind, trimmed.Key}, uid: o.UID, version: o.ResourceVersion, value: trimmed}, nil
+	return &cachedObject{id: objectID{configMapKind, trimmed.Key}, uid: o.UID, resourceVersion: o.ResourceVersion, value: trimmed}, nil
 }

@@ -17,14 +17,14 @@ import (
 // Installed reports whether the cluster has a kind. In doubt, it returns true. It uses the discovery API, which every user may read. A
 // list request would not do, because without RBAC permission it is denied whether or not the resource exists.
 func Installed(ctx context.Context, client kubernetes.Interface, kind snapshot.Kind) bool {
-	return !kind.Custom || ServedVersion(ctx, client, kind) != "" // Only a custom resource can be missing.
+	return !kind.IsCustomResource || ServedVersion(ctx, client, kind) != "" // Only a custom resource can be missing.
 }
 
 // ServedVersion returns the newest version of a kind that the API server serves, or "" if the kind is not installed.
 func ServedVersion(ctx context.Context, client kubernetes.Interface, kind snapshot.Kind) string {
 	for _, version := range versionsOf(ctx, client, kind) {
 		kind.Version = version
-		if !kind.Custom || isServed(ctx, client, kind) {
+		if !kind.IsCustomResource || isServed(ctx, client, kind) {
 			return kind.Version
 		}
 	}

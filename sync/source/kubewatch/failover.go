@@ -45,17 +45,17 @@ func (s *Source) searchServers(ctx context.Context, failovers chan<- failoverReq
 		others := s.servers.failoverServers(newest.kubeconfig.config)
 		var kubeconfigServer netip.AddrPort // the zero address
 		recovered := newest.health.currentHealth().LastError == ""
-		canReturnToKubeconfigServer := newest.server.IsValid() // the session uses another server since an earlier failover
+		canReturnToKubeconfigServer := newest.failoverServer.IsValid() // the session uses another server since an earlier failover
 		hasAlternative := len(others) > 0 || canReturnToKubeconfigServer
 		if recovered || !hasAlternative {
 			continue
 		}
 		// The server in use comes first, so that one lost packet does not make us read the whole cluster again.
-		preferred := slices.Concat([]netip.AddrPort{newest.server, kubeconfigServer}, others)
+		preferred := slices.Concat([]netip.AddrPort{newest.failoverServer, kubeconfigServer}, others)
 		server, err := firstReady(ctx, newest.kubeconfig.config, preferred, s.log)
 		// Record whether the search has failed with at least one server whose certificate comes from an unknown CA.
 		s.failoverFoundUnknownCA.Store(isUnknownCA(err))
-		if err == nil && server != newest.server {
+		if err == nil && server != newest.failoverServer {
 			select {
 			case failovers <- failoverRequest{from: newest, to: server}:
 			case <-ctx.Done():
@@ -78,7 +78,7 @@ func (s *Source) failOver(ctx context.Context, request failoverRequest) {
 	s.mu.Lock()
 	s.plannedRelist = false // Record that a fault, not an explicit Relist, caused the new session.
 	s.mu.Unlock()
-	if err := s.connect(ctx, request.from.kubeconfig, request.to); err != nil {
+	if err := s.startCandidate(ctx, request.from.kubeconfig, request.to); err != nil {
 		s.setKubeconfigError(err.Error())
 	}
 }

@@ -32,7 +32,7 @@ func (s *Source) SetControllers(names []string) {
 }
 
 // Observed returns the current status of a Gateway API object in the cluster, or nil if there is no such object.
-func (s *Source) Observed(kind string, key snapshot.Key) *snapshot.Observed {
+func (s *Source) Observed(kind string, key snapshot.Key) *snapshot.ObservedStatus {
 	current := s.current.Load()
 	if current == nil {
 		return nil
@@ -40,7 +40,7 @@ func (s *Source) Observed(kind string, key snapshot.Key) *snapshot.Observed {
 	t := current.tables
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.observed[objectID{kind, key}]
+	return t.statuses[objectID{kind, key}]
 }
 
 // addGatewayKinds registers the kinds that are watched only after a GatewayClass of headgate appears. The watches then never stop,
@@ -52,7 +52,7 @@ func (s *session) addGatewayKinds(config Config) {
 	for _, kind := range snapshot.Kinds() {
 		// Kinds whose feature is in config.Features are watched from the start.
 		if kind.IsNeededForGateways() && !slices.Contains(config.Features, kind.Feature) {
-			s.gateways.kinds = append(s.gateways.kinds, s.newOptionalKind(kind, config))
+			s.gatewayKinds.kinds = append(s.gatewayKinds.kinds, s.newOptionalKind(kind, config))
 		}
 	}
 }
@@ -63,13 +63,13 @@ func (s *session) startNeededWatches() {
 		s.enableGatewayWatches()
 	}
 	if s.tables.wantsFilters() {
-		s.filters.demand()
+		s.foreignFilterKinds.demand()
 	}
 }
 
-func (s *session) enableGatewayWatches() { s.gateways.demand() }
+func (s *session) enableGatewayWatches() { s.gatewayKinds.demand() }
 
-func (s *session) readsGateways() bool { return s.gateways.isDemanded() }
+func (s *session) readsGateways() bool { return s.gatewayKinds.isDemanded() }
 
 func (t *tables) setControllers(names []string) {
 	t.mu.Lock()
@@ -89,21 +89,21 @@ func (t *tables) usesGateways(s *snapshot.Snapshot) bool {
 }
 
 // observe replaces the status of an object; nil removes it.
-func (t *tables) observe(id objectID, status *snapshot.Observed) {
+func (t *tables) observe(id objectID, status *snapshot.ObservedStatus) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.setObserved(id, status)
+	t.setStatus(id, status)
 }
 
-// setObserved is like observe, but the caller holds t.mu.
-func (t *tables) setObserved(id objectID, status *snapshot.Observed) {
+// setStatus is like observe, but the caller holds t.mu.
+func (t *tables) setStatus(id objectID, status *snapshot.ObservedStatus) {
 	switch status {
-	case t.observed[id]: // unchanged
+	case t.statuses[id]: // unchanged
 		return
 	case nil:
-		delete(t.observed, id)
+		delete(t.statuses, id)
 	default:
-		t.observed[id] = status
+		t.statuses[id] = status
 	}
 	t.statusChanged(id.kind, id.key)
 }
@@ -113,7 +113,7 @@ func (t *tables) reportStatuses(changed func(kind string, key snapshot.Key)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.statusChanged = changed
-	for id := range t.observed {
+	for id := range t.statuses {
 		changed(id.kind, id.key)
 	}
 }

@@ -60,7 +60,7 @@ func (s *Source) Reconnect() {
 // ConfirmKubeconfig allows the kubeconfig that is on disk now to name another cluster. `headgate reload` calls it.
 func (s *Source) ConfirmKubeconfig() {
 	s.mu.Lock()
-	path := s.path
+	path := s.kubeconfigPath
 	s.mu.Unlock()
 	if file, err := loadKubeconfig(Config{Kubeconfig: path}); err == nil { // Run reports a file that cannot be used
 		s.confirmedKubeconfig.Store(&file.contentHash) // This hash covers the kubeconfig's path and content.
@@ -97,7 +97,7 @@ func (s *Source) refuseOtherCluster(ctx context.Context) bool {
 	s.candidate = nil
 	s.mu.Unlock()
 	candidate.stop()
-	s.objects.retain(current.tables.has) // Drop the other cluster's objects from the shared cache.
+	s.objectCache.retain(current.tables.has) // Drop the other cluster's objects from the shared cache.
 	return true
 }
 

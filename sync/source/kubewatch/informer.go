@@ -25,8 +25,8 @@ import (
 // as protobuf, and custom resources as JSON.
 func (s *session) listWatch(kind snapshot.Kind, namespace string) (*cache.ListWatch, error) {
 	version := schema.GroupVersion{Group: kind.Group, Version: kind.Version}
-	applySelector := func(o *metav1.ListOptions) { o.FieldSelector = kind.Selector }
-	if kind.Custom {
+	applySelector := func(o *metav1.ListOptions) { o.FieldSelector = kind.FieldSelector }
+	if kind.IsCustomResource {
 		client, err := dynamic.NewForConfigAndClient(s.restConfig, s.httpClient)
 		if err != nil {
 			return nil, fmt.Errorf("building a client for %s: %w", kind.Resource, err)
@@ -63,7 +63,7 @@ func (s *session) newInformer(
 	kind snapshot.Kind, listWatch *cache.ListWatch, onWatchError cache.WatchErrorHandlerWithContext,
 ) (informer cache.SharedIndexInformer, listed cache.DoneChecker) {
 	var example runtime.Object = &unstructured.Unstructured{}
-	if !kind.Custom {
+	if !kind.IsCustomResource {
 		example = kind.New().(runtime.Object)
 	}
 	informer = cache.NewSharedIndexInformerWithOptions(listWatch, example, cache.SharedIndexInformerOptions{ObjectDescription: kind.Resource})
@@ -75,8 +75,8 @@ func (s *session) newInformer(
 			s.changed()
 		}
 	}
-	registration, handlerErr := informer.AddEventHandler(&handler{kind: kind.Name, tables: s.tables, objects: s.objects, changed: changed})
-	transformErr := informer.SetTransform(s.objects.transform(kind)) // trims each object before the informer stores it
+	registration, handlerErr := informer.AddEventHandler(&handler{kind: kind.Name, tables: s.tables, objects: s.objectCache, notifyChanged: changed})
+	transformErr := informer.SetTransform(s.objectCache.transform(kind)) // trims each object before the informer stores it
 	watchHandlerErr := informer.SetWatchErrorHandlerWithContext(onWatchError)
 	// The three calls above fail only if the informer has already been started.
 	if err := errors.Join(handlerErr, transformErr, watchHandlerErr); err != nil {

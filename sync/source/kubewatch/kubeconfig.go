@@ -37,7 +37,7 @@ type loadedKubeconfig struct {
 	contentHash fingerprint // covers the path, the content, and the certificates and key
 	token       fingerprint // covers the content of the tokenFile; zero if there is none
 	files       []string    // the kubeconfig and the files it names
-	// fileCA is the CA in the file. config may also trust CAs that were learned from the cluster; see withAuthorities.
+	// fileCA is the CA in the file. config may also trust CAs that were learned from the cluster; see withLearnedCABundle.
 	fileCA []byte
 }
 

@@ -134,7 +134,7 @@ func TestObjectCacheReturnsSamePointerForSameVersion(t *testing.T) {
 func TestHandlerAppliesInformerEvents(t *testing.T) {
 	tables, objects := newTables(), newObjectCache()
 	changes := 0
-	h := &handler{kind: "Service", tables: tables, objects: objects, changed: func() { changes++ }}
+	h := &handler{kind: "Service", tables: tables, objects: objects, notifyChanged: func() { changes++ }}
 	web := convert(t, objects, &corev1.Service{ObjectMeta: objectMeta("web", "u1", "5")})
 	api := convert(t, objects, &corev1.Service{ObjectMeta: objectMeta("api", "u3", "5")})
 	names := func() (list []string) {

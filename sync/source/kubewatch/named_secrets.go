@@ -93,16 +93,16 @@ func (n *namedSecrets) start(ctx context.Context, grants *secretGrants) {
 	n.grants = grants
 	n.runCtx = ctx
 	n.syncWatches() //nolint:contextcheck // the method uses the stored context
-	reads := make([]cache.DoneChecker, 0, len(n.watches))
+	syncCheckers := make([]cache.DoneChecker, 0, len(n.watches))
 	for _, w := range n.watches {
-		reads = append(reads, w.synced)
+		syncCheckers = append(syncCheckers, w.synced)
 	}
 	n.mu.Unlock()
 	timeout := time.NewTimer(namedTimeout)
 	defer timeout.Stop()
-	for _, read := range reads {
+	for _, synced := range syncCheckers {
 		select {
-		case <-read.Done():
+		case <-synced.Done():
 		case <-timeout.C:
 			n.log.Warn("some named Secrets are not read yet")
 			return
@@ -177,21 +177,21 @@ func (n *namedSecrets) toWatch(keys []snapshot.Key) (watched map[snapshot.Key]st
 // shareWatches gives each namespace a fair share of maxNamedWatches watches. For example, if three namespaces want 100, 400 and 900 of
 // the 600 watches, they get 100, 250 and 250.
 func shareWatches(keys []snapshot.Key) (watched map[snapshot.Key]struct{}, overLimit []snapshot.Key) {
-	counts := make(map[string]int64)
+	wantedByNamespace := make(map[string]int64)
 	for _, key := range keys {
-		counts[key.Namespace]++
+		wantedByNamespace[key.Namespace]++
 	}
-	// share is the most that one namespace may have, so that the total stays within the limit.
-	demands := slices.Collect(maps.Values(counts))
-	share := fairshare.ShareLimit(demands, maxNamedWatches)
+	// maxPerNamespace is the most that one namespace may have, so that the total stays within the limit.
+	demands := slices.Collect(maps.Values(wantedByNamespace))
+	maxPerNamespace := fairshare.ShareLimit(demands, maxNamedWatches)
 	watched = make(map[snapshot.Key]struct{})
-	given := make(map[string]int64)
+	watchedByNamespace := make(map[string]int64)
 	for _, key := range keys {
-		if given[key.Namespace] == share {
+		if watchedByNamespace[key.Namespace] == maxPerNamespace {
 			overLimit = append(overLimit, key)
 			continue
 		}
-		given[key.Namespace]++
+		watchedByNamespace[key.Namespace]++
 		watched[key] = struct{}{}
 	}
 	return watched, overLimit
@@ -239,7 +239,7 @@ func (n *namedSecrets) startWatch(key snapshot.Key) *namedWatch {
 	listWatch := cache.NewListWatchFromClient(n.client.CoreV1().RESTClient(), "secrets", key.Namespace, selector)
 	w := &namedWatch{informer: cache.NewSharedIndexInformerWithOptions(listWatch, &corev1.Secret{}, cache.SharedIndexInformerOptions{})}
 	h := &namedHandler{
-		handler: handler{kind: secretByNameKind, tables: n.tables, objects: n.objects, changed: n.notifyChanged}, named: n, watch: w,
+		handler: handler{kind: secretByNameKind, tables: n.tables, objects: n.objects, notifyChanged: n.notifyChanged}, named: n, watch: w,
 	}
 	// These three calls fail only on an informer that was started.
 	registration, err := w.informer.AddEventHandler(h)

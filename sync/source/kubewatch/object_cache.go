@@ -34,17 +34,17 @@ type objectID struct {
 // cachedObject is the trimmed copy that an informer stores in place of a Kubernetes object. With 10,000 Ingresses and 100,000
 // endpoints, the full objects would take twice as much memory.
 type cachedObject struct {
-	id      objectID
-	uid     types.UID
-	version string             // resourceVersion
-	value   snapshot.Object    // nil if headgate has no use for the object
-	fault   *snapshot.Fault    // set if the object cannot be converted
-	status  *snapshot.Observed // only for kinds whose status has conditions
+	id              objectID
+	uid             types.UID
+	resourceVersion string                   // resourceVersion
+	value           snapshot.Object          // nil if headgate has no use for the object
+	fault           *snapshot.Fault          // set if the object cannot be converted
+	status          *snapshot.ObservedStatus // only for kinds whose status has conditions
 }
 
 // GetObjectMeta implements metav1.ObjectMetaAccessor: the informer takes its key and resourceVersion from here.
 func (c *cachedObject) GetObjectMeta() metav1.Object {
-	return &metav1.ObjectMeta{Namespace: c.id.key.Namespace, Name: c.id.key.Name, UID: c.uid, ResourceVersion: c.version}
+	return &metav1.ObjectMeta{Namespace: c.id.key.Namespace, Name: c.id.key.Name, UID: c.uid, ResourceVersion: c.resourceVersion}
 }
 
 // sameAs reports whether other has the same converted value and fault, compared by pointer. It ignores the status.
@@ -69,7 +69,7 @@ func (c *objectCache) transform(kind snapshot.Kind) cache.TransformFunc {
 		if !ok {
 			return in, nil // A *cachedObject is no metav1.Object.
 		}
-		if custom, ok := in.(*unstructured.Unstructured); ok && kind.HasStatus() {
+		if custom, ok := in.(*unstructured.Unstructured); ok && kind.HasHeadgateConditions() {
 			return c.convertWithStatus(kind, custom)
 		}
 		return c.getOrConvert(kind.Name, o, func() (snapshot.Object, error) { return trim(kind, in) }), nil
@@ -89,8 +89,8 @@ func (c *objectCache) convertWithStatus(kind snapshot.Kind, in *unstructured.Uns
 	}
 	// Copy the cache's entry, because it is shared and must not be modified.
 	cached := *c.getOrConvert(kind.Name, in, func() (snapshot.Object, error) { return trim(kind, in) })
-	cached.status = &snapshot.Observed{
-		Meta:    snapshot.Meta{Key: cached.id.key, UID: string(cached.uid), ResourceVersion: cached.version, Generation: in.GetGeneration()},
+	cached.status = &snapshot.ObservedStatus{
+		Meta:    snapshot.Meta{Key: cached.id.key, UID: string(cached.uid), ResourceVersion: cached.resourceVersion, Generation: in.GetGeneration()},
 		Version: kind.Version, Status: status,
 	}
 	return &cached, nil
@@ -135,10 +135,10 @@ func (c *objectCache) getOrConvert(kind string, in metav1.Object, convert func()
 	c.mu.Lock()
 	before := c.known[id]
 	c.mu.Unlock()
-	if before != nil && before.uid == in.GetUID() && before.version == in.GetResourceVersion() {
+	if before != nil && before.uid == in.GetUID() && before.resourceVersion == in.GetResourceVersion() {
 		return before
 	}
-	fresh := &cachedObject{id: id, uid: in.GetUID(), version: in.GetResourceVersion()}
+	fresh := &cachedObject{id: id, uid: in.GetUID(), resourceVersion: in.GetResourceVersion()}
 	var err error
 	if fresh.value, err = convert(); err != nil {
 		fresh.fault = &snapshot.Fault{Kind: kind, Key: id.key, Message: err.Error()}
@@ -157,7 +157,7 @@ func (c *objectCache) getOrConvert(kind string, in metav1.Object, convert func()
 func (c *objectCache) drop(deleted *cachedObject) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if known := c.known[deleted.id]; known != nil && known.uid == deleted.uid && known.version == deleted.version {
+	if known := c.known[deleted.id]; known != nil && known.uid == deleted.uid && known.resourceVersion == deleted.resourceVersion {
 		delete(c.known, deleted.id)
 	}
 }
@@ -175,17 +175,17 @@ func (c *objectCache) retain(exists func(objectID) bool) {
 
 // handler applies an informer's events to the tables, from which snapshots of the cluster are made.
 type handler struct {
-	kind    string
-	tables  *tables
-	objects *objectCache
-	changed func()
+	kind          string
+	tables        *tables
+	objects       *objectCache
+	notifyChanged func()
 }
 
 // OnAdd implements cache.ResourceEventHandler.
 func (h *handler) OnAdd(in any, _ bool) {
 	if o, ok := in.(*cachedObject); ok {
 		h.tables.put(o)
-		h.changed()
+		h.notifyChanged()
 	}
 }
 
@@ -197,7 +197,7 @@ func (h *handler) OnUpdate(before, in any) {
 	}
 	if !o.sameAs(before) {
 		h.tables.put(o)
-		h.changed()
+		h.notifyChanged()
 	} else if o.status != nil { // Only the status may have changed, which needs no new snapshot.
 		h.tables.observe(o.id, o.status)
 	}
@@ -220,7 +220,7 @@ func (h *handler) OnDelete(in any) {
 		return
 	}
 	h.tables.remove(id)
-	h.changed()
+	h.notifyChanged()
 }
 
 func splitKey(key string) snapshot.Key {

@@ -31,19 +31,19 @@ type optionalRequest struct{}
 // For example, while the CRD of EdgePolicy is missing, the kind is marked as "unread" with the cause NotInstalled. Once the CRD has been
 // installed, the next attempt lists the objects and removes the mark. session.changed announces each such update of the tables.
 type optionalKind struct {
-	session         *session
-	kind            snapshot.Kind
-	namespaces      []string
-	recheckInterval time.Duration // the pause before another attempt
-	settled         chan struct{} // closed when the first attempt has succeeded or failed
-	settle          func()        // closes settled; may be called repeatedly
+	session              *session
+	kind                 snapshot.Kind
+	namespaces           []string
+	recheckInterval      time.Duration // the pause before another attempt
+	firstAttemptDone     chan struct{} // closed when the first attempt has succeeded or failed
+	markFirstAttemptDone func()        // closes settled; may be called repeatedly
 }
 
 func (s *session) newOptionalKind(kind snapshot.Kind, config Config) *optionalKind {
 	o := &optionalKind{
-		session: s, kind: kind, namespaces: namespacesOf(kind, config), recheckInterval: config.Recheck, settled: make(chan struct{}),
+		session: s, kind: kind, namespaces: namespacesOf(kind, config), recheckInterval: config.Recheck, firstAttemptDone: make(chan struct{}),
 	}
-	o.settle = sync.OnceFunc(func() { close(o.settled) })
+	o.markFirstAttemptDone = sync.OnceFunc(func() { close(o.firstAttemptDone) })
 	return o
 }
 
@@ -54,14 +54,14 @@ func notListedYet(kind snapshot.Kind) snapshot.Unread {
 	return snapshot.Unread{Kind: kind.Name, Cause: snapshot.Failed, Message: "the API server has not listed the " + kind.Resource + " yet"}
 }
 
-// onDemand is a group of optional kinds that are watched only after demand is called. The watches then last as long as the session.
-type onDemand struct {
+// onDemandKinds is a group of optional kinds that are watched only after demand is called. The watches then last as long as the session.
+type onDemandKinds struct {
 	kinds    []*optionalKind
 	demanded chan struct{}
 	once     sync.Once
 }
 
-func (d *onDemand) start(ctx context.Context, running *sync.WaitGroup) {
+func (d *onDemandKinds) start(ctx context.Context, running *sync.WaitGroup) {
 	for _, o := range d.kinds {
 		running.Go(func() {
 			if await(ctx, d.demanded) {
@@ -71,7 +71,7 @@ func (d *onDemand) start(ctx context.Context, running *sync.WaitGroup) {
 	}
 }
 
-func (d *onDemand) demand() {
+func (d *onDemandKinds) demand() {
 	d.once.Do(func() {
 		for _, o := range d.kinds {
 			o.markPending()
@@ -80,7 +80,7 @@ func (d *onDemand) demand() {
 	})
 }
 
-func (d *onDemand) isDemanded() bool {
+func (d *onDemandKinds) isDemanded() bool {
 	select {
 	case <-d.demanded:
 		return true
@@ -94,7 +94,7 @@ func (s *session) awaitOptionals(ctx context.Context, optionals []*optionalKind)
 	waitCtx, cancel := context.WithTimeout(ctx, optionalKindTimeout)
 	defer cancel()
 	for _, o := range optionals {
-		settled := await(waitCtx, o.settled)
+		settled := await(waitCtx, o.firstAttemptDone)
 		if !settled && ctx.Err() == nil {
 			s.log.Warn("an optional kind is not listed yet: serving without it", "resource", o.kind.Resource)
 		}
@@ -201,17 +201,17 @@ func (o *optionalKind) versionToWatch(ctx context.Context) string {
 // other products' middlewares (ForeignFilters). The remaining kinds matter only while Gateway API is in use.
 func (o *optionalKind) routesDependOnKind() bool {
 	usableByIngresses := o.kind.Name == snapshot.KindEdgePolicy || o.kind.Feature == snapshot.ForeignFilters
-	return affectsRoutes(o.kind) && (usableByIngresses || o.session.readsGateways())
+	return canAffectRoutes(o.kind) && (usableByIngresses || o.session.readsGateways())
 }
 
-// affectsRoutes reports whether objects of a kind can define routes or their policies.
-func affectsRoutes(kind snapshot.Kind) bool {
+// canAffectRoutes reports whether objects of a kind can define routes or their policies.
+func canAffectRoutes(kind snapshot.Kind) bool {
 	return kind.Group == snapshot.GatewayGroup || kind.Foreign() || kind.Name == snapshot.KindEdgePolicy
 }
 
 // reportUnreadable records why the kind cannot be read, and logs the reason if it is new.
 func (o *optionalKind) reportUnreadable(cause snapshot.Cause, message string) {
-	defer o.settle()
+	defer o.markFirstAttemptDone()
 	isNew := o.session.tables.markUnread(snapshot.Unread{Kind: o.kind.Name, Cause: cause, Message: message})
 	if !isNew {
 		return
@@ -236,7 +236,7 @@ func (o *optionalKind) logUnreadable(cause snapshot.Cause, message string) {
 		o.session.log.Warn("a kind of Gateway API cannot be read: what was read last stays", "resource", o.kind.Resource, "err", message)
 	default:
 		o.session.log.Warn("an optional kind cannot be read: serving without it", "resource", o.kind.Resource,
-			"neededFor", o.kind.Why, "err", message)
+			"neededFor", o.kind.RBACComment, "err", message)
 	}
 }
 
@@ -246,7 +246,7 @@ func (o *optionalKind) shouldStopInformers(err error) bool {
 		return true
 	}
 	// A 500, for example from a broken conversion webhook, counts only if it keeps routes from being read at all.
-	if !apierrors.IsInternalError(err) || !affectsRoutes(o.kind) {
+	if !apierrors.IsInternalError(err) || !canAffectRoutes(o.kind) {
 		return false
 	}
 	isStillUnread := o.session.tables.unreadCause(o.kind.Name) != ""
@@ -303,7 +303,7 @@ func (o *optionalKind) markListed(stores []cache.Store) {
 		o.session.log.Info("an optional kind can be read now", "resource", o.kind.Resource)
 	}
 	o.session.changed()
-	o.settle()
+	o.markFirstAttemptDone()
 }
 
 // onFirstWatch wraps a ListWatch, and returns a channel that is closed when the API server first accepts a watch.

@@ -68,7 +68,7 @@ func watchPermission(kind snapshot.Kind, scope snapshot.Key) Permission {
 func (s *session) reviewPermissions(ctx context.Context) {
 	for {
 		periods := 1 + len(s.permissionsInUse())/permissionsPerReview
-		pause := s.recheck * time.Duration(rechecksPerReview*periods)
+		pause := s.recheckInterval * time.Duration(rechecksPerReview*periods)
 		select {
 		case <-ctx.Done():
 			return
@@ -90,7 +90,7 @@ func (s *session) permissionsInUse() []Permission {
 	permissions := slices.Concat(s.requiredWatches(), s.writePermissions)
 	// Two groups of kinds are watched only while they are needed: Gateway API, and the custom resources for other products' filters.
 	optionals := s.optionals
-	for _, group := range []*onDemand{&s.gateways, &s.filters} {
+	for _, group := range []*onDemandKinds{&s.gatewayKinds, &s.foreignFilterKinds} {
 		if group.isDemanded() {
 			optionals = slices.Concat(optionals, group.kinds)
 		}

@@ -46,7 +46,7 @@ func (s *session) detectRewind(ctx context.Context, outage bool) bool { //nolint
 	// s.lists are the session's required informers. Compare the last resourceVersion that each has seen with the server's.
 	for _, l := range s.requiredInformers {
 		seen := l.seenVersion()
-		if !cache.IsDone(l.done) || seen == "" { // The informer has not finished its first list.
+		if !cache.IsDone(l.initialList) || seen == "" { // The informer has not finished its first list.
 			continue
 		}
 		serverVersion, err := l.fetchServerVersion(ctx)

@@ -47,7 +47,7 @@ func TestDetectRewind(t *testing.T) {
 		{name: "no answer", informerVersion: "10", err: errors.New("no answer"), outage: true, wantDone: false, want: noRenewal},
 	} {
 		s := &session{log: slog.New(slog.DiscardHandler), renew: make(chan renewalReason, 1), requiredInformers: []requiredInformer{{
-			name: "list", done: alreadySynced{},
+			name: "list", initialList: alreadySynced{},
 			seenVersion:   func() string { return c.informerVersion },
 			serverVersion: func(context.Context) (string, error) { return c.serverVersion, c.err },
 		}}}

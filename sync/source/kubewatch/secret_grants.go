@@ -66,8 +66,8 @@ func (s *session) startGrants(ctx context.Context) *secretGrants {
 	g.setWantedSecrets(slices.Concat(s.previousSecretNamespaces, s.namedSecrets.wantedNow(), likelyNamespaces))
 	// Check again and again until every scope is either watched or forbidden.
 	for {
-		g.check(ctx, g.undecided())
-		if len(g.undecided()) == 0 {
+		g.checkScopes(ctx, g.undecidedScopes())
+		if len(g.undecidedScopes()) == 0 {
 			break
 		}
 		select {
@@ -127,15 +127,15 @@ func (g *secretGrants) setWantedSecrets(secrets []snapshot.Key) (readable []snap
 		}
 	}
 	g.mu.Unlock()
-	if len(g.undecided()) > 0 {
+	if len(g.undecidedScopes()) > 0 {
 		wakeup.Send(g.wake)
 		return readable, false
 	}
 	return readable, true
 }
 
-// undecided returns the wanted scopes that are neither watched nor known to be forbidden.
-func (g *secretGrants) undecided() []snapshot.Key {
+// undecidedScopes returns the wanted scopes that are neither watched nor known to be forbidden.
+func (g *secretGrants) undecidedScopes() []snapshot.Key {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return slices.DeleteFunc(slices.Collect(maps.Keys(g.wanted)), func(scope snapshot.Key) bool {
@@ -145,9 +145,9 @@ func (g *secretGrants) undecided() []snapshot.Key {
 
 // run notices new and withdrawn grants until ctx ends.
 func (g *secretGrants) run(ctx context.Context) {
-	newGrantsTicker := time.NewTicker(g.session.recheck)
+	newGrantsTicker := time.NewTicker(g.session.recheckInterval)
 	defer newGrantsTicker.Stop()
-	withdrawalsTicker := time.NewTicker(rechecksPerReview * g.session.recheck) // once a minute by default
+	withdrawalsTicker := time.NewTicker(rechecksPerReview * g.session.recheckInterval) // once a minute by default
 	defer withdrawalsTicker.Stop()
 	for {
 		var scopes []snapshot.Key
@@ -160,7 +160,7 @@ func (g *secretGrants) run(ctx context.Context) {
 		case <-withdrawalsTicker.C:
 			scopes = g.watchedScopes()
 		}
-		g.check(ctx, append(scopes, g.undecided()...))
+		g.checkScopes(ctx, append(scopes, g.undecidedScopes()...))
 	}
 }
 
@@ -178,8 +178,8 @@ func (g *secretGrants) watchedScopes() []snapshot.Key {
 	return slices.Collect(maps.Keys(g.watched))
 }
 
-// check asks the API server about the scopes, and starts or stops their watches. A scope keeps its state if a request fails.
-func (g *secretGrants) check(ctx context.Context, scopes []snapshot.Key) {
+// checkScopes asks the API server about the scopes, and starts or stops their watches. A scope keeps its state if a request fails.
+func (g *secretGrants) checkScopes(ctx context.Context, scopes []snapshot.Key) {
 	// A denial is deliberate only if the other permissions still work. Otherwise RBAC as a whole may be broken or not loaded yet.
 	isDenialDeliberate := sync.OnceValue(func() bool { return g.session.canReadRequiredKinds(ctx) })
 	changed := make([]bool, len(scopes))
@@ -192,9 +192,9 @@ func (g *secretGrants) check(ctx context.Context, scopes []snapshot.Key) {
 				return err
 			}
 			if allowed {
-				changed[i], err = g.allow(ctx, scope)
+				changed[i], err = g.handleAllowed(ctx, scope)
 			} else {
-				changed[i] = g.forbid(scope, isDenialDeliberate)
+				changed[i] = g.handleForbidden(scope, isDenialDeliberate)
 			}
 			return err
 		})
@@ -202,7 +202,7 @@ func (g *secretGrants) check(ctx context.Context, scopes []snapshot.Key) {
 	if err := checks.Wait(); err != nil && ctx.Err() == nil {
 		g.session.log.Debug("a grant for Secrets cannot be checked", "err", err)
 	}
-	forbiddenChanged := g.publish()
+	forbiddenChanged := g.publishForbiddenNamespaces()
 	if forbiddenChanged || slices.Contains(changed, true) {
 		// Update the watches of the Secrets that are read by name, which depend on the same grants.
 		g.session.namedSecrets.refresh() //nolint:contextcheck // its watches live as long as the session
@@ -210,8 +210,8 @@ func (g *secretGrants) check(ctx context.Context, scopes []snapshot.Key) {
 	}
 }
 
-// allow starts watching a scope, unless it is already watched, and waits for the initial list.
-func (g *secretGrants) allow(ctx context.Context, scope snapshot.Key) (changed bool, err error) {
+// handleAllowed starts watching a scope, unless it is already watched, and waits for the initial list.
+func (g *secretGrants) handleAllowed(ctx context.Context, scope snapshot.Key) (changed bool, err error) {
 	g.mu.Lock()
 	running := g.watched[scope] != nil
 	g.mu.Unlock()
@@ -260,9 +260,9 @@ func (g *secretGrants) watch(ctx context.Context, scope snapshot.Key) (stop func
 	return stop, nil
 }
 
-// forbid records that access to a scope is denied. If the scope was being watched and the denial is deliberate, it drops the scope's
+// handleForbidden records that access to a scope is denied. If the scope was being watched and the denial is deliberate, it drops the scope's
 // Secrets.
-func (g *secretGrants) forbid(scope snapshot.Key, isDenialDeliberate func() bool) (changed bool) {
+func (g *secretGrants) handleForbidden(scope snapshot.Key, isDenialDeliberate func() bool) (changed bool) {
 	g.mu.Lock()
 	alreadyForbidden := g.forbidden[scope]
 	stop := g.watched[scope]
@@ -291,17 +291,17 @@ func (g *secretGrants) forbid(scope snapshot.Key, isDenialDeliberate func() bool
 // forgetSecrets drops the Secrets of a scope, except those that another watch covers. g.mu is held.
 func (g *secretGrants) forgetSecrets(scope snapshot.Key) {
 	// The tables hold the objects from which the session makes its snapshots.
-	g.session.tables.keepSecrets(func(key snapshot.Key) bool {
+	g.session.tables.retainTLSSecrets(func(key snapshot.Key) bool {
 		inScope := key == scope || namespaceScope(key) == scope
 		isStillWatched := g.watched[key] != nil || g.watched[namespaceScope(key)] != nil
 		return !inScope || isStillWatched
 	})
 	// The session also caches converted objects. Of this namespace, keep only the ones that are still in the tables.
-	g.session.objects.retain(func(id objectID) bool { return id.key.Namespace != scope.Namespace || g.session.tables.has(id) })
+	g.session.objectCache.retain(func(id objectID) bool { return id.key.Namespace != scope.Namespace || g.session.tables.has(id) })
 }
 
-// publish puts the forbidden namespaces into the snapshot, and reports whether they have changed.
-func (g *secretGrants) publish() bool {
+// publishForbiddenNamespaces puts the forbidden namespaces into the snapshot, and reports whether they have changed.
+func (g *secretGrants) publishForbiddenNamespaces() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	grants := &snapshot.SecretGrants{Account: g.account}

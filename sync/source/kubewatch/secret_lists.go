@@ -55,10 +55,10 @@ func (l *secretList) isGivenUp() bool {
 }
 
 // settled reports whether the initial list has completed or has been given up.
-func (r requiredInformer) settled() bool { return cache.IsDone(r.done) || r.secrets.isGivenUp() }
+func (r requiredInformer) settled() bool { return cache.IsDone(r.initialList) || r.secrets.isGivenUp() }
 
-// runList runs an informer until ctx ends or its list is given up. Retrying a forbidden list would fill the cluster's audit log.
-func (s *session) runList(ctx context.Context, l requiredInformer) {
+// runRequiredInformer runs an informer until ctx ends or its list is given up. Retrying a forbidden list would fill the cluster's audit log.
+func (s *session) runRequiredInformer(ctx context.Context, l requiredInformer) {
 	if l.secrets == nil {
 		l.run(ctx)
 		return

@@ -103,11 +103,11 @@ type knownServers struct {
 
 // storedServers is the content of the file.
 type storedServers struct {
-	// Cluster is the server URL in the kubeconfig with which the list was read.
-	Cluster string           `json:"cluster"`
-	Servers []netip.AddrPort `json:"servers"`
-	// Authorities are CA certificates that headgate has learned from the cluster. They verify the servers after a rotation of its CA.
-	Authorities learnedAuthorities `json:"authorities,omitzero"`
+	// KubeconfigURL is the server URL in the kubeconfig with which the list was read.
+	KubeconfigURL string           `json:"cluster"`
+	Servers       []netip.AddrPort `json:"servers"`
+	// CABundle are CA certificates that headgate has learned from the cluster. They verify the servers after a rotation of its CA.
+	CABundle learnedCABundle `json:"authorities,omitzero"`
 }
 
 // loadServers reads the saved list. If the file is missing or damaged, the list starts empty, and the next refresh rewrites the file.
@@ -129,7 +129,7 @@ func loadServers(config Config, log *slog.Logger) *knownServers {
 func (k *knownServers) failoverServers(config *rest.Config) []netip.AddrPort {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.stored.Cluster != config.Host || !canFailOver(config) {
+	if k.stored.KubeconfigURL != config.Host || !canFailOver(config) {
 		return nil
 	}
 	return slices.DeleteFunc(slices.Clone(k.stored.Servers), func(server netip.AddrPort) bool {
@@ -143,7 +143,7 @@ func (k *knownServers) failoverServers(config *rest.Config) []netip.AddrPort {
 func (k *knownServers) add(kubeconfigURL string, listed []netip.AddrPort) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	sameCluster := k.stored.Cluster == kubeconfigURL
+	sameCluster := k.stored.KubeconfigURL == kubeconfigURL
 	servers := slices.Clone(listed)
 	for _, earlier := range k.stored.Servers {
 		if sameCluster && !slices.Contains(servers, earlier) {
@@ -155,7 +155,7 @@ func (k *knownServers) add(kubeconfigURL string, listed []netip.AddrPort) {
 	if unchanged && !k.lastSaveFailed {
 		return
 	}
-	k.stored.Cluster = kubeconfigURL
+	k.stored.KubeconfigURL = kubeconfigURL
 	k.stored.Servers = servers
 	k.save()
 }
@@ -187,7 +187,7 @@ func (k *knownServers) refreshLoop(ctx context.Context, s *session, recheck time
 				pause = recheck // The error may be temporary, so try again sooner.
 			}
 		} else if len(listed) > 0 {
-			k.add(s.host, listed)
+			k.add(s.kubeconfigURL, listed)
 		}
 		select {
 		case <-ctx.Done():

@@ -30,28 +30,28 @@ const slowSync = 10 * time.Second
 // session is one connection to a Kubernetes API server: the clients, the informers, and the objects that they have read. To reconnect,
 // a Source starts a new session, and switches to it once it has synced.
 type session struct {
-	kubeconfig   loadedKubeconfig
-	server       netip.AddrPort // the API server, if it is not the one in the kubeconfig
-	credential   atomic.Pointer[Credential]
-	clusterUID   atomic.Pointer[string] // the UID that identifies the cluster; see Reading.Cluster
-	trackServers func(context.Context)  // keeps the API servers and their CAs up to date
+	kubeconfig     loadedKubeconfig
+	failoverServer netip.AddrPort // the API server, if it is not the one in the kubeconfig
+	credential     atomic.Pointer[Credential]
+	clusterUID     atomic.Pointer[string] // the UID that identifies the cluster; see Reading.Cluster
+	trackServers   func(context.Context)  // keeps the API servers and their CAs up to date
 
-	host         string // the server URL in the kubeconfig, which identifies the cluster
-	log          *slog.Logger
-	restConfig   *rest.Config
-	objects      *objectCache // the converted objects; shared with other sessions
-	client       kubernetes.Interface
-	httpClient   *http.Client
-	tables       *tables // the objects, from which snapshots are made
-	health       *healthMonitor
-	addresses    *serverAddresses // the IP addresses of the API server
-	namedSecrets *namedSecrets    // the Secrets that are watched individually
+	kubeconfigURL string // the server URL in the kubeconfig, which identifies the cluster
+	log           *slog.Logger
+	restConfig    *rest.Config
+	objectCache   *objectCache // the converted objects; shared with other sessions
+	client        kubernetes.Interface
+	httpClient    *http.Client
+	tables        *tables // the objects, from which snapshots are made
+	health        *healthMonitor
+	addresses     *serverAddresses // the IP addresses of the API server
+	namedSecrets  *namedSecrets    // the Secrets that are watched individually
 
 	configMaps *configMaps
 
 	reviews authorizationclient.SelfSubjectAccessReviewsGetter // asks the API server which permissions headgate has
 
-	recheck                  time.Duration  // how often a forbidden or missing optional kind is tried again
+	recheckInterval          time.Duration  // how often a forbidden or missing optional kind is tried again
 	writePermissions         []Permission   // the write permissions that the daemon needs; they are checked periodically
 	configuredSecrets        []snapshot.Key // Secrets to read even outside the watched namespaces, such as the default certificate
 	previousSecretNamespaces []snapshot.Key // the namespaces in which the previous session had Secrets
@@ -60,9 +60,9 @@ type session struct {
 	lease   snapshot.Key // the Lease on which the hosts share records
 
 	// These kinds are watched only once they are needed.
-	gateways onDemand  // the kinds of Gateway API
-	filters  onDemand  // other products' middlewares and plugins
-	groups   apiGroups // caches which API groups the cluster has
+	gatewayKinds       onDemandKinds // the kinds of Gateway API
+	foreignFilterKinds onDemandKinds // other products' middlewares and plugins
+	groups             apiGroups     // caches which API groups the cluster has
 
 	optionals         []*optionalKind    // kinds that may be forbidden or not installed
 	requiredInformers []requiredInformer // the informers that the first snapshot waits for
@@ -79,9 +79,9 @@ type session struct {
 
 // requiredInformer is an informer for a required kind, in one namespace or in all.
 type requiredInformer struct {
-	name string
-	run  func(context.Context)
-	done cache.DoneChecker // done when the initial list is stored
+	name        string
+	run         func(context.Context)
+	initialList cache.DoneChecker // initialList when the initial list is stored
 	// seenVersion returns the newest resourceVersion that the informer has seen. serverVersion fetches the API server's current one.
 	// If the server's version is the older one, etcd was restored from a backup.
 	seenVersion   func() string
@@ -96,26 +96,26 @@ func newSession(
 ) (*session, error) {
 	restConfig := configForServer(kubeconfig.config, server)
 	s := &session{
-		kubeconfig: kubeconfig,
-		server:     server,
+		kubeconfig:     kubeconfig,
+		failoverServer: server,
 
-		host:   kubeconfig.config.Host,
-		log:    log.With("apiServer", restConfig.Host),
-		tables: newTables(),
-		synced: make(chan struct{}),
-		inUse:  make(chan struct{}),
-		renew:  make(chan renewalReason, 1),
-		cancel: func() {},
-		began:  time.Now(),
+		kubeconfigURL: kubeconfig.config.Host,
+		log:           log.With("apiServer", restConfig.Host),
+		tables:        newTables(),
+		synced:        make(chan struct{}),
+		inUse:         make(chan struct{}),
+		renew:         make(chan renewalReason, 1),
+		cancel:        func() {},
+		began:         time.Now(),
 
-		gateways: onDemand{demanded: make(chan struct{})},
-		filters:  onDemand{demanded: make(chan struct{})},
+		gatewayKinds:       onDemandKinds{demanded: make(chan struct{})},
+		foreignFilterKinds: onDemandKinds{demanded: make(chan struct{})},
 
 		restConfig:        restConfig,
-		objects:           objects,
+		objectCache:       objects,
 		changed:           callbacks.changed,
 		lease:             config.Lease,
-		recheck:           config.Recheck,
+		recheckInterval:   config.Recheck,
 		writePermissions:  config.Writes,
 		configuredSecrets: config.Secrets,
 	}
@@ -128,7 +128,7 @@ func newSession(
 		}
 	}
 	s.credential.Store(new(credentialOf(restConfig)))
-	s.addresses = newServerAddresses(s.host, s.changed)
+	s.addresses = newServerAddresses(s.kubeconfigURL, s.changed)
 	if err := s.createClients(config.Kubeconfig); err != nil {
 		return nil, err
 	}
@@ -165,7 +165,7 @@ func (s *session) createClients(kubeconfigPath string) (err error) {
 func (s *session) addInformers(config Config) error {
 	var errs []error
 	for _, kind := range snapshot.KindsFor(config.Features) {
-		if kind.ByName { // Objects of such a kind are watched individually, once something references them.
+		if kind.WatchedByName { // Objects of such a kind are watched individually, once something references them.
 			continue
 		}
 		if kind.Optional() {
@@ -193,7 +193,7 @@ func (s *session) addInformers(config Config) error {
 func secretKindFor(scope snapshot.Key) snapshot.Kind {
 	kind, _ := snapshot.KindNamed(secretKind)
 	if scope.Name != "" {
-		kind.Selector = fields.OneTermEqualSelector("metadata.name", scope.Name).String()
+		kind.FieldSelector = fields.OneTermEqualSelector("metadata.name", scope.Name).String()
 	}
 	return kind
 }
@@ -214,7 +214,7 @@ func (s *session) addRequiredInformer(kind snapshot.Kind, scope snapshot.Key) er
 	})
 	name := strings.TrimRight(kind.Name+" "+scope.String(), " /") // such as "Service", "Service shop" or "Secret shop/tls"
 	s.requiredInformers = append(s.requiredInformers, requiredInformer{
-		name: name, run: informer.RunWithContext, done: listed,
+		name: name, run: informer.RunWithContext, initialList: listed,
 		seenVersion: informer.LastSyncResourceVersion, serverVersion: newVersionProbe(listWatch),
 		permission: watchPermission(kind, scope), secrets: secrets,
 	})
@@ -252,13 +252,13 @@ func (s *session) watchFailed(_ context.Context, _ *cache.Reflector, err error) 
 func (s *session) start(ctx context.Context) {
 	ctx, s.cancel = context.WithCancel(ctx)
 	for _, informer := range s.requiredInformers {
-		s.running.Go(func() { s.runList(ctx, informer) })
+		s.running.Go(func() { s.runRequiredInformer(ctx, informer) })
 	}
 	for _, o := range s.optionals {
 		s.running.Go(func() { o.run(ctx) })
 	}
-	s.gateways.start(ctx, &s.running)
-	s.filters.start(ctx, &s.running)
+	s.gatewayKinds.start(ctx, &s.running)
+	s.foreignFilterKinds.start(ctx, &s.running)
 	s.running.Go(func() { s.awaitSync(ctx) })
 	s.running.Go(func() { s.health.run(ctx, s.client.Discovery().RESTClient()) })
 	s.running.Go(func() { s.addresses.run(ctx) })
@@ -290,10 +290,10 @@ func (s *session) awaitSync(ctx context.Context) {
 	// but headgate may also serve the Gateways of another controller, without a class of its own.
 	s.startNeededWatches()
 	if s.readsGateways() {
-		s.awaitOptionals(ctx, s.gateways.kinds)
+		s.awaitOptionals(ctx, s.gatewayKinds.kinds)
 	}
-	if s.filters.isDemanded() {
-		s.awaitOptionals(ctx, s.filters.kinds)
+	if s.foreignFilterKinds.isDemanded() {
+		s.awaitOptionals(ctx, s.foreignFilterKinds.kinds)
 	}
 	// If listing all Secrets is forbidden, startGrants first reads them from the namespaces that allow it.
 	grants := s.startGrants(ctx)
@@ -323,7 +323,7 @@ func (s *session) awaitRequiredKinds(ctx context.Context) bool {
 			select {
 			case <-ctx.Done():
 				return false
-			case <-informer.done.Done():
+			case <-informer.initialList.Done():
 			case <-informer.secrets.refusals(): // never fires for other kinds than Secret
 				// Listing all Secrets got a 403. If an access review confirms that RBAC forbids it, the list is given up.
 				s.confirmRefusal(ctx, informer.secrets)

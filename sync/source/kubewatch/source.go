@@ -77,7 +77,7 @@ type Source struct {
 	config           Config
 	log              *slog.Logger
 	changed          chan struct{}           // has capacity 1, so that several changes merge into one signal
-	objects          *objectCache            // caches converted objects across sessions; owned by Run
+	objectCache      *objectCache            // caches converted objects across sessions; owned by Run
 	callbacks        *callbacks              // lets the sessions report changes and connection faults
 	store            *store                  // saves Gateway API objects on disk
 	servers          *knownServers           // the cluster's API servers, for failover
@@ -97,18 +97,18 @@ type Source struct {
 	serverFailed     chan struct{} // capacity 1: a session has failed a health check
 	reloadKubeconfig chan struct{} // capacity 1: UseKubeconfig or ConfirmKubeconfig was called
 
-	mu                  sync.Mutex     // guards the fields below
-	path                string         // the kubeconfig to use; Run copies it to config
-	candidate           *session       // the session that is still listing objects, or nil
-	promotedAt          time.Time      // when the current session took over
-	renewing            bool           // false if the candidate tries a new kubeconfig
-	plannedRelist       bool           // candidate was started by Relist, not by a fault
-	wantedSecrets       []snapshot.Key // the Secrets that the daemon has asked for by name
-	wantedConfigMaps    []snapshot.Key
-	controllers         []string
-	adoption            Adoption
-	kubeconfigError     string    // why the kubeconfig cannot be used, "" if it can
-	kubeconfigChangedAt time.Time // when the kubeconfig on disk was last replaced, damaged or repaired
+	mu                         sync.Mutex     // guards the fields below
+	kubeconfigPath             string         // the kubeconfig to use; Run copies it to config
+	candidate                  *session       // the session that is still listing objects, or nil
+	promotedAt                 time.Time      // when the current session took over
+	candidateHasSameKubeconfig bool           // false if the candidate tries a new kubeconfig
+	plannedRelist              bool           // candidate was started by Relist, not by a fault
+	wantedSecrets              []snapshot.Key // the Secrets that the daemon has asked for by name
+	wantedConfigMaps           []snapshot.Key
+	controllers                []string
+	adoption                   Adoption
+	kubeconfigError            string    // why the kubeconfig cannot be used, "" if it can
+	kubeconfigChangedAt        time.Time // when the kubeconfig on disk was last replaced, damaged or repaired
 }
 
 // New validates the configuration and returns a Source. It does not connect until Run is called.
@@ -127,7 +127,7 @@ func New(config Config) (*Source, error) {
 	config.Recheck = cmp.Or(config.Recheck, defaultRecheck)
 	config.Namespaces = slices.Compact(slices.Sorted(slices.Values(config.Namespaces)))
 	s := &Source{
-		config: config, log: config.Logger, changed: make(chan struct{}, 1), objects: newObjectCache(), kubeconfigChangedAt: time.Now(),
+		config: config, log: config.Logger, changed: make(chan struct{}, 1), objectCache: newObjectCache(), kubeconfigChangedAt: time.Now(),
 	}
 	if s.log == nil {
 		s.log = slog.New(slog.DiscardHandler)
@@ -137,7 +137,7 @@ func New(config Config) (*Source, error) {
 	s.store = &store{dir: config.GatewayDir, namespaces: config.Namespaces, log: s.log}
 	s.servers = loadServers(config, s.log)
 	s.serverFailed = make(chan struct{}, 1)
-	s.path = absolute
+	s.kubeconfigPath = absolute
 	s.reloadKubeconfig = make(chan struct{}, 1)
 	s.callbacks = &callbacks{changed: s.onSessionChange}
 	return s, nil
@@ -215,7 +215,7 @@ func (s *Source) Health() Health {
 	s.mu.Lock()
 	kubeconfigProblem := s.kubeconfigError
 	candidate := s.candidate
-	candidateHasSameKubeconfig := s.renewing
+	candidateHasSameKubeconfig := s.candidateHasSameKubeconfig
 	kubeconfigChangedAt := s.kubeconfigChangedAt
 	s.mu.Unlock()
 	var h Health
@@ -261,11 +261,11 @@ func (s *Source) healthOf(sess *session) Health {
 	h.Server = sess.restConfig.Host
 	h.CARotated = s.servers.predatesRotation(sess.kubeconfig)
 	h.Credential = *sess.credential.Load()
-	if sess.server.IsValid() { // After a failover, the kubeconfig's own server is one of the alternatives.
-		h.OtherServers = []string{sess.host}
+	if sess.failoverServer.IsValid() { // After a failover, the kubeconfig's own server is one of the alternatives.
+		h.OtherServers = []string{sess.kubeconfigURL}
 	}
 	for _, server := range s.servers.failoverServers(sess.kubeconfig.config) {
-		if server != sess.server {
+		if server != sess.failoverServer {
 			h.OtherServers = append(h.OtherServers, "https://"+server.String())
 		}
 	}
@@ -336,7 +336,7 @@ func (s *Source) Run(ctx context.Context) error {
 		case reason := <-s.renewalRequests():
 			lastTried = fingerprint{}
 			if reason == rewind { // etcd was restored, so a resourceVersion may now stand for other content.
-				s.objects = newObjectCache()
+				s.objectCache = newObjectCache()
 			}
 			s.mu.Lock()
 			s.plannedRelist = reason == relist
@@ -368,7 +368,7 @@ func (s *Source) connectIfChanged(ctx context.Context, fileWatch *folderwatch.Wa
 	var server netip.AddrPort
 	for _, sess := range s.sessions() {
 		if sess.kubeconfig.contentHash == file.contentHash {
-			server = sess.server
+			server = sess.failoverServer
 			sess.credential.Store(new(credentialOf(file.config))) // a token file may have been renewed
 		}
 	}
@@ -381,24 +381,24 @@ func (s *Source) connectIfChanged(ctx context.Context, fileWatch *folderwatch.Wa
 	if lastTried != (fingerprint{}) {
 		s.log.Info("the kubeconfig changed: trying it", "apiServer", file.config.Host)
 	}
-	if err := s.connect(ctx, file, server); err != nil {
+	if err := s.startCandidate(ctx, file, server); err != nil {
 		s.setKubeconfigError(err.Error())
 		return lastTried
 	}
 	return file.contentHash
 }
 
-// connect starts a candidate session, in place of the previous candidate. The zero server means the one in the kubeconfig.
-func (s *Source) connect(ctx context.Context, kubeconfig loadedKubeconfig, server netip.AddrPort) error {
+// startCandidate starts a candidate session, in place of the previous candidate. The zero server means the one in the kubeconfig.
+func (s *Source) startCandidate(ctx context.Context, kubeconfig loadedKubeconfig, server netip.AddrPort) error {
 	// The session also trusts the CAs that the cluster has published, so that it survives a rotation of the CA.
-	candidate, err := newSession(s.config, s.servers.withAuthorities(kubeconfig), server, s.objects, s.log, s.callbacks)
+	candidate, err := newSession(s.config, s.servers.withLearnedCABundle(kubeconfig), server, s.objectCache, s.log, s.callbacks)
 	if err != nil {
 		return err
 	}
 	candidate.health.onPollFailure = func() { wakeup.Send(s.serverFailed) }
 	// While the session runs, it keeps those CAs and the list of API servers up to date.
 	candidate.trackServers = func(ctx context.Context) {
-		candidate.running.Go(func() { s.followAuthorities(ctx, candidate) })
+		candidate.running.Go(func() { s.followCARotation(ctx, candidate) })
 		s.servers.refreshLoop(ctx, candidate, s.config.Recheck)
 	}
 	current := s.current.Load()
@@ -410,18 +410,18 @@ func (s *Source) connect(ctx context.Context, kubeconfig loadedKubeconfig, serve
 	s.mu.Lock()
 	replacedCandidate := s.candidate
 	s.candidate = candidate
-	s.renewing = current != nil && current.kubeconfig.contentHash == kubeconfig.contentHash
+	s.candidateHasSameKubeconfig = current != nil && current.kubeconfig.contentHash == kubeconfig.contentHash
 	triedBefore := replacedCandidate != nil && replacedCandidate.kubeconfig.contentHash == kubeconfig.contentHash
-	if !s.renewing && !triedBefore {
+	if !s.candidateHasSameKubeconfig && !triedBefore {
 		s.kubeconfigChangedAt = time.Now()
 	}
 	candidate.tables.setControllers(s.controllers)
 	candidate.tables.setAdoption(s.adoption)
-	if !s.renewing { // With a new kubeconfig, this is no longer just a relist.
+	if !s.candidateHasSameKubeconfig { // With a new kubeconfig, this is no longer just a relist.
 		s.plannedRelist = false
 	}
-	candidate.configMaps.want(s.wantedConfigMaps)     //nolint:contextcheck // as below
-	candidate.namedSecrets.setWanted(s.wantedSecrets) //nolint:contextcheck // its watches live as long as its session
+	candidate.configMaps.setWanted(s.wantedConfigMaps) //nolint:contextcheck // as below
+	candidate.namedSecrets.setWanted(s.wantedSecrets)  //nolint:contextcheck // its watches live as long as its session
 	s.mu.Unlock()
 	if replacedCandidate != nil {
 		replacedCandidate.stop()
@@ -447,10 +447,10 @@ func secretNamespacesOf(objects *snapshot.Snapshot) []snapshot.Key {
 // previousState returns the objects that are already known about a candidate's cluster, at least for the wanted kinds. They come from
 // the current session, or else from disk.
 func (s *Source) previousState(candidate *session, wanted func(kind string) bool) knownState {
-	if old := s.current.Load(); old != nil && old.host == candidate.host {
+	if old := s.current.Load(); old != nil && old.kubeconfigURL == candidate.kubeconfigURL {
 		return old.tables.exportState()
 	}
-	return s.store.load(candidate.host, wanted)
+	return s.store.load(candidate.kubeconfigURL, wanted)
 }
 
 // credentialsRejected reports whether the API server responds to any session with 401.
@@ -520,7 +520,7 @@ func (s *Source) promoteCandidate() {
 	if !plannedRelist && s.current.Load() != nil {
 		s.callbacks.recordFault("everything was read over a new connection")
 	}
-	if old := s.current.Load(); old != nil && old.host == candidate.host {
+	if old := s.current.Load(); old != nil && old.kubeconfigURL == candidate.kubeconfigURL {
 		candidate.configMaps.inherit(old.tables.snapshot())
 	}
 	isUnreadable := func(kind string) bool { return candidate.tables.unreadCause(kind) != "" }
@@ -544,20 +544,20 @@ func (s *Source) promoteCandidate() {
 	s.log.Info("the cluster is read completely", "apiServer", candidate.restConfig.Host, "objects", candidate.tables.size())
 	if old != nil {
 		old.stop()
-		s.objects.retain(candidate.tables.has) // Drop cached objects that only the old session had.
+		s.objectCache.retain(candidate.tables.has) // Drop cached objects that only the old session had.
 	}
-	s.signal()
+	s.signalChange()
 }
 
 // onSessionChange is called when any session's data changes. A candidate's changes matter only for the addresses of its API server,
 // but an extra signal does no harm.
 func (s *Source) onSessionChange() {
 	if s.current.Load() != nil {
-		s.signal()
+		s.signalChange()
 	}
 }
 
-func (s *Source) signal() { wakeup.Send(s.changed) }
+func (s *Source) signalChange() { wakeup.Send(s.changed) }
 
 func (s *Source) stopAll() {
 	for _, sess := range s.sessions() {

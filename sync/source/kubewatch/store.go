@@ -122,19 +122,19 @@ func (st *store) save(s *session) error {
 		if !kind.IsNeededForGateways() || !state.completeKinds[kind.Name] {
 			continue
 		}
-		changed := !st.saved.completeKinds[kind.Name] || st.savedHost != s.host
+		changed := !st.saved.completeKinds[kind.Name] || st.savedHost != s.kubeconfigURL
 		if !changed {
 			kind.EachChange(st.saved.objects, state.objects, func(snapshot.Key, snapshot.Object, snapshot.Object) { changed = true })
 		}
 		if changed {
-			if err := st.write(kind, s.host, state.objects); err != nil {
+			if err := st.write(kind, s.kubeconfigURL, state.objects); err != nil {
 				st.saved = knownState{} // Write all kinds next time.
 				return fmt.Errorf("write %s: %w", st.path(kind), err)
 			}
 		}
 	}
 	st.saved = state
-	st.savedHost = s.host
+	st.savedHost = s.kubeconfigURL
 	return nil
 }
 

@@ -18,8 +18,8 @@ const switchGracePeriod = 2 * time.Minute
 func (s *Source) UseKubeconfig(path string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.path != path {
-		s.path = path
+	if s.kubeconfigPath != path {
+		s.kubeconfigPath = path
 		wakeup.Send(s.reloadKubeconfig)
 	}
 }
@@ -28,26 +28,26 @@ func (s *Source) UseKubeconfig(path string) {
 // it returns the path that is being tried, and no URL.
 func (s *Source) Kubeconfig() (path, server string) {
 	if current := s.current.Load(); current != nil {
-		return current.kubeconfig.path, current.host
+		return current.kubeconfig.path, current.kubeconfigURL
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.path, ""
+	return s.kubeconfigPath, ""
 }
 
 // applyKubeconfigPath switches to the path that UseKubeconfig has set. It runs on Run's goroutine. It stops any candidate session
 // for the old path, so that this session cannot become the current one.
 func (s *Source) applyKubeconfigPath() (changed bool) {
 	s.mu.Lock()
-	if s.config.Kubeconfig == s.path {
+	if s.config.Kubeconfig == s.kubeconfigPath {
 		s.mu.Unlock()
 		return false
 	}
-	s.config.Kubeconfig = s.path
+	s.config.Kubeconfig = s.kubeconfigPath
 	obsolete := s.candidate
 	s.candidate = nil
 	s.mu.Unlock()
-	s.objects = newObjectCache() // The cached objects belong to the previous cluster.
+	s.objectCache = newObjectCache() // The cached objects belong to the previous cluster.
 	if obsolete != nil {
 		obsolete.stop()
 	}

@@ -28,10 +28,10 @@ type tables struct {
 	classless      *snapshot.Classless                         // the served Ingresses without a class, as recorded on the Lease
 	cachedSnapshot *snapshot.Snapshot                          // nil after a change
 
-	knownKinds    map[string]bool                 // optional kinds that were listed, found absent, or inherited
-	controllers   []string                        // the controller names of headgate's GatewayClasses
-	adoption      Adoption                        // which objects of other controllers are served too
-	observed      map[objectID]*snapshot.Observed // the statuses of Gateway API objects
+	knownKinds    map[string]bool                       // optional kinds that were listed, found absent, or inherited
+	controllers   []string                              // the controller names of headgate's GatewayClasses
+	adoption      Adoption                              // which objects of other controllers are served too
+	statuses      map[objectID]*snapshot.ObservedStatus // the statuses of Gateway API objects
 	statusChanged func(kind string, key snapshot.Key)
 }
 
@@ -44,7 +44,7 @@ func newTables() *tables {
 		unread:         map[string]snapshot.Unread{},
 
 		knownKinds:    map[string]bool{},
-		observed:      map[objectID]*snapshot.Observed{},
+		statuses:      map[objectID]*snapshot.ObservedStatus{},
 		statusChanged: func(string, snapshot.Key) {},
 	}
 }
@@ -54,7 +54,7 @@ func (t *tables) put(cached *cachedObject) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.set(cached.id, cached.value)
-	t.setObserved(cached.id, cached.status)
+	t.setStatus(cached.id, cached.status)
 	if cached.fault != nil {
 		t.faults[cached.id] = *cached.fault
 	}
@@ -114,8 +114,8 @@ func (t *tables) setSecretGrants(grants *snapshot.SecretGrants) bool {
 	return true
 }
 
-// keepSecrets drops the TLS Secrets for which keep returns false.
-func (t *tables) keepSecrets(keep func(snapshot.Key) bool) {
+// retainTLSSecrets drops the TLS Secrets for which keep returns false.
+func (t *tables) retainTLSSecrets(keep func(snapshot.Key) bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.prune(secretKind, keep)
@@ -174,7 +174,7 @@ func (t *tables) prune(kind string, exists func(snapshot.Key) bool) {
 	for id := range t.objects {
 		if gone(id) {
 			t.set(id, nil)
-			t.setObserved(id, nil)
+			t.setStatus(id, nil)
 		}
 	}
 }
@@ -252,7 +252,7 @@ func (t *tables) snapshotLocked() *snapshot.Snapshot {
 	}
 	next := t.lists
 	next.Faults = append(slices.SortedFunc(maps.Values(t.faults), compareFaults), t.gatewayFaults()...)
-	next.Unread = slices.SortedFunc(maps.Values(t.unread), func(a, b snapshot.Unread) int { return cmp.Compare(a.Kind, b.Kind) })
+	next.UnreadableKinds = slices.SortedFunc(maps.Values(t.unread), func(a, b snapshot.Unread) int { return cmp.Compare(a.Kind, b.Kind) })
 	next.Classless = t.classless
 	t.cachedSnapshot = &next
 	return t.cachedSnapshot

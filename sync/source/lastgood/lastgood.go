@@ -55,7 +55,7 @@ func parse(text []byte) (compose.PersistentState, error) {
 	versions.TCPRoutes = withoutNils(versions.TCPRoutes)
 	versions.UDPRoutes = withoutNils(versions.UDPRoutes)
 	versions.Services = withoutNils(versions.Services)
-	versions.PeerSecrets = withoutNils(versions.PeerSecrets)
+	versions.BackendSecrets = withoutNils(versions.BackendSecrets)
 	versions.Certificates = withoutNils(versions.Certificates)
 	return versions, err
 }

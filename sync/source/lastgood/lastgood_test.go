@@ -56,7 +56,7 @@ func sampleVersions() compose.PersistentState {
 	return compose.PersistentState{
 		Kept:     snapshot.Kept{Ingresses: []*snapshot.Ingress{ingress("a"), ingress("b")}},
 		Services: []*compose.LastGoodService{{Key: key, UID: "u1", Annotations: map[string]string{"headgate.io/load-balance": "p2c"}}},
-		PeerSecrets: []*compose.LastGoodSecret{{
+		BackendSecrets: []*compose.LastGoodSecret{{
 			Key: key, Certificate: []byte("c"), PrivateKey: compose.RedactedKey("k"),
 			LastWithCA: &compose.LastGoodSecret{Key: key, CA: []byte("ca")},
 		}},
@@ -72,7 +72,7 @@ func TestVersionsSurviveARestart(t *testing.T) {
 	outdated := compose.PersistentState{Kept: snapshot.Kept{Ingresses: []*snapshot.Ingress{ingress("old")}}}
 	save(t, path, outdated, want)
 	got := New(path, nil).Load()
-	parts := func(k compose.PersistentState) []any { return []any{k.Ingresses, k.Services, k.PeerSecrets} }
+	parts := func(k compose.PersistentState) []any { return []any{k.Ingresses, k.Services, k.BackendSecrets} }
 	if diff := cmp.Diff(parts(want), parts(got)); diff != "" {
 		t.Errorf("read again (-want +got):\n%s", diff)
 	}
@@ -80,7 +80,7 @@ func TestVersionsSurviveARestart(t *testing.T) {
 		t.Errorf("the file must not be accessible to other users: mode %v, %v", info.Mode(), err)
 	}
 	// The private key "k" would be printed as 0x6b or 107.
-	text := fmt.Sprintf("%v %+v %#v", want.PeerSecrets[0], *want.PeerSecrets[0], *want.PeerSecrets[0])
+	text := fmt.Sprintf("%v %+v %#v", want.BackendSecrets[0], *want.BackendSecrets[0], *want.BackendSecrets[0])
 	if strings.Contains(text, "{0x6b}") || strings.Contains(text, "[107]") || !strings.Contains(text, "[redacted]") {
 		t.Errorf("a key is printed: %s", text)
 	}

@@ -70,8 +70,8 @@ type SourceHealth struct {
 	// IsRemote is true for a cluster, and false for local files. A loss in a remote source's first snapshot is suspicious even without a
 	// fault.
 	IsRemote bool
-	// Listed is when the source last began a full listing. Everything in the snapshot was read after that time.
-	Listed time.Time
+	// LastListingStart is when the source last began a full listing. Everything in the snapshot was read after that time.
+	LastListingStart time.Time
 }
 
 // isUnstable reports whether the source is unreadable or has had a recent fault, and gives the reason.
@@ -89,7 +89,7 @@ func (s SourceHealth) isStable(now time.Time) bool {
 
 // confirmsLoss reports whether the source has been listed again since lostAt, with no fault shortly before that listing or after it.
 func (s SourceHealth) confirmsLoss(now, lostAt time.Time) bool {
-	return s.isStable(now) && s.Listed.After(lostAt) && s.Listed.Sub(s.LastFault) >= faultWindow
+	return s.isStable(now) && s.LastListingStart.After(lostAt) && s.LastListingStart.Sub(s.LastFault) >= faultWindow
 }
 
 // ReleaseReason is why held objects were released.
@@ -125,10 +125,10 @@ type Filter struct {
 	checkpoints   []checkpoint // recent outputs, oldest first
 
 	// The current hold.
-	heldByKind      []heldSet // one set for each Kubernetes kind
-	sizesBeforeLoss Sizes
-	holdReason      string // why the loss is suspicious
-	lastRelease     ReleaseReason
+	heldByKind        []heldSet // one set for each Kubernetes kind
+	sizesBeforeLoss   Sizes
+	holdReason        string // why the loss is suspicious
+	lastReleaseReason ReleaseReason
 
 	// The first snapshot after a start.
 	previousProcessSizes Sizes     // the counts that the previous process served
@@ -196,7 +196,7 @@ func (f *Filter) passFirst(now time.Time, s *snapshot.Snapshot, health SourceHea
 		if releaseReason == "" {
 			return nil
 		}
-		f.lastRelease = releaseReason
+		f.lastReleaseReason = releaseReason
 	} else if suspicious, why := f.isFirstSnapshotSuspicious(now, health); suspicious {
 		f.withheldSince = now
 		f.holdReason = why
@@ -256,7 +256,7 @@ func (f *Filter) holdLostObjects(now time.Time, s *snapshot.Snapshot, why string
 		return false
 	}
 	f.holdReason = why
-	f.lastRelease = ""
+	f.lastReleaseReason = ""
 	if heldBefore == 0 { // A new hold begins.
 		f.sizesBeforeLoss = f.peakSizes()
 	} else {
@@ -286,11 +286,11 @@ func (f *Filter) release(now time.Time, s *snapshot.Snapshot, health SourceHealt
 	if f.heldCount() == 0 {
 		switch {
 		case dropped == 0:
-			f.lastRelease = CameBack
+			f.lastReleaseReason = CameBack
 		case confirmed:
-			f.lastRelease = Confirmed
+			f.lastReleaseReason = Confirmed
 		default:
-			f.lastRelease = HoldExpired
+			f.lastReleaseReason = HoldExpired
 		}
 	}
 	return dropped > 0
@@ -308,7 +308,7 @@ func (f *Filter) Accept() {
 	f.previousProcessSizes = Sizes{}
 	f.checkpoints = nil
 	f.needsRebuild = true
-	f.lastRelease = Accepted
+	f.lastReleaseReason = Accepted
 	if f.served != nil { // Measure future losses against the accepted state.
 		f.served = f.withHeldObjects(f.latest)
 		f.servedSizes = f.outputCounter.measure(f.served)
@@ -428,4 +428,4 @@ func (f *Filter) Report() Report {
 func (f *Filter) ServedSizes() (sizes Sizes, ok bool) { return f.servedSizes, f.served != nil }
 
 // LastReleaseReason says why the last hold ended.
-func (f *Filter) LastReleaseReason() ReleaseReason { return f.lastRelease }
+func (f *Filter) LastReleaseReason() ReleaseReason { return f.lastReleaseReason }

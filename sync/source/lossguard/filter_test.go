@@ -104,7 +104,7 @@ type scenario struct {
 func newScenario(t *testing.T, apps int) *scenario {
 	t.Helper()
 	s := &scenario{t: t, fakeCluster: newCluster(apps), filter: NewFilter(Limits{}, Sizes{}), now: time.Unix(10_000, 0)}
-	s.health = SourceHealth{Healthy: true, Listed: s.now}
+	s.health = SourceHealth{Healthy: true, LastListingStart: s.now}
 	s.pass()
 	s.advance(time.Minute)
 	s.expectServed(apps, 2*apps)
@@ -275,7 +275,7 @@ func TestNewObjectsAreServedDuringAHold(t *testing.T) {
 	s.removeApps(36, 40) // The fault is still recent, so these deletions are held too.
 	s.expectServed(41, 85)
 	s.advance(time.Hour)
-	s.health.Listed = s.now.Add(-time.Minute)
+	s.health.LastListingStart = s.now.Add(-time.Minute)
 	s.expectServed(8, 2*8+3) // The hold is over. Eight apps remain, and app 35 has three extra endpoints.
 }
 
@@ -348,13 +348,13 @@ func TestHowAHoldEnds(t *testing.T) {
 		s := startHold(t, 30)
 		s.advance(faultWindow + time.Second)
 		s.expectServed(40, 80) // A stable connection alone does not confirm the loss; a fresh listing does.
-		s.health.Listed = s.now
+		s.health.LastListingStart = s.now
 		s.expectServed(10, 20)
 		expectReleased(t, s, Confirmed)
 	})
 	t.Run("a reading from before the loss confirms nothing", func(t *testing.T) {
 		s := startHold(t, 30)
-		s.health.Listed = s.now
+		s.health.LastListingStart = s.now
 		s.advance(5 * time.Minute)
 		s.expectServed(40, 80)
 	})
@@ -363,7 +363,7 @@ func TestHowAHoldEnds(t *testing.T) {
 		s.advance(time.Minute)
 		s.injectFault()
 		s.advance(faultWindow - time.Second)
-		s.health.Listed = s.now
+		s.health.LastListingStart = s.now
 		s.advance(5 * time.Minute)
 		s.expectServed(40, 80)
 	})
@@ -371,7 +371,7 @@ func TestHowAHoldEnds(t *testing.T) {
 	t.Run("that nothing is left is confirmed by no reading", func(t *testing.T) {
 		s := startHold(t, 40)
 		s.advance(5 * time.Minute)
-		s.health.Listed = s.now
+		s.health.LastListingStart = s.now
 		s.expectServed(40, 80)
 		s.advance(5 * time.Minute)
 		s.expectServed(0, 0)
@@ -385,7 +385,7 @@ func TestFirstSnapshotAfterRestart(t *testing.T) {
 	start := func(t *testing.T, apps int) *scenario {
 		s := &scenario{t: t, fakeCluster: newCluster(apps), now: time.Unix(10_000, 0)}
 		s.filter = NewFilter(Limits{}, Sizes{Routes: 40, Endpoints: 80, Services: 40})
-		s.health = SourceHealth{Healthy: true, IsRemote: true, Listed: s.now}
+		s.health = SourceHealth{Healthy: true, IsRemote: true, LastListingStart: s.now}
 		return s
 	}
 	expectWithheld := func(t *testing.T, s *scenario) {
@@ -401,7 +401,7 @@ func TestFirstSnapshotAfterRestart(t *testing.T) {
 		s := start(t, 0)
 		expectWithheld(t, s)
 		s.advance(9 * time.Minute)
-		s.health.Listed = s.now.Add(-time.Minute)
+		s.health.LastListingStart = s.now.Add(-time.Minute)
 		expectWithheld(t, s)
 		s.advance(time.Minute)
 		s.expectServed(0, 0)
@@ -411,7 +411,7 @@ func TestFirstSnapshotAfterRestart(t *testing.T) {
 		expectWithheld(t, s)
 		s.advance(time.Minute)
 		expectWithheld(t, s)
-		s.health.Listed = s.now
+		s.health.LastListingStart = s.now
 		s.expectServed(10, 20)
 	})
 	t.Run("it fills up", func(t *testing.T) {
@@ -455,7 +455,7 @@ func TestInvariantsUnderRandomChanges(t *testing.T) {
 		c := newCluster(30)
 		filter := NewFilter(Limits{Minimum: 5, MaxHoldTime: time.Minute}, Sizes{})
 		now := time.Unix(10_000, 0)
-		health := SourceHealth{Healthy: true, Listed: now}
+		health := SourceHealth{Healthy: true, LastListingStart: now}
 		lastSeen := map[*snapshot.Ingress]time.Time{}
 		for range rapid.IntRange(1, 40).Draw(r, "steps") {
 			now = now.Add(time.Duration(rapid.IntRange(1, 20_000).Draw(r, "ms")) * time.Millisecond)
@@ -474,7 +474,7 @@ func TestInvariantsUnderRandomChanges(t *testing.T) {
 			case 5:
 				health.Healthy = !health.Healthy
 			case 6:
-				health.Listed = now
+				health.LastListingStart = now
 			case 7:
 				filter.Accept()
 			}

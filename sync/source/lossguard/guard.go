@@ -54,9 +54,9 @@ const (
 	savePeriod = 10 * time.Second
 	// timestampPeriod is how often the file's timestamp is refreshed if nothing else changes.
 	timestampPeriod = 10 * time.Minute
-	// growthPeriod is the minimum time between two warnings that a held loss has grown.
-	growthPeriod = 10 * time.Second
-	fileMode     = 0o640
+	// growthWarningPeriod is the minimum time between two warnings that a held loss has grown.
+	growthWarningPeriod = 10 * time.Second
+	fileMode            = 0o640
 )
 
 // Guard is a Source that filters the mass deletions of another. Its methods may be called from any goroutine.
@@ -65,16 +65,16 @@ type Guard struct {
 	log     *slog.Logger
 	changed chan struct{} // has capacity 1, so that several changes merge into one signal
 
-	mu          sync.Mutex // guards the fields below
-	filter      *Filter    // decides which objects are held
-	upToDateAt  time.Time  // when the source was last complete and healthy
-	wasUpToDate bool       // whether that has happened in this process
-	tooOld      bool       // MaxAge is exceeded, and that has been logged
-	holds       uint64     // how many holds have begun since the start
-	relistedAt  time.Time
-	returned    *snapshot.Snapshot // the last result of Snapshot
-	loggedSizes Sizes              // how many routes, endpoints and other objects were held at the last warning
-	loggedAt    time.Time
+	mu                  sync.Mutex // guards the fields below
+	filter              *Filter    // decides which objects are held
+	upToDateAt          time.Time  // when the source was last complete and healthy
+	hasEverBeenUpToDate bool       // whether that has happened in this process
+	tooOld              bool       // MaxAge is exceeded, and that has been logged
+	holdCount           uint64     // how many holds have begun since the start
+	relistedAt          time.Time
+	returned            *snapshot.Snapshot // the last result of Snapshot
+	loggedSizes         Sizes              // how many routes, endpoints and other objects were held at the last warning
+	loggedAt            time.Time
 
 	// Only Run's goroutine uses these fields.
 	saved      savedState
@@ -84,9 +84,9 @@ type Guard struct {
 
 // savedState is the content of Config.File.
 type savedState struct {
-	Source string    `json:"source"` // Config.Identity
-	Seen   time.Time `json:"seen"`   // when the source was last up to date
-	Sizes  Sizes     `json:"sizes"`  // how many routes, endpoints and other objects were served
+	Source     string    `json:"source"` // Config.Identity
+	UpToDateAt time.Time `json:"seen"`   // when the source was last up to date
+	Sizes      Sizes     `json:"sizes"`  // how many routes, endpoints and other objects were served
 }
 
 // New returns a guard; call Run to start it. If Config.File cannot be read, that is logged, and the guard starts without saved counts.
@@ -101,8 +101,8 @@ func New(config Config) *Guard {
 	}
 	if g.saved.Source != config.Identity {
 		g.saved = savedState{}
-	} else if !g.saved.Seen.IsZero() && g.saved.Seen.Before(g.upToDateAt) {
-		g.upToDateAt = g.saved.Seen // The age of the served state carries over a restart.
+	} else if !g.saved.UpToDateAt.IsZero() && g.saved.UpToDateAt.Before(g.upToDateAt) {
+		g.upToDateAt = g.saved.UpToDateAt // The age of the served state carries over a restart.
 	}
 	g.filter = NewFilter(config.Limits, g.saved.Sizes)
 	return g
@@ -163,7 +163,7 @@ func (g *Guard) logChanges(now time.Time, before, after Report) {
 	hasGrown := growth != Sizes{}
 	switch {
 	case isHolding && !wasHolding:
-		g.holds++
+		g.holdCount++
 		g.loggedSizes = after.Held()
 		g.loggedAt = now
 		g.log.Warn("the source suddenly lists far fewer objects; still serving the old ones",
@@ -171,7 +171,7 @@ func (g *Guard) logChanges(now time.Time, before, after Report) {
 			"advice", "headgate accept lets them go at once")
 	case wasHolding && !isHolding:
 		g.log.Info("serving what the source lists again", "why", string(g.filter.LastReleaseReason()), "serves", after.Now.String())
-	case hasGrown && now.Sub(g.loggedAt) >= growthPeriod:
+	case hasGrown && now.Sub(g.loggedAt) >= growthWarningPeriod:
 		g.loggedSizes = after.Held()
 		g.loggedAt = now
 		g.log.Warn("the source lists even fewer objects; still serving the old ones", "had", after.Before.String(),
@@ -181,7 +181,7 @@ func (g *Guard) logChanges(now time.Time, before, after Report) {
 
 func (g *Guard) markUpToDate(now time.Time) {
 	g.upToDateAt = now
-	g.wasUpToDate = true
+	g.hasEverBeenUpToDate = true
 }
 
 // checkAge logs when the source has been out of date for longer than MaxAge, and when it recovers.
@@ -260,8 +260,8 @@ func (g *Guard) Condition() Condition {
 	now := time.Now()
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	c := Condition{Report: g.filter.Report(), MaxAge: g.config.MaxAge, TooOld: g.tooOld, Holds: g.holds}
-	if !healthy || !g.wasUpToDate {
+	c := Condition{Report: g.filter.Report(), MaxAge: g.config.MaxAge, TooOld: g.tooOld, Holds: g.holdCount}
+	if !healthy || !g.hasEverBeenUpToDate {
 		c.Age = max(0, now.Sub(g.upToDateAt))
 	}
 	if c.isHolding() { // During a hold, the served state has been out of date at least since the first object was lost.
@@ -321,7 +321,7 @@ func (g *Guard) stateToSave() (r savedState, ok bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	sizes, ok := g.filter.ServedSizes()
-	return savedState{Source: g.config.Identity, Seen: g.upToDateAt, Sizes: sizes}, ok
+	return savedState{Source: g.config.Identity, UpToDateAt: g.upToDateAt, Sizes: sizes}, ok
 }
 
 // needsSave reports whether the file is outdated.
@@ -330,7 +330,7 @@ func (g *Guard) needsSave() bool {
 	if !ok {
 		return false
 	}
-	return next.Sizes != g.saved.Sizes || next.Source != g.saved.Source || next.Seen.Sub(g.saved.Seen) >= timestampPeriod
+	return next.Sizes != g.saved.Sizes || next.Source != g.saved.Source || next.UpToDateAt.Sub(g.saved.UpToDateAt) >= timestampPeriod
 }
 
 // save writes the counts of the served objects to the file.

@@ -50,7 +50,7 @@ func (s *fakeSource) Relist() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.relists++
-	s.health.Listed = time.Now()
+	s.health.LastListingStart = time.Now()
 }
 
 // edit changes the source, signals the change, and waits until the guard has reacted.
@@ -69,7 +69,7 @@ func withGuard(t *testing.T, config Config, test func(guard *Guard, source *fake
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(40)
 		source := &fakeSource{changed: make(chan struct{}, 1), snap: c.snapshot(), complete: true}
-		source.health = SourceHealth{Healthy: true, Listed: time.Now()}
+		source.health = SourceHealth{Healthy: true, LastListingStart: time.Now()}
 		config.Source = source
 		config.Health = source.Health
 		config.Relist = source.Relist

@@ -79,9 +79,9 @@ func (s Sizes) isTotalLoss(now Sizes) bool {
 func (c *counter) measure(s *snapshot.Snapshot) Sizes {
 	// Whether an Ingress counts depends on the IngressClasses. If they have changed, count all Ingresses again.
 	if !slices.Equal(c.last.IngressClasses, s.IngressClasses) {
-		c.classes = map[string]struct{}{}
+		c.existingClasses = map[string]struct{}{}
 		for _, class := range s.IngressClasses {
-			c.classes[class.Name] = struct{}{}
+			c.existingClasses[class.Name] = struct{}{}
 		}
 		c.resetRouteCount()
 	}
@@ -97,25 +97,25 @@ func (c *counter) measure(s *snapshot.Snapshot) Sizes {
 		c.sizes.Services += countService(next) - countService(old)
 	})
 	c.sizes.Secrets = len(s.Secrets)
-	c.sizes.GatewayRoutes = c.gatewayRoutes(s)
+	c.sizes.GatewayRoutes = c.countGatewayRoutes(s)
 	c.last = *s
 	return c.sizes
 }
 
 // counter computes Sizes. It keeps the previous snapshot and result, and copies of the guard's settings that affect the counts.
 type counter struct {
-	last        snapshot.Snapshot
-	classes     map[string]struct{} // the names of the IngressClasses in last
-	sizes       Sizes
-	controllers []string       // the controller names of headgate's GatewayClasses
-	gateways    []snapshot.Key // Gateways that are served regardless of their class
-	class       string         // the Ingress class that is served even without an IngressClass
+	last            snapshot.Snapshot
+	existingClasses map[string]struct{} // the names of the IngressClasses in last
+	sizes           Sizes
+	controllers     []string       // the controller names of headgate's GatewayClasses
+	gateways        []snapshot.Key // Gateways that are served regardless of their class
+	configuredClass string         // the Ingress class that is served even without an IngressClass
 }
 
 // setClass sets the Ingress class that is served even without an IngressClass. If it has changed, the next measure counts all routes again.
 func (c *counter) setClass(name string) {
-	if c.class != name {
-		c.class = name
+	if c.configuredClass != name {
+		c.configuredClass = name
 		c.resetRouteCount()
 	}
 }
@@ -126,9 +126,9 @@ func (c *counter) resetRouteCount() {
 	c.last.Ingresses = nil
 }
 
-// gatewayRoutes counts the Gateway API routes. It returns 0 if headgate serves no Gateway, so that losing the Gateway or its class
+// countGatewayRoutes counts the Gateway API routes. It returns 0 if headgate serves no Gateway, so that losing the Gateway or its class
 // counts as losing the routes.
-func (c *counter) gatewayRoutes(s *snapshot.Snapshot) int {
+func (c *counter) countGatewayRoutes(s *snapshot.Snapshot) int {
 	isOurs := func(g *snapshot.Gateway) bool {
 		if slices.Contains(c.gateways, g.Key) {
 			return true
@@ -149,8 +149,8 @@ func (c *counter) countRoutes(ingress *snapshot.Ingress) int {
 	if ingress == nil {
 		return 0
 	}
-	if name := ingress.Spec.IngressClassName; name != nil && *name != c.class {
-		if _, known := c.classes[*name]; !known {
+	if name := ingress.Spec.IngressClassName; name != nil && *name != c.configuredClass {
+		if _, known := c.existingClasses[*name]; !known {
 			return 0
 		}
 	}

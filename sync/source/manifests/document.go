@@ -161,12 +161,12 @@ func splitDocuments(content []byte) []rawDocument {
 
 // yamlReader parses the documents of one file, and tracks the resource limits that they share.
 type yamlReader struct {
-	aliasBudget   int // bytes that expanding YAML aliases (*name) may still add
-	salvageBudget int // bytes that may still be parsed to repair documents
+	aliasBudget  int // bytes that expanding YAML aliases (*name) may still add
+	repairBudget int // bytes that may still be parsed to repair documents
 }
 
 func newYAMLReader(content []byte) *yamlReader {
-	return &yamlReader{aliasBudget: aliasBudgetFor(len(content)), salvageBudget: maxSalvageBytes}
+	return &yamlReader{aliasBudget: aliasBudgetFor(len(content)), repairBudget: maxRepairBytes}
 }
 
 // parseDocument parses one document. It returns nil, nil for an empty document.

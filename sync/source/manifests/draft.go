@@ -139,8 +139,8 @@ func (r *parseResult) addDraft(fileName string, d document) {
 	r.drafts = append(r.drafts, &draft{object: o, text: objectText{o.id, d.line, d.json}, unknownNamespace: unknownNamespace})
 }
 
-// readBroken collects drafts from a file with a syntax error. Even its valid documents are not served, but only recorded in r.unserved.
-func (r *parseResult) readBroken(name string, documents []document) {
+// readFileWithSyntaxError collects drafts from a file with a syntax error. Even its valid documents are not served, but only recorded in r.unserved.
+func (r *parseResult) readFileWithSyntaxError(name string, documents []document) {
 	var fromBrokenFile parseResult
 	for _, d := range documents {
 		if d.salvaged { // The document had a syntax error, and was repaired as far as possible.

@@ -60,7 +60,7 @@ func readObject(k snapshot.Kind, raw []byte) (snapshot.Object, []finding) {
 	in := k.New()
 	decode := decodeStrict
 	// The Go types of these custom resources have only the fields that headgate uses, so unknown fields are no mistake.
-	if k.Custom && k.Group != snapshot.GatewayGroup {
+	if k.IsCustomResource && k.Group != snapshot.GatewayGroup {
 		decode = decodeLenient
 	}
 	if findings := decode(raw, in); len(findings) > 0 {

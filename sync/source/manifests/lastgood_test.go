@@ -60,7 +60,7 @@ func TestLastGoodVersionSurvivesInvalidEdits(t *testing.T) {
 // Each step starts a new Source on the same state folder, checks that it serves exactly what the previous one did, and then edits the
 // file. So a restart must neither lose last good versions nor bring deleted objects back.
 func TestLastGoodVersionsSurviveRestarts(t *testing.T) {
-	config := Config{Folders: []string{t.TempDir()}, StateDir: t.TempDir(), Rescan: time.Hour}
+	config := Config{Folders: []string{t.TempDir()}, StateDir: t.TempDir(), RescanInterval: time.Hour}
 	path := filepath.Join(config.Folders[0], "f.yaml")
 	// These are parts of the expected fault messages.
 	const objectKept = "; its last good version is still served"

@@ -69,7 +69,7 @@ func parseIn(namespace, name string, content []byte) *parseResult {
 		if errors.As(err, &syntax) {
 			r.faults[0].Origin = formatOrigin(name, syntax.line)
 		}
-		r.readBroken(name, documents) // fills r.drafts and r.unserved from the parts that can still be read
+		r.readFileWithSyntaxError(name, documents) // fills r.drafts and r.unserved from the parts that can still be read
 		return r
 	}
 	for _, d := range documents {
@@ -87,7 +87,7 @@ func (r *parseResult) mergeWith(before parsed) parsed {
 		for i := range r.faults {
 			if len(before.objects) > 0 {
 				r.faults[i].Message += "; the objects the file last held are still served"
-				r.faults[i].LastGood = true
+				r.faults[i].KeepsLastGood = true
 			}
 		}
 		return parsed{objects: before.objects, drafts: r.mergeDrafts(before, before.objects), faults: r.faults, ignored: before.ignored}
@@ -127,7 +127,7 @@ func (r *parseResult) noteLastGoodInFaults(id objectID) {
 		f := &r.faults[i]
 		if f.Kind == id.kind && f.Key == id.key && !f.Warning {
 			f.Message += role.messageSuffix() // such as "; its last good version is still served"
-			f.LastGood = lastGoodIsServed
+			f.KeepsLastGood = lastGoodIsServed
 		}
 	}
 }

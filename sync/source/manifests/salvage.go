@@ -27,8 +27,8 @@ import (
 
 const (
 	maxRepairs = 32 // edits per document
-	// maxSalvageBytes limits the total bytes that are parsed to repair one file. Parsing that much takes about a second.
-	maxSalvageBytes = 8 << 20
+	// maxRepairBytes limits the total bytes that are parsed to repair one file. Parsing that much takes about a second.
+	maxRepairBytes = 8 << 20
 	// parseCost is the fixed overhead that each parse is charged, in bytes.
 	parseCost = 256
 )
@@ -36,7 +36,7 @@ const (
 // salvage returns best-effort documents for text with a syntax error. A document has no JSON if its repair fails.
 func (y *yamlReader) salvage(whole rawDocument) []document {
 	var list []document
-	for _, p := range splitUnmarked(whole) {
+	for _, p := range splitConcatenatedObjects(whole) {
 		d := document{line: p.linesBefore + 1, lineOffset: p.linesBefore, salvaged: true, text: p.text}
 		repaired := rawDocument{text: y.repair(p.text), linesBefore: p.linesBefore}
 		if node, _ := y.parseTree(repaired); node != nil {
@@ -61,8 +61,8 @@ func objectStart(line []byte) string {
 	return ""
 }
 
-// splitUnmarked separates objects that have no "---" between them, as after `cat a.yaml b.yaml`.
-func splitUnmarked(whole rawDocument) []rawDocument {
+// splitConcatenatedObjects separates objects that have no "---" between them, as after `cat a.yaml b.yaml`.
+func splitConcatenatedObjects(whole rawDocument) []rawDocument {
 	parts := []rawDocument{{linesBefore: whole.linesBefore}}
 	seen := map[string]bool{}
 	number := whole.linesBefore
@@ -138,27 +138,27 @@ type repairLines []string
 
 func (l repairLines) bytes() []byte { return []byte(strings.Join(l, "\n")) }
 
-// noMistake is the result of firstErrorLine for a document that parses.
-const noMistake = math.MaxInt
+// noErrorLine is the result of firstErrorLine for a document that parses.
+const noErrorLine = math.MaxInt
 
 // repair edits one line at a time, always choosing the edit that lets the parser get furthest. It returns nil if the text still does
 // not parse.
 func (y *yamlReader) repair(text []byte) []byte {
-	if len(text) > min(maxObjectBytes, y.salvageBudget) {
+	if len(text) > min(maxObjectBytes, y.repairBudget) {
 		return nil
 	}
 	if looksLikeJSON(text) { // The JSON may be truncated, so close its open brackets.
-		text = slices.Concat(bytes.TrimRight(text, ", \n"), []byte(closers(string(text))))
+		text = slices.Concat(bytes.TrimRight(text, ", \n"), []byte(missingClosingBrackets(string(text))))
 	}
 	d := newRepairLines(text)
-	errorLine := y.firstMistake(d)
+	errorLine := y.firstErrorLine(d)
 	for range maxRepairs {
-		if errorLine == noMistake || y.salvageBudget < 0 {
+		if errorLine == noErrorLine || y.repairBudget < 0 {
 			break
 		}
 		d, errorLine = y.bestEdit(d, errorLine)
 	}
-	if errorLine != noMistake {
+	if errorLine != noErrorLine {
 		return nil
 	}
 	return d.bytes()
@@ -176,11 +176,11 @@ func (y *yamlReader) bestEdit(d repairLines, errorLine int) (repairLines, int) {
 	furthest := errorLine
 	for _, i := range d.suspects(errorLine) {
 		for _, line := range d.corrections(i) {
-			if furthest == noMistake || y.salvageBudget < 0 || line == d[i] {
+			if furthest == noErrorLine || y.repairBudget < 0 || line == d[i] {
 				continue
 			}
 			next := withLine(i, line)
-			if reached := y.firstMistake(next); reached > furthest {
+			if reached := y.firstErrorLine(next); reached > furthest {
 				best = next
 				furthest = reached
 			}
@@ -189,7 +189,7 @@ func (y *yamlReader) bestEdit(d repairLines, errorLine int) (repairLines, int) {
 	if best == nil {
 		lastLineWithContent := d.neighbour(errorLine+1, searchUp) // the error line itself, unless that is blank
 		best = withLine(lastLineWithContent, "")
-		furthest = y.firstMistake(best)
+		furthest = y.firstErrorLine(best)
 	}
 	return best, furthest
 }
@@ -199,16 +199,16 @@ type discardYAML struct{}
 
 func (discardYAML) UnmarshalYAML(func(any) error) error { return nil }
 
-// firstMistake returns the index of the line with the first syntax error. It uses version 2 of the YAML library, because version 3
+// firstErrorLine returns the index of the line with the first syntax error. It uses version 2 of the YAML library, because version 3
 // reports the start of the enclosing mapping instead.
-func (y *yamlReader) firstMistake(d repairLines) int {
+func (y *yamlReader) firstErrorLine(d repairLines) int {
 	text := d.bytes()
-	y.salvageBudget -= len(text) + parseCost
+	y.repairBudget -= len(text) + parseCost
 	decoder := yamlv2.NewDecoder(bytes.NewReader(text))
 	for {
 		switch err := decoder.Decode(&discardYAML{}); {
 		case errors.Is(err, io.EOF):
-			return noMistake
+			return noErrorLine
 		case err != nil:
 			return min(textfile.YAMLError(err, text).Line, len(d)) - 1 // Line counts from 1.
 		}
@@ -310,7 +310,7 @@ func (l repairLines) suspects(errorLine int) []int {
 			continue
 		}
 		hasOpenQuote := strings.Count(line, `"`)%2 == 1 || strings.Count(line, "'")%2 == 1
-		if hasOpenQuote || closers(line) != "" {
+		if hasOpenQuote || missingClosingBrackets(line) != "" {
 			list = append(list, i)
 		}
 	}
@@ -322,8 +322,8 @@ func (l repairLines) suspects(errorLine int) []int {
 	return append(list, errorLine, before, l.neighbour(before, searchUp))
 }
 
-// closers returns the brackets that would close all brackets left open in a line.
-func closers(line string) string {
+// missingClosingBrackets returns the brackets that would close all brackets left open in a line.
+func missingClosingBrackets(line string) string {
 	var open []byte
 	for _, c := range []byte(line) {
 		switch c {
@@ -364,7 +364,7 @@ func (l repairLines) corrections(i int) []string {
 		list = append(list, indented(line, other))
 	}
 	list = append(list,
-		line+closers(line),
+		line+missingClosingBrackets(line),
 		line+",",
 		lineTail.ReplaceAllString(line, `"$1`), // add a closing double quote
 		lineTail.ReplaceAllString(line, `'$1`), // add a closing single quote

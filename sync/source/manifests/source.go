@@ -43,12 +43,12 @@ const (
 	maxObjectBytes = 3 << 20 // the API server's limit on the size of a request
 	maxFiles       = 10_000  // in one folder
 
-	defaultRescan = 30 * time.Second
+	defaultRescanInterval = 30 * time.Second
 	// debounceDelay is how long a folder must be unchanged before it is read. An editor may save by unlinking and renaming, and the
 	// moment in between must not count as a deletion.
 	debounceDelay = 60 * time.Millisecond
-	// settleTimeout bounds that wait.
-	settleTimeout = 500 * time.Millisecond
+	// maxDebounceWait bounds that wait.
+	maxDebounceWait = 500 * time.Millisecond
 )
 
 // Config says what to read.
@@ -57,8 +57,8 @@ type Config struct {
 	Folders []string
 	// StateDir stores when each object was first seen, and its last good version, across restarts. "" keeps both in memory only.
 	StateDir string
-	// Rescan is how often the folders are scanned without an event, for file systems that send none. 0 means 30 s.
-	Rescan time.Duration
+	// RescanInterval is how often the folders are scanned without an event, for file systems that send none. 0 means 30 s.
+	RescanInterval time.Duration
 	// Logger receives problems with watching and reading the folders. It may be nil. Faults in files are not logged, but are part of the
 	// snapshot.
 	Logger *slog.Logger
@@ -66,12 +66,12 @@ type Config struct {
 
 // Source provides snapshots of the folders. It is safe for concurrent use.
 type Source struct {
-	config  Config
-	log     *slog.Logger
-	changed chan struct{}      // has capacity 1, so that several changes merge into one signal
-	rescans chan chan struct{} // each call of Rescan sends a channel, which Run closes once all files are read completely
-	latest  atomic.Pointer[snapshot.Snapshot]
-	health  atomic.Pointer[Health]
+	config         Config
+	log            *slog.Logger
+	changed        chan struct{}      // has capacity 1, so that several changes merge into one signal
+	rescanRequests chan chan struct{} // each call of Rescan sends a channel, which Run closes once all files are read completely
+	latest         atomic.Pointer[snapshot.Snapshot]
+	health         atomic.Pointer[Health]
 
 	// Only Run's goroutine uses the fields below.
 	folders             []*folder
@@ -85,11 +85,11 @@ func New(config Config) (*Source, error) {
 	if len(config.Folders) == 0 {
 		return nil, errors.New("no folder of manifests is named")
 	}
-	if config.Rescan <= 0 {
-		config.Rescan = defaultRescan
+	if config.RescanInterval <= 0 {
+		config.RescanInterval = defaultRescanInterval
 	}
 	s := &Source{
-		config: config, log: config.Logger, changed: make(chan struct{}, 1), rescans: make(chan chan struct{}),
+		config: config, log: config.Logger, changed: make(chan struct{}, 1), rescanRequests: make(chan chan struct{}),
 		lastGoodStore: openLastGood(config.StateDir),
 	}
 	s.health.Store(&Health{Healthy: true, Since: time.Now()})
@@ -200,7 +200,7 @@ func (s *Source) Snapshot() (*snapshot.Snapshot, bool) {
 func (s *Source) Run(ctx context.Context) error {
 	s.firstSeenTimes = resumeFirstSeen(s.config.StateDir, s.log)
 	s.lastGoodStore.enableWrites(s.log)
-	w := folderwatch.Start(folderwatch.Config{Quiet: debounceDelay, MaxWait: settleTimeout, Logger: s.log})
+	w := folderwatch.Start(folderwatch.Config{Quiet: debounceDelay, MaxWait: maxDebounceWait, Logger: s.log})
 	defer w.Close()
 	for _, f := range s.folders {
 		f.watch = w
@@ -226,7 +226,7 @@ func (s *Source) Run(ctx context.Context) error {
 			return nil
 		case <-time.After(s.nextScanDelay()):
 			continue
-		case scanned := <-s.rescans:
+		case scanned := <-s.rescanRequests:
 			waiting = append(waiting, scanned)
 		case <-w.Changed():
 		}
@@ -242,7 +242,7 @@ func (s *Source) Run(ctx context.Context) error {
 func (s *Source) Rescan(ctx context.Context) error {
 	scanned := make(chan struct{})
 	select {
-	case s.rescans <- scanned:
+	case s.rescanRequests <- scanned:
 	case <-ctx.Done():
 	}
 	select {
@@ -265,7 +265,7 @@ func (s *Source) paths() []string {
 
 // nextScanDelay returns the time until the next scan, if no event arrives first.
 func (s *Source) nextScanDelay() time.Duration {
-	wait := s.config.Rescan
+	wait := s.config.RescanInterval
 	for _, f := range s.folders {
 		if f.rescanAfter > 0 {
 			wait = min(wait, f.rescanAfter)

@@ -58,7 +58,7 @@ func replaceAtomically(t *testing.T, path, content string) {
 
 func TestRunSeesEdits(t *testing.T) {
 	folder := filepath.Join(t.TempDir(), "conf", "manifests")
-	awaitSnapshot := startSource(t, Config{Folders: []string{folder}, StateDir: t.TempDir(), Rescan: time.Hour})
+	awaitSnapshot := startSource(t, Config{Folders: []string{folder}, StateDir: t.TempDir(), RescanInterval: time.Hour})
 	if err := os.MkdirAll(folder, 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -112,7 +112,7 @@ func TestRunSeesTheSwapOfAMountedConfigMap(t *testing.T) {
 	if err := os.Symlink("..data/a.yaml", filepath.Join(folder, "a.yaml")); err != nil {
 		t.Fatal(err)
 	}
-	awaitSnapshot := startSource(t, Config{Folders: []string{folder}, Rescan: time.Hour})
+	awaitSnapshot := startSource(t, Config{Folders: []string{folder}, RescanInterval: time.Hour})
 	awaitSnapshot("Ingress default/a one.test @a.yaml:1")
 	publishVersion("..2026_2", "two.test")
 	if err := os.RemoveAll(filepath.Join(folder, "..2026_1")); err != nil {
@@ -135,7 +135,7 @@ func TestRunFollowsAFolderThatIsALink(t *testing.T) {
 	if err := os.Symlink("one", link); err != nil {
 		t.Fatal(err)
 	}
-	awaitSnapshot := startSource(t, Config{Folders: []string{link}, Rescan: time.Hour})
+	awaitSnapshot := startSource(t, Config{Folders: []string{link}, RescanInterval: time.Hour})
 	awaitSnapshot("Ingress default/a one.test @a.yaml:1")
 	if err := os.Symlink("two", link+".new"); err != nil {
 		t.Fatal(err)
@@ -150,7 +150,7 @@ func TestRunFollowsAFolderThatIsALink(t *testing.T) {
 
 func TestPeriodicRescanFindsChangesWithoutEvents(t *testing.T) {
 	folder := t.TempDir()
-	awaitSnapshot := startSource(t, Config{Folders: []string{folder}, Rescan: 20 * time.Millisecond})
+	awaitSnapshot := startSource(t, Config{Folders: []string{folder}, RescanInterval: 20 * time.Millisecond})
 	awaitSnapshot()
 	// A write through a hard link in another folder causes no inotify event in the watched folder.
 	other := filepath.Join(t.TempDir(), "a")

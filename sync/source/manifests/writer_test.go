@@ -81,7 +81,7 @@ func TestRunAppliesEmptiedFileOnlyAfterWriterCloses(t *testing.T) {
 	env := newTestEnv(t, Config{})
 	env.write("site.yaml", ingress("a", "a.test"))
 	// The source runs in the background, and only inotify can reveal a change. wait blocks until the snapshot has exactly the given lines.
-	wait := startSource(t, Config{Folders: []string{env.folder}, Rescan: time.Hour})
+	wait := startSource(t, Config{Folders: []string{env.folder}, RescanInterval: time.Hour})
 	wait(servedA)
 	_, finish := env.openForWriting("site.yaml")
 	env.write("other.yaml", serviceManifest)

@@ -25,8 +25,8 @@ type Request struct {
 	Name, By string
 	// IfMatch and IfNoneMatch are the HTTP precondition headers, or "".
 	IfMatch, IfNoneMatch string
-	// Plugin means that the text for Put is a Lua plugin. MayInstall is true if the user may change plugins.
-	Plugin, MayInstall bool
+	// Plugin means that the text for Put is a Lua plugin. MayChangePlugins is true if the user may change plugins.
+	Plugin, MayChangePlugins bool
 }
 
 // Draft is a validated change that is not stored yet. The caller must not allow another change between creating and committing it.
@@ -41,8 +41,8 @@ type Draft struct {
 	// Plugin is set if the manifest is a Lua plugin.
 	Plugin *snapshot.Plugin
 
-	record record // the version as it is written to disk
-	next   state  // all manifests after the change
+	record    record          // the version as it is written to disk
+	nextState manifestsByName // all manifests after the change
 }
 
 // Put returns a Draft that creates or replaces the named manifest.
@@ -104,7 +104,7 @@ func (o *Overlay) newDraft(r Request, next record) (*Draft, error) {
 		return nil, err
 	}
 	changesPlugin := current.Plugin || next.Plugin
-	if changesPlugin && !r.MayInstall {
+	if changesPlugin && !r.MayChangePlugins {
 		return nil, api.Errorf(http.StatusForbidden,
 			"a plugin runs beside all TLS keys, so only root may change one: run the command on the host, with sudo")
 	}
@@ -129,21 +129,21 @@ func (o *Overlay) newDraft(r Request, next record) (*Draft, error) {
 	}
 	parsed := next.parse()
 	objectCount := len(parsed.objects)
-	parsed.Objects = objectCount
-	next.Objects = objectCount
+	parsed.ObjectCount = objectCount
+	next.ObjectCount = objectCount
 	if err := checkContent(parsed, current, base); err != nil {
 		return nil, err
 	}
 	// Objects that are new in this manifest must not exist in the cluster, the folders or another manifest.
 	existedBefore := func(object manifests.Object) bool { return !next.Created[object.ID()].IsZero() }
 	added := slices.DeleteFunc(slices.Clone(parsed.objects), existedBefore)
-	servedNow := all.over(base) // the base plus all stored manifests
+	servedNow := all.addedTo(base) // the base plus all stored manifests
 	if err := checkNoConflicts(servedNow, added); err != nil {
 		return nil, err
 	}
-	d := &Draft{Version: parsed.Version, Changed: true, Objects: parsed.objects, Plugin: parsed.plugin, record: next, next: maps.Clone(all)}
-	d.next[r.Name] = parsed
-	d.Snapshot = d.next.over(base)
+	d := &Draft{Version: parsed.Version, Changed: true, Objects: parsed.objects, Plugin: parsed.plugin, record: next, nextState: maps.Clone(all)}
+	d.nextState[r.Name] = parsed
+	d.Snapshot = d.nextState.addedTo(base)
 	return d, nil
 }
 
@@ -157,7 +157,7 @@ func (o *Overlay) isStoredAs(name string, version int, next record) bool {
 }
 
 // checkContent rejects a manifest or plugin that could not be parsed, and a new plugin whose name the base already has.
-func checkContent(parsed, current manifest, base *snapshot.Snapshot) error {
+func checkContent(parsed, current parsedManifest, base *snapshot.Snapshot) error {
 	if parsed.Deleted {
 		return nil
 	}
@@ -174,7 +174,7 @@ func checkContent(parsed, current manifest, base *snapshot.Snapshot) error {
 }
 
 // matchesETags reports whether the manifest exists, and is named by the value of an If-Match or If-None-Match header.
-func (m manifest) matchesETags(header string) bool {
+func (m parsedManifest) matchesETags(header string) bool {
 	if !m.exists() {
 		return false
 	}
@@ -187,7 +187,7 @@ func (m manifest) matchesETags(header string) bool {
 	return false
 }
 
-func (r Request) checkPreconditions(current manifest) error {
+func (r Request) checkPreconditions(current parsedManifest) error {
 	if err := CheckName(r.Name); err != nil {
 		return err
 	}
@@ -231,7 +231,7 @@ func checkParsed(objects []manifests.Object, faults []snapshot.Fault) error {
 // checkNoConflicts rejects objects that already exist in the snapshot.
 func checkNoConflicts(s *snapshot.Snapshot, objects []manifests.Object) error {
 	var taken []string
-	for _, o := range alsoIn(s, objects) {
+	for _, o := range objectsExistingIn(s, objects) {
 		kind, _ := snapshot.KindNamed(o.Kind)
 		existing := kind.Find(s, o.Metadata().Key)
 		owner := cmp.Or(existing.Metadata().Origin, "the cluster")
@@ -261,15 +261,15 @@ func (o *Overlay) Commit(d *Draft) error {
 	}
 	// Ignore errors while removing old versions; a later change tries again.
 	_ = o.disk.prune(d.Version.Name, keptVersions)
-	o.forgetOldestDeleted(d.next)
-	o.state.Store(&d.next)
+	o.forgetOldestDeleted(d.nextState)
+	o.state.Store(&d.nextState)
 	o.Notify()
 	return nil
 }
 
 // forgetOldestDeleted removes all but the most recently deleted manifests from the disk and from all. They can no longer be rolled back.
-func (o *Overlay) forgetOldestDeleted(all state) {
-	var deleted []manifest
+func (o *Overlay) forgetOldestDeleted(all manifestsByName) {
+	var deleted []parsedManifest
 	for _, m := range all {
 		if !m.exists() {
 			deleted = append(deleted, m)
@@ -278,7 +278,7 @@ func (o *Overlay) forgetOldestDeleted(all state) {
 	if len(deleted) <= keptDeleted {
 		return
 	}
-	slices.SortFunc(deleted, func(a, b manifest) int { return b.Time.Compare(a.Time) }) // newest first
+	slices.SortFunc(deleted, func(a, b parsedManifest) int { return b.Time.Compare(a.Time) }) // newest first
 	const keepNoVersions = 0
 	for _, m := range deleted[keptDeleted:] {
 		if err := o.disk.prune(m.Name, keepNoVersions); err == nil {
@@ -299,7 +299,7 @@ func (o *Overlay) WhatIf(text []byte) (*snapshot.Snapshot, error) {
 	}
 	served := o.Store.Over(base)
 	m := record{Version: Version{Name: "what-if", Time: time.Now()}, Text: string(text)}.parse()
-	for _, object := range alsoIn(served, m.objects) {
+	for _, object := range objectsExistingIn(served, m.objects) {
 		kind, _ := snapshot.KindNamed(object.Kind)
 		existing := kind.Find(served, object.Metadata().Key)
 		*object.Metadata() = *existing.Metadata()

@@ -17,11 +17,11 @@ import (
 // The daemon builds its input from layers, each of which adds objects to the snapshot below it. This file is the layer of the Store.
 
 // Over returns base, the snapshot of the cluster or the manifest folders, with the objects of `headgate apply` added.
-func (s *Store) Over(base *snapshot.Snapshot) *snapshot.Snapshot { return s.state.Load().over(base) }
+func (s *Store) Over(base *snapshot.Snapshot) *snapshot.Snapshot { return s.state.Load().addedTo(base) }
 
-// over adds the applied objects and plugins to base. On a name conflict the applied object wins, with a warning. It is the older of
+// addedTo adds the applied objects and plugins to base. On a name conflict the applied object wins, with a warning. It is the older of
 // the two, because otherwise the apply would have been rejected.
-func (st state) over(base *snapshot.Snapshot) *snapshot.Snapshot {
+func (st manifestsByName) addedTo(base *snapshot.Snapshot) *snapshot.Snapshot {
 	var objects []manifests.Object
 	var plugins []*snapshot.Plugin
 	var faults []snapshot.Fault
@@ -38,15 +38,15 @@ func (st state) over(base *snapshot.Snapshot) *snapshot.Snapshot {
 				Message: "the plugin is also installed by headgate apply, and that one is served: remove one of the two"})
 		}
 	}
-	for _, o := range alsoIn(base, objects) {
+	for _, o := range objectsExistingIn(base, objects) {
 		faults = append(faults, snapshot.Fault{Origin: o.Metadata().Origin, Kind: o.Kind, Key: o.Metadata().Key, Warning: true,
 			Message: "the cluster or folder defines it too, and the applied one is served: remove one of the two"})
 	}
 	return patch(base, objects, faults).WithPlugins(plugins, nil) // nil: no further faults
 }
 
-// alsoIn returns the objects for which the snapshot has an object of the same kind and name.
-func alsoIn(s *snapshot.Snapshot, objects []manifests.Object) (both []manifests.Object) {
+// objectsExistingIn returns the objects for which the snapshot has an object of the same kind and name.
+func objectsExistingIn(s *snapshot.Snapshot, objects []manifests.Object) (both []manifests.Object) {
 	if len(objects) == 0 {
 		return nil
 	}

@@ -47,12 +47,12 @@ func CheckName(name string) error {
 
 // Version describes one version of a manifest. A delete and a rollback make a new version, too.
 type Version struct {
-	Name    string    `json:"name"`
-	Version int       `json:"version"`
-	Time    time.Time `json:"time"`
-	By      string    `json:"by"`
-	Objects int       `json:"objects"`
-	Deleted bool      `json:"deleted,omitempty"`
+	Name        string    `json:"name"`
+	Version     int       `json:"version"`
+	Time        time.Time `json:"time"`
+	By          string    `json:"by"`
+	ObjectCount int       `json:"objects"`
+	Deleted     bool      `json:"deleted,omitempty"`
 	// Plugin is set if the text is that of a Lua plugin.
 	Plugin bool `json:"plugin,omitempty"`
 	// RollbackTo is the version that this one repeats.
@@ -71,8 +71,8 @@ type Manifest struct {
 	YAML string `json:"yaml"`
 }
 
-// manifest is the parsed current version of a manifest. It is immutable once it is part of a state.
-type manifest struct {
+// parsedManifest is the parsed current version of a manifest. It is immutable once it is part of a state.
+type parsedManifest struct {
 	Version // the metadata; Version.Version is the version number, which starts at 1
 	objects []manifests.Object
 	plugin  *snapshot.Plugin
@@ -80,15 +80,15 @@ type manifest struct {
 	digest  [sha256.Size]byte // of the text
 }
 
-func (m manifest) exists() bool { return m.Version.Version > 0 && !m.Deleted }
+func (m parsedManifest) exists() bool { return m.Version.Version > 0 && !m.Deleted }
 
-// state holds all manifests by name, including deleted ones. A change replaces the whole map.
-type state map[string]manifest
+// manifestsByName holds all manifests by name, including deleted ones. A change replaces the whole map.
+type manifestsByName map[string]parsedManifest
 
 // Store holds the manifests. It is safe for concurrent use.
 type Store struct {
 	disk  diskStore
-	state atomic.Pointer[state]
+	state atomic.Pointer[manifestsByName]
 }
 
 // Open reads the manifests below stateDir and writes nothing. A damaged one becomes a Fault. Any other error is returned,
@@ -99,7 +99,7 @@ func Open(stateDir string) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	all := state{}
+	all := manifestsByName{}
 	for _, name := range names {
 		numbers, err := s.disk.versions(name)
 		if err != nil {
@@ -120,26 +120,26 @@ func Open(stateDir string) (*Store, error) {
 
 // parse parses a record, which is one version as it is stored on disk: its metadata, its Text, and in Created the creation times of
 // the objects that earlier versions already had. Any other object counts as created at the time of this version.
-func (r record) parse() manifest {
+func (r record) parse() parsedManifest {
 	m := r.parseText()
 	m.digest = sha256.Sum256([]byte(r.Text))
 	return m
 }
 
-func (r record) parseText() manifest {
+func (r record) parseText() parsedManifest {
 	origin := snapshot.AppliedOrigin + r.Name // such as "applied/shop"; it stands in for a file name in messages
 
 	if r.Damaged { // Do not fall back to an older version, because it may lack access control.
 		message := fmt.Sprintf("the stored version %d is damaged, so the manifest is not served: apply it again, or run `headgate rollback %s`",
 			r.Version.Version, r.Name)
-		return manifest{Version: r.Version, faults: []snapshot.Fault{{Origin: origin, Message: message}}}
+		return parsedManifest{Version: r.Version, faults: []snapshot.Fault{{Origin: origin, Message: message}}}
 	}
 	if r.Plugin {
 		p, mistake := pluginfile.Parse(strings.TrimSuffix(r.Name, pluginfile.Extension), origin, []byte(r.Text))
 		if mistake != nil {
-			return manifest{Version: r.Version, faults: []snapshot.Fault{{Origin: mistake.Place(), Message: mistake.Message}}}
+			return parsedManifest{Version: r.Version, faults: []snapshot.Fault{{Origin: mistake.Place(), Message: mistake.Message}}}
 		}
-		return manifest{Version: r.Version, plugin: p}
+		return parsedManifest{Version: r.Version, plugin: p}
 	}
 	set := manifests.Parse(origin, []byte(r.Text))
 	for _, o := range set.Objects {
@@ -149,7 +149,7 @@ func (r record) parseText() manifest {
 		}
 		o.Metadata().Created = created
 	}
-	return manifest{Version: r.Version, objects: set.Objects, faults: set.Faults}
+	return parsedManifest{Version: r.Version, objects: set.Objects, faults: set.Faults}
 }
 
 // List returns the current version of each manifest, sorted by name.

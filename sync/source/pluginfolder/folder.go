@@ -153,7 +153,7 @@ func (f *folder) content() (plugins []*snapshot.Plugin, faults []snapshot.Fault)
 		if plugin.loadErr != nil {
 			faults = append(faults, snapshot.Fault{
 				Origin: plugin.loadErr.Place(), Kind: "Plugin", Key: snapshot.Key{Name: name},
-				Message: plugin.loadErr.Message + consequence, Consequence: consequence, LastGood: plugin.served() != nil,
+				Message: plugin.loadErr.Message + consequence, Consequence: consequence, KeepsLastGood: plugin.served() != nil,
 			})
 		}
 	}

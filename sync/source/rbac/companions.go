@@ -30,17 +30,17 @@ func (o Options) companionRules() (rules []Rule) {
 	for _, namespace := range namespaces {
 		rules = append(rules, Rule{
 			Why:       "A Service of type NodePort beside each Service whose pods cannot be reached (reach.companions).",
-			Namespace: namespace, Resource: "services", Verbs: []string{"get", "create", "update", "delete"}, role: companionsRole,
+			Namespace: namespace, Resource: "services", Verbs: []string{"get", "create", "update", "delete"}, roleSuffix: companionsRole,
 		})
 	}
 	lease := o.CompanionLease()
 	return append(rules, Rule{
 		Why:       "The Lease that elects the host which maintains the companions. A create cannot be limited to a name.",
-		Namespace: lease.Namespace, Group: "coordination.k8s.io", Resource: "leases", Verbs: []string{"create"}, role: companionLeaseRole,
+		Namespace: lease.Namespace, Group: "coordination.k8s.io", Resource: "leases", Verbs: []string{"create"}, roleSuffix: companionLeaseRole,
 	}, Rule{
 		Why:       "Holding that Lease.",
 		Namespace: lease.Namespace, Group: "coordination.k8s.io", Resource: "leases", Names: []string{lease.Name},
-		Verbs: []string{"get", "update"}, role: companionLeaseRole,
+		Verbs: []string{"get", "update"}, roleSuffix: companionLeaseRole,
 	})
 }
 

@@ -15,9 +15,9 @@ const (
 // Optional reports whether headgate can serve Ingresses and write their status without this rule.
 func (r Rule) Optional() bool {
 	kind, _ := snapshot.KindNamed(r.Kind)
-	// serversRole allows failing over to other API servers, and caRole allows following a rotation of the cluster's CA.
-	optionalRoles := []string{serversRole, caRole, gatewayRole, gatewayServicesRole}
-	return kind.Optional() || slices.Contains(optionalRoles, r.role)
+	// apiServersRole allows failing over to other API servers, and caRole allows following a rotation of the cluster's CA.
+	optionalRoles := []string{apiServersRole, caRole, gatewayRole, gatewayServicesRole}
+	return kind.Optional() || slices.Contains(optionalRoles, r.roleSuffix)
 }
 
 // gatewayRules returns the rules for reading Gateway API objects and writing their status. With GatewayServices, they also allow
@@ -29,7 +29,7 @@ func (o Options) gatewayRules() (rules []Rule) {
 	// add adds a rule cluster-wide, or once per namespace if headgate is limited to some namespaces.
 	add := func(kind snapshot.Kind, role string, r Rule) {
 		r.Group = kind.Group
-		r.role = role
+		r.roleSuffix = role
 		if !kind.Namespaced || len(o.Namespaces) == 0 {
 			rules = append(rules, r)
 			return
@@ -61,6 +61,6 @@ func (o Options) gatewayRules() (rules []Rule) {
 	return append(rules, Rule{
 		Why:   "The installed release of Gateway API, so that doctor can warn about an unsupported one.",
 		Group: "apiextensions.k8s.io", Resource: "customresourcedefinitions", Names: []string{"gatewayclasses.gateway.networking.k8s.io"},
-		Verbs: []string{"get"}, role: gatewayRole,
+		Verbs: []string{"get"}, roleSuffix: gatewayRole,
 	})
 }

@@ -12,8 +12,8 @@ import (
 // role is a Role of headgate's ServiceAccount, or a ClusterRole if namespace is "".
 type role struct {
 	namespace, name string
-	binding         string // the name of its binding; "" means that it is not bound
-	why             string // printed as a comment above the role
+	bindingName     string // the name of its binding; "" means that it is not bound
+	comment         string // printed as a comment above the role
 	rules           []Rule
 }
 
@@ -28,10 +28,10 @@ func (r role) kind() string {
 func groupIntoRoles(o Options) []role {
 	var all []role
 	for _, rule := range Rules(o) {
-		name := o.Account.Name + "-" + rule.role
+		name := o.Account.Name + "-" + rule.roleSuffix
 		i := slices.IndexFunc(all, func(r role) bool { return r.name == name && r.namespace == rule.Namespace })
 		if i < 0 {
-			all = append(all, role{namespace: rule.Namespace, name: name, binding: name, why: describeRole(rule.role)})
+			all = append(all, role{namespace: rule.Namespace, name: name, bindingName: name, comment: describeRole(rule.roleSuffix)})
 			i = len(all) - 1
 		}
 		all[i].rules = append(all[i].rules, rule)
@@ -55,11 +55,11 @@ func describeRole(suffix string) string {
 		return "Who writes, where several hosts serve one cluster (status.leaseNamespace, status.leaseName)."
 	case acmeRole:
 		return "The only Secrets that headgate writes (acme.secretNamespace)."
-	case serversRole:
+	case apiServersRole:
 		return "Without this role headgate knows only the API server in its kubeconfig."
 	case caRole:
 		return "Without this role headgate trusts only the CA in its kubeconfig."
-	case classesRole:
+	case clusterScopedRole:
 		return "What is required and belongs to no namespace."
 	case configMapsRole:
 		return "The ConfigMaps that the configuration names, and no others."
@@ -71,7 +71,7 @@ func describeRole(suffix string) string {
 		return "Companion Services. Whoever has this role can open a NodePort to any pod that the role covers."
 	case companionLeaseRole:
 		return "Which host maintains the companion Services."
-	case edgeRole:
+	case perNamespaceRole:
 		return "Everything that headgate does in this namespace."
 	default: // the roles for a default certificate and for the webhook's keys
 		return "One Secret outside of the namespaces."
@@ -165,7 +165,7 @@ func (r role) metadataYAML(name string) string {
 
 // writeYAML writes the role, followed by its binding to the account if it has one.
 func (r role) writeYAML(b *strings.Builder, account Account) {
-	fmt.Fprintf(b, "---\n# %s\napiVersion: rbac.authorization.k8s.io/v1\nkind: %s\nmetadata: %s\n", r.why, r.kind(), r.metadataYAML(r.name))
+	fmt.Fprintf(b, "---\n# %s\napiVersion: rbac.authorization.k8s.io/v1\nkind: %s\nmetadata: %s\n", r.comment, r.kind(), r.metadataYAML(r.name))
 	if len(r.rules) == 0 {
 		b.WriteString("rules: []\n")
 	} else {
@@ -183,10 +183,10 @@ func (r role) writeYAML(b *strings.Builder, account Account) {
 		fmt.Fprintf(b, "  # %s\n  - {apiGroups: [%s], resources: [%s]%s, verbs: [%s]}\n",
 			rule.Why, group, rule.Resource, names, strings.Join(rule.Verbs, ", "))
 	}
-	if r.binding == "" {
+	if r.bindingName == "" {
 		return
 	}
-	fmt.Fprintf(b, "---\napiVersion: rbac.authorization.k8s.io/v1\nkind: %sBinding\nmetadata: %s\n", r.kind(), r.metadataYAML(r.binding))
+	fmt.Fprintf(b, "---\napiVersion: rbac.authorization.k8s.io/v1\nkind: %sBinding\nmetadata: %s\n", r.kind(), r.metadataYAML(r.bindingName))
 	fmt.Fprintf(b, "roleRef: {apiGroup: rbac.authorization.k8s.io, kind: %s, name: %s}\n", r.kind(), yamlString(r.name))
 	fmt.Fprintf(b, "subjects:\n  - {kind: ServiceAccount, namespace: %s, name: %s}\n", yamlString(account.Namespace), yamlString(account.Name))
 }
@@ -220,11 +220,11 @@ func JSON(o Options) ([]byte, error) {
 			rules = append(rules, entry)
 		}
 		items = append(items, object{"apiVersion": group + "/v1", "kind": r.kind(), "metadata": r.metadata(r.name), "rules": rules})
-		if r.binding == "" {
+		if r.bindingName == "" {
 			continue
 		}
 		items = append(items, object{
-			"apiVersion": group + "/v1", "kind": r.kind() + "Binding", "metadata": r.metadata(r.binding),
+			"apiVersion": group + "/v1", "kind": r.kind() + "Binding", "metadata": r.metadata(r.bindingName),
 			"roleRef":  object{"apiGroup": group, "kind": r.kind(), "name": r.name},
 			"subjects": []object{{"kind": "ServiceAccount", "namespace": o.Account.Namespace, "name": o.Account.Name}},
 		})

@@ -106,7 +106,7 @@ type Rule struct {
 	Names []string
 	Verbs []string
 
-	role string // the name suffix of the role that contains the rule
+	roleSuffix string // the name suffix of the role that contains the rule
 }
 
 // OnlyName returns the name of the object if the rule is for exactly one, and otherwise "".
@@ -118,20 +118,20 @@ func (r Rule) OnlyName() string {
 }
 
 // The name suffixes of the roles. For example, "read" becomes the role headgate-read.
-// If headgate is limited to some namespaces, the regular rules of each namespace go into one edgeRole.
+// If headgate is limited to some namespaces, the regular rules of each namespace go into one perNamespaceRole.
 const (
 	readRole               = "read"
 	optionalRole           = "optional"
 	secretsRole            = "secrets"
 	statusRole             = "status"
 	leaseRole              = "lease"
-	classesRole            = "classes" // for cluster-scoped kinds, such as IngressClass
-	edgeRole               = "edge"
+	clusterScopedRole      = "classes" // for cluster-scoped kinds, such as IngressClass
+	perNamespaceRole       = "edge"
 	configMapsRole         = "configmaps"
 	defaultCertificateRole = "default-certificate"
 	webhookRole            = "webhook"
 	acmeRole               = "acme"
-	serversRole            = "api-servers"
+	apiServersRole         = "api-servers"
 	caRole                 = "cluster-ca"
 )
 
@@ -152,7 +152,7 @@ func Rules(o Options) []Rule {
 	} else {
 		for _, namespace := range o.Namespaces {
 			for _, r := range o.namespacedRules(namespace) {
-				r.role = edgeRole
+				r.roleSuffix = perNamespaceRole
 				rules = append(rules, r)
 			}
 		}
@@ -162,13 +162,13 @@ func Rules(o Options) []Rule {
 	for _, key := range o.ConfigMaps {
 		rules = append(rules, Rule{
 			Why:       "A ConfigMap that the configuration names (compat.ingressNginx, sharedConfigMaps).",
-			Namespace: key.Namespace, Resource: "configmaps", Names: []string{key.Name}, Verbs: []string{"list", "watch"}, role: configMapsRole,
+			Namespace: key.Namespace, Resource: "configmaps", Names: []string{key.Name}, Verbs: []string{"list", "watch"}, roleSuffix: configMapsRole,
 		})
 	}
 	if o.ACMENamespace != "" {
 		rules = append(rules, Rule{
 			Why:       "The account and the certificates of ACME, for all edge hosts. A create cannot be limited to names.",
-			Namespace: o.ACMENamespace, Resource: "secrets", Verbs: []string{"get", "list", "watch", "create", "update", "delete"}, role: acmeRole,
+			Namespace: o.ACMENamespace, Resource: "secrets", Verbs: []string{"get", "list", "watch", "create", "update", "delete"}, roleSuffix: acmeRole,
 		})
 	}
 	if o.WritesStatus {
@@ -176,26 +176,26 @@ func Rules(o Options) []Rule {
 	}
 	rules = append(rules, Rule{
 		Why:       "The cluster's CA certificates, so that the connection survives a rotation of the CA.",
-		Namespace: o.Account.Namespace, Resource: "configmaps", Names: []string{RootCAConfigMap}, Verbs: []string{"get"}, role: caRole,
+		Namespace: o.Account.Namespace, Resource: "configmaps", Names: []string{RootCAConfigMap}, Verbs: []string{"get"}, roleSuffix: caRole,
 	})
 	return slices.Concat(rules, o.gatewayRules(), o.companionRules())
 }
 
 // watchRule returns the rule for watching a kind.
 func (o Options) watchRule(kind snapshot.Kind) Rule {
-	r := Rule{Why: kind.Why, Kind: kind.Name, Group: kind.Group, Resource: kind.Resource, Verbs: []string{"list", "watch"}, role: readRole}
+	r := Rule{Why: kind.RBACComment, Kind: kind.Name, Group: kind.Group, Resource: kind.Resource, Verbs: []string{"list", "watch"}, roleSuffix: readRole}
 	switch {
 	case kind.Optional():
-		r.role = optionalRole
+		r.roleSuffix = optionalRole
 	case kind.Name == "Secret":
-		r.role = secretsRole
+		r.roleSuffix = secretsRole
 	case kind.Name == "Ingress" && o.WritesStatus:
 		// Before a stopping headgate removes its addresses from an Ingress's status, it reads the Ingress again. That needs "get".
 		r.Verbs = []string{"get", "list", "watch"}
 		r.Why += " get: publish.clearOnStop looks again before it takes the addresses out."
 	// With a list of namespaces there is no readRole, so cluster-scoped kinds need a ClusterRole of their own.
 	case !kind.Namespaced && len(o.Namespaces) > 0:
-		r.role = classesRole
+		r.roleSuffix = clusterScopedRole
 	}
 	return r
 }
@@ -213,23 +213,23 @@ func (o Options) namespacedRules(namespace string) []Rule {
 		rules = append(rules,
 			Rule{
 				Why:   "publish.addresses, in the status of each served Ingress.",
-				Group: "networking.k8s.io", Resource: "ingresses/status", Verbs: []string{"patch"}, role: statusRole,
+				Group: "networking.k8s.io", Resource: "ingresses/status", Verbs: []string{"patch"}, roleSuffix: statusRole,
 			},
 			Rule{
 				Why:   "Reports what is wrong with an object as an Event on it; patch keeps the Event as long as the problem lasts.",
-				Group: "events.k8s.io", Resource: "events", Verbs: []string{"create", "patch"}, role: statusRole,
+				Group: "events.k8s.io", Resource: "events", Verbs: []string{"create", "patch"}, roleSuffix: statusRole,
 			})
 	}
 	if kind, _ := snapshot.KindNamed(snapshot.KindEdgePolicy); o.WritesStatus && slices.Contains(o.Features, kind.Feature) {
 		rules = append(rules, Rule{
 			Why:  "The conditions of each EdgePolicy, and the number of its users.",
-			Kind: kind.Name, Group: kind.Group, Resource: kind.Resource + "/status", Verbs: []string{"patch"}, role: statusRole,
+			Kind: kind.Name, Group: kind.Group, Resource: kind.Resource + "/status", Verbs: []string{"patch"}, roleSuffix: statusRole,
 		})
 	}
 	if o.WritesStatus && o.LoadBalancers {
 		rules = append(rules, Rule{
 			Why:      "The addresses from loadBalancer.pools, in the status of each served Service of type LoadBalancer.",
-			Resource: "services/status", Verbs: []string{"patch"}, role: statusRole,
+			Resource: "services/status", Verbs: []string{"patch"}, roleSuffix: statusRole,
 		})
 	}
 	for i := range rules {
@@ -247,7 +247,7 @@ func (o Options) namedSecretRules(key, role, description string) []Rule {
 	}
 	return []Rule{{
 		Why:       description + ", and no other Secret of its namespace.",
-		Namespace: namespace, Resource: "secrets", Names: []string{name}, Verbs: []string{"list", "watch"}, role: role,
+		Namespace: namespace, Resource: "secrets", Names: []string{name}, Verbs: []string{"list", "watch"}, roleSuffix: role,
 	}}
 }
 
@@ -259,16 +259,16 @@ func (o Options) apiServerRules() []Rule {
 	return []Rule{{
 		Why:       "The addresses of the other API servers, to use when the one in the kubeconfig fails.",
 		Namespace: "default", Group: "discovery.k8s.io", Resource: "endpointslices", Names: []string{"kubernetes"},
-		Verbs: []string{"list"}, role: serversRole,
+		Verbs: []string{"list"}, roleSuffix: apiServersRole,
 	}}
 }
 
 // RoleNames returns every name that a role of this account can have, whatever the options.
 func (a Account) RoleNames() []string {
 	names := []string{
-		readRole, optionalRole, secretsRole, statusRole, leaseRole, classesRole, edgeRole, configMapsRole, defaultCertificateRole,
+		readRole, optionalRole, secretsRole, statusRole, leaseRole, clusterScopedRole, perNamespaceRole, configMapsRole, defaultCertificateRole,
 		webhookRole, acmeRole,
-		serversRole, caRole, gatewayRole, gatewayServicesRole, companionsRole, companionLeaseRole,
+		apiServersRole, caRole, gatewayRole, gatewayServicesRole, companionsRole, companionLeaseRole,
 	}
 	for i, role := range names {
 		names[i] = a.Name + "-" + role
@@ -277,7 +277,7 @@ func (a Account) RoleNames() []string {
 }
 
 // NamespaceRole is the name of the Role that each namespace gets if headgate is limited to some namespaces.
-func (a Account) NamespaceRole() string { return a.Name + "-" + edgeRole }
+func (a Account) NamespaceRole() string { return a.Name + "-" + perNamespaceRole }
 
 // ReadRole is the name of the ClusterRole for Ingresses and Services, if headgate serves all namespaces.
 func (a Account) ReadRole() string { return a.Name + "-" + readRole }
@@ -290,12 +290,12 @@ func leaseRules(o Options) []Rule {
 	return []Rule{
 		{
 			Why:       "The Lease that elects the one host which writes status and Events. A create cannot be limited to a name.",
-			Namespace: o.LeaseNamespace, Group: "coordination.k8s.io", Resource: "leases", Verbs: []string{"create"}, role: leaseRole,
+			Namespace: o.LeaseNamespace, Group: "coordination.k8s.io", Resource: "leases", Verbs: []string{"create"}, roleSuffix: leaseRole,
 		},
 		{
 			Why:       "Holding it, and giving it back. On it stands which Ingresses without a class are served.",
 			Namespace: o.LeaseNamespace, Group: "coordination.k8s.io", Resource: "leases", Names: []string{o.LeaseName},
-			Verbs: []string{"get", "update"}, role: leaseRole,
+			Verbs: []string{"get", "update"}, roleSuffix: leaseRole,
 		},
 	}
 }

@@ -68,7 +68,7 @@ func TestRulesAreUniqueAndMinimal(t *testing.T) {
 				t.Errorf("%s: %s has two rules", name, id)
 			}
 			seen[id] = true
-			if r.Why == "" || len(r.Verbs) == 0 || r.role == "" {
+			if r.Why == "" || len(r.Verbs) == 0 || r.roleSuffix == "" {
 				t.Errorf("%s: the rule lacks a reason, verbs or a role: %+v", name, r)
 			}
 			if !slices.IsSorted(r.Verbs) {
@@ -81,7 +81,7 @@ func TestRulesAreUniqueAndMinimal(t *testing.T) {
 				}
 			}
 			// With a list of namespaces, only IngressClasses and the rules of the optional role may apply to the whole cluster.
-			mayBeClusterWide := len(o.Namespaces) == 0 || r.Resource == "ingressclasses" || r.role == optionalRole
+			mayBeClusterWide := len(o.Namespaces) == 0 || r.Resource == "ingressclasses" || r.roleSuffix == optionalRole
 			if r.Namespace == "" && !mayBeClusterWide {
 				t.Errorf("%s: %s is granted cluster-wide despite the list of namespaces", name, r.Resource)
 			}

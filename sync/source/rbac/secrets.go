@@ -22,13 +22,13 @@ func (o Options) grantedSecretsRoles() []role {
 	}
 	kind, _ := snapshot.KindNamed("Secret")
 	return []role{{
-		name:  o.Account.SecretsRole(),
-		why:   "To grant the Secrets of a namespace: " + snapshot.GrantSecretsCommand(snapshot.Key(o.Account), "NAMESPACE"),
-		rules: []Rule{o.watchRule(kind)},
+		name:    o.Account.SecretsRole(),
+		comment: "To grant the Secrets of a namespace: " + snapshot.GrantSecretsCommand(snapshot.Key(o.Account), "NAMESPACE"),
+		rules:   []Rule{o.watchRule(kind)},
 	}, {
-		name:    o.Account.NoSecretsRole(),
-		binding: o.Account.SecretsRole(), // the binding deliberately has the name of the binding that would grant all Secrets
-		why:     "This role grants nothing. Its binding keeps a later kubectl apply from granting all Secrets under the same name.",
+		name:        o.Account.NoSecretsRole(),
+		bindingName: o.Account.SecretsRole(), // the binding deliberately has the name of the binding that would grant all Secrets
+		comment:     "This role grants nothing. Its binding keeps a later kubectl apply from granting all Secrets under the same name.",
 	}}
 }
 

@@ -28,9 +28,9 @@ func (w *Writer) addressesOf(class string) []networkingv1.IngressLoadBalancerIng
 	return w.addresses
 }
 
-// isOurs reports whether an Ingress status lists exactly the addresses that headgate publishes, by default or for any class. The
+// areOurAddresses reports whether an Ingress status lists exactly the addresses that headgate publishes, by default or for any class. The
 // caller must hold w.mu.
-func (w *Writer) isOurs(status []networkingv1.IngressLoadBalancerIngress) bool {
+func (w *Writer) areOurAddresses(status []networkingv1.IngressLoadBalancerIngress) bool {
 	for _, classAddresses := range w.classAddresses {
 		if sameAddresses(status, classAddresses) {
 			return true

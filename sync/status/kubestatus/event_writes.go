@@ -24,7 +24,7 @@ const (
 	// minRefreshPeriod limits the write rate if the API server has a very short TTL.
 	minRefreshPeriod = 5 * time.Minute
 
-	eventsDenied = `may not create or patch events: add to the ClusterRole of headgate's ServiceAccount: ` +
+	eventsForbiddenAdvice = `may not create or patch events: add to the ClusterRole of headgate's ServiceAccount: ` +
 		`{apiGroups: ["events.k8s.io"], resources: [events], verbs: [create, patch]}`
 )
 
@@ -109,7 +109,7 @@ func (w *Writer) eventJob(tracked *trackedEvent, occurrences int) job {
 	known := tracked.stored
 	return job{
 		name:            tracked.jobName,
-		forbiddenAdvice: eventsDenied,
+		forbiddenAdvice: eventsForbiddenAdvice,
 		anyHost:         tracked.isHostSpecific(), // other hosts may not see this problem, so even a follower writes it
 		do: func(ctx context.Context) error {
 			stored, err := w.writeEvent(ctx, w.buildEvent(tracked), known, recurred)
@@ -223,7 +223,7 @@ func (w *Writer) patchEvent(ctx context.Context, event *eventsv1.Event, change m
 // under a name that is the same on every host.
 func (w *Writer) createPeriodicEvent(ctx context.Context, event *eventsv1.Event, denied error) (storedEvent, error) {
 	w.warnEventPatchForbidden.Do(func() {
-		w.log.Warn("events may not be patched: a lasting Problem gets a new Event each time instead", "advice", eventsDenied, "err", denied)
+		w.log.Warn("events may not be patched: a lasting Problem gets a new Event each time instead", "advice", eventsForbiddenAdvice, "err", denied)
 	})
 	renamed := *event
 	periodStart := event.EventTime.Truncate(w.refreshPeriod())

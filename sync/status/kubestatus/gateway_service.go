@@ -26,10 +26,10 @@ import (
 )
 
 const (
-	// kindInfrastructure is a made-up kind for the work queue. An item with this kind and a Gateway's key stands for that Gateway's Service.
-	kindInfrastructure = "Service of Gateway"
-	serviceSuffix      = "-headgate"
-	servicesDenied     = "the Service of a Gateway with spec.infrastructure needs the roles of headgate rbac --gateway-services"
+	// kindGatewayService is a made-up kind for the work queue. An item with this kind and a Gateway's key stands for that Gateway's Service.
+	kindGatewayService      = "Service of Gateway"
+	serviceSuffix           = "-headgate"
+	servicesForbiddenAdvice = "the Service of a Gateway with spec.infrastructure needs the roles of headgate rbac --gateway-services"
 	// serviceNotWritten is the reason of the Event that a Gateway gets if its Service cannot be written.
 	serviceNotWritten problem.Reason = "ServiceNotWritten"
 )
@@ -60,10 +60,10 @@ func (g *gatewayWriter) enqueueServiceChanges(old, next *snapshot.Snapshot) {
 	// invalidate queues a sync if the Service belongs to a Gateway.
 	invalidate := func(service snapshot.Key) {
 		if gateway, found := g.gatewayByService[service]; found {
-			if g.services[gateway] != nil {
-				g.services[gateway] = nil // forget the last write, so that the next sync compares with the cluster
+			if g.writtenServices[gateway] != nil {
+				g.writtenServices[gateway] = nil // forget the last write, so that the next sync compares with the cluster
 			}
-			g.enqueue(workItem{kindInfrastructure, gateway})
+			g.enqueue(workItem{kindGatewayService, gateway})
 		}
 	}
 	// EachChange passes the old and the new version of each object of a kind that differs between the snapshots.
@@ -75,7 +75,7 @@ func (g *gatewayWriter) enqueueServiceChanges(old, next *snapshot.Snapshot) {
 			delete(g.gatewayByService, service)
 		}
 	})
-	if len(g.services) == 0 { // No Gateway has a Service, so changes of Services do not matter.
+	if len(g.writtenServices) == 0 { // No Gateway has a Service, so changes of Services do not matter.
 		return
 	}
 	g.kinds["Service"].EachChange(old, next, func(key snapshot.Key, _, _ snapshot.Object) { invalidate(key) })
@@ -93,34 +93,34 @@ func (g *gatewayWriter) enqueueServiceChanges(old, next *snapshot.Snapshot) {
 //
 // computed holds the Gateway, the specs of its listeners, and the Status that headgate has computed for it. all has the same for every
 // Gateway API object.
-func (g *gatewayWriter) wantedService(all *gatewayapi.Statuses, status *gatewayapi.Status[gatewayv1.GatewayStatus]) *gatewayService {
-	if status == nil || status.Shadow { // Shadow means that another controller still serves the Gateway
+func (g *gatewayWriter) wantedService(all *gatewayapi.Statuses, computed *gatewayapi.Status[gatewayv1.GatewayStatus]) *gatewayService {
+	if computed == nil || computed.Shadow { // Shadow means that another controller still serves the Gateway
 		return nil
 	}
 	// A Gateway without a UID comes from a manifest file, and cannot own objects in the cluster.
-	accepted := apimeta.IsStatusConditionTrue(status.Status.Conditions, conditionAccepted)
-	if status.UID == "" || status.Gateway.Spec.Infrastructure == nil || !accepted {
+	accepted := apimeta.IsStatusConditionTrue(computed.Status.Conditions, conditionAccepted)
+	if computed.UID == "" || computed.Gateway.Spec.Infrastructure == nil || !accepted {
 		return nil
 	}
-	observed := g.config.Observed(gatewayapi.KindGateway, status.Key) // the Gateway as the cluster has it now
-	spec := &status.Gateway.Spec
+	observed := g.config.Observed(gatewayapi.KindGateway, computed.Key) // the Gateway as the cluster has it now
+	spec := &computed.Gateway.Spec
 	// The Gateway may have been deleted or recreated since the status was computed.
-	if observed == nil || observed.UID != status.UID {
+	if observed == nil || observed.UID != computed.UID {
 		return nil
 	}
-	addresses := ipAddresses(g.gatewayAddresses(status))
+	addresses := ipAddresses(g.gatewayAddresses(computed))
 	addresses = slices.DeleteFunc(addresses, func(a netip.Addr) bool { return !a.IsGlobalUnicast() })
 	want := &gatewayService{
 		owner: metav1.OwnerReference{
-			APIVersion: snapshot.GatewayGroup + "/" + observed.Version, Kind: gatewayapi.KindGateway, Name: status.Name,
-			UID: types.UID(status.UID), Controller: new(true),
+			APIVersion: snapshot.GatewayGroup + "/" + observed.Version, Kind: gatewayapi.KindGateway, Name: computed.Name,
+			UID: types.UID(computed.UID), Controller: new(true),
 		},
 		labels: toStringMap(spec.Infrastructure.Labels), annotations: toStringMap(spec.Infrastructure.Annotations),
 		addresses: addresses,
 	}
 	// The standard labels replace any values from spec.infrastructure. A name that is no valid label value is left out.
 	for label, value := range map[string]string{
-		gatewayv1.GatewayNameLabelKey: status.Name, gatewayv1.GatewayClassNameLabelKey: string(spec.GatewayClassName),
+		gatewayv1.GatewayNameLabelKey: computed.Name, gatewayv1.GatewayClassNameLabelKey: string(spec.GatewayClassName),
 	} {
 		delete(want.labels, label)
 		if violations := validation.IsValidLabelValue(value); len(violations) == 0 {
@@ -128,11 +128,11 @@ func (g *gatewayWriter) wantedService(all *gatewayapi.Statuses, status *gatewaya
 		}
 	}
 	// Add the ports of the Gateway's own listeners, and then those of its ListenerSets. The specs are in the same order as the statuses.
-	for i, l := range status.Status.Listeners {
-		want.addPort(status.Listeners[i], l.Conditions)
+	for i, l := range computed.Status.Listeners {
+		want.addPort(computed.Listeners[i], l.Conditions)
 	}
 	for _, set := range all.ListenerSets {
-		if set.Gateway.Key == status.Key && apimeta.IsStatusConditionTrue(set.Status.Conditions, conditionAccepted) {
+		if set.Gateway.Key == computed.Key && apimeta.IsStatusConditionTrue(set.Status.Conditions, conditionAccepted) {
 			for i, l := range set.Status.Listeners {
 				want.addPort(set.Listeners[i], l.Conditions)
 			}
@@ -177,11 +177,11 @@ func (g *gatewayWriter) syncService(ctx context.Context, d *Desired, key snapsho
 	// g.writtenServices has an entry for each Gateway for which we maintain a Service. It holds the version that was written last, or nil if
 	// the cluster may differ from that. Store the new version before writing it, so that a concurrent change can still reset it to nil.
 	g.lock.Lock()
-	lastWritten, hadService := g.services[key]
+	lastWritten, hadService := g.writtenServices[key]
 	if want == nil {
-		delete(g.services, key)
+		delete(g.writtenServices, key)
 	} else {
-		g.services[key] = want
+		g.writtenServices[key] = want
 	}
 	g.lock.Unlock()
 
@@ -212,7 +212,7 @@ func (g *gatewayWriter) syncService(ctx context.Context, d *Desired, key snapsho
 // recordServiceFailure makes the retry compare with the cluster again. It also reports the error on the Gateway if a retry will not help.
 func (g *gatewayWriter) recordServiceFailure(key snapshot.Key, gateway snapshot.Object, err error) {
 	g.lock.Lock()
-	g.services[key] = nil
+	g.writtenServices[key] = nil
 	g.lock.Unlock()
 	isPermanent := errors.Is(err, errNotOwned) || apierrors.IsInvalid(err) || apierrors.IsForbidden(err)
 	if !isPermanent {
@@ -220,7 +220,7 @@ func (g *gatewayWriter) recordServiceFailure(key snapshot.Key, gateway snapshot.
 	}
 	message := err.Error()
 	if apierrors.IsForbidden(err) {
-		message += "; " + servicesDenied
+		message += "; " + servicesForbiddenAdvice
 	}
 	g.setGatewayProblem(key, problem.Problem{
 		Object: problem.ObjectOf(gatewayapi.KindGateway, gateway.Metadata()), Field: "spec.infrastructure", Reason: serviceNotWritten,

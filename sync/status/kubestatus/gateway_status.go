@@ -79,7 +79,7 @@ func (g *gatewayWriter) syncStatus(ctx context.Context, desired *Desired, item w
 // It works with two copies of the object. observed is the latest copy from the watch. desired.Snapshot has the possibly older copy from
 // which the daemon computed the desired status. For example, just after an edit, they may have generations 5 and 4.
 func (g *gatewayWriter) updateStatus(
-	ctx context.Context, desired *Desired, item workItem, observed *snapshot.Observed, history *statusHistory,
+	ctx context.Context, desired *Desired, item workItem, observed *snapshot.ObservedStatus, history *statusHistory,
 ) (requeueAfter time.Duration, err error) {
 	snapshotObject := g.kinds[item.kind].Find(desired.Snapshot, item.key)
 	if snapshotObject == nil || snapshotObject.Metadata().UID != observed.UID || snapshotObject.Metadata().Generation != observed.Generation {
@@ -157,7 +157,7 @@ func (g *gatewayWriter) pollProgrammed(
 
 // writeStatus patches the changed fields. It skips the write if it is known to have no effect, and returns a delay if it must back off.
 func (g *gatewayWriter) writeStatus(
-	ctx context.Context, item workItem, observed *snapshot.Observed, want *gatewayStatus, fields map[string]any, history *statusHistory,
+	ctx context.Context, item workItem, observed *snapshot.ObservedStatus, want *gatewayStatus, fields map[string]any, history *statusHistory,
 ) (delay time.Duration, err error) {
 	text, err := json.Marshal(want)
 	if err != nil {
@@ -207,7 +207,7 @@ func (g *gatewayWriter) writeStatus(
 // patchObjectStatus patches the status, and returns the new resourceVersion. It fails with a conflict if the object has changed since
 // it was observed.
 func (g *gatewayWriter) patchObjectStatus(
-	ctx context.Context, item workItem, observed *snapshot.Observed, fields map[string]any,
+	ctx context.Context, item workItem, observed *snapshot.ObservedStatus, fields map[string]any,
 ) (string, error) {
 	body, err := json.Marshal(map[string]any{
 		"metadata": map[string]string{"uid": observed.UID, "resourceVersion": observed.ResourceVersion}, "status": fields,

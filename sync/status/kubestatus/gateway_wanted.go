@@ -170,7 +170,7 @@ func (g *gatewayWriter) hasController(s *snapshot.Snapshot, key snapshot.Key) bo
 // parentKindsUnreadable reports whether GatewayClasses, Gateways or ListenerSets are installed but cannot be read. An object may then
 // wrongly appear not to be ours.
 func parentKindsUnreadable(s *snapshot.Snapshot) bool {
-	return slices.ContainsFunc(s.Unread, func(u snapshot.Unread) bool {
+	return slices.ContainsFunc(s.UnreadableKinds, func(u snapshot.Unread) bool {
 		return u.Cause != snapshot.NotInstalled && workItem{kind: u.Kind}.isParentKind()
 	})
 }

@@ -65,7 +65,7 @@ type gatewayWriter struct {
 	lock             sync.Mutex                       // guards the fields below
 	changedInCluster map[workItem]struct{}            // objects passed to StatusChanged since the last dispatch
 	histories        map[workItem]statusHistory       // details of each object's last status write
-	services         map[snapshot.Key]*gatewayService // the last written Service of each Gateway; nil if it must be checked again
+	writtenServices  map[snapshot.Key]*gatewayService // the last written Service of each Gateway; nil if it must be checked again
 }
 
 func newGatewayWriter(w *Writer) *gatewayWriter {
@@ -73,7 +73,7 @@ func newGatewayWriter(w *Writer) *gatewayWriter {
 		Writer: w, kinds: map[string]snapshot.Kind{}, changed: make(chan struct{}, 1), logged: newWriteTracker(),
 		limiter:          flowcontrol.NewTokenBucketRateLimiter(gatewayWritesPerSecond, gatewayWriteBurst),
 		gatewayByService: map[snapshot.Key]snapshot.Key{}, changedInCluster: map[workItem]struct{}{}, histories: map[workItem]statusHistory{},
-		services: map[snapshot.Key]*gatewayService{},
+		writtenServices: map[snapshot.Key]*gatewayService{},
 	}
 	for _, kind := range snapshot.Kinds() {
 		g.kinds[kind.Name] = kind
@@ -165,18 +165,18 @@ func (g *gatewayWriter) enqueue(o workItem) {
 // enqueueDifferences queues each object that differs between two desired states. The caller must hold g.lock.
 func (g *gatewayWriter) enqueueDifferences(old, next *Desired) {
 	for _, kind := range g.kinds {
-		if kind.HasStatus() {
+		if kind.HasHeadgateConditions() {
 			kind.EachChange(old.Snapshot, next.Snapshot, func(key snapshot.Key, _, _ snapshot.Object) { g.enqueue(workItem{kind.Name, key}) })
 		}
 	}
 	oldStatuses := old.Gateways
 	newStatuses := next.Gateways
-	enqueueChanges(g, gatewayapi.KindGatewayClass, oldStatuses.Classes, newStatuses.Classes)
-	enqueueChanges(g, gatewayapi.KindGateway, oldStatuses.Gateways, newStatuses.Gateways)
-	enqueueChanges(g, gatewayapi.KindListenerSet, oldStatuses.ListenerSets, newStatuses.ListenerSets)
-	enqueueChanges(g, gatewayapi.KindBackendTLSPolicy, oldStatuses.Policies, newStatuses.Policies)
+	enqueueStatusChanges(g, gatewayapi.KindGatewayClass, oldStatuses.Classes, newStatuses.Classes)
+	enqueueStatusChanges(g, gatewayapi.KindGateway, oldStatuses.Gateways, newStatuses.Gateways)
+	enqueueStatusChanges(g, gatewayapi.KindListenerSet, oldStatuses.ListenerSets, newStatuses.ListenerSets)
+	enqueueStatusChanges(g, gatewayapi.KindBackendTLSPolicy, oldStatuses.Policies, newStatuses.Policies)
 	for _, kind := range gatewayapi.RouteKinds() {
-		enqueueChanges(g, kind, oldStatuses.Routes[kind], newStatuses.Routes[kind])
+		enqueueStatusChanges(g, kind, oldStatuses.Routes[kind], newStatuses.Routes[kind])
 	}
 	snapshot.EachChange(old.Policies, next.Policies, keyOfPolicy, func(key snapshot.Key, _, _ *edgepolicy.Status) {
 		g.enqueue(workItem{snapshot.KindEdgePolicy, key})
@@ -184,8 +184,8 @@ func (g *gatewayWriter) enqueueDifferences(old, next *Desired) {
 	g.enqueueServiceChanges(old.Snapshot, next.Snapshot)
 }
 
-// enqueueChanges queues the objects of one kind whose desired status has changed.
-func enqueueChanges[T any](g *gatewayWriter, kind string, old, next []*gatewayapi.Status[T]) {
+// enqueueStatusChanges queues the objects of one kind whose desired status has changed.
+func enqueueStatusChanges[T any](g *gatewayWriter, kind string, old, next []*gatewayapi.Status[T]) {
 	keyOf := func(s *gatewayapi.Status[T]) snapshot.Key { return s.Key }
 	snapshot.EachChange(old, next, keyOf, func(key snapshot.Key, oldStatus, newStatus *gatewayapi.Status[T]) {
 		g.enqueue(workItem{kind, key})
@@ -193,7 +193,7 @@ func enqueueChanges[T any](g *gatewayWriter, kind string, old, next []*gatewayap
 		for _, s := range []*gatewayapi.Status[T]{oldStatus, newStatus} {
 			isGatewayOrListenerSet := s != nil && s.Parent != nil
 			if isGatewayOrListenerSet && s.Gateway != nil {
-				g.enqueue(workItem{kindInfrastructure, s.Gateway.Key})
+				g.enqueue(workItem{kindGatewayService, s.Gateway.Key})
 			}
 		}
 	})
@@ -226,7 +226,7 @@ func (g *gatewayWriter) syncItem(ctx context.Context, item workItem) (requeueAft
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	if item.kind == kindInfrastructure {
+	if item.kind == kindGatewayService {
 		return 0, g.syncService(ctx, g.current.Load(), item.key)
 	}
 	return g.syncStatus(ctx, g.current.Load(), item)
@@ -251,8 +251,8 @@ func (g *gatewayWriter) logFailure(item workItem, err error, previousFailures in
 // forbiddenAdviceFor tells the administrator how to grant the permission to write this kind.
 func (g *gatewayWriter) forbiddenAdviceFor(kind string) string {
 	switch kind {
-	case kindInfrastructure:
-		return servicesDenied
+	case kindGatewayService:
+		return servicesForbiddenAdvice
 	case snapshot.KindEdgePolicy:
 		return "may not patch edgepolicies/status: run headgate rbac | kubectl apply -f -"
 	}

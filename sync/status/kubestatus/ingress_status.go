@@ -23,8 +23,8 @@ import (
 // through a Lease, and only the leader's Writer writes. Its input is a Desired state: a snapshot of the cluster's objects, and the keys
 // of the served Ingresses. A job is one pending write.
 
-// statusDenied is the advice for an administrator if RBAC forbids the write.
-const statusDenied = `may not patch ingresses/status: add to the ClusterRole of headgate's ServiceAccount: ` +
+// statusForbiddenAdvice is the advice for an administrator if RBAC forbids the write.
+const statusForbiddenAdvice = `may not patch ingresses/status: add to the ClusterRole of headgate's ServiceAccount: ` +
 	`{apiGroups: ["networking.k8s.io"], resources: [ingresses/status], verbs: [patch]}`
 
 // servedHistory tracks by UID the Ingresses whose status headgate manages. An Ingress is in one of three states:
@@ -39,13 +39,13 @@ func sameServed(a, b *Desired) bool {
 	if !sorted.SameSlice(a.Snapshot.Ingresses, b.Snapshot.Ingresses) {
 		return false
 	}
-	return sorted.EqualSlices(a.Served, b.Served) && maps.Equal(a.Classes, b.Classes)
+	return sorted.EqualSlices(a.ServedIngresses, b.ServedIngresses) && maps.Equal(a.Classes, b.Classes)
 }
 
 // update applies a new desired state, and forgets deleted Ingresses. The Ingresses and d.Served are both sorted by key, so it walks
 // them side by side. That matters with 10,000 Ingresses.
 func (h servedHistory) update(d *Desired) {
-	served := d.Served
+	served := d.ServedIngresses
 	existingEntries := 0 // the number of entries in h whose Ingress still exists
 	for _, ingress := range d.Snapshot.Ingresses {
 		for len(served) > 0 && served[0].Compare(ingress.Key) < 0 {
@@ -89,9 +89,9 @@ func findIngress(ingresses []*snapshot.Ingress, key snapshot.Key) *snapshot.Ingr
 	return ingresses[at]
 }
 
-// statusJobs returns a write for each Ingress whose status lacks our addresses, or still has them although it should not. The caller
+// ingressStatusJobs returns a write for each Ingress whose status lacks our addresses, or still has them although it should not. The caller
 // must hold w.mu.
-func (w *Writer) statusJobs(d *Desired, tracker *writeTracker) []job {
+func (w *Writer) ingressStatusJobs(d *Desired, tracker *writeTracker) []job {
 	hasAddresses := len(w.addresses) > 0 || len(w.classAddresses) > 0
 	if !hasAddresses || w.ingressesUpToDate {
 		return nil
@@ -110,7 +110,7 @@ func (w *Writer) statusJobs(d *Desired, tracker *writeTracker) []job {
 		}
 		delete(tracker.ingressWrites, ingress.UID)
 		wanted := w.addressesOf(d.Classes[ingress.Key])
-		current := ingress.Published
+		current := ingress.StatusAddresses
 		if isServed && len(wanted) > 0 {
 			if !sameAddresses(current, wanted) {
 				jobs = append(jobs, w.statusJob(ingress, wanted, tracker))
@@ -118,7 +118,7 @@ func (w *Writer) statusJobs(d *Desired, tracker *writeTracker) []job {
 			continue
 		}
 		// The Ingress should not have our addresses: it is no longer served, or its class has none to publish.
-		if w.isOurs(current) {
+		if w.areOurAddresses(current) {
 			jobs = append(jobs, w.statusJob(ingress, nil, tracker)) // clears the status
 		} else if !isServed {
 			delete(w.served, ingress.UID) // The status is empty, or another controller writes it now.
@@ -144,7 +144,7 @@ func (w *Writer) statusJob(ingress *snapshot.Ingress, addresses []networkingv1.I
 	}
 	return job{
 		name:            verb + " " + ingress.UID,
-		forbiddenAdvice: statusDenied,
+		forbiddenAdvice: statusForbiddenAdvice,
 		do: func(ctx context.Context) error {
 			if err := waitForRateLimit(ctx, w.statusLimiter); err != nil {
 				return err
@@ -227,7 +227,7 @@ func (w *Writer) clearStatusesIfLastHost(ctx context.Context) {
 	}
 	d := w.latest.Load()
 	cleared := 0
-	for _, key := range d.Served {
+	for _, key := range d.ServedIngresses {
 		ingress := findIngress(d.Snapshot.Ingresses, key)
 		if ingress == nil || ingress.UID == "" {
 			continue
@@ -254,7 +254,7 @@ func (w *Writer) clearStatus(ctx context.Context, cached *snapshot.Ingress) erro
 		return fmt.Errorf("reading Ingress %s: %w", cached.Key, err)
 	}
 	w.mu.Lock()
-	ours := w.isOurs(current.Status.LoadBalancer.Ingress)
+	ours := w.areOurAddresses(current.Status.LoadBalancer.Ingress)
 	w.mu.Unlock()
 	if string(current.UID) != cached.UID || !ours {
 		return nil

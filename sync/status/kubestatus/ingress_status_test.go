@@ -9,33 +9,33 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// The Writer w publishes the gateway's addresses in the status of the served Ingresses, and statusJobs lists the writes that are needed.
-// While no Ingress and no published address changes, statusJobs must return early. The test detects that by the absence of allocations.
+// The Writer w publishes the gateway's addresses in the status of the served Ingresses, and ingressStatusJobs lists the writes that are needed.
+// While no Ingress and no published address changes, ingressStatusJobs must return early. The test detects that by the absence of allocations.
 func TestIngressesAreComparedOnlyAfterAChange(t *testing.T) {
 	w, err := New(Config{Client: func() kubernetes.Interface { return nil }, Addresses: []string{"192.0.2.1"}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	web := &snapshot.Ingress{
-		Meta:      snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: "web"}, UID: "u1", ResourceVersion: "1"},
-		Published: []networkingv1.IngressLoadBalancerIngress{{IP: "192.0.2.1"}}, // its current status
+		Meta:            snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: "web"}, UID: "u1", ResourceVersion: "1"},
+		StatusAddresses: []networkingv1.IngressLoadBalancerIngress{{IP: "192.0.2.1"}}, // its current status
 	}
-	d := Desired{Snapshot: &snapshot.Snapshot{Ingresses: []*snapshot.Ingress{web}}, Served: []snapshot.Key{web.Key}}
+	d := Desired{Snapshot: &snapshot.Snapshot{Ingresses: []*snapshot.Ingress{web}}, ServedIngresses: []snapshot.Key{web.Key}}
 	tracker := newWriteTracker()
 	w.Update(d)
-	if jobs := w.statusJobs(&d, tracker); len(jobs) != 0 {
+	if jobs := w.ingressStatusJobs(&d, tracker); len(jobs) != 0 {
 		t.Fatalf("%d writes for a correct status", len(jobs))
 	}
 
 	w.Update(d) // the Ingresses are unchanged, as when only an endpoint has changed
-	if n := testing.AllocsPerRun(100, func() { w.statusJobs(&d, tracker) }); n != 0 {
+	if n := testing.AllocsPerRun(100, func() { w.ingressStatusJobs(&d, tracker) }); n != 0 {
 		t.Errorf("%v allocations although no Ingress has changed", n)
 	}
 
 	if err := w.Publish(Publishing{Addresses: []string{"192.0.2.2"}}); err != nil {
 		t.Fatal(err)
 	}
-	if jobs := w.statusJobs(&d, tracker); len(jobs) != 1 {
+	if jobs := w.ingressStatusJobs(&d, tracker); len(jobs) != 1 {
 		t.Errorf("%d writes after the address has changed, want 1", len(jobs))
 	}
 }

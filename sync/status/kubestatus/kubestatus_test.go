@@ -46,8 +46,8 @@ func newWriter(t *testing.T, addresses ...string) *Writer {
 // For example, ingress("a", "1", "5") is shop/a with the UID 1, the resourceVersion 5 and an empty status.
 func ingress(name, uid, version string, published ...networkingv1.IngressLoadBalancerIngress) *snapshot.Ingress {
 	return &snapshot.Ingress{
-		Meta:      snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: name}, UID: uid, ResourceVersion: version},
-		Published: published,
+		Meta:            snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: name}, UID: uid, ResourceVersion: version},
+		StatusAddresses: published,
 	}
 }
 
@@ -55,7 +55,7 @@ func ingress(name, uid, version string, published ...networkingv1.IngressLoadBal
 func desiredState(served []string, ingresses ...*snapshot.Ingress) Desired {
 	d := Desired{Snapshot: &snapshot.Snapshot{Ingresses: ingresses}}
 	for _, name := range served {
-		d.Served = append(d.Served, snapshot.Key{Namespace: "shop", Name: name})
+		d.ServedIngresses = append(d.ServedIngresses, snapshot.Key{Namespace: "shop", Name: name})
 	}
 	return d
 }
@@ -68,7 +68,7 @@ func pendingJobs(w *Writer, tracker *writeTracker, d Desired) []string {
 	defer w.mu.Unlock()
 	var names []string
 	events, _ := w.eventJobs(time.Now())
-	for _, j := range append(w.statusJobs(&d, tracker), events...) {
+	for _, j := range append(w.ingressStatusJobs(&d, tracker), events...) {
 		names = append(names, j.name)
 	}
 	slices.Sort(names)
@@ -140,7 +140,7 @@ func TestAddressesAreWithdrawnOnceThoughTheWatchSkipsTheEmptyStatus(t *testing.T
 	w.Update(desiredState([]string{"a"}, ingress("a", "1", "5", ours)))
 	unserved := desiredState(nil, ingress("a", "1", "6", ours))
 	w.Update(unserved)
-	jobs := w.statusJobs(&unserved, tracker)
+	jobs := w.ingressStatusJobs(&unserved, tracker)
 	if len(jobs) != 1 {
 		t.Fatalf("got %d jobs, want the withdrawal", len(jobs))
 	}

@@ -115,7 +115,7 @@ func electionConfig(c Config, annotate func(*coordinationv1.Lease), report func(
 
 // newElector returns an elector that releases the Lease when it stops. Closing giveUp aborts the release.
 func (w *Writer) newElector(giveUp <-chan struct{}) (*leaderelection.LeaderElector, error) {
-	config := electionConfig(w.config, w.annotateLease, w.logLeaseFault)
+	config := electionConfig(w.config, w.annotateLease, w.logLeaseAccess)
 	config.Lock = abortableLock{config.Lock, giveUp}
 	config.ReleaseOnCancel = true
 	config.Callbacks = leaderelection.LeaderCallbacks{
@@ -144,7 +144,7 @@ func (w *Writer) newElector(giveUp <-chan struct{}) (*leaderelection.LeaderElect
 	return leaderelection.NewLeaderElector(config)
 }
 
-func (w *Writer) logLeaseFault(err error) {
+func (w *Writer) logLeaseAccess(err error) {
 	lease := w.config.LeaseNamespace + "/" + w.config.LeaseName
 	switch {
 	case err == nil:
@@ -189,8 +189,8 @@ func (w *Writer) annotateLease(lease *coordinationv1.Lease) {
 		lease.Annotations = map[string]string{}
 	}
 	lease.Annotations[snapshot.ClasslessAnnotation] = text
-	if len(desired.Freed) > 0 {
-		lease.Annotations[snapshot.FreedAddressesAnnotation] = desired.Freed.Text()
+	if len(desired.FreedAddresses) > 0 {
+		lease.Annotations[snapshot.FreedAddressesAnnotation] = desired.FreedAddresses.Text()
 	}
 }
 
@@ -230,8 +230,8 @@ func (l annotatingLeases) Update(
 // reportingLock passes Lease errors to report. client-go's election would only log them through klog.
 type reportingLock struct {
 	*resourcelock.LeaseLock
-	report   func(error)
-	reported string // the last reported error as verb and reason, such as "update Forbidden", or "" if the Lease works
+	report            func(error)
+	lastReportedError string // the last reported error as verb and reason, such as "update Forbidden", or "" if the Lease works
 }
 
 // Get implements resourcelock.Interface.
@@ -263,7 +263,7 @@ func (l *reportingLock) recordResult(ctx context.Context, verb string, err error
 	if apierrors.IsConflict(err) || apierrors.IsAlreadyExists(err) || ctx.Err() != nil {
 		return
 	}
-	writeHasFailed := l.reported != "" && !strings.HasPrefix(l.reported, "get")
+	writeHasFailed := l.lastReportedError != "" && !strings.HasPrefix(l.lastReportedError, "get")
 	if err == nil && verb == "get" && writeHasFailed {
 		return // a successful read does not show that a failed write would work now
 	}
@@ -271,8 +271,8 @@ func (l *reportingLock) recordResult(ctx context.Context, verb string, err error
 	if err != nil {
 		text = verb + " " + apierrorReason(err)
 	}
-	if text != l.reported {
-		l.reported = text
+	if text != l.lastReportedError {
+		l.lastReportedError = text
 		l.report(err)
 	}
 }

@@ -65,7 +65,7 @@ func contestedService(version int, status ...corev1.LoadBalancerIngress) Desired
 		Owner:    claim.Key{Kind: "Service", Key: service.Key},
 		Assigned: []model.ServiceAddress{{Address: netip.MustParseAddr("192.0.2.5")}},
 	}
-	return Desired{Snapshot: &snapshot.Snapshot{Services: []*snapshot.Service{service}}, Leases: []ipam.Lease{lease}}
+	return Desired{Snapshot: &snapshot.Snapshot{Services: []*snapshot.Service{service}}, AddressAllocations: []ipam.Lease{lease}}
 }
 
 // The Writer writes statuses and Events to the cluster. Update gives it the desired state, and writeBatch makes the writes that are due.

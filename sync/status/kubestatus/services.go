@@ -33,13 +33,13 @@ func (w *Writer) serviceJobs(d *Desired, tracker *writeTracker, now time.Time) (
 	// tracker.serviceWrites maps a Service's UID to the resourceVersion that the last write was based on. unseenWrites keeps the entries
 	// that are still needed, because the snapshot has not advanced past that version.
 	unseenWrites := map[string]string{}
-	for _, lease := range d.Leases {
+	for _, lease := range d.AddressAllocations {
 		if lease.Owner.Kind != kind.Name || len(lease.Assigned) == 0 {
 			continue
 		}
 		service, found := kind.Find(d.Snapshot, lease.Owner.Key).(*snapshot.Service)
-		addresses := ipam.Addresses(lease.Assigned)
-		directReturn := d.Direct[lease.Owner.Key] // the addresses that use direct server return
+		addresses := ipam.IPsOf(lease.Assigned)
+		directReturn := d.DirectReturnAddresses[lease.Owner.Key] // the addresses that use direct server return
 		if !found || service.LoadBalancer == nil || statusIsCurrent(service.LoadBalancer.Status, addresses, directReturn) {
 			continue
 		}
@@ -77,8 +77,8 @@ func statusIsCurrent(status snapshot.AddressStatus, addresses, directReturn []ne
 		return true
 	}
 	// status.Direct lists the addresses with the mode VIP.
-	vipModeMissing := slices.ContainsFunc(directReturn, func(a netip.Addr) bool { return !slices.Contains(status.Direct, a) })
-	vipModeLeftOver := status.WrittenByHeadgate && len(directReturn) != len(status.Direct)
+	vipModeMissing := slices.ContainsFunc(directReturn, func(a netip.Addr) bool { return !slices.Contains(status.VIPModeAddresses, a) })
+	vipModeLeftOver := status.WrittenByHeadgate && len(directReturn) != len(status.VIPModeAddresses)
 	return !vipModeMissing && !vipModeLeftOver
 }
 

@@ -55,7 +55,7 @@ type Config struct {
 	Client func() kubernetes.Interface
 	// Observed and Programmed are required if Desired.Gateways is used.
 	// Observed returns the current status of a Gateway API object, or nil.
-	Observed func(kind string, key snapshot.Key) *snapshot.Observed
+	Observed func(kind string, key snapshot.Key) *snapshot.ObservedStatus
 	// Programmed asks the hosts that hold a Gateway's addresses whether they serve it.
 	Programmed func(context.Context, programmed.Request) programmed.Response
 	// Addresses are the IP addresses and DNS names to publish in the status of Ingresses. If there are none, that status is left unchanged.
@@ -77,20 +77,20 @@ type Config struct {
 
 // Desired is the state that the cluster should show, as computed by one reconcile pass of the daemon.
 type Desired struct {
-	Snapshot *snapshot.Snapshot
-	Served   []snapshot.Key // the Ingresses that headgate serves, sorted
-	Problems []problem.Problem
+	Snapshot        *snapshot.Snapshot
+	ServedIngresses []snapshot.Key // the Ingresses that headgate serves, sorted
+	Problems        []problem.Problem
 	// Classes has the class of each served Ingress whose class may be in Config.ClassAddresses.
 	Classes map[snapshot.Key]string
 	// Classless lists the served Ingresses that have no class, sorted. It is stored on the election Lease for hosts that join later.
 	Classless []snapshot.Key
-	// Leases are the addresses that have been allocated to LoadBalancer Services. An ipam.Lease is unrelated to the election Lease.
-	Leases []ipam.Lease
-	// Freed records the previous owners of released addresses. It is stored on the election Lease, so that every host gives a recreated
+	// AddressAllocations are the addresses that have been allocated to LoadBalancer Services. An ipam.Lease is unrelated to the election Lease.
+	AddressAllocations []ipam.Lease
+	// FreedAddresses records the previous owners of released addresses. It is stored on the election Lease, so that every host gives a recreated
 	// Service the same address.
-	Freed ipam.History
-	// Direct lists, by Service, the addresses that use direct server return, and so get the ipMode VIP.
-	Direct map[snapshot.Key][]netip.Addr
+	FreedAddresses ipam.History
+	// DirectReturnAddresses lists, by Service, the addresses that use direct server return, and so get the ipMode VIP.
+	DirectReturnAddresses map[snapshot.Key][]netip.Addr
 	// Gateways holds the statuses of all Gateway API objects. If it is nil, none are written.
 	Gateways *gatewayapi.Statuses
 	// Policies holds the statuses of EdgePolicies, sorted by key. They are written only if Gateways is set.
@@ -232,7 +232,7 @@ func onlyEndpointsChanged(a, b *Desired) bool {
 	if !sorted.SameSlice(a.Snapshot.Services, b.Snapshot.Services) || !sorted.EqualSlices(a.Problems, b.Problems) {
 		return false
 	}
-	return sorted.SameSlice(a.Leases, b.Leases) && maps.EqualFunc(a.Direct, b.Direct, slices.Equal)
+	return sorted.SameSlice(a.AddressAllocations, b.AddressAllocations) && maps.EqualFunc(a.DirectReturnAddresses, b.DirectReturnAddresses, slices.Equal)
 }
 
 // updateTrackedEvents tracks the problems in d together with those that the Writer has found itself. The caller must hold w.mu.
@@ -380,5 +380,5 @@ func (w *Writer) leaderJobs(d *Desired, tracker *writeTracker, now time.Time) ([
 	// The Services go first, because a load balancer address is served only once it is in the Service's status.
 	services, nextService := w.serviceJobs(d, tracker, now)
 	events, nextEvent := w.eventJobs(now)
-	return slices.Concat(services, w.statusJobs(d, tracker), events), earlier(nextService, nextEvent)
+	return slices.Concat(services, w.ingressStatusJobs(d, tracker), events), earlier(nextService, nextEvent)
 }

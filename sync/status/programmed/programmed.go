@@ -123,12 +123,12 @@ func (h *Host) localResponse(request Request) (response Response, vips []netip.A
 	if !isProgrammed(status.conditions) {
 		return Response{Pending: "it is not served: see headgate status"}, nil
 	}
-	vips, allServed := applied.vips(status.gateway)
+	vips, allServed := applied.vipsOfGateway(status.gateway)
 	lacksRequestedAddress := request.Address.IsValid() && !slices.Contains(vips, request.Address)
 	if !allServed || lacksRequestedAddress {
 		return Response{Pending: "the address is not served yet"}, nil
 	}
-	for i, conditions := range status.listeners {
+	for i, conditions := range status.listenerConditions {
 		if !isProgrammed(conditions) {
 			response.UnservedListeners = append(response.UnservedListeners, i)
 		}
@@ -143,9 +143,9 @@ func isProgrammed(conditions []metav1.Condition) bool {
 // objectStatus holds the status fields that Gateways and ListenerSets have in common.
 type objectStatus struct {
 	*snapshot.Meta
-	gateway    snapshot.Key // the Gateway itself, or the Gateway of the ListenerSet
-	conditions []metav1.Condition
-	listeners  [][]metav1.Condition
+	gateway            snapshot.Key // the Gateway itself, or the Gateway of the ListenerSet
+	conditions         []metav1.Condition
+	listenerConditions [][]metav1.Condition
 }
 
 // findStatus returns the requested Gateway or ListenerSet, or the zero value if this host does not know it.
@@ -153,20 +153,20 @@ func (a *Applied) findStatus(request Request) (status objectStatus) {
 	if s := gatewayapi.FindStatus(a.Statuses.Gateways, request.Key); s != nil && request.Kind == gatewayapi.KindGateway {
 		status = objectStatus{Meta: s.Meta, gateway: s.Key, conditions: s.Status.Conditions}
 		for _, l := range s.Status.Listeners {
-			status.listeners = append(status.listeners, l.Conditions)
+			status.listenerConditions = append(status.listenerConditions, l.Conditions)
 		}
 	}
 	if s := gatewayapi.FindStatus(a.Statuses.ListenerSets, request.Key); s != nil && request.Kind == gatewayapi.KindListenerSet {
 		status = objectStatus{Meta: s.Meta, gateway: s.Gateway.Key, conditions: s.Status.Conditions}
 		for _, l := range s.Status.Listeners {
-			status.listeners = append(status.listeners, l.Conditions)
+			status.listenerConditions = append(status.listenerConditions, l.Conditions)
 		}
 	}
 	return status
 }
 
-// vips returns the VIPs of a Gateway. served is false if the Gateway is unknown, or if one of its allocated addresses is not served yet.
-func (a *Applied) vips(gateway snapshot.Key) (vips []netip.Addr, served bool) {
+// vipsOfGateway returns the VIPs of a Gateway. served is false if the Gateway is unknown, or if one of its allocated addresses is not served yet.
+func (a *Applied) vipsOfGateway(gateway snapshot.Key) (vips []netip.Addr, served bool) {
 	s := gatewayapi.FindStatus(a.Statuses.Gateways, gateway)
 	if s == nil {
 		return a.VIPs, false
@@ -188,7 +188,7 @@ func (a *Applied) vips(gateway snapshot.Key) (vips []netip.Addr, served bool) {
 					return nil, false
 				}
 			}
-			vips = append(vips, ipam.Addresses(lease.Assigned)...)
+			vips = append(vips, ipam.IPsOf(lease.Assigned)...)
 		}
 	}
 	return vips, true

@@ -34,14 +34,14 @@ var errRestarted = errors.New("the VIP process has restarted")
 // Requests and responses are JSON Lines, with one line for each service or address. Each response carries the version of the state.
 // The next PATCH repeats that version, and gets 409 Conflict if the VIP process no longer has it.
 type Client struct {
-	http    *http.Client
-	log     *slog.Logger
-	wake    chan struct{} // tells Run that desired has changed; capacity 1
-	changed chan struct{} // returned by Changed; capacity 1
+	http            *http.Client
+	log             *slog.Logger
+	wake            chan struct{} // tells Run that desired has changed; capacity 1
+	verdictsChanged chan struct{} // returned by Changed; capacity 1
 
 	// The base of the next PATCH: the state that the VIP process is known to have, or nil, and its version. Only Run uses them.
-	sent    *forward.Desired
-	version string
+	patchBase *forward.Desired
+	version   string
 
 	mu             sync.Mutex                      // guards the fields below
 	desired        *forward.Desired                // nil before the first Set
@@ -54,7 +54,7 @@ type Client struct {
 // NewClient returns a client for the VIP process's Unix socket at path.
 func NewClient(path string, log *slog.Logger) *Client {
 	return &Client{
-		http: socket.Client(path, callTimeout), log: log, wake: make(chan struct{}, 1), changed: make(chan struct{}, 1),
+		http: socket.Client(path, callTimeout), log: log, wake: make(chan struct{}, 1), verdictsChanged: make(chan struct{}, 1),
 		attemptDone: make(chan struct{}),
 	}
 }
@@ -153,18 +153,18 @@ func (c *Client) setFailureMessage(message string) {
 func (c *Client) send(ctx context.Context, d *forward.Desired) error {
 	method := http.MethodPatch
 	var lines []line
-	if c.sent == nil {
+	if c.patchBase == nil {
 		method = http.MethodPut
 		lines = diffLines(forward.Desired{}, *d)
-	} else if c.sent != d {
-		lines = diffLines(*c.sent, *d)
+	} else if c.patchBase != d {
+		lines = diffLines(*c.patchBase, *d)
 	}
-	c.sent = nil // if the call fails, the other side's state is unknown
+	c.patchBase = nil // if the call fails, the other side's state is unknown
 	response, version, err := c.call(ctx, method, c.version, lines)
 	if err != nil {
 		return err
 	}
-	c.sent = d
+	c.patchBase = d
 	c.version = version
 	// The VIP process tests for each service whether direct server return works, in which nodes reply to clients without passing the
 	// gateway. If these verdicts must be updated, the response has a marker line, followed by one line for each service.
@@ -185,7 +185,7 @@ func (c *Client) storeVerdicts(lines []line) {
 	defer c.mu.Unlock()
 	if c.verdicts == nil || !maps.EqualFunc(verdicts, c.verdicts, forward.Verdict.Equal) {
 		c.verdicts = verdicts
-		wakeup.Send(c.changed)
+		wakeup.Send(c.verdictsChanged)
 	}
 }
 
@@ -198,7 +198,7 @@ func (c *Client) Verdicts() map[forward.Key]forward.Verdict {
 }
 
 // Changed signals that the result of Verdicts has changed.
-func (c *Client) Changed() <-chan struct{} { return c.changed }
+func (c *Client) Changed() <-chan struct{} { return c.verdictsChanged }
 
 // FetchStats fetches the kernel's traffic counters for all services. Its error message tells the operator how to fix the problem.
 func (c *Client) FetchStats(ctx context.Context) (map[forward.Key]forward.Stats, error) {

@@ -13,9 +13,9 @@ import (
 const (
 	// The preface is the data that must be read before a backend can be chosen: a PROXY header, a TLS ClientHello, or both. These
 	// constants limit its time and size.
-	prefaceTimeout = 10 * time.Second
-	maxPreface     = 32 << 10
-	connectTimeout = 5 * time.Second
+	prefaceTimeout  = 10 * time.Second
+	maxPrefaceBytes = 32 << 10
+	connectTimeout  = 5 * time.Second
 	// retryTimeout replaces connectTimeout if another endpoint can be tried. It allows for one lost SYN.
 	retryTimeout = 2 * time.Second
 
@@ -154,7 +154,7 @@ func (c *connection) readPreface(l *loop) {
 			break
 		}
 		c.Front.Pending = append(c.Front.Pending, l.buffer[:n]...)
-		ended = n == 0 || len(c.Front.Pending) >= maxPreface
+		ended = n == 0 || len(c.Front.Pending) >= maxPrefaceBytes
 	}
 	result, err := c.parsePreface(l)
 	if errors.Is(err, errIncomplete) && !ended {

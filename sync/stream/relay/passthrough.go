@@ -72,7 +72,7 @@ func (l *loop) takeOver(fd int, message []byte) bool {
 		return false
 	}
 	// Use the addresses from nginx's PROXY header only if the socket's peer is a trusted proxy.
-	if fromHeader, err := parseFlow(proxyHeaderFields); err == nil && containsAddr(l.relay.trusted, addresses.Client.Addr()) {
+	if fromHeader, err := parseFlow(proxyHeaderFields); err == nil && containsAddr(l.relay.trustedProxies, addresses.Client.Addr()) {
 		addresses = fromHeader
 	}
 	noDelay(fd)

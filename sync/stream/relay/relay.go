@@ -43,8 +43,8 @@ type relay struct {
 	// The fields below change only while the loops are paused (see pause). To read them, hold either mu or the mutex of any loop.
 	mu               sync.Mutex
 	tableJSON        []byte                     // the current Table as JSON
-	hash             string                     // of tableJSON
-	trusted          []netip.Prefix             // proxies whose PROXY header is believed for handed-over connections
+	tableHash        string                     // of tableJSON
+	trustedProxies   []netip.Prefix             // proxies whose PROXY header is believed for handed-over connections
 	currentServices  []*service                 // the services of the current Table, in its order
 	services         map[Key]*service           // also includes removed services that linger or still have connections
 	shares           map[string]*namespaceShare // connection limits by namespace
@@ -101,8 +101,8 @@ func (r *relay) loadTable(encoded []byte) error {
 	resume := r.pause()
 	defer resume()
 	r.tableJSON = encoded
-	r.hash = hash
-	r.trusted = t.TrustedProxies
+	r.tableHash = hash
+	r.trustedProxies = t.TrustedProxies
 	r.routes = routes
 	r.updateTLS(&t)
 	r.updateServices(t.Streams, time.Now())
@@ -263,7 +263,7 @@ func (r *relay) status() Status {
 	defer r.mu.Unlock()
 	out := Status{
 		PID: os.Getpid(), Version: r.version, Upgrades: r.upgrades, TLSProcesses: slices.Clone(r.child.pids),
-		Table: r.hash, Streams: make([]StreamStatus, len(r.currentServices)),
+		Table: r.tableHash, Streams: make([]StreamStatus, len(r.currentServices)),
 	}
 	for i, s := range r.currentServices {
 		out.Streams[i] = s.status()

@@ -90,7 +90,7 @@ func (s *state) renumber(kept map[int]int) (missing int) {
 			c.Front.FD, c.Back.FD = newFD(c.Front.FD), newFD(c.Back.FD)
 		}
 		for _, u := range saved.Sessions {
-			u.FD = newFD(u.FD)
+			u.PeerFD = newFD(u.PeerFD)
 		}
 	}
 	return missing

@@ -153,7 +153,7 @@ func (r *relay) maintain(ctx context.Context, c Config, tableLoaded <-chan struc
 	everyMinute := time.NewTicker(time.Minute)
 	defer everySecond.Stop()
 	defer everyMinute.Stop()
-	binary, _ := os.Stat("/proc/self/exe") // after an error it is nil, which differs from every file
+	lastSeenBinary, _ := os.Stat("/proc/self/exe") // after an error it is nil, which differs from every file
 	for {
 		select {
 		case <-ctx.Done():
@@ -165,8 +165,8 @@ func (r *relay) maintain(ctx context.Context, c Config, tableLoaded <-chan struc
 		case now := <-everyMinute.C:
 			r.removeExpired(now) // services and session affinity bindings
 		case <-tableLoaded:
-			if onDisk, err := os.Stat(c.Binary); err == nil && !os.SameFile(binary, onDisk) {
-				binary = onDisk                 // Try each new binary only once.
+			if onDisk, err := os.Stat(c.Binary); err == nil && !os.SameFile(lastSeenBinary, onDisk) {
+				lastSeenBinary = onDisk         // Try each new binary only once.
 				err := r.upgrade(ctx, c.Binary) // replaces this process, and so returns only on failure
 				r.log.Error("not upgraded: the running binary keeps serving", "binary", c.Binary, "err", err)
 			}

@@ -25,9 +25,9 @@ type Table struct {
 	Certificates map[model.CertificateID]relaytls.Certificate `json:"certificates,omitempty"`
 	Identities   map[model.BackendTLSID]*relaytls.Peer        `json:"identities,omitempty"`
 	OnlyTLS13    bool                                         `json:"onlyTLS13,omitempty"`
-	// TLSListeners is set if a Gateway has a TLS listener. nginx then hands over connections even if there is no stream, and the relay
+	// HasTLSListeners is set if a Gateway has a TLS listener. nginx then hands over connections even if there is no stream, and the relay
 	// rejects them.
-	TLSListeners bool `json:"tlsListeners,omitempty"`
+	HasTLSListeners bool `json:"tlsListeners,omitempty"`
 }
 
 // Stream is a TCP, UDP or TLS route, together with its endpoints (peers).
@@ -79,7 +79,7 @@ func (s *Stream) allBackends() []Backend {
 }
 
 // Empty reports whether the table needs no relay process.
-func (t *Table) Empty() bool { return len(t.Streams) == 0 && !t.TLSListeners }
+func (t *Table) Empty() bool { return len(t.Streams) == 0 && !t.HasTLSListeners }
 
 // Peer is an address that connections are sent to.
 type Peer struct {
@@ -92,10 +92,10 @@ func TableOf(m *model.Model) Table {
 	var t Table
 	if m.Gateways != nil {
 		// The flag Stream marks a listener with the protocol TLS.
-		t.TLSListeners = slices.ContainsFunc(m.Gateways.Listeners, func(l *model.PortListener) bool { return l.Stream })
+		t.HasTLSListeners = slices.ContainsFunc(m.Gateways.Listeners, func(l *model.PortListener) bool { return l.Stream })
 	}
 	for _, s := range m.Streams {
-		if s.InKernel() {
+		if s.KernelCanForward() {
 			continue
 		}
 		out := Stream{

@@ -27,12 +27,12 @@ const (
 type session struct {
 	connState
 	// Sender holds the real source and destination of the client's datagrams. Replies go there, even if a PROXY header names another client.
-	Sender   flow          `json:"Sender"`
-	FD       int           `json:"FD"`
-	BytesIn  uint64        `json:"BytesIn"`
-	BytesOut uint64        `json:"BytesOut"`
-	Answered bool          `json:"Answered"` // set once the peer has replied
-	Timeout  time.Duration `json:"Timeout"`
+	Sender         flow          `json:"Sender"`
+	PeerFD         int           `json:"FD"`
+	BytesIn        uint64        `json:"BytesIn"`
+	BytesOut       uint64        `json:"BytesOut"`
+	PeerHasReplied bool          `json:"Answered"` // set once the peer has replied
+	Timeout        time.Duration `json:"Timeout"`
 
 	listener     *listener
 	lastDatagram []byte // kept for a retry until the peer has replied
@@ -93,7 +93,7 @@ func (li *listener) forward(l *loop, svc *service, sender flow, data []byte) {
 		}
 	}
 	if s == nil {
-		s = &session{connState: connState{flow: clientFlow, Started: l.now}, Sender: sender, FD: noFD, Timeout: queryTimeout}
+		s = &session{connState: connState{flow: clientFlow, Started: l.now}, Sender: sender, PeerFD: noFD, Timeout: queryTimeout}
 		s.register(l, li)
 		// admit applies the limits on connections. The outcome "served" means success.
 		if result := s.admit(svc, sender.Client.Addr()); result != outcomeServed {
@@ -105,7 +105,7 @@ func (li *listener) forward(l *loop, svc *service, sender flow, data []byte) {
 			return
 		}
 	}
-	s.send(l, data)
+	s.sendToPeer(l, data)
 }
 
 // register adds the session to its listener, and to the loop's periodic timeout check.
@@ -129,34 +129,34 @@ func (s *session) stillConfigured() bool {
 
 // connect opens a socket to the next peer to try. If that is not possible, it ends the session and returns false.
 func (s *session) connect(l *loop) bool {
-	l.close(s.FD)
+	l.close(s.PeerFD)
 	var result outcome
-	s.FD, result = s.dialNext(unix.SOCK_DGRAM, l.now)
+	s.PeerFD, result = s.dialNext(unix.SOCK_DGRAM, l.now)
 	if result != outcomeServed {
 		s.end(l, result)
 		return false
 	}
-	if err := l.watch(s.FD, unix.EPOLLIN, s); err != nil {
+	if err := l.watch(s.PeerFD, unix.EPOLLIN, s); err != nil {
 		s.end(l, overLimit)
 		return false
 	}
 	return true
 }
 
-// send forwards one datagram of the client to the peer, and renews the idle deadline.
-func (s *session) send(l *loop, data []byte) {
+// sendToPeer forwards one datagram of the client to the peer, and renews the idle deadline.
+func (s *session) sendToPeer(l *loop, data []byte) {
 	s.BytesIn += uint64(len(data))
 	s.service.bytesIn.Add(uint64(len(data)))
 	if s.backend.SendProxy != 0 { // always version 2, because version 1 of the PROXY protocol does not support UDP
 		data = append(proxyHeader(2, unix.SOCK_DGRAM, s.flow), data...)
 	}
-	if s.Answered {
+	if s.PeerHasReplied {
 		s.Timeout = sessionTimeout
 	} else if s.service.Retry && len(data) <= maxResendBytes {
 		s.lastDatagram = append(s.lastDatagram[:0], data...)
 	}
 	s.Deadline = l.now.Add(s.Timeout)
-	if _, errno := send(s.FD, data); errno == unix.ECONNREFUSED {
+	if _, errno := send(s.PeerFD, data); errno == unix.ECONNREFUSED {
 		s.retryWithNextPeer(l)
 	}
 }
@@ -165,14 +165,14 @@ func (s *session) send(l *loop, data []byte) {
 func (s *session) retryWithNextPeer(l *loop) {
 	connected := s.connect(l)
 	if connected && s.lastDatagram != nil {
-		_, _ = send(s.FD, s.lastDatagram) // datagrams may be lost
+		_, _ = send(s.PeerFD, s.lastDatagram) // datagrams may be lost
 	}
 }
 
 // ready is called when the peer's socket is readable. It forwards one reply to the client, using the address that the client sent to
 // as the source address.
 func (s *session) ready(l *loop, _ uint32) {
-	n, errno := receive(s.FD, l.buffer)
+	n, errno := receive(s.PeerFD, l.buffer)
 	if errno == unix.EAGAIN || errno == unix.EMSGSIZE { // EMSGSIZE only reports a smaller path MTU
 		return
 	}
@@ -180,7 +180,7 @@ func (s *session) ready(l *loop, _ uint32) {
 		s.retryWithNextPeer(l)
 		return
 	}
-	s.Answered = true
+	s.PeerHasReplied = true
 	s.lastDatagram = nil
 	s.Deadline = l.now.Add(s.Timeout)
 	s.BytesOut += uint64(n)
@@ -203,7 +203,7 @@ func (s *session) sweep(l *loop) {
 
 // end closes the session, writes its line of the access log, and removes it from the service's counters.
 func (s *session) end(l *loop, result outcome) {
-	l.close(s.FD)
+	l.close(s.PeerFD)
 	delete(l.sweepers, s)
 	delete(s.listener.sessions, s.Sender)
 	l.relay.accessLog.add(&s.connState, result, s.BytesIn, s.BytesOut)

@@ -249,7 +249,7 @@ func (r *relay) restoreService(saved *serviceState) (errs []error) {
 		udpSession.backend = s.split.findOrNew(udpSession.Upstream)
 		s.acquire()
 		udpSession.register(l, r.ensureListener(s.port()))
-		errs = append(errs, l.watch(udpSession.FD, unix.EPOLLIN, udpSession))
+		errs = append(errs, l.watch(udpSession.PeerFD, unix.EPOLLIN, udpSession))
 	}
 	return errs
 }

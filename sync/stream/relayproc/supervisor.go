@@ -58,24 +58,24 @@ type Supervisor struct {
 	err          error                // the error of the last sync
 
 	// Only the goroutine of Run uses the fields below.
-	sent, stored *desiredTable // the tables of the last attempt to send, and of the last write to the file
-	storeFailed  bool
-	settledEmpty *desiredTable // an empty table that needs no more syncs, because the process has it or is not running
+	lastAttempted, stored *desiredTable // the tables of the last attempt to send, and of the last write to the file
+	storeFailed           bool
+	settledEmpty          *desiredTable // an empty table that needs no more syncs, because the process has it or is not running
 }
 
 // desiredTable is one version of the table that the stream process should serve.
 type desiredTable struct {
 	relay.Table
-	requested relay.Table // the table before any streams were dropped
-	encoded   []byte
-	hash      string
-	fromDisk  bool          // read from the file at startup, rather than built from the model
-	dropped   []relay.Key   // streams left out because their namespace is over its quota
-	tried     chan struct{} // closed after the first attempt to send this table
+	requested        relay.Table // the table before any streams were dropped
+	encoded          []byte
+	hash             string
+	fromDisk         bool          // read from the file at startup, rather than built from the model
+	dropped          []relay.Key   // streams left out because their namespace is over its quota
+	firstAttemptDone chan struct{} // closed after the first attempt to send this table
 }
 
 func newDesiredTable(t relay.Table) *desiredTable {
-	d := &desiredTable{requested: t, tried: make(chan struct{})}
+	d := &desiredTable{requested: t, firstAttemptDone: make(chan struct{})}
 	d.Table, d.dropped = applyNamespaceQuotas(t)
 	d.encoded, _ = json.Marshal(d.Table) // these types always marshal
 	d.hash = relay.Hash(d.encoded)
@@ -118,7 +118,7 @@ func (supervisor *Supervisor) Apply(ctx context.Context, m *model.Model) {
 		supervisor.desired = newDesiredTable(t)
 		wakeup.Send(supervisor.wake)
 	}
-	tried := supervisor.desired.tried
+	tried := supervisor.desired.firstAttemptDone
 	responsive := supervisor.failures == 0
 	supervisor.mu.Unlock()
 	if responsive {
@@ -157,9 +157,9 @@ func (supervisor *Supervisor) syncOnce(ctx context.Context) {
 	if ctx.Err() == nil {
 		supervisor.recordResult(want, status, err)
 	}
-	if supervisor.sent != want {
-		supervisor.sent = want
-		close(want.tried)
+	if supervisor.lastAttempted != want {
+		supervisor.lastAttempted = want
+		close(want.firstAttemptDone)
 	}
 }
 
@@ -170,7 +170,7 @@ func (supervisor *Supervisor) send(ctx context.Context, want *desiredTable) (rel
 		return relay.Status{}, nil
 	}
 	// If the process may already have this table, ask it. status.Table is the hash of the table that it serves.
-	if supervisor.sent == want || want.fromDisk {
+	if supervisor.lastAttempted == want || want.fromDisk {
 		if status, err := relay.FetchStatus(ctx, supervisor.cfg.Dir); err == nil {
 			// A table from the file must not replace the table of a running process, which is at least as new.
 			keepRunningTable := want.fromDisk && status.Table != ""

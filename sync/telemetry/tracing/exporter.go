@@ -97,10 +97,10 @@ func (e *Exporter) Run(ctx context.Context) error {
 	})
 	// Export once per interval, or earlier if a full batch is waiting.
 	for retry.SleepOrWake(ctx, time.Duration(e.config.Settings().Interval), e.batchReady) {
-		e.drain(sendCtx)
+		e.exportQueue(sendCtx)
 	}
 	fetcher.Wait()
-	e.drain(sendCtx)
+	e.exportQueue(sendCtx)
 	return nil
 }
 
@@ -130,8 +130,8 @@ func (e *Exporter) fetchIntoQueue(ctx context.Context) {
 	}
 }
 
-// drain exports batches until the queue is empty.
-func (e *Exporter) drain(ctx context.Context) {
+// exportQueue exports batches until the queue is empty.
+func (e *Exporter) exportQueue(ctx context.Context) {
 	for ctx.Err() == nil {
 		settings := e.config.Settings()
 		e.mu.Lock()
@@ -143,7 +143,7 @@ func (e *Exporter) drain(ctx context.Context) {
 		if len(batch) == 0 {
 			return
 		}
-		exported := e.export(ctx, settings, batch)
+		exported := e.exportBatch(ctx, settings, batch)
 		e.mu.Lock()
 		e.queue = slices.Delete(e.queue, 0, len(batch))
 		e.stats.Exported += uint64(exported)
@@ -152,8 +152,8 @@ func (e *Exporter) drain(ctx context.Context) {
 	}
 }
 
-// export converts a batch of records to spans and sends them. It returns the number of records that were delivered.
-func (e *Exporter) export(ctx context.Context, settings config.Tracing, batch [][]byte) int {
+// exportBatch converts a batch of records to spans and sends them. It returns the number of records that were delivered.
+func (e *Exporter) exportBatch(ctx context.Context, settings config.Tracing, batch [][]byte) int {
 	var records []*record
 	var spans []span
 	served := e.config.Model()
@@ -172,7 +172,7 @@ func (e *Exporter) export(ctx context.Context, settings config.Tracing, batch []
 		return 0
 	}
 	body := e.sender.compress(encodeExportRequest(resource, spans))
-	delivered := e.deliver(ctx, body)
+	delivered := e.postWithRetries(ctx, body)
 	if !delivered {
 		return 0
 	}
@@ -180,9 +180,9 @@ func (e *Exporter) export(ctx context.Context, settings config.Tracing, batch []
 	return len(records)
 }
 
-// deliver posts the body with retries, and reports whether it succeeded. It reads the settings again for each attempt, so that the
+// postWithRetries posts the body with retries, and reports whether it succeeded. It reads the settings again for each attempt, so that the
 // batch still arrives if an operator corrects the endpoint.
-func (e *Exporter) deliver(ctx context.Context, body []byte) bool {
+func (e *Exporter) postWithRetries(ctx context.Context, body []byte) bool {
 	deadline := time.Now().Add(maxRetryDuration)
 	backoff := retry.Backoff{Initial: firstBackoff, Max: maxBackoff}
 	for delay := backoff.Initial; ; delay = backoff.Next(delay) {

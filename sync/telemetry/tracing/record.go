@@ -13,22 +13,22 @@ import (
 // record describes one traced request, as written by tracing.lua.
 type record struct {
 	// Traceparent is the W3C header that the backend has received. It has the trace ID, and the span ID for the last attempt.
-	Traceparent string
-	Parent      string // the client's header; empty unless the proxy has continued the client's trace
-	State       string // the tracestate header
+	Traceparent       string
+	ClientTraceparent string // the client's header; empty unless the proxy has continued the client's trace
+	TraceState        string // the tracestate header
 
-	Reason                  string // why it was traced: "share" (random sampling), "parent", "error" or "slow"
+	SamplingReason          string // why it was traced: "share" (random sampling), "parent", "error" or "slow"
 	StartMs, DurationMicros int64  // the start in Unix milliseconds, and the duration in microseconds
-	// Picks has two times for each attempt: when the load balancer began to choose an endpoint, and when it was done. They are
+	// PickTimes has two times for each attempt: when the load balancer began to choose an endpoint, and when it was done. They are
 	// microseconds since the start of the request. The list is usually empty if the request was not sampled on arrival.
-	Picks []int64
-	// Route identifies the matched route, in the format of a metrics label.
-	Route string
+	PickTimes []int64
+	// RouteLabel identifies the matched route, in the format of a metrics label.
+	RouteLabel string
 	// The histogram of request durations has counted the request with these values. The label may be that of a canary route.
-	MetricsLabel string
-	Seconds      float64
+	MetricsLabel   string
+	MetricsSeconds float64
 
-	Name string // the route's own template for span names, or ""
+	SpanNameTemplate string // the route's own template for span names, or ""
 
 	// These fields describe the HTTP request and its response.
 	Method, Scheme, Host, Port, Path, Protocol             string
@@ -41,8 +41,8 @@ type record struct {
 	Peers, Statuses, ConnectTimes, HeaderTimes, ResponseTimes string
 	// PeerMark is the nginx variable $headgate_peer. It ends in "-" if the load balancer refused the last attempt.
 	PeerMark string
-	// Failure is the reason why the request failed, or empty.
-	Failure string
+	// FailureReason is the reason why the request failed, or empty.
+	FailureReason string
 
 	traceID, lastAttemptID, parentID []byte // decoded from the two traceparent headers
 }
@@ -54,11 +54,11 @@ func parseRecord(line []byte) (*record, bool) {
 	var numbers string
 	rest := strings.ToValidUTF8(string(line), "\uFFFD") // invalid UTF-8 could make the receiver reject the whole batch
 	for _, field := range []*string{
-		&r.Traceparent, &r.Parent, &r.Reason, &r.Route, &r.MetricsLabel, &r.Name, &r.Upstream, &r.Pool, &r.Path, &numbers,
+		&r.Traceparent, &r.ClientTraceparent, &r.SamplingReason, &r.RouteLabel, &r.MetricsLabel, &r.SpanNameTemplate, &r.Upstream, &r.Pool, &r.Path, &numbers,
 		// The remaining fields are nginx variables.
 		&r.Scheme, &r.Port, &r.Protocol, &r.Client, &r.BytesReceived, &r.BytesSent, &r.PeerMark, &r.Peers, &r.Statuses, &r.ConnectTimes,
 		&r.HeaderTimes, &r.ResponseTimes,
-		&r.Method, &r.Host, &r.RequestID, &r.UserAgent, &r.State, &r.Failure,
+		&r.Method, &r.Host, &r.RequestID, &r.UserAgent, &r.TraceState, &r.FailureReason,
 	} {
 		if value, after, whole := strings.Cut(rest, "\r"); whole {
 			*field, rest = value, after
@@ -79,11 +79,11 @@ func parseRecord(line []byte) (*record, bool) {
 	}
 	r.Status = int(values[0])
 	r.StartMs = values[1]
-	r.Seconds = float64(values[2]) / 1e9
+	r.MetricsSeconds = float64(values[2]) / 1e9
 	r.DurationMicros = values[3]
-	r.Picks = values[4:]
+	r.PickTimes = values[4:]
 	r.traceID, r.lastAttemptID = parseTraceparent(r.Traceparent)
-	_, r.parentID = parseTraceparent(r.Parent)
+	_, r.parentID = parseTraceparent(r.ClientTraceparent)
 	return r, r.traceID != nil
 }
 
@@ -175,7 +175,7 @@ func (r *record) attempts() []attempt {
 	connectTimes := splitUpstreamList(r.ConnectTimes)
 	headerTimes := splitUpstreamList(r.HeaderTimes)
 	responseTimes := splitUpstreamList(r.ResponseTimes)
-	hasExactStartTimes := len(r.Picks) == 2*len(peers)
+	hasExactStartTimes := len(r.PickTimes) == 2*len(peers)
 	attempts := make([]attempt, len(peers))
 	last := len(peers) - 1
 	end := r.DurationMicros
@@ -190,7 +190,7 @@ func (r *record) attempts() []attempt {
 		durationMicros := int64(seconds * 1e6)
 		a.pickStart, a.begin = end-durationMicros, end-durationMicros
 		if hasExactStartTimes {
-			a.pickStart, a.begin = r.Picks[2*i], r.Picks[2*i+1]
+			a.pickStart, a.begin = r.PickTimes[2*i], r.PickTimes[2*i+1]
 			// A slow client may still be reading a buffered response long after the attempt has ended. A gap of up to 10 ms is ignored,
 			// because nginx's clock is that coarse.
 			const maxIgnoredGapMicros = 10_000

@@ -79,7 +79,7 @@ func (r *record) newSpan(name string, kind uint64, parent []byte, from, to int64
 	}
 	// The client's tracestate applies only if the proxy continued the client's trace.
 	if r.parentID != nil {
-		s.traceState = r.State
+		s.traceState = r.TraceState
 	}
 	return s
 }
@@ -136,12 +136,12 @@ func (r *record) method() (attribute, name string) {
 
 func (r *record) requestSpan(m *model.Model, globalNameTemplate string) span {
 	// A label encodes a route's host, Kubernetes object and Service. Prefer MetricsLabel, which names the canary if one was chosen.
-	key := traffic.ParseLabel(cmp.Or(r.MetricsLabel, r.Route))
+	key := traffic.ParseLabel(cmp.Or(r.MetricsLabel, r.RouteLabel))
 	routePath := r.matchedPath(m)
 	method, methodInName := r.method()
 	s := r.newSpan(strings.TrimSpace(methodInName+" "+routePath), kindServer, r.parentID, 0, r.DurationMicros)
 	// The route's own template for span names overrides the global template.
-	if template := cmp.Or(r.Name, globalNameTemplate); template != "" {
+	if template := cmp.Or(r.SpanNameTemplate, globalNameTemplate); template != "" {
 		s.name = r.expandSpanName(template, routePath, key)
 	}
 	s.attributes = make(attributes, 0, 20) // room for all attributes below
@@ -170,13 +170,13 @@ func (r *record) requestSpan(m *model.Model, globalNameTemplate string) span {
 	a.addString("headgate.source.kind", key.Kind)
 	a.addString("headgate.source.name", key.Object)
 	a.addString("headgate.upstream", r.Upstream)
-	a.addString("headgate.sampling.reason", r.Reason)
-	a.addString("headgate.failure.reason", r.Failure)
+	a.addString("headgate.sampling.reason", r.SamplingReason)
+	a.addString("headgate.failure.reason", r.FailureReason)
 	// A failure of the class Fault means that something is broken. Other failures, such as a 404, are not span errors.
 	if r.Status >= 500 {
 		s.setError(strconv.Itoa(r.Status))
-	} else if r.Failure != "" && failure.Describe(failure.Reason(r.Failure)).Class == failure.Fault {
-		s.setError(r.Failure) // for example, a response that was cut off after status 200
+	} else if r.FailureReason != "" && failure.Describe(failure.Reason(r.FailureReason)).Class == failure.Fault {
+		s.setError(r.FailureReason) // for example, a response that was cut off after status 200
 	}
 	return s
 }
@@ -228,10 +228,10 @@ func (r *record) expandSpanName(template, routePath string, key traffic.RouteKey
 // route's label, which all paths with the same object and backend share, so the request's path is matched against these again. The
 // result is "" if the match is ambiguous, for example between several regular expressions.
 func (r *record) matchedPath(m *model.Model) string {
-	if m == nil || r.Route == "" {
+	if m == nil || r.RouteLabel == "" {
 		return ""
 	}
-	name := model.HostName(traffic.ParseLabel(r.Route).Host)
+	name := model.HostName(traffic.ParseLabel(r.RouteLabel).Host)
 	// The sorted list m.Hosts has this name in up to two places: the host of Ingresses, and the hosts on Gateway listeners. Search both.
 	for _, startKey := range []model.HostKey{{Name: name}, name.BeforeListeners()} {
 		at, _ := model.FindHost(m.Hosts, startKey) // m.Hosts is sorted, so this is the first host at or after the key
@@ -254,7 +254,7 @@ func (r *record) matchedPathInHost(h *model.Host) string {
 	cleaned := path.Clean(requestPath) + "/"
 	var regexes []string
 	var label []byte
-	wanted := []byte(r.Route)
+	wanted := []byte(r.RouteLabel)
 	for _, route := range h.Routes {
 		label = traffic.AppendLabel(label[:0], h.Name, route.Source)
 		if !bytes.Equal(label, wanted) {

@@ -79,8 +79,8 @@ type routeAndReason struct {
 
 // failureCounts counts the failures of one route and reason per 10-second step. steps is a ring buffer, indexed by step number.
 type failureCounts struct {
-	steps [recentSteps]struct{ number, count uint32 }
-	last  time.Time
+	steps         [recentSteps]struct{ number, count uint32 }
+	lastFailureAt time.Time
 }
 
 type endpointFailure struct {
@@ -92,8 +92,8 @@ type endpointFailure struct {
 type failureHistory struct {
 	routes    map[routeAndReason]*failureCounts
 	endpoints map[string]endpointFailure // by address
-	// unrouted has the host names of sampled requests that have matched no route.
-	unrouted map[string]time.Time
+	// unroutedHostnames has the host names of sampled requests that have matched no route.
+	unroutedHostnames map[string]time.Time
 }
 
 // addFailures removes expired entries from the history, and adds newly reported failures.
@@ -104,12 +104,12 @@ func (m *Meter) addFailures(now time.Time, groups []failureGroup) {
 	if h.routes == nil {
 		h.routes = map[routeAndReason]*failureCounts{}
 		h.endpoints = map[string]endpointFailure{}
-		h.unrouted = map[string]time.Time{}
+		h.unroutedHostnames = map[string]time.Time{}
 	}
 	expired := func(at time.Time) bool { return now.Sub(at).Abs() > recentTime } // the clock may have been set back
-	maps.DeleteFunc(h.routes, func(_ routeAndReason, c *failureCounts) bool { return expired(c.last) })
+	maps.DeleteFunc(h.routes, func(_ routeAndReason, c *failureCounts) bool { return expired(c.lastFailureAt) })
 	maps.DeleteFunc(h.endpoints, func(_ string, e endpointFailure) bool { return expired(e.at) })
-	maps.DeleteFunc(h.unrouted, func(_ string, at time.Time) bool { return expired(at) })
+	maps.DeleteFunc(h.unroutedHostnames, func(_ string, at time.Time) bool { return expired(at) })
 	for _, group := range groups {
 		// A timestamp in the future is treated as now.
 		at := time.Unix(min(group.Second, now.Unix()), 0).UTC()
@@ -132,7 +132,7 @@ func (h *failureHistory) count(at time.Time, group failureGroup) {
 		}
 		h.routes[key] = &failureCounts{}
 	}
-	h.routes[key].last = at
+	h.routes[key].lastFailureAt = at
 	step := &h.routes[key].steps[stepOf(at)%recentSteps]
 	if step.number != stepOf(at) { // the slot still holds an older step
 		step.number = stepOf(at)
@@ -150,8 +150,8 @@ func (h *failureHistory) rememberDetails(at time.Time, group failureGroup) {
 	}
 	for _, sample := range group.Samples {
 		// A route label without a Service stands for requests that matched no route.
-		if ParseLabel(group.Route).Service == "" && len(h.unrouted) < maxRemembered {
-			h.unrouted[sample.Host] = at
+		if ParseLabel(group.Route).Service == "" && len(h.unroutedHostnames) < maxRemembered {
+			h.unroutedHostnames[sample.Host] = at
 		}
 	}
 }
@@ -172,7 +172,7 @@ func (m *Meter) summarizeFailures(limit int) (list []failure.Summary) {
 		route := ParseLabel(key.route)
 		s := failure.Summary{
 			Host: route.Host, Kind: route.Kind, Object: route.Object, Service: route.Service, Port: route.Port,
-			Reason: key.reason, Last: counted.last,
+			Reason: key.reason, Last: counted.lastFailureAt,
 		}
 		for _, step := range &counted.steps {
 			age := currentStep - step.number
@@ -185,7 +185,7 @@ func (m *Meter) summarizeFailures(limit int) (list []failure.Summary) {
 		}
 		// Add the route's total number of requests in the current window, so that the share of failures can be computed.
 		if routeSteps := m.routes[key.route]; routeSteps != nil {
-			totalsInWindow := ring(routeSteps[:]).window(currentStep)
+			totalsInWindow := ring(routeSteps[:]).sumWindow(currentStep)
 			s.Requests = uint64(totalsInWindow.Requests)
 		}
 		s.Requests = max(s.Requests, s.Failed) // the two counts arrive in separate reports
@@ -217,7 +217,7 @@ func (m *Meter) LastError(address string) *failure.EndpointError {
 func (m *Meter) WasUnrouted(host string) bool {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	_, found := m.failures.unrouted[host]
+	_, found := m.failures.unroutedHostnames[host]
 	return found
 }
 

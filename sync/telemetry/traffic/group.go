@@ -73,8 +73,8 @@ type hostStats struct {
 
 // statsRequest asks another host for its statistics, with the given number of top routes.
 type statsRequest struct {
-	Since  uint32 `json:"since"` // the number of the first step
-	Routes int    `json:"routes"`
+	Since      uint32 `json:"since"` // the number of the first step
+	RouteLimit int    `json:"routes"`
 }
 
 // statsHeader is the JSON part of the response. The binary body holds the steps, followed by the counts of each route in Labels.
@@ -82,7 +82,7 @@ type statsHeader struct {
 	Unavailable string  `json:"unavailable,omitempty"`
 	Seconds     float64 `json:"seconds"` // the length of the period that Window covers
 	Window      counts  `json:"window"`  // the host's counts in the newest windowSteps steps
-	Steps       int     `json:"steps"`   // how many steps the body holds
+	StepCount   int     `json:"steps"`   // how many steps the body holds
 	// Labels identifies the busiest routes and the routes with the most errors.
 	Labels []string `json:"labels"`
 	// Failures is missing in the responses of release 0.4 and older.
@@ -96,21 +96,21 @@ func (m *Meter) statsResponse(request statsRequest) group.Message[statsHeader] {
 	// Before the first poll of the proxy, use the current time.
 	currentStep := stepOf(cmp.Or(m.polledAt, time.Now()))
 	hour := ring(m.hour[:])
-	response := group.Message[statsHeader]{Head: statsHeader{Seconds: max(1, m.measuredSeconds), Window: hour.window(currentStep)}}
+	response := group.Message[statsHeader]{Head: statsHeader{Seconds: max(1, m.measuredSeconds), Window: hour.sumWindow(currentStep)}}
 	if m.pollErr != nil {
 		response.Head.Unavailable = m.pollErr.Error()
 	}
 	firstStep := max(request.Since, currentStep-hourSteps)
-	for number := firstStep; number <= currentStep && response.Head.Steps < stepsPerResponse; number++ {
+	for number := firstStep; number <= currentStep && response.Head.StepCount < stepsPerResponse; number++ {
 		if c, found := hour.find(number); found {
 			// binary.Append cannot fail for a type of fixed size.
 			response.Body, _ = binary.Append(response.Body, binary.LittleEndian, step{Number: number, Counts: *c})
-			response.Head.Steps++
+			response.Head.StepCount++
 		}
 	}
 	var headBytes int // the size of the variable parts of the JSON header
 	response.Head.Failures, headBytes = m.sharedFailures()
-	m.appendTopRoutes(&response, request.Routes, currentStep, headBytes)
+	m.appendTopRoutes(&response, request.RouteLimit, currentStep, headBytes)
 	return response
 }
 
@@ -122,7 +122,7 @@ func (m *Meter) appendTopRoutes(response *group.Message[statsHeader], limit int,
 	busiest, failing := m.rank(limit)
 	// Take routes from the two rankings in turn, so that both keep their top entries if the message fills up.
 	for i := range limit {
-		for _, ranked := range [][]routeCount{busiest.best, failing.best} {
+		for _, ranked := range [][]routeCount{busiest.top, failing.top} {
 			if i >= len(ranked) || slices.Contains(response.Head.Labels, ranked[i].label) {
 				continue
 			}
@@ -132,7 +132,7 @@ func (m *Meter) appendTopRoutes(response *group.Message[statsHeader], limit int,
 				return
 			}
 			response.Head.Labels = append(response.Head.Labels, label)
-			window := ring(m.routes[label][:]).window(currentStep)
+			window := ring(m.routes[label][:]).sumWindow(currentStep)
 			response.Body, _ = binary.Append(response.Body, binary.LittleEndian, window) // cannot fail
 		}
 	}
@@ -143,7 +143,7 @@ func (m *Meter) appendTopRoutes(response *group.Message[statsHeader], limit int,
 func (s *hostStats) update(routeLimit int, fetch func(statsRequest) (group.Message[statsHeader], error)) {
 	since := max(s.newestStep, windowSteps) - windowSteps // max prevents an unsigned underflow
 	for {
-		response, err := fetch(statsRequest{Since: since, Routes: routeLimit})
+		response, err := fetch(statsRequest{Since: since, RouteLimit: routeLimit})
 		if err == nil {
 			err = s.applyResponse(response)
 		}
@@ -152,7 +152,7 @@ func (s *hostStats) update(routeLimit int, fetch func(statsRequest) (group.Messa
 			s.routes = nil
 			return
 		}
-		mayHaveMore := response.Head.Steps >= stepsPerResponse
+		mayHaveMore := response.Head.StepCount >= stepsPerResponse
 		madeProgress := s.newestStep >= since
 		if !mayHaveMore || !madeProgress {
 			return
@@ -163,7 +163,7 @@ func (s *hostStats) update(routeLimit int, fetch func(statsRequest) (group.Messa
 
 // applyResponse decodes a response and stores its content.
 func (s *hostStats) applyResponse(response group.Message[statsHeader]) error {
-	stepCount := min(max(0, response.Head.Steps), stepsPerResponse) // The number comes from another host, so keep it in range.
+	stepCount := min(max(0, response.Head.StepCount), stepsPerResponse) // The number comes from another host, so keep it in range.
 	steps := make([]step, stepCount)
 	routes := make([]counts, len(response.Head.Labels))
 	body := bytes.NewReader(response.Body)

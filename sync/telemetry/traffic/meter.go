@@ -51,8 +51,8 @@ func (r ring) find(number uint32) (*counts, bool) {
 	return &s.Counts, s.Number == number && number != 0
 }
 
-// window sums the steps of the window that ends with currentStep.
-func (r ring) window(currentStep uint32) (sum counts) {
+// sumWindow sums the steps of the window that ends with currentStep.
+func (r ring) sumWindow(currentStep uint32) (sum counts) {
 	for back := range uint32(windowSteps) {
 		if c, found := r.find(currentStep - back); found {
 			sum.add(c)
@@ -73,7 +73,7 @@ type Meter struct {
 	// measuredSeconds is how much of the window has been measured, and is the divisor for rates. It is 30 to 40, depending on how far
 	// the current step has progressed, and less shortly after the start.
 	measuredSeconds float64
-	began           time.Time // when measuring began
+	measuringSince  time.Time // when measuring began
 	pollErr         error     // the error of the last poll
 
 	failures failureHistory
@@ -92,8 +92,8 @@ func (m *Meter) advanceWindow(now time.Time) {
 	if len(m.routes) == 0 {
 		m.routes = map[string]*[windowSteps]step{} // frees the old map's memory, since Go maps never shrink
 	}
-	if m.began.IsZero() || now.Before(m.began) { // the first poll, or the clock was set back
-		m.began = now
+	if m.measuringSince.IsZero() || now.Before(m.measuringSince) { // the first poll, or the clock was set back
+		m.measuringSince = now
 	}
 	m.polledAt = now
 }
@@ -110,7 +110,7 @@ func (m *Meter) Add(now time.Time, report []byte) {
 	})
 	firstStepOfWindow := int64(currentStep) - windowSteps + 1
 	windowStart := time.Unix(firstStepOfWindow*stepSeconds, 0)
-	measured := min(m.polledAt.Sub(windowStart), m.polledAt.Sub(m.began))
+	measured := min(m.polledAt.Sub(windowStart), m.polledAt.Sub(m.measuringSince))
 	m.measuredSeconds = max(1, measured.Seconds())
 }
 
@@ -123,8 +123,8 @@ func (m *Meter) addRecord(currentStep, second uint32, label []byte, c *counts) {
 	}
 	// The proxy may have queued records before the first poll. Extend the measured period back to them, or rates would be too high.
 	// A record covers the second before its timestamp.
-	if recordStart := int64(second) - 1; recordStart < m.began.Unix() {
-		m.began = time.Unix(recordStart, 0)
+	if recordStart := int64(second) - 1; recordStart < m.measuringSince.Unix() {
+		m.measuringSince = time.Unix(recordStart, 0)
 	}
 	ring(m.hour[:]).getOrReset(stepNumber).add(c)
 
@@ -166,7 +166,7 @@ func (m *Meter) Route(host model.HostName, sources ...model.Source) Figures {
 	for _, source := range sources {
 		label := AppendLabel(buffer[:0], host, source)
 		if steps := m.routes[string(label)]; steps != nil {
-			window := ring(steps[:]).window(stepOf(m.polledAt))
+			window := ring(steps[:]).sumWindow(stepOf(m.polledAt))
 			sum.add(&window)
 		}
 	}
@@ -207,7 +207,7 @@ func (m *Meter) Traffic(top int) Traffic {
 	defer m.mu.RUnlock()
 	currentStep := stepOf(m.polledAt)
 	busiest, failing := m.rank(top)
-	sum := ring(m.hour[:]).window(currentStep)
+	sum := ring(m.hour[:]).sumWindow(currentStep)
 	windowSeconds := round(m.measuredSeconds, 10) // to one decimal
 	t := Traffic{
 		WindowSeconds: windowSeconds, Now: sum.figures(m.measuredSeconds), Hour: m.series(),
@@ -223,7 +223,7 @@ func (m *Meter) Traffic(top int) Traffic {
 func (m *Meter) Failing(top int) []RouteFigures {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	if ring(m.hour[:]).window(stepOf(m.polledAt)).Errors == 0 {
+	if ring(m.hour[:]).sumWindow(stepOf(m.polledAt)).Errors == 0 {
 		return nil
 	}
 	_, failing := m.rank(top)
@@ -231,7 +231,7 @@ func (m *Meter) Failing(top int) []RouteFigures {
 }
 
 func (m *Meter) figuresOf(label string) Figures {
-	window := ring(m.routes[label][:]).window(stepOf(m.polledAt))
+	window := ring(m.routes[label][:]).sumWindow(stepOf(m.polledAt))
 	return window.figures(m.measuredSeconds)
 }
 
@@ -292,25 +292,25 @@ func (c routeCount) compare(b routeCount) int {
 // ranking keeps up to limit routes with the highest counts, in sorted order. It ignores routes with a count of 0.
 type ranking struct {
 	limit int
-	best  []routeCount
+	top   []routeCount
 }
 
 func (r *ranking) add(route routeCount) {
 	if route.count == 0 || r.limit <= 0 {
 		return
 	}
-	isFull := len(r.best) == r.limit
-	if isFull && route.compare(r.best[r.limit-1]) > 0 { // the route ranks below the last entry
+	isFull := len(r.top) == r.limit
+	if isFull && route.compare(r.top[r.limit-1]) > 0 { // the route ranks below the last entry
 		return
 	}
-	at, _ := slices.BinarySearchFunc(r.best, route, routeCount.compare)
-	r.best = slices.Insert(r.best, at, route)
-	r.best = r.best[:min(len(r.best), r.limit)]
+	at, _ := slices.BinarySearchFunc(r.top, route, routeCount.compare)
+	r.top = slices.Insert(r.top, at, route)
+	r.top = r.top[:min(len(r.top), r.limit)]
 }
 
 func (r *ranking) list(figures func(label string) Figures) []RouteFigures {
-	list := make([]RouteFigures, len(r.best))
-	for i, route := range r.best {
+	list := make([]RouteFigures, len(r.top))
+	for i, route := range r.top {
 		list[i] = RouteFigures{ParseLabel(route.label), figures(route.label)}
 	}
 	return list

@@ -22,7 +22,7 @@ func TestMessagesOfRelease04(t *testing.T) {
 	}
 	// A step holds the counts of ten seconds. The body has the single steps, which are decoded into the ring buffer got.hour. The head
 	// has the sum of the newest steps (Window). Both must agree.
-	if sum := ring(got.hour[:]).window(got.newestStep); sum != got.Window || sum.Requests == 0 {
+	if sum := ring(got.hour[:]).sumWindow(got.newestStep); sum != got.Window || sum.Requests == 0 {
 		t.Errorf("the steps add up to %+v, want %+v", sum, got.Window)
 	}
 }

@@ -84,5 +84,5 @@ func (m *Meter) load(file string, now time.Time) {
 	// Request rates are averaged over a window of the latest windowSteps steps. The restored steps cover that window, so act as if
 	// measuring had begun one full window ago.
 	m.measuredSeconds = windowSteps * stepSeconds
-	m.began = m.polledAt.Add(-windowSteps * stepSeconds * time.Second)
+	m.measuringSince = m.polledAt.Add(-windowSteps * stepSeconds * time.Second)
 }

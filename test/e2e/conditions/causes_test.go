@@ -101,7 +101,7 @@ func sourceCauses() []cause {
 		{health.ClusterProblem, statusFails, func(h *host) {
 			h.Clusters = []admin.Cluster{{Name: "green", InUse: true, Source: admin.Source{Error: "401"}, Problems: []string{"401"}}}
 		}},
-		{health.DeletionHeld, statusFails, func(h *host) { h.LossGuard.Held = &admin.Held{} }},
+		{health.DeletionHeld, statusFails, func(h *host) { h.LossGuard.HeldDeletion = &admin.Held{} }},
 		{health.EndpointsQuarantined, statusFails, func(h *host) {
 			h.Conditions = quarantine.Conditions([]quarantine.Endpoint{{Address: netip.MustParseAddrPort("10.244.1.2:80")}})
 		}},
@@ -140,7 +140,7 @@ func hostCauses() []cause {
 		{health.StreamProcessUnreachable, statusAndDoctorFail, func(h *host) { h.StreamProcess = &admin.Process{Error: "stopped"} }},
 		{health.StreamsOutdated, statusFails, func(h *host) { h.Conditions.Add(health.StreamsOutdated, "the table is refused") }},
 		{health.ForwardingOutdated, statusFails, func(h *host) { h.ForwardingError = "timeout" }},
-		{health.MostNodesLost, statusAndDoctorFail, func(h *host) { h.Reach.Frozen = "3 of 3 nodes are lost" }},
+		{health.MostNodesLost, statusAndDoctorFail, func(h *host) { h.Reach.FreezeReason = "3 of 3 nodes are lost" }},
 		{health.ResourceExhausted, statusAndDoctorFail, func(h *host) {
 			h.Resources = []admin.Resource{{Kind: "connections", State: admin.ResourceExhausted}}
 		}},
@@ -176,7 +176,7 @@ func vipCauses() []cause {
 			h.vip.VIPs[0].Owner = ""
 			h.vip.VIPs[0].Intent = "waits"
 		}},
-		{health.VIPNotRouted, statusAndDoctorFail, func(h *host) { h.vip.VIPs[0].Unrouted = true }},
+		{health.VIPNotRouted, statusAndDoctorFail, func(h *host) { h.vip.VIPs[0].LacksBGPSession = true }},
 		{health.VIPNotEligible, statusFails, func(h *host) { h.vip.VIPs[0].Obstacle = "eth0 is down" }},
 		{health.VIPReleased, noFailure, func(h *host) {
 			h.vip.VIPs[0].Released = true
@@ -236,12 +236,12 @@ func externalCauses() []cause {
 		{health.HostsDiffer, noFailure, func(h *host) {
 			h.Group.Differences = []drift.Difference{{Hosts: []string{"edge2"}, Part: drift.Version, Items: []string{"v0"}}}
 		}},
-		{health.CountsNotShared, noFailure, func(h *host) { h.Group.Replication.Behind = map[string]string{"edge2": "timeout"} }},
+		{health.CountsNotShared, noFailure, func(h *host) { h.Group.Replication.ErrorsByHost = map[string]string{"edge2": "timeout"} }},
 		{health.RouteFailing, noFailure, func(h *host) {
 			route := traffic.ParseLabel("shop.test\nshop/web\ncart\n80") // the host, the Ingress, the Service and its port
 			h.failingRoutes = []traffic.RouteFigures{{RouteKey: route, Figures: traffic.Figures{Requests: 100, ErrorShare: 0.86}}}
 		}},
-		{health.EndpointsUnhealthy, noFailure, func(h *host) { h.Health.AllDown = []string{"shop/web/80"} }},
+		{health.EndpointsUnhealthy, noFailure, func(h *host) { h.HealthChecks.AllDown = []string{"shop/web/80"} }},
 		{health.NoEndpoints, noFailure, func(h *host) { h.inventory.Endpoints = 0 }},
 		{health.MostRoutesLost, noFailure, func(h *host) { h.inventory = symptoms.Inventory{} }},
 		{health.MostEndpointsLost, noFailure, func(h *host) { h.inventory.Endpoints = 5 }},

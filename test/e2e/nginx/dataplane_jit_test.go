@@ -111,17 +111,17 @@ func TestHotPathIsCompiled_Integration(t *testing.T) {
 func (p *testProxy) addPlugins() (hosts []string) {
 	const hook = `r:set_header("X-Org", r:header("X-Tenant") or r.client)`
 	for _, code := range []plugins.Code{
-		{Name: "compiled", Source: "return { access = function(r) " + hook + " end }", Finite: true},
+		{Name: "compiled", Source: "return { access = function(r) " + hook + " end }", IsLoopFree: true},
 		{Name: "looping", Source: "return { access = function(r) for _ = 1, 2 do " + hook + " end end }"},
 	} {
 		code.Hooks = []string{"access"}
 		// The route refers to the plugin's source (Code) and configuration (Use) by name. Both are added to p.model.Shared below.
-		entry := plugins.Entry{Name: code.Name, Hooks: code.Hooks, Code: "plugin-code-" + code.Name, Use: "plugin-use-0"}
+		entry := plugins.Entry{Name: code.Name, Hooks: code.Hooks, CodeName: "plugin-code-" + code.Name, SettingsName: "plugin-use-0"}
 		r := newRoute(model.PathPrefix, "/", "d/a/80")
 		r.Filters = []model.Filter{plugins.Filter{List: []plugins.Entry{entry}}}
 		r.Profile.RunsFilters = true // enables the Lua phases that run the route's filters
 		p.model.Hosts = append(p.model.Hosts, newHost(model.HostName("plugin-"+code.Name+".test"), r))
-		p.model.Shared = append(p.model.Shared, &model.Shared{Name: entry.Code, Value: code})
+		p.model.Shared = append(p.model.Shared, &model.Shared{Name: entry.CodeName, Value: code})
 		hosts = append(hosts, "plugin-"+code.Name+".test")
 	}
 	p.model.Shared = append(p.model.Shared, &model.Shared{Name: "plugin-use-0", Value: plugins.Use{Config: "{}"}})

@@ -106,7 +106,7 @@ func newTestLayout(t *testing.T, dir string) nginxconf.Layout {
 // defaultSettings returns the settings of a small proxy with two workers.
 func defaultSettings() model.Settings {
 	httpSettings := model.DefaultHTTP()
-	httpSettings.Pool.Timeout = time.Minute // tests of reused connections must also pass on a busy machine
+	httpSettings.Pool.IdleTimeout = time.Minute // tests of reused connections must also pass on a busy machine
 	return model.Settings{
 		HTTP:            httpSettings,
 		WorkerProcesses: 2, WorkerConnections: 1024, StateMemoryBytes: 8 << 20, RedirectPort: 443,
@@ -380,9 +380,9 @@ func (p *testProxy) diffRecords(revision uint64) []luastate.Record {
 	var newBodies, leafPointers, referringPointers, deletedPointers, droppedBodies []luastate.Record
 	usedHashes := map[string]bool{}
 	for _, object := range luastate.NewEncoder().Encode(p.model).Objects() {
-		storedHash, known := pointers[object.Pointer]
+		storedHash, known := pointers[object.Key]
 		// The pointers that remain after this loop are no longer in the model, and are deleted from the proxy below.
-		delete(pointers, object.Pointer)
+		delete(pointers, object.Key)
 		if object.Keep { // The proxy keeps its stored version of this object.
 			usedHashes[storedHash] = true
 			continue
@@ -394,8 +394,8 @@ func (p *testProxy) diffRecords(revision uint64) []luastate.Record {
 		if known && storedHash == object.Hash {
 			continue
 		}
-		r := luastate.Record{Op: luastate.OpPointer, Key: object.Pointer, Value: []byte(object.Hash)}
-		if luastate.HasReferences(object.Pointer) {
+		r := luastate.Record{Op: luastate.OpPointer, Key: object.Key, Value: []byte(object.Hash)}
+		if luastate.HasReferences(object.Key) {
 			referringPointers = append(referringPointers, r)
 		} else {
 			leafPointers = append(leafPointers, r)

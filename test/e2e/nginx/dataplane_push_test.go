@@ -210,7 +210,7 @@ func (p *testProxy) fullRecords(revision uint64) []luastate.Record {
 			records = append(records, luastate.Record{Op: luastate.OpBody, Key: o.Hash, Value: o.Body})
 		}
 		seen[o.Hash] = true
-		pointers = append(pointers, luastate.Record{Op: luastate.OpPointer, Key: o.Pointer, Value: []byte(o.Hash)})
+		pointers = append(pointers, luastate.Record{Op: luastate.OpPointer, Key: o.Key, Value: []byte(o.Hash)})
 	}
 	records = append(records, pointers...)
 	return append(records, luastate.Record{Op: luastate.OpRevision, Value: strconv.AppendUint(nil, revision, 10)})

@@ -139,7 +139,7 @@ func TestAccessControlOfAMissingIncludeFailsClosed(t *testing.T) {
 		product.Must(t, os.Mkdir(validator.Dir+"/server", 0o755))
 		product.Must(t, os.WriteFile(validator.Dir+"/server/site.conf", []byte("access_log "+logs+"/own.log;\n"+text), 0o644))
 		good := validator.AcceptFirst(t.Context()) // AcceptFirst is Accept for a host that has no last good versions yet
-		if len(good.Files) != 1 || len(good.Missing) > 0 {
+		if len(good.Files) != 1 || len(good.Unusable) > 0 {
 			t.Fatalf("%s: %+v", text, good)
 		}
 
@@ -149,14 +149,14 @@ func TestAccessControlOfAMissingIncludeFailsClosed(t *testing.T) {
 		for _, result := range []includes.Result{afterReboot, onNewHost} {
 			diff := cmp.Diff(want, contents(result.Files))
 			remembersOriginal := result.LastGood.Equal(good.Files)
-			if diff != "" || len(result.Missing) != 1 || !remembersOriginal {
-				t.Errorf("%s: missing %q; files (-want +got):\n%s", text, result.Missing, diff)
+			if diff != "" || len(result.Unusable) != 1 || !remembersOriginal {
+				t.Errorf("%s: missing %q; files (-want +got):\n%s", text, result.Unusable, diff)
 			}
 		}
 		product.Must(t, validator.Validate(t.Context(), afterReboot.Files))
 
 		product.Must(t, os.Mkdir(logs, 0o755))
-		if repaired := validator.Accept(t.Context(), afterReboot.LastGood); !repaired.Files.Equal(good.Files) || len(repaired.Missing) > 0 {
+		if repaired := validator.Accept(t.Context(), afterReboot.LastGood); !repaired.Files.Equal(good.Files) || len(repaired.Unusable) > 0 {
 			t.Errorf("%s: after the repair: %+v", text, repaired)
 		}
 	}

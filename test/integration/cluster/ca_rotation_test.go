@@ -97,7 +97,7 @@ func TestCARotation(t *testing.T) {
 	publishCABundle(otherCA)
 	source, logs := startSource(t, config)
 	awaitHealth(source, "a bundle without the present CA is refused", func(kubewatch.Health) bool {
-		return strings.Contains(logs.String(), kubewatch.ErrAuthoritiesUnrelated.Error())
+		return strings.Contains(logs.String(), kubewatch.ErrCABundleUnrelated.Error())
 	})
 	if serversFileContains("CERTIFICATE") {
 		t.Fatal("that bundle was stored")

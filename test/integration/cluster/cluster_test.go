@@ -217,7 +217,7 @@ func (e *edgeHost) feedWriter(ctx context.Context) error {
 			e.mu.Lock()
 			problems, classless := e.problems, e.classless
 			e.mu.Unlock()
-			e.writer.Update(kubestatus.Desired{Snapshot: s, Served: served, Problems: problems, Classless: classless})
+			e.writer.Update(kubestatus.Desired{Snapshot: s, ServedIngresses: served, Problems: problems, Classless: classless})
 		}
 		select {
 		case <-ctx.Done():

@@ -79,7 +79,7 @@ func (f companionFixture) startHost(t *testing.T, name string) *companionHost {
 			objects, _ := source.Snapshot()
 			// Tell the controller which companions this host now needs.
 			const mainCluster = ""
-			h.Want(companion.DemandsOf(objects.Services, *h.backends.Load(), mainCluster))
+			h.SetDemands(companion.DemandsOf(objects.Services, *h.backends.Load(), mainCluster))
 		}
 	})
 	return h

@@ -47,7 +47,7 @@ func TestPoliciesOfOtherProducts(t *testing.T) {
 	fixture.Apply(t, fixture.manifest("GatewayClass/ours", ourClass))
 	first := awaitSnapshot(t, edgeDaemon.Source, func(s *snapshot.Snapshot) error {
 		if len(s.HTTPRoutes) == 0 || len(s.Gateways) == 0 {
-			return fmt.Errorf("no route yet: %v", s.Unread)
+			return fmt.Errorf("no route yet: %v", s.UnreadableKinds)
 		}
 		return nil
 	})

@@ -61,8 +61,8 @@ func TestGatewayAPI(t *testing.T) {
 // errors.
 func (g *gatewayFixture) testLateInstallation(t *testing.T) {
 	host := g.startHost(t)
-	if s := awaitFirstSnapshot(t, host.Source); len(s.Faults) > 0 || len(s.Unread) != 1 || s.Unread[0].Cause != snapshot.NotInstalled {
-		t.Errorf("without CRDs: %v %v", s.Faults, s.Unread)
+	if s := awaitFirstSnapshot(t, host.Source); len(s.Faults) > 0 || len(s.UnreadableKinds) != 1 || s.UnreadableKinds[0].Cause != snapshot.NotInstalled {
+		t.Errorf("without CRDs: %v %v", s.Faults, s.UnreadableKinds)
 	}
 	var oldKinds []snapshot.Kind
 	for _, name := range []string{"GatewayClass", "Gateway", "HTTPRoute", "BackendTLSPolicy"} {
@@ -74,8 +74,8 @@ func (g *gatewayFixture) testLateInstallation(t *testing.T) {
 	g.Apply(t, g.manifest("GatewayClass/ours", ourClass)+g.manifest("Gateway/web", plainGateway)+
 		g.manifest("HTTPRoute/shop", "parentRefs: [{name: web}]"))
 	awaitText(t, `level=INFO msg="Gateway API is not read`, func() any { return host.log })
-	if s := awaitFirstSnapshot(t, host.Source); len(s.Faults) > 0 || len(s.Unread) != 1 {
-		t.Errorf("with the old roles: %v %v", s.Faults, s.Unread)
+	if s := awaitFirstSnapshot(t, host.Source); len(s.Faults) > 0 || len(s.UnreadableKinds) != 1 {
+		t.Errorf("with the old roles: %v %v", s.Faults, s.UnreadableKinds)
 	}
 
 	// While BackendTLSPolicies cannot be read, no route may be served.
@@ -84,8 +84,8 @@ func (g *gatewayFixture) testLateInstallation(t *testing.T) {
 		if len(s.Faults) != 1 || !strings.Contains(s.Faults[0].Message, "--gateway-api | kubectl apply -f -; until then no route") {
 			return fmt.Errorf("faults %v, want one that explains how to grant the roles", s.Faults)
 		}
-		if strings.Contains(fmt.Sprint(s.Unread), "HTTPRoute") {
-			return fmt.Errorf("HTTPRoutes are not read yet: %v", s.Unread)
+		if strings.Contains(fmt.Sprint(s.UnreadableKinds), "HTTPRoute") {
+			return fmt.Errorf("HTTPRoutes are not read yet: %v", s.UnreadableKinds)
 		}
 		return nil
 	})
@@ -241,7 +241,7 @@ func (g *gatewayFixture) testRemoval(t *testing.T) {
 	g.awaitJSONPath(t, "Gateway/second", "{.status.addresses[*].value} {.status."+programmedCondition+".status}{.status.listeners}",
 		"192.0.2.10 Unknown")
 	g.Delete(t, apiserver.GatewayCRDs(t, apiserver.Standard, "httproutes"))
-	awaitText(t, "HTTPRoute NotInstalled", func() any { return awaitFirstSnapshot(t, host.Source).Unread })
+	awaitText(t, "HTTPRoute NotInstalled", func() any { return awaitFirstSnapshot(t, host.Source).UnreadableKinds })
 }
 
 // Gateway API 1.0 has BackendTLSPolicy as v1alpha2, with different field names. headgate must read that version too.

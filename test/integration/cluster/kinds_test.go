@@ -128,12 +128,12 @@ func TestEveryKindIsRead(t *testing.T) {
 func hasUnreadCauses(want func(snapshot.Kind) snapshot.Cause) func(*snapshot.Snapshot) error {
 	return func(s *snapshot.Snapshot) error {
 		causes := map[string]snapshot.Cause{}
-		for _, u := range s.Unread {
+		for _, u := range s.UnreadableKinds {
 			causes[u.Kind] = u.Cause
 		}
 		for _, kind := range snapshot.Kinds() {
-			if kind.Optional() && !kind.ByName && causes[kind.Name] != want(kind) {
-				return fmt.Errorf("unread: %v, want %q for %s", s.Unread, want(kind), kind.Name)
+			if kind.Optional() && !kind.WatchedByName && causes[kind.Name] != want(kind) {
+				return fmt.Errorf("unread: %v, want %q for %s", s.UnreadableKinds, want(kind), kind.Name)
 			}
 		}
 		return nil
@@ -164,7 +164,7 @@ func TestOptionalKindsComeAndGo(t *testing.T) {
 	awaitCauses := func(builtIn, custom snapshot.Cause) *snapshot.Snapshot {
 		t.Helper()
 		s := awaitSnapshot(t, source, hasUnreadCauses(func(kind snapshot.Kind) snapshot.Cause {
-			if kind.Custom {
+			if kind.IsCustomResource {
 				return custom
 			}
 			return builtIn
@@ -212,7 +212,7 @@ func TestOptionalKindsComeAndGo(t *testing.T) {
 	awaitSnapshot(t, source, hasNodes(""))
 
 	for _, kind := range snapshot.Kinds() {
-		if kind.Custom {
+		if kind.IsCustomResource {
 			cluster.Delete(t, apiserver.CRD(kind))
 		}
 	}
@@ -266,7 +266,7 @@ spec: {group: projectcalico.org, version: v3, groupPriorityMinimum: 1500, versio
 	cluster.Apply(t, "apiVersion: v1\nkind: Node\nmetadata: {name: n1}")
 	source, _ := startSource(t, kubewatch.Config{Kubeconfig: kubeconfig, Features: options.Features})
 	awaitSnapshot(t, source, hasNodes("n1"))
-	awaitText(t, snapshot.BlockAffinityV3+" Forbidden", func() any { return awaitFirstSnapshot(t, source).Unread })
+	awaitText(t, snapshot.BlockAffinityV3+" Forbidden", func() any { return awaitFirstSnapshot(t, source).UnreadableKinds })
 	lines := runDoctor(t, newConfig(kubeconfig, nil, ""))["rbac"]
 	if len(lines) != 1 || lines[0].Verdict != doctor.Warn || !strings.Contains(lines[0].Message, "Calico's v3 CRDs") {
 		t.Errorf("doctor should only warn about the new rule: %v", lines)

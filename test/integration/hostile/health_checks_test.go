@@ -119,7 +119,7 @@ func TestHealthChecksOfThousandsOfEndpoints(t *testing.T) {
 	// While no endpoint responds, the checks reach the concurrency limit, and the remaining checks are delayed.
 	writeService("1m")
 	product.Until(g.t, "the pool is full and checks are late", func() bool {
-		h := g.Status(g.t).Health
+		h := g.Status(g.t).HealthChecks
 		return h.Running == concurrency && h.LateMs > 0
 	})
 	if peak := peers.release(); peak > concurrency {
@@ -128,7 +128,7 @@ func TestHealthChecksOfThousandsOfEndpoints(t *testing.T) {
 
 	writeService("2s")
 	product.Until(g.t, "each peer has its verdict", func() bool {
-		h := g.Status(g.t).Health
+		h := g.Status(g.t).HealthChecks
 		return h.Up == endpointCount-endpointCount/10 && h.Down == endpointCount/10 && h.Unknown == 0
 	})
 	product.Until(g.t, "the proxy has all verdicts", func() bool {
@@ -139,7 +139,7 @@ func TestHealthChecksOfThousandsOfEndpoints(t *testing.T) {
 	for range 50 { // A request to an unhealthy endpoint would get 500.
 		g.expectGet("many.test", "/", "200")
 	}
-	checks := func() int64 { h := g.Status(g.t).Health; return int64(h.Succeeded + h.Failed) }
+	checks := func() int64 { h := g.Status(g.t).HealthChecks; return int64(h.Succeeded + h.Failed) }
 	checksBefore, allocated := checks(), g.totalAllocatedBytes()
 	product.Until(g.t, "each peer is checked again", func() bool { return checks() >= checksBefore+2*endpointCount })
 	n := checks() - checksBefore
@@ -152,7 +152,7 @@ func TestHealthChecksOfThousandsOfEndpoints(t *testing.T) {
 	g.Remove("many.yaml")
 	g.Settle(g.t)
 	product.Until(g.t, "nobody is checked any more", func() bool {
-		h := g.Status(g.t).Health
+		h := g.Status(g.t).HealthChecks
 		return h.Up+h.Down+h.Unknown+h.Running == 0
 	})
 	const slack = 8 // the test's own status queries also use goroutines and files

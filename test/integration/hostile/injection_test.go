@@ -159,9 +159,9 @@ func checkPushedState(tb testing.TB, s string) {
 	state := luastate.NewEncoder().Encode(m)
 	// Each object has a key (Pointer), such as "host/shop.example", and a JSON body.
 	for _, o := range state.Objects() {
-		if !strings.HasPrefix(o.Pointer, "host/") {
+		if !strings.HasPrefix(o.Key, "host/") {
 			if !json.Valid(o.Body) {
-				tb.Errorf("%q: the body of %q is not JSON", truncate(s, 80), o.Pointer)
+				tb.Errorf("%q: the body of %q is not JSON", truncate(s, 80), o.Key)
 			}
 			continue
 		}
@@ -175,7 +175,7 @@ func checkPushedState(tb testing.TB, s string) {
 			continue
 		}
 		if len(host.Rules) > 0 { // such hosts share their JSON bodies, so only the key (Pointer) has the name
-			host.Name = strings.TrimPrefix(o.Pointer, "host/")
+			host.Name = strings.TrimPrefix(o.Key, "host/")
 		}
 		// Compare only strings that are valid UTF-8. encoding/json replaces invalid bytes, although Lua's decoder keeps them.
 		isValidUTF8 := strings.ToValidUTF8(s, "") == s

@@ -131,14 +131,14 @@ func FuzzObjects(f *testing.F) {
 		result := builder.Build(s, time.Unix(1e9, 0))
 		// In production, nginx validates regular expressions for the builder. Pretend that it has rejected every second one.
 		regexErrors := map[string]string{}
-		for i, pattern := range result.UnknownRegexes {
+		for i, pattern := range result.UnvalidatedRegexes {
 			if i%2 == 0 {
 				regexErrors[pattern] = "" // accepted
 			} else {
 				regexErrors[pattern] = "is bad"
 			}
 		}
-		builder.LearnRegexes(regexErrors)
+		builder.StoreRegexVerdicts(regexErrors)
 		result = builder.Build(s, time.Unix(1e9, 0))
 		checkModel(t, result.Model)
 		for _, p := range result.Problems {
@@ -152,12 +152,12 @@ func FuzzObjects(f *testing.F) {
 		// The state that is pushed to nginx consists of JSON bodies, whose keys (pointers) must not contain whitespace.
 		state := luastate.NewEncoder().Encode(result.Model)
 		for _, object := range state.Objects() {
-			if strings.ContainsAny(object.Pointer, " \n") {
-				t.Errorf("pointer %q cannot be listed", object.Pointer)
+			if strings.ContainsAny(object.Key, " \n") {
+				t.Errorf("pointer %q cannot be listed", object.Key)
 			}
 			// An object with Keep has no body. It tells nginx to keep its current value.
 			if !object.Keep && !json.Valid(object.Body) {
-				t.Errorf("the body of %q is not JSON", object.Pointer)
+				t.Errorf("the body of %q is not JSON", object.Key)
 			}
 		}
 	})

@@ -17,7 +17,7 @@ func CRD(kind snapshot.Kind) string {
 		scope = "Namespaced"
 	}
 	status := ""
-	if kind.HasStatus() {
+	if kind.HasHeadgateConditions() {
 		status = ", subresources: {status: {}}"
 	}
 	return fmt.Sprintf(`
@@ -48,13 +48,13 @@ func (c *Cluster) Install(t testing.TB, kinds ...snapshot.Kind) {
 	}
 	var crds []string
 	for _, kind := range kinds {
-		if kind.Custom {
+		if kind.IsCustomResource {
 			crds = append(crds, CRD(kind))
 		}
 	}
 	c.Apply(t, strings.Join(crds, "---"))
 	for _, kind := range kinds {
-		if kind.Custom {
+		if kind.IsCustomResource {
 			c.AwaitResource(t, kind.APIVersion(), kind.Resource)
 		}
 	}

@@ -20,20 +20,20 @@ func (l *Lab) loopbackAPI() string { return strings.TrimPrefix(l.API.URL, "https
 
 // CloseAPI closes the API server's port and all connections to it. To the edge hosts, the API server has been killed.
 // The test and the nodes can still use it, and OpenAPI is much faster than a restart.
-func (l *Lab) CloseAPI() { l.must(l.apiPort.Close()) }
+func (l *Lab) CloseAPI() { l.must(l.apiListener.Close()) }
 
 // OpenAPI lets the edge hosts connect to the API server.
 func (l *Lab) OpenAPI() {
-	l.apiPort = &trackingListener{Listener: l.Nodes[0].Listen(l.apiAddress())}
-	l.API.Relay(l.t, l.apiPort) // forwards each connection to the real API server
+	l.apiListener = &trackingListener{Listener: l.Nodes[0].Listen(l.apiAddress())}
+	l.API.Relay(l.t, l.apiListener) // forwards each connection to the real API server
 }
 
 // ReplaceAPI puts a server with another CA in the place of the API server, as a rebuild of the cluster does. CloseAPI removes it.
 func (l *Lab) ReplaceAPI() {
 	l.CloseAPI()
-	l.apiPort = &trackingListener{Listener: l.Nodes[0].Listen(l.apiAddress())}
+	l.apiListener = &trackingListener{Listener: l.Nodes[0].Listen(l.apiAddress())}
 	quiet := slog.NewLogLogger(slog.DiscardHandler, slog.LevelError) // every handshake fails
-	server := &httptest.Server{Listener: l.apiPort, Config: &http.Server{ErrorLog: quiet}}
+	server := &httptest.Server{Listener: l.apiListener, Config: &http.Server{ErrorLog: quiet}}
 	server.StartTLS()
 	l.t.Cleanup(server.Close)
 }

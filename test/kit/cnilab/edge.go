@@ -32,9 +32,9 @@ type Edge struct {
 // top-level keys of headgate.yaml. Nothing runs before Start.
 func (n *Network) AddEdge(settings string) *Edge {
 	l := n.lab
-	l.edges++
-	host := &Host{Host: labhost.NewEdge(l.t, fmt.Sprint("edge", l.edges)), lab: l}
-	e := &Edge{Host: n.connect(host, 100+l.edges)} // the IPv4 addresses of edge hosts end in 101, 102, and so on
+	l.edgeCount++
+	host := &Host{Host: labhost.NewEdge(l.t, fmt.Sprint("edge", l.edgeCount)), lab: l}
+	e := &Edge{Host: n.connect(host, 100+l.edgeCount)} // the IPv4 addresses of edge hosts end in 101, 102, and so on
 	dir := filepath.Join(l.dir, e.Name)
 	l.must(os.Mkdir(dir, 0o755))
 	e.Configure(settings)

@@ -51,15 +51,15 @@ type Lab struct {
 	Router, Client *Host
 	Nodes          []*Node
 
-	t        testing.TB
-	config   Config
-	plugin   plugin // sets up nodes and pods for the chosen CNI
-	dir      string
-	podCount int // the number of pods created so far
-	edges    int // the number of edge hosts created so far
-	// firstNode is the last octet of the first node's address.
-	firstNode int
-	apiPort   *trackingListener // where edge hosts connect to the API server
+	t         testing.TB
+	config    Config
+	plugin    plugin // sets up nodes and pods for the chosen CNI
+	dir       string
+	podCount  int // the number of pods created so far
+	edgeCount int // the number of edge hosts created so far
+	// firstNodeOctet is the last octet of the first node's address.
+	firstNodeOctet int
+	apiListener    *trackingListener // where edge hosts connect to the API server
 }
 
 // New starts a cluster of three nodes with one pod each, and a NodePort Service "web" of all pods with an Ingress for
@@ -67,7 +67,7 @@ type Lab struct {
 func New(t testing.TB, c Config) *Lab {
 	t.Helper()
 	netns.Require(t)
-	l := &Lab{t: t, config: c, plugin: c.CNI.plugin(), firstNode: 11}
+	l := &Lab{t: t, config: c, plugin: c.CNI.plugin(), firstNodeOctet: 11}
 	var err error
 	l.dir, err = os.MkdirTemp("", "cni-") //nolint:usetesting // its paths are too long for sockets
 	l.must(err)
@@ -90,7 +90,7 @@ func (l *Lab) AddCluster(name string) *Lab {
 	l.t.Helper()
 	second := &Lab{
 		Local: l.Local, Remote: l.Remote, Router: l.Router, Client: l.Client,
-		t: l.t, config: l.config, plugin: l.plugin, dir: filepath.Join(l.dir, name), firstNode: 21,
+		t: l.t, config: l.config, plugin: l.plugin, dir: filepath.Join(l.dir, name), firstNodeOctet: 21,
 	}
 	second.config.Name = name
 	l.must(os.Mkdir(second.dir, 0o755))

@@ -30,7 +30,7 @@ type Node struct {
 // AddNode creates a host and joins it to the cluster. block selects its pod network; for example, 2 gives 10.244.2.0/24 with flannel.
 func (l *Lab) AddNode(block int) *Node {
 	name := fmt.Sprint("n", len(l.Nodes)+1)
-	lastOctet := l.firstNode + len(l.Nodes)
+	lastOctet := l.firstNodeOctet + len(l.Nodes)
 	n := &Node{Host: l.Local.addHost(name, lastOctet)}
 	// Two clusters, each with its own Lab, can share the network l.Local. addHost always assigns the host to the first, so correct that.
 	n.lab = l

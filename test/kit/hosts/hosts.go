@@ -26,10 +26,10 @@ import (
 
 // The last octets of the lab's addresses; see Lab.Address. The first two both belong to the test process.
 const (
-	TestProcessIP = 1
-	Second        = 2
-	VIP           = 100
-	firstHost     = 11
+	TestProcessIP       = 1
+	SecondTestProcessIP = 2
+	VIP                 = 100
+	firstHostIP         = 11
 )
 
 var labCount atomic.Uint32 //nolint:gochecknoglobals // the labs of a process need different networks
@@ -66,7 +66,7 @@ func New(t testing.TB) *Lab {
 	product.Must(t, errors.Join(temporary.Netlink().LinkSetNsFd(temporary.Link(t, name), int(here.Fd())), here.Close()))
 	link, err := netlink.LinkByName(name)
 	product.Must(t, err)
-	for _, lastOctet := range []byte{TestProcessIP, Second} {
+	for _, lastOctet := range []byte{TestProcessIP, SecondTestProcessIP} {
 		product.Must(t, netlink.AddrAdd(link, &netlink.Addr{IPNet: &net.IPNet{IP: l.Address(lastOctet).AsSlice(), Mask: net.CIDRMask(24, 32)}}))
 	}
 	product.Must(t, netlink.LinkSetUp(link))
@@ -117,12 +117,12 @@ func (l *Lab) groupSettings(h *Host, index int, members []string) string {
 func (l *Lab) Start(count int, settings string) []*Host {
 	var members []string
 	for i := range count {
-		members = append(members, l.Address(firstHost+byte(i)).String())
+		members = append(members, l.Address(firstHostIP+byte(i)).String())
 	}
 	isGroup := count > 1
 	stopNginxWithDaemon := !isGroup // In a group, nginx outlives the daemon, and StopProxy ends it after the test.
 	for i := range count {
-		h := &Host{t: l.t, Host: labhost.NewEdge(l.t, string(rune('a'+i))), Address: l.Address(firstHost + byte(i))}
+		h := &Host{t: l.t, Host: labhost.NewEdge(l.t, string(rune('a'+i))), Address: l.Address(firstHostIP + byte(i))}
 		groupSettings := ""
 		if isGroup {
 			groupSettings = l.groupSettings(h, i, members)

@@ -26,7 +26,7 @@ const StartTimeout = 4 * time.Minute
 
 // The last bytes of the machines' addresses.
 const (
-	storeOctet       = 20
+	etcdOctet        = 20
 	firstServerOctet = 21
 	firstNodeOctet   = 31
 )
@@ -52,10 +52,10 @@ type Cluster struct {
 	// Token has all rights. The components share it.
 	Token string
 
-	t      testing.TB
-	config Config
-	dir    string
-	store  *Machine // runs etcd, the controllers and the scheduler
+	t           testing.TB
+	config      Config
+	dir         string
+	etcdMachine *Machine // runs etcd, the controllers and the scheduler
 	// The components trust both CAs from the start, so that a rotation need not restart the nodes.
 	ca, nextCA *tls.Certificate
 }
@@ -65,7 +65,7 @@ func New(t testing.TB, config Config) *Cluster {
 	c := &Cluster{t: t, config: config, dir: product.PublicDir(t), Token: rand.Text()}
 	c.ca = product.Issue(t, nil, "kubernetes") // Without an issuer and hostnames, this creates a self-signed CA.
 	c.nextCA = product.Issue(t, nil, "kubernetes-next")
-	c.store = NewMachine(t, "store", storeOctet, c.bootStore)
+	c.etcdMachine = NewMachine(t, "store", etcdOctet, c.bootEtcdMachine)
 	for i := range config.Servers {
 		c.Servers = append(c.Servers, NewMachine(t, fmt.Sprint("cp", i+1), firstServerOctet+i, c.startServer))
 		// Append the API servers to the endpoints, after any load balancers. Clip keeps append from writing into the caller's array.
@@ -119,7 +119,7 @@ func (c *Cluster) issueServerCertificate() {
 }
 
 func (c *Cluster) machines() []*Machine {
-	return slices.Concat([]*Machine{c.store}, c.Servers, c.Nodes)
+	return slices.Concat([]*Machine{c.etcdMachine}, c.Servers, c.Nodes)
 }
 
 // PowerOn boots all machines, and does not wait for them.
@@ -136,9 +136,9 @@ func (c *Cluster) PowerOff() {
 	}
 }
 
-func (c *Cluster) etcdURL() string { return "http://" + c.store.Address + ":2379" }
+func (c *Cluster) etcdURL() string { return "http://" + c.etcdMachine.Address + ":2379" }
 
-func (c *Cluster) bootStore(m *Machine) {
+func (c *Cluster) bootEtcdMachine(m *Machine) {
 	m.Supervise("etcd", c.program("etcd"), "--data-dir="+c.path("etcd"),
 		"--listen-client-urls="+c.etcdURL(), "--advertise-client-urls="+c.etcdURL())
 	if len(c.Nodes) > 0 {
@@ -148,7 +148,7 @@ func (c *Cluster) bootStore(m *Machine) {
 }
 
 func (c *Cluster) startControllers() {
-	c.store.Supervise("controllers", c.program("kube-controller-manager"), "--kubeconfig="+c.path("kubeconfig"),
+	c.etcdMachine.Supervise("controllers", c.program("kube-controller-manager"), "--kubeconfig="+c.path("kubeconfig"),
 		"--leader-elect=false", "--secure-port=0", "--flex-volume-plugin-dir="+c.path("volume-plugins"),
 		"--root-ca-file="+c.path("root-ca.crt"), "--service-account-private-key-file="+c.path("accounts.key"))
 }
@@ -193,7 +193,7 @@ func (c *Cluster) RestartServers(t testing.TB) {
 // PublishNextCA begins a rotation: the controllers add a second CA to kube-root-ca.crt in all namespaces.
 func (c *Cluster) PublishNextCA() {
 	writeFile(c.t, c.path("root-ca.crt"), product.CertificatePEM(c.ca, c.nextCA))
-	c.store.Stop("controllers", syscall.SIGKILL)
+	c.etcdMachine.Stop("controllers", syscall.SIGKILL)
 	c.startControllers()
 }
 

@@ -53,7 +53,7 @@ func (s *scenario) recordLoadSegment(segment *load.Segment) {
 
 func (s *scenario) startLoad() {
 	for _, to := range s.targets() {
-		s.traffic = append(s.traffic, s.network.StartLoad(s.loadGeneratorConfig(to)))
+		s.traffic = append(s.traffic, s.sharedLab.StartLoad(s.loadGeneratorConfig(to)))
 	}
 }
 
@@ -138,7 +138,7 @@ func (s *scenario) retryUntilEnough(what string, try func() bool) {
 func (s *scenario) openConversations(cluster string) {
 	for _, to := range []target{s.route, s.balancer} {
 		s.retryUntilEnough("connections to "+cluster+" through the "+to.kind, func() bool {
-			conversation := s.network.StartConversation(to.address, strings.TrimPrefix(to.url, "http://"))
+			conversation := s.sharedLab.StartConversation(to.address, strings.TrimPrefix(to.url, "http://"))
 			if conversation.Peer.Cluster != cluster {
 				conversation.Close()
 				return false

@@ -97,12 +97,12 @@ func (s *scenario) acceptLossOfPods(cluster string) {
 
 // evictAll marks all pods as terminating, runs the callback, and then removes the pods.
 // Pod.Evict runs its callback while the pod is terminating, so the nested calls keep all pods in that state at the same time.
-func evictAll(pods []*cnilab.Pod, preStop func()) {
+func evictAll(pods []*cnilab.Pod, whileTerminating func()) {
 	if len(pods) == 0 {
-		preStop()
+		whileTerminating()
 		return
 	}
-	pods[0].Evict(func() { evictAll(pods[1:], preStop) })
+	pods[0].Evict(func() { evictAll(pods[1:], whileTerminating) })
 }
 
 func (s *scenario) awaitNoRequestsTo(cluster string, to target) {
@@ -116,20 +116,20 @@ func (s *scenario) awaitNoRequestsTo(cluster string, to target) {
 
 // rebootWithoutAPI takes one cluster's API server away, and reboots the second host. Both hosts must keep that cluster's endpoints and
 // share, and must still follow the changes in the other cluster.
-func (s *scenario) rebootWithoutAPI(dead, alive string) {
-	s.labsByCluster[dead].CloseAPI()
+func (s *scenario) rebootWithoutAPI(unreadableCluster, readableCluster string) {
+	s.labsByCluster[unreadableCluster].CloseAPI()
 	host := s.hosts[1]
 	s.current.Reloads += s.newReloads(host) // record this step's nginx reloads so far, before the reboot replaces nginx
 	host.Reboot()
-	s.awaitCluster(dead, "be unreadable", func(c clusters.Details) bool { return !c.Source.Healthy && c.Endpoints > 0 })
+	s.awaitCluster(unreadableCluster, "be unreadable", func(c clusters.Details) bool { return !c.Source.Healthy && c.Endpoints > 0 })
 
 	// Empty one Service in the readable cluster and restore it. The hosts must notice both changes.
-	s.selectPods(alive, "nothing")
-	s.awaitCluster(alive, "lack one Service", func(c clusters.Details) bool { return len(c.Missing) == 1 })
-	s.selectPods(alive, "web")
-	s.awaitServing(alive)
+	s.selectPods(readableCluster, "nothing")
+	s.awaitCluster(readableCluster, "lack one Service", func(c clusters.Details) bool { return len(c.Missing) == 1 })
+	s.selectPods(readableCluster, "web")
+	s.awaitServing(readableCluster)
 	// The rebooted host must reach all pods of both clusters. The requests go to its own address, and select the cluster with a header.
-	for _, cluster := range []string{alive, dead} {
+	for _, cluster := range []string{readableCluster, unreadableCluster} {
 		to := s.ingress.atHost(host)
 		to.cluster = cluster
 		s.awaitPods(to, cluster)
@@ -137,8 +137,8 @@ func (s *scenario) rebootWithoutAPI(dead, alive string) {
 	s.proxies[host] = s.proxyState(host) // the reboot has started a new nginx
 	s.expectBoth(append(s.targets(), s.ingress.atHost(host))...)
 
-	s.labsByCluster[dead].OpenAPI()
-	s.awaitServing(dead)
+	s.labsByCluster[unreadableCluster].OpenAPI()
+	s.awaitServing(unreadableCluster)
 }
 
 // selectPods changes the selector of the lab's own Service "web", which the load does not use.

@@ -246,5 +246,5 @@ clusters:
   - {name: blue, home: true}
   - {name: green, kubeconfig: %s, namespaces: ["*"]}
 clusterTestNetworks: [%s/32, %s/24]
-reach: {companions: true}`, host.Path(greenKubeconfig), s.network.Client.IPv4, s.network.Local.IPv4(0))
+reach: {companions: true}`, host.Path(greenKubeconfig), s.sharedLab.Client.IPv4, s.sharedLab.Local.IPv4(0))
 }

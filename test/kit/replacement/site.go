@@ -40,11 +40,11 @@ const (
 type site struct {
 	t             testing.TB
 	labsByCluster map[string]*cnilab.Lab // by the name of the cluster
-	network       *cnilab.Lab            // for the parts that both clusters share, such as the client
+	sharedLab     *cnilab.Lab            // for the parts that both clusters share, such as the client
 	// The first host has the higher priority, so it owns all virtual IP addresses.
-	hosts    []*cnilab.Edge
-	settings map[*cnilab.Edge]string     // the keys of headgate.yaml that never change
-	proxies  map[*cnilab.Edge]proxyState // nginx's PID and reload count at the start, to detect restarts and reloads
+	hosts         []*cnilab.Edge
+	fixedSettings map[*cnilab.Edge]string     // the keys of headgate.yaml that never change
+	proxies       map[*cnilab.Edge]proxyState // nginx's PID and reload count at the start, to detect restarts and reloads
 
 	// addresses holds the addresses that headgate has written into the statuses of the application's objects.
 	addresses addressesInStatus
@@ -56,8 +56,8 @@ type site struct {
 func newSite(t testing.TB, headgate string) *site {
 	blueLab := cnilab.New(t, cnilab.Config{Headgate: headgate, Name: blue, CNI: cnilab.FlannelVXLAN, Rate: 40})
 	s := &site{
-		t: t, network: blueLab, labsByCluster: map[string]*cnilab.Lab{blue: blueLab, green: blueLab.AddCluster(green)},
-		settings: map[*cnilab.Edge]string{}, proxies: map[*cnilab.Edge]proxyState{},
+		t: t, sharedLab: blueLab, labsByCluster: map[string]*cnilab.Lab{blue: blueLab, green: blueLab.AddCluster(green)},
+		fixedSettings: map[*cnilab.Edge]string{}, proxies: map[*cnilab.Edge]proxyState{},
 	}
 	acmeSettings, roots := s.startCA()
 	s.addHosts(acmeSettings)
@@ -92,11 +92,11 @@ func (s *site) targets() []target { return []target{s.ingress, s.route, s.balanc
 func (s *site) startCA() (string, *x509.CertPool) {
 	pebble.DisableDelays()
 	pebble.SkipChallenges()
-	router := s.network.Local.IPv4(1).String()
+	router := s.sharedLab.Local.IPv4(1).String()
 	const noNameServer, defaultLifetime = "", 0 // The CA skips challenges, so it resolves no names.
 	ca := pebble.New(noNameServer, defaultLifetime)
-	directory, root := ca.Serve(s.t, s.network.Router.Listen(router+":14000"))
-	return fmt.Sprintf("acme: {email: ops@example.com, ca: %q, caFile: %s}\ndns: {servers: [%s]}", directory, s.write(root), router), ca.Roots
+	directory, root := ca.Serve(s.t, s.sharedLab.Router.Listen(router+":14000"))
+	return fmt.Sprintf("acme: {email: ops@example.com, ca: %q, caFile: %s}\ndns: {servers: [%s]}", directory, s.writeTempFile(root), router), ca.Roots
 }
 
 // addHosts configures the two edge hosts. Each nginx worker divides its requests between the clusters independently. The first host has
@@ -105,7 +105,7 @@ func (s *site) startCA() (string, *x509.CertPool) {
 func (s *site) addHosts(acmeSettings string) {
 	key := make([]byte, 32)
 	_, _ = rand.Read(key) // it never fails
-	keyFile := s.write(base64.StdEncoding.AppendEncode(nil, key))
+	keyFile := s.writeTempFile(base64.StdEncoding.AppendEncode(nil, key))
 	for i, host := range []struct{ priority, workers int }{{priority: 200, workers: 32}, {priority: 100, workers: 2}} {
 		settings := fmt.Sprintf(`
 gossip: {host: edge%d, keyFile: %s, members: [10.50.0.101, 10.50.0.102]}
@@ -115,9 +115,9 @@ loadBalancer: {withoutClass: true, pools: [{name: lan, addresses: [10.50.0.150-1
 %s
 publish: {addresses: [%[3]s]}
 `, i+1, keyFile, vip, host.priority, host.workers, acmeSettings)
-		edge := s.network.Local.AddEdge(settings)
+		edge := s.sharedLab.Local.AddEdge(settings)
 		s.hosts = append(s.hosts, edge)
-		s.settings[edge] = settings
+		s.fixedSettings[edge] = settings
 	}
 }
 
@@ -147,7 +147,7 @@ func (s *site) awaitAddresses() {
 func (s *site) awaitCertificate(roots *x509.CertPool) (certificate *x509.Certificate) {
 	for _, host := range s.hosts {
 		s.await(func() error {
-			conn := tls.Client(s.network.Client.Connect(host.IPv4.String()+":443"), &tls.Config{ServerName: shopHost, RootCAs: roots})
+			conn := tls.Client(s.sharedLab.Client.Connect(host.IPv4.String()+":443"), &tls.Config{ServerName: shopHost, RootCAs: roots})
 			defer func() { _ = conn.Close() }()
 			if err := conn.HandshakeContext(s.t.Context()); err != nil {
 				return err
@@ -184,7 +184,7 @@ spec:
 
 // reload replaces the keys about clusters in a host's configuration.
 func (s *site) reload(host *cnilab.Edge, clusterSettings string) {
-	host.Configure(s.settings[host] + clusterSettings)
+	host.Configure(s.fixedSettings[host] + clusterSettings)
 	s.run(host, "reload")
 }
 
@@ -198,11 +198,11 @@ func (s *site) run(host *cnilab.Edge, arguments ...string) {
 
 func (s *site) await(check func() error) {
 	s.t.Helper()
-	s.network.Await(check)
+	s.sharedLab.Await(check)
 }
 
-// write saves a temporary file, and returns its path.
-func (s *site) write(content []byte) string {
+// writeTempFile saves a temporary file, and returns its path.
+func (s *site) writeTempFile(content []byte) string {
 	path := filepath.Join(s.t.TempDir(), "file")
 	product.Must(s.t, os.WriteFile(path, content, 0o600))
 	return path

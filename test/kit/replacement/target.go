@@ -42,7 +42,7 @@ func (to target) atHost(host *cnilab.Edge) target {
 // loadGeneratorConfig returns the settings with which the load generator sends requests to the target from the site's client machine.
 func (s *site) loadGeneratorConfig(to target) load.Config {
 	return load.Config{
-		Address: to.address, TLSAddress: to.address, Dial: s.network.Client.Dial, Timeout: cnilab.ClientTimeout,
+		Address: to.address, TLSAddress: to.address, Dial: s.sharedLab.Client.Dial, Timeout: cnilab.ClientTimeout,
 		URL: func(int64) string { return to.url },
 		Wrap: func(transport *http.Transport) http.RoundTripper {
 			transport.DisableKeepAlives = transport.DisableKeepAlives || to.balancedPerConnection

@@ -41,7 +41,7 @@ func (s *scenario) openFlows(cluster string) {
 		pod.ServeUDP(udpTargetPort)
 	}
 	for range longLivedPerCluster {
-		conn, err := s.network.Client.Dial(s.t.Context(), "udp", s.balancer.address)
+		conn, err := s.sharedLab.Client.Dial(s.t.Context(), "udp", s.balancer.address)
 		product.Must(s.t, err)
 		s.t.Cleanup(func() { _ = conn.Close() })
 		f := flow{conn: conn}

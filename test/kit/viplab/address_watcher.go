@@ -26,12 +26,12 @@ type AddressWatcher struct {
 	fd                 int
 	hostsByNamespaceID map[int32]string // host names by namespace ID
 
-	mu        sync.Mutex // guards the fields below
-	events    []Event
-	failure   error
-	assigned  map[netip.Addr]map[string]bool // by address and host name: whether the host has the address now
-	marks     map[netip.Addr]time.Time       // when the notification for each marker address was read; see Mark
-	markCount uint32
+	mu           sync.Mutex // guards the fields below
+	events       []Event
+	failure      error
+	assigned     map[netip.Addr]map[string]bool // by address and host name: whether the host has the address now
+	markerReadAt map[netip.Addr]time.Time       // when the notification for each marker address was read; see Mark
+	markCount    uint32
 }
 
 // Event records that an address was added to a host's interface or removed from it.
@@ -47,7 +47,7 @@ func (l *Lab) Watch(t testing.TB) *AddressWatcher {
 	t.Helper()
 	w := &AddressWatcher{
 		namespace: netns.New(t), hostsByNamespaceID: map[int32]string{},
-		assigned: map[netip.Addr]map[string]bool{}, marks: map[netip.Addr]time.Time{},
+		assigned: map[netip.Addr]map[string]bool{}, markerReadAt: map[netip.Addr]time.Time{},
 	}
 	for i, h := range l.Hosts {
 		namespaceID := i + 1 // 0 stands for the watcher's own namespace
@@ -189,7 +189,7 @@ func (w *AddressWatcher) handleNotification(host string, m syscall.NetlinkMessag
 		if added {
 			w.mu.Lock()
 			defer w.mu.Unlock()
-			w.marks[ip] = now
+			w.markerReadAt[ip] = now
 		}
 		return
 	}
@@ -213,8 +213,8 @@ func (w *AddressWatcher) Mark(t testing.TB) time.Time {
 	deadline := time.Now().Add(WaitTimeout)
 	for {
 		w.mu.Lock()
-		at, failure := w.marks[ip], w.failure
-		delete(w.marks, ip)
+		at, failure := w.markerReadAt[ip], w.failure
+		delete(w.markerReadAt, ip)
 		w.mu.Unlock()
 		if failure != nil {
 			t.Fatalf("some address notifications were lost: %v", failure)

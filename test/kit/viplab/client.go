@@ -27,13 +27,13 @@ type Attempt struct {
 //
 // Like most clients, it lets the server close first. The TIME_WAIT state is then on the server, and the client can reuse its port.
 type Client struct {
-	serverAddress unix.Sockaddr
-	domain        int // AF_INET or AF_INET6
-	interval      time.Duration
-	timeout       time.Duration // for one attempt
-	finishing     chan struct{} // closed to stop new attempts
-	stop          chan struct{} // closed to abort all attempts
-	ended         chan struct{} // closed when run has returned
+	serverAddress   unix.Sockaddr
+	domain          int // AF_INET or AF_INET6
+	interval        time.Duration
+	timeout         time.Duration // for one attempt
+	stopNewAttempts chan struct{} // closed to stop new attempts
+	abortAttempts   chan struct{} // closed to abort all attempts
+	ended           chan struct{} // closed when run has returned
 
 	mu            sync.Mutex // guards what follows
 	attempts      []Attempt
@@ -41,16 +41,16 @@ type Client struct {
 	failure       error     // an error of the client itself, not of an attempt
 
 	// Only the goroutine that calls run uses these fields.
-	epoll int
-	open  map[int]*connection // by file descriptor
-	queue []*connection       // the attempts in progress, the oldest first
+	epoll      int
+	open       map[int]*connection // by file descriptor
+	inProgress []*connection       // the attempts in progress, the oldest first
 }
 
 type connection struct {
-	fd    int
-	began time.Time
-	sent  bool // the request has been written
-	done  bool // the result has been recorded; the socket may still be open
+	fd             int
+	began          time.Time
+	requestSent    bool // the request has been written
+	resultRecorded bool // the result has been recorded; the socket may still be open
 }
 
 // The errors of an attempt that timed out.
@@ -84,7 +84,7 @@ func NewClientWithTimeout(t testing.TB, n *netns.Namespace, ip netip.Addr, inter
 	t.Helper()
 	const port = 80
 	c := &Client{
-		interval: interval, timeout: timeout, finishing: make(chan struct{}), stop: make(chan struct{}), ended: make(chan struct{}),
+		interval: interval, timeout: timeout, stopNewAttempts: make(chan struct{}), abortAttempts: make(chan struct{}), ended: make(chan struct{}),
 		open: map[int]*connection{},
 	}
 	if ip.Is4() {
@@ -103,7 +103,7 @@ func NewClientWithTimeout(t testing.TB, n *netns.Namespace, ip netip.Addr, inter
 		}
 	}()
 	t.Cleanup(func() {
-		close(c.stop)
+		close(c.abortAttempts)
 		<-c.ended
 	})
 	return c
@@ -136,7 +136,7 @@ func (c *Client) AwaitInFlight(t testing.TB) {
 // Finish stops starting attempts, waits for the attempts in progress, and returns all attempts that were not yet collected.
 func (c *Client) Finish(t testing.TB) []Attempt {
 	t.Helper()
-	close(c.finishing)
+	close(c.stopNewAttempts)
 	<-c.ended
 	return c.TakeAttempts(t)
 }
@@ -161,11 +161,11 @@ func (c *Client) run() error {
 	finishing := false
 	for next := time.Now(); ; {
 		select {
-		case <-c.stop:
+		case <-c.abortAttempts:
 			return nil
-		case <-c.finishing:
+		case <-c.stopNewAttempts:
 			finishing = true
-			if len(c.queue) == 0 {
+			if len(c.inProgress) == 0 {
 				return nil
 			}
 		default:
@@ -207,7 +207,7 @@ func (c *Client) startAttempt(now time.Time) error {
 	}
 	conn := &connection{fd: fd, began: now}
 	c.open[fd] = conn
-	c.queue = append(c.queue, conn)
+	c.inProgress = append(c.inProgress, conn)
 	if err := unix.Connect(fd, c.serverAddress); err != nil && !errors.Is(err, unix.EINPROGRESS) {
 		c.abort(conn, err.Error())
 		return nil
@@ -222,7 +222,7 @@ func (c *Client) startAttempt(now time.Time) error {
 // handleEvent advances a connection that epoll has reported as ready. The first event means that connecting has succeeded or failed.
 // Later events mean that there is something to read.
 func (c *Client) handleEvent(conn *connection) {
-	if !conn.sent {
+	if !conn.requestSent {
 		c.send(conn)
 		return
 	}
@@ -231,7 +231,7 @@ func (c *Client) handleEvent(conn *connection) {
 	if errors.Is(err, unix.EAGAIN) {
 		return // nothing to read yet
 	}
-	if conn.done {
+	if conn.resultRecorded {
 		// The status line has already arrived. Discard the rest of the response, and close the socket once the server has closed its side.
 		if n == 0 || err != nil {
 			delete(c.open, conn.fd)
@@ -259,7 +259,7 @@ func (c *Client) send(conn *connection) {
 		c.abort(conn, "write: "+err.Error())
 		return
 	}
-	conn.sent = true
+	conn.requestSent = true
 	event := unix.EpollEvent{Events: unix.EPOLLIN, Fd: int32(conn.fd)}
 	if err := unix.EpollCtl(c.epoll, unix.EPOLL_CTL_MOD, conn.fd, &event); err != nil {
 		c.abort(conn, "epoll: "+err.Error())
@@ -269,9 +269,9 @@ func (c *Client) send(conn *connection) {
 // expire ends the attempts that have taken too long, removes all ended attempts from the queue, and advances completeUntil.
 func (c *Client) expire() {
 	now := time.Now()
-	for _, conn := range c.queue {
+	for _, conn := range c.inProgress {
 		age := now.Sub(conn.began)
-		if conn.done || age < handshakeTimeout {
+		if conn.resultRecorded || age < handshakeTimeout {
 			continue
 		}
 		if !conn.connected() {
@@ -280,10 +280,10 @@ func (c *Client) expire() {
 			c.abort(conn, noAnswer)
 		}
 	}
-	c.queue = slices.DeleteFunc(c.queue, func(conn *connection) bool { return conn.done })
+	c.inProgress = slices.DeleteFunc(c.inProgress, func(conn *connection) bool { return conn.resultRecorded })
 	completeUntil := now
-	if len(c.queue) > 0 {
-		completeUntil = c.queue[0].began
+	if len(c.inProgress) > 0 {
+		completeUntil = c.inProgress[0].began
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -292,7 +292,7 @@ func (c *Client) expire() {
 
 // connected reports whether the TCP handshake is complete. It asks the kernel, because a stalled thread may have missed the event.
 func (conn *connection) connected() bool {
-	if conn.sent {
+	if conn.requestSent {
 		return true
 	}
 	_, err := unix.Getpeername(conn.fd)
@@ -309,7 +309,7 @@ func (c *Client) abort(conn *connection, why string) {
 }
 
 func (c *Client) recordAttempt(conn *connection, why string) {
-	conn.done = true
+	conn.resultRecorded = true
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.attempts = append(c.attempts, Attempt{Began: conn.began, Ended: time.Now(), Error: why})
@@ -388,7 +388,7 @@ func recoveryTime(attempts []Attempt, lastFailure time.Time) time.Time {
 // Flows is a set of long-lived connections, each of which sends a request every 100 ms. It shows which connections survive a failover.
 type Flows struct {
 	stop        chan struct{}
-	wait        sync.WaitGroup
+	senders     sync.WaitGroup
 	mu          sync.Mutex        // guards failures and lastSuccess
 	failures    []string          // the error of each broken connection
 	lastSuccess map[int]time.Time // by connection index: when its last successful request began
@@ -416,7 +416,7 @@ func OpenFlowsWithTimeout(t testing.TB, from *netns.Namespace, ip netip.Addr, n 
 	conns := Open(t, from, ip, n)
 	t.Cleanup(f.Close)
 	for i, conn := range conns {
-		f.wait.Go(func() { f.run(i, conn) })
+		f.senders.Go(func() { f.run(i, conn) })
 	}
 	return f
 }
@@ -471,7 +471,7 @@ func (f *Flows) Close() {
 		close(f.stop)
 	}
 	f.mu.Unlock()
-	f.wait.Wait()
+	f.senders.Wait()
 }
 
 func (f *Flows) run(i int, conn net.Conn) {

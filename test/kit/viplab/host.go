@@ -24,7 +24,7 @@ type Host struct {
 	*labhost.Host
 	Number     int      // the last part of the host's IP addresses
 	GossipName string   // defaults to Name; a test may give two hosts the same name
-	Key        string   // path of the gossip key file
+	KeyFile    string   // path of the gossip key file
 	Settings   []string // extra keys for the section vip, such as "priority: 150"
 	// Upgradable must be set before nginx starts if the test calls UpgradeProxy. nginx refuses a binary upgrade while its parent process
 	// is alive, so the lab then starts it from a short-lived shell. Such an nginx is killed only when the test ends.
@@ -39,13 +39,13 @@ type Host struct {
 	proxy      *labhost.Process   // nginx
 	masterPID  int                // nginx's master process; set only if Upgradable is true
 	vipProcess *labhost.Process   // nil until the VIP process is first started
-	daemon     *forwarding.Client // tells the VIP process which TCP and UDP services to forward, as the headgate daemon would
+	fakeDaemon *forwarding.Client // tells the VIP process which TCP and UDP services to forward, as the headgate daemon would
 }
 
 // newHost creates a host and connects it to the lab's network. It starts neither nginx nor the VIP process.
 func newHost(t testing.TB, l *Lab, name string, number int) *Host {
 	t.Helper()
-	h := &Host{Host: labhost.NewEdge(t, name), GossipName: name, Number: number, Key: l.keyFile, lab: l, dir: filepath.Join(l.dir, name)}
+	h := &Host{Host: labhost.NewEdge(t, name), GossipName: name, Number: number, KeyFile: l.keyFile, lab: l, dir: filepath.Join(l.dir, name)}
 	h.LogDir = h.dir
 	l.connect(t, h.Namespace, number)
 	if err := os.MkdirAll(h.dir, 0o755); err != nil { // nginx's workers run as another user
@@ -115,8 +115,8 @@ func (h *Host) KillVIP(t testing.TB) {
 	h.vipProcess.Wait(t)
 }
 
-// KillBoth kills the VIP process and nginx at the same time.
-func (h *Host) KillBoth(t testing.TB) {
+// KillVIPAndProxy kills the VIP process and nginx at the same time.
+func (h *Host) KillVIPAndProxy(t testing.TB) {
 	t.Helper()
 	h.vipProcess.Signal(t, syscall.SIGKILL)
 	h.proxy.Signal(t, syscall.SIGKILL)

@@ -225,7 +225,7 @@ func (h *Host) gossipYAML() string {
 	}
 	listen := netip.AddrPortFrom(h.lab.gossipAddress(h.Number), gossipPort)
 	return fmt.Sprintf("gossip: {cluster: lab, host: %q, listen: %q, keyFile: %q, peers: [%s]}",
-		h.GossipName, listen, h.Key, strings.Join(peers, ", "))
+		h.GossipName, listen, h.KeyFile, strings.Join(peers, ", "))
 }
 
 // vipYAML returns the section vip, with one group for each VIP of the lab.

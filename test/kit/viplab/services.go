@@ -26,20 +26,20 @@ import (
 // Daemon returns a client that plays the role of the host's headgate daemon: it tells the VIP process which TCP and UDP services the
 // kernel should forward. The client runs until StopDaemon is called or the test ends.
 func (h *Host) Daemon(t testing.TB) *forwarding.Client {
-	if h.daemon == nil {
+	if h.fakeDaemon == nil {
 		client := forwarding.NewClient(h.Socket(), slog.New(slog.DiscardHandler))
 		ctx, cancel := context.WithCancel(t.Context())
 		var running sync.WaitGroup
 		running.Go(func() { _ = client.Run(ctx) })
-		h.daemon = client
+		h.fakeDaemon = client
 		h.StopDaemon = func() {
 			cancel()
 			running.Wait()
-			h.daemon = nil
+			h.fakeDaemon = nil
 		}
 		t.Cleanup(h.StopDaemon)
 	}
-	return h.daemon
+	return h.fakeDaemon
 }
 
 // DesiredState builds the forwarding configuration for some services. It also requests the address of each service as a virtual IP

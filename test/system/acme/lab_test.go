@@ -38,9 +38,9 @@ func TestMain(m *testing.M) {
 
 // The last bytes of IP addresses on the lab's network, for use with Address and Listen.
 const (
-	servicesIP = hosts.TestProcessIP // the CA and the name server
-	backendIP  = hosts.Second        // only the backend listens here, so connections to ports 53, 80 and 443 are refused
-	vip        = hosts.VIP           // the virtual IP address that the edge hosts share
+	servicesIP = hosts.TestProcessIP       // the CA and the name server
+	backendIP  = hosts.SecondTestProcessIP // only the backend listens here, so connections to ports 53, 80 and 443 are refused
+	vip        = hosts.VIP                 // the virtual IP address that the edge hosts share
 )
 
 // lab is the environment of one test: a network with a CA, a name server, a backend and the edge hosts.

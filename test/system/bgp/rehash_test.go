@@ -91,7 +91,7 @@ func testServiceFlowsSurviveRehash(t *testing.T, proxy *viplab.Proxy) {
 		return b.CountTracked(t, flows) == len(flows) && c.CountTracked(t, flows) == len(flows)
 	})
 	lab.LAN.Cut(t, a.Namespace, viplab.Interface)
-	a.KillBoth(t) // the VIP process and nginx
+	a.KillVIPAndProxy(t) // the VIP process and nginx
 	checkFlows("a death", b, b, c)
 	// The heartbeat timeout is so long in this test that the tunnel detects the dead host first. Until the heartbeats time out too, the
 	// source of a new flow is the host's address instead of the Service's address.

@@ -36,7 +36,7 @@ func testAPIServerDown(env *environment) {
 	logOffset := env.logOffset()
 	env.startDaemon()
 	lastKnownGood := func(s admin.Status) bool {
-		return s.LastKnownGood && !s.Source.Synced && !s.Source.Healthy && s.Counts.Hosts > 0
+		return s.LastKnownGood && !s.Source.Synced && !s.Source.Healthy && s.Counts.Hostnames > 0
 	}
 	env.Await(env.t, "last known good is reported", lastKnownGood)
 	env.awaitLog(logOffset, "last known good")
@@ -134,7 +134,7 @@ func testMassRouteLoss(env *environment) {
 	env.applyChange()
 	env.api.network.restore()
 	env.Await(env.t, "the loss is held back", func(s admin.Status) bool {
-		held := s.LossGuard.Held
+		held := s.LossGuard.HeldDeletion
 		if held == nil || len(s.Degraded()) == 0 {
 			return false
 		}
@@ -149,7 +149,7 @@ func testMassRouteLoss(env *environment) {
 	// Held is nil if the machine is so slow that the daemon has already confirmed the loss by reading the cluster again.
 	env.t.Logf("accepted the loss of %+v", accepted.Held)
 	env.awaitStatusCode("http://doubtful-0.test/", http.StatusNotFound)
-	env.Await(env.t, "nothing is held any more", func(s admin.Status) bool { return s.LossGuard.Held == nil && isHealthy(s) })
+	env.Await(env.t, "nothing is held any more", func(s admin.Status) bool { return s.LossGuard.HeldDeletion == nil && isHealthy(s) })
 	clients.stopAndCheck()
 }
 
@@ -185,14 +185,14 @@ func testMassEndpointLoss(env *environment) {
 	env.applyChange()
 	env.api.network.restore()
 	env.Await(env.t, "the loss is held back", func(s admin.Status) bool {
-		held := s.LossGuard.Held
+		held := s.LossGuard.HeldDeletion
 		return held != nil && held.Before.Endpoints >= endpointCount && held.Now.Endpoints < endpointCount/2
 	})
 	// Check only that the change's new route is served. The route that the change deleted may be held together with the endpoints.
 	env.awaitServed(target{"http://" + env.lastChangeHost() + "/", "b"})
 	awaitEndpointCount(endpointCount)
 	// The loss guard reads the cluster again after the connection has been stable for 30 s.
-	env.Await(env.t, "the lost endpoints are released", func(s admin.Status) bool { return s.LossGuard.Held == nil })
+	env.Await(env.t, "the lost endpoints are released", func(s admin.Status) bool { return s.LossGuard.HeldDeletion == nil })
 	awaitEndpointCount(1)
 	env.awaitServed(target{"http://crowd.test/", "b"})
 	env.cluster.Delete(env.t, manifestsWithEndpoints(1))

@@ -78,7 +78,7 @@ func testSharedMemoryFull(f *fileGateway) {
 	f.Write("many.yaml", ingresses...)
 	f.awaitServed(target{"http://many-2499.test/", "f"})
 	f.awaitServed(target{"http://many-0.test/", "f"})
-	s := f.Await(f.t, "all hosts are served", func(s admin.Status) bool { return isHealthy(s) && s.Counts.Hosts > 2500 })
+	s := f.Await(f.t, "all hosts are served", func(s admin.Status) bool { return isHealthy(s) && s.Counts.Hostnames > 2500 })
 	if s.Reloads["resize"] == 0 || s.Proxy.DictCapacityBytes <= before.Proxy.DictCapacityBytes {
 		f.t.Errorf("reloads %v, capacity %d, was %d: want it larger", s.Reloads, s.Proxy.DictCapacityBytes, before.Proxy.DictCapacityBytes)
 	}

@@ -52,9 +52,9 @@ func checkNetworkPolicyRejection(t *testing.T, lab *cnilab.Lab, edge *cnilab.Edg
 		for _, n := range r.Nodes {
 			isDownOnSamePath := n.Way == wantPath && n.State == reach.Down
 			namesCause := strings.Contains(n.Why, "a NetworkPolicy or a firewall rejects")
-			blamesEdgeHost := r.Frozen != "" // set if most nodes are lost at once, and headgate suspects a fault of its own host
+			blamesEdgeHost := r.FreezeReason != "" // set if most nodes are lost at once, and headgate suspects a fault of its own host
 			if !isDownOnSamePath || !namesCause || blamesEdgeHost {
-				return fmt.Errorf("%+v, frozen: %q", n, r.Frozen)
+				return fmt.Errorf("%+v, frozen: %q", n, r.FreezeReason)
 			}
 		}
 		return nil

@@ -125,7 +125,7 @@ vip: {interface: eth0, addresses: [%s], priority: %d, preemptDelay: 1s, heartbea
 	lab.Nodes[1].Ignore(first.Host)
 	lab.Nodes[2].Ignore(first.Host)
 	first.AwaitReport(func(r reach.Report) error {
-		if r.Frozen == "" {
+		if r.FreezeReason == "" {
 			return errors.New("the report does not say that it is frozen")
 		}
 		return nil

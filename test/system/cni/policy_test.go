@@ -57,8 +57,8 @@ func TestAPolicyBlocksOneService(t *testing.T) {
 				}
 			}
 			// Frozen would mean that headgate mistakes the blocked Service for a loss of most nodes.
-			if !slices.Equal(got, want) || r.Frozen != "" {
-				return fmt.Errorf("got %q, want %q; frozen: %q", got, want, r.Frozen)
+			if !slices.Equal(got, want) || r.FreezeReason != "" {
+				return fmt.Errorf("got %q, want %q; frozen: %q", got, want, r.FreezeReason)
 			}
 			return nil
 		})

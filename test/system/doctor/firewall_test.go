@@ -348,7 +348,7 @@ func testPortsThatCannotBeTried(t *testing.T, s *site) {
 		"fail b cannot connect to 192.0.2.120:3 (refused)…the pods do not accept it… -> headgate explain tcp://192.0.2.120:3",
 		"fail b cannot connect to 192.0.2.120:4 (refused): nothing listens")
 	stats, err := a.Daemon(t).FetchStats(t.Context())
-	if err != nil || stats[onlyAtA.Key].Connections > 0 || stats[podRefuses.Key].Connections == 0 {
+	if err != nil || stats[onlyAtA.Key].TotalConnections > 0 || stats[podRefuses.Key].TotalConnections == 0 {
 		t.Errorf("b must connect to the ports that it knows, and to no other: %v, %+v", err, stats[onlyAtA.Key])
 	}
 

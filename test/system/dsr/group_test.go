@@ -150,7 +150,7 @@ func testNodesChange(t *testing.T, proxy *viplab.Proxy) {
 	if tcp := stats[dsrServices()[0].Key]; tcp.Active < 100 {
 		t.Errorf("TCP statistics: %+v, want at least 100 active flows", tcp)
 	}
-	if udp := stats[dsrServices()[1].Key]; udp.Connections < 100 {
+	if udp := stats[dsrServices()[1].Key]; udp.TotalConnections < 100 {
 		t.Errorf("UDP statistics: %+v, want at least 100 connections", udp)
 	}
 
@@ -168,7 +168,7 @@ func testNodesChange(t *testing.T, proxy *viplab.Proxy) {
 	requireFlowsIntact(t, "another host gets the packets", flows)
 
 	// Host a dies. It later comes back with empty kernel rules, and must fetch the pins from host b.
-	a.KillBoth(t) // nginx and the VIP process, which manages the kernel's rules
+	a.KillVIPAndProxy(t) // nginx and the VIP process, which manages the kernel's rules
 	requireFlowsIntact(t, "the owner has died", flows)
 	b.StopVIP(t)
 	requireFlowsIntact(t, "no VIP process runs", flows)
@@ -264,7 +264,7 @@ func testActiveActive(t *testing.T, proxy *viplab.Proxy) {
 	awaitPins(t, lab.Hosts, dsrServices()...)
 	lab.Serve(t, dsrServices(51, 52, 53)...)
 	requireFlowsIntact(t, "the nodes have changed", flows)
-	a.KillBoth(t)
+	a.KillVIPAndProxy(t)
 	awaitHops(1)
 	requireFlowsIntact(t, "a host has died", flows)
 }

@@ -176,7 +176,7 @@ func TestPackets(t *testing.T) {
 	}
 
 	// With session affinity, a client must stay on its node, even after a node with a much higher weight is added.
-	sticky := func(s *forward.Service) { s.Affinity = time.Hour }
+	sticky := func(s *forward.Service) { s.AffinityTimeout = time.Hour }
 	applyRules(modifyEach(dsrServices(50), sticky))
 	openFlows(t, client, 1, dsrServices()...)
 	applyRules(modifyEach(dsrServices(50, 51, 52), func(s *forward.Service) { sticky(s); s.Direct.Nodes[2].Weight = 1000 }))

@@ -88,7 +88,7 @@ func TestProbes(t *testing.T) {
 // If a switch filters source addresses on the way to all nodes, the services must fall back to NAT.
 //
 // The lab has the edge hosts a (number 1) and b, and the nodes 50 to 53. dsrServices(50, 51) returns a TCP and a UDP service for each IP
-// family, with pods on those two nodes. A Verdict is the result of a service's probes: LeftOut lists the nodes that fail them, and
+// family, with pods on those two nodes. A Verdict is the result of a service's probes: FailingNodes lists the nodes that fail them, and
 // Fallback is set if the service uses NAT instead.
 func testBrokenDSRPath(t *testing.T, proxy *viplab.Proxy) {
 	lab, a, b, nodes := startTwoHosts(t, viplab.Config{Proxy: proxy})
@@ -112,7 +112,7 @@ func testBrokenDSRPath(t *testing.T, proxy *viplab.Proxy) {
 	lab.Serve(t, dsrServices(50, 51)...)
 	lab.MoveAllVIPs(t, a)
 	steerClientTo(t, lab, a)
-	awaitFault("check kube-proxy", func(verdict forward.Verdict) bool { return len(verdict.LeftOut) == 1 && !verdict.Fallback })
+	awaitFault("check kube-proxy", func(verdict forward.Verdict) bool { return len(verdict.FailingNodes) == 1 && !verdict.FallsBackToNAT })
 	flows := openFlows(t, lab.Client, flowsPerService, dsrServices()...)
 	if slices.ContainsFunc(flows, func(f *viplab.Flow) bool { return nodeOf(f) != 50 || !podSeesClient(f) }) {
 		t.Error("the remaining node does not get all flows by direct return")
@@ -123,7 +123,7 @@ func testBrokenDSRPath(t *testing.T, proxy *viplab.Proxy) {
 		addSourceGuard(t, nodes[n].Namespace, a.Namespace, 1)
 	}
 	lab.Serve(t, dsrServices(52, 53)...)
-	awaitFault("source address filtering", func(verdict forward.Verdict) bool { return verdict.Fallback })
+	awaitFault("source address filtering", func(verdict forward.Verdict) bool { return verdict.FallsBackToNAT })
 	for _, f := range openFlows(t, lab.Client, flowsPerService, dsrServices()...) {
 		if from := f.Source.Addr(); from != viplab.Address4(1) && from != viplab.Address6(1) {
 			t.Fatalf("a pod sees %s instead of the edge host, whose packets kube-proxy accepts in every mode", from)

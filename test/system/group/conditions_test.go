@@ -21,7 +21,7 @@ func TestWorkerCrashesKeepVIPAndDownPartnerIsReported(t *testing.T) {
 	takeoversByPartner := func() uint64 {
 		s, err := vipclient.FetchStatus(t.Context(), vipclient.Paths{Socket: filepath.Join(partner.RuntimeDir, "vip", "vip.sock")})
 		product.Must(t, err)
-		return s.VIPs[0].Moves
+		return s.VIPs[0].Takeovers
 	}
 
 	t.Log("the only worker of the owner is killed three times")

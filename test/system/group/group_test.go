@@ -264,7 +264,7 @@ func TestQuotaSurvivesNetworkPartition(t *testing.T) {
 	}
 	a.Await(t, "host a notices that b is unreachable", func(s admin.Status) bool {
 		// Either the replication to b is behind, or no other host has reported its state for comparison.
-		return s.Group.Replication.Behind["b"] != "" || s.Group.Compared == 0
+		return s.Group.Replication.ErrorsByHost["b"] != "" || s.Group.Compared == 0
 	})
 	product.Must(t, a.Namespace.Netlink().RouteDel(blackhole))
 	quotaClient.awaitCountedBy(a, b, a)

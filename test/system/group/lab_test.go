@@ -51,7 +51,7 @@ func newLab(t *testing.T, hostCount int) *lab {
 	t.Parallel()
 	l := &lab{Lab: hosts.New(t), t: t}
 	// The test process has two IP addresses in the lab's network, and runs one pod on each.
-	for _, lastOctet := range []byte{hosts.TestProcessIP, hosts.Second} {
+	for _, lastOctet := range []byte{hosts.TestProcessIP, hosts.SecondTestProcessIP} {
 		pod := l.Listen(lastOctet, podPort)
 		l.pods = append(l.pods, pod.Addr().String())
 		go func() {
@@ -71,7 +71,7 @@ func newLab(t *testing.T, hostCount int) *lab {
 	for _, h := range l.hosts {
 		h.Await(t, "it knows the others", func(s admin.Status) bool {
 			allOthersHaveReported := s.Group.Compared == hostCount-1
-			noHostLags := len(s.Group.Replication.Behind) == 0
+			noHostLags := len(s.Group.Replication.ErrorsByHost) == 0
 			return allOthersHaveReported && noHostLags
 		})
 	}

@@ -103,7 +103,7 @@ func (p *pair) appendConfig(h *hosts.Host, line string) {
 
 // rollOut replaces the pod of all sites by one that responds with the given body.
 func (p *pair) rollOut(api *mockAPI, body string) {
-	pod := p.Listen(hosts.Second, 0) // any free port on the test process's second IP address
+	pod := p.Listen(hosts.SecondTestProcessIP, 0) // any free port on the test process's second IP address
 	go func() {
 		_ = http.Serve(pod, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, body) }))
 	}()

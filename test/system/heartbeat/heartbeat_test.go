@@ -36,8 +36,8 @@ func TestHealthyHostsUseAllThreeDetectors(t *testing.T) {
 	startAll(t, hosts...)
 	for _, h := range hosts {
 		for _, member := range h.status(t).Status {
-			if len(member.Detectors) != 3 || member.Detectors[2].Detector != "link:eth0" {
-				t.Errorf("%s watches %s by %+v", h.Host, member.Host, member.Detectors)
+			if len(member.Channels) != 3 || member.Channels[2].Channel != "link:eth0" {
+				t.Errorf("%s watches %s by %+v", h.Host, member.Host, member.Channels)
 			}
 		}
 		if unexpected := h.eventsOfKind("crashed", "silent", "lost", "clash"); len(unexpected) > 0 {
@@ -102,7 +102,7 @@ func TestLossDuplicatesAndDelayAreTolerated(t *testing.T) {
 	faultySwitch.Set(ends[1], ends[0], fault)
 	begun := time.Now()
 	netns.Eventually(t, waitTimeout, "three seconds pass, and duplicates are seen", func() bool {
-		return a.status(t).Status[0].Detectors[2].StalePackets > 3 && time.Since(begun) > 3*time.Second
+		return a.status(t).Status[0].Channels[2].StalePackets > 3 && time.Since(begun) > 3*time.Second
 	})
 	for _, h := range hosts {
 		if unexpected := h.eventsOfKind("silent", "crashed", "left", "clash"); len(unexpected) > 0 {
@@ -176,12 +176,12 @@ func TestLostDetectorIsReportedButHostStaysUp(t *testing.T) {
 	b.Interfaces = []string{"eth0"}
 	b.start(t)
 	a.awaitEvent(t, "up", "b")
-	netns.Eventually(t, waitTimeout, "the link is heard", func() bool { return a.status(t).Status[0].Detectors[2].Heartbeats > 3 })
+	netns.Eventually(t, waitTimeout, "the link is heard", func() bool { return a.status(t).Status[0].Channels[2].Heartbeats > 3 })
 	addresses := a.Addresses(t, "eth0")
 	a.RemoveAddress(t, "eth0", addresses[0])
-	lost := []heartbeat.DetectorName{a.awaitEvent(t, "lost", "b").Detector, a.awaitEvent(t, "lost", "b").Detector}
+	lost := []heartbeat.ChannelName{a.awaitEvent(t, "lost", "b").Detector, a.awaitEvent(t, "lost", "b").Detector}
 	slices.Sort(lost)
-	if !slices.Equal(lost, []heartbeat.DetectorName{heartbeat.Session, heartbeat.UDP}) {
+	if !slices.Equal(lost, []heartbeat.ChannelName{heartbeat.Session, heartbeat.UDP}) {
 		t.Errorf("lost %v, want session and udp", lost)
 	}
 	if member := a.status(t).Status[0]; member.VerdictName != "up" || member.Silences != 0 {
@@ -196,7 +196,7 @@ func TestLinkDetectorRecoversFromInterfaceChanges(t *testing.T) {
 	network, hosts := newHostsOnLAN(t, "a", "b")
 	startAll(t, hosts...)
 	a := hosts[0]
-	linkHeartbeats := func() uint64 { return a.status(t).Status[0].Detectors[2].Heartbeats }
+	linkHeartbeats := func() uint64 { return a.status(t).Status[0].Channels[2].Heartbeats }
 	awaitLinkHeartbeats := func(change string) {
 		t.Helper()
 		before := linkHeartbeats()
@@ -284,9 +284,9 @@ func TestForgedAndReplayedFramesOfAThirdMachine(t *testing.T) {
 	netns.Eventually(t, waitTimeout, "both are counted", func() bool {
 		now := a.status(t)
 		// Unproven counts authentic packets from a process that has not proved to be alive.
-		replaysCounted := now.Status[0].Detectors[2].Unproven >= before.Status[0].Detectors[2].Unproven+20
+		replaysCounted := now.Status[0].Channels[2].Unproven >= before.Status[0].Channels[2].Unproven+20
 		forgeriesCounted := slices.ContainsFunc(now.Strangers, func(s heartbeat.RejectedSender) bool {
-			return s.Detector == "link:eth0" && s.From == mac.String() && s.ClaimedHost == "b" && s.Count >= 20
+			return s.Channel == "link:eth0" && s.From == mac.String() && s.ClaimedHost == "b" && s.Count >= 20
 		})
 		return replaysCounted && forgeriesCounted
 	})
@@ -296,8 +296,8 @@ func TestForgedAndReplayedFramesOfAThirdMachine(t *testing.T) {
 	a.awaitEvent(t, "up", "b")
 	afterRestart := a.status(t).Status[0]
 	netns.Eventually(t, waitTimeout, "b is heard on every detector", func() bool {
-		for i, d := range a.status(t).Status[0].Detectors {
-			if d.Heartbeats < afterRestart.Detectors[i].Heartbeats+3 {
+		for i, d := range a.status(t).Status[0].Channels {
+			if d.Heartbeats < afterRestart.Channels[i].Heartbeats+3 {
 				return false
 			}
 		}

@@ -56,10 +56,10 @@ type childConfig struct {
 type childMessage struct {
 	Host      string
 	Kind      string
-	Detector  heartbeat.DetectorName // the transport that has caused the event: the TCP session, UDP or Ethernet
-	Restarted bool                   // the other host runs a new process
-	Reason    string                 // a short explanation of the event
-	State     string                 // the data that the other host has published
+	Detector  heartbeat.ChannelName // the transport that has caused the event: the TCP session, UDP or Ethernet
+	Restarted bool                  // the other host runs a new process
+	Reason    string                // a short explanation of the event
+	State     string                // the data that the other host has published
 	At        time.Time
 	Status    []heartbeat.MemberStatus // one entry for each other host
 	Strangers []heartbeat.RejectedSender
@@ -91,7 +91,7 @@ func runChild(configJSON string) error {
 	go func() {
 		for e := range detector.Events() {
 			out <- childMessage{
-				Host: e.Host, Kind: e.Kind.String(), Detector: e.Detector, Restarted: e.Restarted, Reason: e.Reason, State: string(e.State), At: e.At,
+				Host: e.Host, Kind: e.Kind.String(), Detector: e.Channel, Restarted: e.Restarted, Reason: e.Reason, State: string(e.State), At: e.At,
 			}
 		}
 	}()
@@ -280,7 +280,7 @@ func startAll(t testing.TB, hosts ...*host) {
 	for _, h := range hosts {
 		netns.Eventually(t, waitTimeout, h.Host+" hears all on every detector", func() bool {
 			for _, member := range h.status(t).Status {
-				for _, d := range member.Detectors {
+				for _, d := range member.Channels {
 					if member.VerdictName != "up" || d.Heartbeats < 3 || d.Lost {
 						return false
 					}

@@ -60,7 +60,7 @@ func withEachRouter(t *testing.T, test func(*testing.T, *viplab.Router, viplab.S
 func attachHost(t *testing.T, router *viplab.Router, customize func(*host, *viplab.Neighbor)) *host {
 	h := &host{
 		namespace: labhost.NewEdge(t, "edge").Namespace, router: router,
-		advertisement: bgpconfig.Advertisement{Ranges: allTestRanges, From: bgpconfig.All}, // all healthy hosts announce the VIPs
+		advertisement: bgpconfig.Advertisement{Ranges: allTestRanges, AnnouncedBy: bgpconfig.All}, // all healthy hosts announce the VIPs
 	}
 	subnetNumber := len(router.Neighbors) + 1
 	h.Subnet = router.Connect(t, h.namespace, subnetNumber)

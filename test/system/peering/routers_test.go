@@ -120,7 +120,7 @@ func TestAttributesAndManyAddresses(t *testing.T) {
 		internal := attachHost(t, router, func(h *host, neighbor *viplab.Neighbor) {
 			h.peer.LocalASN, neighbor.ASN = viplab.RouterASN, viplab.RouterASN
 			h.advertisement.Attributes = attributes
-			h.advertisement.Length4 = 24 // announce the address's /24 instead of a host route
+			h.advertisement.IPv4PrefixLength = 24 // announce the address's /24 instead of a host route
 		})
 		router.Start(t)
 		external.start(t, bothVIPs...)

@@ -96,8 +96,8 @@ func (p *hostProcess) run(ctx context.Context) {
 	p.shares.Store(new(drain.Shares))
 	copier := conntracksync.New(conntracksync.Config{
 		Listen: listen, Edge: p, Host: p.Name, Yield: func() {}, Log: log,
-		Spread: func(a netip.Addr) bool { return slices.Contains(p.Shared, a) },
-		Home:   func(port uint16) string { return p.shares.Load().HostOfPort(port) }, // the host that allocates this source port
+		IsSpread:   func(a netip.Addr) bool { return slices.Contains(p.Shared, a) },
+		HomeOfPort: func(port uint16) string { return p.shares.Load().HostOfPort(port) }, // the host that allocates this source port
 	})
 	// When the ring changes, the ports are divided again. Shares lists the host names in ring order, and a host's position selects its range.
 	tunnel := drain.NewTunnel(drain.TunnelConfig{Host: p.Name, Listen: listen, Log: log, OnRingChange: func(s drain.Shares) {

@@ -81,7 +81,7 @@ func testSpeakerAndProxyKilled(t *testing.T, proxy *viplab.Proxy) {
 		owner := lab.AwaitSettled(t)
 		other := lab.Other(owner)
 		lab.beginObservation(t)
-		owner.KillBoth(t)
+		owner.KillVIPAndProxy(t)
 		lab.awaitSoleOwner(t, other, "speaker and proxy are killed")
 		lab.assertClientsRecovered(t, "speaker and proxy are killed")
 		lab.assertTakeovers(t, "speaker and proxy are killed", 1)
@@ -224,8 +224,8 @@ func testClockJumps(t *testing.T, proxy *viplab.Proxy) {
 				// A timestamp that ignored the clock change would be off by an hour or more.
 				for field, timestamp := range map[string]time.Time{
 					"the start": status.Started, "the VIP's state": status.VIPs[0].Since, "the peer's": status.Members[0].Since,
-					"the last transition":    status.Recent[len(status.Recent)-1].At,
-					"the detector's verdict": status.Detectors[0].Since, "the last heartbeat": status.Detectors[0].Detectors[0].LastReceived,
+					"the last transition":    status.RecentTransitions[len(status.RecentTransitions)-1].At,
+					"the detector's verdict": status.Heartbeats[0].Since, "the last heartbeat": status.Heartbeats[0].Channels[0].LastReceived,
 				} {
 					if age := status.Time.Sub(timestamp); age < 0 || age > 10*time.Minute {
 						t.Errorf("%s reports an age of %s for %s", h.Name, age, field)
@@ -253,7 +253,7 @@ func testClockJumps(t *testing.T, proxy *viplab.Proxy) {
 		}
 	}
 	owner, other = lab.AwaitSettled(t), lab.Other(lab.AwaitSettled(t))
-	owner.KillBoth(t)
+	owner.KillVIPAndProxy(t)
 	lab.awaitSoleOwner(t, other, "the owner dies, and clocks are apart")
 	lab.assertClientsRecovered(t, "the owner dies, and clocks are apart")
 }

@@ -149,7 +149,7 @@ func testServiceAffinityWithThreeHosts(t *testing.T, proxy *viplab.Proxy) {
 	applyServices := func(pods ...int) {
 		services = tcpAndUDPServices(pool4, pool6, 5000, pods...)
 		for i := range services {
-			services[i].Affinity = time.Hour
+			services[i].AffinityTimeout = time.Hour
 		}
 		lab.Serve(t, services...)
 	}

@@ -25,7 +25,7 @@ import (
 // This file has the scenarios with misconfigured hosts, foreign machines and changing interfaces.
 // The "owner" is the edge host that holds the virtual IP address (VIP).
 //
-// Each host runs nginx (StartProxy) and the VIP process (StartVIP), and KillBoth kills the two. The hosts share the dual-stack VIP "web",
+// Each host runs nginx (StartProxy) and the VIP process (StartVIP), and KillVIPAndProxy kills the two. The hosts share the dual-stack VIP "web",
 // whose addresses are viplab.Web4() and viplab.Web6(). lab.AwaitSettled waits until the hosts agree on an owner, and returns that host.
 //
 // A takeover means that a host adds the VIP to its interface. For example, lab.assertTakeoversWithoutOverlap(t, "a stop", 1) expects one
@@ -67,9 +67,9 @@ func testWrongGossipKey(t *testing.T, proxy *viplab.Proxy) {
 	a.StartVIP(t)
 	lab.awaitSoleOwner(t, a, "a start")
 	lab.beginObservation(t)
-	correctKey := b.Key
-	b.Key = filepath.Join(b.Dir(), "other.key")
-	lab.WriteKey(t, b.Key)
+	correctKey := b.KeyFile
+	b.KeyFile = filepath.Join(b.Dir(), "other.key")
+	lab.WriteKey(t, b.KeyFile)
 	b.StartVIP(t)
 	netns.Eventually(t, viplab.WaitTimeout, "the host says that its key is another one", func() bool {
 		return strings.Contains(strings.Join(b.Status(t).Degraded, "\n"), "key")
@@ -77,11 +77,11 @@ func testWrongGossipKey(t *testing.T, proxy *viplab.Proxy) {
 	time.Sleep(time.Second) // gives an unwanted move time to happen
 	lab.assertTakeoversWithoutOverlap(t, "a host has another key", 0)
 	// Occupant is the MAC address of a machine that already uses the VIP.
-	if s := b.Status(t); s.VIPs[0].Occupant != a.Namespace.HardwareAddr(t, viplab.Interface).String() {
-		t.Errorf("occupant %q", s.VIPs[0].Occupant)
+	if s := b.Status(t); s.VIPs[0].OccupantMAC != a.Namespace.HardwareAddr(t, viplab.Interface).String() {
+		t.Errorf("occupant %q", s.VIPs[0].OccupantMAC)
 	}
 	b.StopVIP(t)
-	b.Key = correctKey
+	b.KeyFile = correctKey
 	b.StartVIP(t)
 	lab.AwaitSettled(t)
 }
@@ -157,7 +157,7 @@ func testForgedAnnouncements(t *testing.T, proxy *viplab.Proxy) {
 	}
 	netns.Eventually(t, viplab.WaitTimeout, "the conflict is reported with the foreign MAC address", func() bool {
 		v := owner.Status(t).VIPs[0]
-		return v.Conflicts > 0 && v.Rival == mac.String()
+		return v.Conflicts > 0 && v.RivalMAC == mac.String()
 	})
 	if !strings.Contains(owner.Log(), "another machine announces a VIP") {
 		t.Error("the conflict is not logged")
@@ -216,7 +216,7 @@ func testForgedHeartbeats(t *testing.T, proxy *viplab.Proxy) {
 	})
 	netns.Eventually(t, viplab.WaitTimeout, "heartbeats are recorded", func() bool { return len(capture.all()) > 50 })
 	lab.beginObservation(t)
-	owner.KillBoth(t)
+	owner.KillVIPAndProxy(t)
 	lab.awaitSoleOwner(t, other, "the owner dies")
 	frames := capture.all()
 	for begun := time.Now(); time.Since(begun) < time.Second; {
@@ -260,7 +260,7 @@ func testVIPUsedByForeignMachine(t *testing.T, proxy *viplab.Proxy) {
 	mac := machine.HardwareAddr(t, viplab.Interface).String()
 	netns.Eventually(t, viplab.WaitTimeout, "a host says who has the VIP", func() bool {
 		for _, h := range lab.Hosts {
-			if s := h.Status(t); s.VIPs[0].Occupant == mac && strings.Contains(strings.Join(s.Degraded, "\n"), mac) {
+			if s := h.Status(t); s.VIPs[0].OccupantMAC == mac && strings.Contains(strings.Join(s.Degraded, "\n"), mac) {
 				return true
 			}
 		}
@@ -394,7 +394,7 @@ func testIPv6OnlyHosts(t *testing.T, proxy *viplab.Proxy) {
 	lab.clients = []*viplab.Client{client}
 	lab.awaitClientsServed(t)
 	lab.beginObservation(t)
-	owner.KillBoth(t)
+	owner.KillVIPAndProxy(t)
 	lab.awaitSoleOwner(t, lab.Other(owner), "everything is killed")
 	lab.assertClientsRecovered(t, "everything is killed")
 }

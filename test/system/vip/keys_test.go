@@ -22,8 +22,8 @@ func testDamagedKeyFile(t *testing.T, proxy *viplab.Proxy) {
 	lab.Start(t)
 	b := lab.Hosts[1]
 	b.StopVIP(t)
-	b.Key = filepath.Join(b.Dir(), "damaged.key")
-	if err := os.WriteFile(b.Key, []byte("half a key"), 0o600); err != nil {
+	b.KeyFile = filepath.Join(b.Dir(), "damaged.key")
+	if err := os.WriteFile(b.KeyFile, []byte("half a key"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	b.StartVIP(t)

@@ -14,7 +14,7 @@ import (
 	"headgate/test/kit/viplab"
 )
 
-// In these scenarios, each host runs nginx (the proxy) and the VIP process, and KillBoth kills the two. lab.AwaitSettled waits until the
+// In these scenarios, each host runs nginx (the proxy) and the VIP process, and KillVIPAndProxy kills the two. lab.AwaitSettled waits until the
 // hosts agree on an owner for each VIP, and returns the owner of the first VIP, "web". lab.kernel.Holders lists the hosts that really have
 // an address on their interface. The strings that are passed to the lab's assertions only appear in failure messages.
 
@@ -36,7 +36,7 @@ func testFiveHosts(t *testing.T, proxy *viplab.Proxy) {
 	lab.assertNoRequestFailed(t, "a rolling restart of five")
 	lab.beginObservation(t)
 	for range len(lab.Hosts) - 1 {
-		lab.AwaitSettled(t).KillBoth(t)
+		lab.AwaitSettled(t).KillVIPAndProxy(t)
 	}
 	last := lab.AwaitSettled(t)
 	lab.assertClientsRecovered(t, "four of five die")
@@ -122,7 +122,7 @@ func testVIPIsAHostsOwnAddress(t *testing.T, proxy *viplab.Proxy) {
 	netns.Eventually(t, viplab.WaitTimeout, "the other one says who has the VIP", func() bool {
 		v := b.Status(t).VIPs[0]
 		// Occupant is the MAC address of a machine that already uses the VIP.
-		return v.Owner == "" && v.Occupant == a.Namespace.HardwareAddr(t, viplab.Interface).String()
+		return v.Owner == "" && v.OccupantMAC == a.Namespace.HardwareAddr(t, viplab.Interface).String()
 	})
 	if holders := lab.addressWatcher.Holders(own.Addr()); len(holders) != 1 || holders[0] != a.Name {
 		t.Errorf("%v have the address", holders)

@@ -79,8 +79,8 @@ func testHeartbeatsBlocked(t *testing.T, proxy *viplab.Proxy) {
 	lab.assertNoRequestFailed(t, "heartbeats are blocked")
 	lab.assertTakeoversWithoutOverlap(t, "heartbeats are blocked", 0)
 	// The other host knows no owner now. It must report the MAC address that responds for the VIP (the occupant), and be degraded.
-	if s := other.Status(t); s.VIPs[0].Owner != "" || s.VIPs[0].Occupant == "" || len(s.Degraded) == 0 {
-		t.Errorf("the other one says: owner %q, occupant %q, %q", s.VIPs[0].Owner, s.VIPs[0].Occupant, s.Degraded)
+	if s := other.Status(t); s.VIPs[0].Owner != "" || s.VIPs[0].OccupantMAC == "" || len(s.Degraded) == 0 {
+		t.Errorf("the other one says: owner %q, occupant %q, %q", s.VIPs[0].Owner, s.VIPs[0].OccupantMAC, s.Degraded)
 	}
 	for _, w := range firewalls {
 		w.Remove(t)
@@ -138,7 +138,7 @@ func testFrameLossAndDuplicates(t *testing.T, proxy *viplab.Proxy) {
 	lab.assertTakeoversWithoutOverlap(t, "a fifth is lost and a fifth comes twice", 0)
 	// A duplicated heartbeat counts as a stale packet. Add up the counts for TCP and UDP.
 	duplicates := uint64(0)
-	for _, d := range other.Status(t).Detectors[0].Detectors {
+	for _, d := range other.Status(t).Heartbeats[0].Channels {
 		duplicates += d.StalePackets
 	}
 	if duplicates == 0 {
@@ -169,7 +169,7 @@ func testCPUSaturated(t *testing.T, proxy *viplab.Proxy) {
 	time.Sleep(5 * time.Second) // gives an unwanted move time to happen
 	lab.assertTakeoversWithoutOverlap(t, "eight processes want the CPU", 0)
 	for _, h := range lab.Hosts {
-		for _, p := range h.Status(t).Detectors {
+		for _, p := range h.Status(t).Heartbeats {
 			if p.Crashes > 0 {
 				t.Errorf("%s took %s for crashed", h.Name, p.Host)
 			}
@@ -229,8 +229,8 @@ func testVIPIsOnlyIPv4Address(t *testing.T, proxy *viplab.Proxy) {
 		}
 	}
 	owner := lab.AwaitSettled(t)
-	owner.KillBoth(t) // kills the VIP process and nginx
-	owner.Cleanup(t)  // runs `headgate vip cleanup`, which removes the VIP at once
+	owner.KillVIPAndProxy(t) // kills the VIP process and nginx
+	owner.Cleanup(t)         // runs `headgate vip cleanup`, which removes the VIP at once
 	lab.awaitSoleOwner(t, lab.Other(owner), "the owner dies")
 	lab.assertClientsRecovered(t, "the owner dies")
 	if !hasRoute(owner) {

@@ -141,7 +141,7 @@ func testPodsChange(t *testing.T, proxy *viplab.Proxy) {
 	for _, s := range services {
 		oldFlows = append(oldFlows, connect(t, lab.Client, anySource, s))
 		stats := serviceStats(t, h, s)
-		if stats.Connections != 1 || stats.Active != 1 || stats.Unprotected != 0 {
+		if stats.TotalConnections != 1 || stats.Active != 1 || stats.Unprotected != 0 {
 			t.Errorf("%s: %+v, want one active connection that can survive a failover", s.Key, stats)
 		}
 		if stats.BytesIn == 0 || stats.BytesOut == 0 || stats.Error != "" {
@@ -160,7 +160,7 @@ func testPodsChange(t *testing.T, proxy *viplab.Proxy) {
 			f := connect(t, lab.Client, netip.AddrPortFrom(clientIP, port), s)
 			seen[f.Pod] = true
 			// The pod must see the service's address with the client's port.
-			if !s.Has(f.Pod) || f.Source != netip.AddrPortFrom(s.Address.Addr(), port) {
+			if !s.HasPeer(f.Pod) || f.Source != netip.AddrPortFrom(s.Address.Addr(), port) {
 				t.Fatalf("%s leads from %s to %s", s.Key, f.Source, f.Pod)
 			}
 		}
@@ -169,7 +169,7 @@ func testPodsChange(t *testing.T, proxy *viplab.Proxy) {
 		}
 		netns.Eventually(t, viplab.WaitTimeout, "UDP leaves the removed pod, and TCP stays", func() bool {
 			wantNewPod := s.Transport == model.UDP
-			return oldFlows[i].RoundTrip(t.Context()) == nil && s.Has(oldFlows[i].Pod) == wantNewPod
+			return oldFlows[i].RoundTrip(t.Context()) == nil && s.HasPeer(oldFlows[i].Pod) == wantNewPod
 		})
 	}
 	lab.Serve(t, tcpAndUDPServices(pool4, pool6, 5000)...) // the same services without pods
@@ -202,7 +202,7 @@ func testClientIPAffinity(t *testing.T, proxy *viplab.Proxy) {
 		// clientsAtPod51 sets the affinity timeout and the pods, connects from eight client IPs, and counts how many reach pod 51.
 		clientsAtPod51 := func(timeout time.Duration, pods ...int) (count int) {
 			s := viplab.Service(model.TCP, address(120), 5000, pods...)
-			s.Affinity = timeout
+			s.AffinityTimeout = timeout
 			lab.Serve(t, s)
 			lab.AwaitSettled(t)
 			for n := range 8 {
@@ -335,7 +335,7 @@ func testHostIntegration(t *testing.T, proxy *viplab.Proxy) {
 	for i := range services {
 		services[i].Peers = []forward.Peer{{Address: podTargets[i].Address, Weight: 1}}
 		if services[i].Transport == model.UDP {
-			services[i].Affinity = time.Hour
+			services[i].AffinityTimeout = time.Hour
 		}
 	}
 	lab.Serve(t, services...)

@@ -130,9 +130,9 @@ func testHandoverOverSecondInterface(t *testing.T, proxy *viplab.Proxy) {
 	lab.LAN.Unplug(t, a.Namespace, viplab.Interface)
 	netns.Eventually(t, viplab.WaitTimeout, "b hears a on the pool's interface alone", func() bool {
 		// This is b's view of its only peer. The peer must count as up, although one heartbeat detector no longer receives anything.
-		heard := b.Status(t).Detectors[0]
+		heard := b.Status(t).Heartbeats[0]
 		return heard.VerdictName == heartbeat.Up.String() &&
-			slices.ContainsFunc(heard.Detectors, func(d heartbeat.DetectorStatus) bool { return d.Lost })
+			slices.ContainsFunc(heard.Channels, func(d heartbeat.DetectorStatus) bool { return d.Lost })
 	})
 	// Act as a's daemon, which lowers the host's priority when it cannot reach the nodes.
 	fakeDaemon(t, a).Set(reach.Desired{LowerPriorityReason: "3 of 3 nodes do not answer"})

@@ -19,14 +19,14 @@ func Difference(annotation string) (text string, known bool) {
 	return p.Difference, found && slices.ContainsFunc(all.Annotations(), func(a annotations.Annotation) bool { return a.Name == annotation })
 }
 
-// Find returns the first filter.Proof that matches an annotation. A proof is an entry of the compatibility page: it names the
+// Find returns the first filter.CompatibilityNote that matches an annotation. A proof is an entry of the compatibility page: it names the
 // test that covers the annotation, and any difference from ingress-nginx. Annotations that only headgate has have no proof.
-func Find(annotation string) (_ filter.Proof, found bool) {
+func Find(annotation string) (_ filter.CompatibilityNote, found bool) {
 	// An annotation that belongs to a request filter is looked up in that filter's proofs. All others are routing annotations.
 	proofs := routingProofs()
 	for _, kind := range all.Kinds() {
 		if slices.ContainsFunc(kind.Annotations, func(a annotations.Annotation) bool { return a.Name == annotation }) {
-			proofs = kind.Proofs
+			proofs = kind.CompatibilityNotes
 		}
 	}
 	for _, p := range proofs {
@@ -36,11 +36,11 @@ func Find(annotation string) (_ filter.Proof, found bool) {
 			}
 		}
 	}
-	return filter.Proof{}, false
+	return filter.CompatibilityNote{}, false
 }
 
 // routingProofs returns the proofs for the annotations that belong to no request filter.
-func routingProofs() (proofs []filter.Proof) {
+func routingProofs() (proofs []filter.CompatibilityNote) {
 	// Columns: annotation names or glob patterns separated by spaces, the test that covers them, and the difference from ingress-nginx.
 	for _, row := range [][3]string{
 		{"enable-rewrite-log http2-push-preload", "TestEveryAnnotationIsDocumentedAndParsesItsExample", filter.NoEffect},
@@ -79,7 +79,7 @@ func routingProofs() (proofs []filter.Proof) {
 				"proxy-ssl-name proxy-ssl-verify", "TestBalancing", "",
 		},
 	} {
-		proofs = append(proofs, filter.Proof{Names: row[0], Test: row[1], Difference: row[2]})
+		proofs = append(proofs, filter.CompatibilityNote{Names: row[0], Test: row[1], Difference: row[2]})
 	}
 	return proofs
 }

@@ -67,7 +67,7 @@ func (st *Stage) Attach(entry *core.Entry) (problems []problem.Problem) {
 		policyKeys = served.referencedPolicies
 		problems = served.problems
 		// An Ingress is closed as a whole, because all its paths have the same policies.
-		if !entry.Served.Derived {
+		if !entry.Served.DependsOnOtherObjects {
 			entry.ClosedReason = cmp.Or(entry.ClosedReason, served.closedReason)
 		}
 	}
@@ -100,8 +100,8 @@ func (st *Stage) attachToVersion(original *versions.Version) *attacher {
 	}
 	attachedClaim := a.attachToClaim()
 	a.version = &versions.Version{
-		Claim: attachedClaim, Regexes: version.Regexes, ImplicitRegexes: version.ImplicitRegexes, Written: original,
-		PolicyGuards: a.accessFingerprint, Delegators: a.delegatingPolicies, ACMEDeniedHosts: a.acmeDeniedHosts,
+		Claim: attachedClaim, Regexes: version.Regexes, ImplicitRegexes: version.ImplicitRegexes, WithoutPolicies: original,
+		PolicyAccessFingerprint: a.accessFingerprint, DelegationPolicies: a.delegatingPolicies, ACMEDeniedHosts: a.acmeDeniedHosts,
 	}
 	slices.SortFunc(a.problems, problem.Compare)
 	a.problems = slices.Compact(a.problems)
@@ -135,11 +135,11 @@ func (a *attacher) attachToClaim() *claim.Claim {
 		a.warnOfLoginLoop(host) // warns if an identity provider's login page itself requires a login at that provider
 		// A policy can delegate paths to namespaces, as in "only the namespace blog may serve /blog".
 		if isGatewayRoute := host.Listener != ""; isGatewayRoute {
-			a.restrictRules(host)
+			a.enforceRouteDelegation(host)
 		}
 	}
 	if !a.version.IsHTTPOrGRPCRoute() {
-		claimCopy.Hosts = a.restrictIngress(claimCopy.Hosts)
+		claimCopy.Hosts = a.enforceIngressDelegation(claimCopy.Hosts)
 	}
 	for i := range claimCopy.Streams {
 		a.attachToStream(&claimCopy.Streams[i])
@@ -169,7 +169,7 @@ func (a *attacher) attachToPaths(original []claim.Path, gatewayPolicies []claim.
 	for i := range paths {
 		p := &paths[i]
 		p.Filters = a.withPolicies(a.withBackendPolicies(p), gatewayPolicies)
-		if urlmatch.IsSolver(*p) {
+		if urlmatch.IsACMESolver(*p) {
 			a.warnOfCheckedChallenge(p)
 		}
 	}
@@ -183,17 +183,17 @@ func (a *attacher) withPolicies(original *claim.Filters, gatewayPolicies []claim
 	if a.filterCache[key] != nil {
 		return a.filterCache[key]
 	}
-	f := original
+	filters := original
 	if refs := slices.Concat(a.defaults, gatewayPolicies, a.version.Policies, original.Policies); len(refs) > 0 {
-		f = new(*original)
-		f.Attached = a.combinePolicies(refs)
+		filters = new(*original)
+		filters.Attached = a.combinePolicies(refs)
 		// Account for the proxy memory that the added filters need.
-		for _, policyFilter := range f.Attached.Filters {
-			f.Bytes += filter.Size(policyFilter.(filter.Filter))
+		for _, policyFilter := range filters.Attached.Filters {
+			filters.Bytes += filter.Size(policyFilter.(filter.Filter))
 		}
 	}
-	a.filterCache[key] = f
-	return f
+	a.filterCache[key] = filters
+	return filters
 }
 
 // combinePolicies looks up the policies and merges their blocks, which are the sections of a policy, such as "authenticate" or "cache".
@@ -203,7 +203,7 @@ func (a *attacher) combinePolicies(refs []claim.PolicyRef) *claim.Attached {
 	var blocks edgepolicy.Combination
 	for _, ref := range refs {
 		// In a migration, the administrator can waive an access rule of the old gateway. That yields a reference without a policy.
-		if a.needsNoPolicy(ref) {
+		if a.isConfirmedWaiver(ref) {
 			continue
 		}
 		policy, closedReason := a.lookUpPolicy(ref)
@@ -243,7 +243,7 @@ func recordPolicy(attached *claim.Attached, ref claim.PolicyRef, policy *resolve
 }
 
 // isFromConfigFile reports whether a reference is written in headgate.yaml, and not in a Kubernetes object.
-func isFromConfigFile(ref claim.PolicyRef) bool { return ref.By.Kind == "" }
+func isFromConfigFile(ref claim.PolicyRef) bool { return ref.Referrer.Kind == "" }
 
 // lookUpPolicy returns the referenced policy. If the policy cannot be applied, it records a problem and returns nil and the reason.
 func (a *attacher) lookUpPolicy(ref claim.PolicyRef) (policy *resolvedPolicy, closedReason string) {
@@ -252,14 +252,14 @@ func (a *attacher) lookUpPolicy(ref claim.PolicyRef) (policy *resolvedPolicy, cl
 		return nil, "the name of one of its policies cannot be read"
 	}
 	if ref.Name != "" {
-		a.referencedPolicies = collection.AppendChanged(a.referencedPolicies, ref.Key)
+		a.referencedPolicies = collection.AppendUnlessLast(a.referencedPolicies, ref.Key)
 	}
 	// A policy may replace access rules of the old gateway. Fail closed if those rules have changed since the administrator
 	// confirmed the replacement.
 	if mismatch := a.fingerprintMismatch(ref); mismatch != "" {
 		unconfirmed := a.version.Problem(a.version.Object.RulesField(), problem.MappingNotConfirmed, mismatch).WithOutcome(a.outcome())
 		// If the change was the deletion of one of the old gateway's objects, the reference names that object as its origin.
-		if deletedObject := ref.By; deletedObject.Kind != "" {
+		if deletedObject := ref.Referrer; deletedObject.Kind != "" {
 			unconfirmed = unconfirmed.WaitsFor(deletedObject.Kind, deletedObject.Key)
 		}
 		a.problems = append(a.problems, unconfirmed)
@@ -286,8 +286,8 @@ func (a *attacher) whyUnusable(ref claim.PolicyRef, policy *resolvedPolicy) (rea
 	served := policy.status.Served // the version of the policy that is in effect, or nil if no version is usable
 	// headgate.yaml may use any policy, but an object needs the policy to be shared with its namespace.
 	servedOrNewest := cmp.Or(served, policy.newest)
-	if !isFromConfigFile(ref) && !servedOrNewest.SharedWith(ref.By.Namespace) {
-		return problem.PolicyNotShared, name + " is not shared with namespace " + ref.By.Namespace, "have that added to its shareWith"
+	if !isFromConfigFile(ref) && !servedOrNewest.SharedWith(ref.Referrer.Namespace) {
+		return problem.PolicyNotShared, name + " is not shared with namespace " + ref.Referrer.Namespace, "have that added to its shareWith"
 	}
 	exceedsMemoryQuota := policy.quotaProblem.Reason != ""
 	if served == nil || exceedsMemoryQuota {
@@ -307,12 +307,12 @@ func (a *attacher) reportProblem(ref claim.PolicyRef, reason problem.Reason, mes
 	case isFromConfigFile(ref):
 		field = a.version.Object.RulesField()
 		message = "the gateway's configuration names a policy: " + message
-	case ref.By.Kind == snapshot.KindEdgePolicy:
+	case ref.Referrer.Kind == snapshot.KindEdgePolicy:
 		field = a.version.Object.RulesField()
 		message = "a policy targets this object, its Gateway or its backend, and targets are not supported: " + message
-	case ref.By != a.version.Key():
+	case ref.Referrer != a.version.Key():
 		field = "spec.parentRefs"
-		message = ref.By.String() + " names a policy: " + message
+		message = ref.Referrer.String() + " names a policy: " + message
 	}
 	p := a.version.Problem(field, reason, message).WithOutcome(a.outcome())
 	if reason == problem.PolicyNotFound {
@@ -328,9 +328,9 @@ func (a *attacher) outcome() problem.Outcome {
 		return problem.CanaryUnused
 	case len(a.version.Streams) > 0:
 		return problem.ConnectionsRefused
-	case a.version.Derived && !strings.HasSuffix(a.version.Kind, "Route"): // a Gateway or ListenerSet
+	case a.version.DependsOnOtherObjects && !strings.HasSuffix(a.version.Kind, "Route"): // a Gateway or ListenerSet
 		return problem.RoutesClosed
-	case a.version.Derived: // an HTTPRoute or GRPCRoute
+	case a.version.DependsOnOtherObjects: // an HTTPRoute or GRPCRoute
 		return problem.RequestsFail
 	}
 	return problem.PathsClosed // an Ingress
@@ -340,13 +340,13 @@ func (a *attacher) outcome() problem.Outcome {
 // applied. The checks need HTTP requests, so they cannot be enforced on a stream.
 func (a *attacher) attachToStream(s *claim.Stream) {
 	// A TLSRoute is also refused if its hostname is not delegated to its namespace.
-	refusalReason := a.restrictStream(s)
+	refusalReason := a.enforceStreamDelegation(s)
 	for _, ref := range slices.Concat(a.defaults, s.Policies, a.version.Policies, a.policiesOfStream(s)) {
-		if a.needsNoPolicy(ref) {
+		if a.isConfirmedWaiver(ref) {
 			continue
 		}
-		p, policyReason := a.lookUpPolicy(ref)
-		if p != nil && p.status.Served.HasChecks() {
+		policy, policyReason := a.lookUpPolicy(ref)
+		if policy != nil && policy.status.Served.HasChecks() {
 			policyReason = fmt.Sprintf("EdgePolicy %s checks requests, and the gateway sees none of a %s", ref.Key, a.version.Kind)
 			a.reportProblem(ref, problem.ClosedForProtection,
 				policyReason+"; write an HTTPRoute, or use a Gateway and a namespace without that policy")

@@ -14,7 +14,7 @@ import (
 // This file supports the migration from another gateway product, the "old gateway". For example:
 //
 //  1. A Traefik Middleware protects a route with a password. headgate cannot enforce such a foreign object.
-//  2. The administrator writes an equivalent EdgePolicy, and adds a mapping to headgate.yaml (st.Options.Mappings). The mapping attaches
+//  2. The administrator writes an equivalent EdgePolicy, and adds a mapping to headgate.yaml (st.Options.MigrationMappings). The mapping attaches
 //     the policy to the route, and contains a fingerprint of the Middleware, as confirmation of what the policy replaces.
 //  3. Someone edits the Middleware. The fingerprint no longer matches, so the route fails closed until it is confirmed again.
 //
@@ -24,17 +24,17 @@ import (
 // updateForeignObjects reads the foreign objects of a snapshot, and marks whatever depends on them as dirty, so that this build of the
 // proxy's configuration evaluates it again.
 func (st *Stage) updateForeignObjects(s *snapshot.Snapshot) {
-	objects, changed := st.Inputs.Foreign.Update(s)
+	objects, accessRulesChanged := st.Inputs.Foreign.Update(s)
 	st.Inputs.Foreign = objects
 	// With followOldGateway, headgate watches for edits not only to access rules, but also to the originals of converted routes.
-	if st.Options.Mappings.Following {
-		oldGatewayChanged := changed || !foreign.SameOriginals(st.Inputs.LastSnapshot, s)
+	if st.Options.MigrationMappings.FollowOldGateway {
+		oldGatewayChanged := accessRulesChanged || !foreign.SameOriginals(st.Inputs.LastSnapshot, s)
 		if oldGatewayChanged {
 			st.followEdits(s)
 		}
 	}
 	// Foreign access rules matter only if headgate adopts (serves) objects that were written for the old gateway.
-	if !changed || !st.Options.Mappings.Adopting {
+	if !accessRulesChanged || !st.Options.MigrationMappings.ServesForeignObjects {
 		return
 	}
 	for _, service := range s.Services {
@@ -43,9 +43,9 @@ func (st *Stage) updateForeignObjects(s *snapshot.Snapshot) {
 		}
 	}
 	// In the rare case that a fingerprint has started or stopped matching, drop the cached results, and evaluate everything again.
-	for fingerprints, cachedResult := range st.policies.mismatches {
+	for fingerprints, cachedResult := range st.policies.mismatchByFingerprints {
 		if objects.Verify(fingerprints) != cachedResult {
-			st.policies.mismatches = nil
+			st.policies.mismatchByFingerprints = nil
 			st.reevaluateAllObjects()
 			return
 		}
@@ -54,7 +54,7 @@ func (st *Stage) updateForeignObjects(s *snapshot.Snapshot) {
 
 // followEdits detects edits to the old gateway's objects. If headgate cannot apply an edit, the affected routes may have to fail closed.
 func (st *Stage) followEdits(s *snapshot.Snapshot) {
-	edits := foreign.DetectEdits(s, st.Inputs.Foreign, st.Options.Mappings.Entries)
+	edits := foreign.DetectEdits(s, st.Inputs.Foreign, st.Options.MigrationMappings.Entries)
 	if !edits.HasSameEffect(st.oldGatewayEdits) {
 		st.reevaluateAllObjects()
 	}
@@ -76,40 +76,40 @@ func (st *Stage) fingerprintMismatch(ref claim.PolicyRef) string {
 	if ref.Replaces == "" {
 		return ref.UnappliedEdit
 	}
-	why, known := st.policies.mismatches[ref.Replaces]
+	mismatch, known := st.policies.mismatchByFingerprints[ref.Replaces]
 	if !known {
-		why = st.Inputs.Foreign.Verify(ref.Replaces)
-		collection.Store(&st.policies.mismatches, ref.Replaces, why) // sets the key, and creates the map if it is nil
+		mismatch = st.Inputs.Foreign.Verify(ref.Replaces)
+		collection.Store(&st.policies.mismatchByFingerprints, ref.Replaces, mismatch) // sets the key, and creates the map if it is nil
 	}
-	return why
+	return mismatch
 }
 
-// needsNoPolicy reports whether a reference comes from a mapping that drops foreign access rules without naming a policy in their place.
+// isConfirmedWaiver reports whether a reference comes from a mapping that drops foreign access rules without naming a policy in their place.
 // It returns false if those rules have changed since the administrator confirmed that.
-func (st *Stage) needsNoPolicy(ref claim.PolicyRef) bool {
+func (st *Stage) isConfirmedWaiver(ref claim.PolicyRef) bool {
 	namesNoPolicy := ref.Key == snapshot.Key{}
 	isValid := ref.Invalid == ""
 	return namesNoPolicy && isValid && st.fingerprintMismatch(ref) == ""
 }
 
 // policiesOfBackends returns the policies that mappings attach to the backend Services of an Ingress or route, or nil if there are none.
-func (st *Stage) policiesOfBackends(v *versions.Version) (byService map[snapshot.Key][]claim.PolicyRef) {
-	if len(st.Options.Mappings.Entries) == 0 {
+func (st *Stage) policiesOfBackends(version *versions.Version) (byService map[snapshot.Key][]claim.PolicyRef) {
+	if len(st.Options.MigrationMappings.Entries) == 0 {
 		return nil
 	}
 	// Collect the Services behind the object's HTTP paths, and behind its TCP and UDP streams on Gateways.
-	services := backendServices(v.Claim)
-	for _, s := range v.Streams {
+	services := backendServices(version.Claim)
+	for _, s := range version.Streams {
 		if s.On == claim.OnGateway {
 			for _, b := range s.Backends {
-				services = append(services, v.ServiceOf(b.Backend))
+				services = append(services, version.ServiceOf(b.Backend))
 			}
 		}
 	}
 	for _, service := range services {
 		key := claim.Key{Kind: "Service", Key: service}
 		targetsService := func(t claim.Target) bool { return t.Object == key }
-		if refs := edgepolicy.RefsForTarget(st.Options.Mappings.Entries, targetsService); refs != nil {
+		if refs := edgepolicy.RefsForTarget(st.Options.MigrationMappings.Entries, targetsService); refs != nil {
 			collection.Store(&byService, service, refs)
 		}
 	}

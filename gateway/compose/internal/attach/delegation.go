@@ -39,12 +39,12 @@ func (a *attacher) findDelegatingPolicies(gatewayPolicies []claim.PolicyRef) (po
 	return policies
 }
 
-// restrictRules disables the matches of a route that lie outside the paths delegated to its namespace.
+// enforceRouteDelegation disables the matches of a route that lie outside the paths delegated to its namespace.
 //
 // For example, the namespace blog has only /blog, but writes a match for /shop. That match must take no requests from the namespace shop.
 // It is marked as invalid instead of being deleted, because it may carry an access check. Deleting it could let its requests fall through
 // to a less protected match of the namespace blog.
-func (a *attacher) restrictRules(host *claim.Host) {
+func (a *attacher) enforceRouteDelegation(host *claim.Host) {
 	delegations := protection.DelegationsOn(a.findDelegatingPolicies(host.Policies), host.Name)
 	namespace := a.version.Meta.Namespace
 	if !a.maySolveACMEChallenges(host, delegations) {
@@ -66,7 +66,7 @@ func (a *attacher) restrictRules(host *claim.Host) {
 			// deniedPath is an example of a matched path that the namespace may not serve, or "" if it may serve all of them.
 			delegation, deniedPath := protection.FindDenial(delegations, namespace, matchedPaths)
 			if deniedPath != "" {
-				a.refuseMatch(&paths[i], delegation, deniedPath, host.Name)
+				a.disableMatch(&paths[i], delegation, deniedPath, host.Name)
 			} else {
 				a.excludeDelegatedSubpaths(&paths[i], delegations)
 			}
@@ -107,9 +107,9 @@ func (a *attacher) excludeDelegatedSubpaths(p *claim.Path, delegations []protect
 	switch {
 	case excludedPrefixes.Size() > maxExcludedPrefixBytes:
 		// Setting this reason marks the match as invalid. An earlier reason is kept.
-		p.Unreadable = cmp.Or(p.Unreadable, "the prefix encloses too many paths that are delegated to other namespaces")
+		p.InvalidReason = cmp.Or(p.InvalidReason, "the prefix encloses too many paths that are delegated to other namespaces")
 		tooWide := a.version.Problem(a.version.Object.PathFields(p.Position).Match, problem.PathNotDelegated,
-			p.Unreadable+"; write a longer prefix, or an exact host name")
+			p.InvalidReason+"; write a longer prefix, or an exact host name")
 		a.problems = append(a.problems, tooWide.WithOutcome(problem.RequestsFail))
 	case len(excludedPrefixes) > 0:
 		p.DelegatedPrefixes = &excludedPrefixes // The match leaves the requests for these prefixes to other routes.
@@ -118,7 +118,7 @@ func (a *attacher) excludeDelegatedSubpaths(p *claim.Path, delegations []protect
 
 // hasUnknownDelegation reports whether a policy is missing or invalid, so that its delegations are unknown.
 func (a *attacher) hasUnknownDelegation(ref claim.PolicyRef) bool {
-	if a.needsNoPolicy(ref) { // The reference names no policy. It only waives an access rule of a gateway that headgate replaces.
+	if a.isConfirmedWaiver(ref) { // The reference names no policy. It only waives an access rule of a gateway that headgate replaces.
 		return false
 	}
 	policy := a.policies.byKey[ref.Key]
@@ -129,8 +129,8 @@ func (a *attacher) hasUnknownDelegation(ref claim.PolicyRef) bool {
 	return policy.status.Served == nil && policy.newest.Invalid
 }
 
-// refuseMatch disables a match whose path is not delegated to the namespace, and records a problem with advice.
-func (a *attacher) refuseMatch(p *claim.Path, delegation protection.DelegationRule, path string, host model.HostName) {
+// disableMatch disables a match whose path is not delegated to the namespace, and records a problem with advice.
+func (a *attacher) disableMatch(p *claim.Path, delegation protection.DelegationRule, path string, host model.HostName) {
 	why := delegation.DenialMessage(a.version.Meta.Namespace, path)
 	advice := ""
 	switch allowedPaths := delegation.PathsOf(a.version.Meta.Namespace); {
@@ -146,14 +146,14 @@ func (a *attacher) refuseMatch(p *claim.Path, delegation protection.DelegationRu
 		advice = "take the host out of the route"
 	}
 	// Setting this reason marks the match as invalid. An earlier reason is kept.
-	p.Unreadable = cmp.Or(p.Unreadable, why)
+	p.InvalidReason = cmp.Or(p.InvalidReason, why)
 	a.problems = append(a.problems, a.version.Problem(a.version.Object.PathFields(p.Position).Match, problem.PathNotDelegated,
 		why+"; "+advice+", or have the namespace added to spec.delegate of the policy; until then the match is not served"))
 }
 
-// restrictIngress removes a hostname or alias from an Ingress unless all its paths are delegated to the Ingress's namespace. An
+// enforceIngressDelegation removes a hostname or alias from an Ingress unless all its paths are delegated to the Ingress's namespace. An
 // Ingress cannot be limited to some paths: it takes the whole hostname from Gateway API routes, and affects the other Ingresses there.
-func (a *attacher) restrictIngress(hosts []claim.Host) []claim.Host {
+func (a *attacher) enforceIngressDelegation(hosts []claim.Host) []claim.Host {
 	a.delegatingPolicies = a.findDelegatingPolicies(nil) // An Ingress has no Gateway to inherit policies from.
 	if a.delegatingPolicies == nil {
 		return hosts
@@ -161,7 +161,7 @@ func (a *attacher) restrictIngress(hosts []claim.Host) []claim.Host {
 	reportIfDenied := func(name model.HostName) bool {
 		why := protection.WhyHostDenied(a.delegatingPolicies, a.version.Meta.Namespace, name)
 		if why != "" {
-			a.problems = append(a.problems, NeedsWholeHost(a.version, why, name))
+			a.problems = append(a.problems, NeedsWholeHostProblem(a.version, why, name))
 		}
 		return why != ""
 	}
@@ -171,8 +171,8 @@ func (a *attacher) restrictIngress(hosts []claim.Host) []claim.Host {
 	return slices.DeleteFunc(hosts, func(host claim.Host) bool { return reportIfDenied(host.Name) })
 }
 
-// NeedsWholeHost returns the problem for an Ingress whose namespace may not serve every path of a host.
-func NeedsWholeHost(ingress *versions.Version, why string, name model.HostName) problem.Problem {
+// NeedsWholeHostProblem returns the problem for an Ingress whose namespace may not serve every path of a host.
+func NeedsWholeHostProblem(ingress *versions.Version, why string, name model.HostName) problem.Problem {
 	return ingress.Problem(ingress.Object.RulesField(), problem.PathNotDelegated, fmt.Sprintf(
 		"%s, and an Ingress needs the whole host; write an HTTPRoute for the delegated paths; until then the Ingress is not served on %s",
 		why, name))
@@ -195,19 +195,19 @@ func (st *Stage) WhyIngressLosesHost(ingress, route *versions.Version, host mode
 	var policies []*edgepolicy.Policy
 	for _, ref := range refs {
 		// Trust only Gateways in headgate's own namespace. Otherwise any tenant could take any hostname with a Gateway and a policy.
-		fromTrustedGateway := ref.By.Namespace == st.Options.OwnNamespace
+		fromTrustedGateway := ref.Referrer.Namespace == st.Options.OwnNamespace
 		restrictsIngress := ref.Namespace != ingress.Meta.Namespace // A policy does not restrict its own namespace.
-		p := st.lastGoodPolicies[ref.Key]                           // While a policy is invalid, its last valid version applies.
-		if p != nil && fromTrustedGateway && restrictsIngress {
-			policies = append(policies, p)
+		policy := st.lastGoodPolicies[ref.Key]                      // While a policy is invalid, its last valid version applies.
+		if policy != nil && fromTrustedGateway && restrictsIngress {
+			policies = append(policies, policy)
 		}
 	}
 	return protection.WhyHostDenied(policies, ingress.Meta.Namespace, host.Name)
 }
 
-// restrictStream returns the reason for refusing the connections of a TLSRoute, or "". The gateway cannot see paths in a TLS stream,
+// enforceStreamDelegation returns the reason for refusing the connections of a TLSRoute, or "". The gateway cannot see paths in a TLS stream,
 // so the route's namespace needs the delegation of the whole hostname.
-func (a *attacher) restrictStream(s *claim.Stream) string {
+func (a *attacher) enforceStreamDelegation(s *claim.Stream) string {
 	policies := a.findDelegatingPolicies(s.Policies)
 	for _, name := range s.ServerNames {
 		delegations := protection.DelegationsOn(policies, urlmatch.HostOfServerName(name))

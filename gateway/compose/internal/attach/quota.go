@@ -61,7 +61,7 @@ func (st *Stage) enforceMemoryQuota(namespace string) {
 		if policy.quotaProblem != quotaProblem {
 			policy.quotaProblem = quotaProblem
 			// The outcome has changed, so re-evaluate the objects that use the policy, and update its status.
-			objectsUsingPolicy := st.policies.users[object.Key]
+			objectsUsingPolicy := st.policies.referrers[object.Key]
 			maps.Copy(st.Inputs.DirtyEntries, objectsUsingPolicy)
 			collection.Store(&st.policies.staleStatuses, object.Key, struct{}{})
 		}

@@ -39,16 +39,16 @@ import (
 // passwords changes, the policy is resolved again, and the Ingresses and routes that use it are marked for re-evaluation.
 type edgePolicies struct {
 	byKey map[snapshot.Key]*resolvedPolicy
-	// users maps a policy to the objects that reference it. It includes references to policies that do not exist.
-	users map[snapshot.Key]map[*core.Entry]struct{}
+	// referrers maps a policy to the objects that reference it. It includes references to policies that do not exist.
+	referrers map[snapshot.Key]map[*core.Entry]struct{}
 	// targets holds the objects that policies select with targetRefs, by the policy's namespace and name. It is usually empty:
 	// headgate does not support targetRefs, so such a policy is invalid and its targets fail closed.
 	targets map[string]map[string][]snapshot.PolicyTarget
 	// sizes caches the size in bytes of each shared value and IP list (see resolvedPolicy), by namespace and name, for the memory quota.
 	sizes map[string]map[string]int64
-	// mismatches is a cache for migrations, in which a policy replaces the access rules of another gateway product. The key holds
+	// mismatchByFingerprints is a cache for migrations, in which a policy replaces the access rules of another gateway product. The key holds
 	// the hashes of the rules that the administrator confirmed. The value says how the current rules differ, or is "" if they match.
-	mismatches map[claim.Fingerprints]string
+	mismatchByFingerprints map[claim.Fingerprints]string
 	// readError says why the cluster's policies cannot be read, or is "".
 	readError     string
 	statuses      []*edgepolicy.Status      // the result of Statuses, sorted by key
@@ -117,14 +117,14 @@ func (st *Stage) MarkChangedPolicies(s *snapshot.Snapshot) {
 // in the problems of the objects that reference a policy, so those objects are evaluated again when it changes.
 func (st *Stage) updateReadError(s *snapshot.Snapshot) {
 	readError := ""
-	for _, u := range s.Unread {
+	for _, u := range s.UnreadableKinds {
 		if u.Kind == snapshot.KindEdgePolicy {
 			readError = u.Message
 		}
 	}
 	if readError != st.policies.readError {
 		st.policies.readError = readError
-		for _, users := range st.policies.users {
+		for _, users := range st.policies.referrers {
 			maps.Copy(st.Inputs.DirtyEntries, users)
 		}
 	}
@@ -150,7 +150,7 @@ func (st *Stage) Resolve() {
 		next, problems := st.resolvePolicy(key, previous)
 		st.replacePolicy(key, previous, next)
 		if !next.hasSameEffect(previous) {
-			maps.Copy(st.Inputs.DirtyEntries, st.policies.users[key])
+			maps.Copy(st.Inputs.DirtyEntries, st.policies.referrers[key])
 		}
 		collection.Store(&st.policies.staleStatuses, key, struct{}{})
 		st.AllProblems.Set("policy", key.String(), problems)
@@ -213,7 +213,7 @@ func (st *Stage) resolvePolicy(key snapshot.Key, previous *resolvedPolicy) (*res
 
 	// Look up the Secrets, ConfigMaps and URLs with the same builder that routes use. It records each of them as a dependency.
 	const noHostName = ""
-	builder := new(st.routing.NewBuilder(policyDialect{}, noHostName, routing.BackendCache{}))
+	builder := new(st.routing.NewBuilder(policyStub{}, noHostName, routing.BackendCache{}))
 	if policy.status.Served != nil {
 		resolveBlocks(builder, policy)
 	}
@@ -256,12 +256,12 @@ func newPolicyEnv(builder *routing.Builder, policyObject *versions.Version) *fil
 // any other block is only left out. It continues after an error, so that all referenced objects are watched and all problems reported.
 func resolveBlocks(builder *routing.Builder, policy *resolvedPolicy) {
 	// Wrap the policy in the type that represents Ingresses and routes, so that problems can be reported against it in the same way.
-	policyClaim := &claim.Claim{Kind: snapshot.KindEdgePolicy, Meta: &policy.newest.Meta, Object: policyDialect{}}
+	policyClaim := &claim.Claim{Kind: snapshot.KindEdgePolicy, Meta: &policy.newest.Meta, Object: policyStub{}}
 	policyObject := &versions.Version{Claim: policyClaim}
 	env := newPolicyEnv(builder, policyObject)
 	// Register the IP lists of the policy's "except" entries, so that they are sent to the proxy.
 	for _, networks := range policy.status.Served.ExemptNetworks {
-		env.ShareClients(networks)
+		env.ShareAllowList(networks)
 	}
 	checkFailed := false
 	for _, block := range policy.status.Served.Blocks {
@@ -326,17 +326,17 @@ func firstError(problems []problem.Problem) problem.Problem {
 func (st *Stage) SetUsedPolicies(e *core.Entry, keys []snapshot.Key) {
 	policies := &st.policies
 	for _, key := range e.Policies {
-		delete(policies.users[key], e)
-		if len(policies.users[key]) == 0 {
-			delete(policies.users, key)
+		delete(policies.referrers[key], e)
+		if len(policies.referrers[key]) == 0 {
+			delete(policies.referrers, key)
 		}
 		collection.Store(&policies.staleStatuses, key, struct{}{})
 	}
 	for _, key := range keys {
-		if policies.users[key] == nil {
-			collection.Store(&policies.users, key, map[*core.Entry]struct{}{})
+		if policies.referrers[key] == nil {
+			collection.Store(&policies.referrers, key, map[*core.Entry]struct{}{})
 		}
-		policies.users[key][e] = struct{}{}
+		policies.referrers[key][e] = struct{}{}
 		collection.Store(&policies.staleStatuses, key, struct{}{})
 	}
 	e.Policies = keys
@@ -354,7 +354,7 @@ func (st *Stage) Statuses() []*edgepolicy.Status {
 		}
 		if resolved := policies.byKey[key]; resolved != nil {
 			next = new(resolved.status)
-			next.Users = len(policies.users[key])
+			next.Users = len(policies.referrers[key])
 			if resolved.quotaProblem.Reason != "" {
 				next.Served = nil
 				next.Unresolved = resolved.quotaProblem
@@ -393,28 +393,28 @@ func (st *Stage) Restore(lastGood []*snapshot.EdgePolicy) {
 	}
 }
 
-// policyDialect lets the route builder process a policy. The builder expects an Ingress or a route, and asks it about hostnames
+// policyStub lets the route builder process a policy. The builder expects an Ingress or a route, and asks it about hostnames
 // (routing.Dialect) and field names (claim.Object). A policy has neither hosts nor paths, so this stub returns empty results, and
 // reports all problems at the field "spec".
-type policyDialect struct{}
+type policyStub struct{}
 
-func (policyDialect) Finish(*routing.ClaimedPath, *model.Route) string { return "" }
+func (policyStub) Finish(*routing.ClaimedPath, *model.Route) string { return "" }
 
-func (policyDialect) ServedName() model.HostName { return model.AnyHost }
+func (policyStub) ServedName() model.HostName { return model.AnyHost }
 
-func (policyDialect) HasName(model.HostName) bool { return false }
+func (policyStub) HasName(model.HostName) bool { return false }
 
-func (policyDialect) Plural() string { return "EdgePolicies" }
+func (policyStub) Plural() string { return "EdgePolicies" }
 
-func (policyDialect) RulesField() string { return "spec" }
+func (policyStub) RulesField() string { return "spec" }
 
-func (policyDialect) TLSFields(int) claim.TLSFields { return claim.TLSFields{} }
+func (policyStub) TLSFields(int) claim.TLSFields { return claim.TLSFields{} }
 
-func (policyDialect) PathFields(claim.Position) claim.PathFields {
+func (policyStub) PathFields(claim.Position) claim.PathFields {
 	return claim.PathFields{Whole: "spec", Match: "spec", Service: "spec", Port: "spec"}
 }
 
-func (policyDialect) Setting(name string) claim.Setting {
+func (policyStub) Setting(name string) claim.Setting {
 	return claim.Setting{Name: name, Title: name, Field: "spec"}
 }
 

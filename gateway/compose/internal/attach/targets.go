@@ -63,7 +63,7 @@ func (st *Stage) recheckTargetsIfGatewaysChanged(s *snapshot.Snapshot) {
 // routes from any namespace may attach to a targeted Gateway.
 func (st *Stage) reevaluateTargets(namespace string) {
 	for key, e := range st.Inputs.Entries {
-		if key.Namespace == namespace || e.Parsed.Derived {
+		if key.Namespace == namespace || e.Parsed.DependsOnOtherObjects {
 			st.Inputs.DirtyEntries[e] = struct{}{}
 		}
 	}
@@ -76,14 +76,14 @@ func (st *Stage) withTargetingPolicies(v *versions.Version) *versions.Version {
 		return v
 	}
 	// Only objects with HTTP hosts and Gateway API objects can be affected.
-	if len(v.Hosts) == 0 && !v.Derived {
+	if len(v.Hosts) == 0 && !v.DependsOnOtherObjects {
 		return v
 	}
 	// Edit a copy of the claim, which lists the hosts, paths and streams that the object asks for.
-	edited := *v.Claim
-	edited.Policies = slices.Concat(edited.Policies, st.policiesTargeting(v.Key(), anyListener))
+	claimCopy := *v.Claim
+	claimCopy.Policies = slices.Concat(claimCopy.Policies, st.policiesTargeting(v.Key(), anyListener))
 	for _, service := range backendServices(v.Claim) {
-		edited.Policies = append(edited.Policies, st.policiesTargeting(claim.Key{Kind: "Service", Key: service}, anyListener)...)
+		claimCopy.Policies = append(claimCopy.Policies, st.policiesTargeting(claim.Key{Kind: "Service", Key: service}, anyListener)...)
 	}
 	// listenerPolicies adds the policies that target a listener to the policies that its Gateway references. The result is cached, because
 	// the hosts of one listener can later share a single copy of their paths only if they have the very same slice of policies.
@@ -98,16 +98,16 @@ func (st *Stage) withTargetingPolicies(v *versions.Version) *versions.Version {
 		}
 		return byListener[id]
 	}
-	edited.Hosts = slices.Clone(edited.Hosts)
-	for i, host := range edited.Hosts {
-		edited.Hosts[i].Policies = listenerPolicies(host.Listener, host.Policies)
+	claimCopy.Hosts = slices.Clone(claimCopy.Hosts)
+	for i, host := range claimCopy.Hosts {
+		claimCopy.Hosts[i].Policies = listenerPolicies(host.Listener, host.Policies)
 	}
-	edited.Streams = slices.Clone(edited.Streams)
-	for i, stream := range edited.Streams {
-		edited.Streams[i].Policies = listenerPolicies(stream.Listener, stream.Policies)
+	claimCopy.Streams = slices.Clone(claimCopy.Streams)
+	for i, stream := range claimCopy.Streams {
+		claimCopy.Streams[i].Policies = listenerPolicies(stream.Listener, stream.Policies)
 	}
 	targeted := *v
-	targeted.Claim = &edited
+	targeted.Claim = &claimCopy
 	return &targeted
 }
 
@@ -115,7 +115,7 @@ func (st *Stage) withTargetingPolicies(v *versions.Version) *versions.Version {
 func backendServices(c *claim.Claim) (services []snapshot.Key) {
 	add := func(backend claim.Backend) {
 		service := snapshot.Key{Namespace: cmp.Or(backend.Namespace, c.Meta.Namespace), Name: backend.Service}
-		services = collection.AppendChanged(services, service) // skips consecutive duplicates
+		services = collection.AppendUnlessLast(services, service) // skips consecutive duplicates
 	}
 	for _, host := range c.Hosts {
 		for i := range host.Paths {
@@ -154,7 +154,7 @@ func (st *Stage) policiesTargeting(object claim.Key, listener string) (refs []cl
 		if slices.ContainsFunc(targets, matches) {
 			key := snapshot.Key{Namespace: object.Namespace, Name: name}
 			// Name the policy itself as the referrer. That tells the error message that the reference comes from a target.
-			refs = append(refs, claim.PolicyRef{Key: key, By: claim.Key{Kind: snapshot.KindEdgePolicy, Key: key}})
+			refs = append(refs, claim.PolicyRef{Key: key, Referrer: claim.Key{Kind: snapshot.KindEdgePolicy, Key: key}})
 		}
 	}
 	slices.SortFunc(refs, func(x, y claim.PolicyRef) int { return x.Compare(y.Key) })
@@ -173,17 +173,17 @@ func (st *Stage) matchesTarget(target snapshot.PolicyTarget, object claim.Key, l
 	if target.Name != "" {
 		return target.Name == object.Name
 	}
-	return st.selects(target, object)
+	return st.matchesLabelSelector(target, object)
 }
 
-// selects applies a label selector. The snapshot has no labels of Ingresses and Services. To fail closed, all of them count as selected.
-func (st *Stage) selects(selector snapshot.PolicyTarget, object claim.Key) bool {
+// matchesLabelSelector applies a label selector. The snapshot has no labels of Ingresses and Services. To fail closed, all of them count as selected.
+func (st *Stage) matchesLabelSelector(selector snapshot.PolicyTarget, object claim.Key) bool {
 	kind, _ := snapshot.KindNamed(object.Kind)
 	switch o := kind.Find(st.Inputs.LastSnapshot, object.Key).(type) {
 	case *snapshot.Gateway:
 		return selector.Selects(o.Labels)
-	case interface{ Marked() *snapshot.Marks }: // a route or another kind that stores its labels in Marks
-		return selector.Selects(o.Marked().Labels)
+	case interface{ LabelsAndAnnotations() *snapshot.Marks }: // a route or another kind that stores its labels in Marks
+		return selector.Selects(o.LabelsAndAnnotations().Labels)
 	}
 	return true
 }

@@ -36,12 +36,12 @@ func (c Cache[T]) ForgetUnused(users map[snapshot.Key]int) {
 // parallelThreshold is the number of changed Secrets at which parsing them in parallel becomes worthwhile.
 const parallelThreshold = 64
 
-// ParseAhead parses, in parallel, the changed TLS Secrets that served objects reference. It only fills the cache that Read uses, so it
+// ParseChangedSecrets parses, in parallel, the changed TLS Secrets that served objects reference. It only fills the cache that Read uses, so it
 // does not affect the result of a build. With 5,000 certificates, parsing takes more than a third of the first build.
 //
 // A build computes the proxy's configuration from the Kubernetes objects, and Stage is its step for certificates. Inputs.Entries has an
 // entry for each Ingress or similar object, and Inputs.DirtySecrets has the Secrets that have changed. st.secrets is the Cache.
-func (st *Stage) ParseAhead() {
+func (st *Stage) ParseChangedSecrets() {
 	if len(st.Inputs.DirtySecrets) < parallelThreshold {
 		return
 	}
@@ -51,7 +51,7 @@ func (st *Stage) ParseAhead() {
 		if e.Served == nil { // No version of this object is served.
 			continue
 		}
-		for _, section := range e.Served.Listener.TLS {
+		for _, section := range e.Served.IngressTLS.TLS {
 			key := snapshot.Key{Namespace: e.Served.Meta.Namespace, Name: section.Secret}
 			src := st.Inputs.Secrets[key]
 			cached := st.parsedSecrets[key]

@@ -30,8 +30,8 @@ const (
 	Valid
 )
 
-// expiringTime is how long a certificate is Expiring. For a very short-lived certificate it is a tenth of the lifetime instead.
-const expiringTime = 5 * time.Minute
+// expiringWindow is how long a certificate is Expiring. For a very short-lived certificate it is a tenth of the lifetime instead.
+const expiringWindow = 5 * time.Minute
 
 // Choice is the result of Choose.
 type Choice struct {
@@ -42,8 +42,8 @@ type Choice struct {
 	Certificate *Certificate
 	// SawACMECertificate is set if an examined candidate is an ACME certificate that covers the host, even if it was not chosen.
 	SawACMECertificate bool
-	// Seen are the candidates up to the first Valid one, or all if there is none. The caller must choose again when one of them changes.
-	Seen []snapshot.Key
+	// ExaminedCandidates are the candidates up to the first Valid one, or all if there is none. The caller must choose again when one of them changes.
+	ExaminedCandidates []snapshot.Key
 }
 
 // IsFromACME reports whether the chosen certificate was obtained and stored by headgate's ACME client.
@@ -58,7 +58,7 @@ func (c Choice) IsFromACME() bool { return c.Key.Namespace == claim.IssuedNamesp
 func (st *Stage) Choose(host model.HostName, candidates []snapshot.Key) Choice {
 	var best Choice
 	for i, key := range candidates {
-		best.Seen = candidates[:i+1]
+		best.ExaminedCandidates = candidates[:i+1]
 		cert, rank := st.rankCandidate(host, key)
 		if key.Namespace == claim.IssuedNamespace && rank != Absent {
 			best.SawACMECertificate = true
@@ -107,7 +107,7 @@ func (c *Certificate) rankAt(now time.Time) Rank {
 
 func (c *Certificate) expiringFrom() time.Time {
 	lifetime := c.Model.NotAfter.Sub(c.Model.NotBefore)
-	return c.Model.NotAfter.Add(-min(expiringTime, lifetime/10))
+	return c.Model.NotAfter.Add(-min(expiringWindow, lifetime/10))
 }
 
 // ReplacementWarnings explains why another certificate is served instead of the one in a Secret. It returns nothing if the Secret has

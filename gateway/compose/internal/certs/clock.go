@@ -2,9 +2,9 @@ package certs
 
 import "time"
 
-// Advance sets the time of the build. If a certificate has become valid, is about to expire or has expired since the previous build,
+// AdvanceClock sets the time of the build. If a certificate has become valid, is about to expire or has expired since the previous build,
 // its Secret is marked as changed. The hosts and listeners that use it then choose their certificates again.
-func (st *Stage) Advance(now time.Time) {
+func (st *Stage) AdvanceClock(now time.Time) {
 	previous := st.now
 	st.now = now
 	// The steady period, from steadyFrom to steadyUntil, is the time in which no certificate changes its state. A zero steadyUntil
@@ -19,7 +19,7 @@ func (st *Stage) Advance(now time.Time) {
 	st.steadyFrom = time.Time{}
 	st.steadyUntil = time.Time{}
 	for key, cert := range st.lastGoodCertificates {
-		st.narrowSteadyPeriod(cert)
+		st.trackValidityChanges(cert)
 		for _, moment := range cert.transitionTimes() {
 			if previous.Before(moment) != now.Before(moment) { // The moment lies between the two builds.
 				st.Inputs.DirtySecrets[key] = struct{}{}
@@ -31,8 +31,8 @@ func (st *Stage) Advance(now time.Time) {
 // NextChange returns the next time at which a certificate changes its state, or the zero time if there is none.
 func (st *Stage) NextChange() time.Time { return st.steadyUntil }
 
-// narrowSteadyPeriod shortens the steady period around now, so that the certificate does not change its state within it.
-func (st *Stage) narrowSteadyPeriod(cert *Certificate) {
+// trackValidityChanges shortens the steady period around now, so that the certificate does not change its state within it.
+func (st *Stage) trackValidityChanges(cert *Certificate) {
 	for _, moment := range cert.transitionTimes() {
 		switch {
 		case !st.now.Before(moment): // The latest past transition starts the period.

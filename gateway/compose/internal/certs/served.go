@@ -38,14 +38,14 @@ func (st *Stage) Read(key snapshot.Key) (*Certificate, error) {
 		// Only the Secret's metadata has changed. Certificates are compared by pointer, so put the old pointer back into the cache entry.
 		parsed.Value = lastGood
 	}
-	st.narrowSteadyPeriod(parsed.Value)
+	st.trackValidityChanges(parsed.Value)
 	st.lastGoodCertificates[key] = parsed.Value
 	return parsed.Value, nil
 }
 
 // Collect lists the certificates in use, and reports those that are invalid, expired or not valid yet.
 func (st *Stage) Collect() {
-	st.resolveDefaultCertificates()
+	st.resolveSettings()
 	// The list must be rebuilt if a Secret in use has changed since the previous build.
 	for key := range st.Inputs.DirtySecrets {
 		st.certificatesChanged = st.certificatesChanged || st.certificateUsers[key] > 0
@@ -89,9 +89,9 @@ func (st *Stage) placeholder(key snapshot.Key) *model.Certificate {
 	return st.placeholders[key]
 }
 
-// resolveDefaultCertificates copies the configured settings for the model. It leaves out each default certificate whose Secret is
+// resolveSettings copies the configured settings for the model. It leaves out each default certificate whose Secret is
 // missing, so that the proxy uses a generated one. There is a global default certificate, and each ingress class can have its own.
-func (st *Stage) resolveDefaultCertificates() {
+func (st *Stage) resolveSettings() {
 	const noClass = "" // selects the global default
 	st.settings = st.Options.Settings
 	st.settings.DefaultProfile = st.DefaultProfile // the nginx settings for routes that have none of their own
@@ -118,14 +118,14 @@ func (st *Stage) useDefaultCertificate(class model.ClassName) model.CertificateI
 		st.AllProblems.Set("default certificate", string(class), []problem.Problem{missingDefaultWarning(wanted)})
 		if isCounted {
 			delete(st.countedAsDefaultUser, class)
-			st.CountUsers(key, -1)
+			st.AdjustUserCount(key, -1)
 		}
 		return ""
 	}
 	st.AllProblems.Set("default certificate", string(class), nil)
 	if !isCounted {
 		collection.Store(&st.countedAsDefaultUser, class, true)
-		st.CountUsers(key, 1)
+		st.AdjustUserCount(key, 1)
 	}
 	return wanted
 }
@@ -170,8 +170,8 @@ func (st *Stage) ForgetDeletedCertificates() {
 	}
 }
 
-// CountUsers adds delta to the number of users of a Secret. Only certificates with users are included in the model.
-func (st *Stage) CountUsers(key snapshot.Key, delta int) {
+// AdjustUserCount adds delta to the number of users of a Secret. Only certificates with users are included in the model.
+func (st *Stage) AdjustUserCount(key snapshot.Key, delta int) {
 	before := st.certificateUsers[key]
 	after := before + delta
 	if after == 0 {

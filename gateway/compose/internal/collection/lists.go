@@ -12,9 +12,9 @@ func SortedUnique[T comparable](list []T, compare func(a, b T) int) []T {
 	return slices.Clone(slices.Compact(list)) // This assumes that compare returns 0 only for values that are ==.
 }
 
-// AppendChanged appends a value unless it equals the last element. This cheaply avoids most duplicates when equal values are adjacent,
+// AppendUnlessLast appends a value unless it equals the last element. This cheaply avoids most duplicates when equal values are adjacent,
 // like the backends of an Ingress's paths.
-func AppendChanged[T comparable](list []T, value T) []T {
+func AppendUnlessLast[T comparable](list []T, value T) []T {
 	if len(list) > 0 && list[len(list)-1] == value {
 		return list
 	}

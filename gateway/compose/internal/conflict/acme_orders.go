@@ -38,7 +38,7 @@ func (st *Stage) UpdateCertificateOrders(changedHosts []model.HostKey) {
 	// Index the hosts of Gateway API routes. One hostname can be served on several listeners.
 	routeHostsByName := map[model.HostName][]model.HostKey{}
 	if mayConflict {
-		for key := range st.rules.Hosts {
+		for key := range st.gatewayRoutes.Hosts {
 			routeHostsByName[key.Name] = append(routeHostsByName[key.Name], key)
 		}
 	}
@@ -101,13 +101,13 @@ func (st *Stage) ownerOfHostname(name model.HostName, routeHosts []model.HostKey
 	var candidates []*versions.Version
 	// Only Ingresses on the addresses that are shared with Gateways count. Take the oldest one that has the hostname in a rule, or else as
 	// an alias. Both indexes list the oldest first, and Served is the version of the Ingress that is in effect.
-	if ingresses := st.Inputs.ByHost[sharedHostKey(name)]; len(ingresses) > 0 {
+	if ingresses := st.Inputs.IngressesByHost[sharedHostKey(name)]; len(ingresses) > 0 {
 		candidates = append(candidates, ingresses[0].Served)
-	} else if aliases := st.Inputs.ByAlias[sharedHostKey(name)]; len(aliases) > 0 {
+	} else if aliases := st.Inputs.AliasClaimsByHost[sharedHostKey(name)]; len(aliases) > 0 {
 		candidates = append(candidates, aliases[0].Entry.Served)
 	}
 	for _, key := range routeHosts {
-		for _, route := range st.rules.Hosts[key].Parts { // A host has one part for each route.
+		for _, route := range st.gatewayRoutes.Hosts[key].Parts { // A host has one part for each route.
 			candidates = append(candidates, route.Version)
 		}
 	}
@@ -121,12 +121,12 @@ func (st *Stage) ownerOfHostname(name model.HostName, routeHosts []model.HostKey
 
 // hasRouteOnSameGateway reports whether a namespace has a route in one of the routeHosts that belong to the listener's Gateway.
 func (st *Stage) hasRouteOnSameGateway(namespace string, listener model.ListenerID, routeHosts []model.HostKey) bool {
-	gateway := st.names.listeners[listener].gateway
+	gateway := st.assignment.listenerOwners[listener].gateway
 	for _, key := range routeHosts {
-		if st.names.listeners[key.Listener].gateway != gateway {
+		if st.assignment.listenerOwners[key.Listener].gateway != gateway {
 			continue
 		}
-		for _, route := range st.rules.Hosts[key].Parts {
+		for _, route := range st.gatewayRoutes.Hosts[key].Parts {
 			if route.Version.Meta.Namespace == namespace {
 				return true
 			}

@@ -63,11 +63,11 @@ func (c *nameContest) placeSolvers() {
 // hostsWithSolvers returns the hostname's virtual hosts with the solvers added, by listener, or nil if there are none. last is the result
 // from the previous build.
 func (c *nameContest) hostsWithSolvers(last map[model.ListenerID]*model.Host) map[model.ListenerID]*model.Host {
-	if _, hasSolver := c.ingresses.SolverNames[c.name]; !hasSolver || c.names.gateways == nil {
+	if _, hasSolver := c.ingresses.SolverNames[c.name]; !hasSolver || c.assignment.gateways == nil {
 		return nil
 	}
 	var hosts map[model.ListenerID]*model.Host
-	for _, port := range c.names.gateways.Ports {
+	for _, port := range c.assignment.gateways.Ports {
 		if !c.mayReceiveChallenges(port) || len(hosts) == maxSolverListeners {
 			continue
 		}
@@ -99,14 +99,14 @@ func (c *nameContest) listenerOn(port *model.Port) model.ListenerID {
 // last, it returns last.
 func (c *nameContest) withSolvers(id model.ListenerID, last *model.Host) *model.Host {
 	var listenerRoutes, solverRoutes []*model.Route
-	if listenerHost := c.rules.Hosts[c.name.On(id)]; listenerHost != nil {
+	if listenerHost := c.gatewayRoutes.Hosts[c.name.On(id)]; listenerHost != nil {
 		listenerRoutes = listenerHost.Result.Routes
 	}
 	permittedNamespaces := c.solverNamespaces(id)
 	// Go through the paths of all Ingresses that have the hostname.
-	for _, ingressEntry := range c.Inputs.ByHost[sharedHostKey(c.name)] {
+	for _, ingressEntry := range c.Inputs.IngressesByHost[sharedHostKey(c.name)] {
 		for _, p := range c.pathsOf(ingressEntry).Paths {
-			if !permittedNamespaces[ingressEntry.Served.Meta.Namespace] || !urlmatch.IsSolver(p) || len(solverRoutes) == maxSolvers {
+			if !permittedNamespaces[ingressEntry.Served.Meta.Namespace] || !urlmatch.IsACMESolver(p) || len(solverRoutes) == maxSolvers {
 				continue
 			}
 			if r := c.solverRoute(ingressEntry, p.Value); r != nil && !c.hasExactRule(id, r.Match.Path) {
@@ -149,7 +149,7 @@ func (c *nameContest) solverRoute(ingressEntry *core.Entry, path string) *model.
 // hasExactRule reports whether a route on the listener already matches exactly this path. Such a route wins over the solver.
 func (c *nameContest) hasExactRule(id model.ListenerID, path model.PathMatch) bool {
 	for pattern := range model.ServerNamePatterns(string(c.name)) { // the hostname itself, then ever wider wildcards
-		host := c.rules.Hosts[urlmatch.HostOfServerName(pattern).On(id)]
+		host := c.gatewayRoutes.Hosts[urlmatch.HostOfServerName(pattern).On(id)]
 		if host != nil && slices.ContainsFunc(host.Routes, func(r *model.Route) bool { return r.Match.Path == path }) {
 			return true
 		}
@@ -164,12 +164,12 @@ func (c *nameContest) solverNamespaces(id model.ListenerID) map[string]bool {
 	if id == "" {
 		return nil
 	}
-	names := &c.names
+	assignment := &c.assignment
 	namespaces := map[string]bool{}
-	gateway := names.listeners[id].gateway
-	for _, port := range names.gateways.Ports {
+	gateway := assignment.listenerOwners[id].gateway
+	for _, port := range assignment.gateways.Ports {
 		other := c.listenerOn(port)
-		isTLSOfSameGateway := port.Scheme != model.HTTP && names.listeners[other].gateway == gateway
+		isTLSOfSameGateway := port.Scheme != model.HTTP && assignment.listenerOwners[other].gateway == gateway
 		if other != id && !isTLSOfSameGateway {
 			continue
 		}
@@ -190,14 +190,14 @@ func (c *nameContest) solverNamespaces(id model.ListenerID) map[string]bool {
 func (c *nameContest) servingRoutes(id model.ListenerID) (routes []*versions.Version, host model.HostName) {
 	for pattern := range model.ServerNamePatterns(string(c.name)) {
 		host = urlmatch.HostOfServerName(pattern)
-		if r := c.rules.Hosts[host.On(id)]; r != nil {
+		if r := c.gatewayRoutes.Hosts[host.On(id)]; r != nil {
 			for _, part := range r.Parts { // one part for each HTTPRoute or GRPCRoute
 				routes = append(routes, part.Version)
 			}
 			return routes, host
 		}
 		slot := l4.RouteSlot{Listener: id, Name: cmp.Or(host, model.AnyServerName)}
-		if tlsRoute := c.names.tlsRoutes[slot]; tlsRoute != nil {
+		if tlsRoute := c.assignment.tlsRoutes[slot]; tlsRoute != nil {
 			return []*versions.Version{tlsRoute.Served}, host
 		}
 	}
@@ -228,13 +228,13 @@ func (c *nameContest) competingIngress(port *model.Port, id model.ListenerID, ol
 	}
 
 	oldestRoute := slices.MinFunc(routes, func(a, b *versions.Version) int { return a.Meta.Created.Compare(b.Meta.Created) })
-	ingressesOldestFirst := c.Inputs.ByHost[sharedHostKey(c.name)]
+	ingressesOldestFirst := c.Inputs.IngressesByHost[sharedHostKey(c.name)]
 	// If all these Ingresses are solvers, the real competitor is the displaced Ingress. It wins unless the route is older.
 	if displaced != nil && !slices.ContainsFunc(ingressesOldestFirst, c.hasNonSolverPaths) {
 		if !oldestRoute.Meta.Created.Before(displaced.Meta.Created) {
 			return displaced
 		}
-		// The route takes the requests of an alias. Record that, so that CloseGaps can check that no access control is bypassed.
+		// The route takes the requests of an alias. Record that, so that BlockCheckBypasses can check that no access control is bypassed.
 		if alias != nil && !alias.Redirect {
 			c.conflicts = append(c.conflicts, core.HostConflict{
 				Winner: c.name.On(id), Loser: alias.OriginalHost, MutualTLSListener: c.listenerIfMutualTLS(id),
@@ -248,19 +248,19 @@ func (c *nameContest) competingIngress(port *model.Port, id model.ListenerID, ol
 			return ingressEntry.Served
 		}
 	}
-	c.reservations = append(c.reservations, reservation{port: port.Address, name: c.name, listener: id, since: oldestRoute.Meta.Created})
+	c.reservations = append(c.reservations, reservation{port: port.Address, name: c.name, listener: id, routeCreated: oldestRoute.Meta.Created})
 	return nil
 }
 
 func (c *nameContest) hasNonSolverPaths(ingressEntry *core.Entry) bool {
 	host := c.pathsOf(ingressEntry)
-	return host.Fallback != nil || slices.ContainsFunc(host.Paths, func(p claim.Path) bool { return !urlmatch.IsSolver(p) })
+	return host.Fallback != nil || slices.ContainsFunc(host.Paths, func(p claim.Path) bool { return !urlmatch.IsACMESolver(p) })
 }
 
 // displacedIngress returns the Ingress that would serve the hostname through an alias or a wildcard if no Ingress had a rule for it,
 // or nil. alias is set if the Ingress lists exactly this hostname as an alias.
 func (c *nameContest) displacedIngress() (v *versions.Version, alias *core.AliasClaim) {
-	for _, a := range c.Inputs.ByAlias[sharedHostKey(c.name)] {
+	for _, a := range c.Inputs.AliasClaimsByHost[sharedHostKey(c.name)] {
 		if c.ingresses.WhyAliasRefused(a) == "" { // There is no reason to refuse the alias.
 			return a.Entry.Served, &a
 		}
@@ -270,8 +270,8 @@ func (c *nameContest) displacedIngress() (v *versions.Version, alias *core.Alias
 		return nil, nil
 	}
 	// The wildcard host exists, so it comes either from an Ingress rule or from an alias. The first entry is the oldest.
-	if entries := c.Inputs.ByHost[sharedHostKey(wildcard)]; len(entries) > 0 {
+	if entries := c.Inputs.IngressesByHost[sharedHostKey(wildcard)]; len(entries) > 0 {
 		return entries[0].Served, nil
 	}
-	return c.Inputs.ByAlias[sharedHostKey(wildcard)][0].Entry.Served, nil
+	return c.Inputs.AliasClaimsByHost[sharedHostKey(wildcard)][0].Entry.Served, nil
 }

@@ -27,17 +27,17 @@ import (
 // A virtual host belongs either to Ingresses or to Gateway API routes, and only the latter kind has a Listener. A host that is stored in
 // st.ChangedHosts replaces its entry in the model, which is the configuration for the proxy.
 
-// closedHost caches a host with its gaps closed, together with the inputs from which it was computed.
-type closedHost struct {
+// gapCheckResult caches a host with its gaps closed, together with the inputs from which it was computed.
+type gapCheckResult struct {
 	inputs    []*model.Host       // all hosts that the result depends on, compared by pointer
 	conflicts []core.HostConflict // the hostname conflicts that the host has won
 	host      *model.Host         // the result
 	gaps      []protection.Gap
 }
 
-// CloseGaps is the last build step for hosts. It compares the routes of each host with the protected rules that they hide, and rejects
+// BlockCheckBypasses is the last build step for hosts. It compares the routes of each host with the protected rules that they hide, and rejects
 // the requests that would bypass a check.
-func (st *Stage) CloseGaps(changedHosts []model.HostKey) {
+func (st *Stage) BlockCheckBypasses(changedHosts []model.HostKey) {
 	state := &st.Gaps
 	hostsChanged := len(changedHosts) > 0 || len(st.ChangedHosts) > 0
 	if !state.Changed && !hostsChanged {
@@ -46,9 +46,9 @@ func (st *Stage) CloseGaps(changedHosts []model.HostKey) {
 	state.Changed = false
 	hostsToCheck := st.hostsThatMayHaveGaps()
 	// Restore the hosts that no longer need checking.
-	for key := range st.closedHosts {
+	for key := range st.gapCheckResults {
 		if _, needsCheck := hostsToCheck[key]; !needsCheck || st.builtHost(key) == nil {
-			delete(st.closedHosts, key)
+			delete(st.gapCheckResults, key)
 			st.ChangedHosts[key] = st.builtHost(key)
 			st.AllProblems.Set("gaps", key.Text(), nil) // removes the problems that this step has reported for the host
 		}
@@ -97,18 +97,18 @@ func (st *Stage) mayOpenGap(conflict core.HostConflict) bool {
 
 // hasOwnChecks reports whether any route of a host has access checks beyond the global ones from the configuration.
 func (st *Stage) hasOwnChecks(key model.HostKey) bool {
-	if r := st.rules.Hosts[key]; r != nil {
-		return r.Protected > 0 // the number of protected rules
+	if r := st.gatewayRoutes.Hosts[key]; r != nil {
+		return r.ProtectedRouteCount > 0 // the number of protected rules
 	}
 	return st.ingressHost(key).Protected
 }
 
-// builtHost returns a host as it is before CloseGaps, or nil.
+// builtHost returns a host as it is before BlockCheckBypasses, or nil.
 func (st *Stage) builtHost(key model.HostKey) *model.Host {
 	if host := st.solverHosts[key.Name][key.Listener]; host != nil { // a listener's host with routes for ACME challenges added
 		return host
 	}
-	if r := st.rules.Hosts[key]; r != nil {
+	if r := st.gatewayRoutes.Hosts[key]; r != nil {
 		return r.Result
 	}
 	return st.ingressHost(key).Host
@@ -155,12 +155,12 @@ func (st *Stage) closeGapsOfHost(host *model.Host, conflicts []core.HostConflict
 	key := host.Key()
 	// List every host that the result depends on. The unserved protected paths are stored in the form of a host too.
 	inputs := append(st.widerHosts(key), host, st.ingressHost(key).UnservedProtectedPaths)
-	next := &closedHost{inputs: inputs, conflicts: slices.Compact(conflicts), host: host}
+	next := &gapCheckResult{inputs: inputs, conflicts: slices.Compact(conflicts), host: host}
 	for _, conflict := range next.conflicts {
 		next.inputs = append(next.inputs, st.builtHost(conflict.Winner), st.builtHost(conflict.Loser))
 		next.inputs = append(next.inputs, st.widerHostsOfLoser(conflict)...)
 	}
-	last := st.closedHosts[key]
+	last := st.gapCheckResults[key]
 	if last != nil && slices.Equal(last.inputs, next.inputs) && slices.Equal(last.conflicts, next.conflicts) {
 		next = last
 	} else {
@@ -181,7 +181,7 @@ func (st *Stage) closeGapsOfHost(host *model.Host, conflicts []core.HostConflict
 	if rebuilt || next.host != hostInModel {
 		st.ChangedHosts[key] = next.host
 	}
-	st.closedHosts[key] = next
+	st.gapCheckResults[key] = next
 	st.AllProblems.Set("gaps", key.Text(), st.gapProblems(host.Name, next.gaps))
 }
 
@@ -250,7 +250,7 @@ func (st *Stage) hiddenByWithdrawnRules(host *model.Host, served []protection.Ru
 // non-empty name limits the result to that hostname.
 func (st *Stage) hiddenTraefikPrefixes(host *model.Host, name model.HostName) (all []protection.Hidden) {
 	for _, r := range host.Routes {
-		if st.GuardsStringPrefix(r) {
+		if st.OldGatewayProtectedMorePaths(r) {
 			hidden := protection.StringPrefix(r)
 			hidden.Name = name
 			all = append(all, hidden)
@@ -327,7 +327,7 @@ func (st *Stage) withClosings(host *model.Host, findings protection.Findings) *m
 	}
 	// The proxy stores a host of Ingresses as one entry of at most HostBytes, whereas a listener's host can be split. If the lists of
 	// requests to reject make the entry too large, let those routes reject all requests instead.
-	if len(findings.Closings) > 0 && host.Listener == "" && routing.BytesOf(closed.Routes, st.DefaultProfile) > st.HostBytes {
+	if len(findings.Closings) > 0 && host.Listener == "" && routing.EncodedSizeOfRoutes(closed.Routes, st.DefaultProfile) > st.HostBytes {
 		for r, closings := range findings.Closings {
 			findings.FullyClosed[r] = closings[0].For // For is the object that the closing protects.
 		}

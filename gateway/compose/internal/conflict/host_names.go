@@ -30,22 +30,22 @@ import (
 // 16 rules, or is the oldest route.
 const maxWarnedRules = 16
 
-// hostNames tracks which object gets each hostname on the ports that Gateways share with Ingresses or with each other.
+// hostNameAssignment tracks which object gets each hostname on the ports that Gateways share with Ingresses or with each other.
 //
 // By default, the proxy prefers Ingresses, and then the most specific listener. That could let a new object take a hostname from an
 // older route. For example, an HTTPRoute serves shop.example.com, and another team later creates an Ingress for the same hostname. In
 // that case the hostname is reserved: the table model.Port.Kept tells the proxy to use the older route's listener.
-type hostNames struct {
+type hostNameAssignment struct {
 	// These are the inputs of the last assignment.
-	gateways  *model.Gateways
-	listeners map[model.ListenerID]listenerOwner
-	tlsRoutes map[l4.RouteSlot]*core.Entry // by listener and server name
+	gateways       *model.Gateways
+	listenerOwners map[model.ListenerID]listenerOwner
+	tlsRoutes      map[l4.RouteSlot]*core.Entry // by listener and server name
 	// stale is set if these inputs or the reservations have changed since result was computed.
 	stale bool
 
-	contested    []*model.Port                    // ports shared with Ingresses, or between namespaces
-	reservations map[model.HostName][]reservation // has an entry for each hostname with a conflict
-	result       *model.Gateways                  // the result: gateways with the reserved hostnames added
+	contestedPorts []*model.Port                    // ports shared with Ingresses, or between namespaces
+	reservations   map[model.HostName][]reservation // has an entry for each hostname with a conflict
+	result         *model.Gateways                  // the result: gateways with the reserved hostnames added
 }
 
 // listenerOwner describes the Gateway or ListenerSet that declares a listener.
@@ -56,12 +56,12 @@ type listenerOwner struct {
 	gateway snapshot.Key // the Gateway itself, or the parent of the ListenerSet
 }
 
-// reservation reserves a hostname on a port for a listener. since is the creation time of the route that owns the hostname.
+// reservation reserves a hostname on a port for a listener. routeCreated is the creation time of the route that owns the hostname.
 type reservation struct {
-	port     netip.AddrPort
-	name     model.HostName
-	listener model.ListenerID
-	since    time.Time
+	port         netip.AddrPort
+	name         model.HostName
+	listener     model.ListenerID
+	routeCreated time.Time
 }
 
 // sharedHostKey returns the key of an Ingress host on the shared addresses. Only these hosts can conflict with Gateway API routes,
@@ -83,24 +83,24 @@ func (st *Stage) UpdateListeners() {
 			owners[l.ID] = listenerOwner{Object: l.Owner, field: l.Field, created: owner.Parsed.Meta.Created, gateway: l.Gateway.Parsed.Meta.Key}
 		}
 	}
-	names := &st.names
-	if names.gateways == st.placement.Gateways.Model && maps.Equal(names.listeners, owners) {
+	assignment := &st.assignment
+	if assignment.gateways == st.placement.Gateways.Model && maps.Equal(assignment.listenerOwners, owners) {
 		return
 	}
-	names.gateways = st.placement.Gateways.Model
-	names.listeners = owners
-	names.stale = true
-	names.contested = nil
-	if names.reservations == nil {
-		names.reservations = map[model.HostName][]reservation{}
+	assignment.gateways = st.placement.Gateways.Model
+	assignment.listenerOwners = owners
+	assignment.stale = true
+	assignment.contestedPorts = nil
+	if assignment.reservations == nil {
+		assignment.reservations = map[model.HostName][]reservation{}
 	}
-	for _, port := range cmp.Or(names.gateways, &model.Gateways{}).Ports {
+	for _, port := range cmp.Or(assignment.gateways, &model.Gateways{}).Ports {
 		namespaces := map[string]bool{}
 		for _, id := range port.Listeners {
 			namespaces[owners[id].gateway.Namespace] = true
 		}
 		if port.Shared || len(namespaces) > 1 { // Shared means that Ingresses are served on the port too.
-			names.contested = append(names.contested, port)
+			assignment.contestedPorts = append(assignment.contestedPorts, port)
 		}
 	}
 }
@@ -110,17 +110,17 @@ func (st *Stage) UpdateListeners() {
 func (st *Stage) UpdateTLSRoutes(routes map[l4.RouteSlot]*core.Entry) {
 	// Drop TCPRoutes and UDPRoutes, which have no server name.
 	maps.DeleteFunc(routes, func(at l4.RouteSlot, _ *core.Entry) bool { return at.Name == "" })
-	st.names.stale = st.names.stale || !maps.Equal(st.names.tlsRoutes, routes)
-	st.names.tlsRoutes = routes
+	st.assignment.stale = st.assignment.stale || !maps.Equal(st.assignment.tlsRoutes, routes)
+	st.assignment.tlsRoutes = routes
 }
 
 // AssignHostNames resolves the conflicts over the hostnames whose objects have changed. If a listener or a wildcard host has changed,
 // it also revisits the other hostnames that this may affect.
 func (st *Stage) AssignHostNames(changedHosts []model.HostKey) {
-	names := &st.names
+	assignment := &st.assignment
 	// Usually there is nothing to do: no port is contested, and no Ingress is an ACME solver (one that responds to a challenge).
 	hasSolvers := len(st.ingresses.SolverNames) > 0 || len(st.solverHosts) > 0
-	if len(names.contested) == 0 && !hasSolvers && !names.stale {
+	if len(assignment.contestedPorts) == 0 && !hasSolvers && !assignment.stale {
 		return
 	}
 	done := map[model.HostName]bool{}
@@ -130,31 +130,31 @@ func (st *Stage) AssignHostNames(changedHosts []model.HostKey) {
 			st.assignHostName(key.Name)
 		}
 	}
-	if names.stale {
-		names.result = collection.ReuseIfEqual(names.result, names.withReservations())
-		names.stale = false
+	if assignment.stale {
+		assignment.result = collection.ReuseIfEqual(assignment.result, assignment.withReservations())
+		assignment.stale = false
 	}
 }
 
 // hostsAffectedBy lists the hosts whose hostnames must be assigned again. A hostname may appear several times.
 func (st *Stage) hostsAffectedBy(changedHosts []model.HostKey) []model.HostKey {
-	names := &st.names
+	assignment := &st.assignment
 	hostsToAssign := slices.AppendSeq(changedHosts, maps.Keys(st.ChangedHosts)) // adds the hosts that earlier stages have rebuilt
 	isWildcard := func(k model.HostKey) bool { return k.Name == model.AnyHost || k.Name.Wildcard() }
 	// A change to any wildcard can alter which routes serve the hostname of a solver.
-	if names.stale || slices.ContainsFunc(hostsToAssign, isWildcard) {
+	if assignment.stale || slices.ContainsFunc(hostsToAssign, isWildcard) {
 		for name := range st.ingresses.SolverNames {
 			hostsToAssign = append(hostsToAssign, model.HostKey{Name: name})
 		}
 	}
 	// The wildcard of an Ingress (which has no listener) can compete for any hostname of a route, so revisit them all.
 	isIngressWildcard := func(k model.HostKey) bool { return k.Listener == "" && isWildcard(k) }
-	if names.stale || slices.ContainsFunc(hostsToAssign, isIngressWildcard) {
-		hostsToAssign = slices.AppendSeq(hostsToAssign, maps.Keys(st.rules.Hosts))
-		for name := range names.reservations {
+	if assignment.stale || slices.ContainsFunc(hostsToAssign, isIngressWildcard) {
+		hostsToAssign = slices.AppendSeq(hostsToAssign, maps.Keys(st.gatewayRoutes.Hosts))
+		for name := range assignment.reservations {
 			hostsToAssign = append(hostsToAssign, model.HostKey{Name: name})
 		}
-		for at := range names.tlsRoutes {
+		for at := range assignment.tlsRoutes {
 			hostsToAssign = append(hostsToAssign, model.HostKey{Name: urlmatch.HostOfServerName(at.Name)})
 		}
 	}
@@ -172,20 +172,20 @@ type nameContest struct {
 
 // assignHostName resolves the conflicts over one hostname on all contested ports, and stores the results.
 func (st *Stage) assignHostName(name model.HostName) {
-	names := &st.names
+	assignment := &st.assignment
 	c := nameContest{Stage: st, name: name}
 	c.placeSolvers() // Copy the challenge paths of ACME solvers to the listeners.
-	for _, port := range names.contested {
+	for _, port := range assignment.contestedPorts {
 		c.assignOnPort(port)
 	}
-	names.stale = names.stale || !slices.Equal(names.reservations[name], c.reservations)
-	delete(names.reservations, name)
+	assignment.stale = assignment.stale || !slices.Equal(assignment.reservations[name], c.reservations)
+	delete(assignment.reservations, name)
 	// Keep an entry, even an empty one, for a hostname with problems. It is then revisited when the listeners change, which clears
 	// problems that no longer apply.
 	if len(c.reservations)+len(c.problems) > 0 {
-		names.reservations[name] = c.reservations
+		assignment.reservations[name] = c.reservations
 	}
-	// Pass the conflicts on to CloseGaps, which checks that the winner does not bypass the access control of the loser.
+	// Pass the conflicts on to BlockCheckBypasses, which checks that the winner does not bypass the access control of the loser.
 	const buildStep = "names" // both calls replace what this step of the build has reported before
 	st.Gaps.SetConflicts(buildStep, sharedHostKey(name), c.conflicts)
 	st.AllProblems.Set(buildStep, string(name), c.problems)
@@ -224,7 +224,7 @@ func (c *nameContest) assignOnPort(port *model.Port) {
 		}
 	}
 	// The route has won, so tell the proxy to use its listener.
-	c.reservations = append(c.reservations, reservation{port: port.Address, name: c.name, listener: listener, since: route.Meta.Created})
+	c.reservations = append(c.reservations, reservation{port: port.Address, name: c.name, listener: listener, routeCreated: route.Meta.Created})
 }
 
 // catchAllIngressHidesTLSRoute reports whether a TLSRoute needs a reservation to get its connections. For example, a TLSRoute for
@@ -258,7 +258,7 @@ func (c *nameContest) recordRouteWin(port *model.Port, listener model.ListenerID
 		Winner: c.name.On(listener), Loser: model.HostKey{Name: c.name}, MutualTLSListener: c.listenerIfMutualTLS(listener),
 	}
 	if denialReason != "" {
-		c.problems = append(c.problems, attach.NeedsWholeHost(ingress, denialReason, c.name)) // reports the policy's denial
+		c.problems = append(c.problems, attach.NeedsWholeHostProblem(ingress, denialReason, c.name)) // reports the policy's denial
 	} else { // The route wins because it is older.
 		conflict.WonByLastGoodVersion = c.winsByLastGoodVersion(route, conflict)
 		c.problems = append(c.problems, ingress.Problem(ingress.Object.RulesField(), problem.HostConflict, c.conflictMessage(route, port)))
@@ -289,8 +289,8 @@ func (c *nameContest) winsByLastGoodVersion(oldest *versions.Version, conflict c
 func (c *nameContest) oldestRemaining(key model.HostKey) *core.Entry {
 	var entries []*core.Entry
 	if key.Listener == "" {
-		entries = slices.Clone(c.Inputs.ByHost[key])
-	} else if host := c.rules.Hosts[key]; host != nil {
+		entries = slices.Clone(c.Inputs.IngressesByHost[key])
+	} else if host := c.gatewayRoutes.Hosts[key]; host != nil {
 		for name := range host.Parts { // one part for each route
 			entries = append(entries, c.Inputs.RoutesByName[name])
 		}
@@ -338,7 +338,7 @@ func (c *nameContest) conflictMessage(route *versions.Version, port *model.Port)
 func (c *nameContest) chooseListener(port *model.Port) (winner model.ListenerID, mustReserve bool) {
 	var seenNamespaces []string
 	var winnerCreated time.Time
-	owners := c.names.listeners
+	owners := c.assignment.listenerOwners
 	// Visit the matching listeners from most to least specific, but only the first one of each namespace.
 	for pattern := range model.ServerNamePatterns(string(c.name)) {
 		id := port.Listeners[urlmatch.HostOfServerName(pattern)]
@@ -389,16 +389,16 @@ func (c *nameContest) ingressOn(port *model.Port) (*versions.Version, model.Host
 	if !port.Shared || c.ingresses.Hosts[key] == nil {
 		return nil, ""
 	}
-	if oldestFirst := c.Inputs.ByHost[key]; len(oldestFirst) > 0 {
+	if oldestFirst := c.Inputs.IngressesByHost[key]; len(oldestFirst) > 0 {
 		return oldestFirst[0].Served, name
 	}
 	// No Ingress has a rule for the host, so it exists only as an alias of another host.
-	return c.Inputs.ByAlias[key][0].Entry.Served, name
+	return c.Inputs.AliasClaimsByHost[key][0].Entry.Served, name
 }
 
 // tlsRoute returns the TLSRoute on the listener that names exactly this hostname, or nil.
 func (c *nameContest) tlsRoute(id model.ListenerID) *versions.Version {
-	if e := c.names.tlsRoutes[l4.RouteSlot{Listener: id, Name: cmp.Or(c.name, model.AnyServerName)}]; e != nil {
+	if e := c.assignment.tlsRoutes[l4.RouteSlot{Listener: id, Name: cmp.Or(c.name, model.AnyServerName)}]; e != nil {
 		return e.Served
 	}
 	return nil
@@ -406,7 +406,7 @@ func (c *nameContest) tlsRoute(id model.ListenerID) *versions.Version {
 
 // oldestRoute returns the oldest route on the listener that names exactly this hostname, or nil.
 func (c *nameContest) oldestRoute(id model.ListenerID) *versions.Version {
-	if host := c.rules.Hosts[c.name.On(id)]; host != nil {
+	if host := c.gatewayRoutes.Hosts[c.name.On(id)]; host != nil {
 		return host.Oldest()
 	}
 	return c.tlsRoute(id)
@@ -415,10 +415,10 @@ func (c *nameContest) oldestRoute(id model.ListenerID) *versions.Version {
 // warnRoutes warns the routes that have lost their hostname to an older Ingress, which is common during a migration.
 func (c *nameContest) warnRoutes(port *model.Port, id model.ListenerID, ingress *versions.Version) {
 	routes := []*versions.Version{c.oldestRoute(id)}
-	if host := c.rules.Hosts[c.name.On(id)]; host != nil {
-		// host.Order lists the rules by precedence, and r.Part.Version is a rule's route. AppendChanged skips consecutive duplicates.
+	if host := c.gatewayRoutes.Hosts[c.name.On(id)]; host != nil {
+		// host.Order lists the rules by precedence, and r.Part.Version is a rule's route. AppendUnlessLast skips consecutive duplicates.
 		for _, r := range host.Order[:min(len(host.Order), maxWarnedRules)] {
-			routes = collection.AppendChanged(routes, r.Part.Version)
+			routes = collection.AppendUnlessLast(routes, r.Part.Version)
 		}
 	}
 	for _, route := range routes {
@@ -430,7 +430,7 @@ func (c *nameContest) warnRoutes(port *model.Port, id model.ListenerID, ingress 
 
 // withReservations returns the Gateways with the reserved hostnames added to their ports. The proxy stores each port as one record of
 // limited size. If not all reservations fit, those of the newest routes are left out.
-func (n *hostNames) withReservations() *model.Gateways {
+func (n *hostNameAssignment) withReservations() *model.Gateways {
 	byPort := map[netip.AddrPort][]reservation{}
 	for _, list := range n.reservations {
 		for _, reserved := range list {
@@ -452,7 +452,9 @@ func (n *hostNames) withReservations() *model.Gateways {
 		for name, id := range port.Listeners {
 			bytesLeft -= placement.NameBytes(name, id)
 		}
-		slices.SortFunc(list, func(x, y reservation) int { return cmp.Or(x.since.Compare(y.since), cmp.Compare(x.name, y.name)) })
+		slices.SortFunc(list, func(x, y reservation) int {
+			return cmp.Or(x.routeCreated.Compare(y.routeCreated), cmp.Compare(x.name, y.name))
+		})
 		gateways.Ports[i] = new(*port) // a copy, so that the input stays unchanged
 		gateways.Ports[i].Kept = map[model.HostName]model.ListenerID{}
 		for _, reserved := range list {

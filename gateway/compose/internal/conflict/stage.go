@@ -18,17 +18,17 @@ import (
 type Stage struct {
 	*core.State // shared by all stages
 	// This stage reads the results of these earlier stages.
-	policies  *attach.Stage      // the EdgePolicies
-	ingresses *ingresshost.Stage // the virtual hosts of Ingresses
-	rules     *rulehost.Stage    // the virtual hosts of Gateway API routes
-	placement *placement.Stage   // the addresses and listeners of Gateways
+	policies      *attach.Stage      // the EdgePolicies
+	ingresses     *ingresshost.Stage // the virtual hosts of Ingresses
+	gatewayRoutes *rulehost.Stage    // the virtual hosts of Gateway API routes
+	placement     *placement.Stage   // the addresses and listeners of Gateways
 
-	// names tracks which object gets each hostname on shared ports.
-	names hostNames
+	// assignment tracks which object gets each hostname on shared ports.
+	assignment hostNameAssignment
 	// solverHosts holds copies of listeners' hosts with routes for ACME challenges added. While a copy exists, it replaces the original.
 	solverHosts map[model.HostName]map[model.ListenerID]*model.Host
-	// closedHosts caches each host as it is after the requests that would bypass a losing route's access control were made to fail closed.
-	closedHosts map[model.HostKey]*closedHost
+	// gapCheckResults caches each host as it is after the requests that would bypass a losing route's access control were made to fail closed.
+	gapCheckResults map[model.HostKey]*gapCheckResult
 	// hosts is the sorted list of hosts in the previous model.
 	hosts []*model.Host
 }
@@ -38,13 +38,13 @@ func New(
 	state *core.State, policies *attach.Stage, ingresses *ingresshost.Stage, rules *rulehost.Stage, listeners *placement.Stage,
 ) *Stage {
 	return &Stage{
-		State:       state,
-		policies:    policies,
-		ingresses:   ingresses,
-		rules:       rules,
-		placement:   listeners,
-		solverHosts: map[model.HostName]map[model.ListenerID]*model.Host{},
-		closedHosts: map[model.HostKey]*closedHost{},
+		State:           state,
+		policies:        policies,
+		ingresses:       ingresses,
+		gatewayRoutes:   rules,
+		placement:       listeners,
+		solverHosts:     map[model.HostName]map[model.ListenerID]*model.Host{},
+		gapCheckResults: map[model.HostKey]*gapCheckResult{},
 	}
 }
 
@@ -53,5 +53,5 @@ func (st *Stage) AddTo(m *model.Model) {
 	st.hosts = collection.Merge(st.hosts, st.ChangedHosts, (*model.Host).Key)
 	collection.Reset(&st.ChangedHosts)
 	m.Hosts = st.hosts
-	m.Gateways = st.names.result // the Gateways, including which listener gets each contested hostname
+	m.Gateways = st.assignment.result // the Gateways, including which listener gets each contested hostname
 }

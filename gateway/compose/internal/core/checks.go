@@ -77,11 +77,11 @@ func (st *State) ChecksOfPath(e *Entry, p *claim.Path) string {
 // checksWithoutPolicies returns the checks of a path that do not come from policies. The checks of an Ingress apply to the whole
 // object, whereas each rule of a Gateway API route has its own.
 func (st *State) checksWithoutPolicies(e *Entry, p *claim.Path) string {
-	isIngress := !e.Served.Derived // a Gateway API route is "derived", because it also depends on its Gateway
+	isIngress := !e.Served.DependsOnOtherObjects // a Gateway API route is "derived", because it also depends on its Gateway
 	if isIngress {
 		// e.Checks is the result of ChecksOfObject. It applies if the path is invalid, has access control, or is subject to an IP list.
 		if p.UnservableReason != "" || e.Served.ProtectsItself(p) || e.AllowedClients != nil {
-			return e.Checks
+			return e.AccessFingerprint
 		}
 		return ""
 	}
@@ -93,10 +93,10 @@ func (st *State) checksWithoutPolicies(e *Entry, p *claim.Path) string {
 	return e.Served.Meta.Namespace + "/" + ruleChecks
 }
 
-// GuardsStringPrefix reports whether the gateway that headgate replaces applied a route's checks to more paths than the route matches
+// OldGatewayProtectedMorePaths reports whether the gateway that headgate replaces applied a route's checks to more paths than the route matches
 // in headgate. For example, Traefik's prefix /admin also protects /admin.php.
-func (st *State) GuardsStringPrefix(r *model.Route) bool {
-	if !st.Options.Mappings.Following { // the setting followOldGateway
+func (st *State) OldGatewayProtectedMorePaths(r *model.Route) bool {
+	if !st.Options.MigrationMappings.FollowOldGateway { // the setting followOldGateway
 		return false
 	}
 	if r.Match.Path.Type != model.PathPrefix {
@@ -106,7 +106,7 @@ func (st *State) GuardsStringPrefix(r *model.Route) bool {
 		return false
 	}
 	e := st.Inputs.Entries[versions.KeyOfSource(r.Source)]
-	if e == nil || !e.Parsed.StringPrefixes { // The object was not written for such a gateway.
+	if e == nil || !e.Parsed.AssumesStringPrefixes { // The object was not written for such a gateway.
 		return false
 	}
 	// The route does not tell how its prefix was written, so look in the object. Only /admin matches /admin.php, and /admin/ does not.
@@ -121,9 +121,9 @@ func HashOfTexts(texts ...string) string {
 	return filter.Hash(fmt.Appendf(nil, "%q", texts))
 }
 
-// CountProtected records which Services are behind the protected paths of an object, replacing its previous list. Such a Service must
+// SetProtectedServices records which Services are behind the protected paths of an object, replacing its previous list. Such a Service must
 // not serve custom error pages: the proxy forwards a rejected request to the error page's Service, which would bypass the check.
-func (in *Inputs) CountProtected(e *Entry, services []snapshot.Key) {
+func (in *Inputs) SetProtectedServices(e *Entry, services []snapshot.Key) {
 	// Mark a Service as changed when it gains its first protected route or loses its last one.
 	for _, key := range services {
 		in.ProtectedServices[key]++
@@ -154,8 +154,8 @@ type TrustedHeader struct {
 	IdentityHeader
 }
 
-// CountTrusted records which identity headers an object sends to which Services, replacing its previous entries in Inputs.TrustedHeaders.
-func (in *Inputs) CountTrusted(e *Entry, headers map[TrustedHeader]struct{}) {
+// SetTrustedHeaders records which identity headers an object sends to which Services, replacing its previous entries in Inputs.TrustedHeaders.
+func (in *Inputs) SetTrustedHeaders(e *Entry, headers map[TrustedHeader]struct{}) {
 	for t := range headers {
 		if in.TrustedHeaders[t.Service] == nil {
 			collection.Store(&in.TrustedHeaders, t.Service, map[IdentityHeader]int{})

@@ -37,21 +37,21 @@ type Entry struct {
 	ClosedReason string
 	// AllowedClients are the client IPs that are admitted. nil admits all.
 	AllowedClients *model.IPAllowList
-	// Checks identifies the access control that the newest version asks for on all its paths.
-	Checks string
+	// AccessFingerprint identifies the access control that the newest version asks for on all its paths.
+	AccessFingerprint string
 	// Protected lists the Services behind the paths that have access control.
 	Protected []snapshot.Key
 	// trusted lists the identity headers, such as the user name, that the object sends to its Services.
 	trusted map[TrustedHeader]struct{}
 
 	// Size is the proxy memory that the object needs. Share says whether that fits into its namespace's quota.
-	Size         stateSize
+	Size         memorySize
 	QuotaVerdict fairshare.Verdict
 }
 
 // AsksForTLS reports whether the served version of an Ingress has an entry in spec.tls, even one that names none of its hosts.
 func (e *Entry) AsksForTLS() bool {
-	return len(e.Served.Listener.TLS)+len(e.Served.Listener.UnmatchedTLS) > 0
+	return len(e.Served.IngressTLS.TLS)+len(e.Served.IngressTLS.UnmatchedTLS) > 0
 }
 
 // ReapplyQuota makes the paths of an object return 503 if it exceeds its memory quota. Call it after the object has been re-evaluated,
@@ -78,14 +78,14 @@ func (e *Entry) Outcome() problem.Outcome {
 // CompareAge puts the oldest object first.
 func CompareAge(a, b *Entry) int { return claim.CompareAge(a.Parsed.Claim, b.Parsed.Claim) }
 
-// servedKeys is a set of object keys, grouped by kind. It batches changes until Sorted is called.
-type servedKeys struct {
+// objectKeySet is a set of object keys, grouped by kind. It batches changes until Sorted is called.
+type objectKeySet struct {
 	lists   map[string][]snapshot.Key
 	changes map[string]map[snapshot.Key]bool // true adds a key, false removes it
 }
 
 // Set adds an object to the set if ours is true, and otherwise removes it.
-func (s *servedKeys) Set(key claim.Key, ours bool) {
+func (s *objectKeySet) Set(key claim.Key, ours bool) {
 	if s.changes == nil {
 		s.changes = map[string]map[snapshot.Key]bool{}
 	}
@@ -96,7 +96,7 @@ func (s *servedKeys) Set(key claim.Key, ours bool) {
 }
 
 // Sorted applies the pending changes, and returns the sorted keys of each kind. The result is never modified afterwards.
-func (s *servedKeys) Sorted() map[string][]snapshot.Key {
+func (s *objectKeySet) Sorted() map[string][]snapshot.Key {
 	if len(s.changes) == 0 {
 		return s.lists
 	}

@@ -6,13 +6,13 @@ import (
 	"headgate/gateway/claim"
 )
 
-// servedKeys.Sorted returns a map from a kind to the keys of its objects. When the last object of a kind is removed, the kind must
+// objectKeySet.Sorted returns a map from a kind to the keys of its objects. When the last object of a kind is removed, the kind must
 // disappear from the map, instead of staying with an empty list.
 //
 // The daemon relies on this for Result.Shadowed, which lists the objects that another controller still owns during a migration.
 // It treats the migration as finished only when that map is empty.
 func TestAKindWithoutObjectsIsNotListed(t *testing.T) {
-	var keys servedKeys
+	var keys objectKeySet
 	key := claim.Key{Kind: "Ingress"}
 	keys.Set(key, true) // adds the key
 	before := keys.Sorted()

@@ -28,14 +28,14 @@ type Inputs struct {
 	Providers      map[string]*snapshot.Provider         // identity providers, by ID
 	Unhealthy      map[model.UpstreamID][]netip.AddrPort // endpoints that fail their health check, sorted
 
-	// ByHost lists the served Ingresses of each host, oldest first.
-	ByHost map[model.HostKey][]*Entry
+	// IngressesByHost lists the served Ingresses of each host, oldest first.
+	IngressesByHost map[model.HostKey][]*Entry
 	// CanariesByHost lists the canary Ingresses of each host. They are separate because a canary never owns a host or a path.
 	CanariesByHost map[model.HostKey][]*Entry
 	// RoutesByName holds the served HTTPRoutes and GRPCRoutes, which are not indexed by host.
 	RoutesByName map[versions.ObjectName]*Entry
-	// ByAlias lists the Ingresses that request a hostname as an alias, oldest first.
-	ByAlias map[model.HostKey][]AliasClaim
+	// AliasClaimsByHost lists the Ingresses that request a hostname as an alias, oldest first.
+	AliasClaimsByHost map[model.HostKey][]AliasClaim
 	// ConfigMaps includes at least all ConfigMaps that objects reference.
 	ConfigMaps map[snapshot.Key]*snapshot.ConfigMap
 	// ProtectedServices counts, for each Service, the objects that route to it with access control.
@@ -43,13 +43,13 @@ type Inputs struct {
 	// TrustedHeaders counts, for each Service, the objects that send it an identity header, such as the user's name after a login.
 	TrustedHeaders map[snapshot.Key]map[IdentityHeader]int
 	// The embedded struct tracks how much proxy memory all objects need.
-	stateShares
-	// Served lists the keys of the objects that are meant for this gateway.
-	Served servedKeys
+	memoryDemand
+	// OurObjects lists the keys of the objects that are meant for this gateway.
+	OurObjects objectKeySet
 	// ListedClasses maps each served Ingress to its Ingress class, if headgate.yaml lists that class.
 	ListedClasses listedClasses
-	// Shadowed lists the objects that headgate serves while another controller still writes their status, as during a migration.
-	Shadowed servedKeys
+	// ShadowedObjects lists the objects that headgate serves while another controller still writes their status, as during a migration.
+	ShadowedObjects objectKeySet
 	// Foreign holds the policies and filters of other gateway products.
 	Foreign *foreign.Objects
 
@@ -82,36 +82,36 @@ func (in *Inputs) TakeObjectsChanged() bool {
 	return changed
 }
 
-// linkAliases inserts the aliases of one host of an Ingress into AliasClaimsByHost, ordered by age, and marks them for rebuilding.
-func (in *Inputs) linkAliases(e *Entry, host *claim.Host) {
+// indexAliases inserts the aliases of one host of an Ingress into AliasClaimsByHost, ordered by age, and marks them for rebuilding.
+func (in *Inputs) indexAliases(e *Entry, host *claim.Host) {
 	for _, alias := range host.Aliases {
 		key := alias.Name.In(host.Class) // a host's key consists of its name and its ingress class
-		list := in.ByAlias[key]
+		list := in.AliasClaimsByHost[key]
 		at, _ := slices.BinarySearchFunc(list, e, func(a AliasClaim, e *Entry) int { return CompareAge(a.Entry, e) })
-		in.ByAlias[key] = slices.Insert(list, at, AliasClaim{Alias: alias, Entry: e, OriginalHost: host.HostKey})
+		in.AliasClaimsByHost[key] = slices.Insert(list, at, AliasClaim{Alias: alias, Entry: e, OriginalHost: host.HostKey})
 		in.DirtyHosts[key] = struct{}{}
 	}
 }
 
-func (in *Inputs) unlinkAliases(e *Entry, host *claim.Host) {
+func (in *Inputs) unindexAliases(e *Entry, host *claim.Host) {
 	for _, alias := range host.Aliases {
 		key := alias.Name.In(host.Class)
-		in.ByAlias[key] = slices.DeleteFunc(in.ByAlias[key], func(a AliasClaim) bool { return a.Entry == e })
-		if len(in.ByAlias[key]) == 0 {
-			delete(in.ByAlias, key)
+		in.AliasClaimsByHost[key] = slices.DeleteFunc(in.AliasClaimsByHost[key], func(a AliasClaim) bool { return a.Entry == e })
+		if len(in.AliasClaimsByHost[key]) == 0 {
+			delete(in.AliasClaimsByHost, key)
 		}
 		in.DirtyHosts[key] = struct{}{}
 	}
 }
 
-// MarkAliases marks the aliases of all hosts that are to be built again.
-func (in *Inputs) MarkAliases() {
-	if len(in.ByAlias) == 0 {
+// MarkAliasesDirty marks the aliases of all hosts that are to be built again.
+func (in *Inputs) MarkAliasesDirty() {
+	if len(in.AliasClaimsByHost) == 0 {
 		return
 	}
 	var aliases []model.HostKey
 	for key := range in.DirtyHosts {
-		for _, e := range in.ByHost[key] {
+		for _, e := range in.IngressesByHost[key] {
 			for _, alias := range e.Served.Host(key).Aliases {
 				aliases = append(aliases, alias.Name.In(key.Class))
 			}
@@ -122,12 +122,12 @@ func (in *Inputs) MarkAliases() {
 	}
 }
 
-// indexOf returns the index by host that a served entry belongs in.
-func (in *Inputs) indexOf(e *Entry) map[model.HostKey][]*Entry {
+// hostIndexFor returns the index by host that a served entry belongs in.
+func (in *Inputs) hostIndexFor(e *Entry) map[model.HostKey][]*Entry {
 	if e.Served.Canary != nil {
 		return in.CanariesByHost
 	}
-	return in.ByHost
+	return in.IngressesByHost
 }
 
 // markWildcardTLS is called when an Ingress is added to a host or removed from it. If that host is *.example.com and the Ingress has
@@ -141,11 +141,11 @@ func (in *Inputs) markWildcardTLS(e *Entry, key model.HostKey) {
 // Forget removes an object from all indexes and counters. The caller must delete it from Entries.
 func (in *Inputs) Forget(e *Entry) {
 	in.entryRemoved = true
-	in.Unlink(e)
+	in.RemoveFromIndexes(e)
 	// Each of these calls replaces the object's previous contribution to a counter, so an empty value removes it.
-	in.CountSize(e, stateSize{})
-	in.CountProtected(e, nil)
-	in.CountTrusted(e, nil)
+	in.SetMemorySize(e, memorySize{})
+	in.SetProtectedServices(e, nil)
+	in.SetTrustedHeaders(e, nil)
 	delete(in.DirtyEntries, e)
 	delete(in.WithRegexes, e)
 	delete(in.ServingLastGood, e)
@@ -156,8 +156,8 @@ func (in *Inputs) UpdateVersionIndexes(e *Entry) {
 	// AsWritten returns the version as it was before its policies were attached.
 	servesLastGood := e.Served != nil && e.Served.AsWritten() != e.Parsed
 	collection.Mark(in.ServingLastGood, e, servesLastGood) // adds e to the set if the condition is true, and otherwise removes it
-	lastGoodHasRegexes := servesLastGood && e.Served.HasPatterns()
-	collection.Mark(in.WithRegexes, e, e.Parsed.HasPatterns() || lastGoodHasRegexes)
+	lastGoodHasRegexes := servesLastGood && e.Served.HasRegexes()
+	collection.Mark(in.WithRegexes, e, e.Parsed.HasRegexes() || lastGoodHasRegexes)
 }
 
 // ReplaceEndpointSlice replaces one version of an EndpointSlice by another. Either may be nil. The index byService is a parameter
@@ -180,9 +180,9 @@ func (in *Inputs) ReplaceEndpointSlice(byService map[snapshot.Key][]*snapshot.En
 	}
 }
 
-// Link adds a served object to the indexes, and marks its hosts for rebuilding.
-func (in *Inputs) Link(e *Entry) {
-	if e.Parsed.HasStreams() || e.Served.HasStreams() {
+// AddToIndexes adds a served object to the indexes, and marks its hosts for rebuilding.
+func (in *Inputs) AddToIndexes(e *Entry) {
+	if e.Parsed.HasStreamsOrAddresses() || e.Served.HasStreamsOrAddresses() {
 		in.WithStreams[e] = struct{}{}
 		in.DirtyStreams = true
 	}
@@ -197,17 +197,17 @@ func (in *Inputs) Link(e *Entry) {
 	}
 	for i := range e.Served.Hosts {
 		key := e.Served.Hosts[i].HostKey
-		list := in.indexOf(e)[key]
+		list := in.hostIndexFor(e)[key]
 		at, _ := slices.BinarySearchFunc(list, e, CompareAge)
-		in.indexOf(e)[key] = slices.Insert(list, at, e)
+		in.hostIndexFor(e)[key] = slices.Insert(list, at, e)
 		in.DirtyHosts[key] = struct{}{}
-		in.linkAliases(e, &e.Served.Hosts[i])
+		in.indexAliases(e, &e.Served.Hosts[i])
 		in.markWildcardTLS(e, key)
 	}
 }
 
-// Unlink undoes AddToIndexes, and marks the hosts that the object leaves.
-func (in *Inputs) Unlink(e *Entry) {
+// RemoveFromIndexes undoes AddToIndexes, and marks the hosts that the object leaves.
+func (in *Inputs) RemoveFromIndexes(e *Entry) {
 	if _, linked := in.WithStreams[e]; linked {
 		delete(in.WithStreams, e)
 		in.DirtyStreams = true
@@ -222,14 +222,14 @@ func (in *Inputs) Unlink(e *Entry) {
 		return
 	}
 	for i := range e.Served.Hosts {
-		in.unlinkAliases(e, &e.Served.Hosts[i])
+		in.unindexAliases(e, &e.Served.Hosts[i])
 		key := e.Served.Hosts[i].HostKey
 		in.markWildcardTLS(e, key)
-		list := slices.DeleteFunc(in.indexOf(e)[key], func(other *Entry) bool { return other == e })
+		list := slices.DeleteFunc(in.hostIndexFor(e)[key], func(other *Entry) bool { return other == e })
 		if len(list) == 0 {
-			delete(in.indexOf(e), key)
+			delete(in.hostIndexFor(e), key)
 		} else {
-			in.indexOf(e)[key] = list
+			in.hostIndexFor(e)[key] = list
 		}
 		in.DirtyHosts[key] = struct{}{}
 	}
@@ -255,9 +255,9 @@ func newInputs() Inputs {
 		Resolutions:       map[string]*snapshot.Resolution{},
 		Providers:         map[string]*snapshot.Provider{},
 		Unhealthy:         map[model.UpstreamID][]netip.AddrPort{},
-		ByHost:            map[model.HostKey][]*Entry{},
+		IngressesByHost:   map[model.HostKey][]*Entry{},
 		RoutesByName:      map[versions.ObjectName]*Entry{},
-		ByAlias:           map[model.HostKey][]AliasClaim{},
+		AliasClaimsByHost: map[model.HostKey][]AliasClaim{},
 		ConfigMaps:        map[snapshot.Key]*snapshot.ConfigMap{},
 		ProtectedServices: map[snapshot.Key]int{},
 		WithRegexes:       map[*Entry]struct{}{},

@@ -8,72 +8,72 @@ import (
 	"headgate/gateway/model"
 )
 
-// stateSize is the proxy memory, in bytes, that an object needs. Both sizes are upper bounds that depend on the object alone, so other
+// memorySize is the proxy memory, in bytes, that an object needs. Both sizes are upper bounds that depend on the object alone, so other
 // objects and quota decisions cannot change them.
-type stateSize struct {
-	Served int64 // if the object is served normally
-	Closed int64 // if it fails closed, so that its paths only return 503
+type memorySize struct {
+	WhenServed int64 // if the object is served normally
+	WhenClosed int64 // if it fails closed, so that its paths only return 503
 }
 
 // EmptyHostBytes is the memory that a host without routes uses in nginx.
 const EmptyHostBytes = 1024
 
 // SizeOf estimates how much of the proxy's memory one version of an Ingress or route takes. v may be nil.
-func SizeOf(v *versions.Version) stateSize {
-	var size stateSize
+func SizeOf(v *versions.Version) memorySize {
+	var size memorySize
 	if v == nil {
 		return size
 	}
 	if v.IsHTTPOrGRPCRoute() {
-		return sizeOfRules(v)
+		return sizeOfGatewayRoute(v)
 	}
 	countedTLS := map[model.BackendTLSID]bool{}
 	for i := range v.Hosts {
 		hostSize := HostSize(v, &v.Hosts[i])
 		// An object that fails closed makes no connections to its backends, so it needs no settings for them.
-		settingsBytes, tlsBytes := deliveryBytes(v.Hosts[i].Paths, countedTLS)
-		size.Served += hostSize.Served + settingsBytes + tlsBytes
-		size.Closed += hostSize.Closed
+		settingsBytes, tlsBytes := backendConnectionBytes(v.Hosts[i].Paths, countedTLS)
+		size.WhenServed += hostSize.WhenServed + settingsBytes + tlsBytes
+		size.WhenClosed += hostSize.WhenClosed
 		for _, alias := range v.Hosts[i].Aliases {
 			// An alias is a further name for the host. It either redirects, which needs only a tiny host, or copies the whole host.
 			if alias.Redirect {
 				const redirectHostBytes = 2 * EmptyHostBytes
-				size.Served += redirectHostBytes
+				size.WhenServed += redirectHostBytes
 			} else {
-				size.Served += hostSize.Served + AliasAllowance
+				size.WhenServed += hostSize.WhenServed + AliasAllowance
 			}
 		}
 	}
 	return size
 }
 
-// sizeOfRules estimates a Gateway API route. Its rules count once per host, because nginx workers build them separately for each host.
-func sizeOfRules(v *versions.Version) (size stateSize) {
+// sizeOfGatewayRoute estimates a Gateway API route. Its rules count once per host, because nginx workers build them separately for each host.
+func sizeOfGatewayRoute(v *versions.Version) (size memorySize) {
 	countedTLS := map[model.BackendTLSID]bool{}
 	// Hosts that have the same rules share one list, so each list is measured once.
-	for _, list := range versions.RuleLists(v.Hosts) {
+	for _, list := range versions.GroupHostsByPaths(v.Hosts) {
 		hostSize := HostSize(v, &claim.Host{Paths: list.Paths})
 		hostCount := int64(len(list.Hosts))
-		settingsBytes, tlsBytes := deliveryBytes(list.Paths, countedTLS)
-		size.Served += hostCount*(hostSize.Served+settingsBytes) + tlsBytes
-		size.Closed += hostCount * hostSize.Closed
+		settingsBytes, tlsBytes := backendConnectionBytes(list.Paths, countedTLS)
+		size.WhenServed += hostCount*(hostSize.WhenServed+settingsBytes) + tlsBytes
+		size.WhenClosed += hostCount * hostSize.WhenClosed
 	}
 	return size
 }
 
 // HostSize estimates the memory that an object needs for one host, without aliases.
-func HostSize(v *versions.Version, host *claim.Host) stateSize {
+func HostSize(v *versions.Version, host *claim.Host) memorySize {
 	const perRoute, perClosedRoute = 512, 256
-	size := stateSize{Served: EmptyHostBytes, Closed: EmptyHostBytes}
+	size := memorySize{WhenServed: EmptyHostBytes, WhenClosed: EmptyHostBytes}
 	if host.Fallback != nil { // the default backend
-		size.Served += int64(host.Fallback.Filters.Bytes)
+		size.WhenServed += int64(host.Fallback.Filters.Bytes)
 	}
 	// The filters for requests that match no path count only if one of them can respond without a backend.
 	if v.UnmatchedFilters != nil && RespondingFilters(v.UnmatchedFilters.List) != nil {
-		size.Served += int64(v.UnmatchedFilters.Bytes)
+		size.WhenServed += int64(v.UnmatchedFilters.Bytes)
 	}
-	if v.Root != nil { // the redirect of the app-root annotation
-		size.Served += int64(perRoute + v.Root.Filters.Bytes)
+	if v.AppRootRedirect != nil { // the redirect of the app-root annotation
+		size.WhenServed += int64(perRoute + v.AppRootRedirect.Filters.Bytes)
 	}
 	for i := range host.Paths {
 		p := &host.Paths[i]
@@ -81,31 +81,31 @@ func HostSize(v *versions.Version, host *claim.Host) stateSize {
 		pathBytes := escapingFactor * len(p.Value)
 		cookiePathBytes := pathBytes // A sticky-session cookie may store the path a second time.
 		rewriteBytes := escapingFactor * len(p.Filters.Rewrite.Text)
-		size.Served += int64(perRoute + pathBytes + cookiePathBytes + rewriteBytes + p.Filters.Bytes)
-		size.Closed += int64(perClosedRoute + pathBytes)
+		size.WhenServed += int64(perRoute + pathBytes + cookiePathBytes + rewriteBytes + p.Filters.Bytes)
+		size.WhenClosed += int64(perClosedRoute + pathBytes)
 		// A route that fails closed must still match the same requests. So both sizes include its match conditions, such as headers,
 		// and the prefixes that it leaves to other namespaces.
 		const bytesPerConditionCharacter = 4
 		conditions := int64(bytesPerConditionCharacter*len(p.When.String()) + p.DelegatedPrefixes.Size())
-		size.Served += conditions
-		size.Closed += conditions
+		size.WhenServed += conditions
+		size.WhenClosed += conditions
 	}
 	return size
 }
 
-// stateShares tracks the memory demand of all objects. It is embedded in Inputs.
-type stateShares struct {
+// memoryDemand tracks the memory demand of all objects. It is embedded in Inputs.
+type memoryDemand struct {
 	TotalSize   int64
 	OverQuota   int  // the number of objects that exceed their quota
 	SizeChanged bool // set if a size has changed since the quotas were computed
 }
 
-// CountSize sets the memory demand of an object, and updates the total.
-func (in *Inputs) CountSize(e *Entry, size stateSize) {
+// SetMemorySize sets the memory demand of an object, and updates the total.
+func (in *Inputs) SetMemorySize(e *Entry, size memorySize) {
 	if size == e.Size {
 		return
 	}
-	in.TotalSize += size.Served - e.Size.Served
+	in.TotalSize += size.WhenServed - e.Size.WhenServed
 	in.SizeChanged = true
 	e.Size = size
 }
@@ -113,9 +113,9 @@ func (in *Inputs) CountSize(e *Entry, size stateSize) {
 // OverMemoryQuota is the reason for closing an object whose namespace exceeds its share of the proxy's memory.
 const OverMemoryQuota = "the memory of the proxy has no room for it"
 
-// deliveryBytes estimates the memory for the settings with which the paths connect to their backends (model.Delivery). Equal TLS
+// backendConnectionBytes estimates the memory for the settings with which the paths connect to their backends (model.Delivery). Equal TLS
 // settings are stored only once, so the function skips those in countedTLS, and adds the others to it.
-func deliveryBytes(paths []claim.Path, countedTLS map[model.BackendTLSID]bool) (settingsBytes, tlsBytes int64) {
+func backendConnectionBytes(paths []claim.Path, countedTLS map[model.BackendTLSID]bool) (settingsBytes, tlsBytes int64) {
 	const bytesPerBackend, serverNamesBytes = 1024, 2048
 	count := func(d *model.Delivery) {
 		if d == nil {

@@ -54,9 +54,9 @@ type Options struct {
 	Policies []edgepolicy.Default `json:"Policies,omitempty"`
 	// ClassPolicies lists additional policies for the Ingresses of each class, by class name (claim.Claim.ListedClass).
 	ClassPolicies map[string][]edgepolicy.Default `json:"ClassPolicies,omitempty"`
-	// Mappings support a migration from another gateway product. Where an object refers to that product's access control, which headgate
+	// MigrationMappings support a migration from another gateway product. Where an object refers to that product's access control, which headgate
 	// cannot enforce, a mapping names the policy that applies instead.
-	Mappings foreign.Mappings `json:"Mappings,omitzero"`
+	MigrationMappings foreign.Mappings `json:"Mappings,omitzero"`
 	// ExclusiveAddresses reserves HTTP and TLS on an address for the listed Gateways, even while those Gateways do not exist.
 	ExclusiveAddresses map[netip.Addr][]snapshot.Key `json:"ExclusiveAddresses,omitempty"`
 	// OwnNamespace is headgate's namespace. Gateways in it are trusted as belonging to the administrator.
@@ -73,22 +73,22 @@ type Options struct {
 	DirectReturn bool `json:"DirectReturn,omitzero"`
 	// DefaultMaxBodyBytes caps request bodies; 0 means no limit.
 	DefaultMaxBodyBytes int64 `json:"DefaultMaxBodyBytes"`
-	// RuleMaxBodyBytes caps the request bodies of HTTPRoutes.
-	RuleMaxBodyBytes int64 `json:"RuleMaxBodyBytes,omitzero"`
+	// HTTPRouteMaxBodyBytes caps the request bodies of HTTPRoutes.
+	HTTPRouteMaxBodyBytes int64 `json:"RuleMaxBodyBytes,omitzero"`
 	// Defaults apply unless the Ingress, route or Service overrides them.
 	Defaults Defaults `json:"Defaults"`
 	// Firewall configures the web application firewall.
 	Firewall filter.FirewallOptions `json:"Firewall"`
-	// NoCountries says why the country of a client IP cannot be looked up, or is "" if it can.
-	NoCountries string     `json:"NoCountries,omitempty"`
-	ACME        claim.ACME `json:"ACME,omitzero"`
+	// WhyNoCountryLookup says why the country of a client IP cannot be looked up, or is "" if it can.
+	WhyNoCountryLookup string     `json:"NoCountries,omitempty"`
+	ACME               claim.ACME `json:"ACME,omitzero"`
 	// Dashboard says how the daemon's own dashboard is published.
 	Dashboard Dashboard `json:"Dashboard"`
-	// Reach says how pods are reached if their Service has no annotation for that. For example, it can allow only pod IPs or NodePorts.
-	Reach model.ReachMode `json:"Reach"`
-	// Reconnect is a short connect timeout after which the proxy opens a new connection. It helps if a NodePort has sent the first
+	// DefaultReachMode says how pods are reached if their Service has no annotation for that. For example, it can allow only pod IPs or NodePorts.
+	DefaultReachMode model.ReachMode `json:"Reach"`
+	// ReconnectTimeout is a short connect timeout after which the proxy opens a new connection. It helps if a NodePort has sent the first
 	// connection to a dead pod. It applies to the upstreams for which the daemon probes whether to use pod IPs or NodePorts.
-	Reconnect time.Duration `json:"Reconnect"`
+	ReconnectTimeout time.Duration `json:"Reconnect"`
 	// ProfileName returns the name of a profile in nginx.conf. If nginx rejects a location, that name identifies the faulty profile.
 	ProfileName func(model.Profile) string `json:"ProfileName"`
 }
@@ -96,8 +96,8 @@ type Options struct {
 // DenyList makes the list of the addresses that no request is sent to.
 func (o Options) DenyList() *reach.DenyList {
 	return reach.NewDenyList(reach.Config{
-		AllowLoopback: o.AllowLoopback, Deny: o.Deny, Allow: o.Allow, Own: o.OwnAddresses, APIServers: o.APIServers,
-		VIPs: o.VIPs, Edge: slices.Concat(o.EdgeAddresses, o.PublicAddresses), GatewayPorts: o.GatewayPorts, ControlPlane: o.ControlPlane,
+		AllowLoopback: o.AllowLoopback, Deny: o.Deny, Allow: o.Allow, OwnAddresses: o.OwnAddresses, APIServers: o.APIServers,
+		VIPs: o.VIPs, OtherEdgeHosts: slices.Concat(o.EdgeAddresses, o.PublicAddresses), GatewayPorts: o.GatewayPorts, ControlPlane: o.ControlPlane,
 	})
 }
 
@@ -113,13 +113,13 @@ func (o *Options) RedirectStatusOrDefault() int {
 // of ingress-nginx, and the model's own defaults for ejection and retry budgets.
 type Defaults struct {
 	// Algorithm is "" for round robin. ConsistentHash cannot be the default.
-	Algorithm model.Algorithm   `json:"Algorithm"`
-	Ejection  model.Ejection    `json:"Ejection"` // when failing endpoints are taken out of rotation
-	Budget    model.RetryBudget `json:"Budget"`
+	Algorithm   model.Algorithm   `json:"Algorithm"`
+	Ejection    model.Ejection    `json:"Ejection"` // when failing endpoints are taken out of rotation
+	RetryBudget model.RetryBudget `json:"Budget"`
 	// ServiceUpstream sends requests to the addresses of Services instead of their endpoints.
 	ServiceUpstream bool `json:"ServiceUpstream"`
-	// SameEndpoints makes consistent hashing and sticky cookies pick the same endpoints as ingress-nginx does.
-	SameEndpoints bool `json:"SameEndpoints,omitzero"`
+	// IngressNginxHashing makes consistent hashing and sticky cookies pick the same endpoints as ingress-nginx does.
+	IngressNginxHashing bool `json:"SameEndpoints,omitzero"`
 	// Timeouts that are zero default to 5 s for connecting, and 60 s for sending and reading.
 	Timeouts model.Timeouts `json:"Timeouts"`
 	// Retry.Tries defaults to 3. Retry.NonIdempotent is always copied from Settings.DefaultProfile.RetryNonIdempotent.

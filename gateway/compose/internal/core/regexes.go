@@ -15,8 +15,8 @@ import (
 
 // WhyUnmatchable explains why a path cannot be matched, or returns "".
 func (st *State) WhyUnmatchable(p *claim.Path) string {
-	if p.Unreadable != "" { // The match was already found to be invalid, for this reason.
-		return p.Unreadable
+	if p.InvalidReason != "" { // The match was already found to be invalid, for this reason.
+		return p.InvalidReason
 	}
 	if !p.Regex || p.HasOnlyPlainCharacters() { // A plain pattern is certain to compile.
 		return ""

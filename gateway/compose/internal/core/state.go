@@ -77,7 +77,7 @@ func (st *State) Presize(s *snapshot.Snapshot) bool {
 	}
 	collection.Reserve(&in.Entries, len(s.Ingresses))
 	collection.Reserve(&in.DirtyEntries, len(s.Ingresses))
-	collection.Reserve(&in.ByHost, len(s.Ingresses))
+	collection.Reserve(&in.IngressesByHost, len(s.Ingresses))
 	collection.Reserve(&in.DirtyHosts, len(s.Ingresses))
 	collection.Reserve(&st.ChangedHosts, len(s.Ingresses))
 	collection.Reserve(&in.Services, len(s.Services))

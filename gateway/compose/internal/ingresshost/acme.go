@@ -22,7 +22,7 @@ func (ib *ingressBuild) orderCertificate(requester *core.Entry) {
 	switch {
 	case refusal == "":
 		ib.acmeOrder = &claim.Order{Name: name, Object: problem.ObjectOf(ingress.Kind, ingress.Meta), Field: ingress.Object.RulesField()}
-	case ingress.Listener.ACME == claim.ACMEWanted: // The Ingress's own annotation asks for ACME.
+	case ingress.IngressTLS.ACME == claim.ACMEWanted: // The Ingress's own annotation asks for ACME.
 		ib.Problems = append(ib.Problems, ingress.Warning(claim.ACMEField, problem.CertificateNotIssued, refusal))
 	}
 }
@@ -37,7 +37,7 @@ func (ib *ingressBuild) findACMERequester(lacksSecretName bool) *core.Entry { //
 	oldest := ib.entries[0]
 	namespace := oldest.Served.Meta.Namespace
 	for _, e := range ib.entries {
-		if e.Served.Listener.ACME != claim.ACMEWanted {
+		if e.Served.IngressTLS.ACME != claim.ACMEWanted {
 			continue
 		}
 		if e.Served.Meta.Namespace == namespace {
@@ -48,23 +48,23 @@ func (ib *ingressBuild) findACMERequester(lacksSecretName bool) *core.Entry { //
 				"; write the annotation there"))
 	}
 	// No annotation asks for ACME. Apply the configuration's default, unless the oldest Ingress has opted out.
-	if lacksSecretName && oldest.Served.Listener.ACME == claim.ACMEUnset && ib.Options.ACME.AppliesByDefault(namespace, ib.Name) {
+	if lacksSecretName && oldest.Served.IngressTLS.ACME == claim.ACMEUnset && ib.Options.ACME.AppliesByDefault(namespace, ib.Name) {
 		return oldest
 	}
 	return nil
 }
 
-// recordSolvers records whether a host that was just built has a solver: an Ingress path that responds to an ACME HTTP-01 challenge.
+// recordACMESolvers records whether a host that was just built has a solver: an Ingress path that responds to an ACME HTTP-01 challenge.
 // A later stage adds these paths to the listeners of Gateways, so that a challenge also succeeds if a Gateway serves the hostname.
-func (st *Stage) recordSolvers(key model.HostKey) {
+func (st *Stage) recordACMESolvers(key model.HostKey) {
 	hasSolver := func(e *core.Entry) bool {
-		return slices.ContainsFunc(e.Served.Host(key).Paths, urlmatch.IsSolver)
+		return slices.ContainsFunc(e.Served.Host(key).Paths, urlmatch.IsACMESolver)
 	}
 	if key.Class != "" { // The host is on the dedicated addresses of an Ingress class, where it cannot overlap with a Gateway.
 		return
 	}
 	// HTTP-01 challenges exist only for exact hostnames, so ignore wildcards and the catch-all host.
 	isExactName := key.Name != model.AnyHost && !key.Name.Wildcard()
-	hostHasSolver := isExactName && slices.ContainsFunc(st.Inputs.ByHost[key], hasSolver)
+	hostHasSolver := isExactName && slices.ContainsFunc(st.Inputs.IngressesByHost[key], hasSolver)
 	collection.Mark(st.SolverNames, key.Name, hostHasSolver) // adds the name to the set, or removes it
 }

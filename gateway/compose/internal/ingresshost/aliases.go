@@ -27,7 +27,7 @@ func (st *Stage) chooseAlias(key model.HostKey, ingressesWithRule []*core.Entry)
 	var winner *core.AliasClaim
 	var problems []problem.Problem
 	var conflicts []core.HostConflict
-	for _, alias := range st.Inputs.ByAlias[key] {
+	for _, alias := range st.Inputs.AliasClaimsByHost[key] {
 		if alias.Entry.ClosedReason == core.OverMemoryQuota { // The Ingress exceeds its memory quota, which is reported elsewhere.
 			continue
 		}
@@ -41,11 +41,11 @@ func (st *Stage) chooseAlias(key model.HostKey, ingressesWithRule []*core.Entry)
 			}
 			continue
 		}
-		problems = append(problems, aliasConflict(alias, why))
+		problems = append(problems, aliasConflictWarning(alias, why))
 		// Suppose that an Ingress with a login loses its alias to a public Ingress for the same Service. The Service would then be open
 		// under that name. Record the conflict, so that a later stage looks for such a gap in the protection.
 		wouldServeContent := !alias.Redirect && !alias.Withdrawn // Withdrawn: the newest version no longer has the alias.
-		hasAccessChecks := alias.Entry.Checks != ""
+		hasAccessChecks := alias.Entry.AccessFingerprint != ""
 		if wouldServeContent && hasAccessChecks {
 			conflicts = append(conflicts, core.HostConflict{Winner: key, Loser: alias.OriginalHost, LosingObject: alias.Entry.Served.Key()})
 		}
@@ -75,7 +75,7 @@ func (st *Stage) whyAliasNameIsTaken(
 		olderAlias.Entry.Served.Key(), olderAlias.OriginalHost.Name)
 }
 
-func aliasConflict(a core.AliasClaim, why string) problem.Problem {
+func aliasConflictWarning(a core.AliasClaim, why string) problem.Problem {
 	name := "server-alias"
 	if a.Redirect {
 		name = "from-to-www-redirect"
@@ -90,7 +90,7 @@ func (st *Stage) WhyAliasRefused(alias core.AliasClaim) string {
 	if alias.Redirect {
 		return ""
 	}
-	entries := st.Inputs.ByHost[alias.OriginalHost] // the Ingresses of the original host, oldest first
+	entries := st.Inputs.IngressesByHost[alias.OriginalHost] // the Ingresses of the original host, oldest first
 	if owner := entries[0].Served; owner.Meta.Namespace != alias.Entry.Served.Meta.Namespace {
 		return fmt.Sprintf("host %q belongs to the older %s of another namespace; write a rule for the name instead",
 			alias.OriginalHost.Name, owner.Key())
@@ -100,7 +100,7 @@ func (st *Stage) WhyAliasRefused(alias core.AliasClaim) string {
 	for _, e := range entries {
 		if e != alias.Entry {
 			ingress := e.Served
-			hostBytes := core.HostSize(ingress, ingress.Host(alias.OriginalHost)).Served
+			hostBytes := core.HostSize(ingress, ingress.Host(alias.OriginalHost)).WhenServed
 			bytesOfOtherIngresses += hostBytes - core.EmptyHostBytes
 		}
 	}
@@ -150,7 +150,7 @@ func (ib *ingressBuild) buildAlias(alias *core.AliasClaim, routeCache aliasRoute
 	if certificate, _ := certificateBuild.chooseCertificate(); certificate != "" {
 		out.Host.Certificate = certificate
 		out.Host.TLS = true
-		out.Host.HSTS = out.Host.HSTS || certificateBuild.tls.isEnabled()
+		out.Host.HSTS = out.Host.HSTS || certificateBuild.ingressesWithTLS.isEnabled()
 	}
 	out.acmeOrder = certificateBuild.acmeOrder // the ACME order for the alias, or nil
 	ib.Problems = append(ib.Problems, certificateBuild.Problems...)

@@ -24,7 +24,7 @@ import (
 func (ib *ingressBuild) withAppRoot(candidates []candidate) []candidate {
 	var winner *core.Entry
 	for _, e := range ib.entries {
-		if e.Served.Root == nil || e.ClosedReason != "" { // The Ingress has no app-root, or all its paths return 503.
+		if e.Served.AppRootRedirect == nil || e.ClosedReason != "" { // The Ingress has no app-root, or all its paths return 503.
 			continue
 		}
 		// Find out whether "/" is taken, by an older app-root or by an older path of another namespace. If so, warn, unless this Ingress
@@ -37,7 +37,7 @@ func (ib *ingressBuild) withAppRoot(candidates []candidate) []candidate {
 			winner = e
 			continue
 		}
-		sameAsWinner := winner != nil && reflect.DeepEqual(winner.Served.Root.Filters, e.Served.Root.Filters)
+		sameAsWinner := winner != nil && reflect.DeepEqual(winner.Served.AppRootRedirect.Filters, e.Served.AppRootRedirect.Filters)
 		if !sameAsWinner {
 			setting := e.Served.Object.Setting("app-root")
 			ib.Problems = append(ib.Problems, e.Served.Warning(setting.Field, problem.PathConflict, fmt.Sprintf(
@@ -47,7 +47,7 @@ func (ib *ingressBuild) withAppRoot(candidates []candidate) []candidate {
 	if winner == nil {
 		return candidates
 	}
-	root := ib.newCandidate(winner, winner.Served.Root)
+	root := ib.newCandidate(winner, winner.Served.AppRootRedirect)
 	root.isAppRoot = true
 	if slices.ContainsFunc(candidates, ib.protectsOnlyRoot) {
 		root.Path = markAsHidingChecks(*root.Path)
@@ -59,7 +59,7 @@ func (ib *ingressBuild) withAppRoot(candidates []candidate) []candidate {
 
 // isExactRootCandidate reports whether c is the Exact path "/", and is matched in the standard Kubernetes way rather than as a regex.
 func isExactRootCandidate(c candidate) bool {
-	return c.matching == byElement && c.Path.Exact && c.Value == "/"
+	return c.matching == asKubernetesPath && c.Path.Exact && c.Value == "/"
 }
 
 // protectsOnlyRoot reports whether a path has its own access control and matches only "/", so that the redirect hides it completely.

@@ -36,13 +36,13 @@ const (
 // canaryKey links a canary to its main path. A canary is an Ingress that takes part of the traffic of another ("main") Ingress with
 // the same namespace, host and path.
 type canaryKey struct {
-	namespace, path string
-	exact, fallback bool // fallback is set for the default backend of the Ingress.
+	namespace, path         string
+	exact, isDefaultBackend bool // isDefaultBackend is set for the default backend of the Ingress.
 }
 
 // canaryKey returns the key of a candidate, which is one path of one Ingress on the host. A prefix's trailing slash is ignored.
 func (c *candidate) canaryKey() canaryKey {
-	key := canaryKey{namespace: c.Version.Meta.Namespace, path: c.Path.Value, exact: c.Path.Exact, fallback: c.Path.IsFallback()}
+	key := canaryKey{namespace: c.Version.Meta.Namespace, path: c.Path.Value, exact: c.Path.Exact, isDefaultBackend: c.Path.IsFallback()}
 	if !key.exact {
 		key.path = urlmatch.TrimTrailingSlashes(key.path)
 	}
@@ -54,12 +54,12 @@ func (c *candidate) isPublic() bool {
 	hasAllowList := c.Entry.AllowedClients != nil && !c.Version.OnlyDenyList
 	hasAnnotationChecks := c.Version.AccessFingerprint != ""
 	// The strength Selects stands for a login or an allow-list. Rate limits and deny-lists are weaker.
-	policyAdmitsOnlyKnownClients := protection.StrengthOf(c.Version.PolicyGuards) >= claim.Selects
+	policyAdmitsOnlyKnownClients := protection.StrengthOf(c.Version.PolicyAccessFingerprint) >= claim.Selects
 	return !hasAnnotationChecks && !hasAllowList && !policyAdmitsOnlyKnownClients
 }
 
-// matchCanaries indexes the host's canaries by path, and reports the canaries that match none of the served paths.
-func (ib *ingressBuild) matchCanaries(served []candidate) {
+// indexCanaries indexes the host's canaries by path, and reports the canaries that match none of the served paths.
+func (ib *ingressBuild) indexCanaries(mainPaths []candidate) {
 	entries := ib.Inputs.CanariesByHost[ib.key]
 	if len(entries) == 0 {
 		return
@@ -77,7 +77,7 @@ func (ib *ingressBuild) matchCanaries(served []candidate) {
 			ib.indexCanary(ib.newCandidate(e, host.Fallback))
 		}
 	}
-	ib.reportUnmatchedCanaries(served)
+	ib.reportUnmatchedCanaries(mainPaths)
 }
 
 func (ib *ingressBuild) indexCanary(c candidate) {
@@ -95,10 +95,10 @@ func (ib *ingressBuild) indexCanary(c candidate) {
 }
 
 // reportUnmatchedCanaries reports each canary that has no main path.
-func (ib *ingressBuild) reportUnmatchedCanaries(served []candidate) {
+func (ib *ingressBuild) reportUnmatchedCanaries(mainPaths []candidate) {
 	hasMainPath := map[canaryKey]bool{}
-	for i := range served {
-		hasMainPath[served[i].canaryKey()] = true
+	for i := range mainPaths {
+		hasMainPath[mainPaths[i].canaryKey()] = true
 	}
 	var problems []problem.Problem
 	for key, list := range ib.canaries {
@@ -154,7 +154,7 @@ func (ib *ingressBuild) checkCanaryAccessControl(c, main *candidate) bool {
 			main.Version.Key())).WithOutcome(problem.CanaryUnused))
 		return false
 	}
-	mainHasAllAccessPolicies := protection.Includes(main.Version.PolicyGuards, c.Version.PolicyGuards)
+	mainHasAllAccessPolicies := protection.Includes(main.Version.PolicyAccessFingerprint, c.Version.PolicyAccessFingerprint)
 	if !mainHasAllAccessPolicies {
 		ib.Problems = append(ib.Problems, c.Version.Problem(c.Fields().Whole, problem.ClosedForProtection, fmt.Sprintf(
 			"a canary gets only the policies of %s, which lacks one that this one names; name it there, too",
@@ -184,7 +184,7 @@ func (ib *ingressBuild) buildCanary(c, main *candidate, route *model.Route) (can
 	// port as a name or as a number, so pass that spelling along.
 	balancing := routing.WithWrittenPort(canaryBalancing(c, main), c.Path.Backend, port)
 	choice := ib.ChooseBalancing(balancing, service)
-	mainPathIsRegex := main.matching == byPattern
+	mainPathIsRegex := main.matching == asUserRegex
 	if choice.Cookie && !mainPathIsRegex { // A regex cannot be the Path attribute of a cookie.
 		route.CookiePath = routing.CookiePath(main.Value)
 	}
@@ -214,7 +214,7 @@ func (ib *ingressBuild) canaryService(c *candidate) (*snapshot.Service, uint16) 
 		ib.Problems = append(ib.Problems, p.WaitsFor("Service", key).WithOutcome(problem.CanaryUnused))
 		return nil, 0
 	}
-	port, why := upstream.FindPort(service, c.Path.Backend)
+	port, why := upstream.FindServiceOrTargetPort(service, c.Path.Backend)
 	if why != "" {
 		ib.Problems = append(ib.Problems, c.Version.Problem(c.Fields().Port, problem.PortNotFound, why).WithOutcome(problem.CanaryUnused))
 		return nil, 0

@@ -44,7 +44,7 @@ func (ib *ingressBuild) configuredCertificate() (model.CertificateID, bool) {
 		if !ok {
 			continue
 		}
-		ib.tls.add(e)
+		ib.ingressesWithTLS.add(e)
 		switch {
 		case winner.ingress == nil:
 			winner = c
@@ -56,7 +56,7 @@ func (ib *ingressBuild) configuredCertificate() (model.CertificateID, bool) {
 		}
 	}
 	if winner.ingress == nil {
-		return ib.borrowCertificate() // Try the TLS settings of a matching wildcard host, as ingress-nginx does.
+		return ib.certificateOfWildcardHost() // Try the TLS settings of a matching wildcard host, as ingress-nginx does.
 	}
 	oldest := ib.entries[0] // This is not the winner if the oldest Ingress has no section for the host.
 	if winner.section.Secret != "" && ib.mustKeepDefaultCertificate(oldest, winner) {
@@ -79,11 +79,11 @@ func (ib *ingressBuild) mustKeepDefaultCertificate(oldest *core.Entry, c tlsCand
 	if id == "" || id == certs.ID(c.secret()) || oldest.Parsed.Meta.Namespace == c.ingress.Meta.Namespace {
 		return false
 	}
-	return ib.stage.defaultCovers(ib.key)
+	return ib.stage.defaultCertificateCovers(ib.key)
 }
 
-// defaultCovers reports whether the default certificate of the host's Ingress class is valid for the hostname.
-func (st *Stage) defaultCovers(key model.HostKey) bool {
+// defaultCertificateCovers reports whether the default certificate of the host's Ingress class is valid for the hostname.
+func (st *Stage) defaultCertificateCovers(key model.HostKey) bool {
 	certificate := st.defaultCertificates[key.Class]
 	return certificate != nil && certificate.Covers(key.Name)
 }
@@ -95,7 +95,7 @@ func (st *Stage) defaultEnablesHSTS(host *model.Host) bool {
 	if host.Certificate != "" { // The host does not use the default certificate.
 		return false
 	}
-	if st.defaultCovers(host.Key()) {
+	if st.defaultCertificateCovers(host.Key()) {
 		return true
 	}
 	return host.Name == model.AnyHost && st.defaultCertificates[host.Class] != nil
@@ -105,8 +105,8 @@ func (st *Stage) defaultEnablesHSTS(host *model.Host) bool {
 // choose the certificate for clients that send no server name, or an unknown one.
 func (ib *ingressBuild) warnOfCatchAllSecrets() {
 	for _, e := range ib.entries {
-		for i := range e.Served.Listener.TLS {
-			section := &e.Served.Listener.TLS[i]
+		for i := range e.Served.IngressTLS.TLS {
+			section := &e.Served.IngressTLS.TLS[i]
 			if len(section.Hosts) > 0 || section.Secret == "" {
 				continue
 			}
@@ -128,30 +128,30 @@ func (c tlsCandidate) secret() snapshot.Key {
 // findTLSSection returns the section that applies to the host. In order of preference, that is a section that lists the host, a
 // section whose certificate is valid for it (as in ingress-nginx), a section without hosts, or a section with a matching wildcard.
 func (ib *ingressBuild) findTLSSection(ingress *versions.Version) (tlsCandidate, bool) {
-	if section := ingress.Listener.TLSForHost(ib.Name); section != nil {
+	if section := ingress.IngressTLS.TLSForHost(ib.Name); section != nil {
 		return tlsCandidate{ingress: ingress, section: section, appliesExplicitly: true}, true
 	}
-	for i := range min(len(ingress.Listener.TLS), maxSectionsTried) {
-		section := &ingress.Listener.TLS[i]
+	for i := range min(len(ingress.IngressTLS.TLS), maxSectionsTried) {
+		section := &ingress.IngressTLS.TLS[i]
 		c := tlsCandidate{ingress: ingress, section: section, appliesExplicitly: len(section.Hosts) == 0}
 		if ib.hasCertificateForHost(c) {
 			return c, true
 		}
 	}
 	// A section that lists only hosts for which the Ingress has no rule is kept separately. Its certificate may still fit this host.
-	for i := range min(len(ingress.Listener.UnmatchedTLS), maxSectionsTried) {
-		c := tlsCandidate{ingress: ingress, section: &ingress.Listener.UnmatchedTLS[i]}
+	for i := range min(len(ingress.IngressTLS.UnmatchedTLS), maxSectionsTried) {
+		c := tlsCandidate{ingress: ingress, section: &ingress.IngressTLS.UnmatchedTLS[i]}
 		if ib.hasCertificateForHost(c) {
 			return c, true
 		}
 	}
-	for i := range ingress.Listener.TLS {
-		if len(ingress.Listener.TLS[i].Hosts) == 0 {
-			return tlsCandidate{ingress: ingress, section: &ingress.Listener.TLS[i], appliesExplicitly: true}, true
+	for i := range ingress.IngressTLS.TLS {
+		if len(ingress.IngressTLS.TLS[i].Hosts) == 0 {
+			return tlsCandidate{ingress: ingress, section: &ingress.IngressTLS.TLS[i], appliesExplicitly: true}, true
 		}
 	}
 	if wildcard, found := urlmatch.WildcardOf(ib.Name); found {
-		if section := ingress.Listener.TLSForHost(wildcard); section != nil {
+		if section := ingress.IngressTLS.TLSForHost(wildcard); section != nil {
 			return tlsCandidate{ingress: ingress, section: section}, true
 		}
 	}

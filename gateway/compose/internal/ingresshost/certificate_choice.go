@@ -26,11 +26,11 @@ func (ib *ingressBuild) chooseCertificate() (model.CertificateID, bool) {
 		return configured, hasTLS
 	}
 	hasReadSecret := len(ib.SeenSecrets) != secretsBefore
-	lacksCertificateSource := !hasReadSecret && !ib.stage.defaultCovers(ib.key)
+	lacksCertificateSource := !hasReadSecret && !ib.stage.defaultCertificateCovers(ib.key)
 	acmeRequester := ib.findACMERequester(lacksCertificateSource) // the Ingress that requests an ACME certificate, or nil
 	// ACME certificates are candidates unless the host's oldest Ingress has opted out of ACME.
 	var acmeKeys []snapshot.Key
-	if acmeRequester != nil || ib.entries[0].Served.Listener.ACME != claim.ACMERefused {
+	if acmeRequester != nil || ib.entries[0].Served.IngressTLS.ACME != claim.ACMERefused {
 		acmeKeys = ib.Options.ACME.StoredFor(ib.Name)
 	}
 	configuredKeys := ib.configuredCandidates(configured)
@@ -38,10 +38,10 @@ func (ib *ingressBuild) chooseCertificate() (model.CertificateID, bool) {
 	var choice certs.Choice
 	if acmeRequester != nil {
 		ib.orderCertificate(acmeRequester)
-		choice = ib.choose(acmeKeys, configuredKeys)
+		choice = ib.chooseMostUsable(acmeKeys, configuredKeys)
 		// Once ACME has issued a certificate, the requesting Ingress counts as if it listed the host in spec.tls.
 		if choice.SawACMECertificate {
-			ib.tls.add(acmeRequester)
+			ib.ingressesWithTLS.add(acmeRequester)
 			hasTLS = true
 		}
 	} else {
@@ -76,10 +76,10 @@ func (ib *ingressBuild) chooseCertificate() (model.CertificateID, bool) {
 
 // chooseWithoutACMERequest chooses for a host that has not requested ACME. It only gets an ACME certificate that clients accept.
 func (ib *ingressBuild) chooseWithoutACMERequest(configuredKeys, acmeKeys []snapshot.Key) certs.Choice {
-	choice := ib.choose(configuredKeys, acmeKeys)
+	choice := ib.chooseMostUsable(configuredKeys, acmeKeys)
 	clientsRejectIt := choice.Rank < certs.Expiring // The lower ranks include expired certificates and those of a staging CA.
 	if choice.IsFromACME() && clientsRejectIt {
-		return ib.choose(configuredKeys, nil)
+		return ib.chooseMostUsable(configuredKeys, nil)
 	}
 	return choice
 }
@@ -119,15 +119,15 @@ func (ib *ingressBuild) configuredCandidates(configured model.CertificateID) []s
 			return keys // the Secret is broken; the proxy keeps its last good certificate, or falls back to the default one by itself
 		}
 	}
-	if ib.stage.defaultCovers(ib.key) {
+	if ib.stage.defaultCertificateCovers(ib.key) {
 		keys = append(keys, certs.KeyOf(ib.Options.Settings.DefaultCertificateOf(ib.key.Class)))
 	}
 	return keys
 }
 
-// choose picks the best certificate, and records that the host depends on the Secrets that were read. preferred wins a tie.
-func (ib *ingressBuild) choose(preferred, others []snapshot.Key) certs.Choice {
+// chooseMostUsable picks the best certificate, and records that the host depends on the Secrets that were read. preferred wins a tie.
+func (ib *ingressBuild) chooseMostUsable(preferred, others []snapshot.Key) certs.Choice {
 	choice := ib.stage.certs.Choose(ib.Name, slices.Concat(preferred, others))
-	ib.SeenSecrets = append(ib.SeenSecrets, choice.Seen...)
+	ib.SeenSecrets = append(ib.SeenSecrets, choice.ExaminedCandidates...)
 	return choice
 }

@@ -16,7 +16,7 @@ import (
 
 // This file handles client certificates (mutual TLS) for one host, which an ingressBuild builds from all Ingresses with that hostname.
 // An Entry is one of these Ingresses, and its field Served is the version in use. A candidate is one path of an Ingress.
-// A "requester" is an Ingress that asks for client certificates. ib.handshake.requesters lists them, oldest first.
+// A "requester" is an Ingress that asks for client certificates. ib.handshake.mutualTLSIngresses lists them, oldest first.
 //
 // All paths of a host share one TLS handshake. For example, if the Ingress shop/admin requires certificates on shop.example.com, the
 // paths of shop/web on that host require them too.
@@ -24,7 +24,7 @@ import (
 // readClientCA reads the CA Secret that an Ingress references for client certificates (auth-tls-secret). If the Secret cannot be used,
 // it records a problem and returns nil.
 func (ib *ingressBuild) readClientCA(ingress *versions.Version) *certs.Authority {
-	key := ingress.Listener.ClientCertificates.Secret.In(ingress.Meta.Namespace) // In supplies the default namespace.
+	key := ingress.IngressTLS.ClientCertificates.Secret.In(ingress.Meta.Namespace) // In supplies the default namespace.
 	if key.Name == "" {
 		return nil // The annotation parser has already reported this.
 	}
@@ -63,23 +63,23 @@ func clientCAProblem(ingress *versions.Version, reason problem.Reason, message s
 	return ingress.Problem(ingress.Object.Setting("auth-tls-secret").Field, reason, message).WithOutcome(problem.PathsClosed)
 }
 
-// noAuthority is a CA name that no nginx worker knows, so HTTPS requests that need it get 503.
-const noAuthority = "none"
+// unknownCAName is a CA name that no nginx worker knows, so HTTPS requests that need it get 503.
+const unknownCAName = "none"
 
-// requireCertificate adds client certificate verification to a route. It combines the settings of the route's own Ingress with those
+// requireClientCertificate adds client certificate verification to a route. It combines the settings of the route's own Ingress with those
 // of the oldest Ingress that requests certificates, which apply to the whole host. It returns a reason if the route must fail closed.
-func (ib *ingressBuild) requireCertificate(c *candidate, r *model.Route) string {
-	if len(ib.handshake.requesters) == 0 {
+func (ib *ingressBuild) requireClientCertificate(c *candidate, r *model.Route) string {
+	if len(ib.handshake.mutualTLSIngresses) == 0 {
 		return ""
 	}
-	ownSettings := c.Version.Listener.ClientCertificates
+	ownSettings := c.Version.IngressTLS.ClientCertificates
 	// A host has only one CA in its TLS handshake. An Ingress that names a different or an unusable CA fails closed.
 	if ownSettings != nil && !ib.handshake.usesHostCA[c.Entry] {
 		return "its authorities for client certificates cannot be used"
 	}
 	// Start with the weakest verification. Tighten merges in the settings of an Ingress, and the stricter ones win.
 	verification := clientcertificate.Filter{
-		Authority: ib.handshake.authority, Verify: model.VerifyAnyCA,
+		Authority: ib.handshake.caSecretID, Verify: model.VerifyAnyCA,
 		Cleartext: ib.servedInCleartext(c, r), // lets requests over plain HTTP through
 	}
 	if ownSettings != nil {
@@ -88,7 +88,7 @@ func (ib *ingressBuild) requireCertificate(c *candidate, r *model.Route) string 
 	hostWideIngress := ib.hostWideRequester(c.Entry)
 	inheritsSettings := hostWideIngress != nil && hostWideIngress != c.Entry
 	if inheritsSettings {
-		verification.Tighten(hostWideIngress.Served.Listener.ClientCertificates)
+		verification.Tighten(hostWideIngress.Served.IngressTLS.ClientCertificates)
 	}
 	// If the CA of the other Ingress is unusable, fail closed. A path that is also served over plain HTTP fails only its HTTPS requests.
 	if inheritsSettings && !ib.handshake.usesHostCA[hostWideIngress] {
@@ -96,7 +96,7 @@ func (ib *ingressBuild) requireCertificate(c *candidate, r *model.Route) string 
 		if !verification.Cleartext {
 			return why
 		}
-		verification.Authority = noAuthority
+		verification.Authority = unknownCAName
 	}
 	if ownSettings != nil || inheritsSettings {
 		r.Filters = append(r.Filters, verification)
@@ -106,14 +106,14 @@ func (ib *ingressBuild) requireCertificate(c *candidate, r *model.Route) string 
 
 // hostWideRequester returns the oldest Ingress whose request for client certificates applies to the paths of e, or nil.
 func (ib *ingressBuild) hostWideRequester(e *core.Entry) *core.Entry {
-	for _, requester := range ib.handshake.requesters {
+	for _, requester := range ib.handshake.mutualTLSIngresses {
 		// Another namespace must not be able to lock the clients out of an existing Ingress.
 		isYounger := core.CompareAge(requester, e) > 0
 		if isYounger && requester.Served.Meta.Namespace != e.Served.Meta.Namespace {
 			continue
 		}
 		// If the requester's CA is unusable, a mandatory certificate must still fail closed, but an optional one can be ignored.
-		if ib.handshake.usesHostCA[requester] || requester.Served.Listener.ClientCertificates.Required() {
+		if ib.handshake.usesHostCA[requester] || requester.Served.IngressTLS.ClientCertificates.Required() {
 			return requester
 		}
 	}
@@ -127,7 +127,7 @@ func (ib *ingressBuild) servedInCleartext(c *candidate, r *model.Route) bool {
 	if slices.ContainsFunc(ib.Options.Settings.NoTLSRedirectPrefixes, exempt) {
 		return true
 	}
-	if ownSettings := c.Version.Listener.ClientCertificates; ownSettings != nil && ownSettings.Required() {
+	if ownSettings := c.Version.IngressTLS.ClientCertificates; ownSettings != nil && ownSettings.Required() {
 		return false
 	}
 	isHTTPSRedirect := func(f model.Inline) bool {
@@ -146,7 +146,7 @@ func (ib *ingressBuild) reportUnusableHostCA(c *candidate, requester *versions.V
 		why+"; requests over https get 503; fix the problems of that object, or use another host")
 	// The other Ingress's Secret may be missing because cert-manager has yet to issue it, and this Ingress may be the ACME solver for
 	// exactly that. WaitsFor marks the problem as temporary, so that the admission webhook does not reject the solver.
-	secret := requester.Listener.ClientCertificates.Secret.In(requester.Meta.Namespace)
+	secret := requester.IngressTLS.ClientCertificates.Secret.In(requester.Meta.Namespace)
 	ib.Problems = append(ib.Problems, p.WithEffect(problem.Refused).WaitsFor("Secret", secret))
 	return why
 }

@@ -119,7 +119,7 @@ func (d *droppedPaths) blockRegexIfNeeded(i int, match model.PathMatch) {
 	}
 	d.dropped[i] = true
 	// A short regex stays in place and returns 503 itself. That would not help if it was dropped for being slow to run.
-	if _, slow := d.droppedRegexes[i]; !slow && len(match.Value) <= d.extraBytes {
+	if _, slow := d.droppedSlowRegexes[i]; !slow && len(match.Value) <= d.extraBytes {
 		d.blockedByOwnPath[i] = struct{}{}
 		return
 	}
@@ -143,7 +143,7 @@ func (d *droppedPaths) addBlockingRegex(i int, text string) {
 
 // addBlockingMatch records a match that blocks route i. If it blocks several routes, it is attributed to the oldest one.
 func (d *droppedPaths) addBlockingMatch(i int, match model.PathMatch) {
-	if oldest, known := d.routeIndexByMatch[match]; !known || compareCandidates(&d.candidates[i], &d.candidates[oldest]) < 0 {
+	if oldest, known := d.routeIndexByMatch[match]; !known || compareCandidatesByAge(&d.candidates[i], &d.candidates[oldest]) < 0 {
 		d.routeIndexByMatch[match] = i
 	}
 }
@@ -180,7 +180,7 @@ func (s *blockingPrefixSet) mayLoseRequestsTo(literalPrefix string, regexLength 
 // minBytes returns a lower bound on the encoded size of the routes.
 func (d *droppedPaths) minBytes() int64 {
 	var sum int64
-	for i, size := range d.sizes {
+	for i, size := range d.routeSizes {
 		if !d.dropped[i] {
 			sum += size
 		}

@@ -16,17 +16,17 @@ import (
 // the handshake, so only the namespace of the host's oldest Ingress may change it. For example, if shop/web is the oldest Ingress of
 // shop.example, then blog/news cannot set other ciphers there. An Entry is one Ingress, and its Served field is the version in use.
 type handshake struct {
-	requesters []*core.Entry        // the Ingresses that request client certificates, oldest first
-	usesHostCA map[*core.Entry]bool // those of them whose CA was chosen for the host; the paths of the others fail closed
-	authority  string               // a hash of the namespace and name of the CA's Secret
-	request    *serverRequest       // nil for the default handshake
+	mutualTLSIngresses []*core.Entry        // the Ingresses that request client certificates, oldest first
+	usesHostCA         map[*core.Entry]bool // those of them whose CA was chosen for the host; the paths of the others fail closed
+	caSecretID         string               // a hash of the namespace and name of the CA's Secret
+	request            *serverRequest       // nil for the default handshake
 }
 
 // serverRequest is a host's request for an nginx server block with special TLS settings. A quota may deny it.
 type serverRequest struct {
-	server    *model.TLSServer
-	authority string            // the same as in handshake
-	requester *versions.Version // the Ingress whose namespace is charged for the server block
+	server     *model.TLSServer
+	caSecretID string            // the same as in handshake
+	requester  *versions.Version // the Ingress whose namespace is charged for the server block
 }
 
 // chooseHandshake chooses the host's client CA and ciphers, and requests a server block for them.
@@ -40,7 +40,7 @@ func (ib *ingressBuild) chooseHandshake() {
 	}
 	server := ib.newServer(clientCA, caIngress, ciphers)
 	// If nginx has rejected these settings, try again without the ciphers.
-	if why, rejected := ib.Rejected[server.ID]; rejected && cipherIngress != nil {
+	if why, rejected := ib.NginxErrorsByName[server.ID]; rejected && cipherIngress != nil {
 		ib.warnOfIgnoredCiphers(cipherIngress, problem.ConfigRejected,
 			"nginx does not accept the TLS settings: "+why+"; check the list with 'openssl ciphers'")
 		cipherIngress = nil
@@ -50,12 +50,12 @@ func (ib *ingressBuild) chooseHandshake() {
 		server = ib.newServer(clientCA, caIngress, model.Ciphers{})
 	}
 	// If they are rejected even without ciphers, the CA is at fault.
-	if why, rejected := ib.Rejected[server.ID]; rejected {
+	if why, rejected := ib.NginxErrorsByName[server.ID]; rejected {
 		ib.rejectClientCA(problem.ConfigRejected, "nginx does not accept the Secret: "+why+"; check ca.crt and ca.crl")
 		return
 	}
 	requester := cmp.Or(caIngress, cipherIngress)
-	ib.handshake.request = &serverRequest{server: server, authority: ib.handshake.authority, requester: requester}
+	ib.handshake.request = &serverRequest{server: server, caSecretID: ib.handshake.caSecretID, requester: requester}
 	// The quota on server blocks can only be applied after all hosts are built, so a host's first build assumes that it gets its block.
 	// If the quota then denies the block, the host is built a second time, and this check withdraws its TLS settings.
 	hostKey := ib.ServedName().In(ib.key.Class) // the hostname together with its ingress class
@@ -63,7 +63,7 @@ func (ib *ingressBuild) chooseHandshake() {
 		message := fmt.Sprintf("namespace %s asks for too many different client authorities and cipher lists (at most %d on "+
 			"%d hosts, and %d for "+
 			"all namespaces; each wildcard host counts as one); use the settings of an older host",
-			requester.Meta.Namespace, MaxServers, maxServerHosts, MaxTotalServers)
+			requester.Meta.Namespace, MaxServersPerNamespace, maxTLSHostsPerNamespace, MaxTotalServers)
 		ib.rejectClientCA(problem.TooManySettings, message)
 		if cipherIngress != nil {
 			ib.warnOfIgnoredCiphers(cipherIngress, problem.TooManySettings, message)
@@ -79,7 +79,7 @@ func (ib *ingressBuild) newServer(clientCA *certs.Authority, caIngress *versions
 	if caIngress != nil {
 		s.CA = clientCA.CA
 		s.CRL = clientCA.CRL
-		s.Depth = caIngress.Listener.ClientCertificates.Depth
+		s.Depth = caIngress.IngressTLS.ClientCertificates.Depth
 		hashInputs = append(hashInputs, clientCA.Hash, strconv.Itoa(s.Depth))
 	}
 	if name := ib.ServedName(); name.Wildcard() {
@@ -112,21 +112,21 @@ func (ib *ingressBuild) whyCannotChangeTLS(ingress *versions.Version) string {
 func (ib *ingressBuild) chooseClientCA() (clientCA *certs.Authority, caIngress *versions.Version) {
 	var requestedCAs []*certs.Authority // parallel to mutualTLSIngresses; nil if the Secret is unusable
 	for _, e := range ib.entries {
-		if e.Served.Listener.ClientCertificates == nil {
+		if e.Served.IngressTLS.ClientCertificates == nil {
 			continue
 		}
 		requestedCA := ib.readClientCA(e.Served)
-		ib.handshake.requesters = append(ib.handshake.requesters, e)
+		ib.handshake.mutualTLSIngresses = append(ib.handshake.mutualTLSIngresses, e)
 		requestedCAs = append(requestedCAs, requestedCA)
 		if clientCA == nil && requestedCA != nil && ib.whyCannotChangeTLS(e.Served) == "" {
 			clientCA = requestedCA
 			caIngress = e.Served
-			ib.handshake.authority = core.HashOfTexts(requestedCA.Secret.Namespace, requestedCA.Secret.Name)
+			ib.handshake.caSecretID = core.HashOfTexts(requestedCA.Secret.Namespace, requestedCA.Secret.Name)
 			ib.handshake.usesHostCA = map[*core.Entry]bool{}
 		}
 	}
 	// Compare the CA of each Ingress with the chosen one.
-	for i, e := range ib.handshake.requesters {
+	for i, e := range ib.handshake.mutualTLSIngresses {
 		if requestedCAs[i] == nil {
 			continue // readClientCA has reported the problem.
 		}
@@ -146,7 +146,7 @@ func (ib *ingressBuild) chooseClientCA() (clientCA *certs.Authority, caIngress *
 
 // rejectClientCA makes all Ingresses that depend on the chosen CA fail closed.
 func (ib *ingressBuild) rejectClientCA(reason problem.Reason, message string) {
-	for _, e := range ib.handshake.requesters {
+	for _, e := range ib.handshake.mutualTLSIngresses {
 		if ib.handshake.usesHostCA[e] {
 			ib.reportClientCAProblem(e.Served, reason, message)
 		}
@@ -158,8 +158,8 @@ func (ib *ingressBuild) rejectClientCA(reason problem.Reason, message string) {
 func (ib *ingressBuild) chooseCiphers() (ciphers model.Ciphers, cipherIngress *versions.Version) {
 	for _, e := range ib.entries {
 		ingress := e.Served
-		setsNoCiphers := ingress.Listener.Ciphers == (model.Ciphers{})
-		agreesWithChoice := ingress.Listener.Ciphers == ciphers
+		setsNoCiphers := ingress.IngressTLS.Ciphers == (model.Ciphers{})
+		agreesWithChoice := ingress.IngressTLS.Ciphers == ciphers
 		if setsNoCiphers || agreesWithChoice {
 			continue
 		}
@@ -172,7 +172,7 @@ func (ib *ingressBuild) chooseCiphers() (ciphers model.Ciphers, cipherIngress *v
 				"the ciphers of host %q are set by %s, which is older; write the same", ib.Name, cipherIngress.Key()))
 			continue
 		}
-		ciphers = ingress.Listener.Ciphers
+		ciphers = ingress.IngressTLS.Ciphers
 		cipherIngress = ingress
 	}
 	return ciphers, cipherIngress
@@ -181,7 +181,7 @@ func (ib *ingressBuild) chooseCiphers() (ciphers model.Ciphers, cipherIngress *v
 // warnOfIgnoredCiphers warns an Ingress that its cipher annotations are not applied.
 func (ib *ingressBuild) warnOfIgnoredCiphers(ingress *versions.Version, reason problem.Reason, message string) {
 	setting := "ssl-ciphers"
-	if ingress.Listener.Ciphers.List == "" {
+	if ingress.IngressTLS.Ciphers.List == "" {
 		setting = "ssl-prefer-server-ciphers"
 	}
 	annotationField := ingress.Object.Setting(setting).Field

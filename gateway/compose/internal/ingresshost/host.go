@@ -24,29 +24,29 @@ type ingressBuild struct {
 	routing.Builder
 	stage              *Stage
 	key                model.HostKey
-	current            *candidate                // the path whose route is being made
+	currentPath        *candidate                // the path whose route is being made
 	entries            []*core.Entry             // the host's Ingresses, oldest first
 	alias              model.HostName            // set while building a copy of the host under another name, as server-alias requests
 	aliasWithdrawn     bool                      // an invalid edit has removed the alias, but the last good version is still served
 	losses             []loss                    // paths that have lost a conflict
 	hasRegexes         bool                      // some paths are regexes
 	hasUnaffectedPaths bool                      // some paths keep their normal matching despite those regexes
-	tls                hostWideSetting           // the Ingresses that configure TLS
+	ingressesWithTLS   hostWideSetting           // the Ingresses that configure TLS
 	acmeOrder          *claim.Order              // nil if no certificate is ordered
 	handshake          handshake                 // the host's client CA and ciphers, if they differ from the default
 	canaries           map[canaryKey][]candidate // the paths that take a part of another path's traffic, oldest first
 }
 
 func (st *Stage) newIngressBuild(key model.HostKey, backends routing.BackendCache) *ingressBuild {
-	ib := &ingressBuild{stage: st, key: key, entries: st.Inputs.ByHost[key]}
+	ib := &ingressBuild{stage: st, key: key, entries: st.Inputs.IngressesByHost[key]}
 	ib.Builder = st.routing.NewBuilder(ib, key.Name, backends)
 	return ib
 }
 
 // Build rebuilds the hosts that are marked as dirty, and their aliases.
 func (st *Stage) Build(backends routing.BackendCache) {
-	st.markBorrowers()
-	st.Inputs.MarkAliases()
+	st.markHostsWithChangedSharedCertificate()
+	st.Inputs.MarkAliasesDirty()
 	aliasRouteCache := aliasRoutes{}
 	// Each Service and Secret has a sorted list of the hosts that use it. Building in sorted order appends to those lists, whereas
 	// inserting 10,000 hosts in random order would take quadratic time.
@@ -55,14 +55,14 @@ func (st *Stage) Build(backends routing.BackendCache) {
 		alias := st.chooseAlias(key, ib.entries) // not nil if this hostname is an alias of another host
 		switch {
 		case alias != nil:
-			ib.matchCanaries(nil) // An alias has no paths of its own, so all canaries for this hostname are reported as unmatched.
+			ib.indexCanaries(nil) // An alias has no paths of its own, so all canaries for this hostname are reported as unmatched.
 			original := st.newIngressBuild(alias.OriginalHost, backends)
 			st.replaceHost(key, new(original.buildAlias(alias, aliasRouteCache)))
 			ib.Problems = append(original.Problems, ib.Problems...)
 		case len(ib.entries) > 0:
 			st.replaceHost(key, new(ib.build()))
 		default: // No Ingress has this hostname any more, except perhaps canaries.
-			ib.matchCanaries(nil)
+			ib.indexCanaries(nil)
 			st.replaceHost(key, nil)
 		}
 		st.AllProblems.Set("host", key.Text(), ib.Problems)
@@ -84,7 +84,7 @@ func (st *Stage) replaceHost(key model.HostKey, next *Built) {
 	st.servers.recordRequest(key, next)
 	st.CertificateOrders.Set(key, order)
 	st.recordPassthrough(key, next)
-	st.recordSolvers(key)
+	st.recordACMESolvers(key)
 	// Add the host to, or remove it from, the set of hosts that a later stage searches for gaps in access control.
 	collection.Mark(st.Gaps.Suspects, key, next != nil && st.mayBypassAccessControl(next))
 	previous := st.Hosts[key]
@@ -119,7 +119,7 @@ func (st *Stage) mayBypassAccessControl(built *Built) bool {
 			return true
 		}
 		// The route was migrated from a gateway that matched it more widely. In Traefik, the prefix /admin also protects /admin.php.
-		if st.GuardsStringPrefix(r) {
+		if st.OldGatewayProtectedMorePaths(r) {
 			return true
 		}
 	}
@@ -142,7 +142,7 @@ func reuseUnchangedParts(previous, next *Built) {
 // build assigns each path to its oldest Ingress, puts the paths into matching order, chooses the TLS settings, and makes the routes.
 func (ib *ingressBuild) build() Built {
 	candidates := ib.assignPaths() // A candidate is one path of one Ingress.
-	protectedInvalidRegexes := ib.invalidRegexes(candidates)
+	protectedInvalidRegexes := ib.routesOfProtectedInvalidRegexes(candidates)
 	candidates = ib.orderPaths(candidates)
 	candidates = ib.withAppRoot(candidates) // adds the redirect of an app-root annotation
 	host := &model.Host{Name: ib.Name, Regex: ib.hasRegexes}
@@ -151,14 +151,14 @@ func (ib *ingressBuild) build() Built {
 	host.Certificate, host.TLS = ib.chooseCertificate()
 	afterCertificate := len(ib.Problems)
 	// HSTS affects the whole host, so send it only if TLS applies to the Ingresses of all paths.
-	lacksTLS := func(c candidate) bool { return !ib.tls.appliesTo(c.Entry) }
+	lacksTLS := func(c candidate) bool { return !ib.ingressesWithTLS.appliesTo(c.Entry) }
 	host.HSTS = host.TLS && !slices.ContainsFunc(candidates, lacksTLS)
 	ib.chooseHandshake()
-	ib.matchCanaries(candidates)
+	ib.indexCanaries(candidates)
 	host.Routes = make([]*model.Route, 0, len(candidates))
 	for i := range candidates {
 		c := &candidates[i]
-		ib.current = c
+		ib.currentPath = c
 		r := ib.Route(&c.ClaimedPath, model.Match{Path: ib.pathMatch(c)}, ib.redirectAndRewrite(c))
 		r.Withdrawn = r.Withdrawn || ib.aliasWithdrawn
 		host.Routes = append(host.Routes, r)
@@ -176,7 +176,7 @@ func (ib *ingressBuild) build() Built {
 	out.server = ib.handshake.request
 	out.passthrough = passthrough
 	// Pass on the protected paths that are not served, so that a later stage can keep their requests from unprotected routes.
-	if unserved := slices.Concat(ib.lostPaths(candidates), protectedInvalidRegexes); len(unserved) > 0 {
+	if unserved := slices.Concat(ib.routesOfProtectedLosers(candidates), protectedInvalidRegexes); len(unserved) > 0 {
 		out.UnservedProtectedPaths = &model.Host{Routes: unserved}
 	}
 	// Checks is a fingerprint of a route's access control, or "" for a public route.
@@ -195,9 +195,9 @@ func (ib *ingressBuild) HasName(name model.HostName) bool { return name == ib.Se
 
 // Finish adds the filters that depend on the host's other Ingresses. It returns a reason if the route must fail closed, and otherwise "".
 func (ib *ingressBuild) Finish(_ *routing.ClaimedPath, r *model.Route) string {
-	c := ib.current
+	c := ib.currentPath
 	ib.warnOfHostWideSnippet(c, r)
-	if why := ib.requireCertificate(c, r); why != "" {
+	if why := ib.requireClientCertificate(c, r); why != "" {
 		return why
 	}
 	ib.addCanaries(c, r)
@@ -208,9 +208,9 @@ func (ib *ingressBuild) Finish(_ *routing.ClaimedPath, r *model.Route) string {
 // restriction to the whole host, but headgate applies it only to the paths of the snippet's own Ingress.
 func (ib *ingressBuild) warnOfHostWideSnippet(c *candidate, r *model.Route) {
 	f, _ := model.FilterOf[snippet.Filter](r.Filters)
-	restrictsWholeHost := f.HostWideField != "" // The field locates such a snippet in the manifest.
+	restrictsWholeHost := f.HostWideRestrictionField != "" // The field locates such a snippet in the manifest.
 	if restrictsWholeHost && len(ib.entries) > 1 {
-		warning := c.Version.Warning(f.HostWideField, problem.HostConflict, fmt.Sprintf(
+		warning := c.Version.Warning(f.HostWideRestrictionField, problem.HostConflict, fmt.Sprintf(
 			"the restrictions of this snippet hold only for the paths of this %s, and others serve host %q too; "+
 				"check that each has those that it needs",
 			c.Version.Kind, ib.Name))
@@ -226,12 +226,12 @@ func (ib *ingressBuild) redirectAndRewrite(c *candidate) []model.Inline {
 	settings := c.Path.Filters
 	target := &settings.Rewrite
 	// A rewrite target applies only to a path that is matched as a regex, and not while the Ingress returns 503.
-	rewrites := c.matching == byPattern && c.Entry.ClosedReason == "" && target.Text != ""
+	rewrites := c.matching == asUserRegex && c.Entry.ClosedReason == "" && target.Text != ""
 	if rewrites && target.Origin != "" {
 		// As in ingress-nginx, a full URL redirects at once, without an HTTPS redirect first.
 		return []model.Inline{model.RewritePath{Origin: target.Origin, Parts: target.Parts}}
 	}
-	redirectsBecauseOfTLS := settings.ToHTTPS == claim.RedirectWithTLS && ib.tls.appliesTo(c.Entry)
+	redirectsBecauseOfTLS := settings.ToHTTPS == claim.RedirectWithTLS && ib.ingressesWithTLS.appliesTo(c.Entry)
 	if settings.ToHTTPS == claim.RedirectAlways || redirectsBecauseOfTLS {
 		filters = append(filters, model.RedirectHTTPS{
 			Status: ib.Options.RedirectStatusOrDefault(), KeepTrailingSlash: settings.KeepTrailingSlash, WithPort: settings.RedirectWithPort,

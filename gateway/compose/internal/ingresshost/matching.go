@@ -24,16 +24,16 @@ import (
 type matching string
 
 const (
-	// byElement is standard Kubernetes matching: Exact, or Prefix by path element.
-	byElement matching = ""
-	// byPattern runs the path as a regex, as its Ingress requests.
-	byPattern matching = "pattern"
-	// byText matches the path literally, as a case-insensitive string prefix. ingress-nginx treats ordinary paths this way once the host
+	// asKubernetesPath is standard Kubernetes matching: Exact, or Prefix by path element.
+	asKubernetesPath matching = ""
+	// asUserRegex runs the path as a regex, as its Ingress requests.
+	asUserRegex matching = "pattern"
+	// asQuotedText matches the path literally, as a case-insensitive string prefix. ingress-nginx treats ordinary paths this way once the host
 	// has any regex.
-	byText matching = "text"
-	// byLiteralPrefix stands in for a regex that cannot be run. It rejects all requests that start with the regex's literal prefix.
+	asQuotedText matching = "text"
+	// asStandIn stands in for a regex that cannot be run. It rejects all requests that start with the regex's literal prefix.
 	// For example, the stand-in for the invalid regex "/shop/(" rejects the requests below /shop/.
-	byLiteralPrefix matching = "beginning"
+	asStandIn matching = "beginning"
 )
 
 // endOfSegment matches a slash or the end of the path.
@@ -157,7 +157,7 @@ func (ib *ingressBuild) hasOnlyOutdatedRegexes(c candidate) bool {
 // isProtected reports whether the path's Ingress has access control, even if that cannot be enforced.
 func (c *candidate) isProtected() bool {
 	hasUnenforceableAccessControl := c.Version.FailClosedReason != ""
-	return hasUnenforceableAccessControl || c.Version.HasGuards() // A guard is an access check, such as a login.
+	return hasUnenforceableAccessControl || c.Version.HasRequestChecks() // A guard is an access check, such as a login.
 }
 
 // convertToRegex sets the pattern for a path in a host that has regexes. regexMode is false if none of those regexes is in effect,
@@ -167,17 +167,17 @@ func (ib *ingressBuild) convertToRegex(c *candidate, regexMode bool) {
 	switch {
 	case c.Path.Regex && ib.WhyUnmatchable(c.Path) != "":
 		literalPrefix := urlmatch.LiteralPrefix(c.Path.Value)
-		c.matching = byLiteralPrefix
+		c.matching = asStandIn
 		c.sortKey = literalPrefix
 		c.pattern = regexp.QuoteMeta(literalPrefix)
 	case c.Path.Regex:
-		c.matching = byPattern
+		c.matching = asUserRegex
 		c.pattern = c.Path.Value
 	case regexMode || c.failsClosed(): // A path that fails closed blocks all requests that it would match in ingress-nginx.
-		c.matching = byText
+		c.matching = asQuotedText
 		c.pattern = regexModePattern(c.Path)
 	default:
-		c.matching = byText
+		c.matching = asQuotedText
 		c.pattern = kubernetesPattern(c.Path)
 	}
 }
@@ -241,7 +241,7 @@ func (ib *ingressBuild) dropCoveredRegexes(unaffected, regexPaths []candidate) [
 		return regexPaths
 	}
 	return slices.DeleteFunc(regexPaths, func(c candidate) bool {
-		if c.matching != byPattern {
+		if c.matching != asUserRegex {
 			return false
 		}
 		literalPrefix := urlmatch.LiteralPrefix(c.Path.Value)
@@ -279,8 +279,8 @@ func anchorExactPaths(candidates []candidate) {
 
 // anchorExactPath appends an end anchor to the pattern of an Exact path. For the path /a, a request for /a/b then goes to the Prefix.
 func anchorExactPath(exact, prefix *candidate) {
-	hasRegexSyntax := exact.matching == byPattern && !exact.Path.HasOnlyPlainCharacters() // An anchor would change its meaning.
-	if exact.matchesItselfOnly() || exact.matching == byLiteralPrefix || hasRegexSyntax {
+	hasRegexSyntax := exact.matching == asUserRegex && !exact.Path.HasOnlyPlainCharacters() // An anchor would change its meaning.
+	if exact.matchesItselfOnly() || exact.matching == asStandIn || hasRegexSyntax {
 		return
 	}
 	onlyExactIsProtected := exact.isProtected() && !prefix.isProtected()
@@ -294,9 +294,9 @@ func anchorExactPath(exact, prefix *candidate) {
 	}
 	// If its own Ingress enables regexes, the Exact path /a protects /a/b too. A younger Ingress or an invalid regex must not take
 	// those requests away from it.
-	if exact.matching == byPattern {
+	if exact.matching == asUserRegex {
 		prefixIsYounger := core.CompareAge(exact.Entry, prefix.Entry) < 0
-		if prefixIsYounger || prefix.matching == byLiteralPrefix {
+		if prefixIsYounger || prefix.matching == asStandIn {
 			return
 		}
 	}
@@ -305,7 +305,7 @@ func anchorExactPath(exact, prefix *candidate) {
 
 // supersedesStandIn reports whether c is a valid path, while other only stands in for an invalid regex.
 func (c *candidate) supersedesStandIn(other *candidate) bool {
-	return other.matching == byLiteralPrefix && c.matching != byLiteralPrefix
+	return other.matching == asStandIn && c.matching != asStandIn
 }
 
 // matchesItselfOnly reports whether the path is Exact and its pattern is anchored at the end.
@@ -316,20 +316,20 @@ func (c *candidate) matchesItselfOnly() bool {
 // sortStandInsAfterOlderPaths keeps an invalid regex from blocking an older path of another namespace. For example, "/shop/(" would block
 // /shop/, so its sort key is shortened to make it sort after the older /shop.
 func sortStandInsAfterOlderPaths(candidates []candidate) {
-	if !slices.ContainsFunc(candidates, func(c candidate) bool { return c.matching == byLiteralPrefix }) {
+	if !slices.ContainsFunc(candidates, func(c candidate) bool { return c.matching == asStandIn }) {
 		return
 	}
 	// Index the Ingresses of the valid paths that match more than one URL path.
 	ingressesByPath := map[string][]*core.Entry{}
 	for i := range candidates {
-		if c := &candidates[i]; c.matching != byLiteralPrefix && !c.matchesItselfOnly() {
+		if c := &candidates[i]; c.matching != asStandIn && !c.matchesItselfOnly() {
 			key := strings.ToLower(c.sortKey)
 			ingressesByPath[key] = append(ingressesByPath[key], c.Entry)
 		}
 	}
 	for i := range candidates {
 		c := &candidates[i]
-		if c.matching != byLiteralPrefix {
+		if c.matching != asStandIn {
 			continue
 		}
 		isOlderInOtherNamespace := func(e *core.Entry) bool {
@@ -359,7 +359,7 @@ func (ib *ingressBuild) dropEqualPatterns(candidates []candidate) []candidate {
 			return false
 		}
 		// Report only the paths that the user wrote and that could have been served.
-		if !c.Path.IsFallback() && c.matching != byLiteralPrefix && !c.duplicate {
+		if !c.Path.IsFallback() && c.matching != asStandIn && !c.duplicate {
 			ib.recordLoss(c, winner)
 		}
 		return true
@@ -371,7 +371,7 @@ func (ib *ingressBuild) dropEqualPatterns(candidates []candidate) []candidate {
 func compareRegexes(a, b candidate) int {
 	return cmp.Or(
 		cmp.Compare(len(b.sortKey), len(a.sortKey)),
-		falseFirst(a.matching == byLiteralPrefix, b.matching == byLiteralPrefix), // valid paths before stand-ins
+		falseFirst(a.matching == asStandIn, b.matching == asStandIn), // valid paths before stand-ins
 		cmp.Compare(b.sortKey, a.sortKey),
 		falseFirst(!a.Path.Exact, !b.Path.Exact)) // Exact before Prefix
 }
@@ -403,9 +403,9 @@ func comparePaths(a, b candidate) int {
 // pathMatch converts a candidate into the match of its route.
 func (ib *ingressBuild) pathMatch(c *candidate) model.PathMatch {
 	switch {
-	case c.matching != byElement && ib.hasUnaffectedPaths:
+	case c.matching != asKubernetesPath && ib.hasUnaffectedPaths:
 		return model.PathMatch{Type: model.PathRegex, Value: c.pattern, Under: c.precedencePrefix()}
-	case c.matching != byElement:
+	case c.matching != asKubernetesPath:
 		return model.PathMatch{Type: model.PathRegex, Value: c.pattern}
 	case c.Path.Exact:
 		return model.PathMatch{Type: model.PathExact, Value: c.Value}
@@ -416,9 +416,9 @@ func (ib *ingressBuild) pathMatch(c *candidate) model.PathMatch {
 // precedencePrefix returns the path's literal prefix in lower case. Only below that prefix may the regex win over an unaffected path.
 func (c *candidate) precedencePrefix() string {
 	switch {
-	case c.matching == byPattern:
+	case c.matching == asUserRegex:
 		return model.Lower(urlmatch.LiteralPrefix(c.Path.Value))
-	case c.matching == byLiteralPrefix || c.Path.Exact:
+	case c.matching == asStandIn || c.Path.Exact:
 		return model.Lower(c.sortKey)
 	}
 	return model.Lower(strings.TrimRight(c.sortKey, "/")) + "/"

@@ -30,7 +30,7 @@ type Passthrough struct {
 func (ib *ingressBuild) choosePassthrough(candidates []candidate, routes []*model.Route) *Passthrough {
 	var chosen *Passthrough
 	for _, e := range ib.entries {
-		if !e.Served.Listener.Passthrough {
+		if !e.Served.IngressTLS.Passthrough {
 			continue
 		}
 		if why := ib.whyCannotPassThrough(e); why != "" {
@@ -117,8 +117,8 @@ func (ib *ingressBuild) bypassedAccessControl(e *core.Entry, candidates []candid
 		if c.Version.Meta.Namespace != e.Served.Meta.Namespace || strings.HasPrefix(c.Path.Value, urlmatch.ACMEChallenges) {
 			continue
 		}
-		pathOwner := c.Entry                      // may be e itself
-		inspectsRequests := c.Version.HasGuards() // for example, with a login
+		pathOwner := c.Entry                             // may be e itself
+		inspectsRequests := c.Version.HasRequestChecks() // for example, with a login
 		// An Ingress whose access control cannot be enforced returns 503. Another Ingress's passthrough must not get around that.
 		otherIngressFailsClosed := pathOwner != e && pathOwner.Parsed.FailClosedReason != ""
 		if inspectsRequests || otherIngressFailsClosed {

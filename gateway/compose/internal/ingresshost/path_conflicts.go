@@ -42,7 +42,7 @@ func (c *candidate) key() pathKey {
 	key := pathKey{exact: c.Path.Exact, value: c.Value}
 	if c.Path.Regex {
 		// A valid regex without special characters, such as /shop, counts as literal text, so that it conflicts with the Prefix /shop.
-		isValid := c.Path.Unreadable == ""
+		isValid := c.Path.InvalidReason == ""
 		isLiteral := isValid && c.Path.HasOnlyPlainCharacters()
 		key.regex = !isLiteral
 	}
@@ -112,9 +112,9 @@ type loss struct {
 	winner *claim.Path
 }
 
-// lostPaths returns a route for each protected path that has lost a conflict, with the winner's match and the loser's access control.
+// routesOfProtectedLosers returns a route for each protected path that has lost a conflict, with the winner's match and the loser's access control.
 // These routes are not served. A later stage uses them to detect a winner that lacks that access control.
-func (ib *ingressBuild) lostPaths(served []candidate) []*model.Route {
+func (ib *ingressBuild) routesOfProtectedLosers(served []candidate) []*model.Route {
 	var routes []*model.Route
 	var matchesByPath map[*claim.Path][]model.PathMatch
 	for i, lost := range ib.losses {
@@ -157,7 +157,7 @@ func ingressesWithEarlierRegexes(candidates []candidate) map[*core.Entry]bool {
 	ingresses := map[*core.Entry]bool{}
 	for i := range candidates {
 		p := candidates[i].Path
-		keptToBlockRequests := p.UnservableReason == versions.EarlierPath
+		keptToBlockRequests := p.UnservableReason == versions.ReasonPathOfEarlierVersion
 		if p.Regex && (p.Withdrawn || keptToBlockRequests) {
 			ingresses[candidates[i].Entry] = true
 		}
@@ -165,16 +165,16 @@ func ingressesWithEarlierRegexes(candidates []candidate) map[*core.Entry]bool {
 	return ingresses
 }
 
-// invalidRegexes returns a route for each protected path whose regex is invalid. These routes are not served. A later stage uses them
+// routesOfProtectedInvalidRegexes returns a route for each protected path whose regex is invalid. These routes are not served. A later stage uses them
 // to block the requests that the regex may have been meant to protect.
-func (ib *ingressBuild) invalidRegexes(candidates []candidate) (routes []*model.Route) {
+func (ib *ingressBuild) routesOfProtectedInvalidRegexes(candidates []candidate) (routes []*model.Route) {
 	hasEarlierRegex := ingressesWithEarlierRegexes(candidates)
 	for i := range candidates {
 		c := &candidates[i]
 		if !c.Path.Regex {
 			continue
 		}
-		rejectedWhenParsed := c.Path.Unreadable != ""
+		rejectedWhenParsed := c.Path.InvalidReason != ""
 		rejectedByProxy := ib.RegexVerdicts[c.Path.Value] != ""
 		if !rejectedWhenParsed && !rejectedByProxy {
 			continue

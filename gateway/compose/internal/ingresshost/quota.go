@@ -19,28 +19,28 @@ import (
 // hostQuota divides the size limit of one host fairly among the namespaces that have paths on it. For example, if the limit is 1000 kB
 // and three namespaces need 100, 200 and 5000 kB, each may use 700 kB. Only the third namespace loses paths.
 type hostQuota struct {
-	*ingressBuild                 // the state while the host is built; its HostBytes is the size limit
-	candidates     []candidate    // the Ingress paths of the host
-	routes         []*model.Route // routes[i] belongs to candidates[i]
-	order          []int          // indexes of the candidates, oldest Ingress first
-	sizes          []int64        // bytes of each route
-	namespaceBytes int64          // the same for all namespaces; fairshare.Unlimited if all routes fit
-	// droppedRegexes holds the indexes of the routes that are dropped because the host has too many slow regexes.
-	droppedRegexes map[int]struct{}
+	*ingressBuild                       // the state while the host is built; its HostBytes is the size limit
+	candidates           []candidate    // the Ingress paths of the host
+	routes               []*model.Route // routes[i] belongs to candidates[i]
+	indexesByAge         []int          // indexes of the candidates, oldest Ingress first
+	routeSizes           []int64        // bytes of each route
+	maxBytesPerNamespace int64          // the same for all namespaces; fairshare.Unlimited if all routes fit
+	// droppedSlowRegexes holds the indexes of the routes that are dropped because the host has too many slow regexes.
+	droppedSlowRegexes map[int]struct{}
 }
 
 // enforceQuota makes the routes of a host fit into one record of the proxy's state. An oversized record would block all further
 // changes to the host, for every namespace. If a namespace exceeds its quota, the paths of its youngest Ingresses return 503.
 func (ib *ingressBuild) enforceQuota(host *model.Host, candidates []candidate) {
-	quota := &hostQuota{ingressBuild: ib, candidates: candidates, routes: host.Routes, namespaceBytes: fairshare.Unlimited}
+	quota := &hostQuota{ingressBuild: ib, candidates: candidates, routes: host.Routes, maxBytesPerNamespace: fairshare.Unlimited}
 	quota.dropSlowRegexes()
 	// Fast path: the whole host fits into the share that a single namespace may take.
-	if len(quota.droppedRegexes) == 0 && sizeUpperBound(host) <= fairshare.MaxPerOwner(ib.HostBytes) {
+	if len(quota.droppedSlowRegexes) == 0 && sizeUpperBound(host) <= fairshare.MaxPerOwner(ib.HostBytes) {
 		return
 	}
-	quota.order = oldestFirst(candidates)
+	quota.indexesByAge = oldestFirst(candidates)
 	quota.measure()
-	if quota.namespaceBytes == fairshare.Unlimited && len(quota.droppedRegexes) == 0 { // The exact sizes fit after all.
+	if quota.maxBytesPerNamespace == fairshare.Unlimited && len(quota.droppedSlowRegexes) == 0 { // The exact sizes fit after all.
 		return
 	}
 	host.Routes = quota.fitRoutes()
@@ -50,21 +50,21 @@ func (ib *ingressBuild) enforceQuota(host *model.Host, candidates []candidate) {
 // measure computes the size of each route, and the quota of each namespace. Data that several routes share counts for the oldest one.
 func (q *hostQuota) measure() {
 	sorted := &model.Host{}
-	for _, i := range q.order {
+	for _, i := range q.indexesByAge {
 		sorted.Routes = append(sorted.Routes, q.routes[i])
 	}
 	pathBytes, otherBytes := luastate.RouteSizes(sorted, q.DefaultProfile)
-	q.sizes = make([]int64, len(q.order))
+	q.routeSizes = make([]int64, len(q.indexesByAge))
 	bytesByNamespace := map[string]int64{}
-	for sortedIndex, routeIndex := range q.order {
-		q.sizes[routeIndex] = pathBytes[sortedIndex] + otherBytes[sortedIndex]
-		bytesByNamespace[q.namespaceOf(routeIndex)] += q.sizes[routeIndex]
+	for sortedIndex, routeIndex := range q.indexesByAge {
+		q.routeSizes[routeIndex] = pathBytes[sortedIndex] + otherBytes[sortedIndex]
+		bytesByNamespace[q.namespaceOf(routeIndex)] += q.routeSizes[routeIndex]
 	}
 	demands := make([]int64, 0, len(bytesByNamespace))
 	for _, sum := range bytesByNamespace {
 		demands = append(demands, sum)
 	}
-	q.namespaceBytes = fairshare.ShareLimit(demands, q.HostBytes)
+	q.maxBytesPerNamespace = fairshare.ShareLimit(demands, q.HostBytes)
 }
 
 func (q *hostQuota) namespaceOf(i int) string { return q.candidates[i].Version.Meta.Namespace }
@@ -97,7 +97,7 @@ func fitAttempts() []fitAttempt {
 
 // fitRoutes returns the routes that fit into the quota, and the routes that return 503 for the dropped paths.
 func (q *hostQuota) fitRoutes() []*model.Route {
-	sixteenth := q.namespaceBytes / 16
+	sixteenth := q.maxBytesPerNamespace / 16
 	var plan *droppedPaths
 	for _, attempt := range fitAttempts() {
 		dropped := q.chooseDropped(sixteenth * attempt.servedSixteenths)
@@ -106,7 +106,7 @@ func (q *hostQuota) fitRoutes() []*model.Route {
 			continue
 		}
 		routes := plan.buildRoutes()
-		if routing.BytesOf(routes, q.DefaultProfile) <= q.HostBytes {
+		if routing.EncodedSizeOfRoutes(routes, q.DefaultProfile) <= q.HostBytes {
 			q.reportDropped(plan.dropped)
 			return routes
 		}
@@ -119,27 +119,27 @@ func (q *hostQuota) fitRoutes() []*model.Route {
 // chooseDropped marks the routes to drop. A namespace that exceeds its quota keeps its oldest routes, up to maxServedBytes.
 func (q *hostQuota) chooseDropped(maxServedBytes int64) []bool {
 	dropped := make([]bool, len(q.routes))
-	for i := range q.droppedRegexes {
+	for i := range q.droppedSlowRegexes {
 		dropped[i] = true
 	}
-	if q.namespaceBytes == fairshare.Unlimited {
+	if q.maxBytesPerNamespace == fairshare.Unlimited {
 		return dropped
 	}
 	bytesByNamespace := map[string]int64{}
 	servedBytes := map[string]int64{}
-	for i, size := range q.sizes {
+	for i, size := range q.routeSizes {
 		bytesByNamespace[q.namespaceOf(i)] += size
 	}
-	for _, i := range q.order {
+	for _, i := range q.indexesByAge {
 		namespace := q.namespaceOf(i)
-		if bytesByNamespace[namespace] <= q.namespaceBytes || dropped[i] {
+		if bytesByNamespace[namespace] <= q.maxBytesPerNamespace || dropped[i] {
 			continue
 		}
-		if servedBytes[namespace]+q.sizes[i] > maxServedBytes {
+		if servedBytes[namespace]+q.routeSizes[i] > maxServedBytes {
 			dropped[i] = true
 			continue
 		}
-		servedBytes[namespace] += q.sizes[i]
+		servedBytes[namespace] += q.routeSizes[i]
 	}
 	return dropped
 }
@@ -160,16 +160,16 @@ func (q *hostQuota) dropSlowRegexes() {
 	if int64(len(slowIndexes)) <= fairshare.MaxPerOwner(q.SlowRegexes) {
 		return
 	}
-	slices.SortFunc(slowIndexes, func(i, k int) int { return compareCandidates(&q.candidates[i], &q.candidates[k]) })
+	slices.SortFunc(slowIndexes, func(i, k int) int { return compareCandidatesByAge(&q.candidates[i], &q.candidates[k]) })
 	items := make([]fairshare.Item, len(slowIndexes))
 	for n, i := range slowIndexes {
 		items[n] = fairshare.Item{Owner: q.namespaceOf(i), Size: 1}
 	}
-	q.droppedRegexes = map[int]struct{}{}
+	q.droppedSlowRegexes = map[int]struct{}{}
 	// Divide gives each namespace a fair share, and returns for each item whether it fits into that share.
 	for n, verdict := range fairshare.Divide(items, q.SlowRegexes) {
 		if verdict != fairshare.Served {
-			q.droppedRegexes[slowIndexes[n]] = struct{}{}
+			q.droppedSlowRegexes[slowIndexes[n]] = struct{}{}
 		}
 	}
 }
@@ -180,13 +180,13 @@ func oldestFirst(candidates []candidate) []int {
 	for i := range order {
 		order[i] = i
 	}
-	slices.SortFunc(order, func(i, k int) int { return compareCandidates(&candidates[i], &candidates[k]) })
+	slices.SortFunc(order, func(i, k int) int { return compareCandidatesByAge(&candidates[i], &candidates[k]) })
 	return order
 }
 
-// compareCandidates sorts paths by the age of their Ingress, and then by their position in it. A default backend comes last in its
+// compareCandidatesByAge sorts paths by the age of their Ingress, and then by their position in it. A default backend comes last in its
 // Ingress.
-func compareCandidates(a, b *candidate) int {
+func compareCandidatesByAge(a, b *candidate) int {
 	return cmp.Or(
 		core.CompareAge(a.Entry, b.Entry),
 		falseFirst(a.Path.IsFallback(), b.Path.IsFallback()),
@@ -226,7 +226,7 @@ func (q *hostQuota) reportDropped(dropped []bool) {
 	firstDroppedPath := map[*core.Entry]*candidate{}
 	counts := map[*core.Entry]int{}
 	var affected []*core.Entry
-	for _, i := range q.order {
+	for _, i := range q.indexesByAge {
 		if !dropped[i] || q.routes[i].Unavailable != "" {
 			continue
 		}

@@ -60,4 +60,4 @@ type Built struct {
 }
 
 // HostTLS returns the hosts with special TLS settings, such as client certificates or ciphers, and their nginx server blocks.
-func (st *Stage) HostTLS() model.HostTLS { return st.servers.list }
+func (st *Stage) HostTLS() model.HostTLS { return st.servers.result }

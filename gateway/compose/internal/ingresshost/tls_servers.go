@@ -15,42 +15,42 @@ import (
 // shares with the hosts that have the same settings. Each block makes nginx.conf much larger, because it repeats the locations for
 // every profile (set of proxy settings). So the number of blocks is limited, and more blocks leave room for fewer profiles.
 const (
-	MaxServers      = 32
-	maxServerHosts  = 10_000 // counts only the hosts that use a separate block
-	MaxTotalServers = 128
+	MaxServersPerNamespace  = 32
+	maxTLSHostsPerNamespace = 10_000 // counts only the hosts that use a separate block
+	MaxTotalServers         = 128
 )
 
 // tlsServers tracks the hosts that need their own TLS settings.
 type tlsServers struct {
-	wanted      map[model.HostKey]*serverRequest // the server block that each host requests
-	denied      map[model.HostKey]bool           // the hosts whose request exceeds a limit
-	authorities certs.Cache[*certs.Authority]    // the parsed Secrets with client CAs
-	changed     bool                             // set if result must be computed again
-	list        model.HostTLS                    // the granted blocks and their hosts
+	requestsByHost map[model.HostKey]*serverRequest // the server block that each host requests
+	denied         map[model.HostKey]bool           // the hosts whose request exceeds a limit
+	authorities    certs.Cache[*certs.Authority]    // the parsed Secrets with client CAs
+	changed        bool                             // set if result must be computed again
+	result         model.HostTLS                    // the granted blocks and their hosts
 }
 
 func newTLSServers() tlsServers {
-	return tlsServers{wanted: map[model.HostKey]*serverRequest{}, authorities: certs.Cache[*certs.Authority]{}}
+	return tlsServers{requestsByHost: map[model.HostKey]*serverRequest{}, authorities: certs.Cache[*certs.Authority]{}}
 }
 
 // recordRequest records which server block a host needs. host is nil if the host was removed.
 func (s *tlsServers) recordRequest(key model.HostKey, host *Built) {
 	if host != nil && host.server != nil {
-		s.wanted[key] = host.server
+		s.requestsByHost[key] = host.server
 		s.changed = true
 		return
 	}
-	if len(s.wanted) == 0 {
+	if len(s.requestsByHost) == 0 {
 		return
 	}
-	hadRequest := s.wanted[key] != nil
+	hadRequest := s.requestsByHost[key] != nil
 	// If *.example.com has its own block, then shop.example.com must be listed with the default block. Otherwise nginx would apply the
 	// wildcard's TLS settings to it. So adding or removing such a host changes the result too.
-	wildcardHasRequest := s.wanted[wildcardAbove(key)] != nil
+	wildcardHasRequest := s.requestsByHost[wildcardAbove(key)] != nil
 	if hadRequest || wildcardHasRequest {
 		s.changed = true
 	}
-	delete(s.wanted, key)
+	delete(s.requestsByHost, key)
 }
 
 // wildcardAbove returns the wildcard that covers a host, such as *.example.com for shop.example.com.
@@ -68,17 +68,17 @@ func (st *Stage) LimitServers(rebuild func()) {
 		return
 	}
 	denied := s.hostsOverLimit()
-	for key := range s.wanted {
+	for key := range s.requestsByHost {
 		if denied[key] != s.denied[key] {
 			st.Inputs.DirtyHosts[key] = struct{}{}
 		}
 	}
 	s.denied = denied
 	rebuild() // Rebuilding does not change the hosts' requests, so one pass is enough.
-	previousCount := len(s.list.Servers)
-	s.list = st.listServers()
+	previousCount := len(s.result.Servers)
+	s.result = st.listServers()
 	s.changed = false
-	if len(s.list.Servers) != previousCount { // The number of blocks determines how many profiles fit.
+	if len(s.result.Servers) != previousCount { // The number of blocks determines how many profiles fit.
 		st.routing.MarkAllProfileQuotasChanged()
 	}
 }
@@ -87,23 +87,23 @@ func (st *Stage) LimitServers(rebuild func()) {
 // For example, if namespace A asks for three blocks and namespace B for one, the order is A1, B1, A2, A3.
 func (s *tlsServers) hostsOverLimit() map[model.HostKey]bool {
 	// Sort the hosts by the age of the Ingress that makes the request, oldest first.
-	keys := slices.SortedFunc(maps.Keys(s.wanted), func(x, y model.HostKey) int {
-		return cmp.Or(claim.CompareAge(s.wanted[x].requester.Claim, s.wanted[y].requester.Claim), x.Compare(y))
+	keys := slices.SortedFunc(maps.Keys(s.requestsByHost), func(x, y model.HostKey) int {
+		return cmp.Or(claim.CompareAge(s.requestsByHost[x].requester.Claim, s.requestsByHost[y].requester.Claim), x.Compare(y))
 	})
 	// First apply the limits per namespace. Hosts with equal settings have the same server ID, and share a block. rounds[n] collects the
 	// hosts that use the n-th distinct block of their namespace.
-	var rounds [MaxServers][]model.HostKey
+	var rounds [MaxServersPerNamespace][]model.HostKey
 	denied := map[model.HostKey]bool{}
 	hostCountByNamespace := map[string]int{}
 	serverIDsByNamespace := map[string][]string{}
 	for _, key := range keys {
-		namespace := s.wanted[key].requester.Meta.Namespace
-		id := s.wanted[key].server.ID
-		if len(serverIDsByNamespace[namespace]) < MaxServers && !slices.Contains(serverIDsByNamespace[namespace], id) {
+		namespace := s.requestsByHost[key].requester.Meta.Namespace
+		id := s.requestsByHost[key].server.ID
+		if len(serverIDsByNamespace[namespace]) < MaxServersPerNamespace && !slices.Contains(serverIDsByNamespace[namespace], id) {
 			serverIDsByNamespace[namespace] = append(serverIDsByNamespace[namespace], id)
 		}
 		round := slices.Index(serverIDsByNamespace[namespace], id) // -1 if the namespace has used up its blocks
-		if round >= 0 && hostCountByNamespace[namespace] < maxServerHosts {
+		if round >= 0 && hostCountByNamespace[namespace] < maxTLSHostsPerNamespace {
 			hostCountByNamespace[namespace]++
 			rounds[round] = append(rounds[round], key)
 		} else {
@@ -113,7 +113,7 @@ func (s *tlsServers) hostsOverLimit() map[model.HostKey]bool {
 	// Then apply the total limit, round by round.
 	granted := map[string]bool{}
 	for _, key := range slices.Concat(rounds[:]...) {
-		if id := s.wanted[key].server.ID; granted[id] || len(granted) < MaxTotalServers {
+		if id := s.requestsByHost[key].server.ID; granted[id] || len(granted) < MaxTotalServers {
 			granted[id] = true
 		} else {
 			denied[key] = true
@@ -127,10 +127,10 @@ func (st *Stage) listServers() model.HostTLS {
 	hosts := map[model.HostKey]model.TLSHost{}
 	servers := map[string]*model.TLSServer{}
 	hasWildcard := false
-	for key, request := range st.servers.wanted {
+	for key, request := range st.servers.requestsByHost {
 		if !st.servers.denied[key] {
 			hosts[key] = model.TLSHost{
-				Name: key.Name, Class: key.Class, Server: request.server.ID, Authority: request.authority, Source: request.requester.Source(),
+				Name: key.Name, Class: key.Class, Server: request.server.ID, Authority: request.caSecretID, Source: request.requester.Source(),
 			}
 			servers[request.server.ID] = request.server
 			hasWildcard = hasWildcard || key.Name.Wildcard()

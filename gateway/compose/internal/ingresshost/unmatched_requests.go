@@ -40,7 +40,7 @@ func (ib *ingressBuild) routeForUnmatched(host *model.Host, candidates []candida
 	}
 	if route.Filters != nil {
 		// Add the check of the client certificate. If that fails, or if the host would become too large, drop the filters.
-		certificateError := ib.requireCertificate(c, route)
+		certificateError := ib.requireClientCertificate(c, route)
 		if certificateError != "" || !ib.hasRoomFor(host, route) {
 			route.Filters = nil
 		}
@@ -55,5 +55,5 @@ func (ib *ingressBuild) routeForUnmatched(host *model.Host, candidates []candida
 // hasRoomFor reports whether the route still fits into the host's size limit. It tries a cheap estimate before the exact size.
 func (ib *ingressBuild) hasRoomFor(host *model.Host, route *model.Route) bool {
 	room := ib.HostBytes - int64(luastate.FiltersSize([]*model.Route{route}))
-	return sizeUpperBound(host) <= room || routing.BytesOf(host.Routes, ib.DefaultProfile) <= room
+	return sizeUpperBound(host) <= room || routing.EncodedSizeOfRoutes(host.Routes, ib.DefaultProfile) <= room
 }

@@ -9,25 +9,25 @@ import (
 )
 
 // A host without TLS settings can "borrow" a certificate: shop.example.com may use that of an Ingress for *.example.com, or the default
-// certificate, if that is valid for the hostname (defaultCovers).
+// certificate, if that is valid for the hostname (defaultCertificateCovers).
 //
 // An ingressBuild builds one host. ib.key identifies the host by its hostname and Ingress class, and ib.entries are the Ingresses that
 // have rules for it, oldest first. The field Served of an entry is the version of the Ingress that is in use.
 
-// borrowCertificate finds a certificate for a host that no spec.tls entry covers. It returns the certificate ("" for the default
+// certificateOfWildcardHost finds a certificate for a host that no spec.tls entry covers. It returns the certificate ("" for the default
 // certificate), and whether the host has TLS. As in ingress-nginx, the host gets TLS if a matching wildcard host has it, or if one of
 // its Ingresses has any spec.tls entry. Unlike ingress-nginx, the certificate must be valid for the host.
-func (ib *ingressBuild) borrowCertificate() (model.CertificateID, bool) {
+func (ib *ingressBuild) certificateOfWildcardHost() (model.CertificateID, bool) {
 	if id, found := ib.certificateOfWildcard(); found {
-		ib.tls.add(ib.entries[0]) // Records that TLS is on, as if the oldest Ingress had configured it.
+		ib.ingressesWithTLS.add(ib.entries[0]) // Records that TLS is on, as if the oldest Ingress had configured it.
 		return id, true
 	}
 	for _, e := range ib.entries {
-		if e.AsksForTLS() && ib.stage.defaultCovers(ib.key) {
-			ib.tls.add(e)
+		if e.AsksForTLS() && ib.stage.defaultCertificateCovers(ib.key) {
+			ib.ingressesWithTLS.add(e)
 		}
 	}
-	return "", ib.tls.isEnabled()
+	return "", ib.ingressesWithTLS.isEnabled()
 }
 
 // certificateOfWildcard returns the certificate of a wildcard Ingress that covers the host. Only the namespace of the host's oldest
@@ -38,7 +38,7 @@ func (ib *ingressBuild) certificateOfWildcard() (model.CertificateID, bool) {
 		return "", false
 	}
 	wildcardKey := wildcard.In(ib.key.Class) // the host *.example.com in the same Ingress class
-	for _, e := range ib.Inputs.ByHost[wildcardKey] {
+	for _, e := range ib.Inputs.IngressesByHost[wildcardKey] {
 		if e.Served.Meta.Namespace != ib.entries[0].Served.Meta.Namespace {
 			continue
 		}
@@ -47,7 +47,7 @@ func (ib *ingressBuild) certificateOfWildcard() (model.CertificateID, bool) {
 			continue
 		}
 		if tlsEntry.section.Secret == "" { // A spec.tls entry without secretName asks for the default certificate.
-			if ib.stage.defaultCovers(ib.key) {
+			if ib.stage.defaultCertificateCovers(ib.key) {
 				return "", true
 			}
 			continue
@@ -63,9 +63,9 @@ func (ib *ingressBuild) certificateOfWildcard() (model.CertificateID, bool) {
 	return "", false
 }
 
-// markBorrowers marks for rebuilding the hosts below a wildcard whose TLS has changed, or all hosts if the names in a default
+// markHostsWithChangedSharedCertificate marks for rebuilding the hosts below a wildcard whose TLS has changed, or all hosts if the names in a default
 // certificate have changed. It scans all hosts, because an index would contain almost all of them anyway.
-func (st *Stage) markBorrowers() {
+func (st *Stage) markHostsWithChangedSharedCertificate() {
 	in := &st.Inputs
 	defaultChanged := st.readDefaultCertificate("") // "" stands for all classes without addresses of their own.
 	for _, class := range st.Options.Settings.Classes {
@@ -81,10 +81,10 @@ func (st *Stage) markBorrowers() {
 			in.DirtyHosts[key] = struct{}{}
 		}
 	}
-	for key := range in.ByHost {
+	for key := range in.IngressesByHost {
 		markIfAffected(key)
 	}
-	for key := range in.ByAlias { // the hostnames from the annotation server-alias
+	for key := range in.AliasClaimsByHost { // the hostnames from the annotation server-alias
 		markIfAffected(key)
 	}
 	in.DirtyWildcards = nil

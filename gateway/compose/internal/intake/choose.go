@@ -47,14 +47,14 @@ func (st *Stage) chooseVersion(entry *core.Entry) []problem.Problem {
 	}
 	problems = append(problems, entry.Parsed.Problems...) // Copy them, because addOutcomeToErrors changes their messages.
 	problems = append(problems, st.regexProblems(entry.Parsed)...)
-	st.pickServed(entry, lastGood)
+	st.pickServedVersion(entry, lastGood)
 	problems = append(problems, st.policies.Attach(entry)...) // applies the object's EdgePolicies
 	// Make the paths fail closed that the Newest version protects and the Served version does not.
 	problems = append(problems, st.enforceNewestProtection(entry)...)
 	if entry.ClosedReason == "" {
 		entry.ClosedReason = st.annotationRegexError(entry.Served)
 	}
-	isGatewayAPIObject := entry.Served.Derived
+	isGatewayAPIObject := entry.Served.DependsOnOtherObjects
 	if !isGatewayAPIObject {
 		addOutcomeToErrors(entry, problems)
 	}
@@ -83,7 +83,7 @@ func (st *Stage) resetChoice(entry *core.Entry) {
 	entry.Served = nil
 	entry.ClosedReason = ""
 	entry.AllowedClients = entry.Parsed.IPAllowList
-	entry.Checks = ""
+	entry.AccessFingerprint = ""
 	st.policies.SetUsedPolicies(entry, nil)
 }
 
@@ -92,7 +92,7 @@ func (st *Stage) resetChoice(entry *core.Entry) {
 // object that has no login. So an empty version is served, and the draft's protected paths are added to it as failing closed.
 func (st *Stage) closeProtectedPathsOfDraft(entry *core.Entry) []problem.Problem {
 	draft := entry.Newest
-	entry.Served = versions.New(&claim.Claim{Kind: draft.Kind, Meta: draft.Meta, Object: draft.Object, Derived: draft.Derived})
+	entry.Served = versions.New(&claim.Claim{Kind: draft.Kind, Meta: draft.Meta, Object: draft.Object, DependsOnOtherObjects: draft.DependsOnOtherObjects})
 	policyProblems := st.policies.Attach(entry)
 	protectionProblems := st.enforceNewestProtection(entry)
 	return slices.Concat(policyProblems, protectionProblems)
@@ -109,13 +109,13 @@ func addOutcomeToErrors(entry *core.Entry, problems []problem.Problem) {
 	}
 }
 
-// pickServed serves the current version if it is valid. Otherwise it falls back to the last good version. If there is none, or if it
+// pickServedVersion serves the current version if it is valid. Otherwise it falls back to the last good version. If there is none, or if it
 // would admit clients that the current version rejects, the object fails closed.
-func (st *Stage) pickServed(entry *core.Entry, lastGood *versions.Version) {
+func (st *Stage) pickServedVersion(entry *core.Entry, lastGood *versions.Version) {
 	id := entry.Parsed.ID()
 	accessControlError := entry.Parsed.FailClosedReason
 	whyInvalid := cmp.Or(accessControlError, entry.Parsed.InvalidReason)
-	isGatewayAPIObject := entry.Parsed.Derived
+	isGatewayAPIObject := entry.Parsed.DependsOnOtherObjects
 	switch {
 	case isGatewayAPIObject: // Its translator has already put the last good rules in place of invalid ones.
 		entry.Served = entry.Parsed
@@ -127,7 +127,7 @@ func (st *Stage) pickServed(entry *core.Entry, lastGood *versions.Version) {
 		entry.Served = lastGood
 		entry.AllowedClients = lastGood.IPAllowList.Intersect(entry.Parsed.IPAllowList) // A client must be on both IP allow-lists.
 	default:
-		asksForAccessControl := entry.Parsed.ChecksFingerprint() != "" || accessControlError != ""
+		asksForAccessControl := entry.Parsed.DeclaredAccessFingerprint() != "" || accessControlError != ""
 		if asksForAccessControl {
 			// Forget the last good version, which may admit clients that the current version rejects.
 			delete(st.lastGood, id)
@@ -154,28 +154,28 @@ func (st *Stage) draftOrCurrent(entry *core.Entry) *versions.Version {
 func (st *Stage) ChooseVersions() {
 	in := &st.Inputs
 	for entry := range in.DirtyEntries {
-		in.Unlink(entry) // Take the object out of the indexes while its version changes.
+		in.RemoveFromIndexes(entry) // Take the object out of the indexes while its version changes.
 		wasOurs := entry.Ours
 		problems := st.chooseVersion(entry)
 		st.AllProblems.Set("claim", entry.Parsed.Key().String(), problems)
 		// Update the totals that other objects depend on.
-		in.CountSize(entry, core.SizeOf(entry.Served))
-		in.CountProtected(entry, st.protectedServices(entry))     // the Services behind access control
-		in.CountTrusted(entry, st.policies.TrustedHeaders(entry)) // the identity headers that the object sends to Services
+		in.SetMemorySize(entry, core.SizeOf(entry.Served))
+		in.SetProtectedServices(entry, st.protectedServices(entry))    // the Services behind access control
+		in.SetTrustedHeaders(entry, st.policies.TrustedHeaders(entry)) // the identity headers that the object sends to Services
 		// An object that exceeds its memory quota fails closed. chooseVersion has reset that, so apply it again.
 		entry.ReapplyQuota()
-		needsNoMemory := entry.Size.Served == 0
+		needsNoMemory := entry.Size.WhenServed == 0
 		if needsNoMemory { // Such an object always fits, whatever was decided about its previous version.
 			const withinQuota = fairshare.Served
 			st.applyQuotaDecision(entry, withinQuota)
 		}
 		// Update the lists that tell the daemon whose status to write.
 		if entry.Ours != wasOurs {
-			in.Served.Set(entry.Parsed.Key(), entry.Ours)
+			in.OurObjects.Set(entry.Parsed.Key(), entry.Ours)
 		}
 		st.recordListedClass(entry)
 		st.recordShadowMode(entry)
-		in.Link(entry)
+		in.AddToIndexes(entry)
 		in.UpdateVersionIndexes(entry)
 	}
 	collection.Reset(&in.DirtyEntries)
@@ -195,6 +195,6 @@ func (st *Stage) recordShadowMode(entry *core.Entry) {
 	shadowed := entry.Ours && entry.Parsed.Shadow
 	if shadowed != entry.Shadowed {
 		entry.Shadowed = shadowed
-		st.Inputs.Shadowed.Set(entry.Parsed.Key(), shadowed)
+		st.Inputs.ShadowedObjects.Set(entry.Parsed.Key(), shadowed)
 	}
 }

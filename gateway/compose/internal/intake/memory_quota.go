@@ -27,7 +27,7 @@ func (st *Stage) LimitMemory() {
 	in.SizeChanged = false
 	entries := make([]*core.Entry, 0, len(in.Entries))
 	for _, e := range in.Entries {
-		if e.Size.Served > 0 {
+		if e.Size.WhenServed > 0 {
 			entries = append(entries, e)
 		}
 	}
@@ -35,7 +35,7 @@ func (st *Stage) LimitMemory() {
 	// Each object has two sizes: one when it is served, and a smaller one when it is closed, so that its paths only return 503.
 	items := make([]fairshare.Item, len(entries))
 	for n, e := range entries {
-		items[n] = fairshare.Item{Owner: e.Parsed.Meta.Namespace, Size: e.Size.Served, ClosedSize: e.Size.Closed}
+		items[n] = fairshare.Item{Owner: e.Parsed.Meta.Namespace, Size: e.Size.WhenServed, ClosedSize: e.Size.WhenClosed}
 	}
 	verdicts := fairshare.Divide(items, st.StateBytes)
 	in.OverQuota = 0
@@ -57,14 +57,14 @@ func (st *Stage) applyQuotaDecision(e *core.Entry, decision fairshare.Verdict) {
 		return
 	}
 	// Take the object out of the indexes while it changes. Unlink and Link also mark its hosts for rebuilding.
-	st.Inputs.Unlink(e)
+	st.Inputs.RemoveFromIndexes(e)
 	e.QuotaVerdict = decision
 	// Reopen the object if the previous decision has closed it. ReapplyQuota closes it again if the new decision requires that.
 	if e.ClosedReason == core.OverMemoryQuota {
 		e.ClosedReason = ""
 	}
 	e.ReapplyQuota()
-	st.Inputs.Link(e)
+	st.Inputs.AddToIndexes(e)
 	var problems []problem.Problem
 	if decision != fairshare.Served {
 		problems = []problem.Problem{e.Parsed.Problem(e.Parsed.Object.RulesField(), problem.TooManyPaths, fmt.Sprintf(

@@ -24,11 +24,11 @@ import (
 // of another Ingress would get those requests. Adding /admin as a closed path prevents that.
 func (st *Stage) enforceNewestProtection(entry *core.Entry) []problem.Problem {
 	newest := entry.Newest
-	entry.Checks = cmp.Or(st.ChecksOfObject(newest), st.ChecksOfObject(entry.Served))
+	entry.AccessFingerprint = cmp.Or(st.ChecksOfObject(newest), st.ChecksOfObject(entry.Served))
 	if entry.Served == newest {
 		// No older version is involved. But an Ingress with access control, enforceable or not, may have an unusable regex.
-		isIngress := !newest.Derived
-		hasAccessControl := newest.HasGuards() || newest.FailClosedReason != ""
+		isIngress := !newest.DependsOnOtherObjects
+		hasAccessControl := newest.HasRequestChecks() || newest.FailClosedReason != ""
 		if isIngress && hasAccessControl {
 			entry.Served = st.withEarlierRegexPaths(newest)
 		}
@@ -38,7 +38,7 @@ func (st *Stage) enforceNewestProtection(entry *core.Entry) []problem.Problem {
 		// The older version is not a safe substitute, so serve the newest version with all paths closed.
 		// Add the older version's paths too, because the newest manifest could be read only in part, and may lack some paths.
 		entry.Served = newest.WithClosedPathsOf(entry.Served, anyPath)
-		entry.ClosedReason = versions.UnservedVersion
+		entry.ClosedReason = versions.ReasonNewestVersionInvalid
 		entry.AllowedClients = newest.IPAllowList
 		return []problem.Problem{closedPathsProblem(entry.Parsed, "its paths")}
 	}
@@ -86,7 +86,7 @@ func (st *Stage) protectedServices(entry *core.Entry) (services []snapshot.Key) 
 	for _, v := range slices.Compact([]*versions.Version{entry.Served, entry.Newest}) { // Visit a version only once if the two are the same.
 		v.EachBackendPath(func(p *claim.Path) {
 			if v.Canary != nil || len(v.Policies) > 0 || st.ChecksOfPath(entry, p) != "" {
-				services = collection.AppendChanged(services, v.ServiceOf(p.Backend))
+				services = collection.AppendUnlessLast(services, v.ServiceOf(p.Backend))
 			}
 		})
 	}

@@ -16,8 +16,8 @@ import (
 //  2. StoreRegexVerdicts stores the proxy's verdict on each regex in st.RegexVerdicts: the compile error, or "" if it is valid.
 //  3. The next build serves the objects whose regexes are valid, and reports the others.
 
-// maxIdleVerdicts is how many unused verdicts may accumulate before they are evicted.
-const maxIdleVerdicts = 10_000
+// maxUnusedVerdicts is how many unused verdicts may accumulate before they are evicted.
+const maxUnusedVerdicts = 10_000
 
 // regexProblems reports which regexes of the version the proxy has rejected.
 func (st *Stage) regexProblems(version *versions.Version) []problem.Problem {
@@ -26,9 +26,9 @@ func (st *Stage) regexProblems(version *versions.Version) []problem.Problem {
 	}
 	if version.Canary != nil { // The only regex that a canary runs is its header pattern.
 		setting := version.Object.Setting("canary-by-header-pattern")
-		return st.patternProblems(version, claim.Pattern{Text: version.Canary.Pattern, Field: setting.Field})
+		return st.annotationRegexProblems(version, claim.Pattern{Text: version.Canary.Pattern, Field: setting.Field})
 	}
-	problems := st.patternProblems(version, version.SnippetPatterns...) // the regexes in annotations
+	problems := st.annotationRegexProblems(version, version.SnippetPatterns...) // the regexes in annotations
 	if version.IsHTTPOrGRPCRoute() {
 		return problems // The Gateway API translator reports invalid regexes in route matches.
 	}
@@ -56,7 +56,7 @@ func (st *Stage) rememberRegexes(version *versions.Version) {
 // UnknownRegexes lists the patterns that the proxy has not validated yet, sorted.
 func (st *Stage) UnknownRegexes() []string {
 	unknown := map[string]struct{}{}
-	st.eachPattern(func(pattern string) {
+	st.eachRegexInUse(func(pattern string) {
 		if _, known := st.RegexVerdicts[pattern]; !known {
 			unknown[pattern] = struct{}{}
 		}
@@ -64,29 +64,29 @@ func (st *Stage) UnknownRegexes() []string {
 	return slices.Sorted(maps.Keys(unknown))
 }
 
-// eachPattern visits the regexes of each object that is meant for this gateway. It covers both the current version (Parsed) and the
+// eachRegexInUse visits the regexes of each object that is meant for this gateway. It covers both the current version (Parsed) and the
 // version in use (Served), which is an older one while an edit is invalid.
-func (st *Stage) eachPattern(visit func(string)) {
+func (st *Stage) eachRegexInUse(visit func(string)) {
 	for entry := range st.Inputs.WithRegexes {
 		if !entry.Ours {
 			continue
 		}
-		entry.Parsed.EachPattern(visit)
+		entry.Parsed.EachRegex(visit)
 		if entry.Served != nil && entry.Served != entry.Parsed {
-			entry.Served.EachPattern(visit)
+			entry.Served.EachRegex(visit)
 		}
 	}
 }
 
 // EvictUnusedRegexVerdicts evicts the unused verdicts once there are too many.
 func (st *Stage) EvictUnusedRegexVerdicts() {
-	if len(st.RegexVerdicts) <= maxIdleVerdicts {
+	if len(st.RegexVerdicts) <= maxUnusedVerdicts {
 		return
 	}
 	used := map[string]struct{}{}
-	st.eachPattern(func(pattern string) { used[pattern] = struct{}{} })
+	st.eachRegexInUse(func(pattern string) { used[pattern] = struct{}{} })
 	// The more regexes are in use, the more unused verdicts are tolerated, so that evictions stay rare in a large cluster.
-	if len(st.RegexVerdicts) <= 2*len(used)+maxIdleVerdicts {
+	if len(st.RegexVerdicts) <= 2*len(used)+maxUnusedVerdicts {
 		return
 	}
 	maps.DeleteFunc(st.RegexVerdicts, func(pattern, _ string) bool {
@@ -95,8 +95,8 @@ func (st *Stage) EvictUnusedRegexVerdicts() {
 	})
 }
 
-// LearnRegexes stores new verdicts, and marks the objects that use those patterns for the next build.
-func (st *Stage) LearnRegexes(verdicts map[string]string) {
+// StoreRegexVerdicts stores new verdicts, and marks the objects that use those patterns for the next build.
+func (st *Stage) StoreRegexVerdicts(verdicts map[string]string) {
 	changed := map[string]bool{}
 	for pattern, verdict := range verdicts {
 		if old, known := st.RegexVerdicts[pattern]; !known || old != verdict {
@@ -111,9 +111,9 @@ func (st *Stage) LearnRegexes(verdicts map[string]string) {
 				st.Inputs.DirtyEntries[entry] = struct{}{}
 			}
 		}
-		entry.Parsed.EachPattern(markIfChanged)
+		entry.Parsed.EachRegex(markIfChanged)
 		if entry.Served != nil {
-			entry.Served.EachPattern(markIfChanged)
+			entry.Served.EachRegex(markIfChanged)
 		}
 	}
 }
@@ -132,8 +132,8 @@ func (st *Stage) annotationRegexError(version *versions.Version) string {
 	return ""
 }
 
-// patternProblems reports each of the patterns that the proxy has rejected. It redacts them, because an annotation may contain a secret.
-func (st *Stage) patternProblems(version *versions.Version, patterns ...claim.Pattern) []problem.Problem {
+// annotationRegexProblems reports each of the patterns that the proxy has rejected. It redacts them, because an annotation may contain a secret.
+func (st *Stage) annotationRegexProblems(version *versions.Version, patterns ...claim.Pattern) []problem.Problem {
 	var problems []problem.Problem
 	for _, pattern := range patterns {
 		if verdict := st.RegexVerdicts[pattern.Text]; verdict != "" {

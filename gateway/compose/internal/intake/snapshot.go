@@ -51,8 +51,8 @@ func (st *Stage) Read(s *snapshot.Snapshot) {
 		})
 	inputs.UpdateProviders(s.Providers) // identity providers
 	inputs.MarkChangedGrants(s.ReferenceGrants)
-	st.upstreams.UpdateClusters(s)        // endpoints in additional clusters
-	st.upstreams.UpdateHealth(s.Verdicts) // results of active health checks
+	st.upstreams.UpdateClusters(s)                  // endpoints in additional clusters
+	st.upstreams.UpdateHealth(s.HealthCheckResults) // results of active health checks
 	st.policies.MarkChangedPolicies(s)
 	st.policies.MarkIfPluginsChanged(s)
 	inputs.LastSnapshot = s
@@ -112,10 +112,10 @@ func (st *Stage) unlistDeletedObject(key claim.Key, entry *core.Entry) {
 	st.AllProblems.Set("claim", key.String(), nil)
 	st.Inputs.ListedClasses.Set(key, "")
 	if entry.Ours {
-		st.Inputs.Served.Set(key, false)
+		st.Inputs.OurObjects.Set(key, false)
 	}
 	if entry.Shadowed {
-		st.Inputs.Shadowed.Set(key, false)
+		st.Inputs.ShadowedObjects.Set(key, false)
 	}
 }
 

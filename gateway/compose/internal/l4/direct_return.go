@@ -21,7 +21,7 @@ import (
 // see the client IP. Without DSR, it uses NAT. Nodes accept the unchanged packets only if the Service's status lists the address with
 // "ipMode: VIP". An address therefore goes through these steps:
 //
-//  1. The Service asks for DSR. collectDirectRequests records that while the streams (forwarded TCP and UDP ports) are built.
+//  1. The Service asks for DSR. collectDirectReturnRequests records that while the streams (forwarded TCP and UDP ports) are built.
 //  2. The edge hosts probe the nodes. Once all hosts are ready, PlanDirectReturn asks for "ipMode: VIP" in the status.
 //  3. Once the status shows that mode, the ports switch to DSR.
 //  4. When DSR is turned off, new connections use NAT. The address is "draining": it keeps the mode until the old connections have ended.
@@ -36,26 +36,26 @@ type DirectReturn struct {
 	Addresses map[snapshot.Key][]netip.Addr
 	// Draining marks the addresses that no longer use DSR, but keep "ipMode: VIP" until their open connections end.
 	Draining map[netip.Addr]bool
-	// faults holds the probe results of the ports for which some nodes fail.
-	faults map[forward.Key]forward.Verdict
+	// failedProbes holds the probe results of the ports for which some nodes fail.
+	failedProbes map[forward.Key]forward.Verdict
 }
 
 // Serves reports whether new connections to a port use direct return.
 func (d DirectReturn) Serves(port forward.Key) bool {
-	return d.Ports[port] != nil && d.Ports[port].On && !d.faults[port].Fallback
+	return d.Ports[port] != nil && d.Ports[port].On && !d.failedProbes[port].FallsBackToNAT
 }
 
 // Nodes returns the nodes that get the new connections of a port for which Serves is true.
 func (d DirectReturn) Nodes(port forward.Key) []forward.Peer {
 	return slices.DeleteFunc(slices.Clone(d.Ports[port].Nodes), func(n forward.Peer) bool {
-		return slices.Contains(d.faults[port].LeftOut, n.Address.Addr())
+		return slices.Contains(d.failedProbes[port].FailingNodes, n.Address.Addr())
 	})
 }
 
 // Masquerades reports whether the pods of a port see the edge host's own address. That is necessary when a port uses NAT while its
 // ipMode is still VIP, because kube-proxy in IPVS mode then drops packets from the service address.
 func (d DirectReturn) Masquerades(port forward.Key) bool {
-	return d.Draining[port.Address.Addr()] || d.faults[port].Fallback
+	return d.Draining[port.Address.Addr()] || d.failedProbes[port].FallsBackToNAT
 }
 
 // Note describes an unusual state of a port that Obstacles does not explain, or returns "".
@@ -63,18 +63,18 @@ func (d DirectReturn) Note(port forward.Key) string {
 	switch {
 	case d.Obstacles[port] != "":
 		return ""
-	case d.faults[port].Fault != "":
-		return leftOutMessage(port, d.faults[port])
+	case d.failedProbes[port].Fault != "":
+		return failingNodesMessage(port, d.failedProbes[port])
 	case d.Draining[port.Address.Addr()]:
 		return "direct return has ended, and the ipMode stays VIP until its connections have drained"
 	}
 	return ""
 }
 
-func leftOutMessage(port forward.Key, v forward.Verdict) string {
+func failingNodesMessage(port forward.Key, v forward.Verdict) string {
 	nodes := "1 node gets"
-	if len(v.LeftOut) > 1 {
-		nodes = fmt.Sprintf("%d nodes get", len(v.LeftOut))
+	if len(v.FailingNodes) > 1 {
+		nodes = fmt.Sprintf("%d nodes get", len(v.FailingNodes))
 	}
 	return fmt.Sprintf("%s no new connections to %s, because %s", nodes, port.Address.Addr(), v.Fault)
 }
@@ -93,22 +93,22 @@ type directRequest struct {
 	streams []*model.Stream
 	// explicit is set if an annotation requests DSR, rather than the configured default.
 	explicit bool
-	// ending is set if the Service no longer asks for direct return, but still has the ipMode VIP from it.
-	ending bool
+	// turnedOff is set if the Service no longer asks for direct return, but still has the ipMode VIP from it.
+	turnedOff bool
 	// sharers are the other objects that use the same address.
 	sharers []claim.Key
 }
 
 // These texts are parts of several warnings.
 const (
-	policyField  = "spec.externalTrafficPolicy"
-	hiddenClient = "pods do not see the addresses of clients, although the policy is Local: "
-	oneSource    = "all clients share one source address, and with it the bans and limits of the application; "
+	trafficPolicyField    = "spec.externalTrafficPolicy"
+	hiddenClientIPWarning = "pods do not see the addresses of clients, although the policy is Local: "
+	sharedSourceWarning   = "all clients share one source address, and with it the bans and limits of the application; "
 )
 
-// collectDirectRequests records the addresses of a load balancer that request DSR. It warns if the Service expects its pods to see
+// collectDirectReturnRequests records the addresses of a load balancer that request DSR. It warns if the Service expects its pods to see
 // client IPs (externalTrafficPolicy: Local), but they will not.
-func (s *streamBuild) collectDirectRequests(entry *core.Entry) {
+func (s *streamBuild) collectDirectReturnRequests(entry *core.Entry) {
 	service := s.Inputs.Services[entry.Served.Meta.Key]
 	if entry.Served.Kind != "Service" || service == nil || service.LoadBalancer == nil {
 		return
@@ -124,12 +124,12 @@ func (s *streamBuild) collectDirectRequests(entry *core.Entry) {
 	}
 	// The Service does not ask for DSR, but it may have done so before. Its old connections are then drained.
 	status := service.LoadBalancer.Status
-	hadDirectReturn := status.WrittenByHeadgate && len(status.Direct) > 0
+	hadDirectReturn := status.WrittenByHeadgate && len(status.VIPModeAddresses) > 0
 	// Draining is not possible if the pods now expect the PROXY protocol. While ipMode is VIP, kube-proxy sends in-cluster clients
 	// straight to the pods, without a PROXY header.
 	sendsProxyProtocol := options.SendProxy != 0
 	if hadDirectReturn && !sendsProxyProtocol {
-		s.addRequests(directRequest{entry: entry, service: service, ending: true})
+		s.addRequests(directRequest{entry: entry, service: service, turnedOff: true})
 	}
 }
 
@@ -140,7 +140,7 @@ func (s *streamBuild) checkDirectReturnSettings(entry *core.Entry, service *snap
 	if !wantsClientIPs {
 		if options.DirectReturn == claim.Yes {
 			s.problems = append(s.problems, entry.Served.Warning(annotations.Field(annotations.DirectReturn), problem.UnusedAnnotation,
-				"direct return needs "+policyField+": Local; write that, or remove the annotation"))
+				"direct return needs "+trafficPolicyField+": Local; write that, or remove the annotation"))
 		}
 		return false
 	}
@@ -148,11 +148,11 @@ func (s *streamBuild) checkDirectReturnSettings(entry *core.Entry, service *snap
 		return slices.ContainsFunc(entry.Served.Streams, func(c claim.Stream) bool { return c.Transport == t })
 	}
 	warn := func(advice string) {
-		s.problems = append(s.problems, entry.Served.Warning(policyField, problem.NoDirectReturn, hiddenClient+oneSource+advice))
+		s.problems = append(s.problems, entry.Served.Warning(trafficPolicyField, problem.NoDirectReturn, hiddenClientIPWarning+sharedSourceWarning+advice))
 	}
 	// Features such as retries need headgate's user-space proxy, which rules out DSR. Only the PROXY protocol can then carry the client
 	// IP, and only on TCP ports.
-	if hasPortOf(model.TCP) && options.NeedProcess() {
+	if hasPortOf(model.TCP) && options.NeedStreamProcess() {
 		sendsProxyProtocol := options.SendProxy != 0
 		if !sendsProxyProtocol {
 			warn("direct return cannot be combined with retries, the access log or the PROXY protocol: " +
@@ -173,7 +173,7 @@ func (s *streamBuild) checkDirectReturnSettings(entry *core.Entry, service *snap
 // addRequests adds a copy of the request for each address on which the Service has ports.
 func (s *streamBuild) addRequests(template directRequest) {
 	served := template.entry.Served
-	assignedAddresses := ipam.Addresses(s.leases[served.Key()])
+	assignedAddresses := ipam.IPsOf(s.addressesByOwner[served.Key()])
 	for _, address := range assignedAddresses {
 		request := template
 		for _, requested := range served.Streams {
@@ -193,8 +193,8 @@ func (s *streamBuild) addRequests(template directRequest) {
 	}
 }
 
-// findSharers records, for each request, the other objects that have been assigned the same address.
-func (s *streamBuild) findSharers() {
+// findAddressSharers records, for each request, the other objects that have been assigned the same address.
+func (s *streamBuild) findAddressSharers() {
 	if len(s.directReturnRequests) == 0 {
 		return
 	}
@@ -217,9 +217,9 @@ type directPlan struct {
 	ports    map[forward.Key]*forward.Direct
 	obstacle string // why DSR is not possible, or ""
 	ready    bool   // all hosts can serve all its ports
-	// draining is set if DSR connections may still be open, so that ipMode must stay VIP even if DSR is turned off.
-	draining bool
-	faults   map[forward.Key]forward.Verdict
+	// mustKeepIPMode is set if DSR connections may still be open, so that ipMode must stay VIP even if DSR is turned off.
+	mustKeepIPMode bool
+	failedProbes   map[forward.Key]forward.Verdict
 }
 
 // PlanDirectReturn decides which ports use DSR. It runs in every build, because it depends on endpoints, nodes and probe results.
@@ -237,21 +237,21 @@ func (st *Stage) PlanDirectReturn() DirectReturn {
 	canUseDSR := map[ownerAndAddress]bool{}
 	for i, request := range st.built.directReturnRequests {
 		plans[i] = st.planRequest(request)
-		plans[i].draining = plans[i].hasIPModeVIP() && st.mayHaveDirectConnections(request)
+		plans[i].mustKeepIPMode = plans[i].hasIPModeVIP() && st.mayHaveDirectConnections(request)
 		key := ownerAndAddress{owner: request.entry.Served.Key(), address: request.address}
-		canUseDSR[key] = plans[i].obstacle == "" && !request.ending
+		canUseDSR[key] = plans[i].obstacle == "" && !request.turnedOff
 	}
 	out := DirectReturn{
-		Ports:     map[forward.Key]*forward.Direct{},
-		Obstacles: map[forward.Key]string{},
-		Addresses: map[snapshot.Key][]netip.Addr{},
-		Draining:  map[netip.Addr]bool{},
-		faults:    map[forward.Key]forward.Verdict{},
+		Ports:        map[forward.Key]*forward.Direct{},
+		Obstacles:    map[forward.Key]string{},
+		Addresses:    map[snapshot.Key][]netip.Addr{},
+		Draining:     map[netip.Addr]bool{},
+		failedProbes: map[forward.Key]forward.Verdict{},
 	}
 	var problems []problem.Problem
 	// Then check for shared addresses. By default, DSR is used only if every user of the address can use it.
 	for _, p := range plans {
-		if p.ending {
+		if p.turnedOff {
 			out.drain(p)
 			continue
 		}
@@ -261,7 +261,7 @@ func (st *Stage) PlanDirectReturn() DirectReturn {
 		} else if slices.Contains(st.Options.VIPs, p.address) { // Ingresses are served on the configured VIPs.
 			p.refuseSharing("the proxy")
 		}
-		writesStatuses := st.Options.Addresses.ByStatus // false, for example, if headgate reads manifest files
+		writesStatuses := st.Options.Addresses.WaitsForStatus // false, for example, if headgate reads manifest files
 		if p.ready && !p.hasIPModeVIP() && !writesStatuses {
 			p.obstacle = cmp.Or(p.obstacle,
 				"nodes accept only an address with the ipMode VIP in the status of the Service, which headgate cannot write into a "+
@@ -283,7 +283,7 @@ func (st *Stage) mayHaveDirectConnections(request *directRequest) bool {
 
 // drain keeps the ipMode VIP while DSR connections are open. As soon as the mode changes, Cilium forgets the address and drops them.
 func (d DirectReturn) drain(p directPlan) {
-	if p.draining && p.service.LoadBalancer.Status.WrittenByHeadgate {
+	if p.mustKeepIPMode && p.service.LoadBalancer.Status.WrittenByHeadgate {
 		d.Addresses[p.service.Key] = append(d.Addresses[p.service.Key], p.address)
 		d.Draining[p.address] = true
 	}
@@ -294,31 +294,31 @@ func (d DirectReturn) warnings(p directPlan) []problem.Problem {
 	obstacle := p.obstacle
 	leftOut := ""
 	for _, s := range p.streams {
-		switch v := d.faults[forward.KeyOf(s)]; {
-		case v.Fallback:
+		switch v := d.failedProbes[forward.KeyOf(s)]; {
+		case v.FallsBackToNAT:
 			obstacle = cmp.Or(obstacle, v.Fault)
 		case v.Fault != "":
-			leftOut = cmp.Or(leftOut, leftOutMessage(forward.KeyOf(s), v))
+			leftOut = cmp.Or(leftOut, failingNodesMessage(forward.KeyOf(s), v))
 		}
 	}
 	switch {
 	case obstacle != "":
-		message := fmt.Sprintf("%s%s is served without direct return, because %s", hiddenClient, p.address, obstacle)
-		return []problem.Problem{p.entry.Served.Warning(policyField, problem.NoDirectReturn, message)}
+		message := fmt.Sprintf("%s%s is served without direct return, because %s", hiddenClientIPWarning, p.address, obstacle)
+		return []problem.Problem{p.entry.Served.Warning(trafficPolicyField, problem.NoDirectReturn, message)}
 	case leftOut != "":
-		return []problem.Problem{p.entry.Served.Warning(policyField, problem.NodeLeftOut, leftOut)}
+		return []problem.Problem{p.entry.Served.Warning(trafficPolicyField, problem.NodeLeftOut, leftOut)}
 	}
 	return nil
 }
 
 func (p *directPlan) hasIPModeVIP() bool {
-	return slices.Contains(p.service.LoadBalancer.Status.Direct, p.address)
+	return slices.Contains(p.service.LoadBalancer.Status.VIPModeAddresses, p.address)
 }
 
 // refuseSharing disables DSR because another user of the address does not use it, unless an annotation explicitly requests DSR.
 func (p *directPlan) refuseSharing(otherUser string) {
 	if !p.explicit {
-		p.draining = false // the ipMode VIP harms the other user of the address
+		p.mustKeepIPMode = false // the ipMode VIP harms the other user of the address
 		p.obstacle = cmp.Or(p.obstacle, fmt.Sprintf("it shares the address with %s, and kube-proxy in IPVS mode would take all its ports over: "+
 			`give the Service an address of its own, or in another mode set %s: "true"`, otherUser, annotations.DirectReturn))
 	}
@@ -345,9 +345,9 @@ func (d DirectReturn) addPlan(p directPlan) {
 		}
 		return
 	}
-	for key, verdict := range p.faults {
-		d.faults[key] = verdict
-		if verdict.Fallback { // All nodes fail their probes.
+	for key, verdict := range p.failedProbes {
+		d.failedProbes[key] = verdict
+		if verdict.FallsBackToNAT { // All nodes fail their probes.
 			d.Obstacles[key] = verdict.Fault
 		}
 	}
@@ -355,10 +355,10 @@ func (d DirectReturn) addPlan(p directPlan) {
 
 // planRequest finds the nodes for each port of a request, and combines the probe results. One obstacle affects all ports.
 func (st *Stage) planRequest(request *directRequest) directPlan {
-	if request.ending {
+	if request.turnedOff {
 		return directPlan{directRequest: request}
 	}
-	p := directPlan{directRequest: request, ports: map[forward.Key]*forward.Direct{}, ready: true, faults: map[forward.Key]forward.Verdict{}}
+	p := directPlan{directRequest: request, ports: map[forward.Key]*forward.Direct{}, ready: true, failedProbes: map[forward.Key]forward.Verdict{}}
 	for _, s := range request.streams {
 		nodes, controls, obstacle := st.nodesOf(s)
 		if obstacle != "" {
@@ -369,7 +369,7 @@ func (st *Stage) planRequest(request *directRequest) directPlan {
 			Nodes: nodes, ClusterIP: st.clusterIPFor(request), Controls: controls, HealthPort: request.service.HealthCheckNodePort,
 		}
 		if verdict.Fault != "" {
-			p.faults[forward.KeyOf(s)] = verdict
+			p.failedProbes[forward.KeyOf(s)] = verdict
 		}
 		p.obstacle = cmp.Or(p.obstacle, verdict.Obstacle)
 		p.ready = p.ready && verdict.Ready
@@ -474,7 +474,7 @@ func (st *Stage) nodeAddress(node *snapshot.Node, endpoint reach.Endpoint) (addr
 	}
 	for _, a := range slices.Concat(probed, node.InternalIPs, node.ExternalIPs) {
 		// The address must not be on the deny-list for backends. An API server's address is accepted, because its node can run pods too.
-		denial := st.DeniedAddresses.Refuse(a)
+		denial := st.DeniedAddresses.WhyAddressRefused(a)
 		permitted := denial == reach.Allowed || denial == reach.APIServer
 		sameFamily := a.Is4() == endpoint.Address.Addr().Is4()
 		if permitted && sameFamily && forward.Routable(a) {

@@ -30,7 +30,7 @@ func (s *streamBuild) addPassthroughStreams() {
 			// A client must pass both the Ingress's IP allow-list and the global allow-list. A nil list allows all clients.
 			allowedClients = p.Entry.AllowedClients.Intersect(s.globalAllowList()).Prefixes()
 		}
-		s.addStreams(p.Entry, &p.Stream, allowedClients)
+		s.addStreamsOfPort(p.Entry, &p.Stream, allowedClients)
 	}
 }
 

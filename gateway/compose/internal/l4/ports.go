@@ -18,7 +18,7 @@ import (
 // of its namespace. In all functions, entry is the Kubernetes object that asks for the port, entry.Served is its version in use, and
 // requested is the port as the object describes it. streamBuild holds the streams that have been accepted so far, oldest first.
 //
-// The kernel forwards a simple stream by itself (InKernel). A stream with features such as PROXY protocol needs the stream process,
+// The kernel forwards a simple stream by itself (KernelCanForward). A stream with features such as PROXY protocol needs the stream process,
 // headgate's proxy in user space.
 
 // addressesOf returns the addresses and ports on which a TCP or UDP stream listens.
@@ -28,7 +28,7 @@ func (s *streamBuild) addressesOf(entry *core.Entry, requested *claim.Stream) []
 	case claim.OnHTTPS: // TLS passthrough of an Ingress
 		return s.httpsListeners(requested.Class)
 	case claim.OnAllocated: // a LoadBalancer Service
-		addresses = ipam.Addresses(s.leases[entry.Served.Key()])
+		addresses = ipam.IPsOf(s.addressesByOwner[entry.Served.Key()])
 	case claim.OnListeners: // an entry of the tcp-services or udp-services ConfigMap
 		addresses = s.listenerAddresses(entry, requested)
 	case claim.OnGateway: // Gateway API routes use the addresses of their listener instead.
@@ -66,7 +66,7 @@ func (s *streamBuild) httpsListeners(class model.ClassName) []netip.AddrPort {
 func (s *streamBuild) listenerAddresses(entry *core.Entry, requested *claim.Stream) []netip.Addr {
 	var addresses []netip.Addr
 	for _, l := range s.listenersOf(requested.Class) {
-		addresses = collection.AppendChanged(addresses, l.Address.Addr()) // skips an address that equals the previous one
+		addresses = collection.AppendUnlessLast(addresses, l.Address.Addr()) // skips an address that equals the previous one
 	}
 	at := slices.IndexFunc(s.Options.HostPorts, func(p core.HostPort) bool { return p.Port == requested.Port })
 	if at < 0 {
@@ -140,7 +140,7 @@ func (s *streamBuild) isFreeOfGatewayListeners(entry *core.Entry, requested *cla
 	if !isServiceOrConfigMapEntry {
 		return true
 	}
-	owner := s.placement.Gateways.Slots.ListenerAt(stream, s.isOnPoolAddress(requested, stream))
+	owner := s.placement.Gateways.Slots.DescribeListenerAt(stream, s.isOnPoolAddress(requested, stream))
 	if owner == "" {
 		return true
 	}
@@ -155,7 +155,7 @@ func (s *streamBuild) isFreeOfHTTPListeners(entry *core.Entry, requested *claim.
 		return true // TLS passthrough shares the HTTPS port by design.
 	}
 	onPoolAddress := s.isOnPoolAddress(requested, stream)
-	if onPoolAddress && stream.InKernel() {
+	if onPoolAddress && stream.KernelCanForward() {
 		return true // The kernel takes these packets before any listener sees them.
 	}
 	for _, l := range s.Options.Listeners {
@@ -200,7 +200,7 @@ func (s *streamBuild) chargeQuota(entry *core.Entry, stream *model.Stream) bool 
 	used.serverNames += len(stream.ServerNames)
 	used.sourceRanges += len(stream.Sources)
 	// The stream process needs a listening socket, except for TLS passthrough (ServerName), which shares the HTTPS port.
-	if !stream.InKernel() && stream.ServerName == "" {
+	if !stream.KernelCanForward() && stream.ServerName == "" {
 		used.sockets++
 	}
 	portsFit := used.streams <= maxStreams && used.sockets <= maxSockets
@@ -209,7 +209,7 @@ func (s *streamBuild) chargeQuota(entry *core.Entry, stream *model.Stream) bool 
 		s.usageByNamespace[stream.Namespace] = used
 		return true
 	}
-	s.overQuota = entry // Skip the object's remaining ports.
+	s.entryOverQuota = entry // Skip the object's remaining ports.
 	routeLimits := ""
 	if stream.Listener != "" { // The stream comes from a Gateway API route, to which further limits apply.
 		routeLimits = fmt.Sprintf(", and %d host names of TLSRoutes; a port with several backends counts as %d", maxServerNames, multiBackendCost)

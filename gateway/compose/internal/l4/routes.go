@@ -52,16 +52,16 @@ func (s *streamBuild) addRouteStreams(entry *core.Entry, requested *claim.Stream
 	allowed := *requested
 	var blockedNames []model.HostName // empty, or just the dashboard's hostname
 	allowed.ServerNames, blockedNames = s.excludeDashboardHost(entry, requested, requested.ServerNames)
-	if len(blockedNames) > 0 && len(allowed.ServerNames) > 0 && !s.isShadowed(listener, blockedNames[0]) {
+	if len(blockedNames) > 0 && len(allowed.ServerNames) > 0 && !s.losesNameToOtherListener(listener, blockedNames[0]) {
 		withoutBackends := &claim.Stream{Field: requested.Field, On: requested.On, Transport: requested.Transport, Listener: requested.Listener}
-		s.addRoute(entry, withoutBackends, listener, blockedNames)
+		s.addStreamPerAddress(entry, withoutBackends, listener, blockedNames)
 	}
 	ownedNames := s.claimServerNames(entry, &allowed, listener)
-	s.addRoute(entry, requested, listener, ownedNames)
+	s.addStreamPerAddress(entry, requested, listener, ownedNames)
 }
 
-// addRoute adds a stream for the given server names on each address of the listener. For TCP and UDP, names is [""].
-func (s *streamBuild) addRoute(entry *core.Entry, requested *claim.Stream, listener *placement.Listener, names []model.HostName) {
+// addStreamPerAddress adds a stream for the given server names on each address of the listener. For TCP and UDP, names is [""].
+func (s *streamBuild) addStreamPerAddress(entry *core.Entry, requested *claim.Stream, listener *placement.Listener, names []model.HostName) {
 	if len(names) == 0 {
 		return
 	}
@@ -90,11 +90,11 @@ func (s *streamBuild) addRoute(entry *core.Entry, requested *claim.Stream, liste
 		stream.Address = address
 		// The kernel cannot forward from IPv6 to IPv4. So if a dual-stack listener has only IPv4 backends, its IPv6 address is skipped,
 		// and the other way around. If no address has a backend, none is skipped.
-		if stream.InKernel() && !hasBackendInFamily(address) && slices.ContainsFunc(listener.Addresses, hasBackendInFamily) {
+		if stream.KernelCanForward() && !hasBackendInFamily(address) && slices.ContainsFunc(listener.Addresses, hasBackendInFamily) {
 			continue
 		}
 		// Once the route has exceeded its namespace's quota of streams, its remaining addresses are skipped.
-		if s.overQuota == entry || !s.canOpenSocket(entry, requested, &stream) {
+		if s.entryOverQuota == entry || !s.canOpenSocket(entry, requested, &stream) {
 			continue
 		}
 		withinQuota := s.chargeQuota(entry, &stream)
@@ -114,7 +114,7 @@ func (s *streamBuild) claimServerNames(entry *core.Entry, requested *claim.Strea
 	}
 	reported := false // Only the first conflict is reported.
 	for _, name := range wanted {
-		if s.isShadowed(listener, name) {
+		if s.losesNameToOtherListener(listener, name) {
 			continue
 		}
 		slot := RouteSlot{Listener: listener.ID, Name: name}
@@ -138,10 +138,10 @@ func (s *streamBuild) claimServerNames(entry *core.Entry, requested *claim.Strea
 	return names
 }
 
-// isShadowed reports whether a more specific listener gets the connections for a name on all addresses of this listener. It considers
+// losesNameToOtherListener reports whether a more specific listener gets the connections for a name on all addresses of this listener. It considers
 // only Gateways in the same namespace; the conflict stage decides between namespaces.
 // For example, a listener for shop.example.com shadows that name on a listener for *.example.com with the same address and port.
-func (s *streamBuild) isShadowed(listener *placement.Listener, name model.HostName) bool {
+func (s *streamBuild) losesNameToOtherListener(listener *placement.Listener, name model.HostName) bool {
 	for _, address := range listener.Addresses {
 		if s.winsServerName(listener, name, address.Addr()) {
 			return false
@@ -152,7 +152,7 @@ func (s *streamBuild) isShadowed(listener *placement.Listener, name model.HostNa
 
 // winsServerName reports whether the listener is the best match for a name on one address, among the listeners of its namespace.
 func (s *streamBuild) winsServerName(listener *placement.Listener, name model.HostName, address netip.Addr) bool {
-	listenersByHostname := s.placement.Gateways.Slots.Sharing(listener, address) // all listeners on this address and port
+	listenersByHostname := s.placement.Gateways.Slots.ListenersSharingPort(listener, address) // all listeners on this address and port
 	if len(listenersByHostname) <= 1 {
 		return true
 	}
@@ -216,7 +216,7 @@ func (s *streamBuild) assignUpstreams(stream *model.Stream, backends []routeBack
 // canOpenSocket returns false, and records a problem, if a TCP route needs a socket on a port that nginx listens on for all addresses.
 func (s *streamBuild) canOpenSocket(entry *core.Entry, requested *claim.Stream, stream *model.Stream) bool {
 	// Only a plain TCP stream that the kernel does not forward needs a socket of its own.
-	if stream.InKernel() || stream.ServerName != "" || stream.Transport != model.TCP {
+	if stream.KernelCanForward() || stream.ServerName != "" || stream.Transport != model.TCP {
 		return true
 	}
 	occupiesPort := func(l model.Listener) bool { return l.Covers(stream.Address) }

@@ -29,13 +29,13 @@ import (
 // streamOutputs holds the streams (forwarded TCP and UDP ports) of the last build, and their dependencies. Streams compete for
 // addresses and ports, so all are rebuilt when one changes. Changed endpoints affect only the upstreams.
 type streamOutputs struct {
-	streamParts
+	collectedStreams
 	all  []*model.Stream // sorted
 	open []*model.Stream // the same without the streams that are waiting for endpoints
 }
 
-// streamParts holds the fields that a streamBuild fills in, and that are then moved to streamOutputs.
-type streamParts struct {
+// collectedStreams holds the fields that a streamBuild fills in, and that are then moved to streamOutputs.
+type collectedStreams struct {
 	byKey                map[streamKey]*model.Stream
 	needsEndpoints       map[streamKey]bool // streams that listen only while they have endpoints
 	usedUpstreams        map[upstream.Ref]struct{}
@@ -58,11 +58,11 @@ func keyOfStream(s *model.Stream) streamKey {
 // streamBuild holds the temporary state while all streams are rebuilt.
 type streamBuild struct {
 	*Stage
-	streamParts
-	leases           map[claim.Key][]model.ServiceAddress
+	collectedStreams
+	addressesByOwner map[claim.Key][]model.ServiceAddress
 	usageByNamespace map[string]streamUsage    // quota usage, by namespace
 	routeSlots       map[RouteSlot]*core.Entry // the route that has won each Gateway listener, or each server name on one
-	overQuota        *core.Entry               // the object that has just exceeded its quota; its other ports are skipped
+	entryOverQuota   *core.Entry               // the object that has just exceeded its quota; its other ports are skipped
 	problems         []problem.Problem
 }
 
@@ -78,10 +78,10 @@ func (st *Stage) Build() map[RouteSlot]*core.Entry {
 	entries := slices.SortedFunc(maps.Keys(in.WithStreams), core.CompareAge)
 	s := &streamBuild{
 		Stage:            st,
-		leases:           map[claim.Key][]model.ServiceAddress{},
+		addressesByOwner: map[claim.Key][]model.ServiceAddress{},
 		usageByNamespace: map[string]streamUsage{},
 		routeSlots:       map[RouteSlot]*core.Entry{},
-		streamParts: streamParts{
+		collectedStreams: collectedStreams{
 			byKey:          map[streamKey]*model.Stream{},
 			needsEndpoints: map[streamKey]bool{},
 			usedUpstreams:  map[upstream.Ref]struct{}{},
@@ -89,16 +89,16 @@ func (st *Stage) Build() map[RouteSlot]*core.Entry {
 		},
 	}
 	for _, l := range st.placement.Leases {
-		s.leases[l.Owner] = l.Served
+		s.addressesByOwner[l.Owner] = l.Served
 	}
 	for _, entry := range entries {
 		if entry.Served == nil {
 			continue
 		}
 		s.addStreamsOfObject(entry)
-		s.collectDirectRequests(entry) // With direct server return, the nodes reply to the clients without passing the gateway.
+		s.collectDirectReturnRequests(entry) // With direct server return, the nodes reply to the clients without passing the gateway.
 	}
-	s.findSharers()           // notes for each such request which other objects have the same address
+	s.findAddressSharers()    // notes for each such request which other objects have the same address
 	s.addPassthroughStreams() // for TLS passthrough
 	// Reference the new upstreams before releasing the old ones, so that unchanged upstreams survive.
 	for ref := range s.usedUpstreams {
@@ -107,7 +107,7 @@ func (st *Stage) Build() map[RouteSlot]*core.Entry {
 	for ref := range out.usedUpstreams {
 		st.upstreams.Release(ref)
 	}
-	out.streamParts = s.streamParts
+	out.collectedStreams = s.collectedStreams
 	in.DirtyStreams = false
 	out.all = slices.SortedFunc(maps.Values(s.byKey), func(x, y *model.Stream) int {
 		return cmp.Or(x.Address.Compare(y.Address), cmp.Compare(x.Transport, y.Transport),
@@ -121,14 +121,14 @@ func (st *Stage) Build() map[RouteSlot]*core.Entry {
 func (s *streamBuild) addStreamsOfObject(entry *core.Entry) {
 	allowedClients := entry.AllowedClients.Prefixes()
 	for i := range entry.Served.Streams {
-		if s.overQuota == entry {
+		if s.entryOverQuota == entry {
 			return
 		}
 		requested := &entry.Served.Streams[i]
 		if requested.On == claim.OnGateway {
 			s.addRouteStreams(entry, requested)
 		} else {
-			s.addStreams(entry, requested, allowedClients)
+			s.addStreamsOfPort(entry, requested, allowedClients)
 		}
 	}
 }
@@ -155,8 +155,8 @@ func (st *Stage) Streams() (open, waiting []*model.Stream) {
 	return out.open, waiting
 }
 
-// addStreams adds a stream for each address on which the requested port listens. sources are the allowed client IP ranges.
-func (s *streamBuild) addStreams(entry *core.Entry, requested *claim.Stream, sources []netip.Prefix) {
+// addStreamsOfPort adds a stream for each address on which the requested port listens. sources are the allowed client IP ranges.
+func (s *streamBuild) addStreamsOfPort(entry *core.Entry, requested *claim.Stream, sources []netip.Prefix) {
 	addresses := s.addressesOf(entry, requested)
 	if len(addresses) == 0 {
 		return
@@ -173,7 +173,7 @@ func (s *streamBuild) addStreams(entry *core.Entry, requested *claim.Stream, sou
 		// Suppose that the proxy listens on 0.0.0.0 and ::, and udp-services names a Service that has only IPv4. The kernel cannot forward
 		// IPv6 packets to it, so skip "::". That is only worth a report if the Service fits none of the addresses.
 		lacksFamily := service != nil && !hasFamily(service, address.Addr())
-		if requested.On == claim.OnListeners && stream.InKernel() && lacksFamily {
+		if requested.On == claim.OnListeners && stream.KernelCanForward() && lacksFamily {
 			if !slices.ContainsFunc(addresses, func(a netip.AddrPort) bool { return hasFamily(service, a.Addr()) }) {
 				s.report(entry, requested, problem.InvalidBackend,
 					"Service %s has no address family in common with the listeners; add one to its spec.ipFamilies", service.Key)
@@ -200,7 +200,7 @@ func (s *streamBuild) addStreams(entry *core.Entry, requested *claim.Stream, sou
 		}
 		s.add(&stream)
 		// A stream that the kernel forwards need not close its port, because the kernel refuses connections while there is no endpoint.
-		if requested.RequiresEndpoints && !stream.InKernel() {
+		if requested.RequiresEndpoints && !stream.KernelCanForward() {
 			s.needsEndpoints[keyOfStream(&stream)] = true
 		}
 	}
@@ -268,7 +268,7 @@ func (s *streamBuild) backendOf(entry *core.Entry, requested *claim.Stream) (*sn
 			"Service %s asks for the PROXY protocol, and has an invalid annotation; fix it"+meanwhile, key)
 		return service, 0
 	}
-	port, portError := upstream.FindPortOf(service, requested.Backend, protocolOf(requested.Transport))
+	port, portError := upstream.FindServicePort(service, requested.Backend, protocolOf(requested.Transport))
 	if portError != "" {
 		s.report(entry, requested, problem.PortNotFound, "%s"+meanwhile, portError)
 	}

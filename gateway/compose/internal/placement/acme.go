@@ -19,9 +19,9 @@ import (
 // A hostname can get its certificate from two sources: the Secrets in the listener's certificateRefs, and the "stored" certificates,
 // which headgate has obtained through ACME earlier. The result goes into l.ModelListener, the listener as the proxy gets it.
 
-// maxOrderedBytes limits the list of ACME certificates for a listener's routes. Together with the listener's certificateRefs, the list
+// maxRouteCertificatesBytes limits the list of ACME certificates for a listener's routes. Together with the listener's certificateRefs, the list
 // must fit into one record of the proxy's state.
-const maxOrderedBytes = 400 << 10
+const maxRouteCertificatesBytes = 400 << 10
 
 // ListenerOrder is an ACME order for the hostname of a Gateway listener, or of one of its routes.
 type ListenerOrder struct {
@@ -56,7 +56,7 @@ func (g *gatewayBuild) orderCertificates(l *Listener) {
 		g.Orders = append(g.Orders, ListenerOrder{claim.Order{Name: l.ACMEOrderName, Object: l.Owner, Field: l.Field + ".hostname"}, l.ID})
 	}
 	// A listener that matches many hostnames orders certificates for those of its routes, unless it is out of service.
-	if !l.OrdersForRoutes || l.ModelListener.Closed {
+	if !l.HasCertificatePerRoute || l.ModelListener.Closed {
 		return
 	}
 	routes := map[model.HostName]*versions.Version{}
@@ -67,7 +67,7 @@ func (g *gatewayBuild) orderCertificates(l *Listener) {
 	}
 	g.routeOrders[l.ID] = routes
 	// Serve the hostnames of the oldest routes first, because the size of the list is limited.
-	list := routeCertificates{bytesLeft: maxOrderedBytes, listed: map[model.HostName]bool{}}
+	list := routeCertificates{bytesLeft: maxRouteCertificatesBytes, listed: map[model.HostName]bool{}}
 	oldestFirst := slices.SortedFunc(maps.Keys(routes), func(x, y model.HostName) int {
 		return cmp.Or(routes[x].Meta.Created.Compare(routes[y].Meta.Created), cmp.Compare(x, y))
 	})
@@ -75,13 +75,13 @@ func (g *gatewayBuild) orderCertificates(l *Listener) {
 		g.serveRouteHost(l, host, routes[host], &list)
 	}
 	l.ModelListener.Certificates = append(list.certificates, l.ModelListener.Certificates...)
-	l.ModelListener.Waiting = append(l.ModelListener.Waiting, list.waiting...)
+	l.ModelListener.Waiting = append(l.ModelListener.Waiting, list.pending...)
 }
 
 // routeCertificates collects the certificates that a listener serves for the hostnames of its routes.
 type routeCertificates struct {
 	certificates []model.NamedCertificate
-	waiting      []model.HostName        // hostnames whose first certificate has not been issued yet
+	pending      []model.HostName        // hostnames whose first certificate has not been issued yet
 	listed       map[model.HostName]bool // hostnames that add has seen
 	bytesLeft    int
 }
@@ -107,7 +107,7 @@ func (r *routeCertificates) add(name model.HostName, cert *certs.Certificate) bo
 func (r *routeCertificates) addPending(name model.HostName) {
 	r.bytesLeft -= len(name) + len(`"",`) // the size as an element of a JSON array
 	if r.bytesLeft >= 0 {
-		r.waiting = append(r.waiting, name)
+		r.pending = append(r.pending, name)
 	}
 }
 
@@ -131,7 +131,7 @@ func (g *gatewayBuild) serveRouteHost(l *Listener, host model.HostName, route *v
 		choice = g.chooseWithoutOrder(l, host, storedKeys)
 		if choice.IsFromACME() {
 			warn(problem.CertificateNotRenewed, choice.NotRenewedWarning(host)+": "+noOrderReason)
-		} else if len(l.offered) == 0 && !l.NeverOrders { // The listener has no certificate, and has not opted out of ACME.
+		} else if len(l.certificateSecrets) == 0 && !l.FallsBackToStored { // The listener has no certificate, and has not opted out of ACME.
 			warn(problem.CertificateNotIssued, noOrderReason)
 		}
 	}
@@ -152,7 +152,7 @@ func isValidStoredCertificate(choice certs.Choice) bool {
 
 // needsListEntry reports whether the proxy needs an entry in routeCertificates to serve the certificate that was chosen for a hostname.
 func needsListEntry(l *Listener, choice certs.Choice) bool {
-	if !slices.Contains(l.offered, choice.Key) {
+	if !slices.Contains(l.certificateSecrets, choice.Key) {
 		return true
 	}
 	// The listener offers this certificate anyway, which is normally enough. But suppose that a Secret was chosen for shop.example.com,
@@ -168,7 +168,7 @@ func listEntryName(l *Listener, host model.HostName, choice certs.Choice) model.
 	if !isValidStoredCertificate(choice) {
 		return host
 	}
-	if l.NeverOrders {
+	if l.FallsBackToStored {
 		// This listener relies on its Secrets, and the stored certificate only fills a gap for this hostname.
 		// A wildcard entry would also override the Secrets for other hostnames.
 		return host
@@ -183,7 +183,7 @@ func (g *gatewayBuild) orderForRoute(l *Listener, host model.HostName, route *ve
 	switch {
 	case !acme.On:
 		return "ask the administrator to set acme.email in headgate.yaml"
-	case l.NeverOrders:
+	case l.FallsBackToStored:
 		return fmt.Sprintf(`set the annotation %s of its Gateway to "true", or give %s a Secret with a valid certificate`,
 			claim.ACMEAnnotation, l.ID.Describe())
 	case why != "":

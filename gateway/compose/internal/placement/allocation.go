@@ -44,9 +44,9 @@ func (st *Stage) AllocateAddresses() {
 	input.Pools = metalLB.Pools
 	st.collectAddressRequests(&input)
 	// The history of freed addresses lets a deleted and recreated object get its former address back. All edge hosts must assign the
-	// same addresses, but their histories may differ. That is harmless only with ByStatus, where every host serves the address that
+	// same addresses, but their histories may differ. That is harmless only with WaitsForStatus, where every host serves the address that
 	// is in the object's status.
-	if input.ByStatus {
+	if input.WaitsForStatus {
 		sharedHistory := ipam.ParseHistory(current.FreedAddresses)
 		st.Freed = st.Freed.Merge(sharedHistory).Record(input.Previous, input.Claims)
 		input.History = st.Freed
@@ -105,7 +105,7 @@ func (st *Stage) updateServiceAddresses(leases []ipam.Lease) {
 	}
 }
 
-const edgeHost = "an edge host"
+const ownerEdgeHost = "an edge host"
 
 // reservedAddresses returns the addresses that must never be assigned, even if a pool includes them, each with its owner.
 func (st *Stage) reservedAddresses() map[netip.Addr]string {
@@ -116,13 +116,13 @@ func (st *Stage) reservedAddresses() map[netip.Addr]string {
 			owners[a] = owner
 		}
 	}
-	reserve(edgeHost, options.OwnAddresses...)
+	reserve(ownerEdgeHost, options.OwnAddresses...)
 	// OwnAddresses lists all addresses on this host's interfaces. That includes a leased address such as 192.0.2.20 while this host
 	// serves it, and for a moment after its lease has ended. Such an address belongs to its pool, so remove its reservation.
 	// To recognize it after the lease has ended, localLeasedAddresses remembers it until it has left the interfaces.
 	leased := slices.Clone(st.localLeasedAddresses)
 	for _, l := range st.Leases {
-		leased = append(leased, ipam.Addresses(l.Served)...)
+		leased = append(leased, ipam.IPsOf(l.Served)...)
 	}
 	st.localLeasedAddresses = nil
 	for _, a := range leased {
@@ -131,7 +131,7 @@ func (st *Stage) reservedAddresses() map[netip.Addr]string {
 			delete(owners, a)
 		}
 	}
-	reserve(edgeHost, slices.Concat(options.EdgeAddresses, options.PublicAddresses)...)
+	reserve(ownerEdgeHost, slices.Concat(options.EdgeAddresses, options.PublicAddresses)...)
 	reserve(ipam.APIServer, options.APIServers...)
 	for _, endpoint := range options.ControlPlane.Endpoints {
 		reserve("the control plane", options.ControlPlane.VIP, endpoint.Addr())

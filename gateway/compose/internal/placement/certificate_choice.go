@@ -20,8 +20,8 @@ import (
 // chooseCertificate picks the best certificate for a hostname, and records the Secrets on which the choice depends.
 func (g *gatewayBuild) chooseCertificate(host model.HostName, preferred, others []snapshot.Key) certs.Choice {
 	choice := g.certs.Choose(host, slices.Concat(preferred, others))
-	for _, key := range choice.Seen {
-		g.seenSecrets[key] = struct{}{}
+	for _, key := range choice.ExaminedCandidates {
+		g.lookedUpSecrets[key] = struct{}{}
 	}
 	return choice
 }
@@ -31,7 +31,7 @@ func (g *gatewayBuild) chooseCertificate(host model.HostName, preferred, others 
 // would accept it.
 func (g *gatewayBuild) chooseWithoutOrder(l *Listener, host model.HostName, stored []snapshot.Key) certs.Choice {
 	choice := g.chooseCertificate(host, l.Certificates, stored)
-	requestsACME := !l.NeverOrders
+	requestsACME := !l.FallsBackToStored
 	clientsAcceptIt := choice.Rank >= certs.Expiring
 	if choice.IsFromACME() && !requestsACME && !clientsAcceptIt {
 		return g.chooseCertificate(host, l.Certificates, nil) // choose again, without the stored certificates
@@ -42,15 +42,15 @@ func (g *gatewayBuild) chooseWithoutOrder(l *Listener, host model.HostName, stor
 // chooseOffered returns the certificates that a Gateway listener offers: either one stored ACME certificate, or all its
 // certificateRefs. A listener that orders a certificate prefers the stored one.
 func (g *gatewayBuild) chooseOffered(l *Listener) []snapshot.Key {
-	if len(l.Stored) == 0 { // There are no candidates from ACME.
+	if len(l.StoredCertificates) == 0 { // There are no candidates from ACME.
 		return g.sortBestFirst(l.Certificates)
 	}
 	ordersCertificate := l.ACMEOrderName != ""
 	var choice certs.Choice
 	if ordersCertificate {
-		choice = g.chooseCertificate(l.Host, l.Stored, l.Certificates)
+		choice = g.chooseCertificate(l.Host, l.StoredCertificates, l.Certificates)
 	} else {
-		choice = g.chooseWithoutOrder(l, l.Host, l.Stored)
+		choice = g.chooseWithoutOrder(l, l.Host, l.StoredCertificates)
 	}
 	if !choice.IsFromACME() {
 		return g.sortBestFirst(l.Certificates)

@@ -29,8 +29,8 @@ func (st *Stage) RefuseAddresses(own, apiServers, edge []netip.Addr) {
 // including those that another host currently announces.
 func (st *Stage) rebuildDenyList() {
 	options := st.Options // a copy, so that the additions below do not accumulate
-	options.VIPs = slices.Concat(options.VIPs, ipam.Addresses(st.ServiceAddresses))
-	options.GatewayPorts = slices.Concat(options.GatewayPorts, st.Gateways.portNumbers)
+	options.VIPs = slices.Concat(options.VIPs, ipam.IPsOf(st.ServiceAddresses))
+	options.GatewayPorts = slices.Concat(options.GatewayPorts, st.Gateways.portsOnHosts)
 	st.DeniedAddresses = options.DenyList()
 	// Make the next build check the URLs in policies and the endpoints of upstreams against the new list.
 	st.policies.MarkAll()

@@ -20,7 +20,7 @@ type site struct {
 	claim.Placement              // the outcome to report in the Gateway's status
 	listenAddresses []netip.Addr // the addresses to listen on, unless onAllListeners is set
 	onAllListeners  bool         // listen on the addresses of all configured listeners
-	pooled          bool         // the addresses come from a pool
+	onPoolAddress   bool         // the addresses come from a pool
 }
 
 // chooseSite decides whether a Gateway is served on the edge hosts' addresses. If not, it adds a request to the allocator's input.
@@ -38,7 +38,7 @@ func (st *Stage) chooseSite(gateway *core.Entry, input *ipam.Input) {
 	})
 	hasPoolAddress := len(leased) > 0 || len(poolAddressesInStatus) > 0
 	// With an invalid request, a Gateway keeps its current addresses and gets no new ones. For a pool address, the allocator sees to that.
-	isInvalid := request.Unreadable
+	isInvalid := request.HasInvalidRequest
 	if isInvalid && !hasPoolAddress {
 		st.keepCurrentHostAddresses(chosen, request.Status.Addresses)
 		return
@@ -118,20 +118,20 @@ func (st *Stage) useWantedHostAddresses(chosen *site, wanted []netip.Addr) {
 func (st *Stage) statusHasHostAddress(request *claim.Addresses, input *ipam.Input) bool {
 	return slices.ContainsFunc(request.Status.Addresses, func(a netip.Addr) bool {
 		// Reserved names the owner of each address that the allocator must not assign, such as those on the hosts' interfaces.
-		return st.isListenOrPublicAddress(a) || input.Reserved[a] == edgeHost
+		return st.isListenOrPublicAddress(a) || input.Reserved[a] == ownerEdgeHost
 	})
 }
 
 // requestPoolAddresses adds a Gateway to the allocator's input. applyLeases later copies the result into its site.
 func (st *Stage) requestPoolAddresses(chosen *site, gateway *core.Entry, poolAddressesInStatus []netip.Addr, input *ipam.Input) {
-	chosen.pooled = true
+	chosen.onPoolAddress = true
 	request := *gateway.Parsed.Addresses
 	// Show the allocator only the pool addresses in the status. Any others are to be replaced, whoever has written them.
 	request.Status = snapshot.AddressStatus{WrittenByHeadgate: request.Status.WrittenByHeadgate, Addresses: poolAddressesInStatus}
 	chosen.AddressError = completeRequest(&request, gateway.Parsed.Meta.Namespace)
 	// A Gateway must not mix pool addresses with addresses of the edge hosts.
-	if at := slices.IndexFunc(request.Wanted, st.isListenOrPublicAddress); at >= 0 && !request.Unreadable {
-		request.Unreadable = true
+	if at := slices.IndexFunc(request.Wanted, st.isListenOrPublicAddress); at >= 0 && !request.HasInvalidRequest {
+		request.HasInvalidRequest = true
 		chosen.AddressError = fmt.Sprintf(
 			"%s belongs to the edge hosts; write only such addresses, or only a pool and its addresses", request.Wanted[at])
 	}
@@ -143,7 +143,7 @@ func (st *Stage) requestPoolAddresses(chosen *site, gateway *core.Entry, poolAdd
 
 func leasedTo(owner claim.Key, leases []ipam.Lease) []netip.Addr {
 	if at := slices.IndexFunc(leases, func(l ipam.Lease) bool { return l.Owner == owner }); at >= 0 {
-		return ipam.Addresses(leases[at].Served)
+		return ipam.IPsOf(leases[at].Served)
 	}
 	return nil
 }
@@ -177,7 +177,7 @@ func completeRequest(request *claim.Addresses, namespace string) string {
 	for _, a := range request.Wanted {
 		family := snapshot.FamilyOf(a)
 		if slices.Contains(request.Families, family) {
-			request.Unreadable = true
+			request.HasInvalidRequest = true
 			return fmt.Sprintf("%v cannot all be used; write one %s address of a pool, or only VIPs of the edge hosts", request.Wanted, family)
 		}
 		request.Families = append(request.Families, family)
@@ -195,8 +195,8 @@ func (st *Stage) applyLeases(leases []ipam.Lease, problems []problem.Problem) []
 	}
 	for _, l := range leases {
 		if s := st.Gateways.Sites[l.Owner]; s != nil {
-			s.Addresses = ipam.Addresses(l.Assigned)
-			s.listenAddresses = ipam.Addresses(l.Served)
+			s.Addresses = ipam.IPsOf(l.Assigned)
+			s.listenAddresses = ipam.IPsOf(l.Served)
 			// An assigned address is not served until it appears in the Gateway's status.
 			s.Pending = slices.ContainsFunc(s.Addresses, func(a netip.Addr) bool { return !slices.Contains(s.listenAddresses, a) })
 		}

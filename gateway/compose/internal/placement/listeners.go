@@ -29,8 +29,8 @@ type Gateways struct {
 	gatewayParts
 	Sites               map[claim.Key]*site // the addresses of each Gateway
 	Model               *model.Gateways
-	listeners           []model.Listener // all of nginx's listening sockets; nil without Gateways
-	portNumbers         []uint16         // the ports that Gateways open on the hosts' addresses
+	sockets             []model.Listener // all of nginx's listening sockets; nil without Gateways
+	portsOnHosts        []uint16         // the ports that Gateways open on the hosts' addresses
 	ingressHasCustomTLS bool             // Some Ingress host has its own client CA or ciphers.
 }
 
@@ -40,13 +40,13 @@ type gatewayParts struct {
 	OpenListeners map[model.ListenerID]*Listener    // excludes closed listeners
 	Slots         slots                             // the owner of each address and port
 	// A change to any Secret that was looked up causes a new placement. Only the served Secrets have their certificates in the model.
-	seenSecrets, servedSecrets map[snapshot.Key]struct{}
-	LastGoodSecrets            map[snapshot.Key]*certs.LastGoodSecret // only for the Secrets that are invalid now
-	clientCAsByPEM             map[string]*clientBundle               // parsed client CAs, by PEM text
-	Refused                    map[netip.AddrPort]string              // ports that this host cannot open, and why
-	ForwardedTCP, UDP          []netip.AddrPort                       // ports on the hosts' addresses, which the daemon checks for conflicts
-	Orders                     []ListenerOrder                        // ACME orders
-	routeOrders                routeOrders                            // the routes that those orders depend on
+	lookedUpSecrets, servedSecrets map[snapshot.Key]struct{}
+	LastGoodSecrets                map[snapshot.Key]*certs.LastGoodSecret // only for the Secrets that are invalid now
+	clientCAsByPEM                 map[string]*parsedCABundle             // parsed client CAs, by PEM text
+	Refused                        map[netip.AddrPort]string              // ports that this host cannot open, and why
+	ForwardedTCP, ForwardedUDP     []netip.AddrPort                       // ports on the hosts' addresses, which the daemon checks for conflicts
+	Orders                         []ListenerOrder                        // ACME orders
+	routeOrders                    routeOrders                            // the routes that those orders depend on
 }
 
 // Listener is a Gateway listener together with its addresses and certificates.
@@ -54,8 +54,8 @@ type Listener struct {
 	*claim.PortListener
 	Gateway            *core.Entry
 	Addresses          []netip.AddrPort
-	pooled             bool                 // The addresses come from a pool.
-	offered            []snapshot.Key       // the listener's certificates
+	onPoolAddress      bool                 // The addresses come from a pool.
+	certificateSecrets []snapshot.Key       // the listener's certificates
 	usableCertificates []*model.Certificate // those of them that could be parsed
 	ModelListener      *model.PortListener  // the listener as it appears in the model
 }
@@ -64,10 +64,10 @@ type Listener struct {
 type gatewayBuild struct {
 	*Stage
 	gatewayParts
-	leases     map[claim.Key][]model.ServiceAddress // the addresses that are assigned to each object
-	clientCAs  map[string]string                    // PEM by the ID of model.ClientAuthorities
-	quotaUsage usageByNamespace
-	problems   []problem.Problem
+	addressesByOwner map[claim.Key][]model.ServiceAddress // the addresses that are assigned to each object
+	clientCAs        map[string]string                    // PEM by the ID of model.ClientAuthorities
+	quotaUsage       usageByNamespace
+	problems         []problem.Problem
 }
 
 // RefusePorts sets the addresses on which this host cannot listen, each with a reason. The next build closes the listeners that need them.
@@ -89,19 +89,19 @@ func (st *Stage) PlaceListeners(changedHosts []model.HostKey) bool {
 	}
 	// DirtyStreams covers changes to Gateways, load balancers and addresses. The hostnames of routes matter only for ACME orders.
 	settingsChanged := in.DirtyStreams || ingressHasCustomTLS != out.ingressHasCustomTLS || out.Model == nil
-	changed := settingsChanged || collection.Intersect(in.DirtySecrets, out.seenSecrets) || st.routeHostnamesChanged(changedHosts)
+	changed := settingsChanged || collection.Intersect(in.DirtySecrets, out.lookedUpSecrets) || st.routeHostnamesChanged(changedHosts)
 	if !changed {
 		return false
 	}
 	g := &gatewayBuild{Stage: st, quotaUsage: usageByNamespace{}, gatewayParts: gatewayParts{
 		Placements: map[snapshot.Key]*claim.Placement{}, OpenListeners: map[model.ListenerID]*Listener{}, Slots: slots{},
-		seenSecrets: map[snapshot.Key]struct{}{}, servedSecrets: map[snapshot.Key]struct{}{}, clientCAsByPEM: map[string]*clientBundle{},
+		lookedUpSecrets: map[snapshot.Key]struct{}{}, servedSecrets: map[snapshot.Key]struct{}{}, clientCAsByPEM: map[string]*parsedCABundle{},
 		Refused: map[netip.AddrPort]string{}, LastGoodSecrets: map[snapshot.Key]*certs.LastGoodSecret{}, routeOrders: routeOrders{},
 	}}
-	g.leases = map[claim.Key][]model.ServiceAddress{}
+	g.addressesByOwner = map[claim.Key][]model.ServiceAddress{}
 	g.clientCAs = map[string]string{}
 	for _, l := range st.Leases {
-		g.leases[l.Owner] = l.Served
+		g.addressesByOwner[l.Owner] = l.Served
 	}
 	// Gateways compete by age with the other users of ports, such as LoadBalancer Services. in.WithStreams has an entry for each of
 	// these objects. e.Parsed is an object's current version, and e.Served is nil if the object belongs to another controller.
@@ -114,10 +114,10 @@ func (st *Stage) PlaceListeners(changedHosts []model.HostKey) bool {
 	}
 	// Update the reference counts of the certificates: add the new uses, and then remove the old ones.
 	for key := range g.servedSecrets {
-		st.certs.CountUsers(key, 1)
+		st.certs.AdjustUserCount(key, 1)
 	}
 	for key := range out.servedSecrets {
-		st.certs.CountUsers(key, -1)
+		st.certs.AdjustUserCount(key, -1)
 	}
 	if len(g.Refused) == 0 {
 		g.Refused = nil
@@ -136,7 +136,7 @@ func (g *gatewayBuild) placeGateway(e *core.Entry, s *site) {
 	outcome := s.Placement
 	for i := range e.Parsed.Gateway.Listeners {
 		listener := &e.Parsed.Gateway.Listeners[i]
-		faults := g.placeListener(&Listener{PortListener: listener, Gateway: e, Addresses: g.addressesAt(s, listener.Port), pooled: s.pooled})
+		faults := g.placeListener(&Listener{PortListener: listener, Gateway: e, Addresses: g.addressesAt(s, listener.Port), onPoolAddress: s.onPoolAddress})
 		if faults == (claim.ListenerFaults{}) {
 			continue
 		}
@@ -216,22 +216,22 @@ func (g *gatewayBuild) reportFaults(listener *claim.PortListener, faults claim.L
 	report(".port", problem.PortConflict, cmp.Or(faults.Port, faults.Protocol, faults.PortOnSomeAddresses), problem.Ref{})
 	report(".hostname", problem.HostConflict, faults.Host, problem.Ref{})
 	report(".tls.certificateRefs", problem.InvalidCertificate, faults.Certificate, faults.MissingSecret)
-	report("", problem.InvalidCertificate, faults.Authority, problem.Ref{})
+	report("", problem.InvalidCertificate, faults.ClientCA, problem.Ref{})
 }
 
 // assembleModel builds the model's Gateways and nginx's listening sockets.
 func (g *gatewayBuild) assembleModel() {
 	out := &g.Gateways
 	var m *model.Gateways
-	out.listeners = nil
+	out.sockets = nil
 	if len(out.Sites)+len(g.Options.ExclusiveAddresses) > 0 {
 		// m.Addresses lists the addresses that serve only Gateways: the reserved ones, and those from pools.
 		m = &model.Gateways{Addresses: slices.Collect(maps.Keys(g.Options.ExclusiveAddresses))}
-		out.listeners = slices.Clone(g.Options.Listeners)
+		out.sockets = slices.Clone(g.Options.Listeners)
 		g.addPorts(m)
-		out.listeners = core.SortedListeners(out.listeners)
+		out.sockets = core.SortedListeners(out.sockets)
 		for _, s := range out.Sites {
-			if s.pooled {
+			if s.onPoolAddress {
 				m.Addresses = append(m.Addresses, s.listenAddresses...)
 			}
 		}
@@ -242,7 +242,7 @@ func (g *gatewayBuild) assembleModel() {
 
 	// Deny backends on the ports that Gateways open on the hosts' addresses, because their requests would loop back into the gateway.
 	var portNumbers []uint16
-	for _, l := range out.listeners {
+	for _, l := range out.sockets {
 		if l.OpenedBy == "" { // The listener comes from the configuration, not from a Gateway.
 			continue
 		}
@@ -250,8 +250,8 @@ func (g *gatewayBuild) assembleModel() {
 			portNumbers = append(portNumbers, l.Address.Port())
 		}
 	}
-	if !slices.Equal(portNumbers, out.portNumbers) {
-		out.portNumbers = portNumbers
+	if !slices.Equal(portNumbers, out.portsOnHosts) {
+		out.portsOnHosts = portNumbers
 		g.rebuildDenyList()
 	}
 }
@@ -264,7 +264,7 @@ func (g *gatewayBuild) addPorts(m *model.Gateways) {
 	for _, s := range g.Slots.ServedByProxy() {
 		// The port is shared with Ingresses if a configured listener covers it and the address is not dedicated.
 		configuredIndex := g.configuredListenerIndex(s.address)
-		isDedicated := s.dedicated || g.Options.IsExclusive(s.address.Addr())
+		isDedicated := s.onPoolAddress || g.Options.IsExclusive(s.address.Addr())
 		port := &model.Port{
 			Address: s.address, Scheme: s.scheme, Shared: !isDedicated && configuredIndex >= 0, Listeners: map[model.HostName]model.ListenerID{},
 		}
@@ -293,7 +293,7 @@ func (g *gatewayBuild) addPorts(m *model.Gateways) {
 func (g *gatewayBuild) addSocket(s *slot, configuredIndex int) {
 	out := &g.Gateways
 	if configuredIndex >= 0 && g.canServe(g.Options.Listeners[configuredIndex], s) {
-		l := &out.listeners[configuredIndex]
+		l := &out.sockets[configuredIndex]
 		l.HTTP2 = l.HTTP2 || s.scheme == model.HTTP // A Gateway's plain HTTP port needs HTTP/2 for gRPC.
 		return
 	}
@@ -301,16 +301,16 @@ func (g *gatewayBuild) addSocket(s *slot, configuredIndex int) {
 	// one of them expects it, except on a pool address.
 	http2Disabled := slices.ContainsFunc(g.Options.Listeners, func(l model.Listener) bool { return l.Scheme == model.HTTPS && !l.HTTP2 })
 	proxyProtocolExpected := slices.ContainsFunc(g.Options.Listeners, func(l model.Listener) bool { return l.ProxyProtocol })
-	out.listeners = append(out.listeners, model.Listener{
+	out.sockets = append(out.sockets, model.Listener{
 		Address: s.address, Scheme: s.scheme, OpenedBy: s.namespace,
 		HTTP2:         s.scheme == model.HTTP || !http2Disabled,
-		ProxyProtocol: !s.dedicated && proxyProtocolExpected,
+		ProxyProtocol: !s.onPoolAddress && proxyProtocolExpected,
 	})
 }
 
 // canServe reports whether a configured listener that covers a slot can also serve it.
 func (g *gatewayBuild) canServe(l model.Listener, s *slot) bool {
-	if s.dedicated {
+	if s.onPoolAddress {
 		return g.canServePoolAddress(l, s.scheme)
 	}
 	coversOnlyAsWildcard := l.Address != s.address
@@ -342,8 +342,8 @@ func (g *gatewayBuild) canServePoolAddress(l model.Listener, scheme model.Scheme
 
 // ModelListeners returns nginx's listening sockets: the configured ones, and those that Gateways need.
 func (st *Stage) ModelListeners() []model.Listener {
-	if st.Gateways.listeners != nil {
-		return st.Gateways.listeners
+	if st.Gateways.sockets != nil {
+		return st.Gateways.sockets
 	}
 	return st.Options.Listeners
 }

@@ -24,7 +24,7 @@ import (
 func (g *gatewayBuild) checkLocalPort(l *Listener, a netip.AddrPort) string {
 	servedByNginx := schemeOf(l.Protocol) != ""
 	// Forwarding cannot conflict on an address from a pool, which no other program uses. UDP is left to checkUDP.
-	forwardsTCPOnHost := l.Protocol == claim.ListenTCP && !l.pooled
+	forwardsTCPOnHost := l.Protocol == claim.ListenTCP && !l.onPoolAddress
 	if !servedByNginx && !forwardsTCPOnHost {
 		return ""
 	}
@@ -85,8 +85,8 @@ func (st *Stage) runsKubernetes() bool {
 type TakenPort struct {
 	// Why names the program and where it listens.
 	Why string `json:"why"`
-	// InPart is set if the listener asks for all addresses, and the program has only some.
-	InPart bool `json:"inPart,omitempty"`
+	// OnSomeAddresses is set if the listener asks for all addresses, and the program has only some.
+	OnSomeAddresses bool `json:"inPart,omitempty"`
 }
 
 // ReportTakenUDP sets which ports of UDP listeners other programs on this host use. The next build reports the conflicts, but keeps
@@ -101,7 +101,7 @@ func (st *Stage) ReportTakenUDP(taken map[netip.AddrPort]TakenPort) {
 
 // checkUDP records a fault if another program gets the packets of a UDP listener. Packets to a VIP always reach the listener.
 func (g *gatewayBuild) checkUDP(l *Listener, faults *claim.ListenerFaults) {
-	if l.Protocol != claim.ListenUDP || l.pooled {
+	if l.Protocol != claim.ListenUDP || l.onPoolAddress {
 		return
 	}
 	var fullConflict, partialConflict string
@@ -113,9 +113,9 @@ func (g *gatewayBuild) checkUDP(l *Listener, faults *claim.ListenerFaults) {
 		if slices.Contains(g.Options.VIPs, a.Addr()) || a.Addr().IsLoopback() {
 			continue
 		}
-		g.UDP = append(g.UDP, a)
+		g.ForwardedUDP = append(g.ForwardedUDP, a)
 		// Keep the first conflict of each kind. For a free port, Why is "".
-		if taken := g.TakenUDP[a]; taken.InPart {
+		if taken := g.TakenUDP[a]; taken.OnSomeAddresses {
 			partialConflict = cmp.Or(partialConflict, taken.Why)
 		} else {
 			fullConflict = cmp.Or(fullConflict, taken.Why)

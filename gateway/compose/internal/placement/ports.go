@@ -18,22 +18,22 @@ import (
 
 // slot is one port on one address, and the Gateway listeners or the Service that use it.
 type slot struct {
-	address   netip.AddrPort
-	dedicated bool         // A pool address has its own users: listeners on 0.0.0.0 and :: get none of its connections.
-	scheme    model.Scheme // "" for plain TCP and UDP, which nginx does not handle
+	address       netip.AddrPort
+	onPoolAddress bool         // A pool address has its own users: listeners on 0.0.0.0 and :: get none of its connections.
+	scheme        model.Scheme // "" for plain TCP and UDP, which nginx does not handle
 	// owner describes the first user of the slot, for messages. namespace is that user's namespace.
 	owner, namespace string
 	Listeners        map[model.HostName]*Listener // nil for the stream of a Service
 	nameBytes        int                          // the size of Listeners in the proxy's configuration, at most MaxPortNameBytes
 }
 
-type portNumber struct {
+type portAndTransport struct {
 	number    uint16
 	transport model.Transport
 }
 
 // slots indexes all slots by port and transport, and then by IP address.
-type slots map[portNumber]map[netip.Addr]*slot
+type slots map[portAndTransport]map[netip.Addr]*slot
 
 // schemeOf returns the scheme with which nginx accepts a protocol, or "" for TCP and UDP.
 func schemeOf(p claim.ListenerProtocol) model.Scheme {
@@ -60,7 +60,7 @@ func (l *Listener) title() string {
 
 // getOrAdd returns the existing slot with the address of s, or else adds s and returns it.
 func (all slots) getOrAdd(s *slot, transport model.Transport) *slot {
-	key := portNumber{s.address.Port(), transport}
+	key := portAndTransport{s.address.Port(), transport}
 	if all[key] == nil {
 		all[key] = map[netip.Addr]*slot{}
 	}
@@ -72,7 +72,7 @@ func (all slots) getOrAdd(s *slot, transport model.Transport) *slot {
 
 func (all slots) add(l *Listener, a netip.AddrPort) {
 	s := all.getOrAdd(&slot{
-		address: a, dedicated: l.pooled, scheme: schemeOf(l.Protocol), owner: l.title(), namespace: l.Owner.Namespace,
+		address: a, onPoolAddress: l.onPoolAddress, scheme: schemeOf(l.Protocol), owner: l.title(), namespace: l.Owner.Namespace,
 		Listeners: map[model.HostName]*Listener{},
 	}, l.transport())
 	s.Listeners[l.Host] = l
@@ -85,7 +85,7 @@ func (all slots) add(l *Listener, a netip.AddrPort) {
 //nolint:revive // flag-parameter: a property of the address
 func (all slots) overlapping(a netip.AddrPort, transport model.Transport, dedicated bool) []*slot {
 	var found []*slot
-	byAddress := all[portNumber{a.Port(), transport}]
+	byAddress := all[portAndTransport{a.Port(), transport}]
 	if s := byAddress[a.Addr()]; s != nil {
 		found = append(found, s)
 	}
@@ -93,7 +93,7 @@ func (all slots) overlapping(a netip.AddrPort, transport model.Transport, dedica
 		return found
 	}
 	for address, s := range byAddress {
-		if address != a.Addr() && !s.dedicated && Overlapping(address, a.Addr()) {
+		if address != a.Addr() && !s.onPoolAddress && Overlapping(address, a.Addr()) {
 			found = append(found, s)
 		}
 	}
@@ -117,8 +117,8 @@ func (all slots) ServedByProxy() []*slot {
 
 func compareSlots(x, y *slot) int { return x.address.Compare(y.address) }
 
-// ListenerAt describes the Gateway listener that already uses a stream's port, or returns "".
-func (all slots) ListenerAt(stream *model.Stream, dedicated bool) string {
+// DescribeListenerAt describes the Gateway listener that already uses a stream's port, or returns "".
+func (all slots) DescribeListenerAt(stream *model.Stream, dedicated bool) string {
 	for _, s := range all.overlapping(stream.Address, stream.Transport, dedicated) {
 		if s.Listeners != nil {
 			return s.owner
@@ -135,7 +135,7 @@ func (g *gatewayBuild) reserveStreams(e *core.Entry) {
 		if stream.On != claim.OnAllocated && stream.On != claim.OnListeners {
 			continue
 		}
-		where := site{onAllListeners: stream.On == claim.OnListeners, listenAddresses: ipam.Addresses(g.leases[e.Served.Key()])}
+		where := site{onAllListeners: stream.On == claim.OnListeners, listenAddresses: ipam.IPsOf(g.addressesByOwner[e.Served.Key()])}
 		for _, a := range g.addressesAt(&where, stream.Port) {
 			dedicated := !where.onAllListeners && !g.isListenAddress(a.Addr())
 			// A pool address can always be reserved. On the hosts' addresses, an older object or a configured listener keeps the port.
@@ -145,7 +145,7 @@ func (g *gatewayBuild) reserveStreams(e *core.Entry) {
 					continue
 				}
 			}
-			g.Slots.getOrAdd(&slot{address: a, dedicated: dedicated, owner: e.Served.Key().String()}, stream.Transport)
+			g.Slots.getOrAdd(&slot{address: a, onPoolAddress: dedicated, owner: e.Served.Key().String()}, stream.Transport)
 		}
 	}
 }
@@ -176,7 +176,7 @@ func (g *gatewayBuild) checkPort(l *Listener, a netip.AddrPort, faults *claim.Li
 			faults.Port = fmt.Sprintf("the edge hosts need port %d themselves (%s); write another port", l.Port, reserved.Setting)
 		}
 	}
-	if configuredIndex >= 0 && !l.pooled {
+	if configuredIndex >= 0 && !l.onPoolAddress {
 		configured := g.Options.Listeners[configuredIndex]
 		// A configured listener always uses the TCP port. It also uses the UDP port if it serves HTTP/3.
 		competes := l.transport() == model.TCP || configured.HTTP3
@@ -186,7 +186,7 @@ func (g *gatewayBuild) checkPort(l *Listener, a netip.AddrPort, faults *claim.Li
 		}
 	}
 	// Objects are placed oldest first, so the existing slots take precedence.
-	for _, s := range g.Slots.overlapping(a, l.transport(), l.pooled) {
+	for _, s := range g.Slots.overlapping(a, l.transport(), l.onPoolAddress) {
 		g.checkSlotSharing(l, a, s, faults)
 	}
 }
@@ -227,15 +227,15 @@ func (g *gatewayBuild) conflictsWithHostPort(l *Listener, address netip.Addr, re
 	}
 	// Plain TCP and UDP need no socket, because the kernel forwards them. That takes packets away from the program only on the hosts' own
 	// addresses, and on a VIP if the port is reserved there too.
-	if l.pooled {
+	if l.onPoolAddress {
 		return false
 	}
 	return reserved.OnVIPs || !slices.Contains(g.Options.VIPs, address)
 }
 
-// Sharing returns the listeners that share l's port on the given address, by hostname.
-func (all slots) Sharing(l *Listener, a netip.Addr) map[model.HostName]*Listener {
-	return all[portNumber{l.Port, l.transport()}][a].Listeners
+// ListenersSharingPort returns the listeners that share l's port on the given address, by hostname.
+func (all slots) ListenersSharingPort(l *Listener, a netip.Addr) map[model.HostName]*Listener {
+	return all[portAndTransport{l.Port, l.transport()}][a].Listeners
 }
 
 // Overlapping reports whether sockets on two addresses would compete, as those on 0.0.0.0 and 192.0.2.1 do.

@@ -70,5 +70,5 @@ func (st *Stage) Inherit(from *Stage) {
 func (st *Stage) AddTo(m *model.Model) {
 	m.Listeners = st.ModelListeners()
 	m.ServiceAddresses = st.ServiceAddresses
-	m.Peering = st.MetalLB.Peering // the BGP configuration
+	m.BGPPeering = st.MetalLB.Peering // the BGP configuration
 }

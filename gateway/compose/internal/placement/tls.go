@@ -16,13 +16,13 @@ import (
 // This file loads the server certificates and the client CAs of Gateway listeners. Each listener has two results: l.ModelListener is what
 // the proxy gets, and faults is what the listener's Kubernetes status reports. A closed listener serves nothing.
 
-// maxAuthorityBytes limits the client CAs of a listener, so that they fit into one record of the proxy's state.
-const maxAuthorityBytes = 256 << 10
+// maxClientCABytes limits the client CAs of a listener, so that they fit into one record of the proxy's state.
+const maxClientCABytes = 256 << 10
 
 // readCertificates loads the certificates of a Gateway listener. If it needs one and none is usable, the listener is closed.
 func (g *gatewayBuild) readCertificates(l *Listener, faults *claim.ListenerFaults) {
-	l.offered = g.chooseOffered(l) // the Secrets in certificateRefs, or one certificate from ACME
-	for _, key := range l.offered {
+	l.certificateSecrets = g.chooseOffered(l) // the Secrets in certificateRefs, or one certificate from ACME
+	for _, key := range l.certificateSecrets {
 		g.loadCertificate(l, key, faults)
 	}
 	if len(l.usableCertificates) == 0 {
@@ -32,7 +32,7 @@ func (g *gatewayBuild) readCertificates(l *Listener, faults *claim.ListenerFault
 
 // loadCertificate adds the certificate in one Secret to the listener, and reports a missing or invalid Secret in faults.
 func (g *gatewayBuild) loadCertificate(l *Listener, key snapshot.Key, faults *claim.ListenerFaults) {
-	g.seenSecrets[key] = struct{}{} // Build again when this Secret changes.
+	g.lookedUpSecrets[key] = struct{}{} // Build again when this Secret changes.
 	cert, err := g.certs.Read(key)
 	if secretIsMissing := cert == nil && err == nil; secretIsMissing {
 		faults.MissingSecret = certs.RefIfMissing(key, err)
@@ -45,14 +45,14 @@ func (g *gatewayBuild) loadCertificate(l *Listener, key snapshot.Key, faults *cl
 		if cert == nil {
 			faults.Certificate += ", if there is one"
 		} else {
-			g.keepCertificate(key, cert)
+			g.saveLastGoodCertificate(key, cert)
 		}
 	}
 	named := model.NamedCertificate{ID: certs.ID(key)}
 	if cert != nil {
 		l.usableCertificates = append(l.usableCertificates, cert.Model)
-		if len(l.offered) > 1 { // The proxy needs hostnames and key types only to choose between certificates.
-			named = g.describeOffered(l.offered, cert)
+		if len(l.certificateSecrets) > 1 { // The proxy needs hostnames and key types only to choose between certificates.
+			named = g.describeOffered(l.certificateSecrets, cert)
 		}
 	}
 	// List the ID even if there is no certificate. Suppose that the Secret broke while the daemon was down. The daemon then knows no last
@@ -67,10 +67,10 @@ func (l *Listener) handleMissingCertificate(faults *claim.ListenerFaults) {
 		l.ModelListener.Waiting = []model.HostName{l.Host} // Until it completes, clients get a self-signed certificate.
 		return
 	}
-	if l.OrdersForRoutes { // A wildcard listener gets an ACME certificate for the hostname of each of its routes instead.
+	if l.HasCertificatePerRoute { // A wildcard listener gets an ACME certificate for the hostname of each of its routes instead.
 		return
 	}
-	hasCertificateSource := len(l.Certificates) > 0 || len(l.Stored) > 0 // certificateRefs, or earlier ACME orders
+	hasCertificateSource := len(l.Certificates) > 0 || len(l.StoredCertificates) > 0 // certificateRefs, or earlier ACME orders
 	if terminatesTLS := isHTTPS || hasCertificateSource; !terminatesTLS {
 		return
 	}
@@ -93,18 +93,18 @@ func (g *gatewayBuild) readClientCAs(l *Listener, faults *claim.ListenerFaults) 
 	for _, bundle := range l.ClientCAs.Bundles {
 		switch parsed := g.readBundle(bundle.PEM); {
 		case parsed.err != nil:
-			faults.Authority = fmt.Sprintf("%s cannot verify clients: %v", bundle.From, parsed.err)
-		case size+len(parsed.ca) > maxAuthorityBytes:
-			faults.Authority = fmt.Sprintf("%s cannot verify clients: the authorities of a port may have %d KiB; remove some",
-				bundle.From, maxAuthorityBytes/1024)
+			faults.ClientCA = fmt.Sprintf("%s cannot verify clients: %v", bundle.From, parsed.err)
+		case size+len(parsed.pem) > maxClientCABytes:
+			faults.ClientCA = fmt.Sprintf("%s cannot verify clients: the authorities of a port may have %d KiB; remove some",
+				bundle.From, maxClientCABytes/1024)
 		default:
-			texts = append(texts, parsed.ca)
+			texts = append(texts, parsed.pem)
 			hashes = append(hashes, parsed.hash)
-			size += len(parsed.ca)
+			size += len(parsed.pem)
 		}
 	}
 	if len(texts) == 0 {
-		faults.NoAuthority = true
+		faults.NoUsableClientCA = true
 		faults.Closed = true
 		l.ModelListener.Closed = true
 		return
@@ -117,26 +117,26 @@ func (g *gatewayBuild) readClientCAs(l *Listener, faults *claim.ListenerFaults) 
 	l.ModelListener.Clients = &model.ClientAuthorities{ID: id, PEM: g.clientCAs[id], Optional: l.ClientCAs.Optional}
 }
 
-// clientBundle is the result of parsing one ca.crt.
-type clientBundle struct {
-	ca, hash string
-	err      error
+// parsedCABundle is the result of parsing one ca.crt.
+type parsedCABundle struct {
+	pem, hash string
+	err       error
 }
 
 // readBundle parses a CA bundle, or reuses the result from this build or the previous one.
-func (g *gatewayBuild) readBundle(text string) *clientBundle {
+func (g *gatewayBuild) readBundle(text string) *parsedCABundle {
 	previousBuild := &g.Gateways
 	parsed := cmp.Or(g.clientCAsByPEM[text], previousBuild.clientCAsByPEM[text])
 	if parsed == nil {
 		ca, err := pki.ParseCABundle([]byte(text))
-		parsed = &clientBundle{ca: string(ca), hash: core.HashOfTexts(string(ca)), err: err}
+		parsed = &parsedCABundle{pem: string(ca), hash: core.HashOfTexts(string(ca)), err: err}
 	}
 	g.clientCAsByPEM[text] = parsed
 	return parsed
 }
 
-// portName is a name in a certificate that is served on a port.
-type portName struct {
+// portAndDNSName is a name in a certificate that is served on a port.
+type portAndDNSName struct {
 	port uint16
 	name string
 }
@@ -148,7 +148,7 @@ func (g *gatewayBuild) overlappingCertificates(listeners []claim.PortListener) m
 	overlapping := map[model.ListenerID]bool{}
 	for certName, ids := range listenersByName {
 		_, parentDomain, _ := strings.Cut(certName.name, ".")
-		wildcardIDs := listenersByName[portName{port: certName.port, name: "*." + parentDomain}]
+		wildcardIDs := listenersByName[portAndDNSName{port: certName.port, name: "*." + parentDomain}]
 		// A listener overlaps if another one has the same name, or has the wildcard that covers this name.
 		for id := range ids {
 			if containsOtherListener(ids, id) || containsOtherListener(wildcardIDs, id) {
@@ -180,21 +180,21 @@ func containsOtherListener(set map[model.ListenerID]bool, id model.ListenerID) b
 }
 
 // listenersByCertificateName maps each port and DNS name to the served listeners that have a certificate for that name.
-func (g *gatewayBuild) listenersByCertificateName(listeners []claim.PortListener) map[portName]map[model.ListenerID]bool {
+func (g *gatewayBuild) listenersByCertificateName(listeners []claim.PortListener) map[portAndDNSName]map[model.ListenerID]bool {
 	const maxNames = 100 // per certificate; the same limit as Let's Encrypt's
-	listenersByName := map[portName]map[model.ListenerID]bool{}
+	listenersByName := map[portAndDNSName]map[model.ListenerID]bool{}
 	for i := range listeners {
 		l := g.OpenListeners[listeners[i].ID]
 		if l == nil {
 			continue
 		}
-		for _, key := range l.offered {
+		for _, key := range l.certificateSecrets {
 			c := g.certs.LastGoodCertificate(key)
 			if c == nil || c.IPOnly {
 				continue
 			}
 			for _, name := range c.Names[:min(len(c.Names), maxNames)] {
-				portAndName := portName{l.Port, model.Lower(name)}
+				portAndName := portAndDNSName{l.Port, model.Lower(name)}
 				if listenersByName[portAndName] == nil {
 					listenersByName[portAndName] = map[model.ListenerID]bool{}
 				}
@@ -205,8 +205,8 @@ func (g *gatewayBuild) listenersByCertificateName(listeners []claim.PortListener
 	return listenersByName
 }
 
-// keepCertificate stores the last good certificate of an invalid Secret, so that it survives a restart. An existing entry is reused.
-func (g *gatewayBuild) keepCertificate(key snapshot.Key, c *certs.Certificate) {
+// saveLastGoodCertificate stores the last good certificate of an invalid Secret, so that it survives a restart. An existing entry is reused.
+func (g *gatewayBuild) saveLastGoodCertificate(key snapshot.Key, c *certs.Certificate) {
 	previousBuild := &g.Gateways
 	kept := previousBuild.LastGoodSecrets[key]
 	if kept == nil {

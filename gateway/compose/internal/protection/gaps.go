@@ -108,7 +108,7 @@ type Findings struct {
 
 // FindGaps compares the rules that a host serves with the protected rules that they hide.
 func FindGaps(served []Rule, all []Hidden, baseline Baseline, listeners []model.Listener) Findings {
-	c := comparison{
+	c := gapFinder{
 		Findings: Findings{Closings: map[*model.Route][]model.Closing{}, FullyClosed: map[*model.Route]model.Source{}},
 		baseline: baseline, listeners: listeners, served: served, skipped: map[string]*Rule{},
 	}
@@ -119,8 +119,8 @@ func FindGaps(served []Rule, all []Hidden, baseline Baseline, listeners []model.
 	return c.Findings
 }
 
-// comparison is the state of FindGaps.
-type comparison struct {
+// gapFinder is the state of FindGaps.
+type gapFinder struct {
 	Findings
 	baseline    Baseline         // the access checks that the gateway's configuration gives to every route
 	listeners   []model.Listener // the configured HTTP and HTTPS listeners
@@ -131,7 +131,7 @@ type comparison struct {
 }
 
 // compare finds the gaps for one list of hidden rules, and closes them where necessary.
-func (c *comparison) compare(hidden *Hidden) {
+func (c *gapFinder) compare(hidden *Hidden) {
 	served := c.served
 	if hidden.Why == ByWithdrawn { // Only withdrawn routes can hide these rules.
 		served = slices.DeleteFunc(slices.Clone(served), func(r Rule) bool { return !r.Withdrawn })
@@ -182,7 +182,7 @@ func beatsLaterRules(r *Rule) bool {
 }
 
 // reachedRoutes yields the served routes that may get the requests of protected, which is hidden.Rules[i].
-func (c *comparison) reachedRoutes(served []Rule, protected *Rule, hidden *Hidden, i int) iter.Seq[*Rule] {
+func (c *gapFinder) reachedRoutes(served []Rule, protected *Rule, hidden *Hidden, i int) iter.Seq[*Rule] {
 	takesAll := func(r Rule) bool { return !r.Withdrawn && !r.Match.Vague && r.covers(protected) }
 	return func(yield func(*Rule) bool) {
 		isFirstOverlap := true
@@ -225,7 +225,7 @@ const (
 
 // classifyGap decides whether the served route lacks a check of the protected rule, and whether it must reject those requests.
 // A route of a valid object is closed only for a rule of its own namespace, so that no tenant can block the routes of another.
-func (c *comparison) classifyGap(served, protected *Rule, hidden *Hidden) gapVerdict {
+func (c *gapFinder) classifyGap(served, protected *Rule, hidden *Hidden) gapVerdict {
 	if len(served.Backends) == 0 { // No request reaches a backend through this route.
 		return noGap
 	}
@@ -271,7 +271,7 @@ func classifyInvalidRegexGap(served, protected *Rule, regexLength int) gapVerdic
 }
 
 // classifyConflictGap handles a protected rule that has lost a conflict: ByConflict or ByRightfulWinner.
-func (c *comparison) classifyConflictGap(served, protected *Rule, hidden *Hidden) gapVerdict {
+func (c *gapFinder) classifyConflictGap(served, protected *Rule, hidden *Hidden) gapVerdict {
 	if protected.Checks == c.baseline.Checks { // The rule has no checks of its own.
 		return noGap
 	}
@@ -285,15 +285,15 @@ func (c *comparison) classifyConflictGap(served, protected *Rule, hidden *Hidden
 		return gapToReport
 	}
 	// Different checks are only reported. Close the gap if the route's checks are weaker, and a client without a certificate can reach it.
-	if c.baseline.Weaker(served.Route, protected.Route) && len(c.uncheckedPorts(served, hidden)) > 0 {
+	if c.baseline.Weaker(served.Route, protected.Route) && len(c.portsToClose(served, hidden)) > 0 {
 		return gapToClose
 	}
 	return gapToReport
 }
 
-// uncheckedPorts returns the ports on which a gap of the served rule r must be closed. That is normally just hidden.Port, where 0 means
+// portsToClose returns the ports on which a gap of the served rule r must be closed. That is normally just hidden.Port, where 0 means
 // all ports. But if r has won a conflict and verifies client certificates, it is only the ports on which r needs no certificate.
-func (c *comparison) uncheckedPorts(r *Rule, hidden *Hidden) (ports []uint16) {
+func (c *gapFinder) portsToClose(r *Rule, hidden *Hidden) (ports []uint16) {
 	port := hidden.Port
 	check, verifiesClients := model.FilterOf[clientcertificate.Filter](r.Filters)
 	if !verifiesClients || r.Withdrawn || hidden.Why != ByConflict {
@@ -311,7 +311,7 @@ func (c *comparison) uncheckedPorts(r *Rule, hidden *Hidden) (ports []uint16) {
 
 // closeGap makes a served route reject the requests that hidden.Rules[i] would get. closingRules holds the indexes of all hidden rules
 // that close a part of this route.
-func (c *comparison) closeGap(served *Rule, hidden *Hidden, i int, closingRules []int) {
+func (c *gapFinder) closeGap(served *Rule, hidden *Hidden, i int, closingRules []int) {
 	if _, closed := c.FullyClosed[served.Route]; closed { // The route rejects all requests already.
 		return
 	}
@@ -347,7 +347,7 @@ func (c *comparison) closeGap(served *Rule, hidden *Hidden, i int, closingRules 
 	}
 	c.Gaps = append(c.Gaps, Gap{Served: served.Route, Protected: protected.Route, Closed: true, Why: hidden.Why})
 	// Add one copy of the closing for each port.
-	for _, port := range c.uncheckedPorts(served, hidden) {
+	for _, port := range c.portsToClose(served, hidden) {
 		closing.Port = port
 		c.Closings[served.Route] = append(c.Closings[served.Route], closing)
 	}
@@ -360,7 +360,7 @@ func (c *comparison) closeGap(served *Rule, hidden *Hidden, i int, closingRules 
 }
 
 // recordSkipped records a rule that exceeds maxComparisons. It keeps the strongest such rule of each namespace.
-func (c *comparison) recordSkipped(protected *Rule, why hidingReason) {
+func (c *gapFinder) recordSkipped(protected *Rule, why hidingReason) {
 	c.skipped[anyNamespace] = protected // A rule of any namespace can close a withdrawn route.
 	closesOnlyWithdrawnRoutes := why == ByWithdrawn || why == ByRightfulWinner || protected.Checks == c.baseline.Checks
 	if closesOnlyWithdrawnRoutes {
@@ -373,7 +373,7 @@ func (c *comparison) recordSkipped(protected *Rule, why hidingReason) {
 }
 
 // closeForSkipped fails closed: it rejects all requests of each route that a skipped rule might have closed.
-func (c *comparison) closeForSkipped() {
+func (c *gapFinder) closeForSkipped() {
 	for _, r := range c.served {
 		protected := c.skipped[r.Source.Namespace]
 		if r.Withdrawn {

@@ -98,10 +98,10 @@ func (b *Builder) buildIdentity(settings *claim.PeerTLS, secret *certs.LastGoodS
 		identity.Depth = zeroIfDefault(settings.Depth, defaultVerifyDepth)
 	}
 	identity.ID = identityID(identity)
-	if known := b.identities[identity.ID]; known != nil {
+	if known := b.backendTLS[identity.ID]; known != nil {
 		return known
 	}
-	collection.Store(&b.identities, identity.ID, identity)
+	collection.Store(&b.backendTLS, identity.ID, identity)
 	return identity
 }
 
@@ -134,9 +134,9 @@ func identityID(identity *model.Identity) model.IdentityID {
 	return model.IdentityID(filter.Hash(append(text, identity.Key...)))
 }
 
-// dropUnused removes the identities and FastCGI settings that none of the final routes uses.
-func (b *Builder) dropUnused(profiles []model.Profile) {
-	if len(b.identities)+len(b.fastcgis) == 0 {
+// dropUnusedBackendSettings removes the identities and FastCGI settings that none of the final routes uses.
+func (b *Builder) dropUnusedBackendSettings(profiles []model.Profile) {
+	if len(b.backendTLS)+len(b.fastcgis) == 0 {
 		return
 	}
 	identities := map[model.IdentityID]struct{}{}
@@ -145,7 +145,7 @@ func (b *Builder) dropUnused(profiles []model.Profile) {
 		identities[p.Identity] = struct{}{}
 		fastcgis[p.FastCGI] = struct{}{}
 	}
-	maps.DeleteFunc(b.identities, func(id model.IdentityID, _ *model.Identity) bool {
+	maps.DeleteFunc(b.backendTLS, func(id model.IdentityID, _ *model.Identity) bool {
 		_, used := identities[id]
 		return !used
 	})

@@ -27,7 +27,7 @@ func (b *Builder) ChooseBalancing(overrides *claim.Balancing, service *snapshot.
 		return balancingChoice{}
 	}
 	key := choiceKey{overrides, service.Key}
-	choice, known := b.choices[key]
+	choice, known := b.balancingCache[key]
 	if known {
 		return choice
 	}
@@ -35,7 +35,7 @@ func (b *Builder) ChooseBalancing(overrides *claim.Balancing, service *snapshot.
 	if choice.Variant != "" {
 		collection.Store(&b.overridesByVariant, choice.Variant, overrides) // Remember the overrides, so that a later stage can build the variant.
 	}
-	collection.Store(&b.choices, key, choice)
+	collection.Store(&b.balancingCache, key, choice)
 	return choice
 }
 

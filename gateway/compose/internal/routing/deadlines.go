@@ -54,8 +54,8 @@ func supervisedProfile(p model.Profile) model.Profile {
 	return p
 }
 
-// supervisedProfiles returns two supervised profiles: one for cleartext backends, and one for TLS backends.
-func supervisedProfiles(p model.Profile) []model.Profile {
+// deadlineAndRetryVariants returns two supervised profiles: one for cleartext backends, and one for TLS backends.
+func deadlineAndRetryVariants(p model.Profile) []model.Profile {
 	withTLS := p
 	withTLS.Protocol = model.ProtocolHTTPS
 	if p.Protocol == model.ProtocolGRPC {

@@ -28,19 +28,19 @@ func (st *Stage) Use(unit core.Unit, out *Output) {
 	for _, ref := range out.upstreams {
 		st.upstreams.Use(ref, out.overridesByVariant[ref.Variant]) // An overlay holds the balancing settings that the unit overrides.
 	}
-	for _, key := range out.peerSecrets { // Secrets for authentication and for TLS to backends
+	for _, key := range out.backendSecretKeys { // Secrets for authentication and for TLS to backends
 		st.certs.NamedSecretUsers[key]++
 	}
 	st.upstreams.CountCallers(out.calledUpstreams, 1) // upstreams that filters call
-	st.allIdentities.Use(out.identities)              // TLS settings for backends
+	st.allBackendTLS.Use(out.backendTLS)              // TLS settings for backends
 	st.allFastCGI.Use(out.fastcgis)
 	st.allIPAllowLists.Use(out.ipAllowLists) // IP allow-lists
-	st.sharedValues.Use(out.shared)
+	st.sharedValues.Use(out.filterData)
 	// A profile is a set of proxy settings in nginx.conf. Count those in use, and those requested, which a quota may deny.
 	st.profiles.use(out.Profiles)
-	st.requests.use(out.requestedProfiles)
+	st.profileDemands.use(out.demandedProfiles)
 	if id := out.Host.Certificate; id != "" {
-		st.certs.CountUsers(certs.KeyOf(id), 1)
+		st.certs.AdjustUserCount(certs.KeyOf(id), 1)
 	}
 }
 
@@ -63,21 +63,21 @@ func (st *Stage) Release(unit core.Unit, previous, next *Output) {
 	for _, ref := range previous.upstreams {
 		st.upstreams.Release(ref)
 	}
-	for _, key := range previous.peerSecrets {
+	for _, key := range previous.backendSecretKeys {
 		st.certs.NamedSecretUsers[key]--
 		if st.certs.NamedSecretUsers[key] == 0 {
 			delete(st.certs.NamedSecretUsers, key)
 		}
 	}
 	st.upstreams.CountCallers(previous.calledUpstreams, -1)
-	st.allIdentities.Release(previous.identities)
+	st.allBackendTLS.Release(previous.backendTLS)
 	st.allFastCGI.Release(previous.fastcgis)
 	st.allIPAllowLists.Release(previous.ipAllowLists)
-	st.sharedValues.Release(previous.shared)
+	st.sharedValues.Release(previous.filterData)
 	st.profiles.release(previous.Profiles)
-	st.requests.release(previous.requestedProfiles)
+	st.profileDemands.release(previous.demandedProfiles)
 	if id := previous.Host.Certificate; id != "" {
-		st.certs.CountUsers(certs.KeyOf(id), -1)
+		st.certs.AdjustUserCount(certs.KeyOf(id), -1)
 	}
 }
 

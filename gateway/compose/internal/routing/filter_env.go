@@ -39,9 +39,9 @@ func (b *Builder) Env(c *ClaimedPath, r *model.Route) *filter.Env {
 	w := &filterWorld{Builder: b, claimedPath: c}
 	o := &b.Options
 	w.env = filter.Env{
-		World: w, Claim: c.Version.Claim, Path: c.Path, Route: r, UsesErrorBackend: c.usesErrorBackend, Memo: b.memo,
+		World: w, Claim: c.Version.Claim, Path: c.Path, Route: r, UsesErrorBackend: c.usesErrorBackend, Memo: b.parsedSecrets,
 		Options: filter.Options{
-			AllowedResponseHeaders: o.AllowedResponseHeaders, ErrorBackend: o.ErrorBackend, Firewall: o.Firewall, NoCountriesReason: o.NoCountries,
+			AllowedResponseHeaders: o.AllowedResponseHeaders, ErrorBackend: o.ErrorBackend, Firewall: o.Firewall, NoCountriesReason: o.WhyNoCountryLookup,
 		},
 	}
 	return &w.env
@@ -49,8 +49,8 @@ func (b *Builder) Env(c *ClaimedPath, r *model.Route) *filter.Env {
 
 func (w *filterWorld) Report(p problem.Problem) { w.Problems = append(w.Problems, p) }
 
-// Tune applies proxy settings, such as timeouts and buffer sizes, to the path's route.
-func (w *filterWorld) Tune(p *claim.Proxying) { w.applyProxySettings(w.env.Route, p) }
+// SetProxySettings applies proxy settings, such as timeouts and buffer sizes, to the path's route.
+func (w *filterWorld) SetProxySettings(p *claim.Proxying) { w.applyProxySettings(w.env.Route, p) }
 
 // Secret returns an Opaque Secret of the object's namespace. content describes the expected entries, for error messages.
 func (w *filterWorld) Secret(ref claim.Ref, setting claim.Setting, content string) (*snapshot.Secret, error) {
@@ -146,7 +146,7 @@ func (w *filterWorld) findConfigMap(key snapshot.Key) (_ *snapshot.ConfigMap, wh
 	if !w.mayReadConfigMap(key) {
 		return nil, "it is in another namespace; copy it, or have the administrator add it to sharedConfigMaps", false
 	}
-	w.seenConfigMaps = collection.AppendChanged(w.seenConfigMaps, key) // Appends the key, unless it is already the last element.
+	w.seenConfigMaps = collection.AppendUnlessLast(w.seenConfigMaps, key) // Appends the key, unless it is already the last element.
 	switch found := w.Inputs.ConfigMaps[key]; {
 	case found == nil:
 		return nil, "it does not exist; create it", true
@@ -182,11 +182,11 @@ func (w *filterWorld) Backend(callee claim.Callee) (model.UpstreamID, error) {
 	return ref.ID(), nil
 }
 
-// FirstPort returns the upstream for the first port of a Service, such as a Service that renders error pages.
+// UpstreamOfFirstPort returns the upstream for the first port of a Service, such as a Service that renders error pages.
 //
 // protected is true if a request to that Service could bypass access control. That is the case if any route or policy protects the
 // Service, or if it is the path's own backend. Both Services are also followed through their ExternalNames.
-func (w *filterWorld) FirstPort(key snapshot.Key, setting claim.Setting) (id model.UpstreamID, protected bool) {
+func (w *filterWorld) UpstreamOfFirstPort(key snapshot.Key, setting claim.Setting) (id model.UpstreamID, protected bool) {
 	ref, found := w.firstPort(w.claimedPath, key, setting)
 	if !found {
 		return "", false
@@ -203,8 +203,8 @@ func (w *filterWorld) FirstPort(key snapshot.Key, setting claim.Setting) (id mod
 	return ref.ID(), false
 }
 
-// Remote resolves a URL that a filter calls, such as an auth-url.
-func (w *filterWorld) Remote(url *claim.URL, setting claim.Setting) (model.Remote, []problem.Problem, error) {
+// ResolveRemoteURL resolves a URL that a filter calls, such as an auth-url.
+func (w *filterWorld) ResolveRemoteURL(url *claim.URL, setting claim.Setting) (model.Remote, []problem.Problem, error) {
 	resolver := &urlResolver{Builder: w.Builder, version: w.claimedPath.Version, field: setting.Field, url: url}
 	remote, why := resolver.resolveURL()
 	if why != "" {
@@ -216,15 +216,15 @@ func (w *filterWorld) Remote(url *claim.URL, setting claim.Setting) (model.Remot
 // Share registers a value that is sent to the proxy once for all routes. value is called only if the name is new.
 func (w *filterWorld) Share(name string, value func() any) {
 	// Look among the values that this Builder has registered, and then among those of the whole gateway.
-	shared := cmp.Or(w.shared[name], w.sharedValues.Get(name))
+	shared := cmp.Or(w.filterData[name], w.sharedValues.Get(name))
 	if shared == nil {
 		shared = &model.Shared{Name: name, Value: value()}
 	}
-	collection.Store(&w.shared, name, shared) // Store creates the map if it is nil.
+	collection.Store(&w.filterData, name, shared) // Store creates the map if it is nil.
 }
 
-// ShareClients registers an IP allow-list, and returns the name under which the proxy stores it.
-func (w *filterWorld) ShareClients(c *model.IPAllowList) string {
+// ShareAllowList registers an IP allow-list, and returns the name under which the proxy stores it.
+func (w *filterWorld) ShareAllowList(c *model.IPAllowList) string {
 	return luastate.AllowListName(w.UseAllowList(c))
 }
 
@@ -247,7 +247,7 @@ func (w *filterWorld) preloadPluginProfiles() {
 	httpRouteWithBodyFilter := ForFilters(w.httpRouteProfile())
 	httpRouteWithBodyFilter.BodyFilter = true
 
-	w.preloaded = []model.Profile{ingressProfile, ingressWithBodyFilter, httpRouteWithBodyFilter}
+	w.preloadedByUnit = []model.Profile{ingressProfile, ingressWithBodyFilter, httpRouteWithBodyFilter}
 }
 
 // Provider returns the fetched state of an identity provider, or nil. The dependency is tracked like a Service, under a special key.
@@ -256,12 +256,12 @@ func (w *filterWorld) Provider(id string) *snapshot.Provider {
 	return w.Inputs.Providers[id]
 }
 
-// Server returns the upstream for the URL of an identity provider.
+// IdentityProviderUpstream returns the upstream for the URL of an identity provider.
 //
 // The provider may itself be behind this gateway. The call then connects to the gateway over HTTPS like any client, and verifies the
 // certificate. It does not look up the provider's route directly, because that lookup would use the listener of the client's request.
 // A tenant could add a route for the provider's hostname to its own Gateway, and so impersonate the provider.
-func (w *filterWorld) Server(url *claim.URL, setting claim.Setting) (model.UpstreamID, []problem.Problem) {
+func (w *filterWorld) IdentityProviderUpstream(url *claim.URL, setting claim.Setting) (model.UpstreamID, []problem.Problem) {
 	resolver := &urlResolver{Builder: w.Builder, version: w.claimedPath.Version, field: setting.Field, url: url}
 	var id model.UpstreamID
 	var why string
@@ -276,21 +276,21 @@ func (w *filterWorld) Server(url *claim.URL, setting claim.Setting) (model.Upstr
 
 	// There is neither an upstream nor an error, which means that the URL's host is this gateway.
 	if !url.TLS {
-		resolver.fail(problem.AddressRefused, fmt.Sprintf("host %q of the URL is this gateway", url.Host), "write https://")
+		resolver.reportProblem(problem.AddressRefused, fmt.Sprintf("host %q of the URL is this gateway", url.Host), "write https://")
 		return "", resolver.problems
 	}
 	id = resolver.useUpstream(upstream.Ref{
-		Service: snapshot.Key{Namespace: resolver.version.Meta.Namespace, Name: url.Host},
-		Port:    url.Port,
-		Variant: core.ByURL, // Service.Name is the host of a URL.
-		Own:     true,       // The upstream may point to the gateway's own addresses.
+		Service:           snapshot.Key{Namespace: resolver.version.Meta.Namespace, Name: url.Host},
+		Port:              url.Port,
+		Variant:           core.ByURL, // Service.Name is the host of a URL.
+		MayPointToGateway: true,       // The upstream may point to the gateway's own addresses.
 	})
 	return id, resolver.problems
 }
 
-// OwnListener is the fallback for a URL whose host DNS does not know, but this gateway may serve. It returns an upstream for the
+// OwnListenerUpstream is the fallback for a URL whose host DNS does not know, but this gateway may serve. It returns an upstream for the
 // gateway's HTTPS listener, or "". It does not check that any object serves that host, because the caller verifies the certificate.
-func (w *filterWorld) OwnListener(url *claim.URL) model.UpstreamID {
+func (w *filterWorld) OwnListenerUpstream(url *claim.URL) model.UpstreamID {
 	resolver := &urlResolver{Builder: w.Builder, version: w.claimedPath.Version, url: url}
 	if !url.TLS || !resolver.atGatewayPort() {
 		return ""
@@ -307,7 +307,7 @@ func (w *filterWorld) OwnListener(url *claim.URL) model.UpstreamID {
 		}
 		return resolver.useUpstream(upstream.Ref{
 			Service: snapshot.Key{Namespace: resolver.version.Meta.Namespace, Name: address.String()},
-			Port:    listener.Address.Port(), Variant: core.ByURL, Own: true,
+			Port:    listener.Address.Port(), Variant: core.ByURL, MayPointToGateway: true,
 		})
 	}
 	return ""
@@ -324,7 +324,7 @@ func (r *urlResolver) localAddressOf(listener model.Listener) (_ netip.Addr, fou
 	}
 	for _, hostAddress := range r.Options.OwnAddresses {
 		// Skip virtual IPs, which can move to another host. The list of denied backend addresses identifies them by the reason VIP.
-		isVirtualIP := r.DeniedAddresses.Refuse(hostAddress) == reach.VIP
+		isVirtualIP := r.DeniedAddresses.WhyAddressRefused(hostAddress) == reach.VIP
 		if hostAddress.IsGlobalUnicast() && hostAddress.Is4() == bound.Is4() && !isVirtualIP {
 			return hostAddress, true
 		}

@@ -15,8 +15,8 @@ import (
 // The input is a ClaimedPath, one path of an Ingress or Gateway API route. Its filters come from the object itself, and from the
 // EdgePolicies (headgate's policy resource) that are attached to it. Filters look up other objects, such as Secrets, through b.Env.
 
-// readyFilters returns the filters that can be used as they are, because they reference no other objects.
-func readyFilters(list []model.Filter) []model.Filter {
+// filtersNeedingNoLookup returns the filters that can be used as they are, because they reference no other objects.
+func filtersNeedingNoLookup(list []model.Filter) []model.Filter {
 	needsResolving := func(f model.Filter) bool {
 		_, ok := f.(filter.Resolver)
 		return ok
@@ -108,7 +108,7 @@ func (b *Builder) addPolicies(claimed *ClaimedPath, route *model.Route) string {
 	for _, key := range attached.Policies {
 		values, lists := b.PolicyValues(key)
 		for name, value := range values {
-			collection.Store(&b.shared, name, value)
+			collection.Store(&b.filterData, name, value)
 		}
 		for _, allowList := range lists {
 			b.UseAllowList(allowList)

@@ -27,13 +27,13 @@ import (
 // In this example, FindForgeableHeaders returns shop/app as the target, and in setByRoute the identity headers that blog's route sets
 // itself. If no other namespace is involved, or a grant exists, its result is empty, and nothing is stripped.
 
-// withholdFromAuthServers removes forgeable identity headers from all authentication requests of a route. It returns a reason if the
+// stripForAuthServers removes forgeable identity headers from all authentication requests of a route. It returns a reason if the
 // route must fail closed, and otherwise "".
-func (b *Builder) withholdFromAuthServers(path *ClaimedPath, route *model.Route) string {
+func (b *Builder) stripForAuthServers(path *ClaimedPath, route *model.Route) string {
 	// There are three sources of such requests: the auth-url annotation, Gateway API's ExternalAuth filter, and EdgePolicies.
-	b.withholdFromAuthURL(route)
+	b.stripForAuthURL(route)
 
-	failClosedReason := b.withholdFromExternalAuth(path, route)
+	failClosedReason := b.stripForExternalAuth(path, route)
 	policies, _ := model.FilterOf[authenticate.Filter](route.Filters)
 	for _, policy := range policies.List {
 		for _, method := range policy.Methods {
@@ -41,7 +41,7 @@ func (b *Builder) withholdFromAuthServers(path *ClaimedPath, route *model.Route)
 				continue
 			}
 			if service, isService := b.serviceOfServer(method.External.Server); isService {
-				failClosedReason = cmp.Or(failClosedReason, b.withholdFromServer(path, route, service))
+				failClosedReason = cmp.Or(failClosedReason, b.stripFromWholeRoute(path, route, service))
 			}
 		}
 	}
@@ -56,8 +56,8 @@ func (b *Builder) serviceOfServer(server *forwardauth.Server) (snapshot.Key, boo
 	return b.upstreams.ServiceMeantBy(server.URL.Host)
 }
 
-// withholdFromAuthURL removes the headers only from the request to the server of auth-url. The route's backend still gets them.
-func (b *Builder) withholdFromAuthURL(route *model.Route) {
+// stripForAuthURL removes the headers only from the request to the server of auth-url. The route's backend still gets them.
+func (b *Builder) stripForAuthURL(route *model.Route) {
 	// The basicauth filter also implements auth-url. External is the server that the annotation names.
 	auth, _ := model.FilterOf[basicauth.Filter](route.Filters)
 	service, isService := b.serviceOfServer(auth.External)
@@ -71,7 +71,7 @@ func (b *Builder) withholdFromAuthURL(route *model.Route) {
 
 	// Remove the headers that the target trusts, and the identity headers that the route sets itself.
 	trusted := b.trustedHeaderNames(forgeable.target)
-	namesToRemove := slices.Concat(trusted, forgeable.fromRoute)
+	namesToRemove := slices.Concat(trusted, forgeable.setByRoute)
 	// The route may add {name, value} pairs of its own to the authentication request. Remove those that state an identity, too.
 	for _, header := range auth.External.Headers {
 		writtenName, value := header[0], header[1]
@@ -98,9 +98,9 @@ func (b *Builder) withholdFromAuthURL(route *model.Route) {
 // isCredentialHeader reports whether a header carries the credentials that an authentication server needs. name must be in lower case.
 func isCredentialHeader(name string) bool { return name == "authorization" || name == "cookie" }
 
-// withholdFromExternalAuth removes the headers from the allowedHeaders of each ExternalAuth filter. It returns a reason if the route
+// stripForExternalAuth removes the headers from the allowedHeaders of each ExternalAuth filter. It returns a reason if the route
 // must fail closed, and otherwise "".
-func (b *Builder) withholdFromExternalAuth(path *ClaimedPath, route *model.Route) string {
+func (b *Builder) stripForExternalAuth(path *ClaimedPath, route *model.Route) string {
 	auth, has := model.FilterOf[forwardauth.Filter](route.Filters)
 	if !has {
 		return ""
@@ -110,7 +110,7 @@ func (b *Builder) withholdFromExternalAuth(path *ClaimedPath, route *model.Route
 	for i, check := range auth.Checks {
 		service := path.Version.ServiceOf(check.Callee.Backend) // the Service of the authentication server
 		if len(check.Headers) == 0 {                            // the server gets all headers
-			failClosedReason = cmp.Or(failClosedReason, b.withholdFromServer(path, route, service))
+			failClosedReason = cmp.Or(failClosedReason, b.stripFromWholeRoute(path, route, service))
 			continue
 		}
 		forgeable := b.FindForgeableHeaders(route, service)
@@ -120,7 +120,7 @@ func (b *Builder) withholdFromExternalAuth(path *ClaimedPath, route *model.Route
 			if isCredentialHeader(name) {
 				return false
 			}
-			return slices.Contains(trusted, normalizeHeaderName(name)) || slices.Contains(forgeable.fromRoute, name)
+			return slices.Contains(trusted, normalizeHeaderName(name)) || slices.Contains(forgeable.setByRoute, name)
 		})
 		if len(allowed) == 0 {
 			allowed = []string{"host"} // every server gets it, and an empty list would mean all headers
@@ -139,9 +139,9 @@ func withFilterReplaced(filters []model.Filter, f model.Filter) []model.Filter {
 	return filters
 }
 
-// withholdFromServer protects a server that gets all headers, by removing the identity headers from the whole route.
+// stripFromWholeRoute protects a server that gets all headers, by removing the identity headers from the whole route.
 // It returns a reason if the route must fail closed, and otherwise "".
-func (b *Builder) withholdFromServer(path *ClaimedPath, route *model.Route, service snapshot.Key) string {
+func (b *Builder) stripFromWholeRoute(path *ClaimedPath, route *model.Route, service snapshot.Key) string {
 	forgeable := b.FindForgeableHeaders(route, service)
 	if len(b.Inputs.TrustedHeaders[forgeable.target]) == 0 {
 		// A normal authentication server trusts no identity header, so leave the headers in place for the route's backend.
@@ -150,8 +150,8 @@ func (b *Builder) withholdFromServer(path *ClaimedPath, route *model.Route, serv
 
 	// The route's own header edits may run before the server is called, so stripping cannot keep such a header from the server.
 	// Skipping the authentication is no option either, so the route fails closed.
-	for _, rule := range headerRulesOf(route) {
-		if slices.Contains(forgeable.fromRoute, strings.ToLower(rule.Name)) {
+	for _, rule := range headersSetByAuthor(route) {
+		if slices.Contains(forgeable.setByRoute, strings.ToLower(rule.Name)) {
 			why := fmt.Sprintf("the route sets the identity header %s, and its authentication server %s is in another namespace",
 				rule.Name, forgeable.target)
 			// Tell the user which ReferenceGrant would allow this.

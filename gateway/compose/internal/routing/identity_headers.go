@@ -31,8 +31,8 @@ import (
 // The entry point is stripIdentityHeaders. Its route is the proxy route that is being built, and path is the path of an Ingress or
 // Gateway API route from which it comes.
 
-// maxWithheldHeaders limits the headers to remove. Another namespace determines them, and must not be able to inflate this route.
-const maxWithheldHeaders = 64
+// maxStrippedHeaders limits the headers to remove. Another namespace determines them, and must not be able to inflate this route.
+const maxStrippedHeaders = 64
 
 // IdentityHeadersOf lists the headers in which the filters pass the user's identity to the backend. Each header comes with its source,
 // which is the policy or authentication server that provides the value. It also works before the filters' references are resolved.
@@ -55,7 +55,7 @@ func IdentityHeadersOf[F model.Filter](filters []F) (all []core.IdentityHeader) 
 			}
 		case basicauth.Filter: // This filter also implements auth-url, which copies headers from the server's response.
 			if server := f.External; server != nil && server.URL != nil {
-				add(fmt.Sprint(*server.URL), server.Copied...)
+				add(fmt.Sprint(*server.URL), server.CopiedResponseHeaders...)
 			}
 		case forwardauth.Filter: // Gateway API's ExternalAuth does the same.
 			for _, check := range f.Checks {
@@ -69,8 +69,8 @@ func IdentityHeadersOf[F model.Filter](filters []F) (all []core.IdentityHeader) 
 // forgeableHeaders lists the identity headers that a route must not send to the target Service.
 type forgeableHeaders struct {
 	target snapshot.Key
-	// fromClient would be passed through from the client. fromRoute are set by the route's own filters. Both are sorted.
-	fromClient, fromRoute []string
+	// fromClient would be passed through from the client. setByRoute are set by the route's own filters. Both are sorted.
+	fromClient, setByRoute []string
 }
 
 // FindForgeableHeaders returns the identity headers that a route could forge for a backend. There are none unless the backend is an
@@ -90,30 +90,30 @@ func (b *Builder) FindForgeableHeaders(route *model.Route, backend snapshot.Key)
 		isTrusted[name] = true
 	}
 
-	var fromRoute []string
+	var setByRoute []string
 	fromClient := maps.Clone(isTrusted)
 	for _, header := range IdentityHeadersOf(route.Filters) {
 		delete(fromClient, header.Name) // the route's own authentication already removes the client's value
 		// Suppose that the target trusts X-User from the policy shop/login. This route's X-User from blog/login could name any user.
 		isFromTrustedSource := trustedBySource[header] != 0
 		if isTrusted[normalizeHeaderName(header.Name)] && !isFromTrustedSource {
-			fromRoute = append(fromRoute, header.Name)
+			setByRoute = append(setByRoute, header.Name)
 		}
 	}
 	// Check the headers that the route's author sets: those that the target trusts, and well-known identity headers.
-	for _, rule := range headerRulesOf(route) {
+	for _, rule := range headersSetByAuthor(route) {
 		name := normalizeHeaderName(rule.Name)
 		// With a check on the route, a variable may hold a verified identity, as in `proxy_set_header Remote-User $remote_user`.
 		mayBeVerified := route.Checks != "" && strings.Contains(string(rule.Value), "$")
 		isUnverifiedIdentity := model.IsIdentityHeader(name) && !mayBeVerified
 		if isTrusted[name] || isUnverifiedIdentity {
-			fromRoute = append(fromRoute, strings.ToLower(rule.Name))
+			setByRoute = append(setByRoute, strings.ToLower(rule.Name))
 		}
 	}
 	return forgeableHeaders{
 		target:     target,
 		fromClient: slices.Sorted(maps.Keys(fromClient)),
-		fromRoute:  collection.SortedUnique(fromRoute, strings.Compare),
+		setByRoute: collection.SortedUnique(setByRoute, strings.Compare),
 	}
 }
 
@@ -122,9 +122,9 @@ func normalizeHeaderName(name string) string {
 	return strings.ReplaceAll(strings.ToLower(name), "_", "-")
 }
 
-// headerRulesOf lists the request headers that the author of a route sets. The result has the value only for a header from an nginx
+// headersSetByAuthor lists the request headers that the author of a route sets. The result has the value only for a header from an nginx
 // snippet annotation, and just the name for one from a RequestHeaderModifier.
-func headerRulesOf(route *model.Route) []model.HeaderRule {
+func headersSetByAuthor(route *model.Route) []model.HeaderRule {
 	snippetFilter, _ := model.FilterOf[snippet.Filter](route.Filters)
 	rules := slices.Clone(snippetFilter.RequestHeaders)
 	modifier, _ := model.FilterOf[headers.Request](route.Filters)
@@ -140,7 +140,7 @@ func headerRulesOf(route *model.Route) []model.HeaderRule {
 // stripIdentityHeaders removes forgeable identity headers for every Service that a route sends requests to. It returns a reason if the
 // route must fail closed, and otherwise "".
 func (b *Builder) stripIdentityHeaders(path *ClaimedPath, route *model.Route) string {
-	why := b.withholdFromAuthServers(path, route)
+	why := b.stripForAuthServers(path, route)
 	if route.RespondsItself() { // The route only redirects.
 		return why
 	}
@@ -157,12 +157,12 @@ func (b *Builder) stripIdentityHeaders(path *ClaimedPath, route *model.Route) st
 			why = cmp.Or(why, b.StripForgeableHeaders(path, route, forgeable))
 		}
 	}
-	b.withholdFromMirrors(path, route)
+	b.stripForMirrors(path, route)
 	return why
 }
 
-// withholdFromMirrors strips forgeable headers for each of the route's mirrors, and drops the mirrors for which that is impossible.
-func (b *Builder) withholdFromMirrors(path *ClaimedPath, route *model.Route) {
+// stripForMirrors strips forgeable headers for each of the route's mirrors, and drops the mirrors for which that is impossible.
+func (b *Builder) stripForMirrors(path *ClaimedPath, route *model.Route) {
 	mirrors, _ := model.FilterOf[mirror.Filter](route.Filters)
 	if mirrors.URL != nil { // An Ingress has a single mirror with a URL.
 		service, isService := b.upstreams.ServiceMeantBy(mirrors.URL.Host)
@@ -192,7 +192,7 @@ func (b *Builder) withholdFromMirrors(path *ClaimedPath, route *model.Route) {
 // if the route sets such a header itself, because requests are mirrored before the final header edits could remove it.
 func (b *Builder) tryStripForMirror(path *ClaimedPath, route *model.Route, service snapshot.Key) bool {
 	forgeable := b.FindForgeableHeaders(route, service)
-	if len(forgeable.fromRoute) > 0 {
+	if len(forgeable.setByRoute) > 0 {
 		b.warnOfForgeries(path, forgeable, "requests are not mirrored to it")
 		return false
 	}
@@ -204,17 +204,17 @@ func (b *Builder) tryStripForMirror(path *ClaimedPath, route *model.Route, servi
 // authentication servers. The removal after all other filters also catches the values that the route has set itself.
 // It returns a reason if the route must fail closed instead, and otherwise "".
 func (b *Builder) StripForgeableHeaders(path *ClaimedPath, route *model.Route, forgeable forgeableHeaders) string {
-	names := collection.SortedUnique(slices.Concat(forgeable.fromClient, forgeable.fromRoute), strings.Compare)
+	names := collection.SortedUnique(slices.Concat(forgeable.fromClient, forgeable.setByRoute), strings.Compare)
 	if len(names) == 0 {
 		return ""
 	}
-	if len(names) > maxWithheldHeaders {
-		why := fmt.Sprintf("Service %s of another namespace trusts more than %d identity headers", forgeable.target, maxWithheldHeaders)
+	if len(names) > maxStrippedHeaders {
+		why := fmt.Sprintf("Service %s of another namespace trusts more than %d identity headers", forgeable.target, maxStrippedHeaders)
 		advice := core.GrantAdvice(core.ExternalNameReferrer(path.Version.Meta.Namespace), forgeable.target)
 		b.Problems = append(b.Problems, path.Version.Problem(path.Fields().Service, problem.RefNotPermitted, why+"; "+advice))
 		return why
 	}
-	if len(forgeable.fromRoute) > 0 {
+	if len(forgeable.setByRoute) > 0 {
 		b.warnOfForgeries(path, forgeable, "these headers are removed")
 	}
 	// First removal: strip the client's values on arrival, merged into the route's filter for forwarded identities.
@@ -241,7 +241,7 @@ func (b *Builder) warnOfForgeries(path *ClaimedPath, forgeable forgeableHeaders,
 	advice := core.GrantAdvice(core.ExternalNameReferrer(path.Version.Meta.Namespace), forgeable.target)
 	b.Problems = append(b.Problems, path.Version.Warning(path.Fields().Service, problem.RefNotPermitted, fmt.Sprintf(
 		"the route sets identity headers (%s) for Service %s of another namespace, so %s; %s",
-		strings.Join(forgeable.fromRoute, ", "), forgeable.target, consequence, advice)))
+		strings.Join(forgeable.setByRoute, ", "), forgeable.target, consequence, advice)))
 }
 
 // withoutKind returns the filters without those of one kind. It makes a copy, because routes share their lists of filters.

@@ -22,8 +22,8 @@ import (
 // if the quota is 8 and a namespace demands 10 profiles, the two that only its youngest objects need are denied. The affected hosts are
 // then built again, and those paths return 503.
 
-// profileRequest records that an object needs a profile.
-type profileRequest struct {
+// profileDemand records that an object needs a profile.
+type profileDemand struct {
 	profile   model.Profile
 	requester *claim.Claim // the oldest object on the host that needs it
 }
@@ -34,27 +34,27 @@ type profileKey struct {
 	profile   model.Profile
 }
 
-// profileRequests tracks which profiles each namespace demands, and which of them are denied.
-type profileRequests struct {
-	hostCounts map[string]map[model.Profile]int // namespace -> profile -> number of hosts that demand it
-	denied     map[profileKey]struct{}
-	overQuota  map[string]struct{} // namespaces with denied profiles
-	changed    map[string]struct{} // namespaces with a rebuilt host
-	quota      int                 // how many profiles each namespace may currently have
+// profileDemands tracks which profiles each namespace demands, and which of them are denied.
+type profileDemands struct {
+	hostCounts          map[string]map[model.Profile]int // namespace -> profile -> number of hosts that demand it
+	denied              map[profileKey]struct{}
+	namespacesOverQuota map[string]struct{} // namespaces with denied profiles
+	changedNamespaces   map[string]struct{} // namespaces with a rebuilt host
+	quota               int                 // how many profiles each namespace may currently have
 }
 
-func newProfileRequests() profileRequests {
-	return profileRequests{
-		hostCounts: map[string]map[model.Profile]int{}, denied: map[profileKey]struct{}{}, overQuota: map[string]struct{}{},
-		changed: map[string]struct{}{},
+func newProfileDemands() profileDemands {
+	return profileDemands{
+		hostCounts: map[string]map[model.Profile]int{}, denied: map[profileKey]struct{}{}, namespacesOverQuota: map[string]struct{}{},
+		changedNamespaces: map[string]struct{}{},
 	}
 }
 
 // use counts the demands of a host that has just been built.
-func (p *profileRequests) use(all []profileRequest) {
+func (p *profileDemands) use(all []profileDemand) {
 	for _, demand := range all {
 		namespace := demand.requester.Meta.Namespace
-		p.changed[namespace] = struct{}{}
+		p.changedNamespaces[namespace] = struct{}{}
 		if p.hostCounts[namespace] == nil {
 			p.hostCounts[namespace] = map[model.Profile]int{}
 		}
@@ -63,9 +63,9 @@ func (p *profileRequests) use(all []profileRequest) {
 }
 
 // release subtracts the demands of a host that has been removed or replaced.
-func (p *profileRequests) release(all []profileRequest) {
+func (p *profileDemands) release(all []profileDemand) {
 	for _, demand := range all {
-		p.changed[demand.requester.Meta.Namespace] = struct{}{}
+		p.changedNamespaces[demand.requester.Meta.Namespace] = struct{}{}
 		counts := p.hostCounts[demand.requester.Meta.Namespace]
 		counts[demand.profile]--
 		if counts[demand.profile] == 0 {
@@ -81,30 +81,30 @@ func (p *profileRequests) release(all []profileRequest) {
 // common limits for the body size. There are few such profiles, and all namespaces share them.
 func (b *Builder) isExemptFromProfileQuota(p model.Profile) bool {
 	p.RunsFilters = false
-	hasCommonBodyLimit := p.BodyClass.Shared() || b.isDefaultBodyLimit(p.BodyClass.Bytes())
+	hasCommonBodyLimit := p.BodyClass.IsPredefined() || b.isDefaultBodyLimit(p.BodyClass.Bytes())
 	if hasCommonBodyLimit {
 		p.BodyClass = b.DefaultProfile.BodyClass
 	}
 	return p == b.DefaultProfile
 }
 
-// requestProfile records that a route needs a profile. It returns a reason if the quota denies it, and otherwise "".
-func (b *Builder) requestProfile(c *ClaimedPath, p model.Profile) string {
+// demandProfile records that a route needs a profile. It returns a reason if the quota denies it, and otherwise "".
+func (b *Builder) demandProfile(c *ClaimedPath, p model.Profile) string {
 	if b.isExemptFromProfileQuota(p) {
 		return ""
 	}
 	// Keep one demand for each namespace and profile, on behalf of the oldest object.
 	namespace := c.Version.Meta.Namespace
 	key := profileKey{namespace, p}
-	at, known := b.requestIndexes[key]
+	at, known := b.demandIndexes[key]
 	switch {
 	case !known:
-		collection.Store(&b.requestIndexes, key, len(b.requestedProfiles))
-		b.requestedProfiles = append(b.requestedProfiles, profileRequest{p, c.Version.Claim})
-	case claim.CompareAge(c.Version.Claim, b.requestedProfiles[at].requester) < 0:
-		b.requestedProfiles[at].requester = c.Version.Claim
+		collection.Store(&b.demandIndexes, key, len(b.demandedProfiles))
+		b.demandedProfiles = append(b.demandedProfiles, profileDemand{p, c.Version.Claim})
+	case claim.CompareAge(c.Version.Claim, b.demandedProfiles[at].requester) < 0:
+		b.demandedProfiles[at].requester = c.Version.Claim
 	}
-	if _, denied := b.requests.denied[key]; !denied {
+	if _, denied := b.profileDemands.denied[key]; !denied {
 		return ""
 	}
 	b.Problems = append(b.Problems, c.Version.Problem(c.Fields().Whole, problem.TooManySettings, fmt.Sprintf(
@@ -120,51 +120,51 @@ func (b *Builder) requestProfile(c *ClaimedPath, p model.Profile) string {
 // built as a whole: an Ingress host, a Gateway API route or an EdgePolicy. Hosts with special TLS settings need extra server blocks in
 // nginx.conf, and each of these blocks repeats all profiles.
 func (st *Stage) LimitProfiles(extraServerBlocks int, units iter.Seq2[core.Unit, *Output], rebuild func()) {
-	if len(st.requests.changed) == 0 {
+	if len(st.profileDemands.changedNamespaces) == 0 {
 		return
 	}
-	if quota := st.profileQuota(extraServerBlocks); quota != st.requests.quota {
-		st.requests.quota = quota
+	if quota := st.profileQuota(extraServerBlocks); quota != st.profileDemands.quota {
+		st.profileDemands.quota = quota
 		st.MarkAllProfileQuotasChanged()
 	}
-	for namespace := range st.requests.changed {
-		_, wasOverQuota := st.requests.overQuota[namespace]
+	for namespace := range st.profileDemands.changedNamespaces {
+		_, wasOverQuota := st.profileDemands.namespacesOverQuota[namespace]
 		switch {
-		case len(st.requests.hostCounts[namespace]) > st.requests.quota:
-			youngestProfiles := oldestRequests(units, namespace)[st.requests.quota:]
+		case len(st.profileDemands.hostCounts[namespace]) > st.profileDemands.quota:
+			youngestProfiles := profilesOldestFirst(units, namespace)[st.profileDemands.quota:]
 			st.setDenied(units, namespace, youngestProfiles)
 		case wasOverQuota:
 			st.setDenied(units, namespace, nil)
 		}
 	}
 	rebuild() // Rebuilding does not change the demands, so one pass is enough.
-	clear(st.requests.changed)
+	clear(st.profileDemands.changedNamespaces)
 }
 
 // MarkAllProfileQuotasChanged makes the next LimitProfiles look at every namespace.
 func (st *Stage) MarkAllProfileQuotasChanged() {
-	for namespace := range st.requests.hostCounts {
-		st.requests.changed[namespace] = struct{}{}
+	for namespace := range st.profileDemands.hostCounts {
+		st.profileDemands.changedNamespaces[namespace] = struct{}{}
 	}
 }
 
 // profileQuota returns how many profiles each namespace may have.
 func (st *Stage) profileQuota(extraServerBlocks int) int {
-	demands := make([]int64, 0, len(st.requests.hostCounts))
-	for _, profiles := range st.requests.hostCounts {
+	demands := make([]int64, 0, len(st.profileDemands.hostCounts))
+	for _, profiles := range st.profileDemands.hostCounts {
 		demands = append(demands, int64(min(len(profiles), st.MaxProfilesPerNamespace)))
 	}
-	fitsNginxConf := profileQuotaForServers(st.requests.hostCounts, extraServerBlocks)
+	fitsNginxConf := profileQuotaForServers(st.profileDemands.hostCounts, extraServerBlocks)
 	// ShareLimit returns the highest limit per namespace that fits a capacity: for the demands 90, 1 and 2 and the capacity 10, it is 7.
 	fairShare := fairshare.ShareLimit(demands, st.MaxTotalProfiles)
 	return int(min(int64(st.MaxProfilesPerNamespace), int64(fitsNginxConf), fairShare))
 }
 
-// oldestRequests lists the profiles of a namespace, ordered by the oldest object that demands each.
-func oldestRequests(units iter.Seq2[core.Unit, *Output], namespace string) []model.Profile {
+// profilesOldestFirst lists the profiles of a namespace, ordered by the oldest object that demands each.
+func profilesOldestFirst(units iter.Seq2[core.Unit, *Output], namespace string) []model.Profile {
 	oldest := map[model.Profile]*claim.Claim{}
 	for _, out := range units {
-		for _, demand := range out.requestedProfiles {
+		for _, demand := range out.demandedProfiles {
 			if demand.requester.Meta.Namespace != namespace {
 				continue
 			}
@@ -186,32 +186,32 @@ func oldestRequests(units iter.Seq2[core.Unit, *Output], namespace string) []mod
 // setDenied replaces the denied profiles of a namespace, and marks the affected hosts and routes for rebuilding.
 func (st *Stage) setDenied(units iter.Seq2[core.Unit, *Output], namespace string, denied []model.Profile) {
 	// Collect the profiles that are newly denied, and those that are no longer denied.
-	changed := map[model.Profile]struct{}{}
-	next := map[profileKey]struct{}{}
+	changedProfiles := map[model.Profile]struct{}{}
+	nowDenied := map[profileKey]struct{}{}
 	for _, p := range denied {
 		key := profileKey{namespace, p}
-		next[key] = struct{}{}
-		if _, already := st.requests.denied[key]; !already {
-			changed[p] = struct{}{}
+		nowDenied[key] = struct{}{}
+		if _, already := st.profileDemands.denied[key]; !already {
+			changedProfiles[p] = struct{}{}
 		}
 	}
-	for key := range st.requests.denied {
-		if _, stays := next[key]; key.namespace == namespace && !stays {
-			changed[key.profile] = struct{}{}
-			delete(st.requests.denied, key)
+	for key := range st.profileDemands.denied {
+		if _, stays := nowDenied[key]; key.namespace == namespace && !stays {
+			changedProfiles[key.profile] = struct{}{}
+			delete(st.profileDemands.denied, key)
 		}
 	}
-	maps.Copy(st.requests.denied, next)
-	collection.Mark(st.requests.overQuota, namespace, len(denied) > 0) // adds the namespace to the set, or removes it
-	if len(changed) == 0 {
+	maps.Copy(st.profileDemands.denied, nowDenied)
+	collection.Mark(st.profileDemands.namespacesOverQuota, namespace, len(denied) > 0) // adds the namespace to the set, or removes it
+	if len(changedProfiles) == 0 {
 		return
 	}
-	isAffected := func(demand profileRequest) bool {
-		_, hasChanged := changed[demand.profile]
+	isAffected := func(demand profileDemand) bool {
+		_, hasChanged := changedProfiles[demand.profile]
 		return hasChanged && demand.requester.Meta.Namespace == namespace
 	}
 	for u, out := range units {
-		if slices.ContainsFunc(out.requestedProfiles, isAffected) {
+		if slices.ContainsFunc(out.demandedProfiles, isAffected) {
 			st.Inputs.MarkUnit(u)
 		}
 	}
@@ -219,19 +219,19 @@ func (st *Stage) setDenied(units iter.Seq2[core.Unit, *Output], namespace string
 
 // profileQuotaForServers returns how many profiles a namespace may have so that nginx.conf stays within maxLocations. A profile is
 // written only once, so if four namespaces demand the same profile, each is charged a quarter of it.
-func profileQuotaForServers(requests map[string]map[model.Profile]int, extraServerBlocks int) int {
+func profileQuotaForServers(hostCounts map[string]map[model.Profile]int, extraServerBlocks int) int {
 	if extraServerBlocks == 0 {
 		return core.MaxProfiles
 	}
 	namespaceCountByProfile := map[model.Profile]int64{}
-	for _, profiles := range requests {
+	for _, profiles := range hostCounts {
 		for p := range profiles {
 			namespaceCountByProfile[p]++
 		}
 	}
 	const profileCost = 1 << 20 // the cost of a whole profile; large, so that its fractions can be integers
-	demands := make([]int64, 0, len(requests))
-	for _, profiles := range requests {
+	demands := make([]int64, 0, len(hostCounts))
+	for _, profiles := range hostCounts {
 		var cost int64
 		for p := range profiles {
 			cost += profileCost / namespaceCountByProfile[p]

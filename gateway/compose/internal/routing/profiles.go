@@ -14,48 +14,50 @@ import (
 // nginx.conf, so adding one needs a reload. Counting avoids a scan of all routes, which takes milliseconds with 50,000.
 // For example, all routes that send gRPC with otherwise default settings share one profile.
 type profileCounts struct {
-	users map[model.Profile]*profileUsers
-	list  []model.Profile // the cached result of sorted, or nil if it is stale
+	usageByProfile map[model.Profile]*profileUsage
+	sortedCache    []model.Profile // the cached result of sorted, or nil if it is stale
 
 	// The profiles in these two lists count as used even if no route has them.
 	preloaded   []model.Profile // set while there is a Gateway; see preloadedProfiles
 	forTLSCalls []model.Profile // set while filters send their own requests over TLS, for example to an authentication server
 }
 
-type profileUsers struct {
+type profileUsage struct {
 	name      string
 	hostCount int
 }
 
-func newProfileCounts() profileCounts { return profileCounts{users: map[model.Profile]*profileUsers{}} }
+func newProfileCounts() profileCounts {
+	return profileCounts{usageByProfile: map[model.Profile]*profileUsage{}}
+}
 
 func (c *profileCounts) use(profiles []model.Profile) {
 	for _, p := range profiles {
-		if c.users[p] == nil {
-			c.users[p] = &profileUsers{name: p.Name()}
-			c.list = nil
+		if c.usageByProfile[p] == nil {
+			c.usageByProfile[p] = &profileUsage{name: p.Name()}
+			c.sortedCache = nil
 		}
-		c.users[p].hostCount++
+		c.usageByProfile[p].hostCount++
 	}
 }
 
 func (c *profileCounts) release(profiles []model.Profile) {
 	for _, p := range profiles {
-		c.users[p].hostCount--
-		if c.users[p].hostCount == 0 {
-			delete(c.users, p)
-			c.list = nil
+		c.usageByProfile[p].hostCount--
+		if c.usageByProfile[p].hostCount == 0 {
+			delete(c.usageByProfile, p)
+			c.sortedCache = nil
 		}
 	}
 }
 
 // sorted returns the profiles in use, sorted by name. The slice is never nil, and is never modified afterwards.
 func (c *profileCounts) sorted() []model.Profile {
-	if c.list == nil {
-		c.list = slices.AppendSeq(make([]model.Profile, 0, len(c.users)), maps.Keys(c.users))
-		slices.SortFunc(c.list, func(a, b model.Profile) int { return cmp.Compare(c.users[a].name, c.users[b].name) })
+	if c.sortedCache == nil {
+		c.sortedCache = slices.AppendSeq(make([]model.Profile, 0, len(c.usageByProfile)), maps.Keys(c.usageByProfile))
+		slices.SortFunc(c.sortedCache, func(a, b model.Profile) int { return cmp.Compare(c.usageByProfile[a].name, c.usageByProfile[b].name) })
 	}
-	return c.list
+	return c.sortedCache
 }
 
 // grpcBodyBufferKiB holds the 64 KiB that an HTTP/2 client may send before nginx starts to read. The mirror filter needs that, because
@@ -64,9 +66,9 @@ const grpcBodyBufferKiB = 65
 
 // ForFilters returns the variant of a profile that can run any Gateway API filter.
 func ForFilters(p model.Profile) model.Profile {
-	p.RunsFilters = true    // the Lua phases that run filters
-	p.Filters = true        // the nginx directives that Gateway API filters need
-	p.Tuning.Headers = true // the nginx directives that header edits need
+	p.RunsFilters = true                // the Lua phases that run filters
+	p.HasGatewayFilterDirectives = true // the nginx directives that Gateway API filters need
+	p.Tuning.Headers = true             // the nginx directives that header edits need
 	if p.StreamsRequestBody() {
 		p.BodyBuffer = max(p.BodyBuffer, grpcBodyBufferKiB)
 	}
@@ -79,7 +81,7 @@ func (st *Stage) preloadedProfiles() []model.Profile {
 	// HTTPRoutes stream request bodies by default. A rule that needs the whole body, for example to retry it, uses this variant.
 	buffered := st.httpRouteProfile()
 	buffered.RequestUnbuffered = false
-	buffered.BodyMinutes = st.DefaultProfile.BodyMinutes // Only a streamed body needs a longer timeout.
+	buffered.BodyTimeoutMinutes = st.DefaultProfile.BodyTimeoutMinutes // Only a streamed body needs a longer timeout.
 
 	// nginx reaches cleartext HTTP/2 backends with its gRPC module. That always streams, so the flag for streaming is left off.
 	h2c := st.httpRouteProfile()
@@ -89,10 +91,10 @@ func (st *Stage) preloadedProfiles() []model.Profile {
 	// Redirects run as filters in the default profile. Rules with deadlines or retries need further variants, in which Lua controls
 	// each try.
 	all := []model.Profile{ForFilters(st.DefaultProfile), ForFilters(buffered)}
-	all = append(all, supervisedProfiles(ForFilters(buffered))...)
+	all = append(all, deadlineAndRetryVariants(ForFilters(buffered))...)
 	// Each protocol needs its plain profile, the variant for filters, and the variants for deadlines and retries.
 	for _, p := range []model.Profile{st.httpRouteProfile(), h2c, st.grpcProfile()} {
-		all = append(all, supervisedProfiles(ForFilters(p))...)
+		all = append(all, deadlineAndRetryVariants(ForFilters(p))...)
 		all = append(all, ForFilters(p))
 		if p != st.DefaultProfile {
 			all = append(all, p)

@@ -45,9 +45,9 @@ func (b *Builder) applyProxySettings(r *model.Route, settings *claim.Proxying) {
 	r.Profile.BodyClass = b.bodyClass(r)
 	r.Retry.NonIdempotent = r.Profile.RetryNonIdempotent
 	// The client may pause a streamed body for as long as the backend's timeouts allow.
-	r.Profile.BodyMinutes = b.DefaultProfile.BodyMinutes
+	r.Profile.BodyTimeoutMinutes = b.DefaultProfile.BodyTimeoutMinutes
 	if r.Profile.StreamsRequestBody() {
-		r.Profile.BodyMinutes = bodyMinutes(max(r.Timeouts.Send, r.Timeouts.Read))
+		r.Profile.BodyTimeoutMinutes = roundUpBodyTimeout(max(r.Timeouts.Send, r.Timeouts.Read))
 	}
 }
 
@@ -90,11 +90,11 @@ func sharedBodyClass(limit int64) model.BodyClass {
 
 // isDefaultBodyLimit reports whether a body size limit is the configured default for Ingresses or for HTTPRoutes.
 func (st *Stage) isDefaultBodyLimit(limit int64) bool {
-	return limit == st.Options.DefaultMaxBodyBytes || limit == st.Options.RuleMaxBodyBytes
+	return limit == st.Options.DefaultMaxBodyBytes || limit == st.Options.HTTPRouteMaxBodyBytes
 }
 
-// bodyMinutes rounds a timeout up to one of a few values in minutes, because each value needs its own profile. 0 means the default.
-func bodyMinutes(timeout time.Duration) uint16 {
+// roundUpBodyTimeout rounds a timeout up to one of a few values in minutes, because each value needs its own profile. 0 means the default.
+func roundUpBodyTimeout(timeout time.Duration) uint16 {
 	const (
 		hour       = 60
 		day        = 24 * hour

@@ -39,7 +39,7 @@ func (b *Builder) newRouteWithSettings(claimed *ClaimedPath, match model.Match, 
 	route := &model.Route{
 		Match:        match,
 		Inline:       inline,
-		Filters:      readyFilters(claimed.Path.Filters.List),
+		Filters:      filtersNeedingNoLookup(claimed.Path.Filters.List),
 		Timeouts:     b.Options.Defaults.Timeouts,
 		Retry:        b.Options.Defaults.Retry,
 		MaxBodyBytes: b.Options.DefaultMaxBodyBytes,
@@ -57,7 +57,7 @@ func (b *Builder) newRouteWithSettings(claimed *ClaimedPath, match model.Match, 
 		route.Source.Port = claimed.Path.Backend.Port()
 	}
 	b.applySettings(route, claimed.Path.Settings)
-	isGatewayAPI := claimed.Version.Derived
+	isGatewayAPI := claimed.Version.DependsOnOtherObjects
 	// Unless FixedTimeout is set, the proxy extends the read timeout of a Gateway API route for streamed responses.
 	route.FixedTimeout = isGatewayAPI && b.hasCustomReadTimeout()
 	// If the administrator has asked for request buffering on all Ingresses, the proxy must not fall back to streaming.
@@ -108,7 +108,7 @@ func (b *Builder) Route(claimed *ClaimedPath, match model.Match, inline []model.
 		return route
 	}
 	route.Backends = backend.backends
-	b.UsedUpstreams = collection.AppendChanged(b.UsedUpstreams, ref)
+	b.UsedUpstreams = collection.AppendUnlessLast(b.UsedUpstreams, ref)
 	if hasStickyCookie && !claimed.Path.Regex {
 		route.CookiePath = CookiePath(claimed.Value)
 	}
@@ -123,7 +123,7 @@ func (b *Builder) finishRoute(claimed *ClaimedPath, route *model.Route) bool {
 	if route.Unavailable == "" {
 		route.Profile.BodyClass = b.bodyClass(route) // the body size limit that nginx itself enforces
 		// This fails if the namespace has used up its quota of profiles.
-		route.Unavailable = b.requestProfile(claimed, route.Profile)
+		route.Unavailable = b.demandProfile(claimed, route.Profile)
 	}
 	if route.Unavailable == "" {
 		route.Unavailable = b.whyProfileRejected(claimed, route.Profile)
@@ -168,7 +168,7 @@ func (b *Builder) resolveBackend(claimed *ClaimedPath) (upstream.Ref, bool, stri
 		return upstream.Ref{}, false, backend.Invalid
 	}
 	key := snapshot.Key{Namespace: cmp.Or(backend.Namespace, claimed.Version.Meta.Namespace), Name: backend.Service}
-	b.SeenServices = collection.AppendChanged(b.SeenServices, key)
+	b.SeenServices = collection.AppendUnlessLast(b.SeenServices, key)
 	service := b.Inputs.Services[key]
 	if service == nil {
 		why := fmt.Sprintf("there is no Service %s", key)
@@ -176,7 +176,7 @@ func (b *Builder) resolveBackend(claimed *ClaimedPath) (upstream.Ref, bool, stri
 			why+"; the path returns 503; create the Service or write the name of one that exists").WaitsFor("Service", key))
 		return upstream.Ref{}, false, why
 	}
-	port, why := upstream.FindPort(service, backend)
+	port, why := upstream.FindServiceOrTargetPort(service, backend)
 	if why != "" {
 		b.Problems = append(b.Problems, claimed.Version.Problem(claimed.Fields().Port, problem.PortNotFound,
 			why+"; the path returns 503"))
@@ -191,10 +191,10 @@ func (b *Builder) resolveBackend(claimed *ClaimedPath) (upstream.Ref, bool, stri
 
 // whyProfileRejected records a problem and returns a reason if nginx has rejected the route's profile. Otherwise it returns "".
 func (b *Builder) whyProfileRejected(claimed *ClaimedPath, p model.Profile) string {
-	if len(b.Rejected) == 0 {
+	if len(b.NginxErrorsByName) == 0 {
 		return ""
 	}
-	why, rejected := b.Rejected[b.Options.ProfileName(p)]
+	why, rejected := b.NginxErrorsByName[b.Options.ProfileName(p)]
 	if !rejected {
 		return ""
 	}
@@ -208,7 +208,7 @@ func (b *Builder) whyProfileRejected(claimed *ClaimedPath, p model.Profile) stri
 // instead of exposing the Service. Gateway API routes were already checked when they were translated.
 func (b *Builder) CheckForeignProtection(claimed *ClaimedPath, key snapshot.Key) string {
 	service := b.Inputs.Services[key]
-	isGatewayAPI := claimed.Version.Derived
+	isGatewayAPI := claimed.Version.DependsOnOtherObjects
 	if service == nil || isGatewayAPI {
 		return ""
 	}
@@ -217,7 +217,7 @@ func (b *Builder) CheckForeignProtection(claimed *ClaimedPath, key snapshot.Key)
 	if !hasForeignAnnotations && !hasInvalidEdit {
 		return ""
 	}
-	mapper := foreign.Mapper{Mappings: b.Options.Mappings, Objects: b.Inputs.Foreign}
+	mapper := foreign.Mapper{Mappings: b.Options.MigrationMappings, Objects: b.Inputs.Foreign}
 	// Each finding is a foreign setting that headgate does not enforce. Drop the findings that headgate.yaml replaces by an
 	// EdgePolicy. The second result lists these policies, but an earlier stage of the build has already attached them.
 	findings, _ := mapper.Replace(foreign.OfService(service), foreign.TargetAliases{})
@@ -240,8 +240,8 @@ func (b *Builder) CheckForeignProtection(claimed *ClaimedPath, key snapshot.Key)
 	return ""
 }
 
-// BytesOf returns the encoded size of the routes in their host's record in the proxy.
-func BytesOf(routes []*model.Route, defaultProfile model.Profile) int64 {
+// EncodedSizeOfRoutes returns the encoded size of the routes in their host's record in the proxy.
+func EncodedSizeOfRoutes(routes []*model.Route, defaultProfile model.Profile) int64 {
 	pathSizes, routeSizes := luastate.RouteSizes(&model.Host{Routes: routes}, defaultProfile)
 	var sum int64
 	for i := range pathSizes {

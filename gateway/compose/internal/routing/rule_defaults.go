@@ -39,7 +39,7 @@ func (st *Stage) RuleDefaults(p *claim.Path) *claim.Settings {
 	if !alwaysStreams && !needsWholeBody(p) {
 		proxying.RequestBuffering = new(false)
 	}
-	proxying.MaxBody = cmp.Or(proxying.MaxBody, &st.Options.RuleMaxBodyBytes)
+	proxying.MaxBody = cmp.Or(proxying.MaxBody, &st.Options.HTTPRouteMaxBodyBytes)
 	return &settings
 }
 

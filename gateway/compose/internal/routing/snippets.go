@@ -45,10 +45,10 @@ func (b *Builder) completeSnippet(claimed *ClaimedPath, route *model.Route) {
 	replaceSnippet(route, f)
 	profile := &route.Profile
 	profile.Tuning = f.Tuning
-	profile.ErrorPages = model.NewStatuses(append(profile.ErrorPages.List(), f.Statuses...))
-	if f.Intercept != 0 { // 0 means that the snippet does not set proxy_intercept_errors.
+	profile.ErrorPages = model.NewStatuses(append(profile.ErrorPages.List(), f.ErrorPageStatuses...))
+	if f.InterceptsBackendErrors != 0 { // 0 means that the snippet does not set proxy_intercept_errors.
 		hasErrorPages := profile.ErrorPages != "" // The set of statuses is stored as a string, such as "404,500".
-		profile.InterceptErrors = f.Intercept == model.ToggleOn && hasErrorPages
+		profile.InterceptErrors = f.InterceptsBackendErrors == model.ToggleOn && hasErrorPages
 	}
 	if _, has := model.FilterOf[errorpages.Filter](route.Filters); !has && profile.InterceptErrors {
 		route.Filters = append(route.Filters, errorpages.Filter{}) // This filter distinguishes a timeout from a 502.

@@ -34,18 +34,18 @@ type Stage struct {
 	secretsToFetchByName map[snapshot.Key]struct{}
 
 	// A Catalog is a reference-counted set of values that several routes share.
-	allIdentities   collection.Catalog[model.IdentityID, model.Identity] // TLS settings for backends
+	allBackendTLS   collection.Catalog[model.IdentityID, model.Identity] // TLS settings for backends
 	allFastCGI      collection.Catalog[model.FastCGIID, model.FastCGI]
 	allIPAllowLists collection.Catalog[model.IPAllowListID, model.IPAllowList]
 	sharedValues    collection.Catalog[string, model.Shared] // data that filters refer to by name, such as API keys
 
-	memo filter.Memo // data that filters have parsed from Secrets
+	parsedSecrets filter.Memo // data that filters have parsed from Secrets
 
 	// A profile is a combination of proxy settings with its own location in nginx.conf.
-	profiles profileCounts   // the profiles in use
-	requests profileRequests // the profiles that each namespace asks for, and which of them exceed its quota
-	// Rejected has nginx's error for each profile or server block that it did not accept, by its name in nginx.conf.
-	Rejected map[string]string
+	profiles       profileCounts  // the profiles in use
+	profileDemands profileDemands // the profiles that each namespace asks for, and which of them exceed its quota
+	// NginxErrorsByName has nginx's error for each profile or server block that it did not accept, by its name in nginx.conf.
+	NginxErrorsByName map[string]string
 }
 
 // New returns the stage as it is before the first build.
@@ -58,25 +58,25 @@ func New(state *core.State, certificates *certs.Stage, upstreams *upstream.Stage
 		unitsOfConfigMap:     collection.Index[snapshot.Key, core.Unit]{},
 		unitsOfSecret:        collection.Index[snapshot.Key, core.Unit]{},
 		secretsToFetchByName: map[snapshot.Key]struct{}{},
-		allIdentities:        collection.NewCatalog[model.IdentityID, model.Identity](),
+		allBackendTLS:        collection.NewCatalog[model.IdentityID, model.Identity](),
 		allFastCGI:           collection.NewCatalog[model.FastCGIID, model.FastCGI](),
 		allIPAllowLists:      collection.NewCatalog[model.IPAllowListID, model.IPAllowList](),
 		sharedValues:         collection.NewCatalog[string, model.Shared](),
-		memo:                 filter.Memo{},
+		parsedSecrets:        filter.Memo{},
 		profiles:             newProfileCounts(),
-		requests:             newProfileRequests(),
-		Rejected:             map[string]string{},
+		profileDemands:       newProfileDemands(),
+		NginxErrorsByName:    map[string]string{},
 	}
 }
 
-// Inherit copies the rejected profiles from the stage of another builder.
-func (st *Stage) Inherit(from *Stage) {
-	st.Rejected = maps.Clone(from.Rejected)
+// CopyRejectedProfiles copies the rejected profiles from the stage of another builder.
+func (st *Stage) CopyRejectedProfiles(from *Stage) {
+	st.NginxErrorsByName = maps.Clone(from.NginxErrorsByName)
 }
 
 // AddTo sets the profiles of a model, and the values that its routes share. The model must have its Gateways already.
 func (st *Stage) AddTo(m *model.Model) {
-	m.Identities = st.allIdentities.Sorted()
+	m.Identities = st.allBackendTLS.Sorted()
 	m.FastCGI = st.allFastCGI.Sorted()
 	m.Clients = st.allIPAllowLists.Sorted()
 	m.Shared = st.sharedValues.Sorted()
@@ -84,7 +84,7 @@ func (st *Stage) AddTo(m *model.Model) {
 }
 
 // ForgetUnused drops what filters have parsed from objects that no route uses any more.
-func (st *Stage) ForgetUnused() { st.memo.Prune(st.isSecretInUse) }
+func (st *Stage) ForgetUnused() { st.parsedSecrets.Prune(st.isSecretInUse) }
 
 // ConfigMaps returns the ConfigMaps that routes and policies reference, sorted.
 func (st *Stage) ConfigMaps() []snapshot.Key {
@@ -97,7 +97,7 @@ func (st *Stage) RejectProfileWithoutRebuild(profileName, why string) {
 	isDefaultProfile := profileName == ""
 	canLookUpNames := st.Options.ProfileName != nil
 	if !isDefaultProfile && canLookUpNames {
-		st.Rejected[profileName] = why
+		st.NginxErrorsByName[profileName] = why
 	}
 }
 

@@ -65,7 +65,7 @@ func (b *Builder) firstPort(c *ClaimedPath, key snapshot.Key, setting claim.Sett
 // policiesOfService lists the policies that the configuration attaches to a Service.
 func (b *Builder) policiesOfService(key snapshot.Key) []claim.PolicyRef {
 	service := claim.Key{Kind: "Service", Key: key}
-	return edgepolicy.RefsForTarget(b.Options.Mappings.Entries, func(t claim.Target) bool { return t.Object == service })
+	return edgepolicy.RefsForTarget(b.Options.MigrationMappings.Entries, func(t claim.Target) bool { return t.Object == service })
 }
 
 // bypassesPolicy returns true, and records a warning, if the configuration protects a Service with a policy that the path lacks. The

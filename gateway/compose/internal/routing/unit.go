@@ -21,23 +21,23 @@ type Output struct {
 	services   []snapshot.Key
 	Secrets    []snapshot.Key
 	configMaps []snapshot.Key
-	needs
+	sharedResources
 	// Profiles lists the distinct non-default profiles of the routes. It is nil for almost all hosts. A profile is a set of proxy
 	// settings, such as buffer sizes, that needs its own location in nginx.conf.
 	Profiles []model.Profile
-	// peerSecrets lists the Secrets for backend TLS or authentication. They may have any type, so the daemon fetches them by name.
-	peerSecrets []snapshot.Key
+	// backendSecretKeys lists the Secrets for backend TLS or authentication. They may have any type, so the daemon fetches them by name.
+	backendSecretKeys []snapshot.Key
 }
 
-// needs holds the shared values that the routes of a unit reference, besides upstreams. Most of the fields are usually nil.
-type needs struct {
-	identities         map[model.IdentityID]*model.Identity // TLS settings for backends
+// sharedResources holds the shared values that the routes of a unit reference, besides upstreams. Most of the fields are usually nil.
+type sharedResources struct {
+	backendTLS         map[model.IdentityID]*model.Identity // TLS settings for backends
 	fastcgis           map[model.FastCGIID]*model.FastCGI
 	overridesByVariant map[string]*claim.Balancing // balancing overrides, by upstream variant
 	ipAllowLists       map[model.IPAllowListID]*model.IPAllowList
-	shared             map[string]*model.Shared // values that filters reference by name, such as API keys
-	// requestedProfiles lists the profiles that the routes ask for, even if a quota denies them. Each appears once per namespace.
-	requestedProfiles []profileRequest
+	filterData         map[string]*model.Shared // values that filters reference by name, such as API keys
+	// demandedProfiles lists the profiles that the routes ask for, even if a quota denies them. Each appears once per namespace.
+	demandedProfiles []profileDemand
 }
 
 // Dialect is what differs between Ingresses and Gateway API when a route is made. The packages ingresshost and rulehost implement it.
@@ -54,8 +54,8 @@ type Dialect interface {
 // Builder makes the routes of one unit, whatever the kind of object.
 type Builder struct {
 	*Stage
-	// preloaded lists profiles to keep in nginx.conf even though no route uses them, to avoid a later reload.
-	preloaded []model.Profile
+	// preloadedByUnit lists profiles to keep in nginx.conf even though no route uses them, to avoid a later reload.
+	preloadedByUnit []model.Profile
 
 	dialect      Dialect
 	Name         model.HostName // the hostname that is being built
@@ -72,9 +72,9 @@ type Builder struct {
 	calledUpstreams []upstream.Ref
 	// BackendSecretKeys lists the Secrets for backend TLS or authentication.
 	BackendSecretKeys []snapshot.Key
-	choices           map[choiceKey]balancingChoice // caches the results of ChooseBalancing
-	needs
-	requestIndexes map[profileKey]int // indexes into demandedProfiles
+	balancingCache    map[choiceKey]balancingChoice // caches the results of ChooseBalancing
+	sharedResources
+	demandIndexes map[profileKey]int // indexes into demandedProfiles
 }
 
 // NewBuilder returns a Builder for one unit. name is "" unless the unit is a host of Ingresses.
@@ -84,18 +84,18 @@ func (st *Stage) NewBuilder(d Dialect, name model.HostName, backendCache Backend
 
 // Done returns the host together with the dependencies that were recorded while it was built.
 func (b *Builder) Done(host *model.Host) Output {
-	profiles := append(profilesOf(host, b.DefaultProfile), b.preloaded...)
-	b.dropUnused(profiles) // removes the backend TLS and FastCGI settings that none of these profiles uses
+	profiles := append(profilesOf(host, b.DefaultProfile), b.preloadedByUnit...)
+	b.dropUnusedBackendSettings(profiles) // removes the backend TLS and FastCGI settings that none of these profiles uses
 	return Output{
-		Host:            host,
-		services:        collection.SortedUnique(b.SeenServices, snapshot.Key.Compare),
-		configMaps:      collection.SortedUnique(b.seenConfigMaps, snapshot.Key.Compare),
-		Secrets:         collection.SortedUnique(b.SeenSecrets, snapshot.Key.Compare),
-		peerSecrets:     collection.SortedUnique(b.BackendSecretKeys, snapshot.Key.Compare),
-		upstreams:       collection.SortedUnique(append(b.UsedUpstreams, b.calledUpstreams...), upstream.CompareRefs),
-		calledUpstreams: collection.SortedUnique(b.calledUpstreams, upstream.CompareRefs),
-		Profiles:        profiles,
-		needs:           b.needs,
+		Host:              host,
+		services:          collection.SortedUnique(b.SeenServices, snapshot.Key.Compare),
+		configMaps:        collection.SortedUnique(b.seenConfigMaps, snapshot.Key.Compare),
+		Secrets:           collection.SortedUnique(b.SeenSecrets, snapshot.Key.Compare),
+		backendSecretKeys: collection.SortedUnique(b.BackendSecretKeys, snapshot.Key.Compare),
+		upstreams:         collection.SortedUnique(append(b.UsedUpstreams, b.calledUpstreams...), upstream.CompareRefs),
+		calledUpstreams:   collection.SortedUnique(b.calledUpstreams, upstream.CompareRefs),
+		Profiles:          profiles,
+		sharedResources:   b.sharedResources,
 	}
 }
 
@@ -129,9 +129,9 @@ func profilesOf(h *model.Host, defaultProfile model.Profile) []model.Profile {
 // TakeValues removes and returns the filter data and IP allow-lists collected so far. Everything in an Output is sent to the proxy. But
 // the API keys of a policy, for example, should only be sent while a route uses that policy, so the policy takes them out beforehand.
 func (b *Builder) TakeValues() (map[string]*model.Shared, map[model.IPAllowListID]*model.IPAllowList) {
-	values := b.shared
+	values := b.filterData
 	ipAllowLists := b.ipAllowLists
-	b.shared = nil
+	b.filterData = nil
 	b.ipAllowLists = nil
 	return values, ipAllowLists
 }

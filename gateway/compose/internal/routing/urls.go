@@ -26,8 +26,8 @@ type urlResolver struct {
 	field    string            // the field of the object that contains the URL
 	url      *claim.URL
 	problems []problem.Problem
-	// class is the Ingress class whose address the URL points to, if the URL points to this gateway.
-	class *model.ClassName
+	// targetClass is the Ingress class whose address the URL points to, if the URL points to this gateway.
+	targetClass *model.ClassName
 }
 
 // resolveURL returns the target of the URL. An empty Upstream means that this gateway serves the URL itself. If the URL cannot be
@@ -43,7 +43,7 @@ func (r *urlResolver) resolveURL() (remote model.Remote, why string) {
 	if strings.Contains(host, model.HostOfRequest) {
 		name := r.dialect.ServedName() // the hostname of the route that is being built
 		if name == model.AnyHost || name.Wildcard() {
-			return remote, r.fail(problem.InvalidBackend, "the rule has no single host to put in the place of $host", "write the name of the server")
+			return remote, r.reportProblem(problem.InvalidBackend, "the rule has no single host to put in the place of $host", "write the name of the server")
 		}
 		host = strings.ReplaceAll(host, model.HostOfRequest, string(name))
 	}
@@ -54,7 +54,7 @@ func (r *urlResolver) resolveURL() (remote model.Remote, why string) {
 		remote.Upstream, why = r.serviceUpstream(service)
 	} else if !r.isOwnHost(remote.Host) {
 		remote.Upstream, why = r.externalUpstream(remote.Host)
-		remote.Class = r.class
+		remote.Class = r.targetClass
 	}
 	if strings.Contains(remote.Host, ":") { // an IPv6 address
 		remote.Host = "[" + remote.Host + "]"
@@ -72,8 +72,8 @@ func (r *urlResolver) atGatewayPort() bool {
 	return r.url.Port == r.url.DefaultPort() || slices.Contains(r.Options.GatewayPorts, r.url.Port)
 }
 
-// fail records a problem with the URL, and returns why.
-func (r *urlResolver) fail(reason problem.Reason, why, advice string) string {
+// reportProblem records a problem with the URL, and returns why.
+func (r *urlResolver) reportProblem(reason problem.Reason, why, advice string) string {
 	r.problems = append(r.problems, r.version.Problem(r.field, reason, why+"; "+advice))
 	return why
 }
@@ -90,25 +90,25 @@ func (r *urlResolver) serviceUpstream(key snapshot.Key) (model.UpstreamID, strin
 	if r.Options.RequireReferenceGrants && isWrittenInObject && key.Namespace != r.version.Meta.Namespace {
 		r.SeenServices = append(r.SeenServices, core.KeyOfGrants(key.Namespace))
 		if from := core.Referrer(r.version.Kind, r.version.Meta.Namespace); !r.Inputs.Granted(from, key) {
-			return "", r.fail(problem.RefNotPermitted, core.MissingGrantMessage(key), core.GrantAdvice(from, key))
+			return "", r.reportProblem(problem.RefNotPermitted, core.MissingGrantMessage(key), core.GrantAdvice(from, key))
 		}
 	}
 	r.SeenServices = append(r.SeenServices, key)
 	service := r.Inputs.Services[key]
 	if service == nil {
-		why := r.fail(problem.BackendNotFound, fmt.Sprintf("the URL names Service %s, which does not exist", key),
+		why := r.reportProblem(problem.BackendNotFound, fmt.Sprintf("the URL names Service %s, which does not exist", key),
 			"create it, in a namespace that headgate reads, or correct the URL")
 		r.problems[len(r.problems)-1].Missing = problem.Ref{Kind: "Service", Key: key} // Add it to the problem that was just recorded.
 		return "", why
 	}
 	backend := claim.Backend{PortNumber: r.url.Port}
-	port, why := upstream.FindPortOf(service, backend, "TCP")
+	port, why := upstream.FindServicePort(service, backend, "TCP")
 	if isHeadless := len(service.ClusterIPs) == 0; isHeadless {
 		// The name of a headless Service resolves to its pods, so the URL may also have their port, the targetPort.
-		port, why = upstream.FindPort(service, backend)
+		port, why = upstream.FindServiceOrTargetPort(service, backend)
 	}
 	if why != "" {
-		return "", r.fail(problem.PortNotFound, why, "the URL needs the number")
+		return "", r.reportProblem(problem.PortNotFound, why, "the URL needs the number")
 	}
 	return r.useUpstream(upstream.Ref{Service: key, Port: port}), ""
 }
@@ -136,11 +136,11 @@ func (r *urlResolver) externalUpstream(name string) (model.UpstreamID, string) {
 		if leadsToThisGateway := r.atGatewayPort() && r.DeniedAddresses.IsEdge(a); leadsToThisGateway {
 			// Ingress classes can have separate addresses. Record which class's hosts are served at this one.
 			if classes := r.Options.Settings.Classes; len(classes) > 0 {
-				r.class = new(classes.ReachedBy(a))
+				r.targetClass = new(classes.ReachedBy(a))
 			}
 			return "", ""
 		}
-		if why := r.DeniedAddresses.RefuseAt(netip.AddrPortFrom(a, r.url.Port)); why != reach.Allowed {
+		if why := r.DeniedAddresses.WhyEndpointRefused(netip.AddrPortFrom(a, r.url.Port)); why != reach.Allowed {
 			refused[a] = why
 		}
 	}
@@ -148,7 +148,7 @@ func (r *urlResolver) externalUpstream(name string) (model.UpstreamID, string) {
 		return id, ""
 	}
 	if len(refused) == len(addresses) {
-		return "", r.fail(problem.AddressRefused, fmt.Sprintf("host %q of the URL has no address that may be used", name), refused.Message())
+		return "", r.reportProblem(problem.AddressRefused, fmt.Sprintf("host %q of the URL has no address that may be used", name), refused.Message())
 	}
 	r.problems = append(r.problems, r.version.Warning(r.field, problem.AddressRefused, refused.Message()))
 	return id, ""
@@ -167,7 +167,7 @@ func (r *urlResolver) addressesOf(name string) []netip.Addr {
 		r.problems = append(r.problems, r.version.Warning(r.field, problem.UnresolvedExternalName,
 			fmt.Sprintf("host %q of the URL does not resolve any more: %s; the last good addresses stay in use", name, resolution.Err)))
 	case resolution.Err != "":
-		r.fail(problem.UnresolvedExternalName, fmt.Sprintf("host %q of the URL does not resolve: %s", name, resolution.Err),
+		r.reportProblem(problem.UnresolvedExternalName, fmt.Sprintf("host %q of the URL does not resolve: %s", name, resolution.Err),
 			"write NAME.NAMESPACE.svc for a Service, or a name that the DNS servers (dns.servers) resolve")
 	}
 	return resolution.Addresses

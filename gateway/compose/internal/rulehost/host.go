@@ -24,19 +24,19 @@ type Part struct {
 	Version *versions.Version // the version of the object that the routes were built from
 	routes  []rankedRoute     // in the order of the object
 	cost    int64             // counts against the host's quota
-	// protected counts the routes with their own access control.
-	protected int
-	// withdrawn counts the routes that an invalid edit has deleted. They remain because the object's last good version is still served.
-	withdrawn int
-	removed   bool // set once the part has left its host; reorder then drops its routes
+	// protectedRouteCount counts the routes with their own access control.
+	protectedRouteCount int
+	// withdrawnRouteCount counts the routes that an invalid edit has deleted. They remain because the object's last good version is still served.
+	withdrawnRouteCount int
+	removed             bool // set once the part has left its host; reorder then drops its routes
 }
 
 // Host merges the parts of all objects that share a hostname on a listener.
 type Host struct {
 	Parts map[versions.ObjectName]*Part
 	// These are the sums over all parts.
-	cost                 int64
-	Protected, withdrawn int
+	cost                                     int64
+	ProtectedRouteCount, withdrawnRouteCount int
 
 	// Order lists the routes by precedence, as of the last merge. Routes[i] is Order[i].route, in the form that the model needs. Earlier
 	// models share that slice, so it is replaced and never modified.
@@ -66,7 +66,7 @@ func (st *Stage) buildParts(name versions.ObjectName, backends routing.BackendCa
 	}
 	collection.PutOrDelete(st.Outputs, name, newOutput)
 	// Replace the object's old parts by the new ones.
-	for _, part := range st.ruleParts[name] {
+	for _, part := range st.partsByObject[name] {
 		st.Hosts[part.host].remove(part)
 		toMerge[part.host] = struct{}{}
 	}
@@ -77,9 +77,9 @@ func (st *Stage) buildParts(name versions.ObjectName, backends routing.BackendCa
 		st.Hosts[part.host].add(part)
 		toMerge[part.host] = struct{}{}
 	}
-	st.ruleParts[name] = parts
+	st.partsByObject[name] = parts
 	if parts == nil {
-		delete(st.ruleParts, name)
+		delete(st.partsByObject, name)
 	}
 	st.AllProblems.Set("object", string(name), build.Problems)
 }
@@ -90,16 +90,16 @@ func (b *ruleBuilder) buildObject(object versions.ObjectName, entry *core.Entry)
 	temporaryHost := &model.Host{}
 	parts := make([]*Part, 0, len(entry.Served.Hosts))
 	// Each list holds one set of paths, and all the hosts that serve exactly these paths.
-	for _, list := range versions.RuleLists(entry.Served.Hosts) {
+	for _, list := range versions.GroupHostsByPaths(entry.Served.Hosts) {
 		for i, host := range list.Hosts {
 			// The first host is always built. If none of its routes has read the hostname, the other hosts can share them.
-			if i > 0 && !b.dependsOnHost {
+			if i > 0 && !b.hasReadHostname {
 				previous := parts[len(parts)-1]
 				parts = append(parts, previous.copyForHost(host))
 				continue
 			}
 			b.Name = host.Name
-			b.dependsOnHost = false // Building a route sets this if it reads the hostname.
+			b.hasReadHostname = false // Building a route sets this if it reads the hostname.
 			part := b.buildPart(object, host, entry, list.Paths)
 			for k := range part.routes {
 				temporaryHost.Routes = append(temporaryHost.Routes, part.routes[k].route)
@@ -129,15 +129,15 @@ func (b *ruleBuilder) buildPart(object versions.ObjectName, host model.HostKey, 
 			r.Withdrawn = paths[0].Withdrawn
 			r.Yields = paths[0].DelegatedPrefixes // the prefixes below this path that belong to other namespaces
 			if r.Checks != b.CommonChecks {       // It has more than the global access control.
-				part.protected++
+				part.protectedRouteCount++
 			}
 			if r.Withdrawn {
-				part.withdrawn++
+				part.withdrawnRouteCount++
 			}
 			ranked := rankedRoute{route: r, Part: part, rank: rankOf(&paths[0].Match), index: len(part.routes)}
 			part.routes = append(part.routes, ranked)
 		}
-		part.cost += ruleCost(routes, filterBytes)
+		part.cost += matchCost(routes, filterBytes)
 		paths = paths[variantCount:]
 	}
 	if previous := b.stage.Hosts[host]; previous != nil && previous.Parts[object] != nil {
@@ -169,8 +169,8 @@ func (p *Part) copyForHost(host model.HostKey) *Part {
 func (h *Host) remove(part *Part) {
 	delete(h.Parts, part.object)
 	h.cost -= part.cost
-	h.Protected -= part.protected
-	h.withdrawn -= part.withdrawn
+	h.ProtectedRouteCount -= part.protectedRouteCount
+	h.withdrawnRouteCount -= part.withdrawnRouteCount
 	part.removed = true
 	h.markPending(part)
 }
@@ -178,8 +178,8 @@ func (h *Host) remove(part *Part) {
 func (h *Host) add(part *Part) {
 	h.Parts[part.object] = part
 	h.cost += part.cost
-	h.Protected += part.protected
-	h.withdrawn += part.withdrawn
+	h.ProtectedRouteCount += part.protectedRouteCount
+	h.withdrawnRouteCount += part.withdrawnRouteCount
 	h.markPending(part)
 }
 
@@ -230,8 +230,8 @@ func (st *Stage) mergeParts(key model.HostKey) {
 	host.reorder()
 	// Flag the host for a later stage if requests might bypass access control. That can happen in two ways: an older public route for
 	// /admin hides a protected route with the same match, or a route that the user has deleted is still being served.
-	mayBypassProtection := host.withdrawn > 0
-	if !mayBypassProtection && host.Protected > 0 {
+	mayBypassProtection := host.withdrawnRouteCount > 0
+	if !mayBypassProtection && host.ProtectedRouteCount > 0 {
 		mayBypassProtection = protection.Duplicates(host.Routes, st.CommonChecks) != nil
 	}
 	collection.Mark(st.Gaps.Suspects, key, mayBypassProtection) // adds the host to that stage's set, or removes it

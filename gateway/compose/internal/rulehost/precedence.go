@@ -53,7 +53,7 @@ func rankOf(m *claim.Match) matchRank {
 		headers = len(m.When.Headers)
 		queryParams = len(m.When.Query)
 	}
-	if m.Unreadable != "" {
+	if m.InvalidReason != "" {
 		// The match is invalid, and its route responds with 503. Its intended rank is unknown, so fail closed: 2 puts it ahead of
 		// all valid matches with the same path, which have 0 or 1.
 		methodRank = 2

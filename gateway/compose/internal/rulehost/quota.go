@@ -22,13 +22,13 @@ const (
 	slowRegexCost = 64
 )
 
-// ruleCost returns the cost of one match. The match has one route for each backend.
-func ruleCost(variants []*model.Route, filterBytes int) int64 {
-	m := variants[0].Match
+// matchCost returns the cost of one match. The match has one route for each backend.
+func matchCost(routesOfMatch []*model.Route, filterBytes int) int64 {
+	m := routesOfMatch[0].Match
 	// Large matches cost more. Count the bytes of the path, the other conditions (When), the filters and the excluded prefixes.
-	excludedPrefixBytes := variants[0].Yields.Size() // the path prefixes that this route leaves to other routes
+	excludedPrefixBytes := routesOfMatch[0].Yields.Size() // the path prefixes that this route leaves to other routes
 	size := len(m.Path.Value) + len(m.When.String()) + filterBytes + excludedPrefixBytes
-	cost := len(variants) + size/bytesPerCost
+	cost := len(routesOfMatch) + size/bytesPerCost
 	if m.Path.Type == model.PathRegex {
 		// A regex is run separately if the match has further conditions, or if its syntax prevents combining it.
 		canCombine := m.When == nil && model.CanCombineRegex(m.Path.Value)

@@ -31,14 +31,14 @@ const maxRuleBytes = luastate.MaxValueBytes / 2
 // the Builder has asked for the hostname.
 type ruleBuilder struct {
 	routing.Builder
-	stage         *Stage
-	hosts         []claim.Host // all hosts of the object, sorted
-	dependsOnHost bool         // ServedName was called, so other hosts cannot share the routes.
+	stage           *Stage
+	hosts           []claim.Host // all hosts of the object, sorted
+	hasReadHostname bool         // ServedName was called, so other hosts cannot share the routes.
 }
 
 // ServedName returns the hostname that is being built, and notes that the routes depend on it.
 func (b *ruleBuilder) ServedName() model.HostName {
-	b.dependsOnHost = true
+	b.hasReadHostname = true
 	return b.Name
 }
 
@@ -62,12 +62,12 @@ func (b *ruleBuilder) Finish(_ *routing.ClaimedPath, r *model.Route) string {
 	// The standard profile for Gateway API filters is always in nginx.conf, so using it needs no reload.
 	r.Profile = routing.ForFilters(r.Profile)
 	hashesPasswords := slices.ContainsFunc(r.Filters, func(f model.Filter) bool {
-		hasher, ok := f.(filter.Hasher)
+		hasher, ok := f.(filter.PasswordHasher)
 		return ok && hasher.HashesPasswords()
 	})
 	if hashesPasswords {
 		// Hashing needs a thread pool, which the standard profile lacks. Clear the flag that selects it; the filters still run.
-		r.Profile.Filters = false
+		r.Profile.HasGatewayFilterDirectives = false
 	}
 	return ""
 }
@@ -108,28 +108,28 @@ func (st *Stage) failingRoute(version *versions.Version, path *claim.Path, match
 }
 
 // buildVariantRoute builds the route for one backend of a match.
-func (b *ruleBuilder) buildVariantRoute(entry *core.Entry, p claim.Path, match model.Match) *model.Route {
+func (b *ruleBuilder) buildVariantRoute(entry *core.Entry, path claim.Path, match model.Match) *model.Route {
 	// Fail closed if the rule, a filter, a policy or the global access control cannot be applied. Each field holds a reason, or "".
-	if why := cmp.Or(p.UnservableReason, p.Filters.Invalid, p.Filters.AttachedPolicies().ClosedReason,
+	if why := cmp.Or(path.UnservableReason, path.Filters.Invalid, path.Filters.AttachedPolicies().ClosedReason,
 		b.Restrictions.FailClosedReason); why != "" {
-		return b.stage.failingRoute(entry.Served, &p, match, why)
+		return b.stage.failingRoute(entry.Served, &path, match, why)
 	}
-	p.Filters = b.stage.withGlobalChecks(p.Filters)
-	p.Settings = b.RuleDefaults(&p)
+	path.Filters = b.stage.withGlobalChecks(path.Filters)
+	path.Settings = b.RuleDefaults(&path)
 	var noRedirectOrRewrite []model.Inline
-	r := b.Route(&routing.ClaimedPath{Entry: entry, Version: entry.Served, Path: &p, Value: p.Value}, match, noRedirectOrRewrite)
+	route := b.Route(&routing.ClaimedPath{Entry: entry, Version: entry.Served, Path: &path, Value: path.Value}, match, noRedirectOrRewrite)
 	// If the Service is in another namespace than the route, name it as "namespace/name".
-	if namespace := p.Backend.Namespace; namespace != "" && namespace != r.Source.Namespace {
-		r.Source.Service = namespace + "/" + r.Source.Service
+	if namespace := path.Backend.Namespace; namespace != "" && namespace != route.Source.Namespace {
+		route.Source.Service = namespace + "/" + route.Source.Service
 	}
-	if r.Unavailable != "" {
+	if route.Unavailable != "" {
 		// As in failingRoute, an invalid backend or filter gives 500 instead of 503, except with gRPC.
-		isInvalid := r.Invalid || p.Backend.Invalid != ""
-		r.Invalid = isInvalid && !p.GRPC
-		return r
+		isInvalid := route.Invalid || path.Backend.Invalid != ""
+		route.Invalid = isInvalid && !path.GRPC
+		return route
 	}
-	r.Clients = b.UseAllowList(b.Restrictions.IPAllowList) // the global IP allow-list
-	return r
+	route.Clients = b.UseAllowList(b.Restrictions.IPAllowList) // the global IP allow-list
+	return route
 }
 
 // buildMatch converts the match of a path. If part of it cannot be run, it returns the first reason, and a broader placeholder match.
@@ -137,7 +137,7 @@ func (b *ruleBuilder) buildVariantRoute(entry *core.Entry, p claim.Path, match m
 // requests, which could otherwise fall through to a rule without access control.
 func (b *ruleBuilder) buildMatch(version *versions.Version, path *claim.Path) (m model.Match, why string) {
 	m = model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: path.Value}, When: path.When}
-	why = path.Unreadable // not empty if the match is already known to be invalid
+	why = path.InvalidReason // not empty if the match is already known to be invalid
 
 	// When holds the conditions on the method, headers and query parameters.
 	isRegex := func(v model.ValueMatch) bool { return v.Type == model.ValueRegex }
@@ -164,11 +164,11 @@ func (b *ruleBuilder) buildMatch(version *versions.Version, path *claim.Path) (m
 // warnOfDroppedHeaders reports matches on headers that nginx drops before any rule sees them.
 func (b *ruleBuilder) warnOfDroppedHeaders(version *versions.Version, path *claim.Path) {
 	settings := b.Options.Settings.HTTP
-	passesAllHeaders := settings != nil && settings.InvalidHeaders
+	passesAllHeaders := settings != nil && settings.AllowInvalidHeaders
 	if path.When == nil || passesAllHeaders {
 		return
 	}
-	allowsUnderscores := settings != nil && settings.Underscores
+	allowsUnderscores := settings != nil && settings.AllowUnderscoresInHeaders
 	for _, header := range path.When.Headers {
 		// Find the setting that would make nginx accept the header's name, or skip the header if nginx accepts it already.
 		var setting string
@@ -211,8 +211,8 @@ func (b *ruleBuilder) relaxUnusableRegexes(
 // validateRegex explains why a pattern cannot be run, or returns "". Only the proxy can compile PCRE, so a new pattern is unusable until
 // the proxy has checked it. A problem is recorded only once the proxy has rejected the pattern.
 func (b *ruleBuilder) validateRegex(version *versions.Version, path *claim.Path, pattern string) string {
-	why, known := b.RegexVerdict(pattern)
-	if known && why != "" {
+	why, isChecked := b.RegexVerdict(pattern)
+	if isChecked && why != "" {
 		b.Problems = append(b.Problems, version.Problem(version.Object.PathFields(path.Position).Match, problem.InvalidRegex,
 			why+"; write a PCRE; until then the requests that it may be meant for fail"))
 	}

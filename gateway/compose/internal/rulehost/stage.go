@@ -20,8 +20,8 @@ type Stage struct {
 	routing     *routing.Stage
 
 	Hosts map[model.HostKey]*Host
-	// ruleParts holds the rules that each route object contributes to each of its hosts.
-	ruleParts map[versions.ObjectName][]*Part
+	// partsByObject holds the rules that each route object contributes to each of its hosts.
+	partsByObject map[versions.ObjectName][]*Part
 	// Outputs holds each route object's dependencies, such as its backends.
 	Outputs map[versions.ObjectName]*routing.Output
 }
@@ -29,11 +29,11 @@ type Stage struct {
 // New returns the stage as it is before the first build.
 func New(state *core.State, routes *routing.Stage) *Stage {
 	return &Stage{
-		State:     state,
-		routing:   routes,
-		Hosts:     map[model.HostKey]*Host{},
-		ruleParts: map[versions.ObjectName][]*Part{},
-		Outputs:   map[versions.ObjectName]*routing.Output{},
+		State:         state,
+		routing:       routes,
+		Hosts:         map[model.HostKey]*Host{},
+		partsByObject: map[versions.ObjectName][]*Part{},
+		Outputs:       map[versions.ObjectName]*routing.Output{},
 	}
 }
 

@@ -16,7 +16,7 @@ import (
 
 // balancing holds the effective load-balancing and health-check settings of one upstream, and says where its endpoints come from.
 type balancing struct {
-	upstream model.Upstream // without ID and Peers
+	template model.Upstream // without ID and Peers
 	// useClusterIP sends traffic to the Service's cluster IP instead of its pods.
 	useClusterIP bool
 	reachMode    model.ReachMode    // how pods are reached, for example directly or through a NodePort
@@ -28,36 +28,36 @@ type balancing struct {
 func (st *Stage) balancingOf(service *snapshot.Service, overrides ...*claim.Balancing) balancing {
 	defaults := &st.Options.Defaults
 	merged := balancing{
-		upstream:     model.Upstream{Algorithm: defaults.Algorithm, Ejection: defaults.Ejection, Budget: defaults.Budget},
-		useClusterIP: defaults.ServiceUpstream || st.Options.Reach == model.ReachService,
-		reachMode:    st.Options.Reach,
+		template:     model.Upstream{Algorithm: defaults.Algorithm, Ejection: defaults.Ejection, Budget: defaults.RetryBudget},
+		useClusterIP: defaults.ServiceUpstream || st.Options.DefaultReachMode == model.ReachService,
+		reachMode:    st.Options.DefaultReachMode,
 	}
 	if service != nil {
-		merged.upstream.ClientIP = service.ClientIPAffinity // the timeout of sessionAffinity: ClientIP, or 0 if that is off
+		merged.template.ClientIP = service.ClientIPAffinity // the timeout of sessionAffinity: ClientIP, or 0 if that is off
 		merged.apply(st.ServiceAnnotations[service.Key])
 	}
 	for _, override := range overrides {
 		merged.apply(override)
 	}
-	if cookie := merged.upstream.Cookie; cookie != nil && cookie.Persistent && service != nil {
+	if cookie := merged.template.Cookie; cookie != nil && cookie.Persistent && service != nil {
 		cookie.Key = cookieKey(&service.Meta)
 	}
 	// During a migration, headgate and ingress-nginx may serve side by side. SameEndpoints makes both send a client to the same endpoint.
 	// That works for cookies and plain hashes, but not if the hash picks a subset of the endpoints: ingress-nginx forms its subsets in the
 	// order of the EndpointSlices, which differs even between its own pods.
-	u := &merged.upstream
-	hashesWithoutSubsets := len(u.Hash) > 0 && u.Subset == 0
-	canMatchIngressNginx := u.Cookie != nil || hashesWithoutSubsets
-	u.SameEndpoints = defaults.SameEndpoints && canMatchIngressNginx
-	if !u.SameEndpoints {
-		u.Hash = addressAsText(u.Hash)
+	settings := &merged.template
+	hashesWithoutSubsets := len(settings.Hash) > 0 && settings.Subset == 0
+	canMatchIngressNginx := settings.Cookie != nil || hashesWithoutSubsets
+	settings.SameEndpoints = defaults.IngressNginxHashing && canMatchIngressNginx
+	if !settings.SameEndpoints {
+		settings.Hash = withTextClientIP(settings.Hash)
 	}
 	return merged
 }
 
-// addressAsText returns a copy of a hash key in which $remote_addr replaces $binary_remote_addr. Earlier releases of headgate hash the
+// withTextClientIP returns a copy of a hash key in which $remote_addr replaces $binary_remote_addr. Earlier releases of headgate hash the
 // client IP as text for both variables. The binary form has another hash, so using it would move clients to other endpoints on upgrade.
-func addressAsText(parts []model.HashPart) []model.HashPart {
+func withTextClientIP(parts []model.HashPart) []model.HashPart {
 	parts = slices.Clone(parts)
 	for i, part := range parts {
 		if part == (model.HashPart{Kind: model.HashVariable, Name: "binary_remote_addr"}) {
@@ -81,19 +81,19 @@ func (b *balancing) apply(override *claim.Balancing) {
 	if override == nil {
 		return
 	}
-	u := &b.upstream
+	settings := &b.template
 	if override.Algorithm != "" {
-		u.Algorithm = override.Algorithm
+		settings.Algorithm = override.Algorithm
 	}
 	if len(override.Hash) > 0 {
-		u.Algorithm = model.ConsistentHash
-		u.Hash = override.Hash
-		u.Subset = override.SubsetSize()
-		u.ClientIP = 0 // Affinity by client IP would take precedence over the hash.
+		settings.Algorithm = model.ConsistentHash
+		settings.Hash = override.Hash
+		settings.Subset = override.SubsetSize()
+		settings.ClientIP = 0 // Affinity by client IP would take precedence over the hash.
 	}
 	if override.Affinity { // sticky sessions by cookie
 		cookie := override.Cookie
-		u.Cookie = &cookie
+		settings.Cookie = &cookie
 	}
 	if override.Reach != "" {
 		b.reachMode = override.Reach
@@ -104,13 +104,13 @@ func (b *balancing) apply(override *claim.Balancing) {
 		b.useClusterIP = *override.ServiceUpstream
 	}
 	if override.Limits != (model.Limits{}) {
-		u.Limits = normalizeLimits(override.Limits)
+		settings.Limits = normalizeLimits(override.Limits)
 	}
 	if override.RetryBudget != (model.RetryBudget{}) {
-		u.Budget = override.RetryBudget
+		settings.Budget = override.RetryBudget
 	}
 	if override.SlowStart > 0 {
-		u.SlowStart = override.SlowStart
+		settings.SlowStart = override.SlowStart
 	}
 	if override.Check != nil && override.Check.Protocol != "" { // an active health check
 		check := *override.Check
@@ -119,9 +119,9 @@ func (b *balancing) apply(override *claim.Balancing) {
 			check.Host = ""
 			check.Statuses = nil
 		}
-		u.Check = &check
+		settings.Check = &check
 	}
-	u.Ejection = applyEjection(u.Ejection, override)
+	settings.Ejection = applyEjection(settings.Ejection, override)
 }
 
 // normalizeLimits clears the queue settings that have no effect. Without a concurrency limit, no request is ever queued.
@@ -191,5 +191,5 @@ func (st *Stage) VariantFor(service *snapshot.Service, override *claim.Balancing
 	if !reflect.DeepEqual(withOverride, st.balancingOf(service)) {
 		name = variantName(override)
 	}
-	return name, withOverride.upstream.Cookie != nil && withOverride.upstream.Cookie.Path == ""
+	return name, withOverride.template.Cookie != nil && withOverride.template.Cookie.Path == ""
 }

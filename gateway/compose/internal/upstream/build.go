@@ -47,7 +47,7 @@ func (st *Stage) rebuildDirty() {
 		st.upstreamsOfService.Each(key, func(id model.UpstreamID) { st.dirtyUpstreams[id] = struct{}{} })
 	}
 	for name := range st.Inputs.DirtyDNSNames {
-		st.upstreamsOfName.Each(name, func(id model.UpstreamID) { st.dirtyUpstreams[id] = struct{}{} })
+		st.upstreamsOfDNSName.Each(name, func(id model.UpstreamID) { st.dirtyUpstreams[id] = struct{}{} })
 	}
 	for id := range st.dirtyUpstreams {
 		out := st.upstreams[id]
@@ -67,7 +67,7 @@ func (st *Stage) rebuildDirty() {
 // removeDependencies removes an upstream from the indexes of the DNS names and Services that its previous build has used.
 func (st *Stage) removeDependencies(id model.UpstreamID, out *upstreamOutput) {
 	for _, name := range out.dnsNames {
-		st.upstreamsOfName.Remove(name, id)
+		st.upstreamsOfDNSName.Remove(name, id)
 	}
 	for _, key := range out.followedServices {
 		if key != out.ref.Service { // The dependency on its own Service lasts as long as the upstream.
@@ -92,7 +92,7 @@ func (st *Stage) buildUpstream(id model.UpstreamID, out *upstreamOutput) {
 	overrides := slices.Concat(u.aliasSettings, []*claim.Balancing{out.overrides})
 	u.balancing = st.balancingOf(u.service, overrides...)
 	u.collectPeers()
-	next := u.balancing.upstream
+	next := u.balancing.template
 	next.ID = id
 	next.Peers = u.sortedPeers()
 	next.Pods = u.onlyPodByNodePort
@@ -110,7 +110,7 @@ func (st *Stage) buildUpstream(id model.UpstreamID, out *upstreamOutput) {
 	out.dnsNames = u.dnsNames
 	out.followedServices = u.followedServices
 	for _, name := range out.dnsNames {
-		st.upstreamsOfName.Add(name, id)
+		st.upstreamsOfDNSName.Add(name, id)
 	}
 	for _, key := range out.followedServices {
 		st.upstreamsOfService.Add(key, id)
@@ -173,7 +173,7 @@ func (u *upstreamBuild) collectPeers() {
 		u.addExternalNamePeers()
 		return
 	}
-	if clusters := u.coveringClusters(); len(clusters) > 1 {
+	if clusters := u.clustersServingNamespace(); len(clusters) > 1 {
 		u.addPeersOfClusters(clusters)
 		return
 	}
@@ -218,8 +218,8 @@ func (u *upstreamBuild) addClusterIP() {
 		return
 	}
 	address := u.service.ClusterIPs[at] // the others are the same Service in another family (KEP-563)
-	// Some addresses, such as the API server's, must not get traffic. RefuseAt returns the reason, or Allowed.
-	if why := u.DeniedAddresses.RefuseAt(netip.AddrPortFrom(address, u.ref.Port)); why != reach.Allowed {
+	// Some addresses, such as the API server's, must not get traffic. WhyEndpointRefused returns the reason, or Allowed.
+	if why := u.DeniedAddresses.WhyEndpointRefused(netip.AddrPortFrom(address, u.ref.Port)); why != reach.Allowed {
 		refused := Refusals{address: why}
 		u.problems = append(u.problems, problem.Problem{
 			Object: problem.ObjectOf("Service", &u.service.Meta), Field: "spec.clusterIP", Reason: problem.AddressRefused, Warning: true,
@@ -238,15 +238,15 @@ func (u *upstreamBuild) addEndpointSlices() {
 		return
 	}
 	for _, slice := range u.endpointSlices() {
-		number, ok := slicePort(slice, port)
+		targetPort, ok := slicePort(slice, port)
 		if !ok {
 			continue
 		}
-		u.hasExternalPeers = u.hasExternalPeers || slice.ByHand // A hand-written slice can list any address.
+		u.hasExternalPeers = u.hasExternalPeers || slice.ManagedExternally // A hand-written slice can list any address.
 		refused := Refusals{}
 		u.endpoints = slices.Grow(u.endpoints, len(slice.Endpoints))
 		for i := range slice.Endpoints {
-			u.addEndpoint(slice, &slice.Endpoints[i], number, refused)
+			u.addEndpoint(slice, &slice.Endpoints[i], targetPort, refused)
 		}
 		if message := refused.Message(); message != "" {
 			u.problems = append(u.problems, problem.Problem{
@@ -294,7 +294,7 @@ func (u *upstreamBuild) addEndpoint(slice *snapshot.EndpointSlice, e *snapshot.E
 		return
 	}
 	address := e.Addresses[0]
-	why := u.DeniedAddresses.RefuseAt(netip.AddrPortFrom(address, port))
+	why := u.DeniedAddresses.WhyEndpointRefused(netip.AddrPortFrom(address, port))
 	// Only the administrator may forward to the API server, by creating both the Service and the slice with `headgate apply`.
 	if why == reach.APIServer && u.ref.isAppliedService() && slice.Applied() {
 		why = reach.Allowed
@@ -307,7 +307,7 @@ func (u *upstreamBuild) addEndpoint(slice *snapshot.EndpointSlice, e *snapshot.E
 		Address: netip.AddrPortFrom(address.Unmap(), port), Pod: e.Pod, Draining: draining,
 		Node: snapshot.QualifiedNode(u.cluster.qualifier, e.Node),
 		// Kubernetes discovers no pods for a Service without a selector, so its slices count as hand-written whatever their labels say.
-		ByHand: slice.ByHand || !u.service.HasSelector,
+		ManuallyWritten: slice.ManagedExternally || !u.service.HasSelector,
 	})
 }
 

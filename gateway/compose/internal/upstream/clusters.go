@@ -19,8 +19,8 @@ import (
 
 const clustersAnnotation = snapshot.ServicePrefix + "clusters"
 
-// coveringClusters returns the clusters that may serve the Service's namespace, sorted by name.
-func (u *upstreamBuild) coveringClusters() []*snapshot.Cluster {
+// clustersServingNamespace returns the clusters that may serve the Service's namespace, sorted by name.
+func (u *upstreamBuild) clustersServingNamespace() []*snapshot.Cluster {
 	var servingClusters []*snapshot.Cluster
 	for _, c := range u.Inputs.LastSnapshot.Clusters {
 		if c.Covers(u.service.Namespace) {
@@ -83,21 +83,21 @@ func (u *upstreamBuild) addPeersOfClusters(servingClusters []*snapshot.Cluster) 
 		share := c.ShareIn(u.service.Namespace)
 		clusters.Shares = append(clusters.Shares, model.ClusterShare{Name: c.Name, Weight: share.Weight, Standby: share.Standby})
 		parts[i] = u.buildPart(c)
-		u.joinPart(parts[i], uint8(i), share) // there are at most eight clusters
+		u.mergePart(parts[i], uint8(i), share) // there are at most eight clusters
 	}
 	// Two clusters may list the same external server. When duplicates are removed later, the first one is kept, so put the peers of the
 	// cluster with the higher weight first.
 	slices.SortStableFunc(u.peers, func(a, b model.Peer) int {
 		return cmp.Compare(precedence(clusters.Shares[b.Cluster]), precedence(clusters.Shares[a.Cluster]))
 	})
-	u.balancing.upstream.Clusters = clusters
+	u.balancing.template.Clusters = clusters
 	// A sticky cookie identifies its cluster by a keyed hash, so it needs a key.
-	if cookie := u.balancing.upstream.Cookie; cookie != nil && cookie.Key == "" {
+	if cookie := u.balancing.template.Cookie; cookie != nil && cookie.Key == "" {
 		keyed := *cookie
 		keyed.Key = cookieKey(&u.service.Meta)
-		u.balancing.upstream.Cookie = &keyed
+		u.balancing.template.Cookie = &keyed
 	}
-	u.balancing.upstream.Check = commonCheck(parts)
+	u.balancing.template.Check = commonHealthCheck(parts)
 }
 
 // precedence ranks clusters by weight. A standby cluster gets traffic only if the weighted clusters fail, so it ranks above weight 0,
@@ -138,8 +138,8 @@ func (u *upstreamBuild) buildPart(c *snapshot.Cluster) *upstreamBuild {
 	return part
 }
 
-// joinPart adds the peers of one cluster to the upstream. index is the cluster's position in the list of shares.
-func (u *upstreamBuild) joinPart(part *upstreamBuild, index uint8, share snapshot.Share) {
+// mergePart adds the peers of one cluster to the upstream. index is the cluster's position in the list of shares.
+func (u *upstreamBuild) mergePart(part *upstreamBuild, index uint8, share snapshot.Share) {
 	u.backends = append(u.backends, part.backends...)
 	// Merge the tables that map NodePorts to pods and back.
 	for nodePort, pod := range part.onlyPodByNodePort {
@@ -159,7 +159,7 @@ func (u *upstreamBuild) joinPart(part *upstreamBuild, index uint8, share snapsho
 		return
 	}
 	// Reconnect is a short connect timeout that some kinds of peers need, and is 0 otherwise. Enable it if any cluster in use needs it.
-	u.balancing.upstream.Reconnect = max(u.balancing.upstream.Reconnect, part.balancing.upstream.Reconnect)
+	u.balancing.template.Reconnect = max(u.balancing.template.Reconnect, part.balancing.template.Reconnect)
 	for _, p := range part.problems {
 		// Problems become Kubernetes Events, which headgate writes only in the home cluster. So move the problems of another cluster to
 		// the Service in the home cluster. The qualifier is the cluster's name, or "" for the home cluster.
@@ -171,13 +171,13 @@ func (u *upstreamBuild) joinPart(part *upstreamBuild, index uint8, share snapsho
 	}
 }
 
-// commonCheck returns the health check that all clusters with peers share. It returns nil if they differ, for example in their
+// commonHealthCheck returns the health check that all clusters with peers share. It returns nil if they differ, for example in their
 // healthCheckNodePort.
-func commonCheck(parts []*upstreamBuild) *model.HealthCheck {
+func commonHealthCheck(parts []*upstreamBuild) *model.HealthCheck {
 	var checks []*model.HealthCheck
 	for _, part := range parts {
 		if len(part.peers) > 0 {
-			checks = append(checks, part.balancing.upstream.Check)
+			checks = append(checks, part.balancing.template.Check)
 		}
 	}
 	checks = slices.CompactFunc(checks, func(a, b *model.HealthCheck) bool { return reflect.DeepEqual(a, b) })

@@ -51,7 +51,7 @@ func (u *upstreamBuild) followAliases() {
 			return // The name is then resolved through DNS, and addExternalNamePeers reports the failure.
 		}
 		u.keepResolvingIfAmbiguous(name)
-		port, reason, why := u.targetPort(target)
+		port, reason, why := u.checkAliasTarget(target)
 		if why != "" {
 			u.reportExternalName(reason, why+"; until then its paths return 503")
 			u.service = nil
@@ -89,9 +89,9 @@ func (u *upstreamBuild) checkAliasGrant(target snapshot.Key) bool {
 	return false
 }
 
-// targetPort returns the port of the Service that an alias points to. If that Service cannot be used, it returns the reason code and
+// checkAliasTarget returns the port of the Service that an alias points to. If that Service cannot be used, it returns the reason code and
 // the message of a problem. The reason code has no meaning if the message is "".
-func (u *upstreamBuild) targetPort(target *snapshot.Service) (uint16, problem.Reason, string) {
+func (u *upstreamBuild) checkAliasTarget(target *snapshot.Service) (uint16, problem.Reason, string) {
 	if len(u.aliasSettings) == snapshot.MaxAliases { // The list has one entry for each alias that has been followed.
 		return 0, problem.InvalidExternalName, fmt.Sprintf(
 			"more than %d Services of type ExternalName lead to one another; write the name of one that has endpoints", snapshot.MaxAliases)
@@ -102,7 +102,7 @@ func (u *upstreamBuild) targetPort(target *snapshot.Service) (uint16, problem.Re
 	unenforced := foreign.FirstFailClosed(foreign.OfService(target), wholeObject)
 	if unenforced != nil && !snapshot.IgnoresForeign(target.Annotations) {
 		return 0, problem.ClosedForProtection,
-			fmt.Sprintf(`%s; write another name, or accept that risk with %s: "true" there`, unenforced.Why(), snapshot.IgnoreForeign)
+			fmt.Sprintf(`%s; write another name, or accept that risk with %s: "true" there`, unenforced.Why(), snapshot.IgnoreForeignAnnotation)
 	}
 	port, why := findPortOrTarget(target, claim.Backend{PortNumber: u.externalPort()}, u.ref.protocol())
 	return port, problem.PortNotFound, why
@@ -166,23 +166,23 @@ func (u *upstreamBuild) resolutionProblem(name, dnsError string, lastGoodAddress
 // It leaves out and reports the addresses on the deny-list (u.DeniedAddresses), such as loopback.
 func (u *upstreamBuild) addAllowedAddresses(addresses []netip.Addr, port uint16) {
 	refused := Refusals{}
-	for _, a := range addresses {
-		if !u.ref.acceptsFamily(a) {
+	for _, address := range addresses {
+		if !u.ref.acceptsFamily(address) {
 			continue
 		}
 		// Some URLs may deliberately point back at this gateway, whose addresses are otherwise denied. If such a URL has an IP address as
 		// its host, that is the address of a listener. It is allowed even if it is a loopback address.
 		isOwnGateway := false
-		if u.ref.Own {
+		if u.ref.MayPointToGateway {
 			urlHost := u.ref.Service.Name
-			isOwnGateway = u.DeniedAddresses.IsEdge(a) || urlHost == a.String()
+			isOwnGateway = u.DeniedAddresses.IsEdge(address) || urlHost == address.String()
 		}
-		why := u.DeniedAddresses.RefuseAt(netip.AddrPortFrom(a, port))
+		why := u.DeniedAddresses.WhyEndpointRefused(netip.AddrPortFrom(address, port))
 		if why != reach.Allowed && !isOwnGateway {
-			refused[a] = why
+			refused[address] = why
 			continue
 		}
-		u.addPeer(model.Peer{Address: netip.AddrPortFrom(a.Unmap(), port), Weight: 1})
+		u.addPeer(model.Peer{Address: netip.AddrPortFrom(address.Unmap(), port), Weight: 1})
 	}
 	if message := refused.Message(); message != "" {
 		u.reportExternalName(problem.AddressRefused, message)

@@ -27,9 +27,9 @@ func (c *Check) SortKey() sorted.Key { return c.Upstream.SortKey() }
 func (st *Stage) updateCheckList() {
 	for key, u := range st.changedUpstreams { // u is nil for a removed upstream.
 		if u != nil && u.Check != nil {
-			st.checkList = st.checkList.With(&Check{Upstream: u.ID, Peers: u.Peers, Check: *u.Check})
+			st.healthCheckList = st.healthCheckList.With(&Check{Upstream: u.ID, Peers: u.Peers, Check: *u.Check})
 		} else {
-			st.checkList = st.checkList.Without(key)
+			st.healthCheckList = st.healthCheckList.Without(key)
 		}
 	}
 }
@@ -38,7 +38,7 @@ func (st *Stage) updateCheckList() {
 // The marked upstreams are then rebuilt. Each verdict says whether one endpoint of one upstream is down.
 func (st *Stage) UpdateHealth(verdicts []snapshot.Verdict) {
 	inputs := &st.Inputs
-	if sorted.SameSlice(inputs.LastSnapshot.Verdicts, verdicts) { // The previous build had the very same slice, so nothing has changed.
+	if sorted.SameSlice(inputs.LastSnapshot.HealthCheckResults, verdicts) { // The previous build had the very same slice, so nothing has changed.
 		return
 	}
 	unhealthy := map[model.UpstreamID][]netip.AddrPort{}

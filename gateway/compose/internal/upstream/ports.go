@@ -9,14 +9,14 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// FindPort returns the number of the Service's TCP port that a backend refers to, or 0 and an error message. As in ingress-nginx, the
+// FindServiceOrTargetPort returns the number of the Service's TCP port that a backend refers to, or 0 and an error message. As in ingress-nginx, the
 // backend may also name a targetPort.
-func FindPort(service *snapshot.Service, b claim.Backend) (uint16, string) {
+func FindServiceOrTargetPort(service *snapshot.Service, b claim.Backend) (uint16, string) {
 	return findPortOrTarget(service, b, "TCP")
 }
 
 func findPortOrTarget(service *snapshot.Service, b claim.Backend, protocol string) (uint16, string) {
-	port, why := FindPortOf(service, b, protocol)
+	port, why := FindServicePort(service, b, protocol)
 	if why == "" {
 		return port, ""
 	}
@@ -26,8 +26,8 @@ func findPortOrTarget(service *snapshot.Service, b claim.Backend, protocol strin
 	return 0, why
 }
 
-// FindPortOf returns the number of the Service port that a backend names, or 0 and an error message. It does not accept a targetPort.
-func FindPortOf(service *snapshot.Service, b claim.Backend, protocol string) (uint16, string) {
+// FindServicePort returns the number of the Service port that a backend names, or 0 and an error message. It does not accept a targetPort.
+func FindServicePort(service *snapshot.Service, b claim.Backend, protocol string) (uint16, string) {
 	for i := range service.Ports {
 		p := &service.Ports[i]
 		if p.Protocol != protocol || p.Number == 0 {

@@ -57,7 +57,7 @@ func (u *upstreamBuild) choosePeers(port *snapshot.ServicePort) {
 	u.unreachable = choice.AllDown
 	added := u.addChosenPeers(backend, choice.Peers)
 	if u.needsShortConnectTimeout(choice, added) {
-		u.balancing.upstream.Reconnect = u.Options.Reconnect
+		u.balancing.template.Reconnect = u.Options.ReconnectTimeout
 	}
 	u.adaptHealthCheck(choice, added)
 	if !u.viaClusterIP {
@@ -77,7 +77,7 @@ func (u *upstreamBuild) addChosenPeers(backend *reach.Backend, peers []reach.Pee
 	u.peers = slices.Grow(u.peers, len(peers))
 	for _, p := range peers {
 		if p.Way == reach.WayNodePort {
-			if u.DeniedAddresses.RefuseAt(p.Address) == reach.Gateway { // The NodePort would lead back into this gateway.
+			if u.DeniedAddresses.WhyEndpointRefused(p.Address) == reach.Gateway { // The NodePort would lead back into this gateway.
 				continue
 			}
 			added.nodePortCount++
@@ -108,14 +108,14 @@ func (u *upstreamBuild) needsShortConnectTimeout(choice reach.Choice, added adde
 		return true
 	}
 	// Packets can also get lost on a route via a node. But with sticky sessions, one lost SYN must not move a session to another pod.
-	settings := &u.balancing.upstream
+	settings := &u.balancing.template
 	hasStickySessions := settings.Cookie != nil || settings.ClientIP > 0 || len(settings.Hash) > 0
 	return added.hasIndirect && !hasStickySessions
 }
 
 // adaptHealthCheck adapts the upstream's active health check to the chosen peers.
 func (u *upstreamBuild) adaptHealthCheck(choice reach.Choice, added addedPeers) {
-	settings := &u.balancing.upstream
+	settings := &u.balancing.template
 	// The health check of a UDP port runs against a TCP port of the same Service.
 	if settings.Check != nil && u.ref.isUDP() {
 		settings.Check = u.checkOverTCP(*settings.Check, choice.Peers)
@@ -138,7 +138,7 @@ func (u *upstreamBuild) backendSettingsOf(port *snapshot.ServicePort) reach.Back
 	service := u.service
 	settings := reach.BackendSettings{
 		Upstream: u.id, Cluster: u.cluster.qualifier, Service: service.Key, Port: port.Number, UDP: u.ref.isUDP(),
-		Mode: u.balancing.reachMode, NodePort: port.NodePort, Local: service.LocalTraffic,
+		Mode: u.balancing.reachMode, NodePort: port.NodePort, HasLocalTrafficPolicy: service.LocalTraffic,
 		PreferIPv6: len(service.Families) > 0 && service.Families[0] == snapshot.IPv6,
 	}
 	companion := u.cluster.services[snapshot.CompanionKey(service.Key)]
@@ -146,9 +146,9 @@ func (u *upstreamBuild) backendSettingsOf(port *snapshot.ServicePort) reach.Back
 		return settings
 	}
 	if companionPort := servicePort(companion, port.Number, port.Protocol); companionPort != nil && companionPort.NodePort != 0 {
-		settings.Companion = true
+		settings.UsesCompanion = true
 		settings.NodePort = companionPort.NodePort
-		settings.Local = companion.LocalTraffic
+		settings.HasLocalTrafficPolicy = companion.LocalTraffic
 	}
 	return settings
 }
@@ -156,7 +156,7 @@ func (u *upstreamBuild) backendSettingsOf(port *snapshot.ServicePort) reach.Back
 // reportReachability reports pods that this host cannot reach, and Services whose mode "nodeport" cannot be applied.
 func (u *upstreamBuild) reportReachability(backend *reach.Backend, choice reach.Choice, nodePortCount int) {
 	service := problem.ObjectOf("Service", &u.service.Meta)
-	if len(choice.Unreached) > 0 {
+	if len(choice.UnreachedNodes) > 0 {
 		unreachable := problem.New(service, "", problem.PodsUnreachable, u.unreachedMessage(backend, choice))
 		if !choice.AllDown {
 			unreachable = unreachable.AsWarning()
@@ -187,9 +187,9 @@ func (u *upstreamBuild) reportReachability(backend *reach.Backend, choice reach.
 
 func (u *upstreamBuild) unreachedMessage(backend *reach.Backend, choice reach.Choice) string {
 	const maxListed = 3
-	nodes := strings.Join(choice.Unreached[:min(len(choice.Unreached), maxListed)], ", ")
-	if len(choice.Unreached) > maxListed {
-		nodes += fmt.Sprintf(" and %d more nodes", len(choice.Unreached)-maxListed)
+	nodes := strings.Join(choice.UnreachedNodes[:min(len(choice.UnreachedNodes), maxListed)], ", ")
+	if len(choice.UnreachedNodes) > maxListed {
+		nodes += fmt.Sprintf(" and %d more nodes", len(choice.UnreachedNodes)-maxListed)
 	}
 	consequence := "they get no requests"
 	if choice.AllDown && len(choice.Peers) > 0 {
@@ -205,7 +205,7 @@ func (u *upstreamBuild) unreachedAdvice(backend *reach.Backend, choice reach.Cho
 		return "a NetworkPolicy or a firewall rejects the connections: allow the addresses of the edge hosts there (ipBlock)"
 	}
 	viaNodePort := u.nodePortAdvice(backend)
-	if backend.NeedsCompanion && !backend.Companion {
+	if backend.NeedsCompanion && !backend.UsesCompanion {
 		viaNodePort += "; with reach.companions, headgate creates a NodePort itself"
 	}
 	if otherCluster := u.Reachability.PodNetworks[backend.Cluster].Overlaps; otherCluster != "" {

@@ -18,8 +18,8 @@ type Ref struct {
 	// Variant is "" for the default HTTP upstream, a hash for custom balancing settings, or "url" for the host of a URL. For a TCP or UDP
 	// stream, it is the transport and optionally the IP family, such as "tcp" or "udp6".
 	Variant string
-	// Own is set if the URL is allowed to point to this gateway itself.
-	Own bool
+	// MayPointToGateway is set if the URL is allowed to point to this gateway itself.
+	MayPointToGateway bool
 }
 
 func (r Ref) isUDP() bool { return strings.HasPrefix(r.Variant, string(model.UDP)) }
@@ -52,7 +52,7 @@ func (r Ref) ID() model.UpstreamID {
 	if r.Variant != "" {
 		id += "#" + r.Variant
 	}
-	if r.Own {
+	if r.MayPointToGateway {
 		id += "-own"
 	}
 	return model.UpstreamID(id)
@@ -65,7 +65,7 @@ func CompareRefs(a, b Ref) int {
 
 // compareOwn breaks the tie between two references that differ only in Own.
 func compareOwn(a, b Ref) int {
-	if a.Own == b.Own {
+	if a.MayPointToGateway == b.MayPointToGateway {
 		return 0
 	}
 	return a.ID().Compare(b.ID())
@@ -75,7 +75,7 @@ func compareOwn(a, b Ref) int {
 // upstream with a single IP family.
 func StreamRef(service snapshot.Key, port uint16, s *model.Stream) Ref {
 	ref := Ref{Service: service, Port: port, Variant: string(s.Transport)}
-	if !s.InKernel() {
+	if !s.KernelCanForward() {
 		return ref
 	}
 	if s.Address.Addr().Is4() {

@@ -22,9 +22,9 @@ type Stage struct {
 	*core.State
 
 	upstreams map[model.UpstreamID]*upstreamOutput
-	// upstreamsOfService and upstreamsOfName map a Service or DNS name to the upstreams that depend on it.
+	// upstreamsOfService and upstreamsOfDNSName map a Service or DNS name to the upstreams that depend on it.
 	upstreamsOfService collection.Index[snapshot.Key, model.UpstreamID]
-	upstreamsOfName    collection.Index[string, model.UpstreamID]
+	upstreamsOfDNSName collection.Index[string, model.UpstreamID]
 	dirtyUpstreams     map[model.UpstreamID]struct{}
 	peerQuota          peerQuota // limits the number of peers
 	// otherClusters holds the clusters besides the home (primary) cluster, by name.
@@ -42,9 +42,9 @@ type Stage struct {
 
 	// The results of the previous build. The upstreams go to the proxy. A reach.Backend lists the pods of one upstream in one cluster,
 	// and goes to the daemon, which finds a network path to them. The daemon also runs the active health checks.
-	upstreamList sorted.List[*model.Upstream]
-	backendList  sorted.List[*reach.Backend]
-	checkList    sorted.List[*Check]
+	upstreamList    sorted.List[*model.Upstream]
+	backendList     sorted.List[*reach.Backend]
+	healthCheckList sorted.List[*Check]
 	// The changes that the running build will apply to those lists. A nil value removes the entry.
 	changedUpstreams map[sorted.Key]*model.Upstream
 	changedBackends  map[sorted.Key]*reach.Backend
@@ -56,7 +56,7 @@ func New(state *core.State) *Stage {
 		State:                state,
 		upstreams:            map[model.UpstreamID]*upstreamOutput{},
 		upstreamsOfService:   collection.Index[snapshot.Key, model.UpstreamID]{},
-		upstreamsOfName:      collection.Index[string, model.UpstreamID]{},
+		upstreamsOfDNSName:   collection.Index[string, model.UpstreamID]{},
 		dirtyUpstreams:       map[model.UpstreamID]struct{}{},
 		callerCountByService: map[snapshot.Key]int{},
 		Reachability:         &reach.Table{},
@@ -92,10 +92,10 @@ func (st *Stage) AddTo(m *model.Model) { m.Upstreams = st.upstreamList }
 func (st *Stage) Backends() sorted.List[*reach.Backend] { return st.backendList }
 
 // HealthChecks returns the active health checks that the daemon must run, sorted by upstream.
-func (st *Stage) HealthChecks() sorted.List[*Check] { return st.checkList }
+func (st *Stage) HealthChecks() sorted.List[*Check] { return st.healthCheckList }
 
 // ExternalNames returns the DNS names that the daemon must resolve, sorted.
-func (st *Stage) ExternalNames() []string { return slices.Sorted(maps.Keys(st.upstreamsOfName)) }
+func (st *Stage) ExternalNames() []string { return slices.Sorted(maps.Keys(st.upstreamsOfDNSName)) }
 
 // Use increments the reference count of an upstream, which the next Build creates if it is new. A route with its own balancing
 // settings gets a separate upstream for the same Service port: overrides holds those settings, and ref.Variant tells such upstreams

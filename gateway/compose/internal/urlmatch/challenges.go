@@ -17,7 +17,7 @@ const ACMEChallenges = "/.well-known/acme-challenge/"
 // challengePath matches the prefix followed by a token, as defined in RFC 8555 section 8.3.
 var challengePath = regexp.MustCompile(`^` + regexp.QuoteMeta(ACMEChallenges) + `[A-Za-z0-9_-]+$`)
 
-// IsSolver reports whether a path answers one ACME HTTP-01 challenge, like those that cert-manager creates.
-func IsSolver(p claim.Path) bool {
+// IsACMESolver reports whether a path answers one ACME HTTP-01 challenge, like those that cert-manager creates.
+func IsACMESolver(p claim.Path) bool {
 	return strings.HasPrefix(p.Value, ACMEChallenges) && challengePath.MatchString(p.Value)
 }

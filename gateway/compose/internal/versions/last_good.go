@@ -29,19 +29,19 @@ func (v *Version) CanStandInFor(newer *Version) bool {
 		return false
 	case newer.FailClosedReason != "": // The newer version has access control that cannot be enforced.
 		return false
-	case newer.Redirects && !v.Redirects: // The newer version redirects requests that v would pass to the backend.
+	case newer.HasRedirect && !v.HasRedirect: // The newer version redirects requests that v would pass to the backend.
 		return false
 	case v.Canary != nil && newer.Canary == nil: // A canary has no access control of its own.
 		return false
 	}
-	if v.ChecksFingerprint() == newer.ChecksFingerprint() {
+	if v.DeclaredAccessFingerprint() == newer.DeclaredAccessFingerprint() {
 		return true
 	}
 	// The checks differ. That is safe if the newer version is public, because v can then only be stricter. It is unsafe if the newer
 	// version has even just an IP allow-list. Suppose that v has a login with "satisfy: any", and the edit replaces it by an allow-list.
 	// Under v, a client outside that list would still get in with the old login.
 	hasIPAllowList := newer.IPAllowList != nil
-	return newer.ChecksFingerprint() == "" && !hasIPAllowList
+	return newer.DeclaredAccessFingerprint() == "" && !hasIPAllowList
 }
 
 // WithProtectionOf returns the last good version v, adjusted to the access control of the newest version. Each path that only the
@@ -158,7 +158,7 @@ func (m *versionMerger) mergePaths(oldPaths, newPaths []claim.Path) (merged []cl
 		key := m.newest.MatchKeyOf(newPath)
 		isFirstWithKey := newByMatch[key] == newPath // Of several paths with the same key, only the first counts.
 		if isFirstWithKey && m.addsCheck(oldByMatch[key], newPath) {
-			closed = append(closed, closedPath(*newPath, UnservedVersion))
+			closed = append(closed, closedPath(*newPath, ReasonNewestVersionInvalid))
 		}
 	}
 	for _, oldPath := range oldPaths {
@@ -213,7 +213,7 @@ func (v *Version) WithClosedPathsOf(earlier *Version, shouldClose func(*claim.Pa
 	merged.Hosts = slices.Clone(v.Hosts)
 	for _, oldHost := range earlier.Hosts {
 		// Skip a hostname that a policy does not delegate to this namespace.
-		if protection.WhyHostDenied(v.Delegators, v.Meta.Namespace, oldHost.Name) != "" {
+		if protection.WhyHostDenied(v.DelegationPolicies, v.Meta.Namespace, oldHost.Name) != "" {
 			continue
 		}
 		at, known := claim.FindHost(merged.Hosts, oldHost.HostKey)
@@ -225,7 +225,7 @@ func (v *Version) WithClosedPathsOf(earlier *Version, shouldClose func(*claim.Pa
 		host.Paths = slices.Clone(host.Paths)
 		for _, p := range oldHost.Paths {
 			if shouldClose(&p) && present[v.MatchKeyOf(&p)] == nil {
-				host.Paths = append(host.Paths, closedPath(p, EarlierPath))
+				host.Paths = append(host.Paths, closedPath(p, ReasonPathOfEarlierVersion))
 			}
 		}
 	}
@@ -235,14 +235,14 @@ func (v *Version) WithClosedPathsOf(earlier *Version, shouldClose func(*claim.Pa
 // withClaim returns a version with the hosts and paths of c, and the policies of v.
 func (v *Version) withClaim(c *claim.Claim) *Version {
 	next := New(c)
-	next.PolicyGuards = v.PolicyGuards
-	next.Delegators = v.Delegators
+	next.PolicyAccessFingerprint = v.PolicyAccessFingerprint
+	next.DelegationPolicies = v.DelegationPolicies
 	next.ACMEDeniedHosts = v.ACMEDeniedHosts
 	return next
 }
 
-// UnservedVersion is the reason for closing a path that only an invalid version protects.
-const UnservedVersion = "the newest version of its object restricts access to it, and has a mistake"
+// ReasonNewestVersionInvalid is the reason for closing a path that only an invalid version protects.
+const ReasonNewestVersionInvalid = "the newest version of its object restricts access to it, and has a mistake"
 
-// EarlierPath is the reason for closing a path that WithClosedPathsOf has added.
-const EarlierPath = "an earlier version of the object had the path"
+// ReasonPathOfEarlierVersion is the reason for closing a path that WithClosedPathsOf has added.
+const ReasonPathOfEarlierVersion = "an earlier version of the object had the path"

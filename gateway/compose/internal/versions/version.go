@@ -26,13 +26,13 @@ type Version struct {
 	// NewestVersion is usually nil. If an edit has made the object invalid and this is its last good version, NewestVersion holds the
 	// readable part of that edit.
 	NewestVersion *Version
-	// Written is the version as its author wrote it. It is set only in a copy that has policies attached.
-	Written *Version
-	// PolicyGuards is a fingerprint of the attached policies that have access checks or are unusable. It is "" if there are none.
+	// WithoutPolicies is the version as its author wrote it. It is set only in a copy that has policies attached.
+	WithoutPolicies *Version
+	// PolicyAccessFingerprint is a fingerprint of the attached policies that have access checks or are unusable. It is "" if there are none.
 	// The object's own checks are in Claim.AccessFingerprint. Equal fingerprints mean equal checks.
-	PolicyGuards string
-	// Delegators are the policies that restrict which hostnames an Ingress may use.
-	Delegators []*edgepolicy.Policy
+	PolicyAccessFingerprint string
+	// DelegationPolicies are the policies that restrict which hostnames an Ingress may use.
+	DelegationPolicies []*edgepolicy.Policy
 	// ACMEDeniedHosts are the hosts of a route where its namespace may not answer ACME challenges.
 	ACMEDeniedHosts []model.HostKey
 }
@@ -65,8 +65,8 @@ func (v *Version) ServiceOf(b claim.Backend) snapshot.Key {
 // Ingresses do not.
 func (v *Version) IsHTTPOrGRPCRoute() bool { return len(v.Hosts) > 0 && v.Hosts[0].Listener != "" }
 
-// HasStreams reports whether the version, which may be nil, asks for TCP or UDP ports, or for addresses.
-func (v *Version) HasStreams() bool {
+// HasStreamsOrAddresses reports whether the version, which may be nil, asks for TCP or UDP ports, or for addresses.
+func (v *Version) HasStreamsOrAddresses() bool {
 	if v == nil {
 		return false
 	}
@@ -74,14 +74,16 @@ func (v *Version) HasStreams() bool {
 }
 
 // AsWritten returns the version as it was before its policies were attached.
-func (v *Version) AsWritten() *Version { return cmp.Or(v.Written, v) }
+func (v *Version) AsWritten() *Version { return cmp.Or(v.WithoutPolicies, v) }
 
-// HasGuards reports whether an Ingress has an access check that inspects requests, such as a login, either its own or from a policy.
-func (v *Version) HasGuards() bool { return v.AccessFingerprint != "" || v.PolicyGuards != "" }
+// HasRequestChecks reports whether an Ingress has an access check that inspects requests, such as a login, either its own or from a policy.
+func (v *Version) HasRequestChecks() bool {
+	return v.AccessFingerprint != "" || v.PolicyAccessFingerprint != ""
+}
 
-// ChecksFingerprint identifies the object's own access checks and its references to policies. Comparing it between two versions shows
+// DeclaredAccessFingerprint identifies the object's own access checks and its references to policies. Comparing it between two versions shows
 // whether an edit may have changed the checks. It is "" if there are neither checks nor references.
-func (v *Version) ChecksFingerprint() string {
+func (v *Version) DeclaredAccessFingerprint() string {
 	fingerprint := v.AccessFingerprint
 	for _, ref := range v.Policies {
 		// A malformed reference must differ from a valid one, so its error message (otherwise "") is part of its identity.
@@ -105,14 +107,14 @@ func (v *Version) Source() model.Source {
 	return model.Source{Kind: v.Kind, Namespace: v.Meta.Namespace, Name: v.Meta.Name}
 }
 
-// HasPatterns reports whether the version has regular expressions for the proxy to check.
-func (v *Version) HasPatterns() bool { return len(v.Regexes)+len(v.ImplicitRegexes) > 0 }
+// HasRegexes reports whether the version has regular expressions for the proxy to check.
+func (v *Version) HasRegexes() bool { return len(v.Regexes)+len(v.ImplicitRegexes) > 0 }
 
-// EachPattern visits Regexes and ImplicitRegexes.
-func (v *Version) EachPattern(visit func(string)) {
+// EachRegex visits Regexes and ImplicitRegexes.
+func (v *Version) EachRegex(visit func(string)) {
 	for _, list := range [][]string{v.Regexes, v.ImplicitRegexes} {
-		for _, pattern := range list {
-			visit(pattern)
+		for _, regex := range list {
+			visit(regex)
 		}
 	}
 }
@@ -130,17 +132,17 @@ func New(c *claim.Claim) *Version {
 		}
 		return v
 	}
-	for _, pattern := range c.SnippetPatterns { // regexes in annotations
-		v.Regexes = append(v.Regexes, pattern.Text)
+	for _, regex := range c.SnippetPatterns { // regexes in annotations
+		v.Regexes = append(v.Regexes, regex.Text)
 	}
 	// For a regex in a route's match, the proxy validates two forms: as written, and wrapped in a group, which is how it is run.
 	// Otherwise a broken regex such as "a)(b" would pass, because it compiles once it is wrapped.
-	for _, pattern := range c.UnvalidatedRegexes {
-		v.Regexes = append(v.Regexes, urlmatch.RegexForms(pattern)...)
+	for _, regex := range c.UnvalidatedRegexes {
+		v.Regexes = append(v.Regexes, urlmatch.RegexForms(regex)...)
 	}
 	if v.IsHTTPOrGRPCRoute() {
-		for _, list := range RuleLists(c.Hosts) {
-			v.Regexes = append(v.Regexes, rulePatterns(list.Paths)...)
+		for _, list := range GroupHostsByPaths(c.Hosts) {
+			v.Regexes = append(v.Regexes, regexesOfMatches(list.Paths)...)
 		}
 		v.Regexes = collection.SortedUnique(v.Regexes, strings.Compare)
 		return v
@@ -153,7 +155,7 @@ func (v *Version) addIngressPathRegexes() {
 	for i := range v.Hosts {
 		for j := range v.Hosts[i].Paths {
 			p := &v.Hosts[i].Paths[j]
-			if p.Unreadable != "" || p.HasOnlyPlainCharacters() {
+			if p.InvalidReason != "" || p.HasOnlyPlainCharacters() {
 				continue // The path is already known to be invalid, or has no special characters.
 			}
 			if p.Regex {
@@ -175,36 +177,36 @@ type ObjectName string
 // character, so the kind only breaks ties.
 func ObjectNameOf(v *Version) ObjectName { return ObjectName(v.Meta.String() + "\x00" + v.Kind) }
 
-// ruleList is a list of paths and the hosts that share it. A route may have 1,024 hosts, which usually all share one list.
-type ruleList struct {
+// sharedPaths is a list of paths and the hosts that share it. A route may have 1,024 hosts, which usually all share one list.
+type sharedPaths struct {
 	Paths []claim.Path
 	Hosts []model.HostKey
 }
 
-// RuleLists groups the hosts that share the same slice of paths.
-func RuleLists(hosts []claim.Host) []ruleList {
-	var lists []ruleList
+// GroupHostsByPaths groups the hosts that share the same slice of paths.
+func GroupHostsByPaths(hosts []claim.Host) []sharedPaths {
+	var lists []sharedPaths
 	for i := range hosts {
 		paths := hosts[i].Paths
-		at := slices.IndexFunc(lists, func(l ruleList) bool { return sorted.SameSlice(l.Paths, paths) })
+		at := slices.IndexFunc(lists, func(l sharedPaths) bool { return sorted.SameSlice(l.Paths, paths) })
 		if at < 0 {
 			at = len(lists)
-			lists = append(lists, ruleList{Paths: paths})
+			lists = append(lists, sharedPaths{Paths: paths})
 		}
 		lists[at].Hosts = append(lists[at].Hosts, hosts[i].HostKey)
 	}
 	return lists
 }
 
-// rulePatterns lists the regexes in the matches of the paths, in all forms that the proxy must validate.
-func rulePatterns(paths []claim.Path) []string {
-	var patterns []string
+// regexesOfMatches lists the regexes in the matches of the paths, in all forms that the proxy must validate.
+func regexesOfMatches(paths []claim.Path) []string {
+	var regexes []string
 	for i := range paths {
-		for _, pattern := range paths[i].Regexes() {
-			patterns = append(patterns, urlmatch.RegexForms(pattern)...)
+		for _, regex := range paths[i].Regexes() {
+			regexes = append(regexes, urlmatch.RegexForms(regex)...)
 		}
 	}
-	return patterns
+	return regexes
 }
 
 // KeyOfSource returns the key of the object that a route comes from.

@@ -64,7 +64,7 @@ func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 		return nil, err
 	}
 	// Once parses each version of the Secret only once. pagePrefix serves as this filter's key in that cache.
-	consumers, err := filter.Once(env, secret, pagePrefix, func() (parsedSecret, error) { return readConsumers(secret.Data) })
+	consumers, err := filter.ParseOnce(env, secret, pagePrefix, func() (parsedSecret, error) { return readConsumers(secret.Data) })
 	if err != nil {
 		return nil, env.Refuse(c.Setting, problem.InvalidSecret, fmt.Sprintf("Secret %s: %v", secret.Key, err))
 	}
@@ -90,5 +90,5 @@ func (c Conf) Describe() filter.Settings {
 		Add("secret", c.Issuer, "").
 		Add("from", c.From, "X-Api-Key").
 		Add("claims", strings.Join(extraClaims, ", "), "").
-		Secret("consumers", filter.HashPrefix+strings.Join(c.Pages, " "))
+		AddSecret("consumers", filter.HashPrefix+strings.Join(c.Pages, " "))
 }

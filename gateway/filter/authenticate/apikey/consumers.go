@@ -48,12 +48,12 @@ type Consumers struct {
 }
 
 // Shared registers Consumers as a type of value that is pushed once for all routes.
-func Shared() filter.Shared { return filter.Shared{Prefix: pagePrefix, Zero: Consumers{}} }
+func Shared() filter.Shared { return filter.Shared{Prefix: pagePrefix, Prototype: Consumers{}} }
 
 // Describe returns the page as a setting, for reports that compare two configurations. The value of a secret setting is never shown.
-// Settings.Secret would even discard it, unless it begins with HashPrefix. We add that prefix, so that a changed key is detected.
+// Settings.AddSecret would even discard it, unless it begins with HashPrefix. We add that prefix, so that a changed key is detected.
 func (c Consumers) Describe() filter.Settings {
-	return filter.Settings{}.Secret("consumers of apiKey", filter.HashPrefix+string(c.Digests+c.Names))
+	return filter.Settings{}.AddSecret("consumers of apiKey", filter.HashPrefix+string(c.Digests+c.Names))
 }
 
 // parsedSecret is the result of parsing a Secret with API keys.

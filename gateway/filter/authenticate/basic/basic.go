@@ -62,5 +62,5 @@ func (c Conf) Describe() filter.Settings {
 		Add("secret", c.Issuer, "").
 		Add("realm", c.Realm, "Restricted").
 		Add("forwardPassword", filter.OnOff(c.ForwardPassword), "off").
-		Secret("users", usersFingerprint)
+		AddSecret("users", usersFingerprint)
 }

@@ -29,7 +29,7 @@ type Conf struct {
 	Server *forwardauth.Server `json:"server"`
 	// Issuer is the host of the server.
 	Issuer string `json:"issuer" show:"plain"`
-	// Claims is parallel to Server.Copied: Claims[i] is the identity claim that is read from the response header Server.Copied[i].
+	// Claims is parallel to Server.CopiedResponseHeaders: Claims[i] is the identity claim that is read from the response header Server.CopiedResponseHeaders[i].
 	Claims []string `json:"claims" show:"plain"`
 	// Verified describes the verified TLS connection to an https server. It is nil for http, and if the URL points to this gateway.
 	Verified *call.Target `json:"verified,omitzero"`
@@ -53,8 +53,8 @@ func Read(b *filter.Block, spec *Spec) *Conf {
 		b.Refuse(".signIn", "%v", err)
 	}
 	// With Relays, the server's redirects and refusals are passed on to the client.
-	server.Relays = spec.Style == "forward-auth"
-	if server.Relays {
+	server.RelaysDenials = spec.Style == "forward-auth"
+	if server.RelaysDenials {
 		server.Headers = [][2]string{
 			{"X-Forwarded-Method", "${request_method}"}, {"X-Forwarded-Proto", "${scheme}"}, {"X-Forwarded-Uri", "${request_uri}"},
 		}
@@ -73,7 +73,7 @@ func Read(b *filter.Block, spec *Spec) *Conf {
 			b.Refuse(".claims.iss", "iss is always the host of the server; write another name")
 		}
 		b.CheckToken(".claims."+name, spec.Claims[name]) // a header name must be an HTTP token
-		server.Copied = append(server.Copied, spec.Claims[name])
+		server.CopiedResponseHeaders = append(server.CopiedResponseHeaders, spec.Claims[name])
 	}
 	return c
 }
@@ -109,7 +109,7 @@ func (c Conf) Describe() filter.Settings {
 		list[i].Name = toFieldNames.Replace(list[i].Name)
 	}
 	if c.Verified != nil {
-		list = list.Derived("verified TLS", string(filter.Encode(c.Verified)))
+		list = list.AddComputed("verified TLS", string(filter.Encode(c.Verified)))
 	}
-	return list.Add("claims", strings.Join(c.Claims, ", "), "").Derived("iss", c.Issuer)
+	return list.Add("claims", strings.Join(c.Claims, ", "), "").AddComputed("iss", c.Issuer)
 }

@@ -113,5 +113,5 @@ func (c Conf) Describe() filter.Settings {
 		Add("secret", c.Issuer, "").
 		Add("style", c.Style, "").
 		Add("maxAge", filter.Milliseconds(c.MaxAge*1000), filter.Milliseconds(defaultMaxAge.Milliseconds())).
-		Secret("signing secrets", filter.HashPrefix+filter.Hash(filter.Encode(c.Keys)))
+		AddSecret("signing secrets", filter.HashPrefix+filter.Hash(filter.Encode(c.Keys)))
 }

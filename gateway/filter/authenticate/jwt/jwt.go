@@ -101,5 +101,5 @@ func (c Conf) Describe() filter.Settings {
 		Add("optionalClaims", strings.Join(c.Optional, ", "), "").
 		Add("from", from, bearerHeader).
 		Add("trustEmail", filter.OnOff(c.TrustEmail), "off").
-		Secret("keys", filter.HashPrefix+c.Provider)
+		AddSecret("keys", filter.HashPrefix+c.Provider)
 }

@@ -140,7 +140,7 @@ func resolveAt(t *testing.T, issuer string, d discovery, fields string) authenti
 // resolveRecipe resolves the manual's example policy for a provider. fields is YAML that is added to its oidc method.
 func resolveRecipe(t *testing.T, name, fields string) authenticate.Filter {
 	t.Helper()
-	return resolveAt(t, catalog.Named(name).Recipe.Issuer, providerCases()[name].discovery, fields)
+	return resolveAt(t, catalog.Named(name).Recipe.ExampleIssuer, providerCases()[name].discovery, fields)
 }
 
 // loginOf returns the OIDC settings of the filter's only policy, which has only one authentication method.
@@ -165,7 +165,7 @@ func TestEachProviderIsRecognizedAndGetsItsDefaults(t *testing.T) {
 				t.Error("unverified email addresses are trusted")
 			}
 			// The recipe also suggests a condition on the user's claims, which must be valid in a policy's allow block.
-			if rule := blocktest.Read(t, allow.Kind(), "[{claims: {"+entry.Recipe.Rule+"}}]"); len(rule.Problems) > 0 {
+			if rule := blocktest.Read(t, allow.Kind(), "[{claims: {"+entry.Recipe.ExampleAllowRule+"}}]"); len(rule.Problems) > 0 {
 				t.Errorf("the rule of the recipe has problems: %s", blocktest.FormatProblems(rule.Problems))
 			}
 		})

@@ -158,7 +158,7 @@ func (o overrides) buildFlow(issuer string, endpoints snapshot.ProviderEndpoints
 	}
 	f := Flow{
 		ProviderName:           defaults.Name,
-		ExpectsRefresh:         asksForRefreshToken || defaults.Refresh == catalog.RefreshAlways || policyListsOfflineScope,
+		ExpectsRefresh:         asksForRefreshToken || defaults.Refresh == catalog.RefreshWithoutAsking || policyListsOfflineScope,
 		RecheckAfterSeconds:    int64(recheckAfter / time.Second),
 		RecheckDeadlineSeconds: int64(o.recheckDeadline / time.Second),
 		AccessTokenClaims:      defaults.AccessTokenClaims,
@@ -166,7 +166,7 @@ func (o overrides) buildFlow(issuer string, endpoints snapshot.ProviderEndpoints
 		Logout:                 o.logout(defaults.Logout, endpoints),
 	}
 	if _, overridden := o.parameters["login_hint"]; !overridden {
-		f.LoginHint = defaults.LoginHint
+		f.LoginHint = defaults.LoginHintClaim
 	}
 
 	// Ask for the refresh token in the way that this provider expects: with extra parameters, or with the scope offline_access.
@@ -267,17 +267,17 @@ func (f Flow) describe() filter.Settings {
 	return filter.Settings{}.
 		Add("recognized provider", f.ProviderName, catalog.Generic().Name).
 		Add("scopes", f.Scopes, "").
-		Derived("scopes after invalid_scope", strings.Join(f.FallbackScopes, "; ")).
+		AddComputed("scopes after invalid_scope", strings.Join(f.FallbackScopes, "; ")).
 		Add("parameters", f.Parameters, "").
-		Derived("parameters of a recheck", f.RecheckParameters).
-		Derived("claim for login_hint", f.LoginHint).
+		AddComputed("parameters of a recheck", f.RecheckParameters).
+		AddComputed("claim for login_hint", f.LoginHint).
 		Add("session check", filter.IfElse(f.ExpectsRefresh, "by refresh token", "by redirect"), "").
 		Add("recheckAfter", formatSeconds(f.RecheckAfterSeconds), units.FormatDuration(catalog.DefaultRecheckAfter)).
 		Add("recheckDeadline", formatSeconds(f.RecheckDeadlineSeconds), formatSeconds(0)).
-		Derived("claims from the access token", strings.Join(f.AccessTokenClaims, ", ")).
+		AddComputed("claims from the access token", strings.Join(f.AccessTokenClaims, ", ")).
 		Add("revocation at logout", filter.OnOff(!f.SkipRevocation), "on").
 		Add("logoutURL", logout.URL, "").
-		Derived("logout parameter", logout.ReturnParameter+filter.IfElse(logout.NeedsReturn, " (required)", ""))
+		AddComputed("logout parameter", logout.ReturnParameter+filter.IfElse(logout.NeedsReturn, " (required)", ""))
 }
 
 // SessionCheck says how a login finds out that the provider has deleted or blocked a user, and how long that can take.

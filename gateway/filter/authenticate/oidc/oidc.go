@@ -85,10 +85,10 @@ type Conf struct {
 
 // ResolveInputs holds the references and overrides that Read has parsed and that Resolve needs. It is not pushed.
 type ResolveInputs struct {
-	policy   string // "namespace/name"
-	provider provider.Source
-	secret   claim.Ref
-	setting  claim.Setting // identifies the field "secret", for error messages
+	policy      string // "namespace/name"
+	provider    provider.Source
+	secret      claim.Ref
+	secretField claim.Setting // identifies the field "secret", for error messages
 
 	overrides overrides // the fields of Spec that replace the provider's defaults in Flow
 	// Discovered is set by Resolve once the provider's discovery document is known.
@@ -113,11 +113,11 @@ func Read(b *filter.Block, spec *Spec) *Conf {
 		CookieDomain:    readCookieDomain(b, spec.CookieDomain),
 		ForwardTokens:   readTokenHeaders(b.At(".forwardTokens"), spec.ForwardTokens),
 		Inputs: ResolveInputs{
-			policy:    b.Origin.Policy,
-			provider:  provider.Read(b, provider.Spec{Issuer: spec.Issuer, InternalURL: spec.InternalURL, CA: spec.CA, Login: true}),
-			secret:    b.Ref(spec.Secret),
-			setting:   b.Setting(".secret"),
-			overrides: readOverrides(b, spec),
+			policy:      b.Origin.Policy,
+			provider:    provider.Read(b, provider.Spec{Issuer: spec.Issuer, InternalURL: spec.InternalURL, CA: spec.CA, Login: true}),
+			secret:      b.Ref(spec.Secret),
+			secretField: b.Setting(".secret"),
+			overrides:   readOverrides(b, spec),
 		},
 	}
 }
@@ -142,7 +142,7 @@ func ReadsKey(key string) bool {
 // Resolve reads the client credentials from the Secret, derives the cookie key, and pushes the provider's data.
 func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 	// The last argument describes the expected content, for the error message.
-	secret, err := env.Secret(c.Inputs.secret, c.Inputs.setting, "the keys clientID and clientSecret")
+	secret, err := env.Secret(c.Inputs.secret, c.Inputs.secretField, "the keys clientID and clientSecret")
 	if err != nil {
 		return nil, err
 	}
@@ -152,7 +152,7 @@ func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 	clientSecret := secretValue("clientSecret")
 	cookieKey := secretValue("cookieKey")
 	if reason := credentialsProblem(clientID, clientSecret, cookieKey); reason != "" {
-		return nil, env.Refuse(c.Inputs.setting, problem.InvalidSecret, fmt.Sprintf("Secret %s %s", secret.Key, reason))
+		return nil, env.Refuse(c.Inputs.secretField, problem.InvalidSecret, fmt.Sprintf("Secret %s %s", secret.Key, reason))
 	}
 	// Derive the encryption key from cookieKey, or else from the client secret.
 	mac := hmac.New(sha256.New, []byte(cmp.Or(cookieKey, clientSecret)))
@@ -206,9 +206,9 @@ func (c Conf) Describe() filter.Settings {
 		Add("forwardTokens.idToken", filter.ValueOr(c.ForwardTokens, TokenHeaders{}).IDToken, "").
 		Add("lifetime", units.FormatDuration(time.Duration(c.LifetimeSeconds)*time.Second), units.FormatDuration(defaultLifetime)).
 		Add("afterLogout", c.AfterLogout, "").
-		Derived("cookie", "headgate-session-"+c.ID).
-		Secret("clientSecret", filter.HashPrefix+string(c.ClientSecret)).
-		Secret("cookieKey", filter.HashPrefix+string(c.Key)).
-		Secret("provider", filter.HashPrefix+c.Provider)
+		AddComputed("cookie", "headgate-session-"+c.ID).
+		AddSecret("clientSecret", filter.HashPrefix+string(c.ClientSecret)).
+		AddSecret("cookieKey", filter.HashPrefix+string(c.Key)).
+		AddSecret("provider", filter.HashPrefix+c.Provider)
 	return append(settings, c.describe()...) // the settings of the embedded Flow
 }

@@ -76,7 +76,7 @@ func (s Source) addInitialServer(r resolver, initialURL URL, fetched snapshot.Pr
 				"provider's Service, such as http://keycloak.auth.svc:8080")
 	}
 	// The result is "" unless the URL is https and has one of the gateway's own ports.
-	listener := r.env.OwnListener(&initialURL.Server)
+	listener := r.env.OwnListenerUpstream(&initialURL.Server)
 	if listener == "" {
 		return problems
 	}

@@ -19,7 +19,7 @@ const prefix = "provider-"
 
 // Shared registers Provider as a type of value that is pushed once for all routes. Its name is a hash of its content,
 // and is not shown, because an HMAC secret could be guessed from it.
-func Shared() filter.Shared { return filter.Shared{Prefix: prefix, Zero: Provider{}} }
+func Shared() filter.Shared { return filter.Shared{Prefix: prefix, Prototype: Provider{}} }
 
 // Provider is pushed to the proxy once for all routes that accept its tokens. The tag "show" says how a field is redacted for
 // display: "plain" shows it, and "url" hides the secret parts of a URL.
@@ -107,7 +107,7 @@ func (p Provider) Describe() filter.Settings {
 	s := filter.Settings{}.
 		Add("issuer", p.Issuer, "").
 		Add("keys", cmp.Or(strings.Join(keys, ", "), "none yet"), "").
-		Secret("content of the keys", filter.HashPrefix+keysHash).
+		AddSecret("content of the keys", filter.HashPrefix+keysHash).
 		Add("authorization_endpoint", p.AuthorizationURL, "").
 		Add("end_session_endpoint", p.EndSessionURL, "").
 		Add("token_endpoint_auth_methods_supported", strings.Join(p.AuthMethods, ", "), "").
@@ -132,5 +132,5 @@ func (e *Endpoint) describe(name string) filter.Settings {
 	if e.To.HTTP2 != nil && *e.To.HTTP2 {
 		connection += " HTTP/2"
 	}
-	return filter.Settings{}.Add(name, address, "").Derived(name+" is reached by", connection)
+	return filter.Settings{}.Add(name, address, "").AddComputed(name+" is reached by", connection)
 }

@@ -96,13 +96,13 @@ func (s Source) Resolve(env *filter.Env) (string, error) {
 
 // Endpoints returns the endpoints from the provider's discovery document. They are empty until the first fetch has succeeded.
 func (s Source) Endpoints(env *filter.Env) snapshot.ProviderEndpoints {
-	fetched := filter.ValueOr(env.Provider(s.id()), snapshot.Provider{})
+	fetched := filter.ValueOr(env.Provider(s.fetchID()), snapshot.Provider{})
 	return fetched.Endpoints
 }
 
-// id returns the ID of the Fetch, under which the daemon stores what it has fetched.
+// fetchID returns the ID of the Fetch, under which the daemon stores what it has fetched.
 // It depends on the name of the CA's ConfigMap and not on its content, so adding a CA keeps the known keys.
-func (s Source) id() string {
+func (s Source) fetchID() string {
 	text := fmt.Appendf(nil, "%q %q %q %q %t", s.namespace, s.spec.Issuer, s.spec.KeysURL, s.spec.CA, s.spec.Login)
 	// Earlier releases have stored keys under IDs without this part. Leaving it out when it is empty keeps those keys after an upgrade.
 	if s.spec.InternalURL != "" {
@@ -118,7 +118,7 @@ func (s Source) fillFromFetch(env *filter.Env, p *Provider) error {
 	if err != nil {
 		return err
 	}
-	id := s.id()
+	id := s.fetchID()
 	p.Fetch = &Fetch{ID: id, Issuer: s.spec.Issuer, KeysURL: s.spec.KeysURL, Login: s.spec.Login, CA: ca, Servers: map[string]Server{}}
 	p.Fetch.InternalURL = s.spec.InternalURL
 	// Get the result of the daemon's last fetch, which is empty before the first one.
@@ -199,7 +199,7 @@ func (r resolver) addServer(u URL) []problem.Problem {
 	}
 	serverURL := r.fetch.ServerOf(u) // applies InternalURL
 	// env.Server returns the ID of an upstream for the server. Any problem that is not a warning means that it must not be contacted.
-	id, problems := r.env.Server(&serverURL, r.setting)
+	id, problems := r.env.IdentityProviderUpstream(&serverURL, r.setting)
 	server := Server{Upstream: id}
 	for _, p := range problems {
 		if !p.Warning {

@@ -137,7 +137,7 @@ func installCNIPolicies(t *testing.T, cluster *apiserver.Cluster) (kinds []snaps
 		// The Kubernetes kind is built in. projectcalico.org belongs to Calico's own API server, which the test registers later.
 		if k.Group != "networking.k8s.io" && k.Group != "projectcalico.org" {
 			kinds = append(kinds, snapshot.Kind{
-				Name: k.Kind, Group: k.Group, Version: "v2", Resource: k.Resource, Namespaced: !k.ClusterScoped, Custom: true,
+				Name: k.Kind, Group: k.Group, Version: "v2", Resource: k.Resource, Namespaced: !k.ClusterScoped, IsCustomResource: true,
 			})
 		}
 	}

@@ -15,10 +15,10 @@ import (
 type Entry struct {
 	// Name is the value of the field provider in a policy. Title is the name in the manual and in messages.
 	Name, Title string
-	// TokenURL and KeysURL recognize the provider by its discovery document. Both patterns must match. In a pattern, * matches any
-	// text, and {issuer} stands for the issuer without a trailing slash. For example, "*/protocol/openid-connect/token" is the TokenURL
+	// TokenURLPattern and JWKSURLPattern recognize the provider by its discovery document. Both patterns must match. In a pattern, * matches any
+	// text, and {issuer} stands for the issuer without a trailing slash. For example, "*/protocol/openid-connect/token" is the TokenURLPattern
 	// of Keycloak.
-	TokenURL, KeysURL string
+	TokenURLPattern, JWKSURLPattern string
 
 	// Scopes are requested in addition to openid, unless the policy lists its own. The default is email and profile.
 	Scopes []string
@@ -31,9 +31,9 @@ type Entry struct {
 	// RecheckAfter is the time until a "recheck": without a refresh token, headgate verifies a session by a redirect to the provider.
 	// It replaces DefaultRecheckAfter for a provider that usually cannot confirm a session without showing a page.
 	RecheckAfter time.Duration
-	// LoginHint is the claim that is sent as login_hint when a session is rechecked. It is needed for providers where a browser
+	// LoginHintClaim is the claim that is sent as login_hint when a session is rechecked. It is needed for providers where a browser
 	// can be signed in to several accounts.
-	LoginHint string
+	LoginHintClaim string
 	// AccessTokenClaims are claims that the provider puts only into its access token, which must be a signed JWT.
 	AccessTokenClaims []string
 
@@ -52,8 +52,8 @@ type Refresh uint8
 const (
 	// RefreshByScope requests the scope offline_access if the discovery document lists it.
 	RefreshByScope Refresh = iota
-	// RefreshAlways is for providers that issue a refresh token without being asked.
-	RefreshAlways
+	// RefreshWithoutAsking is for providers that issue a refresh token without being asked.
+	RefreshWithoutAsking
 	// RefreshByParameters sends Entry.OfflineParameters.
 	RefreshByParameters
 	// RefreshHarmful is for providers where asking for a refresh token would end other sessions of the user.
@@ -77,8 +77,8 @@ type Logout struct {
 
 // Recipe is the text of the manual about a provider, in Markdown.
 type Recipe struct {
-	// Issuer is an example of the issuer URL, and Rule an example of the claims of an allow rule.
-	Issuer, Rule string
+	// ExampleIssuer is an example of the issuer URL, and Rule an example of the claims of an allow rule.
+	ExampleIssuer, ExampleAllowRule string
 	// Setup lists what to do at the provider. Notes explain what headgate does differently, and why.
 	Setup, Notes []string
 }
@@ -100,14 +100,14 @@ func Named(name string) Entry {
 func Recognize(issuer, tokenURL, keysURL string) Entry {
 	issuer = strings.TrimSuffix(issuer, "/")
 	for _, e := range All() {
-		if matches(e.TokenURL, issuer, tokenURL) && matches(e.KeysURL, issuer, keysURL) {
+		if matches(e.TokenURLPattern, issuer, tokenURL) && matches(e.JWKSURLPattern, issuer, keysURL) {
 			return e
 		}
 	}
 	return Generic()
 }
 
-// matches reports whether url matches a pattern in the format of Entry.TokenURL.
+// matches reports whether url matches a pattern in the format of Entry.TokenURLPattern.
 func matches(pattern, issuer, url string) bool {
 	// The text before the first "*" must be a prefix, the text after the last "*" a suffix, and the other parts must occur in order.
 	parts := strings.Split(pattern, "*")

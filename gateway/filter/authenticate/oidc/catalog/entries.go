@@ -25,11 +25,11 @@ func All() []Entry {
 func keycloak() Entry {
 	return Entry{
 		Name: "keycloak", Title: "Keycloak",
-		TokenURL: "*/protocol/openid-connect/token", KeysURL: "*",
-		Refresh:           RefreshAlways,
+		TokenURLPattern: "*/protocol/openid-connect/token", JWKSURLPattern: "*",
+		Refresh:           RefreshWithoutAsking,
 		AccessTokenClaims: []string{"realm_access", "resource_access"},
 		Recipe: Recipe{
-			Issuer: "https://id.example.com/realms/REALM", Rule: "realm_access.roles: [staff]",
+			ExampleIssuer: "https://id.example.com/realms/REALM", ExampleAllowRule: "realm_access.roles: [staff]",
 			Setup: []string{
 				"Create an OpenID Connect client with **Client authentication** and **Standard flow** turned on.",
 				"Roles need no further setup. A role of the client is in the claim `resource_access.CLIENT-ID.roles`. " +
@@ -48,9 +48,9 @@ func keycloak() Entry {
 func authentik() Entry {
 	return Entry{
 		Name: "authentik", Title: "Authentik",
-		TokenURL: "*/application/o/token/", KeysURL: "*",
+		TokenURLPattern: "*/application/o/token/", JWKSURLPattern: "*",
 		Recipe: Recipe{
-			Issuer: "https://id.example.com/application/o/SLUG/", Rule: "groups: [staff]",
+			ExampleIssuer: "https://id.example.com/application/o/SLUG/", ExampleAllowRule: "groups: [staff]",
 			Setup: []string{
 				"Create an application with a confidential OAuth2/OpenID provider.",
 				"Select a **Signing Key**. Without one, Authentik signs tokens with the client secret, which headgate does not accept.",
@@ -68,11 +68,11 @@ func authentik() Entry {
 func pocketID() Entry {
 	return Entry{
 		Name: "pocket-id", Title: "Pocket ID",
-		TokenURL: "*/api/oidc/token", KeysURL: "*/.well-known/jwks.json",
+		TokenURLPattern: "*/api/oidc/token", JWKSURLPattern: "*/.well-known/jwks.json",
 		OptionalScopes: []string{"groups"},
-		Refresh:        RefreshAlways,
+		Refresh:        RefreshWithoutAsking,
 		Recipe: Recipe{
-			Issuer: "https://id.example.com", Rule: "groups: [staff]",
+			ExampleIssuer: "https://id.example.com", ExampleAllowRule: "groups: [staff]",
 			Setup: []string{
 				"Add an OIDC client that is not a public client.",
 				"Choose the user groups that may use the client. In recent versions, a new client admits nobody until you do.",
@@ -88,12 +88,12 @@ func pocketID() Entry {
 func authelia() Entry {
 	return Entry{
 		Name: "authelia", Title: "Authelia",
-		TokenURL: "*/api/oidc/token", KeysURL: "*/jwks.json",
+		TokenURLPattern: "*/api/oidc/token", JWKSURLPattern: "*/jwks.json",
 		OptionalScopes: []string{"groups"},
 		RecheckAfter:   time.Hour,
 		Logout:         &Logout{Path: "../../logout", ReturnParameter: "rd", PreferStandard: true},
 		Recipe: Recipe{
-			Issuer: "https://auth.example.com", Rule: "groups: [staff]",
+			ExampleIssuer: "https://auth.example.com", ExampleAllowRule: "groups: [staff]",
 			Setup: []string{
 				"Add a client under `identity_providers.oidc.clients`. Authelia stores a hash of the secret; headgate needs the " +
 					"secret itself.",
@@ -111,12 +111,12 @@ func authelia() Entry {
 func dex() Entry {
 	return Entry{
 		Name: "dex", Title: "Dex",
-		TokenURL: "{issuer}/token", KeysURL: "{issuer}/keys",
+		TokenURLPattern: "{issuer}/token", JWKSURLPattern: "{issuer}/keys",
 		OptionalScopes: []string{"groups"},
 		Refresh:        RefreshHarmful, // Do not ask for a refresh token; the first note says why.
 		RecheckAfter:   time.Hour,
 		Recipe: Recipe{
-			Issuer: "https://dex.example.com", Rule: "groups: [staff]",
+			ExampleIssuer: "https://dex.example.com", ExampleAllowRule: "groups: [staff]",
 			Setup: []string{"Add an entry with `id`, `secret` and `redirectURIs` to `staticClients`."},
 			Notes: []string{
 				"Dex keeps one refresh token for each user and client, so a login on a second hostname or device would end the " +
@@ -131,9 +131,9 @@ func dex() Entry {
 func zitadel() Entry {
 	return Entry{
 		Name: "zitadel", Title: "Zitadel",
-		TokenURL: "*/oauth/v2/token", KeysURL: "*/oauth/v2/keys",
+		TokenURLPattern: "*/oauth/v2/token", JWKSURLPattern: "*/oauth/v2/keys",
 		Recipe: Recipe{
-			Issuer: "https://id.example.com", Rule: `"urn:zitadel:iam:org:project:roles": [staff]`,
+			ExampleIssuer: "https://id.example.com", ExampleAllowRule: `"urn:zitadel:iam:org:project:roles": [staff]`,
 			Setup: []string{
 				"Create a web application with the authentication method **Code**, and turn on **Refresh Token**.",
 				"For roles, turn on **Assert Roles on Authentication** in the project.",
@@ -148,10 +148,10 @@ func zitadel() Entry {
 func entra() Entry {
 	return Entry{
 		Name: "entra", Title: "Entra ID",
-		TokenURL: "https://login.microsoftonline.*/token", KeysURL: "*",
-		LoginHint: "preferred_username", // A browser can be signed in to several accounts, so a recheck must name one.
+		TokenURLPattern: "https://login.microsoftonline.*/token", JWKSURLPattern: "*",
+		LoginHintClaim: "preferred_username", // A browser can be signed in to several accounts, so a recheck must name one.
 		Recipe: Recipe{
-			Issuer: "https://login.microsoftonline.com/TENANT-ID/v2.0", Rule: "roles: [staff]",
+			ExampleIssuer: "https://login.microsoftonline.com/TENANT-ID/v2.0", ExampleAllowRule: "roles: [staff]",
 			Setup: []string{
 				"Register a single-tenant application with the platform **Web**. Use the value of its client secret, not the ID " +
 					"of the secret.",
@@ -170,13 +170,13 @@ func entra() Entry {
 func google() Entry {
 	return Entry{
 		Name: "google", Title: "Google",
-		TokenURL: "https://oauth2.googleapis.com/token", KeysURL: "*",
+		TokenURLPattern: "https://oauth2.googleapis.com/token", JWKSURLPattern: "*",
 		Refresh:           RefreshByParameters,
 		OfflineParameters: map[string]string{"access_type": "offline", "prompt": "consent"},
-		LoginHint:         "sub",
+		LoginHintClaim:    "sub",
 		SkipRevocation:    true,
 		Recipe: Recipe{
-			Issuer: "https://accounts.google.com", Rule: "hd: [example.com]",
+			ExampleIssuer: "https://accounts.google.com", ExampleAllowRule: "hd: [example.com]",
 			Setup: []string{"Create an OAuth client of the type **Web application**."},
 			Notes: []string{
 				"**Anyone can create a Google account, so write an `allow` rule.** headgate warns about a route that has none. " +
@@ -192,10 +192,10 @@ func google() Entry {
 func okta() Entry {
 	return Entry{
 		Name: "okta", Title: "Okta",
-		TokenURL: "*/oauth2/v1/token", KeysURL: "*/oauth2/v1/keys",
+		TokenURLPattern: "*/oauth2/v1/token", JWKSURLPattern: "*/oauth2/v1/keys",
 		OptionalScopes: []string{"groups"},
 		Recipe: Recipe{
-			Issuer: "https://example.okta.com", Rule: "groups: [staff]",
+			ExampleIssuer: "https://example.okta.com", ExampleAllowRule: "groups: [staff]",
 			Setup: []string{
 				"Create an OIDC web application, allow the grant type **Refresh Token**, and assign users to it.",
 				"For groups, set a groups claim filter on the application's **Sign On** tab.",
@@ -207,9 +207,9 @@ func okta() Entry {
 func oktaCustom() Entry {
 	return Entry{
 		Name: "okta-custom", Title: "Okta with a custom authorization server",
-		TokenURL: "*/oauth2/*/v1/token", KeysURL: "*/v1/keys",
+		TokenURLPattern: "*/oauth2/*/v1/token", JWKSURLPattern: "*/v1/keys",
 		Recipe: Recipe{
-			Issuer: "https://example.okta.com/oauth2/default", Rule: "groups: [staff]",
+			ExampleIssuer: "https://example.okta.com/oauth2/default", ExampleAllowRule: "groups: [staff]",
 			Setup: []string{
 				"Create the application as for Okta, and add an access policy for it to the authorization server.",
 				"For groups, add a claim `groups` to the ID token of the authorization server.",
@@ -221,10 +221,10 @@ func oktaCustom() Entry {
 func auth0() Entry {
 	return Entry{
 		Name: "auth0", Title: "Auth0",
-		TokenURL: "https://*.auth0.com/oauth/token", KeysURL: "*",
+		TokenURLPattern: "https://*.auth0.com/oauth/token", JWKSURLPattern: "*",
 		Logout: &Logout{Path: "/v2/logout", ReturnParameter: "returnTo", PreferStandard: true},
 		Recipe: Recipe{
-			Issuer: "https://example.eu.auth0.com/", Rule: `email: ["*@example.com"]`,
+			ExampleIssuer: "https://example.eu.auth0.com/", ExampleAllowRule: `email: ["*@example.com"]`,
 			Setup: []string{
 				"Create a **Regular Web Application**, and add at least one address to its **Allowed Logout URLs**.",
 				"For roles, add them to the ID token with an Action, under a name such as `https://example.com/roles`.",
@@ -240,13 +240,13 @@ func auth0() Entry {
 func cognito() Entry {
 	return Entry{
 		Name: "cognito", Title: "Amazon Cognito",
-		TokenURL: "*/oauth2/token", KeysURL: "https://*cognito-idp.*/.well-known/jwks.json",
+		TokenURLPattern: "*/oauth2/token", JWKSURLPattern: "https://*cognito-idp.*/.well-known/jwks.json",
 		Scopes: []string{"email"}, OptionalScopes: []string{"profile"},
-		Refresh: RefreshAlways,
+		Refresh: RefreshWithoutAsking,
 		// Cognito requires a URL to return to after the logout.
 		Logout: &Logout{Path: "/logout", ReturnParameter: "logout_uri", NeedsReturn: true},
 		Recipe: Recipe{
-			Issuer: "https://cognito-idp.REGION.amazonaws.com/POOL-ID", Rule: `"cognito:groups": [staff]`,
+			ExampleIssuer: "https://cognito-idp.REGION.amazonaws.com/POOL-ID", ExampleAllowRule: `"cognito:groups": [staff]`,
 			Setup: []string{
 				"Give the user pool a domain. Create an app client with a secret and the scopes `openid` and `email`.",
 				"Add the value of `afterLogout` to the client's **Allowed sign-out URLs**. Without that field, add the root of each " +

@@ -75,7 +75,7 @@ func renderPage() string {
 			fmt.Fprintf(&b, "%d. %s\n", i+1, step)
 		}
 		fmt.Fprintf(&b, "\n```yaml\nauthenticate:\n  - oidc: {issuer: %q, secret: sso}\nallow:\n  - claims: {%s}\n```\n\n%s\n",
-			e.Recipe.Issuer, e.Recipe.Rule, settingsTable(e))
+			e.Recipe.ExampleIssuer, e.Recipe.ExampleAllowRule, settingsTable(e))
 		for _, note := range e.Recipe.Notes {
 			b.WriteString(note + "\n\n")
 		}
@@ -110,7 +110,7 @@ func settingsTable(e Entry) string {
 
 func refreshText(e Entry) string {
 	switch e.Refresh {
-	case RefreshAlways:
+	case RefreshWithoutAsking:
 		return "issued without being requested"
 	case RefreshByParameters:
 		var parameters []string
