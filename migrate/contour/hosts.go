@@ -164,8 +164,8 @@ func (h *host) convert() {
 	h.noteOverriddenChecks() // a root's access check that no route uses must not be reported as unconverted
 }
 
-// addMemberTree adds an HTTPProxy and its includes to h.members, children first. In this order, a later route replaces an equal earlier one,
-// as in Contour.
+// addMemberTree adds an HTTPProxy and its includes to h.members, children first. In this order, a later route replaces an equal earlier
+// one, as in Contour.
 func (h *host) addMemberTree(m *member, ancestors []*framework.Object) {
 	h.included[m.proxy] = true
 	ancestors = append(slices.Clip(ancestors), m.proxy)
@@ -204,7 +204,9 @@ func (h *host) addMemberTree(m *member, ancestors []*framework.Object) {
 		}
 	}
 	for _, field := range m.proxy.Get("spec.routes").Items() {
-		m.routes = append(m.routes, &route{field: field, conditions: m.conditions.combinedWith(field.Get("conditions")), namespace: m.proxy.Namespace})
+		m.routes = append(m.routes, &route{
+			field: field, conditions: m.conditions.combinedWith(field.Get("conditions")), namespace: m.proxy.Namespace,
+		})
 	}
 	h.members = append(h.members, m)
 }

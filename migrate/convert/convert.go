@@ -174,7 +174,8 @@ func (m *migration) addGeneralFinding(level report.Level, subject, format string
 	}
 }
 
-// reportUnconvertedRoutes reports the routes that this migration does not convert: Ingresses of ingress-nginx, and routes that Helm charts generate.
+// reportUnconvertedRoutes reports the routes that this migration does not convert: Ingresses of ingress-nginx, and routes that
+// Helm charts generate.
 func (m *migration) reportUnconvertedRoutes() {
 	isOfIngressNginx := func(o *framework.Object) bool {
 		if o.Kind != "Ingress" {

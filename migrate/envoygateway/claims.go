@@ -302,7 +302,8 @@ func requiredClaims(principal framework.Field) map[string][]string {
 		isScope := name == "scope" || name == "scp"
 		isEmailWithWildcard := name == "email" && strings.Contains(strings.Join(values, ""), "*")
 		if isRequiredTwice || isScope || isEmailWithWildcard {
-			claim.FailClosed("headgate would admit more: it has one list for each claim, splits scopes at spaces, and reads * in email as any address")
+			claim.FailClosed(
+				"headgate would admit more: it has one list for each claim, splits scopes at spaces, and reads * in email as any address")
 		} else if name == "email" {
 			claim.Differs("the address counts only if the token has email_verified, and its case is ignored")
 		}

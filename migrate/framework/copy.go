@@ -357,7 +357,7 @@ func (c *Conversion) closeForOtherPolicies() {
 	}
 }
 
-// closeForUnreadablePolicies handles the policies whose targets could not be parsed. c.in.Unreadable holds their raw text.
+// closeForUnreadablePolicies handles the policies whose targets could not be parsed. c.in.UnparsablePolicies holds their raw text.
 // An object counts as a target, and fails closed, if that text mentions both its kind and its name.
 func (c *Conversion) closeForUnreadablePolicies() {
 	for _, origin := range slices.Sorted(maps.Keys(c.in.UnparsablePolicies)) {

@@ -21,8 +21,8 @@ import (
 //
 // The Source of a Gateway or Route is its original object, and c.Adoption collects the settings for headgate.yaml.
 
-// serializeGatewaysAndRoutes serializes each Gateway and route, without its policies. If the text is the same before and after the conversion,
-// the original needs only policies, and can be served in place. The keys of the result are *Gateway and *Route.
+// serializeGatewaysAndRoutes serializes each Gateway and route, without its policies. If the text is the same before and after the
+// conversion, the original needs only policies, and can be served in place. The keys of the result are *Gateway and *Route.
 func (c *Conversion) serializeGatewaysAndRoutes() map[any]string {
 	texts := map[any]string{}
 	for _, g := range c.gateways {

@@ -101,7 +101,8 @@ type Input struct {
 	FetchSecret func(snapshot.Key) Map
 	// Findings are about the input itself.
 	Findings []report.Finding
-	// UnparsablePolicies holds the text of each policy whose targets could not be parsed, by origin. Any route that the text mentions fails closed.
+	// UnparsablePolicies holds the text of each policy whose targets could not be parsed, by origin. Any route that the text
+	// mentions fails closed.
 	UnparsablePolicies map[string]string
 	// Versions has the apiVersion that the cluster serves for each kind of Gateway API. Add fills in those that it sees.
 	Versions map[string]string

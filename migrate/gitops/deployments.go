@@ -220,8 +220,8 @@ func (f *Files) buildUnreferenced(folders []string, managedFiles map[string]bool
 	return builds
 }
 
-// kustomizationFolders returns the folders that have a kustomization, starting with those that no other kustomization references. The remaining
-// folders matter only if no build reaches them, for example because they form a cycle.
+// kustomizationFolders returns the folders that have a kustomization, starting with those that no other kustomization references. The
+// remaining folders matter only if no build reaches them, for example because they form a cycle.
 func (f *Files) kustomizationFolders() []string {
 	var folders []string
 	referenced := map[string]bool{}

@@ -219,7 +219,8 @@ func (f *Files) reportIfMisspelt(d Document, collector *notes) bool {
 }
 
 // withoutEncryptedData removes the Secrets and ConfigMaps that SOPS has encrypted, which then count as missing.
-// Other objects with encrypted values are marked as Unreliable, which means that the object in the cluster may be different.
+// Other objects with encrypted values are marked as unreliable (UnreliableReason), which means that the object in the cluster
+// may be different.
 func withoutEncryptedData(all []Document) (kept []Document) {
 	for _, d := range all {
 		if isEncryptedBySOPS(d) {

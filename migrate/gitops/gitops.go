@@ -59,7 +59,8 @@ type Files struct {
 // Document is one object as it would be deployed. Its Key has the final namespace.
 type Document struct {
 	manifests.Raw // has the Kind, the Key (namespace and name), the JSON, and the Origin (file and line)
-	// UnreliableReason says why the cluster may have a different object, for example because its kustomization does not build. It is usually "".
+	// UnreliableReason says why the cluster may have a different object, for example because its kustomization does not build. It
+	// is usually "".
 	UnreliableReason string
 	// Built is set if the object is the output of a build. Its line numbers then do not match the user's files, except for Origin.
 	Built bool

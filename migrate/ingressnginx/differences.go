@@ -30,7 +30,8 @@ type comparison struct {
 	// snippetIngressesByHost has, for each host, the Ingresses whose server-snippet ingress-nginx runs.
 	snippetIngressesByHost map[string][]snapshot.Key
 	slicesByService        map[snapshot.Key][]*snapshot.EndpointSlice
-	// rejectedAnnotations lists the annotations above the controller's annotations-risk-level. ingress-nginx ignores an Ingress that uses any of them.
+	// rejectedAnnotations lists the annotations above the controller's annotations-risk-level. ingress-nginx ignores an Ingress that uses
+	// any of them.
 	rejectedAnnotations []string
 }
 

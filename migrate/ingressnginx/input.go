@@ -128,8 +128,8 @@ func (in *Input) addRaw(raw manifests.Raw) (ref Ref, added bool) {
 	return ref, true
 }
 
-// recordAndCheckDuplicate records a manifest, and reports whether the files have already defined the same object. If the two manifests differ, it
-// adds a finding. The first one wins, but it may be only a Kustomize patch, in which case the real object would be ignored.
+// recordAndCheckDuplicate records a manifest, and reports whether the files have already defined the same object. If the two manifests
+// differ, it adds a finding. The first one wins, but it may be only a Kustomize patch, in which case the real object would be ignored.
 func (in *Input) recordAndCheckDuplicate(ref Ref, raw manifests.Raw) bool {
 	first, found := in.firstManifests[ref]
 	if !found {

@@ -278,7 +278,8 @@ func parameterAt(text string, offsets []int) (name string, start, end int) {
 	return text[bareStart:bareEnd], matchStart, bareEnd // The white space after the name stays.
 }
 
-// expandFirstParameter substitutes the first defined parameter in a line, and returns the resulting lines. It returns nil if there is no such parameter.
+// expandFirstParameter substitutes the first defined parameter in a line, and returns the resulting lines. It returns nil if there is
+// no such parameter.
 func (r *reader) expandFirstParameter(at Place, text string) ([]line, error) {
 	for _, offsets := range parameter.FindAllStringSubmatchIndex(text, -1) {
 		name, start, end := parameterAt(text, offsets)

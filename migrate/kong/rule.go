@@ -35,7 +35,8 @@ type rule struct {
 	referencedPlugins, routePlugins []*framework.Object
 	// spec is the spec of the rule's EdgePolicy, and proxy becomes its `proxy` block.
 	spec, proxy framework.Map
-	// accessFingerprint is a fingerprint of the rule's access control, and "" if it has none. Each access check appends a text that identifies it.
+	// accessFingerprint is a fingerprint of the rule's access control, and "" if it has none. Each access check appends a text
+	// that identifies it.
 	accessFingerprint string
 }
 

@@ -88,7 +88,8 @@ func (old *legacyConfig) addPools(s *snapshot.Snapshot, metaWithName func(string
 		}
 		for _, a := range p.Advertisements {
 			s.BGPAdvertisements = append(s.BGPAdvertisements, &snapshot.BGPAdvertisement{
-				Meta: meta, PoolSelection: thisPool, AggregationLengthV4: a.Length4, AggregationLengthV6: a.Length6, LocalPref: a.LocalPref, Communities: a.Communities,
+				Meta: meta, PoolSelection: thisPool, AggregationLengthV4: a.Length4, AggregationLengthV6: a.Length6,
+				LocalPref: a.LocalPref, Communities: a.Communities,
 			})
 		}
 	}

@@ -39,7 +39,8 @@ func (in ingress) serverAnnotation(name string) framework.Field {
 	return in.orDefault(in.master.Annotation(orgPrefix+name), name)
 }
 
-// inheritedAnnotation returns an annotation of the Ingress. It falls back to the master's annotation, and then to the default from the ConfigMap.
+// inheritedAnnotation returns an annotation of the Ingress. It falls back to the master's annotation, and then to the default
+// from the ConfigMap.
 func (in ingress) inheritedAnnotation(name string) framework.Field {
 	field := in.object.Annotation(orgPrefix + name)
 	masterField := in.master.Annotation(orgPrefix + name)
@@ -396,11 +397,13 @@ func (in ingress) convertAccessControl(loc *location) {
 		}
 	}
 	loc.convertRateLimit(in.object.Name+"-limit", rateLimit{
-		rate: in.inheritedAnnotation("limit-req-rate"), key: in.inheritedAnnotation("limit-req-key"), burst: in.inheritedAnnotation("limit-req-burst"),
+		rate: in.inheritedAnnotation("limit-req-rate"), key: in.inheritedAnnotation("limit-req-key"),
+		burst:  in.inheritedAnnotation("limit-req-burst"),
 		dryRun: in.inheritedAnnotation("limit-req-dry-run"),
 		status: in.inheritedAnnotation("limit-req-reject-code"), scale: in.inheritedAnnotation("limit-req-scale"),
 		ignored: []framework.Field{
-			in.inheritedAnnotation("limit-req-zone-size"), in.inheritedAnnotation("limit-req-log-level"), in.inheritedAnnotation("limit-req-no-delay"),
+			in.inheritedAnnotation("limit-req-zone-size"), in.inheritedAnnotation("limit-req-log-level"),
+			in.inheritedAnnotation("limit-req-no-delay"),
 			in.inheritedAnnotation("limit-req-delay"),
 		},
 	})

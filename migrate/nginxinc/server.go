@@ -112,7 +112,8 @@ func (s *server) finish() {
 	excludePriorityPrefixes(all)
 	preserveRegexOrder(regexes)
 	for _, entry := range s.serverRoutes {
-		// Raw nginx snippets in the controller's ConfigMap apply to all hosts, and may restrict access. The route fails closed if there are any.
+		// Raw nginx snippets in the controller's ConfigMap apply to all hosts, and may restrict access. The route fails closed if
+		// there are any.
 		entry.route.From = append(entry.route.From, s.globalSnippets(s.root)...)
 		entry.route.Rules = nil
 		for _, l := range entry.locations {

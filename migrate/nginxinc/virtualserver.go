@@ -223,7 +223,8 @@ func (c *converter) listenerPort(name framework.Field) int {
 				listener.Get("protocol").AcceptText()
 				listener.Get("ssl").AcceptBool()
 				if listener.Get("ipv4").Exists() || listener.Get("ipv6").Exists() {
-					name.FailClosed("the listener is bound to one address, and a Gateway serves all of its own; give the route a Gateway with that address")
+					name.FailClosed(
+						"the listener is bound to one address, and a Gateway serves all of its own; give the route a Gateway with that address")
 				}
 				return listener.Get("port").Int()
 			}

@@ -42,7 +42,8 @@ func (t *translation) convertIPAllowList(s scope, config framework.Field) framew
 	switch {
 	case reliesOnUntrustedProxy(depth, excluded, trustedProxies):
 		// headgate would take that proxy for the client. If the list is 10.0.0.0/8 and the proxy is 10.0.0.5, everyone would get in.
-		strategy.FailClosed("headgate finds the client by the addresses of the proxies; list them all in forwardedHeaders.trustedIPs of the entry " +
+		strategy.FailClosed("headgate finds the client by the addresses of the proxies; " +
+			"list them all in forwardedHeaders.trustedIPs of the entry " +
 			"point, write depth: 1, and convert again")
 	case depth <= 0 && len(excluded) == 0: // Without a strategy, Traefik checks the address of the connection.
 		t.connectionIPChecks = append(t.connectionIPChecks, config)

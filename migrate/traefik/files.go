@@ -177,7 +177,8 @@ var globalRestriction = regexp.MustCompile(`(?is)clientAuth|` +
 	// Anywhere after that, a setting of middlewares.
 	`.*middlewares\s*[=:]`)
 
-// closeAllIfTextRestricts searches the raw text of a file that cannot be parsed, and makes all routes fail closed if it may restrict access.
+// closeAllIfTextRestricts searches the raw text of a file that cannot be parsed, and makes all routes fail closed if it
+// may restrict access.
 func (t *translation) closeAllIfTextRestricts(file framework.Field) {
 	text, _ := file.Peek().(string) // Peek returns the raw value without marking the field as converted.
 	if globalRestriction.MatchString(text) {

@@ -47,8 +47,8 @@ func (t *translation) noteShadowed(e *entryPoint, routers []*router) {
 	}
 }
 
-// reportUnusedRouters adds the recorded reasons to the migration report. It skips objects that did produce a route, or whose router was merged
-// into another.
+// reportUnusedRouters adds the recorded reasons to the migration report. It skips objects that did produce a route, or whose router was
+// merged into another.
 func (t *translation) reportUnusedRouters() {
 	for _, r := range t.Routes() {
 		delete(t.idleReasons, r.Source)

@@ -219,7 +219,8 @@ func (in *installation) setPortFromChart(e *entryPoint) {
 	if exposed {
 		e.publicPort = cmp.Or(port, e.containerPort)
 	} else if len(in.replacementServices) > 0 {
-		e.setPortFromServices(in.replacementServices, nil, e.name) // There is no pod spec with container ports. The port has the entry point's name.
+		// There is no pod spec with container ports. The port has the entry point's name.
+		e.setPortFromServices(in.replacementServices, nil, e.name)
 	}
 }
 

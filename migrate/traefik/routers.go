@@ -105,7 +105,8 @@ func (r *router) parseRule(text string, priority int) {
 		r.matches = []rule.Match{{OmittedMatcher: "so many alternatives"}}
 	case err != nil && r.restrictsAccess():
 		r.matches = rule.Widen(text)
-		r.from.FailClosed("its middlewares may restrict access, so all that its rule may mean is closed; correct the rule, and convert again: %v", err)
+		r.from.FailClosed(
+			"its middlewares may restrict access, so all that its rule may mean is closed; correct the rule, and convert again: %v", err)
 	case err != nil:
 		r.from.Differs("its rule is left out: %v", err)
 	}
@@ -132,7 +133,8 @@ func (t *translation) readIngressRoute(s scope, object *framework.Object) {
 				route.Note("it leads to Traefik's own pages, and is left out; see headgate dashboard")
 				continue
 			}
-			route.FailClosed("it protects Traefik's own pages, and no other rule may get its requests; remove it if they may, and see headgate dashboard")
+			route.FailClosed(
+				"it protects Traefik's own pages, and no other rule may get its requests; remove it if they may, and see headgate dashboard")
 		}
 		for _, m := range r.matches {
 			if tls != nil && tls.secret.Name != "" {

@@ -108,8 +108,8 @@ func (c *collector) warn(format string, args ...any) {
 	}
 }
 
-// addRequirement records a path that is not archived, and that the administrator must install on a restored host. neededBy names the setting
-// or file that references it.
+// addRequirement records a path that is not archived, and that the administrator must install on a restored host. neededBy names the
+// setting or file that references it.
 func (c *collector) addRequirement(path, neededBy string) {
 	if !slices.ContainsFunc(c.requirements, func(r Requirement) bool { return r.Path == path }) {
 		c.requirements = append(c.requirements, Requirement{Path: path, NeededBy: neededBy})

@@ -112,7 +112,9 @@ func (h *History) Reloaded(pass uint64, reload reconcile.Reload) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.lastID++
-	e := Entry{ID: h.lastID, Time: reload.Time, TookMs: milliseconds(reload.Took), ReloadReasons: reload.Reasons, PushedObjects: []diffreport.Change{}}
+	e := Entry{
+		ID: h.lastID, Time: reload.Time, TookMs: milliseconds(reload.Took), ReloadReasons: reload.Reasons, PushedObjects: []diffreport.Change{},
+	}
 	if reload.Err != nil {
 		e.Error = reload.Err.Error()
 		h.others.removeLastIf(func(r *record) bool { return r.Error == e.Error })

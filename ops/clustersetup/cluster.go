@@ -226,8 +226,8 @@ func (c *Cluster) applyCRD(ctx context.Context) error {
 	return nil
 }
 
-// applyAdmissionPolicy installs an admission policy that limits what headgate may write. If the cluster is too old for admission policies, that
-// is only a warning, because headgate must still write statuses. The exception is the policy for companions (NodePort Services that
+// applyAdmissionPolicy installs an admission policy that limits what headgate may write. If the cluster is too old for admission policies,
+// that is only a warning, because headgate must still write statuses. The exception is the policy for companions (NodePort Services that
 // headgate creates): that feature is optional, so its permission is never granted without the policy.
 func (c *Cluster) applyAdmissionPolicy(ctx context.Context, policy *unstructured.Unstructured, account rbac.Account) error {
 	err := c.overwrite(ctx, policy)

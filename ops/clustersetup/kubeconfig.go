@@ -129,8 +129,8 @@ func (c *Cluster) rootCA(ctx context.Context) ([]byte, error) {
 	return []byte(published.Data["ca.crt"]), nil
 }
 
-// verifyCredentials tests the new credentials. An unreachable server causes only a warning, because the edge hosts may reach a server that this
-// machine cannot.
+// verifyCredentials tests the new credentials. An unreachable server causes only a warning, because the edge hosts may reach a server that
+// this machine cannot.
 func (c *Cluster) verifyCredentials(ctx context.Context, cluster *api.Cluster, token string) error {
 	client, err := kubernetes.NewForConfig(&rest.Config{
 		Host: cluster.Server, BearerToken: token, Timeout: verifyTimeout,

@@ -38,7 +38,10 @@ func (g *Glossary) References(lookUpObject func(pointer string) []byte) luastate
 	}
 	// A route with the default profile and no body size limit of its own has the limit that nginx enforces for that profile.
 	nginxBodyLimit := g.DefaultProfile.BodyClass.Bytes()
-	return luastate.References{Profile: p.describe, LookUpObject: lookUpObject, DefaultProfileBodyLimit: nginxBodyLimit, BodyLimitWithoutAnnotation: g.DefaultMaxRequestBody}
+	return luastate.References{
+		Profile: p.describe, LookUpObject: lookUpObject,
+		DefaultProfileBodyLimit: nginxBodyLimit, BodyLimitWithoutAnnotation: g.DefaultMaxRequestBody,
+	}
 }
 
 // ChangeOf returns a report entry without details for a pushed object. pointer is the object's name, such as "host/shop.test".

@@ -91,7 +91,8 @@ func (e *explainer) socketReceivesQuery(socket netip.AddrPort) bool {
 func (e *explainer) findPortOwner() (*model.Stream, *model.Listener) {
 	address := e.input.destination
 	var candidates []*model.Stream
-	// StreamsWithoutEndpoints are left out of the model until they have endpoints. Include them, so that the user learns why they are not served.
+	// StreamsWithoutEndpoints are left out of the model until they have endpoints. Include them, so that the user learns why they
+	// are not served.
 	for _, s := range slices.Concat(e.Result.Model.Streams, e.Result.StreamsWithoutEndpoints) {
 		isTLSRoute := len(s.ServerNames) > 0 // the caller handles these separately
 		if s.Transport != e.input.transport || !e.socketReceivesQuery(s.Address) || isTLSRoute {

@@ -73,7 +73,7 @@ func addSchemaProblems(problems, violations []problem.Problem, built *compose.Re
 	existing := problems
 	for _, p := range violations {
 		key := snapshot.Key{Namespace: p.Object.Namespace, Name: p.Object.Name}
-		// built.Served has the sorted keys of the served objects, by kind.
+		// built.ServedObjects has the sorted keys of the served objects, by kind.
 		_, isServed := slices.BinarySearchFunc(built.ServedObjects[p.Object.Kind], key, snapshot.Key.Compare)
 		// An error counts as the same if it is about this field, or about a field that contains it or lies within it.
 		reported := slices.ContainsFunc(existing, func(other problem.Problem) bool {

@@ -83,8 +83,9 @@ func TestUnhealthyGroupMatchesGoldenFile(t *testing.T) {
 }
 
 // Each fault must produce exactly one attention item, whose remedy is the command in the map's key.
-// LossGuard.HeldDeletion means that the gateway keeps serving objects after a suspicious mass deletion. Reach.Frozen means that most Kubernetes
-// nodes became unreachable at once. AllDown lists the upstreams without a healthy endpoint; the "#" in this one's ID needs shell quoting.
+// LossGuard.HeldDeletion means that the gateway keeps serving objects after a suspicious mass deletion. A non-empty Reach.FreezeReason
+// means that most Kubernetes nodes became unreachable at once. AllDown lists the upstreams without a healthy endpoint; the "#" in this
+// one's ID needs shell quoting.
 func TestEachFaultHasARemedy(t *testing.T) {
 	if o := Of(healthyFacts()); len(o.Attention) > 0 || o.Hosts[0].Health != "healthy" {
 		t.Errorf("want a healthy host without attention items, got %+v", o)
@@ -113,7 +114,7 @@ func TestUnannouncedVIPIsCritical(t *testing.T) {
 	facts.Group.Status.Status = speaker.Status{Host: "edge-1", Ready: true, VIPs: []speaker.VIPStatus{
 		// All healthy hosts should announce this VIP (ByAll), but the only host is on standby.
 		{Name: "192.0.2.10", Mode: speaker.ByAll, State: speaker.Backup},
-		// Only the owner announces this VIP (ByOwner), and it has no BGP session (Unrouted).
+		// Only the owner announces this VIP (ByOwner), and it has no BGP session (LacksBGPSession).
 		{Name: "192.0.2.11", Mode: speaker.ByOwner, State: speaker.Active, Owner: "edge-1", LacksBGPSession: true},
 	}}
 	facts.Group.BGP = []bgpconfig.Session{{Peer: "tor", Fault: bgpconfig.Lost, Message: "the port is closed"}}

@@ -48,8 +48,8 @@ func (l *Loop) observe(ctx context.Context) {
 	l.debounce.noteChange(time.Now())
 }
 
-// completeBinaryUpgrade completes a binary upgrade of nginx, so that only one master has workers. Each master keeps the routes in its own shared
-// memory (the shared dict), and an update (a push) would reach only one of them.
+// completeBinaryUpgrade completes a binary upgrade of nginx, so that only one master has workers. Each master keeps the routes in its own
+// shared memory (the shared dict), and an update (a push) would reach only one of them.
 func (l *Loop) completeBinaryUpgrade(ctx context.Context) {
 	switched, err := l.cfg.Proxy.HandOver(ctx)
 	if err != nil {
@@ -172,9 +172,9 @@ func (l *Loop) resync(ctx context.Context) error {
 	return nil
 }
 
-// readStoredObjects fills in the contents of the shared dict: the hash of each named object (Pointers), and the size for each hash (Bodies).
-// If nginx's checksum matches the state log on disk, it copies them from the log. That avoids a listing, which stalls a worker for
-// tens of milliseconds with 100,000 keys, and locks the dict meanwhile.
+// readStoredObjects fills in the contents of the shared dict: the hash of each named object (Pointers), and the size for each hash
+// (Bodies). If nginx's checksum matches the state log on disk, it copies them from the log. That avoids a listing, which stalls a worker
+// for tens of milliseconds with 100,000 keys, and locks the dict meanwhile.
 func (l *Loop) readStoredObjects(ctx context.Context, observed luapush.State, actual *plan.Applied) error {
 	hashByName, sizeByHash := l.cfg.StateLog.PointersAndSizes()
 	sameRevision := observed.Revision > 0 && observed.Revision == l.cfg.StateLog.Revision()

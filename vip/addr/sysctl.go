@@ -104,8 +104,14 @@ func sysctlRules(iface string) []sysctlRule {
 			path: confDir + iface + "/promote_secondaries", globalPath: globalConfDir + "promote_secondaries", want: "1", acceptable: []string{"1"},
 			consequence: "else a VIP that goes takes other addresses of its network along",
 		},
-		{path: "net/ipv4/ip_nonlocal_bind", want: "1", acceptable: []string{"1"}, consequence: "else the proxy cannot listen on a VIP of another host"},
-		{path: "net/ipv6/ip_nonlocal_bind", want: "1", acceptable: []string{"1"}, consequence: "else the proxy cannot listen on a VIP of another host"},
+		{
+			path: "net/ipv4/ip_nonlocal_bind", want: "1", acceptable: []string{"1"},
+			consequence: "else the proxy cannot listen on a VIP of another host",
+		},
+		{
+			path: "net/ipv6/ip_nonlocal_bind", want: "1", acceptable: []string{"1"},
+			consequence: "else the proxy cannot listen on a VIP of another host",
+		},
 	}
 }
 

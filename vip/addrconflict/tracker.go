@@ -95,8 +95,8 @@ func (t *Tracker) RecordForeignSender(ip netip.Addr, claimant net.HardwareAddr) 
 // wakeDelivery makes deliverLoop read pending again, so that it does not keep trying to deliver an outdated conflict.
 func (t *Tracker) wakeDelivery() { wakeup.Send(t.wake) }
 
-// SubscribeToReplies returns a channel that receives the MAC address of the next machine that claims ip. The caller sends the probe packet itself,
-// and calls stop when it no longer waits for a response.
+// SubscribeToReplies returns a channel that receives the MAC address of the next machine that claims ip. The caller sends the probe packet
+// itself, and calls stop when it no longer waits for a response.
 func (t *Tracker) SubscribeToReplies(ip netip.Addr) (response <-chan net.HardwareAddr, stop func()) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

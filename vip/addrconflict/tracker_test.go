@@ -10,7 +10,8 @@ import (
 	"headgate/vip/addrconflict"
 )
 
-// In these tests, Claim(ip, mac) simulates an ARP or NDP packet in which the machine with that MAC address says that it has the IP.
+// In these tests, RecordForeignSender(ip, mac) simulates an ARP or NDP packet in which the machine with that MAC address says that it
+// has the IP.
 var (
 	ipv4 = netip.MustParseAddr("192.0.2.1")
 	ipv6 = netip.MustParseAddr("2001:db8::2")

@@ -149,7 +149,8 @@ func (s *session) markUp() {
 	s.failedSinceUp = false
 }
 
-// failIfSilentUntil takes the session down if no packet has arrived within the detection time. It returns true if the session was up until then.
+// failIfSilentUntil takes the session down if no packet has arrived within the detection time. It returns true if the session was
+// up until then.
 func (s *session) failIfSilentUntil(now time.Time) (justFailed bool) {
 	if s.lastReceived.IsZero() || now.Before(s.expiry()) {
 		return false

@@ -12,8 +12,8 @@ import (
 var start = time.Unix(1000, 0)
 
 // establishedPair returns two BFD sessions with different timers, which have exchanged packets until both are up. In these tests, the
-// methods receive and expire return true if they detect a failure of the path. controlPacket returns the packet for a session's current state.
-// A discriminator is the ID with which each side identifies the session (RFC 5880).
+// methods receive and expire return true if they detect a failure of the path. controlPacket returns the packet for a session's current
+// state. A discriminator is the ID with which each side identifies the session (RFC 5880).
 func establishedPair(t *testing.T) (local, router *session) {
 	t.Helper()
 	local = newSession(bgpconfig.BFD{Transmit: 50 * time.Millisecond, Receive: 50 * time.Millisecond, Multiplier: 3})

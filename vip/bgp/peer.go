@@ -132,8 +132,8 @@ func (p *peer) runSession(ctx context.Context) error {
 	return s.run(ctx)
 }
 
-// updateAddressesAndBFD records the addresses of the next session in the status. If they are new and BFD is configured, it restarts BFD for them.
-// Otherwise BFD keeps running between BGP sessions, because some routers accept a session only while BFD is up.
+// updateAddressesAndBFD records the addresses of the next session in the status. If they are new and BFD is configured, it restarts BFD for
+// them. Otherwise BFD keeps running between BGP sessions, because some routers accept a session only while BFD is up.
 func (p *peer) updateAddressesAndBFD(ctx context.Context, router bgpconfig.Peer, path peerPath) error {
 	addresses := sessionAddresses{local: path.source, router: router.Address.Addr()}
 	if addresses == p.addresses {

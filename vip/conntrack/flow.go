@@ -30,7 +30,7 @@ type Key struct {
 // Flow is a TCP connection or an exchange of UDP datagrams.
 type Flow struct {
 	Key
-	// Backend and Source are the addresses after NAT: Peer is the backend, and Source is the source address that the backend sees.
+	// Backend and Source are the addresses after NAT: Backend is the backend, and Source is the source address that the backend sees.
 	Backend, Source netip.AddrPort
 	// State is the TCP state. It is 0 for UDP, and in events that do not change the state.
 	State          uint8

@@ -66,7 +66,7 @@ func (c *Replicator) copyBindings(ctx context.Context) {
 // changedBindings encodes the bindings that must be sent, and returns all bindings as the other hosts will then know them.
 // A binding is sent if it is new, has a new backend, or if client activity has extended its lifetime by more than a tenth.
 //
-// On an address that all hosts serve at once (Spread), a binding that has just been received is not sent back. Otherwise the hosts
+// On an address that all hosts serve at once (IsSpread), a binding that has just been received is not sent back. Otherwise the hosts
 // would keep renewing each other's copies, and the binding would never expire.
 func (c *Replicator) changedBindings(bindings []conntrack.Flow, received map[conntrack.Key]netip.AddrPort,
 	previouslySent map[conntrack.Key]sentBinding, now time.Time,

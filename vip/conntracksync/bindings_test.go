@@ -8,8 +8,8 @@ import (
 	"headgate/vip/conntrack"
 )
 
-// A binding is a session affinity entry, which ties a client to a backend. A Copier replicates bindings to the other hosts.
-// If all hosts serve an address (Spread), a host must not echo a binding that it has received, or the binding would never expire.
+// A binding is a session affinity entry, which ties a client to a backend. A Replicator replicates bindings to the other hosts.
+// If all hosts serve an address (IsSpread), a host must not echo a binding that it has received, or the binding would never expire.
 // It sends the binding only after the client has extended it.
 func TestReceivedBindingIsSentOnlyAfterClientExtendsIt(t *testing.T) {
 	now := time.Now()

@@ -18,7 +18,7 @@ var (
 			Client:   netip.MustParseAddrPort("198.51.100.7:40000"),
 			Service:  netip.MustParseAddrPort("192.0.2.24:5432"),
 		},
-		// These are the addresses after NAT: Peer is the backend, and Source is the address that the backend sees.
+		// These are the addresses after NAT: Backend is the backend, and Source is the address that the backend sees.
 		Backend:        netip.MustParseAddrPort("10.244.1.5:5433"),
 		Source:         netip.MustParseAddrPort("192.0.2.1:50000"),
 		TimeoutSeconds: 86400,

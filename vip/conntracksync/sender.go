@@ -34,7 +34,7 @@ const (
 )
 
 // sender watches the local conntrack table, and sends the other hosts copies of the flows that they need for a failover. This file
-// handles addresses that have one owner. Addresses that all hosts serve at once (Spread) are passed on to spread.go. A sender is used
+// handles addresses that have one owner. Addresses that all hosts serve at once (IsSpread) are passed on to spread.go. A sender is used
 // by a single goroutine.
 //
 // A flow is the conntrack entry of a connection that the kernel forwards to a pod. With a copy of it, the next owner of the address

@@ -26,7 +26,7 @@ import (
 // Established belong to the opening handshake, and higher ones to the closing. Marked flows are the flows that headgate forwards, and
 // Movable flows are the flows that another host could take over.
 //
-// The Copier holds this host's replication state, and the sender is its goroutine that watches the local conntrack table. A link is the
+// The Replicator holds this host's replication state, and the sender is its goroutine that watches the local conntrack table. A link is the
 // connection to another host, over which records are sent. A record is a flow with an operation: opPut adds or renews the flow's entry
 // (a "copy"), opDelete removes it, and opFIN and opClosed tell the home about the first FIN and the end of the connection. A newly
 // connected host first gets a snapshot, which has an opPut for every flow.

@@ -105,7 +105,8 @@ func (fam family) openedSet(table *nftables.Table) (*nftables.Set, error) {
 		return nil, err
 	}
 	return &nftables.Set{
-		Table: table, ID: openedSetID, Name: openedSet, HasTimeout: true, Timeout: openedTimeout, Dynamic: true, Size: maxFlowsPerSet, KeyType: flow,
+		Table: table, ID: openedSetID, Name: openedSet, HasTimeout: true, Timeout: openedTimeout,
+		Dynamic: true, Size: maxFlowsPerSet, KeyType: flow,
 	}, nil
 }
 

@@ -330,7 +330,8 @@ func (r ringRules) writeKnown() {
 	add(protocol(unix.IPPROTO_TCP), connectedSocket(), goTo(localFlowChain))
 	add(protocol(unix.IPPROTO_TCP), onlyListener(), verdict(expr.VerdictReturn, ""))
 	add(protocol(unix.IPPROTO_TCP), anySocket(), goTo(unsureSocketChain))
-	add(protocol(unix.IPPROTO_UDP), r.loadFlow(), inSet(localUDPFlowsSet), r.recordFlow(localUDPFlowsSet, udpIdleTimeout), goTo(localFlowChain))
+	add(protocol(unix.IPPROTO_UDP), r.loadFlow(), inSet(localUDPFlowsSet),
+		r.recordFlow(localUDPFlowsSet, udpIdleTimeout), goTo(localFlowChain))
 }
 
 // recordFlow adds the packet's flow to a set, or renews its timeout there.

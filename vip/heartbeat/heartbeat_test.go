@@ -23,7 +23,7 @@ func secret(letter string) []byte { return []byte(strings.Repeat(letter, 32)) }
 
 // runningDetector is a Detector that runs on the loopback interface, with its log. A Detector watches other hosts (members) through
 // heartbeats over a TCP session and over UDP. A member proves that it is alive by echoing a nonce (a challenge).
-// Status() has one entry for each member. In that entry, Detectors[0] describes the TCP session, and Detectors[1] describes UDP.
+// Status() has one entry for each member. In that entry, Channels[0] describes the TCP session, and Channels[1] describes UDP.
 //
 // A member is declared Silent after Config.Misses intervals without a packet. It is declared Crashed if its TCP session closes and a new
 // connection is refused. Tests of crashes set Misses to 50, so that the member does not become Silent first.

@@ -12,8 +12,8 @@ import (
 const (
 	// nonceLifetime is how long the response to a challenge is accepted as proof that the member is alive.
 	nonceLifetime = time.Second
-	// missesUntilChannelLost is the number of intervals without packets after which a single channel is reported as Lost. It allows enough time for
-	// a TCP retransmission.
+	// missesUntilChannelLost is the number of intervals without packets after which a single channel is reported as Lost. It allows enough
+	// time for a TCP retransmission.
 	missesUntilChannelLost = 10
 	// keptIncarnations is how many earlier processes of a host are remembered. If one of them responds again, two processes are using the
 	// same host name.

@@ -35,7 +35,7 @@ const step = 25 * time.Millisecond // a quarter of the heartbeat interval of 100
 // secondIncarnation identifies another process of a member, for example after a restart.
 const secondIncarnation = 99
 
-// These are positions in the fixture's status(), and in each member's list of Detectors.
+// These are positions in the fixture's status(), and in each member's list of Channels.
 const (
 	alphaStatusIndex = 0
 	betaStatusIndex  = 1

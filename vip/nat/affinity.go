@@ -11,7 +11,7 @@ import (
 )
 
 // HasAffinity reports whether the kernel keeps session affinity for a service, so that a client IP always reaches the same backend
-// (peer). s.Affinity is the timeout. A Local service is served by a process on this host, and has no backends. s may be nil.
+// (peer). s.AffinityTimeout is the timeout. A Local service is served by a process on this host, and has no backends. s may be nil.
 func HasAffinity(s *forward.Service) bool { return s != nil && s.AffinityTimeout > 0 && !s.Local }
 
 // affinityMaps returns the names of a service's two nftables maps from client IP to backend: one for the address and one for the port.

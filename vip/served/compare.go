@@ -30,7 +30,8 @@ type Summary struct {
 	Routes uint32        `json:"routes"`
 	// Shares is a hash of how the host divides traffic among clusters, for example 90% to one cluster and 10% to another.
 	Shares uint32 `json:"shares"`
-	// SharesRevision is the serial number of the last change of that division that the host has applied. `headgate clusters` makes such changes.
+	// SharesRevision is the serial number of the last change of that division that the host has applied. `headgate clusters`
+	// makes such changes.
 	SharesRevision uint64 `json:"shift"`
 	// FailingSources has one bit set for each source that the host cannot read. MainSourceBit is the bit of the main source.
 	FailingSources uint32 `json:"unread"`

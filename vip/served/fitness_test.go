@@ -89,7 +89,7 @@ func TestAcceptRefusesAClusterWithoutMostRoutes(t *testing.T) {
 	p.expectFaults(reads("green", 18), reads("blue", 20), "", OtherCluster)
 }
 
-// All routes vanish from the cluster, and host a keeps serving them (Holding) because it suspects a faulty API server. If b has had
+// All routes vanish from the cluster, and host a keeps serving them (LossGuardActive) because it suspects a faulty API server. If b has had
 // the routes and accepted their deletion, a is behind. If b is new and has never had them, b is the one at fault.
 func TestHeldRoutesCountOnlyAgainstAHostThatNeverHadThem(t *testing.T) {
 	holding := reads("blue", 20)

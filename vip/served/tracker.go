@@ -81,7 +81,8 @@ type Observation struct {
 	Sources []Source
 	// SourceIsLocal is set if the source is on this host, so that a new listing costs nothing.
 	SourceIsLocal bool
-	// LossGuardActive is set while the loss guard, which protects against suspicious mass deletions, keeps serving objects that have vanished.
+	// LossGuardActive is set while the loss guard, which protects against suspicious mass deletions, keeps serving objects
+	// that have vanished.
 	LossGuardActive bool
 	// Busy is set while the daemon is slowly applying a state. New changes have to wait for that, so a new listing would not help.
 	Busy bool
@@ -319,7 +320,8 @@ func (t *Tracker) evaluate(now time.Time) {
 func (t *Tracker) Report() Report {
 	return Report{
 		State: t.memory.State, AsOf: t.memory.AsOf, ListedAt: t.listedAt, GroupCluster: t.memory.GroupCluster, FailingSources: t.failingSources,
-		HasAppliedState: t.hasAppliedState(), LossGuardActive: t.observed.LossGuardActive, Unfit: t.unfitReason.Fault != "", HasMissedChanges: t.hasMissedChanges(),
+		HasAppliedState: t.hasAppliedState(), LossGuardActive: t.observed.LossGuardActive,
+		Unfit: t.unfitReason.Fault != "", HasMissedChanges: t.hasMissedChanges(),
 	}
 }
 

@@ -55,8 +55,8 @@ const (
 
 // bgpState is the part of a VIP's state that only BGP needs.
 type bgpState struct {
-	// combinedPath combines the paths of all addresses. Excluded is set if it is set for all addresses, and the other flags if they are set for
-	// any address.
+	// combinedPath combines the paths of all addresses. Excluded is set if it is set for all addresses, and the other flags if they are set
+	// for any address.
 	combinedPath        Path
 	kernelOnlyAddresses []netip.Addr // the addresses with Path.KernelOnly
 	addressesAlsoOnARP  []netip.Addr // the addresses with Path.WithARP

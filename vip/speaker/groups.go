@@ -25,8 +25,8 @@ type addressGroup struct {
 	backoff  time.Duration // the current backoff between probes
 }
 
-// SetGroups replaces Config.AddressGroups, the VIPs whose addresses change at run time. When it returns, the removed addresses are out of the
-// kernel.
+// SetGroups replaces Config.AddressGroups, the VIPs whose addresses change at run time. When it returns, the removed addresses are out of
+// the kernel.
 func (s *Speaker) SetGroups(ctx context.Context, groups []VIP) error {
 	c := s.config
 	c.AddressGroups = groups

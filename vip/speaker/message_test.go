@@ -139,11 +139,11 @@ func FuzzDecode(f *testing.F) {
 	})
 }
 
-// The configuration summary (LoadedConfig) and the health grade (Level and Facts) are both encoded as extra records. Release 0.4 knows no
-// summary and reads the last extra record as the grade, so the grade must come last.
+// The configuration summary (LoadedConfig) and the health grade (Level and GradeCauses) are both encoded as extra records. Release 0.4
+// knows no summary and reads the last extra record as the grade, so the grade must come last.
 func TestSummaryPrecedesTheGrade(t *testing.T) {
 	sent := &message{HasGrade: true, Level: 2, GradeCauses: 8}
-	// The values are arbitrary. AsOf and Shift use both halves of their 64 bits.
+	// The values are arbitrary. AsOf and SharesRevision use both halves of their 64 bits.
 	sent.LoadedConfig = served.Summary{
 		Scope: 1, Cluster: 2, Digest: 3, AsOf: 4<<40 + 5, Routes: 6, Shares: 7, SharesRevision: 8<<40 + 9, FailingSources: 1, Flags: 2,
 	}

@@ -148,8 +148,8 @@ type VIP struct {
 type Config struct {
 	Host election.Host
 	VIPs []VIP // at most MaxVIPs
-	// AddressGroups are address groups, not groups of hosts: VIPs whose addresses SetGroups can change at run time. They count towards MaxVIPs.
-	// A group that has the name of an entry in VIPs is not elected separately, but adds routed addresses to that VIP.
+	// AddressGroups are address groups, not groups of hosts: VIPs whose addresses SetGroups can change at run time. They count towards
+	// MaxVIPs. A group that has the name of an entry in VIPs is not elected separately, but adds routed addresses to that VIP.
 	AddressGroups []VIP
 	// ImpededVIPs names the VIPs and groups that this host cannot fully serve. In their elections, it has the worst health grade.
 	ImpededVIPs []string

@@ -345,7 +345,8 @@ func (e *edgeHost) serveVersion(version int) {
 	for len(e.appliedAt) <= version {
 		e.appliedAt = append(e.appliedAt, e.site.now)
 	}
-	// Only states with the same Scope can be compared. Shares stands for the weights of the clusters, and Shift counts their changes.
+	// Only states with the same Scope can be compared. Shares stands for the weights of the clusters, and SharesRevision
+	// counts their changes.
 	e.state = &served.State{Scope: 1, Cluster: "blue", Sums: e.site.versions[version].sums, Routes: 20, Shares: "new", SharesRevision: 2}
 	e.misconfigured = e.otherCluster || e.oldShares || e.empty
 	switch {

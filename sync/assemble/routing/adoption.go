@@ -55,8 +55,8 @@ func AdoptedGatewayKeys(c config.Config) (keys []snapshot.Key) {
 // topLevelPolicies converts the top-level "policies" list of the configuration.
 //
 // An entry can replace another product's access control, such as a Traefik Middleware. If the entry has neither namespaces nor
-// targets, it applies to every object that references that Middleware (AppliesWhereReferenced). In the policy list of an Ingress class, the same
-// entry would apply to the whole class instead.
+// targets, it applies to every object that references that Middleware (AppliesWhereReferenced). In the policy list of an Ingress class, the
+// same entry would apply to the whole class instead.
 func topLevelPolicies(c config.Config) []edgepolicy.Default {
 	list := defaultPolicies(c.Policies)
 	for i, d := range list {

@@ -14,10 +14,11 @@ import (
 func withStreamOptions(c config.Config, options compose.Options) compose.Options {
 	if lb := c.LoadBalancer; lb.Enabled() {
 		options.Sources = append(options.Sources, services.LoadBalancers{Class: lb.Class, WithoutClass: lb.WithoutClass})
-		// All edge hosts must give a Service the same address. With a cluster, they agree through the Service's status (WaitsForStatus). Without
-		// one, each derives the address from a hash of the name (ByHash).
+		// All edge hosts must give a Service the same address. With a cluster, they agree through the Service's status (WaitsForStatus).
+		// Without one, each derives the address from a hash of the name (ByHash).
 		options.Addresses = ipam.Config{
-			MetalLBNamespace: lb.MetalLBNamespace, MaxObjectsPerNamespace: lb.PerNamespace, WaitsForStatus: c.Kubeconfig != "", ByHash: c.Kubeconfig == "",
+			MetalLBNamespace: lb.MetalLBNamespace, MaxObjectsPerNamespace: lb.PerNamespace,
+			WaitsForStatus: c.Kubeconfig != "", ByHash: c.Kubeconfig == "",
 		}
 		options.DirectReturn = lb.DirectReturn // pods respond to clients without passing through the edge host
 		for _, p := range lb.Pools {

@@ -55,7 +55,8 @@ func startProvider(t *testing.T, handlers map[string]http.HandlerFunc) *fakeProv
 			_ = json.NewEncoder(w).Encode(jose.JSONWebKeySet{Keys: []jose.JSONWebKey{{KeyID: "one", Key: public}}})
 		default:
 			_ = json.NewEncoder(w).Encode(metadata{
-				Issuer: origin, JWKSURI: origin + "/keys", Authorization: origin + "/login", Token: origin + "/token", UserInfo: "http://elsewhere.test/",
+				Issuer: origin, JWKSURI: origin + "/keys", Authorization: origin + "/login", Token: origin + "/token",
+				UserInfo:    "http://elsewhere.test/",
 				AuthMethods: []string{"client_secret_post", "future"}, Scopes: []string{"offline_access"},
 			})
 		}

@@ -64,7 +64,9 @@ func New(c Config) *Manager {
 	}
 	m.noNodes.Store(true)
 	m.routes = noderoutes.NewClient(c.Socket, m.routesChanged, c.Log)
-	m.nodeProber = nodeprobe.New(nodeprobe.Config{Changed: m.requestPlan, Interval: c.ProbeInterval, Timeout: probeTimeout, Fall: failuresUntilDown})
+	m.nodeProber = nodeprobe.New(nodeprobe.Config{
+		Changed: m.requestPlan, Interval: c.ProbeInterval, Timeout: probeTimeout, Fall: failuresUntilDown,
+	})
 	m.serviceProber = nodeprobe.NewServices(nodeprobe.Config{Changed: m.requestPlan, Interval: c.ProbeInterval, Timeout: probeTimeout})
 	m.host, m.hostErr = hostnet.NewWatcher(c.VIPs, m.requestPlan, c.Log)
 	if m.hostErr != nil {

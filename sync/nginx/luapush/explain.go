@@ -108,8 +108,9 @@ type RouteView struct {
 	Source [5]string `json:"Source"`
 	// Unavailable is true if the route's Kubernetes objects are invalid.
 	Unavailable bool `json:"Unavailable"`
-	// RejectedForProtection is true if the proxy rejects the request to keep it from bypassing an access check. For example, an HTTPRoute requires a
-	// login for /admin, but a public Ingress has won the hostname. A request for /admin is then rejected, and Source names the HTTPRoute.
+	// RejectedForProtection is true if the proxy rejects the request to keep it from bypassing an access check. For example, an HTTPRoute
+	// requires a login for /admin, but a public Ingress has won the hostname. A request for /admin is then rejected, and Source
+	// names the HTTPRoute.
 	RejectedForProtection bool `json:"Protected"`
 	// MaxBody is the body size limit in bytes that the router enforces. If it is 0, the limit of the nginx location applies.
 	MaxBody int64 `json:"MaxBody"`

@@ -325,8 +325,8 @@ func (p *Proxy) stopMaster(ctx context.Context) error {
 type failureDiagnosis struct {
 	paths   []string
 	offsets []int64 // the size of each file in paths when prepareDiagnosis was called
-	// addressesToBind lists the addresses that nginx is about to bind. They are checked for conflicts directly, because there is no log file to
-	// read if systemd runs nginx.
+	// addressesToBind lists the addresses that nginx is about to bind. They are checked for conflicts directly, because there is no log file
+	// to read if systemd runs nginx.
 	addressesToBind []listenAddress
 }
 

@@ -41,8 +41,8 @@ type learnedCABundle struct {
 	// administrator installs a kubeconfig for another cluster, the hash differs, and Bundle is no longer trusted.
 	ClusterHash string `json:"anchor"`
 	Bundle      string `json:"bundle"`
-	// KubeconfigHashAtRotation is the hash of the whole kubeconfig that was in use when the cluster added a CA. The connection's health reports the
-	// rotation until that kubeconfig has been replaced.
+	// KubeconfigHashAtRotation is the hash of the whole kubeconfig that was in use when the cluster added a CA. The connection's health
+	// reports the rotation until that kubeconfig has been replaced.
 	KubeconfigHashAtRotation string `json:"rotatedUnder,omitempty"`
 }
 

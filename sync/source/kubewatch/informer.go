@@ -75,7 +75,9 @@ func (s *session) newInformer(
 			s.changed()
 		}
 	}
-	registration, handlerErr := informer.AddEventHandler(&handler{kind: kind.Name, tables: s.tables, objects: s.objectCache, notifyChanged: changed})
+	registration, handlerErr := informer.AddEventHandler(&handler{
+		kind: kind.Name, tables: s.tables, objects: s.objectCache, notifyChanged: changed,
+	})
 	transformErr := informer.SetTransform(s.objectCache.transform(kind)) // trims each object before the informer stores it
 	watchHandlerErr := informer.SetWatchErrorHandlerWithContext(onWatchError)
 	// The three calls above fail only if the informer has already been started.

@@ -90,7 +90,9 @@ func (c *objectCache) convertWithStatus(kind snapshot.Kind, in *unstructured.Uns
 	// Copy the cache's entry, because it is shared and must not be modified.
 	cached := *c.getOrConvert(kind.Name, in, func() (snapshot.Object, error) { return trim(kind, in) })
 	cached.status = &snapshot.ObservedStatus{
-		Meta:    snapshot.Meta{Key: cached.id.key, UID: string(cached.uid), ResourceVersion: cached.resourceVersion, Generation: in.GetGeneration()},
+		Meta: snapshot.Meta{
+			Key: cached.id.key, UID: string(cached.uid), ResourceVersion: cached.resourceVersion, Generation: in.GetGeneration(),
+		},
 		Version: kind.Version, Status: status,
 	}
 	return &cached, nil

@@ -260,8 +260,8 @@ func (g *secretGrants) watch(ctx context.Context, scope snapshot.Key) (stop func
 	return stop, nil
 }
 
-// handleForbidden records that access to a scope is denied. If the scope was being watched and the denial is deliberate, it drops the scope's
-// Secrets.
+// handleForbidden records that access to a scope is denied. If the scope was being watched and the denial is deliberate, it drops the
+// scope's Secrets.
 func (g *secretGrants) handleForbidden(scope snapshot.Key, isDenialDeliberate func() bool) (changed bool) {
 	g.mu.Lock()
 	alreadyForbidden := g.forbidden[scope]

@@ -57,7 +57,8 @@ func (l *secretList) isGivenUp() bool {
 // settled reports whether the initial list has completed or has been given up.
 func (r requiredInformer) settled() bool { return cache.IsDone(r.initialList) || r.secrets.isGivenUp() }
 
-// runRequiredInformer runs an informer until ctx ends or its list is given up. Retrying a forbidden list would fill the cluster's audit log.
+// runRequiredInformer runs an informer until ctx ends or its list is given up. Retrying a forbidden list would fill the
+// cluster's audit log.
 func (s *session) runRequiredInformer(ctx context.Context, l requiredInformer) {
 	if l.secrets == nil {
 		l.run(ctx)

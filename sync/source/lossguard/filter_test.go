@@ -298,8 +298,8 @@ func TestHoldDoesNotRestoreOldDeletions(t *testing.T) {
 	}
 }
 
-// A "reading" is a full listing of the cluster, which the test simulates by setting health.Listed. "In good order" means without a
-// recent fault.
+// A "reading" is a full listing of the cluster, which the test simulates by setting health.LastListingStart. "In good order" means without
+// a recent fault.
 func TestHowAHoldEnds(t *testing.T) {
 	startHold := func(t *testing.T, deletedApps int) *scenario {
 		s := newScenario(t, 40)

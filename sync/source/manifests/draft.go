@@ -139,7 +139,8 @@ func (r *parseResult) addDraft(fileName string, d document) {
 	r.drafts = append(r.drafts, &draft{object: o, text: objectText{o.id, d.line, d.json}, unknownNamespace: unknownNamespace})
 }
 
-// readFileWithSyntaxError collects drafts from a file with a syntax error. Even its valid documents are not served, but only recorded in r.unserved.
+// readFileWithSyntaxError collects drafts from a file with a syntax error. Even its valid documents are not served, but only
+// recorded in r.unserved.
 func (r *parseResult) readFileWithSyntaxError(name string, documents []document) {
 	var fromBrokenFile parseResult
 	for _, d := range documents {

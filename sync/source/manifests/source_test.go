@@ -12,7 +12,8 @@ import (
 
 // startSource runs a Source until the test ends. It returns a function that waits until the snapshot consists of the given lines, such
 // as "Ingress default/a one.test @a.yaml:1". Without arguments, that function waits for an empty snapshot.
-// That line gives the object, its host, and its file and line. Most tests set Rescan to an hour, so that only inotify can reveal a change.
+// That line gives the object, its host, and its file and line. Most tests set RescanInterval to an hour, so that only inotify can
+// reveal a change.
 func startSource(t *testing.T, config Config) func(want ...string) {
 	t.Helper()
 	source, err := New(config)

@@ -141,7 +141,9 @@ func (o *Overlay) newDraft(r Request, next record) (*Draft, error) {
 	if err := checkNoConflicts(servedNow, added); err != nil {
 		return nil, err
 	}
-	d := &Draft{Version: parsed.Version, Changed: true, Objects: parsed.objects, Plugin: parsed.plugin, record: next, nextState: maps.Clone(all)}
+	d := &Draft{
+		Version: parsed.Version, Changed: true, Objects: parsed.objects, Plugin: parsed.plugin, record: next, nextState: maps.Clone(all),
+	}
 	d.nextState[r.Name] = parsed
 	d.Snapshot = d.nextState.addedTo(base)
 	return d, nil

@@ -165,7 +165,8 @@ func (r role) metadataYAML(name string) string {
 
 // writeYAML writes the role, followed by its binding to the account if it has one.
 func (r role) writeYAML(b *strings.Builder, account Account) {
-	fmt.Fprintf(b, "---\n# %s\napiVersion: rbac.authorization.k8s.io/v1\nkind: %s\nmetadata: %s\n", r.comment, r.kind(), r.metadataYAML(r.name))
+	fmt.Fprintf(b, "---\n# %s\napiVersion: rbac.authorization.k8s.io/v1\nkind: %s\nmetadata: %s\n",
+		r.comment, r.kind(), r.metadataYAML(r.name))
 	if len(r.rules) == 0 {
 		b.WriteString("rules: []\n")
 	} else {

@@ -162,13 +162,15 @@ func Rules(o Options) []Rule {
 	for _, key := range o.ConfigMaps {
 		rules = append(rules, Rule{
 			Why:       "A ConfigMap that the configuration names (compat.ingressNginx, sharedConfigMaps).",
-			Namespace: key.Namespace, Resource: "configmaps", Names: []string{key.Name}, Verbs: []string{"list", "watch"}, roleSuffix: configMapsRole,
+			Namespace: key.Namespace, Resource: "configmaps", Names: []string{key.Name}, Verbs: []string{"list", "watch"},
+			roleSuffix: configMapsRole,
 		})
 	}
 	if o.ACMENamespace != "" {
 		rules = append(rules, Rule{
 			Why:       "The account and the certificates of ACME, for all edge hosts. A create cannot be limited to names.",
-			Namespace: o.ACMENamespace, Resource: "secrets", Verbs: []string{"get", "list", "watch", "create", "update", "delete"}, roleSuffix: acmeRole,
+			Namespace: o.ACMENamespace, Resource: "secrets", Verbs: []string{"get", "list", "watch", "create", "update", "delete"},
+			roleSuffix: acmeRole,
 		})
 	}
 	if o.WritesStatus {
@@ -183,7 +185,9 @@ func Rules(o Options) []Rule {
 
 // watchRule returns the rule for watching a kind.
 func (o Options) watchRule(kind snapshot.Kind) Rule {
-	r := Rule{Why: kind.RBACComment, Kind: kind.Name, Group: kind.Group, Resource: kind.Resource, Verbs: []string{"list", "watch"}, roleSuffix: readRole}
+	r := Rule{
+		Why: kind.RBACComment, Kind: kind.Name, Group: kind.Group, Resource: kind.Resource, Verbs: []string{"list", "watch"}, roleSuffix: readRole,
+	}
 	switch {
 	case kind.Optional():
 		r.roleSuffix = optionalRole

@@ -223,7 +223,8 @@ func (w *Writer) patchEvent(ctx context.Context, event *eventsv1.Event, change m
 // under a name that is the same on every host.
 func (w *Writer) createPeriodicEvent(ctx context.Context, event *eventsv1.Event, denied error) (storedEvent, error) {
 	w.warnEventPatchForbidden.Do(func() {
-		w.log.Warn("events may not be patched: a lasting Problem gets a new Event each time instead", "advice", eventsForbiddenAdvice, "err", denied)
+		w.log.Warn("events may not be patched: a lasting Problem gets a new Event each time instead",
+			"advice", eventsForbiddenAdvice, "err", denied)
 	})
 	renamed := *event
 	periodStart := event.EventTime.Truncate(w.refreshPeriod())

@@ -42,8 +42,8 @@ func sameServed(a, b *Desired) bool {
 	return sorted.EqualSlices(a.ServedIngresses, b.ServedIngresses) && maps.Equal(a.Classes, b.Classes)
 }
 
-// update applies a new desired state, and forgets deleted Ingresses. The Ingresses and d.Served are both sorted by key, so it walks
-// them side by side. That matters with 10,000 Ingresses.
+// update applies a new desired state, and forgets deleted Ingresses. The Ingresses and d.ServedIngresses are both sorted by key, so it
+// walks them side by side. That matters with 10,000 Ingresses.
 func (h servedHistory) update(d *Desired) {
 	served := d.ServedIngresses
 	existingEntries := 0 // the number of entries in h whose Ingress still exists

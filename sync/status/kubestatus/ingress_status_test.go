@@ -9,8 +9,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// The Writer w publishes the gateway's addresses in the status of the served Ingresses, and ingressStatusJobs lists the writes that are needed.
-// While no Ingress and no published address changes, ingressStatusJobs must return early. The test detects that by the absence of allocations.
+// The Writer w publishes the gateway's addresses in the status of the served Ingresses, and ingressStatusJobs lists the writes that are
+// needed. While no Ingress and no published address changes, ingressStatusJobs must return early. The test detects that by the
+// absence of allocations.
 func TestIngressesAreComparedOnlyAfterAChange(t *testing.T) {
 	w, err := New(Config{Client: func() kubernetes.Interface { return nil }, Addresses: []string{"192.0.2.1"}})
 	if err != nil {

@@ -20,8 +20,8 @@ import (
 const serviceStatusDenied = "may not patch services/status, so new Services of type LoadBalancer get no address: " +
 	"run headgate rbac | kubectl apply -f -"
 
-// serviceJobs returns a write for each LoadBalancer Service whose status lacks its allocated addresses (d.Leases), or has the wrong
-// ipMode. It never clears a status, because the API server does that when a Service changes its type.
+// serviceJobs returns a write for each LoadBalancer Service whose status lacks its allocated addresses (d.AddressAllocations), or has the
+// wrong ipMode. It never clears a status, because the API server does that when a Service changes its type.
 //
 // If another controller keeps overwriting a status, the Writer backs off instead of restoring it at once. next is the time at which
 // serviceJobs must be called again because of such a backoff, or zero. The caller must hold w.mu.

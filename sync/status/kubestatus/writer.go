@@ -84,10 +84,11 @@ type Desired struct {
 	Classes map[snapshot.Key]string
 	// Classless lists the served Ingresses that have no class, sorted. It is stored on the election Lease for hosts that join later.
 	Classless []snapshot.Key
-	// AddressAllocations are the addresses that have been allocated to LoadBalancer Services. An ipam.Lease is unrelated to the election Lease.
+	// AddressAllocations are the addresses that have been allocated to LoadBalancer Services. An ipam.Lease is unrelated to
+	// the election Lease.
 	AddressAllocations []ipam.Lease
-	// FreedAddresses records the previous owners of released addresses. It is stored on the election Lease, so that every host gives a recreated
-	// Service the same address.
+	// FreedAddresses records the previous owners of released addresses. It is stored on the election Lease, so that every host gives a
+	// recreated Service the same address.
 	FreedAddresses ipam.History
 	// DirectReturnAddresses lists, by Service, the addresses that use direct server return, and so get the ipMode VIP.
 	DirectReturnAddresses map[snapshot.Key][]netip.Addr
@@ -232,7 +233,8 @@ func onlyEndpointsChanged(a, b *Desired) bool {
 	if !sorted.SameSlice(a.Snapshot.Services, b.Snapshot.Services) || !sorted.EqualSlices(a.Problems, b.Problems) {
 		return false
 	}
-	return sorted.SameSlice(a.AddressAllocations, b.AddressAllocations) && maps.EqualFunc(a.DirectReturnAddresses, b.DirectReturnAddresses, slices.Equal)
+	return sorted.SameSlice(a.AddressAllocations, b.AddressAllocations) &&
+		maps.EqualFunc(a.DirectReturnAddresses, b.DirectReturnAddresses, slices.Equal)
 }
 
 // updateTrackedEvents tracks the problems in d together with those that the Writer has found itself. The caller must hold w.mu.

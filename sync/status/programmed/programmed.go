@@ -165,7 +165,8 @@ func (a *Applied) findStatus(request Request) (status objectStatus) {
 	return status
 }
 
-// vipsOfGateway returns the VIPs of a Gateway. served is false if the Gateway is unknown, or if one of its allocated addresses is not served yet.
+// vipsOfGateway returns the VIPs of a Gateway. served is false if the Gateway is unknown, or if one of its allocated addresses is
+// not served yet.
 func (a *Applied) vipsOfGateway(gateway snapshot.Key) (vips []netip.Addr, served bool) {
 	s := gatewayapi.FindStatus(a.Statuses.Gateways, gateway)
 	if s == nil {

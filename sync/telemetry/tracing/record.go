@@ -54,7 +54,8 @@ func parseRecord(line []byte) (*record, bool) {
 	var numbers string
 	rest := strings.ToValidUTF8(string(line), "\uFFFD") // invalid UTF-8 could make the receiver reject the whole batch
 	for _, field := range []*string{
-		&r.Traceparent, &r.ClientTraceparent, &r.SamplingReason, &r.RouteLabel, &r.MetricsLabel, &r.SpanNameTemplate, &r.Upstream, &r.Pool, &r.Path, &numbers,
+		&r.Traceparent, &r.ClientTraceparent, &r.SamplingReason, &r.RouteLabel, &r.MetricsLabel, &r.SpanNameTemplate,
+		&r.Upstream, &r.Pool, &r.Path, &numbers,
 		// The remaining fields are nginx variables.
 		&r.Scheme, &r.Port, &r.Protocol, &r.Client, &r.BytesReceived, &r.BytesSent, &r.PeerMark, &r.Peers, &r.Statuses, &r.ConnectTimes,
 		&r.HeaderTimes, &r.ResponseTimes,

@@ -57,11 +57,12 @@ func TestGatewayAPI(t *testing.T) {
 }
 
 // testLateInstallation installs old CRDs, then the roles, and then newer CRDs. The running host must pick up each change.
-// A snapshot is the host's view of the cluster. Its field Unread lists the kinds that cannot be read, and Faults lists the reported
-// errors.
+// A snapshot is the host's view of the cluster. Its field UnreadableKinds lists the kinds that cannot be read, and Faults lists the
+// reported errors.
 func (g *gatewayFixture) testLateInstallation(t *testing.T) {
 	host := g.startHost(t)
-	if s := awaitFirstSnapshot(t, host.Source); len(s.Faults) > 0 || len(s.UnreadableKinds) != 1 || s.UnreadableKinds[0].Cause != snapshot.NotInstalled {
+	if s := awaitFirstSnapshot(t, host.Source); len(s.Faults) > 0 || len(s.UnreadableKinds) != 1 ||
+		s.UnreadableKinds[0].Cause != snapshot.NotInstalled {
 		t.Errorf("without CRDs: %v %v", s.Faults, s.UnreadableKinds)
 	}
 	var oldKinds []snapshot.Kind

@@ -157,7 +157,7 @@ func checkPushedState(tb testing.TB, s string) {
 	m := hostileModel(s)
 	m.Settings = testProxySettings()
 	state := luastate.NewEncoder().Encode(m)
-	// Each object has a key (Pointer), such as "host/shop.example", and a JSON body.
+	// Each object has a Key, such as "host/shop.example", and a JSON body.
 	for _, o := range state.Objects() {
 		if !strings.HasPrefix(o.Key, "host/") {
 			if !json.Valid(o.Body) {
@@ -174,7 +174,7 @@ func checkPushedState(tb testing.TB, s string) {
 			tb.Errorf("%q: %v", truncate(s, 80), err)
 			continue
 		}
-		if len(host.Rules) > 0 { // such hosts share their JSON bodies, so only the key (Pointer) has the name
+		if len(host.Rules) > 0 { // such hosts share their JSON bodies, so only the Key has the name
 			host.Name = strings.TrimPrefix(o.Key, "host/")
 		}
 		// Compare only strings that are valid UTF-8. encoding/json replaces invalid bytes, although Lua's decoder keeps them.

@@ -96,7 +96,8 @@ func (s *site) startCA() (string, *x509.CertPool) {
 	const noNameServer, defaultLifetime = "", 0 // The CA skips challenges, so it resolves no names.
 	ca := pebble.New(noNameServer, defaultLifetime)
 	directory, root := ca.Serve(s.t, s.sharedLab.Router.Listen(router+":14000"))
-	return fmt.Sprintf("acme: {email: ops@example.com, ca: %q, caFile: %s}\ndns: {servers: [%s]}", directory, s.writeTempFile(root), router), ca.Roots
+	return fmt.Sprintf("acme: {email: ops@example.com, ca: %q, caFile: %s}\ndns: {servers: [%s]}",
+		directory, s.writeTempFile(root), router), ca.Roots
 }
 
 // addHosts configures the two edge hosts. Each nginx worker divides its requests between the clusters independently. The first host has

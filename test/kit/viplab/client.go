@@ -84,7 +84,8 @@ func NewClientWithTimeout(t testing.TB, n *netns.Namespace, ip netip.Addr, inter
 	t.Helper()
 	const port = 80
 	c := &Client{
-		interval: interval, timeout: timeout, stopNewAttempts: make(chan struct{}), abortAttempts: make(chan struct{}), ended: make(chan struct{}),
+		interval: interval, timeout: timeout,
+		stopNewAttempts: make(chan struct{}), abortAttempts: make(chan struct{}), ended: make(chan struct{}),
 		open: map[int]*connection{},
 	}
 	if ip.Is4() {

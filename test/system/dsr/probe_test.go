@@ -89,7 +89,7 @@ func TestProbes(t *testing.T) {
 //
 // The lab has the edge hosts a (number 1) and b, and the nodes 50 to 53. dsrServices(50, 51) returns a TCP and a UDP service for each IP
 // family, with pods on those two nodes. A Verdict is the result of a service's probes: FailingNodes lists the nodes that fail them, and
-// Fallback is set if the service uses NAT instead.
+// FallsBackToNAT is set if the service uses NAT instead.
 func testBrokenDSRPath(t *testing.T, proxy *viplab.Proxy) {
 	lab, a, b, nodes := startTwoHosts(t, viplab.Config{Proxy: proxy})
 	awaitFault := func(text string, isExpected func(forward.Verdict) bool) {

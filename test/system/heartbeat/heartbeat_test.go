@@ -15,7 +15,7 @@ import (
 	"headgate/vip/heartbeat"
 )
 
-// Hosts send heartbeats over three channels, called detectors: a TCP session, UDP, and raw Ethernet frames on the link (Detectors[2]).
+// Hosts send heartbeats over three channels: a TCP session, UDP, and raw Ethernet frames on the link (Channels[2]).
 // A host's Status lists the other hosts, so with two hosts, a.status(t).Status[0] is a's view of b.
 // A host reports these events about another host:
 //   - "up": it is alive.

@@ -25,8 +25,9 @@ import (
 // This file has the scenarios with misconfigured hosts, foreign machines and changing interfaces.
 // The "owner" is the edge host that holds the virtual IP address (VIP).
 //
-// Each host runs nginx (StartProxy) and the VIP process (StartVIP), and KillVIPAndProxy kills the two. The hosts share the dual-stack VIP "web",
-// whose addresses are viplab.Web4() and viplab.Web6(). lab.AwaitSettled waits until the hosts agree on an owner, and returns that host.
+// Each host runs nginx (StartProxy) and the VIP process (StartVIP), and KillVIPAndProxy kills the two. The hosts share the dual-stack VIP
+// "web", whose addresses are viplab.Web4() and viplab.Web6(). lab.AwaitSettled waits until the hosts agree on an owner, and
+// returns that host.
 //
 // A takeover means that a host adds the VIP to its interface. For example, lab.assertTakeoversWithoutOverlap(t, "a stop", 1) expects one
 // takeover since lab.beginObservation, and checks that two hosts never held the VIP at once. The string is only for failure messages.

@@ -14,9 +14,9 @@ import (
 	"headgate/test/kit/viplab"
 )
 
-// In these scenarios, each host runs nginx (the proxy) and the VIP process, and KillVIPAndProxy kills the two. lab.AwaitSettled waits until the
-// hosts agree on an owner for each VIP, and returns the owner of the first VIP, "web". lab.kernel.Holders lists the hosts that really have
-// an address on their interface. The strings that are passed to the lab's assertions only appear in failure messages.
+// In these scenarios, each host runs nginx (the proxy) and the VIP process, and KillVIPAndProxy kills the two. lab.AwaitSettled waits until
+// the hosts agree on an owner for each VIP, and returns the owner of the first VIP, "web". lab.kernel.Holders lists the hosts that really
+// have an address on their interface. The strings that are passed to the lab's assertions only appear in failure messages.
 
 // Five hosts share three virtual IP addresses (VIPs). A rolling restart must not fail any request.
 // Then four hosts die one after the other, and the last host must end up with all VIPs.
