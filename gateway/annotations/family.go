@@ -9,7 +9,7 @@ import (
 //
 // Each member is an Of[S]: the declaration of an annotation whose callbacks work on the filter's own settings type S. An Annotation has
 // the same fields, but its callbacks work on Values, which holds all parsed annotations of one object. So Family copies the plain
-// fields, and wraps the callbacks so that they find the S in Values.FilterSettings.
+// fields, and wraps the callbacks so that they find the S in Values.Families.
 //
 // The settings start as a copy of defaults, and only a valid annotation changes them. Unless a member sets another Scope, it applies
 // to the paths of its Ingress.

@@ -11,7 +11,8 @@ import (
 // A build does no I/O, so the daemon uses the methods in this file to pass in facts about nginx, the host and the network. Each call
 // takes effect in the next build.
 
-// StoreRegexVerdicts records whether the proxy can compile the patterns in Result.UnknownRegexes. verdicts maps each pattern to its compile
+// StoreRegexVerdicts records whether the proxy can compile the patterns in Result.UnvalidatedRegexes.
+// verdicts maps each pattern to its compile
 // error, or to "" if the pattern is valid.
 func (b *Builder) StoreRegexVerdicts(verdicts map[string]string) {
 	b.intake.StoreRegexVerdicts(verdicts)

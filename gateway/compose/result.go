@@ -62,7 +62,7 @@ type Result struct {
 	StreamsWithoutEndpoints []*model.Stream
 	// ExternalNames lists the DNS names to resolve, sorted. The daemon puts the results in Snapshot.Resolutions.
 	ExternalNames []string
-	// HealthChecks lists the active health checks to run, sorted by upstream. The daemon puts the results in Snapshot.Verdicts.
+	// HealthChecks lists the active health checks to run, sorted by upstream. The daemon puts the results in Snapshot.HealthCheckResults.
 	HealthChecks sorted.List[*Check]
 	// Backends lists the backends whose pods must be reached, sorted by upstream. The daemon has gateway/reach decide how, for example
 	// directly or through a NodePort, and passes the resulting table to Builder.SetReachability for the next build.
@@ -85,7 +85,8 @@ type Result struct {
 	NextCertificateChange time.Time
 	// ConfigMaps lists the ConfigMaps that objects reference, sorted. The daemon does not need to read any others.
 	ConfigMaps []snapshot.Key
-	// UnvalidatedRegexes lists the patterns that the proxy must validate, sorted. Until Builder.LearnRegexes gets the result, the last good
+	// UnvalidatedRegexes lists the patterns that the proxy must validate, sorted. Until
+	// Builder.StoreRegexVerdicts gets the result, the last good
 	// version of an affected object is served. If there is none, its routes return 503.
 	UnvalidatedRegexes []string
 }

@@ -88,7 +88,7 @@ func FailClosedOnPrivateEntryPoints(findings []Finding) {
 }
 
 // RemoveReplaced removes the findings whose policy or Service the user has declared as replaced.
-// list is the value of the annotation snapshot.Replaces: "Kind/name" entries, separated by commas or spaces.
+// list is the value of the annotation snapshot.ReplacesAnnotation: "Kind/name" entries, separated by commas or spaces.
 func RemoveReplaced(findings []Finding, list string) []Finding {
 	names := strings.Fields(strings.ReplaceAll(list, ",", " "))
 	return slices.DeleteFunc(findings, func(f Finding) bool {

@@ -100,7 +100,7 @@ type Transition struct {
 	At       time.Time     `json:"at"`
 }
 
-// maxRecentTransitions limits the length of Status.Recent.
+// maxRecentTransitions limits the length of Status.RecentTransitions.
 const maxRecentTransitions = 32
 
 // stateChange describes a transition that has been decided but not made yet.

@@ -166,7 +166,7 @@ func (f Filter) SessionCheck() (mode, message string) {
 // ReadsBody implements filter.BodyReader. The request body must be buffered if an HMAC signature over it is verified.
 func (f Filter) ReadsBody() bool { return f.hasMethod(func(m Method) bool { return m.HMAC != nil }) }
 
-// HashesPasswords implements filter.Hasher. With basic authentication, nginx needs a thread for the slow password hashes.
+// HashesPasswords implements filter.PasswordHasher. With basic authentication, nginx needs a thread for the slow password hashes.
 func (f Filter) HashesPasswords() bool {
 	return f.hasMethod(func(m Method) bool { return m.Basic != nil })
 }

@@ -38,7 +38,7 @@ type Server struct {
 	// CopiedResponseHeaders lists the headers that are copied from the server's response to the backend request.
 	// The client's own headers of these names are removed.
 	CopiedResponseHeaders []string `json:"copied" show:"plain"`
-	// SnippetHeaders lists the response headers that snippets read with auth_request_set (model.Program.FromAuth).
+	// SnippetHeaders lists the response headers that snippets read with auth_request_set (model.Program.AuthVariables).
 	// The names are in lower case, with "_" instead of "-".
 	SnippetHeaders []string `json:"kept,omitzero" show:"plain"`
 	// SignIn is where clients are redirected instead of getting 401.

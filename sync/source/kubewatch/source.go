@@ -6,7 +6,7 @@
 // everything.
 //
 // No failure here stops the daemon. Without an API server or a valid kubeconfig, the Source keeps its last snapshot, retries, and
-// reports the problem in Health and the log. An optional kind that is forbidden or not installed is listed in Snapshot.Unread. If
+// reports the problem in Health and the log. An optional kind that is forbidden or not installed is listed in Snapshot.UnreadableKinds. If
 // listing all Secrets is forbidden, Secrets are read in the namespaces that allow it.
 package kubewatch
 
