@@ -34,7 +34,7 @@ func (ct *configTranslator) loadIncludesAtStart(ctx context.Context, configMapVa
 	isNewHost := len(lastGood) == 0 && ct.plane.stateLog.Revision() == 0 // It has never sent anything to nginx.
 	if isNewHost || lastGoodIsLost {
 		// A rejected file may hold access control, and no earlier version can replace it. So unlike Accept, AcceptFirst
-		// also lists such a file in Missing, which is logged as an error.
+		// also lists such a file in Unusable, which is logged as an error.
 		return ct.logIncluded(validator.AcceptFirst(ctx))
 	}
 	return ct.logIncluded(validator.Accept(ctx, lastGood))

@@ -203,7 +203,9 @@ func (t *testbed) runRound(ctx context.Context, results *measurements) error {
 }
 
 func (t *testbed) runHeadgatePhases(ctx context.Context, results *measurements) error {
-	generator := load.Start(ctx, load.Config{Address: gatewayAddress, Rate: t.opts.rate, URL: t.url, OnResponse: t.staleDetector.checkResponse})
+	generator := load.Start(ctx, load.Config{
+		Address: gatewayAddress, Rate: t.opts.rate, URL: t.url, OnResponse: t.staleDetector.checkResponse,
+	})
 	defer generator.Stop()
 	churn := func(ctx context.Context) error { return t.churnCluster(ctx, results) }
 	if err := t.runQuietAndChurnPhases(ctx, generator, &results.headgate, churn); err != nil {

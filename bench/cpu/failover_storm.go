@@ -42,7 +42,8 @@ func failoverStorm(ctx context.Context, opts options, results *scenarioResults) 
 	}
 	comparison := row{
 		site: site{ // the routes and certificates that both proxies serve
-			hosts: stormHostnames, upstreams: stormHostnames, endpoints: 2, workers: opts.workers, tls: wildcardCertificate, certificatesPerHost: chains,
+			hosts: stormHostnames, upstreams: stormHostnames, endpoints: 2, workers: opts.workers,
+			tls: wildcardCertificate, certificatesPerHost: chains,
 		},
 		// base starts the baseline proxy, and candidate starts the proxy under test. target holds the settings for that proxy.
 		base: func(ctx context.Context, target side) (worker, error) {

@@ -51,7 +51,8 @@ func reportGateway(ctx context.Context, out io.Writer, opts options, all []layou
 		summary.Reloads += results.reloads
 		summary.Errors += results.backendChange.failedChanges + int(results.failed)
 		churnLines += fmt.Sprintf("\n%s: %d more attached in %.1f s and detached in %.1f s; %d reloads, %d requests of which %d failed",
-			results.title, summary.Churned, results.addDuration.Seconds(), results.removeDuration.Seconds(), results.reloads, results.requests, results.failed)
+			results.title, summary.Churned, results.addDuration.Seconds(), results.removeDuration.Seconds(),
+			results.reloads, results.requests, results.failed)
 		if results.firstErr != nil {
 			churnLines += fmt.Sprintf("; first error: %v", results.firstErr)
 		}

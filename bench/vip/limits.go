@@ -211,7 +211,8 @@ func reportLimits(out io.Writer, measured *measurements, result map[string]any) 
 		return fmt.Sprintf("%.2f / %.2f / %.2f", r.FirstSecond, r.LaterSeconds, r.All)
 	}
 	for _, l := range measured.limits {
-		table.Row(strconv.Itoa(l.Hosts), cell(l.AtTwiceTheRate), cell(l.AtTenTimesTheRate), fmt.Sprintf("%.2f", l.QuotaKnown), fmt.Sprintf("%.2f", l.QuotaAdmitted))
+		table.Row(strconv.Itoa(l.Hosts), cell(l.AtTwiceTheRate), cell(l.AtTenTimesTheRate),
+			fmt.Sprintf("%.2f", l.QuotaKnown), fmt.Sprintf("%.2f", l.QuotaAdmitted))
 	}
 	return table.Write(out)
 }

@@ -40,11 +40,12 @@ func issuedRecord(t *testing.T, state replica.State) *replica.Record {
 
 // Host b decides when to renew a certificate that host a has ordered. Each case checks the exact time at which it becomes due.
 //
-// The hosts replicate a State for each name. RenewAt is the planned renewal, and Forced means that the administrator has requested it.
+// The hosts replicate a State for each name. RenewAt is the planned renewal, and RenewalForced means that the
+// administrator has requested it.
 // RetryAt ends the backoff after a failure at FailedCA. Ordering names the host whose order is in progress, and acts as a lock.
 func TestWhenACertificateIsDue(t *testing.T) {
 	const atOnce, neverDue = 0, -1
-	certificateNumber := issuedAt.Unix() // identifies the certificate; RenewAt and Forced only apply if RenewFor is this number
+	certificateNumber := issuedAt.Unix() // identifies the certificate; RenewAt and RenewalForced only apply if RenewFor is this number
 	for _, c := range []struct {
 		name, ca     string // ca is the CA of host b, if it differs from the issuer
 		aIsReachable bool
@@ -85,7 +86,7 @@ func TestWhenACertificateIsDue(t *testing.T) {
 	} {
 		stubGroup := struct{ Group }{} // is never called; it only shows that host b is not alone
 		cfg := Config{ACME: config.ACME{CA: cmp.Or(c.ca, "https://ca.test")}, Host: "b", Group: stubGroup}
-		hostA := &member{reachable: c.aIsReachable, wantsSameCertificates: c.aIsReachable} // wantsSameCertificates: host a wants the same certificates as b
+		hostA := &member{reachable: c.aIsReachable, wantsSameCertificates: c.aIsReachable} // host a wants the same certificates as b
 		groupOfB := &groupView{host: "b", startedAt: time.Now(), members: map[string]*member{"a": hostA}}
 		s := &scheduler{Manager: &Manager{cfg: cfg, group: groupOfB}, seenLocks: map[string]seenLock{}}
 		r := issuedRecord(t, c.state)

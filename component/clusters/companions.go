@@ -102,8 +102,8 @@ func (c *companions) run(ctx context.Context) error {
 	}
 }
 
-// updateReconcilers tells each cluster's reconciler which Services need a companion, and starts and stops reconcilers. If reach.companions is
-// off, a reconciler runs only until it has removed the remaining companions.
+// updateReconcilers tells each cluster's reconciler which Services need a companion, and starts and stops reconcilers. If reach.companions
+// is off, a reconciler runs only until it has removed the remaining companions.
 func (c *companions) updateReconcilers(ctx context.Context, synced *component.Sync, running *sync.WaitGroup) {
 	// A backend is a Service port in one cluster, and says whether it needs a companion. With the setting off, the list stays empty.
 	var backends sorted.List[*reach.Backend]

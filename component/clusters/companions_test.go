@@ -13,7 +13,9 @@ import (
 func TestACompanionThatIsStillNeededIsReported(t *testing.T) {
 	reconciler := clusterReconciler{services: shopWith(greenPod).Services} // the only Service is shop/web
 	// Companion says that the backend has a companion. NeedsCompanion, which is set below, says that its pods cannot be reached without it.
-	backend := &reach.Backend{BackendSettings: reach.BackendSettings{Service: reconciler.services[0].Key, Cluster: "green", UsesCompanion: true}}
+	backend := &reach.Backend{
+		BackendSettings: reach.BackendSettings{Service: reconciler.services[0].Key, Cluster: "green", UsesCompanion: true},
+	}
 	if got := reconciler.warnIfStillNeeded("green", []*reach.Backend{backend}); len(got) > 0 {
 		t.Errorf("the pods can be reached, but there are problems: %v", got)
 	}

@@ -45,7 +45,8 @@ type response struct {
 	Record Record `json:"record"`
 	// ServedFingerprint is the fingerprint of the traffic shares that the host's proxy currently uses.
 	ServedFingerprint string `json:"serves"`
-	// HasProblemByCluster has an entry for each cluster in the host's configuration, which is true if the host has a problem with that cluster.
+	// HasProblemByCluster has an entry for each cluster in the host's configuration, which is true if the host has a
+	// problem with that cluster.
 	HasProblemByCluster map[string]bool `json:"troubled,omitempty"`
 }
 
@@ -205,7 +206,7 @@ func (m *Manager) Update(ctx context.Context, change func(*Record) error) error 
 	next.Version = group.NextVersion(before.Version, time.Now())
 	next.Author = m.host.Name
 	// When a host removes a cluster from its configuration, it drops that cluster from its copy of the record, and counts that in
-	// Forgotten. The count refers to one version of the record, so it starts again at 0.
+	// ForgottenClusters. The count refers to one version of the record, so it starts again at 0.
 	next.ForgottenClusters = 0
 	// Store the new version, unless another host's record has arrived in the meantime. modify discards the change if the function returns
 	// false.

@@ -28,8 +28,8 @@ import (
 // saveInterval is the minimum time between two writes of a cluster's endpoints to disk.
 const saveInterval = 10 * time.Second
 
-// clusterWatcher watches the endpoints of one of the Kubernetes clusters behind the gateway, and caches them on disk. It shares no connection,
-// lock or file with other watchers, so one failing cluster does not affect the others.
+// clusterWatcher watches the endpoints of one of the Kubernetes clusters behind the gateway, and caches them on disk. It shares no
+// connection, lock or file with other watchers, so one failing cluster does not affect the others.
 //
 // The daemon itself watches the home cluster, which defines the routes. The home still has a watcher, so that its endpoints are
 // available at once when another cluster becomes the home.

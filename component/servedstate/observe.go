@@ -93,9 +93,10 @@ func (o *observer) observation(run *component.Sync) served.Observation {
 	secondaries := o.clusters.SecondariesInUse()
 	division := o.clusters.Division(run) // the clusters' shares of the traffic, and the chosen home
 	result := served.Observation{
-		Sources:         []served.Source{{Bit: served.MainSourceBit, Failing: o.daemon.IsHomeFailing(), ListedAt: homeListing.Began}},
-		SourceIsLocal:   o.digest.fromManifests && len(secondaries) == 0, // all objects come from local files, so listing them again costs nothing
-		LossGuardActive: o.daemon.IsHoldingDeletions(),                   // a suspicious mass deletion is being held back
+		Sources: []served.Source{{Bit: served.MainSourceBit, Failing: o.daemon.IsHomeFailing(), ListedAt: homeListing.Began}},
+		// If all objects come from local files, listing them again costs nothing.
+		SourceIsLocal:   o.digest.fromManifests && len(secondaries) == 0,
+		LossGuardActive: o.daemon.IsHoldingDeletions(), // a suspicious mass deletion is being held back
 		Busy:            time.Since(o.lastBeatAt) > busyAfter,
 		// `headgate clusters home` is switching to another cluster. That does not count if the watch cannot use its kubeconfig.
 		ChangingHome: division.ChangingHome && o.daemon.Watch != nil && o.daemon.Watch.Health().KubeconfigError == "",

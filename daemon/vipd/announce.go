@@ -40,7 +40,8 @@ type routers struct {
 func (p *Process) openRouters() {
 	p.bgp = bgp.New(p.host, p.log.With("component", "bgp"))
 	r := &routers{
-		host: p.host, bgp: p.bgp, configuredVIPs: configuredVIPs(p.config), isSingleHost: p.expectedMembers() == 0, changed: make(chan struct{}, 1),
+		host: p.host, bgp: p.bgp, configuredVIPs: configuredVIPs(p.config),
+		isSingleHost: p.expectedMembers() == 0, changed: make(chan struct{}, 1),
 	}
 	// The kernel removes the loopback addresses after this lifetime unless they are renewed. If this process dies, they must outlast the
 	// draining of connections (KeepFlows) and a restart (longLifetime).

@@ -172,7 +172,8 @@ func (f *floatingIPs) finishDrain(ctx context.Context, beforeDrain vipclient.Sta
 	if len(pending) == 0 {
 		return notes, nil
 	}
-	failure := fmt.Errorf("the provider may still route to this host after %s (vip.hookTimeout): %s", f.hookTimeout, strings.Join(reasons, "; "))
+	failure := fmt.Errorf("the provider may still route to this host after %s (vip.hookTimeout): %s",
+		f.hookTimeout, strings.Join(reasons, "; "))
 	if beforeDrain.Draining { // The host was already drained before this command, so there is nothing to undo.
 		return "", fmt.Errorf("%w. This host keeps serving that traffic, so do not stop it", failure)
 	}

@@ -2,8 +2,9 @@ package vipd
 
 import "time"
 
-// unreachableGrace is how long an interface may lack the host's own IP address before its virtual IPs (VIPs) move away. Without that address,
-// the VIPs are unreachable. The grace period exists because systemd-networkd briefly removes the address when it reconfigures an interface.
+// unreachableGrace is how long an interface may lack the host's own IP address before its virtual IPs (VIPs) move away.
+// Without that address, the VIPs are unreachable. The grace period exists because systemd-networkd briefly removes the
+// address when it reconfigures an interface.
 const unreachableGrace = 2 * time.Second
 
 // unreachableState tracks how long an interface has been unreachable.

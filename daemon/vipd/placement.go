@@ -58,7 +58,7 @@ func groupName(a netip.Addr, plan bgpconfig.Plan) string {
 
 // hostNetwork describes the networks to which this host is connected.
 type hostNetwork struct {
-	reach.Host // its Addresses, its subnets (Networks) and its default routes (Defaults)
+	reach.Host // its Addresses, its subnets (Networks) and its default routes (DefaultRoutes)
 	links      []net.Interface
 	// tunnels lists the tunnel interfaces that lead to pods, keyed by their underlying interface.
 	tunnels   map[string][]string
@@ -165,7 +165,9 @@ func (p *placement) addConfiguredVIPs(c config.Config, host hostNetwork) (vipSub
 }
 
 // addServiceAddress places a service address. iface is the interface that its pool specifies, or "".
-func (p *placement) addServiceAddress(c config.Config, configured []config.VIPGroup, host hostNetwork, a netip.Addr, iface string) (err error) {
+func (p *placement) addServiceAddress(
+	c config.Config, configured []config.VIPGroup, host hostNetwork, a netip.Addr, iface string,
+) (err error) {
 	switch {
 	case !forward.Routable(a):
 		return errors.New("it is not a routable unicast address: take it out of its pool")

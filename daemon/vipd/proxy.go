@@ -90,7 +90,9 @@ func (p *proxyCheck) run(ctx context.Context, send func(speaker.Health)) error {
 			return nil
 		}
 		if current.Ready && p.relay.lost() {
-			current = speaker.Health{Cause: speaker.ProxyUnresponsive, Reason: "the stream process does not answer: systemctl restart headgate-stream"}
+			current = speaker.Health{
+				Cause: speaker.ProxyUnresponsive, Reason: "the stream process does not answer: systemctl restart headgate-stream",
+			}
 		}
 		if why := p.veto(); why != "" {
 			current = speaker.Health{Reason: why}

@@ -96,10 +96,13 @@ func TestProxyHealth(t *testing.T) {
 		},
 		"no listener": {
 			fakeProxy{state: luapush.State{Revision: 1, Workers: []luapush.Worker{{PID: 1}}, Listeners: new(0)}}, hung,
-			speaker.Health{Cause: speaker.ProxyDead, Reason: "the proxy has no listener yet: the configuration with the listeners was not loaded"}, 0,
+			speaker.Health{
+				Cause: speaker.ProxyDead, Reason: "the proxy has no listener yet: the configuration with the listeners was not loaded",
+			}, 0,
 		},
 		"no worker": {
-			fakeProxy{state: luapush.State{Revision: 1}}, hung, speaker.Health{Cause: speaker.ProxyDead, Reason: "no worker of the proxy reports"}, 0,
+			fakeProxy{state: luapush.State{Revision: 1}}, hung,
+			speaker.Health{Cause: speaker.ProxyDead, Reason: "no worker of the proxy reports"}, 0,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

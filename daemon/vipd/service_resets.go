@@ -25,7 +25,7 @@ func (s *services) resetConnections(abandoned map[netip.AddrPort]bool) {
 	}
 	defer table.Close()
 	var deleted []conntrack.Key
-	// The mark selects the connections of forwarded services. f.Peer is the endpoint.
+	// The mark selects the connections of forwarded services. f.Backend is the endpoint.
 	err = table.DeleteFunc(conntrack.Mark, func(f conntrack.Flow) bool {
 		isOpenTCP := f.Protocol == unix.IPPROTO_TCP && f.IsOpen()
 		hangs := isOpenTCP && abandoned[f.Backend] && s.forwardsHere(f)

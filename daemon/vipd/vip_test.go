@@ -77,7 +77,9 @@ func healthyStatus() vipclient.Status {
 			Host: "edge2", Address: netip.MustParseAddrPort("10.0.0.12:7947"), Verdict: heartbeat.Up, VerdictName: "up", Crashes: 1,
 			Channels: []heartbeat.DetectorStatus{{Channel: heartbeat.Session, LastReceived: now.Add(-20 * time.Millisecond), Heartbeats: 9}},
 		}},
-		Gossip:                &gossip.Status{Members: []gossip.Member{{Name: "edge1"}, {Name: "edge2"}}, TransitionCounts_SKIP: map[gossip.Kind]uint64{gossip.UDPBlocked: 1}},
+		Gossip: &gossip.Status{
+			Members: []gossip.Member{{Name: "edge1"}, {Name: "edge2"}}, TransitionCounts_SKIP: map[gossip.Kind]uint64{gossip.UDPBlocked: 1},
+		},
 		Flows:                 []vipclient.Flow{{VIP: "192.0.2.10", Role: "forwarding", To: "10.0.0.12", Until: now.Add(4 * time.Minute)}},
 		TransitionCounts_SKIP: []vipclient.Count{{VIP: "192.0.2.10", State: "active", Reason: speaker.OwnerCrashed, Count: 2}},
 	}

@@ -87,10 +87,11 @@ type Of[S any] struct {
 	CheckConflict func(*S) error
 	// NoEffectReason explains why the annotation has no effect given the other annotations, or returns "" if it has one. May be nil.
 	NoEffectReason func(*S) string
-	// LeavesCheckIncomplete reports that the annotation asks for an access check that cannot work, such as verifying client certificates without
-	// a CA. The paths then fail closed. NoEffectReason must be set too, because it provides the message. May be nil.
+	// LeavesCheckIncomplete reports that the annotation asks for an access check that cannot work, such as verifying client certificates
+	// without a CA. The paths then fail closed. NoEffectReason must be set too, because it provides the message. May be nil.
 	LeavesCheckIncomplete func(*S) bool
-	// SkippedEntriesWarning is for an annotation whose value is a list. It returns a warning if some entries were ignored, and otherwise "". May be nil.
+	// SkippedEntriesWarning is for an annotation whose value is a list. It returns a warning if some entries were ignored,
+	// and otherwise "". May be nil.
 	SkippedEntriesWarning func(*S) string
 }
 
@@ -298,7 +299,9 @@ func (r *Reader) readAnnotation(fullName string, annotations map[string]string, 
 	}
 	if annotation.SkippedEntriesWarning != nil && annotation.SkippedEntriesWarning(values) != "" {
 		// The value is a list, of which some entries were ignored.
-		return Fault{Name: fullName, Kind: Defaulted, Message: fmt.Sprintf("annotation %s: %s", fullName, annotation.SkippedEntriesWarning(values))}, true
+		return Fault{
+			Name: fullName, Kind: Defaulted, Message: fmt.Sprintf("annotation %s: %s", fullName, annotation.SkippedEntriesWarning(values)),
+		}, true
 	}
 	return Fault{}, false
 }

@@ -61,7 +61,9 @@ func (p Plan) SharingMode(a netip.Addr) Mode {
 
 // UsesARPAndBGP reports whether an address is announced both by ARP and by BGP.
 func (p Plan) UsesARPAndBGP(a netip.Addr) bool {
-	selected := slices.ContainsFunc(p.Advertisements, func(ad Advertisement) bool { return ad.AnnouncedBy == ARPOwner && ad.Ranges.Contain(a) })
+	selected := slices.ContainsFunc(p.Advertisements, func(ad Advertisement) bool {
+		return ad.AnnouncedBy == ARPOwner && ad.Ranges.Contain(a)
+	})
 	return selected && p.SharingMode(a) == ARP // Another advertisement with Owner or All turns ARP off for the address.
 }
 

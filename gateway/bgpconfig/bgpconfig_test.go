@@ -28,16 +28,18 @@ func TestJoinSortsAndMergesRanges(t *testing.T) {
 
 // Three advertisements overlap. The second is limited to the router "a", and the third announces aggregates from the host "edge1" only.
 // Where they overlap, the mode Owner (one host announces) wins over All, communities are merged, and the first MED wins.
-// From is an advertisement's mode. Length4 and Length6 are the prefix lengths of its aggregates.
+// From is an advertisement's mode. Length4 and IPv6PrefixLength are the prefix lengths of its aggregates.
 // An address that no advertisement covers has the mode ARP, and is not announced by BGP.
 func TestModesAndRoutes(t *testing.T) {
 	plan := Plan{Advertisements: []Advertisement{
-		{Ranges: parseRanges("192.0.2.1-192.0.2.1"), AnnouncedBy: Owner, Attributes: Attributes{Communities: []Community{"2:2"}, MED: new(uint32(0))}},
+		{Ranges: parseRanges("192.0.2.1-192.0.2.1"), AnnouncedBy: Owner,
+			Attributes: Attributes{Communities: []Community{"2:2"}, MED: new(uint32(0))}},
 		{
 			Ranges: parseRanges("192.0.2.1-192.0.2.9"), AnnouncedBy: All, Peers: []string{"a"},
 			Attributes: Attributes{Communities: []Community{"1:1"}, MED: new(uint32(5))},
 		},
-		{Ranges: parseRanges("192.0.2.1-192.0.2.9", "2001:db8::1-2001:db8::9"), AnnouncedBy: All, IPv4PrefixLength: 28, IPv6PrefixLength: 64, Hosts: []string{"edge1"}},
+		{Ranges: parseRanges("192.0.2.1-192.0.2.9", "2001:db8::1-2001:db8::9"),
+			AnnouncedBy: All, IPv4PrefixLength: 28, IPv6PrefixLength: 64, Hosts: []string{"edge1"}},
 	}}
 	var served []netip.Addr
 	for text, want := range map[string]Mode{"192.0.2.1": Owner, "192.0.2.9": All, "192.0.2.10": ARP, "2001:db8::1": All} {

@@ -14,7 +14,7 @@ type Advertisement struct {
 	Ranges Ranges `json:"ranges"`
 	// AnnouncedBy says which hosts announce an address: only its elected owner, or all hosts.
 	AnnouncedBy Mode `json:"from"`
-	// IPv4PrefixLength and Length6 are the prefix lengths to announce for IPv4 and IPv6. 0 means a host route (/32 or /128).
+	// IPv4PrefixLength and IPv6PrefixLength are the prefix lengths to announce for IPv4 and IPv6. 0 means a host route (/32 or /128).
 	IPv4PrefixLength int `json:"length4,omitempty"`
 	IPv6PrefixLength int `json:"length6,omitempty"`
 	// Peers names the routers that receive the routes, and Hosts names the gateway hosts that send them. Empty means all.

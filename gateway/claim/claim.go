@@ -49,7 +49,8 @@ type Claim struct {
 	IngressTLS Listener
 	// Hosts is sorted and has no duplicate keys. Either all hosts belong to a Gateway listener, or none does.
 	Hosts []Host
-	// AppRootRedirect is the redirect of the annotation app-root, or nil. It serves exactly "/" of each host, ahead of the paths of all claims.
+	// AppRootRedirect is the redirect of the annotation app-root, or nil. It serves exactly "/" of each host, ahead
+	// of the paths of all claims.
 	AppRootRedirect *Path
 	// UnmatchedFilters are the filters for requests that no path matches, on hosts where this is the oldest claim; may be nil.
 	UnmatchedFilters *Filters
@@ -64,7 +65,8 @@ type Claim struct {
 	// LosesClientIP is set if the requests of the object's Ingress class arrive through a proxy that hides the client IP.
 	// Checks of the client IP then fail closed.
 	LosesClientIP bool
-	// AssumesStringPrefixes is set if the object's access control was written for a gateway in which the prefix /admin also matches /admin.php.
+	// AssumesStringPrefixes is set if the object's access control was written for a gateway in which the prefix
+	// /admin also matches /admin.php.
 	AssumesStringPrefixes bool
 	// OnlyDenyList is set if IPAllowList comes from a deny-list, without an allow-list.
 	OnlyDenyList bool

@@ -26,7 +26,7 @@ type PortListener struct {
 	Port     uint16
 	Protocol ListenerProtocol
 	Host     model.HostName
-	// Certificates are Secrets. A listener of the protocol TLS passes TLS through if both this list and Stored are empty.
+	// Certificates are Secrets. A listener of the protocol TLS passes TLS through if both this list and StoredCertificates are empty.
 	Certificates []snapshot.Key
 	// StoredCertificates lists the certificates in the ACME store that may be served for Host, the preferred first. They are alternatives to
 	// Certificates.
@@ -97,7 +97,7 @@ type ListenerFaults struct {
 	Port, Protocol, Host string
 	// PortOnSomeAddresses says why the port is unavailable on some addresses, while the listener serves on others.
 	PortOnSomeAddresses string
-	// Certificate and Authority describe an unusable reference to a certificate or a CA. NoUsableClientCA is set if no CA bundle is usable.
+	// Certificate and ClientCA describe an unusable reference to a certificate or a CA. NoUsableClientCA is set if no CA bundle is usable.
 	Certificate, ClientCA string
 	NoUsableClientCA      bool
 	// MissingSecret is set if Certificate is about a Secret that does not exist, or has no certificate yet.

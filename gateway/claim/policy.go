@@ -20,7 +20,7 @@ type PolicyRef struct {
 	// Key is the zero value if the administrator has dropped the rules without a replacement.
 	Replaces Fingerprints
 	// UnappliedEdit describes an edit to the previous gateway's objects that headgate cannot apply. Such a reference names no policy,
-	// and exists only to make the routes fail closed. If the edit deleted an object, By is that object.
+	// and exists only to make the routes fail closed. If the edit deleted an object, Referrer is that object.
 	UnappliedEdit string
 }
 
@@ -56,7 +56,8 @@ func (c *Claim) ReferencesPolicies() bool {
 		if len(host.Policies) > 0 {
 			return true
 		}
-		// Only Gateway API rules (Derived) can reference policies. The hosts of one route share their paths, so scan those only once.
+		// Only Gateway API rules (DependsOnOtherObjects) can reference policies. The hosts of one route share their
+		// paths, so scan those only once.
 		if !c.DependsOnOtherObjects || len(host.Paths) == 0 {
 			continue
 		}

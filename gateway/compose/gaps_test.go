@@ -195,7 +195,8 @@ func TestSourceRangesOfALoadBalancerDraftApply(t *testing.T) {
 	lastGood := w.Spec("Service a/db", "type: LoadBalancer", "ports: [{port: 5432}]").(*snapshot.Service)
 	lastGood.Draft = draft
 	r := w.Build()
-	if streams := append(r.Model.Streams, r.StreamsWithoutEndpoints...); len(streams) != 1 || fmt.Sprint(streams[0].Sources) != "[192.0.2.0/24]" {
+	if streams := append(r.Model.Streams, r.StreamsWithoutEndpoints...); len(streams) != 1 ||
+		fmt.Sprint(streams[0].Sources) != "[192.0.2.0/24]" {
 		t.Errorf("want one stream with the draft's source range, got %s%s", composetest.Dump(r), composetest.Problems(r))
 	}
 }

@@ -417,7 +417,7 @@ func TestClosedRegexBesideThePrefix(t *testing.T) {
 	}
 }
 
-// A change of the configuration replaces the Builder by calling Renew. The new Builder must still serve a regex path.
+// A change of the configuration replaces the Builder by calling WithOptions. The new Builder must still serve a regex path.
 func TestRegexIsServedAfterRenew(t *testing.T) {
 	api := newIngress("a/api", 1, prefixPath, "/v[0-9]+", "use-regex", "true")
 	b := New(Options{Sources: ourIngresses()})

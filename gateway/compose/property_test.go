@@ -354,8 +354,9 @@ func requireEqual(t *rapid.T, got, want *Result) {
 		return map[string]any{
 			"settings": r.Model.Settings, "hosts": slices.Concat(r.Model.Hosts), "upstreams": r.Model.Upstreams.Slice(),
 			"certificates": slices.Concat(r.Model.Certificates), "problems": slices.Concat(r.Problems),
-			"served": slices.Concat(r.ServedObjects[ingress.Kind]), "names": slices.Concat(r.ExternalNames), "regexes": slices.Concat(r.UnvalidatedRegexes),
-			"checks": r.HealthChecks.Slice(), "identities": slices.Concat(r.Model.Identities), "fastcgi": slices.Concat(r.Model.FastCGI),
+			"served": slices.Concat(r.ServedObjects[ingress.Kind]), "names": slices.Concat(r.ExternalNames),
+			"regexes": slices.Concat(r.UnvalidatedRegexes),
+			"checks":  r.HealthChecks.Slice(), "identities": slices.Concat(r.Model.Identities), "fastcgi": slices.Concat(r.Model.FastCGI),
 			"streams": slices.Concat(r.Model.Streams), "peer secrets": slices.Concat(r.BackendSecrets), "profiles": slices.Concat(r.Model.Profiles),
 			"certificate secrets": slices.Concat(r.CertificateSecrets), "orders": slices.Concat(r.CertificateOrders),
 		}

@@ -77,8 +77,8 @@ type Result struct {
 	// CertificateSecrets lists the other Secrets that are referenced as certificates and may have type Opaque, sorted. The daemon must
 	// read these too.
 	CertificateSecrets []snapshot.Key
-	// CertificateOrders lists the hostnames that need a certificate from ACME, sorted. The daemon puts the issued certificates in Snapshot.Secrets,
-	// under claim.IssuedKey.
+	// CertificateOrders lists the hostnames that need a certificate from ACME, sorted. The daemon puts the issued certificates in
+	// Snapshot.Secrets, under claim.IssuedKey.
 	CertificateOrders []claim.Order
 	// NextCertificateChange is when a certificate next becomes valid or expires. A build from then on may choose other certificates, even
 	// for the same snapshot. It is zero if there is no such moment.

@@ -71,7 +71,8 @@ type World interface {
 	// ResolveRemoteURL finds the upstream behind a URL, such as auth-url. If this gateway itself serves the URL, the result tells the proxy to
 	// call that route internally. The problems are not reported yet, so that the caller can add to their messages.
 	ResolveRemoteURL(*claim.URL, claim.Setting) (model.Remote, []problem.Problem, error)
-	// IdentityProviderUpstream finds the upstream that an ordinary client would reach with a URL. It uses TLS even if this gateway serves the URL.
+	// IdentityProviderUpstream finds the upstream that an ordinary client would reach with a URL. It uses TLS even if
+	// this gateway serves the URL.
 	// Any problem other than a warning means that the server cannot be used. The caller reports the problems.
 	IdentityProviderUpstream(*claim.URL, claim.Setting) (model.UpstreamID, []problem.Problem)
 	// OwnListenerUpstream is for a URL such as https://login.shop.test, whose hostname does not exist in DNS and whose port is one of the
@@ -135,8 +136,8 @@ type memoized struct {
 	err   error
 }
 
-// ParseOnce returns the result of parse, and caches it for this version of the object. If the result also depends on something else, such as
-// the format in which a Secret is parsed, pass that as variant, which must be comparable. parse must not use the Env.
+// ParseOnce returns the result of parse, and caches it for this version of the object. If the result also depends on something else, such
+// as the format in which a Secret is parsed, pass that as variant, which must be comparable. parse must not use the Env.
 func ParseOnce[T any](e *Env, object snapshot.Object, variant any, parse func() (T, error)) (T, error) {
 	key := memoKey{object: object, variant: variant}
 	if _, known := e.Memo[key]; !known {

@@ -161,7 +161,8 @@ func allowsEveryone(name, value string) bool {
 	return isSwitch && strings.EqualFold(value, "false")
 }
 
-// selectsPublicEndpoint reports whether a value selects a public load balancer, or a Traefik entry point that is usually public, such as "web".
+// selectsPublicEndpoint reports whether a value selects a public load balancer, or a Traefik entry point that is
+// usually public, such as "web".
 func selectsPublicEndpoint(value string) bool {
 	// "false" is the value of a switch that would otherwise make the load balancer internal.
 	public := strings.Fields("false external internet-facing loadbalancer web websecure http https")

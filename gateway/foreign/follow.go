@@ -124,7 +124,8 @@ type editDetector struct {
 func DetectEdits(s *snapshot.Snapshot, objects *Objects, entries []edgepolicy.Default) Edits {
 	d := &editDetector{
 		Edits: Edits{
-			outdatedCopies: map[claim.Key]claim.PolicyRef{}, unenforcedRules: map[string][]unenforcedRule{}, originalByCopy: map[claim.Key]claim.Key{},
+			outdatedCopies: map[claim.Key]claim.PolicyRef{}, unenforcedRules: map[string][]unenforcedRule{},
+			originalByCopy: map[claim.Key]claim.Key{},
 		},
 		Originals: NewOriginals(s, objects), rules: map[claim.Key][]accessRule{}, coveredHashes: map[claim.Key]map[string]bool{},
 	}

@@ -22,8 +22,8 @@ import (
 type Mappings struct {
 	// Entries holds the entries that have targets or replace something.
 	Entries []edgepolicy.Default `json:"Entries,omitempty"`
-	// ServesForeignObjects is set if headgate serves objects that were written for another controller. Their authors are not expected to edit them,
-	// so error messages then suggest a mapping instead of an edit.
+	// ServesForeignObjects is set if headgate serves objects that were written for another controller. Their authors are not expected to edit
+	// them, so error messages then suggest a mapping instead of an edit.
 	ServesForeignObjects bool `json:"Adopting,omitempty"`
 	// FollowOldGateway is the setting followOldGateway. It makes headgate watch the old gateway's objects for changes after the migration.
 	FollowOldGateway bool `json:"Following,omitempty"`

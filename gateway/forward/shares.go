@@ -15,7 +15,7 @@ type Share struct {
 	Peers []Peer `json:"peers,omitempty"`
 }
 
-// setPeers fills in the service's Peers and Affinity from its backends, and its Shares if there are several backends.
+// setPeers fills in the service's Peers and AffinityTimeout from its backends, and its Shares if there are several backends.
 // maxPeers is divided equally among the backends.
 func (s *Service) setPeers(m *model.Model, backends []model.StreamBackend, maxPeers int) {
 	s.Peers, s.Shares = nil, nil

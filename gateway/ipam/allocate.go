@@ -19,8 +19,8 @@ type Config struct {
 	Pools []Pool `json:"Pools"`
 	// MetalLBNamespace is the namespace from which MetalLB's IPAddressPools are read. "" turns that off.
 	MetalLBNamespace string `json:"MetalLBNamespace"`
-	// WaitsForStatus makes the Kubernetes status of the objects the source of truth for all hosts: an address is only served once it appears in
-	// the status. Otherwise an address is served immediately.
+	// WaitsForStatus makes the Kubernetes status of the objects the source of truth for all hosts: an address is only served once it appears
+	// in the status. Otherwise an address is served immediately.
 	WaitsForStatus bool `json:"ByStatus"`
 	// ByHash picks an address by a hash of the object's name instead of taking the lowest free address. It is for hosts that cannot agree
 	// through a status.

@@ -26,8 +26,9 @@ type References struct {
 	// LookUpObject returns the JSON of another object, or nil if the key is unknown. It is used for IP allow-lists, and for the pages into
 	// which the rules of a large host are split.
 	LookUpObject func(pointer string) []byte
-	// DefaultProfileBodyLimit and BodyLimitWithoutAnnotation are limits for request bodies in bytes, where 0 means no limit. DefaultProfileBodyLimit is in effect for a route of the
-	// default profile whose JSON has no limit of its own. BodyLimitWithoutAnnotation is the configured default, for objects without an annotation.
+	// DefaultProfileBodyLimit and BodyLimitWithoutAnnotation are limits for request bodies in bytes, where 0 means no limit.
+	// DefaultProfileBodyLimit is in effect for a route of the default profile whose JSON has no limit of its own. BodyLimitWithoutAnnotation
+	// is the configured default, for objects without an annotation.
 	DefaultProfileBodyLimit, BodyLimitWithoutAnnotation int64
 }
 

@@ -306,8 +306,8 @@ func redactRewrite(r *redactor, parts []byte) {
 	})
 }
 
-// redactBalancingHashInput is the rule for the text by whose hash an upstream balances requests. It is a list of [kind, value] pairs. A value
-// such as the name of a header is shown. Literal text may be a secret, so it is hidden unless it consists of separators, as "-" does.
+// redactBalancingHashInput is the rule for the text by whose hash an upstream balances requests. It is a list of [kind, value] pairs. A
+// value such as the name of a header is shown. Literal text may be a secret, so it is hidden unless it consists of separators, as "-" does.
 func redactBalancingHashInput(r *redactor, parts []byte) {
 	r.eachElement(parts, func(_ int, part []byte) {
 		var kind model.HashKind

@@ -28,7 +28,9 @@ func ruleForKey(pointer string) redactionRule {
 	if IsPage(pointer) {
 		kind = "host"
 	} else if kind == "setting" {
-		for _, prefix := range []string{allowListPointer, AuthoritiesPointer, ListenerKeyPrefix, PortKeyPrefix, PortIndexPointer, settingsPointer} {
+		for _, prefix := range []string{
+			allowListPointer, AuthoritiesPointer, ListenerKeyPrefix, PortKeyPrefix, PortIndexPointer, settingsPointer,
+		} {
 			if strings.HasPrefix(pointer, prefix) {
 				kind = prefix
 			}

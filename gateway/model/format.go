@@ -20,7 +20,8 @@ const RouteVariablePrefix = "headgate_route_"
 const maxFormatBytes = 16 << 10
 
 // variableFamilyPattern matches variables whose suffix is a free name, such as $http_user_agent or $cookie_id.
-var variableFamilyPattern = regexp.MustCompile(`^(arg|cookie|http|sent_http|sent_trailer|upstream_cookie|upstream_http|upstream_trailer)_\w{1,128}$`)
+var variableFamilyPattern = regexp.MustCompile(
+	`^(arg|cookie|http|sent_http|sent_trailer|upstream_cookie|upstream_http|upstream_trailer)_\w{1,128}$`)
 
 // nativeVariables are the allowed variables that need no renaming.
 const nativeVariables = `args body_bytes_sent bytes_sent connection connection_requests connection_time content_length content_type

@@ -57,7 +57,8 @@ type Profile struct {
 	// Supervised means that Lua, instead of nginx directives, controls the retries and the TLS settings for the backend. The filter
 	// "delivery" sets them for each request. If that filter does not run, every TLS handshake with the backend fails (fail closed).
 	Supervised bool `json:"Supervised,omitzero"`
-	// HasGatewayFilterDirectives narrows RunsFilters: it says that the routes have Gateway API filters, as opposed to filters from Ingress annotations.
+	// HasGatewayFilterDirectives narrows RunsFilters: it says that the routes have Gateway API filters, as opposed to
+	// filters from Ingress annotations.
 	// Those never hash passwords, so the profile does not need the thread pool that Basic authentication uses.
 	HasGatewayFilterDirectives bool `json:"Filters,omitzero"`
 	// BodyFilter, with RunsFilters, adds the phase in which filters see the body of a response.
@@ -225,7 +226,7 @@ func (c BodyClass) Bytes() int64 {
 	return int64(size)
 }
 
-// ExactBody is the class that stands for exactly so many bytes; 0 means no limit.
+// ExactBody is the class that stands for exactly size bytes; 0 means no limit.
 func ExactBody(size int64) BodyClass {
 	for _, c := range []BodyClass{Body1M, Body16M, Body256M, BodyUnlimited} {
 		if c.Bytes() == size {

@@ -24,8 +24,8 @@ type Program struct {
 	HTTP   Scope `json:"http"`
 	Server Scope `json:"server"`
 	Paths  Scope `json:"paths"`
-	// PathsOverrideAddHeaders keeps Paths from inheriting add_header directives. In nginx, a block inherits them only if it has none of its own, and
-	// ingress-nginx writes one for the annotation auth-url. So this is set for an Ingress with auth-url, which then behaves the same.
+	// PathsOverrideAddHeaders keeps Paths from inheriting add_header directives. In nginx, a block inherits them only if it has none of its
+	// own, and ingress-nginx writes one for the annotation auth-url. So this is set for an Ingress with auth-url, which then behaves the same.
 	PathsOverrideAddHeaders bool `json:"ownAdd,omitempty"`
 	// PathsOverrideErrorPages does the same for error_page directives. It is set for an Ingress with custom error pages.
 	PathsOverrideErrorPages bool `json:"ownErrorPages,omitempty"`

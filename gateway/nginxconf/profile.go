@@ -43,7 +43,9 @@ type profileResolver struct {
 
 // newProfileResolver indexes the model, and the entries that are kept from the running configuration. The model takes precedence.
 func newProfileResolver(m *model.Model, l Layout, tlsDir path) profileResolver {
-	resolver := profileResolver{identities: map[model.IdentityID]*model.Identity{}, fastcgi: map[model.FastCGIID]*model.FastCGI{}, tlsDir: tlsDir}
+	resolver := profileResolver{
+		identities: map[model.IdentityID]*model.Identity{}, fastcgi: map[model.FastCGIID]*model.FastCGI{}, tlsDir: tlsDir,
+	}
 	resolver.modSecurity = l.ModSecurity
 	resolver.coreRules = l.CoreRules
 	for _, i := range slices.Concat(l.KeepIdentities, m.Identities) {
@@ -92,7 +94,9 @@ func (resolver profileResolver) resolve(p model.Profile) (profile, error) {
 
 // collectProfiles returns the distinct profiles that need a location, sorted by name, and the errors of the model's invalid profiles.
 // running lists the profiles of the running configuration, which are dropped silently if they have become invalid.
-func collectProfiles(m *model.Model, running []model.Profile, resolver profileResolver) (profiles []profile, errorsByName map[string]string) {
+func collectProfiles(
+	m *model.Model, running []model.Profile, resolver profileResolver,
+) (profiles []profile, errorsByName map[string]string) {
 	byName := map[string]profile{}
 	errorsByName = map[string]string{}
 	add := func(p model.Profile) error {

@@ -34,7 +34,7 @@ type BackendSettings struct {
 	HasLocalTrafficPolicy bool             // externalTrafficPolicy: Local
 	PreferIPv6            bool             // IPv6 is the Service's primary IP family
 	UDP                   bool             // false for a TCP port
-	// UsesCompanion is set if NodePort and Local come from the companion Service.
+	// UsesCompanion is set if NodePort and HasLocalTrafficPolicy come from the companion Service.
 	UsesCompanion bool
 	Port          uint16 // the Service's port number
 	// Cluster names the cluster that has the pods, or is "" for the home cluster. An upstream has one Backend for each cluster.

@@ -14,7 +14,7 @@ type Choice struct {
 	Peers []Peer
 	// UnreachedNodes are the live nodes whose ready pods cannot be reached by any method, sorted.
 	UnreachedNodes []string
-	// Rejected is set if one of the Unreached nodes actively rejects the connections.
+	// Rejected is set if one of the UnreachedNodes nodes actively rejects the connections.
 	Rejected bool
 	// AllDown is set if no peer is reachable. The peers are kept anyway, because probes can be wrong and the alternative is a 503.
 	AllDown bool
@@ -60,7 +60,9 @@ func (t *Table) Choose(b *Backend) Choice {
 			choice.UnreachedNodes = nil
 		}
 	}
-	choice.Rejected = slices.ContainsFunc(choice.UnreachedNodes, func(name string) bool { return t.Nodes[name] != nil && t.Nodes[name].Rejects })
+	choice.Rejected = slices.ContainsFunc(choice.UnreachedNodes, func(name string) bool {
+		return t.Nodes[name] != nil && t.Nodes[name].Rejects
+	})
 
 	anyUsable := slices.ContainsFunc(peers, func(p Peer) bool { return p.State != Down })
 	choice.AllDown = len(peers) > 0 && !anyUsable
@@ -268,8 +270,8 @@ func (t *Table) unprobedPreference(address netip.Addr) int {
 	return preferenceNoRoute
 }
 
-// sparePeers returns the NodePortStates of the spare nodes, which are used if a pod's own node is unreachable. For each node, it chooses the
-// IP family of the backend that has the better probe result.
+// sparePeers returns the NodePortStates of the spare nodes, which are used if a pod's own node is unreachable. For each node, it chooses
+// the IP family of the backend that has the better probe result.
 func (t *Table) sparePeers(b *Backend) []Peer {
 	var peers []Peer
 	for _, name := range t.SpareNodes {

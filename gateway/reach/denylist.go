@@ -35,8 +35,8 @@ type Config struct {
 	OwnAddresses []netip.Addr
 	// VIPs are the virtual IP addresses that the edge hosts share, no matter which host holds them now.
 	VIPs []netip.Addr
-	// OtherEdgeHosts lists the addresses of the other edge hosts, including their public addresses. They are refused only at GatewayPorts, because
-	// an edge host may also be a cluster node with legitimate endpoints.
+	// OtherEdgeHosts lists the addresses of the other edge hosts, including their public addresses. They are refused only at GatewayPorts,
+	// because an edge host may also be a cluster node with legitimate endpoints.
 	OtherEdgeHosts []netip.Addr
 	GatewayPorts   []uint16
 	// APIServers are the addresses of the Kubernetes API.
@@ -78,7 +78,8 @@ func NewDenyList(c Config) *DenyList {
 	}
 }
 
-// WhyEndpointRefused returns the reason why requests must not be sent to an address and port. It returns Allowed if there is no such reason.
+// WhyEndpointRefused returns the reason why requests must not be sent to an address and port. It returns Allowed
+// if there is no such reason.
 func (l *DenyList) WhyEndpointRefused(a netip.AddrPort) Reason {
 	if why := l.WhyAddressRefused(a.Addr()); why != Allowed {
 		return why
@@ -112,8 +113,8 @@ func (l *DenyList) IsEdge(a netip.Addr) bool {
 	return isThisHost && !a.IsLoopback()
 }
 
-// WhyAddressRefused says why requests must not be sent to a, whatever the port, or Allowed. An IPv4-mapped or NAT64 address (RFC 6052 section
-// 2.1) is checked as the IPv4 address that it contains.
+// WhyAddressRefused says why requests must not be sent to a, whatever the port, or Allowed. An IPv4-mapped or NAT64 address (RFC 6052
+// section 2.1) is checked as the IPv4 address that it contains.
 func (l *DenyList) WhyAddressRefused(a netip.Addr) Reason {
 	if !a.IsValid() {
 		return Invalid

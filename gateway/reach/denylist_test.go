@@ -7,13 +7,14 @@ import (
 	"headgate/gateway/reach"
 )
 
-// An upstream must not lead back to the gateway on any host. Other ports of the gateway hosts (Edge) stay allowed.
+// An upstream must not lead back to the gateway on any host. Other ports of the gateway hosts (OtherEdgeHosts) stay allowed.
 // The deny list returns the reason why an address must not be a backend. 64:ff9b::/96 is the NAT64 prefix, whose last 32 bits are an
 // IPv4 address: c000:20a is 192.0.2.10, and c000:201 is 192.0.2.1.
 func TestRefuseTheGateway(t *testing.T) {
 	list := reach.NewDenyList(reach.Config{
-		VIPs: addrs("192.0.2.10", "2001:db8::10"), OtherEdgeHosts: addrs("192.0.2.1", "192.0.2.2", "2001:db8::1"), GatewayPorts: []uint16{80, 443},
-		Allow: prefixes("192.0.2.2/32"),
+		VIPs: addrs("192.0.2.10", "2001:db8::10"), OtherEdgeHosts: addrs("192.0.2.1", "192.0.2.2", "2001:db8::1"),
+		GatewayPorts: []uint16{80, 443},
+		Allow:        prefixes("192.0.2.2/32"),
 	})
 	for address, want := range map[string]reach.Reason{
 		"192.0.2.10:80":               reach.VIP,

@@ -37,7 +37,8 @@ type node struct {
 	cluster *cluster
 	// probeName identifies the node in probe keys. It stays the same if the node's cluster prefix changes.
 	probeName string
-	// mayOverlapOtherCluster is set when another cluster has the same pod addresses. It is cleared when a probe reaches one of this node's pods.
+	// mayOverlapOtherCluster is set when another cluster has the same pod addresses. It is cleared when a probe
+	// reaches one of this node's pods.
 	mayOverlapOtherCluster bool
 
 	// removedEndpoints are the endpoints that were recently removed from the node, oldest first.

@@ -394,8 +394,8 @@ func (p *Planner) endFailedTrial(path *podPath) {
 	path.failedTrials++
 }
 
-// managedRouteIsLikelyFix reports whether a route via the node is probably the fix, so that one failed round is enough to add it. This is the
-// usual case: the node is on a connected network, and nothing suggests that the default route leads to pods.
+// managedRouteIsLikelyFix reports whether a route via the node is probably the fix, so that one failed round is enough to add it. This is
+// the usual case: the node is on a connected network, and nothing suggests that the default route leads to pods.
 func (p *Planner) managedRouteIsLikelyFix(n *node, path *podPath) bool {
 	return path.way == WayDefault && n.accessByFamily[path.family].podRouteTemplate.isOnLink() && !p.hostRouteIsProven(n, path)
 }

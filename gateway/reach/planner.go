@@ -40,8 +40,8 @@ type Input struct {
 	Host      Host               // this host's networks and routes
 	Observed  Observed           // the installed routes and the ARP or NDP states
 	Probes    map[ProbeKey]Probe // the latest probe results
-	// LastPlanIsApplied is true if the proxy already uses the endpoints of the last plan. Until then, it may still send new requests over a route
-	// that is no longer wanted, so no such route is removed.
+	// LastPlanIsApplied is true if the proxy already uses the endpoints of the last plan. Until then, it may still send new requests over a
+	// route that is no longer wanted, so no such route is removed.
 	LastPlanIsApplied bool
 	Now               time.Time
 }
@@ -130,7 +130,8 @@ type Planner struct {
 func NewPlanner() *Planner {
 	return &Planner{
 		input: Input{Snapshot: &snapshot.Snapshot{}}, lastPlan: Plan{Table: &Table{}}, abandoned: map[netip.AddrPort]time.Time{},
-		settingsByBackendID: map[string]*BackendSettings{}, routeOwners: map[netip.Prefix]*podPath{}, drainingRoutes: map[netip.Prefix]*drainingRoute{},
+		settingsByBackendID: map[string]*BackendSettings{}, routeOwners: map[netip.Prefix]*podPath{},
+		drainingRoutes: map[netip.Prefix]*drainingRoute{},
 	}
 }
 

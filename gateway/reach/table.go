@@ -51,7 +51,8 @@ type NodeState struct {
 	RequiresProbe bool `json:"unproven,omitempty"`
 	// Pods is sorted with the longest prefixes first. An endpoint outside all of them is used without a probe.
 	Pods []PrefixState `json:"pods,omitempty"`
-	// Addresses are the node's IP addresses, and NodePortStates says whether its NodePortStates are reachable there. Index 0 is IPv4, and 1 is IPv6.
+	// Addresses are the node's IP addresses, and NodePortStates says whether its NodePortStates are reachable there.
+	// Index 0 is IPv4, and 1 is IPv6.
 	Addresses      [familyCount]netip.Addr `json:"addresses"`
 	NodePortStates [familyCount]State      `json:"nodePorts"`
 }
@@ -124,7 +125,8 @@ func (t *Table) Affects(old *Table) func(*Backend) bool {
 	}
 	allProbesFailChanged := t.AllProbesFail != old.AllProbesFail
 	routesChanged := !slices.Equal(t.Routed, old.Routed)
-	sparesChanged := !slices.Equal(t.SpareNodes, old.SpareNodes) || slices.ContainsFunc(t.SpareNodes, func(name string) bool { return changedNodes[name] })
+	sparesChanged := !slices.Equal(t.SpareNodes, old.SpareNodes) ||
+		slices.ContainsFunc(t.SpareNodes, func(name string) bool { return changedNodes[name] })
 	nodePortFallbackChanged := allProbesFailChanged || sparesChanged
 	return func(b *Backend) bool {
 		if nodePortFallbackChanged && b.allowsNodePort() {

@@ -29,7 +29,8 @@ type hostRouteEntry struct {
 // usable reports whether the entry exists, and is not a blackhole, unreachable or prohibit route.
 func (entry hostRouteEntry) usable() bool { return entry.To.IsValid() && !entry.Discards }
 
-// buildHostRoutingTable builds the host's routing table. The first entry for a prefix wins, so connected networks go first, and then routes by metric.
+// buildHostRoutingTable builds the host's routing table. The first entry for a prefix wins, so connected networks go
+// first, and then routes by metric.
 func buildHostRoutingTable(host Host) prefixMap[hostRouteEntry] {
 	var table prefixMap[hostRouteEntry]
 	for _, down := range []bool{false, true} { // working links come first, so they win if two links lead to one network
@@ -52,8 +53,8 @@ func buildHostRoutingTable(host Host) prefixMap[hostRouteEntry] {
 type nodeAccess struct {
 	address     netip.Addr     // for NodePorts; zero if the node has none
 	routeToNode hostRouteEntry // the host's route to address
-	// podRouteTemplate is the template for routes to the node's pods, without a destination. It is zero if no route is possible, and noRouteReason
-	// then says why.
+	// podRouteTemplate is the template for routes to the node's pods, without a destination. It is zero if no route is possible, and
+	// noRouteReason then says why.
 	podRouteTemplate Route
 	noRouteReason    string
 	// neighbour is the node's address on a connected network, or zero.

@@ -27,8 +27,8 @@ func cidr(format string, args ...any) netip.Prefix {
 // and the Service `web` with one pod on each node.
 //
 // The Planner decides how this host reaches the pods. Each plan lists the kernel routes to install and the neighbours to watch (Desired),
-// the addresses to probe (Targets), and the reachable endpoints (Table). The world carries out the plan, and passes the results back in
-// the fields Observed and Probes of the embedded Input.
+// the addresses to probe (ProbeTargets), and the reachable endpoints (Table). The world carries out the plan, and passes the results back
+// in the fields Observed and Probes of the embedded Input.
 type world struct {
 	reach.Input
 	t               *testing.T
@@ -51,8 +51,10 @@ func newWorld(t *testing.T) *world {
 		web: reach.Backend{BackendSettings: reach.BackendSettings{Upstream: "shop/web/80"}},
 	}
 	w.Input = reach.Input{
-		Options: reach.Options{MayAddRoutes: true, VXLAN: true, VXLANPort: 8472, WatchNodes: true, ProbeInterval: 10 * time.Second, RouteDrainTime: time.Minute},
-		Deny:    reach.NewDenyList(reach.Config{APIServers: []netip.Addr{ip("10.50.0.11")}}), Host: hostOnSubnet(50),
+		Options: reach.Options{
+			MayAddRoutes: true, VXLAN: true, VXLANPort: 8472, WatchNodes: true, ProbeInterval: 10 * time.Second, RouteDrainTime: time.Minute,
+		},
+		Deny: reach.NewDenyList(reach.Config{APIServers: []netip.Addr{ip("10.50.0.11")}}), Host: hostOnSubnet(50),
 		LastPlanIsApplied: true, // the proxy already uses the endpoints of the last plan
 		Now:               time.Unix(1e9, 0),
 	}

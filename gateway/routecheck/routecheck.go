@@ -45,7 +45,7 @@ func Checks(route *model.Route) (checks []Check) {
 	}
 	for _, filterKind := range all.Kinds() { // every kind of filter that headgate has
 		i := slices.IndexFunc(route.Filters, func(f model.Filter) bool { return f.Kind() == filterKind.Name() })
-		// Skip the kinds that the route lacks, those that never restrict access (Open), and snippets without deny rules.
+		// Skip the kinds that the route lacks, those that never restrict access (NeverRestricts), and snippets without deny rules.
 		if i < 0 || filterKind.Access == filter.NeverRestricts {
 			continue
 		}

@@ -96,7 +96,9 @@ func (k PolicyKind) readFilter(product string, in rawPolicy) *ForeignPolicy {
 		delete(rules, "spec")
 		maps.Copy(rules, spec)
 	}
-	out := &ForeignPolicy{Meta: metaWithoutResourceVersion(&meta), Product: product, Kind: k.Kind, Restricts: k.restricts(rules), Digest: k.digest(rules)}
+	out := &ForeignPolicy{
+		Meta: metaWithoutResourceVersion(&meta), Product: product, Kind: k.Kind, Restricts: k.restricts(rules), Digest: k.digest(rules),
+	}
 	if k.Kind == KindMiddleware {
 		chain := decodeLeniently[struct{ Middlewares []Key }](rules["chain"]) // a Middleware that runs other Middlewares
 		out.Members = chain.Middlewares

@@ -130,7 +130,9 @@ func (k PolicyKind) asKind(read func(rawPolicy) *ForeignPolicy) Kind {
 		policies := s.ForeignPolicies[name]
 		return &policies
 	}
-	return Kind{Name: name, Group: group, Version: version, Resource: k.Resource, Namespaced: !k.clusterWide, IsCustomResource: true, List: list}
+	return Kind{
+		Name: name, Group: group, Version: version, Resource: k.Resource, Namespaced: !k.clusterWide, IsCustomResource: true, List: list,
+	}
 }
 
 // foreignList stores the policies of one kind in a Snapshot. Other kinds have a slice of their own there, which typedList reads and

@@ -200,7 +200,9 @@ func (s *Snapshot) UsesGateways(controllers ...string) bool {
 }
 
 func fromGateway(in *gatewayv1.Gateway) *Gateway {
-	out := &Gateway{Meta: metaWithoutResourceVersion(&in.ObjectMeta), Spec: in.Spec, Labels: in.Labels, Annotations: copyAnnotations(in.Annotations)}
+	out := &Gateway{
+		Meta: metaWithoutResourceVersion(&in.ObjectMeta), Spec: in.Spec, Labels: in.Labels, Annotations: copyAnnotations(in.Annotations),
+	}
 	for _, entry := range in.Status.Addresses {
 		if a, err := netip.ParseAddr(entry.Value); err == nil {
 			out.Status.Addresses = append(out.Status.Addresses, a.Unmap().WithZone(""))
@@ -248,7 +250,8 @@ func fromBackendTLSPolicy(in *gatewayv1.BackendTLSPolicy) *BackendTLSPolicy {
 	return &BackendTLSPolicy{Meta: metaWithoutResourceVersion(&in.ObjectMeta), Spec: in.Spec}
 }
 
-// metaWithoutResourceVersion converts metadata without the resource version. It keeps the generation, which changes only when the spec does.
+// metaWithoutResourceVersion converts metadata without the resource version. It keeps the generation, which
+// changes only when the spec does.
 func metaWithoutResourceVersion(in *metav1.ObjectMeta) Meta {
 	m := fromMeta(in)
 	m.ResourceVersion = ""

@@ -49,7 +49,8 @@ func listKinds() []Kind {
 		RBACComment: "Addresses and pod networks of the nodes, for routes to pods and for NodePorts.",
 		List:        listOf(infallible(FromNode), func(s *Snapshot) *[]*Node { return &s.Nodes }),
 	}, {
-		Name: "BlockAffinity", Group: "crd.projectcalico.org", Version: "v1", Resource: "blockaffinities", IsCustomResource: true, Feature: PodBlocks,
+		Name: "BlockAffinity", Group: "crd.projectcalico.org", Version: "v1", Resource: "blockaffinities",
+		IsCustomResource: true, Feature: PodBlocks,
 		RBACComment: "With Calico: the pod networks of each node, for routes to pods.",
 		List:        listOf(infallible(fromBlockAffinity), func(s *Snapshot) *[]*BlockAffinity { return &s.BlockAffinities }),
 	}, {
@@ -94,8 +95,8 @@ type Kind struct {
 	OlderVersions []string
 	// listsByOlderVersion has a List, by version, for each older version whose fields differ.
 	listsByOlderVersion map[string]List
-	// IsCustomResource is true if a CRD defines the kind, so a cluster may lack it. headgate declares its own Go types for such kinds, with only
-	// the fields that it reads. The exception is Gateway API, whose official types are used.
+	// IsCustomResource is true if a CRD defines the kind, so a cluster may lack it. headgate declares its own Go types for such kinds, with
+	// only the fields that it reads. The exception is Gateway API, whose official types are used.
 	IsCustomResource bool
 	// RequiredSibling names another resource of the same group and version. The kind counts as installed only if discovery lists both.
 	RequiredSibling string
@@ -105,7 +106,8 @@ type Kind struct {
 	// If the kind cannot be read then, headgate carries on without it, and lists it in Snapshot.UnreadableKinds.
 	// Every new kind needs a Feature, because the RBAC roles of existing installations do not allow reading it.
 	Feature Feature
-	// WatchedByName is true if an object of this kind is watched only while another object references it, as an annotation may name a ConfigMap.
+	// WatchedByName is true if an object of this kind is watched only while another object references it, as an
+	// annotation may name a ConfigMap.
 	// Such a kind never appears in Snapshot.UnreadableKinds.
 	WatchedByName bool
 	// RBACComment explains why headgate reads the kind. It is printed as a comment in the generated RBAC roles.

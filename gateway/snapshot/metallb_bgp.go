@@ -175,7 +175,8 @@ func fromBGPAdvertisement(in *rawBGPAdvertisement) (*BGPAdvertisement, error) {
 		return nil, err
 	}
 	return &BGPAdvertisement{
-		Meta: unversioned(fromMeta(&in.ObjectMeta)), PoolSelection: selection, AggregationLengthV4: spec.AggregationLengthV4, AggregationLengthV6: spec.AggregationLengthV6,
+		Meta: unversioned(fromMeta(&in.ObjectMeta)), PoolSelection: selection,
+		AggregationLengthV4: spec.AggregationLengthV4, AggregationLengthV6: spec.AggregationLengthV6,
 		LocalPref: spec.LocalPref, Communities: spec.Communities, Peers: spec.Peers, NodeSelectors: nodes,
 	}, nil
 }

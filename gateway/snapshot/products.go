@@ -73,7 +73,8 @@ func ingressControllers() []Product {
 		WarningAnnotations: words("router.entrypoints frontend-entry-points"), Filters: traefikFilters(),
 	}, {
 		Name: "NGINX Ingress Controller", AnnotationPrefixes: words("nginx.org/ nginx.com/ appprotect.f5.com/"),
-		Annotations: words("policies basic-auth-secret jwt-key app-protect-enable"), SnippetAnnotations: words("location-snippets server-snippets"),
+		Annotations:        words("policies basic-auth-secret jwt-key app-protect-enable"),
+		SnippetAnnotations: words("location-snippets server-snippets"),
 		Filters: []PolicyKind{
 			{APIVersion: "k8s.nginx.org/v1", Kind: KindNginxPolicy, Resource: "policies", restricts: hasFieldsOtherThan("cache cors rateLimit")},
 		},
@@ -220,7 +221,7 @@ func mentions(words string) func(map[string]any) bool {
 	}
 }
 
-// ListsAnnotation reports whether an annotation's full name matches the given list, which is a field of p such as p.Snippets.
+// ListsAnnotation reports whether an annotation's full name matches the given list, which is a field of p such as p.SnippetAnnotations.
 func (p *Product) ListsAnnotation(list []string, annotation string) bool {
 	for _, prefix := range p.AnnotationPrefixes {
 		name, found := strings.CutPrefix(annotation, prefix)

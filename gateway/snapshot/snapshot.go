@@ -97,7 +97,8 @@ type Snapshot struct {
 	Resolutions []*Resolution `json:"Resolutions"`
 	// Providers holds the endpoints and keys of identity providers, sorted by ID.
 	Providers []*Provider `json:"Providers,omitempty"`
-	// HealthCheckResults are the results of active health checks, sorted by upstream and address. An endpoint without a result counts as healthy.
+	// HealthCheckResults are the results of active health checks, sorted by upstream and address. An endpoint without
+	// a result counts as healthy.
 	HealthCheckResults []Verdict `json:"Verdicts"`
 	// Faults are inputs that could not be read as objects at all, such as a broken YAML file.
 	Faults []Fault `json:"Faults"`

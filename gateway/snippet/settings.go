@@ -69,10 +69,11 @@ func (b block) addSetting(d directive, annotation, value, title string) {
 	if strings.HasPrefix(d.Name, "grpc_") && !b.ingress.GRPC { // The grpc_* directives affect only gRPC backends.
 		return
 	}
-	// If an Ingress's own snippet restricts access, its settings are Required: an invalid value makes the paths fail closed.
+	// If an Ingress's own snippet restricts access, its settings have FailClosedIfInvalid: an invalid value makes the paths fail closed.
 	b.Settings = append(b.Settings, Setting{
 		Source: b.currentSource.name, Global: b.currentSource.global, Directive: d.Name, Annotation: annotation, Value: value,
-		Summary: b.summaryLine(title + ": " + strings.Join(d.Args, " ")), FailClosedIfInvalid: b.currentSource.mayRestrictAccess && !b.currentSource.global,
+		Summary:             b.summaryLine(title + ": " + strings.Join(d.Args, " ")),
+		FailClosedIfInvalid: b.currentSource.mayRestrictAccess && !b.currentSource.global,
 	})
 }
 

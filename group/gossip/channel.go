@@ -34,7 +34,7 @@ func (e *refusedError) Error() string { return fmt.Sprintf("refused (%s)", e.gre
 func channelConfig(secret Secret, localGreeting greeting) (*tls.Config, error) {
 	// Cluster is the name of the group of edge hosts, not of a Kubernetes cluster.
 	subject := pkix.Name{CommonName: localGreeting.Host, Organization: []string{localGreeting.Cluster}, SerialNumber: localGreeting.KeyID}
-	// If the client asks for a key that a rotation has replaced, the server sets Retired to the time at which that key was retired.
+	// If the client asks for a key that a rotation has replaced, the server sets RetiredAt to the time at which that key was retired.
 	if localGreeting.RetiredAt != "" {
 		subject.OrganizationalUnit = []string{localGreeting.RetiredAt}
 	}

@@ -137,7 +137,8 @@ func (g *Gossip) pollClashingHost(ctx context.Context, address string) {
 	switch {
 	case authenticated && theirGreeting.Host == g.cfg.Host && response.Instance != g.instance: // Another process has our name.
 		g.resolveNameClash(clashParty{
-			address: address, instance: response.Instance, age: time.Duration(response.AgeMs) * time.Millisecond, refusesToServe: response.RefusesToServe,
+			address: address, instance: response.Instance, age: time.Duration(response.AgeMs) * time.Millisecond,
+			refusesToServe: response.RefusesToServe,
 		})
 	case err == nil && theirGreeting.Host != g.cfg.Host: // The address belongs to a host with another name.
 		g.endClash(address)

@@ -458,7 +458,8 @@ func TestKeyRotationDoesNotInterruptGossip(t *testing.T) {
 	}
 	netns.Eventually(t, waitTimeout, "gossip goes on under the new key", func() bool { return string(c.Members()[0].Meta) == "after" })
 	waitForMembers(t, "a b c", a, b, c)
-	if n := a.Status().TransitionCounts_SKIP[WrongKey] + b.Status().TransitionCounts_SKIP[WrongKey] + c.Status().TransitionCounts_SKIP[WrongKey]; n > 0 {
+	if n := a.Status().TransitionCounts_SKIP[WrongKey] + b.Status().TransitionCounts_SKIP[WrongKey] +
+		c.Status().TransitionCounts_SKIP[WrongKey]; n > 0 {
 		t.Errorf("%d packets could not be decrypted on the way", n)
 	}
 }

@@ -48,7 +48,7 @@ func Hello(ctx context.Context, c Caller, address netip.AddrPort) (Agreement, er
 	return agreement, nil
 }
 
-// probeHello returns a hello request with the highest possible keyring version (Turn).
+// probeHello returns a hello request with the highest possible keyring version (KeyringVersion).
 // A host sends its secrets to a client whose keyring is older, so this keeps secrets out of the response.
 func probeHello() request { return request{Op: opHello, KeyringVersion: math.MaxUint64} }
 

@@ -17,7 +17,7 @@ import (
 )
 
 type ingressNginxFlags struct {
-	ingressnginx.Options          // the input of the migration, such as Controller, Set and Accepted
+	ingressnginx.Options          // the input of the migration, such as Controller, Overrides and Accepted
 	migrationFlags                // the flags of all migrate commands, such as kubeconfig, set and accept
 	variables            []string // the NAME=VALUE pairs of --var
 }

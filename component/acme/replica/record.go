@@ -55,8 +55,8 @@ func (Key) GoString() string { return "[redacted]" }
 type State struct {
 	// The next three fields decide, in this sequence, which of two states wins a merge.
 
-	// CertificateNumber is the Number of the certificate that the writing host had. Suppose that edge1 has got a new certificate, while edge2 was
-	// cut off and has recorded five failed orders. edge1's state wins, although edge2's has the higher Version.
+	// CertificateNumber is the Number of the certificate that the writing host had. Suppose that edge1 has got a new certificate, while edge2
+	// was cut off and has recorded five failed orders. edge1's state wins, although edge2's has the higher Version.
 	CertificateNumber int64  `json:"after,omitempty"`
 	Version           int    `json:"version"` // increases with each edit
 	Writer            string `json:"writer"`  // the gateway host that wrote this state

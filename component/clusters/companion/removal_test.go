@@ -40,7 +40,8 @@ func TestWhenAPortIsRemoved(t *testing.T) {
 				reconciler.SetUpToDate(false)
 				reconciler.SetUpToDate(true)
 			}
-			// Run one round of the reconciler by hand. scheduleChangedDemands updates the Service's entry, and retire marks or deletes its idle ports.
+			// Run one round of the reconciler by hand. scheduleChangedDemands updates the Service's entry, and retire marks
+			// or deletes its idle ports.
 			reconciler.scheduleChangedDemands()
 			reconciler.entries[key].retireUnneededPorts(ports, defaultLinger, time.Unix(int64(60*minute), 0))
 			if len(ports) == 0 {

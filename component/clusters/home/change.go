@@ -126,7 +126,9 @@ func (k *Coordinator) compareAndCommit(ctx context.Context, r Request, change *C
 	if err := k.layer.save(); err != nil {
 		return err
 	}
-	lacking := k.awaitHosts(ctx, handoverTimeout, func(response hostResponse) bool { return response.HandoverNumber == previewed.handover.Number })
+	lacking := k.awaitHosts(ctx, handoverTimeout, func(response hostResponse) bool {
+		return response.HandoverNumber == previewed.handover.Number
+	})
 	if len(lacking) > 0 && !r.Force {
 		return fmt.Errorf("the addresses and keys to carry over have not reached %s: try again", strings.Join(lacking, ", "))
 	}

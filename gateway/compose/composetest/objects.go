@@ -90,8 +90,9 @@ func decode[T any](document []byte, add func(*T)) error {
 	return nil
 }
 
-// orderedSnapshot returns a copy of the Snapshot. Its lists are sorted, or in random order if shuffle is not nil. That lets tests check that
-// the order does not affect a build. The list of EndpointSlices is always sorted, so only the endpoints within each slice are shuffled.
+// orderedSnapshot returns a copy of the Snapshot. Its lists are sorted, or in random order if shuffle is not nil. That lets
+// tests check that the order does not affect a build. The list of EndpointSlices is always sorted, so only the endpoints
+// within each slice are shuffled.
 func (o *objects) orderedSnapshot(shuffle *rand.Rand) *snapshot.Snapshot {
 	return &snapshot.Snapshot{
 		Ingresses:      sortOrShuffle(o.Ingresses, shuffle, func(v *snapshot.Ingress) string { return v.String() }),

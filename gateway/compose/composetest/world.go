@@ -101,7 +101,9 @@ func (w *World) Put(name string, o snapshot.Object) {
 	kindAccessor, key := parseObjectName(name)
 	w.putCount++
 	if o != nil {
-		*o.Metadata() = snapshot.Meta{Key: key, Generation: w.putCount, Created: Now().Add(time.Duration(w.putCount) * time.Second), Origin: w.Origin}
+		*o.Metadata() = snapshot.Meta{
+			Key: key, Generation: w.putCount, Created: Now().Add(time.Duration(w.putCount) * time.Second), Origin: w.Origin,
+		}
 		if old := kindAccessor.Find(w.Snapshot, key); old != nil {
 			o.Metadata().Created = old.Metadata().Created
 		}

@@ -29,8 +29,10 @@ func Page() []byte {
 	b.WriteString(strings.ReplaceAll(pageIntroduction, "'", "`"))
 	for _, f := range fieldsOfSpec() {
 		// A top-level field of the spec is called a block, and a block that can deny access is a check. Find the kind of filter that
-		// implements the block: it is a check unless its Access is Open, which means that it never denies access.
-		isCheck := slices.ContainsFunc(all.Kinds(), func(k filter.Kind) bool { return k.Policy.Name == f.Name && k.Access != filter.NeverRestricts })
+		// implements the block: it is a check unless its Access is NeverRestricts, which means that it never denies access.
+		isCheck := slices.ContainsFunc(all.Kinds(), func(k filter.Kind) bool {
+			return k.Policy.Name == f.Name && k.Access != filter.NeverRestricts
+		})
 		checkNote := ""
 		if isCheck {
 			checkNote = " It is a check."

@@ -75,7 +75,7 @@ func (f Filter) Describe() filter.Settings {
 		Add("satisfy", filter.IfElse(f.Any, "any", "all"), "all").
 		Add("listed clients skip authentication", filter.OnOff(f.ByAddress), "off")
 	if p := f.Password; p != nil {
-		// The value of a Secret setting is never shown. It is only compared, to detect a change. p.Users is the name of the user list.
+		// The value of an AddSecret setting is never shown. It is only compared, to detect a change. p.Users is the name of the user list.
 		s = s.Add("auth-type", filter.IfElse(p.Digest, "digest", "basic"), "").
 			Add("auth-realm", p.Realm, "").
 			AddSecret("auth-secret", filter.HashPrefix+p.Namespace+p.Users)

@@ -114,6 +114,6 @@ func (l *List) Describe(s filter.Settings, name string) filter.Settings {
 	if l.All {
 		networksID = "all " + networksID
 	}
-	// Add takes the name, the value and the default. The value of Secret is compared, but never shown.
+	// Add takes the name, the value and the default. The value of AddSecret is compared, but never shown.
 	return s.Add(name, l.String(), "").AddSecret("networks in "+name, filter.HashPrefix+networksID)
 }

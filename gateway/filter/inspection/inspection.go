@@ -21,7 +21,9 @@ func Kind() filter.Kind {
 		SkippableInAuthCalls: true,                 // it may be skipped in the gateway's own calls to an authentication server
 		Annotations:          declareAnnotations(), Ingress: fromIngress,
 		// For the manual: the test that shows each annotation's compatibility with ingress-nginx, and any difference.
-		CompatibilityNotes: []filter.CompatibilityNote{{Names: "*", Test: "TestModSecurityDetects", Difference: "Needs the packages of the module and its rules."}},
+		CompatibilityNotes: []filter.CompatibilityNote{
+			{Names: "*", Test: "TestModSecurityDetects", Difference: "Needs the packages of the module and its rules."},
+		},
 	}
 }
 

@@ -183,7 +183,8 @@ func fromIngress(in *filter.Ingress) {
 	}
 }
 
-// declareAnnotations defines the three mirror annotations. All of them are parsed into one Filter, which starts as Filter{Body: true}.
+// declareAnnotations defines the three mirror annotations. All of them are parsed into one Filter, which starts as
+// Filter{IncludesBody: true}.
 func declareAnnotations() []annotations.Annotation {
 	noEffectWithoutTarget := annotations.NoEffectIf("there is no valid mirror-target; write one, or remove this annotation",
 		func(f *Filter) bool { return f.URL == nil })

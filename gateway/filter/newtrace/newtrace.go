@@ -17,7 +17,9 @@ func Kind() filter.Kind {
 		SkippableInAuthCalls: true,                  // The proxy's own calls to an authentication server behind this gateway may skip it.
 		Annotations:          declareAnnotations(), Ingress: fromIngress,
 		// For the manual: the test that shows each annotation's compatibility with ingress-nginx, and any difference.
-		CompatibilityNotes: []filter.CompatibilityNote{{Names: "*", Test: "TestTracing_Integration", Difference: "Spans are sent over OTLP/HTTP."}},
+		CompatibilityNotes: []filter.CompatibilityNote{
+			{Names: "*", Test: "TestTracing_Integration", Difference: "Spans are sent over OTLP/HTTP."},
+		},
 	}
 }
 

@@ -17,13 +17,13 @@ const taskListName = "plugin-tasks"
 type Task struct {
 	Policy string `json:"policy" show:"plain"`
 	Name   string `json:"name" show:"plain"`
-	// CodeName and Use are the names under which the plugin's source and its configuration are pushed to the proxy.
+	// CodeName and SettingsName are the names under which the plugin's source and its configuration are pushed to the proxy.
 	CodeName     string `json:"code" show:"plain"`
 	SettingsName string `json:"use"`
 }
 
-// Describe lists the task as human-readable settings. Add takes a name, a value and a default value. A Derived value is reported only
-// when it changes, and a Secret value is compared but never shown.
+// Describe lists the task as human-readable settings. Add takes a name, a value and a default value. An AddComputed value is reported only
+// when it changes, and an AddSecret value is compared but never shown.
 func (t Task) Describe() filter.Settings {
 	return filter.Settings{}.
 		Add("task of "+t.Policy, t.Name, "").

@@ -66,7 +66,8 @@ func (Filter) Kind() string { return "proxy" }
 // Describe returns nothing, because the settings are shown as part of the route.
 func (Filter) Describe() filter.Settings { return nil }
 
-// Fit applies the policy's settings to a route through env.Tune. It leaves out those that the Ingress or route object sets itself.
+// Fit applies the policy's settings to a route through env.SetProxySettings. It leaves out those that the Ingress
+// or route object sets itself.
 func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 	p := f.Settings
 	isIngress := !env.Claim.DependsOnOtherObjects // Claim is the object that defines the route. Gateway API routes are marked as derived.

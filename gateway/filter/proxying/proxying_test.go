@@ -12,7 +12,7 @@ import (
 )
 
 // recordingWorld is a fake filter.World, the interface through which a filter changes the route that is being built.
-// It records the timeouts and buffer settings (claim.Proxying) that the filter applies with Tune.
+// It records the timeouts and buffer settings (claim.Proxying) that the filter applies with SetProxySettings.
 type recordingWorld struct {
 	filter.World
 	applied claim.Proxying
@@ -52,7 +52,8 @@ func TestPrecedenceOfPolicyAndAnnotations(t *testing.T) {
 		"a rule that needs the whole body": {isGatewayAPIRule: true, want: policyWithoutBuffering},
 	} {
 		w := &recordingWorld{}
-		// Fit applies the filter to one route. Claim describes the object that defines the route, and Derived marks a Gateway API object.
+		// Fit applies the filter to one route. Claim describes the object that defines the route, and DependsOnOtherObjects
+		// marks a Gateway API object.
 		// This filter only changes settings, so Fit must return no filter for nginx to run on each request.
 		runtimeFilter, err := f.Fit(&filter.Env{
 			World: w, Claim: &claim.Claim{DependsOnOtherObjects: c.isGatewayAPIRule}, Path: &claim.Path{Settings: &c.settings},

@@ -29,7 +29,7 @@ func fromIngress(in *filter.Ingress) {
 		in.Add(Filter{Status: movedTemporarily, To: values.RewriteURL})
 	}
 	// After an invalid edit, headgate normally keeps serving the last valid version of the Ingress. If the edit adds a redirect, that would
-	// expose the backend that the author wants to hide. in.Redirects prevents such a fallback. It is derived from the raw annotations,
+	// expose the backend that the author wants to hide. in.HasRedirect prevents such a fallback. It is derived from the raw annotations,
 	// because the redirect itself may be the invalid part.
 	permanent, _ := in.RawAnnotation("permanent-redirect")
 	temporal, _ := in.RawAnnotation("temporal-redirect")

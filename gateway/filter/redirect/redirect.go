@@ -24,7 +24,9 @@ func Kind() filter.Kind {
 		Module:      "redirect.handler",    // the Lua module that runs the filter
 		Annotations: declareAnnotations(), Ingress: fromIngress, GatewayAPI: filter.Reads(gatewayv1.HTTPRouteFilterRequestRedirect, fromRule),
 		// For the manual: the tests that show the annotations' compatibility with ingress-nginx. "*" matches any annotation.
-		CompatibilityNotes: []filter.CompatibilityNote{{Names: "permanent-redirect-code", Test: "TestGoldens"}, {Names: "*", Test: "TestRedirectAnnotations"}},
+		CompatibilityNotes: []filter.CompatibilityNote{
+			{Names: "permanent-redirect-code", Test: "TestGoldens"}, {Names: "*", Test: "TestRedirectAnnotations"},
+		},
 	}
 }
 

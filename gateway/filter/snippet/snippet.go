@@ -69,7 +69,7 @@ func New(result *snippet.Result) Filter {
 	program := result.Rules.Program.JSON()
 	// A program has two scopes, which correspond to blocks of nginx.conf: the server, and the location of each path.
 	serverScope, locationScope := &rules.Program.Server, &rules.Program.Paths
-	// Request headers can be changed before authentication (Input) or after it (Send).
+	// Request headers can be changed before authentication (InputHeaders) or after it (ProxyHeaders).
 	setsHeaders := len(locationScope.InputHeaders) > 0 || len(locationScope.ProxyHeaders) > 0
 	return Filter{
 		Program:                 program,

@@ -41,7 +41,8 @@ type parsedTLSPolicy struct {
 	byClientSecret    map[snapshot.Key]tlsWithClientCertificate // keyed by the client certificate's Secret
 }
 
-// tlsWithClientCertificate holds a policy's TLS settings combined with a Gateway's client certificate. tls is nil if the certificate is unusable.
+// tlsWithClientCertificate holds a policy's TLS settings combined with a Gateway's client certificate. tls is nil if
+// the certificate is unusable.
 type tlsWithClientCertificate struct {
 	secret *snapshot.Secret
 	tls    *model.BackendTLS

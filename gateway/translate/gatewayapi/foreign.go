@@ -188,9 +188,9 @@ func toStringMap[K, V ~string](in map[K]V) map[string]string {
 	return out
 }
 
-// metadataIncludingDraft returns the labels and annotations of a Gateway, ListenerSet or route. Suppose that an edit adds a foreign annotation for a
-// login, but also has a mistake. The old version is then still served, and the new one is kept as its draft. The login must not be
-// missed, so the result combines both versions.
+// metadataIncludingDraft returns the labels and annotations of a Gateway, ListenerSet or route. Suppose that an edit adds a foreign
+// annotation for a login, but also has a mistake. The old version is then still served, and the new one is kept as its draft. The login
+// must not be missed, so the result combines both versions.
 func metadataIncludingDraft(o snapshot.Object) snapshot.Marks {
 	served := labelsAndAnnotationsOf(o)
 	draft := o.Metadata().Draft
@@ -266,7 +266,8 @@ func (f *ruleFaults) recordFailClosed(finding *foreign.Finding, c *claim.Claim) 
 	return finding.Why()
 }
 
-// whyForeignSettingClosesBackend says why a backend must get no requests, or returns "". A route can accept the risk only within its namespace.
+// whyForeignSettingClosesBackend says why a backend must get no requests, or returns "". A route can accept the
+// risk only within its namespace.
 func (c *routeContext) whyForeignSettingClosesBackend(field string, backend claim.Backend) string {
 	key := snapshot.Key{Namespace: backend.Namespace, Name: backend.Service}
 	service := c.service(key)

@@ -49,7 +49,8 @@ func (p *parent) sameForRoutes(other *parent) bool {
 		return false
 	}
 	return slices.EqualFunc(p.listeners, other.listeners, func(a, b *listener) bool {
-		return reflect.DeepEqual(a.spec, b.spec) && reflect.DeepEqual(a.closedByForeignSetting, b.closedByForeignSetting) && slices.Equal(a.policies, b.policies)
+		return reflect.DeepEqual(a.spec, b.spec) && reflect.DeepEqual(a.closedByForeignSetting, b.closedByForeignSetting) &&
+			slices.Equal(a.policies, b.policies)
 	})
 }
 

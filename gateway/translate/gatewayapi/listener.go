@@ -31,7 +31,8 @@ type listener struct {
 	host              model.HostName
 	allowedKinds      []string // the route kinds that may attach
 	allowedNamespaces namespaceFilter
-	// closedByForeignSetting is an access rule for another gateway product, or nil. headgate cannot enforce it, so the listener's routes fail closed.
+	// closedByForeignSetting is an access rule for another gateway product, or nil. headgate cannot enforce it, so the
+	// listener's routes fail closed.
 	closedByForeignSetting *foreign.Finding
 	// policies are the EdgePolicies that the listener inherits from its Gateway and its ListenerSet.
 	policies []claim.PolicyRef

@@ -27,7 +27,8 @@ func TestEditingTheACMEAnnotationTakesEffect(t *testing.T) {
 		s.Snapshot = new(*s.Snapshot)
 		s.Snapshot.Gateways = []*snapshot.Gateway{&edited}
 		r := s.Build()
-		got := fmt.Sprintf("%d orders, %d problems, %s", len(r.CertificateOrders), len(r.Problems), r.Model.Gateways.Listeners[0].Certificates[0].ID)
+		got := fmt.Sprintf("%d orders, %d problems, %s",
+			len(r.CertificateOrders), len(r.Problems), r.Model.Gateways.Listeners[0].Certificates[0].ID)
 		if got != want {
 			t.Errorf("with %q: %s, want %s", annotation, got, want)
 		}

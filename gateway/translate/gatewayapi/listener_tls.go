@@ -171,7 +171,8 @@ func (l *lookup) loadClientCABundle(field, namespace string, ref gatewayv1.Objec
 	bundle := claim.Bundle{From: key.String()}
 	isSupportedKind := key.Kind == kindConfigMap || key.Kind == kindSecret
 	if ref.Group != "" || !isSupportedKind {
-		return bundle, newFault(field, gatewayv1.ListenerReasonInvalidCACertificateKind, wrongKindMessage(ref.Group, ref.Kind, "ConfigMap or Secret"))
+		return bundle, newFault(field, gatewayv1.ListenerReasonInvalidCACertificateKind,
+			wrongKindMessage(ref.Group, ref.Kind, "ConfigMap or Secret"))
 	}
 	if why := l.whyNotPermitted(KindGateway, namespace, key.Kind, key.Key); why != "" {
 		return bundle, newFault(field, gatewayv1.ListenerReasonRefNotPermitted, why)

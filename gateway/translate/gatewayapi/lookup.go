@@ -104,9 +104,11 @@ func wrongKindMessage(group gatewayv1.Group, kind gatewayv1.Kind, wanted string)
 		problem.Quote(string(kind)), problem.Quote(string(group)), wanted)
 }
 
-// resolveCertificateRef resolves a reference to a certificate Secret. A fault is an error for the object's status. Its reason is RefNotPermitted
-// for a missing ReferenceGrant, and otherwise invalidReason, such as "InvalidCertificateRef".
-func (l *lookup) resolveCertificateRef(from claim.Key, field string, ref gatewayv1.SecretObjectReference, invalidReason string) (snapshot.Key, *fault) {
+// resolveCertificateRef resolves a reference to a certificate Secret. A fault is an error for the object's status. Its reason is
+// RefNotPermitted for a missing ReferenceGrant, and otherwise invalidReason, such as "InvalidCertificateRef".
+func (l *lookup) resolveCertificateRef(
+	from claim.Key, field string, ref gatewayv1.SecretObjectReference, invalidReason string,
+) (snapshot.Key, *fault) {
 	key := refKey(from.Namespace, ref.Namespace, ref.Name)
 	group := valueOr(ref.Group, "")
 	kind := valueOr(ref.Kind, kindSecret)

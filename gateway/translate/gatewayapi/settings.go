@@ -149,7 +149,8 @@ func (r *settingsReader) session(in *gatewayv1.SessionPersistence) *model.Sessio
 			r.reportInvalid(fieldPrefix+"absoluteTimeout", "a Permanent cookie needs a lifetime; write one, such as 24h")
 		}
 	default:
-		r.reportInvalid(fieldPrefix+"cookieConfig.lifetimeType", problem.Quote(string(lifetimeType))+" is not supported; write Session or Permanent")
+		r.reportInvalid(fieldPrefix+"cookieConfig.lifetimeType",
+			problem.Quote(string(lifetimeType))+" is not supported; write Session or Permanent")
 	}
 	return out
 }

@@ -25,7 +25,8 @@ type parser struct {
 	// filters and settings come from the annotations, and are shared by all paths.
 	filters  *claim.Filters
 	settings *claim.Settings
-	// hasInvalidRegexAnnotation is true if use-regex or rewrite-target is invalid, so that it is unknown whether the paths are regular expressions.
+	// hasInvalidRegexAnnotation is true if use-regex or rewrite-target is invalid, so that it is unknown whether the
+	// paths are regular expressions.
 	hasInvalidRegexAnnotation bool
 	isCanary                  bool
 	// snippets holds the translated nginx snippet annotations, or nil.

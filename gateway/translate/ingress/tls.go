@@ -10,7 +10,7 @@ import (
 )
 
 // readTLS translates spec.tls of an Ingress. Hosts that are invalid, or that no rule serves, are ignored with a warning.
-// in.src is the Ingress, and in.Hosts already holds the hosts of its rules. The result goes into in.Listener, its TLS settings.
+// in.src is the Ingress, and in.Hosts already holds the hosts of its rules. The result goes into in.IngressTLS, its TLS settings.
 func (in *parser) readTLS() {
 	var sections []claim.TLS
 	for i := range in.src.Spec.TLS {

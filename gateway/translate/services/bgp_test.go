@@ -8,7 +8,7 @@ import (
 
 // headgate reads MetalLB's BGP objects from the namespace "metallb", and ignores those of tenants. This test adds the missing objects one
 // at a time. expect takes the served ports, followed by a fragment of each expected problem.
-// "web .8:25" means that the Service web is served on 192.0.2.8:25. expect returns the model, whose field Peering is the BGP
+// "web .8:25" means that the Service web is served on 192.0.2.8:25. expect returns the model, whose field BGPPeering is the BGP
 // configuration. apply takes a kind, a name, extra metadata and the body. expectPrinted compares a value, as fmt prints it, with a string.
 func TestBGPObjectsOfMetalLB(t *testing.T) {
 	c := newCluster(t)

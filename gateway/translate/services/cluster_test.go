@@ -62,8 +62,8 @@ func keyOf(name string) snapshot.Key {
 }
 
 // newCluster returns a cluster in which headgate serves two sources of ports:
-//   - LoadBalancer Services with the class "us" or without a class. They get addresses from the pools. Because of WaitsForStatus, an address is
-//     served only after it has been written to the Service's status.
+//   - LoadBalancer Services with the class "us" or without a class. They get addresses from the pools. Because of WaitsForStatus, an
+//     address is served only after it has been written to the Service's status.
 //   - The ConfigMaps n/tcp and n/udp, which are ingress-nginx's tcp-services and udp-services. Both start empty.
 //
 // Port 22 is reserved for the host, and the HTTP listeners use port 80.

@@ -54,7 +54,9 @@ func TestDirectReturnFollowsVerdictAndStatus(t *testing.T) {
 	expectAfterVerdict(notKnownYet, "[]", dsrOff)
 	expectAfterVerdict(forward.Verdict{Ready: true}, "[192.0.2.1]", dsrOff)
 	// The status now shows ipMode VIP, for the addresses in the field Direct.
-	c.writeStatus("x", snapshot.AddressStatus{Addresses: addresses("192.0.2.1"), VIPModeAddresses: addresses("192.0.2.1"), WrittenByHeadgate: true})
+	c.writeStatus("x", snapshot.AddressStatus{
+		Addresses: addresses("192.0.2.1"), VIPModeAddresses: addresses("192.0.2.1"), WrittenByHeadgate: true,
+	})
 	expectAfterVerdict(forward.Verdict{Ready: true}, "[192.0.2.1]", dsrOn)
 	// A missing verdict does not end DSR, but an obstacle does. The obstacle's text continues the word "because" in the message.
 	expectAfterVerdict(notKnownYet, "[192.0.2.1]", dsrOn)
@@ -100,7 +102,9 @@ func TestFailingNodesAreReported(t *testing.T) {
 	// that pod shows whether DSR is the cause.
 	c.expectPrinted(c.build().DirectReturn.Ports[smtp].Controls, "map[10.0.0.1:10.1.0.1:25 10.0.0.2:10.1.0.2:25]")
 
-	c.builder.UseDirectVerdicts(map[forward.Key]forward.Verdict{smtp: {Ready: true, FailingNodes: addresses("10.0.0.2"), Fault: "it is silent"}})
+	c.builder.UseDirectVerdicts(map[forward.Key]forward.Verdict{
+		smtp: {Ready: true, FailingNodes: addresses("10.0.0.2"), Fault: "it is silent"},
+	})
 	c.expect("x .1:25", "1 node gets no new connections to 192.0.2.1, because it is silent")
 	c.expectPrinted(c.build().DirectReturn.Serves(smtp), "true")
 	c.expectPrinted(c.build().DirectReturn.Nodes(smtp), "[{10.0.0.1:0 1}]")

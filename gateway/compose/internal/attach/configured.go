@@ -14,8 +14,8 @@ import (
 // This file supports the migration from another gateway product, the "old gateway". For example:
 //
 //  1. A Traefik Middleware protects a route with a password. headgate cannot enforce such a foreign object.
-//  2. The administrator writes an equivalent EdgePolicy, and adds a mapping to headgate.yaml (st.Options.MigrationMappings). The mapping attaches
-//     the policy to the route, and contains a fingerprint of the Middleware, as confirmation of what the policy replaces.
+//  2. The administrator writes an equivalent EdgePolicy, and adds a mapping to headgate.yaml (st.Options.MigrationMappings). The mapping
+//     attaches the policy to the route, and contains a fingerprint of the Middleware, as confirmation of what the policy replaces.
 //  3. Someone edits the Middleware. The fingerprint no longer matches, so the route fails closed until it is confirmed again.
 //
 // This file verifies the fingerprints. It also applies the mappings whose target is a Service. Mappings for Ingresses, routes and
@@ -84,7 +84,8 @@ func (st *Stage) fingerprintMismatch(ref claim.PolicyRef) string {
 	return mismatch
 }
 
-// isConfirmedWaiver reports whether a reference comes from a mapping that drops foreign access rules without naming a policy in their place.
+// isConfirmedWaiver reports whether a reference comes from a mapping that drops foreign access rules without
+// naming a policy in their place.
 // It returns false if those rules have changed since the administrator confirmed that.
 func (st *Stage) isConfirmedWaiver(ref claim.PolicyRef) bool {
 	namesNoPolicy := ref.Key == snapshot.Key{}

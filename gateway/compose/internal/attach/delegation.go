@@ -205,8 +205,8 @@ func (st *Stage) WhyIngressLosesHost(ingress, route *versions.Version, host mode
 	return protection.WhyHostDenied(policies, ingress.Meta.Namespace, host.Name)
 }
 
-// enforceStreamDelegation returns the reason for refusing the connections of a TLSRoute, or "". The gateway cannot see paths in a TLS stream,
-// so the route's namespace needs the delegation of the whole hostname.
+// enforceStreamDelegation returns the reason for refusing the connections of a TLSRoute, or "". The gateway cannot see paths in a TLS
+// stream, so the route's namespace needs the delegation of the whole hostname.
 func (a *attacher) enforceStreamDelegation(s *claim.Stream) string {
 	policies := a.findDelegatingPolicies(s.Policies)
 	for _, name := range s.ServerNames {

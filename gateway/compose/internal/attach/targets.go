@@ -176,7 +176,8 @@ func (st *Stage) matchesTarget(target snapshot.PolicyTarget, object claim.Key, l
 	return st.matchesLabelSelector(target, object)
 }
 
-// matchesLabelSelector applies a label selector. The snapshot has no labels of Ingresses and Services. To fail closed, all of them count as selected.
+// matchesLabelSelector applies a label selector. The snapshot has no labels of Ingresses and Services. To fail closed,
+// all of them count as selected.
 func (st *Stage) matchesLabelSelector(selector snapshot.PolicyTarget, object claim.Key) bool {
 	kind, _ := snapshot.KindNamed(object.Kind)
 	switch o := kind.Find(st.Inputs.LastSnapshot, object.Key).(type) {

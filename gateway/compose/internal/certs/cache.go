@@ -36,8 +36,8 @@ func (c Cache[T]) ForgetUnused(users map[snapshot.Key]int) {
 // parallelThreshold is the number of changed Secrets at which parsing them in parallel becomes worthwhile.
 const parallelThreshold = 64
 
-// ParseChangedSecrets parses, in parallel, the changed TLS Secrets that served objects reference. It only fills the cache that Read uses, so it
-// does not affect the result of a build. With 5,000 certificates, parsing takes more than a third of the first build.
+// ParseChangedSecrets parses, in parallel, the changed TLS Secrets that served objects reference. It only fills the cache that Read uses,
+// so it does not affect the result of a build. With 5,000 certificates, parsing takes more than a third of the first build.
 //
 // A build computes the proxy's configuration from the Kubernetes objects, and Stage is its step for certificates. Inputs.Entries has an
 // entry for each Ingress or similar object, and Inputs.DirtySecrets has the Secrets that have changed. st.secrets is the Cache.

@@ -42,7 +42,8 @@ type Choice struct {
 	Certificate *Certificate
 	// SawACMECertificate is set if an examined candidate is an ACME certificate that covers the host, even if it was not chosen.
 	SawACMECertificate bool
-	// ExaminedCandidates are the candidates up to the first Valid one, or all if there is none. The caller must choose again when one of them changes.
+	// ExaminedCandidates are the candidates up to the first Valid one, or all if there is none. The caller must choose
+	// again when one of them changes.
 	ExaminedCandidates []snapshot.Key
 }
 

@@ -248,7 +248,9 @@ func (c *nameContest) competingIngress(port *model.Port, id model.ListenerID, ol
 			return ingressEntry.Served
 		}
 	}
-	c.reservations = append(c.reservations, reservation{port: port.Address, name: c.name, listener: id, routeCreated: oldestRoute.Meta.Created})
+	c.reservations = append(c.reservations, reservation{
+		port: port.Address, name: c.name, listener: id, routeCreated: oldestRoute.Meta.Created,
+	})
 	return nil
 }
 

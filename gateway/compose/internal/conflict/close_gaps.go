@@ -35,8 +35,8 @@ type gapCheckResult struct {
 	gaps      []protection.Gap
 }
 
-// BlockCheckBypasses is the last build step for hosts. It compares the routes of each host with the protected rules that they hide, and rejects
-// the requests that would bypass a check.
+// BlockCheckBypasses is the last build step for hosts. It compares the routes of each host with the protected rules that they hide, and
+// rejects the requests that would bypass a check.
 func (st *Stage) BlockCheckBypasses(changedHosts []model.HostKey) {
 	state := &st.Gaps
 	hostsChanged := len(changedHosts) > 0 || len(st.ChangedHosts) > 0

@@ -224,7 +224,9 @@ func (c *nameContest) assignOnPort(port *model.Port) {
 		}
 	}
 	// The route has won, so tell the proxy to use its listener.
-	c.reservations = append(c.reservations, reservation{port: port.Address, name: c.name, listener: listener, routeCreated: route.Meta.Created})
+	c.reservations = append(c.reservations, reservation{
+		port: port.Address, name: c.name, listener: listener, routeCreated: route.Meta.Created,
+	})
 }
 
 // catchAllIngressHidesTLSRoute reports whether a TLSRoute needs a reservation to get its connections. For example, a TLSRoute for

@@ -93,8 +93,8 @@ func (st *State) checksWithoutPolicies(e *Entry, p *claim.Path) string {
 	return e.Served.Meta.Namespace + "/" + ruleChecks
 }
 
-// OldGatewayProtectedMorePaths reports whether the gateway that headgate replaces applied a route's checks to more paths than the route matches
-// in headgate. For example, Traefik's prefix /admin also protects /admin.php.
+// OldGatewayProtectedMorePaths reports whether the gateway that headgate replaces applied a route's checks to more paths than the route
+// matches in headgate. For example, Traefik's prefix /admin also protects /admin.php.
 func (st *State) OldGatewayProtectedMorePaths(r *model.Route) bool {
 	if !st.Options.MigrationMappings.FollowOldGateway { // the setting followOldGateway
 		return false
@@ -154,7 +154,8 @@ type TrustedHeader struct {
 	IdentityHeader
 }
 
-// SetTrustedHeaders records which identity headers an object sends to which Services, replacing its previous entries in Inputs.TrustedHeaders.
+// SetTrustedHeaders records which identity headers an object sends to which Services, replacing its previous
+// entries in Inputs.TrustedHeaders.
 func (in *Inputs) SetTrustedHeaders(e *Entry, headers map[TrustedHeader]struct{}) {
 	for t := range headers {
 		if in.TrustedHeaders[t.Service] == nil {

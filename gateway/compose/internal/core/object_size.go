@@ -47,7 +47,8 @@ func SizeOf(v *versions.Version) memorySize {
 	return size
 }
 
-// sizeOfGatewayRoute estimates a Gateway API route. Its rules count once per host, because nginx workers build them separately for each host.
+// sizeOfGatewayRoute estimates a Gateway API route. Its rules count once per host, because nginx workers build
+// them separately for each host.
 func sizeOfGatewayRoute(v *versions.Version) (size memorySize) {
 	countedTLS := map[model.BackendTLSID]bool{}
 	// Hosts that have the same rules share one list, so each list is measured once.

@@ -54,8 +54,8 @@ type Options struct {
 	Policies []edgepolicy.Default `json:"Policies,omitempty"`
 	// ClassPolicies lists additional policies for the Ingresses of each class, by class name (claim.Claim.ListedClass).
 	ClassPolicies map[string][]edgepolicy.Default `json:"ClassPolicies,omitempty"`
-	// MigrationMappings support a migration from another gateway product. Where an object refers to that product's access control, which headgate
-	// cannot enforce, a mapping names the policy that applies instead.
+	// MigrationMappings support a migration from another gateway product. Where an object refers to that product's access control, which
+	// headgate cannot enforce, a mapping names the policy that applies instead.
 	MigrationMappings foreign.Mappings `json:"Mappings,omitzero"`
 	// ExclusiveAddresses reserves HTTP and TLS on an address for the listed Gateways, even while those Gateways do not exist.
 	ExclusiveAddresses map[netip.Addr][]snapshot.Key `json:"ExclusiveAddresses,omitempty"`
@@ -84,7 +84,8 @@ type Options struct {
 	ACME               claim.ACME `json:"ACME,omitzero"`
 	// Dashboard says how the daemon's own dashboard is published.
 	Dashboard Dashboard `json:"Dashboard"`
-	// DefaultReachMode says how pods are reached if their Service has no annotation for that. For example, it can allow only pod IPs or NodePorts.
+	// DefaultReachMode says how pods are reached if their Service has no annotation for that. For example, it can allow
+	// only pod IPs or NodePorts.
 	DefaultReachMode model.ReachMode `json:"Reach"`
 	// ReconnectTimeout is a short connect timeout after which the proxy opens a new connection. It helps if a NodePort has sent the first
 	// connection to a dead pod. It applies to the upstreams for which the daemon probes whether to use pod IPs or NodePorts.
@@ -97,7 +98,8 @@ type Options struct {
 func (o Options) DenyList() *reach.DenyList {
 	return reach.NewDenyList(reach.Config{
 		AllowLoopback: o.AllowLoopback, Deny: o.Deny, Allow: o.Allow, OwnAddresses: o.OwnAddresses, APIServers: o.APIServers,
-		VIPs: o.VIPs, OtherEdgeHosts: slices.Concat(o.EdgeAddresses, o.PublicAddresses), GatewayPorts: o.GatewayPorts, ControlPlane: o.ControlPlane,
+		VIPs: o.VIPs, OtherEdgeHosts: slices.Concat(o.EdgeAddresses, o.PublicAddresses),
+		GatewayPorts: o.GatewayPorts, ControlPlane: o.ControlPlane,
 	})
 }
 

@@ -20,7 +20,7 @@ import (
 // namespace.
 //
 // ib is the build of one virtual host, and ib.entries lists its Ingresses, oldest first. e.Served is the version of an Ingress that is
-// in use. With app-root: /shop, its Root is an extra path "/" whose filter redirects to /shop.
+// in use. With app-root: /shop, its AppRootRedirect is an extra path "/" whose filter redirects to /shop.
 func (ib *ingressBuild) withAppRoot(candidates []candidate) []candidate {
 	var winner *core.Entry
 	for _, e := range ib.entries {

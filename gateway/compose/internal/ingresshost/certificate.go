@@ -17,7 +17,7 @@ import (
 // the Secret of the older Ingress is used, and the newer Ingress gets a warning.
 //
 // An ingressBuild builds that host: ib.Name is the hostname, and ib.entries holds the Ingresses that use it, oldest first. Served is the
-// version of each that is in effect. A "section" is one element of an Ingress's spec.tls list, which is in Listener.TLS.
+// version of each that is in effect. A "section" is one element of an Ingress's spec.tls list, which is in IngressTLS.TLS.
 
 // maxSectionsTried limits the sections that are searched for a matching certificate when no section lists the host. Without a
 // limit, one Ingress with thousands of hosts and sections could take seconds to build.

@@ -30,8 +30,8 @@ type serverRequest struct {
 }
 
 // chooseHandshake chooses the host's client CA and ciphers, and requests a server block for them.
-// ib is the build of one virtual host. ib.entries lists its Ingresses, oldest first, and ib.Rejected has nginx's error message for each
-// server block that failed in an earlier reload.
+// ib is the build of one virtual host. ib.entries lists its Ingresses, oldest first, and ib.NginxErrorsByName has nginx's error message for
+// each server block that failed in an earlier reload.
 func (ib *ingressBuild) chooseHandshake() {
 	clientCA, caIngress := ib.chooseClientCA()
 	ciphers, cipherIngress := ib.chooseCiphers()

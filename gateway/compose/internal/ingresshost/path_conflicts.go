@@ -112,7 +112,8 @@ type loss struct {
 	winner *claim.Path
 }
 
-// routesOfProtectedLosers returns a route for each protected path that has lost a conflict, with the winner's match and the loser's access control.
+// routesOfProtectedLosers returns a route for each protected path that has lost a conflict, with the winner's match and
+// the loser's access control.
 // These routes are not served. A later stage uses them to detect a winner that lacks that access control.
 func (ib *ingressBuild) routesOfProtectedLosers(served []candidate) []*model.Route {
 	var routes []*model.Route
@@ -165,8 +166,8 @@ func ingressesWithEarlierRegexes(candidates []candidate) map[*core.Entry]bool {
 	return ingresses
 }
 
-// routesOfProtectedInvalidRegexes returns a route for each protected path whose regex is invalid. These routes are not served. A later stage uses them
-// to block the requests that the regex may have been meant to protect.
+// routesOfProtectedInvalidRegexes returns a route for each protected path whose regex is invalid. These routes are not served. A later
+// stage uses them to block the requests that the regex may have been meant to protect.
 func (ib *ingressBuild) routesOfProtectedInvalidRegexes(candidates []candidate) (routes []*model.Route) {
 	hasEarlierRegex := ingressesWithEarlierRegexes(candidates)
 	for i := range candidates {

@@ -63,8 +63,8 @@ func (ib *ingressBuild) certificateOfWildcard() (model.CertificateID, bool) {
 	return "", false
 }
 
-// markHostsWithChangedSharedCertificate marks for rebuilding the hosts below a wildcard whose TLS has changed, or all hosts if the names in a default
-// certificate have changed. It scans all hosts, because an index would contain almost all of them anyway.
+// markHostsWithChangedSharedCertificate marks for rebuilding the hosts below a wildcard whose TLS has changed, or all hosts if the names in
+// a default certificate have changed. It scans all hosts, because an index would contain almost all of them anyway.
 func (st *Stage) markHostsWithChangedSharedCertificate() {
 	in := &st.Inputs
 	defaultChanged := st.readDefaultCertificate("") // "" stands for all classes without addresses of their own.

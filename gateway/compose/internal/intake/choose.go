@@ -92,7 +92,9 @@ func (st *Stage) resetChoice(entry *core.Entry) {
 // object that has no login. So an empty version is served, and the draft's protected paths are added to it as failing closed.
 func (st *Stage) closeProtectedPathsOfDraft(entry *core.Entry) []problem.Problem {
 	draft := entry.Newest
-	entry.Served = versions.New(&claim.Claim{Kind: draft.Kind, Meta: draft.Meta, Object: draft.Object, DependsOnOtherObjects: draft.DependsOnOtherObjects})
+	entry.Served = versions.New(&claim.Claim{
+		Kind: draft.Kind, Meta: draft.Meta, Object: draft.Object, DependsOnOtherObjects: draft.DependsOnOtherObjects,
+	})
 	policyProblems := st.policies.Attach(entry)
 	protectionProblems := st.enforceNewestProtection(entry)
 	return slices.Concat(policyProblems, protectionProblems)

@@ -56,7 +56,7 @@ func (st *Stage) applyQuotaDecision(e *core.Entry, decision fairshare.Verdict) {
 	if decision == e.QuotaVerdict {
 		return
 	}
-	// Take the object out of the indexes while it changes. Unlink and Link also mark its hosts for rebuilding.
+	// Take the object out of the indexes while it changes. RemoveFromIndexes and AddToIndexes also mark its hosts for rebuilding.
 	st.Inputs.RemoveFromIndexes(e)
 	e.QuotaVerdict = decision
 	// Reopen the object if the previous decision has closed it. ReapplyQuota closes it again if the new decision requires that.

@@ -14,8 +14,8 @@ import (
 )
 
 // An entry is the state of one Ingress or route. Newest is its newest version, and Served is the version in use, which may be the last
-// good one. Its Checks are a fingerprint of its access control, or "" if it has none. A version's FailClosedReason is the reason why all
-// its paths fail closed, for example because its access control cannot be enforced.
+// good one. Its AccessFingerprint is a fingerprint of its access control, or "" if it has none. A version's FailClosedReason is the reason
+// why all its paths fail closed, for example because its access control cannot be enforced.
 
 // enforceNewestProtection makes sure that serving an older version never exposes a path that the newest version protects. If a last
 // good version is served, the paths that only the newest version protects are added to it as closed paths, which reject all requests.

@@ -132,7 +132,8 @@ func (st *Stage) annotationRegexError(version *versions.Version) string {
 	return ""
 }
 
-// annotationRegexProblems reports each of the patterns that the proxy has rejected. It redacts them, because an annotation may contain a secret.
+// annotationRegexProblems reports each of the patterns that the proxy has rejected. It redacts them, because an
+// annotation may contain a secret.
 func (st *Stage) annotationRegexProblems(version *versions.Version, patterns ...claim.Pattern) []problem.Problem {
 	var problems []problem.Problem
 	for _, pattern := range patterns {

@@ -148,7 +148,8 @@ func (s *streamBuild) checkDirectReturnSettings(entry *core.Entry, service *snap
 		return slices.ContainsFunc(entry.Served.Streams, func(c claim.Stream) bool { return c.Transport == t })
 	}
 	warn := func(advice string) {
-		s.problems = append(s.problems, entry.Served.Warning(trafficPolicyField, problem.NoDirectReturn, hiddenClientIPWarning+sharedSourceWarning+advice))
+		s.problems = append(s.problems, entry.Served.Warning(trafficPolicyField, problem.NoDirectReturn,
+			hiddenClientIPWarning+sharedSourceWarning+advice))
 	}
 	// Features such as retries need headgate's user-space proxy, which rules out DSR. Only the PROXY protocol can then carry the client
 	// IP, and only on TCP ports.
@@ -358,7 +359,9 @@ func (st *Stage) planRequest(request *directRequest) directPlan {
 	if request.turnedOff {
 		return directPlan{directRequest: request}
 	}
-	p := directPlan{directRequest: request, ports: map[forward.Key]*forward.Direct{}, ready: true, failedProbes: map[forward.Key]forward.Verdict{}}
+	p := directPlan{
+		directRequest: request, ports: map[forward.Key]*forward.Direct{}, ready: true, failedProbes: map[forward.Key]forward.Verdict{},
+	}
 	for _, s := range request.streams {
 		nodes, controls, obstacle := st.nodesOf(s)
 		if obstacle != "" {

@@ -61,7 +61,9 @@ func (s *streamBuild) addRouteStreams(entry *core.Entry, requested *claim.Stream
 }
 
 // addStreamPerAddress adds a stream for the given server names on each address of the listener. For TCP and UDP, names is [""].
-func (s *streamBuild) addStreamPerAddress(entry *core.Entry, requested *claim.Stream, listener *placement.Listener, names []model.HostName) {
+func (s *streamBuild) addStreamPerAddress(
+	entry *core.Entry, requested *claim.Stream, listener *placement.Listener, names []model.HostName,
+) {
 	if len(names) == 0 {
 		return
 	}
@@ -138,8 +140,8 @@ func (s *streamBuild) claimServerNames(entry *core.Entry, requested *claim.Strea
 	return names
 }
 
-// losesNameToOtherListener reports whether a more specific listener gets the connections for a name on all addresses of this listener. It considers
-// only Gateways in the same namespace; the conflict stage decides between namespaces.
+// losesNameToOtherListener reports whether a more specific listener gets the connections for a name on all addresses of this listener. It
+// considers only Gateways in the same namespace; the conflict stage decides between namespaces.
 // For example, a listener for shop.example.com shadows that name on a listener for *.example.com with the same address and port.
 func (s *streamBuild) losesNameToOtherListener(listener *placement.Listener, name model.HostName) bool {
 	for _, address := range listener.Addresses {

@@ -19,8 +19,8 @@ import (
 // A hostname can get its certificate from two sources: the Secrets in the listener's certificateRefs, and the "stored" certificates,
 // which headgate has obtained through ACME earlier. The result goes into l.ModelListener, the listener as the proxy gets it.
 
-// maxRouteCertificatesBytes limits the list of ACME certificates for a listener's routes. Together with the listener's certificateRefs, the list
-// must fit into one record of the proxy's state.
+// maxRouteCertificatesBytes limits the list of ACME certificates for a listener's routes. Together with the listener's certificateRefs, the
+// list must fit into one record of the proxy's state.
 const maxRouteCertificatesBytes = 400 << 10
 
 // ListenerOrder is an ACME order for the hostname of a Gateway listener, or of one of its routes.

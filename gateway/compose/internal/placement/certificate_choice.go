@@ -10,8 +10,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// A Gateway listener gets certificates from two sources. l.Certificates lists the Secrets in its certificateRefs. l.Stored lists the
-// "stored" certificates, which headgate has obtained through ACME.
+// A Gateway listener gets certificates from two sources. l.Certificates lists the Secrets in its certificateRefs. l.StoredCertificates
+// lists the "stored" certificates, which headgate has obtained through ACME.
 // l.ACMEOrderName is set if the listener currently orders such a certificate.
 //
 // Candidates are compared by certs.Rank. Valid is the best rank, and Expiring (valid, but in its last minutes) is the lowest that

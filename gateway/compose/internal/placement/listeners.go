@@ -44,9 +44,10 @@ type gatewayParts struct {
 	LastGoodSecrets                map[snapshot.Key]*certs.LastGoodSecret // only for the Secrets that are invalid now
 	clientCAsByPEM                 map[string]*parsedCABundle             // parsed client CAs, by PEM text
 	Refused                        map[netip.AddrPort]string              // ports that this host cannot open, and why
-	ForwardedTCP, ForwardedUDP     []netip.AddrPort                       // ports on the hosts' addresses, which the daemon checks for conflicts
-	Orders                         []ListenerOrder                        // ACME orders
-	routeOrders                    routeOrders                            // the routes that those orders depend on
+	// ForwardedTCP and ForwardedUDP are ports on the hosts' addresses, which the daemon checks for conflicts.
+	ForwardedTCP, ForwardedUDP []netip.AddrPort
+	Orders                     []ListenerOrder // ACME orders
+	routeOrders                routeOrders     // the routes that those orders depend on
 }
 
 // Listener is a Gateway listener together with its addresses and certificates.
@@ -136,7 +137,9 @@ func (g *gatewayBuild) placeGateway(e *core.Entry, s *site) {
 	outcome := s.Placement
 	for i := range e.Parsed.Gateway.Listeners {
 		listener := &e.Parsed.Gateway.Listeners[i]
-		faults := g.placeListener(&Listener{PortListener: listener, Gateway: e, Addresses: g.addressesAt(s, listener.Port), onPoolAddress: s.onPoolAddress})
+		faults := g.placeListener(&Listener{
+			PortListener: listener, Gateway: e, Addresses: g.addressesAt(s, listener.Port), onPoolAddress: s.onPoolAddress,
+		})
 		if faults == (claim.ListenerFaults{}) {
 			continue
 		}

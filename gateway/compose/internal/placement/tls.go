@@ -205,7 +205,8 @@ func (g *gatewayBuild) listenersByCertificateName(listeners []claim.PortListener
 	return listenersByName
 }
 
-// saveLastGoodCertificate stores the last good certificate of an invalid Secret, so that it survives a restart. An existing entry is reused.
+// saveLastGoodCertificate stores the last good certificate of an invalid Secret, so that it survives a
+// restart. An existing entry is reused.
 func (g *gatewayBuild) saveLastGoodCertificate(key snapshot.Key, c *certs.Certificate) {
 	previousBuild := &g.Gateways
 	kept := previousBuild.LastGoodSecrets[key]

@@ -41,7 +41,8 @@ func (b *Builder) Env(c *ClaimedPath, r *model.Route) *filter.Env {
 	w.env = filter.Env{
 		World: w, Claim: c.Version.Claim, Path: c.Path, Route: r, UsesErrorBackend: c.usesErrorBackend, Memo: b.parsedSecrets,
 		Options: filter.Options{
-			AllowedResponseHeaders: o.AllowedResponseHeaders, ErrorBackend: o.ErrorBackend, Firewall: o.Firewall, NoCountriesReason: o.WhyNoCountryLookup,
+			AllowedResponseHeaders: o.AllowedResponseHeaders, ErrorBackend: o.ErrorBackend,
+			Firewall: o.Firewall, NoCountriesReason: o.WhyNoCountryLookup,
 		},
 	}
 	return &w.env

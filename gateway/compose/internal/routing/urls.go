@@ -43,7 +43,8 @@ func (r *urlResolver) resolveURL() (remote model.Remote, why string) {
 	if strings.Contains(host, model.HostOfRequest) {
 		name := r.dialect.ServedName() // the hostname of the route that is being built
 		if name == model.AnyHost || name.Wildcard() {
-			return remote, r.reportProblem(problem.InvalidBackend, "the rule has no single host to put in the place of $host", "write the name of the server")
+			return remote, r.reportProblem(problem.InvalidBackend,
+				"the rule has no single host to put in the place of $host", "write the name of the server")
 		}
 		host = strings.ReplaceAll(host, model.HostOfRequest, string(name))
 	}
@@ -148,7 +149,8 @@ func (r *urlResolver) externalUpstream(name string) (model.UpstreamID, string) {
 		return id, ""
 	}
 	if len(refused) == len(addresses) {
-		return "", r.reportProblem(problem.AddressRefused, fmt.Sprintf("host %q of the URL has no address that may be used", name), refused.Message())
+		return "", r.reportProblem(problem.AddressRefused,
+			fmt.Sprintf("host %q of the URL has no address that may be used", name), refused.Message())
 	}
 	r.problems = append(r.problems, r.version.Warning(r.field, problem.AddressRefused, refused.Message()))
 	return id, ""

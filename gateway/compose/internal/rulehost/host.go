@@ -26,7 +26,8 @@ type Part struct {
 	cost    int64             // counts against the host's quota
 	// protectedRouteCount counts the routes with their own access control.
 	protectedRouteCount int
-	// withdrawnRouteCount counts the routes that an invalid edit has deleted. They remain because the object's last good version is still served.
+	// withdrawnRouteCount counts the routes that an invalid edit has deleted. They remain because the object's last
+	// good version is still served.
 	withdrawnRouteCount int
 	removed             bool // set once the part has left its host; reorder then drops its routes
 }

@@ -38,7 +38,8 @@ func (st *Stage) updateCheckList() {
 // The marked upstreams are then rebuilt. Each verdict says whether one endpoint of one upstream is down.
 func (st *Stage) UpdateHealth(verdicts []snapshot.Verdict) {
 	inputs := &st.Inputs
-	if sorted.SameSlice(inputs.LastSnapshot.HealthCheckResults, verdicts) { // The previous build had the very same slice, so nothing has changed.
+	if sorted.SameSlice(inputs.LastSnapshot.HealthCheckResults, verdicts) {
+		// The previous build had the very same slice, so nothing has changed.
 		return
 	}
 	unhealthy := map[model.UpstreamID][]netip.AddrPort{}

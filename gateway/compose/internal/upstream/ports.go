@@ -9,8 +9,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// FindServiceOrTargetPort returns the number of the Service's TCP port that a backend refers to, or 0 and an error message. As in ingress-nginx, the
-// backend may also name a targetPort.
+// FindServiceOrTargetPort returns the number of the Service's TCP port that a backend refers to, or 0 and an error message. As in
+// ingress-nginx, the backend may also name a targetPort.
 func FindServiceOrTargetPort(service *snapshot.Service, b claim.Backend) (uint16, string) {
 	return findPortOrTarget(service, b, "TCP")
 }

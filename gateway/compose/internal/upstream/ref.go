@@ -63,7 +63,7 @@ func CompareRefs(a, b Ref) int {
 	return cmp.Or(a.Service.Compare(b.Service), cmp.Compare(a.Port, b.Port), cmp.Compare(a.Variant, b.Variant), compareOwn(a, b))
 }
 
-// compareOwn breaks the tie between two references that differ only in Own.
+// compareOwn breaks the tie between two references that differ only in MayPointToGateway.
 func compareOwn(a, b Ref) int {
 	if a.MayPointToGateway == b.MayPointToGateway {
 		return 0

@@ -81,8 +81,8 @@ func (v *Version) HasRequestChecks() bool {
 	return v.AccessFingerprint != "" || v.PolicyAccessFingerprint != ""
 }
 
-// DeclaredAccessFingerprint identifies the object's own access checks and its references to policies. Comparing it between two versions shows
-// whether an edit may have changed the checks. It is "" if there are neither checks nor references.
+// DeclaredAccessFingerprint identifies the object's own access checks and its references to policies. Comparing it between two versions
+// shows whether an edit may have changed the checks. It is "" if there are neither checks nor references.
 func (v *Version) DeclaredAccessFingerprint() string {
 	fingerprint := v.AccessFingerprint
 	for _, ref := range v.Policies {

@@ -29,7 +29,8 @@ type Conf struct {
 	Server *forwardauth.Server `json:"server"`
 	// Issuer is the host of the server.
 	Issuer string `json:"issuer" show:"plain"`
-	// Claims is parallel to Server.CopiedResponseHeaders: Claims[i] is the identity claim that is read from the response header Server.CopiedResponseHeaders[i].
+	// Claims is parallel to Server.CopiedResponseHeaders: Claims[i] is the identity claim that is read from the response header
+	// Server.CopiedResponseHeaders[i].
 	Claims []string `json:"claims" show:"plain"`
 	// Verified describes the verified TLS connection to an https server. It is nil for http, and if the URL points to this gateway.
 	Verified *call.Target `json:"verified,omitzero"`
@@ -52,7 +53,7 @@ func Read(b *filter.Block, spec *Spec) *Conf {
 	if err != nil {
 		b.Refuse(".signIn", "%v", err)
 	}
-	// With Relays, the server's redirects and refusals are passed on to the client.
+	// With RelaysDenials, the server's redirects and refusals are passed on to the client.
 	server.RelaysDenials = spec.Style == "forward-auth"
 	if server.RelaysDenials {
 		server.Headers = [][2]string{

@@ -15,9 +15,9 @@ import (
 type Entry struct {
 	// Name is the value of the field provider in a policy. Title is the name in the manual and in messages.
 	Name, Title string
-	// TokenURLPattern and JWKSURLPattern recognize the provider by its discovery document. Both patterns must match. In a pattern, * matches any
-	// text, and {issuer} stands for the issuer without a trailing slash. For example, "*/protocol/openid-connect/token" is the TokenURLPattern
-	// of Keycloak.
+	// TokenURLPattern and JWKSURLPattern recognize the provider by its discovery document. Both patterns must match. In a pattern, * matches
+	// any text, and {issuer} stands for the issuer without a trailing slash. For example, "*/protocol/openid-connect/token" is the
+	// TokenURLPattern of Keycloak.
 	TokenURLPattern, JWKSURLPattern string
 
 	// Scopes are requested in addition to openid, unless the policy lists its own. The default is email and profile.
@@ -77,7 +77,7 @@ type Logout struct {
 
 // Recipe is the text of the manual about a provider, in Markdown.
 type Recipe struct {
-	// ExampleIssuer is an example of the issuer URL, and Rule an example of the claims of an allow rule.
+	// ExampleIssuer is an example of the issuer URL, and ExampleAllowRule an example of the claims of an allow rule.
 	ExampleIssuer, ExampleAllowRule string
 	// Setup lists what to do at the provider. Notes explain what headgate does differently, and why.
 	Setup, Notes []string
