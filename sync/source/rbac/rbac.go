@@ -186,7 +186,8 @@ func Rules(o Options) []Rule {
 // watchRule returns the rule for watching a kind.
 func (o Options) watchRule(kind snapshot.Kind) Rule {
 	r := Rule{
-		Why: kind.RBACComment, Kind: kind.Name, Group: kind.Group, Resource: kind.Resource, Verbs: []string{"list", "watch"}, roleSuffix: readRole,
+		Why: kind.RBACComment, Kind: kind.Name, Group: kind.Group, Resource: kind.Resource,
+		Verbs: []string{"list", "watch"}, roleSuffix: readRole,
 	}
 	switch {
 	case kind.Optional():
