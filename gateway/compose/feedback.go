@@ -12,8 +12,7 @@ import (
 // takes effect in the next build.
 
 // StoreRegexVerdicts records whether the proxy can compile the patterns in Result.UnvalidatedRegexes.
-// verdicts maps each pattern to its compile
-// error, or to "" if the pattern is valid.
+// verdicts maps each pattern to its compile error, or to "" if the pattern is valid.
 func (b *Builder) StoreRegexVerdicts(verdicts map[string]string) {
 	b.intake.StoreRegexVerdicts(verdicts)
 }
