@@ -95,7 +95,7 @@ func (p Provider) share(env *filter.Env) string {
 	return name
 }
 
-// Describe lists the settings for `headgate diff` and the dashboard. Add takes a name, the value and the default. Secret adds a
+// Describe lists the settings for `headgate diff` and the dashboard. Add takes a name, the value and the default. AddSecret adds a
 // hash that is compared but never shown, and AddComputed adds a computed value that is shown only when it changes.
 func (p Provider) Describe() filter.Settings {
 	var keys []string
