@@ -13,7 +13,7 @@ require "resty.core.hash" -- for crc32()
 local tls_settings = require "headgate.upstream.policy.tls"
 local balancer = require "headgate.upstream.balancer"
 local bodies = require "headgate.route.bodies"
-local cache = require "headgate.upstream.cache"
+local cache = require "headgate.upstream.cached"
 local cluster_activity = require "headgate.upstream.clusters.activity"
 local config = require "headgate.init.config"
 local connection = require "headgate.ffi.connection"
