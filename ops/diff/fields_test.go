@@ -485,11 +485,11 @@ func fieldsUnreadByLua() map[string]string { return map[string]string{} }
 // path prefixes over which a more specific regex may win.
 func luaVariableNames() map[string]string {
 	return map[string]string{
-		"host": "decoded|host|paths", "host elder": "elder", "host rules": "rule", "host routes": "pushed|decoded|route",
+		"host": "decoded|host|paths", "host elder": "outrankable", "host rules": "rule", "host routes": "pushed|decoded|route",
 		"host routes guarded":  "pushed|decoded|route",
 		"host routes redirect": "redirect|rule", "host routes guarded redirect": "redirect|rule",
 		"host routes closings": "deny_prefix|rule", "host routes closings except": "rule|except",
-		"upstream": "config", "upstream cookie": "cookie", "upstream limits": "limits", "upstream ejection": "pushed",
+		"upstream": "config", "upstream cookie": "settings", "upstream limits": "limits", "upstream ejection": "pushed",
 		"upstream budget":   "pushed",
 		"upstream clusters": "clusters|pushed", "upstream clusters shares": "pushed", "upstream clusters testClients": "decoded",
 		"cert": "decoded|pem", "sni": "decoded", "setting": "decoded|settings",
