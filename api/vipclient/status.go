@@ -36,9 +36,9 @@ type Status struct {
 	Gossip          *gossip.Status             `json:"gossip,omitempty"`
 	Flows           []Flow                     `json:"flows"` // the VIPs whose connections are being drained
 	// DetectorStalls counts how often failure detection paused because this process itself had stalled.
-	DetectorStalls        uint64  `json:"detectorStalls"`
-	TransitionCounts_SKIP []Count `json:"counts"` // state changes of the VIPs
-	Routes                Routes  `json:"routes,omitzero"`
+	DetectorStalls uint64  `json:"detectorStalls"`
+	Counts         []Count `json:"counts"` // state changes of the VIPs
+	Routes         Routes  `json:"routes,omitzero"`
 	// Hook is the state of the script that makes a hosting provider route a VIP to its owner. It is nil unless vip.hook is set.
 	Hook *Hook `json:"hook,omitempty"`
 	// Tunnel describes the tunnel over which hosts pass packets to each other. It is nil unless several hosts announce VIPs by BGP.

@@ -73,7 +73,7 @@ func ownershipMetrics() metric.Table[vipclient.Status] {
 		metric.CounterVec("headgate_vip_transitions_total",
 			"Changes of the VIP's state on this host (init, backup, active) by reason.",
 			[]string{"vip", "state", "reason"}, func(s vipclient.Status, emit metric.Emit) {
-				for _, transition := range s.TransitionCounts_SKIP {
+				for _, transition := range s.Counts {
 					emit(float64(transition.Count), transition.VIP, transition.State, string(transition.Reason))
 				}
 			}),
@@ -266,7 +266,7 @@ func failureDetectionMetrics() metric.Table[vipclient.Status] {
 				if s.Gossip == nil {
 					return
 				}
-				for kind, n := range s.Gossip.TransitionCounts_SKIP {
+				for kind, n := range s.Gossip.Counts {
 					emit(float64(n), string(kind))
 				}
 			}),

@@ -56,7 +56,7 @@ func (p *Process) status() vipclient.Status {
 	if p.speaker != nil { // The speaker elects and announces the VIPs. It is nil if no VIP is configured.
 		s.Flows = p.drainer.status() // the VIPs whose connections are being drained
 		s.Hook = p.floating.status() // the state of vip.hook, which moves a provider's floating IPs
-		s.TransitionCounts_SKIP = p.transitionCounts.list()
+		s.Counts = p.transitionCounts.list()
 	}
 	s.Services = p.services.status(s)
 	s.ControlPlane = p.services.controlPlaneStatus()
@@ -78,7 +78,7 @@ func (p *Process) status() vipclient.Status {
 func (p *Process) groupStatus() vipclient.Status {
 	s := vipclient.Status{
 		Heartbeats: []heartbeat.MemberStatus{}, RejectedSenders: []heartbeat.RejectedSender{}, Flows: []vipclient.Flow{},
-		TransitionCounts_SKIP: []vipclient.Count{}, Degraded: []string{},
+		Counts: []vipclient.Count{}, Degraded: []string{},
 	}
 	if p.speaker == nil { // no VIP is configured
 		s.RoutesOnly = true // the process only maintains the kernel's routes to pods

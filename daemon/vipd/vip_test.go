@@ -78,10 +78,10 @@ func healthyStatus() vipclient.Status {
 			Channels: []heartbeat.DetectorStatus{{Channel: heartbeat.Session, LastReceived: now.Add(-20 * time.Millisecond), Heartbeats: 9}},
 		}},
 		Gossip: &gossip.Status{
-			Members: []gossip.Member{{Name: "edge1"}, {Name: "edge2"}}, TransitionCounts_SKIP: map[gossip.Kind]uint64{gossip.UDPBlocked: 1},
+			Members: []gossip.Member{{Name: "edge1"}, {Name: "edge2"}}, Counts: map[gossip.Kind]uint64{gossip.UDPBlocked: 1},
 		},
-		Flows:                 []vipclient.Flow{{VIP: "192.0.2.10", Role: "forwarding", To: "10.0.0.12", Until: now.Add(4 * time.Minute)}},
-		TransitionCounts_SKIP: []vipclient.Count{{VIP: "192.0.2.10", State: "active", Reason: speaker.OwnerCrashed, Count: 2}},
+		Flows:  []vipclient.Flow{{VIP: "192.0.2.10", Role: "forwarding", To: "10.0.0.12", Until: now.Add(4 * time.Minute)}},
+		Counts: []vipclient.Count{{VIP: "192.0.2.10", State: "active", Reason: speaker.OwnerCrashed, Count: 2}},
 	}
 	s.Diagnose() // derives the list of faults from the fields above
 	return s
@@ -266,7 +266,7 @@ func TestCommands(t *testing.T) {
 	if s.Host != "edge1" || s.VIPs[0].Owner != "edge1" {
 		t.Errorf("want edge1 as both the host and the VIP's owner: %+v", s)
 	}
-	if last := s.TransitionCounts_SKIP[len(s.TransitionCounts_SKIP)-1]; last.Count != 1 {
+	if last := s.Counts[len(s.Counts)-1]; last.Count != 1 {
 		t.Errorf("the last transition counter is %+v, want a count of 1", last)
 	}
 	for _, step := range []struct {

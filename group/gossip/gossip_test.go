@@ -298,7 +298,7 @@ func TestKeyOrGroupMismatchIsReportedOnBothHosts(t *testing.T) {
 			b := startHost(t, c.other, a)
 			netns.Eventually(t, waitTimeout, "a reports the mismatch", func() bool { return a.hasCondition(c.kind, c.wantOnA) })
 			netns.Eventually(t, waitTimeout, "b reports the mismatch", func() bool { return b.hasCondition(c.kind, c.wantOnB) })
-			netns.Eventually(t, waitTimeout, "retries are counted", func() bool { return b.Status().TransitionCounts_SKIP[c.kind] > 3 })
+			netns.Eventually(t, waitTimeout, "retries are counted", func() bool { return b.Status().Counts[c.kind] > 3 })
 			if a.memberNames() != "a" || b.memberNames() != "b" {
 				t.Errorf("members %s and %s", a.memberNames(), b.memberNames())
 			}
@@ -332,7 +332,7 @@ func TestForeignMemberlistTrafficIsReported(t *testing.T) {
 			t.Fatal("joined")
 		}
 		netns.Eventually(t, waitTimeout, "the stream is reported", func() bool { return a.hasCondition(c.kind, c.text) })
-		before := a.Status().TransitionCounts_SKIP[c.kind]
+		before := a.Status().Counts[c.kind]
 		conn, err := net.Dial("udp", a.Address().String())
 		if err != nil {
 			t.Fatal(err)
@@ -343,7 +343,7 @@ func TestForeignMemberlistTrafficIsReported(t *testing.T) {
 		if _, err := conn.Write(append(packet, make([]byte, 60)...)); err != nil {
 			t.Fatal(err)
 		}
-		netns.Eventually(t, waitTimeout, "the packet is counted", func() bool { return a.Status().TransitionCounts_SKIP[c.kind] > before })
+		netns.Eventually(t, waitTimeout, "the packet is counted", func() bool { return a.Status().Counts[c.kind] > before })
 	}
 	conn, err := net.Dial("tcp", a.Address().String())
 	if err != nil {
@@ -458,8 +458,8 @@ func TestKeyRotationDoesNotInterruptGossip(t *testing.T) {
 	}
 	netns.Eventually(t, waitTimeout, "gossip goes on under the new key", func() bool { return string(c.Members()[0].Meta) == "after" })
 	waitForMembers(t, "a b c", a, b, c)
-	if n := a.Status().TransitionCounts_SKIP[WrongKey] + b.Status().TransitionCounts_SKIP[WrongKey] +
-		c.Status().TransitionCounts_SKIP[WrongKey]; n > 0 {
+	if n := a.Status().Counts[WrongKey] + b.Status().Counts[WrongKey] +
+		c.Status().Counts[WrongKey]; n > 0 {
 		t.Errorf("%d packets could not be decrypted on the way", n)
 	}
 }

@@ -21,8 +21,8 @@ type Status struct {
 	// Clash is empty unless this host must not serve because another host has the same name. It then explains the conflict.
 	Clash      string      `json:"clash,omitempty"`
 	Conditions []Condition `json:"conditions"`
-	// TransitionCounts_SKIP says how often each kind of condition (a problem with a peer) has occurred since the process started.
-	TransitionCounts_SKIP map[Kind]uint64 `json:"counts"`
+	// Counts says how often each kind of condition (a problem with a peer) has occurred since the process started.
+	Counts map[Kind]uint64 `json:"counts"`
 }
 
 // RetiredKeyID identifies a key that is no longer valid, and says when it was retired.
@@ -36,7 +36,7 @@ func (g *Gossip) Status() Status {
 	ring := g.keyRing.Load()
 	s := Status{
 		Cluster: g.cfg.Cluster, Host: g.cfg.Host, Address: g.address.String(), Keys: secretIDs(ring.Secrets),
-		Members: g.Members(), Clash: g.NameClashMessage(), Conditions: g.conditions.list(), TransitionCounts_SKIP: g.conditions.countsByKind(),
+		Members: g.Members(), Clash: g.NameClashMessage(), Conditions: g.conditions.list(), Counts: g.conditions.countsByKind(),
 	}
 	for _, r := range ring.Retired {
 		s.Retired = append(s.Retired, RetiredKeyID(r))
