@@ -30,7 +30,7 @@ func TestOtherStructuresTurnFeaturesOff(t *testing.T) {
 		{"structures", "struct { uintptr_t key,", "cache overload upstream"},
 		{"structures", "int64_t valid_sec, updating_sec", "cache"},
 		{"structures", "headgate_text etag,", "cache"},
-		{"structures", "uint16_t before_etag", "cache"},
+		{"structures", "uint16_t skipped[5];", "cache"},
 		{"structures", "void *modules[3]", "overload"},
 		{"structures", "int flags;", "overload"},
 		{"structures", "int type, rcvbuf;", "cache overload upstream"},
