@@ -98,7 +98,7 @@ func TestEveryFileCompiles(t *testing.T) {
 func TestOnlyFFIFolderUsesNginxStructs(t *testing.T) {
 	// Matches the module ffi.structures, a pointer type such as "headgate_request *", and access to a field of the cast request pointer.
 	structUse := regexp.MustCompile(
-		`ffi\.structures|\bheadgate_(request|connection|socket|event|cleanup) *\*|cast\(\w+, (o\.)?get_request\(\)\)[.\[]`)
+		`ffi\.structures|\bheadgate_(request|connection|connection_tail|event|cleanup) *\*|cast\(\w+, (o\.)?get_request\(\)\)[.\[]`)
 	cdefBlock := regexp.MustCompile(`(?s)cdef[ ,(][^\[\n]*\[\[.*?\]\]`) // for example: ffi.cdef [[ ... ]]
 	for _, f := range embeddedFiles() {
 		if strings.HasPrefix(f.name, "headgate/ffi/") {
