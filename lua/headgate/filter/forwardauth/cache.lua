@@ -23,7 +23,7 @@ local WORKER_CACHE_TTL = 1 -- seconds
 -- may hold a credential.
 local IGNORED_HEADERS = {}
 for name in gmatch([[
-    accept accept-encoding accept-language cache-cache_control pragma priority purpose referer
+    accept accept-encoding accept-language cache-control pragma priority purpose referer
     upgrade-insecure-requests x-requested-with service-worker last-event-id early-data
     sec-fetch-dest sec-fetch-mode sec-fetch-site sec-fetch-user sec-fetch-storage-access sec-purpose
     sec-websocket-extensions sec-websocket-key sec-websocket-version
