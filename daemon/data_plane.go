@@ -34,7 +34,7 @@ type dataPlane struct {
 	storedState func() lastgood.State
 
 	// relay controls the stream process, a user-space TCP proxy. It is nil in the temporary gateway that a command such as
-	// `headgate explain` starts (env.private).
+	// `headgate explain` starts (env.isTemporary).
 	relay *relayproc.Supervisor
 	// kernel sends the TCP and UDP services to the VIP process.
 	kernel *forwarding.Client

@@ -19,8 +19,8 @@ import (
 // behind the others (its partners). This file sends and receives these reports.
 //
 // A starting host compares itself with a partner before it takes any virtual IPs, so that it does not attract traffic with outdated
-// routes. Tracker.SkipCheck waives that comparison. monitor.expected is the number of partners in the configuration, and
-// monitor.members lists the partners that are currently alive.
+// routes. Tracker.SkipCheck waives that comparison. monitor.configuredPartners is the number of partners in the configuration, and
+// monitor.partnerNames lists the partners that are currently alive.
 const (
 	topic gossip.Topic = "served"
 	// A host sends its report within sendInterval of a change. It repeats an unchanged report after repeatInterval, which keeps the

@@ -13,7 +13,7 @@ import (
 // applied. lastGood has the last good values by class name. A ConfigMap "key" maps to one or more "settings" of headgate.yaml.
 // For example, the key block-cidrs maps to the setting block.cidrs. verify tests whether nginx would accept a configuration.
 //
-// An applier starts from r.file, which is headgate.yaml. Its results are Config (the effective configuration), Kept (the accepted
+// An applier starts from r.fileConfig, which is headgate.yaml. Its results are Config (the effective configuration), Kept (the accepted
 // values, saved for the next run), Applied (the keys in effect) and Problems.
 func (r *applier) applyClasses(lastGood map[string]Kept, verify Verify) {
 	var classes []*classApplier

@@ -23,7 +23,7 @@ func TestProxyCheckRetriesAfterAWorkerCrash(t *testing.T) {
 		"no worker survives":      {[]error{io.EOF, io.EOF, io.EOF}, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			// The check needs no fake proxy (nil), because p.state, which queries nginx, is replaced below.
+			// The check needs no fake proxy (nil), because p.fetchState, which queries nginx, is replaced below.
 			// hung is the diagnosis for a late response, which does not occur here.
 			p := newTestProxyCheck(nil, hung)
 			requests := 0

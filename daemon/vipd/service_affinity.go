@@ -15,7 +15,7 @@ import (
 )
 
 // This file replicates sessionAffinity: ClientIP between the gateway hosts. The kernel forwards the ports of Services, and stores a
-// binding from each client IP to its pod (the "peer"). s.served holds the ports that are currently forwarded.
+// binding from each client IP to its pod (the "peer"). s.appliedState holds the ports that are currently forwarded.
 //
 // The functions of package nat call throttle.yield between small steps. It pauses long work, because this process runs with real-time
 // priority.

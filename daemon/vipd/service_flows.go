@@ -85,7 +85,7 @@ func (s *services) deleteStaleFlows() error {
 // isStale reports whether a flow must be deleted, so that its next packet is load-balanced again.
 // An established TCP connection stays with its pod as long as its service exists.
 //
-// f.Service is the destination that the client used, and f.Peer is the destination after NAT.
+// f.Service is the destination that the client used, and f.Backend is the destination after NAT.
 func (ss *serviceState) isStale(f conntrack.Flow) bool {
 	if ss.err != nil { // The last update has failed, so the kernel may have other services.
 		return false

@@ -126,7 +126,7 @@ func toWallClock(s *vipclient.Status, now time.Time) {
 	for i := range s.RecentTransitions {
 		adjust(&s.RecentTransitions[i].At)
 	}
-	// s.Detectors has one entry for each other host, which in turn lists that host's heartbeat channels, such as UDP and TCP.
+	// s.Heartbeats has one entry for each other host, which in turn lists that host's heartbeat channels, such as UDP and TCP.
 	for i := range s.Heartbeats {
 		adjust(&s.Heartbeats[i].Since)
 		for j := range s.Heartbeats[i].Channels {

@@ -39,7 +39,7 @@ func WithMetalLB(configured []Pool, s *snapshot.Snapshot, namespace string) Meta
 	if len(m.Peering.Advertisements) > 0 {
 		m.addPeers(namespace) // adds the BGPPeers, which matter only if some pool is announced by BGP
 	}
-	// s.Unread lists the kinds of objects that could not be read. If reading a MetalLB kind has failed, mark the BGP settings as
+	// s.UnreadableKinds lists the kinds of objects that could not be read. If reading a MetalLB kind has failed, mark the BGP settings as
 	// incomplete, so that the previous settings stay active.
 	m.Peering.Incomplete = namespace != "" && slices.ContainsFunc(s.UnreadableKinds, func(u snapshot.Unread) bool {
 		kind, _ := snapshot.KindNamed(u.Kind)

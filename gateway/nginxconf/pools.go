@@ -70,7 +70,7 @@ func (c conf) writeDedicatedPools(w *writer) {
 	seen := map[poolKey]bool{}
 	fastCGIKey := poolKey{protocol: model.ProtocolFastCGI}
 	for _, p := range c.profiles {
-		// p.Identity is the ID of the profile's TLS identity. p.identity holds its settings, and is nil if there is no such identity.
+		// p.Identity is the ID of the profile's TLS identity. p.resolvedIdentity holds its settings, and is nil if there is no such identity.
 		key := poolKey{protocol: p.Protocol, id: p.Identity}
 		switch {
 		case p.resolvedIdentity != nil && !seen[key]:

@@ -11,7 +11,7 @@ import (
 // them. This file finds such "abandoned" endpoints, and the VIP process (headgate's privileged network process) then resets their
 // connections. An endpoint is abandoned only if the cluster has removed it and this host's probes of its node fail.
 //
-// The Planner decides how this host reaches the pods of each node. p.in is the input of the current planning run, and p.abandoned maps
+// The Planner decides how this host reaches the pods of each node. p.input is the input of the current planning run, and p.abandoned maps
 // each abandoned address to the time at which its entry expires.
 
 const (

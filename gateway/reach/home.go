@@ -14,7 +14,7 @@ import (
 //
 // For example, the home cluster has a database at 10.9.0.5 as a backend. If a Node of another cluster declared the block 10.9.0.0/24,
 // the route to that block would send the database's traffic to that node. The Planner, which decides the routes, refuses such a block.
-// p.in is its current input.
+// p.input is its current input.
 
 func (c *cluster) isHome() bool { return c.qualifier == "" }
 

@@ -15,7 +15,7 @@ import (
 
 // This file translates the access control directives of nginx snippets: allow, deny, limit_except, internal, limit_req and limit_conn.
 // The receiver b is the nginx block that is being translated. Each method adds its rule to b.scope, the data that the proxy's Lua code
-// interprets, and adds a line to the summary that `headgate explain` shows. b.in describes the Ingress's other annotations.
+// interprets, and adds a line to the summary that `headgate explain` shows. b.ingress describes the Ingress's other annotations.
 
 const (
 	// The most rate and connection limits in one block. The proxy has that many counters (lua/headgate/filter/snippet/access.lua).

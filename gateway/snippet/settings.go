@@ -15,7 +15,7 @@ import (
 // This file translates the directives of nginx snippets that change proxy settings, such as timeouts, buffers and compression. A
 // harmlessError is reported to the user, but the route is still served.
 //
-// A snippet is an annotation with raw nginx directives. The receiver b is the nginx block that is being translated. b.src is its
+// A snippet is an annotation with raw nginx directives. The receiver b is the nginx block that is being translated. b.currentSource is its
 // snippet, which is "global" if it applies to all Ingresses. The results go into b.Settings and b.Tuning.
 // b.summarize adds a line to the summary that `headgate explain` shows.
 

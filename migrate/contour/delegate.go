@@ -74,7 +74,7 @@ func (h *host) delegatedPaths() map[string][]string {
 		path := strings.TrimSuffix(plainPath.FindString(m.conditions.path), "/")
 		granted[path] = append(granted[path], m.proxy.Namespace)
 		// A delegation cannot express an include's conditions on headers or query parameters. Report that at the include itself.
-		// m.via lists the includes that lead from the root to this HTTPProxy.
+		// m.includeChain lists the includes that lead from the root to this HTTPProxy.
 		if m.proxy.Namespace != h.root.Namespace && len(m.conditions.valueConditions) > 0 {
 			m.includeChain[len(m.includeChain)-1].Get("conditions").
 				Note("namespace %s is confined to its path, but may now write routes without the other conditions", m.proxy.Namespace)

@@ -183,7 +183,7 @@ func (m *migration) reportUnconvertedRoutes() {
 		}
 		return framework.ClassOf(o) == "nginx" || len(o.Annotations("nginx.ingress.kubernetes.io/")) > 0
 	}
-	// m.Others holds the Ingresses and routes that none of the converted products serves.
+	// m.OfOtherControllers holds the Ingresses and routes that none of the converted products serves.
 	if slices.ContainsFunc(m.OfOtherControllers, isOfIngressNginx) {
 		m.addGeneralFinding(report.Alike,
 			"ingress-nginx", "headgate serves its Ingresses as they are; run 'headgate migrate ingress-nginx' for them")

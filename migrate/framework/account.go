@@ -32,7 +32,7 @@ func (c *Conversion) checkRules(r *Route) {
 		if len(rule.From) > 0 && rule.From[0].object == r.Source {
 			findingField = rule.From[0].Key("backendRefs")
 		}
-		// Extensions are the rule's product-specific filters. Source.used holds the paths of the fields that a converter has read.
+		// Extensions are the rule's product-specific filters. Source.convertedPaths holds the paths of the fields that a converter has read.
 		for _, e := range rule.Extensions {
 			if !r.Source.convertedPaths[e.Field.path] {
 				e.Field.FailClosed("the filter %s %s is not converted, and may restrict access", e.Kind, e.Name)

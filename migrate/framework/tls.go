@@ -18,7 +18,7 @@ func (c *Conversion) VerifyBackend(origin Field, service snapshot.Key, port int,
 		return
 	}
 	if ca.Namespace != service.Namespace { // A BackendTLSPolicy can reference only its own namespace, so copy the Secret.
-		// c.Secret requests the new Secret and returns its name. The map says from where each of its keys gets its value.
+		// c.RequestSecret requests the new Secret and returns its name. The map says from where each of its keys gets its value.
 		ca.Name = c.RequestSecret(origin, service.Namespace, ca.Name, map[string][]Value{
 			"ca.crt": {{Namespace: ca.Namespace, Secret: ca.Name, Key: "ca.crt"}},
 		})

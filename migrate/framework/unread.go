@@ -17,7 +17,7 @@ var listIndexes = regexp.MustCompile(`\[\d+\]`)
 // its routes fail closed, unless the field is known to be harmless.
 func (c *Conversion) reportUnreadFields(o *Object) {
 	harmless := c.harmlessPaths(o)
-	// o.used holds the paths of the fields that have been read.
+	// o.convertedPaths holds the paths of the fields that have been read.
 	if c.convertsWhole(o) && !o.convertedPaths[""] { // The path "" stands for the whole object.
 		for _, name := range o.Keys() {
 			if !slices.Contains([]string{"apiVersion", "kind", "metadata", "status"}, name) {

@@ -83,7 +83,7 @@ func (f *Files) buildDeployment(d deployment) *build {
 		b.failure = d.Failure
 	}
 	top := s.copyFolder(d.Folder, nil) // also copies the folders that it references; the top folder has no parent
-	// Argo CD does not run Kustomize on a folder without a kustomization. For such a folder, top.file is the folder itself.
+	// Argo CD does not run Kustomize on a folder without a kustomization. For such a folder, top.kustomizationPath is the folder itself.
 	lacksKustomization := top.kustomizationPath == top.sourceDir
 	isPlainFolder := d.By == byArgo && lacksKustomization && len(s.folders) == 1
 	if b.failure == "" && !isPlainFolder {

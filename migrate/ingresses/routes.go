@@ -13,7 +13,7 @@ import (
 )
 
 // This file turns the paths of one Ingress host into Gateway API routes. For example, the Ingress shop with one TLS host becomes the
-// HTTPRoute shop on port 443, and the HTTPRoute shop-to-https on port 80, which only redirects. The routes are added to t.out.
+// HTTPRoute shop on port 443, and the HTTPRoute shop-to-https on port 80, which only redirects. The routes are added to t.conversion.
 // Behaviour that cannot be converted is listed in t.Lost, for the migration report.
 
 const permanentRedirect = 308

@@ -149,7 +149,7 @@ func blockingProblems(draft *manifeststore.Draft, report diffreport.Report, buil
 		}
 	}
 	// An Ingress of another class causes no problem, but would be ignored silently. It is reported only if nothing else was found.
-	// built.Served lists the served objects, sorted.
+	// built.ServedObjects lists the served objects, sorted.
 	for _, o := range draft.Objects {
 		_, isServed := slices.BinarySearchFunc(built.ServedObjects[o.Kind], o.Metadata().Key, snapshot.Key.Compare)
 		if o.Kind == ingress.Kind && !isServed && len(found) == 0 {

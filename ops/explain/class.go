@@ -15,7 +15,7 @@ import (
 // If the user gave no destination address, chooseClass guesses the result of DNS. It prefers the shared addresses if they serve the
 // hostname, and otherwise takes the first class that serves it.
 //
-// e.input is the request that the user has passed to `headgate explain`, and e.hint adds a line of advice to the output.
+// e.input is the request that the user has passed to `headgate explain`, and e.addHint adds a line of advice to the output.
 func (e *explainer) chooseClass() (model.Class, bool) {
 	classes := e.Settings.Classes
 	servingClasses := e.classesWithHost()

@@ -91,7 +91,7 @@ func (s *session) sendLoop(ctx context.Context, readErr <-chan error, refresh <-
 	endOfRIBDeadline := s.peer.speaker.started.Add(endOfRIBDelay)
 	endOfRIBDue := time.After(time.Until(endOfRIBDeadline))
 	advertisementDue := s.peer.link.timer() // for the IPv6 router advertisements by which unnumbered BGP finds its neighbors
-	err := s.syncRoutes()                   // sends the difference between the desired routes and s.sent
+	err := s.syncRoutes()                   // sends the difference between the desired routes and s.sentRoutes
 	for err == nil {
 		select {
 		case reason := <-readErr:

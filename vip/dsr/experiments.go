@@ -33,7 +33,7 @@ const (
 	failed
 )
 
-// run performs the job's check once. If j.port is set, it is a load balancer's address and port, and the job checks that the node
+// run performs the job's check once. If j.serviceAddress is set, it is a load balancer's address and port, and the job checks that the node
 // serves it. Otherwise, the job checks that packets with a client's source address reach the node. If run returns an error, the
 // outcome is inconclusive.
 func (j job) run(ctx context.Context, prober Prober) (outcome, error) {
@@ -68,7 +68,7 @@ func (j job) run(ctx context.Context, prober Prober) (outcome, error) {
 }
 
 // checkPort tests whether the node responds on the service address. The control probe connects from the same source address to
-// j.control, which is a pod or NodePort on the node.
+// j.controlTarget, which is a pod or NodePort on the node.
 func (j job) checkPort(ctx context.Context, prober Prober) (outcome, error) {
 	path := j.pathTo(j.serviceAddress)
 	answered, err := prober.Answers(ctx, path)

@@ -13,7 +13,7 @@ import (
 // host, all hosts exclude it, because they must all hash a flow to the same node.
 //
 // With direct server return, a gateway host passes a client's packets to a node unchanged, and the node responds directly from the
-// service address. Some networks drop such packets, which the probes detect. manager.checks holds this host's probes, and
+// service address. Some networks drop such packets, which the probes detect. manager.nodeChecks holds this host's probes, and
 // manager.members holds what the other hosts have reported.
 
 // fault identifies a node that fails a probe.

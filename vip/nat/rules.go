@@ -138,7 +138,7 @@ func (t *table) dispatchToService(addRule func(...part), end packetEnd, mapName 
 	if end == destination {
 		ipOffset += t.addressType.Bytes // In the IP header, the destination address follows the source address.
 	}
-	// t.loopback holds the leading bytes of every loopback address, such as 127 for IPv4. Load only that many bytes.
+	// t.loopbackPrefix holds the leading bytes of every loopback address, such as 127 for IPv4. Load only that many bytes.
 	startOfIP := part{&expr.Payload{
 		DestRegister: regFirst, Base: expr.PayloadBaseNetworkHeader, Offset: ipOffset, Len: uint32(len(t.loopbackPrefix)),
 	}}

@@ -194,7 +194,7 @@ func andMore(n int) string {
 
 // printHosts prints the known members, then the members that have sent no heartbeat yet, and finally unknown senders.
 func (p *vipPage) printHosts(s vipclient.Status) {
-	// s.Detectors has the heartbeat statistics of each host. Hosts are removed from this map as they are printed.
+	// s.Heartbeats has the heartbeat statistics of each host. Hosts are removed from this map as they are printed.
 	detectors := map[string]heartbeat.MemberStatus{}
 	for _, d := range s.Heartbeats {
 		detectors[d.Host] = d

@@ -70,7 +70,7 @@ func (p *parent) policiesFromConfig(l *lookup) []claim.PolicyRef {
 	for _, lis := range p.listeners {
 		names = append(names, string(lis.spec.Name))
 	}
-	// p.replacements are the policies that stand in for annotations of other gateway products.
+	// p.replacementPolicies are the policies that stand in for annotations of other gateway products.
 	return append(l.configuredPolicies(p.key(), names), p.replacementPolicies...)
 }
 

@@ -8,10 +8,10 @@ import (
 )
 
 // This file handles the Gateway API kinds, which are watched only once headgate has Gateways to serve. A session is one Kubernetes client
-// with its informers. Its tables store the objects that it has read, and produce snapshots of them. t.observed holds the current
+// with its informers. Its tables store the objects that it has read, and produce snapshots of them. t.statuses holds the current
 // status of each Gateway API object, and t.unread holds the reason why a kind cannot be read, such as missing RBAC permissions.
 //
-// s.gateways and s.filters are groups of watches that start on demand. s.filters covers other products' objects that routes can
+// s.gatewayKinds and s.foreignFilterKinds are groups of watches that start on demand. s.foreignFilterKinds covers other products' objects that routes can
 // reference, such as Traefik's Middlewares.
 
 const (
@@ -125,7 +125,7 @@ func (t *tables) isWithheld(kind snapshot.Kind) bool {
 	if kind.Feature != snapshot.GatewayAPI && kind.Feature != snapshot.ReferenceGrants {
 		return false
 	}
-	// t.known marks the kinds that have been listed, found not to be installed, or inherited from the previous session.
+	// t.knownKinds marks the kinds that have been listed, found not to be installed, or inherited from the previous session.
 	if !t.knownKinds[kind.Name] {
 		return true
 	}

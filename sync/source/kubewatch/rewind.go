@@ -43,7 +43,7 @@ const (
 // It requests a new session after a restore, and also if the failure was long enough to count as an outage. It returns false if the
 // check failed and must be repeated.
 func (s *session) detectRewind(ctx context.Context, outage bool) bool { //nolint:revive // an observed fact, not a switch
-	// s.lists are the session's required informers. Compare the last resourceVersion that each has seen with the server's.
+	// s.requiredInformers are the session's required informers. Compare the last resourceVersion that each has seen with the server's.
 	for _, l := range s.requiredInformers {
 		seen := l.seenVersion()
 		if !cache.IsDone(l.initialList) || seen == "" { // The informer has not finished its first list.

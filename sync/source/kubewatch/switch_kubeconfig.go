@@ -8,7 +8,7 @@ import (
 
 // A Source reads a cluster through a "session": a Kubernetes client with its informers. To switch clusters, it starts a candidate session
 // next to the current one. The candidate becomes the current session once it has listed all objects.
-// s.path is the kubeconfig that was requested last, and s.config.Kubeconfig is the one that Run's goroutine works with.
+// s.kubeconfigPath is the kubeconfig that was requested last, and s.config.Kubeconfig is the one that Run's goroutine works with.
 
 // switchGracePeriod is how long reading the new cluster may take after UseKubeconfig, before Health reports the delay.
 const switchGracePeriod = 2 * time.Minute

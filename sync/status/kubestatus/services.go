@@ -76,7 +76,7 @@ func statusIsCurrent(status snapshot.AddressStatus, addresses, directReturn []ne
 	if status.LacksIPMode { // The API server is too old to store modes.
 		return true
 	}
-	// status.Direct lists the addresses with the mode VIP.
+	// status.VIPModeAddresses lists the addresses with the mode VIP.
 	vipModeMissing := slices.ContainsFunc(directReturn, func(a netip.Addr) bool { return !slices.Contains(status.VIPModeAddresses, a) })
 	vipModeLeftOver := status.WrittenByHeadgate && len(directReturn) != len(status.VIPModeAddresses)
 	return !vipModeMissing && !vipModeLeftOver

@@ -10,7 +10,7 @@ import (
 )
 
 // The Supervisor runs the stream process, which proxies TCP and UDP, and sends it its configuration: the "table" of ports and endpoints.
-// Until the daemon has read the cluster, that is the table from the daemon's previous run (supervisor.original).
+// Until the daemon has read the cluster, that is the table from the daemon's previous run (supervisor.startupTable).
 
 // ExcludeStoredPeers removes the given peers (backend endpoints) from the table that was read from disk when the daemon started, and
 // has the result sent to the stream process. Each call starts again from the original table. After the first Apply, the table comes

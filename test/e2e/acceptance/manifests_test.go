@@ -14,7 +14,7 @@ import (
 )
 
 // This file builds the manifests of the acceptance tests, and starts the backends that they point to. The gateway fixture keeps its
-// backends by name. A backend lives as long as the test that has started the gateway (g.owner), so subtests can share it.
+// backends by name. A backend lives as long as the test that has started the gateway (g.parentTest), so subtests can share it.
 // For example, join(g.service("web"), ingress("a", "a.test", "/", "Prefix", "web")) routes a.test to an echo backend named "web".
 
 // newEcho returns an echo backend, which responds with a description of the request. The backend is not started yet.

@@ -11,7 +11,7 @@ import (
 
 // This file generates random requests for a world, which is one randomly generated set of routes with access control.
 // pick returns one of its arguments at random, so repeating an argument makes it more likely. oneIn(n) is true once in n calls on average.
-// w.lengthen pads a path in some worlds, to exercise the proxy's handling of long paths. A world runs in steps, each of which edits
+// w.padPath pads a path in some worlds, to exercise the proxy's handling of long paths. A world runs in steps, each of which edits
 // objects and then sends requests. publicHost is a hostname for which the fake authentication server allows everything, so the requests
 // try to pass themselves off as requests for that host.
 

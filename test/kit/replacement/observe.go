@@ -16,7 +16,7 @@ import (
 )
 
 // This file inspects a site, which is the setup for replacing one Kubernetes cluster with another. The site has two gateway hosts
-// (s.hosts) in front of the test clusters (s.labs, by cluster name). s.await repeats a check until it returns nil.
+// (s.hosts) in front of the test clusters (s.labsByCluster, by cluster name). s.await repeats a check until it returns nil.
 
 // addressesInStatus are the addresses that headgate has written into the statuses of the application's objects.
 type addressesInStatus struct{ ingress, gateway, service string }

@@ -15,7 +15,7 @@ import (
 )
 
 // In these scenarios, each host runs nginx (the proxy) and the VIP process, and KillVIPAndProxy kills the two. lab.AwaitSettled waits until
-// the hosts agree on an owner for each VIP, and returns the owner of the first VIP, "web". lab.kernel.Holders lists the hosts that really
+// the hosts agree on an owner for each VIP, and returns the owner of the first VIP, "web". lab.addressWatcher.Holders lists the hosts that really
 // have an address on their interface. The strings that are passed to the lab's assertions only appear in failure messages.
 
 // Five hosts share three virtual IP addresses (VIPs). A rolling restart must not fail any request.

@@ -40,7 +40,7 @@ const parallelThreshold = 64
 // so it does not affect the result of a build. With 5,000 certificates, parsing takes more than a third of the first build.
 //
 // A build computes the proxy's configuration from the Kubernetes objects, and Stage is its step for certificates. Inputs.Entries has an
-// entry for each Ingress or similar object, and Inputs.DirtySecrets has the Secrets that have changed. st.secrets is the Cache.
+// entry for each Ingress or similar object, and Inputs.DirtySecrets has the Secrets that have changed. st.parsedSecrets is the Cache.
 func (st *Stage) ParseChangedSecrets() {
 	if len(st.Inputs.DirtySecrets) < parallelThreshold {
 		return
