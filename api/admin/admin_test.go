@@ -88,7 +88,7 @@ func brokenStatus() Status {
 	s.StateLog.Error = "no space left on device"
 	s.VIPProcess, s.StreamProcess = &Process{PID: 43, Version: "v1.2.2"}, &Process{Error: "it is not running"}
 	s.HealthChecks = Health{
-		// These are the results of the endpoints' health checks. Void counts the checks without a conclusive result.
+		// These are the results of the endpoints' health checks. Inconclusive counts the checks without a conclusive result.
 		Up: 5, Down: 3, Unknown: 1, AllDown: []string{"shop/web/80"}, Running: 2, LateMs: 1500, Succeeded: 100, Failed: 20, Inconclusive: 1,
 		WentDown: 4, CameUp: 1,
 	}
@@ -276,7 +276,7 @@ func TestCall(t *testing.T) {
 	if got, err := callExplain(dir, "good"); err != nil || got != "good" {
 		t.Errorf("got %q, %v; want the echoed body", got, err)
 	}
-	withAlias := Request{Method: http.MethodPost, Path: "/other", LegacyPath: "/v1/explain", Body: "good"} // Alias names the legacy path
+	withAlias := Request{Method: http.MethodPost, Path: "/other", LegacyPath: "/v1/explain", Body: "good"} // LegacyPath names the legacy path
 	if err := Call(t.Context(), dir, withAlias, new(string)); err != nil {
 		t.Errorf("by its alias: %v", err)
 	}

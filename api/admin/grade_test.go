@@ -31,7 +31,7 @@ func TestOnlyFactsAboutTheHostSetTheGrade(t *testing.T) {
 		{"missing directives", func(s *Status) { s.MissingIncludes = []string{"site.conf"} }, grade.Stale},
 		{"a full disk", func(s *Status) { s.Resources = []Resource{fullDisk} }, grade.Impaired},
 		{"a read-only disk", func(s *Status) { s.StateLog.Error = "read-only file system" }, grade.Impaired},
-		// Frozen is set if most Kubernetes nodes become unreachable at once, which points to a fault of this host.
+		// FreezeReason is set if most Kubernetes nodes become unreachable at once, which points to a fault of this host.
 		{"lost nodes", func(s *Status) { s.Reach.FreezeReason = "3 of 3 nodes" }, grade.Down},
 		// A failover would not help in the following cases, so the grade must stay Current.
 		{"uploads that fill the disk", func(s *Status) { s.Resources = []Resource{fullDisk, uploadsOnDisk} }, grade.Current},

@@ -89,7 +89,7 @@ func (s Status) servedStateConditions() (list health.List) {
 		list.Add(health.StateTooOld, "the served state is %s old, and lossGuard.maxAge is %s: still serving it; repair the source",
 			roundedDuration(s.LossGuard.AgeSeconds), roundedDuration(s.LossGuard.MaxAgeSeconds))
 	}
-	// Frozen is a message that is set while more than half of the nodes fail this host's probes.
+	// FreezeReason is a message that is set while more than half of the nodes fail this host's probes.
 	if lost := s.Reach.FreezeReason; lost != "" {
 		c := health.New(health.MostNodesLost,
 			"%s: their endpoints are kept, and this host is graded down; check its link, and see `headgate reach`", lost)

@@ -42,7 +42,7 @@ func issuedRecord(t *testing.T, state replica.State) *replica.Record {
 //
 // The hosts replicate a State for each name. RenewAt is the planned renewal, and RenewalForced means that the
 // administrator has requested it.
-// RetryAt ends the backoff after a failure at FailedCA. Ordering names the host whose order is in progress, and acts as a lock.
+// RetryAt ends the backoff after a failure at FailedCA. LockHolder names the host whose order is in progress, and acts as a lock.
 func TestWhenACertificateIsDue(t *testing.T) {
 	const atOnce, neverDue = 0, -1
 	certificateNumber := issuedAt.Unix() // identifies the certificate; RenewAt and RenewalForced only apply if RenewFor is this number

@@ -12,7 +12,8 @@ import (
 // companion.
 func TestACompanionThatIsStillNeededIsReported(t *testing.T) {
 	reconciler := clusterReconciler{services: shopWith(greenPod).Services} // the only Service is shop/web
-	// Companion says that the backend has a companion. NeedsCompanion, which is set below, says that its pods cannot be reached without it.
+	// UsesCompanion says that the backend has a companion. NeedsCompanion, which is set below, says that its pods cannot be reached without
+	// it.
 	backend := &reach.Backend{
 		BackendSettings: reach.BackendSettings{Service: reconciler.services[0].Key, Cluster: "green", UsesCompanion: true},
 	}

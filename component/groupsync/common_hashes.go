@@ -36,7 +36,7 @@ func newCommonHashes(objects []*luastate.Object, providers []*model.Shared) comm
 	}
 	c := commonHashes{sharedByName: map[string]*luastate.Object{}, cache: map[string]string{}}
 	for _, o := range objects {
-		// Pointer is the key under which the proxy finds an object. Objects that others refer to have keys that start with "setting/".
+		// Key is the key under which the proxy finds an object. Objects that others refer to have keys that start with "setting/".
 		if strings.HasPrefix(o.Key, "setting/") {
 			c.sharedByName[path.Base(o.Key)] = o
 		}

@@ -22,7 +22,7 @@ func TestOnlyAFeatureInUseCountsAsALoss(t *testing.T) {
 		m := &model.Model{Settings: routing.Settings(c), Listeners: []model.Listener{listener}}
 		layout := assemble.Layout(c, assemble.PathsOf(c), assemble.Machine{LuaDir: "/lua", LuaBuild: "0"})
 		// A profile is a set of per-route nginx settings, and KeepProfiles puts it into nginx.conf although no route uses it.
-		// Steps adds the Lua phases that run a route's filters. The feature "challenges" counts as used whenever these phases exist.
+		// RunsFilters adds the Lua phases that run a route's filters. The feature "challenges" counts as used whenever these phases exist.
 		profile := m.Settings.DefaultProfile
 		profile.Cache = inUse == "cache"
 		profile.RunsFilters = inUse == "cache" || inUse == "challenges"

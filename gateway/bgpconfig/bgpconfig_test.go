@@ -28,7 +28,7 @@ func TestJoinSortsAndMergesRanges(t *testing.T) {
 
 // Three advertisements overlap. The second is limited to the router "a", and the third announces aggregates from the host "edge1" only.
 // Where they overlap, the mode Owner (one host announces) wins over All, communities are merged, and the first MED wins.
-// From is an advertisement's mode. Length4 and IPv6PrefixLength are the prefix lengths of its aggregates.
+// AnnouncedBy is an advertisement's mode. IPv4PrefixLength and IPv6PrefixLength are the prefix lengths of its aggregates.
 // An address that no advertisement covers has the mode ARP, and is not announced by BGP.
 func TestModesAndRoutes(t *testing.T) {
 	plan := Plan{Advertisements: []Advertisement{

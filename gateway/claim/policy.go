@@ -11,7 +11,7 @@ import (
 // If a reference cannot be resolved, the routes that use it fail closed.
 type PolicyRef struct {
 	snapshot.Key
-	// Referrer is the object that has the reference, and Field is its field path. By is the zero value for a reference in headgate.yaml.
+	// Referrer is the object that has the reference, and Field is its field path. Referrer is the zero value for a reference in headgate.yaml.
 	Referrer Key
 	Field    string
 	// Invalid says why the reference cannot be parsed. It is then treated like a reference to a missing policy.

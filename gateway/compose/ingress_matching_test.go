@@ -269,7 +269,7 @@ func TestProtectedRegexStaysClosedAfterInvalidEdit(t *testing.T) {
 				}
 			}
 			check(b)
-			check(b.WithOptions(b.state.Options)) // Renew replaces the Builder, as a change of the configuration does
+			check(b.WithOptions(b.state.Options)) // WithOptions replaces the Builder, as a change of the configuration does
 			restarted := New(Options{Sources: ourIngresses()})
 			restarted.Restore(b.PersistentState())
 			check(restarted)

@@ -30,8 +30,8 @@ spec: {ports: [{port: 80}]}
 `
 
 // A Builder turns Kubernetes objects into the proxy's configuration, and remembers the last good version of each Ingress.
-// Renew derives a Builder with new options from an existing one. The new Builder must apply the options and keep serving the last good
-// version of an invalid Ingress. The test recognizes that version by its timeout of 77 s, which prints as 1m17s.
+// WithOptions derives a Builder with new options from an existing one. The new Builder must apply the options and keep serving the last
+// good version of an invalid Ingress. The test recognizes that version by its timeout of 77 s, which prints as 1m17s.
 func TestRenew(t *testing.T) {
 	good, err := composetest.Snapshot([]byte(strings.Replace(renewManifests, "TIME", "77", 1)))
 	if err != nil {
@@ -69,7 +69,7 @@ func TestRenew(t *testing.T) {
 	if r := old.WithOptions(options).Build(broken, composetest.Now()); len(r.ServedObjects[ingress.Kind]) != 0 {
 		t.Errorf("served %v of another class", r.ServedObjects[ingress.Kind])
 	}
-	// Renew must leave the old Builder's cache intact, so the same input must yield the very same Host pointers as before.
+	// WithOptions must leave the old Builder's cache intact, so the same input must yield the very same Host pointers as before.
 	again := old.Build(broken, composetest.Now())
 	isSamePointer := func(a, b *model.Host) bool { return a == b }
 	if !slices.EqualFunc(before.Model.Hosts, again.Model.Hosts, isSamePointer) {

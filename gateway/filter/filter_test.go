@@ -47,8 +47,8 @@ func TestSecretIsNotPrinted(t *testing.T) {
 	}
 }
 
-// Once caches the result of parsing a Kubernetes object in env.Memo. The cache key consists of the object's pointer and a variant, which
-// stands for any other input of the parser.
+// ParseOnce caches the result of parsing a Kubernetes object in env.Memo. The cache key consists of the object's pointer and a variant,
+// which stands for any other input of the parser.
 func TestOnceCachesByObjectAndVariant(t *testing.T) {
 	env := &Env{Memo: Memo{}}
 	secret := &snapshot.Secret{}

@@ -287,7 +287,7 @@ func (o *Originals) rulesOfIngress(key claim.Key, ingress *snapshot.Ingress) (ru
 }
 
 func (o *Originals) rulesOfRoute(key claim.Key, route snapshot.Route) (rules []accessRule) {
-	routeChecks := o.checksOnObject(key, *route.LabelsAndAnnotations()) // Marked returns the route's labels and annotations
+	routeChecks := o.checksOnObject(key, *route.LabelsAndAnnotations()) // LabelsAndAnnotations returns the route's labels and annotations
 	// The outline is a view that is the same for all kinds of routes. Extensions and AuthServers are the objects that a rule's
 	// ExtensionRef and ExternalAuth filters name.
 	outline := snapshot.OutlineOf(route)

@@ -29,7 +29,7 @@ func (s *Service) setClusterPeers(m *model.Model, backends []model.StreamBackend
 			// Divide the limit equally among the backends, and then among this backend's clusters.
 			maxPeersPerCluster := max(1, maxPeers/len(backends)/len(clusters))
 			peers = peers[:min(len(peers), maxPeersPerCluster)]
-			if cluster.TrafficFraction > 0 { // Part is the cluster's fraction of the backend's connections.
+			if cluster.TrafficFraction > 0 { // TrafficFraction is the cluster's fraction of the backend's connections.
 				clusterWeight := min(math.Round(weight*cluster.TrafficFraction), math.MaxUint32)
 				s.Shares = append(s.Shares, Share{Weight: uint32(clusterWeight), Peers: peers})
 			}

@@ -58,7 +58,7 @@ func Describe(objectKey string, body []byte, refs References) []Part {
 		listName := strings.TrimPrefix(objectKey, "setting/")
 		return []Part{{Settings: describeAllowList(listName, object, allowListLabel, denyListLabel)}}
 	case sharedTypeAt(objectKey) != nil:
-		// The object is a value that several routes share, such as a large access check. Zero gives the Go type to decode it into.
+		// The object is a value that several routes share, such as a large access check. Prototype gives the Go type to decode it into.
 		value := decodeAs(sharedTypeAt(objectKey).Prototype, body)
 		settings := value.Describe()
 		// For each EdgePolicy that the value comes from, list the requests and client networks that are exempt from it.

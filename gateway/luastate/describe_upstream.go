@@ -43,7 +43,7 @@ func describeUpstream(upstream fields) []Part {
 	settings = append(settings, describeEjection(read[fields](upstream, fieldEjection))...)
 	settings = append(settings, describeRetryBudget(read[fields](upstream, fieldBudget))...)
 	settings = settings.Add("headgate.io/slow-start", filter.Milliseconds(read[int64](upstream, fieldSlowStartMs)), "0s")
-	// Derived marks values that headgate computes and users do not set. They are reported only when they change.
+	// AddComputed marks values that headgate computes and users do not set. They are reported only when they change.
 	settings = settings.AddComputed("reach.connectTimeout", filter.Milliseconds(read[int64](upstream, fieldReconnectMs)))
 	hasBackupEndpoints := read[bool](upstream, fieldReserve) // The draining endpoints take over if no ready endpoint is available.
 	settings = settings.AddComputed("endpoints in reserve", strconv.FormatBool(hasBackupEndpoints))

@@ -60,7 +60,7 @@ func describeFilters(pushed fields) (settings filter.Settings) {
 			settings = settings.AddSecret(kind.Policy.Name+" of "+reference.Policy, filter.HashPrefix+reference.Name)
 			noteOwner(reference.Origin)
 		}
-		decoded := decodeAs(kind.Prototype, inlined) // Zero is the zero value of the filter's Go type
+		decoded := decodeAs(kind.Prototype, inlined) // Prototype is the zero value of the filter's Go type
 		settings = append(settings, decoded.Describe()...)
 		// An Origin identifies a policy that has contributed to the filter.
 		for _, origin := range filter.Origins(decoded) {

@@ -136,7 +136,7 @@ func encodePort(j *jsonWriter, p *model.Port, isStreamListener map[model.Listene
 
 // describeGateways turns one of the objects above into human-readable settings. It returns nil for any other key.
 // f is the object's decoded JSON, from which read[T] takes one field.
-// Settings.Add takes a name, a value and a default value. Derived adds a value that headgate computes and users do not set.
+// Settings.Add takes a name, a value and a default value. AddComputed adds a value that headgate computes and users do not set.
 func describeGateways(pointer string, f fields) []Part {
 	var settings filter.Settings
 	switch {

@@ -57,7 +57,7 @@ func encodeRules(all []*model.Route, names *profileNames) []byte {
 // variantCount returns how many leading routes belong to the first rule. A rule has one route, called a variant, per weighted backend.
 func variantCount(routes []*model.Route) int {
 	n := 1
-	// Follows is true for every variant of a rule except the first.
+	// ContinuesRule is true for every variant of a rule except the first.
 	for n < len(routes) && routes[n].Variant.ContinuesRule() {
 		n++
 	}

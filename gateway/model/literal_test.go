@@ -58,7 +58,7 @@ func TestLiteralStart(t *testing.T) {
 	}
 }
 
-// Joins reports whether a regex can be combined with others by "|". Back references, named or counted groups,
+// CanCombineRegex reports whether a regex can be combined with others by "|". Back references, named or counted groups,
 // options and malformed patterns must prevent that.
 func TestJoins(t *testing.T) {
 	for pattern, want := range map[string]bool{

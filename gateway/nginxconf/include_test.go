@@ -34,8 +34,8 @@ func renderWithIncludes(t *testing.T, c goldenCase) []nginxsyntax.Directive {
 }
 
 // caseWithFilters returns a test case with the kinds of locations that only routes with filters need.
-// Each profile (set of proxy settings) becomes a location. Steps means that Lua filters run there. The other values are arbitrary, and
-// only serve to make the locations contain as many different directives as possible.
+// Each profile (set of proxy settings) becomes a location. RunsFilters means that Lua filters run there. The other values are arbitrary,
+// and only serve to make the locations contain as many different directives as possible.
 func caseWithFilters() goldenCase {
 	tuning := model.Tuning{Headers: true, Replace: true, BodySeconds: 5, SendSeconds: 5, Gzip: model.ToggleOn, SkippedRules: "1-1 "}
 	routes := []*model.Route{

@@ -123,7 +123,7 @@ func TestPostpone(t *testing.T) {
 
 // A route that newly needs Lua-controlled TLS to its backend must be unavailable until the reload, whatever its old profile was.
 func TestPostponedBackendTLSFailsClosed(t *testing.T) {
-	// Steps lets the profile run Lua filters, and Supervised lets Lua control the backend connection.
+	// RunsFilters lets the profile run Lua filters, and Supervised lets Lua control the backend connection.
 	secured := model.Profile{Protocol: model.ProtocolHTTPS, RunsFilters: true, Supervised: true}
 	newModel := func(p model.Profile) *model.Model {
 		return &model.Model{Hosts: []*model.Host{{Routes: []*model.Route{{Profile: p, Filters: []model.Filter{delivery.Filter{}}}}}}}

@@ -75,8 +75,8 @@ type Community struct {
 	Values map[string]string `json:"Values"`
 }
 
-// metalLBKinds describes MetalLB's kinds for BGP. Why becomes a comment in the generated RBAC role. List pairs the conversion function
-// with the field of Snapshot that stores the results.
+// metalLBKinds describes MetalLB's kinds for BGP. RBACComment becomes a comment in the generated RBAC role. List pairs the conversion
+// function with the field of Snapshot that stores the results.
 func metalLBKinds() []Kind {
 	kinds := []Kind{{
 		Name: "BGPPeer", Version: "v1beta2", OlderVersions: []string{"v1beta1"}, Resource: "bgppeers",

@@ -12,9 +12,9 @@ import (
 // This file translates the annotation modsecurity-snippet. It supports choosing the engine mode, enabling the OWASP Core Rule Set and
 // disabling rules by ID. Custom rules are never run.
 //
-// The translation x has the Ingress's annotations in x.ingress, the current snippet in x.currentSource, and that snippet's errors in x.failures.
-// Its results are x.ModSecurityEngine, x.CoreRules and x.Tuning. x.Rules.Summary describes them for `headgate explain`. A block embeds the
-// translation, so b.ModSecurityEngine is the same field as x.ModSecurityEngine.
+// The translation x has the Ingress's annotations in x.ingress, the current snippet in x.currentSource, and that snippet's errors in
+// x.failures. Its results are x.ModSecurityEngine, x.CoreRules and x.Tuning. x.Rules.Summary describes them for `headgate explain`. A block
+// embeds the translation, so b.ModSecurityEngine is the same field as x.ModSecurityEngine.
 
 // maxSkippedRules limits the IDs and ranges of IDs that a snippet may disable.
 const maxSkippedRules = 200

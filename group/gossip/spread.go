@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// spreadInterval is the pause before each ping of spread.
+// spreadInterval is the pause before each ping of broadcastQuickly.
 const spreadInterval = 25 * time.Millisecond
 
 // broadcastQuickly speeds up a broadcast about this host. broadcast is a memberlist method, such as Leave or UpdateNode, that queues a

@@ -96,7 +96,7 @@ func whyRestricted(c *claim.Claim, p *claim.Path) string {
 		return "it needs authentication"
 	case !snippetOf(p).Optional(): // the snippet restricts access, reroutes requests, or sets request headers
 		return "a snippet may control access"
-	case c.AccessFingerprint != "" || len(p.Filters.Checks) > 0: // Guards is non-empty for any other access control
+	case c.AccessFingerprint != "" || len(p.Filters.Checks) > 0: // AccessFingerprint is non-empty for any other access control
 		return "it has access control or ModSecurity"
 	}
 	return ""

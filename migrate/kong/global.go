@@ -44,7 +44,7 @@ func (c *converter) addGlobalPluginChecks(installation *framework.Installation, 
 	// Select these plugins for the placeholder, and convert them into placeholder.spec, the spec of an EdgePolicy.
 	placeholder.overridePlugins(placeholder.reportField, accessPlugins)
 	placeholder.applyPlugins()
-	// Closes reports that a plugin could not be converted, and has made its routes fail closed.
+	// ClosesRoutes reports that a plugin could not be converted, and has made its routes fail closed.
 	if at := slices.IndexFunc(accessPlugins, func(o *framework.Object) bool { return o.ClosesRoutes() }); at >= 0 {
 		installation.AddCheck(&framework.Check{From: accessPlugins[at].Field})
 		return

@@ -35,7 +35,7 @@ func (h *History) RecordPorts(now time.Time, streams []*model.Stream) {
 		return
 	}
 	h.lastID++
-	// Pushes lists the changes that needed no reload of nginx, which includes the changes of ports.
+	// PushedObjects lists the changes that needed no reload of nginx, which includes the changes of ports.
 	entry := Entry{ID: h.lastID, Time: now, ObjectCount: len(changed), PushedObjects: slices.Clone(changed[:min(len(changed), maxPorts)])}
 	for n := range entry.PushedObjects {
 		change := &entry.PushedObjects[n]

@@ -36,7 +36,7 @@ func (r *checker) checkDaemonReachability(ctx context.Context) bool {
 // reportReachability turns the daemon's report into findings. The first argument of r.warn and r.fail is the suggested fix.
 func (r *checker) reportReachability(report reach.Report) {
 	const detailsCommand = "headgate reach"
-	// Frozen holds a message if most nodes became unreachable at once, which points to a fault of this host. "Graded down" means that
+	// FreezeReason holds a message if most nodes became unreachable at once, which points to a fault of this host. "Graded down" means that
 	// the host reports worse health to its peers, so that a healthier host takes over the virtual IPs.
 	if report.FreezeReason != "" {
 		r.fail("check the link of this host to the nodes", "%s: their endpoints are kept, and this host is graded down", report.FreezeReason)

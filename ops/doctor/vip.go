@@ -225,7 +225,7 @@ func (c vipCheck) checkBGPGroup(group config.VIPGroup) {
 		switch {
 		case !v.Mode.BGP():
 			c.fail("systemctl restart headgate-vip", "the VIP process still announces %s by ARP or NDP", group.Name)
-		case len(hosts) > 0 && !v.LacksBGPSession: // Unrouted means that a BGP session is missing.
+		case len(hosts) > 0 && !v.LacksBGPSession: // LacksBGPSession means that a BGP session is missing.
 			c.ok("%s is announced by BGP from %s", group.Name, strings.Join(hosts, ", "))
 		}
 	}

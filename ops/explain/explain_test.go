@@ -136,9 +136,9 @@ func routerResult(host string, route *luapush.RouteView, upstream *luapush.Upstr
 	return &luapush.RouterView{Revision: 41, Name: host, Host: &host, Path: "/cart", Route: route, Upstream: upstream}
 }
 
-// cartRoute returns the proxy's view of the route /cart. Policy holds the connect, send and read timeouts in milliseconds, and the
-// number of tries. Source holds the kind, namespace and name of the defining object, followed by the Service and its port. Profile names
-// the set of nginx settings that the route uses.
+// cartRoute returns the proxy's view of the route /cart. TimeoutsAndTries holds the connect, send and read timeouts in milliseconds, and
+// the number of tries. Source holds the kind, namespace and name of the defining object, followed by the Service and its port. Profile
+// names the set of nginx settings that the route uses.
 func cartRoute() *luapush.RouteView {
 	return &luapush.RouteView{
 		Type: "prefix", Path: "/cart", Source: [5]string{"Ingress", "shop", "web", "cart", "80"},

@@ -44,8 +44,8 @@ type Route struct {
 	Backends []Backend `json:"backends,omitempty"`
 	// Policies are the EdgePolicies that apply, as "namespace/name", with the most specific last.
 	Policies []string `json:"policies,omitempty"`
-	// Unavailable says why the route returns an error. The status is 500 if Invalid is set, and 503 otherwise. Partly means that only
-	// some of the route's backends are affected.
+	// Unavailable says why the route returns an error. The status is 500 if Invalid is set, and 503 otherwise. PartlyUnavailable means that
+	// only some of the route's backends are affected.
 	Unavailable       string `json:"unavailable,omitempty"`
 	Invalid           bool   `json:"invalid,omitempty"`
 	PartlyUnavailable bool   `json:"partly,omitempty"`

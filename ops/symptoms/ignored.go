@@ -35,7 +35,7 @@ func IgnoredIngresses(built *compose.Result, objects *snapshot.Snapshot) (list [
 	}
 	for _, ing := range objects.Ingresses {
 		_, isServed := slices.BinarySearchFunc(served, ing.Key, snapshot.Key.Compare)
-		// Published holds the addresses in the Ingress's status. If there are any, another controller serves the Ingress.
+		// StatusAddresses holds the addresses in the Ingress's status. If there are any, another controller serves the Ingress.
 		if isServed || hasProblem[ing.Key] || len(ing.StatusAddresses) > 0 {
 			continue
 		}

@@ -35,7 +35,7 @@ func TestOnlyTheNewestClaimPerAddressIsDelivered(t *testing.T) {
 		tracker := addrconflict.Open()
 		defer tracker.Close()
 		tracker.Watch([]netip.Addr{ipv4, ipv6})
-		// Claim must not block although nobody reads the conflicts.
+		// RecordForeignSender must not block although nobody reads the conflicts.
 		for range 1000 {
 			tracker.RecordForeignSender(ipv4, macA)
 			tracker.RecordForeignSender(ipv6, macA)
@@ -83,8 +83,8 @@ func TestOnlyWatchedAddressesAreConflicts(t *testing.T) {
 	})
 }
 
-// Probe returns a channel for the MAC address of the next machine that claims an IP. While a probe runs, the IP counts as watched, but
-// claims for it are not reported as conflicts.
+// SubscribeToReplies returns a channel for the MAC address of the next machine that claims an IP. While a probe runs, the IP counts as
+// watched, but claims for it are not reported as conflicts.
 func TestProbeGetsTheFirstResponse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tracker := addrconflict.Open()

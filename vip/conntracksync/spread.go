@@ -23,8 +23,8 @@ import (
 // translates.
 //
 // In a conntrack.Flow, Service is the spread address, and Source is the source address after NAT. State is 0 for UDP. TCP states below
-// Established belong to the opening handshake, and higher ones to the closing. Marked flows are the flows that headgate forwards, and
-// Movable flows are the flows that another host could take over.
+// Established belong to the opening handshake, and higher ones to the closing. HasHeadgateMark is set for the flows that headgate forwards,
+// and Movable flows are the flows that another host could take over.
 //
 // The Replicator holds this host's replication state, and the sender is its goroutine that watches the local conntrack table. A link is the
 // connection to another host, over which records are sent. A record is a flow with an operation: opPut adds or renews the flow's entry

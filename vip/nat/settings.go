@@ -130,7 +130,8 @@ func (s forwardingSysctls) setGlobal(links []net.Interface, value string) error 
 }
 
 // SettingsChanged reports whether another program has changed a sysctl or a routing rule that Apply depends on.
-// r.tables, r.needsForwarding and r.lastNetwork each have one element for IPv4 and one for IPv6. t.forwarding is the scope that was last applied.
+// r.tables, r.needsForwarding and r.lastNetwork each have one element for IPv4 and one for IPv6. t.forwarding is the scope that was last
+// applied.
 func (r *Rules) SettingsChanged() bool {
 	for i, t := range r.tables {
 		if !r.needsForwarding[i] || r.lastNetwork[i] == nil { // this family does not forward, or has not been applied

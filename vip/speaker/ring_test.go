@@ -126,7 +126,7 @@ func TestNoRingWhileAHostRunsAnOlderRelease(t *testing.T) {
 }
 
 // The ring is ordered by name, except that hosts whose VIP process has ended come last. Here the order is a, c, d, b.
-// Next returns the host to which a given host forwards packets. The test follows the ring from each running host.
+// NextInRing returns the host to which a given host forwards packets. The test follows the ring from each running host.
 func TestNext(t *testing.T) {
 	wantPathFrom := map[election.Host][]election.Host{"a": {"c", "d", "b"}, "c": {"d", "b"}, "d": {"b"}}
 	ring := []Holder{{Host: "a"}, {Host: "b", Ended: true}, {Host: "c"}, {Host: "d"}}

@@ -113,7 +113,7 @@ func (m *machine) isLastResort(vip *vipState, now time.Time) bool {
 			alive++
 		}
 	}
-	// Why is the reason for which the proxy is not ready. MustNotServe rules this host out even as the last resort.
+	// Cause is the reason for which the proxy is not ready. MustNotServe rules this host out even as the last resort.
 	if !m.proxyHealthKnown || m.proxyHealth.Cause == MustNotServe || alive < m.ExpectedMembers {
 		return false
 	}

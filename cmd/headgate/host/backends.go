@@ -54,7 +54,7 @@ Exit codes:
 			if args[0] == "" {
 				return cli.UsageError(errors.New("the name of the upstream is empty: write namespace/service/port, or nothing"))
 			}
-			// The API calls the endpoints of an upstream "peers". Alias is the path for a daemon of release 0.1.
+			// The API calls the endpoints of an upstream "peers". LegacyPath is the path for a daemon of release 0.1.
 			// printCall sends the request to the daemon and prints the response. text.Endpoints formats the text output.
 			request := admin.Request{Path: "/peers/" + url.PathEscape(args[0]), LegacyPath: "/v1/peers?upstream=" + url.QueryEscape(args[0])}
 			return printCall(cmd, output, request, text.Endpoints)

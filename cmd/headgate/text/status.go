@@ -164,7 +164,7 @@ func (p *statusPage) printProcess(label string, process *admin.Process) {
 // printGroup prints whether this host differs from the other edge hosts, if it knows any. The details of a difference are printed with
 // the conditions in the summary.
 func (p *statusPage) printGroup(g admin.Group) {
-	// Compared is the number of hosts whose state was compared with this host's. Behind lists the hosts with which replication fails.
+	// Compared is the number of hosts whose state was compared with this host's. ErrorsByHost lists the hosts with which replication fails.
 	if g.Compared == 0 && len(g.Replication.ErrorsByHost) == 0 {
 		return
 	}

@@ -161,7 +161,7 @@ func (p *vipPage) printVIP(v speaker.VIPStatus) {
 		p.AddLine("", "cannot be taken here: %s", v.Obstacle)
 	}
 	if v.Conflicts > 0 {
-		// Rival is the MAC address of the other machine that has announced the VIP.
+		// RivalMAC is the MAC address of the other machine that has announced the VIP.
 		p.AddLine("", "%d conflicting announcements while this host owned it, the last by %s", v.Conflicts, v.RivalMAC)
 	}
 	for _, s := range v.Servers { // with BGP, the hosts that have or are about to get connections

@@ -71,7 +71,8 @@ func (k *Coordinator) CheckReload(file string, next config.Config) error {
 func reloadError(before, next *config.Config, record clusters.Record, isHome func(kubeconfig string) bool) (key, message string) {
 	chosen := record.Home
 	// The other hosts may have chosen a home that this host has never listed. Allow the reload that adds it, so that this host can follow.
-	// That exception does not apply if this host once listed the cluster. Forgotten counts the clusters removed from its configuration.
+	// That exception does not apply if this host once listed the cluster. ForgottenClusters counts the clusters removed from its
+	// configuration.
 	removedOnThisHost := record.ForgottenClusters != 0
 	neverListed := clusterNamed(before, chosen) == nil && !removedOnThisHost
 	if neverListed && isHome(next.Kubeconfig) {

@@ -53,8 +53,8 @@ func TestHostCanAddTheHomeThatItsGroupHasChosen(t *testing.T) {
 	if _, got := reloadError(before, next, clusters.Record{Home: "green"}, isBlue); got != "" {
 		t.Errorf("the reload is refused: %s", got)
 	}
-	// Forgotten counts removed clusters, so this record is left over from a finished migration. Its home "green" is then the recorded name
-	// of the one remaining cluster, which this host already reads. A newly added cluster must not reuse that name.
+	// ForgottenClusters counts removed clusters, so this record is left over from a finished migration. Its home "green" is then the
+	// recorded name of the one remaining cluster, which this host already reads. A newly added cluster must not reuse that name.
 	afterForgetting := clusters.Record{Home: "green", ForgottenClusters: 1}
 	if _, got := reloadError(before, next, afterForgetting, isBlue); !strings.Contains(got, "a new name") {
 		t.Errorf("a new cluster has the name of the home, and the refusal is %q", got)

@@ -85,7 +85,7 @@ func moveTo(t *testing.T, previous *handover, from gatewayState, objects *snapsh
 func summarize(s gatewayState) string {
 	var text strings.Builder
 	for _, object := range luastate.NewEncoder().Encode(s.result.Model).Objects() {
-		fmt.Fprintf(&text, "%s %s\n", object.Key, digestOf(object.Body)) // Pointer is the object's name, such as "host/shop.test"
+		fmt.Fprintf(&text, "%s %s\n", object.Key, digestOf(object.Body)) // Key is the object's name, such as "host/shop.test"
 	}
 	for _, lease := range s.result.Leases {
 		fmt.Fprintln(&text, lease.Owner, ipam.IPsOf(lease.Served))

@@ -190,7 +190,7 @@ func keepsChecks(old, next *model.Route) bool {
 func isCheck(f model.Filter) bool {
 	for _, kind := range all.Kinds() {
 		controlsAccess := kind.Access != filter.NeverRestricts
-		if controlsAccess && kind.Prototype.Kind() == f.Kind() { // Zero is an empty filter of this kind
+		if controlsAccess && kind.Prototype.Kind() == f.Kind() { // Prototype is an empty filter of this kind
 			return true
 		}
 	}

@@ -60,7 +60,7 @@ return {
 func TestEachKindFollowsTheConventions(t *testing.T) {
 	seen := map[string]bool{}
 	for _, kind := range Kinds() {
-		folder := path.Base(reflect.TypeOf(kind.Prototype).PkgPath()) // Zero is an empty value of the filter's type.
+		folder := path.Base(reflect.TypeOf(kind.Prototype).PkgPath()) // Prototype is an empty value of the filter's type.
 		hasLua := kind.Module != ""
 		if seen[kind.Name()] {
 			t.Errorf("%s: another filter has the same name", kind.Name())

@@ -33,7 +33,7 @@ func TestPushedJSON(t *testing.T) {
 // Each annotation's parser gets injection attempts, and may accept only values that match the annotation's regular expression.
 func TestHostileValues(t *testing.T) {
 	// A realm either has only printable characters (\PC), or contains a Unicode format character (\p{Cf}), such as a zero-width joiner.
-	// Spaced also allows white space around a value.
+	// AllowSurroundingSpace also allows white space around a value.
 	grammars := map[string]string{
 		"auth-realm":       filtertest.AllowSurroundingSpace(`\PC*|.*\p{Cf}.*`),
 		"auth-secret":      filtertest.AllowSurroundingSpace(`([a-z0-9-]+/)?[a-z0-9.-]+`),

@@ -76,7 +76,7 @@ func (p Password) Resolve(env *filter.Env) (*Password, error) {
 	if p.Digest {
 		format.Realm = p.Realm
 	}
-	// Once parses each version of the Secret only once for each format.
+	// ParseOnce parses each version of the Secret only once for each format.
 	file, err := filter.ParseOnce(env, secret, format, func() (userFile, error) { return readUsers(secret, format) })
 	if err != nil {
 		return nil, env.Refuse(p.Setting, problem.InvalidUsers, fmt.Sprintf("Secret %s: %v", secret.Key, err))

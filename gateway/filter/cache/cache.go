@@ -169,7 +169,7 @@ func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 	return f, nil
 }
 
-// Describe lists the settings for display. Add takes a name, a value and a default. Derived adds a value that no user has written.
+// Describe lists the settings for display. Add takes a name, a value and a default. AddComputed adds a value that no user has written.
 func (f Filter) Describe() filter.Settings {
 	duration := func(seconds int64) string {
 		return filter.IfElse(seconds == 0, "", units.FormatDuration(time.Duration(seconds)*time.Second))

@@ -136,7 +136,7 @@ func profile(p model.Protocol) model.Profile {
 }
 
 // Describe lists the call's settings, each prefixed with the filter's name. Add lists a value that the user has written, with its
-// default as the last argument. Derived lists a value that headgate has computed.
+// default as the last argument. AddComputed lists a value that headgate has computed.
 func (c Call) Describe(name string) filter.Settings {
 	httpVersion := "HTTP/1.1"
 	if c.To.HTTP2 != nil && *c.To.HTTP2 {

@@ -21,7 +21,7 @@ func Kind() filter.Kind {
 		Prototype: Filter{},                // identifies the Go type of the settings
 		Access:    filter.Restricts,        // The filter is an access check.
 		Module:    "forwardauth.ext_authz", // the Lua module that runs it
-		// Ignored names the JSON fields that do not change who is admitted. Both belong to call.Call.
+		// FieldsIrrelevantToAccess names the JSON fields that do not change who is admitted. Both belong to call.Call.
 		FieldsIrrelevantToAccess: []string{"path", "profile"},
 		GatewayAPI:               filter.Reads(gatewayv1.HTTPRouteFilterExternalAuth, fromRule),
 	}
@@ -70,7 +70,7 @@ func fromRule(r *filter.Rule, config *gatewayv1.HTTPExternalAuthFilter) {
 	case config.ExternalAuthProtocol == gatewayv1.HTTPRouteExternalAuthGRPCProtocol && config.HTTPAuthConfig == nil:
 		check.GRPC = true
 		check.Callee.HTTP2 = true
-		grpc := filter.ValueOr(config.GRPCAuthConfig, gatewayv1.GRPCAuthConfig{}) // Or dereferences a pointer, with a default for nil
+		grpc := filter.ValueOr(config.GRPCAuthConfig, gatewayv1.GRPCAuthConfig{}) // ValueOr dereferences a pointer, with a default for nil
 		check.Headers = readHeaderNames(".grpc.allowedHeaders", grpc.AllowedRequestHeaders)
 	case config.ExternalAuthProtocol == gatewayv1.HTTPRouteExternalAuthHTTPProtocol && config.GRPCAuthConfig == nil:
 		http := filter.ValueOr(config.HTTPAuthConfig, gatewayv1.HTTPAuthConfig{})

@@ -32,8 +32,8 @@ func TestPushedJSON(t *testing.T) {
 }
 
 // Each annotation's parser gets injection attempts, and may accept only values that match the annotation's regular expression.
-// Spaced allows whitespace around a value. WithVariables matches text with nginx variables such as $host, and Target matches the path
-// and query of a URL.
+// AllowSurroundingSpace allows whitespace around a value. WithVariables matches text with nginx variables such as $host, and Target matches
+// the path and query of a URL.
 func TestHostileValues(t *testing.T) {
 	grammars := map[string]string{
 		"auth-always-set-cookie":     filtertest.Boolean,

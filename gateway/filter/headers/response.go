@@ -68,7 +68,7 @@ func (h configMapHeaders) Resolve(env *filter.Env) (filter.Filter, error) {
 	if configMap == nil || len(configMap.Data) == 0 {
 		return nil, err
 	}
-	// Once caches the result, because many paths may use the same ConfigMap.
+	// ParseOnce caches the result, because many paths may use the same ConfigMap.
 	h.Set, err = filter.ParseOnce(env, configMap, h.Kind(), func() ([][2]string, error) {
 		return parseHeaders(configMap.Data, env.AllowedResponseHeaders)
 	})

@@ -169,7 +169,7 @@ func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 	return f, nil
 }
 
-// Describe lists the settings for display. Add takes a name, a value and a default. Derived adds a value that headgate has computed,
+// Describe lists the settings for display. Add takes a name, a value and a default. AddComputed adds a value that headgate has computed,
 // and Secret adds a value that is only compared, and never shown.
 func (f Filter) Describe() (s filter.Settings) {
 	for i, e := range f.List {

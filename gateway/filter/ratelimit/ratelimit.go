@@ -17,7 +17,7 @@ func Kind() filter.Kind {
 		Access:               filter.Restricts,    // The filter counts as an access check.
 		Module:               "ratelimit.handler", // the Lua module that runs it
 		SkippableInAuthCalls: true,                // The proxy's own calls to an authentication server behind this gateway may skip the limits.
-		// Ignored names the JSON fields that do not change who is admitted.
+		// FieldsIrrelevantToAccess names the JSON fields that do not change who is admitted.
 		FieldsIrrelevantToAccess: []string{"zone", "rateStatus", "inFlightStatus"},
 		Annotations:              declareAnnotations(), Ingress: fromIngress,
 		// For the manual: the test that shows each annotation's compatibility with ingress-nginx, and any difference.

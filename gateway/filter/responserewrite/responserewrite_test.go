@@ -16,7 +16,7 @@ func TestPushedJSON(t *testing.T) {
 
 // Each annotation's parser gets injection attempts, and may accept only values that match the annotation's regular expression.
 func TestHostileValues(t *testing.T) {
-	// The cookie annotations take "off", or "OLD NEW" in printable ASCII ([ -~]). Spaced allows white space around the value.
+	// The cookie annotations take "off", or "OLD NEW" in printable ASCII ([ -~]). AllowSurroundingSpace allows white space around the value.
 	grammars := map[string]string{
 		"proxy-cookie-domain": filtertest.AllowSurroundingSpace(`off|[ -~]+ [ -~]+`),
 		"proxy-cookie-path":   filtertest.AllowSurroundingSpace(`off|[ -~]+ [ -~]+`),

@@ -111,7 +111,7 @@ func (f Filter) AnswersAll() bool { return f.NoBackend }
 // affects routing, or sets request headers, which the backend might trust.
 func (f Filter) Optional() bool { return !f.RestrictsAccess && !f.AffectsRouting && !f.SetsHeaders }
 
-// Describe lists the rules for display. It includes only a hash of the program. Derived adds values that headgate has computed.
+// Describe lists the rules for display. It includes only a hash of the program. AddComputed adds values that headgate has computed.
 func (f Filter) Describe() (s filter.Settings) {
 	for _, line := range f.Summary {
 		// Each rule is shown as a setting whose name is the rule's effect, and whose value is the rule's source.

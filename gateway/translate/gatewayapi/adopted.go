@@ -80,7 +80,7 @@ func (r *route) onlyShadowed() bool {
 // A policy that targets an unknown section applies to the whole object, so that renaming a rule or listener does not remove its
 // protection.
 //
-// mappings.Entries are the policy entries of headgate.yaml. Targeting returns the policies of the entries with a matching target.
+// mappings.Entries are the policy entries of headgate.yaml. RefsForTarget returns the policies of the entries with a matching target.
 func (l *lookup) configuredPolicies(object claim.Key, sections []string) []claim.PolicyRef {
 	return edgepolicy.RefsForTarget(l.index.foreign.mappings.Entries, func(t claim.Target) bool {
 		if t.Object != object {

@@ -15,8 +15,8 @@ type claimObject struct {
 	orphan bool
 }
 
-// newClaim returns an empty claim for an object. Derived tells later stages never to fall back to the object's previous claim.
-// The previous claim could rely on a permission, such as a ReferenceGrant, that has since been withdrawn.
+// newClaim returns an empty claim for an object. DependsOnOtherObjects tells later stages never to fall back to the object's previous
+// claim. The previous claim could rely on a permission, such as a ReferenceGrant, that has since been withdrawn.
 func newClaim(kind string, meta *snapshot.Meta) *claim.Claim {
 	return &claim.Claim{Kind: kind, Meta: meta, Object: claimObject{kind: kind}, DependsOnOtherObjects: true}
 }

@@ -46,7 +46,7 @@ func grpcChecksFingerprint(rule *gatewayv1.GRPCRouteRule) string {
 func accessFiltersFingerprint(position int, filters []gatewayv1.HTTPRouteFilter) (fingerprint string) {
 	for _, f := range filters {
 		kind := filterKindFor(f.Type)
-		typeMayRestrict := kind == nil || kind.Access != filter.NeverRestricts // Open means that the filter is no access check
+		typeMayRestrict := kind == nil || kind.Access != filter.NeverRestricts // NeverRestricts means that the filter is no access check
 		// Test the settings too, in case the filter's type is wrong.
 		if typeMayRestrict || f.ExternalAuth != nil || f.ExtensionRef != nil {
 			text, _ := json.Marshal(f) // cannot fail, because f was decoded from JSON

@@ -123,8 +123,8 @@ func (in *parser) requireClientIP() {
 	hasIPAllowList := in.IPAllowList != nil
 	snippetChecksIP := in.snippets != nil && in.snippets.Rules.RestrictsAccess && slices.ContainsFunc(snippetTexts, testsClientIP.MatchString)
 	if hasIPAllowList || snippetChecksIP {
-		in.FailClosedReason = cmp.Or(in.FailClosedReason, in.WhyNoClientIP()) // Withheld is the reason why all paths fail closed.
+		in.FailClosedReason = cmp.Or(in.FailClosedReason, in.WhyNoClientIP()) // FailClosedReason is the reason why all paths fail closed.
 		p := in.Problem(in.Object.RulesField(), problem.ClosedForProtection, in.WhyNoClientIP())
-		in.addProblem(p.WithOutcome(problem.PathsClosed)) // Until adds to the message what happens until the problem is fixed.
+		in.addProblem(p.WithOutcome(problem.PathsClosed)) // WithOutcome adds to the message what happens until the problem is fixed.
 	}
 }

@@ -87,7 +87,7 @@ func (in *parser) snippetTranslatorInput() snippet.Ingress {
 	return src
 }
 
-// applyModSecuritySnippet merges modsecurity-snippet into the ModSecurity settings. Engine is the value of its SecRuleEngine.
+// applyModSecuritySnippet merges modsecurity-snippet into the ModSecurity settings. ModSecurityEngine is the value of its SecRuleEngine.
 func (in *parser) applyModSecuritySnippet() {
 	values := &in.values
 	firewall := annotations.Get[model.Firewall](values)

@@ -53,7 +53,7 @@ func TestDirectReturnFollowsVerdictAndStatus(t *testing.T) {
 	notKnownYet := forward.Verdict{}
 	expectAfterVerdict(notKnownYet, "[]", dsrOff)
 	expectAfterVerdict(forward.Verdict{Ready: true}, "[192.0.2.1]", dsrOff)
-	// The status now shows ipMode VIP, for the addresses in the field Direct.
+	// The status now shows ipMode VIP, for the addresses in the field DirectReturn.
 	c.writeStatus("x", snapshot.AddressStatus{
 		Addresses: addresses("192.0.2.1"), VIPModeAddresses: addresses("192.0.2.1"), WrittenByHeadgate: true,
 	})

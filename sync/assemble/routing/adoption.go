@@ -88,7 +88,7 @@ func defaultPolicies(entries []config.DefaultPolicy) (list []edgepolicy.Default)
 // foreignMappings collects the policy entries that can stand in for another product's access control: entries with "targets" or
 // "replaces".
 func foreignMappings(c config.Config) foreign.Mappings {
-	// Adopting is set during a migration. Following keeps watching the old product's objects for changes afterwards.
+	// Adopting is set during a migration. FollowOldGateway keeps watching the old product's objects for changes afterwards.
 	m := foreign.Mappings{ServesForeignObjects: c.Adopting(), FollowOldGateway: c.FollowOldGateway}
 	for _, d := range topLevelPolicies(c) {
 		if len(d.Targets) > 0 || len(d.Replaces) > 0 {

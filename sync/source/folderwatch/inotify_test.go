@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// Writing must be true from the moment a program creates, truncates or writes an open file until it closes that file. The steps run in
-// order and share one file handle. After each step, the test calls IsBeingWritten on the step's file.
+// IsBeingWritten must be true from the moment a program creates, truncates or writes an open file until it closes that file. The steps run
+// in order and share one file handle. After each step, the test calls IsBeingWritten on the step's file.
 func TestWriting(t *testing.T) {
 	d := newTestDir(t) // a temporary folder; its methods take relative paths, and fail the test on an error
 	d.write("conf/a", "1")

@@ -11,8 +11,8 @@ import (
 // with its informers. Its tables store the objects that it has read, and produce snapshots of them. t.statuses holds the current
 // status of each Gateway API object, and t.unread holds the reason why a kind cannot be read, such as missing RBAC permissions.
 //
-// s.gatewayKinds and s.foreignFilterKinds are groups of watches that start on demand. s.foreignFilterKinds covers other products' objects that routes can
-// reference, such as Traefik's Middlewares.
+// s.gatewayKinds and s.foreignFilterKinds are groups of watches that start on demand. s.foreignFilterKinds covers other products' objects
+// that routes can reference, such as Traefik's Middlewares.
 
 const (
 	gatewayClassKind = "GatewayClass"

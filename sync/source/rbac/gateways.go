@@ -45,7 +45,7 @@ func (o Options) gatewayRules() (rules []Rule) {
 		if kind.IsNeededForGateways() && !slices.Contains(o.Features, kind.Feature) {
 			add(kind, gatewayRole, o.watchRule(kind))
 		}
-		if o.WritesStatus && kind.HasGatewayStatus() { // Status enables writing statuses.
+		if o.WritesStatus && kind.HasGatewayStatus() { // WritesStatus enables writing statuses.
 			add(kind, gatewayRole, Rule{
 				Why: "The conditions of each " + kind.Name + " of ours.", Resource: kind.Resource + "/status", Verbs: []string{"patch"},
 			})

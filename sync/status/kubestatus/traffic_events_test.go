@@ -8,10 +8,10 @@ import (
 	"headgate/gateway/problem"
 )
 
-// Events about failing requests are deduplicated, and limited per namespace and per host. Minor Events, such as those that a
+// Events about failing requests are deduplicated, and limited per namespace and per host. LowPriority Events, such as those that a
 // vulnerability scanner causes, must leave room for the Events of a real outage.
 func TestEventsAboutTrafficAreBounded(t *testing.T) {
-	// The budget is a map of the Events that were accepted in the current period. Minor Events may use half of a namespace's limit.
+	// The budget is a map of the Events that were accepted in the current period. LowPriority Events may use half of a namespace's limit.
 	budget := trafficBudget{}
 	now := time.Now()
 	// offer submits the event for this many routes of a namespace, and returns how many the budget accepts.

@@ -26,7 +26,8 @@ func clustersOf(u *model.Upstream) []Cluster {
 	}
 	var clusters []Cluster
 	for _, c := range u.Clusters.Divide(u.Peers) {
-		// Part is the share of the traffic that the cluster really gets. A standby that has taken over has no weight, so it counts as 1.
+		// TrafficFraction is the share of the traffic that the cluster really gets. A standby that has taken over has no weight, so it
+		// counts as 1.
 		if c.TrafficFraction > 0 {
 			clusters = append(clusters, Cluster{Name: c.Name, Weight: max(c.Weight, 1), Peers: usablePeers(c.Peers)})
 		} else if c.Healthy() {

@@ -21,7 +21,7 @@ const (
 // Managed runs the stream process (the TCP and UDP proxy) on hosts where systemd does not. It starts the process from the daemon's own
 // binary when the first stream needs it. The process outlives the daemon, unless StopWithDaemon is set.
 type Managed struct {
-	// Args are the command-line arguments of the process. Output is the path of its log file.
+	// Args are the command-line arguments of the process. LogPath is the path of its log file.
 	Args    []string
 	LogPath string
 	// RunAs is the user to run the process as, if the daemon is root. nil means the daemon's own user.

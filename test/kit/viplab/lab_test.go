@@ -10,7 +10,7 @@ func atMs(ms int) time.Time { return time.Unix(0, 0).Add(time.Duration(ms) * tim
 // Assess summarizes a client's requests during a failover. Each attempt is {start, end, error}, where "" means success. noAnswer and
 // noConnection are timeouts, and any other error counts as Refused.
 //
-// The outage runs from the start of the first failed attempt to the first success after the last failure. First is the error of that
+// The outage runs from the start of the first failed attempt to the first success after the last failure. FirstError is the error of that
 // first attempt, and StillFailing means that the service never recovered.
 //
 // For example, in "a hole", the first failure starts at 1 ms. Of the attempts that start after the last failure has started, the

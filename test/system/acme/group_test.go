@@ -89,7 +89,7 @@ func TestThreeHostsWithoutACluster(t *testing.T) {
 	l.apply(ingress("shop", acmeAnnotation, "one.example.com", "two.example.com"))
 	l.awaitPausedChallenge(reached)
 	hostsByName := map[string]*host{"a": a, "b": b, "c": c}
-	killed := hostsByName[c.readRecord("two.example.com").State.LockHolder] // Ordering names the host that runs the order
+	killed := hostsByName[c.readRecord("two.example.com").State.LockHolder] // LockHolder names the host that runs the order
 	killed.Kill()
 	release(dropRequest)
 	survivors := slices.DeleteFunc(slices.Clone(hosts), func(h *host) bool { return h == killed })

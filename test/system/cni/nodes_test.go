@@ -14,7 +14,8 @@ import (
 )
 
 // This file tests how an edge host updates its routes to pods when nodes and pods change. AwaitPeers waits for the node and the path of
-// each endpoint, as in "n1 route, n2 route". Expect takes the name of a step and the number of requests that may have failed in it.
+// each endpoint, as in "n1 route, n2 route". ExpectMaxFailures takes the name of a step and the number of requests that may have failed in
+// it.
 //
 // A lab starts with the nodes n1 to n3, each with one pod of the Service "web". "n1 route" means that the edge host reaches the pod on n1
 // through an IP route. allRouted lists all three pods in that way, and twoRouted lacks n3. PodNetworkRoutes lists the route to each node's

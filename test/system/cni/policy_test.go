@@ -56,7 +56,7 @@ func TestAPolicyBlocksOneService(t *testing.T) {
 					got = append(got, fmt.Sprint(s.Upstream, " ", v.Source, " ", v.State))
 				}
 			}
-			// Frozen would mean that headgate mistakes the blocked Service for a loss of most nodes.
+			// FreezeReason would mean that headgate mistakes the blocked Service for a loss of most nodes.
 			if !slices.Equal(got, want) || r.FreezeReason != "" {
 				return fmt.Errorf("got %q, want %q; frozen: %q", got, want, r.FreezeReason)
 			}

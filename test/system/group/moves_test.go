@@ -197,7 +197,7 @@ func testWrongKubeconfig(p *pair) {
 	p.a.Run("reload")
 	p.awaitDegraded(p.a, health.WrongCluster)
 	p.awaitOwner(p.b, "new")
-	// Mentions repeats `headgate accept` until the output contains the text. The first call only accepts the loss of the routes, because
+	// AwaitText repeats `headgate accept` until the output contains the text. The first call only accepts the loss of the routes, because
 	// green has no Ingresses yet. The next call refuses to make green the group's cluster.
 	product.AwaitText(p.t, "correct its kubeconfig", func() string { return p.a.Output("accept") })
 	// Even if host b cannot read blue, it is a better owner than a host that reads the wrong cluster.

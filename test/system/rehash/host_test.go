@@ -141,7 +141,8 @@ func (p *hostProcess) installServiceRules() *nat.Rules {
 	}
 	links, err := net.Interfaces()
 	must(err)
-	// Returns says that the pods behind eth0 can reply to a virtual IP, so NAT uses that IP as the source. Without it, NAT uses the host's IP.
+	// ReplyPaths says that the pods behind eth0 can reply to a virtual IP, so NAT uses that IP as the source. Without it, NAT uses the
+	// host's IP.
 	network := &nat.Network{
 		Links: links, VIPs: p.Shared, Routed: p.Shared, Spread: p.Shared, ReplyPaths: []nat.ReplyPath{{Interface: "eth0", Routed: true}},
 	}

@@ -77,7 +77,7 @@ func testWrongGossipKey(t *testing.T, proxy *viplab.Proxy) {
 	})
 	time.Sleep(time.Second) // gives an unwanted move time to happen
 	lab.assertTakeoversWithoutOverlap(t, "a host has another key", 0)
-	// Occupant is the MAC address of a machine that already uses the VIP.
+	// OccupantMAC is the MAC address of a machine that already uses the VIP.
 	if s := b.Status(t); s.VIPs[0].OccupantMAC != a.Namespace.HardwareAddr(t, viplab.Interface).String() {
 		t.Errorf("occupant %q", s.VIPs[0].OccupantMAC)
 	}

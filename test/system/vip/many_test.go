@@ -15,8 +15,8 @@ import (
 )
 
 // In these scenarios, each host runs nginx (the proxy) and the VIP process, and KillVIPAndProxy kills the two. lab.AwaitSettled waits until
-// the hosts agree on an owner for each VIP, and returns the owner of the first VIP, "web". lab.addressWatcher.Holders lists the hosts that really
-// have an address on their interface. The strings that are passed to the lab's assertions only appear in failure messages.
+// the hosts agree on an owner for each VIP, and returns the owner of the first VIP, "web". lab.addressWatcher.Holders lists the hosts that
+// really have an address on their interface. The strings that are passed to the lab's assertions only appear in failure messages.
 
 // Five hosts share three virtual IP addresses (VIPs). A rolling restart must not fail any request.
 // Then four hosts die one after the other, and the last host must end up with all VIPs.
@@ -121,7 +121,7 @@ func testVIPIsAHostsOwnAddress(t *testing.T, proxy *viplab.Proxy) {
 	b.StartVIP(t)
 	netns.Eventually(t, viplab.WaitTimeout, "the other one says who has the VIP", func() bool {
 		v := b.Status(t).VIPs[0]
-		// Occupant is the MAC address of a machine that already uses the VIP.
+		// OccupantMAC is the MAC address of a machine that already uses the VIP.
 		return v.Owner == "" && v.OccupantMAC == a.Namespace.HardwareAddr(t, viplab.Interface).String()
 	})
 	if holders := lab.addressWatcher.Holders(own.Addr()); len(holders) != 1 || holders[0] != a.Name {

@@ -21,7 +21,7 @@ import (
 //
 // startPair starts two hosts, and clients that keep sending requests to both addresses of the VIP, Web4 and Web6. AwaitSettled waits
 // until the hosts agree on the owner, and returns it. The assertions cover the time since beginObservation, and their string argument
-// only names the step in messages. In a host's status, Members[0] and Detectors[0] describe the other host.
+// only names the step in messages. In a host's status, Members[0] and Heartbeats[0] describe the other host.
 
 func testLinkDown(t *testing.T, proxy *viplab.Proxy) {
 	lab := startPair(t, proxy)

@@ -79,7 +79,8 @@ func (st *State) ChecksOfPath(e *Entry, p *claim.Path) string {
 func (st *State) checksWithoutPolicies(e *Entry, p *claim.Path) string {
 	isIngress := !e.Served.DependsOnOtherObjects // a Gateway API route is "derived", because it also depends on its Gateway
 	if isIngress {
-		// e.AccessFingerprint is the result of ChecksOfObject. It applies if the path is invalid, has access control, or is subject to an IP list.
+		// e.AccessFingerprint is the result of ChecksOfObject. It applies if the path is invalid, has access control, or is subject to an
+		// IP list.
 		if p.UnservableReason != "" || e.Served.ProtectsItself(p) || e.AllowedClients != nil {
 			return e.AccessFingerprint
 		}

@@ -44,7 +44,7 @@ type Entry struct {
 	// trusted lists the identity headers, such as the user name, that the object sends to its Services.
 	trusted map[TrustedHeader]struct{}
 
-	// Size is the proxy memory that the object needs. Share says whether that fits into its namespace's quota.
+	// Size is the proxy memory that the object needs. QuotaVerdict says whether that fits into its namespace's quota.
 	Size         memorySize
 	QuotaVerdict fairshare.Verdict
 }

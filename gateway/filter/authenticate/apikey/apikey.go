@@ -63,7 +63,7 @@ func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Once parses each version of the Secret only once. pagePrefix serves as this filter's key in that cache.
+	// ParseOnce parses each version of the Secret only once. pagePrefix serves as this filter's key in that cache.
 	consumers, err := filter.ParseOnce(env, secret, pagePrefix, func() (parsedSecret, error) { return readConsumers(secret.Data) })
 	if err != nil {
 		return nil, env.Refuse(c.Setting, problem.InvalidSecret, fmt.Sprintf("Secret %s: %v", secret.Key, err))

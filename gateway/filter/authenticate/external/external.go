@@ -96,7 +96,7 @@ func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 }
 
 // Describe reuses forwardauth's description, and replaces the names of annotations with the names of the policy's fields.
-// Add takes a name, a value and a default value. Derived adds a value that headgate computes, which is reported only when it changes.
+// Add takes a name, a value and a default value. AddComputed adds a value that headgate computes, which is reported only when it changes.
 func (c Conf) Describe() filter.Settings {
 	toFieldNames := strings.NewReplacer(
 		"time-out of auth-url", "timeout",

@@ -260,7 +260,7 @@ func (o overrides) logout(fromCatalog *catalog.Logout, endpoints snapshot.Provid
 
 func formatSeconds(n int64) string { return units.FormatDuration(time.Duration(n) * time.Second) }
 
-// describe lists the settings for display to users. Add takes a name, a value and the default value. Derived adds a value that follows
+// describe lists the settings for display to users. Add takes a name, a value and the default value. AddComputed adds a value that follows
 // from other settings. filter.IfElse(condition, a, b) returns a if the condition is true, and b otherwise.
 func (f Flow) describe() filter.Settings {
 	logout := filter.ValueOr(f.Logout, Logout{})

@@ -194,7 +194,7 @@ func credentialsProblem(clientID, clientSecret, cookieKey string) string {
 }
 
 // Describe lists the settings for `headgate diff` and the dashboard. Add takes a name, the value and the default.
-// Derived adds a value that no user has written. Secret adds a value that is never shown. It compares only values that begin with
+// AddComputed adds a value that no user has written. Secret adds a value that is never shown. It compares only values that begin with
 // HashPrefix, so the prefix is added here to have changes detected.
 func (c Conf) Describe() filter.Settings {
 	settings := filter.Settings{}.

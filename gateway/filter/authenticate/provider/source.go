@@ -198,7 +198,8 @@ func (r resolver) addServer(u URL) []problem.Problem {
 		return nil
 	}
 	serverURL := r.fetch.ServerOf(u) // applies InternalURL
-	// env.IdentityProviderUpstream returns the ID of an upstream for the server. Any problem that is not a warning means that it must not be contacted.
+	// env.IdentityProviderUpstream returns the ID of an upstream for the server. Any problem that is not a warning means that it must not
+	// be contacted.
 	id, problems := r.env.IdentityProviderUpstream(&serverURL, r.setting)
 	server := Server{Upstream: id}
 	for _, p := range problems {
