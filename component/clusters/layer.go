@@ -15,7 +15,7 @@ import (
 // endpoints and the traffic shares of the other configured clusters to that snapshot. For example, the routes may come from the
 // cluster "blue", while the pods of the cluster "green" get 10% of the requests. A step that adds to the snapshot is called a layer.
 //
-// In the Manager's state, clusters is the configured list, members has the watcher of each cluster, and record is the stored choice
+// In the Manager's state, clusters is the configured list, watchers has the watcher of each cluster, and record is the stored choice
 // of the home and the shares. m.Notify asks the daemon to build the configuration again.
 
 const (
@@ -56,11 +56,13 @@ func (m *Manager) Track(base *snapshot.Snapshot, _ uint64) {
 	home := m.state.Load().homeOf(base)
 	m.homeInUse.Store(&home)
 	if home != before {
-		m.Notify() // rebuild, because the watcher of the previous home did not signal changes while it was the home
+		// A watcher does not signal changes while its cluster is the home. Rebuild to pick up the latest endpoints of the old home.
+		m.Notify()
 	}
 }
 
 // Home returns the name of the cluster whose routes are served, or "" if no clusters are configured.
+// It prefers homeInUse, which Track takes from the latest snapshot. The fallback, HomeAmong, uses the stored choice.
 func (m *Manager) Home() string {
 	s := m.state.Load()
 	if home := m.homeInUse.Load(); home != nil && isListed(s.clusters, *home) {
@@ -87,7 +89,7 @@ func (m *Manager) awaitFirstReading(ctx context.Context) {
 		if m.stillReading() != "" {
 			return false
 		}
-		return !m.host.InGroup() || m.state.HasSynced()
+		return !m.host.InGroup() || m.state.HasSynced() // m.state also tracks the sync with the other hosts
 	})
 	m.starting.Store(false)
 	m.Notify()

@@ -7,9 +7,9 @@ import (
 
 // Family converts the annotations of one filter, such as enable-cors and cors-max-age, into the form that this package parses.
 //
-// Each member is an Of[S]: the declaration of an annotation whose callbacks work on the filter's own settings type S. An Annotation has
-// the same fields, but its callbacks work on Values, which holds all parsed annotations of one object. So Family copies the plain
-// fields, and wraps the callbacks so that they find the S in Values.Families.
+// S is the filter's settings type, and Of[S] reads as "an annotation of S". The type Values holds all parsed annotations of one object.
+// Family wraps each callback on S in a callback on Values. For example, the wrapped Parse of cors-max-age takes the CORS settings out
+// of Values, lets the member set the maximum age, and stores the settings again. Get[S] returns them later.
 //
 // The settings start as a copy of defaults, and only a valid annotation changes them. Unless a member sets another Scope, it applies
 // to the paths of its Ingress.
@@ -26,7 +26,7 @@ func Family[S any](defaults S, members []Of[S]) []Annotation {
 		list[i] = Annotation{
 			Name:                  member.Name,
 			Doc:                   member.Doc,
-			Values:                member.Values,
+			Values:                member.Values, // help text that lists the allowed values; unrelated to the type Values
 			Default:               member.Default,
 			Example:               member.Example,
 			Risk:                  member.Risk,

@@ -38,6 +38,7 @@ func reasonIfNoTLSBackend(v *Values) string {
 // proxySSLFamily declares the Ingress annotations that configure TLS from the proxy to the backend.
 // Each Parse validates one annotation, and stores it in the field PeerTLS of the Ingress's parsed annotations. The helpers OnOff and
 // Number create such a function from a setter. After all annotations are parsed, NoEffectReason may give a warning for the author.
+// Risk rates the harm that the author could do to other tenants, using the levels of ingress-nginx's annotations-risk-level.
 func proxySSLFamily() []Annotation {
 	return []Annotation{{
 		Name: "proxy-ssl-secret",

@@ -17,7 +17,7 @@ const (
 	// clientsBytes holds 60,000 sticky sessions by client IP.
 	clientsBytes = literal("16m")
 	// The filters keep values such as the counters of rate limits in a key-value store, which allows 900,000 entries. Each entry takes
-	// 128 bytes of storeBytes and 64 bytes of storeIndexBytes. There is also room for 2,250 strings of plugins, at 4 KiB each.
+	// 128 bytes of storeBytes and 64 bytes of storeIndexBytes. There is also room for plugins to store 2,250 strings of 4 KiB.
 	storeBytes      = literal("128m")
 	storeIndexBytes = literal("64m")
 	// limitsBytes is where release 0.3 kept counters and bans. The store takes them over after an upgrade. The size must not
@@ -102,7 +102,7 @@ func (c conf) writeLuaSettings(w *writer, generation name) {
 	if c.settings.BodySpaceBytes > 0 {
 		defaultMaxBodyBytes := c.settings.DefaultProfile.BodyClass.Bytes()
 		c.assignValue(w, "body_space", number(c.settings.BodySpaceBytes))
-		c.assignValue(w, "body_most", number(defaultMaxBodyBytes))
+		c.assignValue(w, "body_most", number(defaultMaxBodyBytes)) // the default size limit of one request body
 		c.assignValue(w, "body_folder", path{c.tempDir.text + "/client_body"})
 	}
 	c.writeCacheSettings(w)
@@ -137,11 +137,12 @@ func (c conf) writeLuaNameLists(w *writer) {
 			profilesWithOwnHeaders = append(profilesWithOwnHeaders, name(p.Name()))
 		}
 	}
-	c.writePlainFilterProfile(w) // names the profile that differs from the default only by running filters
+	// Name the profile that has the default settings plus filters. Lua can often run those filters without an internal redirect.
+	c.writePlainFilterProfile(w)
 	assignNames(w, "streaming", streamingProfiles)
 	assignNames(w, "own_headers", profilesWithOwnHeaders)
-	assignNames(w, "gateway_ports", c.gatewayOnlyAddresses())
-	assignNames(w, "authorities", c.hostTLS.authorities) // the client CA of each host
+	assignNames(w, "gateway_ports", c.gatewayOnlyAddresses()) // the listen addresses that serve only Gateways
+	assignNames(w, "authorities", c.hostTLS.authorities)      // the client CA of each host
 	// List all profiles, one quoted name on each line. This is the last field of the table, so it needs no comma.
 	w.block(func() {
 		for _, p := range c.profiles {

@@ -27,11 +27,12 @@ type EdgePolicy struct {
 	// Misplaced lists the unknown top-level fields, which usually belong inside spec.
 	Misplaced []string `json:"Misplaced,omitempty"`
 	// Targets are read from fields such as targetRefs. An EdgePolicy has no such fields, but authors who know the policies of other
-	// products may write them by mistake.
+	// products may write them by mistake. If such a policy may restrict access, its targets fail closed instead of staying unprotected.
 	Targets []PolicyTarget `json:"Targets,omitempty"`
 }
 
 // AllTargets returns Targets together with the targets of p.Draft, a newer version of the policy that could not be accepted.
+// Draft is a field of the embedded Meta. Its targets count because the rejected edit may have been meant to protect them.
 func (p *EdgePolicy) AllTargets() []PolicyTarget {
 	if draft, has := p.Draft.(*EdgePolicy); has {
 		return slices.Concat(p.Targets, draft.Targets)
@@ -55,6 +56,7 @@ func fromEdgePolicy(in *rawPolicy) (*EdgePolicy, error) {
 	}
 	fields, _ := (*in)["spec"].(map[string]any)
 	// Look for targets of any kind, both inside the spec and beside it. The parser is the one for other products' policies.
+	// The two flags make that parser accept Services and Ingresses as targets.
 	kind := PolicyKind{enforcedForServices: true, mayTargetIngress: true}
 	out.Targets = append(kind.targets(fields), kind.targets(*in)...)
 	return out, nil

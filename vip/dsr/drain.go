@@ -28,7 +28,8 @@ func (p *port) draining() bool { return !p.dsrEnabled && p.drain.hasConnections 
 
 // inUse reports whether this or another gateway host may still have DSR connections to a port. The caller must hold the lock.
 func (manager *Manager) inUse(key forward.Key, p *port) bool {
-	// A port may have an ARP probe, which reports an obstacle if the nodes would reply to ARP for the service address. Such nodes would
+	// With ipMode VIP, nodes handle the service address themselves, and some also reply to ARP for it. If the ARP probe of the port
+	// detects that, its field obstacle holds the reason why DSR cannot be used: such nodes would
 	// take traffic away from the gateway. Report the port as unused, so that the daemon ends the ipMode VIP without draining.
 	if target, hasProbe := p.arpTarget(); hasProbe && manager.arpProbes[target].obstacle != "" {
 		return false

@@ -71,7 +71,8 @@ func (f family) forwardingSysctls() forwardingSysctls {
 // administrator has enabled forwarding globally, because the host is then meant to be a router.
 func (s forwardingSysctls) neededScope(old forwardingScope, links []net.Interface) forwardingScope {
 	if sysctl(s.conf+"all/forwarding") != "0" {
-		// setGlobal leaves default/forwarding at 0, which distinguishes this package's change from the administrator's.
+		// Forwarding is on globally. Turning it on also sets default/forwarding to 1, but this package (setGlobal) restores that to 0.
+		// So a value of 1 means that the administrator has enabled forwarding.
 		return forwardingScope{All: old.All && sysctl(s.conf+"default/forwarding") == "0"}
 	}
 	if s.perInterface == "" {
@@ -130,7 +131,8 @@ func (s forwardingSysctls) setGlobal(links []net.Interface, value string) error 
 }
 
 // SettingsChanged reports whether another program has changed a sysctl or a routing rule that Apply depends on.
-// r.tables, r.needsForwarding and r.lastNetwork each have one element for IPv4 and one for IPv6. t.forwarding is the scope that was last
+// r.tables, r.needsForwarding and r.lastNetwork each have one element for IPv4 and one for IPv6.
+// t.forwarding is the scope that was last
 // applied.
 func (r *Rules) SettingsChanged() bool {
 	for i, t := range r.tables {
@@ -139,7 +141,7 @@ func (r *Rules) SettingsChanged() bool {
 		}
 		s := t.forwardingSysctls()
 		links := r.lastNetwork[i].Links
-		// With an empty old scope, neededScope returns only the places where forwarding is currently off.
+		// With an empty old scope, neededScope returns only the places where forwarding is currently off. isOff is true if there are any.
 		isOff := !s.neededScope(forwardingScope{}, links).equal(forwardingScope{})
 		// The scope changes, for example, if the administrator enables forwarding globally.
 		scopeChanged := !s.neededScope(t.forwarding, links).equal(t.forwarding)

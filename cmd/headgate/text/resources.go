@@ -26,6 +26,7 @@ func fullestOfEachKind(resources []admin.Resource) (fullest []admin.Resource) {
 // printResources prints the resources section of `headgate status`: the fullest resource of each kind, and every other resource that
 // is running out.
 func (p *statusPage) printResources(s admin.Status) {
+	// The outer loop groups the lines by kind. Both continue statements print nothing, so they keep the label for the first line.
 	label := "resources"
 	for _, fullest := range fullestOfEachKind(s.Resources) {
 		for _, r := range s.Resources {
@@ -36,7 +37,7 @@ func (p *statusPage) printResources(s admin.Status) {
 				p.AddLine(label, "%s %s", strings.ToUpper(string(r.State)), r.String())
 			case r.Name == fullest.Name:
 				p.AddLine(label, "%s", r.String())
-			default:
+			default: // healthy, and not the fullest of its kind
 				continue
 			}
 			label = "" // only the first line has the label

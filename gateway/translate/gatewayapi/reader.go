@@ -12,6 +12,7 @@ import (
 // reader incrementally translates Gateway API objects into claims, the kind-independent form that the rest of headgate uses.
 // It only handles stale objects, meaning those that have changed or whose dependencies have changed. It works in stages:
 // GatewayClasses, Gateways, routes, BackendTLSPolicies. A stage can only make objects of later stages stale, so one pass is enough.
+// r.stale, r.applySnapshot and r.keysRead come from the embedded index.
 type reader struct {
 	Source                                    // the administrator's settings
 	*index                                    // the latest snapshot, its lookups, and the set of stale objects
@@ -41,8 +42,8 @@ func newReader(s Source) *reader {
 
 // Read takes a new snapshot, and calls change for each claim that differs from before. A nil claim means that it was removed.
 //
-// Read always returns false. A reader of other kinds returns true if the caller must ask Owns again for the unchanged claims too.
-// This reader never needs that, because its Owns depends only on the claim itself.
+// The result, which the interface claim.Reader requires, says whether headgate may have gained or lost responsibility for unchanged
+// objects. It is always false here, because that responsibility depends only on the claim itself.
 func (r *reader) Read(s *snapshot.Snapshot, change func(claim.Key, *claim.Claim)) bool {
 	r.applySnapshot(s)
 	if len(r.stale) == 0 {
@@ -91,6 +92,7 @@ func orphanWarning(kind string, meta *snapshot.Meta, f *fault) *claim.Claim {
 }
 
 // Owns reports whether headgate is responsible for a claim's object. For an orphan, it returns false and the warning.
+// The unused parameter is the claim of the version that was last served.
 func (*reader) Owns(c, _ *claim.Claim) (bool, []problem.Problem) {
 	if c.Object.(claimObject).orphan {
 		return false, c.Problems

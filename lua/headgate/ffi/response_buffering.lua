@@ -1,6 +1,7 @@
 --- Limits the temporary file of one buffered response. proxy_max_temp_file_size takes no variable,
--- but nginx copies it from the location's settings right after the header filter. Each worker has
+-- but nginx copies it from the location's settings into the response's buffering state right after the header filter. Each worker has
 -- its own copy of those settings, so the header filter can write a new value for every response.
+-- The value stays in the settings afterwards, so a response that did not write its own limit would inherit the previous one.
 local ffi = require "ffi"
 local get_request = require("resty.core.base").get_request
 local fits = require("headgate.ffi.layout").fits -- says which of our C declarations match the running nginx
@@ -14,7 +15,8 @@ local SETTINGS = ffi.typeof("headgate_upstream_settings *")
 local WORDS = ffi.typeof("void **")
 local MIB = 1024 * 1024
 -- The offset of the settings pointer in ngx_http_upstream_t depends on the nginx build. We treat that struct as an array of
--- pointer-sized "words", and search it for the end of nginx's field `writer`, which the settings pointer follows:
+-- pointer-sized "words", and search it for the last three words of `writer`, nginx's state for sending the request to the backend.
+-- The settings pointer comes directly after those three words:
 --   offset      the backend connection
 --   offset + 1  the request's memory pool
 --   offset + 2  a limit

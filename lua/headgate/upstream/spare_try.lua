@@ -2,7 +2,8 @@
 --
 -- A backend may close a keepalive connection just as a request is sent over it. nginx normally grants one extra try for that, but
 -- some OpenResty builds cancel that try, and balancer.lua must then ask for it. The test uses the internal server at retry.sock,
--- which closes every reused connection. A request that is proxied to it either gets a second try or ends with 502.
+-- which proxies /ask to its own location /answer. Only /answer closes reused connections, so the test's connection to /ask stays open.
+-- The proxied request then either gets the extra (spare) try or ends with 502. `granted` is one test's result, and `given` stores it.
 local find, sub = string.find, string.sub
 
 local _M = {}

@@ -166,6 +166,8 @@ func TestHTTPSBackends(t *testing.T) {
 	route := func(path string, upstream model.UpstreamID, id model.IdentityID) *model.Route {
 		return routeWithProfile(path, upstream, model.Profile{Protocol: model.ProtocolHTTPS, Identity: id})
 	}
+	// Each route is one case: a path, a backend and an identity. All three backends use TLS: "plain" is the ordinary one, "strict"
+	// requires a client certificate, and "only13" requires TLS 1.3. For example, /old reaches the ordinary backend with TLS 1.2.
 	h := newHost("t.test",
 		route("/verified", "d/plain/443", verified),
 		route("/ca", "d/plain/443", wrongCA),
@@ -486,7 +488,8 @@ func TestXAccelRedirectIsIgnored(t *testing.T) {
 }
 
 // 16 KiB of response headers must pass with every protocol. That includes BufferSize 8 (KiB), which users set to raise the smaller
-// default of older releases. 40 KiB of headers need a larger buffer. A BufferSize of up to 4 KiB is used as it is, so it cannot
+// default of older releases: headgate enlarges that buffer, so that 16 KiB still fit.
+// 40 KiB of headers need a larger buffer. A BufferSize of up to 4 KiB is used as it is, so it cannot
 // hold even one of this test's 4 KiB cookies.
 func TestBuffersHoldLargeHeaders(t *testing.T) {
 	t.Parallel()

@@ -32,6 +32,8 @@ import (
 // startProxyWithHosts starts nginx, and an echo backend as the upstream "d/a/80". A test changes the desired state in p.model.
 // p.push() then sends the changes, while p.diffRecords(revision) only returns their records. encodeInParts(records, size) splits records
 // into parts of about size bytes. The proxy responds with 202 to each part except the last, which gets 200.
+//
+// The state log is a file of earlier pushes, from which a starting nginx restores its state without the daemon.
 
 // errorCode returns the field "error" of a response from the control socket.
 func errorCode(response httpclient.Response) string {
@@ -58,6 +60,7 @@ func TestInvalidPushesAreRejected(t *testing.T) {
 		status int
 		reason string // the error code: "stale" for an old revision, "base" for a wrong starting point, "record" for a malformed push
 	}{
+		// For example, pushHeaders(9, "1", "2/3") describes part 2 of 3 of a push from revision 1 to revision 9.
 		{"stale", pushHeaders(1, "1", "1/1"), commit("1"), 409, "stale"},
 		{"other base", pushHeaders(9, "7", "1/1"), commit("9"), 409, "base"},
 		{"a part whose beginning is unknown", pushHeaders(9, "1", "2/3"), commit("9"), 409, "base"},
@@ -71,10 +74,12 @@ func TestInvalidPushesAreRejected(t *testing.T) {
 		{"a record that is cut short", pushHeaders(9, "1", "1/1"), commit("9")[:6], 400, "record"},
 		{"a pointer to nothing", pushHeaders(9, "1", "1/1"), append(danglingPointer, commit("9")...), 400, "record"},
 		{
+			// A pointer must name an object, such as "host/a.test". "boot" is not such a name.
 			"a foreign key", pushHeaders(9, "1", "1/1"),
 			encodeRecords([]luastate.Record{{Op: luastate.OpPointer, Key: "boot", Value: []byte(strings.Repeat("0", 32))}}), 400, "record",
 		},
 		{
+			// Deletions are allowed only after the revision record.
 			"a delete before the commit", pushHeaders(9, "1", "1/1"),
 			encodeRecords([]luastate.Record{{Op: luastate.OpDeletePointer, Key: "host/a.test"}}), 400, "record",
 		},

@@ -45,7 +45,8 @@ func (st *Stage) enforcePeerQuota() {
 	if !quota.demandChanged {
 		return
 	}
-	// There is nothing to do if the total fits into the share of one namespace, and no earlier limit must be lifted.
+	// ShareLimit also caps each demand at MaxPerOwner, 15/16 of the capacity. If even the total is within that cap, and no earlier limit
+	// must be lifted, there is nothing to do. demandChanged stays set, so the next call repeats this cheap check.
 	if quota.totalDemand <= fairshare.MaxPerOwner(st.TotalPeers) && len(quota.maxPerUpstream) == 0 {
 		return
 	}
@@ -57,7 +58,7 @@ func (st *Stage) enforcePeerQuota() {
 		peerCounts[namespace] = append(peerCounts[namespace], int64(out.requestedPeers))
 		namespaceTotals[namespace] += int64(out.requestedPeers)
 	}
-	share := fairshare.ShareLimit(slices.Collect(maps.Values(namespaceTotals)), st.TotalPeers)
+	share := fairshare.ShareLimit(slices.Collect(maps.Values(namespaceTotals)), st.TotalPeers) // the limit per namespace
 	newLimits := map[string]int64{}
 	for namespace, sum := range namespaceTotals {
 		if sum > share {
@@ -77,7 +78,7 @@ func (st *Stage) enforcePeerQuota() {
 func (u *upstreamBuild) limitPeers(next *model.Upstream) {
 	total := len(next.Peers)
 	limit := total
-	if share, limited := u.peerQuota.maxPerUpstream[u.ref.Service.Namespace]; limited {
+	if share, limited := u.peerQuota.maxPerUpstream[u.ref.Service.Namespace]; limited { // here, share is the limit per upstream
 		limit = int(min(int64(limit), share))
 	}
 	if limit == total && total <= alwaysFittingPeers {

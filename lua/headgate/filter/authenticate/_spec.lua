@@ -36,7 +36,7 @@ end
 -- Send GET /a/b with the given headers through the given authentication policies. The page "staff" holds ann, and "guests" holds bob.
 --
 -- To make the authenticated user visible, the route has one more policy, "a/set-user", which writes the user's name to X-User.
--- It authenticates nobody itself. It inherits the user from the authentication policy that lists it under `heirs`.
+-- For example, if "a/p" has heirs = { "a/set-user" } and accepts ann, it passes her name on, and the backend gets "X-User: ann".
 -- @treturn table `status` is set if the request was rejected, and `backend` if it was proxied; `sent` holds the filtered request headers
 local function send_request(policies, headers)
     local filters = {
@@ -44,7 +44,7 @@ local function send_request(policies, headers)
         forward = { list = { { policy = "a/set-user", headers = { { "X-User", "sub" } } } } }, -- the claim "sub" is the user's name
     }
     local pages = { staff = build_page({ "ann" }), guests = build_page({ "bob" }) }
-    return run_filter(filters, { sent = headers, objects = pages })
+    return run_filter(filters, { sent = headers, objects = pages }) -- `sent` is the input here; the result has it after filtering
 end
 
 local function assert_backend_receives(expected_headers, result)
@@ -93,6 +93,7 @@ describe("authenticate", function()
     end
 
     it("accepts any one method of a policy, and hides the key from the backend", function()
+        -- The filter always removes X-Key, but removes Authorization only if that header holds a known key.
         -- The first method accepts ann. Authorization holds no known key, so it may be meant for the backend, and is passed on.
         local result = send_request(policy_with_two_methods(), { ["x-key"] = "key-ann", authorization = "Bearer other" })
         assert_backend_receives({ ["x-user"] = "ann", authorization = "Bearer other" }, result)
