@@ -22,10 +22,10 @@ func TestOnlyAFeatureInUseCountsAsALoss(t *testing.T) {
 		m := &model.Model{Settings: routing.Settings(c), Listeners: []model.Listener{listener}}
 		layout := assemble.Layout(c, assemble.PathsOf(c), assemble.Machine{LuaDir: "/lua", LuaBuild: "0"})
 		// A profile is a set of per-route nginx settings, and KeepProfiles puts it into nginx.conf although no route uses it.
-		// RunsFilters adds the Lua phases that run a route's filters. The feature "challenges" counts as used whenever these phases exist.
+		// Steps adds the Lua phases that run a route's filters. The feature "challenges" counts as used whenever these phases exist.
 		profile := m.Settings.DefaultProfile
 		profile.Cache = inUse == "cache"
-		profile.RunsFilters = inUse == "cache" || inUse == "challenges"
+		profile.Steps = inUse == "cache" || inUse == "challenges"
 		layout.KeepProfiles = []model.Profile{profile}
 		conf, err := nginxconf.Render(m, layout)
 		if err != nil {

@@ -105,8 +105,8 @@ func (v *Validator) testSettings(ctx context.Context, m *model.Model, verdict *V
 // isDefaultVariant reports whether a profile differs from the default only in fields whose values headgate picks from a fixed set.
 // Such a profile contains no new user input, so nginx need not test it.
 func isDefaultVariant(p, defaultProfile model.Profile) bool {
-	p.BodyClass = defaultProfile.BodyClass     // the rounded size limit for request bodies
-	p.RunsFilters = defaultProfile.RunsFilters // whether the Lua phases for filters are enabled
+	p.BodyClass = defaultProfile.BodyClass // the rounded size limit for request bodies
+	p.Steps = defaultProfile.Steps         // whether the Lua phases for filters are enabled
 	return p == defaultProfile
 }
 

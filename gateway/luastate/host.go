@@ -292,7 +292,7 @@ func isUnavailable(r *model.Route) bool {
 	if r.Unavailable != "" {
 		return true
 	}
-	if len(r.Filters) > 0 && !r.Profile.RunsFilters {
+	if len(r.Filters) > 0 && !r.Profile.Steps {
 		return true
 	}
 	hasBackend := slices.ContainsFunc(r.Backends, func(b model.Backend) bool { return b.Weight > 0 })

@@ -127,7 +127,7 @@ func encodeInlineBodyLimit(j *jsonWriter, profile, defaultProfile model.Profile)
 	if profile.RequestUnbuffered {
 		maxBodyBytes = 0 // the default location would buffer a body, so it can serve only requests without one
 		profile.RequestUnbuffered = false
-		profile.BodyTimeoutMinutes = defaultProfile.BodyTimeoutMinutes // the timeout for streamed bodies
+		profile.BodyMinutes = defaultProfile.BodyMinutes // the timeout for streamed bodies
 	}
 	profile.BodyClass = defaultProfile.BodyClass
 	if profile == defaultProfile {

@@ -225,7 +225,7 @@ type Route struct {
 	// for a streamed response, such as server-sent events, which it recognizes by the lack of a Content-Length.
 	FixedTimeout bool     `json:",omitzero"`
 	Inline       []Inline // a redirect to HTTPS or a rewrite, which the router applies itself
-	// Filters only run if the route's profile has the Lua phases for them (Profile.RunsFilters).
+	// Filters only run if the route's profile has the Lua phases for them (Profile.Steps).
 	Filters []Filter
 	// Backends share the requests by weight. If there are none, requests get 503, unless a filter redirects every client.
 	Backends []Backend

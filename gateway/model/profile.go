@@ -37,11 +37,11 @@ type Profile struct {
 	// Identity references the TLS settings for the backend. "" means no verification, no SNI and no client certificate.
 	Identity IdentityID `json:"Identity"`
 	FastCGI  FastCGIID  `json:"FastCGI"` // "" means no parameters beside nginx's usual ones
-	// BodyTimeoutMinutes is client_body_timeout in minutes; 0 means 1. It is raised for routes that stream request bodies, such as gRPC, where
+	// BodyMinutes is client_body_timeout in minutes; 0 means 1. It is raised for routes that stream request bodies, such as gRPC, where
 	// the client may be silent for as long as the backend.
-	BodyTimeoutMinutes uint16 `json:"BodyMinutes"`
-	// RunsFilters adds the Lua phases that run Route.Filters.
-	RunsFilters bool `json:"Steps"`
+	BodyMinutes uint16 `json:"BodyMinutes"`
+	// Steps adds the Lua phases that run Route.Filters.
+	Steps bool `json:"Steps"`
 	// ErrorPages lists the statuses that get a custom error page. This covers the gateway's own errors, and with InterceptErrors
 	// also the backend's.
 	ErrorPages      Statuses `json:"ErrorPages"`
@@ -57,11 +57,11 @@ type Profile struct {
 	// Supervised means that Lua, instead of nginx directives, controls the retries and the TLS settings for the backend. The filter
 	// "delivery" sets them for each request. If that filter does not run, every TLS handshake with the backend fails (fail closed).
 	Supervised bool `json:"Supervised,omitzero"`
-	// HasGatewayFilterDirectives narrows RunsFilters: it says that the routes have Gateway API filters, as opposed to
+	// Filters narrows Steps: it says that the routes have Gateway API filters, as opposed to
 	// filters from Ingress annotations.
 	// Those never hash passwords, so the profile does not need the thread pool that Basic authentication uses.
-	HasGatewayFilterDirectives bool `json:"Filters,omitzero"`
-	// BodyFilter, with RunsFilters, adds the phase in which filters see the body of a response.
+	Filters bool `json:"Filters,omitzero"`
+	// BodyFilter, with Steps, adds the phase in which filters see the body of a response.
 	BodyFilter bool `json:"BodyFilter,omitzero"`
 	// Cache lets the cache filter store responses. It needs Buffering, and ProtocolHTTP or ProtocolHTTPS.
 	Cache bool `json:"Cache,omitzero"`

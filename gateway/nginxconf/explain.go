@@ -105,7 +105,7 @@ func (c conf) writeExplainServer(w *writer, scheme model.Scheme) {
 					c.writeHeaderDefaults(w, p)
 					c.writeRequestHeaders(w, c.backendRequestHeadersOf(p))
 				}
-				if p.RunsFilters { // the profile's routes have Lua filters
+				if p.Steps { // the profile's routes have Lua filters
 					w.lines(runFilters, "log_by_lua_block { headgate.end_steps() }")
 				}
 				writeMaxBodySize(w, p.BodyClass)

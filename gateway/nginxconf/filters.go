@@ -7,11 +7,11 @@ import "slices"
 const runFilters = literal("rewrite_by_lua_block { headgate.run_steps() }")
 
 // writeFilterPhases writes the Lua phases of a profile's location. A profile is a set of proxy settings that routes share,
-// and p.RunsFilters says whether those routes have filters.
+// and p.Steps says whether those routes have filters.
 func (c conf) writeFilterPhases(w *writer, p profile) {
 	// A buffered response may need a Lua call that reserves disk space, in nginx's header_filter phase. For routes without filters,
 	// writeBufferingPhase writes that call alone. For the other routes, the call is appended to the Lua code of the same phase below.
-	if !p.RunsFilters {
+	if !p.Steps {
 		c.writeBufferingPhase(w, p)
 		return
 	}
@@ -59,20 +59,20 @@ func (c conf) writeFilterErrorLocations(w *writer) {
 // For that profile, the router can often run the filters itself and skip the internal redirect to the profile's location.
 func (c conf) writePlainFilterProfile(w *writer) {
 	plain := c.settings.DefaultProfile
-	plain.RunsFilters = true
+	plain.Steps = true
 	if slices.ContainsFunc(c.profiles, func(p profile) bool { return p.Profile == plain }) {
 		c.assignString(w, "plain_steps", name(plain.Name()))
 	}
 }
 
 func (c conf) hasFilters() bool {
-	return slices.ContainsFunc(c.profiles, func(p profile) bool { return p.RunsFilters })
+	return slices.ContainsFunc(c.profiles, func(p profile) bool { return p.Steps })
 }
 
 // mayHashPasswords reports whether any route may check passwords. Routes that have only Gateway API filters never do.
 func (c conf) mayHashPasswords() bool {
 	return slices.ContainsFunc(c.profiles, func(p profile) bool {
-		hasFilters, onlyGatewayAPIFilters := p.RunsFilters, p.HasGatewayFilterDirectives
+		hasFilters, onlyGatewayAPIFilters := p.Steps, p.Filters
 		return hasFilters && !onlyGatewayAPIFilters
 	})
 }

@@ -28,7 +28,7 @@ func (c conf) writeFullDiskPage(w *writer, p profile) {
 	}
 	// A location with its own error_page inherits none from the server. So repeat the server's error_page for 502, which restores the
 	// original status after a declined retry. A location that runs Lua filters already has its own version of that directive.
-	if !p.RunsFilters {
+	if !p.Steps {
 		w.lines(declinedRetryPage)
 	}
 	w.lines("error_page 500 = @headgate_failed;")

@@ -34,16 +34,16 @@ func renderWithIncludes(t *testing.T, c goldenCase) []nginxsyntax.Directive {
 }
 
 // caseWithFilters returns a test case with the kinds of locations that only routes with filters need.
-// Each profile (set of proxy settings) becomes a location. RunsFilters means that Lua filters run there. The other values are arbitrary,
+// Each profile (set of proxy settings) becomes a location. Steps means that Lua filters run there. The other values are arbitrary,
 // and only serve to make the locations contain as many different directives as possible.
 func caseWithFilters() goldenCase {
 	tuning := model.Tuning{Headers: true, Replace: true, BodySeconds: 5, SendSeconds: 5, Gzip: model.ToggleOn, SkippedRules: "1-1 "}
 	routes := []*model.Route{
-		routeWithProfile(model.Profile{RunsFilters: true, Cache: true, Buffering: true}),
+		routeWithProfile(model.Profile{Steps: true, Cache: true, Buffering: true}),
 		routeWithProfile(model.Profile{
-			RunsFilters: true, Supervised: true, BodyFilter: true, ErrorPages: model.NewStatuses([]int{404}), InterceptErrors: true,
+			Steps: true, Supervised: true, BodyFilter: true, ErrorPages: model.NewStatuses([]int{404}), InterceptErrors: true,
 		}),
-		routeWithProfile(model.Profile{RunsFilters: true, Tuning: tuning, Firewall: model.Firewall{Enabled: true}}),
+		routeWithProfile(model.Profile{Steps: true, Tuning: tuning, Firewall: model.Firewall{Enabled: true}}),
 	}
 	return goldenCase{
 		name: "filters",

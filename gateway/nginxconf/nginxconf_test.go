@@ -589,13 +589,13 @@ func TestListenersOfOlderProxies(t *testing.T) {
 	}
 }
 
-// A profile with RunsFilters runs Lua filters, which may hash passwords in a thread pool. nginx may have been built without threads.
+// A profile with Steps runs Lua filters, which may hash passwords in a thread pool. nginx may have been built without threads.
 func TestThreadPoolOnlyWithThreadsAndSteps(t *testing.T) {
 	for _, c := range []struct{ threads, steps bool }{{threads: true, steps: true}, {threads: true}, {steps: true}} {
 		l := testLayout()
 		l.NoThreads = !c.threads
 		m := &model.Model{
-			Settings: testSettings(), Listeners: http3Listeners("0.0.0.0:443"), Profiles: []model.Profile{{Buffering: true, RunsFilters: c.steps}},
+			Settings: testSettings(), Listeners: http3Listeners("0.0.0.0:443"), Profiles: []model.Profile{{Buffering: true, Steps: c.steps}},
 		}
 		got, err := Render(m, l)
 		if err != nil {

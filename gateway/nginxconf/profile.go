@@ -210,7 +210,7 @@ func (p profile) setsOwnHeaders() bool {
 		return true
 	}
 	overridesHost := p.PeerHost
-	hasLuaFilters := p.RunsFilters
+	hasLuaFilters := p.Steps
 	return overridesHost || hasLuaFilters
 }
 
@@ -342,7 +342,7 @@ func (c conf) writeRequestBodyLimits(w *writer, p profile) {
 		writeMaxBodySize(w, p.BodyClass)
 	}
 	// A client may pause in a streamed body, such as a gRPC stream, for at least a minute. Raise the global timeout if it is shorter.
-	maxPause := max(time.Minute, time.Duration(p.BodyTimeoutMinutes)*time.Minute)
+	maxPause := max(time.Minute, time.Duration(p.BodyMinutes)*time.Minute)
 	snippetSetsTimeout := p.Tuning.BodySeconds != 0
 	if p.StreamsRequestBody() && maxPause > c.bodyTimeout() && !snippetSetsTimeout {
 		w.directive("client_body_timeout", join{seconds(maxPause), literal("s")})

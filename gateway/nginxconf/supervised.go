@@ -71,7 +71,7 @@ func writeRetryErrorPages(w *writer, p profile) {
 
 // writeRetryLocation writes the retry location of a supervised profile. It does not run the filters again, but keeps their variables.
 func (c conf) writeRetryLocation(w *writer, p profile) {
-	runsLuaFilters := p.RunsFilters
+	runsLuaFilters := p.Steps
 	if !p.Supervised || !runsLuaFilters { // retries are run by a Lua filter
 		return
 	}

@@ -35,9 +35,9 @@ func (c conf) uploadCopies(p profile) []uploadCopy {
 	}
 	// BodyClass is the profile's size limit for request bodies.
 	allowsLarge := p.BodyClass == model.BodyUnlimited || p.BodyClass.Bytes() > model.Body256M.Bytes()
-	// Respect a buffer size that the user has chosen. In a profile for Gateway API filters (p.HasGatewayFilterDirectives),
+	// Respect a buffer size that the user has chosen. In a profile for Gateway API filters (p.Filters),
 	// headgate has set the size itself.
-	userSetBuffer := p.BodyBuffer != 0 && !p.HasGatewayFilterDirectives
+	userSetBuffer := p.BodyBuffer != 0 && !p.Filters
 	benefitsFromWideWindow := p.StreamsRequestBody() || allowsLarge
 	if benefitsFromWideWindow && !userSetBuffer {
 		copies = append(copies, wideWindowCopy)

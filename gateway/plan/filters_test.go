@@ -13,17 +13,17 @@ type requiredFilter struct{}
 
 func (requiredFilter) Kind() string { return "guard" }
 
-// A route gets its first filters, which need a new nginx location (Profile.RunsFilters), but the reload is postponed.
+// A route gets its first filters, which need a new nginx location (Profile.Steps), but the reload is postponed.
 // Until then, the route may be served without CORS, but must be unavailable if it would lack an access check.
 func TestPostponedFilters(t *testing.T) {
 	modelWithFilters := func(filters ...model.Filter) *model.Model {
 		// A profile describes the route's nginx location. Only a route with filters needs a location that can run them.
-		route := &model.Route{Filters: filters, Profile: model.Profile{RunsFilters: len(filters) > 0}}
+		route := &model.Route{Filters: filters, Profile: model.Profile{Steps: len(filters) > 0}}
 		return &model.Model{Hosts: []*model.Host{{Routes: []*model.Route{route}}}}
 	}
 	check := func(m *model.Model, wantServed bool) {
 		previous := modelWithFilters()
-		isMissingFromNginx := func(p model.Profile) bool { return p.RunsFilters }
+		isMissingFromNginx := func(p model.Profile) bool { return p.Steps }
 		next, _ := plan.Postpone(m, previous, isMissingFromNginx) // the model that can be served without a reload
 		r := next.Hosts[0].Routes[0]
 		served := r.Unavailable == ""

@@ -113,7 +113,7 @@ func Postpone(m, previousModel *model.Model, isMissing func(model.Profile) bool)
 			makeUnavailable(&interim, m.Settings.DefaultProfile)
 		}
 		// This drops no access control. Either all the filters are optional, or the route responds with 503 anyway.
-		if !interim.Profile.RunsFilters {
+		if !interim.Profile.Steps {
 			interim.Filters = nil
 		}
 		host.Routes[routeIndex] = &interim
@@ -143,7 +143,7 @@ func makeUnavailable(route *model.Route, defaultProfile model.Profile) {
 // canUsePreviousProfile reports whether a route can safely be served with the profile of its previous version.
 func canUsePreviousProfile(route, previous *model.Route) bool {
 	old, wanted := &previous.Profile, &route.Profile
-	if !old.RunsFilters && !model.AllOptional(route.Filters) { // for example, the edit has added a login
+	if !old.Steps && !model.AllOptional(route.Filters) { // for example, the edit has added a login
 		return false
 	}
 	_, usesModSecurity := model.FilterOf[inspection.Filter](route.Filters)

@@ -123,16 +123,16 @@ func TestPostpone(t *testing.T) {
 
 // A route that newly needs Lua-controlled TLS to its backend must be unavailable until the reload, whatever its old profile was.
 func TestPostponedBackendTLSFailsClosed(t *testing.T) {
-	// RunsFilters lets the profile run Lua filters, and Supervised lets Lua control the backend connection.
-	secured := model.Profile{Protocol: model.ProtocolHTTPS, RunsFilters: true, Supervised: true}
+	// Steps lets the profile run Lua filters, and Supervised lets Lua control the backend connection.
+	secured := model.Profile{Protocol: model.ProtocolHTTPS, Steps: true, Supervised: true}
 	newModel := func(p model.Profile) *model.Model {
 		return &model.Model{Hosts: []*model.Host{{Routes: []*model.Route{{Profile: p, Filters: []model.Filter{delivery.Filter{}}}}}}}
 	}
 	for _, previous := range []model.Profile{
-		{},                                    // plain HTTP
-		{RunsFilters: true},                   // runs Lua filters
-		{RunsFilters: true, Supervised: true}, // Lua also controls the backend connection, but over plain HTTP
-		{Protocol: model.ProtocolHTTPS, RunsFilters: true}, // HTTPS, but with the TLS settings of nginx.conf
+		{},                              // plain HTTP
+		{Steps: true},                   // runs Lua filters
+		{Steps: true, Supervised: true}, // Lua also controls the backend connection, but over plain HTTP
+		{Protocol: model.ProtocolHTTPS, Steps: true}, // HTTPS, but with the TLS settings of nginx.conf
 	} {
 		next, _ := Postpone(newModel(secured), newModel(previous), func(p model.Profile) bool { return p == secured })
 		if next.Hosts[0].Routes[0].Unavailable == "" {
@@ -146,8 +146,8 @@ func TestPostponedBodyFilterFailsClosed(t *testing.T) {
 	newModel := func(p model.Profile) *model.Model {
 		return &model.Model{Hosts: []*model.Host{{Routes: []*model.Route{{Profile: p}}}}}
 	}
-	wanted := model.Profile{RunsFilters: true, BodyFilter: true}
-	next, _ := Postpone(newModel(wanted), newModel(model.Profile{RunsFilters: true}), func(p model.Profile) bool { return p == wanted })
+	wanted := model.Profile{Steps: true, BodyFilter: true}
+	next, _ := Postpone(newModel(wanted), newModel(model.Profile{Steps: true}), func(p model.Profile) bool { return p == wanted })
 	if next.Hosts[0].Routes[0].Unavailable == "" {
 		t.Error("the route is served without its body filter, want it unavailable")
 	}

@@ -118,7 +118,7 @@ func fullModel(certificate []byte) *model.Model {
 				Protocol: model.ProtocolHTTPS, HTTP10: true, Buffering: true, RequestUnbuffered: true, RetryNonIdempotent: true,
 				BodyClass:  model.Body16M,
 				BodyBuffer: 16, RetryOn: model.RetryError, BufferSize: 64, Buffers: 8, BusyBuffers: 192, MaxTempFile: 5,
-				Identity: identity.ID, BodyTimeoutMinutes: 10,
+				Identity: identity.ID, BodyMinutes: 10,
 			},
 			Source: model.Source{Kind: "Ingress", Namespace: "shop", Name: "web", Service: "web", Port: "80"},
 		}
@@ -152,7 +152,7 @@ func fullModel(certificate []byte) *model.Model {
 	withFilters := route(model.PathExact, "/stepped")
 	filters, shared := sampleFilters()
 	withFilters.Filters = filters
-	withFilters.Profile.RunsFilters = true
+	withFilters.Profile.Steps = true
 	broken := route(model.PathExact, "/broken")
 	broken.Unavailable = "its Service is missing"
 	broken.Backends = nil

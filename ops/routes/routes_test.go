@@ -21,7 +21,7 @@ import (
 func ingressRoute(kind model.PathType, path, name string, filters ...model.Filter) *model.Route {
 	return &model.Route{
 		Match: model.Match{Path: model.PathMatch{Type: kind, Value: path}}, Filters: filters,
-		Profile:  model.Profile{RunsFilters: len(filters) > 0}, // enables the Lua phases that run filters
+		Profile:  model.Profile{Steps: len(filters) > 0}, // enables the Lua phases that run filters
 		Source:   model.Source{Kind: "Ingress", Namespace: "shop", Name: name, Service: name, Port: "80"},
 		Backends: []model.Backend{{Upstream: model.UpstreamID("shop/" + name + "/80"), Weight: 1}},
 	}

@@ -20,7 +20,7 @@ func hostWithLargeCheck(name model.HostName, size int) *model.Host {
 		Rules:  []allow.Rule{{Methods: slices.Repeat([]string{"GET"}, size/len(`"GET",`))}},
 	}}}
 	route := &model.Route{Filters: []model.Filter{check}, Backends: []model.Backend{{Upstream: "shop/web/80", Weight: 1}}}
-	route.Profile.RunsFilters = true // The route's nginx location runs Lua filters.
+	route.Profile.Steps = true // The route's nginx location runs Lua filters.
 	return &model.Host{Name: name, Routes: []*model.Route{route}}
 }
 

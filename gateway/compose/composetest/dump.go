@@ -189,8 +189,8 @@ func dumpProxySettings(w io.Writer, r *model.Route) {
 	// The profile holds the route's remaining nginx settings. Omit the fields that other parts of the dump already show.
 	profile := r.Profile
 	profile.BodyClass = ""
-	profile.RunsFilters = false
-	profile.HasGatewayFilterDirectives = false
+	profile.Steps = false
+	profile.Filters = false
 	writeNonZeroFields(w, profile)
 }
 

@@ -13,11 +13,11 @@ import (
 )
 
 // ClientBodyTimeout, here one second, limits a client's pauses only while nginx buffers the request body. A gRPC stream and an
-// unbuffered upload have their own, longer timeout (BodyTimeoutMinutes), so they must survive the same pause.
+// unbuffered upload have their own, longer timeout (BodyMinutes), so they must survive the same pause.
 func TestStreamedBodiesOutlastClientBodyTimeout(t *testing.T) {
 	t.Parallel()
-	// A profile is a set of nginx settings for a route. Without BodyTimeoutMinutes, a streamed body may pause for one minute.
-	grpc := model.Profile{Protocol: model.ProtocolGRPC, BodyTimeoutMinutes: 10}
+	// A profile is a set of nginx settings for a route. Without BodyMinutes, a streamed body may pause for one minute.
+	grpc := model.Profile{Protocol: model.ProtocolGRPC, BodyMinutes: 10}
 	unbuffered := model.Profile{RequestUnbuffered: true}
 	settings := defaultSettings()
 	settings.ClientBodyTimeout = time.Second

@@ -28,7 +28,7 @@ func TestClientCertificatesOverHTTP3(t *testing.T) {
 		route := newRoute(model.PathPrefix, "/", upstream)
 		certificates[host] = []tls.Certificate{ca.keyPair("client")}
 		route.Filters = []model.Filter{clientcertificate.Filter{Authority: id, Verify: model.VerifyAlways}}
-		route.Profile.RunsFilters = true // enables the Lua phases that run the route's filters
+		route.Profile.Steps = true // enables the Lua phases that run the route's filters
 		p.model.Hosts = append(p.model.Hosts, newHost(model.HostName(host), route))
 		p.model.HostTLS.Servers = append(p.model.HostTLS.Servers, &model.TLSServer{ID: id, CA: string(ca.pem)})
 		p.model.HostTLS.Hosts = append(p.model.HostTLS.Hosts, model.TLSHost{Name: model.HostName(host), Server: id, Authority: id})

@@ -119,7 +119,7 @@ func (p *testProxy) addPlugins() (hosts []string) {
 		entry := plugins.Entry{Name: code.Name, Hooks: code.Hooks, CodeName: "plugin-code-" + code.Name, SettingsName: "plugin-use-0"}
 		r := newRoute(model.PathPrefix, "/", "d/a/80")
 		r.Filters = []model.Filter{plugins.Filter{List: []plugins.Entry{entry}}}
-		r.Profile.RunsFilters = true // enables the Lua phases that run the route's filters
+		r.Profile.Steps = true // enables the Lua phases that run the route's filters
 		p.model.Hosts = append(p.model.Hosts, newHost(model.HostName("plugin-"+code.Name+".test"), r))
 		p.model.Shared = append(p.model.Shared, &model.Shared{Name: entry.CodeName, Value: code})
 		hosts = append(hosts, "plugin-"+code.Name+".test")

@@ -167,7 +167,7 @@ func (ib *ingressBuild) buildRedirectHost(ingress *versions.Version) Built {
 		Profile: ib.DefaultProfile,
 		Source:  model.Source{Kind: ingress.Kind, Namespace: ingress.Meta.Namespace, Name: ingress.Meta.Name},
 	}
-	route.Profile.RunsFilters = true // Enables the Lua phases that run the route's filters.
+	route.Profile.Steps = true // Enables the Lua phases that run the route's filters.
 	host := &model.Host{Routes: []*model.Route{route}}
 	return Built{Output: routing.Output{Host: host, Profiles: []model.Profile{route.Profile}}}
 }

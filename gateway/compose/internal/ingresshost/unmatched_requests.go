@@ -45,7 +45,7 @@ func (ib *ingressBuild) routeForUnmatched(host *model.Host, candidates []candida
 			route.Filters = nil
 		}
 	}
-	route.Profile.RunsFilters = route.Filters != nil // Enable the nginx phases that run filters.
+	route.Profile.Steps = route.Filters != nil // Enable the nginx phases that run filters.
 	if route.Filters == nil && route.Inline == nil {
 		return nil
 	}

@@ -240,7 +240,7 @@ func (w *filterWorld) Plugin(name string) *snapshot.Plugin {
 // its hook for response bodies, without a reload.
 func (w *filterWorld) preloadPluginProfiles() {
 	ingressProfile := w.DefaultProfile
-	ingressProfile.RunsFilters = true // Enables the Lua phases that run filters.
+	ingressProfile.Steps = true // Enables the Lua phases that run filters.
 
 	ingressWithBodyFilter := ingressProfile
 	ingressWithBodyFilter.BodyFilter = true

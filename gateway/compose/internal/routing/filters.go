@@ -50,9 +50,9 @@ func (b *Builder) addFilters(claimed *ClaimedPath, route *model.Route) string {
 	if why := b.stripIdentityHeaders(claimed, route); why != "" {
 		return why
 	}
-	b.applyDeliverySettings(claimed, route)            // Gateway API deadlines, retries and backend TLS
-	why := b.dialect.Finish(claimed, route)            // the steps specific to Ingresses or to Gateway API
-	route.Profile.RunsFilters = len(route.Filters) > 0 // Enable the nginx phases that run filters.
+	b.applyDeliverySettings(claimed, route)      // Gateway API deadlines, retries and backend TLS
+	why := b.dialect.Finish(claimed, route)      // the steps specific to Ingresses or to Gateway API
+	route.Profile.Steps = len(route.Filters) > 0 // Enable the nginx phases that run filters.
 	return why
 }
 

@@ -80,7 +80,7 @@ func (p *profileDemands) release(all []profileDemand) {
 // isExemptFromProfileQuota reports whether a profile differs from the default only in running filters, or in having one of the few
 // common limits for the body size. There are few such profiles, and all namespaces share them.
 func (b *Builder) isExemptFromProfileQuota(p model.Profile) bool {
-	p.RunsFilters = false
+	p.Steps = false
 	hasCommonBodyLimit := p.BodyClass.IsPredefined() || b.isDefaultBodyLimit(p.BodyClass.Bytes())
 	if hasCommonBodyLimit {
 		p.BodyClass = b.DefaultProfile.BodyClass

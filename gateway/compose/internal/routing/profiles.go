@@ -66,9 +66,9 @@ const grpcBodyBufferKiB = 65
 
 // ForFilters returns the variant of a profile that can run any Gateway API filter.
 func ForFilters(p model.Profile) model.Profile {
-	p.RunsFilters = true                // the Lua phases that run filters
-	p.HasGatewayFilterDirectives = true // the nginx directives that Gateway API filters need
-	p.Tuning.Headers = true             // the nginx directives that header edits need
+	p.Steps = true          // the Lua phases that run filters
+	p.Filters = true        // the nginx directives that Gateway API filters need
+	p.Tuning.Headers = true // the nginx directives that header edits need
 	if p.StreamsRequestBody() {
 		p.BodyBuffer = max(p.BodyBuffer, grpcBodyBufferKiB)
 	}
@@ -81,7 +81,7 @@ func (st *Stage) preloadedProfiles() []model.Profile {
 	// HTTPRoutes stream request bodies by default. A rule that needs the whole body, for example to retry it, uses this variant.
 	buffered := st.httpRouteProfile()
 	buffered.RequestUnbuffered = false
-	buffered.BodyTimeoutMinutes = st.DefaultProfile.BodyTimeoutMinutes // Only a streamed body needs a longer timeout.
+	buffered.BodyMinutes = st.DefaultProfile.BodyMinutes // Only a streamed body needs a longer timeout.
 
 	// nginx reaches cleartext HTTP/2 backends with its gRPC module. That always streams, so the flag for streaming is left off.
 	h2c := st.httpRouteProfile()

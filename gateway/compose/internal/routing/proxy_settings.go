@@ -45,9 +45,9 @@ func (b *Builder) applyProxySettings(r *model.Route, settings *claim.Proxying) {
 	r.Profile.BodyClass = b.bodyClass(r)
 	r.Retry.NonIdempotent = r.Profile.RetryNonIdempotent
 	// The client may pause a streamed body for as long as the backend's timeouts allow.
-	r.Profile.BodyTimeoutMinutes = b.DefaultProfile.BodyTimeoutMinutes
+	r.Profile.BodyMinutes = b.DefaultProfile.BodyMinutes
 	if r.Profile.StreamsRequestBody() {
-		r.Profile.BodyTimeoutMinutes = roundUpBodyTimeout(max(r.Timeouts.Send, r.Timeouts.Read))
+		r.Profile.BodyMinutes = roundUpBodyTimeout(max(r.Timeouts.Send, r.Timeouts.Read))
 	}
 }
 

@@ -67,7 +67,7 @@ func (b *ruleBuilder) Finish(_ *routing.ClaimedPath, r *model.Route) string {
 	})
 	if hashesPasswords {
 		// Hashing needs a thread pool, which the standard profile lacks. Clear the flag that selects it; the filters still run.
-		r.Profile.HasGatewayFilterDirectives = false
+		r.Profile.Filters = false
 	}
 	return ""
 }
