@@ -489,7 +489,7 @@ func luaVariableNames() map[string]string {
 		"host routes guarded":  "pushed|decoded|route",
 		"host routes redirect": "redirect|rule", "host routes guarded redirect": "redirect|rule",
 		"host routes closings": "deny_prefix|rule", "host routes closings except": "rule|except",
-		"upstream": "config", "upstream cookie": "settings", "upstream limits": "limits", "upstream ejection": "pushed",
+		"upstream": "config", "upstream cookie": "cookie|settings", "upstream limits": "limits", "upstream ejection": "pushed",
 		"upstream budget":   "pushed",
 		"upstream clusters": "clusters|pushed", "upstream clusters shares": "pushed", "upstream clusters testClients": "decoded",
 		"cert": "decoded|pem", "sni": "decoded", "setting": "decoded|settings",

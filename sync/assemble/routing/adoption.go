@@ -45,6 +45,7 @@ func exclusiveAddresses(c config.Config) map[netip.Addr][]snapshot.Key {
 	return owners
 }
 
+// AdoptedGatewayKeys returns the namespace and name of each Gateway that the configuration adopts from another product.
 func AdoptedGatewayKeys(c config.Config) (keys []snapshot.Key) {
 	for _, g := range adoptedGateways(c) {
 		keys = append(keys, g.Key)

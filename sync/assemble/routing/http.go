@@ -74,6 +74,7 @@ func globalRules(c config.Config) *model.GlobalRules {
 	return rules
 }
 
+// AccessLogPath returns the configured path of the access log, or "" if the log is disabled.
 func AccessLogPath(c config.Config) string {
 	if c.AccessLog.Disabled {
 		return ""

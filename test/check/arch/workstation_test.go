@@ -11,7 +11,7 @@ import (
 )
 
 // portableSystemNames lists the names from the packages syscall and unix that the build for macOS may use. Before you add one, check
-// that it exists there, for example with: GOOS=darwin go doc syscall.SIGHUP
+// that it exists there, for example with `GOOS=darwin go doc syscall.SIGHUP`.
 const portableSystemNames = "AF_INET6 Close EAFNOSUPPORT ECONNREFUSED ECONNRESET EPIPE ForkLock Fstat " +
 	"O_NONBLOCK SIGINT SIGTERM SOCK_STREAM Socket Stat_t"
 

@@ -119,7 +119,7 @@ func TestConfigSchemaAgreesWithTheBinary(t *testing.T) {
 
 		"kubeConfig: /x":                      false,
 		"proxy: {workerProceses: 2}":          false,
-		"bgp: {peers: [{adress: 192.0.2.1}]}": false,
+		"bgp: {peers: [{addrss: 192.0.2.1}]}": false,
 		"proxy: {mode: manged}":               false,
 		"proxy: {workerConnections: 1}":       false,
 		"http: {redirectCode: 303}":           false,
@@ -146,7 +146,7 @@ func TestPolicySchemaRejectsMistakes(t *testing.T) {
 	const header = "apiVersion: headgate.io/v1alpha1\nkind: EdgePolicy\nmetadata: {name: shop}\n"
 	for text, wantError := range map[string]string{
 		"spek: {}":                                             "'spek' not allowed",
-		"spec: {maintenence: {}}":                              "'maintenence' not allowed",
+		"spec: {maintenancy: {}}":                              "'maintenancy' not allowed",
 		"spec: {maintenance: {retryAftr: 1h}}":                 "'retryAftr' not allowed",
 		"spec: {maintenance: {retryAfter: [1h]}}":              "want string",
 		"spec: {maintenance: }":                                "got null",
