@@ -157,7 +157,7 @@ func (c *Conversion) copyRoute(o *Object) {
 		r.Rules = append(r.Rules, c.copyRule(r, f))
 	}
 	if len(r.Rules) == 0 {
-		r.Rules = []*Rule{{}} // Gateway API's default is one rule that matches every request.
+		r.Rules = []*Rule{{From: []Field{spec.Key("rules")}}} // Gateway API's default is one rule that matches every request.
 	}
 	c.AddRoute(r)
 }

@@ -103,16 +103,15 @@ func applySteps(routeRule *framework.Rule, steps []*step, b branch, scheme strin
 	}
 	rewritesPath := pathChange != nil && !redirects
 	isRewrite := func(st *step) bool { return st.urlTransform != nil && st.isRewrite }
-	// The field is read only when there is a finding to report, because From is empty for the default rule of an HTTPRoute without rules.
-	routerField := func() framework.Field { return routeRule.From[0] }
+	routerField := routeRule.From[0]
 	var requestHeaders []header
 	for i, middleware := range steps {
 		// Traefik shows the auth server the request as the earlier middlewares have changed it, but headgate shows it the original.
 		if middleware.callsAuthServer && rewritesPath && slices.ContainsFunc(steps[:i], isRewrite) {
-			routerField().FailClosed(
+			routerField.FailClosed(
 				"its authentication server would judge the path before it is rewritten; put forwardAuth first, and convert again")
 		} else if middleware.callsAuthServer && len(requestHeaders) > 0 {
-			routerField().Note("its authentication server gets the headers before they are changed")
+			routerField.Note("its authentication server gets the headers before they are changed")
 		}
 		routeRule.From = append(routeRule.From, middleware.from) // Findings about the middleware then affect the rule.
 		requestHeaders = append(requestHeaders, middleware.requestHeaders...)
@@ -137,7 +136,7 @@ func applySteps(routeRule *framework.Rule, steps []*step, b branch, scheme strin
 	switch {
 	case !convertible:
 		routeRule.BackendRefs = nil
-		routerField().Key("rewrite").
+		routerField.Key("rewrite").
 			Differs("the prefix of a regular expression cannot be replaced, so the paths that only a regular expression can match get 500")
 	case redirects:
 		routeRule.Filters = append(routeRule.Filters, b.redirectFilter(pathChange))
