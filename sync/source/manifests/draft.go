@@ -108,12 +108,13 @@ func (r draftRole) messageSuffix() string {
 // addDraft adds a draft for an invalid document, or one for each item if the document is a list. r is the result of parsing one file.
 func (r *parseResult) addDraft(fileName string, d document) {
 	if items := guessListItems(d); items != nil {
+		firstOfList := len(r.drafts)
 		for _, item := range items {
 			r.addDraft(fileName, item)
-			// Do not save the item's text. After a restart it would be parsed without its invalid list, and might pass as a valid object.
-			if n := len(r.drafts); n > 0 {
-				r.drafts[n-1].text.json = nil
-			}
+		}
+		// Do not save an item's text. After a restart it would be parsed without its invalid list, and might pass as a valid object.
+		for _, item := range r.drafts[firstOfList:] {
+			item.text.json = nil
 		}
 		return
 	}

@@ -333,3 +333,21 @@ func FuzzParse(f *testing.F) {
 		}
 	})
 }
+
+// A draft is what can be read of an invalid object. Its text is saved for a restart, unless the object is an item of an invalid list.
+func TestInvalidListKeepsTheTextOfEarlierDrafts(t *testing.T) {
+	const (
+		invalidIngress = `{"apiVersion": "networking.k8s.io/v1", "kind": "Ingress", "metadata": {"name": "shop"}, "spec": {"rules": 1}}`
+		// headgate does not read Jobs, so this list adds no draft.
+		invalidList = `{"kind": "List", "itemz": [{"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "backup"}}]}`
+	)
+	var result parseResult
+	result.addDraft("site.json", document{json: []byte(invalidIngress)})
+	result.addDraft("site.json", document{json: []byte(invalidList)})
+	if len(result.drafts) != 1 {
+		t.Fatalf("got %d drafts, want only that of the Ingress", len(result.drafts))
+	}
+	if got := string(result.drafts[0].text.json); got != invalidIngress {
+		t.Errorf("the saved text of the Ingress is %q, want its manifest", got)
+	}
+}
