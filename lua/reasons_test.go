@@ -16,25 +16,28 @@ func TestErrorsNameAKnownReason(t *testing.T) {
 	}
 	// Matches calls that pass a reason, such as r:fail("some-reason"), and captures the quoted reason.
 	textBeforeReason := []string{
-		`(?:answer|:respond|lack_backend)\([^,()]+, `,  // the reason is the second argument
+		`(?:answer|send_error|respond|reject_unavailable|lack_backend)\([^,()]+, `, // the reason is the second argument
 		`reasons\.exit\(ngx, [^,]+, `,                  // the third argument
 		`(?::fail|:set_reason|:lack_backend|reject)\(`, // the first argument
 		`reasons\.set\(ngx, `,
 	}
 	callWithReason := regexp.MustCompile(`(?:` + strings.Join(textBeforeReason, "|") + `)("[^"]*")`)
 	// Matches calls that pass only a status, such as ngx.exit(503), and captures the status.
-	callWithoutReason := regexp.MustCompile(`\b(?:answer|ngx\.exit)\(([^,()]+)\)`)
+	callWithoutReason := regexp.MustCompile(`\b(?:answer|send_error|ngx\.exit)\(([^,()]+)\)`)
 	successes := []string{"200", "NO_CONTENT", "ngx.HTTP_OK", "ngx.OK"}
 	// These files serve no clients, record the reason in a separate statement, or leave it to telemetry/failures.lua.
-	exemptPaths := strings.Fields(`control/ listener/ telemetry/reason.lua route/responses.lua http/redirect.lua ffi/connection.lua
+	exemptPaths := strings.Fields(`listener/ telemetry/reason.lua route/responses.lua http/redirect.lua ffi/connection.lua
 		init/parts/certificates.lua init/phases/route.lua upstream/calls.lua upstream/balancer.lua filter/plugins/handler.lua
 		filter/clientcertificate/handler.lua`)
 	for _, f := range embeddedFiles() {
+		// These files respond to the daemon through the control API, which has error codes of its own.
+		if strings.HasPrefix(f.name, "headgate/control/") || f.name == "headgate/listener/acme.lua" {
+			continue
+		}
 		for _, match := range callWithReason.FindAllStringSubmatch(string(f.content), -1) {
 			quotedReason := match[1]
 			isListed := strings.Contains(string(knownReasons), "["+quotedReason+"]") // The list is a Lua table with keys such as ["no-route"].
-			// "{}" is a JSON body of the control API, not a reason.
-			if quotedReason != `"{}"` && !isListed {
+			if !isListed {
 				t.Errorf("%s: %s is not in gateway/failure/reasons.go", f.name, quotedReason)
 			}
 		}
