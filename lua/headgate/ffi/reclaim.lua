@@ -218,6 +218,12 @@ return function(interface, exports, open_table, open_reserve)
                 return
             end
             time_out(oldest)
+            -- After its GOAWAY frame, an HTTP/2 connection stays open (lingering close), and becomes the newest idle client. A second
+            -- timeout closes it. Otherwise this loop would free nothing, and go on until it hits a client that has only just connected.
+            local is_lingering = oldest.fd ~= -1 and connections.idle_clients() == count
+            if is_lingering then
+                time_out(oldest)
+            end
         end
     end
     jit.off(close_idle_clients) -- closing may call back into Lua, which is forbidden from compiled code

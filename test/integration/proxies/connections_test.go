@@ -2,6 +2,7 @@ package proxies_test
 
 import (
 	"bufio"
+	"context"
 	"encoding/base64"
 	"fmt"
 	"io"
@@ -103,6 +104,31 @@ func TestIdleClientsGiveWayBeforeFileDescriptorsRunOut(t *testing.T) {
 			t.Cleanup(staysOpen.CloseIdleConnections)
 			product.Must(t, e.client.Do(t.Context(), httpclient.Request{URL: "https://app.test/", Via: staysOpen}).Expect(http.StatusOK))
 		}
+	}
+}
+
+// nginx counts a client that has only just connected as idle. Older idle clients must give way first, even if they use HTTP/2, whose
+// connections nginx keeps open for a while after it has ended them (lingering close).
+func TestIdleHTTP2ClientsGiveWayBeforeANewClient(t *testing.T) {
+	t.Parallel()
+	const openFiles = 80 // leaves room for fewer idle clients than the proxy may close at once
+	e := newEdge(t, 1)
+	e.serve(t, startApplication(t, ""))
+	e.editAndReload(t, filepath.Join(e.RuntimeDir, "nginx.conf"), `worker_rlimit_nofile \d+`, fmt.Sprint("worker_rlimit_nofile ", openFiles))
+	client := e.client
+	client.Protocol = httpclient.HTTP2
+	client.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
+		conn, err := new(net.Dialer).DialContext(ctx, network, address)
+		// The proxy makes room whenever it accepts a connection. Let that happen before this client begins its TLS handshake.
+		if err := e.client.Get(ctx, "https://app.test/").Expect(http.StatusOK); err != nil {
+			t.Errorf("another client: %v", err)
+		}
+		return conn, err
+	}
+	for range openFiles {
+		staysOpen := client.Transport()
+		t.Cleanup(staysOpen.CloseIdleConnections)
+		product.Must(t, client.Do(t.Context(), httpclient.Request{URL: "https://app.test/", Via: staysOpen}).Expect(http.StatusOK))
 	}
 }
 
