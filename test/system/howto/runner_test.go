@@ -103,7 +103,7 @@ func (h *host) setUpPrerequisites(links []string) {
 		case file == "../start/first-gateway.md":
 			h.cluster.InstallGatewayAPI(h.t, apiserver.Standard)
 			h.mustRun(`source "$TESTDATA/first-gateway.sh"`)
-		case !strings.Contains(file, "/"): // another guide in docs/howto
+		case file != "" && !strings.Contains(file, "/"): // another guide in docs/howto; a link within the page has no file
 			h.runPrerequisiteGuide(readPage(h.t, file), section)
 		}
 	}
