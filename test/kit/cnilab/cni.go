@@ -112,7 +112,8 @@ func (n *Node) connectToBridge(p *Pod) {
 	n.addVeth(p.Name, p.Host, "eth0")
 	n.Shell("ip link set %s master cni0", p.Name)
 	for i, address := range p.addresses() {
-		p.Shell("ip addr add %s/%d dev eth0; ip route add default via %s", address, n.Blocks[i].Bits(), n.Blocks[i].Addr().Next())
+		p.Namespace.AddAddress(n.lab.t, "eth0", netip.PrefixFrom(address, n.Blocks[i].Bits()))
+		p.Shell("ip route add default via %s", n.Blocks[i].Addr().Next())
 	}
 }
 

@@ -195,7 +195,8 @@ func (n *Namespace) Down(t testing.TB, iface string) {
 	}
 }
 
-// AddAddress gives the interface an address, without duplicate address detection.
+// AddAddress gives the interface an address that a socket can bind to at once. A plain `ip address add` does not guarantee that for IPv6:
+// even with duplicate address detection turned off, the address is tentative until a worker thread of the kernel has run.
 func (n *Namespace) AddAddress(t testing.TB, iface string, prefix netip.Prefix) {
 	t.Helper()
 	a := &netlink.Addr{IPNet: ipNet(prefix)}

@@ -291,7 +291,7 @@ func testSourceBasedRouting(t *testing.T, proxy *viplab.Proxy) {
 	router := lab.addPublicNetwork(t).router
 	// These addresses stand for remote clients behind the router. Only the host's routing table 100 leads to them.
 	far4, far6 := netip.MustParseAddr("198.51.100.7"), netip.MustParseAddr("2001:db8:3::7")
-	shell(t, router, fmt.Sprintf("ip address add %s dev lo; ip address add %s dev lo", far4, far6))
+	shell(t, router, fmt.Sprintf("ip address add %s dev lo; ip address add %s dev lo nodad", far4, far6))
 	shell(t, h.Namespace, fmt.Sprintf(`
 		ip route add default via %s; ip route add default via %s
 		ip route add default via %s table 100; ip route add default via %s table 100
