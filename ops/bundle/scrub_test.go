@@ -10,7 +10,7 @@ import (
 	"headgate/config"
 )
 
-func TestBGPAndACMECredentialsAreScrubbed(t *testing.T) {
+func TestCredentialsInConfiguredFilesAreScrubbed(t *testing.T) {
 	writeFile := func(content string) string {
 		path := filepath.Join(t.TempDir(), "credential")
 		if err := os.WriteFile(path, []byte(content+"\n"), 0o600); err != nil {
@@ -24,9 +24,14 @@ func TestBGPAndACMECredentialsAreScrubbed(t *testing.T) {
 	c.ACME.DNS.RFC2136.KeyFile = writeFile("for-tsig")
 	c.ACME.DNS.CloudflareTokenFile = writeFile("\ufefffor-cloudflare") // Some editors write a byte order mark.
 	c.ACME.DNS.AcmeSh.CredentialsFile = writeFile("export TOKEN='for-acme-sh'\nKEY_FILE=" + writeFile("in-key-file"))
+	c.Tracing.HeadersFile = writeFile("X-Api-Key: for-tracing\nAuthorization: Bearer after-the-scheme")
+	const metricsKey = "bWV0cmljcyBsaXN0ZW5lciBrZXk="
+	c.Metrics.Remote.KeyFile = writeFile("-----BEGIN PRIVATE KEY-----\n" + metricsKey + "\n-----END PRIVATE KEY-----")
 	s := newScrubber()
 	learnSecrets(s, c)
-	for _, secret := range []string{"for-bgp", "for-account", "for-tsig", "for-cloudflare", "for-acme-sh", "in-key-file"} {
+	for _, secret := range []string{
+		"for-bgp", "for-account", "for-tsig", "for-cloudflare", "for-acme-sh", "in-key-file", "for-tracing", "after-the-scheme", metricsKey,
+	} {
 		if got := string(s.scrubText([]byte("rejected " + secret))); strings.Contains(got, secret) {
 			t.Errorf("the scrubbed text %q still contains the secret", got)
 		}

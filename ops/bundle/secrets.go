@@ -23,6 +23,7 @@ import (
 	"headgate/internal/textfile"
 	"headgate/sync/assemble"
 	"headgate/sync/source/kubewatch"
+	"headgate/sync/telemetry/tracing"
 )
 
 // learnSecrets tells the scrubber this host's secrets, so that it can remove them from a support bundle. Unreadable files are skipped.
@@ -55,6 +56,27 @@ func learnSecrets(s *scrubber, c config.Config) {
 		learnFile(s, peer.PasswordFile)
 	}
 	learnACMECredentials(s, c.ACME)
+	learnPrivateKeys(s, c.Metrics.Remote.KeyFile)
+	learnTracingHeaders(s, c.Tracing.HeadersFile)
+}
+
+// learnTracingHeaders registers the value of every header that is sent to the trace collector. For a value such as "Bearer TOKEN", it
+// also registers the last word, because a collector's error message may quote the token alone.
+func learnTracingHeaders(s *scrubber, path string) {
+	text, err := readFile(path)
+	if err != nil {
+		return
+	}
+	headers, err := tracing.ParseHeaders(path, text)
+	if err != nil {
+		return
+	}
+	for _, values := range headers {
+		for _, value := range values {
+			s.learn(value)
+			s.learn(value[strings.LastIndex(value, " ")+1:])
+		}
+	}
 }
 
 // learnACMECredentials registers the external account binding (EAB) key and the credentials of the DNS provider.

@@ -91,19 +91,25 @@ func (s *sender) updateTransport(caFile string) (err error) {
 	return nil
 }
 
-// readHeaders reads a file of "Name: value" lines. Errors never quote its content, which may include credentials.
+// readHeaders reads the file of tracing.headersFile, which is optional.
 func readHeaders(file string) (http.Header, error) {
-	header := http.Header{}
 	if file == "" {
-		return header, nil
+		return http.Header{}, nil
 	}
 	text, err := os.ReadFile(file)
-	if err == nil {
-		text, err = textfile.Decode(text) // converts to UTF-8 with LF line endings
-	}
 	if err != nil {
 		return nil, fmt.Errorf("tracing.headersFile: %w", err)
 	}
+	return ParseHeaders(file, text)
+}
+
+// ParseHeaders parses the "Name: value" lines of a file. Errors never quote the text, which may include credentials.
+func ParseHeaders(file string, text []byte) (http.Header, error) {
+	text, err := textfile.Decode(text) // converts to UTF-8 with LF line endings
+	if err != nil {
+		return nil, fmt.Errorf("tracing.headersFile: %w", err)
+	}
+	header := http.Header{}
 	for i, line := range strings.Split(string(text), "\n") {
 		line = strings.TrimSpace(line)
 		if line == "" || line[0] == '#' {
