@@ -15,8 +15,9 @@ func applicationKinds() []Kind {
 	return []Kind{
 		{
 			Code: RouteFailing, Severity: Critical, Topic: TopicRoute,
-			Meaning: "In the last half minute, at least 5 requests and 5 % of a route's requests got a status of 500 or above, or were cut off.",
-			Remedy:  "headgate backends SERVICE",
+			Meaning: "In the last half minute, at least 5 requests and 5 % of a route's requests got a status of 500 or above, or were cut off. " +
+				"It is only a warning if the route's own settings reject these requests, for example with a rate limit.",
+			Remedy: "headgate backends SERVICE",
 		},
 		{
 			Code: EndpointsUnhealthy, Severity: Critical, Topic: TopicService,

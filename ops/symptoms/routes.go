@@ -7,7 +7,6 @@ import (
 	"cmp"
 	"fmt"
 	"math"
-	"slices"
 	"strings"
 
 	"headgate/gateway/failure"
@@ -36,24 +35,16 @@ func FailingRoutes(routes []traffic.RouteFigures, failures []failure.Summary, wh
 	for _, route := range routes {
 		hasRoute := route.Service != "" // any client can cause errors that belong to no route, such as 505
 		errorCount := math.Round(route.ErrorShare * float64(route.Requests))
-		if !hasRoute || route.ErrorShare < minErrorShare || errorCount < minErrors {
+		if !hasRoute || !exceedsThresholds(errorCount, route.ErrorShare) {
 			continue
 		}
 		reported[route.RouteKey] = true
-		// Find the highest-ranked recorded reason that can explain the route's 5xx responses.
-		index := slices.IndexFunc(failures, func(summary failure.Summary) bool {
-			return traffic.RouteOf(summary) == route.RouteKey && summary.Failed > 0 && failure.Describe(summary.Reason).CanBeServerError()
-		})
-		if index >= 0 {
-			list = append(list, conditionWithReason(failures[index], whyClosed))
-		} else {
-			list = append(list, conditionWithoutReason(route, whyClosed(route.RouteKey)).About(route.Host))
-		}
+		list = append(list, conditionForServerErrors(route, errorCount, failures, whyClosed))
 	}
 	// Add the routes whose faults do not show in the status code, such as a 200 response that is aborted halfway.
 	for _, summary := range failures {
 		// The class Fault means that something is broken, in contrast to a routine failure.
-		isFrequentFault := summary.Class == failure.Fault && summary.Failed >= minErrors && summary.Share() >= minErrorShare
+		isFrequentFault := summary.Class == failure.Fault && exceedsThresholds(float64(summary.Failed), summary.Share())
 		hasRoute := summary.Object != "" // Object is the "namespace/name" of the Ingress or route
 		if !isFrequentFault || !hasRoute {
 			continue
@@ -64,6 +55,45 @@ func FailingRoutes(routes []traffic.RouteFigures, failures []failure.Summary, wh
 		}
 	}
 	return list
+}
+
+func exceedsThresholds(errorCount, errorShare float64) bool {
+	return errorCount >= minErrors && errorShare >= minErrorShare
+}
+
+// conditionForServerErrors describes a route that has sent errorCount responses with a status of 500 or above.
+//
+// Some of these responses are refusals that the route's configuration asks for, such as the 503 of a rate limit. Any client can cause
+// those, so the condition is only a warning unless the route has too many other errors as well.
+func conditionForServerErrors(
+	route traffic.RouteFigures, errorCount float64, failures []failure.Summary, whyClosed func(traffic.RouteKey) string,
+) health.Condition {
+	var refusals, others []failure.Summary // each has the most frequent reason first, as failures does
+	var refusalCount, otherCount float64
+	for _, summary := range failures {
+		if traffic.RouteOf(summary) != route.RouteKey || summary.Failed == 0 || !failure.Describe(summary.Reason).CanBeServerError() {
+			continue
+		}
+		if summary.Class == failure.Refusal {
+			refusals = append(refusals, summary)
+			refusalCount += float64(summary.Failed)
+		} else {
+			others = append(others, summary)
+			otherCount += float64(summary.Failed)
+		}
+	}
+	// A host of release 0.4 counts errors without recording their reasons, so also count the errors that no refusal explains.
+	otherCount = max(otherCount, errorCount-refusalCount)
+	switch {
+	case len(refusals) > 0 && !exceedsThresholds(otherCount, otherCount/float64(route.Requests)):
+		condition := conditionWithReason(refusals[0], whyClosed)
+		condition.Severity = health.Warning
+		return condition
+	case len(others) > 0:
+		return conditionWithReason(others[0], whyClosed)
+	default:
+		return conditionWithoutReason(route, whyClosed(route.RouteKey)).About(route.Host)
+	}
 }
 
 // conditionWithReason describes a failing route whose cause is known, and suggests the command that shows more details.
