@@ -87,11 +87,22 @@ func SourceRangesIn(f Field) (all []Field) {
 			all = append(all, SourceRangesIn(part)...)
 			continue
 		}
-		if networks := NetworksOf(part); len(networks) > 0 && !slices.Contains(networks, "0.0.0.0/0") {
+		if !AllowsEveryone(NetworksOf(part)) {
 			all = append(all, part)
 		}
 	}
 	return all
+}
+
+// AllowsEveryone reports whether a list of loadBalancerSourceRanges restricts nothing. "0.0.0.0/0" alone is the usual way to write that.
+// Beside IPv6 ranges it opens only IPv4, because Kubernetes applies the ranges of each IP family separately.
+func AllowsEveryone(ranges []string) bool {
+	has := func(want string) bool {
+		return slices.ContainsFunc(ranges, func(network string) bool { return strings.TrimSpace(network) == want })
+	}
+	hasIPv6Ranges := slices.ContainsFunc(ranges, func(network string) bool { return strings.Contains(network, ":") })
+	restrictsIPv6 := hasIPv6Ranges && !has("::/0")
+	return len(ranges) == 0 || has("0.0.0.0/0") && !restrictsIPv6
 }
 
 // NetworksOf returns the sorted IP ranges in a list or a comma-separated string.

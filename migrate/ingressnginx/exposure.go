@@ -16,6 +16,7 @@ import (
 	"headgate/gateway/claim"
 	"headgate/gateway/snapshot"
 	"headgate/gateway/translate/services"
+	"headgate/migrate/framework"
 	"headgate/migrate/netpol"
 	"headgate/migrate/report"
 	"headgate/migrate/settings"
@@ -232,12 +233,12 @@ func (m *migration) setSourceRanges() {
 	if len(sourceRanges) == 0 {
 		sourceRanges = settings.SplitList(m.exposure.service.Annotations[snapshot.SourceRangesAnnotation])
 	}
+	if framework.AllowsEveryone(sourceRanges) {
+		return
+	}
 	allowed := parseNetworks(sourceRanges)
 	allIPv4 := netip.PrefixFrom(netip.IPv4Unspecified(), 0)
 	allIPv6 := netip.PrefixFrom(netip.IPv6Unspecified(), 0)
-	if len(sourceRanges) == 0 || slices.Contains(allowed, allIPv4) { // everybody is allowed
-		return
-	}
 	messagePrefix := "it admits only " + strings.Join(sourceRanges, ", ") + " (loadBalancerSourceRanges); "
 	// If the ranges are those of a CDN, headgate would compare them with the client IPs that the CDN reports, and block everybody.
 	if m.trustsProxy() {

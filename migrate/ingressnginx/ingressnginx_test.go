@@ -3,6 +3,7 @@ package ingressnginx
 import (
 	"encoding/json"
 	"flag"
+	"fmt"
 	"math/rand/v2"
 	"net/netip"
 	"os"
@@ -348,6 +349,30 @@ func TestInputCannotWriteMarkupOrControlTheTerminal(t *testing.T) {
 	}
 	if strings.Contains(string(r.Page().Text()), "\x1b") {
 		t.Error("the text has an escape sequence")
+	}
+}
+
+// A dual-stack load balancer can be open for IPv4, and restrict IPv6.
+func TestSourceRangesAreKeptIfOnlyIPv4IsOpen(t *testing.T) {
+	for ranges, wantBlocked := range map[string]string{
+		`[0.0.0.0/0]`:             "[]",
+		`[0.0.0.0/0, "::/0"]`:     "[]",
+		`[0.0.0.0/0, "8000::/1"]`: "[::/1]",
+	} {
+		controller := `
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: nginx}
+spec: {template: {metadata: {labels: {app: nginx}}, spec: {containers: [{name: controller, args: [/nginx-ingress-controller]}]}}}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: nginx}
+spec: {type: LoadBalancer, selector: {app: nginx}, ports: [{port: 80}], loadBalancerSourceRanges: ` + ranges + "}"
+		result := migrateArchive(t, &txtar.Archive{Files: []txtar.File{{Name: "controller.yaml", Data: []byte(controller)}}})
+		if got := fmt.Sprint(loadGeneratedConfig(t, result).Block.CIDRs); got != wantBlocked {
+			t.Errorf("with the source ranges %s, block.cidrs is %s, want %s", ranges, got, wantBlocked)
+		}
 	}
 }
 
