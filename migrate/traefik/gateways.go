@@ -144,9 +144,7 @@ func (a *routeAdapter) attachToParent(ref gatewayv1.ParentReference, gateway *fr
 		port := a.install.externalPort(listener.Port, listener.Protocol == gatewayv1.UDPProtocolType)
 		listeners[j].Port = port // The slice belongs to the Gateway of the output, which thereby gets the external port.
 		isHTTP := listener.Protocol == gatewayv1.HTTPProtocolType || listener.Protocol == gatewayv1.HTTPSProtocolType
-		selectsOtherName := ref.SectionName != nil && *ref.SectionName != listener.Name
-		selectsOtherPort := ref.Port != nil && *ref.Port != port
-		if selectsOtherName || selectsOtherPort || isHTTP != a.route.IsHTTP() {
+		if !selectsListener(ref, listeners[j]) || isHTTP != a.route.IsHTTP() {
 			continue
 		}
 		if a.install.isUnreachable(listener) {
@@ -201,37 +199,31 @@ func (t *translation) adaptGatewayRoute(route *framework.Route) {
 		}
 		return redirectRoute != nil
 	})
-	scheme := schemeOfParents(route)
+	stepsByRule := map[*framework.Rule][]*step{}
 	for _, routeRule := range route.Rules {
-		steps := slices.Clone(adapter.entryPointSteps)
-		for _, extensionRef := range routeRule.Extensions {
-			if extensionRef.Kind == "Middleware" && strings.HasPrefix(extensionRef.Group, "traefik.") {
-				extensionRef.Field.MarkConverted() // Mark the filter as converted.
-				routeScope := scope{installation: adapter.install, namespace: route.Source.Namespace}
-				// The reference has no namespace of its own (""), and is not inside a chain middleware (nil).
-				steps = append(steps, t.resolveMiddleware(routeScope, extensionRef.Name, "", extensionRef.Field, nil)...)
-			}
-		}
-		if slices.ContainsFunc(steps, func(st *step) bool { return !st.allowsHosts(route.Hostnames...) }) {
-			route.Source.Get("spec.hostnames").FailClosed("allowedHosts of a middleware does not list all hosts of the route")
-		}
-		applyStepsToExistingRule(routeRule, steps, scheme)
+		stepsByRule[routeRule] = adapter.stepsOfRule(routeRule)
+	}
+	scheme := adapter.chooseScheme(stepsByRule)
+	for _, routeRule := range route.Rules {
+		applyStepsToExistingRule(routeRule, stepsByRule[routeRule], scheme)
 	}
 }
 
-// schemeOfParents returns the scheme for which a route's middlewares are converted: "https", unless a parent reference names a plain
-// HTTP listener.
-func schemeOfParents(route *framework.Route) string {
-	scheme := "https"
-	for i, ref := range route.Parents {
-		for _, listener := range route.Gateways[i].ListenersOf(route, ref) {
-			isNamed := ref.SectionName != nil && *ref.SectionName == listener.Name
-			if isNamed && listener.Protocol == gatewayv1.HTTPProtocolType {
-				scheme = "http"
-			}
+// stepsOfRule returns the converted middlewares of a rule: those of the entry points, followed by those of its ExtensionRef filters.
+func (a *routeAdapter) stepsOfRule(routeRule *framework.Rule) []*step {
+	steps := slices.Clone(a.entryPointSteps)
+	for _, extensionRef := range routeRule.Extensions {
+		if extensionRef.Kind == "Middleware" && strings.HasPrefix(extensionRef.Group, "traefik.") {
+			extensionRef.Field.MarkConverted()
+			routeScope := scope{installation: a.install, namespace: a.route.Source.Namespace}
+			// The reference has no namespace of its own (""), and is not inside a chain middleware (nil).
+			steps = append(steps, a.resolveMiddleware(routeScope, extensionRef.Name, "", extensionRef.Field, nil)...)
 		}
 	}
-	return scheme
+	if slices.ContainsFunc(steps, func(st *step) bool { return !st.allowsHosts(a.route.Hostnames...) }) {
+		a.route.Source.Get("spec.hostnames").FailClosed("allowedHosts of a middleware does not list all hosts of the route")
+	}
+	return steps
 }
 
 // applyStepsToExistingRule adds converted middlewares to a copied rule. The rule is never split, so a middleware that rewrites or

@@ -1,0 +1,102 @@
+package traefik
+
+import (
+	"slices"
+
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"headgate/migrate/framework"
+)
+
+// A middleware such as redirectScheme redirects requests that arrive over HTTP, and lets those over HTTPS pass. A filter of Gateway API
+// cannot depend on the scheme. So an HTTPRoute that has such a middleware, and listeners for both schemes, must become two routes.
+
+// chooseScheme returns the scheme, "http" or "https", for which the middlewares of the route's rules are converted. If the middlewares
+// redirect all the route's HTTP requests, it first hands the HTTP listeners over to a new route that only redirects.
+func (a *routeAdapter) chooseScheme(stepsByRule map[*framework.Rule][]*step) string {
+	plain, secure := a.parentsWithProtocol(gatewayv1.HTTPProtocolType), a.parentsWithProtocol(gatewayv1.HTTPSProtocolType)
+	if plain.isEmpty() {
+		return "https"
+	}
+	if secure.isEmpty() {
+		return "http"
+	}
+	var redirecting []*framework.Rule
+	for _, routeRule := range a.route.Rules {
+		if redirectsOnlyOverHTTP(routeRule, stepsByRule[routeRule]) {
+			redirecting = append(redirecting, routeRule)
+		}
+	}
+	if len(redirecting) == 0 || len(redirecting) < len(a.route.Rules) {
+		// The other rules need the HTTP listeners, so the route must keep them. If no rule redirects, there is nothing to report.
+		for _, routeRule := range redirecting {
+			routeRule.From[0].Differs("requests over plain HTTP are served instead of being redirected, because other rules of the route " +
+				"serve them too; move this rule to an HTTPRoute of its own, and convert again")
+		}
+		return "https"
+	}
+	redirect := &framework.Route{Source: a.route.Source, Name: a.route.Source.Name + "-to-https", Hostnames: a.route.Hostnames}
+	for _, routeRule := range a.route.Rules {
+		redirectRule := &framework.Rule{From: slices.Clone(routeRule.From)}
+		redirectRule.Matches = routeRule.DeepCopy().Matches
+		applyStepsToExistingRule(redirectRule, stepsByRule[routeRule], "http")
+		redirect.Rules = append(redirect.Rules, redirectRule)
+	}
+	plain.assignTo(a.AddRoute(redirect))
+	secure.assignTo(a.route)
+	return "https"
+}
+
+// redirectsOnlyOverHTTP reports whether the middlewares redirect a request for the rule's path over HTTP, but not over HTTPS.
+func redirectsOnlyOverHTTP(routeRule *framework.Rule, steps []*step) bool {
+	path := "/"
+	if len(routeRule.Matches) > 0 && routeRule.Matches[0].Path != nil && routeRule.Matches[0].Path.Value != nil {
+		path = *routeRule.Matches[0].Path.Value
+	}
+	redirects := func(scheme string) bool {
+		sim := simulation{steps: steps, start: request{scheme: scheme, host: sampleHost}}
+		return sim.run(path).redirectCode != 0
+	}
+	return redirects("http") && !redirects("https")
+}
+
+// routeParents is a set of listeners that a route can be attached to.
+type routeParents struct {
+	refs     []gatewayv1.ParentReference // each names one listener of a Gateway in the input
+	gateways []*framework.Gateway        // gateways[i] is the Gateway of refs[i]
+	// generated are the listeners that the converter creates because the route's Gateway is missing from the input.
+	generated []framework.Listener
+}
+
+func (p routeParents) isEmpty() bool { return len(p.refs) == 0 && len(p.generated) == 0 }
+
+// assignTo replaces all parents of the route.
+func (p routeParents) assignTo(route *framework.Route) {
+	route.Parents, route.Gateways, route.On = p.refs, p.gateways, p.generated
+}
+
+// parentsWithProtocol returns those of the route's listeners that have the given protocol.
+func (a *routeAdapter) parentsWithProtocol(protocol gatewayv1.ProtocolType) (parents routeParents) {
+	for i, ref := range a.route.Parents {
+		gateway := a.route.Gateways[i]
+		for _, listener := range gateway.ListenersOf(a.route, ref) {
+			if listener.Protocol == protocol && selectsListener(ref, listener) {
+				listenerRef := ref
+				listenerRef.SectionName = &listener.Name
+				parents.refs = append(parents.refs, listenerRef)
+				parents.gateways = append(parents.gateways, gateway)
+			}
+		}
+	}
+	for _, listener := range a.route.On {
+		if listener.Protocol == protocol {
+			parents.generated = append(parents.generated, listener)
+		}
+	}
+	return parents
+}
+
+// selectsListener reports whether a parentRef applies to a listener. A reference without a sectionName and a port applies to all.
+func selectsListener(ref gatewayv1.ParentReference, listener gatewayv1.Listener) bool {
+	return (ref.SectionName == nil || *ref.SectionName == listener.Name) && (ref.Port == nil || *ref.Port == listener.Port)
+}
