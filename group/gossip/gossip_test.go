@@ -561,6 +561,22 @@ func TestARotationThatAMemberRefusesChangesNothing(t *testing.T) {
 	}
 }
 
+func TestARotationIsRolledBackIfItsOwnHostCannotUseTheNewKey(t *testing.T) {
+	secret := NewSecret()
+	a := startHost(t, hostSpec{name: "a", secret: secret})
+	b := startHost(t, hostSpec{name: "b", secret: secret}, a)
+	waitForMembers(t, "a b", a, b)
+	// The disk of a fails just after a has accepted the new key: its keyring moves to a folder that does not exist.
+	a.cfg.OnKeys = func([]Secret) { a.cfg.Keyring = filepath.Join(t.TempDir(), "gone", "keyring") }
+	rotation, err := a.RotateKey(t.Context())
+	if !errors.Is(err, ErrRotation) || rotation.Used {
+		t.Fatalf("got %+v, %v; want ErrRotation and the new key unused", rotation, err)
+	}
+	if got := b.Status(); len(got.Keys) != 1 || got.Keys[0] != secret.ID() {
+		t.Errorf("b has the keys %v, want %s alone", got.Keys, secret.ID())
+	}
+}
+
 func TestARotationNeedsAKeyringFile(t *testing.T) {
 	a := startHost(t, hostSpec{"a", NewSecret(), func(c *Config) { c.Keyring = "" }})
 	if _, err := a.RotateKey(t.Context()); !errors.Is(err, ErrRotation) || !strings.Contains(err.Error(), "keyring file") {

@@ -194,6 +194,9 @@ func openKeyring(path string, configured []Secret, log *slog.Logger) (keyring, e
 			next.Secrets = append(next.Secrets, s)
 		}
 	}
+	// A configured secret may have been retired by an earlier rotation. withSecrets makes it valid again. It removes no secret here, so it
+	// needs no time.
+	next = next.withSecrets(next.Secrets, time.Time{})
 	return next, writeKeyring(path, next)
 }
 

@@ -46,7 +46,7 @@ var ErrRotation = errors.New("the key was not rotated")
 //  2. All members start to encrypt with the new key.
 //  3. All members retire the old key.
 //
-// If step 1 fails on a member, RotateKey rolls it back and returns the outcomes with ErrRotation.
+// If step 1 fails on a member, or step 2 on this host, RotateKey rolls step 1 back and returns ErrRotation.
 //
 // Step 3 is skipped if step 2 has failed on a member, or if a configured peer is absent. For example, a host is switched off during the
 // rotation. The others still accept the old key, so the host can join again and fetch the new key. The operator then calls FinishRotation.
@@ -68,15 +68,14 @@ func (g *Gossip) RotateKey(ctx context.Context) (Rotation, error) {
 		return rotation, fmt.Errorf("%w: %w", ErrRotation, err)
 	}
 	addOutcomes, failed := g.sendToOtherMembers(ctx, request{Op: opAdd, Secret: newSecret.Reveal()})
-	if failed { // Roll step 1 back on all hosts.
-		g.sendToOtherMembers(ctx, request{Op: opForget, ID: newSecret.ID()})
-		err := g.updateKeyring(func(k keyring) (keyring, error) { return forgetKey(k, newSecret.ID()) })
+	if failed {
 		rotation.Hosts = addOutcomes
-		return rotation, errors.Join(fmt.Errorf("%w: a member could not take the new key, so it was taken back everywhere", ErrRotation), err)
+		err := fmt.Errorf("%w: a member could not take the new key, so it was taken back everywhere", ErrRotation)
+		return rotation, errors.Join(err, g.withdrawKey(ctx, newSecret.ID()))
 	}
 	// Step 2: encrypt with the new key.
 	if err := g.updateKeyring(func(k keyring) (keyring, error) { return useKey(k, newSecret.ID(), time.Now()) }); err != nil {
-		return rotation, fmt.Errorf("%w: %w", ErrRotation, err)
+		return rotation, errors.Join(fmt.Errorf("%w: %w", ErrRotation, err), g.withdrawKey(ctx, newSecret.ID()))
 	}
 	rotation.Used = true
 	outcomes, failed := g.sendToOtherMembers(ctx, request{Op: opUse, ID: newSecret.ID()})
@@ -88,6 +87,12 @@ func (g *Gossip) RotateKey(ctx context.Context) (Rotation, error) {
 		return rotation, nil
 	}
 	return g.retireOldKeys(ctx, rotation)
+}
+
+// withdrawKey rolls back the first step of a rotation: all members stop accepting the new key, which none of them has used yet.
+func (g *Gossip) withdrawKey(ctx context.Context, id string) error {
+	g.sendToOtherMembers(ctx, request{Op: opForget, ID: id})
+	return g.updateKeyring(func(k keyring) (keyring, error) { return forgetKey(k, id) })
 }
 
 func (g *Gossip) checkCanRotate(ring keyring) error {

@@ -202,6 +202,9 @@ func TestTheKeyringFileAndTheConfiguredSecret(t *testing.T) {
 	if again := startWith(third); again.Turn != 2 {
 		t.Errorf("a restart with the same secret changed the keyring version to %d", again.Turn)
 	}
+	if _, retired := startWith(first).retiredAt(first.ID()); retired {
+		t.Error("the operator has gone back to the first secret, but hosts that use it are still refused because it was once retired")
+	}
 	if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("mode %v, %v", info.Mode(), err)
 	}
