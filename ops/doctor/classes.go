@@ -22,7 +22,7 @@ func (r *checker) checkIngressClasses(context.Context) {
 	vips := routing.BuildOptions(r.Config).VIPs
 	for _, class := range r.Config.IngressClasses {
 		for _, address := range class.Addresses {
-			if !slices.Contains(vips, address) && !r.hasAddress(address) {
+			if !slices.Contains(vips, address) && isForeignAddress(address) {
 				r.warn("add it to vip.addresses, or correct ingressClasses",
 					"class %s: %s is neither a VIP nor an address of this host, so no connection arrives there", class.Name, address)
 			}
@@ -38,11 +38,6 @@ func (r *checker) checkIngressClasses(context.Context) {
 				"publish.addresses has %s, which serves only class %s, so it is the wrong address for the other Ingresses", address, reservedFor)
 		}
 	}
-}
-
-// hasAddress reports whether the address is local, by testing whether a socket can bind to it.
-func (r *checker) hasAddress(address netip.Addr) bool {
-	return r.Host.Bind(netip.AddrPortFrom(address, 0)) == nil
 }
 
 // servesUnlistedClasses reports whether any served Ingress has a class that ingressClasses does not list. r.built is the routing

@@ -58,3 +58,14 @@ func localAddresses() (map[netip.Addr]string, error) {
 	}
 	return interfaceByAddress, nil
 }
+
+// isForeignAddress reports whether it is certain that this host does not have the address. It searches the interfaces instead of trying a
+// bind, because headgate's packages set ip_nonlocal_bind, which lets a socket bind any address.
+func isForeignAddress(address netip.Addr) bool {
+	ip := address.Unmap().WithZone("")
+	if ip.IsUnspecified() || ip.IsLoopback() {
+		return false
+	}
+	interfaceByAddress, err := localAddresses()
+	return err == nil && interfaceByAddress[ip] == ""
+}

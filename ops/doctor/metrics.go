@@ -26,13 +26,9 @@ func (r *checker) checkRemoteMetrics(context.Context) {
 	}
 }
 
-// checkMetricsAddress checks that the address is local and its port is free. It searches the interfaces instead of relying on a bind,
-// because headgate's packages set ip_nonlocal_bind, which lets a socket bind any address.
+// checkMetricsAddress checks that the address is local and its port is free.
 func (r *checker) checkMetricsAddress(address netip.AddrPort) {
-	ip := address.Addr().Unmap().WithZone("")
-	needsInterface := !ip.IsUnspecified() && !ip.IsLoopback()
-	interfaceByAddress, err := localAddresses()
-	if err == nil && needsInterface && interfaceByAddress[ip] == "" {
+	if ip := address.Addr().Unmap().WithZone(""); isForeignAddress(ip) {
 		// The first argument of warn and fail is the suggested fix.
 		r.warn("write an address of this host in metrics.remote.listen",
 			"no interface has the address %s, so Prometheus cannot scrape this host", ip)
