@@ -32,6 +32,8 @@ type assumptions struct {
 	problems           []problem.Problem       // the warnings about assumed parents, to which adjustProblems appends all other problems
 	// missingParents records the original target of each reference that was redirected to an assumed Gateway.
 	missingParents map[objectField]problem.Ref
+	// parentHasSelector marks the parentRefs whose Gateway or ListenerSet admits routes by the labels of their namespace.
+	parentHasSelector map[objectField]bool
 }
 
 // objectField is a field of an object, such as spec.parentRefs[0] of a route.
@@ -46,6 +48,7 @@ type objectField struct {
 func addAssumedObjects(s *snapshot.Snapshot, c config.Config, gatewayClass string) *assumptions {
 	a := &assumptions{Snapshot: s, config: c, gatewayByParentRef: map[string]snapshot.Key{}, lastPort: firstAssumedPort}
 	a.missingParents = map[objectField]problem.Ref{}
+	a.parentHasSelector = map[objectField]bool{}
 	controller := cmp.Or(c.ControllerNames...) // the first name that is set
 	a.addIfMissing("IngressClass", &snapshot.IngressClass{Meta: clusterWide(c.IngressClass), Controller: controller})
 	if c.TakeOverIngressNginx {
@@ -93,7 +96,9 @@ func (a *assumptions) attachRoute(
 ) {
 	for i := range refs {
 		field := fmt.Sprintf("spec.parentRefs[%d]", i)
-		key, assumed := a.assumeParent(problem.ObjectOf(routeKind, route), field, refs[i], protocol)
+		child := problem.ObjectOf(routeKind, route)
+		a.parentHasSelector[objectField{child, field}] = a.selectsNamespaces(route.Namespace, refs[i])
+		key, assumed := a.assumeParent(child, field, refs[i], protocol)
 		if assumed {
 			refs[i] = gatewayv1.ParentReference{Namespace: new(gatewayv1.Namespace(key.Namespace)), Name: gatewayv1.ObjectName(key.Name)}
 		}
@@ -193,16 +198,29 @@ func (a *assumptions) mayBeFineInCluster(p *problem.Problem) bool {
 		// A listener's selector might admit the namespace by labels that the files do not show.
 		namespaceKind, _ := snapshot.KindNamed("Namespace")
 		labelsUnknown := namespaceKind.Find(a.Snapshot, snapshot.Key{Name: p.Object.Namespace}) == nil
-		return labelsUnknown && slices.ContainsFunc(a.Gateways, selectsNamespaces)
+		return labelsUnknown && a.parentHasSelector[objectField{p.Object, p.Field}]
 	default:
 		return false
 	}
 }
 
-// selectsNamespaces reports whether any listener of the Gateway admits routes by the labels of their namespace.
-func selectsNamespaces(g *snapshot.Gateway) bool {
-	return slices.ContainsFunc(g.Spec.Listeners, func(l gatewayv1.Listener) bool {
-		namespaces := valueOrZero(l.AllowedRoutes).Namespaces
-		return namespaces != nil && namespaces.Selector != nil
-	})
+// selectsNamespaces reports whether a route's parentRef leads to a listener that admits routes by the labels of their namespace.
+func (a *assumptions) selectsNamespaces(routeNamespace string, ref gatewayv1.ParentReference) bool {
+	hasSelector := func(listener gatewayv1.SectionName, allowed *gatewayv1.AllowedRoutes) bool {
+		isReferenced := ref.SectionName == nil || *ref.SectionName == listener
+		return isReferenced && valueOrZero(valueOrZero(allowed).Namespaces).Selector != nil
+	}
+	parentKey := gatewayapi.ParentKey(routeNamespace, ref)
+	kind, isKnown := snapshot.KindNamed(parentKey.Kind)
+	if !isKnown {
+		return false
+	}
+	switch parent := kind.Find(a.Snapshot, parentKey.Key).(type) {
+	case *snapshot.Gateway:
+		return slices.ContainsFunc(parent.Spec.Listeners, func(l gatewayv1.Listener) bool { return hasSelector(l.Name, l.AllowedRoutes) })
+	case *snapshot.ListenerSet:
+		return slices.ContainsFunc(parent.Spec.Listeners, func(l gatewayv1.ListenerEntry) bool { return hasSelector(l.Name, l.AllowedRoutes) })
+	default:
+		return false
+	}
 }
