@@ -55,7 +55,7 @@ type gateway struct {
 type caseRunner struct {
 	*testCase        // the case as its author wrote it: the Request to send, the stubs' responses (Backend, Service), and what to Expect
 	plugin           *snapshot.Plugin
-	namespace        string // holds the case's Kubernetes objects, and gives it the host <namespace>.test
+	namespace        string // holds the case's Kubernetes objects
 	jwtKey           string // signs the token of a case that has Claims
 	backend, service *stubServer
 }
@@ -65,6 +65,12 @@ func newCaseRunner(c *testCase, plugin *snapshot.Plugin, namespace string) *case
 		testCase: c, plugin: plugin, namespace: namespace, backend: startStubServer(c.Backend), service: startStubServer(c.Service),
 	}
 }
+
+// hostHeader returns the Host header of the case's request. Unless the case sets that header, it is <namespace>.test.
+func (c *caseRunner) hostHeader() string { return cmp.Or(c.Request.hostHeader(), c.namespace+".test") }
+
+// routeHost returns the hostname of the case's Ingress: the Host header in lower case, and without its port.
+func (c *caseRunner) routeHost() string { return hostnameOf(c.hostHeader()) }
 
 func (c *caseRunner) close() {
 	c.backend.Close()
@@ -124,14 +130,14 @@ func (c *caseRunner) checkRequests(ctx context.Context, g gateway) (differences 
 	for range max(1, c.Repeat) {
 		c.backend.lastRequest.Store(nil)
 		var err error
-		lastResponse, err = c.send(ctx, g, c.namespace+".test")
+		lastResponse, err = c.send(ctx, g, c.hostHeader())
 		if err != nil {
 			differences = []string{err.Error()}
 		}
 	}
 	// Wait for the plugin's log hook, which runs after the response was sent. nginx has only one worker here, so the hook has finished
 	// once that worker has responded to another request. This one goes to a host without the plugin.
-	_, _ = c.send(ctx, g, "unknown.test")
+	_, _ = c.send(ctx, g, "no-case.invalid")
 	if lastResponse != nil {
 		differences = append(differences, c.Expect.differences("response", lastResponse)...)
 	}

@@ -16,6 +16,7 @@ import (
 
 	"sigs.k8s.io/yaml"
 
+	"headgate/gateway/model"
 	"headgate/gateway/snapshot"
 	"headgate/sync/source/pluginfile"
 )
@@ -77,6 +78,22 @@ type request struct {
 	Client netip.Addr `json:"client"`
 }
 
+// hostHeader returns the value of the Host header, or "" if the request does not set one.
+func (r request) hostHeader() string {
+	for name, value := range r.Headers {
+		if strings.EqualFold(name, "Host") {
+			return value
+		}
+	}
+	return ""
+}
+
+// hostnameOf returns the name by which nginx routes a Host header, such as "shop.test" for "Shop.test:8080".
+func hostnameOf(hostHeader string) string {
+	name, _, _ := strings.Cut(hostHeader, ":")
+	return strings.ToLower(name)
+}
+
 type response struct {
 	Status  int               `json:"status"`
 	Headers map[string]string `json:"headers"`
@@ -125,6 +142,13 @@ func Read(path string) (*Suite, error) {
 	if len(s.cases) == 0 || slices.ContainsFunc(s.cases, func(c *testCase) bool { return c == nil || !c.valid() }) {
 		return nil, fmt.Errorf("%s: write a list of cases, each with a name; a path begins with /, and a status is from 200 to 599",
 			CasesPath(path))
+	}
+	for _, c := range s.cases {
+		if host := c.Request.hostHeader(); host != "" {
+			if _, err := model.ParseHostName(hostnameOf(host)); err != nil {
+				return nil, fmt.Errorf("%s: case %q: request.headers.Host: %w", CasesPath(path), c.Name, err)
+			}
+		}
 	}
 	return s, nil
 }

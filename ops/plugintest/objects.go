@@ -25,7 +25,7 @@ const (
 func meta(namespace, name string) object { return object{"namespace": namespace, "name": name} }
 
 // buildManifest returns the Kubernetes objects for one plugin test case as YAML. Each case has its own namespace, with an Ingress for
-// the host <namespace>.test, an EdgePolicy that runs the plugin, and the case's Secrets. If the case has claims, buildManifest also
+// the case's host, an EdgePolicy that runs the plugin, and the case's Secrets. If the case has claims, buildManifest also
 // generates the JWT signing key.
 func (c *caseRunner) buildManifest() []byte {
 	pluginEntry := object{"name": c.plugin.Name, "optional": c.Optional}
@@ -43,7 +43,7 @@ func (c *caseRunner) buildManifest() []byte {
 			object{"jwt": object{"issuer": issuer, "audiences": []string{issuer}, "secret": issuer, "from": tokenHeader}},
 		}
 	}
-	objects := append(routingObjects(c.namespace, c.backend.address),
+	objects := append(routingObjects(c.namespace, c.routeHost(), c.backend.address),
 		object{"apiVersion": "headgate.io/v1alpha1", "kind": "EdgePolicy", "metadata": meta(c.namespace, "test"), "spec": spec})
 	for name, data := range secrets {
 		objects = append(objects, object{"apiVersion": "v1", "kind": "Secret", "metadata": meta(c.namespace, name), "stringData": data})
@@ -57,8 +57,8 @@ func (c *caseRunner) buildManifest() []byte {
 	return []byte(strings.Join(documents, "\n---\n"))
 }
 
-// routingObjects returns the objects that route <namespace>.test to backend, through the EdgePolicy "test".
-func routingObjects(namespace string, backend netip.AddrPort) []object {
+// routingObjects returns the objects that route host to backend, through the EdgePolicy "test".
+func routingObjects(namespace, host string, backend netip.AddrPort) []object {
 	ingressMeta := meta(namespace, "test")
 	endpointSliceMeta := meta(namespace, "backend")
 	ingressMeta["annotations"] = object{"headgate.io/policies": "test"}
@@ -69,7 +69,7 @@ func routingObjects(namespace string, backend netip.AddrPort) []object {
 		"spec": object{"controller": "headgate.io/ingress"},
 	}, {
 		"apiVersion": "networking.k8s.io/v1", "kind": "Ingress", "metadata": ingressMeta,
-		"spec": object{"ingressClassName": namespace, "rules": []any{object{"host": namespace + ".test", "http": object{"paths": []any{path}}}}},
+		"spec": object{"ingressClassName": namespace, "rules": []any{object{"host": host, "http": object{"paths": []any{path}}}}},
 	}, {
 		"apiVersion": "v1", "kind": "Service", "metadata": meta(namespace, "backend"), "spec": object{"ports": []any{object{"port": 80}}},
 	}, {

@@ -1,6 +1,7 @@
 package plugintest
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -36,7 +37,7 @@ func Run(ctx context.Context, proxy config.Proxy, start StartGateway, suites []*
 			runner.close()
 		}
 	}()
-	// Write the plugins, and one manifest per test case, into the folder that the gateway reads.
+	// Write the plugins into the folder that the gateway reads.
 	for _, suite := range suites {
 		if slices.ContainsFunc(runners, func(runner *caseRunner) bool { return runner.plugin.Name == suite.plugin.Name }) {
 			return "", 0, fmt.Errorf("two plugins are called %s: test them one after the other", suite.plugin.Name)
@@ -45,27 +46,60 @@ func Run(ctx context.Context, proxy config.Proxy, start StartGateway, suites []*
 			return "", 0, err
 		}
 		for _, testCase := range suite.cases {
-			runner := newCaseRunner(testCase, suite.plugin, fmt.Sprintf("case-%d", len(runners)+1))
-			runners = append(runners, runner)
-			if err := os.WriteFile(filepath.Join(dir, runner.namespace+".yaml"), runner.buildManifest(), 0o600); err != nil {
-				return "", 0, err
-			}
+			runners = append(runners, newCaseRunner(testCase, suite.plugin, fmt.Sprintf("case-%d", len(runners)+1)))
 		}
+	}
+	var report strings.Builder
+	for _, batch := range splitAtRepeatedHosts(runners) {
+		failed, err := runBatch(ctx, proxy, start, dir, batch, &report)
+		failures += failed
+		if err != nil {
+			return report.String(), failures, err
+		}
+	}
+	fmt.Fprintf(&report, "%d passed, %d failed\n", len(runners)-failures, failures)
+	return report.String(), failures, nil
+}
+
+// splitAtRepeatedHosts divides the cases, in their order, into batches that can each share one gateway. Two cases that set the same Host
+// header cannot share a gateway, because a host has only one route. Without such cases, there is one batch.
+func splitAtRepeatedHosts(runners []*caseRunner) (batches [][]*caseRunner) {
+	var batch []*caseRunner
+	for _, runner := range runners {
+		if slices.ContainsFunc(batch, func(earlier *caseRunner) bool { return earlier.routeHost() == runner.routeHost() }) {
+			batches = append(batches, batch)
+			batch = nil
+		}
+		batch = append(batch, runner)
+	}
+	return append(batches, batch)
+}
+
+// runBatch starts a gateway with the plugins in dir and the routes of the given cases. It runs the cases, and adds their results to report.
+func runBatch(
+	ctx context.Context, proxy config.Proxy, start StartGateway, dir string, runners []*caseRunner, report *strings.Builder,
+) (failures int, err error) {
+	var manifests [][]byte
+	for _, runner := range runners {
+		manifests = append(manifests, runner.buildManifest())
+	}
+	// This file replaces that of the previous batch.
+	if err := os.WriteFile(filepath.Join(dir, "cases.yaml"), bytes.Join(manifests, []byte("\n---\n")), 0o600); err != nil {
+		return 0, err
 	}
 	cfg, address, err := gatewayConfig(ctx, proxy, dir)
 	if err != nil {
-		return "", 0, err
+		return 0, err
 	}
-	var report strings.Builder
 	var loadErr error
 	err = start(ctx, cfg, func(problems []problem.Problem, errorLog string) {
 		loadErr = pluginLoadError(problems, dir)
 		if loadErr == nil {
 			target := gateway{address: address, errorLog: errorLog, problems: problems}
-			failures = runAll(ctx, runners, target, &report)
+			failures = runAll(ctx, runners, target, report)
 		}
 	})
-	return report.String(), failures, cmp.Or(err, loadErr)
+	return failures, cmp.Or(err, loadErr)
 }
 
 // gatewayConfig returns the configuration of the temporary gateway, and the free loopback address on which it listens. The gateway
@@ -116,6 +150,5 @@ func runAll(ctx context.Context, runners []*caseRunner, g gateway, report *strin
 			fmt.Fprintf(report, "       log: %s\n", line)
 		}
 	}
-	fmt.Fprintf(report, "%d passed, %d failed\n", len(runners)-failures, failures)
 	return failures
 }

@@ -43,6 +43,14 @@ func TestPluginCommands(t *testing.T) {
 		"crowdsec.lua", "reshape.lua", "blocklist.lua")
 	expectOutputContains(t, output, "46 passed, 0 failed")
 
+	// A case can choose its host. The first two share one, and each of them must still get its own backend.
+	product.Replace(t, filepath.Join(dir, "host.lua"), `return { access = function(r) if r.host ~= "shop.test" then r:respond(421) end end }`)
+	product.Replace(t, filepath.Join(dir, "host.test.yaml"), `
+- {name: first, request: {headers: {Host: shop.test}}, backend: {status: 201}, expect: {status: 201}}
+- {name: second, request: {headers: {host: "Shop.test:8080"}}, backend: {status: 202}, expect: {status: 202}}
+- {name: another host, request: {headers: {Host: blog.test}}, expect: {status: 421}}`)
+	expectOutputContains(t, run(0, "plugin", "test", "host.lua"), "3 passed, 0 failed")
+
 	product.Replace(t, filepath.Join(dir, "metered.lua"), `return { access = function(r) r:respond(r.nothing) end }`)
 	expectOutputContains(t, run(1, "plugin", "test", "metered.lua"),
 		"FAIL metered: the header is required", "response: status is 500, expected 400", "metered.lua:1: there is no r.nothing")
