@@ -129,7 +129,8 @@ func Read(data map[string][]byte, f Format) (map[string]string, error) {
 
 // lines returns the Secret's users as "user:hash" lines, whichever format the Secret has.
 func (f Format) lines(data map[string][]byte) ([]string, error) {
-	file, found := data[cmp.Or(f.Key, FileKey)]
+	key := cmp.Or(f.Key, FileKey)
+	file, found := data[key]
 	var lines []string
 	size := 0
 	switch {
@@ -140,7 +141,7 @@ func (f Format) lines(data map[string][]byte) ([]string, error) {
 			size += len(user) + len(value)
 		}
 	case !found:
-		return nil, fmt.Errorf("it has no key %q; put the file of users there", FileKey)
+		return nil, fmt.Errorf("it has no key %q; put the file of users there", key)
 	default:
 		text := decode(file)
 		lines = strings.Split(text, "\n")

@@ -72,3 +72,10 @@ func FuzzRead(f *testing.F) {
 		}
 	})
 }
+
+func TestAMissingKeyIsNamed(t *testing.T) {
+	_, err := Read(map[string][]byte{FileKey: []byte("ann:{PLAIN}x")}, Format{Key: "users"})
+	if err == nil || !strings.Contains(err.Error(), `no key "users"`) {
+		t.Errorf("got the error %v, want one that names the key users", err)
+	}
+}
