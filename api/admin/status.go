@@ -398,14 +398,10 @@ func (s Status) Normalized() Status {
 	if s.Problems == nil {
 		s.Problems = []Problem{}
 	}
-	if s.Certificates == nil {
-		s.Certificates = []Certificate{}
-	}
 	if s.Proxy.Workers == nil {
 		s.Proxy.Workers = []Worker{}
 	}
-	s.Certificates = slices.SortedStableFunc(slices.Values(s.Certificates), func(a, b Certificate) int {
-		return a.NotAfter.Compare(b.NotAfter)
-	})
+	s.Certificates = append([]Certificate{}, s.Certificates...) // a copy, so that the caller's list keeps its order
+	slices.SortStableFunc(s.Certificates, func(a, b Certificate) int { return a.NotAfter.Compare(b.NotAfter) })
 	return s
 }

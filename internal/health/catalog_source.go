@@ -54,7 +54,7 @@ func sourceKinds() []Kind {
 		{
 			Code: CredentialExpiring, Severity: Warning, Topic: TopicHost,
 			Meaning: "The token or certificate in the kubeconfig expires within 30 days, or has expired.",
-			Remedy:  "headgate bootstrap --out FILE",
+			Remedy:  "headgate bootstrap [--hosts NAMES] --out PATH",
 		},
 		{
 			Code: PermissionMissing, Severity: Warning, Topic: TopicHost,
@@ -84,7 +84,7 @@ func sourceKinds() []Kind {
 		{
 			Code: ClusterCARotated, Severity: Warning, Topic: TopicHost,
 			Meaning: "The cluster has published a new CA. The host trusts it, but its credentials may end with the rotation.",
-			Remedy:  "headgate bootstrap --out FILE",
+			Remedy:  "headgate bootstrap [--hosts NAMES] --out PATH",
 		},
 		{
 			Code: StateTooOld, Severity: Warning, Degrades: true, Topic: TopicHost,
