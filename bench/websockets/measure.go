@@ -59,8 +59,11 @@ func (t *testCase) measure(ctx context.Context, binary string) (err error) {
 		return err
 	}
 	workers, err := gateway.Workers(ctx)
-	if err != nil || len(workers) != len(batches) {
-		return fmt.Errorf("%d workers for %d shares: %w", len(workers), len(batches), err)
+	if err != nil {
+		return err
+	}
+	if len(workers) != len(batches) {
+		return fmt.Errorf("nginx has %d workers for %d batches of WebSockets", len(workers), len(batches))
 	}
 	for i, b := range batches {
 		// nginx gives most connections to its first workers, even if they are full. Suspend all other workers, so that worker i gets this batch.

@@ -169,7 +169,7 @@ func TestOptionalKindsComeAndGo(t *testing.T) {
 			}
 			return builtIn
 		}))
-		if h := source.Health(); len(h.Forbidden) > 0 || strings.Contains(h.FaultReason, "listed anew") {
+		if h := source.Health(); len(h.Forbidden) > 0 || strings.Contains(h.FaultReason, "listed again") {
 			t.Errorf("an optional kind makes the connection look unhealthy: %+v", h)
 		}
 		return s

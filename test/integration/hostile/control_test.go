@@ -95,7 +95,7 @@ func TestHostileControl(t *testing.T) {
 		"part 0":                      {pushHeaders("X-Headgate-Part", "0/1"), record('R', "", "99")},
 		"part 2 of 1":                 {pushHeaders("X-Headgate-Part", "2/1"), record('R', "", "99")},
 		"a part in the middle":        {pushHeaders("X-Headgate-Part", "2/3"), record('R', "", "99")},
-		"a pusher with a line end":    {pushHeaders("X-Headgate-Pusher", "a b;{}"), record('R', "", "99")},
+		"a pusher with punctuation":   {pushHeaders("X-Headgate-Pusher", "a b;{}"), record('R', "", "99")},
 		"a part that is too large":    {pushHeaders(), bytes.Repeat([]byte("x"), 3<<20)},
 		"a record that is too large":  {pushHeaders(), append([]byte("B\x00\x01\x00\x20\x00\x00x"), bytes.Repeat([]byte("x"), 1<<20)...)},
 		"a body larger than the dict": {pushHeaders(), bytes.Repeat(record('B', hash, "{}"), 40_000)},
