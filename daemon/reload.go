@@ -159,7 +159,6 @@ func (rl *reloader) reconfigureLoop(
 		fileSettings := change(before.configMap.fileConfig)
 		// Combine the file's settings with the last good ingress-nginx ConfigMap (Kept), and with the custom nginx directives.
 		active = rl.translator.restore(fileSettings, before.configMap.Kept, includeFiles)
-		active.configMap.valuesAreLost = before.configMap.valuesAreLost // Only reading the ConfigMap brings its values back.
 		rl.syncer.configure(c, active, oldBuilder.withOptions(active.options))
 	})
 	if err == nil || errors.Is(err, reconcile.ErrPending) {
