@@ -166,6 +166,7 @@ func (v *checker) validateACME(a ACME) {
 	v.validateDomains("acme.domains", a.Domains, "")
 	v.validateDomains("acme.dns.domains", a.DNS.Domains, "")
 	v.validateDomains("acme.wildcards", a.Wildcards, "*.")
+	// Check acme.secretNamespace and all entries of acme.namespaces in one loop.
 	for _, namespace := range append([]string{a.SecretNamespace}, a.Namespaces...) {
 		// ParseKey expects "namespace/name", so a dummy name is added.
 		if _, ok := ParseKey(namespace + "/a"); !ok {

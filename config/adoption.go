@@ -36,12 +36,14 @@ func (c Config) Adopting() bool {
 	return len(c.IngressClasses) > 0 || c.ReadsForeignFilters()
 }
 
-// ReadsForeignFilters reports whether headgate must watch the middlewares and plugins of other products to compute their fingerprints.
+// ReadsForeignFilters reports whether headgate must watch the middlewares and plugins of other gateway products. It does so to compute
+// their fingerprints, and thereby to notice when they change.
 func (c Config) ReadsForeignFilters() bool {
 	// A DefaultPolicy is an entry of a policies list in headgate.yaml. It attaches a headgate policy to routes without editing them.
 	replaces := func(p DefaultPolicy) bool { return len(p.Replaces) > 0 }
 	needsFingerprints := func(class IngressClass) bool { return class.Shadow || slices.ContainsFunc(class.Policies, replaces) }
-	// With FollowOldGateway, migrated routes fail closed if their access rules in the old gateway change in a way that headgate cannot follow.
+	// The key followOldGateway makes migrated routes fail closed if somebody changes their access rules in the old gateway, and headgate
+	// cannot follow the change.
 	if c.FollowOldGateway || len(c.Gateways) > 0 {
 		return true
 	}
@@ -83,9 +85,9 @@ func (v *checker) validateGateways(c *Config) {
 					address)
 			case !g.Exclusive && slices.ContainsFunc(c.Gateways, hasAddressExclusively):
 				v.fail(addressKey, "%s is exclusive to another Gateway: write another address, or exclusive: true in both entries", address)
-			case c.isOwnAddress(address): // valid
-			// Any other address would have to come from a load balancer pool. Such an address is only served once it is in the Gateway's
-			// status, which headgate does not write in shadow mode.
+			case c.isOwnAddress(address): // a VIP or the address of a listener is valid
+			// Any other address would have to come from a load balancer pool, so it is an error if there is no pool. It is also an error in shadow
+			// mode: a pool's address is only served once it is in the Gateway's status, which headgate does not write in that mode.
 			case g.Shadow || !c.LoadBalancer.Enabled():
 				v.fail(addressKey, "%s is not an address of the edge hosts: add it to vip.addresses, or to listeners.http and listeners.https",
 					address)
@@ -159,11 +161,13 @@ func (v *checker) validateReplaced(c *Config, key string, r Replaced) {
 	}
 }
 
-// validateReplacedObject rejects an object that headgate cannot read, unless its fingerprint check is turned off. Such an object would
-// look deleted, so the replacement would stay in force however the object changes.
+// validateReplacedObject checks the field object of a replaces entry. It rejects an object that headgate cannot read, unless the
+// fingerprint check is turned off. Such an object would always look deleted, so its replacement would stay in force however the object
+// changes.
 func (v *checker) validateReplacedObject(c *Config, key string, r Replaced) {
 	object := claim.ParseTarget(r.Object).Object
-	// A name with "@", such as auth@file, comes from a Traefik provider and has no namespace.
+	// All objects have a namespace, except for Kong's cluster-wide plugins and for names with "@", such as auth@file, which come from a
+	// Traefik provider.
 	needsNamespace := object.Kind != "KongClusterPlugin" && !strings.Contains(object.Name, "@")
 	hasNamespace := object.Namespace != ""
 	isWatched := len(c.Namespaces) == 0 || slices.Contains(c.Namespaces, object.Namespace) // an empty list means all namespaces

@@ -43,7 +43,8 @@ type GlobalAuth struct {
 	// As the annotation auth-snippet, for globalAuth.url.
 	Snippet string `mapstructure:"snippet" values:"proxy_set_header directives"`
 
-	// Closed is set if a ConfigMap asks for an authentication that cannot be read. The paths that need it answer 503.
+	// Closed is not a key of the file. It is set if a ConfigMap of ingress-nginx settings asks for global authentication, but one of those
+	// settings is invalid. The paths that need global authentication then answer 503.
 	Closed bool `mapstructure:"-"`
 }
 
@@ -87,7 +88,7 @@ func (g *GlobalAuth) Annotations() map[string]string {
 
 // validateGlobalAuth validates globalAuth with the annotation parser, and the list of paths that are exempt from authentication.
 func (v *checker) validateGlobalAuth(c *Config) {
-	// Package all combines the parsers of all annotations. errs has the errors by annotation name.
+	// The package named "all" has the parsers of every annotation. Parse returns its errors in a map, indexed by annotation name.
 	const useDefaultPrefix = ""
 	_, errs := all.NewReader(useDefaultPrefix).Parse(c.GlobalAuth.Annotations())
 	for _, s := range c.GlobalAuth.settings() {

@@ -33,8 +33,8 @@ type BGP struct {
 // Its JSON form is part of the join string, the token with which a new host joins the group. Older releases reject unknown fields
 // there, so newer fields must be omitted when they are empty.
 //
-// A router is named either by its Address or, for unnumbered BGP, by the Interface that leads to it. Hosts restricts the session to some
-// gateway hosts, and Source is the session's local address.
+// A router is named either by its Address or, for unnumbered BGP, by the Interface that leads to it. Hosts restricts the session to some of
+// the edge hosts, and Source is the session's local address.
 type BGPPeer struct {
 	Name          string   `mapstructure:"name" yaml:"name,omitempty" json:"Name"`
 	Address       string   `mapstructure:"address" yaml:"address,omitempty" json:"Address"`

@@ -13,8 +13,8 @@ import (
 // validateBGP validates the bgp section of headgate.yaml: each peer (router), each advertisement of virtual IPs (VIPs) and address
 // pools, and conflicts between entries. Like all checker methods, it records errors with checker.fail and carries on.
 //
-// An advertisement's mode is its key `from`, which says which hosts announce an address: all healthy hosts (All), only the elected
-// owner (Owner), or the host that also responds to ARP for it (ARPOwner).
+// The mode of an advertisement is the value of its key `from`. It says which hosts announce an address: all healthy hosts (All), only the
+// elected owner (Owner), or the host that also responds to ARP for the address (ARPOwner).
 func (v *checker) validateBGP(c *Config) {
 	section := &c.BGP
 	v.validateASN("bgp.asn", section.ASN)
@@ -31,6 +31,7 @@ func (v *checker) validateBGP(c *Config) {
 		if section.ASN == 0 && p.LocalASN == 0 {
 			v.fail(key, "this host has no ASN: write bgp.asn, such as 64512, or the peer's localASN")
 		}
+		// Reject a peer that duplicates an earlier one on the same edge host.
 		for j, earlier := range section.Peers[:i] {
 			// A peer without a list of hosts applies to every edge host.
 			sharesHost := len(p.Hosts) == 0 || len(earlier.Hosts) == 0 ||
@@ -48,6 +49,7 @@ func (v *checker) validateBGP(c *Config) {
 		key := fmt.Sprintf("bgp.advertisements[%d]", i)
 		v.validateBGPSelection(key, a, c)
 		v.validateBGPAttributes(key, a)
+		// Advertisements that select the same addresses must have the same mode.
 		for j, earlier := range section.Advertisements[:i] {
 			sharesVIP := slices.ContainsFunc(c.VIP.All(), func(g VIPGroup) bool { return a.selectsVIP(g) && earlier.selectsVIP(g) })
 			sharesPool := slices.ContainsFunc(c.LoadBalancer.Pools, func(p Pool) bool { return a.selectsPool(p) && earlier.selectsPool(p) })
@@ -184,7 +186,8 @@ func (v *checker) validateBGPSelection(key string, a BGPAdvertisement, c *Config
 	if a.AggregationLengthV6 != 0 {
 		requireInRange(v, key+".aggregationLengthV6", a.AggregationLengthV6, 16, 128)
 	}
-	// An aggregate is one route for several addresses. If only their owner announces it, they must all belong to the same VIP.
+	// An aggregate is one route for several addresses. In the mode Owner, only the owner of an address announces it. Different VIPs may have
+	// different owners, so an aggregate must then select exactly one VIP.
 	const ipv4Bits, ipv6Bits = 32, 128 // By default, each address has its own route.
 	ipv4Length := cmp.Or(a.AggregationLength, ipv4Bits)
 	ipv6Length := cmp.Or(a.AggregationLengthV6, ipv6Bits)

@@ -24,15 +24,16 @@ func (c Config) Changes(next Config) []Key {
 	return changed
 }
 
-// keyPresenceChanged reports whether a key is written in only one of two files, and that has an effect even with the default value.
+// keyPresenceChanged reports whether adding the key to the file or removing it from the file has an effect, although its value is the
+// default in both configurations.
 func keyPresenceChanged(k Key, old, next *Config) bool {
 	// A few keys have a default with exceptions. Writing the key removes the exceptions. For example, watch requests may exceed the
 	// default upstreams.readTimeout of 60s, but not if the file says "readTimeout: 60s".
 	if old.IsExplicitDefault(k.Name) != next.IsExplicitDefault(k.Name) {
 		return true
 	}
-	// An ingress-nginx ConfigMap may set the reloadable keys that the file leaves out. Written lists the keys in the file, and is nil
-	// without such a ConfigMap.
+	// An ingress-nginx ConfigMap may set a key that the file leaves out, unless the key needs a restart. So writing the key into the file
+	// takes it away from the ConfigMap. Written lists the keys in the file, and is nil without such a ConfigMap.
 	bothUseConfigMap := old.Written != nil && next.Written != nil
 	if !bothUseConfigMap || k.Change != ByReload {
 		return false
@@ -45,7 +46,7 @@ func keyPresenceChanged(k Key, old, next *Config) bool {
 // they do not affect the daemon. c is not modified.
 func (c Config) Reloaded(next Config) Config {
 	for _, k := range Keys() {
-		if k.Change != ByRestart {
+		if k.Change != ByRestart { // ByRestart means a restart of the daemon
 			fieldByKey(&c, k.Name).Set(fieldByKey(&next, k.Name))
 		}
 	}

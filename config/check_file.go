@@ -112,7 +112,7 @@ func (l *loader) checkSection(node *yaml.Node, wantType reflect.Type, key string
 			})
 			continue
 		case firstLine[name.Value] > 0:
-			l.hasDuplicate = true
+			l.hasDuplicate = true // a duplicate key is invalid YAML, so the caller must not try to load the values
 			fix := "keep one"
 			if isSection(fieldType) {
 				fix = "move its keys into that section, and remove this line"
@@ -127,7 +127,8 @@ func (l *loader) checkSection(node *yaml.Node, wantType reflect.Type, key string
 	return errs
 }
 
-// suggestionCandidates returns the keys that may be suggested for a misspelt key. The keys of the same section come first.
+// suggestionCandidates returns the keys that may be suggested for a misspelt key in a section. key is the path of that section, such as
+// "bgp". The keys of the section come first, followed by all keys of the configuration.
 func suggestionCandidates(section reflect.Type, key string) []string {
 	var names []string
 	for i := range section.NumField() {
@@ -175,7 +176,7 @@ func describeType(t reflect.Type) string {
 		return "[] or a list"
 	case reflect.Struct:
 		if isSection(t) {
-			return "{" + t.Field(0).Tag.Get("mapstructure") + ": …}"
+			return "{" + t.Field(0).Tag.Get("mapstructure") + ": …}" // shows the section's first key as an example
 		}
 	default:
 	}

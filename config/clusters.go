@@ -19,13 +19,13 @@ const (
 // cluster only serves as a fallback. See docs/reference/clusters.md.
 type Cluster struct {
 	Name string `mapstructure:"name" yaml:"name" json:"Name"`
-	// Kubeconfig is empty only if the home is no real cluster, because the routes come from manifest files or from `headgate apply`.
+	// Kubeconfig is required, except for the home. The home has none if its routes come from manifest files or from `headgate apply`.
 	Kubeconfig string `mapstructure:"kubeconfig" yaml:"kubeconfig,omitempty" values:"path of a file" json:"Kubeconfig" path:"input"`
 	Home       bool   `mapstructure:"home" yaml:"home,omitempty" json:"Home"`
 	// Weight is nil if the file has none; see Share.
 	Weight  *int `mapstructure:"weight" yaml:"weight,omitempty" json:"Weight"`
 	Standby bool `mapstructure:"standby" yaml:"standby,omitempty" json:"Standby"`
-	// Namespaces are those in which the cluster adds endpoints while it is not the home.
+	// Namespaces are the namespaces in which this cluster may add endpoints. The list has no effect while the cluster is the home.
 	Namespaces []string `mapstructure:"namespaces" yaml:"namespaces,flow,omitempty" json:"Namespaces"`
 }
 
@@ -84,8 +84,10 @@ func (v *checker) validateClusters(c *Config) {
 	}
 }
 
-// completeHomeCluster lets the home cluster cover all namespaces by default. Its kubeconfig can be given in its entry or in the
-// top-level key kubeconfig. The value is copied to the other place, and two different values are an error.
+// completeHomeCluster fills in what the entry of the home cluster leaves out. By default, the home covers all namespaces.
+//
+// The home's kubeconfig can be written in its entry (home.Kubeconfig) or at the top level of headgate.yaml (c.Kubeconfig). Afterwards, both
+// fields have the same value. Writing two different paths is an error.
 func (v *checker) completeHomeCluster(key string, c *Config, home *Cluster) {
 	if len(home.Namespaces) == 0 {
 		home.Namespaces = []string{snapshot.AllNamespaces}
@@ -94,8 +96,8 @@ func (v *checker) completeHomeCluster(key string, c *Config, home *Cluster) {
 	case !c.HasSource(): // no top-level key, such as kubeconfig or manifests, names a source of objects
 		c.Kubeconfig = home.Kubeconfig
 	case home.Kubeconfig == "" || c.Kubeconfig == "":
-		// Either the entry has no kubeconfig and inherits the top-level one, or another source, such as --manifests, replaces the cluster.
-		// In the second case, this clears the entry's kubeconfig.
+		// If the entry has no kubeconfig, it inherits the top-level one. If the top level has none, then another source, such as --manifests,
+		// replaces the cluster, and this assignment clears the entry's kubeconfig.
 		home.Kubeconfig = c.Kubeconfig
 	case home.Kubeconfig != c.Kubeconfig:
 		v.fail(key+".kubeconfig", "the home is read with %s, but the key kubeconfig names %s: remove that key",

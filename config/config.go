@@ -292,8 +292,8 @@ type Status struct {
 	LeaseName string `mapstructure:"leaseName" default:"edge-status" values:"name" change:"restart" show:"plain"`
 }
 
-// LossGuard protects against a faulty source of Kubernetes objects. If many objects disappear at once while the connection is
-// unstable, headgate distrusts ("doubts") the deletion and keeps serving the old objects for a while.
+// LossGuard protects against a faulty source of Kubernetes objects. If many objects disappear at once while the connection is unstable,
+// headgate distrusts the deletion and keeps serving the old objects for a while.
 type LossGuard struct {
 	// Percentage of routes, endpoints, Services or Secrets that must disappear to trigger the loss guard, while the connection to their
 	// source (such as the API server) is unstable. headgate then keeps serving the missing objects, and headgate status reports it.

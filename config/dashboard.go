@@ -21,7 +21,7 @@ type Dashboard struct {
 	Listen string `mapstructure:"listen" default:"127.0.0.1:9792" values:"loopback address:port" change:"restart" show:"plain" perHost:"true"`
 
 	// URL at which a reverse proxy publishes the dashboard. The dashboard accepts requests only for this hostname and for loopback.
-	URL string `mapstructure:"url" values:"https URL" example:"https://edge1.example.com" show:"url" perHost:"true"` // an origin, as browsers write it
+	URL string `mapstructure:"url" values:"https URL" example:"https://edge1.example.com" show:"url" perHost:"true"`
 
 	// Service that leads to the dashboard of this host, for an Ingress that publishes it. The host of dashboard.url is then reserved for
 	// this namespace.

@@ -18,8 +18,8 @@ func keysWithExceptions() []string {
 // IsExplicitDefault reports whether the administrator has set one of the keys above to its default value.
 func (c Config) IsExplicitDefault(key string) bool { return slices.Contains(c.ExplicitDefaults, key) }
 
-// MarkExplicit records that the administrator has set the key. It only has an effect for the keys above, and only if the value equals
-// the default.
+// MarkExplicit records that the administrator has set the key. It only has an effect for the keys above, and only if the value equals the
+// default. Any other value needs no record, because only the administrator can have set it.
 func (c *Config) MarkExplicit(key string) {
 	if slices.Contains(keysWithExceptions(), key) && !c.IsExplicitDefault(key) && c.Text(key) == Default().Text(key) {
 		// Clip forces a new array, because copies of c share the old one.

@@ -175,8 +175,8 @@ const compressedTypes = `application/atom+xml application/javascript application
 	application/vnd.ms-fontobject application/x-font-ttf application/x-web-app-manifest+json application/xhtml+xml application/xml
 	font/opentype image/svg+xml image/x-icon text/css text/javascript text/plain text/x-component`
 
-// setSharedDefaults sets the defaults that are not in a struct tag. Most come from the model package, which also needs them without a
-// Config.
+// setSharedDefaults sets the defaults that are not in a struct tag. Most of them are defined in the package model, because the code that
+// builds the proxy's configuration also needs them where it has no Config.
 func setSharedDefaults(c *Config) {
 	defaults := model.DefaultHTTP()
 	c.HTTP.HeaderBufferSize = Size(defaults.HeaderBufferBytes)
@@ -249,8 +249,8 @@ func checkRequestHeader(line string) error {
 	case len(h.Value) > maxLength:
 		return fmt.Errorf("the value of header %s is too long; write at most %d bytes", h.Name, maxLength)
 	}
-	// Variables are stored as "${name}", and Uses matches a prefix of the name. Appending "}" makes the match exact: "uri}" finds
-	// "${uri}" but no longer name that starts with "uri".
+	// h.Value stores a variable as "${name}", and Uses looks for a variable whose name starts with its argument. So Uses("uri") would also
+	// find a longer name that starts with "uri". Appending "}" makes the match exact.
 	usesVariable := func(name string) bool { return h.Value.Uses(name + "}") }
 	usesDecodedPath := usesVariable("uri") || usesVariable("document_uri")
 	if usesDecodedPath || usesVariable("remote_user") || usesVariable("ssl_server_name") {

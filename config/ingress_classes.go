@@ -45,7 +45,8 @@ func (c IngressClass) Published() []string {
 	return texts
 }
 
-// PerClass reports whether a class's ConfigMap can override a configuration key. All other keys are global in nginx.
+// PerClass reports whether the ConfigMap of a class can override a configuration key for that class. The other keys cannot differ between
+// classes, because nginx applies them globally.
 func PerClass(key string) bool {
 	section, _, _ := strings.Cut(key, ".")
 	if section == "ingressDefaults" || section == "globalAuth" || section == "globalSnippets" {
@@ -58,8 +59,9 @@ func PerClass(key string) bool {
 	}, key)
 }
 
-// LosesClientIP reports whether c, the configuration of a class, trusts a front proxy that the global configuration (common) does not
-// trust in the same way. nginx uses only the global settings, so all clients behind that proxy would appear with the proxy's IP.
+// LosesClientIP reports whether the clients of a class would appear with the IP of a proxy in front of headgate. c is the configuration of
+// the class, and common is the global configuration. nginx takes the client IP by the global settings only. So the client IP is lost if c
+// trusts a proxy that common does not trust, or if the two read the IP from different places.
 func (c Config) LosesClientIP(common Config) bool {
 	source := c.clientIPSource()
 	if source == "" {
@@ -126,11 +128,13 @@ func uniqueNonEmpty(names []string) []string {
 	return kept
 }
 
-// classChecker validates the entries of ingressClasses. No two entries may share a name, an address or a ConfigMap of ports.
+// classChecker validates the entries of ingressClasses. No two entries may share a name, an address, or a ConfigMap that maps TCP or UDP
+// ports to Services.
 type classChecker struct {
 	*checker
 	config *Config
-	// reservedBy maps a resource, such as "address 192.0.2.1", to the configuration key that first used it.
+	// reservedBy maps a resource to the configuration key that first used it. The resources are "name NAME", "address IP", "ports CONFIGMAP",
+	// and "classless" for the Ingresses without a class.
 	reservedBy map[string]string
 }
 

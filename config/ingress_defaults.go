@@ -57,6 +57,7 @@ func (d IngressDefaults) forEachField(visit func(key, annotation string, value a
 
 // Annotations returns the fields that differ from the built-in defaults, as annotation values.
 func (d IngressDefaults) Annotations() annotations.Defaults {
+	// Collect all values, and then delete those that equal the built-in defaults.
 	values := map[string]string{}
 	d.forEachField(func(_, name string, value any) { values[name] = annotationText(name, value) })
 	Default().IngressDefaults.forEachField(func(_, name string, value any) {
@@ -105,8 +106,9 @@ func describeAnnotationType(field reflect.Type) string {
 
 // validateIngressDefaults validates each changed value with the parser of its annotation.
 func (v *checker) validateIngressDefaults(d *IngressDefaults) {
-	// reader knows the parsers of all annotations. It writes into a throwaway value, because only its error matters.
 	changed := d.Annotations().Values
+	// reader has the parsers of all annotations; "" selects the default annotation prefix. Its method Set parses into a throwaway value below,
+	// because only the error matters.
 	reader := all.NewReader("")
 	d.forEachField(func(key, name string, value any) {
 		if list, isIPList := value.([]netip.Prefix); isIPList {
@@ -117,9 +119,11 @@ func (v *checker) validateIngressDefaults(d *IngressDefaults) {
 	})
 }
 
-// ClassAnnotations returns the annotation defaults for an Ingress class that has its own ConfigMap. c is the class's configuration.
-// Routes inherit settings such as timeouts from the global configuration (common), so every value that differs from it is also
-// expressed as an annotation.
+// ClassAnnotations returns the annotation defaults for an Ingress class that has its own ConfigMap. c is the class's configuration, and
+// common is the global configuration.
+//
+// Routes inherit settings such as timeouts only from the global configuration. So if the class has another value for such a setting, the
+// result includes that value as the default of the equivalent annotation.
 func (c Config) ClassAnnotations(common Config) annotations.Defaults {
 	defaults := c.IngressDefaults.Annotations()
 	globalValues := common.asAnnotations()

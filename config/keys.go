@@ -37,7 +37,7 @@ type Key struct {
 
 	index        []int // the field's position in Config, for reflect's FieldByIndex
 	defaultValue reflect.Value
-	low, high    reflect.Value // not valid if the key has no range
+	low, high    reflect.Value // the zero Value if the key has no range
 	enum         []string
 	show         string
 	perHost      bool
@@ -63,7 +63,7 @@ func Default() Config {
 	var c Config
 	for _, k := range declaredKeys() {
 		if target := k.fieldIn(&c); target.Kind() == reflect.Slice {
-			target.Set(reflect.AppendSlice(target, k.defaultValue)) // a copy, which the caller may change
+			target.Set(reflect.AppendSlice(target, k.defaultValue)) // copies the default list, so that the caller may change it
 		} else {
 			target.Set(k.defaultValue)
 		}

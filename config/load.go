@@ -87,13 +87,16 @@ func (h Host) Load(file string, overrides []Override, need SourceRequirement) (C
 	return c, nil
 }
 
-// withoutFollowUpErrors removes the errors about keys that already have an error in reported, including their parent and child keys.
-// One unreadable value would otherwise cause several errors. It also removes viper's errors that name no key.
+// withoutFollowUpErrors filters errs, because one unreadable value would otherwise cause several errors. It removes each error whose key
+// already has an error in reported, or is a parent or a child of such a key. If reported is not empty, it also removes the errors that name
+// no key, which come from viper.
 func withoutFollowUpErrors(errs, reported []*FieldError) []*FieldError {
 	if len(reported) == 0 {
 		return errs
 	}
-	keyPrefix := func(key string) string { // "bgp.peers[0].asn" becomes "bgp.peers."
+	// keyPrefix drops any list index and appends a dot, so that a parent's result is a prefix of its child's. For example, "bgp.peers[0].asn"
+	// becomes "bgp.peers.", and "bgp" becomes "bgp.".
+	keyPrefix := func(key string) string {
 		key, _, _ = strings.Cut(strings.ToLower(key), "[")
 		return key + "."
 	}
@@ -205,15 +208,16 @@ func (l *loader) decodeErrors(err error, key string) []*FieldError {
 	}
 	//nolint:errorlint // the tree is walked node by node; errors.As would skip the siblings
 	switch e := err.(type) {
-	case *mapstructure.DecodeError:
+	case *mapstructure.DecodeError: // names the key that its inner error is about
 		return l.decodeErrors(e.Unwrap(), e.Name())
-	case interface{ Unwrap() []error }:
+	case interface{ Unwrap() []error }: // several errors that were joined
 		var all []*FieldError
 		for _, child := range e.Unwrap() {
 			all = append(all, l.decodeErrors(child, key)...)
 		}
 		return all
 	}
+	// Look inside any other wrapper only if it hides an error with a key. Otherwise err is a leaf of the tree.
 	if inner := errors.Unwrap(err); inner != nil && containsDecodeError(inner) {
 		return l.decodeErrors(inner, key)
 	}

@@ -42,8 +42,9 @@ type LoadBalancer struct {
 
 // Pool is a pool of IP addresses for Services, as it is written in the configuration file.
 //
-// Without AutoAssign, only Services that ask for the pool or for one of its addresses use it. AvoidBuggyIPs leaves out addresses that
-// end in .0 or .255. The pool with Priority 1 is tried first, and 0 last. The last three fields restrict which Services may use the pool.
+// If AutoAssign is false, the pool is used only by Services that ask for it or for one of its addresses. AvoidBuggyIPs leaves out addresses
+// that end in .0 or .255. Pools are tried in ascending order of Priority, except that 0 comes last. The last three fields restrict which
+// Services may use the pool.
 type Pool struct {
 	Name               string   `mapstructure:"name" yaml:"name" json:"Name"`
 	Addresses          []string `mapstructure:"addresses" yaml:"addresses,flow" json:"Addresses"`
@@ -100,7 +101,7 @@ func (v *checker) validateLoadBalancer(c *Config) {
 	for i, port := range c.ReservedPorts {
 		requireInRange(v, fmt.Sprintf("reservedPorts[%d]", i), port, 1, 65535)
 	}
-	// To find overlaps, wrap each range in a pool of its own, named after its configuration key.
+	// ipam can only test whole pools for overlaps. So wrap each address range in a pool of its own, named after its configuration key.
 	var ranges []ipam.Pool
 	for i, p := range lb.Pools {
 		key := fmt.Sprintf("loadBalancer.pools[%d]", i)

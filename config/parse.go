@@ -8,7 +8,8 @@ import (
 	"strings"
 )
 
-// parseScalar parses one configuration value as the target type. For other types, such as strings, it returns the text unchanged.
+// parseScalar parses the text of one configuration value into the target type. If that type needs no parsing, such as string, it returns
+// the text unchanged.
 func parseScalar(text string, target reflect.Type) (any, error) {
 	switch target {
 	case reflect.TypeFor[Size]():

@@ -62,7 +62,7 @@ func pathsIn(value reflect.Value, key string) []NamedPaths {
 	return found
 }
 
-// pathKindOf returns "" for a field that is not a path.
+// pathKindOf returns the value of a field's tag "path", or "" if the field is not a path.
 func pathKindOf(f reflect.StructField) PathKind { return PathKind(f.Tag.Get("path")) }
 
 // textsOf returns a []string or string value as a list. An empty string gives nil.

@@ -24,7 +24,8 @@ func (v *checker) validatePolicies(list []DefaultPolicy) {
 }
 
 // validatePolicyList validates the top-level list of policies, or the list of an ingress class. listKey is the list's path in
-// headgate.yaml, for error messages. The last argument of each check tells the user what kind of value is expected.
+// headgate.yaml, for error messages. The last argument of requireMatch and requireEachMatches tells the user which kind of value is
+// expected.
 func (v *checker) validatePolicyList(listKey string, list []DefaultPolicy) {
 	for i, p := range list {
 		key := fmt.Sprintf("%s[%d]", listKey, i)

@@ -7,7 +7,7 @@ import "net/netip"
 //   - change:"restart" means that a change needs a restart. Without the tag, a reload is enough.
 //   - show:"plain" means that the value is not a secret, and may be printed.
 //   - perHost:"true" means that the value may differ between the hosts of a group.
-//   - path marks a value that names files, and says of which sort they are.
+//   - path marks a value that is a file system path, and gives its kind, such as "input" for a file that the administrator provides.
 
 // Listeners is the "listeners" section of headgate.yaml, with the addresses on which the proxy (nginx) accepts connections.
 // An address cannot be in both HTTP and HTTPS. The comments on the fields are published as the configuration reference.

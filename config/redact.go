@@ -22,7 +22,8 @@ func (c Config) RedactedValue(key string, hide redact.Hider) any {
 	if IsSafeToShow(key) {
 		return value
 	}
-	redactText := hide // A Hider is a function that replaces a whole text. Its methods replace only parts.
+	// hide is a function that replaces a whole text. Its type also has the methods URL and Header, which replace only the sensitive parts.
+	redactText := hide
 	switch keyNamed(key).show {
 	case "url":
 		redactText = hide.URL

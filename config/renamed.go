@@ -28,8 +28,9 @@ func FormerName(key string) string {
 	return key
 }
 
-// moveRenamed moves each value from its former key to its new key. It reports an error if both keys are set to different values.
-// Config has a field for each of the two names, and fieldByKey returns such a field as a reflect.Value.
+// moveRenamed moves each value from its former key to its current key. It reports an error if both keys are set to different values. Config
+// has a field for each of the two names, and fieldByKey returns such a field as a reflect.Value. l.originOf says where a key was set, for
+// example in which line of the file.
 func (l *loader) moveRenamed(c *Config) (errs []*FieldError) {
 	for _, r := range renamedKeys() {
 		switch {

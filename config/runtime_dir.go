@@ -9,8 +9,9 @@ import (
 	"headgate/internal/textfile"
 )
 
-// RuntimeDirOf finds runtimeDir even if the rest of the configuration is invalid, so that commands can still reach the socket of a
-// running daemon. It tries the overrides, the environment, the file and the default. found is false if runtimeDir itself is invalid.
+// RuntimeDirOf finds runtimeDir even if the rest of the configuration is invalid, so that commands can still reach the socket of a running
+// daemon. It tries, in this order, the overrides from the command line, the environment, the file and the default. found is false if
+// runtimeDir itself is invalid.
 func RuntimeDirOf(file string, overrides []Override) (dir string, found bool) {
 	return folderOf("runtimeDir", func(c *Config) *string { return &c.RuntimeDir }, file, overrides)
 }
@@ -34,7 +35,8 @@ func folderOf(key string, field func(*Config) *string, file string, overrides []
 		fromFile := foldersIn(file)
 		dir = *field(&fromFile)
 	}
-	// Validate the value inside the default configuration, which also supplies the value if none was found.
+	// validate needs a whole Config. So put the value into the default configuration, and look only at the errors for this key. If no value
+	// was found, the default stays in place.
 	c := Default()
 	if dir != "" {
 		*field(&c) = dir

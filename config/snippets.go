@@ -10,7 +10,8 @@ import (
 // headgate does not pass them to nginx. It either translates them into its own features, or ignores them.
 type SnippetMode string
 
-// IgnoreSnippets fails closed: if an ignored snippet restricts access, requests for its paths are rejected.
+// These are the values of SnippetMode. IgnoreSnippets fails closed: if an ignored snippet restricts access, requests for its paths are
+// rejected.
 const (
 	TranslateSnippets SnippetMode = "translate"
 	IgnoreSnippets    SnippetMode = "ignore"
@@ -28,15 +29,17 @@ type GlobalSnippets struct {
 	Location string `mapstructure:"location" values:"nginx directives"`
 }
 
-// snippetErrors reports global snippets that cannot be translated, and so would be dropped or would make every Ingress fail closed.
-// It is separate from validate, which also checks settings from a ConfigMap. A ConfigMap's snippets are applied as far as possible
-// instead.
+// snippetErrors reports global snippets that cannot be translated. Such a snippet would be dropped, or would make every Ingress fail
+// closed.
+//
+// This check is not part of validate, because validate also checks the settings from an ingress-nginx ConfigMap. The snippets of a
+// ConfigMap are not rejected as a whole, but applied as far as possible.
 func (c Config) snippetErrors() []*FieldError {
 	v := &checker{}
 	s := c.GlobalSnippets
 	global := snippet.Global{HTTP: s.HTTP, Server: s.Server, Location: s.Location}
 	for _, finding := range global.Check() {
-		if !finding.IsWarning { // a remark is only informational
+		if !finding.IsWarning { // a warning does not make the configuration invalid
 			// Source is a name such as "server-snippet", which corresponds to the key globalSnippets.server.
 			v.fail("globalSnippets."+strings.TrimSuffix(finding.Source, "-snippet"), "%s", finding.Cause)
 		}

@@ -74,7 +74,7 @@ var (
 	// percentage matches 0% to 100%, with up to four decimals.
 	percentage = regexp.MustCompile(`^(100(\.0{1,4})?|[0-9]{1,2}(\.[0-9]{1,4})?)%$`)
 	// spanText matches 1 to 256 printable characters: \PC is any character outside the Unicode category C (control and similar).
-	// The repetition is nested because compiling {1,256} would allocate 10 MB.
+	// {1,16} repeated up to 16 times is the same as {1,256}, but compiling the latter would allocate 10 MB.
 	spanText = regexp.MustCompile(`^(\PC{1,16}){1,16}$`)
 )
 

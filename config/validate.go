@@ -105,12 +105,13 @@ func validate(c *Config) []*FieldError {
 	v.validateLoadBalancer(c)
 	v.validateBGP(c)
 	v.validateDirectories(c)
+	// The lower limit of reconcile.maxDelay is the value of reconcile.window.
 	requireInRange(v, "reconcile.maxDelay", c.Reconcile.MaxDelay, c.Reconcile.Window, Duration(10*time.Second))
 	return v.errs
 }
 
-// validateRangesAndEnums checks each key whose field has the struct tag "range" or "enum". It uses reflection: the field's value
-// and the limits low and high are reflect.Values, and the limits are the zero Value if the field has no range.
+// validateRangesAndEnums checks each key whose field has the struct tag "range" or "enum". It uses reflection: value, k.low and k.high are
+// reflect.Values. The two limits are the zero Value if the field has no range.
 func (v *checker) validateRangesAndEnums(c *Config) {
 	for _, k := range declaredKeys() {
 		value := k.fieldIn(c)
@@ -127,6 +128,7 @@ func (v *checker) validateRangesAndEnums(c *Config) {
 	}
 }
 
+// validateSources checks the manifest folders and the watched namespaces. It makes the paths of the folders absolute.
 func (v *checker) validateSources(c *Config) {
 	for i, dir := range c.Manifests {
 		key := fmt.Sprintf("manifests[%d]", i)
@@ -139,7 +141,7 @@ func (v *checker) validateSources(c *Config) {
 			v.fail(key, "%q cannot be made absolute (%v): write an absolute path", dir, err)
 			continue
 		}
-		if slices.Contains(c.Manifests[:i], abs) {
+		if slices.Contains(c.Manifests[:i], abs) { // the earlier entries have already been made absolute
 			v.fail(key, "%q is listed twice: keep one", dir)
 		}
 		c.Manifests[i] = abs
@@ -167,7 +169,7 @@ func (v *checker) validateListeners(l *Listeners) {
 		for i, a := range list {
 			entryKey := fmt.Sprintf("%s[%d]", key, i)
 			if a.Port() == 0 {
-				v.fail(entryKey, "%s lacks a port from 1 to 65535: write %s", a.Addr(), netip.AddrPortFrom(a.Addr(), 8080))
+				v.fail(entryKey, "%s lacks a port from 1 to 65535: write %s", a.Addr(), netip.AddrPortFrom(a.Addr(), 8080)) // 8080 is an example
 			}
 			if other, found := keyByAddress[a]; found {
 				v.fail(entryKey, "%s is already in %s: keep one", a, other)

@@ -192,7 +192,8 @@ func (v VIP) All() []VIPGroup {
 	return all
 }
 
-// Mode returns whether the group is announced by ARP or by BGP. In a valid configuration, all its addresses have the same mode.
+// Mode returns whether the group is announced by ARP or by BGP. In a valid configuration, all its addresses have the same mode, so the
+// first valid address decides.
 func (g VIPGroup) Mode(plan bgpconfig.Plan) bgpconfig.Mode {
 	for _, text := range g.Addresses {
 		if p, err := ParseVIP(text); err == nil {
@@ -202,7 +203,8 @@ func (g VIPGroup) Mode(plan bgpconfig.Plan) bgpconfig.Mode {
 	return bgpconfig.ARP
 }
 
-// OnLinkVIPs returns a copy of the VIP section that has only the VIPs announced by ARP and NDP. All of them are in Groups.
+// OnLinkVIPs returns a copy of the VIP section that has only the VIPs announced by ARP and NDP. The copy lists all of these VIPs in its
+// field Groups, even those that were configured in vip.addresses.
 func (c Config) OnLinkVIPs() VIP {
 	plan := c.BGPPlan()
 	v := c.VIP
@@ -226,6 +228,7 @@ func (v VIP) Interfaces() []string {
 // ParseVIP parses an address with an optional prefix length, which defaults to /32 or /128.
 func ParseVIP(text string) (netip.Prefix, error) {
 	p, err := netip.ParsePrefix(text)
+	// Also accept an address without a prefix length, which ParsePrefix has rejected.
 	if a, addrErr := netip.ParseAddr(text); addrErr == nil {
 		p = netip.PrefixFrom(a, a.BitLen())
 		err = nil
@@ -321,7 +324,8 @@ func (v *checker) validateVIP(c *Config) {
 	v.validateControlPlane(c)
 }
 
-// minKeepFlowsWithHook gives the old owner of a VIP time to learn that the new owner's hook is still running.
+// minKeepFlowsWithHook is the lowest vip.keepFlows that is allowed together with vip.hook. After a move, the old owner of a VIP needs this
+// time to learn that the new owner's hook is still running.
 const minKeepFlowsWithHook = Duration(10 * time.Second)
 
 func (v *checker) validateVIPHook(c *Config) {
@@ -400,9 +404,12 @@ func (v *checker) validateAllVIPs(section *VIP, plan bgpconfig.Plan) {
 	keyByName := map[string]string{}
 	keyByAddress := map[netip.Addr]string{}
 	for i, g := range all {
-		// For error messages, derive the configuration key from the position: All lists addresses, groups, and then the control plane.
+		// Error messages need the VIP's configuration key. Derive it from the position in `all`, which lists the entries of vip.addresses, then
+		// vip.groups, and then the control plane.
 		var key string
-		addressKey := func(int) string { return key } // the key of the VIP's j-th address; only a group has more than one
+		// addressKey returns the configuration key of the VIP's j-th address. Only a group has several addresses, so the switch below replaces
+		// this function for a group. For the other VIPs, it returns the value that the switch assigns to key.
+		addressKey := func(int) string { return key }
 		interfaceKey := "vip.interface"
 		switch groupIndex := i - len(section.Addresses); {
 		case groupIndex < 0:
@@ -430,6 +437,8 @@ func (v *checker) validateAllVIPs(section *VIP, plan bgpconfig.Plan) {
 	}
 }
 
+// validateVIPAddresses checks the addresses of one VIP. addressKey returns the configuration key of the j-th address. keyByAddress has the
+// addresses of all VIPs so far, and the function adds those of this VIP.
 func (v *checker) validateVIPAddresses(list []string, addressKey func(int) string, keyByAddress map[netip.Addr]string) {
 	for j, text := range list {
 		a, err := ParseVIP(text)
@@ -447,7 +456,8 @@ func (v *checker) validateVIPAddresses(list []string, addressKey func(int) strin
 // UsesVIPs reports whether this host has VIPs, or may get some from an address pool.
 func (c Config) UsesVIPs() bool { return len(c.VIP.All()) > 0 || c.LoadBalancer.Enabled() }
 
-// CountOtherMembers counts the entries of gossip.members that are neither the given name of this host nor one of its addresses.
+// CountOtherMembers counts the entries of gossip.members that do not refer to this host. An entry refers to this host if it has the given
+// name, or one of this host's IP addresses.
 func (g Gossip) CountOtherMembers(name string) int {
 	own := map[string]bool{name: true} // this host's name and IP addresses
 	if addresses, err := net.InterfaceAddrs(); err == nil {

@@ -4,9 +4,10 @@ import (
 	"reflect"
 )
 
-// WithVIPKeysOf returns a copy of c in which all settings of the VIP process (headgate-vip, which manages the virtual IPs) are taken
-// from trusted. changed lists the keys whose values were replaced. A key belongs to that process if a change to it needs a restart of
-// the process (ByVIPRestart).
+// WithVIPKeysOf returns a copy of c in which all settings of the VIP process are taken from trusted. The VIP process uses it to prefer
+// root's copy of the configuration to the copy that the daemon has written. changed lists the keys whose values were replaced.
+//
+// A key counts as a setting of the VIP process if changing it needs a restart of that process (ByVIPRestart).
 func (c Config) WithVIPKeysOf(trusted Config) (result Config, changed []string) {
 	return c.withKeysOf(trusted, func(k Key) bool { return k.Change == ByVIPRestart })
 }

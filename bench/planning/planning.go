@@ -44,7 +44,7 @@ func Measure(runs int) Results {
 			c.simulateHealthyNetwork()
 			c.timeReplan(nil)
 		}
-		routes := c.plan.Desired.Routes
+		routes := c.plan.Desired.Routes // the settled routes, with which the routes after each change are compared
 		for i := range changesPerRun {
 			if i%10 == 9 { // Every tenth change concerns a node.
 				c.markNodeNotReady(i)
@@ -110,10 +110,12 @@ func newCluster() *cluster {
 func (c *cluster) timeReplan(changed *reach.Backend) float64 {
 	start := time.Now()
 	oldTable := c.plan.Table // The table says which endpoints this host can reach.
+	// Choose selects the endpoints of a backend that this host can reach. Only its duration matters here, so its result is dropped.
 	if changed != nil {
-		oldTable.Choose(changed) // selects the endpoints of the backend that this host can reach
+		oldTable.Choose(changed)
 	}
 	c.plan = c.planner.Plan(c.in)
+	// If the table has changed, select the endpoints again for each backend that the change may affect.
 	if c.plan.Table != oldTable {
 		affects := c.plan.Table.Affects(oldTable)
 		for b := range c.in.Backends.All() {

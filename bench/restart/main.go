@@ -25,7 +25,7 @@ type options struct {
 
 func main() {
 	opts := options{rate: 1000, repeats: 7, observeAfter: 3 * time.Second}
-	if stage.Quick() {
+	if stage.Quick() { // the environment variable QUICK asks for a short run
 		opts.repeats, opts.observeAfter = 2, 2*time.Second
 	}
 	os.Exit(stage.Program{ //nolint:forbidigo // main exits

@@ -21,9 +21,9 @@ import (
 )
 
 const (
-	address       = "127.0.0.1:8000"
-	hostCount     = 100
-	endpointCount = 4 // endpoints of the one Service that all hosts share
+	address       = "127.0.0.1:8000" // where the gateway accepts HTTP
+	hostCount     = 100              // hostnames, each with an Ingress of its own
+	endpointCount = 4                // endpoints of the one Service that all hosts share
 )
 
 // eventResult holds the request statistics for one kind of event.

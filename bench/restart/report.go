@@ -52,7 +52,7 @@ func report(ctx context.Context, out io.Writer, opts options, all []*eventResult
 		ms := func(d time.Duration) string { return number(figure.Milliseconds(d)) }
 		table.Row(event.title, fmt.Sprint(total.Requests), fmt.Sprint(total.Failed),
 			number(spread.Min), number(spread.Median), number(spread.Max),
-			ms(total.Latency(0.99)), ms(total.Latency(1)), total.FirstFailure)
+			ms(total.Latency(0.99)), ms(total.Latency(1)), total.FirstFailure) // Latency takes a quantile, so 1 gives the maximum
 	}
 	if err := table.Write(out); err != nil {
 		return err

@@ -7,6 +7,7 @@ import (
 	"headgate/bench/cluster"
 )
 
+// serviceManifest takes the backend's port, and the endpoints as a comma-separated list.
 const serviceManifest = `apiVersion: v1
 kind: Service
 metadata: {name: web, namespace: default}

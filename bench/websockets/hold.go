@@ -41,6 +41,7 @@ func holdWebSockets(ctx context.Context, batchJSON string) error {
 		return fmt.Errorf("listen: %w", err)
 	}
 	serveErr := make(chan error, 1)
+	// The backend: accept each WebSocket from the proxy, and echo one message of b.Message bytes.
 	go func() {
 		serveErr <- http.Serve(listener, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			if conn, err := load.AcceptUpgrade(w); err == nil {
@@ -49,6 +50,7 @@ func holdWebSockets(ctx context.Context, batchJSON string) error {
 			}
 		}))
 	}()
+	// The clients: open b.Sockets WebSockets to the proxy.
 	message := make([]byte, b.Message)
 	if err := cluster.ForEachParallel(ctx, b.Sockets, func(ctx context.Context, _ int) error {
 		return b.openWebSocket(ctx, message, retained)

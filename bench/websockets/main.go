@@ -30,7 +30,7 @@ func main() {
 		return
 	}
 	opts := options{sockets: 100_000}
-	if stage.Quick() {
+	if stage.Quick() { // the environment variable QUICK asks for a short run
 		opts.sockets = 2000
 	}
 	os.Exit(stage.Program{ //nolint:forbidigo // main exits
@@ -47,11 +47,11 @@ func main() {
 type testCase struct {
 	scheme       string // "ws" or "wss"
 	messageBytes int    // sent once in each direction before the WebSocket goes idle
-	smallBuffers bool   // 4 KiB, as in ingress-nginx
+	smallBuffers bool   // whether the proxy's buffers have 4 KiB, as in ingress-nginx
 
 	Sockets int     `json:"sockets"`
-	MiB     float64 `json:"mib"`
-	KiBEach float64 `json:"kib_each"`
+	MiB     float64 `json:"mib"`      // how much the memory of all workers has grown
+	KiBEach float64 `json:"kib_each"` // that growth per WebSocket
 }
 
 func (t *testCase) key() string {
@@ -94,6 +94,6 @@ func report(ctx context.Context, out io.Writer, opts options, rows []*testCase) 
 		table.Row(r.key(), fmt.Sprint(r.Sockets), fmt.Sprint(r.MiB), fmt.Sprint(r.KiBEach))
 		result[r.key()] = r
 	}
-	table.Row()
+	table.Row() // an empty line
 	return errors.Join(heading.Write(out), table.Write(out), figure.Result(out, result))
 }

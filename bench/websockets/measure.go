@@ -21,10 +21,11 @@ import (
 	"headgate/test/kit/product"
 )
 
-// maxBatchSize is the number of WebSockets per helper process and per nginx worker. Each WebSocket needs two file descriptors and two
-// of a worker's 16,384 connections, and a worker uses at most 80% of its connections for WebSockets.
+// maxBatchSize is the largest number of WebSockets in a batch. Each batch gets its own helper process and its own nginx worker. A worker
+// has 16,384 connections and uses at most 80% of them for WebSockets. Each WebSocket needs two connections, and so two file descriptors.
 const maxBatchSize = 6400
 
+// ingressManifest routes the host NAME.test to the Service NAME. Its timeouts of one day keep idle WebSockets open.
 const ingressManifest = `---
 apiVersion: networking.k8s.io/v1
 kind: Ingress
@@ -97,6 +98,7 @@ func (t *testCase) startGateway(ctx context.Context, s *stage.Stage, binary stri
 	}
 	manifests := []string{product.Class("headgate")}
 	for _, b := range batches {
+		// The Service has one endpoint: the backend in the batch's helper process.
 		manifests = append(manifests, product.Service{Name: b.name()}.At(b.backend()), fmt.Sprintf(ingressManifest, b.name()))
 	}
 	if err := os.WriteFile(filepath.Join(dir, "site.yaml"), []byte(strings.Join(manifests, "")), 0o600); err != nil {
@@ -126,8 +128,8 @@ func startBatchProcess(ctx context.Context, s *stage.Stage, b batch) error {
 	if err != nil {
 		return fmt.Errorf("encode a share: %w", err)
 	}
-	// The helper is this same program, run with the subcommand holdCommand.
-	var noDetachedChildren func() []int
+	// The helper is this same program, run with the subcommand holdCommand. It prints the line allIdle when it is done.
+	var noDetachedChildren func() []int // nil, because the helper starts no further processes that s would have to stop
 	p, err := s.Start(ctx, b.name(), noDetachedChildren, self, holdCommand, string(batchJSON))
 	if err != nil {
 		return err

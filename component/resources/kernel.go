@@ -32,8 +32,9 @@ func readSysctl(proc, name string) (numbers [3]int64) {
 	return numbers
 }
 
-// kernelTable returns the usage of a kernel limit. The daemon cannot see the kernel refuse an entry, so it assumes refusals from 99 %.
-// Entries come and go, so even a full table is rarely sampled at exactly 100 %.
+// kernelTable returns the usage of a resource that the kernel limits, such as the conntrack table. The daemon cannot see the kernel refuse
+// an entry, so it assumes refusals from a usage of 99 % on. It does not wait for 100 %, because entries come and go, and even a full table
+// is rarely sampled at exactly its limit.
 func kernelTable(used, limit int64) luapush.Usage {
 	const practicallyUnlimited = 1 << 50 // systemd sets fs.file-max to the largest integer
 	if limit > practicallyUnlimited {
@@ -74,7 +75,8 @@ func (s *sample) conntrack() map[string]luapush.Usage {
 func (s *sample) disks() map[string]luapush.Usage {
 	state := diskUsage(s.config.StateDir)
 	state.Refused = s.proxy.DiskFull
-	// Name the largest users of buffered request bodies. nginx's report is indexed by the kind of resource, and then by its name.
+	// Buffered request bodies are stored on this disk, so name their largest users. nginx's report is indexed by the kind of resource
+	// ("body-space"), and then by its name ("bodySpace").
 	state.Users = s.proxy.Usage["body-space"]["bodySpace"].Users
 	usages := map[string]luapush.Usage{"stateDir": state, "runtimeDir": diskUsage(s.config.RuntimeDir)}
 	if log := s.config.AccessLog; log.Path != "" && !log.Disabled {

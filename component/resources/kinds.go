@@ -13,14 +13,15 @@ import (
 type kind struct {
 	// name is used in the status, in the metrics and in the proxy's report.
 	name string
-	unit string
+	unit string // admin.UnitBytes, or "" for a plain count
 	// lowPercent is the usage at which the resource counts as running low, so that the status warns and the alert fires.
 	lowPercent int64
 	// alert is the name of the Prometheus alert.
 	alert string
 	// remedy tells the operator what to do.
 	remedy string
-	// measure returns the resources that the daemon measures itself, by name. They are added to those that the proxy reports.
+	// measure returns the resources of this kind that the daemon measures itself, by name. They are added to those that the proxy reports. It
+	// is nil if the proxy reports them all.
 	measure func(*sample) map[string]luapush.Usage
 }
 
@@ -83,6 +84,8 @@ func (s *sample) resources() (all []admin.Resource) {
 	return all
 }
 
+// evaluate converts the usage of one resource for the status. It sorts the users, largest first, and rates the resource as OK, low or
+// exhausted.
 func (k kind) evaluate(name string, usage luapush.Usage) admin.Resource {
 	r := admin.Resource{Kind: k.name, Name: name, Unit: k.unit, Used: usage.Used, Limit: usage.Limit, State: admin.ResourceOK}
 	for user, used := range usage.Users {

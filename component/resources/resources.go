@@ -42,13 +42,14 @@ type monitor struct {
 	host   *component.Host
 	newest atomic.Pointer[[]admin.Resource] // the latest sample
 	// scanSockets updates these two less often, because scanning all sockets is expensive.
-	busiest         atomic.Pointer[busiestEndpoint]  // the backend address with the most connections
-	conntrackUsers  atomic.Pointer[map[string]int64] // the Service and the client with the most conntrack entries
+	busiest        atomic.Pointer[busiestEndpoint]  // the backend address with the most connections
+	conntrackUsers atomic.Pointer[map[string]int64] // the Service and the client with the most conntrack entries
+	// droppedLogLines is the count from nginx's latest report.
 	droppedLogLines atomic.Uint64
 }
 
-// sampleResources measures all resources every sampleInterval, until ctx ends. A sample collects the inputs of one measurement, and its
-// method resources computes the usage of each resource.
+// sampleResources measures all resources every sampleInterval, until ctx ends. It collects the inputs of each measurement in a value of the
+// type sample, whose method resources then computes the usage of each resource.
 func (m *monitor) sampleResources(ctx context.Context) error {
 	var s sample
 	var reportedAt time.Time

@@ -30,7 +30,9 @@ type busiestEndpoint struct {
 }
 
 // sourcePorts reports how many of the ephemeral ports are used for the busiest endpoint, or nil if the port range is unknown.
-// The sample has the result of the last scan (s.busiest), and nginx's report of its own resources (s.proxy).
+//
+// s is one reading of the host's resources. s.busiest is the result of the last scan of the sockets, s.proxy is nginx's report of its own
+// resources, and s.proc is where procfs is mounted.
 func (s *sample) sourcePorts() map[string]luapush.Usage {
 	portRange := readSysctl(s.proc, portRangeSysctl)
 	firstPort, lastPort := portRange[0], portRange[1]
@@ -45,6 +47,7 @@ func (s *sample) sourcePorts() map[string]luapush.Usage {
 		usage.Refused = true
 	}
 	if upstream != "" {
+		// Name the consumer of the ports. serviceOf turns the upstream "shop/web/80" into "Service shop/web".
 		usage.Users = map[string]int64{serviceOf(model.UpstreamID(upstream)): usage.Used}
 	}
 	return map[string]luapush.Usage{"busiest-endpoint": usage}
@@ -60,7 +63,7 @@ func (m *monitor) scanSockets(ctx context.Context) error {
 		case <-tick.After(scanInterval):
 		}
 		start := time.Now()
-		result := m.host.LoopStatus().Result // the proxy's configuration; nil until it has been built
+		result := m.host.LoopStatus().Result // the configuration that the daemon last built for the proxy; nil before the first build
 		if result != nil && start.After(earliestNextScan) {
 			busiest := findBusiestEndpoint(ctx, procDir, result.Model.Upstreams.Slice())
 			m.busiest.Store(&busiest)
@@ -78,7 +81,7 @@ func (m *monitor) scanConntrack(ctx context.Context, served *model.Model) map[st
 	}
 	requestCtx, cancel := context.WithTimeout(ctx, sampleInterval)
 	defer cancel()
-	// After an error, the connections that the kernel forwards are missing, but the sockets still count.
+	// Ask for the connections that the kernel forwards. If that fails, go on without them, and count only this host's own sockets.
 	forwarded, _ := m.host.ForwardingStats(requestCtx)
 	return findConntrackUsers(ctx, procDir, served, forwarded)
 }
@@ -95,7 +98,7 @@ func findBusiestEndpoint(ctx context.Context, proc string, upstreams []*model.Up
 		if state == stateTimeWait {
 			reusedLocally := reuse == reuseOnLoopback && remote.Addr().IsLoopback()
 			if reuse == reuseAlways || reusedLocally {
-				return
+				return // the kernel can reuse this port, so it is not tied up
 			}
 		}
 		if port := int64(local.Port()); port >= firstPort && port <= lastPort {
@@ -105,7 +108,7 @@ func findBusiestEndpoint(ctx context.Context, proc string, upstreams []*model.Up
 	eachSocket(ctx, filepath.Join(proc, "net/tcp"), count)
 	eachSocket(ctx, filepath.Join(proc, "net/tcp6"), count)
 	for _, upstream := range upstreams {
-		for _, peer := range upstream.Peers {
+		for _, peer := range upstream.Peers { // the upstream's endpoints
 			if ports[peer.Address] > busiest.ports {
 				busiest = busiestEndpoint{upstream: upstream.ID, ports: ports[peer.Address]}
 			}

@@ -36,12 +36,13 @@ func serviceOf(upstream model.UpstreamID) string {
 	return "Service " + namespace + "/" + service
 }
 
-// findConntrackUsers estimates which Service and which client IP have the most conntrack entries. The daemon has no permission to read
-// the table, so it counts the host's TCP sockets, including those in TIME_WAIT, and the connections that the kernel forwards.
+// findConntrackUsers estimates which Service and which client IP have the most conntrack entries. The daemon has no permission to read the
+// conntrack table. So it counts the host's TCP sockets, including those in TIME_WAIT, and adds the connections that the kernel forwards.
+// proc is where procfs is mounted, and m is the served configuration.
 func findConntrackUsers(ctx context.Context, proc string, m *model.Model, forwarded map[forward.Key]forward.Stats) map[string]int64 {
 	serviceByAddress := map[netip.AddrPort]string{}
 	for upstream := range m.Upstreams.All() {
-		for _, peer := range upstream.Peers {
+		for _, peer := range upstream.Peers { // the upstream's endpoints
 			serviceByAddress[peer.Address] = serviceOf(upstream.ID)
 		}
 	}
@@ -58,6 +59,7 @@ func findConntrackUsers(ctx context.Context, proc string, m *model.Model, forwar
 	}
 	eachSocket(ctx, filepath.Join(proc, "net/tcp"), count)
 	eachSocket(ctx, filepath.Join(proc, "net/tcp6"), count)
+	// Streams are the TCP and UDP services. A connection that the kernel forwards has a conntrack entry, but no socket on this host.
 	for _, stream := range m.Streams {
 		if stream.KernelCanForward() {
 			name := stream.Kind + " " + stream.Namespace + "/" + stream.Name
@@ -76,9 +78,11 @@ func findConntrackUsers(ctx context.Context, proc string, m *model.Model, forwar
 	return users
 }
 
-// sharedDicts returns the usage of the nginx shared dicts "peers" and "metrics" if they are at least half full, together with their
-// largest user. That is the namespace with the most endpoints or routes. Its amount is 0, because its size in bytes is not known.
-// A sample holds the inputs of one measurement: s.proxy is what nginx has reported, and s.model is the served configuration.
+// sharedDicts names the largest user of the nginx shared dicts "peers" and "metrics", if they are at least half full. For "peers" that is
+// the namespace with the most endpoints, and for "metrics" the namespace with the most routes. The user's amount is given as 0, because its
+// size in bytes is not known.
+//
+// s holds the inputs of one measurement: s.proxy is what nginx has reported, and s.model is the served configuration.
 func (s *sample) sharedDicts() map[string]luapush.Usage {
 	usages := map[string]luapush.Usage{}
 	type namespaceCounter func(*model.Model) map[string]int64

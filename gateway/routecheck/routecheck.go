@@ -19,7 +19,8 @@ import (
 
 // Check is one test that the requests of a route must pass.
 type Check struct {
-	// Name is the section of the EdgePolicy that defines the check, such as "authenticate". Without a policy, it is the filter's name.
+	// Name is the block of the EdgePolicy that defines the check, such as "authenticate". For a check that does not come from a policy, it is
+	// the filter's name.
 	Name string `json:"name"`
 	// Kind and Object ("namespace/name") identify the object that requires the check. A check that comes from the defaults in the host's
 	// configuration is attributed to the Ingress or route.
@@ -45,22 +46,23 @@ func Checks(route *model.Route) (checks []Check) {
 	}
 	for _, filterKind := range all.Kinds() { // every kind of filter that headgate has
 		i := slices.IndexFunc(route.Filters, func(f model.Filter) bool { return f.Kind() == filterKind.Name() })
-		// Skip the kinds that the route lacks, those that never restrict access (NeverRestricts), and snippets without deny rules.
+		// Skip the kinds that the route lacks, and those that never restrict access.
 		if i < 0 || filterKind.Access == filter.NeverRestricts {
 			continue
 		}
+		// A snippet of nginx directives only counts if it has rules that restrict access, such as deny.
 		if rules, isSnippet := route.Filters[i].(snippet.Filter); isSnippet && !rules.RestrictsAccess {
 			continue
 		}
-		// A filter can combine several policies, and has one origin for each of them. Policy.Name is the EdgePolicy section that
-		// configures this kind of filter, or "" if there is no such section.
+		// One filter can combine the settings of several policies. Its origins name these policies, and each gives one check.
+		// filterKind.Policy.Name is the EdgePolicy block that configures this kind of filter, or "" if there is no such block.
 		origins := filter.Origins(route.Filters[i])
 		for _, o := range origins {
 			checks = append(checks, Check{
 				Name: cmp.Or(filterKind.Policy.Name, filterKind.Name()), Kind: snapshot.KindEdgePolicy, Object: o.Policy, Except: o.Exceptions(),
 			})
 		}
-		// The filter comes from the annotations or rules of the route's own object.
+		// A filter that no policy can configure comes from the annotations or rules of the route's own object.
 		if len(origins) == 0 && filterKind.Policy.Name == "" {
 			checks = append(checks, Check{Name: filterKind.Name(), Kind: route.Source.Kind, Object: SourceName(route)})
 		}
@@ -104,7 +106,8 @@ func CheckedPaths(built *compose.Result, wanted func(*model.Route) bool) (paths 
 				continue
 			}
 			hostAndPath := cmp.Or(string(host.Name), "*") + cmp.Or(route.Match.Path.Value, "/")
-			conditions := redact.Hider(redact.Blank).Conditions(route.Match.When).String() // without secret values
+			// The other match conditions, such as headers, with any secret values blanked out.
+			conditions := redact.Hider(redact.Blank).Conditions(route.Match.When).String()
 			p := CheckedPath{
 				// The append makes Checks non-nil, so that its JSON is [] rather than null.
 				Kind: route.Source.Kind, Object: SourceName(route), Checks: append([]Check{}, Checks(route)...), Closed: route.Unavailable,
@@ -143,7 +146,7 @@ func checksOfPolicy(policies []*edgepolicy.Status, name string) (checks []Check)
 	}
 	policy := edgepolicy.Read(policies[i].Object, all.Kinds())
 	for _, block := range policy.Blocks {
-		if block.IsAccessCheck { // this section of the policy restricts access
+		if block.IsAccessCheck { // this block of the policy restricts access
 			// The Origin is only built to format the exceptions in the same way as Checks does.
 			except := filter.Origin{Except: policy.Exceptions}.Exceptions()
 			checks = append(checks, Check{Name: block.Name, Kind: snapshot.KindEdgePolicy, Object: name, Except: except})

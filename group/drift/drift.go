@@ -1,10 +1,12 @@
 // Package drift detects edge hosts of a group that differ from this host in their version, configuration, applied manifests, installed
 // files or served state. component/groupsync runs it, and `headgate status` prints the result.
 //
-// Each host hashes its items into buckets, and sends a summary with one checksum per bucket to the other hosts. It sends the summary
-// only when it has changed, so an idle group sends nothing. If a bucket keeps differing, the host requests the bucket's item names.
-// For example, the key maxBodySize is an item of the part "configuration". If host b has another value for it, the checksum of one
-// bucket differs, and comparing the items of that bucket reveals the key.
+// Each host lists its settings as named items, grouped into parts. For example, the key maxBodySize is an item of the part "configuration".
+// The items of a part are spread over buckets by the hash of their names. A host sends the other hosts a summary with one checksum per
+// bucket. It sends the summary only when it has changed, so an idle group sends nothing.
+//
+// If host b has another value for maxBodySize, the checksum of one bucket differs. If that mismatch persists, this host requests the items
+// of that bucket from b, and so finds the key.
 package drift
 
 import (
@@ -26,9 +28,9 @@ import (
 
 const (
 	interval = 5 * time.Second // between two rounds of comparison
-	// Hosts differ briefly while a change spreads. A mismatch is therefore reported only after both sides have been unchanged for
-	// settleTime (two rounds). In a busy cluster, that may never happen: one host keeps changing while the other is stuck. So it is also
-	// reported after one side has been unchanged for stuckTime.
+	// Hosts differ briefly while a change spreads. A mismatch is therefore reported only after the checksums of both hosts have been unchanged
+	// for settleTime (two rounds). In a busy cluster, that may never happen, because one host keeps changing while the other is stuck. So a
+	// mismatch is also reported once either checksum has been unchanged for stuckTime.
 	settleTime = 8 * time.Second
 	stuckTime  = time.Minute
 	// maxNames is the maximum number of items that a Difference lists.
@@ -41,8 +43,8 @@ const (
 
 // Config holds the dependencies of a Comparer.
 type Config struct {
-	Host    string // the name of this host
-	Channel group.Channel
+	Host    string        // the name of this host
+	Channel group.Channel // lists the other hosts, and sends requests to them
 	// Stamp returns a comparable value, such as a counter, that changes whenever the result of Facts may have changed.
 	Stamp func() any
 	// Facts returns this host's items. It is called only after Stamp has changed.
@@ -54,8 +56,8 @@ type Difference struct {
 	Hosts []string `json:"hosts"`
 	// Part is "version", "configuration", "manifests", "files" or "state".
 	Part Part `json:"part"`
-	// Items is the version of those hosts, or the names of up to five differing keys, manifests, files or objects.
-	// More is true if further items differ.
+	// Items has the names of up to five differing keys, manifests, files or objects. For the part "version", it has the version of those hosts
+	// instead. More is true if further items differ.
 	Items []string `json:"items"`
 	More  bool     `json:"more,omitempty"`
 }
@@ -143,7 +145,7 @@ func (c *Comparer) Run(ctx context.Context) error {
 		case <-tick.After(interval):
 		}
 		roundCtx, cancel := context.WithTimeout(ctx, interval)
-		// On an error, the list is empty and all hosts are forgotten, because their changes could be missed meanwhile.
+		// If Members fails, the list is empty, and runRound forgets all hosts. That is intended, because their changes could be missed meanwhile.
 		hosts, _ := c.cfg.Channel.Members(roundCtx)
 		// Computing the facts is expensive, so do it only after a change, and only if there is a host to compare with.
 		if current := c.cfg.Stamp(); current != stamp && len(hosts) > 0 {
@@ -167,7 +169,7 @@ func (c *Comparer) setFacts(f Facts) {
 	c.summary = &s
 	for _, m := range c.members {
 		m.hasOurSummary = false
-		c.updateMismatches(m, m.summary)
+		c.updateMismatches(m, m.summary) // compares the member's known summary with our new one
 	}
 }
 
@@ -224,7 +226,8 @@ func (c *Comparer) updateMismatches(m *member, theirs *summary) {
 	}
 }
 
-// request either carries the sender's summary and asks for the receiver's, or asks for the items of the bucket List.
+// request is one of two kinds. With Summary, it carries the sender's summary and asks for the receiver's. With List, it asks for the items
+// of that bucket.
 // Requests and responses travel as the Head, the JSON part, of a group.Message.
 type request struct {
 	From    string    `json:"from"`
@@ -320,7 +323,7 @@ func (c *Comparer) Handler() http.Handler {
 		}
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		// The sender is evidently alive, so end its backoff.
+		// The sender is evidently alive, so end the backoff of our own requests to it.
 		m := c.getOrAddMember(received.Head.From)
 		m.nextAttempt = time.Time{}
 		m.silentSince = time.Time{}
@@ -357,6 +360,7 @@ func (c *Comparer) Differences() (compared int, list []Difference) {
 	return compared, list
 }
 
+// difference describes how the member differs from this host in one part. It leaves d.Hosts empty.
 func (m *member) difference(part Part) (d Difference, differs bool) {
 	if part == State && m.isUnresponsive() {
 		return Difference{Part: part, Items: []string{noResponse}}, true

@@ -40,13 +40,13 @@ const (
 	// bucketCount is the number of buckets into which a part's items are hashed by name. Buckets are compared separately, so an item that
 	// changes constantly cannot hide a difference in other buckets. They also keep each list of names small enough for one message.
 	bucketCount = 256
-	sumBytes    = 4
+	sumBytes    = 4 // the size of one bucket's sum
 	// maxListBytes limits the JSON size of one bucket's listing.
 	maxListBytes = 24 << 10
 )
 
-// summary is the compact form of Facts that hosts exchange. For each part, Sums has one 32-bit value per bucket: the sum of the
-// checksums of the bucket's items. A sum does not depend on the order of the items.
+// summary is the compact form of Facts that hosts exchange. For each part, Sums has one 32-bit value per bucket, packed into bytes. The
+// value is the sum of the checksums of the bucket's items, so it does not depend on the order of the items.
 type summary struct {
 	Version string          `json:"version"`
 	Sums    map[Part][]byte `json:"sums"`
@@ -76,8 +76,9 @@ type bucketID struct {
 	Bucket int  `json:"bucket"`
 }
 
-// mismatches yields each bucket in which two summaries differ, with the pair {our sum, their sum}.
-// If the versions differ, it yields that too, and skips the part State, because releases may encode the same state differently.
+// mismatches yields each bucket in which two summaries differ, with the pair {our sum, their sum}. If the versions differ, it first yields
+// the part Version, with the pair of versions. In that case it skips the part State, because releases may encode the same state
+// differently.
 func (s summary) mismatches(other summary) iter.Seq2[bucketID, [2]string] {
 	return func(yield func(bucketID, [2]string) bool) {
 		versionsDiffer := s.Version != other.Version

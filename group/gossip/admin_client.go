@@ -42,8 +42,9 @@ func postRotation(ctx context.Context, socketPath, urlPath string) (Rotation, er
 	if err := callAdminSocket(ctx, socketPath, http.MethodPost, urlPath, &r); err != nil {
 		return Rotation{}, err
 	}
-	// Errors cross the socket as text. Wrap ErrRotation again, without repeating its message.
-	if text, failed := strings.CutPrefix(r.Error, ErrRotation.Error()+": "); failed {
+	// The error has crossed the socket as text, so wrap ErrRotation again. If the text already starts with the message of ErrRotation, cut
+	// that off first, so that the message does not appear twice.
+	if text, hasPrefix := strings.CutPrefix(r.Error, ErrRotation.Error()+": "); hasPrefix {
 		return r.Rotation, fmt.Errorf("%w: %s", ErrRotation, text)
 	}
 	if r.Error != "" {
@@ -52,11 +53,13 @@ func postRotation(ctx context.Context, socketPath, urlPath string) (Rotation, er
 	return r.Rotation, nil
 }
 
+// callAdminSocket sends a request without a body over the Unix socket, and decodes the JSON response into result.
 func callAdminSocket(ctx context.Context, socketPath, method, urlPath string, result any) error {
 	request, err := http.NewRequestWithContext(ctx, method, "http://gossip"+urlPath, nil)
 	if err != nil {
 		return fmt.Errorf("ask for %s: %w", urlPath, err)
 	}
+	// The timeout is long enough for the slowest request, a key rotation, plus a margin.
 	response, err := socket.Client(socketPath, rotationTimeout+controlTimeout).Do(request)
 	if err != nil {
 		return fmt.Errorf("%w on %s: %w", ErrUnreachable, socketPath, err)
@@ -69,6 +72,7 @@ func callAdminSocket(ctx context.Context, socketPath, method, urlPath string, re
 	case response.StatusCode == http.StatusNotFound:
 		return fmt.Errorf("%w on %s: the process there does not gossip: configure gossip, and restart it", ErrUnreachable, socketPath)
 	}
+	// Decode the body for every other status too, because a failed rotation also responds with JSON.
 	if err := json.NewDecoder(bytes.NewReader(body)).Decode(result); err != nil {
 		return fmt.Errorf("%w on %s: status %d and no answer of ours", ErrUnreachable, socketPath, response.StatusCode)
 	}

@@ -14,9 +14,9 @@ import (
 // Edge hosts talk to each other with HTTP/1.1 over mutual TLS 1.3 on the gossip port (docs/design/host-channel.md). This file has
 // both sides of the handshake. There is no CA: each host derives its TLS key from the group's shared secret.
 //
-// Each side puts a greeting, with its host name, group name and key ID, into the subject of its certificate. It checks the peer's key
-// right after the handshake, before it sends or reads any data. Aborting the handshake instead would keep the server from reporting
-// which host has the wrong key.
+// Each side puts a greeting, with its host name, group name and key ID, into the subject of its certificate. Each side checks the other's
+// key right after the handshake, before it sends or reads any data. The check is not part of the handshake, because an aborted handshake
+// would keep the server from reporting which host has the wrong key.
 const (
 	channelLabel = "gossip channel" // the label for deriving the TLS key from the shared secret
 	controlPath  = "/v1/control"    // the URL path for control requests, which have a JSON body
@@ -30,7 +30,8 @@ type refusedError struct{ greeting greeting }
 
 func (e *refusedError) Error() string { return fmt.Sprintf("refused (%s)", e.greeting.Verdict) }
 
-// channelConfig returns the TLS configuration of one side. The caller must check the peer with provesSecret.
+// channelConfig returns the TLS configuration for a client or a server. It accepts any key, so the caller must check the peer with
+// provesSecret after the handshake.
 func channelConfig(secret Secret, localGreeting greeting) (*tls.Config, error) {
 	// Cluster is the name of the group of edge hosts, not of a Kubernetes cluster.
 	subject := pkix.Name{CommonName: localGreeting.Host, Organization: []string{localGreeting.Cluster}, SerialNumber: localGreeting.KeyID}
@@ -68,8 +69,8 @@ func provesSecret(state tls.ConnectionState, secret Secret) bool {
 	return pinnedkey.Matches(state, secret.Key(channelLabel))
 }
 
-// dialChannel returns a connection to a host that has proven to know the caller's secret and to be in its group. For any other host it
-// returns a *refusedError.
+// dialChannel connects to a host, and returns the connection once that host has proven that it knows c.Secret and belongs to the same
+// group. For any other host it returns a *refusedError. c is the identity of this host: its name, its group and its secret.
 func (c Caller) dialChannel(ctx context.Context, address string) (*tls.Conn, error) {
 	config, err := channelConfig(c.Secret, c.greeting())
 	if err != nil {
@@ -111,8 +112,8 @@ func (c Caller) checkServer(state tls.ConnectionState) error {
 	return &refusedError{server}
 }
 
-// serverConfig presents the key that the client asks for. If this host does not accept that key, it presents its own, so that the client
-// can report both key IDs.
+// serverConfig returns the TLS configuration for one client. The client names the ID of its key in the SNI. If this host accepts that key,
+// it presents the same key. Otherwise it presents its own current key, so that the client can report both key IDs.
 func (g *Gossip) serverConfig(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	g.cfg.Yield()            // lets a process with real-time priority limit the CPU time that it spends on handshakes
 	ring := g.keyRing.Load() // the keys that this host accepts; the first is its current key

@@ -35,6 +35,7 @@ func newChannelClient(caller Caller, address, host string) *channelClient {
 		if err != nil {
 			return nil, err
 		}
+		// A greeting is the identity that a host presents in the TLS handshake.
 		if serverGreeting := greetingOf(conn.ConnectionState()); host != "" && serverGreeting.Host != host {
 			_ = conn.Close() // no data was sent
 			return nil, fmt.Errorf("host %q answers at %s", serverGreeting.Host, address)
@@ -52,8 +53,8 @@ func newChannelClient(caller Caller, address, host string) *channelClient {
 // close closes the idle connections, and the others when their requests have finished.
 func (c *channelClient) close() { c.transport.CloseIdleConnections() }
 
-// exchange sends one request. It returns the server's identity (its greeting) and its response.
-// If the server has another key or group, the error is nil, and the greeting's Verdict gives the reason.
+// exchange sends one request. It returns the server's identity (its greeting) and its response. If the server refuses this host because it
+// has another key or belongs to another group, the error is nil, and the greeting's Verdict gives the reason.
 func (c *channelClient) exchange(ctx context.Context, r request) (greeting, peerResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, controlTimeout)
 	defer cancel()
@@ -75,8 +76,8 @@ func (c *channelClient) exchange(ctx context.Context, r request) (greeting, peer
 // post sends the request with the method POST, which net/http never retries once it was sent.
 // A duplicated message could count requests twice in a rate limit.
 func (c *channelClient) post(ctx context.Context, r request) (*http.Response, error) {
-	// A feature's request goes to the path of its topic, with its payload as the body. The gossip layer's own control requests, such as
-	// the steps of a key rotation, are sent as JSON.
+	// r.Op is the type of the request. Usually it is the topic of a feature: then it becomes part of the path, and the payload is the body.
+	// Otherwise it is a control operation of this package, such as a step of a key rotation: then the whole request is sent as JSON.
 	path := topicPath + string(r.Op)
 	body := r.Payload
 	if r.Op.isControl() {

@@ -15,8 +15,9 @@ import (
 
 // channelServer serves the HTTP requests of other edge hosts, which arrive over mutual TLS on the gossip port.
 //
-// That port is shared with memberlist, so the server cannot listen on it. Instead, the transport passes each TLS connection to
-// handshake, and channelServer acts as the net.Listener that hands authenticated connections to its own http.Server.
+// That port is shared with memberlist, so the server cannot listen on it. Instead, the code that accepts the port's connections (the
+// transport) passes each TLS connection to the method handshake. channelServer is also the net.Listener of its own http.Server, and Accept
+// returns the connections that handshake has authenticated.
 type channelServer struct {
 	gossip        *Gossip
 	server        *http.Server
@@ -35,7 +36,7 @@ func startChannelServer(g *Gossip) *channelServer {
 		Handler:        s.requireValidKey(http.MaxBytesHandler(mux, MaxQueryBytes)),
 		ReadTimeout:    controlTimeout,
 		WriteTimeout:   controlTimeout,
-		IdleTimeout:    2 * idleTimeout, // so that the client closes first, and never uses a closing connection
+		IdleTimeout:    2 * idleTimeout, // twice the client's, so that the client closes first and never uses a closing connection
 		MaxHeaderBytes: 4 << 10,
 		ErrorLog:       slog.NewLogLogger(g.cfg.Log.Handler(), slog.LevelWarn),
 		ConnState:      s.countConnection,
@@ -44,6 +45,7 @@ func startChannelServer(g *Gossip) *channelServer {
 	return s
 }
 
+// countConnection tracks the open connections in s.running, so that stop can wait for them.
 func (s *channelServer) countConnection(_ net.Conn, state http.ConnState) {
 	switch state {
 	case http.StateNew:

@@ -14,8 +14,8 @@ import (
 // two processes contact each other, and the younger one refuses to serve.
 
 const (
-	// clashTieWindow is the age difference below which the random instance number decides instead.
-	// Smaller differences are unreliable, because the two ages are measured at different moments.
+	// clashTieWindow is the age difference up to which two processes count as equally old, so that their random instance numbers decide the
+	// clash. Such small differences are unreliable, because the two ages are measured at different moments.
 	clashTieWindow = time.Second
 	// newProcessAge is the age up to which a process refuses to serve as soon as it sees its name elsewhere, even before it has contacted
 	// the other process.
@@ -28,7 +28,7 @@ const (
 type clash struct {
 	address        string // the other process's address
 	failedPolls    int
-	refusesToServe bool   // this host refuses to serve, because it has lost or the result is still open
+	refusesToServe bool   // this host refuses to serve, because it has lost the clash or the clash is not decided yet
 	message        string // the explanation for the operator
 }
 
@@ -65,10 +65,10 @@ func (g *Gossip) suspectClash(address netip.AddrPort) {
 	}
 	g.mu.Unlock()
 	wakeup.Send(g.clashSuspected) // wakes watchClash
-	wakeup.Send(g.changed)
+	wakeup.Send(g.changed)        // tells the users of g to read its state again
 }
 
-// resolveNameClash decides a clash with another process that has proven to know the group's shared secret.
+// resolveNameClash decides a clash with another process, which has proven that it knows the group's shared secret.
 func (g *Gossip) resolveNameClash(theirs clashParty) {
 	ours := clashParty{instance: g.instance, age: g.age(), refusesToServe: g.refusesToServe()}
 	message := fmt.Sprintf("the host at %s bears the name %s, too, and is older: this host does not serve; give it a name of its own",
@@ -91,9 +91,11 @@ func (g *Gossip) resolveNameClash(theirs clashParty) {
 	wakeup.Send(g.changed)
 }
 
-// losesClash reports whether our process must give way. The other process computes the opposite result.
-// If exactly one process already refuses to serve, that process loses. This keeps the result stable even if the two processes measure
-// their age difference differently. Otherwise the younger process loses, or in a near tie the process with the lower instance number.
+// losesClash reports whether our process must refuse to serve. The other process computes the opposite result.
+//
+// If exactly one process already refuses to serve, that process loses. This keeps the result stable even if the two processes measure their
+// age difference differently. Otherwise the younger process loses. If both are about equally old, the one with the lower instance number
+// loses.
 func losesClash(ours, theirs clashParty) bool {
 	if ours.refusesToServe != theirs.refusesToServe {
 		return ours.refusesToServe
@@ -128,7 +130,8 @@ func (g *Gossip) watchClash(ctx context.Context) {
 // pollClashingHost sends a hello to the suspected address. It decides the clash if another process with our name responds.
 // It ends the clash if the response comes from another name or from this process itself, or after repeated failures.
 func (g *Gossip) pollClashingHost(ctx context.Context, address string) {
-	// The first result has the other host's name, and says whether it has accepted us. response describes its process.
+	// theirGreeting has the other host's name, and its Verdict says whether that host has accepted our key. response describes the other
+	// process.
 	theirGreeting, response, err := g.sendHello(ctx, address)
 	if ctx.Err() != nil {
 		return

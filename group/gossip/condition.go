@@ -34,10 +34,10 @@ const (
 	JoinFailed Kind = "JoinFailed"
 )
 
-// Condition is a current fault.
+// Condition is a fault that is still going on.
 type Condition struct {
 	Kind Kind `json:"kind"`
-	// Peer is normally an address. For Unresolved it is the configured DNS name, and for UDPBlocked the peer's host name.
+	// Peer is normally an address. For Unresolved it is the configured DNS name, and for UDPBlocked it is the name of the other host.
 	Peer    string    `json:"peer"`
 	Message string    `json:"message"`
 	Since   time.Time `json:"since"` // the first occurrence
@@ -92,6 +92,7 @@ func (c *conditionTracker) record(k Kind, peer, message string) {
 		known = &trackedCondition{Condition: Condition{Kind: k, Peer: peer, Since: now}}
 		c.active[key] = known
 	}
+	// Log a new condition at once. After that, log it only when its message changes, and at most once per conditionLogInterval.
 	mayLog := known.logged.IsZero() || now.Sub(known.logged) >= conditionLogInterval
 	if mayLog && known.Message != message {
 		known.logged = now
@@ -122,6 +123,7 @@ func (c *conditionTracker) expire() {
 	}
 }
 
+// drop ends a condition, if it is active. The caller must hold c.mu.
 func (c *conditionTracker) drop(key conditionKey) {
 	if known := c.active[key]; known != nil {
 		delete(c.active, key)

@@ -20,8 +20,8 @@ const (
 type greeting struct {
 	Cluster string `json:"cluster"` // the name of the group of edge hosts
 	Host    string `json:"host"`
-	KeyID   string `json:"key"` // the key that the sender uses
-	// RetiredAt is set by a server that knows that the client's key was retired. It is the time of that, in RFC 3339 format.
+	KeyID   string `json:"key"` // the ID of the secret that the sender uses; "key" and "secret" mean the same here
+	// RetiredAt is set by a server that knows that the client's key has been retired. It is the time of retirement, in RFC 3339 format.
 	RetiredAt string `json:"retired,omitempty"`
 	// Verdict is set by the server, and says whether it accepts the client.
 	Verdict verdict `json:"verdict,omitempty"`
@@ -37,7 +37,7 @@ const (
 )
 
 // operation is the type of a request: one of the control operations below, or the Topic of a request for another package.
-// A rotation of the secret sends add, use and retire to all hosts, in that order.
+// A rotation of the secret sends opAdd, opUse and opRetire to all hosts, in that order. If opAdd fails, it is rolled back with opForget.
 type operation string
 
 const (
@@ -63,14 +63,16 @@ type request struct {
 	Instance       uint64 `json:"instance"`          // a random number that the process draws at its start
 	AgeMs          int64  `json:"ageMs"`             // how long it has been running
 	RefusesToServe bool   `json:"refused,omitempty"` // it already refuses to serve
-	Address        string `json:"address"`
+	Address        string `json:"address"`           // its gossip address and port
 
-	// KeyringVersion is the version of the sender's keyring, and increases whenever another secret comes into use.
+	// KeyringVersion is the version of the sender's keyring, its list of accepted secrets. The version increases whenever another secret comes
+	// into use.
 	KeyringVersion uint64 `json:"turn"`
 	Payload        []byte `json:"payload,omitempty"`
 }
 
-// peerResponse is the response to a request. The fields that a request has too describe the responding process.
+// peerResponse is the response to a request. Instance, AgeMs, RefusesToServe and KeyringVersion mean the same as in a request, but describe
+// the responding process.
 type peerResponse struct {
 	Error          string `json:"error,omitempty"`
 	Instance       uint64 `json:"instance"`
@@ -103,11 +105,11 @@ func (g *Gossip) prepareRequest(r request) (Caller, request) {
 	r.AgeMs = g.age().Milliseconds()
 	r.RefusesToServe = g.refusesToServe()
 	r.Address = g.address.String()
-	r.KeyringVersion = ring.Turn
+	r.KeyringVersion = ring.Turn // Turn is the keyring's version
 	return Caller{Cluster: g.cfg.Cluster, Host: g.cfg.Host, Secret: ring.Secrets[0]}, r
 }
 
-// sendHello sends this host's hello to an address that does not have to be a member.
+// sendHello sends this host's hello to an address. The host at that address need not be a member of the group yet.
 func (g *Gossip) sendHello(ctx context.Context, address string) (greeting, peerResponse, error) {
 	caller, hello := g.prepareRequest(request{Op: opHello})
 	return caller.sendHello(ctx, address, hello)
@@ -122,9 +124,10 @@ func (g *Gossip) serverGreeting(ring *keyring, clientKeyID string) greeting {
 	return server
 }
 
-// authenticate decides whether a client belongs to the group, and records a problem for the status if it does not.
-// The callback checks that the client knows the secret that its greeting refers
-// to. The result is this host's greeting with the verdict.
+// authenticate decides whether a client belongs to the group, and records a problem for the status if it does not. It returns this host's
+// greeting with the verdict.
+//
+// The client's greeting names a secret only by its ID. The callback clientKnowsSecret checks the client's proof that it has that secret.
 func (g *Gossip) authenticate(clientAddress string, client greeting, clientKnowsSecret func(Secret) bool) greeting {
 	ring := g.keyRing.Load()
 	server := g.serverGreeting(ring, client.KeyID)
@@ -134,7 +137,7 @@ func (g *Gossip) authenticate(clientAddress string, client greeting, clientKnows
 		server.Verdict = otherCluster
 		g.conditions.record(OtherCluster, clientAddress, fmt.Sprintf("host %q says that its group is %q, and ours is %q: "+
 			"write the same gossip.group, or keep the groups apart", client.Host, client.Cluster, server.Cluster))
-	case server.RetiredAt != "":
+	case server.RetiredAt != "": // serverGreeting has found the client's key among the retired keys
 		server.Verdict = keyWasRetired
 		g.conditions.record(RetiredKey, clientAddress, fmt.Sprintf("host %q comes with the key %s, which was retired at %s while it was away: "+
 			"copy the keyring of a host to it, as its secret file", client.Host, client.KeyID, server.RetiredAt))
@@ -153,7 +156,7 @@ func (g *Gossip) authenticate(clientAddress string, client greeting, clientKnows
 // the current secrets.
 func (g *Gossip) handleControl(clientAddress string, client greeting, r request) peerResponse {
 	response := g.applyOperation(r)
-	// Another process has our name. Decide which of the two must give way.
+	// If the client is another process with this host's name, decide which of the two processes must refuse to serve.
 	if client.Host == g.cfg.Host && r.Instance != g.instance {
 		if _, err := netip.ParseAddrPort(r.Address); err != nil {
 			r.Address = clientAddress // Fall back to the address from which the request came.

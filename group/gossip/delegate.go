@@ -18,8 +18,8 @@ import (
 // host), and conditions (the current faults, such as a host with the wrong key).
 type delegate struct{ g *Gossip }
 
-// A node's metadata consists of metaVersion (1 byte), the process's random instance number (8 bytes), the bytes given to SetMeta, and
-// the suffix tlsMetaSuffix.
+// memberlist gossips a few bytes of metadata for each node (edge host). They consist of metaVersion (1 byte), the process's random instance
+// number (8 bytes), the bytes that the caller has given to Gossip.SetMeta, and tlsMetaSuffix.
 const (
 	metaVersion     = 1
 	metaHeaderBytes = 1 + 8
@@ -91,7 +91,7 @@ func (d *delegate) NotifyLeave(n *memberlist.Node) {
 	delete(d.g.members, name)
 	d.g.removeLink(name) // closes the connections for requests to that host
 	d.g.mu.Unlock()
-	wakeup.Send(d.g.changed)
+	wakeup.Send(d.g.changed) // signals that the membership has changed
 	if name != d.g.cfg.Host {
 		d.g.cfg.Log.Info("a host is gone", "host", name, "left", leftGracefully)
 	}
@@ -100,7 +100,7 @@ func (d *delegate) NotifyLeave(n *memberlist.Node) {
 func (d *delegate) updateMember(n *memberlist.Node) {
 	d.g.mu.Lock()
 	d.g.members[n.Name] = memberOf(n)
-	d.g.setLink(processOf(n))
+	d.g.setLink(processOf(n)) // prepares the connections for requests to that host
 	d.g.mu.Unlock()
 	wakeup.Send(d.g.changed)
 }
@@ -121,7 +121,7 @@ func (d *delegate) NotifyConflict(existing, other *memberlist.Node) {
 		d.g.suspectClash(otherAddress) // another process may have this host's own name
 		return
 	}
-	// Two other hosts share a name. The fault is recorded for otherAddress, which is the "this host" of the message.
+	// Two other hosts share a name. The condition is shown under otherAddress, so "this host" in its message means the host at that address.
 	d.g.conditions.record(NameClash, otherAddress.String(), "this host and the one at "+existingAddress.String()+" are both called "+name+
 		": give each a name of its own; the one at "+existingAddress.String()+" keeps it")
 }

@@ -65,7 +65,7 @@ type Config struct {
 const (
 	defaultJoinInterval = 5 * time.Second
 	defaultMTU          = 1500
-	packetHeaderBytes   = 48   // IPv6 and UDP
+	packetHeaderBytes   = 48   // the headers of IPv6 and UDP
 	maxPacketBytes      = 1400 // memberlist's default
 	lookupTimeout       = 2 * time.Second
 	leaveTimeout        = 500 * time.Millisecond
@@ -180,7 +180,7 @@ type Gossip struct {
 
 	ringMu         sync.Mutex    // serializes changes of the keyring
 	rotationMu     sync.Mutex    // one rotation at a time
-	changed        chan struct{} // see Changed; this and the next two channels are wake-up signals with capacity 1
+	changed        chan struct{} // returned by Changed; like the next two channels, it is a wake-up signal with capacity 1
 	metaChanged    chan struct{} // wakes publishMeta
 	clashSuspected chan struct{} // wakes watchClash when another process may have our name
 	joined         chan struct{} // closed after the first attempt to join all peers
@@ -235,6 +235,7 @@ func (g *Gossip) open() error {
 	if err != nil {
 		return fmt.Errorf("keyring: %w", err)
 	}
+	// Both the logger and the transport detect faults, such as a peer with the wrong key, and record them as conditions.
 	logger := newMemberlistLogger(g.cfg.Log, g.conditions.record)
 	t, err := newTransport(g.cfg, logger)
 	if err != nil {
@@ -259,8 +260,9 @@ func (g *Gossip) open() error {
 	return nil
 }
 
-// memberlistConfig tunes memberlist for 2 to 16 hosts in one data center. Its adaptive (Lifeguard) timeouts are shortened, because
-// they would slow down failure detection between two hosts. A dead host's name is freed quickly, so it can return with a new address.
+// memberlistConfig tunes memberlist for 2 to 16 hosts in one data center. It shortens memberlist's adaptive timeouts (Lifeguard), because
+// they would slow down failure detection between two hosts. It also frees the name of a dead host quickly, so that the host can return with
+// a new address.
 func (g *Gossip) memberlistConfig(t *transport) *memberlist.Config {
 	conf := memberlist.DefaultLANConfig()
 	conf.Name = g.cfg.Host
@@ -274,8 +276,8 @@ func (g *Gossip) memberlistConfig(t *transport) *memberlist.Config {
 	conf.PushPullInterval = 15 * time.Second
 	// Gossiping at the same moments as probing saves wake-ups of an idle process. Gossip.broadcastQuickly speeds up urgent updates.
 	conf.GossipInterval = conf.ProbeInterval
-	// SuspicionMult also sets how many other hosts should confirm a failure. With 3 instead of 2, memberlist would wait for more
-	// confirmations than a group of three hosts can give.
+	// SuspicionMult also determines how many other hosts should confirm that a host has failed. With 3 instead of 2, memberlist would wait for
+	// more confirmations than a group of three hosts can give.
 	conf.SuspicionMult = 2
 	conf.AwarenessMaxMultiplier = 2
 	conf.DeadNodeReclaimTime = time.Second
@@ -340,7 +342,7 @@ func (g *Gossip) Close() error {
 	return nil
 }
 
-// Run keeps joining the peers until ctx ends, and then leaves and closes. It returns the error of Close.
+// Run keeps joining the peers until ctx ends. It then leaves the group by calling Close, and returns the error of Close.
 func (g *Gossip) Run(ctx context.Context) error {
 	var running sync.WaitGroup
 	running.Go(func() { g.keepJoining(ctx) })
@@ -350,10 +352,12 @@ func (g *Gossip) Run(ctx context.Context) error {
 	return g.Close()
 }
 
-// Joined is closed once every configured peer has been tried, so all reachable ones are known.
+// Joined returns a channel that is closed once this host has tried to join every configured peer. From then on, Members includes all
+// reachable peers.
 func (g *Gossip) Joined() <-chan struct{} { return g.joined }
 
-// Changed returns a channel that receives a signal when Members, Clash or the secrets change. It has capacity 1, and is never closed.
+// Changed returns a channel that receives a signal when Members, NameClashMessage or the secrets change. It has capacity 1, and is never
+// closed.
 func (g *Gossip) Changed() <-chan struct{} { return g.changed }
 
 // Members returns the hosts that memberlist considers alive, including this host, sorted by name.

@@ -19,8 +19,8 @@ type Caller struct {
 type Agreement struct {
 	// Host, Cluster and KeyID are the peer's description of itself. They are authenticated only if Agrees is true.
 	Host, Cluster, KeyID string
-	// Agrees is true if both sides have the same secret and group name. Otherwise, Kind is OtherCluster, WrongKey or RetiredKey, or
-	// JoinFailed if the peer gave a reason that this version does not know.
+	// Agrees is true if both sides have the same secret and group name. Otherwise, Kind says what is wrong: OtherCluster (another group name),
+	// WrongKey, RetiredKey, or JoinFailed if the peer gave a reason that this version does not know.
 	Agrees bool
 	Kind   Kind
 }
@@ -48,8 +48,8 @@ func Hello(ctx context.Context, c Caller, address netip.AddrPort) (Agreement, er
 	return agreement, nil
 }
 
-// probeHello returns a hello request with the highest possible keyring version (KeyringVersion).
-// A host sends its secrets to a client whose keyring is older, so this keeps secrets out of the response.
+// probeHello returns a hello request that only tests the connection. A host sends its secrets to any client whose keyring is older than its
+// own. So the request claims the highest possible keyring version, which keeps secrets out of the response.
 func probeHello() request { return request{Op: opHello, KeyringVersion: math.MaxUint64} }
 
 func (c Caller) greeting() greeting {

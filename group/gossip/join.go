@@ -29,7 +29,7 @@ func (g *Gossip) keepJoining(ctx context.Context) {
 		if first {
 			close(g.joined) // signals that every peer has been tried once
 		}
-		if !retry.Sleep(ctx, tick.Until(g.cfg.JoinInterval)) {
+		if !retry.Sleep(ctx, tick.Until(g.cfg.JoinInterval)) { // sleeps until the next multiple of the interval
 			return
 		}
 	}
@@ -85,8 +85,8 @@ func (g *Gossip) resolve(ctx context.Context, peer string) []netip.AddrPort {
 func (g *Gossip) join(ctx context.Context, address netip.AddrPort) {
 	peer := address.String()
 	defer func() {
-		// While our attempt failed, the peer may have joined us from its side. We never try to join a member, so the failure that we have
-		// just recorded would stay in the status. Clear it here.
+		// The peer may have joined us from its side while our own attempt failed. It is then a member, and we never try to join a member. So no
+		// later attempt would clear the failure that we have just recorded. Clear it here.
 		if slices.ContainsFunc(g.Members(), func(m Member) bool { return m.Address == address }) {
 			g.conditions.clear(peer, Unreachable, JoinFailed)
 		}
@@ -144,8 +144,8 @@ func rootCause(err error) error {
 	}
 }
 
-// handleVerdict processes the peer's response to a hello, and reports whether the join can continue.
-// If the peer has accepted this host, it adopts the peer's newer keys, if any. Otherwise it records why the peer has refused.
+// handleVerdict processes the peer's response to a hello, and reports whether the join can continue. If the peer has accepted this host,
+// and has newer keys, this host adopts them. If the peer has refused this host, handleVerdict records why.
 func (g *Gossip) handleVerdict(peer string, peerGreeting greeting, response peerResponse) bool {
 	if peerGreeting.Verdict != welcome {
 		g.recordRefusal(peer, peerGreeting)
@@ -176,7 +176,8 @@ func (g *Gossip) recordRefusal(peer string, peerGreeting greeting) {
 			fmt.Sprintf("host %q says that our key %s was retired at %s, while this host was away: copy its keyring here, as the secret file",
 				peerGreeting.Host, localKeys.Secrets[0].ID(), peerGreeting.RetiredAt))
 	case unknownKey:
-		// The peer does not know our key. Its own key shows why: we still accept it, we have retired it, or we have never known it.
+		// The peer does not know our key. The ID of the peer's own key shows why. If we still accept that key, the peer has only missed a
+		// rotation. If we have retired it, the peer has been away for too long. Otherwise, the two hosts have different secrets.
 		if _, accepted := localKeys.byID(peerGreeting.KeyID); accepted {
 			g.conditions.record(BehindKey, peer,
 				fmt.Sprintf("host %q was away during the rotation and still uses the key %s: it fetches the new one when it reaches this host",

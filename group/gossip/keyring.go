@@ -154,9 +154,9 @@ func (k keyring) retiredAt(id string) (time.Time, bool) {
 	return k.Retired[i].At, true
 }
 
-// openKeyring loads the keyring file, or creates it from the configured secrets. If the administrator has changed the configured
-// secrets since the file was created, they take precedence, and the file's secrets remain accepted.
-// A damaged file is logged, set aside and replaced.
+// openKeyring loads the keyring file, or creates it from the configured secrets. If the administrator has changed the configured secrets
+// since the file was created, they take precedence, and the file's secrets remain accepted. A damaged file is logged, set aside and
+// replaced. With an empty path, nothing is stored.
 func openKeyring(path string, configured []Secret, log *slog.Logger) (keyring, error) {
 	fresh := keyring{Secrets: configured, Seed: joinSecretIDs(configured)}
 	if path == "" {

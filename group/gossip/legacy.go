@@ -22,7 +22,7 @@ import (
 //	client: "HGK1"
 //	server: 16 random bytes
 //	client: frame{greeting, 16 random bytes, sealed request}
-//	server: frame{greeting, sealed response; nothing sealed if the hosts have no common key}
+//	server: frame{greeting, sealed response}; the response is missing if the hosts have no common key
 //
 // A frame is a two-byte length followed by an envelope in JSON. Sealing is AES-256-GCM, with a key that HKDF derives from the shared
 // secret and both random values. The greeting (host name, group name and key ID) is authenticated but not encrypted.
@@ -40,6 +40,7 @@ const (
 // errSupportsTLS reports that a request was not sent, and that the caller must use the TLS channel instead.
 var errSupportsTLS = errors.New("the host supports TLS")
 
+// envelope is the content of a frame. Only the client sets Random.
 type envelope struct {
 	Greeting greeting `json:"greeting"`
 	Random   []byte   `json:"random,omitempty"`
@@ -78,7 +79,8 @@ func (c Caller) exchangeLegacy(ctx context.Context, address string, r request) (
 	return received.Greeting, response, err
 }
 
-// beginLegacy returns the server's random bytes, or errSupportsTLS.
+// beginLegacy opens the exchange: it sends legacyMagic and returns the server's random bytes. It returns errSupportsTLS if those bytes
+// begin with tlsMarker.
 func beginLegacy(conn net.Conn) ([]byte, error) {
 	if err := conn.SetDeadline(time.Now().Add(controlTimeout)); err != nil {
 		return nil, fmt.Errorf("set a deadline: %w", err)
@@ -127,8 +129,8 @@ func (g *Gossip) serveLegacy(conn net.Conn) {
 func (g *Gossip) replyLegacy(peer string, serverRandom []byte, e envelope) envelope {
 	var encryption sealer
 	var r request
-	// During a key rotation, this host accepts several secrets. authenticate asks the callback whether the client has used a given one,
-	// which is so if the request can be decrypted. The callback leaves the key and the decrypted request in the two variables above.
+	// authenticate looks up the secret that the client's greeting names, and asks the callback whether the client really has it. The client
+	// has it if the request can be decrypted. As a side effect, the callback sets `encryption`, and decrypts the request into r.
 	serverGreeting := g.authenticate(peer, e.Greeting, func(secret Secret) bool {
 		encryption = newSealer(secret, serverRandom, e.Random)
 		if len(e.Random) != randomBytes {
@@ -212,6 +214,7 @@ func parseEnvelope(b []byte) (envelope, error) {
 // each direction has its own nonce and sends only one message.
 type sealer struct{ aead cipher.AEAD }
 
+// These are the two directions of a message. The direction is the first byte of the nonce.
 const (
 	fromClient byte = 1
 	fromServer byte = 2
@@ -236,6 +239,7 @@ func (s sealer) nonce(direction byte) []byte {
 	return nonce
 }
 
+// seal encrypts content as JSON. The greeting is authenticated along with it, as additional data.
 func (s sealer) seal(direction byte, g greeting, content any) ([]byte, error) {
 	plain, err := json.Marshal(content)
 	if err != nil {
@@ -248,6 +252,7 @@ func (s sealer) seal(direction byte, g greeting, content any) ([]byte, error) {
 	return s.aead.Seal(nil, s.nonce(direction), plain, header), nil
 }
 
+// open decrypts the sealed part of an envelope, verifies its greeting, and decodes the JSON into content.
 func (s sealer) open(direction byte, e envelope, content any) error {
 	header, err := json.Marshal(e.Greeting)
 	if err != nil {

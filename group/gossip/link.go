@@ -21,7 +21,8 @@ type process struct {
 // link sends requests to one member, over TLS or the legacy protocol. A member that restarts gets a new link.
 type link struct {
 	process
-	// legacyConfirmed is true if the member gave an authentic response to the last request in the legacy protocol.
+	// legacyConfirmed is true if the member gave an authentic response to the last request in the legacy protocol. That proves that it really
+	// runs an old release.
 	legacyConfirmed atomic.Bool
 
 	mu     sync.Mutex     // guards client
@@ -56,9 +57,9 @@ func (g *Gossip) send(ctx context.Context, host string, r request) (greeting, pe
 	return l.clientFor(caller).exchange(ctx, r)
 }
 
-// sendLegacy sends a request in the legacy protocol. To prevent a downgrade, it does not trust the metadata alone, because an attacker
-// could replay gossip from before an upgrade. It first sends a hello without secrets, to which only an old release with our key can
-// respond.
+// sendLegacy sends a request in the legacy protocol. The member's metadata says that it needs this protocol, but an attacker could force a
+// downgrade by replaying gossip from before an upgrade. So sendLegacy first confirms the metadata with a hello that contains no secrets.
+// Only an old release that has our key can respond to that hello.
 func (l *link) sendLegacy(ctx context.Context, caller Caller, r request) (greeting, peerResponse, error) {
 	if !l.legacyConfirmed.Load() {
 		peerGreeting, _, err := caller.exchangeLegacy(ctx, l.address, probeHello())

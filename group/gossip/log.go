@@ -44,6 +44,7 @@ func (l *memberlistLogWriter) Write(b []byte) (int, error) {
 	text := string(bytes.TrimSpace(b))
 	level := slog.LevelInfo
 	message := text
+	// Split off the level, such as "[ERR] ", if the line has one.
 	if strings.HasPrefix(text, "[") {
 		if word, after, found := strings.Cut(text[1:], "] "); found {
 			level = lineLevel(word)
@@ -68,13 +69,14 @@ func (l *memberlistLogWriter) write(level slog.Level, text string) {
 	}
 }
 
-// lineLevel maps memberlist's log level to a less severe one, because its errors concern single packets and probes, which are retried.
+// lineLevel maps memberlist's log level to a less severe one. Its errors become warnings, because they concern single packets and probes,
+// which are retried.
 func lineLevel(word string) slog.Level {
 	switch word {
 	case "WARN", "ERR", "ERROR":
 		return slog.LevelWarn
 	}
-	return slog.LevelDebug // this package logs joins and departures itself
+	return slog.LevelDebug // memberlist's other lines, such as joins and departures, repeat what this package logs itself
 }
 
 // handleAsCondition records a condition if the line describes one. It returns true if the line does not need to be logged.
@@ -84,8 +86,9 @@ func (l *memberlistLogWriter) handleAsCondition(text string) bool {
 		return true
 	}
 	m := fromPattern.FindStringSubmatch(text)
-	if m == nil {
-		return strings.HasPrefix(text, "Conflicting address") // memberlist also calls NotifyConflict, which reports the conflict
+	if m == nil { // The line names no sender.
+		// A line about a name conflict need not be logged, because the callback NotifyConflict reports that conflict.
+		return strings.HasPrefix(text, "Conflicting address")
 	}
 	peer := hostOf(m[1])
 	switch {
@@ -98,7 +101,7 @@ func (l *memberlistLogWriter) handleAsCondition(text string) bool {
 	return false
 }
 
-// hostOf strips the client's random port.
+// hostOf returns a client's address without its port, which is random.
 func hostOf(address string) string {
 	host, _, err := net.SplitHostPort(address)
 	if err != nil {

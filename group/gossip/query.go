@@ -7,9 +7,10 @@ import (
 	"regexp"
 )
 
-// Topic selects the handler for a query, a request from one edge host to another. It consists of up to 32 lower-case letters, digits
-// and hyphens. Hosts of different releases must agree on the topics, so never change a topic's value.
-// On the wire, a topic takes the place of the operation, which is the type of a request.
+// Topic selects the handler for a query, which is a request from one edge host to another. A topic consists of up to 32 lower-case letters,
+// digits and hyphens. Hosts of different releases must agree on the topics, so never change a topic's value.
+//
+// Every request between hosts has an operation, which is a string that gives its type. A query uses its topic as its operation.
 type Topic operation
 
 // The process that manages virtual IP addresses (VIPs) handles these topics itself.
@@ -43,7 +44,7 @@ func (t Topic) ForDaemon() bool {
 // ErrOlderRelease reports that a host does not know a topic. Other releases compare its text, so the text must not change.
 var ErrOlderRelease = errors.New("it runs an older release: upgrade it, and restart headgate-vip")
 
-// MaxQueryBytes is the size limit of a query and of its response. It is what fits into a frame of the legacy protocol.
+// MaxQueryBytes is the size limit of a query and of its response. This much fits into one frame of the protocol of older releases.
 const MaxQueryBytes = 32 << 10
 
 // QueryHandler must respond to a query within three seconds. It must return ErrOlderRelease for an unknown topic.
@@ -74,6 +75,7 @@ func (g *Gossip) Query(ctx context.Context, host string, topic Topic, payload []
 	return response.Payload, nil
 }
 
+// handleQuery responds to a query of another host. That host shows an error to its user, so "it" in the messages means this host.
 func (g *Gossip) handleQuery(topic Topic, payload []byte) ([]byte, error) {
 	handler := g.queryHandler.Load()
 	switch {

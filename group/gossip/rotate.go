@@ -19,7 +19,7 @@ import (
 type Outcome struct {
 	// Host is the name of a member, or the address of a configured peer that has not joined.
 	Host string `json:"host"`
-	// OK is true if the host has the new key.
+	// OK is true if the step has succeeded on the host.
 	OK bool `json:"ok"`
 	// Message describes the state of the host, or tells the operator what to do.
 	Message string `json:"message"`
@@ -102,9 +102,9 @@ func (g *Gossip) checkCanRotate(ring keyring) error {
 	return nil
 }
 
-// FinishRotation completes an unfinished rotation, so that all members accept only the key that this host uses.
-// If a member cannot use that key, FinishRotation returns ErrRotation and retires nothing. The result also lists the absent peers, to
-// which the operator must copy the secret by hand.
+// FinishRotation completes an unfinished rotation, so that all members accept only the key that this host uses. If a member cannot use that
+// key, FinishRotation returns ErrRotation and retires nothing. The result also lists the configured peers that are absent. The operator
+// must copy the new secret to them by hand.
 func (g *Gossip) FinishRotation(ctx context.Context) (Rotation, error) {
 	if !g.rotationMu.TryLock() {
 		return Rotation{}, fmt.Errorf("%w: another rotation is under way", ErrRotation)
@@ -206,7 +206,7 @@ func (g *Gossip) absentPeerOutcomes(ctx context.Context) []Outcome {
 func (g *Gossip) applyOperation(req request) peerResponse {
 	var err error
 	switch req.Op {
-	case opHello: // only tests the connection
+	case opHello: // a hello does not change the keyring
 	case opAdd:
 		var s Secret
 		s, err = ParseSecret(req.Secret)
@@ -276,6 +276,7 @@ func forgetKey(k keyring, id string) (keyring, error) {
 
 // adoptPeerKeyring takes the secrets from a peer's response if the peer's keyring is newer than the local keyring.
 func (g *Gossip) adoptPeerKeyring(response peerResponse) error {
+	// Ignore a response without secrets, which is the usual case, and one with more secrets than a keyring can have.
 	if len(response.Secrets) == 0 || len(response.Secrets) > maxSecrets {
 		return nil
 	}
@@ -340,7 +341,7 @@ func (g *Gossip) installKeys(next keyring) error {
 	}
 	// Remove the unwanted keys, but only from the end of the list. In memberlist v0.7.0, removing any other key shifts the elements of a
 	// slice that other goroutines are reading, which is a data race.
-	for {
+	for { // ends at the latest when only the key in use is left
 		keys := g.encryptionKeys.GetKeys()
 		last := keys[len(keys)-1]
 		if slices.ContainsFunc(wanted, func(key []byte) bool { return bytes.Equal(key, last) }) {

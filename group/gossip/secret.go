@@ -39,7 +39,7 @@ func ParseSecret(text string) (Secret, error) {
 	return Secret{string(b)}, nil
 }
 
-// Reveal returns the secret in base64. Store the result only in files that just root and the daemon can read.
+// Reveal returns the secret in base64. Store the result only in files that nobody but root and the daemon can read.
 func (s Secret) Reveal() string { return base64.StdEncoding.EncodeToString([]byte(s.raw)) }
 
 // IsZero reports whether s is the zero value.

@@ -18,7 +18,7 @@ func (g *Gossip) broadcastQuickly(broadcast func(timeout time.Duration) error) e
 	sent := make(chan struct{})
 	var pings sync.WaitGroup
 	defer pings.Wait()
-	defer close(sent)
+	defer close(sent) // runs before pings.Wait, and ends the goroutines below
 	for _, m := range g.Members() {
 		if m.Name == g.cfg.Host {
 			continue
@@ -35,5 +35,5 @@ func (g *Gossip) broadcastQuickly(broadcast func(timeout time.Duration) error) e
 			}
 		})
 	}
-	return broadcast(leaveTimeout)
+	return broadcast(leaveTimeout) // the timeout for leaving the group is used for every broadcast
 }

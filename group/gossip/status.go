@@ -8,10 +8,10 @@ import (
 	"time"
 )
 
-// Status is this host's view of its group, the gateway hosts that gossip with each other. 'headgate gossip status' prints it.
-// The hosts share secret keys (type Secret), and a "rotation" replaces the key in use. Status has only the IDs of the keys.
+// Status is this host's view of its group, the edge hosts that gossip with each other. 'headgate gossip status' prints it. The hosts share
+// secret keys (type Secret), and a "rotation" replaces the key in use. Status has only the IDs of the keys.
 type Status struct {
-	Cluster string `json:"cluster"`
+	Cluster string `json:"cluster"` // the name of the group
 	Host    string `json:"host"`
 	Address string `json:"address"`
 	// Keys are the IDs of the valid keys, starting with the key in use. Several keys mean that a key rotation is unfinished.

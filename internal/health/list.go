@@ -69,8 +69,9 @@ func (l List) Messages() []string {
 	return messages
 }
 
-// Sorted returns a copy that begins with the faults that degrade the host, followed by the other critical conditions. Faults keep their
-// order, because causes are detected before their effects: an unreadable cluster explains why a new host has no proxy yet.
+// Sorted returns a copy in which the conditions that degrade the host come first, then the other critical conditions, and then the rest.
+// Within each of these groups, the order is kept, because causes are detected before their effects. For example, an unreadable cluster
+// explains why a new host has no proxy yet.
 func (l List) Sorted() List {
 	rank := func(c Condition) int {
 		switch {
@@ -95,7 +96,7 @@ func (l List) Abridged() (short List) {
 		switch {
 		case seen[c.Code] <= keptPerCode:
 			short = append(short, c)
-		case seen[c.Code] == keptPerCode+1:
+		case seen[c.Code] == keptPerCode+1: // the first condition beyond the limit becomes the summary, and later ones are dropped
 			c.Message = fmt.Sprintf("and %d more of this kind", total[c.Code]-keptPerCode)
 			// The summary stands for many objects, so clear its subject. The remedy is the command that lists them all.
 			short = append(short, c.About("").WithRemedy("headgate status -o json"))

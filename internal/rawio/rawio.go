@@ -62,7 +62,7 @@ func (c Conn) readWhenReady(name string, call func(fd uintptr) (uintptr, syscall
 	var errno syscall.Errno
 	err := c.raw.Read(func(fd uintptr) bool {
 		n, errno = call(fd)
-		return errno != unix.EAGAIN
+		return errno != unix.EAGAIN // false makes raw.Read wait until the file is readable, and then call this function again
 	})
 	switch {
 	case err != nil:

@@ -116,8 +116,11 @@ func (a Accepted) Has(id string) bool {
 // AcceptedMessage returns the message to show for an accepted finding.
 func AcceptedMessage(id, message string) string { return message + " (accepted as " + id + ")" }
 
-// Apply assigns an ID to each finding of the level Different, and downgrades the accepted ones to notes, in place. Other levels stay
-// unchanged: accepting a Closed finding changes the generated route, so the converter handles it, and NotServed cannot be accepted.
+// Apply assigns an ID to each finding of the level Different. If the user has accepted that ID, it downgrades the finding to a note, in
+// place.
+//
+// Findings of other levels stay unchanged. Accepting a Closed finding changes the generated route, so the converter that generates the
+// route handles it. A NotServed finding cannot be accepted.
 func (a Accepted) Apply(findings []Finding) {
 	for i := range findings {
 		f := &findings[i]

@@ -105,7 +105,7 @@ func (p *Page) htmlBody() *html.Node {
 	}
 	// A cause is one finding together with all routes that it affects.
 	causes := Causes(p.Routes)
-	// Causes that make routes fail closed are sorted first, so their count splits the list.
+	// Causes sorts the causes of the level Closed first, so counting them gives the position at which to split the list.
 	closedCount := 0
 	for _, cause := range causes {
 		if cause.Level == Closed {
@@ -130,6 +130,7 @@ func (p *Page) htmlBody() *html.Node {
 	return body
 }
 
+// table renders a table with the given column titles. cells returns the contents of one row's cells.
 func table[T any](rows []T, titles []string, cells func(T) []any) *html.Node {
 	headerCell := func(title string) *html.Node { return element("th", title) }
 	dataCell := func(content any) *html.Node { return element("td", content) }

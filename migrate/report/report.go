@@ -31,7 +31,7 @@ func WorseFirst(a, b Level) int {
 // Finding is something that the user should know before migrating.
 type Finding struct {
 	Level Level `json:"level"`
-	// Subject is the flag or object that the finding is about. It is "" if that is the route under which the finding is listed.
+	// Subject is the flag or object that the finding is about. It is "" if the finding is about the route under which it is listed.
 	Subject string `json:"subject,omitempty"`
 	Message string `json:"message"`
 	// Lines are shell commands that resolve the finding.
@@ -83,7 +83,8 @@ func (r *Route) AddFindings(findings ...Finding) {
 			if other.Subject == f.Subject {
 				return true
 			}
-			// If the report covers only Ingresses, a problem may be listed for both the Ingress and an object that it references.
+			// In a report that covers only Ingresses (r.Kind is ""), the same problem may be found twice: once for the Ingress itself, with an empty
+			// Subject, and once for an object that the Ingress references. These two count as duplicates.
 			oneIsAboutIngress := other.Subject == "" || f.Subject == ""
 			return r.Kind == "" && oneIsAboutIngress
 		}
@@ -92,7 +93,7 @@ func (r *Route) AddFindings(findings ...Finding) {
 		}
 	}
 	if len(all) > 0 {
-		r.Verdict = all[0].Level
+		r.Verdict = all[0].Level // the worst finding is sorted first
 	}
 }
 

@@ -46,7 +46,8 @@ func (t *textWriter) writeHeading(title string) {
 	t.WriteString("\n" + title + "\n")
 }
 
-// writeFindings writes a list of findings. If consecutive findings have the same commands, they are written once, after the last.
+// writeFindings writes a list of findings. The field Lines of a finding holds the shell commands that resolve it. If consecutive findings
+// have the same commands, the commands are written only once, after the last of these findings.
 func (t *textWriter) writeFindings(indent string, all []Finding) {
 	for i, f := range all {
 		t.writeLine("%s%-11s %s", indent, f.label(), f.fullMessage())
@@ -107,7 +108,7 @@ func (t *textWriter) writeUnchangedRoutes(all []Route) {
 		}
 		if heading != "" {
 			t.writeHeading(heading)
-			heading = ""
+			heading = "" // write it only once, and only if there is such a route
 		}
 		t.writeLine("  %s  %s", r.name(), r.Origin)
 	}
@@ -122,7 +123,7 @@ func (f Finding) fullMessage() string {
 
 func (r Route) name() string { return strings.TrimSpace(r.Kind + " " + r.Namespace + "/" + r.Name) }
 
-// Text returns the report for a terminal.
+// Text returns the report for a terminal. p.Findings concern the installation as a whole, whereas each route has its own findings.
 func (p *Page) Text() []byte {
 	var out textWriter
 	out.writeLine("From %s: %s", p.From, p.Installation)
@@ -130,6 +131,7 @@ func (p *Page) Text() []byte {
 	if n := CountActionable(p.Findings); n > 0 {
 		out.writeLine("Settings that need a person: %d", n)
 	}
+	// The closed routes are the worst result, so they come first. The causes of the other levels follow the installation's findings.
 	causes := Causes(p.Routes)
 	out.writeCauses(causes, Closed)
 	if len(p.Findings) > 0 {
@@ -147,9 +149,9 @@ func (p *Page) Text() []byte {
 		}
 		if title != "" {
 			out.writeHeading(title)
-			title = ""
+			title = "" // write it only once, and only if there is such an annotation
 		}
-		out.writeLine("  %s (%d): %s", a.Name, a.Ingresses, a.Difference)
+		out.writeLine("  %s (%d): %s", a.Name, a.Ingresses, a.Difference) // a.Ingresses counts the Ingresses that use it
 	}
 	out.writeSteps("The plan", p.Plan)
 	out.writeSteps(rollbackHeading, p.Rollback)

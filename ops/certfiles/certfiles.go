@@ -35,6 +35,7 @@ type Found struct {
 	Chain, Key []byte
 	Err        error
 
+	// leaf is the certificate of the host itself, as opposed to the certificates of the CAs that have issued it.
 	leaf *x509.Certificate
 	// certificates holds all certificates of a PEM file, in file order.
 	certificates []*x509.Certificate
@@ -64,6 +65,7 @@ func Read(paths []string, stdin io.Reader) []Found {
 
 // search collects what Read has seen so far.
 type search struct {
+	// found has the certificates that are complete with their keys, and failed has the errors.
 	found, failed []Found
 	// The certificate chains, private keys and CA bundles from PEM files, which are paired at the end.
 	chains  []Found
@@ -114,6 +116,7 @@ func (s *search) readInFolder(source string, r io.Reader) {
 	}
 }
 
+// read reads one file, and adds its contents to s. A file that starts with "{" is taken as Traefik's acme.json, and any other as PEM.
 func (s *search) read(source string, r io.Reader) error {
 	data, err := io.ReadAll(io.LimitReader(r, maxFileBytes+1))
 	switch {
@@ -124,7 +127,7 @@ func (s *search) read(source string, r io.Reader) error {
 	case len(bytes.TrimSpace(data)) == 0:
 		return errors.New("it is empty; copy the file again")
 	}
-	text, err := textfile.Decode(data)
+	text, err := textfile.Decode(data) // converts the text to UTF-8, and fails for binary data
 	if err != nil {
 		return errUnknownFormat
 	}
@@ -134,10 +137,12 @@ func (s *search) read(source string, r io.Reader) error {
 	return s.readPEM(source, text)
 }
 
+// searchFolder searches a folder that the user has named. It records an error if the search finds nothing at all.
 func (s *search) searchFolder(path string) {
 	countResults := func() int { return len(s.found) + len(s.failed) + len(s.chains) + len(s.keys) }
 	before := countResults()
-	// certbot links the current certificates into "live". Its other folders hold every certificate and key that it ever had.
+	// certbot links the current certificates into "live". Search only there, because its other folders hold every certificate and key that it
+	// ever had.
 	if info, err := os.Stat(filepath.Join(path, "live")); err == nil && info.IsDir() {
 		path = filepath.Join(path, "live")
 	}
@@ -163,7 +168,7 @@ func (s *search) walk(folder string, depth int) {
 				s.walk(path, depth-1)
 			}
 		case entry.Name() != "acme.json" && !hasKnownExtension:
-			continue
+			continue // an unrelated file; skip it even if os.Stat has failed
 		case errors.Is(err, fs.ErrNotExist):
 			s.fail(path, errors.New("it is a link to a file that does not exist; copy the folder with cp -rL, or copy all of /etc/letsencrypt"))
 		case err != nil:

@@ -38,16 +38,17 @@ func chainFrom(leaf *x509.Certificate, candidates []*x509.Certificate) []byte {
 	return pki.CertificatesPEM(chain)
 }
 
-// completeChain returns the chain to import. A file that starts with the leaf and has its issuer is taken as it is. Otherwise the chain
-// is put in order, with the intermediates from the file itself or from a bundle.
-// s holds everything that was read from the user's files. file.Chain is one file's chain in PEM, and file.certificates is its parsed form.
+// completeChain returns the chain to import for one PEM file. file.Chain has the file's certificates in PEM, file.certificates has the same
+// certificates in parsed form, and file.leaf is the host's own certificate among them.
 func (s *search) completeChain(file Found) []byte {
+	// If the file itself has the leaf's issuer, it only may need to be put in order.
 	if issuerOf(file.leaf, file.certificates) != nil {
 		if file.certificates[0] == file.leaf {
 			return file.Chain
 		}
 		return chainFrom(file.leaf, file.certificates)
 	}
+	// Otherwise, look for the issuer in the CA bundles among the user's other files.
 	var intermediates []*x509.Certificate
 	for _, b := range s.bundles {
 		intermediates = append(intermediates, b.certificates...)
@@ -58,7 +59,7 @@ func (s *search) completeChain(file Found) []byte {
 	return chainFrom(file.leaf, intermediates)
 }
 
-// reportUselessBundles reports an error for each explicitly named CA bundle, if no host certificate was found at all.
+// reportUselessBundles reports an error for each explicitly named CA bundle, if no PEM file had a host certificate (s.chains is empty).
 func (s *search) reportUselessBundles() {
 	for _, b := range s.bundles {
 		if b.explicitlyNamed && len(s.chains) == 0 {

@@ -68,8 +68,8 @@ func (s *search) readPEM(source string, text []byte) error {
 	switch {
 	case chain.leaf != nil:
 		s.addChain(chain)
-	case hasKey: // The file has a key, but no host certificate.
-	case chain.Chain != nil:
+	case hasKey: // The file has a key, but no host certificate. The key is already in s.keys.
+	case chain.Chain != nil: // The file has only CA certificates.
 		s.bundles = append(s.bundles, caBundle{source: source, certificates: chain.certificates})
 		return errOnlyCACertificates
 	default:

@@ -31,6 +31,7 @@ func (s *search) readTraefik(source string, text []byte) error {
 		const startOffset = 0 // the decoder has read text from its beginning
 		return fmt.Errorf("it is not valid JSON (%w); copy acme.json again", textfile.JSONError(err, text, startOffset))
 	}
+	// Traefik 1 has these two keys at the top level, where later versions have the names of resolvers.
 	if top["Account"] != nil && top["Certificates"] != nil {
 		return errors.New("it is an acme.json of Traefik 1; export its certificates to PEM files, and import those")
 	}
@@ -56,6 +57,7 @@ func (s *search) readTraefik(source string, text []byte) error {
 	return nil
 }
 
+// decode converts the entry into a certificate with its key. source names the entry in messages.
 func (e traefikEntry) decode(source string) (Found, error) {
 	damaged := func(field string) error {
 		return fmt.Errorf("the field %s of the entry is missing or damaged; copy acme.json again, or let ACME order the name", field)

@@ -142,7 +142,8 @@ func (c *Cluster) Install(ctx context.Context, keys *webhook.Keys, namespaces []
 	return c.storeRegistration(ctx, next)
 }
 
-// Rotate switches the webhook to the next generation of keys. In the registration, it changes only the client configuration.
+// Rotate switches the webhook to the next generation of keys. It writes the new keys to the Secret, and updates the clientConfig of the
+// registration, which tells the API server how to call the webhook. The rest of the registration stays unchanged.
 func (c *Cluster) Rotate(ctx context.Context, now time.Time) error {
 	keys, err := c.Keys()
 	if err != nil {
@@ -153,7 +154,7 @@ func (c *Cluster) Rotate(ctx context.Context, now time.Time) error {
 	}
 	syncRegistrationWithKeys := func() error {
 		next := c.registration.DeepCopy()
-		// Only the client configuration is taken from this registration, so its namespaces and failure policy do not matter.
+		// Only the clientConfig is taken from the generated registration, so the arguments for namespaces and failure policy do not matter.
 		generated := keys.Registration(c.name.Name, nil, Ignore)
 		next.Webhooks[0].ClientConfig = generated.Webhooks[0].ClientConfig
 		return c.storeRegistration(ctx, next)
@@ -261,7 +262,7 @@ func (c *Cluster) probe(ctx context.Context, keys *webhook.Keys) (problemText st
 	// If the webhook is reachable but cannot validate objects, its warning gives the reason.
 	notValidatedIndex := slices.IndexFunc(c.warnings, func(w string) bool { return strings.HasPrefix(w, webhook.NotChecked) })
 	switch {
-	case slices.Contains(c.warnings, webhook.ProbeResponse+keys.Address):
+	case slices.Contains(c.warnings, webhook.ProbeResponse+keys.Address): // the expected warning, so the webhook works
 		return ""
 	case notValidatedIndex >= 0:
 		return strings.TrimPrefix(c.warnings[notValidatedIndex], webhook.NotChecked)

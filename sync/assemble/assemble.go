@@ -40,7 +40,7 @@ type Paths struct {
 	ServedCluster        string // which cluster the group of edge hosts serves, and a digest of the served state
 	ExpectedFiles        string // names of the files that a new host still has to fetch from the other hosts
 	APIServers           string // the cluster's API servers, as they were last listed
-	Handover             string // addresses and keys carried over from the previous home cluster
+	Handover             string // addresses and keys that are carried over when another cluster becomes the home
 	HomeCopy             string // copy of the home cluster's objects, if there are several clusters
 	WebhookKeys          string // copy of the Secret of the admission webhook
 
@@ -124,7 +124,7 @@ func MissingFeatures(c config.Config, features nginxproc.Features) (missing []Mi
 			Key: "listeners.http3", Feature: "HTTP/3", Fallback: "HTTP/1.1 and HTTP/2", RequiredSoftware: nginxproc.NeededForHTTP3,
 		})
 	}
-	if c.Brotli.Enabled && features.Brotli == "" {
+	if c.Brotli.Enabled && features.Brotli == "" { // features.Brotli is the path of the module, if it is installed
 		missing = append(missing, MissingFeature{
 			Key: "brotli.enabled", Feature: "Brotli", Fallback: "responses without it", RequiredSoftware: nginxproc.NeededForBrotli,
 		})
@@ -191,7 +191,7 @@ func Secrets(c config.Config) []snapshot.Key {
 
 // WarnOfMissingFeatures adds a warning to r if an ingress-nginx ConfigMap enables a feature that the installed nginx lacks.
 func WarnOfMissingFeatures(r *configmap.Result, features nginxproc.Features) {
-	if r.Config.Brotli.Enabled && features.Brotli == "" {
+	if r.Config.Brotli.Enabled && features.Brotli == "" { // features.Brotli is the path of the module, if it is installed
 		r.Warn("enable-brotli", problem.PackageMissing, "has no effect because this host needs "+nginxproc.NeededForBrotli)
 	}
 }

@@ -13,8 +13,9 @@ import (
 	"headgate/gateway/nginxconf"
 )
 
-// PlaceBodies makes nginx store large bodies and cached responses on disk. nginx.conf names folders in p.Temp, which is in memory.
-// PlaceBodies replaces these folders with symlinks into p.Bodies, a folder on disk in the state directory.
+// PlaceBodies makes nginx store large request bodies and cached responses on disk. nginx.conf points to folders in p.Temp, which is in
+// memory. PlaceBodies replaces these folders with symlinks into p.Bodies, a folder on disk in the state directory. worker is the account
+// under which nginx's workers run.
 //
 // Call it before starting nginx. An nginx that is already running may lack write access to p.Bodies, so it keeps its folders until it
 // restarts. If the workers cannot access p.Bodies, the folders stay in memory and the error wraps ErrBodiesInMemory.
@@ -70,7 +71,7 @@ func linkFoldersToDisk(p Paths, worker Account, folders []string) error {
 	return nil
 }
 
-// ErrBodiesInMemory reports that large bodies stay in memory.
+// ErrBodiesInMemory reports that large request bodies could not be moved to disk, and so stay in memory.
 var ErrBodiesInMemory = errors.New("request bodies too large for memory are not kept on disk")
 
 // canTraverse reports whether the account has execute permission on path and all its parents. The zero Account means this process.
@@ -83,7 +84,7 @@ func canTraverse(a Account, path string) bool {
 		if err := unix.Stat(path, &stat); err != nil {
 			return false
 		}
-		allowed := stat.Mode&unix.S_IXOTH != 0
+		allowed := stat.Mode&unix.S_IXOTH != 0 // applies unless the account is root, the owner, or in the folder's group
 		switch {
 		case a.UID == 0:
 			allowed = true

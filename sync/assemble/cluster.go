@@ -11,8 +11,8 @@ import (
 	"headgate/sync/source/kubewatch"
 )
 
-// HomeWatch returns the settings for watching the home cluster, which is the cluster that provides the routes.
-// They contain no state paths, so a watcher with these settings writes no files.
+// HomeWatch returns the settings for watching the home cluster, which is the cluster that provides the routes. The settings name no state
+// files, so a watcher that uses them writes nothing to disk.
 func HomeWatch(c config.Config, kubeconfig, version string) kubewatch.Config {
 	watchConfig := kubewatch.Config{
 		Kubeconfig: kubeconfig, Version: version,
@@ -27,10 +27,11 @@ func HomeWatch(c config.Config, kubeconfig, version string) kubewatch.Config {
 	return watchConfig
 }
 
-// ClusterHealth converts the health of a cluster connection for the status. An unusable kubeconfig or a forbidden read counts as
-// unhealthy, because the served state may be outdated.
+// ClusterHealth converts the health of a cluster connection into the form that `headgate status` shows. The source counts as unhealthy if
+// its kubeconfig is unusable or if RBAC forbids a read, because the served state may then be outdated.
 func ClusterHealth(kubeconfig string, h kubewatch.Health) admin.Source {
 	kubeconfigError := h.KubeconfigError // a message, or ""
+	// Collect the distinct error messages. h.Forbidden has one message for each list or watch that the API server has denied.
 	var errs []string
 	for _, e := range append([]string{h.LastError, kubeconfigError}, h.Forbidden...) {
 		if e != "" && !slices.Contains(errs, e) {
@@ -50,7 +51,7 @@ func ClusterHealth(kubeconfig string, h kubewatch.Health) admin.Source {
 	for _, server := range h.OtherServers {
 		source.OtherAPIServers = append(source.OtherAPIServers, withoutPassword(server))
 	}
-	// Notice is how long before the credential's expiry the administrator is warned.
+	// h.Credential is the token or client certificate in use. The administrator is warned for the duration Notice before it expires.
 	if c := h.Credential; c.Kind != "" {
 		source.Credential = &admin.Credential{Kind: c.Kind, Expires: c.Expires, WarnFrom: c.Expires.Add(-c.Notice)}
 	}
@@ -67,6 +68,6 @@ func withoutPassword(server string) string {
 // Adoption returns which objects of other controllers the daemon must read from the cluster. During a migration, headgate can "adopt"
 // the Gateways and Ingresses of another product, such as Traefik, and serve them unchanged.
 func Adoption(c config.Config) kubewatch.Adoption {
-	// Filters are the other product's middlewares and plugins.
+	// Foreign filters are the other product's middlewares and plugins.
 	return kubewatch.Adoption{Gateways: len(c.Gateways) > 0, Filters: c.ReadsForeignFilters()}
 }

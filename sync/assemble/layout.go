@@ -11,10 +11,10 @@ import (
 
 // Machine describes the nginx installation of this host, and the files that Prepare has created for it.
 type Machine struct {
-	Version           string // nginx's version
-	Features          nginxproc.Features
+	Version           string             // nginx's version
+	Features          nginxproc.Features // what this nginx supports, such as HTTP/3
 	Modules           []string
-	LuaPath, LuaCPath string
+	LuaPath, LuaCPath string            // the search paths for Lua modules and for C modules
 	LuaDir, LuaBuild  string            // the folder and the build ID of headgate's Lua files
 	Worker            Account           // the user of nginx's workers
 	OpenFiles         int               // worker_rlimit_nofile, or 0 to keep the inherited limit
@@ -47,8 +47,8 @@ func Layout(c config.Config, p Paths, m Machine) nginxconf.Layout {
 		AccessLog: routing.AccessLogPath(c), AccessLogFormat: format,
 		LuaDir: m.LuaDir, LuaBuild: m.LuaBuild, LuaPath: m.LuaPath, LuaCPath: m.LuaCPath,
 		DefaultCertificate: m.Certificate.Certificate, DefaultKey: m.Certificate.Key,
-		// Gateway API routes retry after a read timeout only if the administrator has written the retry conditions explicitly.
-		// IsExplicitDefault detects the case that the value alone does not reveal: the setting is written, but equals its default.
+		// By default, Gateway API routes do not retry a request after a read timeout. They do if the administrator has written
+		// upstreams.nextUpstream into headgate.yaml. The value alone does not show that if it equals the default, so pass this flag too.
 		ExplicitRetries: c.IsExplicitDefault(config.NextUpstreamKey),
 	}
 }

@@ -33,8 +33,9 @@ func defaultWorkerUsers() []string { return []string{"www-data", "nginx", "nobod
 
 // LookupWorkerAccount returns the account of nginx's workers: proxy.user if it is set, or else the distribution's user for nginx.
 //
-// Only an nginx that starts as root can switch users. A managed proxy is started by the daemon, so if the daemon is not root, the
-// result is the zero value. An external proxy is started by systemd, so an explicit proxy.user counts for it in any case.
+// In the mode Managed, the daemon starts nginx. In the mode External, systemd does. Only an nginx that starts as root can switch users, so
+// if the daemon is not root, the result is normally the zero value. The exception is an external proxy with an explicit proxy.user, because
+// that nginx does not inherit the daemon's user.
 func LookupWorkerAccount(c config.Config) (Account, error) {
 	isRoot := os.Geteuid() == 0
 	isExternalWithUser := c.Proxy.Mode != config.Managed && c.Proxy.User != ""
@@ -170,7 +171,8 @@ func CheckBinary(path string) error {
 // has recorded since the last boot, because a different binary would not understand the running configuration.
 func NginxSearch(c config.Config) nginxproc.Search {
 	s := nginxproc.Search{Binary: c.Proxy.Binary, Modules: c.Proxy.Modules, LuaPath: c.Proxy.LuaPath, LuaCPath: c.Proxy.LuaCPath}
-	// This process may be root, and the folder's owner could have replaced the file with a symlink. So read it with that owner's rights.
+	// This process may be root, and the owner of the folder could have replaced the file with a symlink. So read the file with the rights of
+	// that owner.
 	if text, err := account.ReadAsFolderOwner(PathsOf(c).BinaryPathFile); err == nil {
 		s.Current = strings.TrimSpace(string(text))
 	}
@@ -191,12 +193,13 @@ func Prepare(c config.Config, p Paths, installation nginxproc.Installation, now 
 	if m.Certificate, err = defaultcert.Ensure(c.StateDir, now); err != nil {
 		return m, err
 	}
-	// Create the file through which nginx passes its error messages about requests to the daemon.
+	// Create the file in which nginx queues its error messages about requests, until they are copied to the error log.
 	if err := ShareErrorQueue(p.ErrorQueue); err != nil {
 		return m, err
 	}
 	if c.Proxy.Mode == config.Managed {
-		// PlaceBodies prepares the folder for buffered request bodies. If that folder is in memory instead of on disk, nginx still works.
+		// PlaceBodies moves the folders for buffered request bodies to disk. ErrBodiesInMemory means that they have stayed in memory. nginx still
+		// works then, so that error is ignored.
 		if err := PlaceBodies(p, m.Worker); err != nil && !errors.Is(err, ErrBodiesInMemory) {
 			return m, err
 		}

@@ -10,7 +10,8 @@ import (
 // ProblemsOf returns up to 20 problems (errors and warnings) of one Kubernetes object. The list must be sorted by problem.Compare.
 func ProblemsOf(sorted []problem.Problem, kind, namespace, name string) []admin.Problem {
 	const maxProblems = 20
-	// A problem with only the object set sorts before all real problems of that object.
+	// searchKey has no field set except the object, so it sorts just before the real problems of that object. The search therefore finds the
+	// first of them.
 	searchKey := problem.Problem{Object: problem.Object{Kind: kind, Namespace: namespace, Name: name}}
 	start, _ := slices.BinarySearchFunc(sorted, searchKey, problem.Compare)
 	end := min(len(sorted), start+maxProblems)

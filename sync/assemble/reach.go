@@ -14,7 +14,8 @@ func ReachOptions(c config.Config) reach.Options {
 	options := reach.Options{
 		Mode: r.Mode, MayAddRoutes: r.Routes, VXLAN: r.VXLAN, VXLANPort: uint16(r.VXLANPort), WatchNodes: r.WatchNodes, PodCIDRs: r.PodCIDRs,
 		ProbeInterval: time.Duration(r.ProbeInterval), RouteDrainTime: time.Duration(r.Drain), VIPs: routing.VIPs(c.VIP),
-		// SNAT says whether forwarded connections use the virtual IP as their source. Health probes must use the same source.
+		// SNAT says whether forwarded connections use the VIP as their source address. The planner needs to know, because its health probes must
+		// use the same source address.
 		SNAT: reach.SNAT{AlwaysVIP: c.VIP.SNAT == config.SNATVIP, NeverVIP: c.VIP.SNAT == config.SNATHost, BGP: len(c.BGP.Peers) > 0},
 	}
 	// The planner must not add a route to a pod network that contains a name server's address, because it would divert the DNS queries.

@@ -26,7 +26,8 @@ type Reports struct {
 	LogBytes    int64               // length of the state log
 	// MasterEnded is true if the last known nginx master process has exited.
 	MasterEnded bool
-	// StoredState summarises the state log. It is used after a restart, while nginx serves that state because no new one is built yet.
+	// StoredState summarises the state log. After a restart, nginx serves the state from that log until the daemon has built a new one, and
+	// the status takes its counts from here.
 	StoredState  lastgood.State
 	HealthChecks healthcheck.Stats   // the active health checks of endpoints
 	LossGuard    lossguard.Condition // the loss guard, which holds back sudden mass deletions
@@ -46,6 +47,7 @@ func StatusWithoutCertificates(base admin.Status, reports Reports) admin.Status 
 	status := base
 	loop := reports.Loop
 	status.Source.Synced = loop.Synced
+	// Desired is the newest revision that the loop has built, and Applied is the newest one that nginx has committed.
 	status.Revision = admin.Revision{Desired: loop.Desired, Applied: loop.Applied}
 	// After a restart, the proxy serves the last known good state from the state log until the first build has finished.
 	if loop.LastKnownGood {
@@ -75,7 +77,8 @@ func StatusWithoutCertificates(base admin.Status, reports Reports) admin.Status 
 	status.HealthChecks = healthCheckStatus(reports.HealthChecks)
 	status.LossGuard = lossGuardStatus(reports.LossGuard)
 	status.Problems = convertProblems(loop.Problems)
-	if loop.Result != nil {
+	if loop.Result != nil { // the result of the last build; nil before the first one
+		// Result.Model is the configuration for the proxy, and Result.Report has the statuses of the objects.
 		status.Counts = countModel(loop.Result.Model)
 		status.Counts.Gateways, status.Counts.UnprogrammedGateways = gatewayapi.StatusesOf(loop.Result.Report).CountGateways()
 		status.HealthChecks.AllDown = upstreamsAllDown(loop.Result.HealthChecks)
@@ -210,11 +213,11 @@ func countModel(m *model.Model) admin.Counts {
 	return c
 }
 
-// withCertificates returns existing plus the model's certificates.
+// withCertificates returns the existing certificates, followed by the certificates of the model.
 func withCertificates(existing []admin.Certificate, m *model.Model) []admin.Certificate {
 	out := slices.Grow(slices.Clip(existing), len(m.Certificates)) // Clip keeps append from modifying the caller's array
 	for _, c := range m.Certificates {
-		// If the Secret is invalid, the proxy keeps its previous certificate, and the model has no dates for it.
+		// Keep is set if the Secret is invalid. The proxy then keeps its previous certificate, for which the model has no dates.
 		if !c.Keep {
 			out = append(out, admin.Certificate{ID: string(c.ID), NotAfter: c.NotAfter, NotBefore: c.NotBefore})
 		}

@@ -29,7 +29,7 @@ func newFault(kind bgpconfig.Fault, format string, args ...any) error {
 
 const (
 	dialTimeout  = 2500 * time.Millisecond // long enough for one retransmission of the SYN
-	probeTimeout = 1500 * time.Millisecond
+	probeTimeout = 1500 * time.Millisecond // for the second connection in connect, which has no password
 )
 
 // connect opens the TCP connection to a peer, and translates a failure into advice for the operator.

@@ -31,8 +31,8 @@ func (s *session) explainNotification(n *packet.BGPNotification) error {
 
 // explainCease handles a Cease notification, by which the router deliberately ends or refuses a session (RFC 4486).
 //
-// After a prefix limit or a shutdown, most routers close further connections without a message, exactly as they do for an unknown
-// neighbor. The returned fault therefore also carries the message to show for these later failures.
+// After a prefix limit or a shutdown, most routers close further connections without a message, exactly as they do for an unknown neighbor.
+// So in these two cases, the returned fault also has a rejectionReason, which is the message to show for those later failures.
 func (s *session) explainCease(n *packet.BGPNotification) error {
 	reason := packet.NewNotificationErrorCode(n.ErrorCode, n.ErrorSubcode).String()
 	advice := ""

@@ -13,8 +13,9 @@ import (
 	"headgate/gateway/bgpconfig"
 )
 
-// This file opens a BGP session with a router. s.peer holds the settings for that router. s.peerPath says how the kernel reaches it:
-// source is this host's address in the session, and localAddresses has one address for each family on the outgoing interface.
+// This file opens a BGP session with a router. In a session s, s.peer holds the settings for that router, and s.peerPath says how this host
+// reaches it. s.peerPath.source is this host's address in the session. s.peerPath.localAddresses has at most one address per family, from
+// the same interface.
 
 // wireFamily converts an address family to its unicast form in BGP messages.
 func wireFamily(f bgpconfig.Family) packet.Family {
@@ -142,7 +143,7 @@ func (s *session) negotiate(open *packet.BGPOpen) (err error) {
 		return newFault(bgpconfig.WrongLocalASN, "the router knows no ASNs above 65535, such as %d: write a smaller one", p.LocalASN)
 	}
 	s.nextHops = s.nextHopsByFamily()
-	if s.prefersIPv6NextHop() && acceptsIPv6NextHop { // RFC 8950
+	if s.prefersIPv6NextHop() && acceptsIPv6NextHop { // IPv4 routes with an IPv6 next hop (RFC 8950)
 		s.nextHops[bgpconfig.IPv4] = s.nextHops[bgpconfig.IPv6]
 	}
 	return nil

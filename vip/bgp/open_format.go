@@ -35,9 +35,10 @@ func (o extendedOpen) Serialize(options ...*packet.MarshallingOption) ([]byte, e
 	if err != nil {
 		return nil, err
 	}
-	// The part after the fixed fields is rewritten as follows, with sizes in bytes:
-	// standard: total length (1), type (1), length (1), value
-	// extended: 255, marker, total length (2), type (1), length (2), value
+	// Rewrite the part after the fixed fields. The numbers in parentheses are sizes in bytes:
+	//
+	//	standard: total length (1), type (1), length (1), value
+	//	extended: the unused length 255 (1), extendedFormat (1), total length (2), type (1), length (2), value
 	parameterType := standard[fixedFieldsSize+1]
 	value := standard[fixedFieldsSize+3:]
 	body := append(slices.Clone(standard[:fixedFieldsSize]), 255, extendedFormat)
@@ -55,7 +56,7 @@ func parseOpen(body []byte) (*packet.BGPOpen, error) {
 	if len(body) <= fixedFieldsSize {
 		return nil, packet.NewMessageError(packet.BGP_ERROR_MESSAGE_HEADER_ERROR, packet.BGP_ERROR_SUB_BAD_MESSAGE_LENGTH, nil, "short OPEN")
 	}
-	used := &packet.OptionParameterCapability{}
+	used := &packet.OptionParameterCapability{} // already part of open; the loop below fills it
 	open := &packet.BGPOpen{
 		Version:   body[0],
 		MyAS:      binary.BigEndian.Uint16(body[1:]),
@@ -103,7 +104,7 @@ func decodeUsedCapabilities(data []byte) (list []packet.ParameterCapabilityInter
 		}
 		switch packet.BGPCapabilityCode(data[0]) {
 		case packet.BGP_CAP_MULTIPROTOCOL, packet.BGP_CAP_FOUR_OCTET_AS_NUMBER, packet.BGP_CAP_EXTENDED_NEXTHOP:
-			capability, err := packet.DecodeCapability(data[:len(data)-len(rest)])
+			capability, err := packet.DecodeCapability(data[:len(data)-len(rest)]) // this capability's code, length and value
 			if err != nil {
 				return nil, err
 			}

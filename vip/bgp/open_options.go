@@ -15,10 +15,10 @@ type openOptions struct {
 	sendExtended, routerSentExtended bool
 }
 
-// adjustOpenOptions changes the OPEN message for the next attempt if that might fix err. It returns true if it has changed something.
-// The caller then retries without reporting err to the operator.
+// adjustOpenOptions handles the error of a connection attempt. If a different OPEN message might avoid err, it changes the options for the
+// next attempt and returns true. The caller then retries without reporting err to the operator.
 func (p *peer) adjustOpenOptions(err error) bool {
-	failure, isFault := errors.AsType[*fault](err)
+	failure, isFault := errors.AsType[*fault](err) // a fault is an error with a kind, which says why the session is down
 	if !isFault || p.status().Established {
 		return false
 	}

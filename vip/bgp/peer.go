@@ -28,13 +28,13 @@ const routerPenaltyTime = 5 * time.Minute
 
 // peer maintains the BGP session with one router. It reconnects after each failure, and runs BFD (fast failure detection) if configured.
 type peer struct {
-	bgpconfig.Peer
+	bgpconfig.Peer  // the configuration, such as the router's address and ASN
 	speaker         *Speaker
 	log             *slog.Logger
-	stop            func()        // ends run and waits for it
-	routesChanged   chan struct{} // capacity 1; tells the session to update its announcements
-	bfdFailed       chan struct{} // capacity 1; tells the session that BFD has failed
-	stopBFD         func()
+	stop            func()           // ends run and waits for it
+	routesChanged   chan struct{}    // capacity 1; tells the session to update its announcements
+	bfdFailed       chan struct{}    // capacity 1; tells the session that BFD has failed
+	stopBFD         func()           // does nothing until BFD has been started
 	addresses       sessionAddresses // of the last connection attempt
 	openFailedAt    time.Time        // when the exchange of OPEN messages last failed
 	rejectionReason string           // why the router rejects connections, if it has said so since the last session was established
@@ -63,7 +63,7 @@ func newPeer(s *Speaker, settings bgpconfig.Peer) *peer {
 			Peer: settings.Name, Address: settings.Address.Addr(), ASN: settings.ASN, LocalASN: settings.LocalASN, Since: time.Now(),
 		},
 	}
-	if p.AO != (bgpconfig.AO{}) {
+	if p.AO != (bgpconfig.AO{}) { // TCP-AO is configured
 		p.state.Authentication = "tcp-ao"
 	} else if p.Password != "" || p.PasswordFile != "" {
 		p.state.Authentication = "md5"
@@ -84,7 +84,8 @@ func (p *peer) run(ctx context.Context) {
 			p.markDown(ctx, newFault(bgpconfig.Lost, "this host has closed the session"), slog.LevelInfo)
 			return
 		}
-		// Reset the backoff only after a session that has lasted a while, so that a flapping session does not reconnect rapidly.
+		// Reset the backoff only after a session that has lasted a while, so that a flapping session does not reconnect rapidly. The status still
+		// describes the session that has just ended, because markDown has not run yet.
 		if previous := p.status(); previous.Established && time.Since(previous.Since) > maxRetryDelay {
 			pause = minRetryDelay
 		}
@@ -132,8 +133,9 @@ func (p *peer) runSession(ctx context.Context) error {
 	return s.run(ctx)
 }
 
-// updateAddressesAndBFD records the addresses of the next session in the status. If they are new and BFD is configured, it restarts BFD for
-// them. Otherwise BFD keeps running between BGP sessions, because some routers accept a session only while BFD is up.
+// updateAddressesAndBFD records the two addresses of the next session in the status. If they have changed and BFD is configured, it
+// restarts BFD with the new addresses. If they are unchanged, BFD keeps running from one BGP session to the next, because some routers
+// accept a session only while BFD is up.
 func (p *peer) updateAddressesAndBFD(ctx context.Context, router bgpconfig.Peer, path peerPath) error {
 	addresses := sessionAddresses{local: path.source, router: router.Address.Addr()}
 	if addresses == p.addresses {
@@ -164,6 +166,7 @@ func (p *peer) restartBFD(ctx context.Context, router bgpconfig.Peer, path peerP
 	// and drop the routes before the BGP session has been closed properly.
 	p.stopBFD = startGoroutine(context.WithoutCancel(ctx), func(ctx context.Context) {
 		onFailure := func() { wakeup.Send(p.bfdFailed) }
+		// Run calls its last argument whenever BFD fails or recovers, since that changes which routers should get routes.
 		err := bfdLink.Run(ctx, onFailure, p.speaker.recomputeAllRoutes)
 		if err != nil && ctx.Err() == nil {
 			p.log.Error("BFD has stopped", "err", err)
@@ -205,7 +208,8 @@ func (p *peer) markDown(ctx context.Context, err error, level slog.Level) {
 	errors.As(err, &f) // replaces f if err is a fault
 	previous := p.status()
 	if f.rejectionReason != "" {
-		// For example, the router has closed the session at its prefix limit. It will reject later connections for the same reason.
+		// For example, the router has closed the session at its prefix limit. It will reject later connections for the same reason, but without
+		// saying so. Remember the reason for those rejections.
 		p.rejectionReason = f.rejectionReason
 	} else if f.kind == bgpconfig.Rejected {
 		f = p.handleRejection(f)
@@ -246,11 +250,12 @@ func (p *peer) handleRejection(f *fault) *fault {
 	return f
 }
 
-// trackOpenPenalty remembers when an OPEN has failed, and reports whether f is just a consequence of that. For example, BIRD answers
-// an OPEN with "wrong ASN", and then rejects all connections for a while. Only the first error tells the operator what to fix.
+// trackOpenPenalty reports whether f is only a consequence of an earlier failed OPEN. To know that, it remembers when an OPEN has failed.
+// For example, BIRD answers an OPEN with "wrong ASN", and then rejects all connections for a while as a penalty. Only the first error tells
+// the operator what to fix.
 func (p *peer) trackOpenPenalty(f *fault) (isPenalty bool) {
 	switch f.kind {
-	case bgpconfig.WrongPeerASN, bgpconfig.WrongLocalASN, bgpconfig.WrongHoldTime, bgpconfig.ProtocolError:
+	case bgpconfig.WrongPeerASN, bgpconfig.WrongLocalASN, bgpconfig.WrongHoldTime, bgpconfig.ProtocolError: // the OPEN has failed
 		p.openFailedAt = time.Now()
 		return false
 	case bgpconfig.Rejected, bgpconfig.PortClosed:
@@ -300,8 +305,8 @@ func (p *peer) routes() map[netip.Prefix]bgpconfig.Attributes {
 	return p.announcedRoutes
 }
 
-// hasDelivered reports whether the router's TCP stack has acknowledged the updates up to a revision. It is also true if there is no
-// session.
+// hasDelivered reports whether the router's TCP stack has acknowledged the route updates for the given revision of the speaker's desired
+// state. It also returns true if there is no session.
 func (p *peer) hasDelivered(revision uint64) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -15,8 +15,8 @@ import (
 // peerPath describes how this host reaches a BGP peer, according to the kernel's routing table.
 type peerPath struct {
 	source netip.Addr // the local address of the session
-	// localAddresses holds at most one address of each family from the interface that has source. These addresses are announced as the
-	// next hops of this host's routes.
+	// localAddresses holds at most one address of each family, taken from the interface to which the source address belongs. These addresses
+	// are announced as the next hops of this host's routes.
 	localAddresses map[bgpconfig.Family]netip.Addr
 	// linkIndex and nextHop are the outgoing interface and the next hop for packets to the peer.
 	linkIndex int
@@ -25,7 +25,8 @@ type peerPath struct {
 	viaGateway bool
 }
 
-// findPeerPath looks up the kernel's route to a peer. It rejects an external peer behind a gateway unless multihop is configured.
+// findPeerPath looks up the kernel's route to a peer. It rejects an eBGP peer behind a gateway unless multihop is configured. p.Source is
+// the configured source address, which is optional.
 func findPeerPath(p bgpconfig.Peer) (peerPath, error) {
 	peerAddress := p.Address.Addr()
 	routes, err := netlink.RouteGetWithOptions(peerAddress.AsSlice(),
@@ -58,14 +59,16 @@ func findPeerPath(p bgpconfig.Peer) (peerPath, error) {
 	return path, err
 }
 
-// pickLocalAddresses picks one address of each family from the interface that has source. It must avoid virtual IP addresses (VIPs),
-// which can move to another host. VIPs are configured with a short lifetime, so it prefers the address with the longest lifetime.
+// pickLocalAddresses picks one address of each family, from the interface to which the address source belongs. It must avoid VIPs, which
+// can move to another host. headgate adds VIPs with a short lifetime, so this function skips short-lived addresses, and prefers the address
+// with the longest lifetime.
 func pickLocalAddresses(source netip.Addr) (map[bgpconfig.Family]netip.Addr, error) {
 	all, err := netlink.AddrList(nil, netlink.FAMILY_ALL)
 	if err != nil && len(all) == 0 { // a list that was interrupted by a change is good enough
 		return nil, err
 	}
 	picked := map[bgpconfig.Family]netip.Addr{}
+	// For its own family, use the source address itself, unless it is an IPv6 address that is not global, such as a link-local one.
 	if source.IsGlobalUnicast() || source.Is4() {
 		picked[bgpconfig.FamilyOf(source)] = source
 	}
@@ -74,6 +77,7 @@ func pickLocalAddresses(source netip.Addr) (map[bgpconfig.Family]netip.Addr, err
 		return picked, nil
 	}
 	link := all[sourceIndex].LinkIndex
+	// Sort by remaining lifetime, longest first. Then take the first usable address of each family that has no address yet.
 	slices.SortStableFunc(all, func(a, b netlink.Addr) int { return cmp.Compare(b.ValidLft, a.ValidLft) })
 	for _, a := range all {
 		ip := addrOf(a.IP)

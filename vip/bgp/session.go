@@ -58,7 +58,7 @@ func newSession(p *peer, conn *net.TCPConn, path peerPath) *session {
 
 // run establishes the session and keeps it running. It returns the reason why the session has ended.
 func (s *session) run(ctx context.Context) error {
-	var reading sync.WaitGroup
+	var reading sync.WaitGroup // waits for readLoop, which ends once the connection is closed
 	defer reading.Wait()
 	defer s.conn.Close()
 	// Close the connection closeTimeout after ctx is canceled, so that an unresponsive router cannot block the shutdown.
@@ -74,7 +74,7 @@ func (s *session) run(ctx context.Context) error {
 	default:
 	}
 	s.established = true
-	s.peer.markUp(s)
+	s.peer.markUp(s) // records the established session in the status
 	readErr := make(chan error, 1)
 	refresh := make(chan struct{}, 1)
 	reading.Go(func() { readErr <- s.readLoop(refresh) })
@@ -84,14 +84,17 @@ func (s *session) run(ctx context.Context) error {
 // sendLoop sends route updates and keepalives until the session ends. readErr delivers the error that ends readLoop, and refresh
 // signals that the router has requested all routes again.
 func (s *session) sendLoop(ctx context.Context, readErr <-chan error, refresh <-chan struct{}) error {
-	// Send three keepalives per hold time. A hold time of 0 disables them, but a ticker needs a positive period, so its ticks are ignored.
+	// Send three keepalives per hold time. A hold time of 0 disables keepalives. A ticker needs a positive period, so in that case it ticks
+	// once a minute, and the loop below ignores the ticks.
 	keepalive := time.NewTicker(cmp.Or(s.holdTime/3, time.Minute))
 	defer keepalive.Stop()
-	// syncRoutes sends End-of-RIB after the first routes. This timer sends it if the process still has no routes after the delay.
+	// End-of-RIB is normally sent right after the first routes. This timer sends it if there are still no routes to announce when
+	// endOfRIBDelay has passed since the start of this process's BGP speaker.
 	endOfRIBDeadline := s.peer.speaker.started.Add(endOfRIBDelay)
 	endOfRIBDue := time.After(time.Until(endOfRIBDeadline))
-	advertisementDue := s.peer.link.timer() // for the IPv6 router advertisements by which unnumbered BGP finds its neighbors
-	err := s.syncRoutes()                   // sends the difference between the desired routes and s.sentRoutes
+	// With unnumbered BGP, the router finds this host by its IPv6 router advertisements. Otherwise this channel is nil, and never fires.
+	advertisementDue := s.peer.link.timer()
+	err := s.syncRoutes() // sends the difference between the desired routes and s.sentRoutes
 	for err == nil {
 		select {
 		case reason := <-readErr:
@@ -99,7 +102,8 @@ func (s *session) sendLoop(ctx context.Context, readErr <-chan error, refresh <-
 		case <-s.peer.routesChanged:
 			err = s.syncRoutes()
 		case <-refresh:
-			err = s.write(s.announcements(s.sentRoutes, nil)...) // With nil, no route counts as already sent.
+			// Announce all of s.sentRoutes again. The second argument lists the routes to leave out, so nil leaves out none.
+			err = s.write(s.announcements(s.sentRoutes, nil)...)
 		case <-endOfRIBDue:
 			err = s.sendEndOfRIB()
 		case <-keepalive.C:
@@ -129,6 +133,7 @@ func (s *session) sendLoop(ctx context.Context, readErr <-chan error, refresh <-
 
 // shutdown closes the session cleanly. For a graceful restart it omits the NOTIFICATION, so that the router keeps the routes.
 func (s *session) shutdown(readErr <-chan error) {
+	// keepRoutes is set if this process has been asked to leave its routes in place when it stops.
 	isGracefulRestart := s.peer.GracefulRestart != 0 && s.peer.speaker.keepRoutes.Load()
 	if !isGracefulRestart {
 		s.sendNotification(packet.BGP_ERROR_CEASE, packet.BGP_ERROR_SUB_ADMINISTRATIVE_SHUTDOWN, nil)
@@ -155,7 +160,8 @@ func (s *session) readLoop(refresh chan struct{}) error {
 	}
 }
 
-// read returns the next message. An UPDATE is skipped unread and yields nil, and a NOTIFICATION is an error.
+// read returns the body of the next message. For an UPDATE, it discards the message without parsing it, and returns nil, nil. For a
+// NOTIFICATION, it returns an error.
 func (s *session) read() (packet.BGPBody, error) {
 	s.renewHoldTimer()
 	headerBytes, err := s.reader.Peek(packet.BGP_HEADER_LENGTH)

@@ -174,7 +174,8 @@ func (s *Speaker) Routes() []bgpconfig.Route {
 	})
 }
 
-// Run keeps the sessions until ctx ends. It then closes them, which withdraws all routes.
+// Run maintains the sessions until ctx ends. It then closes them. That withdraws all routes, unless KeepRoutes was called and the peer has
+// graceful restart.
 func (s *Speaker) Run(ctx context.Context) error {
 	for {
 		select {
@@ -194,7 +195,8 @@ func (s *Speaker) setPeers(ctx context.Context, settings []bgpconfig.Peer) {
 	_, old := s.snapshot()
 	var kept, added []*peer
 	for _, peerSettings := range settings {
-		// Hosts lists the edge hosts that talk to this router. Adding another host there must not restart this host's session.
+		// Hosts lists the edge hosts that talk to this router. Leave it out of the comparison below, because adding another host to the list must
+		// not restart this host's session.
 		peerSettings.Hosts = nil
 		// Keep a running peer if neither its settings nor its password file have changed.
 		isUnchanged := func(p *peer) bool { return reflect.DeepEqual(p.Peer, peerSettings) && !p.passwordChanged() }

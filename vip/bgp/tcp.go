@@ -31,7 +31,7 @@ func dial(
 		Control: bfd.SocketOptionsHook(setSocketOptions),
 	}
 	conn, err := dialer.DialContext(ctx, "tcp", p.Address.String())
-	tcp, _ := conn.(*net.TCPConn)
+	tcp, _ := conn.(*net.TCPConn) // nil if dialing has failed
 	return tcp, err
 }
 
@@ -41,7 +41,7 @@ func readPassword(p bgpconfig.Peer) (bgpconfig.Password, error) {
 		return p.Password, nil
 	}
 	info, err := os.Stat(p.PasswordFile)
-	if err == nil && !isPrivateRegularFile(info.Mode()) {
+	if err == nil && !isPrivateRegularFile(info.Mode()) { // if Stat has failed, ReadFile below reports the reason
 		return "", fmt.Errorf("passwordFile: %s must be a file that others cannot read: give it mode 0640 and the group headgate", p.PasswordFile)
 	}
 	data, err := os.ReadFile(p.PasswordFile)
@@ -66,6 +66,7 @@ func setAuthKey(fd int, p bgpconfig.Peer, password bgpconfig.Password) error {
 	if password == "" {
 		return nil
 	}
+	// Start with the values for TCP MD5, and replace them if the peer uses TCP-AO.
 	name := "TCP MD5"
 	option := unix.TCP_MD5SIG
 	var key any = md5Key(p.Address.Addr(), password)
@@ -115,6 +116,7 @@ type tcpMD5Sig struct {
 	Key       [bgpconfig.MaxPasswordBytes]byte
 }
 
+// md5Key builds the kernel's key for TCP MD5.
 func md5Key(peer netip.Addr, password bgpconfig.Password) tcpMD5Sig {
 	k := tcpMD5Sig{Address: sockaddrOf(peer)}
 	k.KeyLength = uint16(copy(k.Key[:], password))

@@ -24,14 +24,16 @@ const (
 // linkState is what a peer on a link-local address needs for unnumbered BGP. In unnumbered BGP, both ends are configured with only an
 // interface, and each learns the address of the other from its IPv6 router advertisements.
 type linkState struct {
-	// advertising is set if this host sends router advertisements. An unnumbered peer always gets them. A peer with a configured
-	// link-local address gets them once it has rejected a connection, because it may know this host only by the interface.
+	// advertising is set if this host sends router advertisements to the peer. It always sends them to an unnumbered peer. To a peer with a
+	// configured link-local address, it sends them once that peer has rejected a connection: the peer's own configuration may name only the
+	// interface, and then it needs an advertisement to learn this host's address.
 	advertising    bool
 	lastAdvertised time.Time  // when a connection attempt last sent an advertisement
 	router         netip.Addr // the router's most recently discovered address
 }
 
-// timer fires when an established session should repeat its router advertisement. It is nil if none are sent.
+// timer returns a channel that fires when an established session should repeat its router advertisement. It returns nil if this host does
+// not advertise.
 func (l *linkState) timer() <-chan time.Time {
 	if !l.advertising {
 		return nil
@@ -39,7 +41,8 @@ func (l *linkState) timer() <-chan time.Time {
 	return tick.After(advertisementInterval)
 }
 
-// resolve makes this host known to the router if that is needed, and returns the peer's settings with the address to connect to.
+// resolve prepares a connection attempt. It sends a router advertisement if one is due, and returns the peer's configuration (p.Peer). For
+// an unnumbered peer, the result has the router's discovered address.
 func (p *peer) resolve(ctx context.Context) (bgpconfig.Peer, error) {
 	if !p.link.advertising {
 		return p.Peer, nil

@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// prefixesPerUpdate limits the prefixes in one BGP UPDATE. They take at most 2,550 of the message's 4,096 bytes, which leaves room
-	// for maxCommunities large communities.
+	// prefixesPerUpdate limits the prefixes in one BGP UPDATE. At 17 bytes for an IPv6 prefix, they take at most 2,550 of the message's 4,096
+	// bytes. That leaves room for maxCommunities large communities.
 	prefixesPerUpdate = 150
 	// maxCommunities limits the communities of one prefix. They can add up if several configured advertisements select the same prefix.
 	maxCommunities   = 100
@@ -48,7 +48,8 @@ func (s *session) syncRoutes() error {
 		p.announcedRevision = desired.revision
 		p.state.UnsentReason = unsentReason
 	})
-	// With no routes yet, End-of-RIB is left to a timer, so that a router with graceful restart keeps the previous routes for a while.
+	// Send End-of-RIB only after the first routes. The marker makes a router with graceful restart drop the routes of the previous process. If
+	// no routes come, a timer of the session sends the marker later.
 	if len(routes) > 0 {
 		return s.sendEndOfRIB()
 	}
@@ -87,6 +88,8 @@ func (s *session) omitsFamilyOnPurpose(family bgpconfig.Family, plan bgpconfig.P
 	})
 }
 
+// whyFamilyIsUnsendable explains why the session cannot carry a family: either this host has no next hop for it, or the router does not
+// accept it.
 func (s *session) whyFamilyIsUnsendable(family bgpconfig.Family) string {
 	if routerAcceptsFamily := slices.Contains(s.families, family); routerAcceptsFamily {
 		return fmt.Sprintf("%s routes have no next hop: give the interface of %s an %s address, or add a peer of that family",
@@ -143,6 +146,7 @@ func (s *session) newAnnouncement(prefixes []netip.Prefix, routeAttributes bgpco
 		multiprotocol, _ := packet.NewPathAttributeMpReachNLRI(wireFamily(family), nlri(prefixes), hops...)
 		attributes = append(attributes, multiprotocol)
 	}
+	// BGP expects the attributes in ascending order of their types.
 	slices.SortFunc(attributes, func(a, b packet.PathAttributeInterface) int { return cmp.Compare(a.GetType(), b.GetType()) })
 	return packet.NewBGPUpdateMessage(nil, attributes, announced)
 }

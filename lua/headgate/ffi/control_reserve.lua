@@ -4,7 +4,8 @@
 -- The worker holds a few spare descriptors, and frees one for each control connection. When only one spare is left, the worker
 -- accepts each control connection and closes it unread. The control clients interpret that as "the worker is full".
 --
--- This function is copied to a separate Lua state (see reclaim.lua), so it can use neither upvalues nor ngx.
+-- The function below is copied to a separate Lua state (see reclaim.lua), so it can use neither upvalues nor ngx. The arguments named
+-- `listener` and `event` are nginx's C structs ngx_connection_t and ngx_event_t.
 return function()
     local bit = require "bit"
     local ffi = require "ffi"
@@ -44,7 +45,7 @@ return function()
         return bit.band(event.flags, ACTIVE) ~= 0
     end
 
-    --- Start the reserve if a listening connection is the control socket.
+    --- Check whether a listening connection is the control socket. If it is, remember it and open the spare descriptors.
     -- @treturn boolean true if the listener is the control socket
     function _M.adopt(listener)
         -- This is a sockaddr_un. The last byte is not offered to getsockname, so that the path always ends in a NUL byte.
@@ -59,12 +60,12 @@ return function()
         return true
     end
 
-    --- Free a descriptor for a connection that is waiting on the control socket.
+    --- Free a descriptor for a connection that is waiting on the control socket, so that nginx can accept it.
     -- @treturn boolean false if that connection was closed instead
     function _M.make_room()
         refill()
         if #spares == 0 then
-            return true -- nginx will fail and log why
+            return true -- there is nothing to free, so nginx's accept will fail and log why
         end
         C.close(table.remove(spares))
         if #spares > 0 then
@@ -77,7 +78,7 @@ return function()
     end
 
     --- Listen on the control socket again, if a failed accept has made nginx pause all sockets.
-    -- The others stay paused, so that new clients go to workers that have descriptors.
+    -- The other sockets stay paused, so that new clients go to workers that have descriptors.
     function _M.keep_listening()
         if control_listener and not is_active(control_listener.read) then
             C.ngx_event_actions.add(control_listener.read, READ_EVENT, 0)

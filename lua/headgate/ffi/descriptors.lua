@@ -130,11 +130,11 @@ end
 -- @treturn number|nil a new descriptor of the pipe; nil if the log could not be redirected
 -- @treturn number|nil a new descriptor of the in-memory file
 function _M.divert(fd)
-    local pipe = C.headgate_fd_fcntl(fd, F_DUPFD_CLOEXEC, FIRST_AFTER_STDERR)
+    local pipe = C.headgate_fd_fcntl(fd, F_DUPFD_CLOEXEC, FIRST_AFTER_STDERR) -- a copy of fd, which keeps the pipe open
     local file = C.headgate_fd_memfd_create("headgate-log", MFD_CLOEXEC + MFD_ALLOW_SEALING)
     local replaced = false
     if pipe >= 0 and file >= 0 then
-        replaced = C.headgate_fd_dup3(file, fd, O_CLOEXEC) >= 0
+        replaced = C.headgate_fd_dup3(file, fd, O_CLOEXEC) >= 0 -- makes fd refer to the in-memory file
     end
     if not replaced then
         _M.close(pipe)

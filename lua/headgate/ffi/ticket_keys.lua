@@ -7,6 +7,7 @@ local C = ffi.C
 
 local _M = {}
 
+-- The asm label declares SSL_set_session_id_context under a name of our own. pcall ignores the error of a repeated declaration.
 pcall(ffi.cdef, [[
 long SSL_CTX_callback_ctrl(void *context, int command, void *callback);
 int headgate_set_session_context(void *ssl, const char *context, unsigned int length)
@@ -14,8 +15,9 @@ int headgate_set_session_context(void *ssl, const char *context, unsigned int le
 ]])
 
 local SET_TICKET_KEY_CALLBACK = 72 -- OpenSSL's SSL_CTRL_SET_TLSEXT_TICKET_KEY_CB
--- The session ID context must be equal on all hosts, so that a client can resume its session on any of them. nginx's default
--- differs, because it derives from each host's own default certificate. Servers that verify client certificates never use this context.
+-- OpenSSL resumes a session only if its session ID context matches. So the context must be equal on all hosts, for a client to resume its
+-- session on any of them. nginx's default context differs between hosts, because it derives from each host's own default certificate.
+-- Servers that verify client certificates never use this constant.
 local CONTEXT = "headgate group"
 
 --- Define the C callbacks. native.lua copies this function to a separate Lua state, so it cannot use upvalues.
@@ -37,7 +39,7 @@ local function callbacks(interface, exports)
     local TICKET_KEY_BYTES = NAME_BYTES + 2 * KEY_BYTES
     -- The return values of OpenSSL's ticket key callback.
     local FAILED, UNKNOWN, ENCRYPTED, DECRYPTED_AND_RENEW = -1, 0, 1, 2
-    local encryption_key, by_name
+    local encryption_key, by_name -- the key for new tickets, and all keys by their names
 
     exports = ffi.cast("headgate_tickets *", exports)
 
@@ -56,8 +58,9 @@ local function callbacks(interface, exports)
         end
     end
 
-    -- OpenSSL calls this to choose the key that encrypts a new ticket or decrypts a client's ticket. `encrypt` is 1 for a new
-    -- ticket, and 0 otherwise. `cipher` and `hmac` are the contexts to initialize with the key. OpenSSL's functions return 1 on success.
+    -- OpenSSL calls this to choose the key that encrypts a new ticket (`encrypt` is 1) or decrypts a client's ticket (`encrypt` is 0). For
+    -- a new ticket, the callback fills in `name` and `iv`; otherwise they hold the values from the client's ticket. `cipher` and `hmac` are
+    -- the contexts to initialize with the key. OpenSSL's functions return 1 on success.
     exports.choose = ffi.cast("int (*)(void *, char *, void *, void *, void *, int)",
         function(_, name, iv, cipher, hmac, encrypt)
             local key = encrypt == 1 and encryption_key or by_name[ffi.string(name, NAME_BYTES)]
@@ -90,7 +93,7 @@ function _M.set(keys)
 end
 
 --- Use the keys for the current handshake. Call this in the ClientHello phase, after set().
--- If our C declarations do not match the running nginx, nginx keeps using its own keys.
+-- This needs our FFI declarations of nginx's structs. If they do not match the running nginx, nginx keeps using its own keys.
 function _M.use()
     local ssl = handshake.current() -- OpenSSL's connection object, or nil if the declarations do not match
     if ssl then

@@ -46,7 +46,7 @@ local HOST_LABEL = '", host: "'
 local LABELS = {
     ', request: "', '", subrequest: "', '", upstream: "', HOST_LABEL, '", referrer: "',
 }
--- nginx logs this for each upload that does not fit into memory. Nobody can act on it.
+-- nginx logs a warning with this text for each upload that does not fit into memory. Nobody can act on it, so clean() drops it.
 local BUFFERED_UPLOAD_WARNING = " is buffered to a temporary file "
 
 --- Remove the query and the fragment from a URL or a request line.
@@ -59,10 +59,11 @@ local function without_query(text)
     return path .. http_version
 end
 
+--- Remove the query string from the value that follows `label` in a message.
 local function clean_value(label, value)
     if label == HOST_LABEL then
-        -- A client can put the text of this label into its query. The rest of that query then looks like the host's value.
-        -- A real hostname contains neither a quote nor "?", so cut the value at the first of them.
+        -- A client can put the text of HOST_LABEL into its query string. clean() then takes the rest of that query string for the value of
+        -- the host. A real hostname contains neither a quote nor "?", so cut the value at the first of these characters.
         return match(value, '^[^"?]*')
     end
     return without_query(value)
@@ -81,7 +82,8 @@ function _M.clean(line)
         return line
     end
     local parts = { sub(line, 1, label_end) }
-    -- Each iteration looks for the next label, and cleans the value before it.
+    -- `label` is the last label found so far, and label_end is its last position. Each iteration looks for the next label. If the message
+    -- has that label, the text between the two labels is the value of `label`.
     for i = 2, #LABELS do
         local next_start, next_end = find(line, LABELS[i], label_end + 1, true)
         if next_start then
@@ -101,7 +103,8 @@ function _M.clean(line)
     return concat(parts)
 end
 
---- @tparam table deps
+--- Create the reader of one queue.
+-- @tparam table deps
 --   path: the path of the queue file
 --   write: function(text, backlog_bytes), writes to the real log; backlog_bytes is how much the queue holds, including this chunk
 --   yield: lets other requests run
@@ -125,7 +128,8 @@ local function copy_lines(self, chunk, backlog_bytes)
         end
         consumed = CHUNK_BYTES -- the line is longer than a chunk, so copy it in parts
     end
-    -- A hole consists of whole pages. In a page that was only partly copied, the copied bytes now read as NUL ("%z"), so skip them.
+    -- The kernel frees only whole pages for a hole. If the last hole ended within a page, this chunk starts at the beginning of that page,
+    -- and the bytes that were already copied read as NUL ("%z"). Skip them.
     local complete_lines = gsub(sub(chunk, 1, consumed), "^%z+", "")
     local lines, n = {}, 0
     for line in string.gmatch(complete_lines, "[^\n]+") do

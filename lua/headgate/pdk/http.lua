@@ -1,9 +1,10 @@
---- Re-exports the helpers with which a filter builds its own HTTP requests for pdk.call, for example to an authentication server.
--- The PDK (plugin development kit) is the API for filters, and a "call" is such a request, made while the client's request waits.
+--- Re-exports the helpers with which a filter builds a "call". A call is an HTTP request that the filter itself sends with pdk.call while
+-- the client waits, for example to an authentication server. The PDK (plugin development kit) is the API for filters.
 return {
     -- A module that writes the request line and headers step by step, from head.begin() to head.finish().
     head = require "headgate.upstream.call_head",
-    -- wanted({ location = true }, ...) merges sets of lower-case names into the set of response headers that a call keeps.
+    -- A call keeps only the response headers that the filter asks for. wanted({ location = true }, ...) builds that set of headers by
+    -- merging its arguments, which are sets of lower-case names.
     wanted = require("headgate.upstream.answer_head").wanted,
     -- request(backend, method, target, headers) builds a whole call in one step, as an alternative to `head`.
     request = require("headgate.upstream.calls").request,

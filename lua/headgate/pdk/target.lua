@@ -1,5 +1,5 @@
---- Rewrites the request target (path and query) that the backend receives. The part of the path that is kept retains the client's
--- percent-encoding, and contains no ".." segment that could escape from the new prefix.
+--- Rewrites the request target (path and query) that the backend receives. If only a prefix is replaced, the rest of the path keeps the
+-- client's percent-encoding. That rest never contains a ".." segment, which could escape from the new prefix.
 --
 -- For example, replacing the prefix /old with /new turns the target /old/a%2Fb?x=1 into /new/a%2Fb?x=1.
 --
@@ -54,7 +54,8 @@ end
 
 --- Return the decoded path that nginx is about to send to the backend, whichever filter has set it.
 function _M.final_path(r)
-    -- Read the target that send() has stored, if any.
+    -- Read the target that send() has stored, if any. In a dry run of `headgate explain` (r.explaining), it is in $headgate_target.
+    -- Otherwise it is the part of $hg_pool that starts at the first slash.
     local target = r.explaining and r.get("headgate_target") or ""
     if target == "" then
         target = match(r.get("hg_pool") or "", "/.*")
@@ -70,7 +71,7 @@ end
 -- @param path the decoded and normalized path ($uri)
 function _M.has_dot_segments(target, path)
     if target == path or target:byte(#path + 1) == QUESTION_MARK then
-        return false -- both paths have the same length, so no segment was removed
+        return false -- the target's path is as long as the normalized path, so no segment was removed
     end
     -- Decode the raw path byte by byte. Any difference from the normalized path means that a segment was removed.
     local raw_path = path_of(target)
@@ -127,15 +128,16 @@ local function append_escaped(out, text)
     put(out, text:sub(from))
 end
 
---- Append the part of the path that follows the replaced prefix. That part is either empty or begins with one slash.
--- raw_path is the path as the client sent it, and prefix_length counts bytes of the normalized `path`.
+--- Append the part of the path that follows the replaced prefix. That part is either empty or begins with one slash. raw_path is the path
+-- as the client sent it, and `path` is its decoded and normalized form. prefix_length counts bytes of `path`.
 local function append_remainder(out, raw_path, path, prefix_length)
     if prefix_length >= #path then
         return
     end
     -- A raw path with dot segments could escape from the new prefix: /old/../old/a would become /new/../old/a. So use the normalized
     -- path instead. Java servlet containers also treat "/..;" as "/..", which nginx does not, so escape that semicolon.
-    local has_servlet_traversal = path:find(";", 1, true) and path:find("/..;", 1, true) -- the first search is a cheap filter
+    -- The search for ";" alone is cheap, and saves the second search for most paths.
+    local has_servlet_traversal = path:find(";", 1, true) and path:find("/..;", 1, true)
     if has_servlet_traversal or _M.has_dot_segments(raw_path, path) then
         local encoded = escape(tostring(path:sub(prefix_length + 1)))
         encoded = gsub(encoded, "/%.%.;", "/..%%3B")
@@ -188,15 +190,15 @@ local pool_buffer = buffer.new()
 --- Make nginx request the given target from the backend. $hg_pool must already name the upstream block.
 function _M.send(r, target)
     if find(r.route.pool or "", "grpc", 1, true) then
-        -- grpc_pass takes no target, so change $uri instead, which holds a decoded path. nginx encodes it again for the backend, but
-        -- leaves semicolons as they are. So the semicolon of "/..;" must not stay decoded.
+        -- grpc_pass takes no target, so change $uri instead, which holds a decoded path. nginx encodes $uri again for the backend, but
+        -- leaves semicolons as they are. Java servlet containers treat "/..;" as "/..", so that semicolon must be escaped here.
         local encoded_path = match(tostring(target), "^[^?]*")
         local path = gsub(decode(encoded_path), "/%.%.;", "/..%%3B")
         ngx.req.set_uri(path, false, true) -- no jump to another location; allow any byte in the path
     elseif r.explaining then
         ngx.var.headgate_target = tostring(target) -- `headgate explain` has a fake backend, and only records the target
     else
-        local pool = text_before(r.get("hg_pool", span.of), "/")
+        local pool = text_before(r.get("hg_pool", span.of), "/") -- the name of the upstream block, without any earlier target
         pool_buffer:reset()
         put(pool_buffer, pool)
         put(pool_buffer, target)

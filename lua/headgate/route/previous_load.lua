@@ -12,7 +12,8 @@ local function speaks_tls(pool)
     return find(pool, "https", 1, true) ~= nil or find(pool, "grpcs", 1, true) ~= nil
 end
 
---- Wrap the function that builds a host. In an old worker, the new host keeps its version from before the reload in `before`.
+--- Wrap the function that builds a virtual host. In a worker that a reload has replaced, each rebuilt host gets the field `before`, which
+-- holds the version of that host from before the reload.
 -- @tparam function build takes the host's decoded JSON, its name, and the version that it replaces, if any
 -- @tparam function retired returns true if a reload has replaced this worker
 -- @treturn function
@@ -20,15 +21,15 @@ function _M.with_previous_version(build, retired)
     return function(decoded, name, previous)
         local host, err = build(decoded, name, previous)
         if host and previous and retired() then
-            host.before = previous.before or previous
+            host.before = previous.before or previous -- after several updates, keep the oldest version
         end
         return host, err
     end
 end
 
---- Choose between the current and the previous version of a route. The previous version is used only if this worker lacks the
--- current profile, and only if that is safe: it must not send cleartext to a backend that now needs TLS, have another
--- IP allow-list, or skip an access check.
+--- Choose between the current and the previous version of a route. The previous version is used only if this worker lacks the profile of
+-- the current version, and only if using it is safe. It is not safe if it would send cleartext to a backend that needs TLS in the current
+-- version, apply another IP allow-list, or skip an access check.
 -- @tparam table deps
 --   router    matches a path against a host's rules
 --   profiles  the set of profiles in this worker's nginx.conf
@@ -46,7 +47,7 @@ function _M.route(deps, old_host, path, route, captures)
     if not old_route then
         return route, captures
     end
-    local allow_list_differs = old_route.clients ~= route.clients
+    local allow_list_differs = old_route.clients ~= route.clients -- `clients` identifies the route's IP allow-list
     local has_mandatory_filters = route.steps and not route.optional -- it has filters, and not all of them may be skipped
     local lacks_old_profile = old_route.profile and not deps.profiles[old_route.profile]
     local would_drop_tls = speaks_tls(route.pool) and not speaks_tls(old_route.pool)

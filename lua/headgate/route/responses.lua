@@ -1,7 +1,8 @@
 --- Sends the responses that the gateway makes itself: errors and redirects. Sending a response ends the request, so in nginx the
 -- call that sends it never returns. The results that say "a response was sent" only matter in tests, whose fake nginx does return.
 
--- get(name, as_span) returns a long variable as a span (a pointer and a length), which avoids creating a Lua string.
+-- Passing as_span to `get`, which reads an nginx variable, returns a long value as a span (a pointer and a length) instead of copying it
+-- into a Lua string.
 local as_span = require("headgate.ffi.span").of
 local reasons = require "headgate.telemetry.reason"
 local redirect = require "headgate.http.redirect"
@@ -21,7 +22,8 @@ local BODIES = {
     [508] = "508 Loop Detected: the backend of this host leads back to the gateway\n",
 }
 
---- @tparam table deps
+--- Create the functions that send responses.
+-- @tparam table deps
 --   ngx       the ngx API
 --   get       reads an nginx variable (ffi/variable.lua)
 --   settings  the settings that the daemon has pushed
@@ -60,8 +62,9 @@ function _M.new(deps)
         return respond(ngx, status, body, "text/plain; charset=utf-8")
     end
 
-    --- Respond with 503 because the backend cannot take the request. If the route has a response cache, send nothing yet: mark
-    -- the request r as cache-only, and save the reason and retry_after for the case of a cache miss.
+    --- Respond with 503 because the backend cannot take the request. If the route has a response cache, send nothing yet, because the cache
+    -- may still have a response. Instead, mark the request `r` as cache-only, and save the reason and retry_after for the 503 after a cache
+    -- miss.
     -- @treturn boolean true if a response was sent
     local function reject_unavailable(r, reason, retry_after)
         if r and r.cache and not r.explaining then -- a dry run by `headgate explain` does not use the cache
@@ -80,7 +83,7 @@ function _M.new(deps)
     -- @tparam number config_version the version of the configuration from which the settings are read
     -- @treturn boolean true if a response was sent
     local function redirect_to_https(redirect_settings, name, path, scheme, config_version)
-        -- The scheme "forwarded" means that a trusted proxy may be in front. $headgate_scheme then has the client's scheme.
+        -- The caller passes the scheme "forwarded" if a trusted proxy may be in front. $headgate_scheme then has the client's scheme.
         if scheme == "forwarded" then
             scheme = get("headgate_scheme")
         end

@@ -19,7 +19,8 @@ local function kind_of(config)
     return config.clientIP and client_address or hashed
 end
 
---- Build the options for the constructor of an affinity module. See new() for the parameters.
+--- Build the options for the constructor of an affinity module. `config` is the upstream as the daemon has pushed it, and `upstream` is
+-- this worker's state for it. `previous` is the affinity that the new one replaces, or nil. new() below describes the fields of `deps`.
 function _M.options(config, upstream, previous, deps)
     local kind = kind_of(config)
     local get = deps.get
@@ -28,14 +29,15 @@ function _M.options(config, upstream, previous, deps)
     -- With sameEndpoints, hashes and cookies select the same peers as in ingress-nginx, so that both proxies can serve side by side.
     local same_endpoints = config.sameEndpoints
     return {
+        kind = kind, id = upstream.id,
         -- Ready peers accept new clients. Draining peers normally serve only the clients that are already bound to them.
-        kind = kind, id = upstream.id, ready = upstream.runtime.ready,
-        draining = upstream.runtime.draining,
+        ready = upstream.runtime.ready, draining = upstream.runtime.draining,
         previous = same_kind and previous or nil,
         -- `key` computes the text that is hashed for a request.
         key = config.hash and hash_key.new(config.hash, get, same_endpoints) or nil,
-        -- The value of config.clientIP is the lifetime of a client IP's binding.
-        cookie = config.cookie, timeout = config.clientIP,
+        cookie = config.cookie,
+        -- The value of config.clientIP is the time for which a client IP stays bound to its peer.
+        timeout = config.clientIP,
         -- `jar` reads the sticky cookie from a request and sets it on the response.
         jar = config.cookie and sticky_cookie.new(config.cookie, {
             get = get, ngx = deps.ngx, id = upstream.id, compatible = same_endpoints,

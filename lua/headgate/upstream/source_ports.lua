@@ -21,11 +21,11 @@ local IPV4 = { family = 2, offset = 4, size = 16 }
 local IPV6 = { family = 10, offset = 8, size = 28 }
 local SOCK_STREAM, SOCK_DGRAM, SOCK_NONBLOCK = 1, 2, 0x800
 local EADDRNOTAVAIL = 99
--- The kernel searches all ports before it gives up, so a shortage is remembered for this long.
+-- Testing for a shortage is expensive, because the kernel searches all ports before it gives up. So a shortage is remembered for this long.
 local REMEMBER_SECONDS = 1
 
---- Begin to connect, and close the socket at once.
--- @treturn number|nil errno
+--- Begin to connect to an address, and close the socket at once.
+-- @treturn number|nil the errno of connect(); nil if it has succeeded, or could not be called
 local function connect_error(address, socket_type)
     local ip, port = address:match("^%[?(.-)%]?:(%d+)$") -- "10.0.0.1:80" or "[fd00::1]:80"
     if not ip then

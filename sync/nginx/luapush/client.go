@@ -105,7 +105,7 @@ const exitingRetryDelay = 10 * time.Millisecond
 func (c *Client) call(ctx context.Context, req controlRequest) (controlResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
-	var lastRejection controlResponse // returned if the timeout expires
+	var lastRejection controlResponse // the latest response of an exiting worker; returned if the timeout expires
 	for {
 		// retryWhileFull calls sendOnce, and repeats that while the proxy has no free connection.
 		resp, err := c.retryWhileFull(ctx, req)

@@ -28,11 +28,11 @@ func ClusterSharesOf(u *model.Upstream) []ClusterShare {
 		return nil
 	}
 	var shares []ClusterShare
-	// Divide returns one element per cluster, with its fraction of the traffic in TrafficFraction. Each endpoint (peer) has the index of
-	// its cluster.
+	// Divide returns one element per cluster, with that cluster's fraction of the traffic in TrafficFraction.
 	for _, c := range u.Clusters.Divide(u.Peers) {
 		shares = append(shares, ClusterShare{Name: c.Name, Weight: int(c.Weight), Standby: c.Standby, Percent: 100 * c.TrafficFraction})
 	}
+	// u.Peers are the endpoints, and p.Cluster is the index of an endpoint's cluster.
 	for _, p := range u.Peers {
 		shares[p.Cluster].Endpoints++
 	}
@@ -44,7 +44,8 @@ type ClusterActivity struct {
 	// LastRequest is the number of seconds since the last request to the cluster. LastSession counts only requests of sticky sessions.
 	// Each is nil if there was no such request for a day.
 	LastRequest, LastSession *float64
-	// Idle is the set of idle keepalive connections to the backends of all clusters. It is empty until a second after the first call.
+	// Idle is the set of idle keepalive connections to the backends of all clusters. It stays empty until a second after the first call of
+	// Client.ClusterActivity.
 	Idle map[Connection]bool
 }
 

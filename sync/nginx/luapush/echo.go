@@ -55,6 +55,7 @@ func (e *Echo) AwaitReply() error {
 		_, err := e.raw.Read(e.reply[:])
 		return err
 	}
+	// The reply to the first ping, which was the HTTP request, is the head of the response.
 	head := make([]byte, len(echoAccepted))
 	_, err := io.ReadFull(e.raw, head)
 	switch {

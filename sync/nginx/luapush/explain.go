@@ -165,8 +165,9 @@ func (e Explainer) Explain(ctx context.Context, p Probe) (ProbeResult, error) {
 	return result, nil
 }
 
-// requestHead formats the request line and the headers. The simulated client IP normally reaches nginx in the PROXY header. But if
-// trusted proxies are configured, nginx reads it from X-Forwarded-For instead, so it is also appended there, as the last hop.
+// requestHead formats the request line and the headers. The simulated client IP normally reaches nginx in the PROXY protocol header (see
+// proxyHeader). But if trusted proxies are configured, nginx reads the client IP from X-Forwarded-For instead. So requestHead also appends
+// it there, as the last hop.
 func (p Probe) requestHead() (string, error) {
 	var b strings.Builder
 	requestLine := p.Method + " " + p.Target + " HTTP/1.1"
@@ -236,6 +237,8 @@ func (p Probe) proxyHeader() string {
 		client.Port(), listener.Port())
 }
 
+// formatForFamily formats an address for a PROXY header. Both addresses must have the same family, so in a TCP6 header an IPv4 address is
+// written as an IPv4-mapped one.
 func formatForFamily(a netip.Addr, family string) string {
 	if family == "TCP6" && a.Is4() {
 		return "::ffff:" + a.String()

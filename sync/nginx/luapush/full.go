@@ -15,10 +15,12 @@ import (
 )
 
 const (
-	// dropsUntilFull is how many connections in a row nginx must close unread before it counts as "full", which means that it has no free
-	// connection. A single drop proves nothing: an nginx that is being killed also drops one connection, but refuses the next.
+	// A worker that has no free connection "drops" a new one: it closes the connection without reading it. dropsUntilFull is the number of
+	// consecutive drops after which the proxy counts as full. A single drop proves nothing: an nginx that is being killed also drops one
+	// connection, but then refuses the next.
 	dropsUntilFull = 3
-	// fullRetryDelay is the delay between later attempts. A retry may reach another worker, or get a connection that a client has freed.
+	// fullRetryDelay is the delay between attempts once the proxy counts as full. A retry may reach another worker, or get a connection that a
+	// client has freed.
 	fullRetryDelay = 20 * time.Millisecond
 )
 
@@ -46,6 +48,7 @@ func (c *Client) retryWhileFull(ctx context.Context, req controlRequest) (contro
 			continue
 		case c.failFastWhenFull:
 			return fullError()
+			// Otherwise the proxy is full, and the call waits for a free connection.
 		}
 		select {
 		case <-ctx.Done():

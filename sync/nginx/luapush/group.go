@@ -30,8 +30,8 @@ func (c *Client) PutRecords(ctx context.Context, records []byte, hosts int) erro
 
 // ListRecords returns one page of the proxy's ticket keys and quotas. Pass an empty cursor for the first page; next is empty on the last.
 //
-// Each host counts its quotas under a random ID, called its origin. The page omits the counts of the origins in skip. The returned
-// origin is that of this proxy.
+// Each host counts its quotas under a random ID, called its origin. skip lists the origins whose counts the page should omit. The result
+// named origin is the ID of this host's proxy.
 func (c *Client) ListRecords(ctx context.Context, cursor string, skip []string) (records []byte, origin, next string, err error) {
 	query := url.Values{"cursor": {cursor}, "skip": {strings.Join(skip, ",")}}
 	resp, err := c.call(ctx, controlRequest{method: http.MethodGet, path: groupPath + "?" + query.Encode()})
@@ -41,7 +41,7 @@ func (c *Client) ListRecords(ctx context.Context, cursor string, skip []string) 
 	if resp.status != http.StatusOK {
 		return nil, "", "", fmt.Errorf("GET %s: %w", groupPath, parseErrorResponse(resp))
 	}
-	// The first line is "ORIGIN NEXT".
+	// The first line has this proxy's origin and the cursor of the next page, separated by a space. The records follow.
 	head, records, _ := bytes.Cut(resp.body, []byte("\n"))
 	origin, next, _ = strings.Cut(string(head), " ")
 	return records, origin, next, nil

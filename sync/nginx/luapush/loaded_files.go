@@ -13,7 +13,7 @@ type LoadedFiles struct {
 	LuaLibraries map[string]uint32 `json:"luaLibraries"`
 }
 
-// LoadedFiles asks a worker what it has loaded. The call fails while the proxy still runs the Lua code of release 0.4 or older.
+// LoadedFiles asks an nginx worker which files it has loaded. The call fails if the proxy runs the Lua code of release 0.4 or older.
 func (c *Client) LoadedFiles(ctx context.Context) (LoadedFiles, error) {
 	var files LoadedFiles
 	response, err := c.call(ctx, controlRequest{method: http.MethodGet, path: "/v1/files"})

@@ -31,19 +31,20 @@ func (c *Client) drainQueue(ctx context.Context, path string) (items []byte, dro
 	const maxCalls = 32 // enough to drain a full queue
 	for i := range maxCalls {
 		batch, err := c.takeBatch(ctx, path)
-		if err != nil && i == 0 {
+		if err != nil && i == 0 { // after a later error, batch is empty and ends the loop below
 			return nil, 0, err
 		}
 		items = append(items, batch.items...)
 		dropped = dropped + batch.dropped
-		if batch.remaining == 0 { // also true after an error, because the batch is then empty
+		if batch.remaining == 0 {
 			break
 		}
 	}
 	return items, dropped, nil
 }
 
-// queueBatch is one response of a queue. Its first line has the numbers of remaining and of dropped items, and the items follow.
+// queueBatch is one response from a queue. The first line of the response has two numbers: how many items remain in the queue, and how many
+// the proxy has dropped. The items follow.
 type queueBatch struct {
 	items              []byte
 	remaining, dropped uint64

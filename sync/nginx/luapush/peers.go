@@ -63,6 +63,7 @@ func (u *UpstreamPeers) UnmarshalJSON(b []byte) error {
 
 // UnmarshalJSON sets Share to 1 if the field is missing.
 func (p *PeerView) UnmarshalJSON(b []byte) error {
+	// plain has no UnmarshalJSON method, which avoids endless recursion.
 	type plain PeerView
 	v := plain{Share: 1}
 	err := json.Unmarshal(b, &v)
@@ -84,7 +85,8 @@ type UpstreamSummary struct {
 	Ejected  int    `json:"ejected"`
 	InFlight int    `json:"inFlight"`
 	Panic    bool   `json:"panic"`
-	// FailureReason is the most frequent fault of the last half minute. The proxy does not report it; the daemon fills it in afterwards.
+	// FailureReason is the most frequent reason why requests to the upstream have failed in the last 30 seconds. The proxy does not report it;
+	// the daemon fills it in afterwards.
 	FailureReason failure.Reason `json:"failureReason,omitempty"`
 }
 

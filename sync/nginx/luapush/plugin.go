@@ -7,9 +7,9 @@ import (
 	"net/http"
 )
 
-// LoadPlugin validates a Lua plugin by letting an nginx worker load it as a test. hooks names the functions that the plugin
-// defines, such as "access".
-// It returns Lua's error message, or "" if the plugin loads. The error result is only for a failed call to the proxy.
+// LoadPlugin validates a Lua plugin by letting an nginx worker load it as a test. hooks names the functions that the plugin defines, such
+// as "access". The first result is Lua's error message, or "" if the plugin loads. The second result is only set if the call to the proxy
+// fails.
 func (c *Client) LoadPlugin(ctx context.Context, name, source string, hooks []string) (string, error) {
 	body, err := json.Marshal(map[string]any{"name": name, "source": source, "hooks": hooks})
 	if err != nil {

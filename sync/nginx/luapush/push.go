@@ -13,8 +13,8 @@ import (
 // A push is sent in small parts, one HTTP request each. An nginx worker serves no clients while it applies a part, and its garbage
 // collection takes longer the larger the part is.
 const (
-	// PartBytes is the maximum size of a part, unless a single record is larger. Even such a part stays below the control socket's
-	// client_body_buffer_size, so that nginx never writes private keys to a temporary file.
+	// PartBytes is the maximum size of a part. The exception is a single record that is larger, which becomes a part of its own. Even such a
+	// part stays below the control socket's client_body_buffer_size, so that nginx never writes private keys to a temporary file.
 	PartBytes         = 32 << 10
 	maxRecordsPerPart = 128
 )
@@ -26,7 +26,7 @@ const (
 // Records must be in this order: add bodies, set pointers, commit, delete pointers, delete bodies.
 // There must be exactly one commit record, and it must contain Revision.
 type Push struct {
-	// Base is the revision that the records were computed against.
+	// Base is the revision that the records were computed against. The proxy rejects the push if it has another revision.
 	Base uint64
 	// AnyBase makes the proxy skip the check of Base. Set it if the records were computed against the listing of GET /v1/keys.
 	AnyBase  bool

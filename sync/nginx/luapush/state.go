@@ -37,7 +37,7 @@ type State struct {
 	Loaded  Loaded   `json:"loaded"`
 	// Pusher identifies the process that committed the last push, or is empty.
 	Pusher string `json:"pusher"`
-	// StoredChecks is true if the Lua code accepts large access control settings as objects of their own, to which routes refer by name.
+	// StoredChecks is true if the Lua code accepts large access control settings as separate pushed objects, to which routes refer by name.
 	// The Lua code of release 0.3 does not, so the daemon must then include those settings in each route.
 	StoredChecks bool `json:"storedChecks"`
 	// WorkerCrashes counts the workers that nginx has had to replace. LastCrashMs is the time since the last one.
@@ -104,6 +104,7 @@ func (s *State) UnmarshalJSON(b []byte) error {
 
 // UnmarshalJSON accepts {} for an empty list of errors.
 func (w *Worker) UnmarshalJSON(b []byte) error {
+	// plain avoids endless recursion, as in State.UnmarshalJSON.
 	type plain Worker
 	v := struct {
 		*plain
@@ -128,8 +129,9 @@ func (c *Client) State(ctx context.Context) (State, error) {
 	return s, err
 }
 
-// Keys lists the contents of the shared dict. Each pushed object takes two entries. For example, the "pointer" host/shop.example.com holds
-// the hash 3fa9, and the "body" body/3fa9 holds the host's data.
+// Keys lists the contents of the shared dict. Each pushed object takes two entries: a "body" with its data, stored under the hash of that
+// data, and a "pointer" from the object's name to that hash. For example, the pointer host/shop.example.com holds the hash 3fa9, and the
+// body body/3fa9 holds the host's data.
 type Keys struct {
 	// Pointers maps each pointer to the hash of its body.
 	Pointers map[string]string
@@ -179,8 +181,8 @@ func parseKeys(text string) (Keys, error) {
 	return keys, nil
 }
 
-// CheckRegexes has the proxy's PCRE compile patterns (POST /v1/regex). The result maps each pattern
-// to the error text, or to "" when it compiles.
+// CheckRegexes asks the proxy to compile the patterns with its PCRE library (POST /v1/regex). The result maps each pattern to its compile
+// error, or to "" if the pattern is valid.
 func (c *Client) CheckRegexes(ctx context.Context, patterns []string) (map[string]string, error) {
 	results := make(map[string]string, len(patterns))
 	for _, batch := range splitPatterns(patterns) {

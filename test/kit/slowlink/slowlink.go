@@ -1,8 +1,8 @@
 // Package slowlink puts a link with latency and limited bandwidth between a client and a server in the same network namespace.
 //
-// It delays IP packets, so TCP and QUIC see the real round trip, and it needs no netem in the kernel. A TUN device takes the packets
-// for Far, and returns them later with source and destination swapped. So a client that connects to Far reaches the local server
-// that listens on 0.0.0.0.
+// It delays IP packets, so TCP and QUIC see the real round trip, and it needs no netem in the kernel. A TUN device takes the packets that
+// are addressed to the IP address Far, and returns them later with source and destination swapped. So a client that connects to Far reaches
+// the local server that listens on 0.0.0.0. The server sees the client as Far, so its responses pass through the device too.
 package slowlink
 
 import (
@@ -22,10 +22,10 @@ import (
 const Far = "198.18.60.2"
 
 const (
-	near   = "198.18.60.1"
+	near   = "198.18.60.1" // the device's own address
 	device = "slowlink"
 	mtu    = 1500
-	// maxPackets may be on their way in each direction. The link drops further ones, as a router with a full queue does.
+	// maxPackets is how many packets may be on their way in each direction. The link drops further ones, as a router with a full queue does.
 	maxPackets = 2000
 )
 
@@ -90,18 +90,19 @@ func (l Link) receive(tun *os.File, toServer, toClient *direction) {
 		if err != nil {
 			return
 		}
-		const ipv4WithoutOptions = 0x45
+		const ipv4WithoutOptions = 0x45 // the first byte of the header: version 4, and a length of five 32-bit words
 		if data[0] != ipv4WithoutOptions {
 			continue
 		}
-		// The addresses end the 20-byte IPv4 header, and the TCP or UDP header begins with the ports.
+		// The two addresses are the last fields of the 20-byte IPv4 header. The TCP or UDP header follows, and begins with the two ports.
 		sourceIP, destinationIP := data[12:16], data[16:20]
 		sourcePort, destinationPort := data[20:22], data[22:24]
 		// Swap the addresses in place. The checksums stay valid, because they are sums.
 		originalSource := [4]byte(sourceIP)
 		copy(sourceIP, destinationIP)
 		copy(destinationIP, originalSource[:])
-		// A client's ephemeral port is assumed to be higher than the server's port.
+		// Both directions pass through the same device, so tell them apart by their ports. A client's ephemeral port is assumed to be higher than
+		// the server's port. The ports are big-endian, so their bytes can be compared directly.
 		isFromClient := bytes.Compare(sourcePort, destinationPort) > 0
 		if isFromClient {
 			l.enqueue(toServer, data[:n])

@@ -18,7 +18,8 @@ type Spec struct {
 
 // Conf holds the method's settings as they are pushed to the proxy.
 type Conf struct {
-	// Password has the realm, the reference to the Secret, and the name under which the proxy gets the user list (Users).
+	// The embedded Password has the realm and the reference to the Secret. Its field Users is the name under which the list of users is pushed
+	// to the proxy.
 	basicauth.Password
 	// Issuer is the Secret as "namespace/name". It becomes the claim "iss" in the identity of an authenticated user.
 	Issuer          string `json:"issuer" show:"plain"`
@@ -37,13 +38,14 @@ func Read(b *filter.Block, spec *Spec) *Conf {
 	}
 }
 
-// Resolve reads the users from the Secret. It detects whether the Secret holds one htpasswd file (Key), or one entry per user (Map).
+// Resolve reads the users from the Secret, and returns the completed settings.
 func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 	// If the Secret is missing, the error names the policy's field (c.Setting), and says what the Secret should contain.
 	secret, err := env.Secret(c.Secret, c.Setting, "the users")
 	if err != nil {
 		return nil, err
 	}
+	// The Secret has either one entry per user (format.Map is true), or a whole htpasswd file in the entry named format.Key.
 	format := htpasswd.Detect(secret.Data)
 	c.OneUserPerEntry = format.Map
 	c.Key = format.Key
@@ -56,7 +58,8 @@ func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 
 // Describe lists the settings for `headgate diff` and the dashboard. Add takes a name, the value and the default.
 func (c Conf) Describe() filter.Settings {
-	// This text is never shown. It only has to change whenever the users do. HashPrefix marks it as a stand-in for secret data.
+	// This text is never shown. It only has to change whenever the users do, and it does, because the name c.Users contains a hash of the
+	// list. HashPrefix marks the text as a stand-in for secret data.
 	usersFingerprint := filter.HashPrefix + filter.OnOff(c.Digest) + c.Namespace + c.Users
 	return filter.Settings{}.
 		Add("secret", c.Issuer, "").

@@ -28,7 +28,8 @@ func readCookieDomain(b *filter.Block, text string) string {
 	return string(domain)
 }
 
-// parseCookieDomain also accepts ".example.com", which is how oauth2-proxy's users write it.
+// parseCookieDomain validates and normalizes a cookie domain. It also accepts a leading dot, as in ".example.com", because that is how the
+// users of oauth2-proxy write it.
 func parseCookieDomain(text string) (model.HostName, error) {
 	name := strings.ToLower(strings.TrimPrefix(text, "."))
 	domain, err := model.ParseHostName(name)

@@ -68,10 +68,11 @@ type Logout struct {
 	NeedsReturn bool `json:"needsReturn,omitzero"`
 }
 
-// overrides are the checked fields of a Spec that take precedence over the catalog. A zero value leaves the choice to the catalog.
+// overrides are the validated fields of a policy's OIDC settings (Spec) that take precedence over the catalog of known providers. A zero
+// value leaves the choice to the catalog.
 type overrides struct {
 	provider string
-	// scopes begins with openid.
+	// scopes is nil if the policy lists no scopes. Otherwise its first element is "openid".
 	scopes                        []string
 	offlineAccess                 *bool
 	parameters                    map[string]string
@@ -102,7 +103,8 @@ func readOverrides(b *filter.Block, s *Spec) overrides {
 	return o
 }
 
-// readScopes returns nil if the policy lists no scopes.
+// readScopes validates the configured scopes, and returns them after "openid", without duplicates. It returns nil if the policy lists no
+// scopes.
 func readScopes(b *filter.Block, configured []string) []string {
 	if configured == nil {
 		return nil
@@ -146,6 +148,7 @@ func isReservedParameter(name string) bool {
 
 // buildFlow combines the overrides with the catalog. The endpoints are empty until the daemon has fetched the discovery document.
 func (o overrides) buildFlow(issuer string, endpoints snapshot.ProviderEndpoints) Flow {
+	// Use the catalog entry that the policy names. If the policy names none, recognize the provider by its URLs.
 	defaults := catalog.Named(o.provider)
 	if o.provider == "" {
 		defaults = catalog.Recognize(issuer, endpoints.Token, endpoints.JWKS)
@@ -206,9 +209,11 @@ func (o overrides) asksForRefreshToken(defaults catalog.Entry, endpoints snapsho
 	return false // The provider either issues the token without being asked, or must not be asked.
 }
 
-// scopeChoices lists the values of the scope parameter that a login tries, best first. Several combinations are needed, because
-// a provider does not say which scope it has rejected. Only scopes that headgate has added by itself are ever dropped.
-// For example: "openid groups offline_access", "openid groups", "openid offline_access" and "openid".
+// scopeChoices lists the values of the scope parameter that a login tries, best first. Several combinations are needed, because a provider
+// does not say which scope it has rejected. Only scopes that headgate has added by itself are ever dropped.
+//
+// offline is either empty or ["offline_access"]. With the latter and the optional scope "groups", the choices are "openid groups
+// offline_access", "openid groups", "openid offline_access" and "openid".
 func (o overrides) scopeChoices(defaults catalog.Entry, offline []string) (choices []string) {
 	required := o.scopes
 	var optional []string
@@ -227,7 +232,8 @@ func (o overrides) scopeChoices(defaults catalog.Entry, offline []string) (choic
 	return choices
 }
 
-// encodeParameters leaves out empty values, which is how a policy removes a parameter of the catalog.
+// encodeParameters returns the parameters as a query string. It leaves out empty values, so that a policy can remove a parameter of the
+// catalog by setting it to "".
 func encodeParameters(parameters map[string]string) string {
 	query := url.Values{}
 	for name, value := range parameters {
@@ -250,6 +256,7 @@ func (o overrides) logout(fromCatalog *catalog.Logout, endpoints snapshot.Provid
 	if fromCatalog.PreferStandard && endpoints.EndSession != "" {
 		return nil
 	}
+	// The catalog only has the path of the logout endpoint. The scheme and the host are those of the authorization endpoint.
 	authorization, err := url.Parse(endpoints.Authorization)
 	if err != nil || authorization.Host == "" {
 		return nil // the discovery document has not been fetched yet
@@ -280,7 +287,8 @@ func (f Flow) describe() filter.Settings {
 		AddComputed("logout parameter", logout.ReturnParameter+filter.IfElse(logout.NeedsReturn, " (required)", ""))
 }
 
-// SessionCheck says how a login finds out that the provider has deleted or blocked a user, and how long that can take.
+// SessionCheck describes how headgate finds out that the provider has deleted or blocked a logged-in user, and how long that can take. Conf
+// is the complete configuration of a login, and embeds Flow. Its LifetimeSeconds is the maximum age of a session.
 func (c Conf) SessionCheck() (mode, message string) {
 	maxUncheckedSeconds := c.LifetimeSeconds
 	if c.RecheckDeadlineSeconds != 0 {

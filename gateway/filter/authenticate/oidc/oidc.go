@@ -95,7 +95,8 @@ type ResolveInputs struct {
 	Discovered bool
 }
 
-// Read validates the spec, reports its problems to b, and returns the unresolved settings.
+// Read validates the spec and returns the settings, which Resolve completes later. b is the policy's block that is being read. It collects
+// the errors: b.Refuse reports one for a field, and makes the policy invalid.
 func Read(b *filter.Block, spec *Spec) *Conf {
 	if spec.Secret == "" {
 		b.Refuse(".secret", "it is empty; write the name of a Secret with the keys clientID and clientSecret")
@@ -139,7 +140,8 @@ func ReadsKey(key string) bool {
 	return key == "clientID" || key == "clientSecret" || key == "cookieKey"
 }
 
-// Resolve reads the client credentials from the Secret, derives the cookie key, and pushes the provider's data.
+// Resolve reads the client credentials from the Secret, derives the cookie key, and adds the provider's keys and endpoints to the data that
+// is pushed to the proxy. It returns a completed copy of c.
 func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 	// The last argument describes the expected content, for the error message.
 	secret, err := env.Secret(c.Inputs.secret, c.Inputs.secretField, "the keys clientID and clientSecret")
@@ -193,9 +195,9 @@ func credentialsProblem(clientID, clientSecret, cookieKey string) string {
 	return ""
 }
 
-// Describe lists the settings for `headgate diff` and the dashboard. Add takes a name, the value and the default.
-// AddComputed adds a value that no user has written. Secret adds a value that is never shown. It compares only values that begin with
-// HashPrefix, so the prefix is added here to have changes detected.
+// Describe lists the settings for `headgate diff` and the dashboard. Add takes a name, the value and the default. AddComputed adds a value
+// that no user has written. AddSecret adds a value that is never shown. A change of such a value is only detected if the value begins with
+// HashPrefix, so the prefix is added here.
 func (c Conf) Describe() filter.Settings {
 	settings := filter.Settings{}.
 		Add("issuer", c.Issuer, "").

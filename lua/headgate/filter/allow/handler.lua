@@ -41,7 +41,8 @@ function _M.checks(conf, route, serialize)
     return unpack(fingerprints)
 end
 
--- Add two fields to a rule: the function `claims_match` and the set `allowed_methods`. Allowing GET also allows HEAD.
+-- Prepare a rule for matching, by adding two fields to it: the function `claims_match`, if the rule tests claims, and the set
+-- `allowed_methods`, if it lists HTTP methods. Allowing GET also allows HEAD.
 local function compile_rule(rule, route)
     rule.claims_match = rule.claims and claims.matcher(rule.claims, route)
     if rule.methods then
@@ -54,7 +55,8 @@ local function compile_rule(rule, route)
 end
 
 --- Test a request against one rule.
--- @treturn boolean|nil whether the rule matches; nil if its IP list or the GeoIP database is missing
+-- @treturn boolean|nil whether the rule matches; nil if the rule cannot be evaluated, because an IP list or the GeoIP database that it
+--   needs is missing
 local function rule_matches(policy_conf, rule, r)
     -- Test the HTTP method and the client IP first, and then the claims.
     local matched = request_match.test(rule, r)
@@ -93,7 +95,7 @@ local function rejection_status(policy_conf, i, status, r)
 end
 
 --- Record why no rule matches, and send the error response. A browser with an OIDC session gets a page that names the signed-in user,
--- unless the route has its own error page for 403.
+-- unless the route has its own error page for 403. `verdicts` records rejected requests in the logs and metrics.
 local function reject(verdicts, policy_conf, status, r)
     r:note("EdgePolicy " .. policy_conf.policy .. ": no rule of allow admits the request")
     local reason = status == 403 and "denied" or "unavailable"
@@ -135,7 +137,8 @@ end
 function _M.new(pdk)
     local hooks = {}
 
-    -- This filter changes neither headers nor responses, so the router may run it directly ("early"), which is faster.
+    -- Returning true from `early` lets the router run this filter directly, on its fast path. That is allowed because the filter changes
+    -- neither headers nor responses.
     function hooks.early()
         return true
     end

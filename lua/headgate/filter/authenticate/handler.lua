@@ -3,8 +3,9 @@
 --
 -- For example, this configuration requires a JWT or an API key:
 --   conf = { list = { { policy = "shop/login", methods = { { jwt = {...} }, { apikey = {...} } } } } }
--- hooks.build turns each element of `methods` into an authenticator, which pairs the method's hooks with those settings.
--- An authenticator that accepts a request returns the client's claims, as in a JWT: { iss = "idp", sub = "alice" }.
+-- Each element of `list` is a policy_conf. hooks.build turns each element of its `methods` into an authenticator, a table that pairs the
+-- method's hooks with the method's settings (see new_authenticator). An authenticator that accepts a request returns the client's claims,
+-- as in a JWT: { iss = "idp", sub = "alice" }.
 --
 -- docs/internals/pdk.md describes the request object `r`, and the hooks of a filter and of a method.
 local auth_reason = require "headgate.pdk.auth_reason"
@@ -35,7 +36,7 @@ function _M.checks(conf, _, serialize)
     return unpack(fingerprints)
 end
 
---- Append the configurations of a route's OIDC login methods to a list.
+--- Append the configurations of a route's OIDC login methods to a list, and return the list.
 local function append_oidc_configs(list, conf)
     for _, policy_conf in ipairs(conf.list) do
         for _, method in ipairs(policy_conf.methods) do
@@ -57,7 +58,8 @@ function _M.paths(conf)
     return METHOD_MODULES.oidc.paths
 end
 
---- Combine two functions into one that stops at the first true result. This replaces a loop, because LuaJIT compiles short loops badly.
+--- Combine two functions into one that stops at the first true result. `previous` may be nil. Chaining functions in this way replaces a
+-- loop over them, because LuaJIT compiles short loops badly.
 local function chain(previous, step)
     if not previous then
         return step
@@ -75,6 +77,7 @@ local function build_identity_key(authenticator, claims)
     if sub ~= "" then
         key = authenticator.key_prefix .. #iss .. ":" .. iss .. #sub .. ":" .. sub
     end
+    -- Some methods return the same claims table for many requests. Their authenticators cache the key, indexed by that table.
     if authenticator.keys_by_claims then
         authenticator.keys_by_claims[claims] = key
     end
@@ -82,6 +85,7 @@ local function build_identity_key(authenticator, claims)
 end
 
 --- Put the user name into the access log. With several policies, the most specific policy's user is logged.
+-- user_names_by_claims is a cache that exists only for methods that return the same claims table for many requests.
 local function log_user(authenticator, claims, r)
     local name = authenticator.user_names_by_claims and authenticator.user_names_by_claims[claims]
     if not name then
@@ -91,7 +95,7 @@ local function log_user(authenticator, claims, r)
         end
     end
     if name then
-        authenticator.verdicts.admitted(r, name)
+        authenticator.verdicts.admitted(r, name) -- `verdicts` records accepted and rejected requests in the logs and metrics
     end
 end
 
@@ -107,8 +111,8 @@ local function record_identity(policy_conf, authenticator, claims, r)
     end
     -- Store the claims under the policy's name, as in r["shop/login"]. A separate table would cost an allocation for each request.
     r[policy_conf.policy] = claims
-    -- Policies run from the Gateway's to the route's. So r.claims ends up with the claims of the most specific policy,
-    -- and r.identity with the concatenated keys of all policies.
+    -- The Gateway's policies run first, and the route's policies last. So r.claims ends up with the claims of the most specific policy, and
+    -- r.identity with the concatenated keys of all policies.
     r.claims = claims
     r.identity = r.identity and r.identity .. key or key
     if authenticator.verdicts.has_access_log then
@@ -129,6 +133,7 @@ local function append_unique(list, values)
     end
 end
 
+--- Report whether any authenticator other than the given one has failed. The keys of `failures` are the failed authenticators.
 local function other_method_failed(failures, authenticator)
     for other in pairs(failures) do
         if other ~= authenticator then
@@ -146,7 +151,8 @@ local function describe_methods(policy_conf)
     return concat(titles, " or ")
 end
 
---- @treturn string the reason for the rejection, as a metric label
+--- Explain why a policy rejects a request with the given status. `failures` maps authenticators to the failures that they have reported.
+-- @treturn string the reason for the rejection, as a metric label
 -- @treturn string a human-readable description of the reason
 local function rejection_reason(policy_conf, failures, status)
     if status >= 500 then
@@ -166,7 +172,8 @@ end
 
 --- Respond to a request that no method of a policy accepts. `failures` maps authenticators to the failures that they have reported.
 local function reject(policy_conf, failures, r)
-    -- Ask each method how it would reject the request. Keep the highest status, and the challenges of all methods with that status.
+    -- Ask each method how it would reject the request: with which status, which WWW-Authenticate challenge and which Retry-After. Keep the
+    -- highest status, and the challenges of all methods with that status.
     local status, challenges, retry_after = 0, EMPTY, nil
     for _, authenticator in ipairs(policy_conf.authenticators) do
         local method_status, challenge, method_retry_after = authenticator.hooks.refuse(authenticator.conf, r, failures[authenticator])
@@ -237,7 +244,8 @@ end
 --- Merge a method's optional hooks, `early` and `header`, into the filter's configuration for one route.
 local function add_optional_hooks(conf, authenticator)
     local hooks, method_conf = authenticator.hooks, authenticator.conf
-    -- The router has a fast path in which it runs filters directly. Every method must allow that by returning true from `early`.
+    -- The router has a fast path in which it runs filters directly. The route can use it only if every method has the hook `early`, and
+    -- returns true from it.
     if conf.allows_fast_path then
         conf.allows_fast_path = hooks.early and hooks.early(method_conf) or false
     end
@@ -251,7 +259,8 @@ end
 local function offer_forbidden_page(route, policy_conf, authenticator)
     route.show_forbidden = chain(route.show_forbidden, function(r)
         local claims = r[policy_conf.policy]
-        -- Another method of the policy may have accepted the client. An authenticator caches a key only for claims that it has produced.
+        -- Another method of the policy may have accepted the client. This authenticator's cache, keys_by_claims, tells the cases apart: it
+        -- only has entries for claims that this authenticator has returned.
         local accepted_by_this_method = claims and authenticator.keys_by_claims[claims]
         return accepted_by_this_method and authenticator.hooks.forbidden(authenticator.conf, r, claims)
     end)
@@ -260,7 +269,7 @@ end
 -- Create the filter's hooks. `pdk` (plugin development kit) holds the services that the proxy offers to filters.
 function _M.new(pdk)
     local hooks = {}
-    local user_names_by_claims = setmetatable({}, WEAK_KEYS)
+    local user_names_by_claims = setmetatable({}, WEAK_KEYS) -- a cache for log_user, shared by the authenticators
     local hooks_by_method = {}
     for name, module in pairs(METHOD_MODULES) do
         hooks_by_method[name] = module.new(pdk)
@@ -317,8 +326,9 @@ function _M.new(pdk)
         for _, policy_conf in ipairs(conf.list) do
             policy_conf.authenticators = build_authenticators(conf, route, policy_conf, owner)
 
-            -- Tell later filters whose claims each policy uses. This policy uses its own claims. Its `heirs` use them too: those are
-            -- policies without an `authenticate` block, such as a route's policy that only has `allow` rules.
+            -- route.claims_from tells later filters where to find the claims for a policy: it maps the policy's name to the name of the
+            -- policy that has authenticated the client. This policy maps to itself. Its `heirs` map to it too: those are policies without
+            -- an `authenticate` block, such as a route's policy that only has `allow` rules.
             route.claims_from[policy_conf.policy] = policy_conf.policy
             for _, heir_name in ipairs(policy_conf.heirs or EMPTY) do
                 route.claims_from[heir_name] = policy_conf.policy
@@ -342,6 +352,7 @@ function _M.new(pdk)
         return oidc_configs[1] and hooks_by_method.oidc.serve(oidc_configs, r) -- nil if no route of this host has a login
     end
 
+    -- Tell the router whether this filter allows the router's fast path.
     function hooks.early(conf)
         return conf.allows_fast_path
     end

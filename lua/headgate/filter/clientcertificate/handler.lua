@@ -11,7 +11,7 @@
 --   errorPage  a URL to which rejected clients are redirected
 --   pass       true if the backend also gets the certificate itself
 --   cleartext  true if plain HTTP requests are allowed, although they have no certificate
-local normalize_name = require("headgate.pdk.text").server_name
+local normalize_name = require("headgate.pdk.text").server_name -- brings an SNI name into the form of nginx's $host
 
 local concat, match = table.concat, string.match
 
@@ -59,6 +59,7 @@ function _M.new(pdk)
         return ca_ids_by_host["*" .. parent .. suffix]
     end
 
+    --- Reject a client whose certificate is missing or invalid.
     -- `r` is the request. r:answer responds with a status and a reason, and r:note adds a line to the output of `headgate explain`.
     local function reject(conf, r, status)
         r:note("the path requires a client certificate (auth-tls-secret), and explain sends none")
@@ -69,6 +70,7 @@ function _M.new(pdk)
     end
 
     --- Describe the certificate to the backend. This overwrites any headers of these names, even from a trusted proxy.
+    -- `result` is nginx's verification result: "SUCCESS", "FAILED:reason", or "NONE" without a certificate. It is nil for plain HTTP.
     local function set_certificate_headers(conf, result)
         local subject, issuer, certificate
         if result and result ~= "NONE" then
@@ -120,8 +122,9 @@ function _M.new(pdk)
         if sni == "" then
             return check_result(conf, r, "NONE")
         end
-        -- A resumed TLS session keeps its verification result. Newer nginx versions let a session that began with a.example resume with
-        -- b.example if the CAs of both have the same subjects, even with different keys. So also check the SNI with which it began.
+        -- The SNI must name the request's host. For a resumed TLS session, the SNI with which the session began must do so too, because the
+        -- session keeps its verification result. Newer nginx versions let a session that began with a.example resume with b.example, if the
+        -- CAs of both hosts have the same subjects, even with different keys.
         local resumed = get("ssl_session_reused") == "r" -- nginx's value for "reused"
         local names_match = is_same_host(sni, host)
         if names_match and resumed then

@@ -16,17 +16,19 @@ local _M = {}
 
 local NO_CONTENT = 204
 local DEFAULT_PORTS = { ["http://"] = ":80", ["https://"] = ":443" }
--- Lua patterns do not work on spans. But sub() returns a Lua string if its result has at most this many bytes, so we match such pieces.
+-- Lua patterns do not work on spans. But sub() on a span returns a Lua string if the result has at most this many bytes. So the code below
+-- applies patterns to pieces of this size.
 local MAX_STRING_BYTES = 127
 local PERMISSION_HEADERS = {
     "Access-Control-Allow-Origin", "Access-Control-Allow-Credentials",
     "Access-Control-Expose-Headers",
 }
 
---- Match an Origin against the allowed origins, where "*" stands for exactly one DNS label.
+--- Match an Origin against the allowed origins, in which "*" stands for exactly one DNS label.
+-- conf.allowed_origins is a set, such as { ["https://*.example.com"] = true }.
 -- @treturn string|nil the value for Access-Control-Allow-Origin
 local function match_origin(conf, origin)
-    -- An Origin that contains "*" must not match a wildcard entry literally.
+    -- A client could send the text of a wildcard entry, such as "https://*.example.com", as its Origin. That must not match.
     if not origin or origin:find("*", 1, true) then
         return nil
     end
@@ -51,7 +53,7 @@ end
 --- Like match_origin, but for strict mode: "*" stands for any number of labels, and a default port is ignored.
 local function match_origin_strict(conf, origin)
     if not origin then
-        return origin
+        return origin -- the request has no Origin header
     elseif conf.allows_any_origin then
         return tostring(origin)
     end
@@ -71,7 +73,7 @@ local function match_origin_strict(conf, origin)
     end
     -- Try the exact origin, and then ever wider wildcards: "a.b.com", "*.b.com", "*.com" and "*".
     local found = look_up(conf.allowed_origins, join(scheme, host, port))
-    local dot = 1
+    local dot = 1 -- the position of the dot that was tried last; nil once the host has no further dot
     while dot and not found do
         dot = host:find(".", dot + 1, true)
         local parent = dot and host:sub(dot) or ""
@@ -103,7 +105,8 @@ function _M.new(pdk)
             conf.allowed_origins[origin] = true
         end
         conf.allows_any_origin = conf.allowed_origins["*"]
-        -- Decide whether to send a literal "*". Browsers reject that with credentials, so strict mode then echoes the Origin.
+        -- Decide whether Access-Control-Allow-Origin is a literal "*". Browsers reject "*" for requests with credentials, so in that case
+        -- strict mode echoes the request's Origin instead.
         conf.sends_wildcard = conf.allows_any_origin and not (conf.strict and conf.credentials)
     end
 
@@ -116,6 +119,7 @@ function _M.new(pdk)
         return value
     end
 
+    --- The strict variant of hooks.first: set r.cors, and respond to the request if it is a preflight.
     local function handle_request_strict(conf, r)
         local origin = get("http_origin", without_copy)
         r.cors = conf.sends_wildcard and "*" or match_origin_strict(conf, origin)
@@ -152,7 +156,7 @@ function _M.new(pdk)
         return concat(names, ", ")
     end
 
-    -- In strict mode, remove the backend's own CORS permissions from its response.
+    -- Runs when the backend's response headers have been received. In strict mode, remove the backend's own CORS permissions.
     function hooks.received(conf)
         if not conf.strict then
             return

@@ -16,7 +16,8 @@ local _M = {}
 local EMPTY = {}
 -- The values of location.match, which are nginx's location modifiers.
 local EXACT, PREFIX, PREFERRED_PREFIX, REGEX, NAMED = "=", "", "^~", "~", "@"
--- Two special values of min_prefix_length in choose_location.
+-- A prefix location only counts if it has a minimum length (min_prefix_length in choose_location). These are the two extremes: any prefix
+-- counts, or none does and only an exact location can match.
 local ANY_LENGTH, EXACT_ONLY = 0, math.huge
 local HOST_HEADER_VARIABLES = { ["${http_host}"] = true, ["${best_http_host}"] = true }
 -- A scope that does not set one of these fields inherits it from the enclosing scope.
@@ -29,8 +30,9 @@ local INHERITED = {
     "errorPages", "noLog",
 }
 
---- Return a function that escapes the value of the template variable `name`. $uri and regex captures such as $1 come from the decoded
--- path, so they must be percent-encoded again. `class` is a Lua character class of the characters to encode: "[?]" turns "a?" into "a%3F".
+--- Return a function(value, name) that escapes the value of the template variable `name`. $uri and regex captures such as $1 come from the
+-- decoded path, so they must be percent-encoded again. Other variables stay unchanged.
+-- `class` is a Lua character class of the characters to encode: "[?]" turns "a?" into "a%3F".
 local function new_escaper(class)
     return function(value, name)
         if name == "uri" or find(name, "^%d") then
@@ -57,8 +59,9 @@ local function set_of(list)
     return set
 end
 
---- Report whether an action blocks a certain Host header, as in `if ($http_host = example.com) { return 403; }`. The interpreter also
--- tests such a condition without the port, so that a client cannot evade it by sending "example.com:80".
+--- Report whether an action blocks a certain Host header, as in `if ($http_host = example.com) { return 403; }`. An action is one directive
+-- of a scope, and its `verb` says which, such as "if" or "rewrite". For such an action, the interpreter also tests the Host header without
+-- its port, so that a client cannot evade the block by sending "example.com:80".
 local function bans_host(action)
     if action.verb ~= "if" or action.negated or not HOST_HEADER_VARIABLES[action.value] then
         return false
@@ -72,7 +75,8 @@ local function bans_host(action)
     return action.scope.access ~= nil
 end
 
--- Replace each template of a scope, such as "${host}/a", by a function of the request, and turn lookup lists into sets.
+-- Replace each template of a scope, such as "${host}/a", by a function of the request, and turn lookup lists into sets. compile(template,
+-- escape) returns that function; `escape` is optional, and is applied to the values of the template's variables.
 local function compile_templates(scope, compile)
     -- Rules for request headers (input, send), response headers (set, add) and error_page.
     for _, field in ipairs({ "input", "send", "set", "add", "errorPages" }) do
@@ -115,7 +119,8 @@ end
 --- Prepare a program in place: compile its templates into functions, and resolve inheritance.
 function _M.prepare(program)
     local compile, header_readers = variables.compiler(program)
-    program.header_readers = header_readers -- compile() adds a function(r) for each header variable that it meets, such as $http_origin
+    -- header_readers starts empty. compile() adds a function(r) to it for each header variable in a template, such as $http_origin.
+    program.header_readers = header_readers
     program.named_locations = {} -- by name, such as "@fallback"
     program.intercepts = {} -- the set of statuses that have an error_page
 
@@ -154,8 +159,9 @@ function _M.prepare(program)
     end
 
     local paths = program.paths
-    -- An Ingress with auth-url must not inherit the server's add_header directives, and an Ingress with custom error pages must not
-    -- inherit its error_page directives. The daemon sets these two flags for them. Any list, even an empty one, prevents inheritance.
+    -- As in ingress-nginx, an Ingress with auth-url must not inherit the server's add_header directives, and an Ingress with custom error
+    -- pages must not inherit its error_page directives. The daemon sets ownAdd in the first case, and ownErrorPages in the second. A scope
+    -- inherits only the fields that are nil, so an empty list is enough to prevent inheritance.
     if program.ownAdd then
         paths.add = paths.add or EMPTY
     end
@@ -225,7 +231,7 @@ end
 
 --- Return an iterator over the locations that match a path, in nginx's order of preference. The program need not be prepared.
 -- @tparam table conf the filter's settings: program, and the route's path and pathType
--- @tparam function run_regex function(path, pattern)
+-- @tparam function run_regex function(path, pattern), which reports whether a regex matches
 -- @tparam boolean|nil loose ignore letter case and a trailing slash
 function _M.locations(conf, path, run_regex, loose)
     local program = conf.program

@@ -36,7 +36,8 @@ end
 
 -- state:kind(kind, build) returns a per-worker cache of the daemon's objects of that kind, each converted by build.
 local certificates = state:kind("cert", certificate.build_certificate)
--- The callback runs for each removed certificate. `id` is nil if a newer version has replaced it under the same ID.
+-- The cache of parsed certificates. Its callback runs for each certificate that is removed. If the certificate was evicted, the callback
+-- gets its ID, and drops it from `certificates` too. If a newer version has replaced it under the same ID, `id` is nil.
 local cache = lru_cache.new(CACHE_CAPACITY, function(parsed, id)
     free_certificate(parsed)
     if id then
@@ -62,9 +63,9 @@ local certificate_of_host, parsed_certificate = certificate.new({
     ssl = ssl, state = state, settings = core.settings, report = core.report,
     sni = state:kind("sni", certificate.build_sni),
     certificates = certificates, reject = reject,
+    -- Report whether a virtual host exists. Its key is the hostname, followed by a suffix for its Ingress class that begins with a slash.
+    -- `name` comes from the client. With a slash in it, the client could select a host of another class, so such a name never matches.
     has_host = function(name, suffix)
-        -- `name` comes from the client. In the key of a host, a slash separates the hostname from the suffix of its Ingress class.
-        -- A name with a slash could therefore select a host of another class, and never matches.
         return not name:find("/", 1, true) and has_host(name .. suffix)
     end,
     cache = cache,
@@ -84,10 +85,11 @@ local preloader = preload.new({
     end,
 })
 
--- Shared memory survives a reload, so an older release may have filled it without a list of certificates to preload. Build the list then.
+-- Shared memory survives a reload, so it may have been filled by an older release, which kept no list of the certificates to preload. Build
+-- that list if it is missing.
 preload_list.ensure(core.meta, core.dict)
--- Parse certificates in the master only on a reload, when the old workers keep serving. At the first start, clients would have to wait.
--- config.load is 1 at the first start, and increases with each reload.
+-- On a reload, parse the certificates in the master process, while the old workers keep serving. Do not do that at the first start, because
+-- clients would have to wait. config.load is 1 at the first start, and increases with each reload.
 if config.load > 1 then
     preloader.in_master()
 end

@@ -32,9 +32,10 @@ function _M.includes(settings, name)
     end
     settings.login_index = settings.login_index or build_index(settings.loginHosts)
     local index = settings.login_index
-    -- The host has a login itself, or is a wildcard that covers one: the host "*.test" with a login on "shop.test".
+    -- The virtual host has a login itself, or it is a wildcard that covers a name with a login. For example, the virtual host "*.test"
+    -- covers a login on "shop.test".
     local found = index.names[name] or index.wildcards_above[name]
-    -- Or a login's wildcard covers the host: the host "shop.test" with a login on "*.test".
+    -- Or a wildcard with a login covers the virtual host. For example, a login on "*.test" covers the virtual host "shop.test".
     each_wildcard(name, function(wildcard) found = found or index.names[wildcard] end)
     return found == true
 end

@@ -1,7 +1,9 @@
---- For an upstream in several clusters, chooses the cluster for each try of a request, and lets that cluster's load-balancing
--- algorithm pick the peer (endpoint). Each cluster gets a rank from its health and from the request's failed tries, and the clusters
--- with the lowest rank share the traffic by weight. For example, east has the weight 90 and west has 10. Both have rank 0 for a first
--- try, so east gets 90 %. After a failed try in east, its rank is 1 for that request, so the retry goes to west.
+--- For an upstream in several clusters, chooses the cluster for each try of a request. The load-balancing algorithm of that cluster then
+-- picks the peer (endpoint).
+--
+-- Each cluster gets a rank from its health and from the request's failed tries. The clusters with the lowest rank share the traffic by
+-- weight. For example, east has the weight 90 and west has 10. Both have rank 0 for a first try, so east gets 90 %. After a failed try in
+-- east, its rank is 1 for that request, so the retry goes to west.
 --
 -- The balancer calls pick(ctx), as it does for any algorithm. ctx describes the current try:
 --   tried    the set of addresses that have failed this request; nil for a first try
@@ -14,9 +16,10 @@
 --   standby             it is a backup for the clusters that have a weight
 --   in_use              its weight is above 0, or it is a standby
 --   healthy             it has a usable peer that is neither ejected nor down
---   serving             it gets first tries. The healthy clusters with a weight serve; failing that, the healthy standbys; else all in use.
+--   serving             it gets first tries. Normally these are the healthy clusters with a weight. If there are none, the healthy
+--                       standbys serve. If no cluster is healthy, all clusters with in_use serve.
 --   draining_is_backup  its draining peers are a backup for its ready peers
---   ready_algorithm, draining_algorithm  pick among those peers; nil if there are none
+--   ready_algorithm, draining_algorithm  the algorithms that pick among its ready and its draining peers; nil without such peers
 local bit = require "bit"
 local peers_by_address = require("headgate.upstream.runtime").peers_by_address
 
@@ -38,7 +41,8 @@ local GOLDEN_STEP = 0.6180339887498949
 -- A 64-bit constant that mixes the bits of a hash: 2^64 divided by the golden ratio.
 local MULTIPLIER = 0x9e3779b97f4a7c15ULL
 
--- The algorithm "ewma" measures response times. observe() and average() forward these calls to the instance in the peer's cluster.
+-- The algorithm "ewma" measures response times, so the balancer calls observe() and average() on it. If the clusters use that algorithm,
+-- the chooser gets these two methods, which forward the calls to the algorithm of the peer's cluster.
 local function observe(_, peer, seconds, failed)
     local algorithm = peer.cluster and peer.cluster.ready_algorithm
     if algorithm and algorithm.observe then
@@ -51,7 +55,7 @@ local function average(_, peer)
     return algorithm and algorithm:average(peer) or 0
 end
 
---- Create the chooser of an upstream.
+--- Create the chooser of an upstream: the object whose method pick() the balancer calls.
 -- @tparam table upstream its runtime must have clusters, each with its algorithms
 -- @tparam table|nil previous the chooser that this one replaces
 -- @tparam table deps
@@ -60,10 +64,13 @@ end
 function _M.new(upstream, previous, deps)
     local self = {
         runtime = upstream.runtime, clusters = {},
-        peers_are_node_ports = upstream.reconnect ~= nil, -- see should_retry_healthy_peers()
+        -- `reconnect` is a short connect timeout. The daemon sets it for peers that are reached through a node, above all for NodePorts.
+        -- See should_retry_healthy_peers().
+        peers_are_node_ports = upstream.reconnect ~= nil,
         random = deps.random, crc32 = deps.crc32,
         last_fraction = previous and previous.last_fraction or deps.random(), -- the latest number of the GOLDEN_STEP sequence
-        -- These lists are parallel to `clusters`. search() recomputes the ranks for each pick.
+        -- These lists are parallel to `clusters`. A seed is the hash of the cluster's name, for index_by_hash(). search() recomputes the
+        -- ranks for each pick.
         weights = {}, seeds = {}, ranks = {},
     }
     for _, cluster in ipairs(upstream.runtime.clusters) do
@@ -80,6 +87,7 @@ function _M.new(upstream, previous, deps)
     return setmetatable(self, mt)
 end
 
+--- Count the failed tries of a request in one cluster. `tried` is the set of addresses that have failed.
 local function failed_tries(self, cluster, tried)
     local known = peers_by_address(self.runtime)
     local count = 0
@@ -98,7 +106,7 @@ end
 
 --- Return a cluster's rank for the next try; lower is better. A retry prefers clusters in which the request has not failed.
 local function rank_of(self, cluster, tried)
-    if not tried or next(tried) == nil then
+    if not tried or next(tried) == nil then -- this is the request's first try
         return cluster.serving and 0 or EXCLUDED_RANK
     end
     local failures = failed_tries(self, cluster, tried)
@@ -138,7 +146,8 @@ end
 --- Choose among the clusters of the given rank by weight, and return the cluster's index. `point` lies between 0 and the sum of their
 -- weights. With the weights 90 and 10, a point below 90 selects the first cluster, and any other point selects the second.
 local function index_by_weight(self, rank, point)
-    -- Subtract each cluster's weight in turn. The cluster that takes `point` below 0 is the last one to be assigned to `found`.
+    -- Subtract each cluster's weight in turn. The result is the cluster that takes `point` below 0. The loop runs on after that cluster,
+    -- but its condition stays false, so `found` does not change again.
     local found
     for i = 1, #self.clusters do
         if self.ranks[i] == rank and point >= 0 then
@@ -149,7 +158,8 @@ local function index_by_weight(self, rank, point)
     return found
 end
 
---- @treturn number the lowest rank
+--- Find the best rank among the clusters.
+-- @treturn number the lowest rank
 -- @treturn number the sum of the weights of its clusters
 local function best_rank(self)
     local best, total_weight = EXCLUDED_RANK, 0
@@ -186,6 +196,7 @@ function _M:search(ctx, key, pick_in)
     end
     local rank, total_weight = best_rank(self)
     while rank < EXCLUDED_RANK do
+        -- With a key, choose the cluster by the key's hash. Without a key, choose it by weight.
         local i = key and index_by_hash(self, rank, self.crc32(key))
         if not i then
             i = index_by_weight(self, rank, next_fraction(self, ctx) * total_weight)
@@ -213,8 +224,9 @@ local function pick_ready_or_backup(cluster, ctx)
 end
 
 --- Report whether the request should try its healthy peers a second time, before it resorts to ejected peers.
--- Suppose that east has one healthy NodePort, and west is down. The first try fails, because the node in east happens to forward it to
--- a dead pod. Only peers in west are still untried, but a new connection to east will probably reach another pod, and is the better bet.
+-- This only helps if the peers are NodePorts, because a node may forward each new connection to a different pod. Suppose that east has one
+-- healthy NodePort, and west is down. The first try fails, because the node in east happens to forward it to a dead pod. Only the peers in
+-- west are still untried, but a new connection to east will probably reach another pod, and is the better bet.
 local function should_retry_healthy_peers(self, ctx)
     if not ctx.any or not self.peers_are_node_ports or not ctx.tried then
         return false

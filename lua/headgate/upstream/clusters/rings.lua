@@ -7,7 +7,8 @@ local ring = require "headgate.upstream.affinity.ring"
 --   rings            caches the rings by algorithm: "ketama", or "own" for headgate's algorithm
 --   earlier_rings    the rings from before the last change of the peers, which are reused if possible
 -- @tparam function crc32
--- @tparam boolean|nil ketama true builds the same ring as ingress-nginx. It leaves out draining peers, unless no peer is ready.
+-- @tparam boolean|nil ketama true builds the same ring as ingress-nginx, whose algorithm has that name. Such a ring leaves out the
+--   draining peers, unless no peer is ready.
 return function(cluster, crc32, ketama)
     local name = ketama and "ketama" or "own"
     cluster.rings = cluster.rings or {}

@@ -1,6 +1,5 @@
---- Loads the certificate authorities that this host trusts. OpenSSL's defaults are not enough,
--- because OpenResty brings its own OpenSSL, whose folder of authorities is empty. So this module
--- also reads the places in which the daemon looks for them.
+--- Loads the certificate authorities (CAs) that this host trusts. OpenSSL's default paths are not enough, because OpenResty brings its own
+-- OpenSSL, whose folder of CAs is empty. So this module also reads the paths of the Linux distributions, as the daemon does.
 local ffi = require "ffi"
 
 local C = ffi.C
@@ -24,9 +23,9 @@ local DISTRIBUTION_PATHS = {
     "/etc/pki/tls/certs",
 }
 
---- Add a bundle, or a folder in the format of `openssl rehash`.
--- @tparam table seen the contents of the bundles so far. Several paths usually lead to the same
---   bundle, and parsing it blocks the worker.
+--- Add the CAs at `path` to the store. The path is a bundle (a file of PEM certificates), or a folder in the format of `openssl rehash`.
+-- @tparam table seen the set of the contents of all bundles so far. Several paths usually lead to the same bundle. It is parsed only
+--   once, because parsing blocks the worker.
 -- @return true, or nil and an error
 local function add(store, path, seen)
     local file, err = io.open(path)
@@ -46,7 +45,8 @@ local function add(store, path, seen)
     return true
 end
 
---- @tparam string extra_paths the daemon's SSL_CERT_FILE and SSL_CERT_DIR, separated by colons
+--- Load the CAs from all paths.
+-- @tparam string extra_paths the daemon's SSL_CERT_FILE and SSL_CERT_DIR, separated by colons
 -- @return a new X509_STORE
 function _M.load(extra_paths)
     local store = C.X509_STORE_new()

@@ -31,7 +31,8 @@ local PARTIAL_CHAIN = 0x80000
 
 local system_store -- loaded when it is first needed
 
--- Call use(certificate, index) for each certificate in a PEM text. Like an OpenSSL function, `use` returns 1 for success.
+-- Call use(certificate, index) for each certificate in a PEM text, counting from 0. Like an OpenSSL function, `use` returns 1 for success.
+-- Raise an error if it fails. `ssl` is the module ngx.ssl.
 local function each_certificate(ssl, pem, use)
     local certificates = assert(ssl.parse_pem_cert(pem))
     local ok = true
@@ -80,13 +81,14 @@ local function new_context(ssl, settings, ca_paths)
     return context
 end
 
---- Return function(settings), which converts the TLS settings that the daemon has pushed. Each worker caches its results.
+--- Return a function(settings) that turns the pushed TLS settings of a backend into the table below. Each worker caches its results.
 -- @tparam table ssl ngx.ssl
 -- @tparam string ca_paths further paths of system CAs; see system_authorities.lua
 -- @treturn function returns nil and an error, or a table for the code that opens TLS connections to backends (ffi/hooks.lua):
 --   context      the SSL_CTX
 --   server_name  the name to send with SNI
---   names        the names to verify in the backend's certificate; nil if it is not verified
+--   names        the names of which the backend's certificate must have one, such as "DNS:a.example DNS:b.example"; nil if the
+--                certificate is not verified
 function _M.builder(ssl, ca_paths)
     return function(settings)
         local ok, context_or_error = pcall(new_context, ssl, settings, ca_paths)
@@ -96,7 +98,7 @@ function _M.builder(ssl, ca_paths)
         end
         local names
         if not settings.unverified then
-            names = settings.names or ""
+            names = settings.names or "" -- "" matches no certificate, whereas nil would turn verification off
         end
         return { context = context_or_error, server_name = settings.serverName, names = names }
     end
