@@ -9,9 +9,10 @@ import (
 )
 
 const (
-	// The routes are spread over these background Services.
+	// The routes are spread over these background Services, which only add load. Their changes are not timed.
 	serviceCount, endpointsPerService = 200, 4
-	// firstBackgroundEndpoint is an offset that keeps the lower endpoint addresses free for the probed Service.
+	// firstBackgroundEndpoint is the number of the first endpoint address that the background Services use. The lower numbers stay free for
+	// the probed Service.
 	firstBackgroundEndpoint = 2500
 )
 
@@ -33,7 +34,7 @@ func startCluster(ctx context.Context, s *stage.Stage, binary string) (*growingC
 	if err != nil {
 		return nil, fmt.Errorf("start the cluster: %w", err)
 	}
-	b := &growingCluster{Cluster: c, endpointA: cluster.EndpointIP(0), endpointB: cluster.EndpointIP(1)}
+	growing := &growingCluster{Cluster: c, endpointA: cluster.EndpointIP(0), endpointB: cluster.EndpointIP(1)}
 	err = cluster.ForEachParallel(ctx, serviceCount, func(ctx context.Context, i int) error {
 		var peers []string
 		for p := range endpointsPerService {
@@ -44,10 +45,11 @@ func startCluster(ctx context.Context, s *stage.Stage, binary string) (*growingC
 	if err != nil {
 		return nil, fmt.Errorf("make the services: %w", err)
 	}
-	return b, c.CreateService(ctx, probedService, b.endpointA)
+	return growing, c.CreateService(ctx, probedService, growing.endpointA)
 }
 
-// growTo adds Ingresses until the cluster has at least the given number of routes. The first Ingress leads to the probed Service.
+// growTo adds Ingresses until the cluster has at least the given number of routes. Ingress number n has the host "h<n>" and five paths.
+// Ingress 0 leads to the probed Service, and the others to the background Services.
 func (c *growingCluster) growTo(ctx context.Context, routes int) error {
 	existingIngresses := c.routes / cluster.PathsPerIngress
 	newIngresses := (routes - c.routes + cluster.PathsPerIngress - 1) / cluster.PathsPerIngress // rounded up

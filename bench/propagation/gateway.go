@@ -19,7 +19,7 @@ import (
 // These are the rates of background requests per second: during single route changes, and while many routes are added and removed.
 const steadyRate, churnRate = 200, 1000
 
-// otherService is the Service to which the timed route is switched, and from which it is switched back.
+// otherService is a second Service. The timed route alternates between it and probedService.
 const otherService = "other"
 
 // gatewayOptions holds the settings of `make bench-gateway`, which measures how fast changes to HTTPRoutes reach all nginx workers.
@@ -54,6 +54,7 @@ type layoutResults struct {
 
 func routeName(i int) string { return fmt.Sprintf("r%d", i) }
 
+// gatewayPort returns the port of the Gateway's listener, which is the port of the constant address that all probes connect to.
 func gatewayPort() uint16 { return netip.MustParseAddrPort(address).Port() }
 
 // measureGateway creates a Gateway with the permanent routes, starts headgate, and measures each layout.
@@ -73,6 +74,7 @@ func measureGateway(ctx context.Context, s *stage.Stage, opts options) ([]layout
 	if err := c.InstallGateway(ctx, opts.gateway.crdDir, gatewayPort(), layouts()[0].listenerHostname); err != nil {
 		return nil, err
 	}
+	// Create otherService, the timed route r0, and the remaining permanent routes from r1 on.
 	if err := errors.Join(c.CreateService(ctx, otherService, c.endpointB), c.CreateRoute(ctx, routeName(0), probedService),
 		c.createRoutes(ctx, 1, opts.gateway.routes-1)); err != nil {
 		return nil, err
@@ -101,6 +103,8 @@ func (c *growingCluster) createRoutes(ctx context.Context, first, n int) error {
 	})
 }
 
+// measureLayout switches to the layout, times the changes of the route r0, and then adds and removes many routes. It also counts the
+// reloads of nginx during all that.
 func (t *testbed) measureLayout(ctx context.Context, results *layoutResults) error {
 	before, err := t.gateway.Status(ctx)
 	if err != nil {
@@ -128,7 +132,7 @@ func (t *testbed) measureLayout(ctx context.Context, results *layoutResults) err
 
 // useLayout changes the listener's hostname, and waits until the target goes from 404 to 200.
 func (t *testbed) useLayout(ctx context.Context, l layout, target string) error {
-	if err := t.reconnect(ctx); err != nil {
+	if err := t.reconnect(ctx); err != nil { // opens a fresh connection to each nginx worker
 		return err
 	}
 	write := func(ctx context.Context) error { return t.cluster.SetListener(ctx, gatewayPort(), l.listenerHostname) }
@@ -136,7 +140,7 @@ func (t *testbed) useLayout(ctx context.Context, l layout, target string) error 
 	isNew := func(r response) bool { return r.status == http.StatusOK }
 	// timeChange calls write, and then polls each nginx worker until its response is the new one.
 	timing, err := t.timeChange(ctx, target, write, isOld, isNew)
-	return errors.Join(timing.writeErr, err, t.awaitRoutes(ctx, t.opts.gateway.routes))
+	return errors.Join(timing.writeErr, err, t.awaitRoutes(ctx, t.opts.gateway.routes)) // awaitRoutes waits until all routes are served.
 }
 
 // switchRouteBackend switches the first route between two Services, and times the change.

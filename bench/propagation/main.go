@@ -20,17 +20,18 @@ type options struct {
 	headgate, testcluster string // paths of the binaries
 	events                int    // number of timed changes, per kind of change and size
 	sizes                 []int  // numbers of routes to measure with
-	seed                  uint64
+	seed                  uint64 // for the random number generator
 	gateway               gatewayOptions
 	policyCRD             string // path of the file with the EdgePolicy CRD
 }
 
 func main() {
+	// These are the defaults. churned is the number of HTTPRoutes that the Gateway benchmark adds and removes.
 	opts := options{events: 300, sizes: []int{3000, 10000}, seed: 1, gateway: gatewayOptions{routes: 5000, churned: 1000}}
 	if stage.Quick() { // The environment variable QUICK asks for a short run.
 		opts.events = 40
 		opts.gateway.routes = 1000
-		opts.gateway.churned = 200 // the number of routes to add and remove
+		opts.gateway.churned = 200
 	}
 	// Main parses the flags, and calls Run in a new network namespace.
 	os.Exit(stage.Program{ //nolint:forbidigo // main exits

@@ -22,7 +22,7 @@ import (
 )
 
 const (
-	// address is where the probes and the background requests reach the gateway.
+	// address is where the benchmark's requests reach the gateway.
 	address = "127.0.0.1:8000"
 	// The pause between two timed changes lets the gateway become idle, so that it does not batch them.
 	// Its length is random, so that the changes do not fall into step with any periodic task.
@@ -38,7 +38,7 @@ type measurements struct {
 	endpointChange, newIngress series
 	reloads                    uint64
 	requests, failed           int64 // counts of the background requests
-	firstErr                   error
+	firstErr                   error // the first failure of a change or a background request
 }
 
 // series holds the timings for one kind of change. A change that failed is only counted in failedChanges.
@@ -89,7 +89,7 @@ func measure(ctx context.Context, s *stage.Stage, opts options) ([]measurements,
 }
 
 func setUp(ctx context.Context, s *stage.Stage, opts options) (*testbed, error) {
-	c, err := startCluster(ctx, s, opts.testcluster)
+	c, err := startCluster(ctx, s, opts.testcluster) // testcluster is the program that runs the API server.
 	if err != nil {
 		return nil, err
 	}
@@ -100,7 +100,8 @@ func setUp(ctx context.Context, s *stage.Stage, opts options) (*testbed, error) 
 }
 
 // startTestbed starts headgate, waits until it serves the given number of routes, and connects to each nginx worker.
-// ingressAddress is the HTTP listener for Ingresses. The probes connect there too, unless a Gateway API listener is being measured.
+// ingressAddress is the HTTP listener for Ingresses. The probes always connect to the constant address. That is the same listener, except
+// in the Gateway API benchmark, where a Gateway listens on address.
 func startTestbed(
 	ctx context.Context, s *stage.Stage, opts options, c *growingCluster, ingressAddress string, routes int,
 ) (*testbed, error) {
@@ -185,7 +186,7 @@ func (t *testbed) awaitRoutes(ctx context.Context, routes int) error {
 	}
 }
 
-// timeChanges calls makeChange repeatedly, with pauses, and collects the timings.
+// timeChanges calls makeChange opts.events times, with pauses, and returns the timings. In results, it only sets firstErr.
 func (t *testbed) timeChanges(
 	ctx context.Context, results *measurements, makeChange func(context.Context) (changeTiming, error),
 ) (series, error) {
@@ -195,6 +196,7 @@ func (t *testbed) timeChanges(
 		if err := stage.Wait(ctx, shortestGap+jitter); err != nil {
 			return timings, err
 		}
+		// nginx closes a connection after 1,000 requests, so replace the probes that have sent many.
 		if err := renewProbes(ctx, address, t.probes); err != nil {
 			return timings, err
 		}
@@ -248,7 +250,8 @@ func (t *testbed) switchEndpoint(ctx context.Context) (changeTiming, error) {
 	write := func(ctx context.Context) error { return t.cluster.SetEndpoints(ctx, probedService, to) }
 	isOld := func(r response) bool { return r == response{status: http.StatusOK, body: from} }
 	isNew := func(r response) bool { return r == response{status: http.StatusOK, body: to} }
-	return t.timeChange(ctx, "h0.test", write, isOld, isNew) // h0.test is the host of the first Ingress, which leads to probedService.
+	// h0.test is the host of the first Ingress, which leads to probedService.
+	return t.timeChange(ctx, "h0.test", write, isOld, isNew)
 }
 
 // addIngress creates an Ingress with a new hostname.
@@ -294,7 +297,8 @@ func (t *testbed) deleteAddedIngresses(ctx context.Context) error {
 	})
 }
 
-// startBackgroundTraffic sends requests to a host that must always work, until stop is called. Any status other than 200 is a failure.
+// startBackgroundTraffic sends requests to h0.test, which must work throughout, until stop is called. Any status other than 200 is a
+// failure. stop writes the counts into results.
 func (t *testbed) startBackgroundTraffic(ctx context.Context, results *measurements) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var requests, failed atomic.Int64

@@ -29,6 +29,7 @@ type policyMeasurements struct {
 	policyChange, apiKeyChange series
 }
 
+// consumerKey returns the API key of a consumer in a Secret, by their numbers. All keys have 32 characters.
 func consumerKey(secret, consumer int) string { return fmt.Sprintf("key-%04d-%023d", secret, consumer) }
 
 // measurePolicies starts a cluster and a gateway, and times both kinds of change under background traffic. The result has one element.
@@ -43,7 +44,8 @@ func measurePolicies(ctx context.Context, s *stage.Stage, opts options) ([]polic
 	if err != nil {
 		return nil, err
 	}
-	// Install the CRD, create one Ingress without a policy (growTo counts routes, one per path), and then create the protected Ingresses.
+	// Install the CRD, and create one Ingress without a policy for the background traffic. growTo takes a number of routes, and each path is a
+	// route. Then create the protected Ingresses.
 	if err := errors.Join(c.InstallPolicies(ctx, opts.policyCRD), c.growTo(ctx, cluster.PathsPerIngress), c.createPolicies(ctx)); err != nil {
 		return nil, err
 	}
@@ -118,11 +120,12 @@ type accessToggle struct {
 
 // toggleAccess returns a function that makes and times one change per call. The calls alternate between denying and allowing.
 func (t *testbed) toggleAccess(toggle accessToggle) func(context.Context) (changeTiming, error) {
-	// The probe writes this string into its Host header, so the line break adds a second header.
+	// The probe writes this string into its Host header, so the line break adds a second header. Policy 0 uses the Secret keys0, and policy 1
+	// the Secret keys1, so the policy's number is also the number of its Secret.
 	target := fmt.Sprintf("p%d.test\r\nX-Api-Key: %s", toggle.policyNumber, consumerKey(toggle.policyNumber, 0))
 	isAllowed := func(r response) bool { return r.status == http.StatusOK }
 	isDenied := func(r response) bool { return r.status == toggle.deniedStatus }
-	denied := false
+	denied := false // whether the last call has denied access; each call of the returned function flips it
 	return func(ctx context.Context) (changeTiming, error) {
 		// timeChange makes the write, and polls each worker until its response switches from the first condition to the second.
 		denied = !denied

@@ -89,6 +89,7 @@ func report(ctx context.Context, out io.Writer, opts options, all []measurements
 	return figure.Result(out, summary)
 }
 
+// tableRow is tableRowWithBudget with the default targets.
 func tableRow(routes int, kind string, s series) []string {
 	return tableRowWithBudget(routes, kind, s, budgetP50, budgetP99)
 }
@@ -102,7 +103,8 @@ func (s series) afterResponse() []time.Duration {
 	return times
 }
 
-// tableRowWithBudget formats the timings of one kind of change, and adds "MISSED" if they exceed a target.
+// tableRowWithBudget formats the timings of one kind of change, with one cell for each column of the table in report. It adds "MISSED" if
+// the time after the API server's response exceeds maxP50 or maxP99.
 func tableRowWithBudget(routes int, kind string, s series, maxP50, maxP99 float64) []string {
 	total, after := percentilesOf(s.served), percentilesOf(s.afterResponse())
 	limit := fmt.Sprintf("%g / %g", maxP50, maxP99)

@@ -1,8 +1,9 @@
 // Package servedstate checks whether this gateway host serves the same Kubernetes objects as the other hosts of its group (its
 // partners). A host that lags behind, or reads the wrong cluster, then hands its virtual IPs to a better host.
 //
-// The decisions are made by a served.Tracker. This package tells the tracker what the proxy serves, exchanges its reports with the
-// partners, saves its state (served.Memory), and lists the clusters again when the tracker asks for that.
+// The decisions are made by a served.Tracker. This package tells the tracker what the proxy serves, exchanges the tracker's reports with
+// the partners, and saves the tracker's state (served.Memory). When the tracker asks for it, the package also lists all objects of the
+// Kubernetes clusters again.
 package servedstate
 
 import (
@@ -29,7 +30,7 @@ import (
 // savePause is the minimum time between two writes of the tracker's state.
 const savePause = 5 * time.Second
 
-// Daemon is what the component needs beyond the component.Host.
+// Daemon holds what this component needs from the daemon, in addition to the component.Host that all components get.
 type Daemon struct {
 	// Watch reads the "home" cluster, from which the routes come. It is nil if the routes come from manifest files instead.
 	Watch              *kubewatch.Source
@@ -54,7 +55,7 @@ type Monitor struct {
 	tracker            *served.Tracker
 	partnerNames       []string // the names of the known partners
 	configuredPartners int      // the number of configured partners
-	hasObservedRun     bool     // the tracker has seen a configuration that this process has built
+	hasObservedRun     bool     // the tracker has seen a result of the reconcile loop since this process started
 }
 
 // Component returns the tasks and hooks that the daemon runs for this package, and their Monitor. They run even on a host without
@@ -77,7 +78,8 @@ func Component(h *component.Host, d Daemon, manager *clusters.Manager) (componen
 	}
 	c.AfterSync = monitor.afterSync
 	c.Conditions = monitor.conditions
-	c.Topics = map[gossip.Topic]http.Handler{topic: group.Handler(monitor.respond)} // receives the partners' reports
+	// A topic is a kind of call between hosts. This handler receives the partners' reports.
+	c.Topics = map[gossip.Topic]http.Handler{topic: group.Handler(monitor.respond)}
 	return c, monitor
 }
 
@@ -105,7 +107,8 @@ func (monitor *Monitor) load(context.Context) error {
 	if err != nil {
 		monitor.log.Warn("the record of the served state is damaged: this host learns the group's cluster from its partners", "err", err)
 	}
-	if monitor.host.FirstStart { // the proxy starts empty, so keep only what the file says about the group
+	// On a first start, the proxy is empty. Forget what the file says about the served state, and keep only which cluster the group reads.
+	if monitor.host.FirstStart {
 		memory = served.Memory{GroupCluster: memory.GroupCluster}
 	}
 	monitor.mu.Lock()
@@ -158,7 +161,8 @@ func (monitor *Monitor) Summary() (s served.Summary, finding served.Finding) {
 	monitor.withTracker(func(t *served.Tracker, now time.Time) {
 		s = t.Summary(now)
 		finding = t.Finding(now)
-		// The proxy has a new configuration, but the tracker has not seen it yet, and still describes the one from before the restart.
+		// The reconcile loop has run, but the tracker has not seen the result yet, and still describes the configuration from before the restart.
+		// Tell the partners that the summary is not reliable.
 		if hasSynced && !monitor.hasObservedRun {
 			s.Flags |= served.Unchecked
 		}
@@ -166,9 +170,8 @@ func (monitor *Monitor) Summary() (s served.Summary, finding served.Finding) {
 	return s, finding
 }
 
-// Accept carries out `headgate accept`. With it, the operator confirms that this host is meant to read another cluster than its
-// partners, or to lack most of their routes.
-// It returns a sentence about what has changed, or "".
+// Accept carries out `headgate accept`. With that command, the operator confirms that this host is meant to read another cluster than its
+// partners, or to lack most of their routes. Accept returns a sentence about what has changed, or "".
 func (monitor *Monitor) Accept() (accepted string, err error) {
 	var fault served.Fault
 	monitor.withTracker(func(t *served.Tracker, now time.Time) { fault, err = t.Accept(now) })

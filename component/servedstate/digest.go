@@ -13,8 +13,9 @@ import (
 // digest checksums the Kubernetes objects that a gateway host has read, so that hosts can compare whether they have the same objects.
 // It does not use the resulting proxy configuration, because that also depends on each host's settings and health checks.
 //
-// Each object adds its checksum to one of several buckets. So an update only has to subtract and add the objects that have changed.
-// In a busy cluster, two hosts rarely have exactly the same objects, but most of their buckets agree.
+// Each object adds its checksum to the sum of one of several buckets. So an update only has to subtract and add the checksums of the
+// objects that have changed. There are several buckets because two hosts in a busy cluster rarely have exactly the same objects at the same
+// moment, but most of their buckets still agree.
 type digest struct {
 	// fromManifests is set if the objects come from manifests instead of a cluster.
 	fromManifests bool
@@ -37,7 +38,8 @@ func (d *digest) update(objects *snapshot.Snapshot) served.Sums {
 			next[c.Name] = c.Objects
 		}
 	}
-	// Subtract the objects of clusters that are no longer in use, and then apply the changes of the other clusters.
+	// Subtract the objects of clusters that are no longer in use, by comparing them with an empty snapshot. Then apply the changes of the
+	// clusters that are in use.
 	for name, old := range d.last {
 		if next[name] == nil {
 			d.apply(name, old, &snapshot.Snapshot{})
@@ -57,8 +59,10 @@ func (d *digest) update(objects *snapshot.Snapshot) served.Sums {
 // apply updates the sums for the objects that differ between two snapshots of a cluster. The sums may wrap around, which does no harm.
 func (d *digest) apply(cluster string, old, next *snapshot.Snapshot) {
 	for _, kind := range snapshot.Kinds() {
+		// Skip the optional kinds, because hosts with different configurations may not all read them. Gateway API objects and EdgePolicies are
+		// optional too, but they always count.
 		if kind.Optional() && kind.Feature != snapshot.GatewayAPI && kind.Feature != snapshot.EdgePolicies {
-			continue // whether a host reads these kinds depends on its configuration
+			continue
 		}
 		kind.EachChange(old, next, func(key snapshot.Key, before, after snapshot.Object) {
 			bucket := hash(cluster, kind.Name, key) % served.Buckets
@@ -84,7 +88,8 @@ func (d *digest) checksum(o snapshot.Object) uint32 {
 	if !isManifest || !d.fromManifests { // manifests count only if they are the source of the routes
 		return 0
 	}
-	// A manifest has no version, so its content counts. Its file and the time at which it was first seen differ between hosts.
+	// A manifest has no version, so hash its content. Leave out its file (Origin) and the time at which it was first seen (Created), because
+	// those differ between hosts.
 	var fields map[string]json.RawMessage
 	text, _ := json.Marshal(o) // all objects of a snapshot can be encoded
 	_ = json.Unmarshal(text, &fields)

@@ -18,11 +18,11 @@ import (
 // The gateway hosts of a group exchange reports about the Kubernetes objects that they serve, so that each can tell whether it lags
 // behind the others (its partners). This file sends and receives these reports.
 //
-// A starting host compares itself with a partner before it takes any virtual IPs, so that it does not attract traffic with outdated
-// routes. Tracker.SkipCheck waives that comparison. monitor.configuredPartners is the number of partners in the configuration, and
-// monitor.partnerNames lists the partners that are currently alive.
+// A starting host compares itself with a partner before it takes any virtual IPs, so that it does not attract traffic with outdated routes.
+// The served.Tracker makes that comparison, and its method SkipCheck waives it. monitor.configuredPartners is the number of partners in the
+// configuration, and monitor.partnerNames lists the partners that are currently alive.
 const (
-	topic gossip.Topic = "served"
+	topic gossip.Topic = "served" // identifies these messages among all calls between hosts
 	// A host sends its report within sendInterval of a change. It repeats an unchanged report after repeatInterval, which keeps the
 	// hosts' shared logical clock in step.
 	sendInterval   = time.Second
@@ -37,11 +37,12 @@ const (
 // message is both the request and the response. It travels as the Head, the JSON part, of a group.Message.
 type message struct {
 	From   string        `json:"from"`
-	Clock  time.Duration `json:"clock"`
+	Clock  time.Duration `json:"clock"` // the sender's reading of the shared logical clock
 	Report served.Report `json:"report"`
 }
 
-// partnerState is the state of the exchange with one partner. The goroutine that has set busy owns the other fields.
+// partnerState is the state of the exchange with one partner. busy is set while a goroutine sends to the partner, and only that goroutine
+// may use the other fields.
 type partnerState struct {
 	busy     atomic.Bool
 	sent     served.Report // the last report that the partner has received
@@ -100,13 +101,15 @@ func (monitor *Monitor) exchange(ctx context.Context) error {
 	}
 }
 
+// updateMembers asks which members of the group are alive, and updates partners and the tracker accordingly.
 func (monitor *Monitor) updateMembers(ctx context.Context, partners map[string]*partnerState) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	names, err := monitor.host.Channel(topic).Members(ctx)
+	// After an error, names is empty, so this also stops the sending until the members can be listed again.
 	maps.DeleteFunc(partners, func(name string, _ *partnerState) bool { return !slices.Contains(names, name) })
 	if err != nil {
-		return // the local process that knows the members is down, so do not conclude that they are gone
+		return // The local process that knows the members is down, so do not tell the tracker that they are gone.
 	}
 	for _, name := range names {
 		if partners[name] == nil {
@@ -123,6 +126,8 @@ func (monitor *Monitor) updateMembers(ctx context.Context, partners map[string]*
 	})
 }
 
+// send sends this host's report to one partner, and processes the report in the response. It does nothing if the partner has recently
+// received the same report, or during the backoff after a failure.
 func (monitor *Monitor) send(ctx context.Context, name string, partner *partnerState) {
 	defer partner.busy.Store(false)
 	request := monitor.ownMessage()
@@ -136,8 +141,9 @@ func (monitor *Monitor) send(ctx context.Context, name string, partner *partnerS
 	response, err := group.SendMessage[message](ctx, monitor.host.Channel(topic), name, request)
 	if err != nil {
 		partner.failures++
-		// ErrOlderRelease means that the partner runs a release without this exchange, and Backoff would pause very long for it.
-		// Pass nil instead of err, because the partner needs the report as soon as it is upgraded.
+		// Backoff computes the next pause from the previous one and from the error. For ErrOlderRelease, which means that the partner's release
+		// lacks this exchange, it would return a very long pause. So pass nil instead of err, because the partner needs the report as soon as it
+		// is upgraded.
 		partner.backoff = group.Backoff(partner.backoff, nil)
 		partner.retryAt = time.Now().Add(partner.backoff)
 		if partner.failures >= checkAttempts || errors.Is(err, gossip.ErrOlderRelease) {

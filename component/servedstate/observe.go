@@ -29,9 +29,9 @@ type observer struct {
 	*Monitor
 	digest          digest          // computes checksums of the served objects
 	lastDigestedRun *component.Sync // the last run that digest has processed
-	state           served.State
-	// listingsByCluster describes, for each cluster, the last full listing that has reached the proxy.
-	// The key is the cluster's name, or homeKey.
+	state           served.State    // describes what the proxy serves; updated by each observation
+	// listingsByCluster describes, for each cluster, the last full listing that has reached the proxy. A listing is a request for all objects,
+	// with which a watch begins. The key is the cluster's name, or homeKey.
 	listingsByCluster map[string]kubewatch.Reading
 	beats             uint64 // the last seen value of the reconcile loop's heartbeat counter
 	lastBeatAt        time.Time
@@ -73,7 +73,7 @@ func (o *observer) step() {
 	}
 	if o.daemon.Watch != nil {
 		o.log.Info("the state of this host keeps differing from a partner's: listing the cluster again")
-		o.daemon.Watch.Reconnect()
+		o.daemon.Watch.Reconnect() // restarts the watch, which begins with a new listing
 	} else if !o.daemon.IsHomeFailing() && o.host.LoopStatus().Err == nil {
 		// The routes come from manifest files. Readable files are always up to date, so count them as just listed.
 		o.listingsByCluster[homeKey] = kubewatch.Reading{Began: time.Now()}
@@ -98,17 +98,17 @@ func (o *observer) observation(run *component.Sync) served.Observation {
 		SourceIsLocal:   o.digest.fromManifests && len(secondaries) == 0,
 		LossGuardActive: o.daemon.IsHoldingDeletions(), // a suspicious mass deletion is being held back
 		Busy:            time.Since(o.lastBeatAt) > busyAfter,
-		// `headgate clusters home` is switching to another cluster. That does not count if the watch cannot use its kubeconfig.
+		// ChangingHome is set while `headgate clusters home` switches to another cluster. It is not set if the watch cannot use its kubeconfig.
 		ChangingHome: division.ChangingHome && o.daemon.Watch != nil && o.daemon.Watch.Health().KubeconfigError == "",
 	}
 	var secondaryNames []string
 	for i, other := range secondaries {
 		listed := o.appliedListing(other.Name, other.Watch, run).Began
-		// Each cluster has one bit in a 32-bit mask, and the home has the lowest.
+		// Each cluster has one bit in a 32-bit mask, and the home has the lowest. With more than 31 secondaries, several share a bit.
 		const bitsForOtherClusters = 31
 		bitIndex := 1 + i%bitsForOtherClusters
 		result.Sources = append(result.Sources, served.Source{Bit: served.MainSourceBit << bitIndex, Failing: other.Failing, ListedAt: listed})
-		result.LossGuardActive = result.LossGuardActive || other.Holding
+		result.LossGuardActive = result.LossGuardActive || other.Holding // Holding: deletions in that cluster are being held back
 		secondaryNames = append(secondaryNames, other.Name)
 	}
 	if run == nil || homeListing.Began.IsZero() { // the proxy still serves saved data, because this process has not read the home yet
@@ -141,7 +141,7 @@ func (o *observer) comparisonScope(homeListing kubewatch.Reading, secondaryNames
 // appliedListing returns a cluster's latest listing that has reached the proxy.
 func (o *observer) appliedListing(name string, watch *kubewatch.Source, run *component.Sync) kubewatch.Reading {
 	if watch != nil && run != nil {
-		// InUse is when snapshots began to come from that listing. The run includes the listing only if it started later.
+		// InUse is the time at which snapshots began to come from this listing. Only a run that started after that time includes the listing.
 		if r := watch.Reading(); !r.InUse.IsZero() && r.InUse.Before(run.Started) {
 			o.listingsByCluster[name] = r
 		}
@@ -159,7 +159,7 @@ func (o *observer) updateChecksums(run *component.Sync) {
 	if o.state.Sums == nil || sums != *o.state.Sums {
 		o.state.Sums = &sums
 	}
-	routes := len(run.Result.Model.Streams)
+	routes := len(run.Result.Model.Streams) // Each forwarded TCP or UDP port counts as a route too.
 	for _, host := range run.Result.Model.Hosts {
 		routes += len(host.Routes)
 	}

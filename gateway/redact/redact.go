@@ -21,8 +21,8 @@ type Hider func(secret string) string
 func Blank(string) string { return Mark }
 
 var (
-	digestPattern   = regexp.MustCompile(`\[redacted [0-9a-f]{32}\]`)
-	alreadyRedacted = regexp.MustCompile(`^\[redacted( [0-9a-f]{32})?\]$`)
+	digestPattern   = regexp.MustCompile(`\[redacted [0-9a-f]{32}\]`)      // finds results of Digest in a text
+	alreadyRedacted = regexp.MustCompile(`^\[redacted( [0-9a-f]{32})?\]$`) // matches a whole value that is Mark or a result of Digest
 )
 
 // Digest is a Hider that replaces a secret with its hash, so that processes can compare their values. It leaves an already redacted
@@ -96,6 +96,7 @@ func (hide Hider) URL(text string) string {
 		matched, credentials := m[0], m[1]
 		text = hide(credentials) + "@" + strings.TrimPrefix(text, matched)
 	}
+	// Parameters can also follow a "#" or an escaped "?", without being in the query that was cut off above.
 	if match := pathEnd.FindStringIndex(text); match != nil {
 		separatorAt := match[0]
 		start := separatorAt + len("%3F") // where the parameters begin
@@ -113,6 +114,7 @@ func (hide Hider) URL(text string) string {
 	return text + "?" + hide.parameters(query)
 }
 
+// parameters redacts the values in a text such as "a=1&b=2". A part without "=" may be a bare token, so it is treated as a value.
 func (hide Hider) parameters(query string) string {
 	pairs := strings.Split(query, "&")
 	for i, pair := range pairs {

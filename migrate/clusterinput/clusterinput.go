@@ -103,7 +103,7 @@ func resourceOf(k framework.Kind) schema.GroupResource {
 	return schema.GroupResource{Group: k.Group, Resource: k.Resource}
 }
 
-// VersionOf returns "" if the cluster does not serve the kind.
+// VersionOf returns the preferred API version of a kind, or "" if the cluster does not serve the kind.
 func (r *Reader) VersionOf(k framework.Kind) string { return r.versions[resourceOf(k)] }
 
 func (r *Reader) clientOf(k framework.Kind) dynamic.NamespaceableResourceInterface {
@@ -127,7 +127,8 @@ func (r *Reader) List(ctx context.Context, kinds []framework.Kind, add ObjectHan
 
 func (r *Reader) listKind(ctx context.Context, k framework.Kind, add ObjectHandler) error {
 	if r.VersionOf(k) == "" {
-		return r.failedGroups[k.Group] // nil if the kind is not installed
+		// Return the error if the discovery of the kind's API group has failed. Otherwise the kind is just not installed, and the result is nil.
+		return r.failedGroups[k.Group]
 	}
 	options := metav1.ListOptions{FieldSelector: k.FieldSelector, LabelSelector: k.LabelSelector, Limit: 500}
 	for {
@@ -214,7 +215,7 @@ func ListManifests(ctx context.Context, c config.Config, headgateVersion, kindNa
 	}
 	kind, _ := snapshot.KindNamed(kindName) // callers name known kinds
 	resource := schema.GroupVersionResource{Group: kind.Group, Version: kubewatch.ServedVersion(ctx, clientset, kind), Resource: kind.Resource}
-	if resource.Version == "" {
+	if resource.Version == "" { // the cluster does not serve the kind
 		return nil
 	}
 	for _, namespace := range c.Namespaces {

@@ -41,9 +41,10 @@ func (m *Migration) convertBGP(parsed ipam.MetalLB, s *snapshot.Snapshot, namesp
 			m.reportNotServed("BGPPeer %s has dynamicASN: external; write the router into bgp.peers, with its asn", p.Name)
 			continue
 		}
-		if out.ASN == 0 { // the first peer's local ASN becomes the default
+		if out.ASN == 0 { // The first peer's local ASN becomes the default for all peers.
 			out.ASN = int(p.LocalASN)
 		}
+		// Find the original BGPPeer, which still has the fields that portablePeers has removed.
 		key := snapshot.Key{Namespace: namespace, Name: p.Name}
 		at := slices.IndexFunc(s.BGPPeers, func(in *snapshot.BGPPeer) bool { return in.Key == key })
 		out.Peers = append(out.Peers, m.convertPeer(p, s.BGPPeers[at], out.ASN))
@@ -107,9 +108,9 @@ func (m *Migration) convertPeer(p bgpconfig.Peer, original *snapshot.BGPPeer, de
 	return out
 }
 
-// convertAdvertisement converts an advertisement, and reports whether any converted peer receives it. It removes the names of peers
-// that were not converted, unless no name would remain, because an empty list would announce the pool to all peers. In that case the
-// unknown names stay, so that headgate rejects the configuration until the user corrects it.
+// convertAdvertisement converts an advertisement, and reports whether any of the converted peers receives it. If the advertisement names
+// peers that were not converted, it removes those names. But if no name would remain, it keeps them all, because an empty list would
+// announce the pool to all peers. headgate then rejects the configuration until the user corrects the names.
 func convertAdvertisement(a bgpconfig.Advertisement, pools []ipam.Pool, peers []config.BGPPeer) (_ config.BGPAdvertisement, hasPeer bool) {
 	// A parsed advertisement has address ranges instead of a pool's name, so find the pool by its first address.
 	poolIndex := slices.IndexFunc(pools, func(p ipam.Pool) bool { return a.Ranges.Contain(p.Ranges[0].First) })

@@ -50,7 +50,8 @@ type legacyAdvertisement struct {
 }
 
 // withLegacyConfig converts each legacy ConfigMap in the snapshot into the custom resources that newer MetalLB versions use, such as
-// IPAddressPool and BGPPeer. It returns the snapshot with these objects added.
+// IPAddressPool and BGPPeer. It returns the snapshot with these objects added. A ConfigMap that cannot be parsed is listed in the migration
+// report, by reportNotServed.
 func (m *Migration) withLegacyConfig(s snapshot.Snapshot) snapshot.Snapshot {
 	for _, configMap := range s.ConfigMaps {
 		if !strings.Contains(configMap.Data["config"], "address-pools") {
@@ -61,6 +62,7 @@ func (m *Migration) withLegacyConfig(s snapshot.Snapshot) snapshot.Snapshot {
 			m.reportNotServed("ConfigMap %s: data.config: %v", configMap.Key, textfile.YAMLError(err, []byte(configMap.Data["config"])))
 			continue
 		}
+		// The generated objects get the ConfigMap's metadata, such as its namespace, but each has its own name.
 		metaWithName := func(name string) snapshot.Meta {
 			meta := configMap.Meta
 			meta.Name = name

@@ -36,7 +36,7 @@ type loadBalancerSection struct {
 // Translate converts the MetalLB objects in a snapshot. It returns an error if the input has no address pool.
 func Translate(objects *snapshot.Snapshot) (Migration, error) {
 	m := Migration{Lost: []string{}, Notes: []string{}}
-	for _, fault := range objects.Faults {
+	for _, fault := range objects.Faults { // input files or objects that could not be read
 		if !fault.Warning {
 			m.reportNotServed("%s: %s", fault.Origin, fault.Message)
 		}
@@ -78,6 +78,7 @@ func (m Migration) String() string {
 	return b.String() + m.Config
 }
 
+// reportNotServed adds an entry to Lost.
 func (m *Migration) reportNotServed(format string, args ...any) {
 	m.Lost = append(m.Lost, fmt.Sprintf(format, args...))
 }
@@ -123,7 +124,7 @@ func (m *Migration) reviewServices(all []*snapshot.Service, pools []ipam.Pool) l
 	classes := map[string]bool{}
 	for _, service := range all {
 		lb := service.LoadBalancer
-		if lb == nil || len(lb.Status.Addresses) == 0 {
+		if lb == nil || len(lb.Status.Addresses) == 0 { // not a LoadBalancer Service, or it has no address yet
 			continue
 		}
 		inPools := true
@@ -149,6 +150,7 @@ func (m *Migration) reviewServices(all []*snapshot.Service, pools []ipam.Pool) l
 			m.reportNotServed("Service %s has SCTP ports; only TCP and UDP are served", service.Key)
 		}
 	}
+	// Serve the Services without a class if there are any, or if no Service was found at all.
 	out.WithoutClass = classes[""] || len(classes) == 0
 	return out
 }

@@ -46,8 +46,8 @@ type Entry struct {
 // record is an Entry plus the data from which its details are computed. It is immutable once it is in a list.
 type record struct {
 	Entry
-	pass     uint64           // the pass of the reconcile loop, which links a reload to its push
-	edits    []reconcile.Edit // in the order of PushedObjects; bodies that were too large are nil
+	pass     uint64           // the number of the reconcile loop's pass; a reload and the push that needed it have the same number
+	edits    []reconcile.Edit // each object's key (Pointer) and its bodies, in the order of PushedObjects; bodies that were too large are nil
 	bytes    int              // the memory that the bodies take
 	glossary *diff.Glossary   // resolves the IDs in the bodies to readable descriptions
 }
@@ -92,7 +92,8 @@ type History struct {
 	announce         func(Entry)
 
 	mu sync.Mutex // guards all below
-	// Pods change often, so changes of upstreams have their own list and cannot evict the rarer changes.
+	// The history has two lists. Pods change often, so the entries that change only upstreams have their own list, where they cannot evict the
+	// rarer entries in others.
 	upstreams, others recordList
 	lastID            uint64
 	glossary          *diff.Glossary
@@ -107,7 +108,8 @@ func New(defaultBodyLimit func() int64, announce func(Entry)) *History {
 	return &History{defaultBodyLimit: defaultBodyLimit, announce: announce}
 }
 
-// Reloaded implements reconcile.Recorder. A reload that fails again in the same way replaces its last entry.
+// Reloaded implements reconcile.Recorder. If a reload fails with the same error as the newest entry in h.others, it replaces that entry, so
+// that repeated attempts do not fill the history.
 func (h *History) Reloaded(pass uint64, reload reconcile.Reload) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -125,6 +127,7 @@ func (h *History) Reloaded(pass uint64, reload reconcile.Reload) {
 
 // Pushed implements reconcile.Recorder. A push that follows a reload in the same pass is merged into that reload's entry.
 func (h *History) Pushed(pass uint64, p reconcile.Push) {
+	// p.Objects counts all objects that the push has changed, while p.Edits may list only the first of them.
 	if p.Objects == 0 {
 		return
 	}
@@ -140,6 +143,7 @@ func (h *History) Pushed(pass uint64, p reconcile.Push) {
 		return last.pass == pass && !hasPush && last.Error == ""
 	}
 	reload := h.others.removeLastIf(isReloadForThisPush)
+	// If there was such a reload, r takes over its entry, and covers the time from the start of the reload to the end of the push.
 	if reload != nil {
 		r.ID = reload.ID
 		r.Time = reload.Time
@@ -175,8 +179,8 @@ func (r *record) addEdit(e reconcile.Edit) {
 	if tooLarge || oldBodyUnknown {
 		e.Before, e.After = nil, nil
 	} else if !isUpstream(e) {
-		// Redact at once, so that no private key stays in the history. Upstreams hold no such key, are large and change often.
-		// They are therefore redacted only when somebody reads them.
+		// Redact the bodies at once, so that no private key stays in the history. Upstreams are skipped here: they hold no private key, are large
+		// and change often, so they are redacted only when somebody reads them.
 		e.Before, e.After = luastate.RedactedBody(e.Pointer, e.Before), luastate.RedactedBody(e.Pointer, e.After)
 	}
 	r.bytes += cap(e.Before) + cap(e.After)
@@ -212,6 +216,7 @@ const (
 	Routing Selection = "routing"
 )
 
+// records returns a copy of the lists in which the selected entries can be. For Reloads, the caller must still filter the result.
 func (h *History) records(s Selection) []*record {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -239,8 +244,8 @@ func (e Entry) Text() string {
 	for _, reason := range e.ReloadReasons {
 		words = append(words, string(reason))
 	}
-	for _, c := range e.PushedObjects {
-		words = append(words, c.Kind, c.Name)
+	for _, object := range e.PushedObjects {
+		words = append(words, object.Kind, object.Name)
 	}
 	return strings.Join(words, " ")
 }
@@ -258,7 +263,8 @@ func (h *History) Entry(id uint64) (e Entry, found bool) {
 		return e, true
 	}
 	e.PushedObjects = slices.Clone(e.PushedObjects)
-	// An object may also refer to another object of the same push, such as an IP allow-list. r.body looks such objects up.
+	// An object's body may refer to another object of the same push, such as an IP allow-list. references resolves such a reference by calling
+	// r.body with the other object's key.
 	references := r.glossary.References(r.body)
 	for i, edit := range r.edits {
 		lines := diff.Details(edit.Pointer, edit.Before, edit.After, references)

@@ -28,6 +28,7 @@ func (h *History) RecordPorts(now time.Time, streams []*model.Stream) {
 	if !hasBaseline || slices.Equal(before, streams) {
 		return
 	}
+	// A port that was edited appears in both lists. A removed port appears only in oldVersions, and a new port only in newVersions.
 	oldVersions := without(before, streams)
 	newVersions := without(streams, before)
 	changed := diff.PortChanges(oldVersions, newVersions)
@@ -48,7 +49,7 @@ func (h *History) RecordPorts(now time.Time, streams []*model.Stream) {
 			}
 		}
 	}
-	// The history has two lists: one for changes that affect only upstreams, and one for all other changes.
+	// The history has two lists. h.upstreams is for changes that affect only upstreams, and h.others for all other changes.
 	h.others.add(&record{Entry: entry})
 	h.announce(entry)
 }

@@ -53,7 +53,8 @@ func (p *Plan) FromLog(name string, log io.Reader) error {
 	return nil
 }
 
-// addLine adds the request in one log line. It returns the reason if the line is skipped, and otherwise "".
+// addLine adds the request in one log line. If the line is skipped, it returns a reason that completes the note "lines left out …".
+// Otherwise it returns "".
 func (p *Plan) addLine(line string) string {
 	e, ok := parseLine(line)
 	if !ok {
@@ -73,7 +74,8 @@ func (p *Plan) addLine(line string) string {
 	}
 	for _, host := range hosts {
 		r := request{method: e.method, scheme: e.scheme, host: host, target: e.target, object: p.objectFor(host, path)}
-		// String hides the query values, so similar requests get the same key.
+		// String hides the query values, so requests that differ only in those get the same key. The prefix keeps these keys apart from those
+		// that p.add stores in the same set.
 		dedupKey := "logged " + r.String()
 		if p.seen[dedupKey] {
 			continue
@@ -96,13 +98,14 @@ func (p *Plan) hostsFor(e logEntry, path string) []string {
 		}
 		return []string{e.host}
 	}
-	// A rule is a host and a path of an Ingress or route. p.Hosts holds the names from --host.
+	// A rule is a host and a path of an Ingress or route. Find the rules that lead to the logged upstream. If there are none, use the names
+	// from --host (p.Hosts), if the user gave any.
 	rules := p.byUpstream[withoutPort(e.upstream)]
 	if len(rules) == 0 && len(p.Hosts) > 0 {
 		return p.Hosts
 	}
 	if e.upstream == "" {
-		rules = p.rules
+		rules = p.rules // The log names no upstream, so only the path can identify the host.
 	}
 	var hosts []string
 	for _, r := range rules {
@@ -152,7 +155,7 @@ func parseLine(line string) (e logEntry, ok bool) {
 	if e.scheme != schemeHTTP && e.scheme != schemeHTTPS {
 		e.scheme = ""
 	}
-	e.host, _ = splitPorts(strings.ToLower(e.host))
+	e.host, _ = splitPorts(strings.ToLower(e.host)) // drops the port
 	e.host = strings.TrimSuffix(e.host, ".")
 	if e.host == "_" { // the name of nginx's catch-all server
 		e.host = ""
@@ -175,9 +178,10 @@ func parseJSON(line string) logEntry {
 		}
 		return ""
 	}
+	// Docker and log shippers wrap the original line in a JSON object. If one of these fields holds a valid log line, use that.
 	wrappedLine := strings.TrimSpace(firstValue("log", "line", "message"))
 	if inner, ok := parseLine(wrappedLine); ok {
-		return inner // Docker and log shippers wrap the line
+		return inner
 	}
 	e := logEntry{
 		method: firstValue("method", "request_method"), target: firstValue("request_uri", "path", "uri"), scheme: firstValue("scheme"),

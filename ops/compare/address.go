@@ -58,6 +58,7 @@ func ParseAddress(text string) (Address, error) {
 	case !hasScheme:
 		return Address{Host: host, HTTP: ports[0]}, nil
 	}
+	// The text has a scheme, and at most one port.
 	portOr := func(defaultPort uint16) uint16 {
 		if len(ports) == 0 {
 			return defaultPort

@@ -13,9 +13,9 @@ import (
 // noSuchCluster can never be the name of a real cluster, because of its underscores.
 const noSuchCluster = "no_such_cluster"
 
-// selectsCluster reports whether the cluster header affects a request that got the given status. It repeats the request for a
-// nonexistent cluster, which must cause a server error. The response stays the same if this client may not use the header, or if it
-// comes from the gateway itself, from its cache, or from a Service that runs only in the main cluster.
+// selectsCluster reports whether the cluster header affects a request that got the given status. It repeats the request for a nonexistent
+// cluster. If the header has an effect, that causes a server error. The header has no effect if this client may not use it, or if the
+// response comes from the gateway itself, from its cache, or from a Service that runs only in the main cluster.
 func (r *runner) selectsCluster(ctx context.Context, req request, status int) bool {
 	probe := *r.newGateway // a copy of the connection settings for the new side of the comparison
 	probe.cluster = noSuchCluster

@@ -41,8 +41,8 @@ const (
 	maxRechecks = 3
 )
 
-// Run compares the gateways. If ctx ends early, the report covers the requests so far. Any error other than ErrNoCommonScheme means
-// that a gateway accepts no connections. p holds the requests to send, and collects notes for the report.
+// Run compares the gateways. p holds the requests to send, and collects notes for the report. If ctx ends early, the report covers the
+// requests so far. Any error other than ErrNoCommonScheme means that a gateway accepts no connections.
 func Run(ctx context.Context, p *Plan, o Options) (Report, error) {
 	schemes := p.commonSchemes(o.Old, o.New)
 	if len(schemes) == 0 {
@@ -80,6 +80,7 @@ func Run(ctx context.Context, p *Plan, o Options) (Report, error) {
 	return report, nil
 }
 
+// commonSchemes returns the schemes that some request uses, and for which both addresses have a port.
 func (p *Plan) commonSchemes(a, b Address) (schemes []string) {
 	for _, scheme := range []string{schemeHTTP, schemeHTTPS} {
 		switch {
@@ -122,7 +123,7 @@ func (r *runner) compareAll(ctx context.Context, requests []request) []*verdict 
 					v.clusterHadNoEffect = !r.selectsCluster(ctx, requests[i], v.status)
 				}
 				if ctx.Err() != nil {
-					continue
+					continue // The comparison was interrupted, so drop its verdict. The loop ends when next is closed.
 				}
 				verdicts[i] = &v
 				mu.Lock()
@@ -142,8 +143,9 @@ func (r *runner) compareAll(ctx context.Context, requests []request) []*verdict 
 	return verdicts
 }
 
-// compareOne sends a request to the old gateway, the new one, and the old one again. Anything that differs between the old gateway's
-// own responses, such as a timestamp, counts as noise.
+// compareOne sends a request to the old gateway, the new one, and the old one again. Anything that differs between the old gateway's own
+// responses, such as a timestamp, counts as noise. If a difference may be random, it sends the request to both gateways again, up to
+// maxRechecks times.
 func (r *runner) compareOne(ctx context.Context, req request) verdict {
 	oldResponses := []responseSummary{r.send(ctx, r.oldGateway, req)}
 	var newResponses []responseSummary

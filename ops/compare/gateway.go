@@ -65,6 +65,7 @@ func (g *gateway) close() {
 func (g *gateway) send(ctx context.Context, r request, extraHeaders http.Header) responseSummary {
 	ctx, cancel := context.WithTimeout(ctx, g.timeout)
 	defer cancel()
+	// probeLabel is "headgate-compare". As the User-Agent, it shows in access logs where the request came from.
 	out := &http.Request{Method: r.method, URL: r.url(), Header: http.Header{"User-Agent": {probeLabel}, "Accept": {"*/*"}}}
 	maps.Copy(out.Header, extraHeaders)
 	maps.Copy(out.Header, r.header)

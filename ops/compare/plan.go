@@ -86,7 +86,7 @@ func (p *Plan) FromObjects() {
 			}
 		}
 	}
-	// Also request the root of each host. The empty rule has no method, and so allows all of them.
+	// Also request the root of each host. For an empty rule, methodsFor returns all allowed methods.
 	for _, r := range p.rules {
 		for _, host := range p.namesFor(r.host) {
 			for _, method := range p.methodsFor(&rule{}) {
@@ -98,7 +98,8 @@ func (p *Plan) FromObjects() {
 
 // namesFor returns the concrete hostnames to request for a rule's host, which may be a wildcard or "" for any host.
 func (p *Plan) namesFor(host string) []string {
-	if len(p.Hosts) > 0 { // The user has chosen the hostnames. Keep the names that this host's rules would serve.
+	// If the user has chosen the hostnames, return those to which the rules for host apply.
+	if len(p.Hosts) > 0 {
 		return slices.DeleteFunc(slices.Clone(p.Hosts), func(name string) bool { return p.matchingRuleHost(name) != host })
 	}
 	// "*.example.com" becomes "headgate-compare.example.com", and "" becomes "headgate-compare.invalid".
@@ -150,7 +151,8 @@ func (r *rule) targets() []string {
 	}
 	var targets []string
 	for _, path := range paths {
-		// Setting RawPath prevents double encoding of a path that already has percent escapes.
+		// url.URL expects the decoded path in Path, and the encoded path in RawPath. Setting both prevents the double encoding of a path that
+		// already has percent escapes.
 		u := url.URL{Path: cmp.Or(path, "/"), RawPath: path, RawQuery: r.query.Encode()}
 		if decoded, err := url.PathUnescape(u.Path); err == nil {
 			u.Path = decoded

@@ -25,7 +25,8 @@ var (
 	parameterName = regexp.MustCompile(`^[\w.\[\]%-]{1,40}$`)
 )
 
-// parameter is one part of a query. A part that does not look like name=value may be a bare token, so all of it counts as the value.
+// parameter is one part of a query, between two "&". A part that does not look like name=value may be a bare token. Its name is then "",
+// and the whole part counts as the value.
 type parameter struct{ name, value string }
 
 func splitQuery(query string) (list []parameter) {
@@ -68,13 +69,14 @@ func hideQuery(link string) string {
 	return link
 }
 
-// secrets holds the values of queries, cookies and credentials. They are searched for everywhere, because a response may echo them.
+// secrets holds the values of queries, cookies and credentials. A response may echo them, so hide removes them from any text.
 type secrets []string
 
 // secretsOf collects the secrets in a request's query and sensitive headers.
 func secretsOf(target string, header http.Header) (s secrets) {
 	_, query, _ := strings.Cut(target, "?")
 	for name, values := range header {
+		// secretHeaders is a regular expression for header names such as Authorization and Cookie.
 		if secretHeaders.MatchString(strings.ToLower(name)) {
 			// Split the header into words by treating it as part of the query. "Bearer abc" becomes "Bearer&abc", and the
 			// cookies "a=1;b=2" become "a=1&b=2".
@@ -95,7 +97,7 @@ func (s *secrets) add(value string) {
 			*s = append(*s, form)
 		}
 	}
-	// A value that contains another must be hidden first.
+	// Keep the longest values first. If hide replaced "abcd" before "abcdef", the rest "ef" would stay visible.
 	slices.SortFunc(*s, func(a, b string) int { return cmp.Compare(len(b), len(a)) })
 }
 

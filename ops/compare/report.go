@@ -104,6 +104,7 @@ func ParseIgnore(words []string) (Ignore, error) {
 	return list, nil
 }
 
+// has reports whether a difference is accepted. An entry without a subject, such as "header", accepts all differences with that cause.
 func (list Ignore) has(a aspect) bool {
 	return slices.ContainsFunc(list, func(ignored aspect) bool {
 		subjectMatches := ignored.subject == "" || strings.EqualFold(ignored.subject, a.subject)

@@ -58,7 +58,7 @@ var (
 		`404 page not found|no available server|` + // Traefik
 		`default backend - 404|` + // ingress-nginx
 		`no healthy upstream|` + // Envoy
-		`)\s*$`)
+		`)\s*$`) // The last alternative is empty, and matches an empty body.
 )
 
 // factCollector collects the facts of one response.
@@ -102,7 +102,8 @@ func (c *factCollector) addCookies(lines []string) {
 	for _, line := range lines {
 		pair, attributeText, _ := strings.Cut(line, ";")
 		name, content, hasEquals := strings.Cut(pair, "=")
-		// A cookie may have no name, as in "Set-Cookie: c2VjcmV0==". What looks like its name is then its secret value.
+		// A cookie may have no name, as in "Set-Cookie: c2VjcmV0==", where the "=" are base64 padding. What looks like its name is then its
+		// secret value, so hide that too.
 		onlyPadding := content != "" && strings.Trim(content, "=") == ""
 		if onlyPadding || !hasEquals {
 			name = redactionMark
@@ -159,12 +160,13 @@ func normalizeLocation(location string, r request, gatewayAddress Address) strin
 	return u.String()
 }
 
-// addRedirect records the target and each query parameter as separate facts. A redirect to a login page has a random "state" parameter,
-// which always differs. If the whole URL were one fact, a wrong "redirect_uri" would go unnoticed beside it.
+// addRedirect records the redirect's target and each of its query parameters as separate facts. For example, a redirect to a login page has
+// a random "state" parameter, which always differs. If the whole URL were one fact, it would count as noise, and a wrong "redirect_uri"
+// parameter would go unnoticed.
 func (c *factCollector) addRedirect(location string) {
 	rest, fragment, _ := strings.Cut(location, "#")
 	page, query, _ := strings.Cut(rest, "?")
-	c.set(Redirect, "", hideQuery(page), hideQuery(location))
+	c.set(Redirect, "", hideQuery(page), hideQuery(location)) // Compare the URL without its query, but show all of it, redacted.
 	values := map[string]string{}
 	for _, p := range splitQuery(query) {
 		decoded, err := url.QueryUnescape(p.value)
@@ -210,7 +212,8 @@ func (c *factCollector) addBody(response *http.Response) {
 	c.facts[aspect{cause: Body}] = fact{value: digest, shown: text}
 }
 
-// addHeaders records each header. For headers that are lists, order and case are ignored.
+// addHeaders records each header. For headers that are lists, order and case are ignored. For each header, compared is the value that is
+// compared, and text is the value that the report shows.
 func (c *factCollector) addHeaders(header http.Header) {
 	for name, values := range header {
 		lower := strings.ToLower(name)

@@ -17,8 +17,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// rule is one hostname and path of an Ingress or a Gateway API route. `headgate compare` sends the same requests to the old
-// and the new gateway. Its Plan uses the rules to generate those requests, and to attribute requests from access logs to their objects.
+// rule is one hostname and path of an Ingress or a Gateway API route. `headgate compare` sends the same requests to the old and the new
+// gateway, and a Plan collects those requests. The Plan uses the rules in two ways: to generate requests, and to find the object that
+// serves a request from an access log.
 type rule struct {
 	object  string // "Ingress shop/web"
 	host    string // may be a wildcard; "" stands for every host
@@ -53,6 +54,7 @@ func (r *rule) matches(path string) bool {
 
 // AddObjects reads the hosts and paths of Ingresses, HTTPRoutes and GRPCRoutes. The Gateways of the routes must be in the same snapshot.
 func (p *Plan) AddObjects(s *snapshot.Snapshot) {
+	// Faults are mistakes in the manifest files, and Origin says where. Note adds a sentence to the report.
 	for _, f := range s.Faults {
 		if !f.Warning {
 			p.Note("%s has a mistake, so its paths may be missing; headgate render shows it", f.Origin)
@@ -97,7 +99,8 @@ func (p *Plan) addRule(r rule) {
 	p.rules = append(p.rules, &r)
 	p.byHost[r.host] = append(p.byHost[r.host], &r)
 	for _, upstream := range r.upstreams {
-		// Index the rule for both log formats: "shop/web/80" becomes "shop-web-80" for ingress-nginx, and "shop/web" for headgate.
+		// Index the rule by the upstream's name as access logs show it. "shop/web/80" becomes "shop-web-80" for the logs of ingress-nginx, and
+		// "shop/web" for those of headgate.
 		for _, name := range []string{strings.ReplaceAll(upstream, "/", "-"), withoutPort(upstream)} {
 			p.byUpstream[name] = append(p.byUpstream[name], &r)
 		}
@@ -115,7 +118,7 @@ func withoutPort(upstream string) string {
 
 func (p *Plan) addIngress(in *snapshot.Ingress) {
 	annotation := func(name string) string { return in.Annotations[p.AnnotationPrefix+"/"+name] }
-	base := rule{object: "Ingress " + in.String(), path: "/"}
+	base := rule{object: "Ingress " + in.String(), path: "/"} // the template for all rules of this Ingress
 	// To reach a canary Ingress, a request needs its header. Without a configured value or pattern, the value "always" selects the canary.
 	if name := annotation("canary-by-header"); name != "" {
 		value := cmp.Or(annotation("canary-by-header-value"), exampleMatching(annotation("canary-by-header-pattern")), "always")
@@ -183,8 +186,8 @@ func upstreamsOf(namespace string, backend *networkingv1.IngressBackend) []strin
 	return []string{namespace + "/" + service.Name + "/" + cmp.Or(service.Port.Name, strconv.Itoa(int(service.Port.Number)))}
 }
 
-// routeHosts returns a route's hostnames, or the hostnames of its listeners if it has none. It returns nil for a route of an unwanted
-// class.
+// routeHosts returns a route's hostnames, or the hostnames of its listeners if it has none. It returns nil if no parent Gateway of the
+// route has a class that the user has asked for.
 func (p *Plan) routeHosts(
 	s *snapshot.Snapshot, namespace string, routeHostnames []gatewayv1.Hostname, parents []gatewayv1.ParentReference,
 ) []string {
@@ -256,6 +259,8 @@ func (p *Plan) addHTTPRoute(route *snapshot.HTTPRoute, host string) {
 	}
 }
 
+// routeRule returns a copy of r with the path, method, headers and query of an HTTPRoute match. The values are sent in requests, so a
+// regular expression for a header or query value is replaced by a text that it matches.
 func routeRule(r rule, match gatewayv1.HTTPRouteMatch) rule {
 	path := deref(match.Path)
 	r.path = cmp.Or(deref(path.Value), "/")
@@ -281,7 +286,7 @@ func routeRule(r rule, match gatewayv1.HTTPRouteMatch) rule {
 	return r
 }
 
-// exampleMatching returns one text that the pattern matches, or "".
+// exampleMatching returns one text that the pattern matches, or "". It takes the first non-empty text that samples generates.
 func exampleMatching(pattern string) string { return cmp.Or(samples(pattern)...) }
 
 // deref returns *p, or the zero value if p is nil.

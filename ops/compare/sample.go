@@ -26,7 +26,7 @@ func samples(pattern string) []string {
 	}
 	var found []string
 	for branch := range maxBranches {
-		for repeats := range 2 {
+		for repeats := range 2 { // 0 leaves the optional parts out, and 1 writes them once.
 			s := sampler{branch: branch, repeats: repeats}
 			s.write(tree)
 			if text := s.text.String(); matcher.MatchString(text) && !slices.Contains(found, text) {
@@ -86,7 +86,7 @@ func (s *sampler) write(re *syntax.Regexp) {
 	switch re.Op {
 	case syntax.OpLiteral:
 		text := string(re.Rune)
-		if re.Flags&syntax.FoldCase != 0 {
+		if re.Flags&syntax.FoldCase != 0 { // The parser stores a case-insensitive literal in upper case.
 			text = strings.ToLower(text)
 		}
 		s.text.WriteString(text)
@@ -99,7 +99,7 @@ func (s *sampler) write(re *syntax.Regexp) {
 		return
 	case syntax.OpStar, syntax.OpQuest:
 		times = s.repeats
-	case syntax.OpRepeat:
+	case syntax.OpRepeat: // x{min,max}: write x min times, or once if it is optional and s.repeats is 1.
 		times = re.Min
 		if re.Max != 0 { // x{0} must not be written at all.
 			times = max(times, s.repeats)

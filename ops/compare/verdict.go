@@ -7,13 +7,14 @@ import (
 	"strconv"
 )
 
-// verdict is the result of comparing the old and the new gateway's responses to one request. Responses are compared by aspect: the
-// status, the certificate, the body, each header, and so on. An aspect is a kind (its cause) and an optional subject, as in
-// aspect{Header, "Content-Type"} or aspect{Body, ""}.
+// verdict is the result of comparing the old and the new gateway's responses to one request. Responses are compared by aspect: the status,
+// the certificate, the body, each header, and so on. An aspect has two fields, cause and subject. The cause is the kind of part, and the
+// optional subject says which part of that kind is meant, as in aspect{Header, "Content-Type"} or aspect{Body, ""}.
 //
 // Each request is sent several times. An aspect that differs between the old gateway's own responses, such as a request ID, is "noise".
 type verdict struct {
-	// clusterHadNoEffect is true if clusters are compared, and the response did not depend on the cluster.
+	// clusterHadNoEffect is only used when two Kubernetes clusters are compared instead of two gateways. It is true if the response did not
+	// depend on the cluster.
 	clusterHadNoEffect bool
 
 	status   int       // the new gateway's status code, or 0 if it did not respond
@@ -23,7 +24,7 @@ type verdict struct {
 	needsRecheck bool
 }
 
-// finding is an aspect that differs. before is the old gateway's value, and after is the new gateway's.
+// finding is an aspect that differs. oldValue is the old gateway's value, and newValue is the new gateway's.
 type finding struct {
 	aspect
 	oldValue, newValue string
@@ -34,7 +35,8 @@ type finding struct {
 func compareResponses(oldResponses, newResponses []responseSummary) verdict {
 	v := verdict{status: newResponses[0].status}
 	responded := func(a responseSummary) bool { return a.failure == "" }
-	// The new certificate differs if none of the old gateway's responses had it.
+	// Compare the certificates, if both gateways have responded. The certificate differs if none of the old gateway's responses had the new
+	// one. The field value is used for comparing, and the field shown is the text for the report.
 	if i := slices.IndexFunc(oldResponses, responded); i >= 0 && responded(newResponses[0]) {
 		newCertificate := newResponses[0].certificate
 		hasNewCertificate := func(a responseSummary) bool { return responded(a) && a.certificate.value == newCertificate.value }
@@ -42,6 +44,7 @@ func compareResponses(oldResponses, newResponses []responseSummary) verdict {
 			v.add(aspect{Certificate, ""}, oldResponses[i].certificate.shown, newCertificate.shown)
 		}
 	}
+	// sameStatus keeps the responses that have the same status as the new gateway's first response.
 	sameStatus := func(list []responseSummary) []responseSummary {
 		return slices.DeleteFunc(slices.Clone(list), func(a responseSummary) bool { return a.status != v.status })
 	}
@@ -62,9 +65,10 @@ func compareResponses(oldResponses, newResponses []responseSummary) verdict {
 	return v
 }
 
-// compareFacts compares all aspects of responses that have the same status. A fact is a response's value for one aspect: value is
-// compared, and is "" if the aspect is absent, and shown is the redacted text for the report.
+// compareFacts compares all aspects of responses that have the same status. A fact describes one aspect of one response. Its field value is
+// compared, and is "" if the response lacks the aspect. Its field shown is the redacted text for the report.
 func (v *verdict) compareFacts(oldResponses, newResponses []responseSummary) {
+	// Collect the aspects that occur in any response. Only the keys of this map are used.
 	all := map[aspect]fact{}
 	for _, a := range slices.Concat(oldResponses, newResponses) {
 		maps.Copy(all, a.facts)
@@ -94,7 +98,8 @@ func (v *verdict) compareFacts(oldResponses, newResponses []responseSummary) {
 			// The redirect's target already differs, so its parameters add nothing.
 		case !slices.ContainsFunc(newResponses, hasOldValue): // No new response has the old value.
 			v.add(part, before.shown, after.shown)
-			// Two different values may be chance, but a value that one side lacks is not rechecked.
+			// Two different values may be chance, for example if two pods respond differently, so ask for a recheck. If one gateway lacks the aspect
+			// altogether, the finding stands without a recheck.
 			if before.value != "" && after.value != "" {
 				v.needsRecheck = true
 			}
@@ -110,14 +115,18 @@ func (v *verdict) add(part aspect, before, after string) {
 	v.findings = append(v.findings, finding{part, cmp.Or(before, "(none)"), cmp.Or(after, "(none)")})
 }
 
+// compare orders aspects for the report: the most severe cause first, as Causes lists them, and then by subject.
 func (a aspect) compare(b aspect) int {
 	return cmp.Or(cmp.Compare(slices.Index(Causes(), a.cause), slices.Index(Causes(), b.cause)), cmp.Compare(a.subject, b.subject))
 }
 
+// hasBuiltInPage reports whether the gateway generated the body itself. The placeholder builtIn stands for such a body.
 func (s responseSummary) hasBuiltInPage() bool { return s.facts[aspect{Body, ""}].value == builtIn }
 
+// outcome returns the status code as text, or the reason why no response arrived.
 func (s responseSummary) outcome() string { return cmp.Or(s.failure, strconv.Itoa(s.status)) }
 
+// summary returns the outcome, and adds the target of a redirect, as in "301 to /login".
 func (s responseSummary) summary() string {
 	if to := s.facts[aspect{Redirect, ""}].shown; to != "" {
 		return s.outcome() + " to " + to

@@ -33,7 +33,7 @@ type message struct {
 }
 
 type finding struct {
-	OSV          string  `json:"osv"`
+	OSV          string  `json:"osv"` // the ID of the vulnerability, such as GO-2024-1234
 	FixedVersion string  `json:"fixed_version"`
 	Trace        []frame `json:"trace"` // from the vulnerable symbol up to our code
 }
@@ -84,6 +84,8 @@ func readReport(r io.Reader) (report, error) {
 	return result, nil
 }
 
+// add adds a line for a finding, unless the vulnerable code is never called. seen holds the pairs of vulnerability and module that already
+// have a line.
 func (r *report) add(f finding, seen map[string]bool) {
 	if len(f.Trace) == 0 || f.Trace[0].Function == "" || seen[f.OSV+" "+f.Trace[0].Module] {
 		return

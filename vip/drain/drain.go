@@ -7,9 +7,9 @@
 // socket, because it still has the VIP. It neither replies to ARP for the VIP (arp_ignore) nor uses the VIP in ARP requests
 // (arp_announce). IPv6 behaves like this by default. If several hosts may have the connection, they form a [Ring].
 //
-// The hosts must be on one Ethernet segment. nginx must listen on the wildcard address, because the rule cannot distinguish a listener
-// on the VIP from a connection. nftables needs the socket and dup expressions, and the new owner's firewall must let untracked packets
-// out.
+// The hosts must be on one Ethernet segment. nginx must listen on the wildcard address: if it listened on the VIP itself, the rule would
+// mistake the listening socket for a connection. nftables needs the socket and dup expressions, and the new owner's firewall must let
+// untracked packets out.
 //
 // If an address is announced over BGP, routers may send its packets to any host at any time. The ring for such addresses uses a [Tunnel].
 package drain
@@ -63,8 +63,8 @@ type Drainer struct {
 
 	mu                sync.Mutex               // guards the fields below
 	socket            socket                   // the connection to nftables
-	loopbackDeadlines map[netip.Addr]time.Time // the VIPs on the loopback, with their deadlines
-	keptElements      map[netip.Addr]time.Time // the elements of the nftables set "kept", with their expiry
+	loopbackDeadlines map[netip.Addr]time.Time // the kept VIPs, with the time at which each leaves the loopback
+	keptElements      map[netip.Addr]time.Time // the same VIPs as elements of the nftables set "kept", with the elements' later expiry
 	targetsByVIP      map[netip.Addr]target    // by VIP: where its packets are forwarded
 	tableWritten      map[string]bool          // by family: whether the table exists and this process has written it
 }
@@ -131,7 +131,8 @@ func (d *Drainer) adoptKernelState() error {
 		if len(d.desiredKeptElements(fam)) == 0 {
 			continue
 		}
-		// Rewrite the table, because an older release may have written it without the rules for packet copies (see Ring.Copies).
+		// This host keeps VIPs of this family. Rewrite the table, because an older release may have written it without the rules for packet
+		// copies, which are described at Ring.Copies below.
 		if err := d.rewriteTable(fam, d.activeTargets(fam)); err != nil {
 			d.log.Debug("copies of packets cannot be distinguished from others", "family", fam.name, "err", err)
 		}
@@ -155,8 +156,9 @@ func (d *Drainer) Available(vip netip.Addr) error {
 type Ring struct {
 	Hosts int // the number of hosts including this one, at most [MaxHosts]
 	// Copies allows packet copies. A host with a socket in TIME_WAIT cannot tell whether a packet belongs to that socket, or to a newer
-	// connection on another host. With Copies, it processes the packet, and also sends a marked copy around the ring. Set it only if all
-	// hosts except the owner have called Keep. Other hosts do not recognize the mark, and would respond to a copy with a reset.
+	// connection on another host. With Copies, the host processes the packet, and also sends a marked copy around the ring. Set Copies only if
+	// all hosts except the owner have called Keep. A host that has not called Keep does not recognize the mark, and would respond to a copy
+	// with a reset.
 	Copies bool
 	// TakeoverID is a new number for each planned move to this host. The host records each new connection together with this number, so
 	// it knows which connections began since the move, and are certainly its own. It is 0 if this host does not own the VIPs, or did not
@@ -382,6 +384,7 @@ func (d *Drainer) Keep(vips []netip.Addr, until time.Time) error {
 			addresses = append(addresses, addr.Address{IP: vip, Interface: loopback, Lifetime: time.Until(until)})
 		}
 	}
+	// Add the VIPs to the nftables set "kept". A failure is only logged, because the set is needed only to recognize packet copies.
 	for _, fam := range families() {
 		if err := d.updateKeptSet(fam, addresses); err != nil {
 			d.log.Debug("copies of packets cannot be distinguished from others", "family", fam.name, "err", err)
@@ -404,8 +407,8 @@ func (d *Drainer) desiredKeptElements(fam family) map[netip.Addr]time.Time {
 }
 
 // keptElementExpiry returns when the set element of a VIP expires, given the VIP's deadline on the loopback. The element lives twice as
-// long as needed. For example, a VIP that is kept for 10 minutes gets an element for 20. If Keep is called again 5 minutes later, the
-// element still lasts long enough, and nftables need not be updated.
+// long as needed, plus the two seconds of expiryMargin. For example, a VIP that is kept for 10 minutes gets an element for 20 minutes. If
+// Keep is called again 5 minutes later, the element still lasts long enough, and nftables need not be updated.
 func keptElementExpiry(deadline time.Time) time.Time {
 	remaining := time.Until(deadline)
 	return deadline.Add(remaining + expiryMargin)

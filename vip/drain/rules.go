@@ -14,8 +14,8 @@ import (
 // The nftables rules in this file keep TCP connections alive while a virtual IP address (VIP) moves. For example, a VIP moves from host A
 // to B, and then to C. A client that is still connected to A now sends its packets to C. C forwards them to B, and B to A.
 //
-// The hosts form either a line of previous owners, as in that example, or a Ring of all hosts that may have connections. Each host
-// knows only its next host, the "target". A family holds the header offsets of IPv4 or IPv6.
+// The hosts form either a line of previous owners, as in that example, or a Ring of all hosts that may have connections. Each host knows
+// only its next host, the "target". The type family, which is the receiver fam of many methods, holds the header offsets of IPv4 or IPv6.
 
 // MaxHops limits how many hosts may forward a packet along the line of a VIP's previous owners, in search of
 // the host that has the packet's TCP connection.
@@ -31,8 +31,8 @@ const MaxHosts = 5
 // For example, in a ring of three hosts, the first host sets the hop limit to 4. The packet arrives at the second host with 3, at the
 // third with 2, and back at the first with 1. A copy starts with 12 instead, and arrives with 11 and then 10.
 //
-// A client's packet usually starts with 64, so it arrives with more than 15. The packets of a client that is about fifty hops away are
-// mistaken for labelled packets, so such a client may get no reset for an unknown connection.
+// A client's packet usually starts with a hop limit of 64, so it arrives with more than 15. But the packets of a client that is about fifty
+// hops away arrive with 15 or less, and are mistaken for labelled packets. Such a client may get no reset for an unknown connection.
 const (
 	// maxForwardedHops is the highest hop limit of a forwarded packet. At 1 the packet is back at the first host, which processes it.
 	maxForwardedHops = 7
@@ -85,14 +85,15 @@ const (
 // wordBytes is the size of a register.
 const wordBytes = 4
 
-// encode returns the value of the map old_owner for a target, the host to which a VIP's packets are forwarded. It consists of the
-// host's address, followed by one register each for: the interface index, the hop limit for forwarded packets, the hop limit for
-// copies, and the takeover ID. The hop limit for copies is 0 if the other hosts do not recognize copies.
+// encode returns a target as a value for the nftables map old_owner. A target is the host to which a VIP's packets are forwarded. The value
+// consists of the host's address, followed by one register each for: the interface index, the hop limit for forwarded packets, the hop
+// limit for copies, and the takeover ID. The hop limit for copies is 0 if the other hosts do not recognize copies. The takeover ID
+// identifies the VIP's latest planned move to this host, and is 0 if there was none.
 func (t target) encode() []byte {
 	// Each host subtracts one from the hop limit, and forwarding stops at 1. So the limit is one more than the number of hops.
-	forwardHopLimit := byte(MaxHops + 1)
+	forwardHopLimit := byte(MaxHops + 1) // for a line of previous owners
 	copyHopLimit := byte(0)
-	if t.ring.Hosts > 0 {
+	if t.ring.Hosts > 0 { // for a ring
 		forwardHopLimit = byte(t.ring.Hosts + 1)
 	}
 	if t.ring.Copies {
@@ -117,6 +118,7 @@ func parseTarget(b []byte, addressBytes int) (target, bool) {
 		forwardHopLimit := b[oldLength]
 		copyHopLimit := b[oldLength+wordBytes]
 		takeoverID := binary.NativeEndian.Uint32(b[oldLength+2*wordBytes:])
+		// encode has stored the number of hosts plus one.
 		t.ring = Ring{Hosts: int(forwardHopLimit) - 1, Copies: copyHopLimit != 0, TakeoverID: takeoverID}
 	}
 	return t, ok
@@ -131,11 +133,13 @@ const (
 	chainSocketLookup        = "unknown"
 )
 
-// appendRuleFunc appends a rule to one chain. The parts are the rule's matches and statements, in order.
+// appendRuleFunc appends a rule to one chain. The parts are the rule's matches and statements. They run from left to right, and a match
+// that fails ends the rule. The functions that build the parts are at the end of this file.
 type appendRuleFunc func(parts ...[]expr.Any)
 
-// addRules adds the chains that forward the packets of other hosts' connections to the table of an IP family. Each chain has a function
-// below, in the order in which a packet meets them. The rules use three sets of the table:
+// addRules adds the forwarding chains to the table of an IP family. These chains forward the packets that belong to other hosts'
+// connections. Each chain has a function below that fills it, in the order in which a packet meets the chains. The rules use three sets of
+// the table:
 //
 //   - The map old_owner has the target of each VIP; see target.encode.
 //   - The set kept has the VIPs that this host has given up, but for which it still serves connections.
@@ -177,7 +181,8 @@ func (fam family) fillArriving(add appendRuleFunc) {
 	// A copy from another host is recognized by its hop limit.
 	add(notFromLoopback(), protocol(unix.IPPROTO_TCP), fam.toKeptVIP(), fam.hopLimitBetween(copyHopsOffset+1, maxCopyHops),
 		noFirstSYN(), verdict(expr.VerdictGoto, chainReceivedCopy))
-	// A new connection always stays on this host. Record it in the set opened.
+	// A new connection always stays on this host. If the VIP came here by a planned move (hasTakeoverID), record the connection in the set
+	// opened. lookupTarget matches only the VIPs that have a target, and loads that target into registers.
 	recordAsOpened := []expr.Any{
 		&expr.Dynset{SrcRegKey: regVIP, SetName: openedSet, SetID: openedSetID, Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: openedTimeout},
 	}
@@ -191,10 +196,10 @@ func (fam family) fillArriving(add appendRuleFunc) {
 
 // fillSocketLookup writes the chain that decides by the packet's socket whether the connection is local.
 func fillSocketLookup(add appendRuleFunc) {
-	add(onlyListener(), verdict(expr.VerdictGoto, chainForwardAndDrop))
-	add(connectedSocket(), accept())
-	add(anySocket(), verdict(expr.VerdictGoto, chainHandshakeOrTimeWait))
-	add(verdict(expr.VerdictGoto, chainForwardAndDrop)) // There is no socket.
+	add(onlyListener(), verdict(expr.VerdictGoto, chainForwardAndDrop))   // Only nginx's listener matches, so this host lacks the connection.
+	add(connectedSocket(), accept())                                      // The connection is local.
+	add(anySocket(), verdict(expr.VerdictGoto, chainHandshakeOrTimeWait)) // The socket is in its handshake or in TIME_WAIT.
+	add(verdict(expr.VerdictGoto, chainForwardAndDrop))                   // There is no socket.
 }
 
 // fillHandshakeOrTimeWait writes the chain for a packet whose local socket is either in its handshake or in TIME_WAIT. nftables cannot
@@ -210,7 +215,8 @@ func (fam family) fillHandshakeOrTimeWait(add appendRuleFunc) {
 	add(fam.lookupTarget(), fam.hasTakeoverID(), fam.loadOpenedKey(), isInOpenedSet, accept())
 	// Any other packet may belong to another host. If the other hosts do not recognize copies, the new owner forwards it.
 	add(fam.lookupTarget(), fam.hasTakeoverID(), copiesOff, verdict(expr.VerdictGoto, chainForwardAndDrop))
-	// Otherwise the other hosts get a copy. A packet that comes straight from the client starts a copy on its way around the whole ring.
+	// Otherwise the other hosts get a copy. If the packet comes straight from the client, which its high hop limit shows, the copy goes around
+	// the whole ring.
 	add(fam.hopLimitBetween(maxForwardedHops+1, math.MaxUint8), fam.lookupTarget(), copiesOn, fam.copyWith(fam.regCopyLimit()))
 	// The copy of a forwarded packet goes only to the hosts that the packet has not visited yet.
 	add(fam.hopLimitBetween(minHopsToCopy, maxForwardedHops), fam.lookupTarget(), copiesOn, computeCopyHops(), fam.copyWith(regCopyHops))
@@ -229,7 +235,9 @@ func (fam family) fillReceivedCopy(add appendRuleFunc) {
 	add(drop())
 }
 
-// fillForwardAndDrop writes the chain that hands a packet to the target, by sending a duplicate and dropping the original.
+// fillForwardAndDrop writes the chain that hands a packet to the target, by sending a duplicate and dropping the original. The first rule
+// labels a client's packet as forwarded, by lowering its hop limit. The second rule forwards the packet, unless it has reached its last
+// host.
 func (fam family) fillForwardAndDrop(add appendRuleFunc) {
 	add(fam.lowerHopLimit())
 	add(fam.hopLimitBetween(minHopsToForward, maxForwardedHops), fam.lookupTarget(), []expr.Any{&expr.Counter{}}, fam.duplicate(), drop())
@@ -250,6 +258,7 @@ func compare(op expr.CmpOp, value ...byte) expr.Any {
 	return &expr.Cmp{Op: op, Register: regValue, Data: value}
 }
 
+// hasMark matches if the packet mark has the given bit.
 func hasMark(mark uint32) []expr.Any {
 	return append(maskedMark(mark, 0), compare(expr.CmpOpNeq, make([]byte, wordBytes)...))
 }
@@ -292,7 +301,7 @@ func (fam family) toKeptVIP() []expr.Any {
 	return []expr.Any{fam.loadVIP(), &expr.Lookup{SourceRegister: regVIP, SetName: keptSetName, SetID: keptSetID}}
 }
 
-// These methods return the registers that hold the fields after the target's address.
+// These methods return the registers that hold the fields after the target's address, in the order of target.encode.
 func (fam family) regInterface() uint32    { return regTarget + fam.destination.length/wordBytes }
 func (fam family) regForwardLimit() uint32 { return fam.regInterface() + 1 }
 func (fam family) regCopyLimit() uint32    { return fam.regInterface() + 2 }
@@ -393,7 +402,7 @@ func (fam family) compareCopyLimitWithZero(op expr.CmpOp) []expr.Any {
 	return []expr.Any{&expr.Cmp{Op: op, Register: fam.regCopyLimit(), Data: []byte{0}}}
 }
 
-// computeCopyHops adds copyHopsOffset to the hop limit in regValue, and stores the result in regCopyHops.
+// computeCopyHops adds copyHopsOffset to the hop limit that hopLimitBetween has left in regValue, and stores the result in regCopyHops.
 func computeCopyHops() []expr.Any {
 	return []expr.Any{
 		// The hop limit is at most 7 here, so (value & 7) ^ 8 equals value + 8.
@@ -401,8 +410,8 @@ func computeCopyHops() []expr.Any {
 	}
 }
 
-// copyWith sends a duplicate with the hop limit from a register. It then restores the original's hop limit, because a checksum that
-// the network card has computed may cover that field.
+// copyWith sends a duplicate with the hop limit from a register. It then restores the original's hop limit from regValue, where
+// hopLimitBetween has left it. That is necessary because a checksum that the network card has computed may cover that field.
 func (fam family) copyWith(register uint32) []expr.Any {
 	return slices.Concat([]expr.Any{fam.setHopLimit(register)}, fam.duplicate(), []expr.Any{fam.setHopLimit(regValue)})
 }

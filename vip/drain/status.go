@@ -63,7 +63,7 @@ func (d *Drainer) Status() []DrainingVIP {
 func Addresses() (all []netip.Addr) {
 	for _, fam := range families() {
 		table := &nftables.Table{Family: fam.tableFamily, Name: tableName}
-		// The keys of the map are the VIPs in the role Forwarding, and those of the set are the VIPs in the role Keeping.
+		// Read two nftables sets. targetMapName has the VIPs in the role Forwarding, and keptSetName has those in the role Keeping.
 		for _, name := range []string{targetMapName, keptSetName} {
 			// an error usually means that the table does not exist
 			list, _ := new(nftables.Conn).GetSetElements(&nftables.Set{Table: table, Name: name})

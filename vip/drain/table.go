@@ -52,7 +52,7 @@ type family struct {
 	destination      field                // the destination address in the IP header
 	hopLimit         field
 	icmp             byte // the protocol number of ICMP or ICMPv6
-	maxICMPErrorType byte
+	maxICMPErrorType byte // with minICMPErrorType, the range of ICMP types that report errors
 	minICMPErrorType byte
 }
 
@@ -96,8 +96,8 @@ func (fam family) keptSet(table *nftables.Table) *nftables.Set {
 	return &nftables.Set{Table: table, ID: keptSetID, Name: keptSetName, HasTimeout: true, KeyType: fam.addressType}
 }
 
-// openedSet defines the set "opened". Its key includes an ID of the VIP's latest move to this host, so that entries from before
-// another move no longer match.
+// openedSet defines the set "opened". Its key consists of both addresses, both ports, and a takeover ID. That ID identifies the VIP's
+// latest move to this host, so that entries from before that move no longer match.
 func (fam family) openedSet(table *nftables.Table) (*nftables.Set, error) {
 	bothPorts, takeoverID := nftables.TypeMark, nftables.TypeMark // TypeMark merely stands for a 32-bit word.
 	flow, err := nftables.ConcatSetType(fam.addressType, fam.addressType, bothPorts, takeoverID)
@@ -110,8 +110,8 @@ func (fam family) openedSet(table *nftables.Table) (*nftables.Set, error) {
 	}, nil
 }
 
-// targetMap defines the map from a VIP to its target. Besides the target's address and interface, a value has the hop limits (TTLs) that
-// packets get when they are forwarded or copied to it.
+// targetMap defines the map from a VIP to its target. A value has the target's address and interface, the hop limits (TTLs) that packets
+// get when they are forwarded or copied to the target, and the takeover ID. As above, TypeMark merely stands for a 32-bit word.
 func (fam family) targetMap(table *nftables.Table) (*nftables.Set, error) {
 	forwardHopLimit, copyHopLimit, takeoverID := nftables.TypeMark, nftables.TypeMark, nftables.TypeMark
 	value, err := nftables.ConcatSetType(fam.addressType, nftables.TypeIFIndex, forwardHopLimit, copyHopLimit, takeoverID)

@@ -37,8 +37,8 @@ type TunnelConfig struct {
 	Host string // this host's name
 	// Listen is this host's address as the others know it; all hosts use the same port.
 	Listen netip.AddrPort
-	// OnRingChange is called from Run when the ring has changed. Its argument lists the host names in ring order. Each host uses
-	// the part of the NAT source ports that corresponds to its position.
+	// OnRingChange is called from Run when the ring has changed. Its argument lists the host names in ring order. The hosts divide the NAT
+	// source ports among themselves in that order.
 	OnRingChange func(Shares)
 	Log          *slog.Logger
 }
@@ -64,7 +64,7 @@ type TunnelStatus struct {
 // in different subnets. The kernel state never expires, and outlives the process. The methods are safe for concurrent use.
 type Tunnel struct {
 	TunnelConfig
-	self           hostID        // a hash of this host's name; the ring is sorted by these IDs
+	self           hostID        // this host's ID, which is a hash of its name; the ring is sorted by such IDs
 	wake           chan struct{} // capacity 1; wakes up Run
 	plan           atomic.Pointer[Plan]
 	status         atomic.Pointer[TunnelStatus]
@@ -76,7 +76,7 @@ type Tunnel struct {
 	// Only the goroutine of Run uses the fields below.
 	peers              map[hostID]*peer  // the other hosts, with the results of probing them
 	tables             ringTables        // writes the tunnel's nftables tables
-	linkIndex          int               // the VXLAN interface
+	linkIndex          int               // the index of the VXLAN interface
 	socket             *ether.Socket     // for probes, which are ARP packets; nil until the interface exists
 	layoutInKernel     *layout           // the state in the kernel, or nil if that is unknown
 	reportedRing       Shares            // the last argument of OnRingChange
@@ -181,15 +181,17 @@ func (t *Tunnel) close() {
 	}
 }
 
-// adoptPeers takes over the hosts that a previous process has configured on the interface. The existing ring stays unchanged until
-// they have had time to respond to probes.
+// adoptPeers takes over the hosts that a previous process has configured on the interface. The existing ring stays unchanged until those
+// hosts have had time to respond to probes.
 func (t *Tunnel) adoptPeers(now time.Time) {
 	t.started = now
 	for id, address := range readRemotes() { // the hosts in the VXLAN interface's forwarding database
+		// Setting lastJoinSignAt makes the peer get probes at the fast interval at first.
 		t.peers[id] = &peer{Host: Host{Address: address}, appearedAt: now, lastJoinSignAt: now}
 	}
 	if len(t.peers) > 0 {
-		if socket, err := ether.Open(TunnelName, arpType); err == nil { // on an error, writeLayout tries again and reports it
+		// Open the socket for ARP probes. If that fails, writeLayout tries again and reports the error.
+		if socket, err := ether.Open(TunnelName, arpType); err == nil {
 			t.socket = socket
 			// Wait for as long as it takes to declare a host lost: maxProbeMisses unanswered probes.
 			t.noWritesBefore = now.Add(maxProbeMisses * fastProbeInterval)
@@ -217,6 +219,7 @@ func (t *Tunnel) reconcile(now time.Time) time.Time {
 		return t.noWritesBefore
 	}
 	next := t.sendDueProbes(now)
+	// Run again at the next probe, or earlier if a pause in the writes ends before that.
 	if t.noWritesBefore.After(now) && t.noWritesBefore.Before(next) {
 		return t.noWritesBefore
 	}
@@ -237,7 +240,7 @@ func (t *Tunnel) verifyKernelStateIfDue(now time.Time) {
 	if !t.tables.intact() || !deviceIntact(t.linkIndex) {
 		t.Log.Warn("somebody changed the tunnel between the hosts or its nftables rules; they are written again",
 			"iface", TunnelName, "table", ringTable)
-		t.layoutInKernel = nil
+		t.layoutInKernel = nil // makes applyPlan write everything again
 		return
 	}
 	if due {
@@ -299,7 +302,7 @@ func (t *Tunnel) applyPlan(plan *Plan, now time.Time) {
 		err = t.writeLayout(next)
 	}
 	if rehashPending && err == nil {
-		err = t.tables.markRehash()
+		err = t.tables.markRehash() // starts the period in which ambiguous packets go around the ring first
 	}
 	if err != nil {
 		repeated := t.err != nil && t.err.Error() == err.Error()
@@ -308,7 +311,7 @@ func (t *Tunnel) applyPlan(plan *Plan, now time.Time) {
 		}
 		t.err = err
 		t.layoutInKernel = nil
-		t.noWritesBefore = now.Add(probeInterval)
+		t.noWritesBefore = now.Add(probeInterval) // pause before the next attempt
 		return
 	}
 	t.err = nil
@@ -386,14 +389,14 @@ func (t *Tunnel) tearDown() {
 // publishStatus updates the results of Status and Prepared.
 func (t *Tunnel) publishStatus(now time.Time) {
 	s := &TunnelStatus{Hosts: 1, Packets: t.packets}
-	joined := t.layoutInKernel != nil
+	joined := t.layoutInKernel != nil // becomes the value of isInAllRings, unless a peer in the loop below resets it
 	if t.err != nil {
 		s.Error = t.err.Error()
 	}
 	for _, p := range t.peers {
 		if p.inRing {
 			s.Hosts++
-		} else if p.Alive && now.Sub(p.appearedAt) > aliveGrace {
+		} else if p.Alive && now.Sub(p.appearedAt) > aliveGrace { // it has had enough time to reply to probes
 			s.Unreachable = append(s.Unreachable, p.Name)
 		}
 		// fullSizeMissed counts the peer's consecutive full-size probes that did not arrive.

@@ -30,8 +30,9 @@ const (
 	overheadIPv6 = 40 + 8 + 8 + 14
 	// The tunnel sends from privileged ports, so that an unprivileged user on a gateway host cannot inject packets into it.
 	firstSourcePort, lastSourcePort = 992, 1023
-	// verifiedMark is the packet mark that nftables sets on a VXLAN packet after checking its sender. The decapsulated packet inherits
-	// it. The mark reuses the bit Exempt, so that this package's other rules do not look for a local socket for the packet.
+	// verifiedMark is the packet mark that nftables sets on a VXLAN packet after checking its sender. The decapsulated packet inherits the
+	// mark. Exempt is the mark bit that tells this package's other rules not to look for a local socket for a packet. The same is wanted here,
+	// so the bit is reused.
 	verifiedMark = Exempt
 )
 
@@ -52,9 +53,10 @@ func hostIDOf(name string) hostID {
 // macAddress returns the MAC address of the host's tunnel interface: a locally administered prefix of two bytes, followed by the ID.
 func (id hostID) macAddress() net.HardwareAddr { return append([]byte{0x02, 0x68}, id[:]...) }
 
-// nextHop returns a made-up IP address for the host. nftables can only send a packet to an IP next hop, and the host's real address
-// would lead past the tunnel. The address never appears in a packet, and lies in the reserved range 240.0.0.0/4 or in the discard
-// prefix 100::/64. For example, the ID 01 02 03 04 gives 241.2.3.4 and 100::102:304.
+// nextHop returns a made-up IP address for the host, in the address family fam. nftables can only send a packet to a next hop that is an IP
+// address. With the host's real address, the kernel would send the packet directly instead of through the tunnel. The made-up address never
+// appears in a packet, and lies in the reserved range 240.0.0.0/4 or in the discard prefix 100::/64. For example, the ID 01 02 03 04 gives
+// 241.2.3.4 and 100::102:304.
 func (id hostID) nextHop(fam family) netip.Addr {
 	if fam.isIPv4() {
 		firstOctet := 240 + id[0]%8 // 240 to 247, so the result is never the broadcast address
@@ -88,6 +90,7 @@ func ensureDevice(self hostID, listen netip.AddrPort, usedFamilies []family) (in
 	if err := dropUnverified(link.Attrs().Index); err != nil {
 		return 0, fmt.Errorf("%s: %w", TunnelName, err)
 	}
+	// These are the sysctls of the interface. %s stands for its name.
 	settings := map[string]string{
 		// Client packets arrive on this interface although the route back to the client uses another one, so the reverse path filter
 		// must be loose (2). That is safe, because the nftables rules admit only packets for the virtual IP addresses.
@@ -161,9 +164,11 @@ func readRemotes() map[hostID]netip.Addr {
 	return found
 }
 
-// remote describes the kernel entries that lead through the tunnel to another host. A route sends its nextHop address into the
-// interface, a neighbor entry maps that address to the host's MAC address, and an FDB entry maps the MAC address to its real IP
-// address.
+// remote describes the three kernel entries that lead through the tunnel to another host:
+//
+//   - A route sends packets for the host's nextHop address into the tunnel interface.
+//   - A neighbor entry maps the nextHop address to the host's MAC address.
+//   - An FDB entry maps the MAC address to the host's real IP address.
 type remote struct {
 	linkIndex int
 	id        hostID

@@ -13,8 +13,8 @@ import (
 // such packets on in a ring, through a VXLAN tunnel. They probe each other through that tunnel, and only the hosts that reply are part
 // of the ring. Independently of the probes, a host counts as alive while its heartbeats arrive.
 const (
-	// A host is probed every probeInterval. fastProbeInterval applies for joinPeriod after a sign that it is about to join the ring, and
-	// also while it is in the ring but its heartbeats have stopped.
+	// A host is normally probed every probeInterval. It is probed every fastProbeInterval in two cases: for joinPeriod after a sign that it is
+	// about to join the ring, and while it is in the ring but its heartbeats have stopped.
 	probeInterval     = time.Second
 	fastProbeInterval = 50 * time.Millisecond
 	joinPeriod        = time.Second
@@ -23,7 +23,8 @@ const (
 	aliveGrace     = 3 * time.Second
 	// maxFullSizeMisses is how many full-size probes of a host must be lost in a row before that is reported.
 	maxFullSizeMisses = 4
-	// adoptedPeerGrace is how long a host that was taken over from a previous process is kept if it does not appear as a group member.
+	// adoptedPeerGrace is for the hosts that a previous process has left on the tunnel interface. If such a host does not appear as a group
+	// member within this time, it is dropped.
 	adoptedPeerGrace = 30 * time.Second
 )
 
@@ -60,8 +61,8 @@ func (p *peer) isLost(now time.Time) bool {
 	return !p.Alive || now.Sub(p.lastReply) > aliveGrace
 }
 
-// A probe is an ARP probe (RFC 5227) for the tunnel's address, sent to one host. That host's kernel replies even if headgate is not
-// running there. ARP ignores the target hardware address, so this field serves as a flag: it is non-zero if the receiver is in the
+// A probe is an ARP probe (RFC 5227) for the tunnel's address, sent to one host. That host's kernel replies even if headgate is not running
+// there. ARP ignores the target hardware address of a request, so that field serves as a flag: it is non-zero if the receiver is in the
 // sender's ring.
 //
 // A network that drops IP fragments passes a small probe, but not a client's full-size packet. To detect that, a host sends a second
@@ -154,7 +155,7 @@ func (t *Tunnel) handleProbeMessage(message probeMessage, now time.Time) {
 			p.inRing = true
 			p.lastProbe = time.Time{} // probe at once, because the peer waits to learn that it is in the ring
 		}
-	default:
+	default: // a small probe from the peer
 		p.handleSmallProbe(message, now)
 	}
 }

@@ -21,11 +21,12 @@ const MaxTunnelHosts = 31
 // The hop limit with which a packet arrives from the tunnel encodes the packet's purpose. Each forwarding host subtracts one. For
 // example, in the ring A, B, C, a search that A starts reaches B with 66 and C with 65. If nobody accepts it, it returns to A with 64.
 const (
-	// searchHops+n marks a search with n hosts still to visit, including the host that started it.
+	// A hop limit of searchHops+n marks a search with n hosts still to visit, including the host that started it.
 	searchHops = 64
-	// copiedHops+n marks a copy of a searched packet. A host makes one if it is unsure whether the packet is its own. That happens if its
-	// socket is either in the handshake (the packet is its own) or in TIME_WAIT (it may not be), because nftables cannot tell the two
-	// apart. The host then accepts the packet, and lets a copy continue the search, all the way back to the host that started it.
+	// A hop limit of copiedHops+n marks a copy of a searched packet. A host makes a copy if it is unsure whether the packet is its own. That
+	// happens if its socket is in the handshake or in TIME_WAIT, because nftables cannot tell these two states apart. In the handshake, the
+	// packet is the host's own, but in TIME_WAIT it may not be. So the host accepts the packet, and lets a copy continue the search, all the
+	// way back to the host that started it.
 	copiedHops = 96
 	// directHops marks a packet that is sent straight to the host where its flow was found.
 	directHops = 128
@@ -35,9 +36,10 @@ const (
 	noticeHops = 160
 )
 
-// These packet marks carry what is known about a packet from entryChain to decisionChain. In between, the NAT rules (vip/nat) may
-// recognize the packet through connection tracking. They then replace Unclassified with one of the other marks, or with 0 for a flow of
-// this host. Here, Exempt and Foreign are just the names of the two available bits of the mark.
+// These packet marks carry what is known about a packet from the first chain (entryChain) to the chain that decides about it
+// (decisionChain). Between these chains, the NAT rules (vip/nat) may recognize the packet through connection tracking. They then replace
+// Unclassified with one of the other marks, or with 0 for a flow of this host. Only two bits of the packet mark are available. They are
+// called Exempt and Foreign after their use in rules.go, but those names have no meaning here.
 const (
 	// Unclassified is the initial mark. It leaves the decision to the socket lookup.
 	Unclassified = Exempt | Foreign
@@ -47,8 +49,8 @@ const (
 	PossibleReply = Exempt
 )
 
-// Searches are rate-limited, per second and in a burst, because the ring would multiply a flood by the number of hosts. The lower
-// limit is for ambiguous packets, which probably belong to this host. Beyond that limit, they are processed locally.
+// Searches are rate-limited, per second and in a burst, because the ring would multiply a flood by the number of hosts. The lower limit is
+// for ambiguous packets, which probably belong to this host. An ambiguous packet beyond that limit is processed locally, without a search.
 const (
 	searchRate, searchBurst       = 10_000, 100_000
 	ambiguousRate, ambiguousBurst = 2_000, 20_000
@@ -127,6 +129,7 @@ func (r ringRules) addBaseChain(name string, hook *nftables.ChainHook, priority 
 	return r.addChain(nftables.Chain{Name: name, Type: nftables.ChainTypeFilter, Hooknum: hook, Priority: &priority})
 }
 
+// write adds all chains for one IP family.
 func (r ringRules) write() {
 	// The VXLAN packets themselves use only the IP family of the tunnel endpoint.
 	if r.listen.Addr().Is4() == r.isIPv4() {
@@ -142,11 +145,15 @@ func (r ringRules) write() {
 	r.writeArriving()
 	r.writeUnknown()
 	r.writeKnown()
-	// decisionChain decides whether a packet belongs to this host. A search that has come back without success is accepted here.
+	// decisionChain decides whether a packet belongs to this host.
 	add := r.addBaseChain(decisionChain, nftables.ChainHookPrerouting, LatePriority)
+	// A packet for an address that is not announced over BGP is left alone.
 	add(r.loadDestination(), notInSet(routedSet), accept())
+	// The mark 0 means that the packet is known to be local.
 	add(markIs(0), goTo(localFlowChain))
+	// A search that has come back without success is accepted here too.
 	add(r.tunneledWithHops(searchHops, searchHops), goTo(localFlowChain))
+	// Look for a local socket. If there is none, the jump returns, and the next rule applies.
 	add(notFromLoopback(), markIs(Unclassified), verdict(expr.VerdictJump, socketLookupChain))
 	add(notFromLoopback(), goTo(unknownFlowChain))
 }
@@ -172,7 +179,8 @@ func (r ringRules) hostAhead(steps int) hostID {
 
 // writeSending adds the chains that send a packet to other hosts.
 func (r ringRules) writeSending() {
-	// startSearchChain starts a search, unless the rate limit is exceeded.
+	// startSearchChain starts a search, unless the rate limit is exceeded. When the packet arrives at the next host, all hosts of the ring
+	// except that one are still to visit.
 	add := r.addRegularChain(startSearchChain)
 	add(setMark(0))
 	add([]expr.Any{&expr.Limit{Type: expr.LimitTypePkts, Rate: searchRate, Burst: searchBurst, Unit: expr.LimitTimeSecond, Over: true}},
@@ -186,7 +194,8 @@ func (r ringRules) writeSending() {
 	}
 	add(goTo(startSearchChain))
 
-	// sendToNextChain passes another host's search or copy to the next host.
+	// sendToNextChain passes another host's search or copy to the next host. A hop limit of exactly searchHops or copiedHops does not match,
+	// because such a packet has already gone around the whole ring.
 	add = r.addRegularChain(sendToNextChain)
 	add(setMark(0))
 	add(r.hopLimitBetween(searchHops+1, searchHops+MaxTunnelHosts), r.dup(r.hostAhead(1)))
@@ -197,7 +206,7 @@ func (r ringRules) writeSending() {
 func (r ringRules) writeArriving() {
 	opensConnection := firstSYN(expr.CmpOpEq) // matches the SYN that opens a TCP connection
 
-	// recordNoticeChain handles a notice: it records which host has the flow.
+	// recordNoticeChain handles a notice: it records which host has the flow. The notice's source MAC address identifies that host.
 	add := r.addRegularChain(recordNoticeChain)
 	add(protocol(r.icmp), drop()) // an ICMP error has no ports, and so no flow to record
 	add(r.recordFlow(remoteFlowsSet, foundTimeout+udpIdleTimeout))
@@ -206,7 +215,8 @@ func (r ringRules) writeArriving() {
 	}
 	add(drop())
 
-	// markChain marks the packets that may need a search: TCP, UDP and ICMP errors.
+	// markChain marks the packets that may need a search: TCP, UDP and ICMP errors. Any other packet is dropped if it came from the tunnel,
+	// and otherwise counts as local.
 	add = r.addRegularChain(markChain)
 	add(protocol(unix.IPPROTO_TCP), setMark(Unclassified), accept())
 	add(protocol(unix.IPPROTO_UDP), setMark(Unclassified), accept())
@@ -227,6 +237,7 @@ func (r ringRules) writeArriving() {
 	toLocalVIP := slices.Concat(r.loadDestination(), inSet(routedSet), toLocal())
 	add(toLocalVIP, r.hopLimitBetween(searchHops, searchHops), goTo(failedSearchChain))
 	add(toLocalVIP, goTo(markChain))
+	// This host does not have the address, so pass a search or copy on, and drop the original.
 	add(verdict(expr.VerdictJump, sendToNextChain))
 	add(drop())
 
@@ -235,7 +246,7 @@ func (r ringRules) writeArriving() {
 	add(rehashIsRecent(), r.recordFlow(openedSet, openedTimeout))
 	add(setMark(0), accept())
 
-	// entryChain is the entry point.
+	// entryChain is the entry point. It leaves packets for addresses that are not announced over BGP alone, and dispatches the others.
 	add = r.addBaseChain(entryChain, nftables.ChainHookPrerouting, Priority)
 	add(fromTunnel(), goTo(fromTunnelChain))
 	add(r.loadDestination(), notInSet(routedSet), accept())
@@ -256,7 +267,8 @@ func (r ringRules) writeUnknown() {
 				r.send(portOwnerHops, id), count(forwardedCounter), drop())
 		}
 	}
-	// If this host owns the port, or the packet has already come through the tunnel, look for its flow in the usual way.
+	// If this host owns the port, or the packet has already come through the tunnel, look for its flow in the usual way: send it directly to a
+	// host where the flow was found before, or else start a search.
 	add(r.loadFlow(), inSet(remoteFlowsSet), goTo(sendDirectlyChain))
 	add(goTo(startSearchChain))
 
@@ -267,7 +279,8 @@ func (r ringRules) writeUnknown() {
 	add(protocol(r.icmp), accept())
 	add(drop())
 
-	// newUDPFlowChain accepts a new UDP flow. Shortly after a rehash it searches first, because another host may already have the flow.
+	// newUDPFlowChain accepts a new UDP flow. Shortly after a rehash it searches first, because another host may already have the flow. A
+	// packet that is still Unclassified is for a local process and not for NAT, so its flow is recorded in localUDPFlowsSet.
 	add = r.addRegularChain(newUDPFlowChain)
 	add(rehashIsRecent(), withinAmbiguousRate(), goTo(startSearchChain))
 	add(markIs(Unclassified), r.recordFlow(localUDPFlowsSet, udpIdleTimeout))
@@ -283,8 +296,8 @@ func (r ringRules) writeUnknown() {
 	add(goTo(startSearchChain))
 }
 
-// writeNoticeAndCopyChains adds the two chains that accept a searched packet. Sending changes the packet's hop limit, so writeHops restores
-// it afterwards.
+// writeNoticeAndCopyChains adds the two chains that accept a searched packet: sendNoticeChain and acceptAndCopyChain. Each rule matches one
+// hop limit. r.send overwrites the packet's hop limit, so r.writeHops restores it before the packet is accepted.
 func (r ringRules) writeNoticeAndCopyChains() {
 	addNoticeRule := r.addRegularChain(sendNoticeChain)
 	addCopyRule := r.addRegularChain(acceptAndCopyChain)
@@ -318,9 +331,13 @@ func (r ringRules) writeKnown() {
 	// unsureSocketChain handles packets whose socket is in its handshake or in TIME_WAIT, which nftables cannot distinguish.
 	// In TIME_WAIT, the client may have reused its port for a connection on another host.
 	add = r.addRegularChain(unsureSocketChain)
+	// For another host's search, accept the packet, and let a copy continue the search.
 	add(setMark(0), r.isSearchOrCopy(), goTo(acceptAndCopyChain))
+	// For a packet that was sent here directly, the sender's record may be outdated, so search.
 	add(r.tunneledWithHops(directHops, directHops), goTo(startSearchChain))
+	// The flow was found on another host before.
 	add(r.loadFlow(), inSet(remoteFlowsSet), goTo(sendDirectlyChain))
+	// Shortly after a rehash, search unless the connection is known to have begun on this host.
 	add(rehashIsRecent(), r.loadFlow(), notInSet(openedSet), withinAmbiguousRate(), goTo(startSearchChain))
 	add(accept())
 
@@ -330,6 +347,7 @@ func (r ringRules) writeKnown() {
 	add(protocol(unix.IPPROTO_TCP), connectedSocket(), goTo(localFlowChain))
 	add(protocol(unix.IPPROTO_TCP), onlyListener(), verdict(expr.VerdictReturn, ""))
 	add(protocol(unix.IPPROTO_TCP), anySocket(), goTo(unsureSocketChain))
+	// A UDP packet is local if its flow has been recorded. Recording it again renews the timeout.
 	add(protocol(unix.IPPROTO_UDP), r.loadFlow(), inSet(localUDPFlowsSet),
 		r.recordFlow(localUDPFlowsSet, udpIdleTimeout), goTo(localFlowChain))
 }
@@ -357,6 +375,7 @@ func (r ringRules) send(hops int, to hostID) []expr.Any {
 	return append(r.writeHops(hops+1), r.dup(to)...) // the kernel subtracts one from the duplicate's hop limit
 }
 
+// writeHops sets the packet's hop limit.
 func (r ringRules) writeHops(hops int) []expr.Any {
 	return []expr.Any{&expr.Immediate{Register: regValue, Data: []byte{byte(hops)}}, r.setHopLimit(regValue)}
 }
@@ -410,7 +429,8 @@ func notInSet(set string) []expr.Any {
 	return []expr.Any{&expr.Lookup{SourceRegister: regVIP, SetName: set, Invert: true}}
 }
 
-// rehashIsRecent matches for a while after routers may have moved flows between hosts. The duration depends on the protocol.
+// rehashIsRecent matches for a while after routers may have moved flows between hosts. During that time, recentRehashSet contains the
+// packet's protocol number. The duration depends on the protocol.
 func rehashIsRecent() []expr.Any {
 	return append([]expr.Any{&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: regVIP}}, inSet(recentRehashSet)...)
 }
@@ -449,12 +469,13 @@ func toLocal() []expr.Any {
 	}
 }
 
-// markIs matches if the two classification bits of the packet mark equal bits. setMark sets these two bits. Unclassified has both bits
-// set, so it also serves as their mask. maskedMark(mask, xor) loads (packet mark & mask) ^ xor into regValue.
+// markIs matches if the two classification bits of the packet mark equal bits. Unclassified has both bits set, so it also serves as their
+// mask. maskedMark(mask, xor) loads (packet mark & mask) ^ xor into regValue.
 func markIs(bits uint32) []expr.Any {
 	return append(maskedMark(Unclassified, 0), compare(expr.CmpOpEq, binary.NativeEndian.AppendUint32(nil, bits)...))
 }
 
+// setMark sets the two classification bits of the packet mark to bits, and leaves the other bits unchanged.
 func setMark(bits uint32) []expr.Any {
 	return append(maskedMark(^Unclassified, bits), &expr.Meta{Key: expr.MetaKeyMARK, Register: regValue, SourceRegister: true})
 }

@@ -32,15 +32,15 @@ const (
 	recentRehashSet = "unsettled"
 )
 
-// The rules themselves fill these sets with flows. They also fill openedSet, with the TCP connections that began on this host since the
-// last rehash.
+// The rules themselves fill these sets with flows. They also fill openedSet, which is defined in table.go, with the TCP connections that
+// began on this host since the last rehash.
 const (
 	remoteFlowsSet   = "strangers" // flows that were recently found on another host
 	localUDPFlowsSet = "delivered" // UDP flows of local processes that connection tracking does not know
 )
 
-// foundSet returns the name of the set of flows that were found on the host at the given distance in the ring. One map would be
-// simpler than a set for each host, but nft 1.0.6 cannot load a rule that fills such a map.
+// foundSet returns the name of the set of flows that were found on the host that is the given number of steps ahead in the ring. A single
+// map from flow to host would be simpler than a set for each host, but nft 1.0.6 cannot load a rule that fills such a map.
 func foundSet(steps int) string { return "found" + strconv.Itoa(steps) }
 
 // These counters record what has happened to packets.
@@ -160,7 +160,7 @@ func (r *ringTables) write(l, old *layout) error {
 			conn.FlushSet(set)
 			errs = append(errs, changeInChunks(conn.SetAddElements, set, fam.addressElements(addresses)))
 		}
-		// The cached distances are invalid if the ring has changed.
+		// The sets foundSet(steps) identify a host by its distance in the ring, so they are invalid if the ring has changed.
 		if old == nil || !slices.Equal(old.ring, l.ring) {
 			for steps := 1; steps < len(l.ring); steps++ {
 				conn.FlushSet(&nftables.Set{Table: table, Name: foundSet(steps)})
@@ -171,14 +171,15 @@ func (r *ringTables) write(l, old *layout) error {
 		conn.AddRule(&nftables.Rule{
 			Table: table, Chain: conn.AddChain(&nftables.Chain{Table: table, Name: stampChain}), Exprs: accept(), UserData: r.stamp,
 		})
-		ringRules{family: fam, layout: l, conn: conn}.write()
+		ringRules{family: fam, layout: l, conn: conn}.write() // adds the chains that handle the packets
 		return errors.Join(errs...)
 	}
 	err := r.transact(build)
 	if err == nil || old != nil {
 		return err
 	}
-	// We do not know what is in the kernel, and another release may have left incompatible tables. Remove them, and try again.
+	// The write has failed, and the kernel's previous state is unknown. Another release may have left incompatible tables, so remove them, and
+	// try again.
 	if removeErr := removeRingTables(); removeErr != nil {
 		return err
 	}
@@ -191,6 +192,8 @@ func (r *ringTables) write(l, old *layout) error {
 func (r *ringTables) markRehash() error {
 	return r.transact(func(conn *nftables.Conn, fam family) error {
 		recentRehash := &nftables.Set{Table: fam.tableOfRing(), Name: recentRehashSet, HasTimeout: true}
+		// Connections that began before this rehash are no longer certain to be local, so forget them. Then restart the timer, which runs for as
+		// long as a socket in TIME_WAIT or an idle UDP flow can last.
 		conn.FlushSet(&nftables.Set{Table: fam.tableOfRing(), Name: openedSet})
 		conn.FlushSet(recentRehash)
 		return conn.SetAddElements(recentRehash, []nftables.SetElement{

@@ -21,7 +21,8 @@ func (m *machine) reconcileKernelAddresses(now time.Time) {
 	if m.nothingApplied && slices.ContainsFunc(m.vipStates, func(vip *vipState) bool { return vip.state == Init }) {
 		return // just started: keep the previous process's addresses until it is clear who owns them
 	}
-	// If the kernel refuses one address of a VIP, this host gives that VIP up. A second pass then removes the VIP's other addresses.
+	// If the kernel refuses one address of a VIP, the first call gives that VIP up. The second call then removes the VIP's other addresses.
+	// Otherwise the second call finds nothing to do.
 	if applied := m.applyIfNeeded(now); applied {
 		m.applyIfNeeded(now)
 	}
@@ -33,8 +34,9 @@ func (m *machine) applyIfNeeded(now time.Time) bool {
 	lifetime := m.wantedLifetime()
 	// triedAddresses and triedLifetime are the arguments of the last attempt, whether or not it succeeded.
 	changed := m.triedAddresses == nil || !sameAddresses(desired, m.triedAddresses) || lifetime != m.triedLifetime
-	// The addresses must be refreshed well before they expire. A timer wakes the machine for that after a sixth of the lifetime.
-	// If another event wakes it when a seventh has passed, it refreshes early, which saves the timer's wake-up.
+	// The addresses must be refreshed well before they expire. A timer wakes the machine for that after a sixth of the lifetime
+	// (refreshesPerLifetime is 6). The refresh is already due after a seventh. So if another event wakes the machine shortly before the timer,
+	// the refresh happens then, which saves a wake-up.
 	refreshAt := m.appliedAt.Add(lifetime / (refreshesPerLifetime + 1))
 	refreshDue := len(desired) > 0 && !now.Before(refreshAt)
 	// Another program may have changed the addresses. That only needs a repair if one of ours is really missing.
@@ -99,8 +101,8 @@ func (m *machine) wantedLifetime() time.Duration {
 	return m.Timing.LongLifetime
 }
 
-// sharesLink reports whether the member is configured for any of this host's ARP VIPs. A member in another subnet is not. The result
-// is also true if this host has no ARP VIPs.
+// sharesLink reports whether the member is on the same link as this host. It infers that from the configuration: a member in another subnet
+// is not configured for any of this host's ARP VIPs. The result is also true if this host has no ARP VIPs.
 func (m *machine) sharesLink(peer *member) bool {
 	byARP := func(vip *vipState) bool { return !vip.Mode.BGP() }
 	if !slices.ContainsFunc(m.vipStates, byARP) {
@@ -152,7 +154,8 @@ func (m *machine) applyAddresses(now time.Time, desired []Address, lifetime time
 	m.watchForConflicts()
 }
 
-// handleKernelError gives up the VIPs whose addresses the kernel did not accept, and blocks them with a backoff. Other VIPs stay.
+// handleKernelError gives up the VIPs whose addresses the kernel did not accept. This host does not take them again until a backoff has
+// passed. All other VIPs stay.
 func (m *machine) handleKernelError(now time.Time, err error) {
 	m.linksStale = true // an interface may have gone down, so read the interfaces again
 	inKernel, readErr := m.Kernel.Held()
@@ -201,7 +204,7 @@ func (m *machine) finishStop(now time.Time) {
 		return
 	}
 	m.stopped = true
-	noMemberCanTakeOver := m.wantedLifetime() >= m.Timing.LongLifetime
+	noMemberCanTakeOver := m.wantedLifetime() >= m.Timing.LongLifetime // The long lifetime is chosen only in that case.
 	if noMemberCanTakeOver {
 		if desired := m.desiredAddresses(); len(desired) > 0 {
 			m.applyAddresses(now, desired, m.Timing.LongLifetime)
@@ -360,7 +363,7 @@ func (m *machine) nextWakeup(now time.Time) time.Time {
 	// The addresses must be refreshed before they expire.
 	if len(m.triedAddresses) > 0 {
 		refreshAt := m.appliedAt.Add(m.appliedLifetime / refreshesPerLifetime)
-		wakeBy(later(refreshAt, m.retryAt))
+		wakeBy(later(refreshAt, m.retryAt)) // retryAt limits the rate of attempts
 	}
 	if m.addressesMayHaveChanged || m.applyFailed {
 		wakeBy(m.retryAt)

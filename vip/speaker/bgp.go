@@ -28,8 +28,8 @@ type Routers interface {
 	Path(address netip.Addr) Path
 }
 
-// Path describes whether this host can announce and serve an address by BGP. An address in the mode ByARP may be announced by BGP in
-// addition, for clients behind a router. For it, only WithARP and Impeded are used.
+// Path describes whether this host can announce and serve an address by BGP. An address in the mode ByARP may also be announced by BGP, for
+// clients behind a router. For such an address, only the fields WithARP and Impeded are used.
 type Path struct {
 	Refusal    string // why the kernel does not accept packets for the address; "" if it does
 	Excluded   bool   // the configured advertisements select only other hosts
@@ -59,10 +59,10 @@ type bgpState struct {
 	// for any address.
 	combinedPath        Path
 	kernelOnlyAddresses []netip.Addr // the addresses with Path.KernelOnly
-	addressesAlsoOnARP  []netip.Addr // the addresses with Path.WithARP
+	addressesAlsoOnARP  []netip.Addr // the addresses with Path.WithARP, which are announced by both ARP and BGP
 	scope               announceScope
 	lingerUntil         time.Time // the VIP is still announced until this time after a handover
-	withdrawnAt         time.Time
+	withdrawnAt         time.Time // when this host last withdrew addresses of the VIP
 
 	joiningSince       time.Time // when this host began preparing to announce the VIP; zero if it is not preparing
 	leavingSince       time.Time // when better hosts began to serve the VIP; zero if there are none
@@ -156,7 +156,7 @@ func (m *machine) wantedScope(vip *vipState, now time.Time) announceScope {
 	case m.healthFor(vip).Ready:
 		return announceAll
 	case m.proxyHealth.Cause == ProxyUnresponsive && !m.isAnnouncedAbove(vip, tierNotReady):
-		// No host with a ready proxy announces the VIP.
+		// The proxy is only unresponsive, and no host with a ready proxy announces the VIP.
 		return announceAll
 	case m.proxyHealth.Cause != MustNotServe && vip.bgp.combinedPath.KernelOnly:
 		// The proxy cannot serve, but the host itself still may, so keep the addresses that the kernel forwards.
@@ -182,7 +182,7 @@ func (m *machine) advertise(now time.Time) {
 			m.advertisedIsStale = true
 		}
 	}
-	if !m.advertisedIsStale && m.advertised != nil {
+	if !m.advertisedIsStale && m.advertised != nil { // nothing has changed since the last announcement
 		return
 	}
 	m.advertisedIsStale = false
@@ -193,7 +193,7 @@ func (m *machine) advertise(now time.Time) {
 }
 
 func (m *machine) announcedAddresses() []netip.Addr {
-	list := []netip.Addr{}
+	list := []netip.Addr{} // not nil, because m.advertised is nil only before the first announcement
 	for _, vip := range m.vipStates {
 		if vip.bgp.scope == announceNone {
 			continue
@@ -205,7 +205,7 @@ func (m *machine) announcedAddresses() []netip.Addr {
 			for _, a := range vip.Addresses {
 				list = append(list, a.IP)
 			}
-		default:
+		default: // announceKernelOnly
 			list = append(list, vip.bgp.kernelOnlyAddresses...)
 		}
 	}

@@ -18,7 +18,7 @@ func (m *machine) obstacle(vip *vipState, now time.Time) string {
 		switch link := m.links[name]; {
 		case !link.Up:
 			return name + " is down or does not exist"
-		// a /32 address brings no route of its own, so it depends on the interface's other routes
+		// A /32 address brings no route of its own, so the host may be unable to respond for it, for example if the interface has no route.
 		case vip.onlyIPv4Slash32 && link.UnreachableReason != "":
 			return link.UnreachableReason
 		}
@@ -37,7 +37,7 @@ func (m *machine) obstacle(vip *vipState, now time.Time) string {
 }
 
 // candidates lists the hosts that take part in the election of the VIP's owner: this host, and the other live hosts (members) that are
-// configured for the VIP. A member that has ignored a handover offer counts as not ready for a while.
+// configured for the VIP. A member that has ignored a handover offer counts as not ready until the time in vip.noOfferUntil.
 func (m *machine) candidates(vip *vipState, now time.Time) []election.Candidate {
 	list := []election.Candidate{m.ownCandidate(vip, now)}
 	// hosts runs parallel to list, and has each candidate's health and loaded configuration.
@@ -65,7 +65,8 @@ func (m *machine) candidates(vip *vipState, now time.Time) []election.Candidate 
 // setLevels sets the Level of each candidate to the number of ready hosts that are healthier or have a newer configuration, so 0 is
 // the best level. hosts[i] describes candidates[i].
 func setLevels(candidates []election.Candidate, hosts []served.Host) {
-	// A served.Host has a Level too. It rates only the host's health, and is 0 for a healthy host. State describes its configuration.
+	// Do not confuse the candidate's Level with served.Host.Level, which rates only the host's health, and is 0 for a healthy host. A
+	// served.Host's State describes its configuration. hosts[0] is this host.
 	isUnhealthyOrDiffers := func(h served.Host) bool { return h.Level != 0 || h.State != hosts[0].State }
 	if !slices.ContainsFunc(hosts, isUnhealthyOrDiffers) {
 		return // usually all hosts are healthy and serve the same configuration, so all levels stay 0
@@ -80,7 +81,8 @@ func setLevels(candidates []election.Candidate, hosts []served.Host) {
 	}
 }
 
-// ownCandidate returns this host as a candidate. If it already owns the VIP (the state Active), obstacles are handled elsewhere.
+// ownCandidate returns this host as a candidate. An obstacle makes it not ready only if it does not own the VIP yet. For an owner (the
+// state Active), obstacles are handled elsewhere.
 func (m *machine) ownCandidate(vip *vipState, now time.Time) election.Candidate {
 	ready := m.healthFor(vip).Ready
 	if ready && vip.state != Active {
@@ -91,7 +93,8 @@ func (m *machine) ownCandidate(vip *vipState, now time.Time) election.Candidate 
 	}
 }
 
-// strongestLiveOwner is like strongestOwner, for all live members.
+// strongestLiveOwner returns the live member that reports owning the VIP, with its entry for the VIP, or nil if there is none.
+// strongestOwner describes what happens if there are several.
 func (m *machine) strongestLiveOwner(vip *vipState) (*member, *entry) {
 	return m.strongestOwner(vip, func(peer *member) bool { return peer.alive })
 }

@@ -12,13 +12,14 @@ import (
 // This file implements the administrator's commands for virtual IPs (VIPs): undrain, stop, move and release. A command may be given on
 // any host of the group. The other hosts (members) learn of a move through a request in this host's published state.
 //
-// For example, host a gets the command to move a VIP from host b to host c. move publishes the request on a. On b, handleMoveRequest
-// then starts the handover to c. The receiver m is the failover state machine of this host, whose name is m.Host.
+// For example, host a gets the command to move a VIP from host b to host c. On host a, the method move publishes the request. On host b,
+// handleMoveRequest then starts the handover to host c. In all methods, m is the failover state machine of this host, and m.Host is this
+// host's name.
 
 // pendingRequest is a move request that this host publishes until it expires.
 type pendingRequest struct {
-	moveRequest
-	expires time.Time
+	moveRequest // the request as it appears in the published state
+	expires     time.Time
 }
 
 // undrain makes this host a normal candidate for all VIPs again, including VIPs that the administrator has released.
@@ -68,7 +69,7 @@ func (m *machine) move(now time.Time, vipName string, to election.Host) error {
 	if to == m.Host {
 		vip.releasedByAdmin = false
 	}
-	// owner is the member that owns the VIP, or nil. If this host owns it, the state is Active.
+	// owner is the other host that owns the VIP, or nil if no other host does. If this host owns the VIP, vip.state is Active.
 	owner, _ := m.strongestLiveOwner(vip)
 	switch {
 	case vip.state == Active && to == m.Host:
@@ -76,6 +77,7 @@ func (m *machine) move(now time.Time, vipName string, to election.Host) error {
 	case vip.state != Active && owner == nil && to == m.Host:
 		// Nothing more to do: this host is a candidate again, and there is no owner to ask for a handover.
 	default:
+		// The VIP must change its owner. If this host is the owner, it starts the handover itself.
 		if vip.state == Active {
 			vip.requestMove(to, now)
 		}
@@ -100,7 +102,8 @@ func (m *machine) checkMoveTarget(vip *vipState, to election.Host, now time.Time
 		case m.draining:
 			return fmt.Errorf("it is draining: undrain it first")
 		}
-		// obstacle returns the reason why this host cannot own the VIP. A release is such a reason, but the move will undo it.
+		// obstacle returns the reason why this host cannot own the VIP, or "". Ignore that reason if the administrator has released the VIP here,
+		// because a release counts as an obstacle, and the move will undo it.
 		if why := m.obstacle(vip, now); why != "" && !vip.releasedByAdmin {
 			return fmt.Errorf("%s", why)
 		}
@@ -121,8 +124,8 @@ func (m *machine) checkMoveTarget(vip *vipState, to election.Host, now time.Time
 	case !peer.readyFor(peerEntry):
 		return fmt.Errorf("its proxy is not ready")
 	}
-	// peerEntry.Able, which says whether the host could own the VIP, is deliberately not checked. It is false if the host has released
-	// the VIP, but the move request will undo that.
+	// Whether the host reports that it could own the VIP (peerEntry.CanServe) is deliberately not checked. The flag is false if the host has
+	// released the VIP, but the move request will undo the release.
 	return nil
 }
 
@@ -136,7 +139,8 @@ func (m *machine) release(vipName string) error {
 	return nil
 }
 
-// handleMoveRequest carries out a move that the administrator has ordered on the host peer.
+// handleMoveRequest carries out a move that the administrator has ordered on another host, peer. Every member gets the request, but only
+// the destination and the owner act on it.
 func (m *machine) handleMoveRequest(now time.Time, peer *member, r moveRequest) {
 	for _, vip := range m.vipStates {
 		if vip.id != r.VIP {

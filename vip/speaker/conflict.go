@@ -52,9 +52,10 @@ func (m *machine) handleProbeResult(now time.Time, result probeResult) {
 	}
 }
 
-// probeEarly probes a VIP once when its owner's heartbeats become overdue, if this host is next in rank. If they then time out, the
+// probeEarly probes a VIP when its owner's heartbeats become overdue, if this host is next in rank. If the heartbeats then time out, the
 // failover need not wait for a probe.
 func (m *machine) probeEarly(vip *vipState, owner *member, now time.Time) {
+	// A gap is a period in which the owner's heartbeats are overdue. Probe only once for each gap, and only soon after it began.
 	isNewGap := owner.overdueSince.After(vip.earlyProbe.began)
 	isRecentGap := now.Sub(owner.overdueSince) < earlyProbeValidity
 	if !isNewGap || !isRecentGap {
@@ -69,8 +70,8 @@ func (m *machine) probeEarly(vip *vipState, owner *member, now time.Time) {
 	vip.earlyProbe = earlyProbe{owner: owner.host, began: now, token: started.token}
 }
 
-// useEarlyProbe is called after the owner has become silent, and reports whether the early probe has found the VIP free. If the early
-// probe is still running, it becomes the regular probe.
+// useEarlyProbe is called after the owner has become silent, and reports whether the early probe has found the VIP free. If the early probe
+// is still running, it becomes the takeoverProbe, and the result is false for now.
 func (m *machine) useEarlyProbe(vip *vipState, now time.Time) bool {
 	early := vip.earlyProbe
 	// Find the previous owner: the member that is no longer alive, and whose last heartbeat says that it owns the VIP.
@@ -83,7 +84,7 @@ func (m *machine) useEarlyProbe(vip *vipState, now time.Time) bool {
 		return false
 	}
 	vip.earlyProbe.owner = "" // an early probe is used only once
-	if early.token != 0 {
+	if early.token != 0 {     // the probe is still running
 		vip.takeoverProbe = runningProbe{token: early.token}
 		vip.earlyProbe.token = 0
 	}
@@ -131,7 +132,8 @@ func (m *machine) isOwnMAC(hardware net.HardwareAddr) bool {
 	return false
 }
 
-// mayStillTake ends the probing, and repeats the checks for taking the VIP, because the situation may have changed meanwhile.
+// mayStillTake ends the probing by clearing vip.takeoverProbe. It reports whether this host may still take the VIP, because the situation
+// may have changed during the probe.
 func (m *machine) mayStillTake(vip *vipState, now time.Time) bool {
 	liveOwner, _ := m.strongestLiveOwner(vip)
 	_, isCandidate := m.claimDelay(vip, now)
@@ -182,8 +184,9 @@ func (m *machine) handleConflict(now time.Time, c Conflict) {
 	}
 }
 
-// defendVIP responds to a conflicting announcement with one of this host (RFC 5227 section 2.4 (b)). It never gives the VIP up, because
-// a forged announcement must not move the VIP. If the sender may be a silent member, it schedules a probe for handleRivalProbe.
+// defendVIP responds to a conflicting announcement by announcing the VIP itself (RFC 5227 section 2.4 (b)). It never gives the VIP up,
+// because a forged announcement must not move the VIP. If the sender may be a silent member, it schedules a probe, whose result goes to
+// handleRivalProbe.
 func (m *machine) defendVIP(vip *vipState, now time.Time, sender net.HardwareAddr) {
 	peer := m.memberWithMAC(sender)
 	fromLiveMember := peer != nil && peer.alive
@@ -208,6 +211,7 @@ func (m *machine) defendVIP(vip *vipState, now time.Time, sender net.HardwareAdd
 	if peer == nil && m.healthFor(vip).Ready {
 		return // A host that can serve never gives way to an unknown machine.
 	}
+	// The sender is a silent member, or it is an unknown machine and this host cannot serve. A probe decides whether this host gives way.
 	vip.markContested(now, conflictAnnounceFor) // repeat the announcements until one host gives way, in case frames are lost
 	if vip.rivalProbeAt.IsZero() && !vip.rivalProbe.awaitsResult() {
 		vip.rivalProbeAt = later(now, vip.lastAnnounced.Add(rivalProbeDelay))
@@ -233,8 +237,9 @@ func (m *machine) logConflict(vip *vipState, now time.Time, peer *member) {
 		"hardware", macString(vip.rivalMAC), "peer", host, "conflicts", vip.conflicts)
 }
 
-// handleRivalProbe handles the probe that checks whether another machine responds for a VIP that this host owns. If two members get no
-// heartbeats from each other, the better-ranked member keeps the VIP. The other gives it up, and probes until the responses stop.
+// handleRivalProbe handles the result of the probe that checks whether another machine responds for a VIP that this host owns. That happens
+// if two members get no heartbeats from each other. The better-ranked member then keeps the VIP. The other member gives the VIP up, and
+// keeps probing until the responses stop.
 func (m *machine) handleRivalProbe(vip *vipState, now time.Time, result probeResult) {
 	hardware := m.otherResponder(result)
 	if vip.state != Active || hardware == nil {
@@ -264,9 +269,9 @@ func (m *machine) handleRivalProbe(vip *vipState, now time.Time, result probeRes
 	vip.nextProbe = now.Add(minProbeBackoff)
 }
 
-// winsConflict reports whether this host keeps a VIP for which another machine responds. Against a member that is configured for the
-// VIP, this host must be able to serve it and have the better rank. Against an unknown machine (peer is nil), it gives way only if it
-// cannot serve, because that machine may be a member whose heartbeats have never arrived.
+// winsConflict reports whether this host keeps a VIP for which another machine responds. If that machine is a member that is configured for
+// the VIP, this host keeps the VIP only if it can serve and has the better rank. If the machine is unknown (peer is nil), this host keeps
+// the VIP as long as it can serve. Otherwise it gives way, because the machine may be a member whose heartbeats have never arrived.
 func (m *machine) winsConflict(vip *vipState, peer *member) bool {
 	if peer == nil {
 		return m.healthFor(vip).Ready

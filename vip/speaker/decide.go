@@ -20,7 +20,7 @@ import (
 // noCurrentOwner makes election.Owner choose as if no host owned the VIP.
 const noCurrentOwner election.Host = ""
 
-// decide updates this host's state for a VIP. reconcile then applies the result to the kernel.
+// decide updates this host's state for a VIP. reconcileKernelAddresses later applies the result to the kernel.
 func (m *machine) decide(vip *vipState, now time.Time) {
 	switch {
 	case vip.state == Init: // nothing is decided until the start-up wait ends
@@ -47,14 +47,14 @@ func (m *machine) decideActive(vip *vipState, now time.Time) {
 			return
 		}
 	} else {
-		vip.conflictSince = time.Time{}
+		vip.conflictSince = time.Time{} // There is no conflict with a rival.
 	}
 	// An obstacle, such as a link that is down, ends the ownership at once. Only a release by the administrator gets an orderly handover.
 	if why := m.obstacle(vip, now); why != "" && !vip.releasedByAdmin {
 		m.giveUp(vip, now, stateChange{to: Backup, reason: LinkDown, detail: why})
 		return
 	}
-	// Start a scheduled probe for another machine that uses the VIP.
+	// Start a probe if one is scheduled. It checks whether another machine responds for the VIP too.
 	rivalProbeIsDue := !vip.rivalProbeAt.IsZero() && !now.Before(vip.rivalProbeAt)
 	if rivalProbeIsDue && !vip.rivalProbe.awaitsResult() {
 		vip.rivalProbeAt = time.Time{}
@@ -68,6 +68,7 @@ func (m *machine) decideActive(vip *vipState, now time.Time) {
 		m.evacuate(vip, now)
 		return
 	}
+	// The proxy is ready, so end any evacuation.
 	vip.unreadySince = time.Time{}
 	vip.evacuation = evacuation{}
 	m.updateOffer(vip, now)
@@ -75,9 +76,9 @@ func (m *machine) decideActive(vip *vipState, now time.Time) {
 
 // reasonToYield resolves a conflict between two owners. It returns why this host gives up the VIP, or "" if it keeps the VIP.
 //
-// Normally the owner with the lower term gives up at once; with equal terms, the rank decides. But heartbeats may get through in only
-// one direction. This host then sees a rival with a lower term, which never learns that it should give up. To end the conflict, this
-// host gives up instead: after conflictTimeout if the rival has the better rank, and in any case after maxConflictDuration.
+// Normally the owner with the lower term gives up at once; with equal terms, the rank decides. But heartbeats may get through in only one
+// direction. This host then sees a rival with a lower term, which never learns that it should give up. To end the conflict, this host gives
+// up instead: after conflictTimeout (1 s) if the rival has the better rank, and in any case after maxConflictDuration (3 s).
 func (m *machine) reasonToYield(vip *vipState, rival *member, rivalEntry *entry, now time.Time) Reason {
 	rivalRanksFirst := ranksBefore(vip, rival, rivalEntry, m.Host, vip.priority())
 	rivalAcceptedOffer := rivalEntry.Term > vip.term && vip.offer.to == rival.host
@@ -91,6 +92,7 @@ func (m *machine) reasonToYield(vip *vipState, rival *member, rivalEntry *entry,
 	case rivalEntry.Term == vip.term && rivalRanksFirst:
 		return LowerRank
 	}
+	// From here on, the rival is the one that should give up. While this host waits for that, markContested makes it repeat its announcements.
 	if m.healthFor(vip).Ready && !rival.readyFor(rivalEntry) {
 		vip.markContested(now, contestedAnnounceInterval)
 		return "" // the rival cannot serve, so it will give up once it sees this host respond for the VIP
@@ -98,7 +100,8 @@ func (m *machine) reasonToYield(vip *vipState, rival *member, rivalEntry *entry,
 	if vip.conflictSince.IsZero() || vip.conflictHost != rival.host {
 		vip.conflictSince = now
 		vip.conflictHost = rival.host
-		// A neighbour's cache may point to the rival. Send one series of announcements; 0 means that no repetitions follow it.
+		// A neighbour's ARP cache may point to the rival, so send one series of announcements. The argument 0 means that no repetitions follow
+		// the series.
 		vip.scheduleAnnouncements(now, 0)
 	}
 	switch conflictAge := now.Sub(vip.conflictSince); {
@@ -137,7 +140,8 @@ func (m *machine) evacuate(vip *vipState, now time.Time) {
 	if vip.evacuation.successorSince.IsZero() {
 		vip.evacuation.successorSince = now
 	}
-	// If all proxies were unresponsive, they probably had a common cause. Now that one has recovered, give this host's proxy a moment too.
+	// If no host could serve at first, and this host's proxy is unresponsive, all proxies probably stalled for a common reason. Another host's
+	// proxy has recovered, so wait for commonStallGrace in case this host's proxy recovers too.
 	mayRecoverToo := vip.evacuation.hadNoSuccessor && m.proxyHealth.Cause == ProxyUnresponsive
 	if mayRecoverToo && now.Sub(vip.evacuation.successorSince) < commonStallGrace {
 		return
@@ -145,6 +149,7 @@ func (m *machine) evacuate(vip *vipState, now time.Time) {
 	switch {
 	case vip.offer.to != successor: // always make an offer before giving up
 		vip.offer = offer{to: successor, at: now}
+	// The successor has not accepted the offer in time, so give up anyway. But keep waiting if the successor itself may have failed.
 	case now.Sub(vip.offer.at) >= evacuationTimeout && !m.isHeartbeatOverdue(successor, now):
 		m.giveUp(vip, now, stateChange{to: Backup, reason: ProxyNotReady, detail: m.proxyHealth.Reason})
 	}
@@ -175,7 +180,8 @@ func (m *machine) hasSilentMember() bool {
 	return false
 }
 
-// isHeartbeatOverdue reports whether a host has just missed heartbeats, and may soon be declared silent.
+// isHeartbeatOverdue reports whether a host has missed heartbeats within the last earlyProbeValidity (500 ms), and so may soon be declared
+// silent.
 func (m *machine) isHeartbeatOverdue(host election.Host, now time.Time) bool {
 	peer := m.members[host]
 	return peer != nil && !peer.overdueSince.IsZero() && now.Sub(peer.overdueSince) < earlyProbeValidity
@@ -208,15 +214,15 @@ func (m *machine) chooseNextOwner(vip *vipState, now time.Time) election.Host {
 func (m *machine) updateOffer(vip *vipState, now time.Time) {
 	successor := m.chooseNextOwner(vip, now)
 	switch {
-	case successor == m.Host || successor == "":
+	case successor == m.Host || successor == "": // no other host should or can get the VIP
 		vip.offer = offer{}
 		if vip.releasedByAdmin {
 			m.giveUp(vip, now, stateChange{to: Backup, reason: Released, detail: "no other host can serve it"})
 		}
-	case vip.offer.to != successor:
+	case vip.offer.to != successor: // make a new offer
 		vip.offer = offer{to: successor, at: now, manual: successor == vip.moveTarget}
 		m.Log.Debug("offering a VIP", "vip", vip.Name, "to", successor)
-	case now.Sub(vip.offer.at) >= m.Timing.OfferTimeout:
+	case now.Sub(vip.offer.at) >= m.Timing.OfferTimeout: // the successor has ignored the offer, so skip it for a while
 		m.Log.Warn("the successor does not take the VIP over: it stays, and the next one is asked", "vip", vip.Name, "successor", successor)
 		if vip.noOfferUntil == nil {
 			vip.noOfferUntil = map[election.Host]time.Time{}
@@ -234,8 +240,8 @@ func isReadyCandidate(candidates []election.Candidate, host election.Host) bool 
 
 // giveUp ends this host's ownership of a VIP.
 func (m *machine) giveUp(vip *vipState, now time.Time, c stateChange) {
-	// If no member has taken the VIP, record that it is free, so that it can be taken again without a probe. But if this process has not
-	// run for a while (Stalled), or its link was down, a member may have taken the VIP unnoticed.
+	// If no member has taken the VIP, record that the VIP is free, so that it can be taken again without a probe. Do not record that if this
+	// process has not run for a while (Stalled), or if its link was down: a member may then have taken the VIP unnoticed.
 	if c.member == "" && c.reason != Stalled && c.reason != LinkDown {
 		vip.lastRelease = releaseNotice{term: vip.term, at: now, host: m.Host}
 	}
@@ -257,6 +263,8 @@ func (m *machine) decideBackup(vip *vipState, now time.Time) {
 	}
 }
 
+// decideWithLiveOwner takes the VIP from a live owner if the owner offers it to this host, or if the owner cannot serve and fails to make
+// an offer. ownerEntry is the owner's published state for the VIP.
 func (m *machine) decideWithLiveOwner(vip *vipState, owner *member, ownerEntry *entry, now time.Time) {
 	isFit := m.isFitToTake(vip, now)
 	// Cancel any attempt to take the VIP as a free one.
@@ -268,6 +276,7 @@ func (m *machine) decideWithLiveOwner(vip *vipState, owner *member, ownerEntry *
 		return
 	}
 	switch {
+	// declinesOffer is true only for a mistaken offer from an older release, which has not yet seen this host's lowered priority.
 	case ownerEntry.OfferedTo == hostID(m.Host) && !declinesOffer(vip, owner, ownerEntry):
 		c := stateChange{to: Active, reason: HandedOver, member: owner.host}
 		if !owner.readyFor(ownerEntry) {
@@ -279,11 +288,13 @@ func (m *machine) decideWithLiveOwner(vip *vipState, owner *member, ownerEntry *
 		}
 	case m.isOfferOverdue(vip, owner, now):
 		m.takeOwnership(vip, now, stateChange{to: Active, reason: OwnerUnready, member: owner.host, detail: "it offers it to nobody"})
-	case !vip.Mode.BGP() && !now.Before(m.stallGraceUntil):
-		m.probeEarly(vip, owner, now) // prepares a fast failover if the owner's heartbeats are overdue
+	case !vip.Mode.BGP() && !now.Before(m.stallGraceUntil): // a BGP VIP cannot be probed
+		m.probeEarly(vip, owner, now) // If the owner's heartbeats are overdue, probe ahead of time, so that a failover is fast.
 	}
 }
 
+// decideWithoutOwner takes a VIP that no live host owns, once it is this host's turn, and once a probe has found the VIP free if one is
+// needed.
 func (m *machine) decideWithoutOwner(vip *vipState, now time.Time) {
 	isFit := m.isFitToTake(vip, now)
 	if vip.unownedSince.IsZero() {
@@ -298,14 +309,15 @@ func (m *machine) decideWithoutOwner(vip *vipState, now time.Time) {
 	if !isCandidate || now.Before(vip.unownedSince.Add(wait)) {
 		return
 	}
-	free := m.assessVacancy(vip, now)
+	free := m.assessVacancy(vip, now)       // says why the VIP has no owner, and whether a probe is needed
 	if !free.needsProbe || vip.Mode.BGP() { // a BGP VIP cannot be probed, and two owners do no harm to it
 		if !m.isMemberAdopting(vip, now) {
 			m.takeOwnership(vip, now, free.stateChange)
 		}
 		return
 	}
-	// A probe may already have started when the owner's heartbeats stopped.
+	// An early probe may already have started when the owner's heartbeats became overdue. Otherwise start a probe here, unless another host
+	// goes first. The result of that probe is handled when it arrives, and not in this function.
 	foundFree := m.useEarlyProbe(vip, now)
 	switch {
 	case foundFree:
@@ -328,6 +340,7 @@ func (m *machine) isOfferOverdue(vip *vipState, owner *member, now time.Time) bo
 	if vip.ownerUnreadySince.IsZero() {
 		vip.ownerUnreadySince = now
 	}
+	// Wait for the owner's offer, plus this host's delay among the candidates. Take nothing right after this process was stalled.
 	return now.Sub(vip.ownerUnreadySince) >= ownerOfferTimeout+wait && !now.Before(m.stallGraceUntil)
 }
 
@@ -361,8 +374,9 @@ func (m *machine) assessVacancy(vip *vipState, now time.Time) vacancy {
 	case ownerEntry.Term < highestTerm: // a later owner may still have it
 		return vacancy{stateChange: stateChange{to: Active, reason: Vacant}, needsProbe: true, contestFor: m.Timing.LongLifetime}
 	}
-	// The old owner's kernel responds until the lifetime of its addresses ends. That lifetime is normally short. But an owner that is cut
-	// off from the group switches to a long one, and cannot tell us. So trust its last heartbeat only if it is known to have crashed.
+	// The old owner's kernel responds until the lifetime of its addresses ends. That lifetime is normally short. But an owner that is cut off
+	// from the group switches to the long lifetime, and cannot tell the other hosts. So assume the long lifetime, unless the owner is known to
+	// have crashed, and its last heartbeat reported the short one.
 	lifetime := m.Timing.LongLifetime
 	if owner.crashed && !owner.lastMessage.LongLifetime {
 		lifetime = m.Timing.Lifetime
@@ -371,8 +385,8 @@ func (m *machine) assessVacancy(vip *vipState, now time.Time) vacancy {
 		stateChange: stateChange{to: Active, reason: OwnerSilent, member: owner.host, detail: owner.downReason},
 		needsProbe:  true, contestFor: lifetime,
 	}
-	// After the owner's process has crashed, its kernel responds until the address expires, so a probe would only delay the failover.
-	// After that time, a response would come from another machine, so a probe is needed.
+	// After the owner's process has crashed, its kernel responds until the address expires, which may be up to kernelMargin late. During that
+	// time, a probe would only delay the failover. After that time, a response would come from another machine, so a probe is needed.
 	if owner.crashed && now.Sub(owner.aliveChangedAt) < lifetime+kernelMargin {
 		result.reason = OwnerCrashed
 		result.needsProbe = false
@@ -386,7 +400,7 @@ func (m *machine) claimedByOther(vip *vipState, now time.Time) bool {
 	if m.isMemberAdopting(vip, now) {
 		return true
 	}
-	if vip.takeoverProbe.awaitsResult() {
+	if vip.takeoverProbe.awaitsResult() { // this host is probing too
 		return m.isBetterMemberProbing(vip, now)
 	}
 	for _, peer := range m.members {
@@ -406,7 +420,8 @@ func (m *machine) isBetterMemberProbing(vip *vipState, now time.Time) bool {
 	return false
 }
 
-// isProbingFor reports whether a live member says that it is probing for the VIP. After claimTimeout, it no longer holds others up.
+// isProbingFor reports whether a live member says that it is probing for the VIP. A member that has been probing for longer than
+// claimTimeout does not count, so that it cannot block the other hosts forever.
 func isProbingFor(peer *member, vip *vipState, now time.Time) bool {
 	e := peer.lastMessage.find(vip.id)
 	return peer.alive && e != nil && e.Claim == claimProbing && now.Sub(peer.claimingSince[vip.id]) <= claimTimeout
@@ -433,7 +448,7 @@ func (m *machine) takeOwnership(vip *vipState, now time.Time, c stateChange) {
 	}
 	vip.reset()
 	vip.term = nextTerm(vip.highestTerm())
-	vip.takenAlone = m.isAlone() // no member has been heard from yet
+	vip.takenAlone = m.isAlone() // whether this host takes the VIP before it has heard from any member
 	vip.takeovers++
 	vip.lastAnnounced = now
 	vip.scheduleAnnouncements(now, contestFor)

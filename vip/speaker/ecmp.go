@@ -12,13 +12,13 @@ const (
 	// joinDelay is the notice that a host gives the other hosts before it announces a VIP. Routers then redistribute existing
 	// connections, so all hosts must be ready to forward packets to each other.
 	joinDelay = 300 * time.Millisecond
-	// leaveDelay is how long better hosts must serve a VIP before this host withdraws it. If two hosts are drained at the same moment,
-	// the delay lets each learn of the other, so that they do not both withdraw.
+	// leaveDelay is how long better hosts must serve a VIP before this host withdraws it. Suppose that two hosts are drained at the same
+	// moment. During the delay, each learns that the other is drained too, so they do not both withdraw.
 	leaveDelay = 100 * time.Millisecond
 )
 
-// serviceTier ranks hosts by their willingness to serve. A host announces a VIP unless a host in a higher tier announces it. The tier
-// does not depend on who announces, so two hosts never keep yielding to each other.
+// serviceTier ranks hosts by their willingness to serve. A host announces a VIP unless a host in a higher tier announces it. A host's tier
+// stays the same whether or not the host announces the VIP, so two hosts never keep yielding to each other.
 type serviceTier int
 
 const (
@@ -46,7 +46,8 @@ func (m *machine) ownTier() serviceTier {
 // isAnnouncedAbove reports whether another ready host in a higher tier announces the VIP. With tierNotReady, any ready host counts.
 func (m *machine) isAnnouncedAbove(vip *vipState, tier serviceTier) bool {
 	for _, peer := range m.members {
-		// The entry is the other host's published state for this VIP. claimActive means that it announces the VIP.
+		// peerEntry is the other host's published state for this VIP. The claim claimActive means that the host announces the VIP, and readyFor
+		// reports whether its proxy is ready, as far as the VIP needs one.
 		peerEntry := peer.lastMessage.find(vip.id)
 		announces := peer.alive && peerEntry != nil && peerEntry.Claim == claimActive
 		if announces && peer.readyFor(peerEntry) && tierOf(peer.lastMessage) > tier {
@@ -60,21 +61,22 @@ func (m *machine) isAnnouncedAbove(vip *vipState, tier serviceTier) bool {
 // other withdrawal is immediate.
 func (m *machine) decideECMP(vip *vipState, now time.Time) {
 	if vip.state == Active {
-		// Track for how long other hosts have been healthier than this one. yieldsToHealthier is true once that has lasted long enough.
+		// Track for how long other hosts have been healthier than this one; bestVerdict compares the best announcing host with this host.
+		// yieldsToHealthier, which is called below, becomes true once that has lasted long enough.
 		m.updateHandoverTimers(vip, m.buildECMPView(vip).bestVerdict, now)
 	}
 	withdrawal, shouldAnnounce := m.checkWithdrawal(vip, now)
 	wantsToWithdraw := vip.state == Active && !shouldAnnounce
 	wantsToJoin := vip.state == Backup && shouldAnnounce && m.stoppingSince.IsZero()
 	leavesToBetterHosts := wantsToWithdraw && withdrawal.reason == HandedOver
-	// leavingSince measures leaveDelay.
+	// Start the timer for leaveDelay when this host first wants to leave the VIP to better hosts, and reset it if that changes.
 	if !leavesToBetterHosts {
 		vip.bgp.leavingSince = time.Time{}
 	} else if vip.bgp.leavingSince.IsZero() {
 		vip.bgp.leavingSince = now
 	}
 	waitsToLeave := leavesToBetterHosts && now.Sub(vip.bgp.leavingSince) < leaveDelay
-	// Even without a ready proxy, the kernel may serve some addresses by itself.
+	// Even without a ready proxy, there is something to serve if the kernel forwards all ports of an address by itself (KernelOnly).
 	hasSomethingToServe := m.healthFor(vip).Ready || vip.bgp.combinedPath.KernelOnly
 	switch {
 	case wantsToWithdraw && !waitsToLeave:
@@ -132,7 +134,7 @@ func (m *machine) join(vip *vipState, now time.Time) {
 	}
 	vip.bgp.joiningSince = time.Time{}
 	vip.bgp.withdrawnForHealth = false
-	vip.takenAlone = m.isAlone() // no other host has been heard from yet
+	vip.takenAlone = m.isAlone() // whether this host has joined before it has heard from any other host
 	vip.takeovers++
 	m.changeState(vip, now, stateChange{to: Active, reason: Joined})
 }

@@ -82,6 +82,8 @@ func (m *machine) setGrade(now time.Time, assessment grade.Assessment) {
 		m.logGradeChange(assessment)
 	}
 	r := &m.recovery
+	// Note whether the fault has lasted long enough to move VIPs. Then record the start or the end of a fault. The grade Current is the
+	// healthy one.
 	if !r.faultSince.IsZero() && now.Sub(r.faultSince) >= handoverDelayFor(old.Grade.Level()) {
 		r.causedHandover = true
 	}
@@ -163,8 +165,9 @@ func (m *member) assessment() grade.Assessment {
 	return m.grade
 }
 
-// degradedReason explains why this host's grade is not current, or returns "". This process may deliberately run without the headgate
-// daemon, so a missing daemon is reported only if a live member has the grade current.
+// degradedReason explains why this host's grade is worse than current, or returns "". There is one special case. This process may
+// deliberately run without the headgate daemon. So if a missing daemon is the only cause, it is reported only if some live member has the
+// grade current, which shows that the group does use daemons.
 func (m *machine) degradedReason() string {
 	if !m.grade.HasOnly(grade.NoDaemon) {
 		return m.grade.Why()
@@ -192,8 +195,8 @@ func (m *machine) level(vip *vipState) int {
 // levelOf returns a member's health level for the VIP that the entry e describes.
 func (m *machine) levelOf(peer *member, e *entry) int {
 	sendsGrade := peer.lastMessage.HasGrade // false for an older release
-	// An older release signals that it is down by publishing the lowest priority. A current release does the same for a single impeded
-	// VIP, because its grade applies to the whole host.
+	// An older release signals that it is down by publishing the lowest priority. A newer release sends a grade, but that grade applies to the
+	// whole host. So it uses the lowest priority to mark a single VIP as impeded, and then also sets the flag Impeded.
 	signalsByPriority := !sendsGrade || peer.lastMessage.Impeded
 	if signalsByPriority && e.Priority == election.MinPriority {
 		return grade.Down.Level()
@@ -210,7 +213,8 @@ func (m *machine) levelOf(peer *member, e *entry) int {
 }
 
 // lowersPriority reports whether this host publishes the lowest priority for the VIP. That is the only signal that older releases
-// understand, and keeps them from handing the VIP to this host.
+// understand, and it keeps them from handing the VIP to this host. Except for an impeded VIP, the signal is only sent if some member runs
+// such a release.
 func (m *machine) lowersPriority(vip *vipState, now time.Time) bool {
 	if vip.impeded {
 		return true
@@ -233,7 +237,7 @@ func (m *machine) lowersPriority(vip *vipState, now time.Time) bool {
 		if peer.lastMessage.HasGrade { // The member's release understands grades, and needs no other signal.
 			continue
 		}
-		// If this host is merely unwilling, it stays available to a member that is itself down.
+		// The member runs an older release. If this host is merely unwilling, it stays available to a member that is itself down.
 		memberIsDown := e.Priority == election.MinPriority
 		leavesToMember := unwillingBackup && !memberIsDown
 		if isDown || leavesToMember {
@@ -243,8 +247,8 @@ func (m *machine) lowersPriority(vip *vipState, now time.Time) bool {
 	return false
 }
 
-// declinesOffer reports whether this host ignores a handover offer. It does so if the owner runs an older release, and has made the
-// offer only because it has not yet received this host's lowered priority.
+// declinesOffer reports whether this host ignores a handover offer. It does so if the owner runs an older release, and has made the offer
+// only because it has not yet received this host's lowered priority. offer is the owner's published entry for the VIP.
 func declinesOffer(vip *vipState, owner *member, offer *entry) bool {
 	// An offer is never declined if the owner cannot keep the VIP, or if the administrator has ordered the move (Manual).
 	ownerCanServe := owner.lastMessage.Ready && offer.CanServe // Its proxy is ready, and its link is up.

@@ -19,14 +19,14 @@ type addressGroup struct {
 	wanted []Address // all addresses, including the pending ones
 	// pending holds the addresses that are not admitted yet, each with the MAC address that last responded for it, or nil.
 	pending  map[Address]net.HardwareAddr
-	occupied []Occupied    // the pending addresses that another machine uses; shared with Status, so it must not be modified in place
+	occupied []Occupied    // the pending addresses that another machine uses; Status shares the slice, so do not modify it in place
 	probe    runningProbe  // the probe in progress
 	probeAt  time.Time     // the earliest time for the next probe
 	backoff  time.Duration // the current backoff between probes
 }
 
-// SetGroups replaces Config.AddressGroups, the VIPs whose addresses change at run time. When it returns, the removed addresses are out of
-// the kernel.
+// SetGroups replaces Config.AddressGroups, the VIPs whose addresses change at run time. By the time it returns, the addresses that are no
+// longer listed have been removed from the kernel.
 func (s *Speaker) SetGroups(ctx context.Context, groups []VIP) error {
 	c := s.config
 	c.AddressGroups = groups
@@ -66,12 +66,14 @@ func (m *machine) setGroups(now time.Time, groups []VIP, needsProbe func(Address
 	slices.SortFunc(m.vipStates, func(a, b *vipState) int { return cmp.Compare(a.Name, b.Name) })
 }
 
+// updateConfiguredVIPs updates the addresses of the configured VIPs, which change if a group has the same name. These VIPs always have a
+// state already, so findOrAddVIP only finds it.
 func (m *machine) updateConfiguredVIPs(now time.Time, vips []VIP) {
 	for _, spec := range vips {
 		vip := m.findOrAddVIP(spec, now)
 		if !slices.Equal(vip.Addresses, spec.Addresses) {
 			vip.Addresses = spec.Addresses
-			vip.addressStrings = newVIPState(spec).addressStrings
+			vip.addressStrings = newVIPState(spec).addressStrings // the addresses formatted for Status
 			// Make the state machine recompute the addresses for the kernel, and read the interfaces again.
 			m.desiredAddressesCache = nil
 			m.linksStale = true
@@ -95,6 +97,8 @@ func (m *machine) removeUnlistedGroups(now time.Time, groups []VIP) {
 	})
 }
 
+// addOrUpdateGroup sets the wanted addresses of a group. vip.Addresses holds only the admitted addresses, so a wanted address that is
+// missing there becomes pending, if it needs a probe.
 func (m *machine) addOrUpdateGroup(now time.Time, spec VIP, needsProbe func(Address) bool) {
 	vip := m.findOrAddVIP(spec, now)
 	old := vip.group
@@ -154,8 +158,9 @@ func (m *machine) updateGroupAddresses(vip *vipState) {
 	// Let the constructor compute the fields that are derived from the addresses.
 	fresh := newVIPState(vip.VIP)
 	vip.interfaces = fresh.interfaces
-	vip.addressStrings = append([]string{}, fresh.addressStrings...)
+	vip.addressStrings = append([]string{}, fresh.addressStrings...) // never nil, so that JSON shows an empty list
 	vip.onlyIPv4Slash32 = fresh.onlyIPv4Slash32
+	// Make the state machine recompute the addresses for the kernel, and read the interfaces again.
 	m.desiredAddressesCache = nil
 	m.linksStale = true
 }
@@ -184,7 +189,8 @@ func (m *machine) probeNewAddresses(vip *vipState, now time.Time) {
 func (m *machine) handlePendingProbe(vip *vipState, now time.Time, result probeResult) {
 	g := vip.group
 	admittedBefore := len(vip.Addresses)
-	g.backoff = min(max(minProbeBackoff, g.backoff*3/2), maxForeignProbeBackoff) // back off by a factor of 1.5
+	// Schedule the next probe, in case addresses stay pending. The pause grows by half each time.
+	g.backoff = min(max(minProbeBackoff, g.backoff*3/2), maxForeignProbeBackoff)
 	g.probe = runningProbe{}
 	g.probeAt = now.Add(g.backoff)
 	// Admit all addresses, and then mark the failed and the occupied ones as pending again.
@@ -200,8 +206,8 @@ func (m *machine) handlePendingProbe(vip *vipState, now time.Time, result probeR
 	}
 }
 
-// excludeOccupied marks the addresses for which an unknown machine has responded as pending. It returns the remaining responses, which
-// came from this host or from its failover partners.
+// excludeOccupied marks the addresses for which an unknown machine has responded as pending. It returns the remaining responses, which came
+// from this host or from the other hosts of its group.
 func (m *machine) excludeOccupied(vip *vipState, result probeResult) []probeResponse {
 	var fromKnownHosts []probeResponse
 	for _, response := range result.responses {

@@ -6,8 +6,8 @@ package speaker
 // machine is this host's state machine, which decides which VIPs it owns. A member is another host. Each host regularly sends a message
 // with one entry for each VIP.
 
-// healthFor returns the proxy's health, or "ready" for an independent VIP. The exception is a host that is forbidden to serve at all,
-// for example because another host has the same name.
+// healthFor returns the proxy's health, as far as it matters for a VIP. For an independent VIP, it returns "ready" whatever the proxy's
+// state. The exception is a host that is forbidden to serve at all (MustNotServe), for example because another host has the same name.
 func (m *machine) healthFor(vip *vipState) Health {
 	if vip.Independent && m.proxyHealth.Cause != MustNotServe {
 		return Health{Ready: true}
@@ -39,7 +39,8 @@ func (m *machine) markIndependent(state *message) {
 	}
 }
 
-// readyFor is the counterpart of healthFor for another host. e is the entry that this other host has published for the VIP.
+// readyFor is the counterpart of healthFor for another host: it reports whether that host is ready, as far as it matters for a VIP. e is
+// the entry that the host has published for the VIP.
 func (m *member) readyFor(e *entry) bool {
 	if m.lastMessage.Ready {
 		return true

@@ -41,9 +41,9 @@ type machine struct {
 	lastPublishedMessage []byte           // the last published message without its number, to detect changes
 	recentTransitions    []Transition
 
-	// The fields below track the VIPs' addresses in the kernel. Kernel.Apply installs them with a limited lifetime and must refresh them
-	// regularly, so that they disappear by themselves if this process dies or stalls (does not get to run).
-	nothingApplied          bool      // the kernel may still have the addresses of the previous process
+	// The fields below track the VIPs' addresses in the kernel. Kernel.Apply installs the addresses with a limited lifetime, so that they
+	// disappear by themselves if this process dies or stalls (does not get to run). The machine must therefore refresh them regularly.
+	nothingApplied          bool      // this process has not set any addresses yet, so those of the previous process may remain
 	desiredAddressesCache   []Address // the result of desiredAddresses; nil if it is outdated
 	addressesMayHaveChanged bool      // another program may have changed the addresses
 	linksStale              bool      // the links must be read again
@@ -52,7 +52,7 @@ type machine struct {
 	triedAddresses []Address // nil before the first call
 	triedLifetime  time.Duration
 	applyFailed    bool
-	retryAt        time.Time // the earliest time to repeat it with the same addresses
+	retryAt        time.Time // the earliest time to repeat the call with the same addresses
 
 	// The last successful call of Kernel.Apply.
 	appliedLifetime time.Duration
@@ -72,7 +72,7 @@ func newMachine(c Config, bootID uint64) *machine {
 		Config: c, bootID: bootID, members: map[election.Host]*member{}, links: map[string]Link{}, draining: c.Draining, nothingApplied: true,
 	}
 	m.grade = c.Grade
-	m.grade.Grade = cmp.Or(c.Grade.Grade, grade.Current) // Without a configured grade, the host starts as fully healthy.
+	m.grade.Grade = cmp.Or(c.Grade.Grade, grade.Current) // Without a configured grade, the host starts as Current, which is fully healthy.
 	for _, v := range c.VIPs {
 		vip := newVIPState(v)
 		vip.drainUntil = c.DrainDeadlines[v.Name]            // the previous process may have left connections to drain
@@ -83,7 +83,7 @@ func newMachine(c Config, bootID uint64) *machine {
 	return m
 }
 
-// missingFrom returns a function that reports whether an address is missing from held.
+// missingFrom returns a function that reports whether an address is missing from held. Only the IP and the interface are compared.
 func missingFrom(held []Address) func(Address) bool {
 	type key struct {
 		ip    netip.Addr
@@ -110,7 +110,7 @@ func (m *machine) kernelChanged() {
 // step decides the state of each VIP, applies the result to the routers and the kernel, and publishes it to the members. It returns
 // the time by which it must be called again.
 func (m *machine) step(now time.Time) time.Time {
-	m.handleStall(now)
+	m.handleStall(now) // detects that this process has not run for a while
 	if m.linksStale {
 		m.linksStale = false
 		m.readLinks()
@@ -137,7 +137,7 @@ func (m *machine) step(now time.Time) time.Time {
 			m.announce(vip)
 		}
 	}
-	m.finishStop(now)
+	m.finishStop(now) // does nothing unless the process is shutting down
 	m.publish(now)
 	m.lastStep = now
 	return m.nextWakeup(now)

@@ -30,8 +30,8 @@ type member struct {
 
 	canOwnSince      map[uint32]time.Time // by VIP ID: when the member became able to own the VIP
 	claimingSince    map[uint32]time.Time // by VIP ID: when the member began trying to take the VIP
-	lacksRingSupport bool                 // its version of headgate cannot take part in the ring; not reset when it dies
-	drainingSince    map[uint32]time.Time // by VIP ID: when it began draining old connections; not reset when it dies
+	lacksRingSupport bool                 // its version of headgate cannot take part in the ring; kept when the member dies
+	drainingSince    map[uint32]time.Time // by VIP ID: when it began draining old connections; kept when the member dies
 	handledNonces    []uint32             // the IDs of its move requests that have been handled
 }
 
@@ -82,8 +82,9 @@ func trackSince(since map[uint32]time.Time, id uint32, now time.Time, condition 
 	}
 }
 
-// canOwn reports whether the member could own the VIP that its entry e describes. Its proxy must be ready if the VIP needs one, it
-// must not be shutting down, and it must report no obstacle such as a link that is down (CanServe). e may be nil.
+// canOwn reports whether the member could own the VIP that its entry e describes. e may be nil. There are three conditions: the member's
+// proxy is ready if the VIP needs one (readyFor), the member is not shutting down (Leaving), and it reports no obstacle such as a link that
+// is down (CanServe).
 func (m *member) canOwn(e *entry) bool {
 	if e == nil {
 		return false

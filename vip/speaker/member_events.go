@@ -41,9 +41,9 @@ func (m *machine) handleMemberEvent(now time.Time, event MemberEvent) {
 	}
 }
 
-// reannounceAfterLoss repeats the ARP or NDP announcements of this host's VIPs when a member fails during a handover. As the
-// successor, the member may have taken the address without reporting it. As the old owner, it may not have removed the address. In
-// both cases, its kernel responds until the address expires after Timing.Lifetime, so the announcements continue for that long.
+// reannounceAfterLoss repeats the ARP or NDP announcements of this host's VIPs when a member fails during a handover. If the member was the
+// successor, it may have taken the address without reporting that. If it was the old owner, it may not have removed the address. In both
+// cases, the member's kernel responds until the address expires after Timing.Lifetime, so the announcements continue for that long.
 func (m *machine) reannounceAfterLoss(now time.Time, peer *member) {
 	for _, vip := range m.vipStates {
 		e := peer.lastMessage.find(vip.id)
@@ -73,8 +73,8 @@ func (m *machine) vipLastOwnedBy(peer *member) *vipState {
 	return nil
 }
 
-// handleMemberState marks the member as alive, and processes its encoded state. The state is empty if the member has published nothing
-// yet.
+// handleMemberState marks the member as alive, and processes its encoded state. encoded is empty if the member has published nothing yet,
+// or if its state has not changed.
 func (m *machine) handleMemberState(now time.Time, peer *member, encoded []byte) {
 	// The heartbeat carries no new state.
 	if len(encoded) == 0 || bytes.Equal(encoded, peer.encoded) {
@@ -87,6 +87,7 @@ func (m *machine) handleMemberState(now time.Time, peer *member, encoded []byte)
 		peer.markAlive(now)
 		// The member was wrongly declared dead. Process its unchanged state again, because markDead has cleared the timers derived from it.
 		if revived && peer.lastMessage != nil {
+			// The state is passed as its own predecessor, so no claim counts as changed. The call only updates the highest term.
 			m.handleClaimChanges(now, peer, peer.lastMessage)
 			// Restart the timers that measure for how long the member has been able to own each VIP.
 			for _, e := range peer.lastMessage.Entries {
@@ -136,7 +137,7 @@ func (m *machine) handleClaimChanges(now time.Time, peer *member, old *message) 
 		wasAdopting := before != nil && before.Claim == claimAdopting
 		abandonedAdoption := wasAdopting && after.Claim == claimNone
 		switch {
-		case vip.state != Active: // only the owner announces the VIP
+		case vip.state != Active: // Nothing more to do, because only the owner announces the VIP.
 		case after.Claim == claimAdopting && !wasAdopting: // the member's previous process may have announced the VIP
 			vip.scheduleAnnouncements(now, m.Timing.Lifetime)
 		case gaveUp || abandonedAdoption:

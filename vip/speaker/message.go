@@ -96,8 +96,9 @@ type message struct {
 }
 
 // A message ends with a list of 12-byte records, each in the form of a moveRequest. That list also carries the fields that later releases
-// have added, because older releases reject additional bytes, but ignore a request for an unknown VIP. Such an extension record has the
-// VIP ID reservedVIPID, and uses Nonce and To as two 32-bit slots. The order of the records is:
+// have added. The reason is compatibility: an older release rejects a message with additional bytes, but it ignores a move request for an
+// unknown VIP. So new fields travel in "extension records". Such a record has reservedVIPID as its VIP, and uses Nonce and To as two 32-bit
+// slots for data. The order of the records is:
 //
 //  1. The real move requests.
 //  2. Six extension records with LoadedConfig, if it is known. A later release may add more after them.
@@ -142,7 +143,8 @@ func (m *message) records() []moveRequest {
 	return slices.Concat(m.Requests, summaryRecords(m.LoadedConfig), []moveRequest{gradeRecord})
 }
 
-// summaryRecords packs all fields of a summary into six extension records. It returns none for an unknown summary.
+// summaryRecords packs all fields of a summary into six extension records. It returns none for an unknown summary. The fields are only
+// carried here; package served says what they mean.
 func summaryRecords(s served.Summary) []moveRequest {
 	if s == (served.Summary{}) {
 		return nil
@@ -175,8 +177,9 @@ func summaryOf(records []moveRequest) served.Summary {
 	return s
 }
 
-// addRecord stores a decoded record. It reads every extension record as the grade. That gives nonsense for the records of the summary,
-// but the real grade comes last, and overwrites it.
+// addRecord stores a decoded record in m. A real move request is appended to m.Requests. Every extension record is read as the grade, even
+// the six that hold LoadedConfig. Those six put wrong values into the grade's fields for a moment, but the real grade record comes last,
+// and overwrites them. decode reads LoadedConfig separately.
 func (m *message) addRecord(r moveRequest) {
 	if r.VIP != reservedVIPID {
 		m.Requests = append(m.Requests, r)
@@ -216,11 +219,12 @@ const (
 	entrySuccessorShift = 4 // the upper four bits are a 1-based index into the successors; 0 means no offer
 )
 
-// vipID returns the ID of a VIP in messages, which is never reservedVIPID. New rejects a configuration in which two IDs collide.
+// vipID returns the ID of a VIP in messages, which is never reservedVIPID. The function New rejects a configuration in which two IDs
+// collide.
 func vipID(name string) uint32 { return max(reservedVIPID+1, hash32("vip\x00"+name)) }
 
-// id includes the mode in the VIP's ID. So if one host is configured for ARP and another for BGP, neither mistakes the other for the
-// owner of its VIP.
+// id returns the VIP's ID in messages. For a BGP VIP, the ID also depends on the mode. So if one host is configured for ARP and another for
+// BGP, neither mistakes the other for the owner of its VIP.
 func (v VIP) id() uint32 {
 	if v.Mode.BGP() {
 		return vipID(v.Name + "\x00" + string(v.Mode))
@@ -246,7 +250,7 @@ func (m *message) encode() []byte {
 	macs := m.MACAddresses[:min(len(m.MACAddresses), maxMACAddresses)]
 	b = append(b, byte(len(macs)))
 	for _, a := range macs {
-		var fixed [6]byte
+		var fixed [6]byte // each MAC address takes exactly six bytes
 		copy(fixed[:], a)
 		b = append(b, fixed[:]...)
 	}
@@ -410,7 +414,7 @@ func (r *reader) entry(successors []uint32) entry {
 	return e
 }
 
-// find gives the entry of a VIP; nil when the host does not have it in its configuration.
+// find returns the entry of a VIP, or nil if the sender does not have that VIP in its configuration. m may be nil.
 func (m *message) find(id uint32) *entry {
 	if m == nil {
 		return nil

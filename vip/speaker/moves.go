@@ -3,8 +3,8 @@ package speaker
 // This file decides on voluntary moves of a virtual IP (VIP), which are not forced by a dead host or by a command. A VIP moves
 // voluntarily when another host of the group (a member) is healthier, has a newer configuration, or has a higher priority.
 //
-// served.Compare rates a member against this host by their health levels, from 0 (healthy) to 3 (down), and by their loaded
-// configurations. The functions here add the delays. In rising order, the verdicts are:
+// served.Compare rates a member against this host by their health levels, from 0 (healthy) to 3 (down), and by their loaded configurations.
+// The functions here decide how long a verdict must last before a VIP moves. In rising order, the verdicts are:
 //   - Worse, Unrelated (not comparable) and Equal;
 //   - Preferred: the member is the better choice for an unowned VIP, but that does not justify a move;
 //   - Steadier: both serve the same configuration, but only the member can read updates to it;
@@ -26,7 +26,8 @@ import (
 // steadierHandoverDelay is the delay before a handover to a Steadier member. It is long, because this host has not missed an update yet.
 const steadierHandoverDelay = 2 * time.Minute
 
-// ownHost describes this host for served.Compare. An independent VIP needs no proxy, so only the health level is set for it.
+// ownHost describes this host for served.Compare. Grade has the causes of its faults, Level is its health level for this VIP, and State
+// summarizes the proxy's configuration. An independent VIP needs no proxy, so only the health level is set for it.
 func (m *machine) ownHost(vip *vipState) served.Host {
 	if vip.Independent {
 		return served.Host{Level: m.level(vip)}
@@ -46,10 +47,12 @@ func (m *machine) memberHost(peer *member, peerEntry *entry) served.Host {
 func (m *machine) compareMember(vip *vipState, peer *member, peerEntry *entry) served.Verdict {
 	own, other := m.ownHost(vip), m.memberHost(peer, peerEntry)
 	verdict := served.Compare(&own, &other)
-	// A member that does not probe the cluster's nodes would not notice that it cannot reach them, so it may only seem better.
-	// Suppose that this host A is slightly impaired, B does not probe, and C has lost the nodes. B may have the same fault as C. And if A
-	// gave the VIP to B, B could pass it on to C, and C back to A, forever. So lower the verdict to Preferred, which causes no move.
-	// The exception is a host whose configuration does not match its group, because almost any other host serves better.
+	// Some hosts send probes to the cluster's nodes, and report a fault if they cannot reach them. A member that sends no probes would not
+	// notice that fault, so it may only seem better than this host. Suppose that this host A is slightly impaired, B sends no probes, and C
+	// reports that it cannot reach the nodes. B may have the same fault as C. Also, the VIP could circle forever: A would give it to B, B to
+	// C, and C back to A. So the verdict is lowered to Preferred, which causes no move.
+	//
+	// The verdict is not lowered if this host's configuration does not match its group, because almost any other host then serves better.
 	mayOnlySeemBetter := verdict > served.Preferred && other.IsNotProbingNodes() && !own.IsNotProbingNodes()
 	if mayOnlySeemBetter && !m.mismatchesGroup() && m.onlyOthersLostNodes() {
 		return served.Preferred
@@ -70,7 +73,8 @@ func (m *machine) onlyOthersLostNodes() bool {
 	return false
 }
 
-// mismatchesGroup reports whether this host's configuration does not match its group, for example because it reads another cluster.
+// mismatchesGroup reports whether this host's configuration does not match its group, for example because it reads another cluster. Either
+// a comparison with a live member shows that, or the configuration is already flagged as Unfit.
 func (m *machine) mismatchesGroup() bool {
 	own := served.Host{State: m.loadedConfig}
 	for _, peer := range m.members {
@@ -81,7 +85,8 @@ func (m *machine) mismatchesGroup() bool {
 	return m.loadedConfig.Is(served.Unfit)
 }
 
-// hasUncheckedConfig reports whether a host has just started, and has yet to compare its configuration with the partner's.
+// hasUncheckedConfig reports whether a host has just started, and has yet to compare its configuration with that of a partner. It is false
+// if the partner has published no configuration to compare with. Both arguments are summaries of loaded configurations.
 func hasUncheckedConfig(host, partner served.Summary) bool {
 	return host.Is(served.Unchecked) && partner.Known()
 }
@@ -109,7 +114,7 @@ func (m *machine) updateHandoverTimers(vip *vipState, best served.Verdict, now t
 // isHandoverDue reports whether a member has been better for long enough. The delay gives other hosts time to notice a fault that
 // affects them too. It is skipped for an impeded VIP, which this host cannot fully serve because of its own settings.
 func (m *machine) isHandoverDue(vip *vipState, now time.Time) bool {
-	if vip.longDelayStart.IsZero() { // No member is better. This timer runs whenever the short one does.
+	if vip.longDelayStart.IsZero() { // No member is better, because the long timer runs for every verdict that can cause a move.
 		return false
 	}
 	if now.Sub(vip.longDelayStart) >= steadierHandoverDelay {
@@ -118,8 +123,10 @@ func (m *machine) isHandoverDue(vip *vipState, now time.Time) bool {
 	if vip.shortDelayStart.IsZero() { // The timer for the short delay is not running.
 		return false
 	}
-	premature := vip.takenAlone && m.isBooting() // this host took the VIP at start-up only because it had not yet heard from any member
-	return vip.impeded || premature || now.Sub(vip.shortDelayStart) >= handoverDelayFor(m.level(vip))
+	// The takeover was premature if this host is still starting, and took the VIP only because it had not heard from any member yet. No delay
+	// applies then either.
+	premature := vip.takenAlone && m.isBooting()
+	return vip.impeded || premature || now.Sub(vip.shortDelayStart) >= handoverDelayFor(m.level(vip)) // the short delay
 }
 
 // preferredOwner names the host that should own a VIP that this host owns now.
@@ -136,8 +143,9 @@ func (m *machine) preferredOwner(vip *vipState, policy election.Policy, candidat
 	rated := m.rateCandidates(vip, candidates)
 	m.updateHandoverTimers(vip, rated.bestVerdict, now)
 	if m.isHandoverDue(vip, now) {
-		return election.Rank(vip.Name, rated.healthier)[0].Host
+		return election.Rank(vip.Name, rated.healthier)[0].Host // the best of the healthier members
 	}
+	// While a handover to a healthier member is waiting for its delay, the VIP does not move because of priorities.
 	handoverIsPending := !vip.longDelayStart.IsZero()
 	onlyThisHostCompetes := len(rated.byPriority) == 1
 	if handoverIsPending || onlyThisHostCompetes {
@@ -153,6 +161,8 @@ type ratedCandidates struct {
 	byPriority  []election.Candidate // this host, and the members that may preempt it
 }
 
+// rateCandidates compares each candidate with this host. It skips the members that are not ready or are drained, and those that have not
+// checked their configuration yet.
 func (m *machine) rateCandidates(vip *vipState, candidates []election.Candidate) ratedCandidates {
 	rated := ratedCandidates{bestVerdict: served.Equal}
 	competeByPriority := func(c election.Candidate) {
@@ -184,8 +194,9 @@ func (m *machine) rateCandidates(vip *vipState, candidates []election.Candidate)
 	return rated
 }
 
-// mayPreempt reports whether a member that serves no worse may get the VIP by its priority. The member must be healthy (level 0), so
-// nothing moves between faulty hosts. It must also not hold back, which it does while it is preparing or recovering from a fault.
+// mayPreempt reports whether a member that serves no worse than this host may take the VIP because of its priority. level is the member's
+// health level. It must be 0 (healthy), so that a VIP never moves between faulty hosts. The member must also not have set HoldsBack, which
+// it does while it is preparing or recovering from a fault.
 func (m *machine) mayPreempt(vip *vipState, peer *member, level int) bool {
 	if vip.impeded || peer.lastMessage.HoldsBack {
 		return false
@@ -234,8 +245,8 @@ func (m *machine) buildECMPView(vip *vipState) ecmpView {
 		if verdict >= served.Equal && !m.bothWithoutDaemon(peer) {
 			view.announcingAndNoWorse++
 		}
-		// The member may have a better configuration: it is not comparable, it is better for a reason other than a partial fault of this
-		// host, or this host has not compared their configurations yet.
+		// This host may serve worse than the member in three cases: their configurations are not comparable, the member is better for a reason
+		// other than a partial fault of this host, or this host has not compared their configurations yet.
 		betterForOtherReason := verdict > served.Equal && verdict != served.LessImpaired
 		notComparedYet := hasUncheckedConfig(m.loadedConfig, peer.lastMessage.LoadedConfig)
 		if verdict == served.Unrelated || betterForOtherReason || notComparedYet {
@@ -246,8 +257,9 @@ func (m *machine) buildECMPView(vip *vipState) ecmpView {
 			view.bestVerdict = max(view.bestVerdict, verdict)
 		}
 	}
-	// A partial fault must not cost more than half of the capacity. Suppose that the disks of three of four hosts are full. All hosts rank
-	// each other in the same order, so only the last two withdraw, and only while the first two announce the VIP.
+	// Hosts with a partial fault may withdraw, but at least half of the hosts must go on announcing the VIP. Suppose that the disks of three
+	// of four hosts are full. All hosts rank each other in the same order. Only the last two in that order withdraw, and only while the first
+	// two announce the VIP.
 	canBeSpared := view.rankedAhead >= view.half() && view.announcingAndNoWorse >= view.half()
 	if view.bestVerdict == served.LessImpaired && !canBeSpared {
 		view.bestVerdict = served.Equal
@@ -263,6 +275,7 @@ func (m *machine) yieldsToHealthier(vip *vipState, now time.Time) bool {
 	if vip.state == Active { // this host announces the VIP, and withdraws only after the delay
 		return m.isHandoverDue(vip, now)
 	}
+	// This host does not announce the VIP. The rest of the function decides whether it stays out.
 	view := m.buildECMPView(vip)
 	if vip.Independent {
 		return view.bestVerdict > served.Equal

@@ -33,7 +33,7 @@ type ownerHistory struct {
 type ownership struct {
 	host            election.Host
 	since           time.Time
-	startupWaitOver bool   // this host has finished waiting for the other hosts at start-up
+	startupWaitOver bool   // at the previous update, this host had finished its start-up wait for the other hosts
 	round           uint64 // the last round in which the VIP existed
 }
 
@@ -74,8 +74,9 @@ func (o *ownerHistory) update(status *Status) {
 // describeChange builds the record for a VIP whose owner has just changed. If this host was not involved, the reason is inferred from
 // the state of the previous owner. status.Host is this host, and status.Members are the other hosts.
 func (o *ownership) describeChange(status *Status, vip *VIPStatus) OwnerChange {
+	// HandedOver, a planned move, remains the reason unless a case of the first switch below applies.
 	c := OwnerChange{At: status.Time, VIP: vip.Name, From: o.host, To: vip.Owner, Reason: HandedOver}
-	var previousOwner MemberStatus
+	var previousOwner MemberStatus // stays empty, and so counts as not alive, if the previous owner is unknown
 	if c.From == status.Host {
 		previousOwner = MemberStatus{Alive: true, Ready: status.Ready, Draining: status.Draining, Leaving: status.Stopping}
 	} else if i := slices.IndexFunc(status.Members, func(m MemberStatus) bool { return m.Host == c.From }); i >= 0 {

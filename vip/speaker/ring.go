@@ -21,8 +21,10 @@ type Holder struct {
 }
 
 // NextInRing returns the host that follows self in the ring, or "" if there is no other host. All hosts sort the ring by name, so a packet
-// visits every host wherever it starts. Simply forwarding to the previous owner would skip a host when a VIP moves back. Hosts marked
-// Ended come last, so that they do not break the chain of live hosts if they are gone.
+// visits every host wherever it starts. Hosts marked Ended come last, so that they do not break the chain of live hosts if they are gone.
+//
+// Simply forwarding to the previous owner would not be enough. After the moves from A to B to C and back to B, the hosts B and C would
+// forward to each other, and A would get no packets.
 func NextInRing(self election.Host, others []Holder) election.Host {
 	if len(others) == 0 {
 		return ""
@@ -59,12 +61,13 @@ func (m *machine) ringHolders(vip *vipState, now time.Time) []Holder {
 		peerEntry := peer.lastMessage.find(vip.id)
 		_, draining := peer.drainingSince[vip.id]
 		draining = draining || peer.endedDuringHandover(peerEntry, vip.highestTerm())
-		// The host owns the VIP, or still has it in its kernel after a restart (claimAdopting).
+		// The host owns the VIP, or still has it in its kernel after a restart (claimAdopting). That counts only if the host takes part in the
+		// ring (RingEnabled).
 		owns := false
 		if peerEntry != nil && peer.lastMessage.RingEnabled {
 			owns = peerEntry.Claim == claimActive || peerEntry.Claim == claimAdopting
 		}
-		gracePeriod := silentHolderGrace
+		gracePeriod := silentHolderGrace // how long a host that is not alive stays in the ring
 		// If only the VIP process has ended, the host's proxy keeps serving its connections for the whole draining time.
 		if peer.crashed {
 			gracePeriod = m.DrainTime
@@ -82,8 +85,9 @@ func (m *machine) ringHolders(vip *vipState, now time.Time) []Holder {
 	return holders
 }
 
-// endedDuringHandover reports whether the host's process ended after offering the VIP, and another host has taken the VIP since. A
-// higher term (a counter of owner changes) shows that. The host is then draining, even if its message about that was lost.
+// endedDuringHandover reports whether the host's process ended after offering the VIP, and another host has taken the VIP since. The term
+// counts the changes of owner, so a term above the host's own shows that the VIP was taken. The host is then draining, even if its message
+// about that was lost.
 func (m *member) endedDuringHandover(peerEntry *entry, highestTerm uint32) bool {
 	if !m.crashed || peerEntry == nil || !m.lastMessage.RingEnabled {
 		return false

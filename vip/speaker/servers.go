@@ -76,7 +76,7 @@ func (m *machine) listServers(vip *vipState, now time.Time) (list []Server) {
 	switch {
 	case vip.state == Active:
 		list = append(list, Server{Host: m.Host, Role: Serving})
-	case !vip.bgp.joiningSince.IsZero(), successor == hostID(m.Host):
+	case !vip.bgp.joiningSince.IsZero(), successor == hostID(m.Host): // it is about to announce the VIP, or has been offered the VIP
 		list = append(list, Server{Host: m.Host, Role: Joining})
 	case m.drainsConnections(vip, now):
 		list = append(list, Server{Host: m.Host, Role: Draining})
@@ -91,7 +91,7 @@ func (m *machine) listServers(vip *vipState, now time.Time) (list []Server) {
 			announces = peerEntry.Claim == claimActive
 			isAboutToAnnounce = peerEntry.Claim == claimProbing || successor == peer.id
 		}
-		// A host whose VIP process has ended keeps draining for the configured time, DrainTime.
+		// If a draining host's VIP process has ended (crashed), its proxy may keep serving connections for the configured DrainTime.
 		endedRecently := peer.crashed && now.Sub(peer.aliveChangedAt) < m.DrainTime
 		mayHaveConnections := peer.alive || endedRecently
 		switch {

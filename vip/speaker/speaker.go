@@ -13,7 +13,7 @@
 //   - If the owner's heartbeats stop, another host takes the VIP only if nobody responds to an ARP probe for it (RFC 5227). The probe
 //     starts before the owner counts as failed, so it adds no delay. No probe is needed after a proven crash or a release.
 //   - Addresses expire in the kernel unless this goroutine refreshes them, so a host whose process hangs soon stops answering for them.
-//     If no other member could take over, that would only do harm. Their lifetime is then a minute, and they survive a restart.
+//     If no other member could take over, a quick expiry would only do harm. The addresses then last a minute, and survive a restart.
 //   - A host whose health level ("grade") is worse than a member's hands its VIPs over, and takes none (see moves.go).
 //   - With BGP, the owner or all healthy hosts (see Mode) announce the VIP to routers, but only while their proxy can serve it.
 package speaker
@@ -119,9 +119,12 @@ type NotReadyCause int
 
 // The reasons why a proxy is not ready.
 const (
-	MustNotServe      NotReadyCause = iota // this host must not serve: the VIP is given up
-	ProxyDead                              // the proxy is down: the VIP stays, unless a member whose heartbeats do not arrive might serve it
-	ProxyUnresponsive                      // the proxy's health check times out, but it may only be busy: the VIP stays
+	// MustNotServe means that this host is forbidden to serve. It gives the VIP up in any case.
+	MustNotServe NotReadyCause = iota
+	// ProxyDead means that the proxy is down. This host keeps the VIP, unless a member whose heartbeats do not arrive might serve it.
+	ProxyDead
+	// ProxyUnresponsive means that the proxy's health check times out. The proxy may only be busy, so this host keeps the VIP.
+	ProxyUnresponsive
 )
 
 // VIP is one or more addresses that are elected and move together.
@@ -148,8 +151,9 @@ type VIP struct {
 type Config struct {
 	Host election.Host
 	VIPs []VIP // at most MaxVIPs
-	// AddressGroups are address groups, not groups of hosts: VIPs whose addresses SetGroups can change at run time. They count towards
-	// MaxVIPs. A group that has the name of an entry in VIPs is not elected separately, but adds routed addresses to that VIP.
+	// AddressGroups are VIPs whose addresses SetGroups can change at run time. Here, "group" means a group of addresses, and not of hosts.
+	// Address groups count towards MaxVIPs. An address group that has the same name as an entry in VIPs is not elected separately, but adds
+	// routed addresses to that VIP.
 	AddressGroups []VIP
 	// ImpededVIPs names the VIPs and groups that this host cannot fully serve. In their elections, it has the worst health grade.
 	ImpededVIPs []string
@@ -172,7 +176,7 @@ type Config struct {
 
 	// DrainTime is how long this host keeps serving the open connections of a VIP that it has handed over. 0 drops them at once.
 	DrainTime time.Duration
-	// DrainDeadlines holds, by VIP name, when that time ends for the VIPs that the previous process has handed over.
+	// DrainDeadlines is for the VIPs that the previous process has handed over. It holds, by VIP name, when their DrainTime ends.
 	DrainDeadlines map[string]time.Time
 	// OnHoldersChange is told which other hosts may still hold connections of a VIP. For example, after the VIP has moved from host A to
 	// this host, the packets of A's open connections arrive here, and must be forwarded to A. With several such hosts, each passes the
@@ -258,7 +262,8 @@ func (c Config) validate() error {
 	if c.Host == "" || c.Log == nil || lacksDependency {
 		return errors.New("a speaker needs a host, a kernel, a wire, a publisher and a log")
 	}
-	configured, separateGroups := mergeIntoVIPs(c.VIPs, c.AddressGroups) // separateGroups do not have the name of a configured VIP
+	// An address group with the name of a configured VIP is merged into that VIP. The other address groups count as VIPs of their own.
+	configured, separateGroups := mergeIntoVIPs(c.VIPs, c.AddressGroups)
 	c.VIPs = slices.Concat(configured, separateGroups)
 	if len(c.VIPs) > MaxVIPs {
 		return fmt.Errorf("%d VIPs are too many, at most %d are elected one by one: let addresses move together", len(c.VIPs), MaxVIPs)
@@ -328,6 +333,7 @@ func (s *Speaker) Run(ctx context.Context) error {
 		case c := <-s.config.Conflicts:
 			now := time.Now()
 			s.machine.handleConflict(now, c)
+			// If the last step was very recent, skip the step below. The timer triggers it when conflictBatchWindow has passed.
 			if wait := conflictBatchWindow - now.Sub(lastStep); wait > 0 {
 				timer.Reset(wait)
 				continue

@@ -22,17 +22,18 @@ func (m *machine) start(now time.Time) {
 		m.Log.Warn("addresses of the previous run are unknown: none is adopted", "err", err)
 	}
 	isMissing := missingFrom(inKernel)
-	// Add the groups, which are VIPs whose addresses change at run time. An address that is not in the kernel yet is probed first, to
-	// make sure that no other machine uses it.
+	// Add the address groups, which are VIPs whose addresses can change at run time. setGroups first probes each address for which isMissing
+	// is true, to make sure that no other machine uses it.
 	m.setGroups(now, m.AddressGroups, isMissing)
 	for _, vip := range m.vipStates {
-		vip.since = now
+		vip.since = now // the time at which the VIP entered its state
 		// If a previous process has served the BGP VIPs (Resumed), this host may still have their connections. It keeps serving these
 		// connections for the duration DrainTime.
 		if vip.Mode.BGP() && m.Resumed {
 			vip.drainUntil = now.Add(m.DrainTime)
 		}
-		// A VIP can be adopted if the kernel still has all of its addresses. Addresses that are only routed via the VIP do not count.
+		// A VIP can be adopted if the kernel still has all of its addresses. A Routed address is not checked: the router reaches it through
+		// another address of the VIP. A BGP VIP is never adopted.
 		isLost := func(a Address) bool { return !a.Routed && isMissing(a) }
 		vip.adoptable = !vip.Mode.BGP() && len(vip.Addresses) > 0 && !slices.ContainsFunc(vip.Addresses, isLost)
 	}
@@ -69,7 +70,8 @@ func (m *machine) endStartupWaitIfDue(now time.Time) {
 			ready++
 		}
 	}
-	// Keep waiting while members are missing and the timeout has not passed, and during the grace period after a stall.
+	// Keep waiting while members are missing and the timeout has not passed. Also wait during the short grace period that handleStall starts
+	// after this process was paused.
 	waitsForMembers := ready < m.ExpectedMembers && now.Before(m.startupWaitEnd)
 	if waitsForMembers || now.Before(m.stallGraceUntil) {
 		return
@@ -93,7 +95,7 @@ func (m *machine) chooseInitialState(vip *vipState, now time.Time) {
 }
 
 func (m *machine) mayAdoptAtStartup(vip *vipState, now time.Time) bool {
-	otherOwner, _ := m.strongestLiveOwner(vip)
+	otherOwner, _ := m.strongestLiveOwner(vip) // the member that owns the VIP, or nil
 	if !vip.adoptable || otherOwner != nil {
 		return false
 	}
@@ -101,7 +103,7 @@ func (m *machine) mayAdoptAtStartup(vip *vipState, now time.Time) bool {
 	if isStopping || m.obstacle(vip, now) != "" { // An obstacle is, for example, an interface that is down.
 		return false
 	}
-	return m.healthFor(vip).Ready || m.isLastResort(vip, now)
+	return m.healthFor(vip).Ready || m.isLastResort(vip, now) // healthFor is the proxy's health, as far as this VIP depends on it.
 }
 
 // isLastResort reports whether this host may adopt a VIP although its proxy is not ready. It may if all expected members are alive,
@@ -130,7 +132,8 @@ func (m *machine) handleStall(now time.Time) {
 	if now.Sub(m.lastStep) > stallThreshold {
 		m.stallGraceUntil = now.Add(grace)
 	}
-	// Nothing has expired if this host has no addresses, or has refreshed them within their lifetime.
+	// triedAddresses are the addresses that were last given to the kernel, and appliedAt is when that last succeeded. Nothing has expired if
+	// there are no addresses, or if their lifetime has not passed since then.
 	if len(m.triedAddresses) == 0 || now.Sub(m.appliedAt) < m.appliedLifetime {
 		return
 	}

@@ -63,7 +63,7 @@ type VIPStatus struct {
 	// Occupied lists addresses that were assigned to the VIP at run time, but are left out because other machines use them.
 	Occupied []Occupied `json:"occupied,omitempty"`
 	// Mode is empty for ARP and NDP. With BGP, either only the owner announces the VIP (ByOwner), or all healthy hosts do, and the routers
-	// spread the connections by ECMP (ByAll). In that case, Owner is any host that announces the VIP, preferably this host.
+	// spread the connections by ECMP (ByAll). With ByAll, Owner is any host that announces the VIP, preferably this host.
 	Mode Mode `json:"mode,omitempty"`
 	// Servers lists the hosts that have or are about to get connections. It and the following fields are about BGP.
 	Servers []Server `json:"servers,omitempty"`
@@ -99,8 +99,8 @@ type View struct {
 type MemberStatus struct {
 	Host     election.Host `json:"host"`
 	Alive    bool          `json:"alive"`
-	Since    time.Time     `json:"since"` // when Alive last changed
-	Reason   string        `json:"reason"`
+	Since    time.Time     `json:"since"`   // when Alive last changed
+	Reason   string        `json:"reason"`  // why the member is not alive
 	Crashed  bool          `json:"crashed"` // its VIP process is known to have ended
 	Ready    bool          `json:"ready"`
 	Draining bool          `json:"draining"`
@@ -166,7 +166,7 @@ func (m *machine) memberServesBetter(peer *member) bool {
 	}
 	thisHost := served.Host{Grade: m.grade, Level: m.grade.Grade.Level(), State: m.loadedConfig}
 	other := served.Host{Grade: peer.grade, Level: peer.lastMessage.Level, State: peer.lastMessage.LoadedConfig}
-	const weakestReasonToMove = served.Steadier
+	const weakestReasonToMove = served.Steadier // the member serves the same configuration, but only it can read updates
 	return served.Compare(&thisHost, &other) >= weakestReasonToMove
 }
 
@@ -235,6 +235,7 @@ func (m *machine) describeIntent(vip *vipState, now time.Time) string {
 
 // describeOwnerIntent is describeIntent for a VIP that this host owns.
 func (m *machine) describeOwnerIntent(vip *vipState) string {
+	// In the mode ByOwner, the owner announces the VIP by BGP. It announces fewer than all addresses if its proxy cannot serve.
 	hasWithdrawnRoutes := vip.Mode == ByOwner && vip.bgp.scope != announceAll
 	hasConflict := !vip.defendAt.IsZero() || !vip.conflictSince.IsZero() // Another machine announces or owns the VIP too.
 	switch {

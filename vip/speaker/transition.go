@@ -49,7 +49,7 @@ func (s *State) UnmarshalText(text []byte) error {
 // Reason is why a VIP changed its state on this host; logs and metrics carry it.
 type Reason string
 
-// These are the reasons for becoming Active. A probe is an ARP or NDP query for the VIP.
+// These are the reasons for becoming Active. A probe is an ARP or NDP query that checks whether another machine has the VIP.
 const (
 	Adopted       Reason = "adopted"        // the previous process had left the VIP in the kernel
 	Vacant        Reason = "vacant"         // no owner was known, and a probe got no response
@@ -129,7 +129,8 @@ func (m *machine) changeState(vip *vipState, now time.Time, c stateChange) {
 	if t.From == Active && keepsConnections {
 		vip.drainUntil = now.Add(m.DrainTime)
 	}
-	// If a single owner announces the VIP by BGP, keep announcing it until the routers have learned the new owner's route.
+	// In the mode ByOwner, only the owner announces the VIP by BGP. After a planned move, this host keeps announcing it for convergenceTime,
+	// until the routers have learned the new owner's route.
 	if t.From == Active && c.reason == HandedOver && vip.Mode == ByOwner {
 		vip.bgp.lingerUntil = now.Add(convergenceTime)
 	}

@@ -28,7 +28,7 @@ type vipState struct {
 	state             State
 	since             time.Time // when state last changed
 	reason            Reason    // why state last changed
-	term              uint32    // as in Raft, a counter that rises with each change of owner; its value when this host last took the VIP
+	term              uint32    // the term with which this host last took the VIP; as in Raft, each change of owner raises the term
 	highestMemberTerm uint32    // the highest term that any other host has reported
 	takeovers         uint64    // how often this host has taken the VIP
 	adoptable         bool      // the previous process has left all addresses in the kernel; only used in Init
@@ -37,8 +37,9 @@ type vipState struct {
 	priorityLowered bool // this host publishes the lowest priority, so that it is not offered the VIP
 	takenAlone      bool // this host took the VIP before it had heard from any other host
 
-	// The owner hands the VIP to a healthier host after a delay. The short delay applies if that host serves better now. The long one
-	// also applies if its only advantage is that it can still read configuration updates. A time is zero while there is no such host.
+	// The owner hands the VIP to a healthier host after a delay. The short delay applies if that host serves better now. The long delay also
+	// applies if that host's only advantage is that it can still read configuration updates. These fields hold when each delay began. They are
+	// zero while there is no such host.
 	shortDelayStart time.Time
 	longDelayStart  time.Time
 
@@ -60,11 +61,11 @@ type vipState struct {
 	kernelRefusals     int       // consecutive refusals, which lengthen that backoff
 
 	// These fields are used in the state Backup.
-	lastRelease   releaseNotice
-	unownedSince  time.Time // zero while somebody owns the VIP
-	takeoverProbe runningProbe
+	lastRelease   releaseNotice // the latest report that an owner has given the VIP up
+	unownedSince  time.Time     // zero while somebody owns the VIP
+	takeoverProbe runningProbe  // checks that the VIP is free before this host takes it
 	earlyProbe    earlyProbe
-	nextProbe     time.Time
+	nextProbe     time.Time        // the earliest time for the next takeoverProbe
 	probeBackoff  time.Duration    // the backoff between probes while another machine responds
 	occupantMAC   net.HardwareAddr // the MAC address of that machine
 	// ownerUnreadySince is when this host noticed that it could serve the VIP, while the owner cannot.
@@ -76,18 +77,18 @@ type vipState struct {
 	scheduledAnnouncements []time.Time                 // the times of the scheduled announcements, in order
 	contestedUntil         time.Time                   // until then, another kernel may respond too, so announcements repeat
 	lastAnnounced          time.Time
-	defendAt               time.Time     // when to respond to a conflicting announcement; zero if there is none
-	rivalProbe             runningProbe  // checks whether another machine responds for the VIP too
-	rivalProbeAt           time.Time     // zero if no such probe is scheduled
-	conflictSince          time.Time     // when this host first saw that conflictHost owns the VIP too
-	conflictHost           election.Host // the second owner, which should give way
-	conflicts              uint64
+	defendAt               time.Time        // when to respond to a conflicting announcement; zero if there is none
+	rivalProbe             runningProbe     // checks whether another machine responds for the VIP too
+	rivalProbeAt           time.Time        // zero if no such probe is scheduled
+	conflictSince          time.Time        // when this host first saw that conflictHost owns the VIP too
+	conflictHost           election.Host    // the second owner, which should give way
+	conflicts              uint64           // how often another machine has announced the VIP or responded for it
 	rivalMAC               net.HardwareAddr // the other machine in the last conflict
 	conflictLoggedAt       time.Time        // when the last conflict was logged
 }
 
 func newVIPState(v VIP) *vipState {
-	s := &vipState{VIP: v, id: v.id(), onlyIPv4Slash32: true}
+	s := &vipState{VIP: v, id: v.id(), onlyIPv4Slash32: true} // The loop resets the flag if it finds any other address.
 	for _, a := range v.Addresses {
 		if v.Mode.BGP() { // such addresses are on the loopback of every host, and depend on no other interface
 			s.addressStrings = append(s.addressStrings, fmt.Sprintf("%s/%d lo", a.IP, a.IP.BitLen()))
@@ -158,8 +159,9 @@ const (
 	conflictAnnounceFor = 5 * time.Second
 	// rivalProbeDelay is the minimum time from an announcement to the probe that a conflict triggers.
 	rivalProbeDelay = 500 * time.Millisecond
-	// conflictTimeout applies if two hosts own the VIP. The one with the lower term should give way as soon as it hears from the other.
-	// If it has not after this time, it probably gets no heartbeats from this host. So this host gives way, if the other ranks better.
+	// conflictTimeout applies if two hosts own the VIP. The host with the lower term should give way as soon as it hears from the other. If
+	// the rival has the lower term and still owns the VIP after this time, it probably gets no heartbeats from this host. This host then gives
+	// way instead, if the rival ranks better.
 	conflictTimeout = time.Second
 	// maxConflictDuration is how long such a conflict may last before this host gives way even though it ranks better.
 	maxConflictDuration = 3 * time.Second
@@ -227,6 +229,7 @@ func (s *vipState) scheduleAnnouncements(now time.Time, contestFor time.Duration
 	}
 }
 
+// markContested makes the announcements repeat every contestedAnnounceInterval, for at least the duration d.
 func (s *vipState) markContested(now time.Time, d time.Duration) {
 	if until := now.Add(d); until.After(s.contestedUntil) {
 		s.contestedUntil = until
@@ -250,6 +253,7 @@ func (s *vipState) takeDueAnnouncement(now time.Time) bool {
 	return due
 }
 
+// nextRepeat returns the time of the next periodic announcement.
 func (s *vipState) nextRepeat(now time.Time) time.Time {
 	if now.Before(s.contestedUntil) {
 		return s.lastAnnounced.Add(contestedAnnounceInterval)

@@ -54,9 +54,11 @@ func Endpoints(w io.Writer, u luapush.UpstreamPeers) error {
 	if len(u.Peers) > 0 {
 		fmt.Fprintln(table, "ADDRESS\tWEIGHT\tSTATE\tIN FLIGHT\tFAILURES\tSHARE\tLAST ERROR")
 	}
+	// EjectedMs is how long the endpoint stays ejected. Share is the fraction of its normal traffic that it gets during slow start.
 	for _, p := range u.Peers {
 		address := addressInCluster(p.Address, p.Cluster)
-		failures := ifElse(p.EjectedMs > 0 && p.Failures == 0, "-", fmt.Sprint(p.Failures)) // an ejection resets the count
+		// An ejection resets the number of failures, so show "-" instead of a misleading 0.
+		failures := ifElse(p.EjectedMs > 0 && p.Failures == 0, "-", fmt.Sprint(p.Failures))
 		fmt.Fprintf(table, "%s\t%d\t%s\t%d\t%s\t%.0f%%\t%s\n",
 			address, p.Weight, peerState(p), p.InFlight, failures, 100*p.Share, formatLastError(p.LastError))
 	}

@@ -30,13 +30,14 @@ func Certificates(w io.Writer, list []certificates.Certificate) error {
 		names := cmp.Or(strings.Join(shownNames, ", "), "-")
 		origin := "Secret " + c.ID
 		nextOrder := "-"
-		if c.NameCount > maxShownNames {
+		if c.NameCount > maxShownNames { // NameCount is the total number of names
 			names += fmt.Sprintf(" and %d more", c.NameCount-maxShownNames)
 		}
-		if c.ID == certificates.GeneratedID {
+		if c.ID == certificates.GeneratedID { // the self-signed certificate that headgate has generated
 			origin = "generated"
 		}
-		// This ID marks a certificate that headgate obtained itself. If ACME still manages it, the next block overrides the origin.
+		// A certificate that headgate has obtained through ACME has an ID in the pseudo-namespace IssuedNamespace. If ACME still manages the
+		// certificate, the next block replaces this origin.
 		if strings.HasPrefix(c.ID, claim.IssuedNamespace+"/") {
 			origin = "stored, not renewed"
 		}

@@ -32,6 +32,7 @@ func Clusters(w io.Writer, overview clusters.Overview) error {
 	fmt.Fprintln(table, "CLUSTER\tTRAFFIC\tAPI SERVER\tSERVICES\tENDPOINTS\tNAMESPACES")
 	for _, c := range overview.Clusters {
 		// The SERVICES column shows served/expected. Lacking returns the Services that the cluster should serve but does not.
+		// ifElse is the conditional operator (?:) for strings. The home cluster serves all namespaces, which is shown as "*".
 		fmt.Fprintf(table, "%s\t%s\t%s\t%d/%d\t%d\t%s\n", clusterName(c.Cluster), clusterShare(c.Cluster), apiServerState(c.Cluster),
 			c.Services, c.Services+len(c.Lacking()), c.Endpoints, ifElse(c.Home, "*", strings.Join(c.Namespaces, ",")))
 	}
@@ -43,6 +44,7 @@ func Clusters(w io.Writer, overview clusters.Overview) error {
 	for _, c := range overview.Clusters {
 		printClusterFindings(p, c)
 	}
+	// Hosts are the other edge hosts of the group.
 	for _, host := range overview.Hosts {
 		if host.Error == "" {
 			p.AddLine("host", "%s applies the same shares", host.Name)
@@ -105,7 +107,7 @@ func printShifts(p *terminal.Page, overview clusters.Overview) {
 
 func printClusterFindings(p *terminal.Page, c clusters.Details) {
 	for _, problem := range c.Problems {
-		// A problem is only a warning if the cluster supplies no routes and cannot get traffic, not even as a standby.
+		// A problem is serious if the cluster supplies the routes (Home), or may get traffic, even as a standby (InUse).
 		p.AddLine(ifElse(c.InUse || c.Home, "PROBLEM", "warning"), "%s: %s", c.Name, problem)
 	}
 	if !c.StoredAt.IsZero() { // The cluster has not been read since the daemon started, so a copy from disk is in use.
@@ -137,6 +139,7 @@ func (p *statusPage) printClusters(s admin.Status) {
 		if usedOnlyBySomeNamespaces {
 			share += " except in shifted namespaces"
 		}
+		// labelIfFirst returns the label for the first line, and "" for all later lines.
 		p.AddLine(labelIfFirst(i, "clusters"), "%s: %s, API server %s%s",
 			clusterName(c), share, apiServerState(c), p.forDuration(c.Source.Since))
 		if c.InUse {

@@ -26,6 +26,7 @@ func Difference(w io.Writer, report diffreport.Report) error {
 			fmt.Fprintf(&b, "    %s\n", detail)
 		}
 	}
+	// A problem is a mistake in one object. List those that the change would cause, and then those that it would fix.
 	for _, p := range report.Problems.New {
 		fmt.Fprintf(&b, "new %s\n", p.Line())
 	}

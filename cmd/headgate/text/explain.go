@@ -96,7 +96,7 @@ func (p *explainPage) printRouting(e explain.Explanation) {
 		p.AddLine("path", "%s", e.Request.Path)
 	}
 	// Source is the Kubernetes object that defines the matched route, such as an Ingress.
-	if s := e.Source; s != nil {
+	if s := e.Source; s != nil { // Origin is the manifest file, if the object comes from one.
 		p.AddLine(strings.ToLower(s.Kind), "%s %s", withOrigin(s.Namespace+"/"+s.Name, s.Origin), s.Rule)
 		if s.Service != "" {
 			service := s.ServiceKey().String()
@@ -127,7 +127,7 @@ func (p *explainPage) printProfile(profile *explain.Profile) {
 	if profile == nil {
 		return
 	}
-	if profile.Tries > 0 {
+	if profile.Tries > 0 { // 0 means that the route has the default timeouts
 		ms := func(n int) time.Duration { return time.Duration(n) * time.Millisecond }
 		p.AddLine("timeouts", "connect %s, send %s, read %s; %d tries",
 			ms(profile.ConnectMs), ms(profile.SendMs), ms(profile.ReadMs), profile.Tries)
@@ -172,7 +172,9 @@ func (p *explainPage) printEndpoints(e explain.Explanation) {
 		if at := slices.IndexFunc(upstream.Troubled, func(v luapush.PeerView) bool { return v.Address == peer.Address }); at >= 0 {
 			state = upstream.Troubled[at]
 		}
-		if e.Profile != nil || peer.Draining { // the proxy only tracks the health of HTTP endpoints, whose routes have a profile
+		// Only HTTP routes have a profile, and the proxy tracks the health only of their endpoints. For other endpoints, show a state only if
+		// they are draining.
+		if e.Profile != nil || peer.Draining {
 			text += ", " + peerState(state)
 		}
 		if state.LastError != nil {

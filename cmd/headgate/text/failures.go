@@ -13,7 +13,8 @@ import (
 
 const maxFailureRows = 10
 
-// printFailures prints why requests have failed in the last five minutes, with advice for each reason.
+// printFailures prints why requests have failed in the last five minutes, with advice for each reason. labelIfFirst puts the label on the
+// first line only.
 func printFailures(p *terminal.Page, list []failure.Summary) {
 	for i, s := range list {
 		if i == maxFailureRows {
@@ -40,7 +41,7 @@ func (v TopView) printFailures(w io.Writer, list []failure.Summary) {
 		return
 	}
 	fmt.Fprintln(w, "\nFAILED IN 5 MIN\tREASON\tROUTE")
-	for _, s := range list[:v.limitRows(len(list))] {
+	for _, s := range list[:v.limitRows(len(list))] { // as many as fit into this section of the screen
 		fmt.Fprintf(w, "%d\t%s\t%s\n", s.Recent, admin.OneLine(string(s.Reason)), admin.OneLine(describeFailedRoute(s)))
 	}
 }

@@ -32,12 +32,14 @@ func Gateways(w io.Writer, list gateways.List) error {
 }
 
 func printGateway(w io.Writer, g *gateways.Gateway) {
+	// All texts pass through admin.OneLine, which removes line breaks and control characters.
 	printRow := func(cells ...string) {
 		for i := range cells {
 			cells[i] = admin.OneLine(cells[i])
 		}
 		fmt.Fprintln(w, "  "+strings.Join(cells, "\t"))
 	}
+	// A Verdict is the state of an object, together with the reasons for it.
 	fmt.Fprintln(w, admin.OneLine(fmt.Sprintf("Gateway %s, class %s: %s", withOrigin(g.Name, g.Origin), g.Class, stateWithReasons(g.Verdict))))
 	if g.OnHosts {
 		printRow("on the addresses of the edge hosts")
@@ -49,7 +51,7 @@ func printGateway(w io.Writer, g *gateways.Gateway) {
 		}
 		printRow(line)
 	}
-	// ListenerSets and policies are listed only if something is wrong with them. A Verdict is a state together with its reasons.
+	// ListenerSets and policies are listed only if something is wrong with them.
 	for _, set := range g.ListenerSets {
 		if set.State == gateways.NotServing {
 			printRow("ListenerSet " + set.Name + ": " + stateWithReasons(set.Verdict))
@@ -79,7 +81,8 @@ func printGateway(w io.Writer, g *gateways.Gateway) {
 	}
 }
 
-// withOrigin returns "name (origin)", or only the name if origin is empty. The origin says where an object was defined.
+// withOrigin returns "name (origin)", or only the name if origin is empty. The origin says where something was defined, such as the
+// manifest file of a route or the ListenerSet of a listener.
 func withOrigin(name, origin string) string {
 	if origin == "" {
 		return name

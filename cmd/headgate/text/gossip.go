@@ -21,7 +21,7 @@ func GossipStatus(w io.Writer, status gossip.Status) error {
 	for _, c := range status.Conditions {
 		p.AddLine("problem", "%s %s for %s: %s", c.Kind, c.Peer, time.Since(c.Since).Round(time.Second), c.Message)
 	}
-	p.AddLine("host", "%s at %s, group %s", status.Host, status.Address, status.Cluster)
+	p.AddLine("host", "%s at %s, group %s", status.Host, status.Address, status.Cluster) // Cluster is the name of the group of hosts.
 	for _, m := range status.Members {
 		if m.LegacyProtocol {
 			p.AddLine("member", "%s at %s (release 0.3 or older: messages have no forward secrecy until you upgrade it)", m.Name, m.Address)

@@ -111,7 +111,7 @@ func printServiceEndpoints(w io.Writer, service reach.ServiceReport) {
 		if p.Draining {
 			state += ", draining"
 		}
-		if service.Unreachable { // none of the Service's endpoints can be reached
+		if service.Unreachable { // None of the Service's endpoints can be reached, so the gateway keeps trying them.
 			state += ", kept because no other is left"
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", service.Upstream, service.Mode, p.Address, cmp.Or(p.Node, "-"), p.Way, state)

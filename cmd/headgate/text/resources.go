@@ -26,7 +26,7 @@ func fullestOfEachKind(resources []admin.Resource) (fullest []admin.Resource) {
 // printResources prints the resources section of `headgate status`: the fullest resource of each kind, and every other resource that
 // is running out.
 func (p *statusPage) printResources(s admin.Status) {
-	// The outer loop groups the lines by kind. Both continue statements print nothing, so they keep the label for the first line.
+	// The outer loop goes through the kinds, so that the lines of one kind stay together. The inner loop prints that kind's resources.
 	label := "resources"
 	for _, fullest := range fullestOfEachKind(s.Resources) {
 		for _, r := range s.Resources {
@@ -40,7 +40,7 @@ func (p *statusPage) printResources(s admin.Status) {
 			default: // healthy, and not the fullest of its kind
 				continue
 			}
-			label = "" // only the first line has the label
+			label = "" // A line has been printed, and only the first line has the label.
 		}
 	}
 	if s.Proxy.DroppedLogLines > 0 {
@@ -49,8 +49,8 @@ func (p *statusPage) printResources(s admin.Status) {
 	}
 }
 
-// printResources prints the resources section of `headgate top`: one line with the three fullest kinds, and a line for each resource
-// that is low. Exhausted resources get no line here, because the section above already lists them as needing attention.
+// printResources prints the resources section of `headgate top`: one line with the three fullest kinds, and a line for each resource that
+// is low. Exhausted resources get no line here, because `headgate top` already lists them in its section about what needs attention.
 func (v TopView) printResources(w io.Writer, resources []admin.Resource) {
 	const kindsShown = 3
 	fullest := fullestOfEachKind(resources)

@@ -26,11 +26,11 @@ func Services(w io.Writer, list services.List) error {
 		// If the port does not come from a plain Service, add a hint to the name: the kind of object, the TLS server name or the backend.
 		backend, _, _ := strings.Cut(s.Upstream, "#") // "shop/web/80" for the upstream ID "shop/web/80#tcp4"
 		switch {
-		case s.MoreServerNames > 0:
+		case s.MoreServerNames > 0: // a route with several TLS server names
 			name += fmt.Sprintf(" (%s %s and %d more)", s.Kind, s.ServerName, s.MoreServerNames)
 		case s.Listener != "": // a Gateway API route
 			name += " (" + strings.TrimSpace(s.Kind+" "+s.ServerName) + ")"
-		case s.Kind != "Service":
+		case s.Kind != "Service": // any other kind of object: show the most specific hint that is available
 			name += " (" + cmp.Or(s.ServerName, backend, s.Kind) + ")"
 		}
 		if s.State != services.Pending { // a pending service is not being served yet, so these columns stay empty
@@ -44,6 +44,7 @@ func Services(w io.Writer, list services.List) error {
 		if s.NoDirectReturnReason != "" {
 			s.Reason = cmp.Or(s.Reason, "without direct return, because "+s.NoDirectReturnReason)
 		}
+		// Append the shares of the clusters to the reason. TrimPrefix removes the separator if there was no reason.
 		if s.Clusters != nil { // the traffic is divided among several clusters
 			s.Reason = strings.TrimPrefix(s.Reason+"; "+formatClusterShares(s.Clusters), "; ")
 		}

@@ -32,6 +32,7 @@ func Status(w io.Writer, s admin.Status) error {
 	p.printResources(s)
 	p.printActivity(s)
 	printFailures(&p.Page, s.FailedRequests)
+	// labelIfFirst returns the label for the first line, and "" for all later lines.
 	for i, line := range s.IgnoredIngresses {
 		p.AddLine(labelIfFirst(i, "ignored"), "%s", line)
 	}
@@ -41,8 +42,8 @@ func Status(w io.Writer, s admin.Status) error {
 
 // statusPage builds the status output. It shows times relative to now, which is the time at which the status was taken.
 type statusPage struct {
-	// page lays out two columns, and replaces control characters. Its AddLine takes the label for the left column, and then a format and
-	// its arguments. An empty label continues the previous entry.
+	// Page lays out two columns, and replaces control characters. Its AddLine takes the label for the left column, and then a format and its
+	// arguments. An empty label continues the previous entry.
 	terminal.Page
 	now time.Time
 }
@@ -127,6 +128,7 @@ func (p *statusPage) printRevision(s admin.Status) {
 
 func (p *statusPage) printProxy(s admin.Status) {
 	proxy := s.Proxy
+	// Mode is "managed" if the daemon starts nginx, and otherwise "external".
 	if !proxy.Reachable {
 		p.AddLine("proxy", "%s, DOES NOT ANSWER", proxy.Mode)
 		return
@@ -137,6 +139,7 @@ func (p *statusPage) printProxy(s admin.Status) {
 		used := proxy.DictCapacityBytes - proxy.DictFreeBytes
 		p.AddLine("", "state memory %s of %s used", formatBytes(used), formatBytes(proxy.DictCapacityBytes))
 	}
+	// LastCrashMs, and SeenMs below, are ages in milliseconds: the time since the last crash, and since a worker's last report.
 	if proxy.WorkerCrashes > 0 {
 		p.AddLine("", "worker crashes: %d, the last %s ago",
 			proxy.WorkerCrashes, (time.Duration(proxy.LastCrashMs) * time.Millisecond).Round(time.Second))
@@ -153,7 +156,7 @@ func (p *statusPage) printProxy(s admin.Status) {
 // printProcess prints the version and PID of another headgate process. process is nil if this host does not need that process.
 func (p *statusPage) printProcess(label string, process *admin.Process) {
 	switch {
-	case process == nil:
+	case process == nil: // print nothing
 	case process.Error != "":
 		p.AddLine(label, "DOES NOT ANSWER")
 	default:

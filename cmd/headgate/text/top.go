@@ -27,7 +27,7 @@ type TopView struct {
 	Services []services.Service
 }
 
-// sparkWidth leaves room for a label and a value in 80 columns.
+// sparkWidth is the number of columns of a sparkline, a one-line bar chart. It leaves room for a label and a value in 80 columns.
 const sparkWidth = 45
 
 // Top prints one screen of `headgate top`. It shows the traffic of the whole group of edge hosts if the overview includes it, and
@@ -172,10 +172,12 @@ func (v TopView) printHostsAndVIPs(w io.Writer, o overview.Overview) {
 	fmt.Fprintln(w)
 	for _, h := range o.Hosts {
 		reason := h.Reason
-		if h.State == health.Degraded && h.Grade.Grade.Level() > 0 { // level 0 is the best health grade
+		// For a degraded host, show its health grade as the reason, unless the grade is at the best level, 0. The outer Grade is the whole
+		// assessment, and the inner one is its rating.
+		if h.State == health.Degraded && h.Grade.Grade.Level() > 0 {
 			reason = "grade " + h.Grade.String()
 		}
-		state := cmp.Or(formatState(h.State), h.Health) // a daemon of release 0.4 or older sends no state
+		state := cmp.Or(formatState(h.State), h.Health) // A daemon of release 0.4 or older sends only Health, and no State.
 		state += ifElse(reason != "", ": "+reason, "")
 		fmt.Fprintf(w, "host\t%s\t%s%s\n", admin.OneLine(h.Name), formatHostRate(o.GroupTraffic, h.Name), admin.OneLine(state))
 	}
@@ -184,7 +186,7 @@ func (v TopView) printHostsAndVIPs(w io.Writer, o overview.Overview) {
 		owner := ifElse(vip.Owner != "", "at "+vip.Owner, "NO OWNER")
 		fmt.Fprintf(w, "VIP\t%s\t%s\n", admin.OneLine(vip.Name), admin.OneLine(owner+forDuration(vip.Since)+formatVIPDetails(vip)))
 	}
-	if n := len(o.VIPs) - shown + o.MoreVIPs; n > 0 {
+	if n := len(o.VIPs) - shown + o.MoreVIPs; n > 0 { // MoreVIPs counts the VIPs that the daemon has omitted
 		fmt.Fprintf(w, "and %d more: headgate vip status\n", n)
 	}
 }
@@ -194,7 +196,8 @@ func (v TopView) printHostsAndVIPs(w io.Writer, o overview.Overview) {
 func formatVIPDetails(vip overview.VIP) string {
 	var addresses, parts []string
 	for _, text := range vip.Addresses {
-		if address, _, _ := strings.Cut(text, "/"); address != vip.Name { // drops the prefix length and the interface
+		// An entry is an address followed by "/", the prefix length and the interface. Keep only the address.
+		if address, _, _ := strings.Cut(text, "/"); address != vip.Name {
 			addresses = append(addresses, address)
 		}
 	}

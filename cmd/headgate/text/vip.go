@@ -26,7 +26,7 @@ func VIPStatus(w io.Writer, s vipclient.Status) error {
 			p.AddLine("provider", "%s", a)
 		}
 	}
-	if s.RoutesOnly {
+	if s.RoutesOnly { // this host has no VIP
 		p.AddLine("", "no VIP: the process only keeps the routes to pods")
 	} else {
 		p.printHosts(s)
@@ -35,6 +35,7 @@ func VIPStatus(w io.Writer, s vipclient.Status) error {
 		p.AddLine("routes", "%d to pods installed, %d failed; see 'headgate reach'", s.Routes.Installed, s.Routes.Failed)
 	}
 	for i, e := range s.ControlPlane { // the Kubernetes API servers behind a control plane VIP
+		// ifElse is the conditional operator (?:) for strings. Only the first line gets the label.
 		p.AddLine(ifElse(i == 0, "API servers", ""), "%s: %s%s", e.Address, ifElse(e.Down, "DOWN: ", ""), e.Detail)
 	}
 	p.printServices(s.Services)
@@ -82,6 +83,7 @@ func (p *vipPage) printSummary(s vipclient.Status) {
 			p.AddLine("", "- %s", why)
 		}
 	}
+	// A stall is a period in which the process did not get to run. The VIP state machine and the failure detector count stalls separately.
 	p.AddLine("process", "%s, PID %d, started %s, %s, stalled %d times",
 		s.Version, s.PID, p.ago(s.Started), s.Scheduler, s.Stalls+s.DetectorStalls)
 	ready := "ready"
@@ -89,7 +91,7 @@ func (p *vipPage) printSummary(s vipclient.Status) {
 		ready = "NOT READY"
 	}
 	p.AddLine("host", "%s: %s: %s%s", s.Host, ready, s.Health, hostNotes(s))
-	if s.Grade.Grade != "" {
+	if s.Grade.Grade != "" { // The outer Grade is the whole assessment, and the inner one is its rating.
 		p.AddLine("grade", "%s%s", s.Grade, ifElse(s.Recovering, "; it had a fault, and waits before it takes VIPs back", ""))
 	}
 }
@@ -124,7 +126,8 @@ func hostNotes(s vipclient.Status) string {
 	if s.Stopping {
 		notes = append(notes, "stopping")
 	}
-	// With a long lifetime, the addresses would outlive this process. That is not worth a note if all VIPs are announced by BGP.
+	// HasLongLifetime means that the VIP addresses stay in the kernel for a minute after this process has ended. That is not worth a note if
+	// all VIPs are announced by BGP.
 	usesNoBGP := func(v speaker.VIPStatus) bool { return !v.Mode.BGP() }
 	allUseBGP := len(s.VIPs) > 0 && !slices.ContainsFunc(s.VIPs, usesNoBGP)
 	if s.HasLongLifetime && !allUseBGP {
@@ -164,7 +167,9 @@ func (p *vipPage) printVIP(v speaker.VIPStatus) {
 		// RivalMAC is the MAC address of the other machine that has announced the VIP.
 		p.AddLine("", "%d conflicting announcements while this host owned it, the last by %s", v.Conflicts, v.RivalMAC)
 	}
-	for _, s := range v.Servers { // with BGP, the hosts that have or are about to get connections
+	// With BGP, Servers lists the hosts that have connections of the VIP or are about to get some. The first line already names the hosts that
+	// serve the VIP, so print only the hosts in another role.
+	for _, s := range v.Servers {
 		if s.Role != speaker.Serving {
 			p.AddLine("", "%s is %s", s.Host, s.Role)
 		}
@@ -194,17 +199,18 @@ func andMore(n int) string {
 
 // printHosts prints the known members, then the members that have sent no heartbeat yet, and finally unknown senders.
 func (p *vipPage) printHosts(s vipclient.Status) {
-	// s.Heartbeats has the heartbeat statistics of each host. Hosts are removed from this map as they are printed.
-	detectors := map[string]heartbeat.MemberStatus{}
+	// s.Heartbeats has the heartbeat statistics of each host. Printing a host removes it from this map, so that the hosts without a published
+	// state are left over.
+	unprinted := map[string]heartbeat.MemberStatus{}
 	for _, d := range s.Heartbeats {
-		detectors[d.Host] = d
+		unprinted[d.Host] = d
 	}
 	for _, member := range s.Members {
-		p.printMember(member, detectors[string(member.Host)])
-		delete(detectors, string(member.Host))
+		p.printMember(member, unprinted[string(member.Host)])
+		delete(unprinted, string(member.Host))
 	}
 	for _, d := range s.Heartbeats {
-		if _, notPrinted := detectors[d.Host]; notPrinted {
+		if _, notPrinted := unprinted[d.Host]; notPrinted {
 			p.AddLine("member", "%s at %s: no heartbeat yet", d.Host, d.Address)
 		}
 	}
@@ -229,12 +235,12 @@ func (p *vipPage) printMember(member speaker.MemberStatus, heartbeats heartbeat.
 	if member.Alive && member.Grade.Grade != "" {
 		p.AddLine("", "grade %s", member.Grade)
 	}
-	for _, detector := range heartbeats.Channels { // one for each way in which heartbeats are received
+	for _, channel := range heartbeats.Channels { // one for each way in which heartbeats are received
 		lost := ""
-		if detector.Lost {
+		if channel.Lost {
 			lost = ", LOST"
 		}
-		p.AddLine("", "%s: heard %s, %d heartbeats%s", detector.Channel, p.ago(detector.LastReceived), detector.Heartbeats, lost)
+		p.AddLine("", "%s: heard %s, %d heartbeats%s", channel.Channel, p.ago(channel.LastReceived), channel.Heartbeats, lost)
 	}
 	if heartbeats.Host != "" { // there are heartbeat statistics for this member
 		p.AddLine("", "declared dead: %d times after a crash (%d wrongly), %d times after silence (%d wrongly)",
@@ -242,7 +248,8 @@ func (p *vipPage) printMember(member speaker.MemberStatus, heartbeats heartbeat.
 	}
 }
 
-// printFlows lists the VIPs whose open connections are kept alive for a while after a handover.
+// printFlows lists the VIPs whose open connections are kept alive for a while after a handover. Role is "forwarding" if this host passes
+// their packets to the previous owner, and "keeping" if it still serves them itself.
 func (p *vipPage) printFlows(list []vipclient.Flow) {
 	for _, f := range list {
 		to := ""

@@ -46,7 +46,7 @@ type Case struct {
 // Step is one state of the Kubernetes objects in a case. All steps run through the same compose.Builder, so a later step can test
 // what happens after a change, such as an edit that makes an Ingress invalid.
 type Step struct {
-	// Dir is "" for the first step, then "2/", "3/", …: the folder of its files in the archive.
+	// Dir is the folder of the step's files in the archive: "" for the first step, and then "2/", "3/" and so on.
 	Dir     string
 	objects *objects
 }
@@ -76,13 +76,13 @@ func Load(files fs.FS, name string) (*Case, error) {
 		return nil, fmt.Errorf("reading a golden case: %w", err)
 	}
 	c := &Case{Name: strings.TrimSuffix(filepath.Base(name), ".txtar"), archive: txtar.Parse(data)}
-	var s optionsFile
-	if err := yaml.UnmarshalStrict(c.File("options.yaml"), &s); err != nil {
+	var options optionsFile
+	if err := yaml.UnmarshalStrict(c.File("options.yaml"), &options); err != nil {
 		return nil, fmt.Errorf("reading options.yaml of %s: %w", name, err)
 	}
-	c.Options = s.composeOptions()
-	c.RegexErrors = s.RegexErrors
-	c.SkipRegexValidation = s.SkipRegexValidation
+	c.Options = options.composeOptions()
+	c.RegexErrors = options.RegexErrors
+	c.SkipRegexValidation = options.SkipRegexValidation
 	// Read the steps from in.yaml, 2/in.yaml, 3/in.yaml and so on, until a file is missing.
 	for n := 1; ; n++ {
 		dir := ""

@@ -25,7 +25,7 @@ type CertificateSpec struct {
 	// NotBefore and NotAfter are RFC 3339 times. By default, the certificate is valid at Now(), the fixed time of the tests.
 	NotBefore string `json:"notBefore"`
 	NotAfter  string `json:"notAfter"`
-	// Edition distinguishes a renewed certificate from the one before.
+	// Edition is any text, and is mixed into the keys. Two editions give different certificates for one Secret, as a renewal does.
 	Edition string `json:"edition"`
 	// Fault breaks the Secret: "type", "no-key", "other-key", "garbage", "encrypted", "leaf-last", "too-long".
 	Fault string `json:"fault"`

@@ -40,7 +40,7 @@ func Dump(r *compose.Result) []byte {
 			fmt.Fprintf(&w, "  to %q weight=%d proxy=%d tls=%t\n", b.Upstream, b.Weight, b.SendProxy, b.TLS != nil)
 		}
 	}
-	for _, i := range r.Model.Identities {
+	for _, i := range r.Model.Identities { // An identity is a set of TLS settings for connections to a backend.
 		dumpBackendTLS(&w, i)
 	}
 	for _, s := range r.Model.HostTLS.Servers { // nginx server blocks with their own ciphers or client CAs; "ca" counts the PEM blocks
@@ -132,19 +132,19 @@ func dumpRoute(w io.Writer, r *model.Route) {
 	for _, b := range r.Backends {
 		fmt.Fprintf(w, " %s", b.Upstream)
 	}
-	// Unavailable holds the reason why the route returns an error.
+	// Unavailable holds the reason why the route returns an error. The status is 500 for an invalid route, and otherwise 503.
 	if r.Invalid {
 		fmt.Fprintf(w, " 500 (%s)", r.Unavailable)
 	} else if r.Unavailable != "" {
 		fmt.Fprintf(w, " 503 (%s)", r.Unavailable)
 	}
-	for _, f := range r.Inline {
+	for _, f := range r.Inline { // HTTPS redirects and path rewrites
 		fmt.Fprintf(w, " %s", formatInlineFilter(f))
 	}
 	if r.MaxBodyBytes != defaultMaxBodyBytes {
 		fmt.Fprintf(w, " body=%d", r.MaxBodyBytes)
 	}
-	if r.Profile.BodyClass != model.Body1M {
+	if r.Profile.BodyClass != model.Body1M { // the size class of request bodies; 1 MiB is the default
 		fmt.Fprintf(w, " class=%s", r.Profile.BodyClass)
 	}
 	dumpProxySettings(w, r)
@@ -186,7 +186,8 @@ func dumpProxySettings(w io.Writer, r *model.Route) {
 	if r.Clients != "" {
 		fmt.Fprintf(w, " clients=%s", r.Clients)
 	}
-	// The profile holds the route's remaining nginx settings. Omit the fields that other parts of the dump already show.
+	// The profile holds the route's remaining nginx settings. Clear the fields that other parts of the dump already show: the body class, and
+	// two flags that only say whether the route has filters.
 	profile := r.Profile
 	profile.BodyClass = ""
 	profile.Steps = false
@@ -210,7 +211,7 @@ func writeNonZeroFields(w io.Writer, v any) {
 func dumpUpstream(w io.Writer, u *model.Upstream) {
 	fmt.Fprintf(w, "upstream %s", u.ID)
 	shown := *u
-	shown.ID, shown.Peers, shown.Check = "", nil, nil // These are printed separately.
+	shown.ID, shown.Peers, shown.Check = "", nil, nil // The dump shows these fields elsewhere.
 	if shown.Algorithm == model.RoundRobin {          // the default
 		shown.Algorithm = ""
 	}

@@ -40,7 +40,7 @@ type World struct {
 // NewWorld returns a World that serves Ingresses on port 80, and assigns addresses to Gateways starting at 192.0.2.10.
 func NewWorld() *World {
 	w := &World{Options: Defaults(), Snapshot: &snapshot.Snapshot{}}
-	// A source translates the objects of one API. The defaults have only the source for Ingresses, so this one gets index 1.
+	// A source translates the objects of one API. Defaults() has only the source for Ingresses, at index 0. Add the source for Gateway API.
 	w.Options.Sources = append(w.Options.Sources, gatewayapi.Source{ControllerNames: []string{"headgate.io/ingress"}})
 	w.Options.Listeners = []model.Listener{{Scheme: model.HTTP, Address: netip.MustParseAddrPort("0.0.0.0:80")}}
 	w.Options.Addresses.Pools = []ipam.Pool{
@@ -65,8 +65,8 @@ func (w *World) UseACME(a claim.ACME) {
 	w.Options.Sources[gatewayIndex] = gatewaySource
 }
 
-// parseObjectName parses "Kind namespace/name" or "Kind name". Besides the key, it returns a snapshot.List, which holds no objects itself:
-// it has the operations that create, find and store objects of that kind in any snapshot.
+// parseObjectName parses "Kind namespace/name" or "Kind name". It returns an accessor for the kind, and the object's key. Despite its name,
+// a snapshot.List holds no objects: it has the operations that create, find and store objects of one kind in any snapshot.
 func parseObjectName(kindAndName string) (snapshot.List, snapshot.Key) {
 	kindName, rest, _ := strings.Cut(kindAndName, " ")
 	kind, _ := snapshot.KindNamed(kindName)
@@ -96,7 +96,8 @@ func (w *World) Apply(name, text string) snapshot.Object {
 	return o
 }
 
-// Put stores an object, or deletes it if o is nil. Each call increases the generation, and a new object gets the latest creation time.
+// Put stores an object, or deletes it if o is nil. Each call gives the object a higher metadata.generation. A new object gets a later
+// creation time than all existing objects, and a replaced object keeps its creation time.
 func (w *World) Put(name string, o snapshot.Object) {
 	kindAccessor, key := parseObjectName(name)
 	w.putCount++
@@ -145,7 +146,8 @@ func (w *World) Restart() compose.PersistentState {
 	return state
 }
 
-// buildWith builds the snapshot, and simulates a proxy that rejects every regex that contains the word "broken".
+// buildWith builds the snapshot. The daemon lets the proxy check new regular expressions, so buildWith simulates a proxy. That proxy
+// rejects every regex that contains the word "broken".
 func (w *World) buildWith(b *compose.Builder) *compose.Result {
 	r := b.Build(w.Snapshot, Now().Add(w.ClockOffset))
 	if len(r.UnvalidatedRegexes) == 0 {

@@ -151,8 +151,7 @@ func (f Filter) MergeAfter(before []model.Filter) filter.Filter {
 	return Filter{List: slices.Concat(earlier.List, f.List)}
 }
 
-// Describe lists the limits for users, such as "limits[0] of shop/api" with the value "10 per second by address". Add takes a name, a
-// value and its default.
+// Describe lists the limits for users, such as "limits[0] of shop/api" with the value "10 per second by address".
 func (f Filter) Describe() filter.Settings {
 	var settings filter.Settings
 	countByPolicy := map[string]int{}
@@ -167,6 +166,7 @@ func (f Filter) Describe() filter.Settings {
 		if l.SharedByAllHosts {
 			text += ", on all hosts together"
 		}
+		// Add takes a name, a value, and the value's default. AddComputed adds a value that is only reported when it changes.
 		settings = settings.
 			Add(name+" of "+l.Policy, text, "").
 			Add(name+".ipv6Prefix of "+l.Policy, filter.Number(l.IPv6Prefix, ""), "64").

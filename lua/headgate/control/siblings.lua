@@ -18,8 +18,8 @@ end
 
 --- Create the liveness check. If /proc does not show this process, every worker is assumed to be alive.
 -- @tparam function open io.open
--- @treturn function(pid) returns whether pid is a live child of our master process (not a zombie "Z" or dead "X").
---   Its second result is true if the first comes from /proc and is not just assumed.
+-- @treturn function(pid) returns whether pid is a live child of our master process, and not a zombie (state "Z") or dead ("X").
+--   It returns true as a second result if the answer was read from /proc, instead of being assumed.
 function _M.new(open)
     local _, master_pid = read_process_stat(open, "self")
     return function(pid)

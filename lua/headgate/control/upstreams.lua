@@ -9,7 +9,7 @@ local json = require "headgate.control.json"
 local _M = {}
 
 local UPSTREAMS_PER_YIELD = 32
-local DRAINING, NOT_DRAINING = true, false
+local DRAINING, NOT_DRAINING = true, false -- the values for the second argument of runtime:describe_peer()
 
 --- Create the handlers.
 -- @tparam table deps
@@ -29,8 +29,8 @@ function _M.new(deps, http)
     local ngx, meta, encode = deps.ngx, deps.meta, deps.encode
     local send_json, send_error = http.send_json, http.send_error
 
-    -- Send `fields` as a JSON object with one more member, which is a list. The list is encoded separately,
-    -- because encode() would write an empty list as {}.
+    -- Send `fields` as a JSON object, with `list` added under the key `list_name`. The list is encoded separately, because encode() would
+    -- write an empty list as {}.
     local function send_object_with_list(fields, list_name, list)
         return send_json(200, json.with(encode(fields), list_name, json.list(list, encode)))
     end
@@ -82,7 +82,7 @@ function _M.new(deps, http)
             local upstream = load_upstream(id)
             return upstream and upstream.runtime:describe()
         end
-        -- This worker may never serve the upstream, so it only reads the configuration and caches nothing.
+        -- The upstream is not loaded. This worker may never serve it, so only read its configuration, and cache nothing.
         local upstream_config = deps.upstreams:read(id)
         return upstream_config and deps.peers:describe_unloaded(id, upstream_config, has_ejected_peer)
     end
@@ -129,7 +129,8 @@ function _M.new(deps, http)
             dicts = deps.exposition.dicts, -- the shared dicts whose sizes are reported
             get = deps.exposition.get, -- reads an nginx variable
             counted = deps.exposition.connections(), -- the numbers of accepted and dropped connections
-            each_used = each_used_upstream, revision = meta:get("revision") or 0,
+            each_used = each_used_upstream, -- iterates over the summaries of the used upstreams
+            revision = meta:get("revision") or 0,
             alive = deps.new_liveness_check(),
         }
         ngx.header["Content-Type"] = "text/plain; version=0.0.4; charset=utf-8"

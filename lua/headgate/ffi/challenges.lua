@@ -26,8 +26,8 @@ local WORDS = ffi.typeof("void **")
 -- The index of the word in ngx_http_request_t that holds the pointer. It is nil if the workaround is unnecessary or impossible.
 local pointer_word
 
---- Find the pointer when a worker starts. This builds a dummy request in which each word points to
--- a different header line, lets the module set the header, and sees which line has changed.
+--- Find the position of the pointer when a worker starts. The function builds a dummy request in which each word points to a different
+-- header line. It then lets the module set the header, and sees which line the module has overwritten.
 -- @param request the fake request of the init_worker phase, or false if layout.lua could not verify its fields
 -- @treturn boolean false if a response cannot have several challenges
 function _M.check(request)
@@ -48,7 +48,8 @@ function _M.check(request)
     local replace = 1
     ffi.C.ngx_http_lua_set_output_header(dummy, nil, name, value, replace)
     for word = 0, REQUEST_WORDS - 1 do
-        -- The wanted word still points to its own line, and the module has written the probe value to that line.
+        -- The wanted word still points to its own line, and the module has written the probe value to that line. The first condition
+        -- compares only the length, because all other lines are still empty.
         if lines[word].value_length == #VALUE and dummy[word] == lines + word then
             pointer_word = word
         end

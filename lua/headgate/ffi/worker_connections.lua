@@ -16,19 +16,21 @@ local _M = {}
 
 local REQUEST = ffi.typeof("headgate_request *")
 
--- The reclaimer runs in a separate Lua state, because nginx calls it as a C callback. load_reclaim() creates that state,
--- loads the three modules into it, and returns the reclaimer.
+-- The reclaimer runs in a separate Lua state, because nginx calls it as a C callback. load_reclaim() creates that state, loads the module
+-- reclaim and its two dependencies into it, and returns the reclaimer.
 local load_reclaim = native.loader(reclaim, "headgate_reclaim", open_table, open_reserve)
 
 -- Connections may take this share of the free file descriptors. The rest is for temporary files.
 local DESCRIPTOR_SHARE = 15 / 16
 
---- Lower the worker's capacity to what its limit of open files allows, so that all thresholds apply
--- before the descriptors run out. If the daemon knows that limit, nginx.conf already respects it.
+--- Lower the number of connections that the worker counts as its capacity, to what its limit of open files allows. The overload thresholds
+-- derive from that capacity, so they then apply before the descriptors run out. If the daemon knows the limit, nginx.conf already respects
+-- it.
 local function fit_capacity_to_descriptors()
     local open_count, file_limit = descriptors.count()
     if open_count then
-        -- table_shape describes nginx's connection table. busy() counts its entries in use, and `slots` is its size.
+        -- layout.table_shape describes nginx's connection table, and open_table() gives access to that table. busy() counts the entries in
+        -- use, and `slots` is the table's size.
         local full_table = open_table(layout.table_shape, "") -- counting needs no list of trusted proxies
         local usable = full_table.busy() + math.floor((file_limit - open_count) * DESCRIPTOR_SHARE)
         layout.table_shape.capacity = math.min(usable, full_table.slots)
@@ -40,7 +42,7 @@ end
 -- @treturn table|nil the functions of connection_table.lua and those below; nil if this build of
 --   nginx has unknown structures
 function _M.open(trusted)
-    -- The flag is true if our C declarations of the connection table match the running nginx.
+    -- layout.fits.overload is true if our C declarations of the connection table match the running nginx.
     if not layout.fits.overload then
         return nil
     end

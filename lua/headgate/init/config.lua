@@ -6,9 +6,9 @@ local _M = {
     profiles = {}, -- the set of profile names
     streaming = {}, -- the profiles that do not buffer bodies
     -- A profile's location can have two copies for large uploads (route/uploads.lua).
-    streamed_copies = {}, -- the profiles with a copy that passes the body on as it arrives, for when the disk has no room
-    wide_copies = {}, -- the profiles with a copy that also has a larger HTTP/2 window
-    custom_retries = false, -- the administrator has set upstreams.nextUpstream
+    streamed_copies = {}, -- the profiles whose location has a copy that streams the body to the backend, for when the disk is full
+    wide_copies = {}, -- the profiles whose location has a copy that streams the body and also has a larger HTTP/2 window
+    custom_retries = false, -- whether the administrator has set upstreams.nextUpstream
     own_headers = {}, -- the profiles for which Lua must clear forwarding headers that the client has sent (forwarding.lua)
     plain_steps = nil, -- the name of the profile that equals the default one, but also runs filters such as authentication
     authorities = {}, -- the client certificate CA of each hostname that has its own server block
@@ -21,7 +21,7 @@ local _M = {
     default_body_limit = 0, -- the default maximum size of a request body, in bytes; 0 means no limit
     ca_paths = "", -- where to find the system's CA certificates
     access_log = false, -- whether the access log is enabled
-    hsts = false, -- hosts with TLS get Strict-Transport-Security
+    hsts = false, -- whether hosts with TLS get the header Strict-Transport-Security
     loose_paths = false, -- whether access checks also cover paths that differ in case or a trailing slash
     http3 = false, -- whether there are QUIC listeners
 

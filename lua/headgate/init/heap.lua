@@ -8,8 +8,8 @@ local mt = { __index = _M }
 -- The collector's speed, in percent of the allocation rate. A higher value ends a cycle sooner, but blocks the worker for longer.
 -- During a metrics scrape of 10,000 hostnames, 800 blocked for 20 ms, 400 for 16 ms, and the default of 200 for 10 to 15 ms.
 local STEP_MULTIPLIER = 400
--- LuaJIT's "pause" is the heap size at which the next cycle starts, in percent of the live data. A small heap may triple.
--- For a large heap, a pause of 160 costs 0.8% of a core at 20,000 requests per second, compared with 0.4% for the default.
+-- LuaJIT's "pause" is the heap size at which the next cycle starts, in percent of the live data. A heap below SMALL_HEAP_KIB may triple.
+-- For a large heap, a pause of 160 costs 0.8% of a core at 20,000 requests per second, compared with 0.4% for the default of 200.
 local SMALL_HEAP_PAUSE = 300
 local LARGE_HEAP_PAUSE = 160
 local SMALL_HEAP_KIB = 8192
@@ -19,7 +19,7 @@ local LOADING_PAUSE = 108
 -- LOADING_PAUSE applies while at least this many objects are decoded per second.
 local LOADING_THRESHOLD = 500
 
---- Call this in the master after loading. It collects the garbage that each worker would inherit.
+--- Create the tuner. Call this in the master process after loading. It also collects the garbage that each worker would otherwise inherit.
 -- @tparam table deps
 --   collect: collectgarbage
 --   built: returns the number of objects that have been decoded so far

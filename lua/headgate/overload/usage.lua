@@ -3,7 +3,8 @@
 local _M = {}
 
 local KEY_PREFIX = "connections/"
--- A census (a scan of all connections) is expensive, so a worker lists the largest users only when this share of its connections is busy.
+-- A "user" is a Service or a client that holds connections. Finding the users takes a census, which is an expensive scan of all
+-- connections. So a worker lists the largest users only when this fraction of its connections is busy.
 local LIST_USERS_THRESHOLD = 0.5
 -- With HTTP/3, the census is needed much earlier. nginx counts the streams of idle clients as busy connections, and only a census can
 -- find and subtract them.
@@ -18,15 +19,16 @@ local function largest_users(census)
     local function add(name, used)
         connections_by_user[name] = (connections_by_user[name] or 0) + used
     end
-    -- census.accounts has the usage of each Service. Its dominant client, if any, is the IP that has more than half of its connections.
+    -- census.accounts has the usage of each Service. A Service's dominant client, if it has one, is the client IP that holds more than half
+    -- of the Service's connections.
     for _, usage in pairs(census.accounts) do
         add("Service " .. usage.service, usage.total)
         if usage.dominant_client then
             add("client " .. usage.dominant_client, usage.clients[usage.dominant_client])
         end
     end
-    -- Add the clients that have too many slow connections, and the other connections whose request has not been assigned to a
-    -- Service yet.
+    -- Two kinds of connection count towards no Service. census.slow_clients has the number of slow connections of each client IP that has
+    -- too many. census.incomplete lists the other connections that have no admitted request.
     for ip, used in pairs(census.slow_clients) do
         add("client " .. ip, used)
     end
@@ -82,7 +84,8 @@ function _M.new(deps)
             if busy_without_idle_streams >= LIST_USERS_THRESHOLD * report.limit then
                 report.users = largest_users(census)
             end
-            -- Idle keepalive connections to backends are not reported as used, because they are closed when room is needed.
+            -- census.pooled lists the idle keepalive connections to backends. They are not reported as used, because they are closed when
+            -- room is needed.
             report.used = math.max(0, busy_without_idle_streams - #census.pooled)
         end
         deps.meta:safe_set(KEY_PREFIX .. deps.worker.id(), deps.encode(report))

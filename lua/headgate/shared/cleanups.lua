@@ -9,7 +9,8 @@
 --   leave()
 local _M = {}
 
---- @tparam function request_key returns the key of the current request; see route/handover.lua
+--- Create the registry of cleanups for a worker.
+-- @tparam function request_key returns the key of the current request; see route/handover.lua
 -- @treturn table the functions below, and pending: how many cleanups have not run yet
 function _M.new(request_key)
     local by_request = {} -- for each request, the set of its pending cleanups
@@ -21,6 +22,7 @@ function _M.new(request_key)
     function self.defer(cleanup)
         local request = request_key()
         local request_cleanups = by_request[request] or {}
+        -- `run` wraps the cleanup, and stays in the request's set until it has run. A second call therefore does nothing.
         local function run()
             if not request_cleanups[run] then
                 return

@@ -2,10 +2,10 @@
 -- across reloads and restarts, even while two nginx instances run, and do not depend on the daemon. As with the access log,
 -- a write only goes to the page cache.
 --
--- A file is a hash table with three levels of growing size. Each level is an array of buckets, and each bucket has 32 slots. A key,
--- such as the digest of a user's name, maps to one bucket in each level. It only moves on to the next level if its bucket is full,
--- so the file stays small while there are few keys. A slot becomes free when its quota period ends. If all three buckets are full,
--- the key evicts the key with the lowest count.
+-- A file is a hash table with three levels of growing size. Each level is an array of buckets, and each bucket has 32 slots. A key, such as
+-- the digest of a user's name, maps to one bucket in each level. The key is stored in the first of these buckets that has room, so the file
+-- stays small while there are few keys. A slot becomes free when its quota period ends. If all three buckets are full, a new key evicts the
+-- key with the lowest count.
 -- Later releases read these files, so the layout must not change.
 local ffi = require "ffi"
 
@@ -17,7 +17,8 @@ local _M = {}
 local mt = { __index = _M }
 
 -- headgate_quota is one slot. key_high and key_low are the first 8 bytes of the key, and period_end is in Unix seconds.
--- asm("open") binds a libc function under a private name, so that it cannot clash with another module's declaration.
+-- asm("open") binds a libc function under a private name, so that it cannot clash with another module's declaration. The pcall ignores the
+-- error that ffi.cdef raises if these declarations already exist.
 pcall(ffi.cdef, [[
 typedef struct { uint32_t key_high, key_low, period_end, count; } headgate_quota;
 int headgate_quota_open(const char *path, int flags, int mode) asm("open");
@@ -48,7 +49,7 @@ local LONGEST_PERIOD = 32 * 86400 -- 32 days
 -- Files are reopened after OPEN_SECONDS, so that deleting a file resets its counts.
 local OPEN_SECONDS = 5
 local MAX_OPEN_FILES = 256
-local SCAN_BYTES = 512 * 1024
+local SCAN_BYTES = 512 * 1024 -- how much of a file one call of scan() reads
 
 -- Scratch memory that all calls reuse: the bucket that was last read, and the slot that is being written.
 local bucket = new_array("headgate_quota[?]", SLOTS_PER_BUCKET)
@@ -56,7 +57,8 @@ local new_slot = ffi.new("headgate_quota")
 -- The 16-byte key that update() is working on, as four words. Words 0 and 1 identify the key in its slot. Word 2 selects the buckets.
 local key_words = ffi.new("uint32_t[4]")
 
---- @tparam string folder is created when it is needed
+--- Create a store for the quota files in one folder.
+-- @tparam string folder is created when it is needed
 -- @tparam table|nil levels replaces BUCKETS_PER_LEVEL in tests
 function _M.new(folder, levels)
     return setmetatable({
@@ -85,7 +87,7 @@ local function open(self, name, now)
     end
     local fd = self.files[name]
     if not fd then
-        C.headgate_quota_mkdir(self.folder, FOLDER_MODE) -- if this fails, open() reports the error
+        C.headgate_quota_mkdir(self.folder, FOLDER_MODE) -- If the folder cannot be created, the next call fails and sets errno.
         fd = C.headgate_quota_open(self.folder .. "/" .. name, RDWR_CREAT_CLOEXEC, FILE_MODE)
         if fd < 0 then
             return nil
@@ -110,7 +112,7 @@ end
 -- @treturn number the key's count in this period
 -- @treturn boolean whether using the slot evicts another key
 local function find_slot(self, fd, period_end, now)
-    local first_bucket = 0 -- of the current level
+    local first_bucket = 0 -- the number of the current level's first bucket, counted from the start of the file
     local best_offset = 0
     local lowest_count = math.huge
     for _, buckets in ipairs(self.levels) do
@@ -159,8 +161,9 @@ local function at_least(count, minimum)
     return count < minimum and minimum
 end
 
---- Read, change and write the count of a key while the file is locked. The results are the same as for add().
--- @tparam function next_count function(count, operand, quota) returns the new count, or false to leave it unchanged
+--- Read, change and write the count of a key while the file is locked. `quota`, `key`, `now` and the results are described at add() below.
+-- @tparam function next_count add_within_quota or at_least. It returns the new count, or false to leave the count unchanged.
+-- @tparam number operand the second argument for next_count: the change, or the minimum
 local function update(self, quota, key, next_count, operand, now)
     local fd = open(self, quota.file, now)
     if not fd or not lock(fd) then
@@ -184,7 +187,7 @@ local function update(self, quota, key, next_count, operand, now)
         end
     end
     C.headgate_quota_flock(fd, LOCK_UN)
-    return count, err, new_count and evicts
+    return count, err, new_count and evicts -- Another key was only evicted if the slot was written.
 end
 
 --- Add to a count. A count that has reached the quota is not increased, and a count of 0 is not decreased.

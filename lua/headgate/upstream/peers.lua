@@ -3,8 +3,8 @@
 --
 -- An ejection temporarily takes a failing peer out of service. Workers announce such changes as numbered events (ejections.lua).
 
--- The retry budget limits the retries of all workers to one upstream. The worker that creates it publishes an event with this name in
--- place of a peer's address, and the other workers then join the budget.
+-- A retry budget limits the retries of all workers to one upstream. The worker that creates a budget publishes an event, which has this
+-- name in place of a peer's address. The other workers then start to use the same budget (join_budget).
 local RETRY_BUDGET_EVENT = require("headgate.upstream.budget").NAME
 local ejections = require "headgate.upstream.ejections"
 local base = require "headgate.upstream.runtime"
@@ -29,7 +29,8 @@ local NO_HTTP, EMPTY_LIST = requests.NO_HTTP, base.NONE
 
 -- Counters must be renewed at least every ten minutes (shared/counters.lua).
 local RENEW_SECONDS = 60
--- A worker may have 10,000 upstreams, and each one takes locks of shared dicts. So long loops yield regularly to let requests run.
+-- A worker may have 10,000 upstreams, and the work for each one locks shared dicts. So long loops yield after this many items, to let
+-- requests run.
 local RENEWED_PER_YIELD = 100
 local LISTED_PER_YIELD = 500
 local SWEPT_PER_YIELD = 1000
@@ -39,7 +40,7 @@ local ALL_KEYS = 0 -- For a shared dict's get_keys(), 0 means no limit.
 -- The defaults for the optional dependencies of new().
 local function noop() end
 local function single_worker() return 1 end
-local function run_only_when_called(cleanup) return cleanup end
+local function run_only_when_called(cleanup) return cleanup end -- the default for `defer`: the cleanup never runs by itself
 
 --- Create the registry.
 -- @tparam table deps
@@ -55,7 +56,7 @@ local function run_only_when_called(cleanup) return cleanup end
 --   client_closed  function() reports whether the current client has disconnected
 --   lacks_ports    detects that the source ports are exhausted; see source_ports.lua
 --   on_abandoned   function(runtime, peer, get), called when a client has left before the peer's response
---   defer          see shared/cleanups.lua
+--   defer          function(cleanup) makes sure that cleanup runs by the end of the current request (shared/cleanups.lua)
 -- @treturn table
 function _M.new(deps)
     local self = {
@@ -75,7 +76,8 @@ function _M.new(deps)
             dict = deps.dict, counters = deps.counters, now = deps.now, random = deps.random,
         }),
     }
-    -- Each runtime needs runtime.registry. To save memory, that field is stored once, next to the runtimes' methods (base.class).
+    -- Each runtime must reach this registry as runtime.registry. To save memory, the runtimes do not store that field themselves. They
+    -- inherit it from `class`, a copy of their methods (base.class) with the field added.
     local class = { registry = self }
     for name, value in pairs(base.class) do
         class[name] = value
@@ -136,6 +138,7 @@ function _M:refresh_all_peers()
                 runtime:refresh_peer(peer)
             end
         end
+        -- Also pick up a retry budget that another worker may have created, and decide again which peers may be picked.
         runtime:join_budget()
         runtime:update_blocked()
     end
@@ -168,7 +171,8 @@ end
 -- @tparam number status
 -- @tparam function get reads an nginx variable
 function _M:finished(id, status, get)
-    -- Another worker may have seen the peer fail while this request was in flight.
+    -- Another worker may have seen the peer fail while this request was in flight. counters:events() is the number of published events, so
+    -- a different number means that there are unread ones.
     if self.counters:events() ~= self.ejections.last_read_event then
         self:apply_events()
     end
@@ -223,12 +227,13 @@ end
 -- @tparam function yield lets requests run
 function _M:sweep(exists, yield)
     self.counters:ensure_slot() -- claims this worker's place in the shared counters, if none was free before
-    if self.counters:events() ~= self.ejections.last_read_event then
+    if self.counters:events() ~= self.ejections.last_read_event then -- there are unread events
         self:apply_events()
     end
     local now = self.now()
     local is_renewal_due = now - self.renewed_at >= RENEW_SECONDS
-    -- forget_deleted and renew yield, and requests may then add runtimes. So they need a copy of the IDs to iterate over.
+    -- forget_deleted and renew yield, and requests may then add runtimes. So these functions iterate over a copy of the IDs, which is only
+    -- made if one of them will run.
     local ids
     if exists or is_renewal_due then
         ids = {}

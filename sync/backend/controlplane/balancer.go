@@ -29,7 +29,7 @@ import (
 )
 
 // Timing of the health checks. An unresponsive node is removed after at most fall × (interval + timeout) = 2.6 s. A node whose /readyz
-// announces a shutdown is removed after fall × interval.
+// announces a shutdown fails each check at once, so it is removed after fall × interval = 1 s.
 const (
 	interval = 500 * time.Millisecond
 	timeout  = 800 * time.Millisecond
@@ -63,10 +63,10 @@ func New(c config.ControlPlane, log *slog.Logger) *Balancer {
 		vip: c.VIP(), apiPort: uint16(c.Port), endpoints: c.Endpoints(),
 		changed: make(chan struct{}, 1), results: map[netip.AddrPort]checkResult{},
 	}
-	// Reuse the checker for ordinary upstreams: it schedules the checks and counts their results, but runs b.probe.
+	// Reuse the health checker of ordinary upstreams. It schedules the checks and counts their results, and b.probe carries each one out.
 	b.checker = healthcheck.New(healthcheck.Config{Probe: b.probe, Logger: log})
 	check := &compose.Check{
-		Upstream: config.ControlPlaneVIP,
+		Upstream: config.ControlPlaneVIP, // only serves as the name of the check
 		Check:    model.HealthCheck{Protocol: model.ProtocolTCP, Interval: interval, Timeout: timeout, Fall: fall, Rise: rise},
 	}
 	for _, endpoint := range b.endpoints {
@@ -145,7 +145,7 @@ func (b *Balancer) selectPeers(port uint16) []forward.Peer {
 	return all
 }
 
-// isDown reports whether the endpoint is marked as down. The checker lists verdicts only for such endpoints.
+// isDown reports whether the endpoint is marked as down. The checker's Verdicts lists only the endpoints that are down.
 func (b *Balancer) isDown(endpoint netip.AddrPort) bool {
 	return slices.ContainsFunc(b.checker.Verdicts(), func(v snapshot.Verdict) bool { return v.Address == endpoint })
 }

@@ -30,7 +30,7 @@ func (r checkResult) succeededOrWasLate() bool {
 	if !r.connected {
 		return false
 	}
-	return r.err == nil || errors.Is(r.err, errSlow)
+	return r.err == nil || errors.Is(r.err, errSlow) // errSlow marks a successful response that came after the normal timeout.
 }
 
 func (r checkResult) String() string {
@@ -47,12 +47,12 @@ func (r checkResult) String() string {
 	return "not checked yet"
 }
 
-// check decides whether an endpoint is healthy. Distributions such as k3s refuse anonymous requests, so 401 and 403 count as alive
-// unless the credentials are known to be valid.
+// check decides whether an endpoint is healthy. Distributions such as k3s refuse anonymous requests for /readyz. So a server that responds
+// with 401 or 403 counts as alive, unless the credentials are known to be valid.
 func (b *Balancer) check(ctx context.Context, endpoint netip.AddrPort) checkResult {
 	creds, provenValid := b.credentialsFor(endpoint)
 	r := b.requestReadiness(ctx, endpoint, creds)
-	// A server that rejects credentials which another server accepts is not ready.
+	// If another server accepts the credentials, this server has no excuse for a 401 or 403, and must respond with 200.
 	mustBeReady := provenValid && r.authenticated
 	if r.authenticated && r.accessDenied() {
 		r = b.requestReadiness(ctx, endpoint, nil) // retry anonymously, so that an expired token does not hide a public /readyz
@@ -89,7 +89,7 @@ func (b *Balancer) requestReadiness(ctx context.Context, endpoint netip.AddrPort
 	if endpoint.Port() != b.apiPort {
 		return r
 	}
-	deadline, _ := ctx.Deadline()
+	deadline, _ := ctx.Deadline() // The caller always sets one.
 	r.err = conn.SetDeadline(deadline)
 	if r.err != nil {
 		return r

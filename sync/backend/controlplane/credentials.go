@@ -17,7 +17,7 @@ type credentials struct {
 	certificate tls.Certificate // empty if there is only a token
 }
 
-// SetCredentials replaces the credentials of the health checks. If they are incomplete, the checks are anonymous.
+// SetCredentials replaces the credentials of the health checks. If the credentials are incomplete, the checks are anonymous.
 func (b *Balancer) SetCredentials(given vipclient.ClusterCredentials) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -26,15 +26,15 @@ func (b *Balancer) SetCredentials(given vipclient.ClusterCredentials) {
 	}
 }
 
-// parseCredentials returns nil if there is neither a token nor a client certificate, or if servers could not be verified. It returns
-// no error, because the daemon already reports a faulty kubeconfig.
+// parseCredentials returns nil if the credentials are unusable: if there is neither a token nor a client certificate, or if the CA or the
+// server name is missing, so that no server could be verified. It returns no error, because the daemon already reports a faulty kubeconfig.
 func parseCredentials(given vipclient.ClusterCredentials) *credentials {
 	c := &credentials{ClusterCredentials: given, roots: x509.NewCertPool()}
 	hasCA := c.roots.AppendCertsFromPEM([]byte(given.CA))
 	if !hasCA || given.ServerName == "" {
 		return nil
 	}
-	// A token with a line break is rejected too, because it is written into an HTTP header as it is.
+	// A token with a line break is unusable too, because it is written into an HTTP header as it is.
 	if strings.ContainsAny(given.Token, "\r\n") {
 		return nil
 	}

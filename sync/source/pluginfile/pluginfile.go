@@ -25,7 +25,7 @@ const MaxBytes = 256 << 10
 
 // Error is a mistake in a plugin.
 type Error struct {
-	Origin string
+	Origin string // the plugin's file
 	// Line is 0 if it is not known.
 	Line    int
 	Message string
@@ -82,8 +82,9 @@ func analyze(p *snapshot.Plugin) *Error {
 	if len(p.Hooks) == 0 {
 		return &Error{Line: table.Line(), Message: "the plugin has no hook; write access, header, body, log or task"}
 	}
-	// A plugin is Finite, which means that its own code cannot run forever, if it has no loops and no functions besides its hooks. Each
-	// inline hook, such as `access = function(r) … end`, accounts for one counted keyword, so there must be no further ones.
+	// A plugin is Finite if its own code cannot run forever. That is certain if it has no loops, and no functions besides its hooks. Each
+	// inline hook, such as `access = function(r) … end`, contains the keyword "function" once. So the number of loop and function keywords
+	// must equal the number of inline hooks.
 	allHooksInline := inlineHooks == len(p.Hooks)
 	p.Finite = allHooksInline && countLoopsAndFunctions(p.Source) == inlineHooks
 	return nil
@@ -113,6 +114,7 @@ func returnedTable(statements []ast.Stmt) *ast.TableExpr {
 	return table
 }
 
+// readField reads one field of the plugin's table: it adds a hook to p.Hooks, or sets p.Schema.
 func readField(p *snapshot.Plugin, field *ast.Field) (err *Error) {
 	name := keyOf(field)
 	line := field.Value.Line()
@@ -129,6 +131,7 @@ func readField(p *snapshot.Plugin, field *ast.Field) (err *Error) {
 	return err
 }
 
+// keyOf returns the key of a table field, or "" if the key is not a string.
 func keyOf(field *ast.Field) string {
 	if key, ok := field.Key.(*ast.StringExpr); ok {
 		return key.Value

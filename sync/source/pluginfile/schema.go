@@ -15,6 +15,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// onlyLiterals is the error message for a schema that contains anything other than constants.
 const onlyLiterals = "the schema is read without running the plugin; write it in place, of tables, strings, numbers and booleans only"
 
 // readSchema converts the "schema" table in a Lua plugin's syntax tree, which declares the plugin's configuration fields. For example:
@@ -58,7 +59,7 @@ func readFieldSpec(expr ast.Expr) (spec *snapshot.PluginField, err error) {
 		return nil, fmt.Errorf("%s; write type, doc, required, default, enum, min, max, pattern, items or fields",
 			strings.TrimPrefix(err.Error(), "json: "))
 	}
-	return spec, plugins.CheckField(spec)
+	return spec, plugins.CheckField(spec) // checks the values, now that the syntax is right
 }
 
 // evalLiteral converts a Lua constant into a Go value that encoding/json can marshal. ok is false for any other expression.

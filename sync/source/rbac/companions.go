@@ -44,7 +44,8 @@ func (o Options) companionRules() (rules []Rule) {
 	})
 }
 
-// companionPolicy returns the YAML documents of the admission policy and its binding. They must be applied before the roles.
+// companionPolicy returns the YAML documents of the admission policy and its binding. They must be applied before the roles, because the
+// roles alone would allow writing any Service.
 func (o Options) companionPolicy() []string {
 	if !o.Companions {
 		return nil
@@ -57,7 +58,7 @@ func (o Options) companionPolicy() []string {
 // CompanionPolicy is the name of the admission policy for companions, and of its binding.
 func (a Account) CompanionPolicy() string { return a.policyName(companionsRole) }
 
-// The template's arguments are the policy's name, the account's user name, and the name prefix and label of companions.
+// companionPolicyTemplate takes four arguments: the policy's name, the account's user name, the name prefix of companions, and their label.
 const companionPolicyTemplate = `# RBAC cannot limit which Services an account writes, so this policy does. It needs Kubernetes 1.30.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy

@@ -6,8 +6,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// ForEndpoints returns the RBAC options for an additional cluster, which only supplies endpoints for the routes of the main cluster.
-// There headgate reads no Secrets. It writes only companions, the NodePort Services that it can create to reach pods.
+// ForEndpoints returns the RBAC options for an additional cluster, which only supplies endpoints for the routes of the main cluster. In
+// that cluster, headgate reads no Secrets. The only objects that it writes there are companions: NodePort Services that it can create to
+// reach pods.
 func (o Options) ForEndpoints() Options {
 	return Options{
 		EndpointsOnly: true, Namespaces: o.Namespaces, Features: o.Features, Account: o.Account,

@@ -26,7 +26,8 @@ func (o Options) gatewayRules() (rules []Rule) {
 	if !o.GatewayAPI && !o.GatewayServices {
 		return nil
 	}
-	// add adds a rule cluster-wide, or once per namespace if headgate is limited to some namespaces.
+	// add appends r to rules, for the API group of kind, and as part of the given role. The rule is cluster-wide, unless headgate is limited
+	// to some namespaces and the kind is namespaced. It is then added once for each of those namespaces.
 	add := func(kind snapshot.Kind, role string, r Rule) {
 		r.Group = kind.Group
 		r.roleSuffix = role
@@ -40,12 +41,12 @@ func (o Options) gatewayRules() (rules []Rule) {
 		}
 	}
 	for _, kind := range snapshot.Kinds() {
-		// Allow watching each kind that Gateway API support needs. o.Features selects optional kinds for the default roles, so those
-		// kinds already have a rule there.
+		// Allow watching each kind that Gateway API support needs. Skip a kind whose feature is in o.Features, because the default roles already
+		// have a rule for it.
 		if kind.IsNeededForGateways() && !slices.Contains(o.Features, kind.Feature) {
 			add(kind, gatewayRole, o.watchRule(kind))
 		}
-		if o.WritesStatus && kind.HasGatewayStatus() { // WritesStatus enables writing statuses.
+		if o.WritesStatus && kind.HasGatewayStatus() {
 			add(kind, gatewayRole, Rule{
 				Why: "The conditions of each " + kind.Name + " of ours.", Resource: kind.Resource + "/status", Verbs: []string{"patch"},
 			})

@@ -36,7 +36,7 @@ func groupIntoRoles(o Options) []role {
 		}
 		all[i].rules = append(all[i].rules, rule)
 	}
-	// Further roles are needed if headgate may read Secrets only in the namespaces that grant it.
+	// With Options.GrantedSecrets, headgate may read Secrets only in the namespaces that grant it. That needs two further roles.
 	return append(all, o.grantedSecretsRoles()...)
 }
 
@@ -148,7 +148,7 @@ func YAML(o Options, command string) []byte {
 	return []byte(b.String())
 }
 
-// metadata returns the object metadata for the role or its binding, whichever name is passed.
+// metadata returns the object metadata for JSON output. name is the name of either the role or its binding.
 func (r role) metadata(name string) map[string]any {
 	if r.namespace == "" {
 		return map[string]any{"name": name}
@@ -156,6 +156,7 @@ func (r role) metadata(name string) map[string]any {
 	return map[string]any{"namespace": r.namespace, "name": name}
 }
 
+// metadataYAML is like metadata, but returns YAML text.
 func (r role) metadataYAML(name string) string {
 	if r.namespace == "" {
 		return "{name: " + yamlString(name) + "}"
@@ -192,7 +193,7 @@ func (r role) writeYAML(b *strings.Builder, account Account) {
 	fmt.Fprintf(b, "subjects:\n  - {kind: ServiceAccount, namespace: %s, name: %s}\n", yamlString(account.Namespace), yamlString(account.Name))
 }
 
-// JSON returns the same objects as YAML does, as a single List.
+// JSON returns the same objects as the function YAML, but as a single List in JSON.
 func JSON(o Options) ([]byte, error) {
 	type object = map[string]any
 	const group = "rbac.authorization.k8s.io"

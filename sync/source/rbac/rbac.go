@@ -78,7 +78,8 @@ func From(c config.Config) Options {
 }
 
 // namedConfigMaps returns the ConfigMaps that the configuration references. One of them may hold ingress-nginx's settings, which can name
-// further ConfigMaps with headers. Those names are not known here, so all sharedConfigMaps are then included.
+// further ConfigMaps with headers. Those names are not known here. So if there is such a ConfigMap, the result includes every ConfigMap
+// that the configuration lists under sharedConfigMaps.
 func namedConfigMaps(c config.Config) []snapshot.Key {
 	keys := c.ConfigMaps()
 	if len(c.SettingsConfigMaps()) == 0 {
@@ -96,7 +97,8 @@ func namedConfigMaps(c config.Config) []snapshot.Key {
 type Rule struct {
 	// Why explains the rule's purpose. It is printed as a comment in the YAML.
 	Why string
-	// Kind is set if the rule watches a kind of snapshot.Kinds, or makes sense only where that kind exists, as writing its status does.
+	// Kind names the kind from snapshot.Kinds that the rule depends on, or is "". It is set if the rule watches that kind, or if the rule is
+	// only useful where the kind is installed, as for writing the status of EdgePolicies.
 	Kind string
 	// Namespace is where the rule applies, or "" for the whole cluster.
 	Namespace string
@@ -156,6 +158,7 @@ func Rules(o Options) []Rule {
 				rules = append(rules, r)
 			}
 		}
+		// With a list of namespaces, the rules above may not cover the EndpointSlice that lists the API servers.
 		rules = append(rules, o.apiServerRules()...)
 	}
 	rules = append(rules, o.configuredSecretRules()...)
@@ -225,6 +228,7 @@ func (o Options) namespacedRules(namespace string) []Rule {
 				Group: "events.k8s.io", Resource: "events", Verbs: []string{"create", "patch"}, roleSuffix: statusRole,
 			})
 	}
+	// Allow writing the status of EdgePolicies only if that optional kind is enabled.
 	if kind, _ := snapshot.KindNamed(snapshot.KindEdgePolicy); o.WritesStatus && slices.Contains(o.Features, kind.Feature) {
 		rules = append(rules, Rule{
 			Why:  "The conditions of each EdgePolicy, and the number of its users.",

@@ -15,7 +15,8 @@ import (
 // NoSecretsRole is the name of the ClusterRole without rules. It exists only if Secrets are granted by namespace.
 func (a Account) NoSecretsRole() string { return a.Name + "-no-secrets" }
 
-// grantedSecretsRoles returns the two ClusterRoles described above. The text in comment is printed as a comment above the role.
+// grantedSecretsRoles returns the two ClusterRoles described above: the unbound role for Secrets, and the bound role without rules. The
+// field comment is printed above each role in the YAML.
 func (o Options) grantedSecretsRoles() []role {
 	if !o.GrantedSecrets {
 		return nil

@@ -19,6 +19,7 @@ func (o Options) statusPolicies() []string {
 	if !o.WritesStatus || o.NoStatusPolicy { // headgate writes no status, or the administrator has passed --no-status-policy.
 		return nil
 	}
+	// Each policy is followed by its binding, and is named after the role that it restricts, such as statusRole.
 	text := fmt.Sprintf(statusPolicyTemplate+policyBindingTemplate, o.Account.policyName(statusRole), o.Account.userName())
 	if o.GatewayServices { // headgate may also write a Service for each Gateway.
 		text += "---\n" + fmt.Sprintf(gatewayServicesPolicyTemplate+policyBindingTemplate,
@@ -27,8 +28,8 @@ func (o Options) statusPolicies() []string {
 	return strings.Split(text, "---\n")
 }
 
-// The template's arguments are the policy's name and the account's user name.
-// The API server ignores a changed spec in a request for /status, so the policy has to compare only the metadata.
+// statusPolicyTemplate takes two arguments: the policy's name and the account's user name. The API server ignores a changed spec in a
+// request for /status, so the policy has to compare only the metadata.
 const statusPolicyTemplate = `# Whoever may write a status may also change the object's annotations, such as an allow-list.
 # This policy prevents that. It needs Kubernetes 1.30; for an older cluster, leave it out with --no-status-policy.
 apiVersion: admissionregistration.k8s.io/v1
@@ -63,7 +64,8 @@ spec:
       expression: request.resource.resource != 'events' || dyn(oldObject).?reportingController.orValue('') == 'headgate.io/gateway'
 `
 
-// This template takes a third argument: the label of companions, the NodePort Services that headgate creates to reach pods.
+// gatewayServicesPolicyTemplate takes the same two arguments, and a third: the label that marks companions. Companions are the NodePort
+// Services that headgate creates to reach pods.
 const gatewayServicesPolicyTemplate = `# This policy limits --gateway-services to objects that a Gateway owns, and to companions.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy

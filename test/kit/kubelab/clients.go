@@ -64,13 +64,14 @@ func (c *Cluster) SendRequests(address string) (stop func() RequestSummary) {
 	}
 }
 
-// WatchSurvives runs `kubectl get --watch` on the first control-plane node, through a load balancer. It reports whether the same
-// process still prints changes after the fault.
+// WatchSurvives runs `kubectl get --watch` on the first control-plane node, through the load balancer at address. It then calls fault,
+// which breaks something, and reports whether the same kubectl process still prints changes.
 func (c *Cluster) WatchSurvives(t testing.TB, address string, fault func()) bool {
 	t.Helper()
 	node := c.Servers[0]
 	watch := node.Run("watch", c.KubectlLine("--server=https://"+address+":6443", "get", "configmaps", "--watch")...)
 	defer node.Stop("watch", syscall.SIGKILL)
+	// printsAChange creates a ConfigMap directly on the node's own API server, and waits until the watch has printed its name.
 	printsAChange := func() error {
 		name := strings.ToLower(rand.Text())
 		c.Kubectl(t, "--server=https://"+node.Address+":6443 create configmap "+name)
@@ -81,7 +82,7 @@ func (c *Cluster) WatchSurvives(t testing.TB, address string, fault func()) bool
 			return nil
 		})
 	}
-	for range 2 { // the first change may be part of the initial list
+	for range 2 { // Check twice, because the first ConfigMap may appear in kubectl's initial list instead of in the watch.
 		product.Must(t, printsAChange())
 	}
 	fault()

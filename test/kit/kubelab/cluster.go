@@ -35,8 +35,8 @@ const (
 type Config struct {
 	// Release is the version of Kubernetes.
 	Release string
-	// Servers counts the API servers, at 10.77.0.21 and up. Nodes counts the worker nodes. If it is 0, the controller manager and the
-	// scheduler do not run either.
+	// Servers is the number of API servers, whose addresses start at 10.77.0.21. Nodes is the number of worker nodes. If Nodes is 0, the
+	// controller manager and the scheduler do not run either.
 	Servers, Nodes int
 	// Endpoints are the addresses of load balancers for the API servers, and are added to their certificate.
 	// All components connect to the first endpoint, or to the first API server if the list is empty.
@@ -49,14 +49,15 @@ type Config struct {
 // so a new cluster can replace a cluster that is powered off.
 type Cluster struct {
 	Servers, Nodes []*Machine
-	// Token has all rights. The components share it.
+	// Token is a bearer token with all rights. All components of the cluster use it.
 	Token string
 
 	t           testing.TB
 	config      Config
 	dir         string
 	etcdMachine *Machine // runs etcd, the controllers and the scheduler
-	// The components trust both CAs from the start, so that a rotation need not restart the nodes.
+	// ca is the current CA, and nextCA replaces it in a rotation. The components trust both from the start, so that a rotation need not
+	// restart the nodes.
 	ca, nextCA *tls.Certificate
 }
 
@@ -77,7 +78,7 @@ func New(t testing.TB, config Config) *Cluster {
 	for i := range config.Nodes {
 		c.Nodes = append(c.Nodes, c.newNode(i))
 	}
-	signer := product.Issue(t, nil, "service accounts")
+	signer := product.Issue(t, nil, "service accounts") // its key signs the tokens of service accounts
 	writeFile(t, c.path("accounts.key"), product.KeyPEM(signer))
 	writeFile(t, c.path("accounts.crt"), product.CertificatePEM(signer))
 	writeFile(t, c.path("tokens.csv"), []byte(c.Token+",admin,admin,system:masters\n"))
@@ -218,7 +219,7 @@ func (c *Cluster) Kubectl(t testing.TB, arguments string) string {
 	return out
 }
 
-// TryKubectl is Kubectl for a command that may fail.
+// TryKubectl is like Kubectl, but returns an error if the command fails.
 func (c *Cluster) TryKubectl(arguments string) (string, error) {
 	argv := c.KubectlLine(strings.Fields(arguments)...)
 	var stderr strings.Builder

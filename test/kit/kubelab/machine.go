@@ -73,13 +73,13 @@ func (m *Machine) PowerOff() {
 	m.Host = nil
 }
 
-// Run starts a program that lives until Stop or PowerOff.
+// Run starts a program that lives until Stop or PowerOff. name identifies it in Stop and in the logs, and argv is its command line.
 func (m *Machine) Run(name string, argv ...string) *labhost.Process {
 	m.processes[name] = m.Host.Run(m.t, name, argv...)
 	return m.processes[name]
 }
 
-// Supervise is Run for a program that is restarted when it fails, as Kubernetes' components expect.
+// Supervise is like Run, but restarts the program whenever it fails. Kubernetes' components expect to be run that way.
 func (m *Machine) Supervise(name string, argv ...string) {
 	// The shell takes name as $0, and argv as "$@".
 	m.Run(name, append([]string{"sh", "-c", `until "$@"; do sleep 1; done`, name}, argv...)...)

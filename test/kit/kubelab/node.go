@@ -22,7 +22,7 @@ const Image = "localhost/busybox:test"
 //go:embed node.sh
 var nodeScript string
 
-// assembleImage writes the Image in the format of `docker save`.
+// assembleImage builds the Image from busybox, and writes it to image.tar in the cluster's folder, in the format of `docker save`.
 func (c *Cluster) assembleImage() {
 	Shell(c.t, fmt.Sprintf(`cd %q; mkdir -p layer/bin layer/www; cp -L %q layer/bin
 		for tool in sh sleep httpd nc cat; do ln -s busybox layer/bin/$tool; done
@@ -48,7 +48,7 @@ func (c *Cluster) newNode(index int) *Machine {
 		}
 		// Each command below starts the next one: env sets a clean environment, sh moves itself into the cgroups, unshare creates the
 		// namespaces, and bash runs node.sh. The first argument, "node", only names the process, and the second "sh" is the script's $0.
-		programsDir := c.program("")
+		programsDir := c.program("") // the path of a program without a name is the folder of the programs
 		const enterCgroups = `for cgroup in $CGROUPS; do echo $$ >"$cgroup/cgroup.procs"; done; exec "$@"`
 		m.Run("node", "env", "-i", "PATH="+programsDir+":/usr/sbin:/usr/bin:/sbin:/bin", "CGROUPS="+strings.Join(cgroups, " "),
 			"CLUSTER="+c.dir, "NODE="+name, "ADDRESS="+m.Address, "POD_NETWORK="+podNetwork(index), "IMAGE="+Image,

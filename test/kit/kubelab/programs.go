@@ -45,7 +45,7 @@ func Download(ctx context.Context, release string) error {
 func releaseCacheDir(release string) string {
 	cache, err := os.UserCacheDir()
 	if err != nil {
-		cache = os.TempDir() // not /var/cache, which a node cannot see
+		cache = os.TempDir() // /var/cache would not work, because the simulated nodes cannot see it.
 	}
 	return filepath.Join(cache, "headgate", "kubernetes", release)
 }

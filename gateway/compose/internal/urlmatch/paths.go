@@ -29,10 +29,10 @@ scan:
 		case c == '\\' && i+1 < len(pattern) && !isWordByte(pattern[i+1]): // an escaped literal, such as \.
 			i++
 			c = pattern[i]
-		case c == '?' || c == '*' || c == '{': // The preceding character is optional.
+		case c == '?' || c == '*' || c == '{': // The preceding character may be optional, so drop it: "/apis?" gives "/api".
 			text = text[:max(0, len(text)-1)]
 			break scan
-		case strings.IndexByte(`\.+()[]|^$`, c) >= 0:
+		case strings.IndexByte(`\.+()[]|^$`, c) >= 0: // Any other metacharacter ends the prefix.
 			break scan
 		}
 		text = append(text, c)
@@ -100,7 +100,7 @@ func ProvenPrefix(pattern string) string {
 		return "/"
 	}
 
-	// Return the shorter of the two prefixes if they agree.
+	// If one prefix begins with the other, both the guess and the parser support the shorter one. Otherwise nothing is proven.
 	parsed := string(first.Rune)
 	guessed := IntendedPrefix(pattern)
 	switch {

@@ -31,9 +31,10 @@ func (v *Version) CanStandInFor(newer *Version) bool {
 		return false
 	case newer.HasRedirect && !v.HasRedirect: // The newer version redirects requests that v would pass to the backend.
 		return false
-	case v.Canary != nil && newer.Canary == nil: // A canary has no access control of its own.
+	case v.Canary != nil && newer.Canary == nil: // v is a canary, which has no access control of its own, but the newer version may have some.
 		return false
 	}
+	// The fingerprint covers the object's own checks and its references to policies.
 	if v.DeclaredAccessFingerprint() == newer.DeclaredAccessFingerprint() {
 		return true
 	}
@@ -57,7 +58,7 @@ func (v *Version) WithProtectionOf(newest *Version) (*Version, []claim.Path) {
 	}
 	// Merge each old host with its newest version, which is empty if the host was removed.
 	merged := *v.Claim
-	merged.Newest = nil // The merge has consumed the invalid version, so the result must not link to it again.
+	merged.Newest = nil // Newest links a last good version to the invalid one. The merged claim already includes what it needs from that.
 	merged.Hosts = make([]claim.Host, 0, len(v.Hosts))
 	for i := range v.Hosts {
 		oldHost := &v.Hosts[i]
@@ -115,13 +116,14 @@ func (m *versionMerger) mergeHost(oldHost, newHost *claim.Host) claim.Host {
 	// Merge the default backend like a list of at most one path.
 	fallbacks := m.mergePaths(asList(oldHost.Fallback), asList(newHost.Fallback))
 	host := claim.Host{HostKey: oldHost.HostKey, Paths: m.mergedPaths[key], Fallback: firstOrNil(fallbacks)}
+	// Keep all old aliases, and mark those that the newest version no longer lists.
 	for _, alias := range oldHost.Aliases {
 		alias.Withdrawn = !slices.Contains(newHost.Aliases, alias)
 		host.Aliases = append(host.Aliases, alias)
 		m.changed = m.changed || alias.Withdrawn
 	}
-	// Suppose that the invalid edit adds the alias admin.example.com to a host with a login. Take that alias too, or its requests could
-	// go to a public host such as *.example.com.
+	// Suppose that the invalid edit adds the alias admin.example.com to a host with a login. Add that alias to the merged host too. Otherwise
+	// its requests could go to a public host such as *.example.com. An alias that only redirects is not added.
 	for _, alias := range newHost.Aliases {
 		if !alias.Redirect && !slices.Contains(oldHost.Aliases, alias) && m.newest.ProtectsAny() {
 			host.Aliases = append(host.Aliases, alias)
@@ -143,6 +145,7 @@ func (m *versionMerger) addsCheck(oldPath, newPath *claim.Path) bool {
 	hasNewUnenforceableCheck := newPath.Filters.UnenforceableReason != "" && oldPath.Filters.UnenforceableReason == ""
 	oldPolicies := oldPath.Filters.AttachedPolicies()
 	newPolicies := newPath.Filters.AttachedPolicies()
+	// A fingerprint of policies has one entry for each policy. Includes reports whether the old fingerprint has all the new entries.
 	hasNewPolicy := !protection.Includes(oldPolicies.AccessFingerprint, newPolicies.AccessFingerprint)
 	return hasOtherChecks || hasNewUnenforceableCheck || hasNewPolicy
 }
@@ -186,9 +189,9 @@ func (m *versionMerger) mergePaths(oldPaths, newPaths []claim.Path) (merged []cl
 	return append(merged, closed...)
 }
 
-// closedPath returns a copy of a path that rejects all requests. It keeps only the match, the position, and the identity of the
-// checks. The policies, the backend and the rule each have their own field for the reason why they are unusable, and all three are set
-// to why.
+// closedPath returns a copy of a path that rejects all requests. The copy keeps only what the path matches, its position, and the identity
+// of its checks. A path has three fields that can say why it is unusable: one for its policies (ClosedReason), one for its backend
+// (Invalid), and one for the path itself (UnservableReason). All three are set to why.
 func closedPath(p claim.Path, why string) claim.Path {
 	filters := &claim.Filters{UnenforceableReason: p.Filters.UnenforceableReason}
 	if attached := p.Filters.Attached; attached != nil {
@@ -198,15 +201,15 @@ func closedPath(p claim.Path, why string) claim.Path {
 		Position: p.Position, Match: p.Match, AccessFingerprint: p.AccessFingerprint, Filters: filters, Settings: &claim.Settings{},
 		DelegatedPrefixes: p.DelegatedPrefixes,
 		Backend:           claim.Backend{Invalid: why},
-		UnservableReason:  why, // the rule's reason
+		UnservableReason:  why,
 	}
 }
 
-// WithClosedPathsOf returns v plus a closed copy of each path that only an earlier version has, and that shouldClose selects. It is used if
-// v may be incomplete, because some of its protected paths could not be read. For example, if the earlier version had /admin, requests
-// for /admin then fail, instead of falling through to a public route for /.
+// WithClosedPathsOf returns v with some paths of an earlier version added as closed paths. It adds each path that v lacks and that
+// shouldClose selects. The method is used if v may be incomplete, because some of its protected paths could not be read. For example, if
+// the earlier version had /admin, requests for /admin then fail, instead of falling through to a public route for /.
 func (v *Version) WithClosedPathsOf(earlier *Version, shouldClose func(*claim.Path) bool) *Version {
-	if earlier.Canary != nil {
+	if earlier.Canary != nil { // A canary owns no paths.
 		return v
 	}
 	merged := *v.Claim

@@ -37,7 +37,8 @@ type Version struct {
 	ACMEDeniedHosts []model.HostKey
 }
 
-// EachBackendPath visits the paths that name a Service. Paths that several hosts share are visited once.
+// EachBackendPath visits the paths that name a Service. If consecutive hosts share one slice of paths, as the hosts of a route do, those
+// paths are visited only once.
 func (v *Version) EachBackendPath(visit func(*claim.Path)) {
 	for i := range v.Hosts {
 		host := &v.Hosts[i]
@@ -61,8 +62,8 @@ func (v *Version) ServiceOf(b claim.Backend) snapshot.Key {
 	return snapshot.Key{Namespace: cmp.Or(b.Namespace, v.Meta.Namespace), Name: b.Service}
 }
 
-// IsHTTPOrGRPCRoute reports whether the object is an HTTPRoute or GRPCRoute with hosts. Only their hosts name a listener; those of
-// Ingresses do not.
+// IsHTTPOrGRPCRoute reports whether the object is an HTTPRoute or GRPCRoute with hosts. The hosts of such a route name a Gateway's
+// listener, while the hosts of an Ingress do not.
 func (v *Version) IsHTTPOrGRPCRoute() bool { return len(v.Hosts) > 0 && v.Hosts[0].Listener != "" }
 
 // HasStreamsOrAddresses reports whether the version, which may be nil, asks for TCP or UDP ports, or for addresses.
@@ -88,7 +89,8 @@ func (v *Version) DeclaredAccessFingerprint() string {
 	for _, ref := range v.Policies {
 		// A malformed reference must differ from a valid one, so its error message (otherwise "") is part of its identity.
 		identity := ref.String() + ref.Invalid
-		// The policies have not been looked up, so assume the strictest kind of check, which admits only selected clients.
+		// Each reference adds one entry to the fingerprint. The policies have not been looked up, so the entry assumes the strictest kind of
+		// check, claim.Selects, which admits only selected clients.
 		fingerprint += protection.Entry(identity, claim.Selects)
 	}
 	return fingerprint
@@ -132,7 +134,7 @@ func New(c *claim.Claim) *Version {
 		}
 		return v
 	}
-	for _, regex := range c.SnippetPatterns { // regexes in annotations
+	for _, regex := range c.SnippetPatterns { // the regexes in nginx snippets
 		v.Regexes = append(v.Regexes, regex.Text)
 	}
 	// For a regex in a route's match, the proxy validates two forms: as written, and wrapped in a group, which is how it is run.

@@ -15,7 +15,8 @@ for i = 1, #ALPHABET do
     VALUE_OF_CHAR[byte(ALPHABET, i)] = i - 1
 end
 
--- Both functions reuse this buffer. They collect input in `pending`, whose lowest `bits` bits are not yet written to `dest`.
+-- Both functions reuse this buffer for their output. Both also collect their input bits in the number `pending`. The variable `bits` says
+-- how many of its lowest bits have not been written to the output yet.
 local out = buffer.new()
 
 function _M.encode(bytes)
@@ -60,8 +61,8 @@ function _M.decode(text)
             length = length + 1
         end
     end
-    -- Reject a leftover character that completes no byte, and unused bits that are not zero.
-    -- For example, "QQ" and "QR" would both decode to "A", but only "QQ" is canonical.
+    -- The text is not canonical if its last character completes no byte (6 bits are left), or if the unused bits are not all zero. For
+    -- example, "QQ" and "QR" would both decode to "A", but only "QQ" is canonical.
     if bits == 6 or band(pending, lshift(1, bits) - 1) ~= 0 then
         return nil
     end

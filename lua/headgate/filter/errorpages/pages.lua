@@ -14,6 +14,7 @@ local CONTENT_TYPES = { html = "text/html; charset=utf-8", json = "application/j
 -- When nginx replaces a backend's response, it drops all headers except WWW-Authenticate. These headers are restored from variables.
 local RESTORED_HEADERS = { ["Retry-After"] = "upstream_http_retry_after", Allow = "upstream_http_allow" }
 
+-- Turn a pushed list of pages into a table from each page's name to its text.
 local function index_by_name(decoded)
     local pages = {}
     for _, page in ipairs(decoded.pages) do
@@ -33,6 +34,7 @@ local function preferred_formats(accept)
     return "html", "json"
 end
 
+-- Return the page for a status, such as "404.html", or else the page for its class, such as "4xx.html".
 local function find_page(pages, status, format)
     return pages[status .. "." .. format] or pages[floor(status / 100) .. "xx." .. format]
 end
@@ -54,7 +56,7 @@ function _M.new(pdk)
     local ngx, get = ngx, pdk.get -- get reads an nginx variable
     -- page_sets looks up the pages that the headgate daemon has pushed, by name and configuration version (r.stamp).
     local page_sets = pdk.setting(index_by_name)
-    local hooks = { header = handler.correct_status } -- reports a timeout as 504 where nginx says 502
+    local hooks = { header = handler.correct_status } -- The hook `header` changes nginx's 502 to 504 if the cause was a timeout.
 
     function hooks.build(conf)
         conf.merged_statuses = setmetatable({}, { __mode = "k" }) -- the cache of merge_statuses, with weak keys
@@ -65,7 +67,7 @@ function _M.new(pdk)
         r.intercepts = merge_statuses(conf, r.intercepts or EMPTY)
         -- Look up the pages now, because a configuration update may replace them while the request waits for the backend.
         r.pages = page_sets:get(conf.pages, r.stamp)
-        if r.explaining then
+        if r.explaining then -- This is a dry run for `headgate explain`, and r:note() adds a line to its output.
             r:note("policy " .. conf.policy .. ": errors are answered with its pages")
         end
     end
@@ -88,7 +90,7 @@ function _M.new(pdk)
             end
         end
         r.response.add("Vary", "Accept")
-        -- A client may choose the ID, so it must be harmless in HTML and in JSON.
+        -- A client may choose the request ID, so drop it unless all its characters are harmless in HTML and in JSON.
         local id = (get("headgate_request_id") or ""):match("^[%w_.:-]*$") or ""
         -- Fill in the placeholders ${status} and ${request_id}.
         page = gsub(page, "%${([%a_]+)}", { status = r.status, request_id = id })

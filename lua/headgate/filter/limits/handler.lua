@@ -39,8 +39,9 @@ local function client_network(address, bits)
     return "6" .. sub(address, 1, whole_bytes) .. char(partial_byte) -- "6" marks the result as IPv6
 end
 
---- Identify the client of a request: by the configured claim, else by the authenticated subject, else by the client IP. Because of
--- this fallback, a client cannot avoid a limit by omitting a claim.
+--- Identify the client of a request: by the configured claim, else by the authenticated subject, else by the client IP. Because of this
+-- fallback, a client cannot avoid a limit by omitting a claim. limit.read_claim is set by hooks.build() below, if limit.by names a claim
+-- other than "sub".
 -- @treturn string identifies the client
 -- @treturn string the kind of counter: "addresses" or "identities"
 local function client_key(limit, r, client_claims)
@@ -55,7 +56,7 @@ local function client_key(limit, r, client_claims)
     return CLIENT_IP_PREFIX .. client_network(r.get("binary_remote_addr"), limit.ipv6Prefix), "addresses"
 end
 
--- Describe a limit in the output of `headgate explain`.
+-- Describe a limit in the output of `headgate explain`. r:note() adds a line to that output.
 local function explain(limit, r)
     r:note("policy " .. limit.policy .. ": " .. limit.requests .. " requests per " .. limit.per
         .. " for each " .. (limit.by == "sub" and "consumer" or limit.by)
@@ -75,12 +76,14 @@ local function save_header_values(r, limit, remaining, reset_seconds)
     end
 end
 
+--- Return the filter's hooks. `pdk` is the API that headgate offers to filters.
 function _M.new(pdk)
     local ngx = ngx
     local rates, quotas = rate.new(pdk), quota.new(pdk)
 
-    --- Count a request against limits[n] and all later limits. A rejected request must not use up any limit. For example, if the first
-    -- limit admits the request and the second rejects it, the call for the first limit gives its count back.
+    --- Count a request against limits[n], and recursively against all later limits. A rejected request must not use up any limit. For
+    -- example, if the first limit admits the request and the second rejects it, the call for the first limit gives its count back. The
+    -- fields needs_claims, claims_match, limiter and count_rejection of a limit are described at hooks.build() below.
     -- @treturn number|nil the seconds for Retry-After if the request is rejected
     local function count_request(limits, n, r)
         local limit = limits[n]
@@ -90,7 +93,7 @@ function _M.new(pdk)
         local client_claims = limit.needs_claims and r:claims_of(limit)
         if r:exempt(limit) then -- the policy's `except` matches
             return count_request(limits, n + 1, r)
-        elseif r.explaining then -- a dry run has no claims, and counts nothing
+        elseif r.explaining then -- This is a dry run for `headgate explain`, which has no claims and must count nothing.
             explain(limit, r)
             return count_request(limits, n + 1, r)
         elseif limit.claims_match and not limit.claims_match(client_claims) then -- the limit is for other clients
@@ -115,6 +118,7 @@ function _M.new(pdk)
         return retry_after
     end
 
+    -- Count the request, and respond with 429 and a Retry-After header if it exceeds a limit.
     local function enforce(limits, r)
         local retry_after = count_request(limits, 1, r)
         return retry_after and r:answer(TOO_MANY_REQUESTS, "rate-limited", retry_after)
@@ -158,6 +162,7 @@ function _M.new(pdk)
         return enforce(conf.limits_after_auth, r)
     end
 
+    -- Add the RateLimit headers to the response, if the request was counted against any limit.
     function hooks.header(_, r)
         if r.limits_remaining then
             local header = ngx.header

@@ -8,6 +8,7 @@
 -- "if ($http_x_api_key = revoked) { return 403; }" must work although a policy hides X-Api-Key. Such a request has two sets of variables:
 --   * The sanitized variables are the normal ones. Here $http_x_api_key is empty, so it cannot leak to a backend.
 --   * The original variables, in r.snippet.original, hold what the client sent. original_headers.call(r, f, action) runs f with them.
+--     r.snippet.original is nil if the request has only one set.
 local original_headers = require "headgate.filter.snippet.claims"
 local text = require "headgate.pdk.text"
 local url = require "headgate.pdk.url"
@@ -46,7 +47,8 @@ local function evaluate(r, action, value)
     elseif action.equals then
         local other = action.equals(r)
         result = value == other
-        -- A dry run (dry_run.lua) may ask how the rule would behave for a backend that treats /Admin/ like /admin.
+        -- A dry run (dry_run.lua) may ask how the rule would behave for a backend that treats /Admin/ like /admin. Only such a run sets
+        -- r.paths_equal_loosely.
         if not result and r.paths_equal_loosely then
             result = r.paths_equal_loosely(value, other) or false
         end
@@ -59,7 +61,7 @@ local function evaluate(r, action, value)
     return result
 end
 
--- Evaluate a condition on the raw URL again with the normalized path, so that an encoding such as /%61dmin cannot evade it.
+-- Evaluate a condition again with the normalized path in place of the raw URL, so that an encoding such as /%61dmin cannot evade it.
 local function evaluate_normalized(r, action, raw)
     local path = r.snippet.requested_path -- the normalized path before any rewrite
     local query = match(raw, "%?.*") or ""
@@ -79,8 +81,9 @@ local function test_condition(r, action)
     if evaluate(r, action, value) then
         return true
     end
-    -- A condition that blocks requests gets a second test, so that another spelling cannot evade it. A ban of /admin is also
-    -- tested with the normalized path, and a ban of example.com also with the hostname of "Host: example.com:80".
+    -- A condition that blocks requests gets a second test, so that another spelling cannot evade it. With action.normalized, a ban of
+    -- /admin is also tested against the normalized path. With action.bans_host, a ban of example.com is also tested against the bare
+    -- hostname, so that it matches "Host: example.com:80".
     if action.normalized and evaluate_normalized(r, action, value) then
         return true
     end
@@ -113,7 +116,7 @@ local function effect_of(scope)
     for _, action in ipairs(scope.actions or EMPTY) do
         if action.verb ~= "set" then
             local sends_response = action.status -- a `return`, or a rewrite that redirects
-            local applies_to_every_path = action.verb ~= "rewrite" or action.pattern == "^"
+            local applies_to_every_path = action.verb ~= "rewrite" or action.pattern == "^" -- The pattern "^" matches any path.
             if sends_response and applies_to_every_path then
                 return RESPONDS
             end
@@ -123,8 +126,9 @@ local function effect_of(scope)
     return ONLY_SETS_VARIABLES
 end
 
---- Handle an `if` whose condition is true for only one of the two sets of variables.
--- @tparam boolean matches_original true if that is the original set, and false if it is the sanitized set
+--- Handle an `if` whose condition is true for only one of the two sets of variables. The original set has two flags: may_be_forged if it
+-- has a header that only the gateway or a trusted proxy may send, and has_credential if it has a credential that a policy hides.
+-- @tparam boolean matches_original true if the condition holds for the original set, and false if it holds for the sanitized set
 local function run_ambiguous_if(r, scope, matches_original)
     local state, original = r.snippet, r.snippet.original
     local effect = effect_of(scope)
@@ -139,8 +143,8 @@ local function run_ambiguous_if(r, scope, matches_original)
         return r:answer(FORBIDDEN, "forbidden")
     end
 
-    -- For a block such as { return 403; }, the original headers decide. But a forged header must not get a client past
-    -- "if ($http_x_user != admin) { return 403; }". So if it may be forged, the block runs whichever set has matched.
+    -- For a block such as { return 403; }, the original headers normally decide whether it runs. But a forged header must not get a client
+    -- past "if ($http_x_user != admin) { return 403; }". So if a header may be forged, the block runs no matter which set has matched.
     if effect ~= ONLY_SETS_VARIABLES then
         if matches_original or original.may_be_forged then
             return enter_scope(r, scope)
@@ -148,7 +152,7 @@ local function run_ambiguous_if(r, scope, matches_original)
         return nil
     end
 
-    -- A block such as { set $blocked 1; } changes only the set of variables for which the condition is true.
+    -- What is left is a block such as { set $blocked 1; }. It changes only the set of variables for which the condition is true.
     if matches_original then
         if scope.own_access then
             state.pending_access_lists[#state.pending_access_lists + 1] = scope.own_access
@@ -160,11 +164,12 @@ local function run_ambiguous_if(r, scope, matches_original)
         end
         return nil
     end
-    state.original = nil -- hide the original variables, or handlers.set would change them too
+    -- Only the sanitized set has matched. Hide the original variables while the block runs, or handlers.set would change them too.
+    state.original = nil
     enter_scope(r, scope)
     state.original = original
-    -- enter_scope has also queued the block's allow/deny list. As for a `return`, the original headers decide about that list
-    -- unless they may be forged. They did not match, so take it off the queue.
+    -- enter_scope has also queued the block's allow/deny list. As for a `return`, the original headers decide whether that list applies,
+    -- unless they may be forged. The original headers did not match, so take the list off the queue again.
     if scope.own_access and not original.may_be_forged then
         state.pending_access_lists[#state.pending_access_lists] = nil
     end

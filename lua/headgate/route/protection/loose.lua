@@ -16,9 +16,10 @@ local _M = {}
 local NONE = {}
 local SLASH = byte("/")
 
--- Caches for each path index its paths, grouped by their lower-case form: { ["/admin"] = { "/admin", "/Admin" } }.
+-- For each path index, this weak table caches the index's paths, grouped by their lower-case form: { ["/admin"] = { "/admin", "/Admin" } }.
 local grouped_paths_by_index = setmetatable({}, { __mode = "k" })
 
+-- Return the paths in an index that equal lower_path if letter case is ignored.
 local function find_paths_ignoring_case(index, lower_path)
     if not grouped_paths_by_index[index] then
         local grouped = {}
@@ -38,7 +39,8 @@ end
 local function add_spellings(host, path, results)
     local lower_path = lower(path)
     local has_unconditional_rule = false
-    -- Respell the first `length` bytes of the path like each rule of the index that has them as its path.
+    -- Look up the first `length` bytes of the path in an index, ignoring case. For each rule that is found, add the path with those bytes
+    -- spelled as in the rule. This also sets has_unconditional_rule.
     local function add_from_index(index, length)
         local rule_paths = find_paths_ignoring_case(index or NONE, sub(lower_path, 1, length))
         for _, rule_path in ipairs(rule_paths) do
@@ -61,7 +63,7 @@ local function add_spellings(host, path, results)
     end
     -- An index set has the indexes `exact` and `prefix`, and the `lengths` of the prefixes, the longest first.
     local index_sets
-    if host.paths.rules then -- a Gateway API host holds its indexes itself
+    if host.paths.rules then -- Only a Gateway API host has this field. Such a host holds its indexes itself.
         index_sets = { host }
     else -- an Ingress host has a second set for the paths that a regex can outrank
         index_sets = { host.paths, host.paths.outrankable }
@@ -90,13 +92,16 @@ local function ignoring_case(run)
     end
 end
 
---- @tparam table router
+--- Create the search for loosely matching rules.
+-- @tparam table router the proxy's router, whose method rule(host, path) returns the rule that matches a path
 -- @treturn function find(host, path, strict_rule) returns the list of loosely matching rules, or nil if a regex fails.
 --   strict_rule is the rule that matches the path as the client sent it.
 function _M.new(router)
     local re_find = ignoring_case(router.re_find)
     local caseless_router = router:with_regexes(re_find, ignoring_case(router.re_match))
 
+    -- Return the path itself, followed by its spellings in the letter case of the rules. The search ends at the first host that has a rule
+    -- without further conditions.
     local function spellings(host, path)
         local results = { path }
         -- The chain is the host itself and the less specific hosts to which its requests can fall back.
@@ -108,9 +113,10 @@ function _M.new(router)
         return results
     end
 
-    --- `rule` matches the path with its trailing slash toggled. Report whether the toggling is what made it match. For example, take a
-    -- request for "/admin/". The exact rule "/admin" counts. The prefix "/" does not: it matches "/admin/" too, so the router has
-    -- already weighed it against strict_rule.
+    --- Report whether a rule matches only because the path's trailing slash was toggled. `rule` is known to match the toggled path, and
+    -- `path` is the original. For example, take a request for "/admin/". The exact rule "/admin" matches only the toggled path, so the
+    -- result is true. The prefix "/" matches "/admin/" too, so the result is false: the router has already weighed that rule against
+    -- strict_rule.
     local function matches_only_toggled(rule, path, strict_rule)
         if rule.type == "exact" then
             return true -- an exact rule matches only one form

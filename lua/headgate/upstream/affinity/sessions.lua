@@ -28,7 +28,7 @@ function _M.new(deps)
     local ngx = deps.ngx
     local self = {}
 
-    -- Return a keyed hash in URL-safe base64. It serves both for peer names and for signatures.
+    -- Return a keyed hash in URL-safe base64. It serves both for peer names and for signatures. directory.hash() is an HMAC in base64.
     local function hash(settings, text)
         local url_safe = gsub(directory.hash(ngx, settings.sessionKey, text), "[+/]", URL_SAFE)
         return url_safe
@@ -51,7 +51,8 @@ function _M.new(deps)
         if not settings.variable then
             settings.variable = settings.header and header_variable(settings.name) or "cookie_" .. settings.name
         end
-        -- without_copy avoids copying a long value into a Lua string. Only its first bytes are copied below.
+        -- With without_copy, get() returns a view of the value instead of copying it into a Lua string, because the value may be long.
+        -- sub() then copies only its first bytes.
         local value = deps.get(settings.variable, without_copy) or ""
         local token = value:sub(1, MAX_TOKEN_BYTES)
         -- The outer capture, `payload`, is "<peer name>.<start time>". The two captures inside it are its parts.

@@ -16,8 +16,9 @@ local mt = { __index = _M }
 --   random  math.random
 function _M.new(peers, previous, options)
     local subset = options.subset and min(options.subset, #peers) or 1
-    -- A sticky ring keeps a key with a peer that briefly stops responding, because a key such as the client IP often represents a session.
-    -- With a subset, the key is not bound to one peer, so it can move at once.
+    -- The ring (upstream/chash.lua) maps keys to peers. A sticky ring keeps a key with its peer while that peer briefly stops responding,
+    -- because a key such as the client IP often represents a session. With a subset, the key is not bound to one peer, so the ring need not
+    -- be sticky.
     local sticky = subset == 1
     return setmetatable({
         peers = peers, random = options.random,
@@ -27,7 +28,8 @@ function _M.new(peers, previous, options)
     }, mt)
 end
 
--- Return the peer for the request's key ctx.key, or nil if no peer is available.
+-- Return the peer for a request, or nil if no peer is available. `ctx` is the balancer's state for the request, and ctx.key is the text to
+-- hash.
 function _M:pick(ctx)
     local key, subset = ctx.key, self.subset
     local subset_has_all_peers = subset > 1 and subset == #self.peers

@@ -1,6 +1,6 @@
---- The load-balancing algorithm "random". It picks a peer (endpoint) with a probability proportional to its weight. During slow start,
--- the weight is multiplied by peer.share. The algorithm keeps no state, so any number of proxies together spread the load evenly.
--- Slow start ramps up a new peer: its share rises towards 1, and is unset afterwards.
+--- The load-balancing algorithm "random". It picks a peer (endpoint) with a probability proportional to its weight. The algorithm keeps no
+-- state, so any number of proxies together spread the load evenly.
+-- Slow start ramps up a new peer: its weight is multiplied by peer.share, which rises towards 1. After slow start, peer.share is nil.
 -- The algorithms p2c (power of two choices) and ewma (lowest average latency) draw their two candidates with this module, and chash
 -- (consistent hashing) uses it for requests without a key.
 
@@ -14,7 +14,7 @@ local mt = { __index = _M }
 
 -- After drawing an unavailable peer this many times, pick() falls back to scanning all peers.
 local MAX_DRAWS = 4
--- The least share of a peer in slow start, so that a draw among only such peers has a winner.
+-- A peer in slow start counts with at least this share. Otherwise all weights could be 0 if all peers have only just started.
 local MIN_SHARE = 0.001
 
 --- Create the algorithm for a list of peers. The unused argument is the previous instance. options.random works like math.random.
@@ -55,7 +55,8 @@ local function effective_weight(peer)
     return peer.weight * (share > MIN_SHARE and share or MIN_SHARE)
 end
 
---- Scan all peers, and draw one of the eligible ones.
+--- Draw one of the eligible peers other than `excluded`. The first loop adds up their weights. The second loop finds the peer on whose part
+-- of that total the random ticket falls.
 local function draw_by_scan(self, ctx, excluded)
     local peers, total = self.peers, 0
     for i = 1, self.count do
@@ -79,7 +80,7 @@ local function draw_by_scan(self, ctx, excluded)
     return last -- nil if no peer is eligible; otherwise only reached through a rounding error
 end
 
---- Draw a peer: each has a chance by its weight, and by its share while it is in slow start.
+--- Draw a peer. Each peer's chance is proportional to its weight, multiplied by its share while it is in slow start.
 -- @tparam table|nil excluded a peer that must not be drawn
 -- @treturn table|nil peer; nil when there is no eligible one
 function _M:pick(ctx, excluded)
@@ -103,8 +104,9 @@ function _M:pick(ctx, excluded)
     return draw_by_scan(self, ctx, excluded)
 end
 
---- Draw the second candidate of p2c and ewma. A peer in slow start is idle and would win most
--- comparisons, so it may challenge the first candidate only as often as its share says.
+--- Draw the second candidate for the algorithms p2c and ewma, which then compare it with `first`. A peer in slow start is idle and would
+-- win most comparisons, so it is sometimes dropped here. For example, with a share of 0.2 against a first candidate that is not in slow
+-- start, it takes part in only 20 % of the comparisons.
 -- @treturn table|nil the second candidate; nil if `first` wins without a comparison
 function _M:challenger(ctx, first)
     local second = self:pick(ctx, first)

@@ -13,8 +13,9 @@ local balancer = require "headgate.upstream.balancer"
 local layout_matches = require("headgate.ffi.layout").fits
 local native = require "headgate.ffi.native"
 local pools = require "headgate.upstream.policy.pools"
--- $headgate_peer names the peer for which the current try is counted, such as "10.0.0.1:80". The balancer appends this suffix when it
--- gives up, so that the log phase does not count the failed try again.
+-- The nginx variable $headgate_peer names the peer of the current try, such as "10.0.0.1:80", so that the log phase can count the try's
+-- result for that peer. The balancer appends this suffix when it gives up. The suffix tells the log phase that the failure has already been
+-- counted.
 local FAILURE_COUNTED_SUFFIX = require("headgate.upstream.peers").REFUSED
 local reasons = require "headgate.telemetry.reason"
 local respond = require "headgate.http.respond"
@@ -46,7 +47,7 @@ end
 --   get_request  from resty.core.base
 --   place        function() returns the key of the current request; see route/handover.lua
 --   state        the pushed state; see shared/state.lua
---   tls          the pushed TLS settings, built by tls.lua
+--   tls          the pushed TLS settings; get(name, stamp) returns them for the state version `stamp` (tls.lua)
 --   sessions     see affinity/sessions.lua
 --   now          function() returns monotonic seconds
 --   random       math.random
@@ -95,7 +96,8 @@ function _M.new(deps)
         policies[subrequest_key] = nil
     end
 
-    --- Like begin(), but also connect to the backend with the pushed TLS settings of the given name.
+    --- Like begin(), but also connect to the backend with the pushed TLS settings of the given name. `policy` may be nil. This function
+    -- also leases a keepalive pool (pools.lua), so that the request never reuses a connection that was verified with other TLS settings.
     -- @treturn string|nil the name of the keepalive pool; nil if the settings are missing or unusable
     function self.secure(name, upstream, http2, policy)
         local tls = policy and policy.tls or deps.tls:get(name, deps.state:stamp())
@@ -105,13 +107,13 @@ function _M.new(deps)
         policy = policy or {}
         -- HTTP/1 and HTTP/2 cannot share connections, so they lease their pools under different names.
         local owner = http2 and name .. " h2" or name
-        policy.lease = tls_pools:take(owner, upstream.runtime)
+        policy.lease = tls_pools:take(owner, upstream.runtime) -- upstream.runtime holds the upstream's peers and their health
         policy.tls = tls
         self.begin(policy)
         return policy.lease.name
     end
 
-    -- Cancel the timeout that begin_try() has set for the current try.
+    -- Cancel the timeout that begin_try() below has set for the current try, for example when the connection becomes a WebSocket.
     function self.lift_deadline()
         native.hooks().lift_deadline(deps.get_request())
     end
@@ -123,6 +125,7 @@ function _M.new(deps)
             and deps.sessions.find_peer(policy.session, upstream.runtime, policy.session_peer_name)
         ctx.any = false -- do not pick blocked peers, such as ejected ones
         local peer
+        -- resumable() reports whether the session's peer is available and has not failed this request yet.
         if session_peer and resumable(session_peer, ctx.tried) then
             peer = session_peer
         end
@@ -148,13 +151,14 @@ function _M.new(deps)
     local picker = {}
     function picker.pick(_, wrapper, ctx, pick_by_algorithm)
         local policy = policies[request_key()]
-        -- After a back-off, the request looks new to the balancer, so ctx.tried is not set. Fill it in for the duration of this choice.
+        -- ctx.tried holds the peers that have failed this request. After a back-off, the request looks new to the balancer, so ctx.tried is
+        -- not set. retry() has kept the failed peers in policy.tried, so use that set for this choice, and restore ctx.tried afterwards.
         local tried_by_balancer = ctx.tried
         ctx.tried = tried_by_balancer or policy.tried
         local peer = choose_peer(policy, wrapper.upstream, ctx, pick_by_algorithm)
         ctx.tried = tried_by_balancer
-        -- If only blocked peers are left, choose again without avoiding any. A peer that has failed once is better than one that is
-        -- known to be down.
+        -- After a back-off, avoiding the failed peers may leave only blocked peers. In that case, forget the failed peers and choose again:
+        -- a peer that has failed once is better than one that is known to be down.
         local follows_backoff = policy.tried and not tried_by_balancer
         local only_blocked_left = not peer or peer.blocked
         if follows_backoff and only_blocked_left then
@@ -165,7 +169,8 @@ function _M.new(deps)
         if not peer then
             return nil
         end
-        -- Refuse the peer if the leased pool may hold a connection to it that was verified with other TLS settings.
+        -- Refuse the peer if the leased pool may hold a connection to it that was verified with other TLS settings. pools.claim() returns
+        -- false in that case.
         if policy.lease and not pools.claim(policy.lease, peer.address) then
             return nil
         end
@@ -187,7 +192,7 @@ function _M.new(deps)
             codes = policy.codes
         end
         if seconds == huge and not policy.codes and not policy.tls then
-            return
+            return -- The hooks have nothing to do for this try.
         end
         local timeout_ms = 0 -- no timeout
         if seconds < huge then
@@ -202,6 +207,7 @@ function _M.new(deps)
         end
     end
 
+    -- Report whether the last try has sent any bytes to its peer.
     local function request_was_sent()
         local _, last_try_unsent = balancer.count_unsent_tries(get("upstream_bytes_sent"))
         return not last_try_unsent
@@ -227,6 +233,7 @@ function _M.new(deps)
             return upstream, true
         end
         begin_try(policy)
+        -- Hand the balancer a wrapper whose affinity is `picker` (see above). The wrapper is created once for each upstream.
         upstream.policy_wrapper = upstream.policy_wrapper
             or setmetatable({ affinity = picker, upstream = upstream }, { __index = upstream })
         return upstream.policy_wrapper
@@ -244,8 +251,9 @@ function _M.new(deps)
         return tonumber((get(variable) or ""):match("[%d.]*$"))
     end
 
-    --- Report whether a try that got no response headers may be repeated. A peer may have processed a request without responding, so a
-    -- request that is not idempotent is only retried if it was not sent.
+    --- Report whether a failed try may be repeated. It may not if the request body can be sent only once, or if response headers have
+    -- arrived. A peer may also have processed a request without responding, so a request that is not idempotent is only retried if it was
+    -- not sent.
     local function is_safe_to_retry(policy)
         if policy.streamed or last_value("upstream_header_time") then
             return false
@@ -280,7 +288,8 @@ function _M.new(deps)
     -- or waits for the back-off and returns, so that nginx proxies the request again.
     function self.retry()
         local policy = policies[request_key()]
-        -- Work out the status for the client in case there is no retry. nginx says 502 whenever the balancer gave up, whatever the cause.
+        -- Work out the status for the client in case there is no retry. nginx reports 502 whenever the balancer gave up, even after a
+        -- timeout. real_status() looks up the real cause, and returns 504 for a timeout.
         local status = last_value("upstream_status")
         if status ~= GATEWAY_TIMEOUT then
             status = balancer.real_status(get, BAD_GATEWAY)
@@ -291,7 +300,7 @@ function _M.new(deps)
         end
         -- If the hooks have discarded a response because of policy.codes, this is its status. Otherwise it is 0.
         local discarded_status = policy.codes and native.hooks().dropped(deps.get_request()) or 0
-        policy.new_peer = nil
+        policy.new_peer = nil -- The try has failed, so the client must not get a session token for its peer.
         if (policy.retries or 0) == 0 then
             return fail(status, policy)
         end
@@ -322,7 +331,7 @@ function _M.new(deps)
         runtime:count_event("retries") -- for the metrics
         policy.retries = policy.retries - 1
         policy.runtime = nil -- until the balancer runs for the next try
-        ngx.var.headgate_peer = peer_variable
+        ngx.var.headgate_peer = peer_variable -- Remove the suffix again, because the request goes on.
     end
 
     return self

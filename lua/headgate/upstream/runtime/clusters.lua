@@ -34,8 +34,8 @@ local function any_healthy(peers)
     return false
 end
 
---- Set `healthy` and `serving` for each cluster. Healthy clusters with a weight serve; if there are none, healthy standbys do;
--- and if there are none of those either, all clusters in use do.
+--- Set `healthy` and `serving` for each cluster. Normally the healthy clusters with a weight above 0 serve. If there are none, the healthy
+-- standby clusters serve. If no standby is healthy either, all clusters in use serve, although they are unhealthy.
 -- @treturn boolean whether any cluster in use is healthy
 local function choose_serving(clusters)
     local any_weighted_healthy, any_standby_healthy = false, false
@@ -66,7 +66,8 @@ end
 function methods:update_blocked()
     local any_cluster_healthy = choose_serving(self.clusters)
     local has_concurrency_limits = self.admission ~= base.UNLIMITED_ADMISSION
-    local available = has_concurrency_limits and {} -- false without limits, because only the limits need this set
+    -- Concurrency limits need the set of available peers. Without limits, `available` is false, and no set is collected.
+    local available = has_concurrency_limits and {}
     local any_panic, total_available = false, 0
     for _, cluster in ipairs(self.clusters) do
         local other_clusters_take_over = any_cluster_healthy and not cluster.healthy
@@ -74,7 +75,7 @@ function methods:update_blocked()
         -- Only the peers of serving clusters add to the upstream's capacity.
         local collect_into = cluster.serving and available or DO_NOT_COLLECT
         local panic, available_count = update_blocked_in_list(cluster.ready, ready_peers_have_backup, collect_into)
-        if available_count == 0 then -- the draining peers take over
+        if available_count == 0 then -- No ready peer is available, so the draining peers take over.
             panic, available_count = update_blocked_in_list(cluster.draining, other_clusters_take_over, collect_into)
         else -- the draining peers are updated too, but do not count as available
             update_blocked_in_list(cluster.draining, other_clusters_take_over, DO_NOT_COLLECT)
@@ -98,8 +99,8 @@ function methods:has_left(address)
     return peer.down and peer.blocked
 end
 
---- Report whether a retry is allowed. When a cluster dies, all of its requests need a retry, which would exceed any retry budget.
--- A try that sent nothing has put no load on any pod, so its retry does not count against the budget.
+--- Report whether a retry is allowed. When a cluster dies, all of its requests need a retry, which would exceed any retry budget. So this
+-- method exempts a retry from the budget if the failed try has sent nothing, because such a try has put no load on any pod.
 -- @tparam boolean|nil exempt_from_budget true if the caller already knows that this retry does not count
 function methods:retry(exempt_from_budget)
     -- nginx's variable $upstream_bytes_sent has one number per try, as in "412, 0". The pattern extracts the last number.
