@@ -30,7 +30,8 @@ type Channel interface {
 	Call(ctx context.Context, host string, request []byte) ([]byte, error)
 }
 
-// Message is a request or a response. Head and Error are encoded in the line of JSON, and Body follows that line.
+// Message is a request or a response. Head, whose type each topic defines for itself, and Error are encoded in the line of JSON. Body
+// follows that line.
 type Message[Head any] struct {
 	Head  Head   `json:"head"`
 	Error string `json:"error,omitempty"`

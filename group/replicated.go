@@ -72,7 +72,7 @@ func (r *Replicated[T]) Update(change func(current *T) *T) {
 	r.config.OnChange()
 }
 
-// Adopt takes over a copy of the value if it is newer than this host's own.
+// Adopt merges a copy that has arrived from another host. The value changes only if that copy is newer than this host's own.
 func (r *Replicated[T]) Adopt(received *T) {
 	r.Update(func(own *T) *T { return r.config.Merge(own, received) })
 }
@@ -132,7 +132,7 @@ func Sync[T, Response any](ctx context.Context, value *Replicated[T], protocol S
 		}
 		fetching.Lock()
 		defer fetching.Unlock()
-		received, err := protocol.Fetch(ctx, host, response)
+		received, err := protocol.Fetch(ctx, host, response) // ctx, because AnnounceTimeout does not apply to the download
 		if err != nil {
 			return response, err
 		}

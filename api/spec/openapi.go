@@ -9,6 +9,7 @@ import (
 	"headgate/api"
 )
 
+// object is a JSON object.
 type object = map[string]any
 
 // OpenAPI returns the OpenAPI document for the operations, as JSON. It uses version 3.0, which most client generators support.
@@ -16,8 +17,8 @@ func OpenAPI(operations []api.Operation) ([]byte, error) {
 	schemas := schemaRegistry{} // schemaOf adds each named struct to this map, which becomes components.schemas
 	paths := map[string]object{}
 	events := object{}
-	// An operation is either an HTTP endpoint or a type of server-sent event. Two are always present: the endpoint GET /events (Stream),
-	// and the event that tells a client that it has missed events (Reset).
+	// An operation is either an HTTP endpoint or a type of server-sent event. Two operations are always added. api.Stream is the endpoint GET
+	// /events, and api.Reset is the event that tells a client that it has missed events.
 	for _, o := range slices.Concat(operations, []api.Operation{api.Stream(), api.Reset()}) {
 		if o.IsEvent() {
 			events[o.ID] = object{"description": o.Summary, "schema": schemas.schemaOf(o.Response)}
@@ -54,8 +55,9 @@ func OpenAPI(operations []api.Operation) ([]byte, error) {
 // pathTemplate converts an http.ServeMux pattern to an OpenAPI path, by turning "{name...}" into "{name}".
 func pathTemplate(o api.Operation) string { return strings.ReplaceAll(o.Path, "...}", "}") }
 
-// describeOperation returns the Operation Object for an endpoint. The only endpoint without a response type is the event stream.
+// describeOperation returns OpenAPI's Operation Object for an endpoint.
 func (r schemaRegistry) describeOperation(o api.Operation) object {
+	// The only endpoint without a response type is the event stream.
 	response := content("text/event-stream", &schema{Type: "string"})
 	if o.Response != nil {
 		response = content("application/json", r.schemaOf(o.Response))
@@ -89,4 +91,5 @@ func (r schemaRegistry) describeOperation(o api.Operation) object {
 	return out
 }
 
+// content returns the value of OpenAPI's field "content", which gives the schema of a body for its media type.
 func content(mediaType string, s *schema) object { return object{mediaType: object{"schema": s}} }

@@ -48,7 +48,7 @@ func (r schemaRegistry) schemaOf(t reflect.Type) *schema {
 
 // nonNullSchemaOf is like schemaOf, for values that are never nil. It adds a named struct to the registry, and returns a reference to it.
 func (r schemaRegistry) nonNullSchemaOf(t reflect.Type) *schema {
-	zero := reflect.Zero(t)
+	zero := reflect.Zero(t) // Its methods, such as CanInt, classify the numeric types.
 	switch k := t.Kind(); {
 	case k == reflect.Pointer:
 		return r.nonNullSchemaOf(t.Elem())
@@ -75,6 +75,7 @@ func (r schemaRegistry) nonNullSchemaOf(t reflect.Type) *schema {
 	case t.Name() == "": // An unnamed struct is described inline.
 		return r.structSchema(t)
 	}
+	// The type is a named struct.
 	name := schemaName(t)
 	if _, known := r[name]; !known {
 		r[name] = nil // a placeholder, which ends the recursion if the type contains itself
@@ -106,7 +107,7 @@ func (r schemaRegistry) structSchema(t reflect.Type) *schema {
 		}
 		name = cmp.Or(name, f.Name)
 		s.propertyOrder = append(s.propertyOrder, name)
-		optional := strings.Contains(options, "omit")
+		optional := strings.Contains(options, "omit") // omitempty or omitzero
 		s.Properties[name] = r.schemaOf(f.Type)
 		if optional || f.Tag.Get("nullable") == "false" {
 			s.Properties[name] = r.nonNullSchemaOf(f.Type)
@@ -160,7 +161,7 @@ func schemaName(t reflect.Type) string {
 	}
 	packageName, typeName, _ := strings.Cut(words, ".")
 	words = releasedPackageName(packageName) + "." + typeName
-	// This Go type has been renamed since its schema was released.
+	// The Go type heartbeat.RejectedSender was called Stranger when its schema was released.
 	if words == "detect.RejectedSender" {
 		return "DetectStranger"
 	}

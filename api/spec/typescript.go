@@ -58,7 +58,7 @@ func (r schemaRegistry) querySchema(o api.Operation) *schema {
 
 // typeScript returns the schema as a TypeScript type. indent is the indentation of the line on which the type starts.
 func (s *schema) typeScript(indent string) string {
-	text := s.Type
+	text := s.Type // "string", "number" and "boolean" have the same name in TypeScript, so they need no case below.
 	switch {
 	case s.Ref != "":
 		text = strings.TrimPrefix(s.Ref, schemaRefPrefix)
@@ -68,7 +68,7 @@ func (s *schema) typeScript(indent string) string {
 		return "unknown"
 	case s.Type == "integer":
 		text = "number"
-	case s.Items != nil && s.Items.Nullable:
+	case s.Items != nil && s.Items.Nullable: // an array such as (string | null)[]
 		text = "(" + s.Items.typeScript(indent) + ")[]"
 	case s.Items != nil:
 		text = s.Items.typeScript(indent) + "[]"
@@ -100,7 +100,7 @@ func (s *schema) typeScriptObject(indent string) string {
 
 // propertyName returns name as a TypeScript property name, in quotes if it is not a valid identifier.
 func propertyName(name string) string {
-	if strings.ContainsAny(name, "-./ ") || name[0] <= '9' { // The second test catches a leading digit.
+	if strings.ContainsAny(name, "-./ ") || name[0] <= '9' { // The digits come before the letters in ASCII, so this catches a leading digit.
 		return strconv.Quote(name)
 	}
 	return name

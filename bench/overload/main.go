@@ -30,7 +30,8 @@ type options struct {
 
 	// These are the durations of the measurements without and with a flood. A flood's time starts once all of its clients have arrived.
 	quietDuration, floodDuration, haproxyFloodDuration time.Duration
-	queuedRequests                                     int
+	// queuedRequests is the number of requests that the test of the queue's fairness sends.
+	queuedRequests int
 }
 
 func main() {
@@ -38,7 +39,7 @@ func main() {
 		workers: []int{1, 32}, connections: 4096, queuedRequests: 600,
 		quietDuration: 10 * time.Second, floodDuration: time.Minute, haproxyFloodDuration: 3 * time.Second,
 	}
-	if stage.Quick() {
+	if stage.Quick() { // The environment variable QUICK asks for a short run.
 		opts = options{
 			workers: []int{4}, connections: 1024, queuedRequests: 300,
 			quietDuration: 3 * time.Second, floodDuration: 3 * time.Second, haproxyFloodDuration: time.Second,
@@ -46,7 +47,7 @@ func main() {
 	}
 	opts.protocols = []flood.Protocol{flood.HTTP1, flood.TLS, flood.HTTP2}
 	opts.proxies = []string{headgateName, haproxyName, tunedHAProxyName}
-	// stage.Program is the shared frame of the benchmarks. Its Main method parses the flags, calls Run, and returns the exit code.
+	// stage.Program holds what all benchmarks have in common. Its Main method parses the flags, calls Run, and returns the exit code.
 	program := stage.Program{
 		Name: "bench-overload", CorePolicy: stage.ShareAllCores, Binaries: []stage.Binary{stage.Headgate(&opts.headgate)},
 		Flags: func(flags *flag.FlagSet) {
@@ -81,7 +82,8 @@ func keepOnly[T any](list *[]T) func(string) error {
 	}
 }
 
-// result is printed as JSON on the last line. The first five fields summarize headgate's floods, as the worst value or the sum.
+// result is printed as JSON on the last line. The first five fields summarize headgate's floods. The first two hold the worst value of any
+// flood, and the other three hold sums.
 type result struct {
 	NeighbourOKPercent float64 `json:"neighbour_ok_percent"`
 	P99Ratio           float64 `json:"neighbour_p99_ratio"` // the neighbour's p99 latency during the flood, divided by its quiet p99

@@ -81,6 +81,7 @@ func measure(ctx context.Context, opts options) (r result, err error) {
 		for _, workers := range opts.workers {
 			for _, proxy := range opts.proxies {
 				b := &bench{opts: opts, protocol: protocol, proxy: proxy, workers: workers}
+				// The test kit needs a testing.TB. RunWithTB supplies one, and returns its failures as an error.
 				if err := stage.RunWithTB(ctx, b.runInto(&r)); err != nil { //nolint:contextcheck // RunWithTB passes ctx on in its testing.TB
 					failures = append(failures, fmt.Errorf("%s with %d workers and %s: %w", proxy, workers, protocol, err))
 				}
@@ -134,7 +135,7 @@ func (b *bench) runInto(r *result) func(testing.TB) {
 		}
 		runtime.GC()
 		_, quietP99 := b.measureNeighbour(t, min(b.opts.quietDuration, b.floodDuration()))
-		// The hung Service comes last, because HAProxy keeps its requests after their clients have left.
+		// The hung Service comes last. HAProxy keeps the requests to it even after their clients have left, which would affect a later case.
 		for _, overload := range []string{slowClients, hungService} {
 			row := b.measureFlood(t, overload)
 			row.QuietP99 = quietP99
@@ -176,7 +177,8 @@ func (b *bench) awaitService(t testing.TB) {
 	product.Eventually(t, func() error { return b.sendNeighbourRequest(t) })
 }
 
-// measureNeighbour sends requests at a fixed rate, whether or not earlier ones have ended. A failure counts as a timeout in p99.
+// measureNeighbour sends requests at a fixed rate, whether or not earlier ones have ended. It returns the percentage of successes, and the
+// 99th percentile of the latency in milliseconds. In that percentile, a failed request counts with the latency neighbourTimeout.
 func (b *bench) measureNeighbour(t testing.TB, duration time.Duration) (okPercent, p99 float64) {
 	latencies := make([]time.Duration, duration/neighbourInterval)
 	var succeeded atomic.Int64
@@ -205,7 +207,7 @@ func (b *bench) measureNeighbour(t testing.TB, duration time.Duration) (okPercen
 // floodClientCount returns how many clients, or HTTP/2 streams, it takes to demand twice the proxy's connection capacity.
 func (b *bench) floodClientCount(overload string) int {
 	if overload == hungService && b.protocol != flood.HTTP2 {
-		return b.opts.connections // each also takes a connection to the backend
+		return b.opts.connections // Half as many clients suffice, because each also takes a connection to the backend.
 	}
 	return 2 * b.opts.connections
 }
@@ -256,7 +258,7 @@ func (b *bench) measureFlood(t testing.TB, overload string) floodRow {
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 	rampUpTime := b.rampUpTime()
-	// If rejected clients retry after the same period, they keep arriving at the same rate as during the ramp-up.
+	// A rejected client retries after rampUpTime. So clients keep arriving at the same rate as during the ramp-up.
 	f := &flood.Flood{RetryAfter: rampUpTime}
 	var rampingUp sync.WaitGroup
 	rampingUp.Go(func() { b.rampUp(ctx, f, overload, rampUpTime) })
@@ -272,8 +274,8 @@ func (b *bench) measureFlood(t testing.TB, overload string) floodRow {
 	stop()
 	f.Wait()
 
-	row.TurnedAway = f.Shed.Load() + f.Failed.Load()
-	row.WebSocketsCut = webSockets.CheckAndClose()
+	row.TurnedAway = f.Shed.Load() + f.Failed.Load() // Shed counts the attempts that the proxy has rejected.
+	row.WebSocketsCut = webSockets.CheckAndClose()   // returns the number of broken WebSockets
 	moves, reloads := b.countMovesAndReloads(t)
 	row.Moves = moves - movesBefore
 	row.Reloads = reloads - reloadsBefore

@@ -42,15 +42,15 @@ func (b *bench) startHeadgate(t testing.TB) {
 	const hostCount, noExtraSettings = 2, ""
 	b.pair = b.lab.Start(hostCount, noExtraSettings)
 	for _, host := range b.pair {
-		host.Write("site.yaml", b.site.Manifests(), application.Manifests())
-		load.ScrapeDuring(t, &load.Scraper{Address: host.Metrics, Dial: host.Namespace.Dial})
+		host.Write("site.yaml", b.site.Manifests(), application.Manifests())                  // The host reads its objects from a folder.
+		load.ScrapeDuring(t, &load.Scraper{Address: host.Metrics, Dial: host.Namespace.Dial}) // scrapes the metrics, as Prometheus would
 		// Give nginx the CPU priority that it has under systemd. HAProxy inherits the same priority from this process.
-		master := host.Settle(t).Proxy.MasterPID
+		master := host.Settle(t).Proxy.MasterPID // Settle waits until the host serves the objects, and returns its status.
 		for _, pid := range append(product.Children(t, master), master) {
 			product.Must(t, stage.SetPriority(pid, stage.HighPriority))
 		}
 	}
-	b.lab.AwaitGroup()
+	b.lab.AwaitGroup() // waits until the two hosts know each other
 	b.lab.MoveVIP(b.pair[0])
 }
 
@@ -103,6 +103,7 @@ backend queued.test
 // startHAProxy starts HAProxy on a single host, at the address that headgate would use as its VIP.
 func (b *bench) startHAProxy(t testing.TB) {
 	certificate := product.Issue(t, nil, "edge", "healthy.test") // self-signed, because the issuer is nil
+	// Replace writes a file.
 	product.Replace(t, b.lab.Path("edge.pem"), string(product.CertificatePEM(certificate))+string(product.KeyPEM(certificate)))
 	product.Replace(t, b.lab.Path("haproxy.cfg"), b.haproxyConfig(b.lab.Path("edge.pem")))
 	network := netns.New(t)

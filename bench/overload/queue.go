@@ -45,7 +45,8 @@ func (p *slowPod) addActive(change int) {
 	p.peak = max(p.peak, p.active)
 }
 
-// queueRow is one proxy's result. Fewest and Most are the lowest and highest number of successful requests of any client.
+// queueRow is one proxy's result. Fewest and Most are the lowest and highest number of successful requests of any client. Peak is the
+// highest number of concurrent requests at the pod.
 type queueRow struct {
 	Proxy   string `json:"proxy"`
 	Workers int    `json:"workers"`
@@ -63,7 +64,7 @@ func (b *bench) measureQueue(t testing.TB) queueRow {
 	var clients sync.WaitGroup
 	for i := range served {
 		clients.Go(func() {
-			session := b.floodClient().NewSession()
+			session := b.floodClient().NewSession() // keeps its connection open between requests
 			defer session.Close()
 			for sent.Add(1) <= int64(b.opts.queuedRequests) { // all clients together send this many requests
 				if err := session.Get(t.Context(), queuedApp); err == nil {

@@ -9,7 +9,7 @@ import (
 	"headgate/sync/assemble"
 )
 
-// Component connects the admission webhook to the daemon. Setting webhook.listen turns it on.
+// Component connects the admission webhook to the daemon, whose services h provides. Setting webhook.listen turns the webhook on.
 func Component(h *component.Host) component.Component {
 	c := component.Component{Name: "webhook", MetricDocs: metricTable().Docs()}
 	address, enabled := h.Config.Webhook.Address()
@@ -29,7 +29,7 @@ func Component(h *component.Host) component.Component {
 	}
 	// The daemon calls each task's Start and then its Run. If either fails, it reports the error and retries the task.
 	c.Tasks = []component.Task{
-		{Start: s.restoreKeys, Run: s.reviewer.run}, // loads the saved keys, then keeps the validator in step with the cluster
+		{Start: s.restoreKeys, Run: s.reviewer.run}, // loads the saved keys, then keeps the reviewer's state in step with the cluster
 		{Start: s.checkClientCA},
 		port.Task(), // opens the port and serves it
 	}

@@ -57,7 +57,7 @@ func (k *keyring) update(s *snapshot.Snapshot) {
 	}
 	k.hasReadCluster = true
 	k.secretContent = text
-	var err error
+	var err error // the error of updating the copy on disk
 	keys, parseErr := ParseKeys(text)
 	switch {
 	case !exists:
@@ -70,7 +70,7 @@ func (k *keyring) update(s *snapshot.Snapshot) {
 	default:
 		k.log.Info("the webhook has its keys", "address", keys.Address, "caExpiry", keys.Expiry())
 		k.keys = keys
-		k.servingCertificate = nil // issueServingCertificate a new certificate from the new CA
+		k.servingCertificate = nil // The next handshake issues a certificate from the new CA.
 		err = statefile.Write(k.config.File, text, 0o600)
 	}
 	if err != nil {

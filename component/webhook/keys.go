@@ -46,10 +46,10 @@ type Generation struct {
 	Path        string `json:"Path"`
 }
 
-// String implements fmt.Stringer.
+// String hides the key and the secret path from logs.
 func (Generation) String() string { return "[redacted]" }
 
-// GoString implements fmt.GoStringer.
+// GoString hides the key and the secret path from the format %#v.
 func (Generation) GoString() string { return "[redacted]" }
 
 // hostName matches a DNS name in lower case, of up to 253 characters.

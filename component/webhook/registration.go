@@ -12,16 +12,16 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// SecretKey is the entry of the Secret that holds the Keys, the credentials of the admission webhook. They consist of the
-// previous, current and next generation of a CA and of a secret URL path.
+// SecretKey is the entry of the Secret that holds the Keys, the credentials of the admission webhook. The Keys have three generations
+// (previous, current and next), each with a CA and a secret URL path.
 const SecretKey = "keys.json"
 
 // apiServerTimeoutSeconds is how long the API server waits for the admission webhook's response.
 const apiServerTimeoutSeconds = 5
 
-// Secret returns the Secret from which the gateway hosts read the webhook's keys. It has the TLS type, because the hosts already watch
-// such Secrets and need no further permission. That type requires a certificate and a key, so it gets the current CA, which is not
-// valid for any host name.
+// Secret returns the Secret from which the edge hosts read the webhook's keys. It has the TLS type, because the hosts already watch such
+// Secrets and so need no further permission. That type requires the entries tls.crt and tls.key. They get the current CA, which is not
+// valid for any hostname.
 func (k *Keys) Secret(name snapshot.Key) *corev1.Secret {
 	text, _ := json.Marshal(k) // cannot fail for this type
 	key := pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: k.Current.Key})
@@ -45,7 +45,7 @@ func (k *Keys) Registration(
 		FailurePolicy: &policy, SideEffects: new(admissionregistrationv1.SideEffectClassNone),
 		TimeoutSeconds: new(int32(apiServerTimeoutSeconds)), AdmissionReviewVersions: []string{"v1"},
 	}
-	for _, kindName := range admission.Kinds() {
+	for _, kindName := range admission.Kinds() { // the kinds that the webhook checks, such as Ingress
 		kind, _ := snapshot.KindNamed(kindName)
 		// Consecutive kinds of the same API group share one rule.
 		n := len(hook.Rules)

@@ -27,10 +27,11 @@ const (
 	maxLines = 10
 )
 
-// `headgate webhook status` tests the webhook with a dry run of an Ingress named ProbeName. Whatever its class and namespace, that
-// Ingress gets a warning such as "headgate: the webhook answers at 192.0.2.1:8443". The address is the one that the API server has
-// called, so the command can tell whether the API server has picked up a changed ValidatingWebhookConfiguration.
-// If the check of an object fails, the warning starts with NotChecked instead.
+// `headgate webhook status` tests the webhook with a dry run of an Ingress named ProbeName. Whatever its class and namespace, that Ingress
+// gets a warning that starts with ProbeResponse, such as "headgate: the webhook answers at 192.0.2.1:8443". The address is the one that the
+// API server has called, so the command can tell whether the API server has picked up a changed ValidatingWebhookConfiguration.
+//
+// If the webhook is unable to check an object, whether a probe or not, it returns a warning that starts with NotChecked.
 const (
 	ProbeName     = "headgate-webhook-probe"
 	ProbeResponse = "headgate: the webhook answers at "
@@ -49,6 +50,7 @@ const (
 
 // review decides on one admission request. It fails open: if the object cannot be checked, it is admitted with a warning. That is safe
 // because the daemon copes with invalid objects, whereas a broken webhook must not block the cluster.
+// address is the host and port that the API server has called.
 func (s *Server) review(ctx context.Context, address string, r *admissionv1.AdmissionRequest) (*admissionv1.AdmissionResponse, outcome) {
 	response := &admissionv1.AdmissionResponse{UID: r.UID, Allowed: true}
 	kind, relevant := s.inScope(r)
@@ -60,7 +62,7 @@ func (s *Server) review(ctx context.Context, address string, r *admissionv1.Admi
 	change, err := decodeChange(kind, r)
 	var verdict admission.Verdict
 	if err == nil {
-		verdict, err = s.reviewer.review(ctx, change)
+		verdict, err = s.reviewer.review(ctx, change) // builds the configuration with the change, and collects the problems
 	}
 	switch {
 	case err != nil:
@@ -90,8 +92,8 @@ func (s *Server) review(ctx context.Context, address string, r *admissionv1.Admi
 	return response, admitted
 }
 
-// inScope reports whether the webhook should check the request. It repeats the rules of the ValidatingWebhookConfiguration,
-// because somebody may have widened them.
+// inScope returns the kind of the request's object, and reports whether the webhook should check the request. It repeats the rules of the
+// ValidatingWebhookConfiguration, because somebody may have widened them.
 func (s *Server) inScope(r *admissionv1.AdmissionRequest) (snapshot.Kind, bool) {
 	kind, _ := snapshot.KindNamed(r.Kind.Kind)
 	isWrite := r.Operation == admissionv1.Create || r.Operation == admissionv1.Update
@@ -114,7 +116,8 @@ func isDryRun(r *admissionv1.AdmissionRequest) bool { return r.DryRun != nil && 
 // decodeChange decodes the new object and, for an update, the old object.
 func decodeChange(kind snapshot.Kind, r *admissionv1.AdmissionRequest) (c admission.Change, err error) {
 	decode := func(raw []byte) (snapshot.Object, error) {
-		// A Kind decodes into the Go type of its field List. Replace that by the type for the request's API version, such as v1beta1.
+		// DecodeFromCluster takes the Go type to decode into from the Kind's field List. The request may use another API version than the
+		// default, such as v1beta1, so decode with a copy of the Kind that has the type of that version.
 		versioned := kind
 		versioned.List = kind.ListAt(r.Kind.Version)
 		o, err := versioned.DecodeFromCluster(raw)
@@ -132,7 +135,8 @@ func decodeChange(kind snapshot.Kind, r *admissionv1.AdmissionRequest) (c admiss
 	return c, err
 }
 
-// describeProblems turns the problems into messages, with the same wording as the Kubernetes Events for them.
+// describeProblems turns the verdict's problems into messages, with the same wording as the Kubernetes Events for them. kind and name
+// identify the object under review.
 func describeProblems(v admission.Verdict, kind, name string) (refusals, warnings []string) {
 	for _, unchecked := range v.Unchecked {
 		warnings = append(warnings, "headgate: "+unchecked)
@@ -172,6 +176,7 @@ func describeAccessChecks(v admission.Verdict, kind string, key snapshot.Key) (l
 	return firstLines(lines)
 }
 
+// firstLines keeps the first maxLines lines, and adds a line that counts the rest.
 func firstLines(lines []string) []string {
 	if len(lines) <= maxLines {
 		return lines

@@ -33,8 +33,9 @@ type Pass struct {
 }
 
 // reviewer validates admission requests, one at a time. It does that with an admission.Validator, which builds the gateway's configuration
-// with the proposed change. The builder is incremental, so the reviewer also keeps it up to date in the background. It is separate
-// from the daemon's own builder, so the reconcile loop never waits for a review.
+// with the proposed change. A build only processes what has changed since the previous build. To keep reviews fast, the reviewer therefore
+// also builds in the background after each pass. The Validator is separate from the daemon's own builder, so the reconcile loop never waits
+// for a review.
 type reviewer struct {
 	config      *Config
 	lastPass    atomic.Pointer[Pass]
@@ -93,9 +94,10 @@ func (r *reviewer) refreshObjects(p *Pass) {
 	objects.Resolutions = p.Objects.Resolutions
 	objects.Classless = &snapshot.Classless{Served: p.Classless}
 	r.state.Objects = &objects
-	r.state.LiveBuild = p.Result
+	r.state.LiveBuild = p.Result // the configuration that the daemon has built
 }
 
+// review checks one change. It fails if the daemon has not read the cluster yet, or if ctx ends while another build is running.
 func (r *reviewer) review(ctx context.Context, change admission.Change) (admission.Verdict, error) {
 	if r.lastPass.Load() == nil {
 		return admission.Verdict{}, errNotSynced

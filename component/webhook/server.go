@@ -70,8 +70,8 @@ func New(c Config) *Server {
 	s.keyring.config = &s.config
 	s.keyring.log = c.Log
 	s.reviewer.config = &s.config
-	s.reviewer.passChanged = make(chan struct{}, 1)
-	s.reviewer.lock = make(chan struct{}, 1) // used as a mutex for which a cancelled request can stop waiting
+	s.reviewer.passChanged = make(chan struct{}, 1) // signals that the daemon's reconcile loop has finished a pass
+	s.reviewer.lock = make(chan struct{}, 1)        // used as a mutex for which a cancelled request can stop waiting
 	return s
 }
 
@@ -168,7 +168,7 @@ func (s *Server) handleRequest(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "the body is not an AdmissionReview with a request, or is too large", http.StatusBadRequest)
 		return
 	}
-	response, result := s.review(r.Context(), r.Host, review.Request)
+	response, result := s.review(r.Context(), r.Host, review.Request) // result labels the metric, for example as "refused"
 	w.Header().Set("Content-Type", "application/json")
 	// A write error only means that the caller has disconnected.
 	_ = json.NewEncoder(w).Encode(admissionv1.AdmissionReview{TypeMeta: review.TypeMeta, Response: response})

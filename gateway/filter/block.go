@@ -42,7 +42,7 @@ func ReadsBlock[Spec any](name string, read func(*Block, *Spec)) BlockReader {
 type Origin struct {
 	// Policy is "namespace/name".
 	Policy string `json:"policy" show:"plain" stored:"no"`
-	// Except lists the requests that are exempt from a check. In Lua, r:exempt evaluates it.
+	// Except lists the requests that are exempt from a check. The request's method "exempt" evaluates it in Lua.
 	Except []Exception `json:"except,omitzero"`
 	// Owner is set for checks only. It decides when the check runs.
 	Owner Owner `json:"owner,omitzero" stored:"no"`
@@ -83,9 +83,9 @@ type Exception struct {
 	Path string `json:"path,omitzero" show:"plain"`
 	// Methods lists the exempt HTTP methods, and is nil for all methods.
 	//
-	// If From is set, Methods is always [NoMethod], and the real list is From.Methods. This keeps upgrades safe. Workers of release 0.3
-	// keep running for a while, and do not know From. They would read "GET from 10.0.0.0/8" as "GET from anywhere". With NoMethod, they
-	// exempt no request at all.
+	// If From is set, Methods is always [NoMethod], and the real list is From.Methods. This keeps upgrades safe. Workers of release 0.3 keep
+	// running for a while after an upgrade, and do not know From. They would read "GET from 10.0.0.0/8" as "GET from anywhere". With NoMethod,
+	// they exempt no request at all.
 	Methods []string `json:"methods,omitzero" show:"plain"`
 	// From limits the exception to some client IPs. It is nil for all clients.
 	From *ExemptClients `json:"from,omitzero"`
@@ -163,6 +163,7 @@ func (b *Block) problem(field string, reason problem.Reason, message string) pro
 
 // Setting returns a reference to a field, so that a filter can report problems about it after parsing, such as a missing Secret.
 func (b *Block) Setting(field string) claim.Setting {
+	// For a policy, the path of the field also serves as its name and as its title in messages.
 	return claim.Setting{Name: b.Field + field, Title: b.Field + field, Field: b.Field + field}
 }
 

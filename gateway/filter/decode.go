@@ -222,9 +222,10 @@ func describeInput(input any) string {
 	case json.Number:
 		return "the number"
 	}
-	return fmt.Sprint(input)
+	return fmt.Sprint(input) // a boolean
 }
 
+// describeType says which kind of value to write for a Go type, for an error message.
 func describeType(t reflect.Type) string {
 	switch t.Kind() {
 	case reflect.Pointer:

@@ -41,8 +41,8 @@ func (s Settings) AddComputed(name, value string) Settings {
 // HashPrefix starts the digest that replaces a secret key.
 const HashPrefix = "sha256:"
 
-// AddSecret appends a setting whose value is never shown. A value without HashPrefix is replaced by a fixed mark,
-// so its changes are not detected either.
+// AddSecret appends a setting whose value is never shown. Pass a hash that starts with HashPrefix, so that a diff can detect changes. Any
+// other value is replaced by a fixed placeholder, which hides its changes too.
 func (s Settings) AddSecret(name, hash string) Settings {
 	if hash != "" && !strings.HasPrefix(hash, HashPrefix) {
 		hash = redact.Mark

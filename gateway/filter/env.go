@@ -17,7 +17,7 @@ import (
 // The filter of an Ingress or route object is resolved for each path. The filter of an EdgePolicy is resolved once for all its routes,
 // so Path and Route are nil then.
 type Env struct {
-	World
+	World              // looks up other objects, and reports problems
 	Claim *claim.Claim // the parsed Ingress, route object or EdgePolicy
 	Path  *claim.Path  // the path of that object for which Route is being built
 	// Route has the backend's settings and the filters that were resolved so far. A filter may change the route's Profile
@@ -26,7 +26,7 @@ type Env struct {
 	// UsesErrorBackend is set if the path's Service is missing, and the Service for its error pages responds instead.
 	UsesErrorBackend bool
 	Options
-	Memo Memo
+	Memo Memo // caches parsed objects; see ParseOnce
 }
 
 // Options describe what the administrator's configuration allows and what this host supports.
@@ -64,16 +64,15 @@ type World interface {
 	OptionalConfigMap(claim.Ref, claim.Setting) (*snapshot.ConfigMap, error)
 	// Backend returns the upstream of a port of a Service.
 	Backend(claim.Callee) (model.UpstreamID, error)
-	// UpstreamOfFirstPort returns the upstream of a Service's first TCP port. If there is none, it reports a warning and returns "".
-	// protected means that requests which the gateway has denied must not reach the Service, not even to fetch an error page. That is
-	// the case if the Service, or the target of its ExternalName, is the backend of this path or of a path with access control.
+	// UpstreamOfFirstPort returns the upstream of a Service's first TCP port. If there is none, it reports a warning and returns "". The
+	// result protected is true if the Service, or the target of its ExternalName, is also the backend of this path or of a path with access
+	// control. A request that the gateway has denied must not reach such a Service, not even to fetch an error page.
 	UpstreamOfFirstPort(snapshot.Key, claim.Setting) (id model.UpstreamID, protected bool)
 	// ResolveRemoteURL finds the upstream behind a URL, such as auth-url. If this gateway itself serves the URL, the result tells the proxy to
 	// call that route internally. The problems are not reported yet, so that the caller can add to their messages.
 	ResolveRemoteURL(*claim.URL, claim.Setting) (model.Remote, []problem.Problem, error)
-	// IdentityProviderUpstream finds the upstream that an ordinary client would reach with a URL. It uses TLS even if
-	// this gateway serves the URL.
-	// Any problem other than a warning means that the server cannot be used. The caller reports the problems.
+	// IdentityProviderUpstream finds the upstream that an ordinary client would reach with a URL. Unlike ResolveRemoteURL, it uses TLS even if
+	// this gateway serves the URL. The caller reports the problems. Any problem other than a warning means that the server cannot be used.
 	IdentityProviderUpstream(*claim.URL, claim.Setting) (model.UpstreamID, []problem.Problem)
 	// OwnListenerUpstream is for a URL such as https://login.shop.test, whose hostname does not exist in DNS and whose port is one of the
 	// gateway's. It returns an upstream that leads to the HTTPS listener of this edge host. For any other URL, it returns "".
@@ -110,7 +109,8 @@ func (e *Env) RefuseMissing(setting claim.Setting, reason problem.Reason, missin
 	message = setting.Title + ": " + message
 	p := e.Claim.Problem(setting.Field, reason, message)
 	p.Missing = missing
-	// Add the consequence to the problem. For an EdgePolicy, gateway/compose adds it later, because it depends on the feature that failed.
+	// Add the consequence to the problem. For an EdgePolicy, Path is nil. gateway/compose then adds the consequence later, because it depends
+	// on the feature that failed.
 	if e.Path != nil {
 		p = p.WithOutcome(problem.PathsClosed) // tells the user that the paths fail closed until the problem is fixed
 	}

@@ -76,7 +76,8 @@ const (
 	// Restricts marks an access check. If one of its annotations is invalid and has no fallback to its default, the paths fail closed.
 	Restricts Access = iota
 	// MayRestrict marks a filter that is an access check only with certain values, such as an nginx snippet that contains "deny".
-	// The filter must then add those values to Claim.AccessFingerprint, so that headgate notices when an edit changes who has access.
+	// The filter must then add those values to Claim.AccessFingerprint, which is part of the parsed object. headgate compares the fingerprints
+	// of two versions of the object to notice when an edit changes who has access.
 	MayRestrict
 	// NeverRestricts marks a filter that is not an access check.
 	NeverRestricts
@@ -94,13 +95,13 @@ type Kind struct {
 	// route's nginx settings, such as compression.
 	Module string
 	// SkippableInAuthCalls matters if an authentication server is itself behind this gateway. The proxy's calls to that server then go through
-	// the server's route, and may skip this filter there.
+	// the server's route. If this flag is set, those calls may skip the filter on that route.
 	SkippableInAuthCalls bool
 	// FieldsIrrelevantToAccess lists the JSON fields of an access check that do not affect who is admitted.
 	FieldsIrrelevantToAccess []string
 
-	// Annotations declares the filter's Ingress annotations. After they are parsed, Ingress is called to add the filter
-	// if they enable it. Both may be nil.
+	// Annotations declares the filter's Ingress annotations. After they are parsed, the function Ingress is called. It adds the filter if the
+	// annotations enable it. Both fields may be nil.
 	Annotations []annotations.Annotation
 	Ingress     func(*Ingress)
 	// CompatibilityNotes documents the compatibility of these annotations with ingress-nginx.
@@ -151,7 +152,7 @@ func Add(to *claim.Filters, f Filter) {
 // Size returns an upper bound for the bytes that a filter adds to a route. A filter that references a ConfigMap must also add
 // claim.MaxConfigMapBytes to claim.Filters.Bytes, and a filter with a URL must add URLBytes.
 func Size(f Filter) int {
-	// Resolve may add the names of an upstream, a profile, a namespace and a shared value.
+	// A Resolver grows when it is resolved. This is room for the names of an upstream, a profile, a namespace and a shared value.
 	const resolvedBytes = 352
 	size := len(`"":,`) + len(f.Kind()) + len(Encode(f)) // the JSON member "kind":{...},
 	if _, grows := f.(Resolver); grows {

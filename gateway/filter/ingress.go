@@ -43,7 +43,8 @@ func (in *Ingress) Read(kinds []Kind) {
 		}
 		added := in.Filters.List[before:]
 		mayRestrictAccess := kind.Access != NeverRestricts
-		// Even then, the added filters are no access checks if they all report that their settings make them optional.
+		// A filter is "optional" if the route may be served without it until nginx has been reloaded, as a rate limit is. If all the added
+		// filters are optional, they are not listed as access checks.
 		if mayRestrictAccess && !model.AllOptional(added) {
 			in.Filters.Checks = append(in.Filters.Checks, added...)
 		}

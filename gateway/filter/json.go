@@ -52,7 +52,7 @@ func appendValue(buf []byte, v reflect.Value) []byte {
 func appendStruct(buf []byte, v reflect.Value) []byte {
 	buf = append(buf, '{')
 	// A large struct is pushed to the proxy separately, under a name (see StoreIfLarge). Here it becomes a reference such as
-	// {"stored":"NAME"}, followed only by the fields that are marked as inReference.
+	// {"stored":"NAME"}. The reference also has the fields with the tag stored:"no", because they can differ between routes.
 	stored := storedName(v) // "" for a struct that is written in full
 	if stored != "" {
 		buf = append(buf, `"stored":`...)
@@ -69,7 +69,7 @@ func appendStruct(buf []byte, v reflect.Value) []byte {
 				continue
 			}
 		}
-		if buf[len(buf)-1] != '{' {
+		if buf[len(buf)-1] != '{' { // This is not the first member of the object.
 			buf = append(buf, ',')
 		}
 		buf = AppendText(buf, f.Name)

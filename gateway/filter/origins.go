@@ -9,8 +9,9 @@ import (
 // Origins lists the EdgePolicies that have contributed to a filter, from the most general (such as a Gateway's) to the most specific.
 // It is empty for a filter that comes from annotations or from a Gateway API rule.
 //
-// An Origin names a policy, such as "shop/login", and lists in Except the requests that are exempt from it. A filter embeds it either
-// directly, or once in each of its entries if several policies apply. Filters have many different types, so reflection finds them.
+// An Origin names a policy, such as "shop/login", and lists in Except the requests that are exempt from that policy. A filter embeds an
+// Origin either directly, or in each of its entries if several policies apply. Filters have many different types, so the Origins are found
+// by reflection.
 func Origins(f any) []Origin { return appendOrigins(nil, reflect.ValueOf(f)) }
 
 // appendOrigins searches v recursively for structs that embed Origin. Consecutive entries of the same policy are listed once.
@@ -32,7 +33,7 @@ func appendOrigins(found []Origin, v reflect.Value) []Origin {
 			}
 			return append(found, origin)
 		}
-		for _, f := range Fields(v.Type()) {
+		for _, f := range Fields(v.Type()) { // the fields that are pushed to the proxy
 			found = appendOrigins(found, v.FieldByIndex(f.index))
 		}
 	}
@@ -61,8 +62,8 @@ func (o Origin) Exceptions() string {
 	return strings.Join(descriptions, "; ")
 }
 
-// ExemptLists returns the names of the IP lists in Except. Use them to detect changes: a list's name changes with any of its
-// networks, while Exceptions shows only the first few.
+// ExemptLists returns the names of the IP lists in Except. Use the names to detect changes. A list's name changes whenever any of its
+// networks does, whereas the text from Exceptions shows only the first few networks.
 func (o Origin) ExemptLists() (names []string) {
 	for _, e := range o.Except {
 		if e.From != nil {

@@ -18,7 +18,7 @@ type Rule struct {
 	Route RouteContext
 	// Field is the path of the filter, such as "spec.rules[0].filters[1]".
 	Field   string
-	Match   claim.Match
+	Match   claim.Match // the rule's path match
 	Filters claim.Filters
 }
 
@@ -34,7 +34,8 @@ type RouteContext interface {
 // RuleReader reads one type of filter of Gateway API.
 type RuleReader struct {
 	Type gatewayv1.HTTPRouteFilterType
-	// Read parses the filter's settings, and then clears their field. The caller can then detect leftover settings of other filter types.
+	// Read parses the filter's settings, and then clears their field in the HTTPRouteFilter. If any other field is still set afterwards, the
+	// caller knows that the user has also written settings for another filter type.
 	Read func(*Rule, *gatewayv1.HTTPRouteFilter)
 }
 
@@ -82,13 +83,14 @@ func (r *Rule) CheckMaxLength(field string, length, maxLength int) {
 // reason in Backend.Invalid, and the problem has already been reported.
 func (r *Rule) Callee(ref gatewayv1.BackendObjectReference) claim.Callee {
 	callee := r.Route.Callee(r.Field+".backendRef", ref)
-	r.Filters.Callees = append(r.Filters.Callees, callee)
+	r.Filters.Callees = append(r.Filters.Callees, callee) // records that the rule depends on this backend
 	return callee
 }
 
 // MaxRuleList is the maximum length that the Gateway API CRDs allow for lists of names and origins.
 const MaxRuleList = 64
 
+// tokenPattern matches a token (RFC 9110 section 5.6.2) of up to 256 characters.
 var tokenPattern = regexp.MustCompile("^[A-Za-z0-9!#$%&'*+.^_`|~-]{1,256}$")
 
 // CheckToken makes the rule invalid unless text is a valid name for an HTTP header or method.

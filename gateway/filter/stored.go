@@ -9,8 +9,8 @@ import "reflect"
 // once, and the routes get references to it, which lua/headgate/route/stored_checks.lua resolves.
 // This is transparent to the filters, both in Go and in Lua.
 
-// maxCopiedBytes is the size up to which a check is copied into each route. In release 0.3, a route with references fails closed.
-// Ordinary checks are smaller than this limit, and so keep working during a downgrade.
+// maxCopiedBytes is the size up to which a check is copied into each route. Release 0.3 does not know references, and makes a route that
+// has one fail closed. Ordinary checks are smaller than this limit, and so keep working during a downgrade.
 const maxCopiedBytes = 2048
 
 // StoredPrefix begins the names under which the large checks of a kind are pushed.
@@ -96,7 +96,8 @@ func withOrigins(f Filter, edit func(*Origin)) Filter {
 	return edited.Interface().(Filter)
 }
 
-// storedName returns Origin.Stored of an entry in a list, and "" for any other struct.
+// storedName returns Origin.Stored of an entry in a list, and "" for any other struct. An element of a slice is addressable, which the
+// pointer method editOrigin requires.
 func storedName(v reflect.Value) string {
 	if v.CanAddr() && v.CanInterface() {
 		if entry, ok := v.Addr().Interface().(policyEntry); ok {

@@ -37,7 +37,7 @@ func addressRule(text, value string) (model.AddressRule, error) {
 	if !network.IsValid() {
 		return model.AddressRule{}, fmt.Errorf("%.50q is not an address; write one address, one network such as 192.0.2.0/24, or all", text)
 	}
-	// Use an allow-list of this one network to compute its first and last address.
+	// An IPAllowList stores networks as ranges, so a list of this one network gives its first and last address.
 	list := model.NewIPAllowList([]netip.Prefix{network}, nil)
 	format := "4%x"
 	ranges := list.IPv4
@@ -50,13 +50,14 @@ func addressRule(text, value string) (model.AddressRule, error) {
 	}, nil
 }
 
+// allowOrDeny translates "allow ADDRESS" and "deny ADDRESS".
 func (b block) allowOrDeny(d directive) error {
 	rule, err := addressRule(d.Args[0], d.Name)
 	if err != nil {
 		return err
 	}
-	// In ingress-nginx, the annotation allowlist-source-range produces allow and deny rules that decide about every client. Only
-	// a nested block of the snippet can replace them. So drop any other rule. A "remark" is an error value that is only a warning.
+	// In ingress-nginx, the annotation allowlist-source-range produces allow and deny rules that decide about every client. A snippet can
+	// override them only inside a nested block, such as a location. A rule outside of such a block has no effect, so drop it with a warning.
 	outsideLocations := b.level <= inConfigSnippet // the three outermost levels: http, server, and the top of a configuration-snippet
 	if b.ingress.HasAllowlist && outsideLocations {
 		return warningError("as in ingress-nginx it has no effect, because allowlist-source-range decides first; " +
@@ -102,6 +103,7 @@ func (b block) limitExcept(d directive) (err error) {
 	return nil
 }
 
+// internal translates the directive "internal", which hides a location from direct requests.
 func (b block) internal(directive) error {
 	b.scope.Internal = true
 	b.summarize("answer 404, except after a rewrite or as an error page")

@@ -34,7 +34,7 @@ func (b block) addAction(action model.Action) {
 	b.scope.Actions = append(b.scope.Actions, action)
 	affectsRouting := action.Verb != model.DoSet && action.Verb != model.DoIf
 	if affectsRouting {
-		b.Rules.Routes = true
+		b.Rules.Routes = true // the snippet affects routing
 	}
 }
 
@@ -54,13 +54,14 @@ func (b block) set(d directive) error {
 	return nil
 }
 
+// breakDirective translates "break".
 func (b block) breakDirective(directive) error {
 	b.addAction(model.Action{Verb: model.DoBreak})
 	b.summarize("skip the remaining rewrites")
 	return nil
 }
 
-// parseStatus refuses the statuses that nginx uses internally for errors in TLS and request headers.
+// parseStatus parses a response status. It refuses 494 to 497, which nginx uses internally for errors in TLS and request headers.
 func parseStatus(text string) (int, error) {
 	n, err := strconv.Atoi(text)
 	inRange := n >= 200 && n <= 599
@@ -73,9 +74,10 @@ func parseStatus(text string) (int, error) {
 
 func isRedirect(status int) bool { return slices.Contains([]int{301, 302, 303, 307, 308}, status) }
 
-// optionalArgument returns the argument at the index, which is the last one that the directive allows, or "" if it was left out.
+// optionalArgument returns the last argument that a directive allows, which is at the given index, or "" if it was left out.
 func optionalArgument(args []string, index int) string { return strings.Join(args[index:], "") }
 
+// returnDirective translates "return status [body or URL]".
 func (b block) returnDirective(d directive) (err error) {
 	args := d.Args
 	// "return URL" is short for "return 302 URL".
@@ -190,7 +192,7 @@ func operandMayBeSecret(variable, operand string) bool {
 
 // ifDirective translates a block such as "if ($host = old.example) { return 404; }".
 func (b block) ifDirective(d directive) error {
-	words := withoutParentheses(d.Args)
+	words := withoutParentheses(d.Args) // the variable, and optionally an operator and an operand
 	action, err := b.parseCondition(words)
 	if err != nil {
 		return err
@@ -303,6 +305,7 @@ func (b block) errorPage(d directive) (err error) {
 // ownBackend matches upstream_balancer, which is ingress-nginx's name for the backend of the current path.
 var ownBackend = regexp.MustCompile(`^https?://upstream_balancer([/$].*)?$`)
 
+// proxyPass translates proxy_pass. A snippet may only name the path's own backend, in order to change the path that the backend receives.
 func (b block) proxyPass(d directive) (err error) {
 	parts := ownBackend.FindStringSubmatch(d.Args[0])
 	errOtherBackend := errors.New(

@@ -23,12 +23,13 @@ func AuthHeaders(text string) ([]model.TemplateHeader, error) {
 			continue
 		}
 		if d.Name != "proxy_set_header" || len(d.Args) != 2 || d.HasBlock {
-			const knownDirective = false // the message then does not quote a lone word, which might be part of a secret
+			// For an unknown directive, describeDirective does not quote a lone word, which might be part of a secret.
+			const knownDirective = false
 			return nil, fmt.Errorf("%s cannot be translated; write only proxy_set_header with a name, a value and a semicolon",
 				describeDirective(d, knownDirective))
 		}
 		name, value := d.Args[0], d.Args[1]
-		// Send the client IP in place of nginx's extended X-Forwarded-For list.
+		// In nginx, $proxy_add_x_forwarded_for is the client's X-Forwarded-For followed by the client IP. Send only the client IP.
 		value = strings.ReplaceAll(value, "$proxy_add_x_forwarded_for", "$remote_addr")
 		header, err := model.ParseTemplateHeader(name, value)
 		if err != nil {

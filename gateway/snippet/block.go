@@ -32,10 +32,11 @@ const (
 // Some headgate.io annotations are converted into directives and translated here too. Their errors mention no line or directive,
 // because the user has written neither.
 type block struct {
-	// the state of the whole translation: the Ingress, the current snippet (src), the supported directives (kinds) and the results
+	// translation is the state that all blocks share: the Ingress, the current snippet (currentSource), the supported directives
+	// (directiveKinds) and the results.
 	*translation
-	level level
-	scope *model.Scope
+	level level        // the nginx context of this block
+	scope *model.Scope // receives the block's rules
 	// summaryPrefix describes the enclosing blocks for the summary, such as "path /admin: ". It is "" at the top level.
 	summaryPrefix string
 }
@@ -82,7 +83,7 @@ func (b block) canDropDirective(d directive, err error) bool {
 	if !errors.As(err, new(harmlessError)) {
 		return false
 	}
-	if b.currentSource.global { // The administrator's snippet is spared the further checks.
+	if b.currentSource.global { // The administrator's snippets are trusted not to hide an access rule in the directive.
 		return true
 	}
 	return b.containsNoOtherDirective(d) && !mayRejectClients(d)
@@ -93,10 +94,11 @@ func (b block) canDropDirective(d directive, err error) bool {
 func (b block) containsNoOtherDirective(d directive) bool {
 	return !d.HasBlock && !slices.ContainsFunc(d.Args, func(arg string) bool {
 		_, known := b.directiveKinds[arg]
-		return known || accessDirective.MatchString(arg)
+		return known || accessDirective.MatchString(arg) // The argument is the name of a directive.
 	})
 }
 
+// translate checks that a directive is supported and well-formed, and calls its translation function.
 func (b block) translate(d directive) error {
 	// Detect a missing semicolon that has turned an access rule into arguments, as in "add_header A b deny all;".
 	if name := swallowedDirective(d); name != "" && !b.currentSource.isHeadgateAnnotation {
@@ -131,7 +133,7 @@ func (b block) summaryLine(text string) string {
 	if b.currentSource.global {
 		name = "global " + name
 	}
-	line := fmt.Sprintf("%s: %.120s%.160s", name, b.summaryPrefix, text)
+	line := fmt.Sprintf("%s: %.120s%.160s", name, b.summaryPrefix, text) // truncates a long prefix or text
 	// Replace line breaks and other unprintable characters by spaces.
 	return strings.Map(func(r rune) rune {
 		if unicode.IsPrint(r) {
@@ -157,13 +159,13 @@ func (b block) translateLocation(d directive) error {
 		inner.summaryPrefix = b.summaryPrefix
 	}
 	inner.translateAll(d.Block)
-	b.Rules.Routes = true
+	b.Rules.Routes = true // the snippet affects routing
 	// If part of a location cannot be translated, its requests go to the backend, as if the location did not exist.
 	isError := func(f failure) bool { return !errors.As(f.err, new(warningError)) }
 	incomplete := slices.ContainsFunc(b.failures[failuresBefore:], isError)
 	wantsBackend := incomplete || slices.ContainsFunc(d.Block, expectsBackend)
-	isNamed := loc.Match == "@" // as in "location @fallback"
-	loc.HasProxyPass = wantsBackend && !isNamed && !respondsToAll(d.Block)
+	isNamed := loc.Match == "@"                                            // as in "location @fallback"
+	loc.HasProxyPass = wantsBackend && !isNamed && !respondsToAll(d.Block) // true sends the location's requests to the backend
 	inner.respondForTryFiles(&loc, d.Block)
 	b.scope.Locations = append(b.scope.Locations, loc)
 	switch {
@@ -186,7 +188,8 @@ func (b block) respondForTryFiles(loc *model.Location, directives []directive) {
 			continue
 		}
 		loc.HasProxyPass = false
-		// An ordinary location without a backend responds with 404 anyway, after it has applied its allow and deny rules.
+		// An ordinary location without a backend responds with 404 anyway, after it has applied its allow and deny rules. So only another status,
+		// or a named location, needs an action.
 		isNamed := loc.Match == "@"
 		if status != statusNotFound || isNamed {
 			b.addAction(model.Action{Verb: model.DoRespond, Status: status})
@@ -194,6 +197,7 @@ func (b block) respondForTryFiles(loc *model.Location, directives []directive) {
 	}
 }
 
+// named returns a predicate for directives with the given name.
 func named(name string) func(directive) bool { return func(d directive) bool { return d.Name == name } }
 
 // respondsToAll reports whether a location responds to every request itself, with "return" or "deny all".

@@ -29,14 +29,16 @@ type directiveKind struct {
 	translate        translateFunc
 }
 
+// skipDirective is the translateFunc of directives that need no translation.
 func skipDirective(block, directive) error { return nil }
 
 // requestKinds lists the directives that act on requests.
 //
-// The sets of contexts are:
+// The values of levels are sets of nginx contexts. Besides single contexts such as inServer, these occur:
 //   - inConfigSnippet: the top level of the annotation configuration-snippet
 //   - inBlocks: http, server, inConfigSnippet and location
 //   - inScript: server, inConfigSnippet, location and if, where nginx allows set, return and rewrite
+//   - anywhere: inBlocks and if
 func requestKinds() []directiveKind {
 	const inLocations = inConfigSnippet | inLocation
 	return []directiveKind{
@@ -234,6 +236,7 @@ func translatedKinds() []directiveKind {
 	return slices.Concat(requestKinds(), responseKinds(), settingKinds())
 }
 
+// kindsByName returns the directiveKind for the name of each accepted directive.
 var kindsByName = sync.OnceValue(func() map[string]directiveKind { //nolint:gochecknoglobals // never changed, and needed for every snippet
 	byName := map[string]directiveKind{}
 	for _, k := range append(translatedKinds(), ineffectiveKind()) {
@@ -244,8 +247,8 @@ var kindsByName = sync.OnceValue(func() map[string]directiveKind { //nolint:goch
 	return byName
 })
 
-// unsupportedDirective holds the advice for unsupported directives. Names may have wildcards. An error of type harmlessError means that
-// the route is safe to serve without the directive.
+// unsupportedDirective holds the advice for some unsupported directives. names lists them, separated by spaces, and may have wildcards. If
+// why is a harmlessError, the route is safe to serve without the directive.
 type unsupportedDirective struct {
 	names string
 	why   error

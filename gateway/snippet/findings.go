@@ -36,7 +36,8 @@ const (
 	failClosedSuffix    = "; until then the paths return 503, because the snippet may restrict access"
 )
 
-// reportFailures turns the failures into Findings. Their number is limited, but the first one that closes the paths is always included.
+// reportFailures turns the failures into Findings. Their number is limited, with two exceptions that affect what is served. The first
+// finding that closes the paths is always included, and so is each finding that makes the Ingress invalid.
 func (x *translation) reportFailures() {
 	reportedFailClosed := false
 	for _, failed := range x.failures {
@@ -111,7 +112,7 @@ func mayRejectClients(d directive) bool {
 	switch {
 	case d.Name == "server", d.Name == "map", d.Name == "geo":
 		return false // Whatever these blocks contain, it is not an access rule for the Ingress's paths.
-	case isSplitCookieWorkaround(d):
+	case isSplitCookieWorkaround(d): // known Lua code that only copies cookies
 		return false
 	case strings.EqualFold(d.Name, "return"):
 		// A return restricts access unless it is clearly a success or a redirect.
@@ -159,7 +160,7 @@ var swallowedName = regexp.MustCompile(`^(deny|return|limit_(except|req|conn)|au
 // returns the name of that rule, or "".
 func swallowedDirective(d directive) string {
 	if d.Name == "if" {
-		return ""
+		return "" // The words of a condition are not directives.
 	}
 	for i, arg := range d.Args {
 		// "internal" has no arguments. It may be an ordinary value, as in "add_header X-Zone internal", so it counts only from the third

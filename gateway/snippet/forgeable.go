@@ -30,7 +30,7 @@ func (x *translation) recordForgeableHeader(variable string) {
 	if x.forgeryWarningsByHeader == nil {
 		x.forgeryWarningsByHeader = map[string]failure{}
 	}
-	// A failure whose error is a remark is only a warning: the directive is still translated.
+	// A failure with a warningError is only a warning, so the directive is still translated.
 	x.forgeryWarningsByHeader[name] = failure{
 		src: x.currentSource, err: warningError(fmt.Sprintf("line %d: directive %q reads the header %s, which clients can forge or leave out; "+
 			"restrict access by $remote_addr, $host or auth-url instead", x.currentDirective.Line, x.currentDirective.Name, name)),

@@ -41,7 +41,7 @@ var (
 // If only the variables in the value are invalid, it returns the error together with a rule that has the name. Callers still add such
 // a rule for a request header. For example, if "X-User $unknown" were simply dropped, the backend would get the X-User of the client.
 func (b block) headerRule(name, value string) (model.HeaderRule, error) {
-	b.headerCount++
+	b.headerCount++ // counts for the whole Ingress: b is a copy, but it holds this field through a pointer
 	if b.headerCount > maxHeaders {
 		return model.HeaderRule{}, fmt.Errorf("too many headers are changed; write at most %d", maxHeaders)
 	}
@@ -99,7 +99,7 @@ func (b block) proxySetHeader(d directive) error {
 			return nil
 		}
 	}
-	atHTTPOrServerLevel := b.level < inConfigSnippet
+	atHTTPOrServerLevel := b.level < inConfigSnippet // The levels are ordered from the outermost block inwards.
 	if atHTTPOrServerLevel {
 		return warningError("as in ingress-nginx it has no effect here; move it to configuration-snippet")
 	}
@@ -108,7 +108,8 @@ func (b block) proxySetHeader(d directive) error {
 		b.addBackendHeaderRule(rule)
 		return nil
 	}
-	// Remove the client's header, as headerRule explains. That is unnecessary for a header that nginx.conf overwrites anyway.
+	// If only the value is invalid, add the rule anyway, so that the client's header is removed (see headerRule). That is unnecessary for a
+	// header that nginx.conf overwrites, which is one that has a HeaderVariable.
 	onlyValueInvalid := rule.Name != ""
 	if onlyValueInvalid && model.HeaderVariable(rule.Name) == "" {
 		b.addBackendHeaderRule(rule)
@@ -149,8 +150,8 @@ func displayHeader(rule model.HeaderRule) string {
 	return rule.Name + ": " + value
 }
 
-// parseHeadersMoreOptions reads the options of the module headers-more, and returns the other arguments.
-// For example, `-s "404 500" -t text/html "X-A: b"` limits the line "X-A: b" to two statuses and one media type.
+// parseHeadersMoreOptions reads the options of the module headers-more into a rule that has no name or value yet. It returns the other
+// arguments as lines. For example, `-s "404 500" -t text/html "X-A: b"` limits the line "X-A: b" to two statuses and one media type.
 func parseHeadersMoreOptions(args []string) (options model.HeaderRule, lines []string, err error) {
 	for ; len(args) > 0; args = args[1:] {
 		switch arg := args[0]; {
@@ -174,7 +175,7 @@ func parseHeadersMoreOptions(args []string) (options model.HeaderRule, lines []s
 			lines = append(lines, arg)
 		}
 	}
-	const maxTypeBytes = 8 * maxListItems
+	const maxTypeBytes = 8 * maxListItems // the total length of all media types
 	itemCount := len(options.Statuses) + len(options.Types)
 	typeBytes := len(strings.Join(options.Types, ""))
 	if itemCount > maxListItems || typeBytes > maxTypeBytes {
@@ -220,7 +221,7 @@ func (b block) translateHeadersMoreLine(directiveName, line string, options mode
 	rule.Value = validated.Value
 
 	isRequestHeader := strings.Contains(directiveName, "input")
-	if isRequestHeader && validated.Name != "" {
+	if isRequestHeader && validated.Name != "" { // The name is set if it is valid.
 		b.addClientHeaderRule(rule) // even if its value is invalid, as headerRule explains
 		return err
 	}
@@ -236,6 +237,7 @@ func (b block) translateHeadersMoreLine(directiveName, line string, options mode
 	return nil
 }
 
+// hideHeader translates `proxy_hide_header NAME`.
 func (b block) hideHeader(d directive) error {
 	if strings.EqualFold(d.Args[0], "Upgrade") {
 		return harmlessError("WebSockets need header Upgrade; remove the directive")
@@ -251,14 +253,14 @@ func (b block) hideHeader(d directive) error {
 // passHeader translates proxy_pass_header, which only matters for the headers that nginx hides by default.
 func (b block) passHeader(d directive) error {
 	if name := strings.ToLower(d.Args[0]); name == "server" || name == "date" || strings.HasPrefix(name, "x-accel-") {
-		// Copy the backend's header to the response, as more_set_headers would.
+		// Copy the backend's header to the response, as more_set_headers would. moreHeaders treats a directive without a name as that one.
 		variable := "$upstream_http_" + strings.ReplaceAll(name, "-", "_")
 		return b.moreHeaders(directive{Args: []string{d.Args[0] + ": " + variable}})
 	}
 	return nil
 }
 
-// expires translates the directive of that name. Its value is a single variable, a keyword, or a time such as "30d" or "-1".
+// expires translates the directive `expires VALUE`. The value is a single variable, a keyword, or a time such as "30d" or "-1".
 func (b block) expires(d directive) (err error) {
 	value := strings.Join(d.Args, " ")
 	if !oneVariable.MatchString(value) && !slices.Contains([]string{"off", "epoch", "max"}, value) {
@@ -274,6 +276,7 @@ func (b block) expires(d directive) (err error) {
 	return nil
 }
 
+// defaultType translates `default_type TYPE`.
 func (b block) defaultType(d directive) error {
 	h, err := model.ParseHeader("Content-Type", d.Args[0])
 	b.scope.ContentType = h.Value
@@ -315,6 +318,7 @@ func (b block) cookieFlags(d directive) (err error) {
 	return nil
 }
 
+// subFilter translates `sub_filter FROM TO`, which replaces text in the response body.
 func (b block) subFilter(d directive) error {
 	from, err := b.parseTemplate(d.Args[0])
 	to, parseErr := b.parseTemplate(d.Args[1])
@@ -327,11 +331,12 @@ func (b block) subFilter(d directive) error {
 			model.MaxReplacements, maxSearchBytes)
 	}
 	b.scope.Replace = append(b.scope.Replace, [2]model.Template{from, to})
-	b.Tuning.Replace = true
+	b.Tuning.Replace = true // enables the replacement of text in nginx.conf
 	b.summarize("replace %q in the response body", d.Args[0])
 	return nil
 }
 
+// subFilterTypes translates `sub_filter_types TYPE...`.
 func (b block) subFilterTypes(d directive) error {
 	contentTypes := strings.ToLower(strings.Join(d.Args, " "))
 	b.scope.ReplaceTypes = append(b.scope.ReplaceTypes, strings.Fields(contentTypes)...)

@@ -12,9 +12,9 @@ import (
 // This file translates the annotation modsecurity-snippet. It supports choosing the engine mode, enabling the OWASP Core Rule Set and
 // disabling rules by ID. Custom rules are never run.
 //
-// The translation x has the Ingress's annotations in x.ingress, the current snippet in x.currentSource, and that snippet's errors in
-// x.failures. Its results are x.ModSecurityEngine, x.CoreRules and x.Tuning. x.Rules.Summary describes them for `headgate explain`. A block
-// embeds the translation, so b.ModSecurityEngine is the same field as x.ModSecurityEngine.
+// The receiver x is the translation of one Ingress. It has the annotations in x.ingress, the current snippet in x.currentSource, and that
+// snippet's errors in x.failures. The results go into x.ModSecurityEngine, x.CoreRules and x.Tuning, and x.Rules.Summary describes them for
+// `headgate explain`. The receiver b embeds the translation, so b.ModSecurityEngine is the same field as x.ModSecurityEngine.
 
 // maxSkippedRules limits the IDs and ranges of IDs that a snippet may disable.
 const maxSkippedRules = 200
@@ -59,7 +59,8 @@ func parseModSecurity(text string) []directive {
 		} else {
 			list = append(list, directive{Name: strings.Fields(line)[0], Args: words[1:], Line: i + 1})
 		}
-		// The action "chain" can be on any line of a rule. chainedRule expects a separator before it, so add one for the start of the line.
+		// The action "chain" can be on any line of a rule. chainedRule expects a quote or comma before the action, so a comma is prepended in
+		// case the line starts with it.
 		chainOnEarlierLine := afterBackslash && afterChain
 		afterChain = chainOnEarlierLine || chainedRule.MatchString(","+line)
 		afterBackslash = endsInBackslash
@@ -78,20 +79,21 @@ func (x *translation) readModSecurity() {
 	summaryLenBefore := len(x.Rules.Summary)
 	// Translate the snippet even if it will not be used, because the result tells whether the paths are safe without it.
 	x.translateModSecurityText()
-	// Protection is lost only if the engine would block requests, and a line that is not harmless could not be translated.
+	// The snippet may restrict access in a way that is lost, if the engine would block requests and a line that could block them was not
+	// translated. With mayRestrictAccess, the paths then fail closed.
 	engineBlocks := x.ModSecurityEngine != "off" && x.ModSecurityEngine != "detectiononly"
 	isSerious := func(f failure) bool { return !errors.As(f.err, new(harmlessError)) }
 	x.currentSource.mayRestrictAccess = engineBlocks && slices.ContainsFunc(x.failures, isSerious)
 
 	modSecurityEnabled := x.ingress.ModSecurityEnabled
 	switch {
-	case x.ingress.SnippetsDisabled:
+	case x.ingress.SnippetsDisabled: // The administrator has turned snippets off.
 		// The whole snippet is ignored. If it has "SecRuleEngine On", that protection is lost too, and the paths fail closed.
 		turnsEngineOn := modSecurityEnabled && x.ModSecurityEngine == "on"
 		x.reportIfDisabled(source{name: ModSecurity, mayRestrictAccess: x.currentSource.mayRestrictAccess || turnsEngineOn})
 		x.discardModSecurityResults(summaryLenBefore)
 	case !modSecurityEnabled:
-		if x.ModSecurityEngine != "off" {
+		if x.ModSecurityEngine != "off" { // The snippet's author expects ModSecurity to run.
 			warning := warningError(`ModSecurity is off; add the annotation enable-modsecurity: "true"`)
 			x.failures = append(x.failures, failure{src: x.currentSource, err: warning})
 		}
@@ -165,7 +167,8 @@ func explainUnsupportedSecDirective(d directive) error {
 	const customRulesAdvice = "rules of an Ingress are not run; write SecRuleRemoveById to turn a rule off, " +
 		"or headgate.io/require-headers and headgate.io/deny-paths to refuse requests"
 	text := strings.Join(d.Args, " ")
-	swallowsRuleEngine := slices.Contains(d.Args, "secruleengine") // A missing line break has turned that directive into an argument.
+	// If a line break is missing, a following SecRuleEngine directive has become an argument of this one. It may have turned blocking on.
+	swallowsRuleEngine := slices.Contains(d.Args, "secruleengine")
 	switch {
 	case blockingRule.MatchString(text) || swallowsRuleEngine:
 		return errors.New(customRulesAdvice)

@@ -52,7 +52,7 @@ func parseTime(text string) (time.Duration, error) {
 // routeWide wraps the translation of a directive that applies to a whole route, and rejects it inside a location or an if.
 func routeWide(translateDirective translateFunc) translateFunc {
 	return func(b block, d directive) error {
-		isAtTopLevel := b.summaryPrefix == "" // The prefix names the enclosing blocks. "location /" has none, as it covers all paths.
+		isAtTopLevel := b.summaryPrefix == "" // summaryPrefix names the enclosing blocks. It omits "location /", which covers all paths.
 		if isAtTopLevel {
 			return translateDirective(b, d)
 		}
@@ -64,7 +64,8 @@ func routeWide(translateDirective translateFunc) translateFunc {
 	}
 }
 
-// addSetting records a directive as if the equivalent annotation had been set. The caller of Translate parses the value.
+// addSetting records a directive as if the equivalent annotation had been set. The caller of Translate parses the value. title names the
+// setting in the summary.
 func (b block) addSetting(d directive, annotation, value, title string) {
 	if strings.HasPrefix(d.Name, "grpc_") && !b.ingress.GRPC { // The grpc_* directives affect only gRPC backends.
 		return
@@ -80,8 +81,8 @@ func (b block) addSetting(d directive, annotation, value, title string) {
 // flagsInPath matches an old idiom for adding cookie flags, as in: proxy_cookie_path / "/; Secure".
 var flagsInPath = regexp.MustCompile(`^/ /(; *[\w=]+){1,3};?$`)
 
-// sameAsAnnotation describes directives that are equivalent to an annotation. names lists them, separated by spaces.
-// title names the setting in the summary.
+// sameAsAnnotation returns the table entry for directives that are equivalent to an annotation. names lists the directives, separated by
+// spaces. title names the setting in the summary.
 func sameAsAnnotation(names, annotation, title string) directiveKind {
 	return directiveKind{
 		names: names, usage: "VALUE", minArgs: 1, maxArgs: maxListItems, levels: anywhere,
@@ -141,6 +142,7 @@ func (b block) buffers(d directive) error {
 	return nil
 }
 
+// proxyRedirect translates "proxy_redirect FROM TO". A regular expression as FROM is not supported, and "off" needs no setting.
 func (b block) proxyRedirect(d directive) error {
 	switch {
 	case len(d.Args) == 2 && !strings.HasPrefix(d.Args[0], "~"):
@@ -152,6 +154,7 @@ func (b block) proxyRedirect(d directive) error {
 	return nil
 }
 
+// accessLog translates "access_log off".
 func (b block) accessLog(d directive) error {
 	if d.Args[0] != "off" {
 		return harmlessError("there is one access log; ask the administrator, who sets accessLog in headgate.yaml")
@@ -177,6 +180,7 @@ func toggle(title string, set func(block, model.Toggle)) translateFunc {
 	}
 }
 
+// clientTimeout translates client_body_timeout and send_timeout. It limits the value to between one second and one day.
 func (b block) clientTimeout(d directive) error {
 	duration, err := parseTime(d.Args[0])
 	if err != nil {
@@ -194,6 +198,7 @@ func (b block) clientTimeout(d directive) error {
 	return nil
 }
 
+// gzipLevel translates gzip_comp_level.
 func (b block) gzipLevel(d directive) error {
 	n, err := parseNumber(d.Args[0], 1, 9)
 	if err == nil {
@@ -203,6 +208,7 @@ func (b block) gzipLevel(d directive) error {
 	return err
 }
 
+// gzipMinLength translates gzip_min_length, whose value is a size such as "256" or "1k".
 func (b block) gzipMinLength(d directive) error {
 	digits, kib := strings.CutSuffix(strings.ToLower(d.Args[0]), "k")
 	n, err := parseNumber(digits, 0, maxCount)
@@ -234,6 +240,6 @@ func (b block) gzipWords(d directive) (err error) {
 			err = harmlessError(fmt.Sprintf(`%.50q is not known; remove it, or write "*" for all types`, arg))
 		}
 	}
-	b.summarize("%s: %s", title, strings.Join(bitSet.Of(words), " "))
+	b.summarize("%s: %s", title, strings.Join(bitSet.Of(words), " ")) // Of lists the words whose bits are set.
 	return err
 }

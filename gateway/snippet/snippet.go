@@ -62,7 +62,7 @@ type Finding struct {
 	Source string
 	// Global is set for a snippet of the administrator. Source is then a key of ingress-nginx's ConfigMap, such as "http-snippet".
 	Global bool
-	// Message says what is wrong, and what is served until it is fixed. Cause is only the first of these two parts.
+	// Message says what is wrong, and what is served until it is fixed. Cause says only what is wrong.
 	Message     string
 	Cause       string
 	FailsClosed bool // the paths must fail closed with 503
@@ -164,7 +164,7 @@ type source struct {
 	level                level // the nginx context: http, server, or the Ingress's paths
 	directives           []directive
 	err                  error // the syntax error, if any
-	mayRestrictAccess    bool  // it may restrict access
+	mayRestrictAccess    bool  // it may reject some clients, so the paths may have to fail closed if it cannot be translated
 }
 
 type directive = nginxsyntax.Directive
@@ -176,6 +176,7 @@ func (s source) asGlobal() source {
 	return s
 }
 
+// parse parses a snippet into a source. at is the nginx context of the snippet's top level.
 func parse(name, text string, at level) source {
 	s := source{name: name, level: at}
 	s.directives, s.err = parseBounded(text)
@@ -184,6 +185,7 @@ func parse(name, text string, at level) source {
 	return s
 }
 
+// checkText rejects a snippet that is too long, or is not valid text.
 func checkText(text string) error {
 	if len(text) > maxBytes || !utf8.ValidString(text) || strings.Contains(text, "\x00") {
 		return fmt.Errorf("the value is too long or not text; write at most %d bytes of UTF-8", maxBytes)
@@ -191,6 +193,7 @@ func checkText(text string) error {
 	return nil
 }
 
+// parseBounded parses nginx directives, within the limits on a snippet's size and number of directives.
 func parseBounded(text string) ([]directive, error) {
 	if err := checkText(text); err != nil {
 		return nil, err
@@ -224,8 +227,9 @@ type translation struct {
 // translates only the global snippets.
 func (t *Translator) translate(in Ingress, ingressSources []source) *Result {
 	program := &model.Program{
-		// In nginx, a location that has an add_header or error_page directive inherits none from the server. ingress-nginx writes
-		// such directives for auth-url and for custom error pages, so the same must happen here.
+		// In nginx, a location that has its own add_header or error_page directive inherits none of that kind from the server. ingress-nginx
+		// writes add_header into the locations for auth-url, and error_page for custom error pages. These flags make headgate drop the inherited
+		// directives in the same cases.
 		PathsOverrideAddHeaders: in.HasAuthURL,
 		PathsOverrideErrorPages: in.HasErrorPages,
 	}
@@ -247,7 +251,7 @@ func (t *Translator) translate(in Ingress, ingressSources []source) *Result {
 	}
 	x.reportForgeableHeaders()
 	x.reportFailures()
-	x.readModSecurity()
+	x.readModSecurity() // translates modsecurity-snippet, and reports its failures itself
 	if more := len(x.Rules.Summary) - maxSummary; more > 0 {
 		shown := slices.Clip(x.Rules.Summary[:maxSummary])
 		shown = append(shown, fmt.Sprintf("and %d more", more))

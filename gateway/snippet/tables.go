@@ -18,14 +18,15 @@ const maxTables = 32
 
 // useTable translates the table for a variable at its first use, so that a route carries only the tables that it needs.
 func (x *translation) useTable(name string) error {
-	// tableErrors has an entry for every table that is already used. The entry is nil if the table is valid.
+	// tableErrors has an entry for every table whose translation has begun. The entry is nil if the table is valid.
 	if err, done := x.tableErrors[name]; done {
 		return err
 	}
 	if len(x.tableErrors) == maxTables {
 		return fmt.Errorf("too many tables are used; write at most %d", maxTables)
 	}
-	// This placeholder detects cycles: it is returned if the table refers to itself while it is being translated.
+	// Store a provisional error to detect cycles. If the table refers to itself while it is being translated, the check above returns this
+	// error.
 	x.tableErrors[name] = errors.New("it depends on itself; write another variable")
 	d := x.tables[name] // the parsed map or geo block
 	table := &model.Table{}
@@ -34,7 +35,8 @@ func (x *translation) useTable(name string) error {
 		read = readGeo
 	}
 	if err := read(d, table); err != nil {
-		// The message gets a prefix such as "map $tier: ". The error of a nested table has a prefix already, which Unwrap removes.
+		// The message gets a prefix such as "map $tier: ". If the error comes from another table that this one uses, it already has that table's
+		// prefix, which Unwrap removes.
 		x.tableErrors[name] = fmt.Errorf("%s $%.40s: %w", d.Name, name, cmp.Or(errors.Unwrap(err), err))
 		return x.tableErrors[name]
 	}
@@ -94,8 +96,8 @@ func cutOperator(word string) (operator, rest string) {
 	return "", word
 }
 
-// mapRows returns the rows of a map in the order in which nginx tries them. After the keyword "hostnames", wildcards such as
-// *.example.com are converted to regular expressions.
+// mapRows returns the rows of a map in the order in which nginx tries them. After the keyword "hostnames", it converts wildcards such as
+// *.example.com to regular expressions, with the prefix "~*" that ignores case.
 func mapRows(rows []directive) []directive {
 	// nginx tries leading wildcards, then trailing wildcards, each from long to short, and then regular expressions.
 	var leading, trailing, rest []directive
@@ -142,7 +144,8 @@ func readGeo(d directive, t *model.Table) error {
 		}
 		t.Networks = append(t.Networks, rule)
 	}
-	// The first match wins, so put smaller networks before the networks that contain them. Among duplicates, the last row comes first.
+	// The proxy uses the first match, so put smaller networks before the networks that contain them. Reversing before the stable sort puts the
+	// last of several equal networks first, so that the last row wins.
 	slices.Reverse(t.Networks)
 	slices.SortStableFunc(t.Networks, func(a, b model.AddressRule) int {
 		// First and Last are the ends of a network's address range. A contained network starts later, or else ends earlier.

@@ -23,6 +23,7 @@ type Annotation struct {
 	build       func(groups []string) []directive
 }
 
+// These are the patterns for one line of an annotation's value. The comments show examples.
 var (
 	anyLine      = regexp.MustCompile(`^(.+)$`)
 	oneWord      = regexp.MustCompile(`^(\w+)$`)
@@ -42,6 +43,7 @@ func singleDirective(name string, args ...string) []directive {
 
 func splitList(text string) []string { return strings.Fields(strings.ReplaceAll(text, ",", " ")) }
 
+// ifBlock returns the directive "if (variable operator operand) { then }".
 func ifBlock(variable, operator, operand string, then []directive) []directive {
 	return []directive{{Name: "if", Args: []string{"(", variable, operator, operand, ")"}, HasBlock: true, Block: then}}
 }
@@ -148,8 +150,9 @@ func Typed() []Annotation {
 		},
 		{
 			Name: "cookie-flags", Values: "secure, httponly, samesite=strict, lax or none", Example: "secure, samesite=lax",
-			Doc:   "Sets attributes of all cookies of the backend.",
-			level: inConfigSnippet, linePattern: anyLine, build: withList("proxy_cookie_flags", "~"), // the empty regex "~" matches every cookie
+			Doc: "Sets attributes of all cookies of the backend.",
+			// proxy_cookie_flags first selects the cookies. "~" is an empty regex, which matches every cookie.
+			level: inConfigSnippet, linePattern: anyLine, build: withList("proxy_cookie_flags", "~"),
 		},
 		{
 			Name: "gzip", Values: "media types, `*`, or off", Example: "application/json, text/css",
@@ -178,6 +181,7 @@ func Typed() []Annotation {
 	}
 }
 
+// allowMethods responds with 405 and an Allow header to all methods that are not listed.
 func allowMethods(groups []string) []directive {
 	methods, _ := parseMethods(splitList(groups[0])) // methodList has checked them
 	refusal := append(singleDirective("more_set_headers", "Allow: "+strings.Join(methods, ", ")), singleDirective("return", "405")...)
@@ -193,6 +197,7 @@ func denyPaths(groups []string) []directive {
 	return ifBlock("$uri", "~*", "^("+strings.Join(paths, "|")+")([/;]|$)", singleDirective("return", "403"))
 }
 
+// gzipTypes turns compression off, or turns it on for the listed media types.
 func gzipTypes(groups []string) []directive {
 	if groups[0] == "off" {
 		return singleDirective("gzip", "off")
@@ -226,8 +231,8 @@ func (a Annotation) directives(value string, in Ingress) ([]directive, error) {
 	if err := checkText(value); err != nil {
 		return nil, err
 	}
-	// In allow-methods, each line becomes a rule that rejects all other methods. With GET and POST on two lines, every request would be
-	// rejected, so join the lines.
+	// In allow-methods, each line would become a rule that rejects all methods that are not on that line. With GET and POST on two lines,
+	// every request would then be rejected. So join the lines.
 	if a.linePattern == methodList {
 		value = strings.Join(strings.Fields(value), " ")
 	}

@@ -43,8 +43,9 @@ type definitions struct {
 	directiveKinds    map[string]directiveKind // the supported directives
 	declaredVariables map[string]bool          // the variables that snippets set
 	locationNames     map[string]bool
-	tables, zones     map[string]directive // map and geo blocks; limit_req_zone and limit_conn_zone
-	// tableErrors caches the result of translating a table, which happens when its variable is first used. nil means that it is valid.
+	tables, zones     map[string]directive // tables has the map and geo blocks, and zones has limit_req_zone and limit_conn_zone.
+	// tableErrors caches the result of translating a table, which happens when its variable is first used. A nil error means that the table is
+	// valid.
 	tableErrors map[string]error
 }
 
@@ -150,11 +151,11 @@ func (x *translation) useVariable(written string) error {
 	_, isTable := x.tables[name]
 	shadowedByTable := isTable && shadowable.MatchString(name)
 	if isBuiltIn(name) && !shadowedByTable {
-		x.recordForgeableHeader(name) // Warn if the variable is a header that clients can forge.
+		x.recordForgeableHeader(name) // If the variable is a header that clients can forge, an access rule that uses it gets a warning.
 		return nil
 	}
 	if isTable {
-		return x.useTable(name)
+		return x.useTable(name) // translates the table, if this is its first use
 	}
 	if !x.declaredVariables[name] {
 		return fmt.Errorf("%s is not a known variable; give it a value with set, or have the administrator define it in globalSnippets.http",
@@ -179,8 +180,8 @@ func (x *translation) registerPattern(operator, text string) (string, error) {
 			return "", err
 		}
 	}
-	// "~*" ignores letter case, which the flag (?i) expresses. An empty expression gets the flag too. It still matches everything, but
-	// is no longer "", which in the program would mean that there is no expression.
+	// "~*" ignores letter case, which the flag (?i) expresses. An empty expression gets the flag too, because in the program "" would mean
+	// that there is no expression. "(?i)" alone still matches everything.
 	if operator == "~*" || text == "" {
 		text = "(?i)" + text
 	}
@@ -192,6 +193,7 @@ func (x *translation) registerPattern(operator, text string) (string, error) {
 	return text, nil
 }
 
+// authHeader finds the response headers that a normalized value reads, such as x_user in "${upstream_http_x_user}".
 var authHeader = regexp.MustCompile(`\$\{upstream_http_(\w+)\}`)
 
 // authRequestSet translates a directive such as "auth_request_set $user $upstream_http_x_user". It also records which headers

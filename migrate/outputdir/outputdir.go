@@ -101,6 +101,7 @@ func KeepEdits(folder string, generated []byte, closed ClosingCauses) ([]byte, [
 	if last.Digests[ObjectsFile] == "" {
 		return generated, []report.Finding{finding(report.Alike, "the folder has no record of the last run, so no edits are kept"+redoHint)}
 	}
+	// This is a three-way merge of the last run's output, the edited file, and the new output.
 	merged, err := edits.Merge([]byte(last.Objects), current, generated, closed.routesWithNewCauses(last.Closed))
 	if err != nil {
 		return generated, []report.Finding{finding(report.Different, "your edits are not kept, because "+err.Error()+redoHint)}
@@ -121,8 +122,8 @@ func KeepEdits(folder string, generated []byte, closed ClosingCauses) ([]byte, [
 	return merged.Text, findings
 }
 
-// Write writes the files into folder, in the order of names. generated is objects.yaml without any edit, and closed has the causes that
-// close its routes. Write backs up headgate.yaml and each file that a person has edited, and records this run for the next one.
+// Write writes the files into folder, in the order of names. generated is objects.yaml without any edit, and closed says why routes fail
+// closed. Write backs up headgate.yaml and each file that a person has edited, and records this run for the next one.
 func Write(folder string, names []string, files map[string][]byte, generated []byte, closed ClosingCauses) (backups []string, err error) {
 	last := readLastRun(folder)
 	thisRun := lastRun{Digests: map[string]string{}, Objects: string(generated), Closed: closed}
@@ -133,7 +134,7 @@ func Write(folder string, names []string, files map[string][]byte, generated []b
 			mode = 0o600
 		}
 		var backup string
-		// headgate.yaml is the first name, and writing it with WriteWithBackup also creates the folder.
+		// The folder may not exist yet. headgate.yaml is always the first name, and WriteWithBackup creates the folder for it.
 		_, edited := last.editedContent(folder, name)
 		if edited || name == "headgate.yaml" {
 			backup, err = statefile.WriteWithBackup(path, files[name], mode)

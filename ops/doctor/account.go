@@ -41,7 +41,7 @@ func (r *checker) readAsDaemon(path string) ([]byte, error) {
 	if daemon, ok := r.daemonAccount(); ok {
 		return daemon.ReadFile(path)
 	}
-	return os.ReadFile(path) // the path is one of headgate's own files
+	return os.ReadFile(path) // There is no separate account whose permissions could be used.
 }
 
 // proxyPID returns the PID from nginx's PID file, or 0 if the file is missing, invalid or names another program.
@@ -54,7 +54,7 @@ func (r *checker) proxyPID() int {
 	if err != nil || pid < 0 {
 		return 0
 	}
-	if name := r.describeProcess(pid).name; name != "nginx" && name != unknownProcess {
+	if name := r.describeProcess(pid).name; name != "nginx" && name != unknownProcess { // A name that cannot be read may be nginx.
 		return 0 // another program has that PID by now
 	}
 	return pid
@@ -83,7 +83,8 @@ func blockingPath(a account.Account, path string) string {
 	return path
 }
 
-// checkSecretFile checks that the daemon can read a file with secrets, and that other users cannot. description names its content.
+// checkSecretFile checks that the daemon can read a file with secrets, and that other users cannot. description names its content. The
+// first argument of r.warn and r.fail is the suggested fix.
 func (r *checker) checkSecretFile(path, description string) {
 	if daemon, ok := r.daemonAccount(); ok && !r.checkReadable(daemon, path, description) {
 		return

@@ -35,6 +35,7 @@ func (r *checker) checkAcmeSh(settings config.AcmeSh) {
 		r.checkVisibleToDaemon(installed.Script, "the script of the DNS provider")
 	}
 	scriptMentions := func(word string) bool { return regexp.MustCompile(`\b` + regexp.QuoteMeta(word) + `\b`).Match(script) }
+	// acme.sh calls these two functions of a provider's script to add and remove the DNS record.
 	for _, function := range []string{settings.Provider + "_add", settings.Provider + "_rm"} {
 		if !scriptMentions(function) {
 			r.fail("install acme.sh again", "acme.dns.acmeSh.provider: %s does not define the function %s", installed.Script, function)
@@ -62,10 +63,11 @@ func (r *checker) checkAcmeShCredentials(path string) []dns01.Variable {
 		r.fail("correct the file, or its name", "acme.dns.acmeSh.credentialsFile: %v", err)
 	}
 	if r.checkVisibleToDaemon(path, "the credentials of the DNS provider") {
-		r.checkSecretFile(path, "a credential")
+		r.checkSecretFile(path, "a credential") // checks that other users cannot read the file
 	}
 	for _, v := range credentials {
-		// A value may be the path of an existing file, as in NSUPDATE_KEY=/etc/headgate/update.key. "/" is the root to look under.
+		// A value may be the path of an existing file, as in NSUPDATE_KEY=/etc/headgate/update.key. File then returns that path, and otherwise
+		// "". Its argument is the root directory in which to look for the file.
 		if file := v.File("/"); file != "" {
 			r.checkVisibleToDaemon(file, "the file that "+v.Name+" names")
 		}

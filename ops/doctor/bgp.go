@@ -30,8 +30,8 @@ func (r *checker) checkBGP(ctx context.Context) {
 	status, err := vipclient.FetchBGP(ctx, vipclient.PathsOf(r.Config))
 	switch {
 	case errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ECONNREFUSED): // The VIP process is not running.
-		status.Sessions = bgp.Try(ctx, host, plan.PeersOf(host)).Sessions
-	case err != nil && !plan.Empty():
+		status.Sessions = bgp.Try(ctx, host, plan.PeersOf(host)).Sessions // opens a trial session with each of this host's peers
+	case err != nil && !plan.Empty(): // With an empty plan, BGP may not be in use at all, so the error is ignored.
 		r.warn("run headgate doctor as root; after an upgrade, systemctl restart headgate-vip", "the BGP sessions are not known: %v", err)
 		return
 	case err == nil:
@@ -49,8 +49,8 @@ func (r *checker) checkBGP(ctx context.Context) {
 	}
 }
 
-// checkBGPSession adds one line for a session. A session's problem usually has the form "<message>: <fix>". For the three faults
-// below, the text after the colon is a detail instead of a fix.
+// checkBGPSession adds one line for a session. A session's problem usually has the form "<message>: <fix>". For the faults Lost,
+// ProtocolError and LocalError, the text after the colon is a detail of the message instead of a fix.
 func (r *checker) checkBGPSession(ctx context.Context, session bgpconfig.Session) {
 	message, fix, hasFix := strings.Cut(session.Problem(), ": ")
 	endsWithDetail := session.Fault == bgpconfig.Lost || session.Fault == bgpconfig.ProtocolError || session.Fault == bgpconfig.LocalError

@@ -34,21 +34,21 @@ func (r *checker) checkCapabilities(ctx context.Context) {
 		r.ok("no VIP is configured: the VIP process needs only CAP_NET_ADMIN, for routes to pods")
 		return
 	}
-	checked := r.procFS().Self()
-	holderName := "this user"
+	checked := r.procFS().Self() // the process whose capabilities are checked
+	processDescription := "this user"
 	if status, err := vipclient.FetchStatus(ctx, vipclient.PathsOf(r.Config)); err == nil {
 		checked = r.procFS().ByPID(status.PID)
-		holderName = "the VIP process (PID " + strconv.Itoa(status.PID) + ")"
+		processDescription = "the VIP process (PID " + strconv.Itoa(status.PID) + ")"
 	} else if r.Host.UID != 0 {
 		r.warn("run headgate doctor as root", "no VIP process answers, and what its unit may do is not known to this user")
 		return
 	}
 	status, err := checked.Status()
 	if err != nil {
-		r.warn("run headgate doctor as root", "the capabilities of %s cannot be read", holderName)
+		r.warn("run headgate doctor as root", "the capabilities of %s cannot be read", processDescription)
 		return
 	}
-	r.reportCapabilities(holderName, status.CapEff)
+	r.reportCapabilities(processDescription, status.CapEff)
 }
 
 // reportCapabilities compares a bit mask of effective capabilities with the needs of the VIP process.

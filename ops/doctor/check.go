@@ -107,7 +107,7 @@ type checker struct {
 	area           string             // the Area of the lines that are added next
 	lines          []Line
 
-	// fetchDaemonStatus sets these two fields. daemonStatus is nil if no daemon responds.
+	// fetchDaemonStatus sets these two fields. daemonStatus is nil if no daemon responds. conditions lists the daemon's health problems.
 	daemonStatus *admin.Status
 	conditions   health.List
 
@@ -178,7 +178,7 @@ func InvalidConfigReport(err error) Report {
 		all = joined.Unwrap()
 	}
 	for _, e := range all {
-		fix := "headgate init"
+		fix := "headgate init" // creates a configuration file
 		var field *config.FieldError
 		switch {
 		case errors.Is(e, fs.ErrPermission):

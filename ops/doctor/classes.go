@@ -29,7 +29,8 @@ func (r *checker) checkIngressClasses(context.Context) {
 		}
 		r.ok("class %s: %s", class.Name, r.describeClass(class))
 	}
-	// Ingresses of classes that are not listed get publish.addresses in their status, but are not reachable on a reserved address.
+	// An Ingress of a class that is not listed gets publish.addresses in its status. It is not served on an address that a listed class has
+	// reserved, so such an address would be wrong in its status.
 	for _, text := range r.Config.Publish.Addresses {
 		address, _ := netip.ParseAddr(text)                           // a DNS name belongs to no class
 		reservedFor := routing.Settings(r.Config).Classes.At(address) // the name of a class, or "" for a shared address

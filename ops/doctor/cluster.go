@@ -59,7 +59,7 @@ func (r *checker) checkCluster(ctx context.Context, config *rest.Config) {
 		r.fail(r.replaceKubeconfigCommand(), "no client can be made from the kubeconfig: %v", err)
 		return
 	}
-	r.warnAboutVersion(kubewatch.CheckGatewayAPI(ctx, clientset))
+	r.warnAboutVersion(kubewatch.CheckGatewayAPI(ctx, clientset)) // checks the version of the Gateway API CRDs
 	r.checkCARotation(ctx, config, client)
 	r.area = "rbac"
 	r.checkPermissions(ctx, clientset, config)
@@ -130,7 +130,7 @@ func (r *checker) checkKubernetesVersion(body []byte) {
 		return
 	}
 	r.ok("the API server answers: Kubernetes %s", info.GitVersion)
-	r.warnAboutVersion(kubewatch.KubernetesVersions().Check(info.GitVersion))
+	r.warnAboutVersion(kubewatch.KubernetesVersions().Check(info.GitVersion)) // compares it with the versions that headgate knows
 }
 
 func (r *checker) warnAboutVersion(warning kubewatch.VersionWarning) {
@@ -140,7 +140,7 @@ func (r *checker) warnAboutVersion(warning kubewatch.VersionWarning) {
 }
 
 // checkClockSkew compares the server's Date header with the local time halfway through the request. The header is truncated to whole
-// seconds, so half a second is added to it.
+// seconds, and so is half a second early on average. That half second is added back.
 func (r *checker) checkClockSkew(date string, sent, received time.Time) {
 	serverTime, err := http.ParseTime(date)
 	if err != nil {
@@ -168,13 +168,13 @@ func describeSkew(d time.Duration) string {
 }
 
 func fixForConnectionError(err error, host string) string {
-	var unknown x509.UnknownAuthorityError
-	var name x509.HostnameError
+	var unknownAuthority x509.UnknownAuthorityError
+	var wrongHostname x509.HostnameError
 	var invalid x509.CertificateInvalidError
 	switch {
-	case errors.As(err, &unknown):
+	case errors.As(err, &unknownAuthority):
 		return "write the cluster's CA into certificate-authority-data of the kubeconfig; after a rebuild, run headgate bootstrap --out NEW"
-	case errors.As(err, &name):
+	case errors.As(err, &wrongHostname):
 		return "write a server URL whose host is in the API server's certificate, or set tls-server-name in the kubeconfig"
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
 		return "check whether this host's clock is right; if so, the API server's certificate must be renewed"
@@ -280,7 +280,7 @@ func describeResource(rule rbac.Rule) string {
 
 // grantCommand returns the command that adds the missing RBAC rules. It needs an administrator's kubeconfig.
 func (r *checker) grantCommand(flags ...string) string {
-	if r.endpointsCluster != "" {
+	if r.endpointsCluster != "" { // An additional cluster is being checked.
 		return r.grantEndpointsCommand()
 	}
 	text := strings.Join(append([]string{"headgate rbac"}, flags...), " ")

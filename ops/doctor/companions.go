@@ -8,9 +8,9 @@ import (
 	"k8s.io/client-go/kubernetes"
 )
 
-// checkCompanionPolicy warns if headgate may create arbitrary Services. Companions are NodePort Services that headgate creates for
-// backends that it cannot reach otherwise, and an admission policy should limit it to those. On a cluster that is too old for that
-// policy, kubectl apply installs the permission without the limit.
+// checkCompanionPolicy warns if headgate may create arbitrary Services. Companions are NodePort Services that headgate creates for backends
+// that it cannot reach otherwise. An admission policy should keep headgate from creating any other Service. If the cluster is too old for
+// that policy, kubectl apply still installs the permission to create Services, which is then unlimited.
 //
 // The check tries to create an ordinary Service as a dry run, so it changes nothing.
 func (r *checker) checkCompanionPolicy(ctx context.Context, client kubernetes.Interface) {

@@ -74,8 +74,8 @@ func (r *checker) reportedElsewhere(c health.Condition) bool {
 	if r.conditions.Has(c.Code) { // The daemon has reported the same code.
 		return true
 	}
-	// Another check covers the forwarding of packets between gateway hosts. It reports a firewall only if the connectivity test
-	// between the hosts (portTest) has found dropped packets.
+	// checkForwarding reports a firewall that drops forwarded packets, but only if the connectivity test between the hosts (portTest) has
+	// found dropped packets.
 	if c.Code == health.ForwardingFirewalled {
 		return len(r.portTest.Drops) > 0
 	}

@@ -24,17 +24,18 @@ func (r *checker) checkConfigMaps(ctx context.Context, objects *snapshot.Snapsho
 	previousArea := r.area
 	defer func() { r.area = previousArea }()
 	r.area = "configmap"
-	// The daemon stores the last valid value of each key. This user may lack access to that file, but invalid keys are reported anyway.
+	// The daemon stores the last valid value of each key in a file. An error is ignored, because this user may lack access to that file.
+	// Invalid keys are reported even without it.
 	lastGood, _ := configmap.Load(r.Config)
 	testWithNginx := func(c config.Config) error {
 		if r.installedNginx == nil { // nginx is not installed
 			return nil
 		}
-		trial := *r
+		trial := *r // a copy of the checker, which gets the changed configuration
 		trial.Config = c
 		return trial.testNginxConf(ctx, *r.installedNginx)
 	}
-	// VerifyTLS runs the test only if the ConfigMaps change the ciphers or curves.
+	// Apply merges the ConfigMaps' settings into the configuration. VerifyTLS calls testWithNginx only if they change the ciphers or curves.
 	result := configmap.Apply(r.Config, objects, lastGood, configmap.VerifyTLS(r.Config.TLS, testWithNginx))
 	if r.installedNginx != nil {
 		assemble.WarnOfMissingFeatures(&result, r.installedNginx.Features)
@@ -59,8 +60,9 @@ func (r *checker) checkConfigMaps(ctx context.Context, objects *snapshot.Snapsho
 // readConfigMaps fetches the ConfigMaps that the configuration needs. Like the daemon, it uses a list request for each name.
 func (r *checker) readConfigMaps(ctx context.Context, client kubernetes.Interface) *snapshot.Snapshot {
 	s := &snapshot.Snapshot{}
-	for range 2 { // the second pass fetches the ConfigMaps that the first ones refer to
-		_, wanted := configmap.Inputs(r.Config, s)
+	// A ConfigMap can refer to further ConfigMaps, which the second pass fetches.
+	for range 2 {
+		_, wanted := configmap.Inputs(r.Config, s) // the names that the configuration and the ConfigMaps in s refer to
 		notFetchedYet := slices.DeleteFunc(wanted, func(key snapshot.Key) bool { return s.ConfigMap(key) != nil })
 		for _, key := range notFetchedYet {
 			list, err := client.CoreV1().ConfigMaps(key.Namespace).List(ctx, metav1.ListOptions{
@@ -72,7 +74,7 @@ func (r *checker) readConfigMaps(ctx context.Context, client kubernetes.Interfac
 				s.ConfigMaps = append(s.ConfigMaps, snapshot.FromConfigMap(&list.Items[0]))
 			}
 		}
-		slices.SortFunc(s.ConfigMaps, func(a, b *snapshot.ConfigMap) int { return a.Compare(b.Key) })
+		slices.SortFunc(s.ConfigMaps, func(a, b *snapshot.ConfigMap) int { return a.Compare(b.Key) }) // A snapshot's lists must be sorted.
 	}
 	return s
 }

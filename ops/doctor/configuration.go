@@ -30,7 +30,7 @@ func (r *checker) checkConfiguration(ctx context.Context) {
 		file = "no file"
 	}
 	r.ok("the configuration is valid (%s)", file)
-	if _, packaged := r.daemonAccount(); packaged {
+	if _, packaged := r.daemonAccount(); packaged { // Root runs the check, and the services run under the package's accounts.
 		r.checkConfigReadable()
 	}
 	switch {
@@ -41,7 +41,7 @@ func (r *checker) checkConfiguration(ctx context.Context) {
 	// A daemon runs, but does not respond. `headgate doctor` has already reported that condition as a failure. `headgate check` only
 	// warns about it, so that it does not block the restart that would fix it.
 	case !r.isDoctor:
-		r.addCondition(Warn, r.conditions[0])
+		r.addCondition(Warn, r.conditions[0]) // DaemonUnresponsive is the only condition in this case.
 	}
 }
 
@@ -54,7 +54,7 @@ func (r *checker) compareWithDaemon(ctx context.Context, status admin.Status) {
 	} else {
 		r.ok("a daemon of this version runs (PID %d)", status.PID)
 	}
-	daemonReadsCluster := status.Source.Kind == "cluster"
+	daemonReadsCluster := status.Source.Kind == "cluster" // as opposed to a folder of manifests
 	if daemonReadsCluster != (r.Config.Kubeconfig != "") {
 		r.warn(byRestart, "the running daemon reads %s %s, and the configuration says otherwise", status.Source.Kind, status.Source.Detail)
 	}
@@ -97,6 +97,7 @@ func (r *checker) checkPendingChanges(ctx context.Context, status admin.Status) 
 		r.warn("headgate check --config "+shell.Quote(changed.File), "the running daemon (PID %d) reads %s, not %s",
 			status.PID, changed.File, checkedFile)
 	}
+	// changed lists the changed keys by what applies them: a reload, a restart of the daemon, or a restart of the VIP process.
 	if len(changed.Reload) > 0 {
 		r.warn(byReload, "keys were changed since the running daemon (PID %d) read them: %s", status.PID, strings.Join(changed.Reload, ", "))
 	}

@@ -12,8 +12,9 @@ import (
 
 const dnsTimeout = 2 * time.Second
 
-// checkNameServers queries each DNS server in parallel. Only ExternalName Services and an API server with a DNS name need them, so a
-// silent server is just a warning, unless all servers in dns.servers are silent.
+// checkNameServers queries each DNS server in parallel. headgate needs DNS only for ExternalName Services and for an API server that has a
+// DNS name. So a server that does not respond is just a warning. It is a failure only if dns.servers is set and none of those servers
+// responds.
 // The first argument of r.warn and r.fail is the suggested fix, and the remaining arguments form the message.
 func (r *checker) checkNameServers(ctx context.Context) {
 	servers := r.Config.DNS.Servers

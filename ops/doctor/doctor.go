@@ -17,7 +17,8 @@ func Doctor(ctx context.Context, s Subject) Report {
 	r.isDoctor = true
 	r.fetchDaemonStatus(ctx)
 	r.reportConditions()
-	// The other hosts are contacted first, so that the kernel knows their hardware addresses, which identify the owner of a VIP.
+	// The order matters: checkGossip contacts the other hosts, so that the kernel learns their MAC addresses. checkVIPs needs those addresses
+	// to identify the owner of a VIP.
 	environmentChecks := []areaCheck{
 		{"privileges", (*checker).checkCapabilities},
 		{"gossip", (*checker).checkGossip},

@@ -25,7 +25,8 @@ func (r *checker) firewallChains(ctx context.Context) (firewall.Chains, error) {
 	return *r.chains, r.chainsErr
 }
 
-// firewallFix returns the command that makes the openings on this host. If there is none, it returns advice that uses description.
+// firewallFix returns the command that adds the openings to this host's firewall. If there is no such command, it returns advice to open
+// the ports, which description names.
 func (r *checker) firewallFix(ctx context.Context, openings []firewall.Opening, description string) string {
 	chains, err := r.firewallChains(ctx)
 	switch command := chains.OpenCommand(openings); {
@@ -49,6 +50,7 @@ func (r *checker) fixForClientPorts(ctx context.Context, ports []netip.AddrPort)
 		opening := firewall.Opening{
 			From: anyAddressOf(address.Addr()), Protocol: "tcp", Port: address.Port(), Interface: interfaceByAddress[address.Addr()],
 		}
+		// If the address is not on one of this host's regular interfaces, assume that it arrives on the interface of the VIPs.
 		if opening.Interface == "" || opening.Interface == loopback {
 			opening.Interface = r.Config.VIP.Interface
 		}
@@ -80,7 +82,7 @@ func (r *checker) hostOpenings(ctx context.Context) []firewall.Opening {
 	if r.openings != nil {
 		return r.openings
 	}
-	r.openings = []firewall.Opening{}
+	r.openings = []firewall.Opening{} // not nil, so that an empty result is cached too
 	var hosts []netip.Addr
 	// If the VIP process is not running, only the configured hosts are known.
 	status, _ := gossip.FetchStatus(ctx, vipclient.PathsOf(r.Config).Socket)
@@ -89,10 +91,10 @@ func (r *checker) hostOpenings(ctx context.Context) []firewall.Opening {
 	}
 	peers, _ := r.resolvePeers(ctx)           // checkGossip reports names that do not resolve
 	interfaceByAddress, _ := localAddresses() // without an interface, the command uses firewalld's default zone
-	iface := ""
+	iface := ""                               // the interface through which the other hosts are reached
 	for _, p := range peers {
 		hosts = append(hosts, p.address.Addr())
-		// Connecting a UDP socket sends no packet, but reveals the source address for that host.
+		// Find this host's own address on the way to the peer. Connecting a UDP socket sends no packet, but reveals that source address.
 		if conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(p.address)); err == nil {
 			if source, err := netip.ParseAddrPort(conn.LocalAddr().String()); err == nil {
 				hosts = append(hosts, source.Addr())
@@ -119,8 +121,8 @@ func (r *checker) hostOpenings(ctx context.Context) []firewall.Opening {
 	return r.openings
 }
 
-// firewallFixForOtherHosts returns the fix for blocked ports on another gateway host. That host's firewall is unknown, so the fix offers
-// the command for this host's firewall, which is usually the same.
+// firewallFixForOtherHosts returns the fix for blocked ports on another edge host. That host's firewall is unknown. So the fix offers the
+// command for this host's firewall, because the hosts usually have the same kind of firewall.
 func (r *checker) firewallFixForOtherHosts(ctx context.Context) string {
 	chains, _ := r.firewallChains(ctx) // after an error, the fix just has no command
 	if command := chains.OpenCommand(r.hostOpenings(ctx)); command != "" {
@@ -129,6 +131,7 @@ func (r *checker) firewallFixForOtherHosts(ctx context.Context) string {
 	return "open " + r.describeHostPorts() + "; headgate doctor on a host with a firewall prints the command"
 }
 
+// portList formats the distinct ports of the addresses, such as "port 80" or "ports 80, 443".
 func portList(addresses []netip.AddrPort) string {
 	var ports []uint16
 	for _, address := range addresses {

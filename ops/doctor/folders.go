@@ -27,7 +27,7 @@ func (r *checker) checkFolders(context.Context) {
 	}{
 		{r.Config.StateDir, privateMode},
 		{r.Config.RuntimeDir, traversableMode},
-		{p.ProxyDir, privateMode},
+		{p.ProxyDir, privateMode}, // This folder and the next one are inside the runtime folder.
 		{filepath.Join(r.Config.RuntimeDir, "admin"), privateMode},
 	} {
 		if _, err := os.Stat(filepath.Dir(f.path)); err != nil && filepath.Dir(f.path) == r.Config.RuntimeDir {
@@ -44,6 +44,7 @@ const (
 	traversableMode fs.FileMode = 0o755
 )
 
+// checkFolder checks one folder. wanted is privateMode or traversableMode.
 func (r *checker) checkFolder(path string, wanted fs.FileMode) {
 	if r.reportUntrustedSymlink(path) {
 		return
@@ -79,6 +80,7 @@ func (r *checker) reportUntrustedSymlink(path string) bool {
 	return true
 }
 
+// checkMissingFolder checks that the daemon could create the folder.
 func (r *checker) checkMissingFolder(path string, wanted fs.FileMode) {
 	parent := nearestExisting(path)
 	info, err := os.Stat(parent)
@@ -141,8 +143,8 @@ func (r *checker) testWriteAccess(path string) error {
 	return unix.Faccessat(unix.AT_FDCWD, path, unix.W_OK|unix.X_OK, unix.AT_EACCESS)
 }
 
-// These constants size the disk space for the state log, the file in which the daemon saves the proxy's configuration. While it is
-// compacted, two copies and an old version exist at the same time.
+// These constants size the disk space for the state log, the file in which the daemon saves the proxy's configuration. While the log is
+// compacted, three versions of it exist at the same time: two copies and an old one.
 const (
 	logCopies     = 3
 	minFreeSpace  = 16 * config.MiB
@@ -157,7 +159,7 @@ func (r *checker) checkDiskSpace(path string) {
 		return
 	}
 	free := config.Size(s.Bavail) * config.Size(s.Bsize) // a disk has less than 2^63 bytes
-	wanted := logCopies * r.Config.Proxy.StateMemory
+	wanted := logCopies * r.Config.Proxy.StateMemory     // StateMemory limits the size of the proxy's configuration.
 	mib := func(n config.Size) int64 { return int64(n / config.MiB) }
 	lacksInodes := s.Files > 0 && s.Ffree < minFreeInodes // A file system without a limit on inodes reports 0 files.
 	switch {

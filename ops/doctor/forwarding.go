@@ -15,11 +15,12 @@ import (
 // r.warn and r.fail add a line to the report, r.lines. Their first argument is the fix to suggest.
 func (r *checker) checkForwarding(ctx context.Context) {
 	status, _ := vipclient.FetchStatus(ctx, vipclient.PathsOf(r.Config)) // a missing process is reported elsewhere
-	serviceStatus := status.Services
+	serviceStatus := status.Services                                     // nil if the VIP process reports no TCP or UDP services
 	if serviceStatus == nil && !r.Config.LoadBalancer.Enabled() {
 		return
 	}
 	linesBefore := len(r.lines)
+	// An obstacle is something on this host that disturbs forwarding. SettingObstacles checks the sysctls of connection tracking.
 	for _, o := range nat.SettingObstacles() {
 		r.warn(o.Fix, "%s", o.Message)
 	}
@@ -38,16 +39,18 @@ func (r *checker) checkForwarding(ctx context.Context) {
 			"if the router has its network on the link, give its pool an interface",
 			"the service address %s lies in no network of this host, and may be on another host than the VIP", serviceStatus.OffLink)
 	}
-	if serviceStatus.Flushes > 0 {
+	if serviceStatus.Flushes > 0 { // how often another program has deleted headgate's nftables rules
 		r.warn("replace 'flush ruleset' in /etc/nftables.conf with 'flush table' for each of its own tables",
 			"another program has removed the rules of the services %d times, which resets their counters and session affinity, "+
 				"and lifts their restrictions for a moment", serviceStatus.Flushes)
 	}
+	// Unprotected counts the connections that got this host's own address as their NAT source, and so cannot survive a failover.
 	if serviceStatus.Unprotected > 0 && len(r.Config.Gossip.Peers) > 0 {
 		r.warn("let the nodes route the shared addresses to their owner, then write vip.snat: vip",
 			"%d connections have reached pods from an address of this host, so a failover would have cut them", serviceStatus.Unprotected)
 	}
-	// Report the services' fault conditions. On a host with virtual IPs, the check of those addresses reports them instead.
+	// Report the health conditions of the services. On a host with virtual IPs, checkVIPs reports them instead. RoutesOnly describes a VIP
+	// process that has no virtual IPs.
 	if !r.Config.UsesVIPs() {
 		r.reportVIPConditions(vipclient.Status{RoutesOnly: true, Services: serviceStatus}.AllConditions())
 	}
@@ -65,12 +68,13 @@ func (r *checker) checkForwardChains(ctx context.Context) {
 		r.warn("run headgate doctor as root", "the firewall is not checked: %v", err)
 	}
 	// r.portTest.Inbound holds the test connections from the other hosts. InKernel selects the ports that the kernel forwards to pods.
-	unexplained := attempts(r.portTest.Inbound).failedFor(vipclient.InKernel) // failed test connections that no drop explains yet
+	// unexplained starts with all failed test connections. The loop below removes those that a dropped packet explains.
+	unexplained := attempts(r.portTest.Inbound).failedFor(vipclient.InKernel)
 	dropByDefault := chains.DroppingByDefault(firewall.Forward)
 	var reportedChains firewall.Chains
 	// Drops has an entry for each IP family in which forwarded packets were dropped. The family is written as 0.0.0.0 or ::.
 	for _, drops := range r.portTest.Drops {
-		suspects := chains.Suspects(firewall.Forward, drops.Family)
+		suspects := chains.Suspects(firewall.Forward, drops.Family) // the chains that may have dropped the packets
 		fix := suspects.AllowForwardingCommand()
 		if fix == "" {
 			fix = "find the rule with 'nft list ruleset' or 'iptables-legacy-save -c', and accept '" + firewall.MarkMatch() + "' before it"
@@ -83,7 +87,7 @@ func (r *checker) checkForwardChains(ctx context.Context) {
 		case len(dropped) > 0:
 			r.fail(fix, "%s: %s", dropped.describeFailure(), drops)
 			unexplained = unexplained.filter(func(a vipclient.Attempt) bool { return !slices.Contains(dropped, a) })
-		case drops.InARow == 0: // a packet has passed since the last drop
+		case drops.InARow == 0: // InARow counts the drops since a connection last got through, so forwarding works again.
 			continue
 		case slices.ContainsFunc(dropByDefault, func(c firewall.Chain) bool { return c.AppliesTo(drops.Family) }):
 			r.fail(fix, "%s: the last %d packets, and %s drops forwarded packets by default", drops, drops.InARow, shortList(suspects))

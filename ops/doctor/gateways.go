@@ -14,8 +14,9 @@ import (
 	"headgate/sync/source/rbac"
 )
 
-// neededRoles determines which RBAC roles headgate needs. It adds the roles for Gateway API if a GatewayClass names one of headgate's
-// controller names. A missing permission to list GatewayClasses causes no warning, because the CRDs may belong to another controller.
+// neededRoles determines which RBAC roles headgate needs. It adds the roles for Gateway API if a GatewayClass has one of headgate's
+// controller names. A missing permission to list GatewayClasses causes no warning, because Gateway API may have been installed only for
+// another controller.
 func (r *checker) neededRoles(ctx context.Context, client kubernetes.Interface) rbac.Options {
 	options := rbac.From(r.Config)
 	if r.endpointsCluster != "" { // An additional cluster only supplies endpoints.
@@ -34,7 +35,8 @@ func (r *checker) neededRoles(ctx context.Context, client kubernetes.Interface) 
 	text, err := listRequest.SetHeader("Accept", "application/json").DoRaw(ctx)
 	if apierrors.IsForbidden(err) {
 		r.ok("the roles do not allow Gateway API; to use it: headgate rbac --gateway-api")
-		// Drop the feature that needs GatewayClasses, so that its permissions are not reported as missing.
+		// options.Features lists the optional features whose permissions are checked. Drop Gateway API (kind.Feature), so that its permissions
+		// are not reported as missing.
 		options.Features = slices.DeleteFunc(options.Features, func(f snapshot.Feature) bool { return f == kind.Feature })
 	} else if err == nil && json.Unmarshal(text, &classes) == nil {
 		options.GatewayAPI = options.GatewayAPI || slices.ContainsFunc(classes.Items, func(c gatewayv1.GatewayClass) bool {

@@ -40,7 +40,7 @@ func (p peer) String() string {
 // r.ok, r.warn and r.fail add a finding to the report. The first argument of warn and fail is the "fix", which tells the user what to
 // do. The other arguments are the format and values of the message.
 func (r *checker) checkGossip(ctx context.Context) {
-	g := r.Config.Gossip
+	g := r.Config.Gossip // g.Peers holds the setting gossip.members.
 	if !r.Config.UsesVIPs() || len(g.Peers) == 0 {
 		r.ok("this host shares no VIP with others")
 		return
@@ -79,11 +79,11 @@ func (r *checker) currentSecret() (gossip.Secret, error) {
 	if err != nil {
 		return gossip.Secret{}, err
 	}
-	return secrets[0], nil
+	return secrets[0], nil // The first secret is the active one.
 }
 
-// readKeyring reads the keyring with the file permissions of the daemon's user. The VIP process can write the file. If that process were
-// compromised, it could replace the file with a symlink, and so make root read any other file.
+// readKeyring reads the keyring with the file permissions of the daemon's user, instead of root's. The reason is that the VIP process can
+// write the file. If that process were compromised, it could replace the file with a symlink, and so make root read any other file.
 func (r *checker) readKeyring() (secrets []gossip.Secret, err error) {
 	read := func() error {
 		secrets, err = gossip.ReadSecretFile(vipclient.PathsOf(r.Config).Keyring)
@@ -110,7 +110,7 @@ func (r *checker) reportMembers(ctx context.Context, status gossip.Status) {
 		r.fail(r.fixForGossipProblem(ctx, c.Kind, c.Peer), "%s: %s", c.Peer, c.Message)
 	}
 	for _, m := range status.Members {
-		if m.Name != status.Host {
+		if m.Name != status.Host { // status.Host is the name of this host.
 			r.ok("%s (%s) is a member, with our key", m.Name, m.Address)
 		}
 		// A member's Meta lists the features of its release, as words.
@@ -154,9 +154,9 @@ func (r *checker) fixForGossipProblem(ctx context.Context, k gossip.Kind, peer s
 		return "copy gossip.keyFile of one host to all others (chmod 0640), or headgate join --force there; then restart headgate-vip"
 	case gossip.RetiredKey:
 		return "copy gossip.keyring from the stateDir of a member, as gossip.keyFile"
-	case gossip.BehindKey:
+	case gossip.BehindKey: // During a key rotation, the peer does not have the new key yet.
 		return "headgate gossip rotate-key --finish, once it has the key"
-	case gossip.OtherCluster:
+	case gossip.OtherCluster: // The peer has another group name. The package gossip calls a group a cluster.
 		return "write the same gossip.group on all hosts"
 	case gossip.NameClash:
 		return "write another gossip.host on one of them"
@@ -185,7 +185,8 @@ func (r *checker) checkGossipPorts() {
 			free = append(free, p.at.String())
 		case errors.Is(err, unix.EADDRINUSE):
 			who := "another process"
-			// holderOf finds the process that has the port. Its callback identifies headgate's own processes, but the VIP process is not running.
+			// holderOf finds the process that has the port. Its callback tells whether that process is one of headgate's. Here it cannot be, because
+			// the VIP process is not running.
 			isOwnProcess := func(string) bool { return false }
 			if h := holderOf(p.at, sockets, isOwnProcess); h != nil && h.pid != 0 {
 				who = fmt.Sprintf("%s (PID %d)", h.name, h.pid)
@@ -244,6 +245,7 @@ func (r *checker) contactPeers(ctx context.Context, peers []peer, secret gossip.
 	var requests sync.WaitGroup
 	for i, p := range peers {
 		requests.Go(func() {
+			// Hello asks the other host whether it has the same group name (Cluster) and secret.
 			caller := gossip.Caller{Cluster: r.Config.Gossip.Cluster, Secret: secret, Host: "headgate doctor"}
 			results[i].agreement, results[i].err = gossip.Hello(ctx, caller, p.address)
 			if results[i].err == nil {

@@ -24,30 +24,31 @@ func (r *checker) checkKubeconfig(ctx context.Context) {
 	if file == "" {
 		return
 	}
-	// The daemon records the cluster's other API servers in this file, to fail over to them.
+	// The daemon records the cluster's other API servers in serversFile, so that it can fail over to them.
 	serversFile := assemble.PathsOf(r.Config).APIServers
 	if r.endpointsCluster != "" { // the name of an additional cluster that only supplies endpoints
 		serversFile = clusters.ServersFile(r.Config.StateDir, r.endpointsCluster)
 	}
-	client, err := kubewatch.ClientConfig(kubewatch.Config{
+	clientConfig, err := kubewatch.ClientConfig(kubewatch.Config{
 		Kubeconfig: file, Namespaces: r.Config.Namespaces, Secrets: assemble.Secrets(r.Config), Version: r.Version, ServersFile: serversFile,
 	})
 	if err != nil {
 		r.fail(r.replaceKubeconfigCommand(), "%v", err)
 		return
 	}
-	r.ok("%s can be read: API server %s", file, client.Host)
-	r.checkKubeconfigFiles(file, client)
-	if client.Insecure {
+	r.ok("%s can be read: API server %s", file, clientConfig.Host)
+	r.checkKubeconfigFiles(file, clientConfig)
+	if clientConfig.Insecure {
 		r.warn("write certificate-authority-data into "+file,
 			"insecure-skip-tls-verify: whoever is between here and the API server can read Secrets")
 	}
-	r.checkCredentials(client)
+	r.checkCredentials(clientConfig)
 	r.area = "cluster" // The following lines go into that section of the report.
-	working := kubewatch.WorkingServer(ctx, kubewatch.Config{ServersFile: serversFile}, client)
-	if working.Host != client.Host {
+	// WorkingServer returns the client configuration for an API server that responds.
+	working := kubewatch.WorkingServer(ctx, kubewatch.Config{ServersFile: serversFile}, clientConfig)
+	if working.Host != clientConfig.Host {
 		r.warn("repair that API server, or write another one into "+file,
-			"the API server %s cannot be used; headgate uses another one of the cluster, such as %s", client.Host, working.Host)
+			"the API server %s cannot be used; headgate uses another one of the cluster, such as %s", clientConfig.Host, working.Host)
 	}
 	r.checkCluster(ctx, working)
 }
@@ -63,17 +64,17 @@ func (r *checker) replaceKubeconfigCommand() string {
 
 // checkKubeconfigFiles checks that the daemon can read the kubeconfig and the files that it refers to, and that other users cannot
 // read any file with a secret.
-func (r *checker) checkKubeconfigFiles(file string, client *rest.Config) {
+func (r *checker) checkKubeconfigFiles(file string, clientConfig *rest.Config) {
 	referenced := r.filesReferencedBy(file)
-	embedsToken := client.BearerToken != "" && client.BearerTokenFile == ""
-	embedsKey := len(client.KeyData) > 0 && referenced.key == ""
-	if embedsToken || embedsKey || client.Password != "" { // The kubeconfig itself is a secret.
+	embedsToken := clientConfig.BearerToken != "" && clientConfig.BearerTokenFile == ""
+	embedsKey := len(clientConfig.KeyData) > 0 && referenced.key == "" // The key does not come from a separate file.
+	if embedsToken || embedsKey || clientConfig.Password != "" {       // The kubeconfig itself is a secret.
 		r.checkSecretFile(file, "credentials")
 	} else if daemon, ok := r.daemonAccount(); ok {
 		r.checkReadable(daemon, file, "the kubeconfig")
 	}
-	if client.BearerTokenFile != "" {
-		r.checkSecretFile(client.BearerTokenFile, "the token")
+	if clientConfig.BearerTokenFile != "" {
+		r.checkSecretFile(clientConfig.BearerTokenFile, "the token")
 	}
 	if referenced.key != "" {
 		r.checkSecretFile(referenced.key, "the key of the client certificate")
@@ -115,35 +116,35 @@ func (r *checker) filesReferencedBy(kubeconfig string) referencedFiles {
 }
 
 // checkCredentials reports when the client certificate and the token expire. It never shows any other content of a token.
-func (r *checker) checkCredentials(client *rest.Config) {
+func (r *checker) checkCredentials(clientConfig *rest.Config) {
 	hasCredentials := false
-	if len(client.CertData) > 0 {
+	if len(clientConfig.CertData) > 0 {
 		hasCredentials = true
-		r.checkClientCertificate(client)
+		r.checkClientCertificate(clientConfig)
 	}
-	if client.BearerToken != "" || client.BearerTokenFile != "" {
+	if clientConfig.BearerToken != "" || clientConfig.BearerTokenFile != "" {
 		hasCredentials = true
-		token, err := kubewatch.TokenOf(client)
+		token, err := kubewatch.TokenOf(clientConfig)
 		switch {
 		case err != nil:
-			r.fail("write a token to "+client.BearerTokenFile, "the token file cannot be read: %v", err)
+			r.fail("write a token to "+clientConfig.BearerTokenFile, "the token file cannot be read: %v", err)
 			return
-		case token.Kind == "":
+		case token.Kind == "": // Kind names a credential that expires.
 			r.ok("the token has no expiry date")
 		default:
-			r.reportExpiry(token.Kind, token.Expires, token.Notice)
+			r.reportExpiry(token.Kind, token.Expires, token.Notice) // Notice is how long before the expiry to warn.
 		}
 	}
 	switch {
-	case client.ExecProvider != nil || client.AuthProvider != nil:
+	case clientConfig.ExecProvider != nil || clientConfig.AuthProvider != nil:
 		r.ok("the credentials come from a plug-in, which renews them")
-	case !hasCredentials && client.Username == "":
+	case !hasCredentials && clientConfig.Username == "":
 		r.warn(r.replaceKubeconfigCommand(), "the kubeconfig holds no credentials: the API server sees an anonymous user")
 	}
 }
 
-func (r *checker) checkClientCertificate(client *rest.Config) {
-	pair, err := tls.X509KeyPair(client.CertData, client.KeyData)
+func (r *checker) checkClientCertificate(clientConfig *rest.Config) {
+	pair, err := tls.X509KeyPair(clientConfig.CertData, clientConfig.KeyData)
 	if err != nil {
 		r.fail("write the certificate and the key that belong together", "the client certificate cannot be used: %v", err)
 		return

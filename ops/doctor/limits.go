@@ -10,12 +10,14 @@ import (
 	"headgate/sync/assemble"
 )
 
-// checkOpenFileLimit checks that nginx may open enough files for its configured connections. If the daemon starts nginx, nginx can
-// raise its limit up to the daemon's hard limit. If nginx runs as its own systemd unit, that unit's limit applies.
+// checkOpenFileLimit checks that nginx may open enough files for its configured connections. If the daemon starts nginx, nginx can raise
+// its limit up to the daemon's hard limit. If nginx runs as its own systemd unit (the mode External), that unit's limit applies. The first
+// argument of r.warn is the suggested fix.
 func (r *checker) checkOpenFileLimit(context.Context) {
 	wanted := uint64(assemble.RequiredFileDescriptors(r.Config))
 	connections := r.Config.Proxy.WorkerConnections
-	process := "self" // The limit of this command stands in for that of the daemon.
+	// Assume first that the daemon starts nginx. The limit of this command, /proc/self, then stands in for that of the daemon.
+	process := "self"
 	limitOwner := "this user"
 	unit := "headgate.service"
 	column := hardLimit

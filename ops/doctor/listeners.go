@@ -31,15 +31,16 @@ func (r *checker) checkListeners(context.Context) {
 	var free, ours []string
 	for _, address := range addresses {
 		err := r.Host.Bind(address)
-		portOwner := holderOf(address, openSockets, r.isOwnProxy) // nil if no listed socket occupies the address
+		portOwner := holderOf(address, openSockets, r.isOwnProxy) // the process that has the port; nil if no listed socket has it
 		switch {
-		case err == nil, errors.Is(err, unix.EACCES) && portOwner == nil: // checkPrivilegedPorts reports a missing permission
+		case err == nil, errors.Is(err, unix.EACCES) && portOwner == nil:
+			// EACCES means that this user may not bind a low port. The port still counts as free, and checkPrivilegedPorts reports the permission.
 			free = append(free, address.String())
 		case !errors.Is(err, unix.EADDRINUSE) && !errors.Is(err, unix.EACCES):
 			r.reportBindError(address, err)
 		case portOwner == nil: // The port is in use, but its process is unknown.
 			r.reportPortInUse(address, holder{})
-		case portOwner.ours:
+		case portOwner.ours: // isOwnProxy has recognized the process.
 			ours = append(ours, address.String())
 		default:
 			r.reportPortInUse(address, *portOwner)
@@ -113,6 +114,7 @@ func bindTCP(address netip.AddrPort) (err error) {
 	return unix.Bind(fd, sockaddr)
 }
 
+// ipv4BytesOrZero is like As4, but does not panic for an IPv6 address.
 func ipv4BytesOrZero(a netip.Addr) [4]byte {
 	if a.Unmap().Is4() {
 		return a.Unmap().As4()
@@ -138,7 +140,7 @@ func (r *checker) checkPrivilegedPorts(addresses []netip.AddrPort) {
 	slices.Sort(privileged)
 	privileged = slices.Compact(privileged)
 	switch {
-	case len(privileged) == 0:
+	case len(privileged) == 0: // There is nothing to check.
 	case r.Host.UID == 0 || r.hasBindCapability():
 		r.ok("ports below %d (%s) can be opened", firstUnprivileged, strings.Join(privileged, ", "))
 	case r.Config.Proxy.Mode == config.External:

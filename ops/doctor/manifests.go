@@ -23,7 +23,7 @@ func (r *checker) checkManifests(ctx context.Context) {
 		r.fail("install -d "+shellWords(r.Config.Manifests), "%v", err)
 		return
 	}
-	if daemon, ok := r.daemonAccount(); ok {
+	if daemon, ok := r.daemonAccount(); ok { // Root runs the check, and could read a folder that the daemon cannot.
 		for _, folder := range r.Config.Manifests {
 			if err := accessAs(daemon, folder, unix.R_OK|unix.X_OK); errors.Is(err, unix.EACCES) {
 				// blockingPath finds the topmost folder on the way that the daemon's user cannot enter.
@@ -33,7 +33,7 @@ func (r *checker) checkManifests(ctx context.Context) {
 		}
 	}
 	errorCount := 0
-	for _, f := range snapshot.Faults {
+	for _, f := range snapshot.Faults { // the problems found in the files; Origin says where
 		if f.Warning {
 			r.warn("edit "+f.Origin, "%s: %s", f.Origin, f.Message)
 			continue

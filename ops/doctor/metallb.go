@@ -25,7 +25,8 @@ func (r *checker) checkMetalLBPools(ctx context.Context) {
 	if len(pools) == 0 {
 		return
 	}
-	host, _ := r.Config.Gossip.Name() // checkGossip reports this error
+	host, _ := r.Config.Gossip.Name() // the name of this host; checkGossip reports the error
+	// Find this host's BGP peers, from both headgate.yaml and MetalLB's objects.
 	peers := r.Config.BGPPlan().Merge(fromMetalLB).PeersOf(host)
 	names := strings.Join(pools, ", ")
 	// The first argument of warn is the suggested fix.

@@ -16,7 +16,7 @@ import (
 func (r *checker) checkRemoteMetrics(context.Context) {
 	address := r.Config.Metrics.Remote.Address()
 	linesBefore := len(r.lines)
-	if !address.IsValid() {
+	if !address.IsValid() { // The listener is not configured.
 		return
 	}
 	r.checkMetricsAddress(address)
@@ -43,7 +43,7 @@ func (r *checker) checkMetricsAddress(address netip.AddrPort) {
 	}
 	sockets, _ := r.listeningSockets()                                                          // checkListeners reports this error
 	isDaemon := func(commandLine string) bool { return strings.Contains(commandLine, " run ") } // the command line of `headgate run`
-	// holderOf finds the process that has the port, and sets ours if isDaemon accepts it.
+	// holderOf finds the process that has the port. The result's field "ours" is true if isDaemon accepts that process.
 	// An unknown owner (PID 0) is not reported, because it may be the daemon itself.
 	portOwner := holderOf(address, sockets, isDaemon)
 	if portOwner != nil && portOwner.pid != 0 && !portOwner.ours {
@@ -59,7 +59,7 @@ func (r *checker) checkMetricsTLSFiles() {
 	daemon, hasDaemonAccount := r.daemonAccount()
 	for _, file := range []string{remote.CertificateFile, remote.KeyFile, remote.ClientCAFile} {
 		if hasDaemonAccount && file != "" {
-			r.checkReadable(daemon, file, "which metrics.remote names")
+			r.checkReadable(daemon, file, "which metrics.remote names") // The last argument describes the file in the message.
 		}
 	}
 	switch err := remotemetrics.CheckFiles(remote); {

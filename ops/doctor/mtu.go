@@ -39,19 +39,20 @@ func (r *checker) checkPathMTU(ctx context.Context) {
 		return
 	}
 	peers, _ := r.resolvePeers(ctx) // checkGossip reports names that do not resolve
-	results := make([]int, len(peers))
+	measuredMTUs := make([]int, len(peers))
 	errs := make([]error, len(peers))
 	var measurements sync.WaitGroup
 	for i, p := range peers {
-		measurements.Go(func() { results[i], errs[i] = measurePathMTU(ctx, p.address.Addr(), r.Config.Gossip.MTU) })
+		measurements.Go(func() { measuredMTUs[i], errs[i] = measurePathMTU(ctx, p.address.Addr(), r.Config.Gossip.MTU) })
 	}
 	measurements.Wait()
 	for i, p := range peers {
-		r.reportMTU(p, results[i], errs[i])
+		r.reportMTU(p, measuredMTUs[i], errs[i])
 	}
 }
 
-// reportMTU adds the result for one host to the report. The first argument of warn and fail is the suggested fix.
+// reportMTU adds the result for one host to the report. measured is 0 if no ping got a reply. The first argument of warn and fail is the
+// suggested fix.
 func (r *checker) reportMTU(p peer, measured int, err error) {
 	wanted := r.Config.Gossip.MTU
 	switch {
@@ -73,7 +74,8 @@ func (r *checker) reportMTU(p peer, measured int, err error) {
 	}
 }
 
-// measurePathMTU returns the size of the largest ping, up to wanted, that gets a reply, or 0 if none does. It uses a binary search.
+// measurePathMTU returns the size of the largest ping, up to wanted, that gets a reply, or 0 if none does. It tries the wanted size first,
+// then the smallest size that must work, and then searches between the two.
 func measurePathMTU(ctx context.Context, to netip.Addr, wanted int) (int, error) {
 	p, err := openPinger(to)
 	if err != nil {
@@ -131,7 +133,7 @@ func openPinger(to netip.Addr) (*pinger, error) {
 	if err == nil {
 		var setErr error
 		err = raw.Control(func(fd uintptr) {
-			setErr = unix.SetsockoptInt(int(fd), level, option, unix.IP_PMTUDISC_PROBE)
+			setErr = unix.SetsockoptInt(int(fd), level, option, unix.IP_PMTUDISC_PROBE) // IPV6_PMTUDISC_PROBE has the same value.
 		})
 		err = errors.Join(err, setErr)
 	}
@@ -192,12 +194,12 @@ func (p *pinger) awaitReply(ctx context.Context) (bool, error) {
 		n, _, err := p.conn.ReadFrom(buffer) // unlike Read, ReadFrom strips the IPv4 header
 		switch {
 		case errors.Is(err, os.ErrDeadlineExceeded):
-			return false, ctx.Err()
+			return false, ctx.Err() // The error is nil if only pingTimeout has passed.
 		case errors.Is(err, unix.ECONNREFUSED), errors.Is(err, unix.EHOSTUNREACH), errors.Is(err, unix.EMSGSIZE):
-			return false, nil
+			return false, nil // An ICMP error has arrived instead of a reply.
 		case err != nil:
 			return false, fmt.Errorf("read an answer: %w", err)
-		case p.isReply(buffer[:n]):
+		case p.isReply(buffer[:n]): // Any other packet is skipped.
 			return true, nil
 		}
 	}

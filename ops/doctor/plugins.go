@@ -14,7 +14,7 @@ func (r *checker) checkPlugins(ctx context.Context) {
 	// Read adds the plugins and their faults to a snapshot of objects, so pass an empty one.
 	found := pluginfolder.Read(ctx, r.Config.PluginDir, r.Config.StateDir, &snapshot.Snapshot{})
 	for _, f := range found.Faults {
-		fix := "edit " + f.Origin
+		fix := "edit " + f.Origin // Origin says where the fault is, such as the file of a plugin.
 		r.fail(fix, "%s: %s", f.Origin, f.Message)
 	}
 	var names []string

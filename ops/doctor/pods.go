@@ -45,6 +45,7 @@ func (r *checker) checkPods(ctx context.Context, client kubernetes.Interface) {
 		list, err := client.DiscoveryV1().EndpointSlices(n).List(listCtx, metav1.ListOptions{Limit: maxSlices})
 		cancel()
 		if err != nil {
+			// The suggested fix is the command that grants the missing RBAC permissions.
 			r.warn(r.grantCommand(), "no pods are tried: their addresses cannot be read: %v", err)
 			return
 		}
@@ -94,17 +95,17 @@ func readyPods(s *discoveryv1.EndpointSlice) []pod {
 
 // chooseSample returns up to maxSampledPods pods. It takes one pod from each node before it takes a second from any.
 func chooseSample(all []pod) []pod {
-	var first, rest []pod
-	nodes := map[string]bool{}
+	var firstOfEachNode, rest []pod
+	seenNodes := map[string]bool{}
 	for _, p := range all {
-		if nodes[p.node] {
+		if seenNodes[p.node] {
 			rest = append(rest, p)
 			continue
 		}
-		nodes[p.node] = true
-		first = append(first, p)
+		seenNodes[p.node] = true
+		firstOfEachNode = append(firstOfEachNode, p)
 	}
-	chosen := append(first, rest...)
+	chosen := append(firstOfEachNode, rest...)
 	return chosen[:min(len(chosen), maxSampledPods)]
 }
 
@@ -114,11 +115,11 @@ func (r *checker) connectToPods(ctx context.Context, pods []pod) {
 		return
 	}
 	errs := make([]error, len(pods))
-	var tried sync.WaitGroup
+	var connecting sync.WaitGroup
 	for i, p := range pods {
-		tried.Go(func() { errs[i] = connectTo(ctx, p.address) })
+		connecting.Go(func() { errs[i] = connectTo(ctx, p.address) })
 	}
-	tried.Wait()
+	connecting.Wait()
 	var reached, unreachable []string
 	for i, p := range pods {
 		if errs[i] == nil {

@@ -73,7 +73,7 @@ func (all attempts) describeFailure() string {
 func (r *checker) checkPortsBetweenHosts(ctx context.Context) {
 	result, err := vipclient.CheckPorts(ctx, vipclient.PathsOf(r.Config))
 	r.portTest = result
-	vipProcessHasFailed := err != nil && !errors.Is(err, vipclient.ErrUnreachable) // ErrUnreachable means that none runs.
+	vipProcessHasFailed := err != nil && !errors.Is(err, vipclient.ErrUnreachable) // ErrUnreachable means that no VIP process runs.
 	if vipProcessHasFailed && len(r.Config.Gossip.Peers) > 0 {
 		r.warn("systemctl restart headgate-vip", "not tried: %v", err)
 		return
@@ -86,22 +86,24 @@ func (r *checker) checkPortsBetweenHosts(ctx context.Context) {
 		r.warn("headgate doctor on "+host+" connects to this host, unless it is of an older release",
 			"not tried: %s cannot be asked to connect to this host: %s", host, result.QueryErrorsByHost[host])
 	}
+	// Inbound holds the attempts of other hosts to connect to this host. Outbound holds this host's attempts to connect to the others.
 	r.reportInbound(ctx, result.Inbound)
 	r.reportDaemonPorts(ctx, result.Inbound)
 	r.reportOutbound(ctx, result.Outbound)
 	all := attempts(slices.Concat(result.Inbound, result.Outbound))
 	succeeded := all.filter(func(a vipclient.Attempt) bool { return a.Outcome == vipclient.Open })
-	for _, g := range succeeded.groupBy(func(a vipclient.Attempt) string { return a.From + " " + a.Host }) {
-		r.ok("%s has connected to %s at %s", g[0].From, g[0].Host, shortList(g.addresses()))
+	for _, group := range succeeded.groupBy(func(a vipclient.Attempt) string { return a.From + " " + a.Host }) {
+		r.ok("%s has connected to %s at %s", group[0].From, group[0].Host, shortList(group.addresses()))
 	}
 	// From is empty if no host could be asked to connect. Such attempts are not listed.
 	skipped := all.filter(func(a vipclient.Attempt) bool { return !a.Tried() && a.From != "" })
-	for _, g := range skipped.groupBy(func(a vipclient.Attempt) string { return a.From + " " + string(a.Outcome) }) {
-		r.ok("not tried from %s: %s: %s", g[0].From, shortList(g.addresses()), g[0].Outcome)
+	for _, group := range skipped.groupBy(func(a vipclient.Attempt) string { return a.From + " " + string(a.Outcome) }) {
+		r.ok("not tried from %s: %s: %s", group[0].From, shortList(group.addresses()), group[0].Outcome)
 	}
 }
 
-// reportNoPortTest explains that the test needs a second host. A connection from this host to itself would not test the firewall.
+// reportNoPortTest explains that the test needs a second host. A connection from this host to itself would not test the firewall. If the
+// firewall drops incoming packets by default, the report also names the ports that must be open.
 func (r *checker) reportNoPortTest(ctx context.Context) {
 	const text = "not tried: headgate-vip must be running on this host and on another one"
 	chains, _ := r.firewallChains(ctx) // checkForwarding reports this error
@@ -130,16 +132,16 @@ func (r *checker) reportInbound(ctx context.Context, all attempts) {
 	if missing := withoutListener.failedFor(vipclient.BetweenHosts, vipclient.InProcess); len(missing) > 0 {
 		r.fail("headgate status says which process is missing", "%s: nothing listens there on this host", missing.describeFailure())
 	}
-	// Any other failure points to the firewall.
-	others := all.filter(func(a vipclient.Attempt) bool { return !slices.Contains(withoutListener, a) })
-	if blocked := others.failedFor(vipclient.BetweenHosts); len(blocked) > 0 {
+	// Any other failure points to the firewall. The suggested fixes are the commands that open the ports.
+	withListener := all.filter(func(a vipclient.Attempt) bool { return !slices.Contains(withoutListener, a) })
+	if blocked := withListener.failedFor(vipclient.BetweenHosts); len(blocked) > 0 {
 		r.fail(r.firewallFix(ctx, r.hostOpenings(ctx), r.describeHostPorts()),
 			"%s on this host: open sessions go on, but the hosts may not find each other after a restart", blocked.describeFailure())
 	}
-	if blocked := others.failedFor(vipclient.InProcess); len(blocked) > 0 {
+	if blocked := withListener.failedFor(vipclient.InProcess); len(blocked) > 0 {
 		r.fail(r.fixForClientPorts(ctx, blocked.addresses()), "%s, although this host listens there", blocked.describeFailure())
 	}
-	r.reportHostIPFailures(ctx, others)
+	r.reportHostIPFailures(ctx, withListener)
 }
 
 // reportHostIPFailures covers the HTTP listeners that could not be tested on a VIP, as on a standby host that has none. If port 443 is
@@ -186,8 +188,8 @@ func (r *checker) reportDaemonPorts(ctx context.Context, all attempts) {
 func (r *checker) reportOutbound(ctx context.Context, all attempts) {
 	for _, ofHost := range all.groupBy(func(a vipclient.Attempt) string { return a.Host }) {
 		host := ofHost[0].Host
-		// A refusal on FlowPort, which syncs connection state, is normal. A host only listens there once it has a TCP or UDP service, and
-		// release 0.1 never does.
+		// A refusal on FlowPort, over which the hosts sync the state of connections, is normal. A host listens on that port only once it has a
+		// TCP or UDP service, and a host with release 0.1 never listens there.
 		failedBetweenHosts := ofHost.failedFor(vipclient.BetweenHosts).filter(func(a vipclient.Attempt) bool {
 			refusedOnFlowPort := a.Outcome == vipclient.Refused && int(a.Address.Port()) == r.Config.VIP.FlowPort
 			return !refusedOnFlowPort

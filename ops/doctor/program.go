@@ -62,7 +62,8 @@ func runsAsBinary(a account.Account, path string) bool {
 	return err == nil && string(start[:]) != "#!"
 }
 
-// hiddenFromUnits returns the folder above path that ProtectHome= or PrivateTmp= hides, or "" if there is none.
+// hiddenFromUnits returns the folder above path that systemd hides from headgate's units (ProtectHome= or PrivateTmp=), or "" if there is
+// none.
 func hiddenFromUnits(path string) string {
 	if target, err := filepath.EvalSymlinks(path); err == nil {
 		path = target

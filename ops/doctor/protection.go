@@ -44,7 +44,7 @@ func (r *checker) checkProtection(ctx context.Context) {
 		r.warn("", "it is not known which paths would be closed: %v", err)
 		return
 	}
-	r.built = result
+	r.built = result        // for later checks
 	r.checkPolicyTargets()  // warns if a policy of headgate.yaml names an object that does not exist
 	r.checkMigratedCopies() // warns if migrated routes would miss a change to the access rules of their originals
 	closed := protectionProblems(result)
@@ -74,7 +74,7 @@ func protectionProblems(result *compose.Result) (found []problem.Problem) {
 		if p.Effect == problem.Refused || p.Reason == problem.ProtectionNotInForce || withoutAddress {
 			found = append(found, p)
 		}
-		if p.Effect == problem.Refused || p.Effect == problem.NoBackend {
+		if p.Effect == problem.Refused || p.Effect == problem.NoBackend { // Refused means that the object's paths fail closed.
 			explained[problem.Object{Kind: p.Object.Kind, Namespace: p.Object.Namespace, Name: p.Object.Name}] = true
 		}
 	}
@@ -82,7 +82,7 @@ func protectionProblems(result *compose.Result) (found []problem.Problem) {
 	for _, host := range result.Model.Hosts {
 		for _, route := range host.Routes {
 			object := problem.Object{Kind: route.Source.Kind, Namespace: route.Source.Namespace, Name: route.Source.Name}
-			if route.Unavailable != "" && !explained[object] {
+			if route.Unavailable != "" && !explained[object] { // Unavailable says why the route fails closed.
 				explained[object] = true
 				message := fmt.Sprintf("path %s is closed: %s", problem.Quote(route.Match.Path.Value), route.Unavailable)
 				found = append(found, problem.New(object, "", problem.ClosedForProtection, message))
@@ -92,7 +92,8 @@ func protectionProblems(result *compose.Result) (found []problem.Problem) {
 	return found
 }
 
-// buildModel builds the routing model as the daemon would after a restart.
+// buildModel builds the routing model as the daemon would after a restart. It also returns the default settings for Ingresses, including
+// those from ingress-nginx's ConfigMap.
 func (r *checker) buildModel(ctx context.Context) (_ *compose.Result, defaults config.IngressDefaults, err error) {
 	if r.Config.Kubeconfig != "" {
 		return r.buildFromCluster(ctx)
@@ -100,7 +101,8 @@ func (r *checker) buildModel(ctx context.Context) (_ *compose.Result, defaults c
 	return r.buildFrom(ctx, &snapshot.Snapshot{})
 }
 
-// buildFrom adds the manifests, plugins and last good versions of this host to a snapshot, and builds the model.
+// buildFrom completes a snapshot with the manifests and plugins of this host, and builds the model from it. Like the daemon, it uses the
+// stored last good version of an invalid object.
 func (r *checker) buildFrom(
 	ctx context.Context, objects *snapshot.Snapshot,
 ) (_ *compose.Result, defaults config.IngressDefaults, err error) {
@@ -112,9 +114,9 @@ func (r *checker) buildFrom(
 		// An ordinary user may not be able to read these two files. The build then has no last good versions.
 		lastGoodObjects, _ = lastgood.Read(assemble.PathsOf(c).LastGood)
 		lastGoodSettings, _ = configmap.Load(c)
-		if len(c.Manifests) > 0 {
+		if len(c.Manifests) > 0 { // The objects come from folders instead of a cluster.
 			objects, err = manifests.Read(manifests.Config{Folders: c.Manifests, StateDir: c.StateDir}, r.Host.Now())
-			if err != nil { // Try again without the state folder.
+			if err != nil { // The state folder may be unreadable. It only has the files' history, so try again without it.
 				objects, err = manifests.Read(manifests.Config{Folders: c.Manifests}, r.Host.Now())
 			}
 		}
@@ -147,16 +149,17 @@ func (r *checker) buildFrom(
 	return result, c.IngressDefaults, nil
 }
 
-// buildFromCluster reads what the daemon would watch. Password files, client CAs and ConfigMaps are read only by name, so it
-// builds again until it has all those that the objects reference.
+// buildFromCluster reads the objects that the daemon would watch, and builds the model. Some Secrets and ConfigMaps, such as password files
+// and client CAs, are read only once a build has shown that an object references them. So the function repeats the build until a build
+// references nothing new.
 func (r *checker) buildFromCluster(ctx context.Context) (_ *compose.Result, defaults config.IngressDefaults, err error) {
 	c := r.Config
 	source, err := kubewatch.New(kubewatch.Config{
 		Kubeconfig: c.Kubeconfig, Namespaces: c.Namespaces, Version: r.Version, Features: c.Features(), ConfigMaps: c.ConfigMaps(),
 		Controllers: c.ControllerNames,
-		Secrets:     assemble.Secrets(c),
-		Adoption:    assemble.Adoption(c),
-		ServersFile: assemble.PathsOf(c).APIServers,
+		Secrets:     assemble.Secrets(c),            // the Secrets to read even outside the watched namespaces
+		Adoption:    assemble.Adoption(c),           // the objects of another product that headgate serves during a migration
+		ServersFile: assemble.PathsOf(c).APIServers, // the file with the known addresses of the API servers
 	})
 	if err != nil {
 		return nil, defaults, err

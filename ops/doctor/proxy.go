@@ -35,7 +35,7 @@ func (r *checker) checkProxy(ctx context.Context) {
 		return
 	}
 	search := assemble.NginxSearch(r.Config)
-	search.Root = r.Host.Root
+	search.Root = r.Host.Root                  // "" on a real host; tests use a fake root directory
 	if nginxAccount, ok := r.nginxUser(); ok { // If the check runs as root, run nginx under this unprivileged account.
 		search.RunAs = nginxAccount.Credential()
 	}
@@ -105,7 +105,7 @@ func (r *checker) reportBinaryChoice(nginx nginxproc.Installation) {
 			return
 		}
 	}
-	if len(nginx.Others) == 0 {
+	if len(nginx.Others) == 0 { // Others lists the installed nginx binaries that were not chosen.
 		return
 	}
 	others := strings.Join(nginx.Others, ", ")
@@ -115,7 +115,7 @@ func (r *checker) reportBinaryChoice(nginx nginxproc.Installation) {
 	case nginxproc.IsCurrent: // The binary was chosen because it is already in use.
 		r.warn("write proxy.binary, with the one that you want, and systemctl restart headgate-proxy headgate",
 			"%s is used until this host boots, and %s from then on, which was installed meanwhile", nginx.Binary, nginx.Others[0])
-	case nginxproc.IsFirst:
+	case nginxproc.IsFirst: // The binary comes first in the search order.
 		r.ok("%s is used and not %s: OpenResty is preferred to nginx, unless proxy.binary names another", nginx.Binary, others)
 	}
 }
@@ -172,11 +172,12 @@ func (r *checker) testNginxConf(ctx context.Context, nginx nginxproc.Installatio
 		// In managed mode, Prepare assumes that nginx starts as root, and creates folders that the unprivileged user cannot enter.
 		testConfig.Proxy.Mode = config.External
 	}
+	// Prepare creates the folders, the default certificate and the Lua files that nginx needs. machine describes them.
 	machine, err := assemble.Prepare(testConfig, paths, nginx, r.Host.Now())
 	if err != nil {
 		return err
 	}
-	layout := assemble.Layout(testConfig, paths, machine)
+	layout := assemble.Layout(testConfig, paths, machine) // the paths, modules and user for nginx.conf
 	layout.PIDFile = paths.PID
 	conf, err := nginxconf.Render(&model.Model{Settings: routing.Settings(testConfig), Listeners: routing.Listeners(testConfig)}, layout)
 	if err != nil {

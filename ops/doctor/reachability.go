@@ -26,6 +26,7 @@ func (r *checker) checkDaemonReachability(ctx context.Context) bool {
 	var report reach.Report
 	err := admin.Call(ctx, r.Config.RuntimeDir, admin.Request{Path: "/reach"}, &report)
 	// A node's Way is the method by which its pods are reached, such as a route or a NodePort. The method "direct" is never probed.
+	// So the daemon has probed nothing if all nodes use that method.
 	if err != nil || !slices.ContainsFunc(report.Nodes, func(n reach.NodeReport) bool { return n.Way != reach.WayDirect }) {
 		return false
 	}
@@ -136,7 +137,8 @@ func (r *checker) podsToTestDirectly(ctx context.Context, client kubernetes.Inte
 	}
 	planner := reach.NewPlanner()
 	planner.Plan(reach.Input{
-		Options:  assemble.ReachOptions(r.Config),
+		Options: assemble.ReachOptions(r.Config),
+		// Deny lists the addresses that must not be used as backends.
 		Deny:     reach.NewDenyList(reach.Config{Deny: options.Deny, Allow: options.Allow, VIPs: options.VIPs}),
 		Snapshot: nodeSnapshot, Host: hostNetwork,
 	})

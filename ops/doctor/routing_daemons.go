@@ -10,6 +10,7 @@ import (
 	"strings"
 )
 
+// filterGuide ends the suggested fixes.
 const filterGuide = "as 'FRR or BIRD on an edge host' in docs/reference/bgp.md shows"
 
 var (
@@ -23,9 +24,9 @@ var (
 	birdRestriction = regexp.MustCompile(`\bdisabled\s*(yes|on)?\s*;|\b(interface|filter|where)\b`)
 )
 
-// checkRoutingDaemons warns if FRR or BIRD runs on this host and announces the addresses of the loopback interface (lo). headgate
-// keeps its BGP addresses on lo even while it cannot serve them, so that daemon's routes would keep attracting traffic after headgate
-// has withdrawn its own. The first argument of r.warn is the suggested fix.
+// checkRoutingDaemons warns if FRR or BIRD runs on this host and announces the addresses of the loopback interface (lo). headgate keeps its
+// BGP addresses on lo even while it cannot serve them. The routes of FRR or BIRD would then keep attracting traffic after headgate has
+// withdrawn its own routes. The first argument of r.warn is the suggested fix.
 func (r *checker) checkRoutingDaemons(context.Context) {
 	// The check applies only if some address is announced by BGP alone, according to the configuration or to MetalLB's objects. r.built
 	// is nil if the objects could not be read.

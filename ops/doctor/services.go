@@ -27,7 +27,7 @@ func conflictingServices() []conflictingService {
 	}
 }
 
-// checkConflictingServices looks for such programs, whether running or enabled at boot. checkListeners reports actual port conflicts.
+// checkConflictingServices looks for the programs above, whether running or enabled at boot. checkListeners reports actual port conflicts.
 // r.fail and r.warn add a finding to the report in r.lines. Their first argument is the suggested fix, and the rest is the message.
 func (r *checker) checkConflictingServices(context.Context) {
 	linesBefore := len(r.lines)
@@ -80,6 +80,7 @@ func (r *checker) checkNetworkd() {
 	}
 }
 
+// checkNetworkdSettings warns unless networkd is told to leave the routes and the routing rules of other programs alone.
 func (r *checker) checkNetworkdSettings(iface string) {
 	for _, key := range []string{"ManageForeignRoutes", "ManageForeignRoutingPolicyRules"} {
 		if isSystemdFalse(r.networkdSetting(key)) {
@@ -129,6 +130,7 @@ func (r *checker) networkdSetting(key string) string {
 	return value
 }
 
+// iniValue returns the last value of a key in a section of an INI file. section includes its brackets, as in "[Network]".
 func iniValue(text, section, key string) (value string, found bool) {
 	currentSection := ""
 	for line := range strings.Lines(text) {

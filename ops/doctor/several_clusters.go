@@ -38,6 +38,7 @@ func (r *checker) checkOtherClusters(ctx context.Context) {
 	for _, cluster := range overview.Clusters {
 		r.reportCluster(cluster)
 	}
+	// The other edge hosts must split the traffic between the clusters in the same shares as this host.
 	for _, host := range overview.Hosts {
 		if host.Error != "" {
 			r.fail("run headgate clusters on "+host.Name, "host %s does not apply the same shares: %s", host.Name, host.Error)
@@ -48,6 +49,7 @@ func (r *checker) checkOtherClusters(ctx context.Context) {
 // checkOtherCluster runs the kubeconfig checks for one additional cluster, and prefixes each line with the cluster's name.
 func (r *checker) checkOtherCluster(ctx context.Context, cluster config.Cluster) []Line {
 	// The embedded Subject holds the configuration by value, so the changes below affect only the new checker.
+	// Setting endpointsCluster makes that checker test only the permissions for reading endpoints.
 	other := &checker{Subject: r.Subject, isDoctor: r.isDoctor, endpointsCluster: cluster.Name}
 	other.Config.Kubeconfig = cluster.Kubeconfig
 	other.Config.Namespaces = clusters.WatchedNamespaces(&r.Config, cluster)
@@ -59,8 +61,8 @@ func (r *checker) checkOtherCluster(ctx context.Context, cluster config.Cluster)
 	return other.lines
 }
 
-// grantEndpointsCommand returns the command that adds the missing RBAC rules in an additional cluster. It uses `headgate bootstrap`
-// instead of kubectl apply, because that keeps any rules that the cluster needs to become the home cluster later.
+// grantEndpointsCommand returns the command that adds the missing RBAC rules in an additional cluster. It uses `headgate bootstrap`,
+// because unlike kubectl apply, that command keeps any rules that the cluster needs in order to become the home cluster later.
 func (r *checker) grantEndpointsCommand() string {
 	text := "headgate bootstrap --endpoints-only"
 	if r.Config.Reach.Companions { // headgate creates NodePort Services ("companions"), which needs further permissions
@@ -72,7 +74,8 @@ func (r *checker) grantEndpointsCommand() string {
 	return text + " (with an administrator's kubeconfig of cluster " + r.endpointsCluster + ")"
 }
 
-// reportCluster adds the daemon's findings about one cluster. Its problems are failures only if it is in use.
+// reportCluster adds the daemon's findings about one cluster. The cluster's problems are failures if the cluster is in use, and warnings
+// otherwise.
 func (r *checker) reportCluster(c clusters.Details) {
 	report := r.warn
 	if c.InUse {
@@ -82,7 +85,8 @@ func (r *checker) reportCluster(c clusters.Details) {
 		report("headgate clusters", "%s: the daemon reports: %s", c.Name, problem)
 	}
 	lacking := c.Lacking() // the Services that the routes need, but this cluster does not provide
-	// Overlaps names a cluster with the same pod addresses. Companions, the NodePort Services that headgate creates, would solve that.
+	// c.Overlaps is the name of another cluster that uses the same pod addresses, or "". The pods of c can then be reached only through
+	// NodePorts. With companions, headgate creates the necessary NodePort Services itself.
 	if c.Overlaps != "" && !r.Config.Reach.Companions {
 		r.warn("run headgate bootstrap --companions against "+c.Name+", set reach.companions: true, and run headgate reload",
 			"%s: its pod network overlaps that of %s, so only its Services with a NodePort can be reached", c.Name, c.Overlaps)

@@ -141,8 +141,8 @@ func (r *checker) describeProcess(pid int) holder {
 	return h
 }
 
-// holderOf returns the process whose socket prevents binding to address, or nil. If there are several, it prefers a process that does
-// not belong to headgate.
+// holderOf returns the process whose socket prevents binding to address, or nil. If there are several, it prefers a process that does not
+// belong to headgate. isHeadgate recognizes headgate's processes by their command lines.
 func holderOf(address netip.AddrPort, all []ownedSocket, isHeadgate func(commandLine string) bool) *holder {
 	var found *holder
 	for _, sock := range all {
@@ -161,9 +161,9 @@ func holderOf(address netip.AddrPort, all []ownedSocket, isHeadgate func(command
 	return found
 }
 
-// addressesConflict reports whether an existing socket on have prevents binding to want. An IPv6 wildcard is assumed to cover IPv4
-// too, because /proc does not show IPV6_V6ONLY. That assumption is wrong for nginx, which sets the option. It does no harm there,
-// because headgate's own sockets are never reported as conflicts.
+// addressesConflict reports whether an existing socket on the address have prevents binding to the address want. A socket on :: is assumed
+// to cover IPv4 too, because /proc does not show whether it has the option IPV6_V6ONLY. That assumption is wrong for nginx, which sets the
+// option. The error does no harm, because headgate's own sockets are never reported as conflicts.
 func addressesConflict(want, have netip.AddrPort) bool {
 	if want.Port() != have.Port() {
 		return false

@@ -43,8 +43,8 @@ func mayReadSecrets(ctx context.Context, client kubernetes.Interface, scope snap
 	return kubewatch.MayAccessSecrets(ctx, client.AuthorizationV1(), scope, "list", "watch", "get")
 }
 
-// grantsSecretsByNamespace reports whether access to Secrets is granted selectively. That is the case if the credentials can watch
-// Ingresses, but not read all Secrets, in one of the served namespaces or in the whole cluster.
+// grantsSecretsByNamespace reports whether access to Secrets is granted selectively. That is the case if, in one of the served namespaces,
+// the credentials can watch Ingresses but cannot read all Secrets. If headgate serves all namespaces, the whole cluster is tested at once.
 func (r *checker) grantsSecretsByNamespace(ctx context.Context, client kubernetes.Interface) bool {
 	return slices.ContainsFunc(r.servedNamespaces(), func(namespace string) bool {
 		canWatchIngresses, _ := isAllowed(ctx, client,
@@ -61,6 +61,7 @@ func (r *checker) servedNamespaces() []string {
 	return r.Config.Namespaces
 }
 
+// reportReadableSecrets adds a line that lists the Secrets that the credentials can read.
 func (r *checker) reportReadableSecrets(ctx context.Context, client kubernetes.Interface, config *rest.Config) error {
 	all, err := mayReadSecrets(ctx, client, snapshot.Key{})
 	if err != nil {
@@ -90,8 +91,8 @@ func (r *checker) reportReadableSecrets(ctx context.Context, client kubernetes.I
 	return nil
 }
 
-// knownNamespaces returns all namespaces if the credentials may list them. Otherwise, it returns the namespaces that the configuration
-// names or that contain a Service.
+// knownNamespaces returns all namespaces if the credentials may list them. Otherwise, it returns the namespaces that contain a Service. It
+// always adds kube-system, the namespace of headgate's ServiceAccount, and the namespaces that the configuration names.
 func (r *checker) knownNamespaces(ctx context.Context, config *rest.Config) []string {
 	names := append([]string{metav1.NamespaceSystem, kubewatch.AccountOf(config).Namespace, r.Config.ACME.SecretNamespace},
 		r.Config.Namespaces...)
@@ -103,7 +104,7 @@ func (r *checker) knownNamespaces(ctx context.Context, config *rest.Config) []st
 				continue
 			}
 			for _, o := range list.Items {
-				names = append(names, cmp.Or(o.Namespace, o.Name)) // For a Namespace object, it is the object's own name.
+				names = append(names, cmp.Or(o.Namespace, o.Name)) // A Service has a namespace. A Namespace object has only its own name.
 			}
 			break
 		}

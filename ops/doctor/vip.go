@@ -27,7 +27,7 @@ import (
 // checkVIPs is the part of "headgate doctor" that checks each configured virtual IP (VIP). The checks depend on how traffic finds the VIP:
 //   - By ARP or NDP: the interface must be up, the VIP must be in one of its subnets, and only an edge host may answer for the VIP.
 //   - By BGP: see checkBGPGroup.
-//   - By a hosting provider's routing: see checkFloatingIP.
+//   - By a hosting provider's routing, which the program in vip.hook sets up: see checkFloatingIP.
 //
 // A VIP group is a set of addresses that move together. A "peer" is another edge host from the setting gossip.members.
 func (r *checker) checkVIPs(ctx context.Context) {
@@ -49,7 +49,7 @@ func (r *checker) checkVIPs(ctx context.Context) {
 		r.reportVIPConditions(status.AllConditions())
 	}
 	if hook := r.Config.VIP.Hook; len(hook) > 0 {
-		r.checkProgram("vip.hook", hook[0])
+		r.checkProgram("vip.hook", hook[0]) // The setting is a command line, which starts with the program.
 	}
 	bgpPlan := r.Config.BGPPlan()
 	for _, group := range r.Config.VIP.All() {
@@ -225,7 +225,7 @@ func (c vipCheck) checkBGPGroup(group config.VIPGroup) {
 		switch {
 		case !v.Mode.BGP():
 			c.fail("systemctl restart headgate-vip", "the VIP process still announces %s by ARP or NDP", group.Name)
-		case len(hosts) > 0 && !v.LacksBGPSession: // LacksBGPSession means that a BGP session is missing.
+		case len(hosts) > 0 && !v.LacksBGPSession: // The flag is set if this host has no established session over which to announce the VIP.
 			c.ok("%s is announced by BGP from %s", group.Name, strings.Join(hosts, ", "))
 		}
 	}
@@ -237,7 +237,7 @@ func (c vipCheck) keptForOpenConnections(ip netip.Addr) (until time.Time, isKept
 	if c.status == nil || c.interfaceByAddress[ip] != loopback {
 		return until, false
 	}
-	for _, f := range c.status.Flows {
+	for _, f := range c.status.Flows { // an entry for each VIP whose connections are being kept after a move
 		if f.VIP == ip.String() && f.Role == drain.Keeping.String() {
 			return f.Until, true
 		}
@@ -245,7 +245,8 @@ func (c vipCheck) keptForOpenConnections(ip netip.Addr) (until time.Time, isKept
 	return until, false
 }
 
-// checkHolder finds out which machine really has the VIP on an interface, and compares that with the owner, the host that should have it.
+// checkHolder finds the holder of a VIP, the machine that really has it on an interface. It compares the holder with the owner, the host
+// that should have the VIP.
 func (c vipCheck) checkHolder(ctx context.Context, group config.VIPGroup, vipPrefix netip.Prefix, link *net.Interface) {
 	ip := vipPrefix.Addr()
 	until, isKept := c.keptForOpenConnections(ip)

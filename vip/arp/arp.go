@@ -169,7 +169,7 @@ func (l *Link) listen() {
 // These are the sizes in bytes of the parts of an ARP frame for IPv4 over Ethernet (RFC 826).
 const (
 	headerBytes = 14 // the Ethernet header
-	packetBytes = 28
+	packetBytes = 28 // the ARP packet
 	macBytes    = 6
 	ipv4Bytes   = 4
 )
@@ -182,7 +182,7 @@ func parseSender(frame []byte) (netip.Addr, net.HardwareAddr, bool) {
 	}
 	// The rest of the frame is padding.
 	payload := frame[headerBytes : headerBytes+packetBytes]
-	const macLengthOffset, ipLengthOffset = 4, 5
+	const macLengthOffset, ipLengthOffset = 4, 5 // the fields of the packet that give the lengths of its addresses
 	if payload[macLengthOffset] != macBytes || payload[ipLengthOffset] != ipv4Bytes {
 		return netip.Addr{}, nil, false
 	}

@@ -73,7 +73,7 @@ func CRD() []byte {
 	kind, _ := snapshot.KindNamed(snapshot.KindEdgePolicy)
 	var b strings.Builder
 	fmt.Fprintf(&b, crdHeader, kind.Resource, kind.Group, kind.Name, strings.ToLower(kind.Name), kind.Version)
-	const indentOfSpec = 14
+	const indentOfSpec = 14 // the indentation of the last two lines of crdHeader
 	writeProperties(&b, strings.Repeat(" ", indentOfSpec), fieldsOfSpec())
 	return []byte(b.String())
 }

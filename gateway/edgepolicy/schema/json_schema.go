@@ -33,7 +33,7 @@ func objectSchema(fields []filter.SpecField) map[string]any {
 	var required []string
 	for _, f := range fields {
 		property := valueSchema(f.Type, f.Enum)
-		property["description"] = description(f, func(value string) string { return value })
+		property["description"] = description(f, func(value string) string { return value }) // Literal values get no markup.
 		properties[f.Name] = property
 		if f.Required {
 			required = append(required, f.Name)
@@ -48,7 +48,7 @@ func objectSchema(fields []filter.SpecField) map[string]any {
 
 // valueSchema returns the schema of a Go type. allowedValues, if it is not empty, restricts a string or the strings of a list.
 func valueSchema(t reflect.Type, allowedValues []string) map[string]any {
-	schemaType, t := openAPIType(t)
+	schemaType, t := openAPIType(t) // t loses its pointers.
 	switch {
 	case schemaType == anyType:
 		return map[string]any{}

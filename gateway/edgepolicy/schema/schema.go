@@ -23,7 +23,7 @@ func fieldsOfSpec() (fields []filter.SpecField) {
 			fields = append(fields, filter.SpecField{Name: block.Name, Doc: docOf(block.Spec), Type: block.Spec})
 		}
 	}
-	generalFields := filter.SpecFields(reflect.TypeFor[edgepolicy.Frame]())
+	generalFields := filter.SpecFields(reflect.TypeFor[edgepolicy.Frame]()) // Frame has the fields of the spec that are not blocks.
 	return append(fields, generalFields...)
 }
 
@@ -56,7 +56,7 @@ func openAPIType(t reflect.Type) (string, reflect.Type) {
 		return openAPIType(t.Elem())
 	}
 	if reflect.PointerTo(t).Implements(reflect.TypeFor[json.Unmarshaler]()) {
-		return anyType, t
+		return anyType, t // A type with its own decoder may accept several forms.
 	}
 	switch t.Kind() {
 	case reflect.Interface:

@@ -20,10 +20,10 @@ const (
 // Kind returns this filter's entry in the list of all filter kinds.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Prototype: Filter{},         // identifies the Go type
-		Access:    filter.Restricts, // the filter is an access check
-		Module:    "allow.handler",  // the Lua module that runs the filter
-		Policy:    filter.ReadsBlock("allow", readBlock),
+		Prototype: Filter{},                              // identifies the Go type
+		Access:    filter.Restricts,                      // the filter is an access check
+		Module:    "allow.handler",                       // the Lua module that runs the filter
+		Policy:    filter.ReadsBlock("allow", readBlock), // readBlock parses spec.allow of an EdgePolicy
 	}
 }
 
@@ -76,7 +76,7 @@ func readRule(b *filter.Block, spec Spec) Rule {
 		b.Refuse(".methods", "the list is empty; write methods such as [GET], or remove the field")
 	}
 	if spec.Claims == nil && spec.Clients == nil {
-		b.AdmitsAnonymous = true // a rule with only methods lets every client in
+		b.AdmitsAnonymous = true // A rule with only methods lets every client in, so this check cannot substitute for a login.
 	}
 	b.CheckMaxLength(".methods", len(spec.Methods), maxMethods)
 	rule := Rule{Claims: claims.Read(b, ".claims", spec.Claims), Clients: clients.ReadList(b, ".clients", spec.Clients)}
@@ -91,17 +91,18 @@ func (Filter) Kind() string { return "allow" }
 
 // MergeAfter implements filter.Merger. It appends this filter's entries to those of the earlier policies.
 func (f Filter) MergeAfter(before []model.Filter) filter.Filter {
-	earlier, _ := model.FilterOf[Filter](before)
+	earlier, _ := model.FilterOf[Filter](before) // the route's earlier allow filter, or an empty one
 	return Filter{List: slices.Concat(earlier.List, f.List)}
 }
 
-// Resolve returns a copy of the filter in which the lists of client IPs and countries are resolved. A rule's Clients may be nil.
+// Resolve returns a copy of the filter in which the lists of client IPs and countries are resolved, which pushes them to the proxy. The
+// slices are cloned, because routes share the original filter.
 func (f Filter) Resolve(env *filter.Env) (_ filter.Filter, err error) {
 	f.List = slices.Clone(f.List)
 	for i := range f.List {
 		rules := slices.Clone(f.List[i].Rules)
 		for j := range rules {
-			rules[j].Clients, err = rules[j].Clients.Resolve(env)
+			rules[j].Clients, err = rules[j].Clients.Resolve(env) // A nil list stays nil.
 			if err != nil {
 				return nil, err
 			}
@@ -117,7 +118,7 @@ func (f Filter) Describe() (settings filter.Settings) {
 		for i, rule := range entry.Rules {
 			name := func(field string) string { return fmt.Sprintf("allow[%d].%s of %s", i, field, entry.Policy) }
 			settings = settings.Add(name("claims"), rule.Claims.String(), "").Add(name("methods"), strings.Join(rule.Methods, " "), "")
-			settings = rule.Clients.Describe(settings, name("clients"))
+			settings = rule.Clients.Describe(settings, name("clients")) // appends the list of clients, if there is one
 		}
 	}
 	return settings

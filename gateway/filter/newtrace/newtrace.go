@@ -28,23 +28,26 @@ type Filter struct{}
 
 func (Filter) Kind() string { return "new_trace" }
 
-// Optional lets the route be served without this filter until nginx has been reloaded for it.
+// Optional reports that the route may be served without this filter while the filter waits for a reload of nginx.
 func (Filter) Optional() bool { return true }
 
+// Describe lists the annotation that has caused the filter, for display.
 func (Filter) Describe() filter.Settings {
 	const noDefault = ""
 	return filter.Settings{}.Add("opentelemetry-trust-incoming-span", "false", noDefault)
 }
 
-// settings holds the parsed annotations. Distrust is set by `opentelemetry-trust-incoming-span: "false"`.
+// settings holds the parsed annotations.
 type settings struct {
+	// RouteTrace has the fields On, Off, Trust and Name. On and Off, like Trust and Distrust, are both false without their annotation, which
+	// leaves the decision to the host's configuration.
 	model.RouteTrace
-	Distrust bool
+	Distrust bool // set by `opentelemetry-trust-incoming-span: "false"`
 }
 
 // fromIngress stores the parsed annotations as the tracing settings of the Ingress's paths, and adds the filter if it is needed.
 func fromIngress(in *filter.Ingress) {
-	s, set := annotations.Lookup[settings](in.Values)
+	s, set := annotations.Lookup[settings](in.Values) // set is false if the Ingress has none of the annotations.
 	if set {
 		in.Settings.Trace = &s.RouteTrace
 		in.Filters.Bytes += len(filter.Encode(s.Name)) // the memory that the span's name takes in the proxy

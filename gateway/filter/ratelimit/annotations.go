@@ -22,7 +22,7 @@ func fromIngress(in *filter.Ingress) {
 	// Allow and Whitelist are the two annotations as written. Allowlist is the resulting set of clients that are exempt from the limits.
 	if s.Allow != nil || s.Whitelist != nil {
 		s.Allowlist = s.AllowedIPs()
-		if s.Allowlist == nil { // the list covers every address, so no client is counted
+		if s.Allowlist == nil { // AllowedIPs returns nil if the list covers every address. No client is limited then.
 			s.PerSecond, s.PerMinute, s.InFlight = 0, 0, 0
 		}
 	}
@@ -47,7 +47,7 @@ func declareAnnotations() []annotations.Annotation {
 	rateAfter := numberAnnotation("limit-rate-after", "KiB of each response that are sent before limit-rate applies.", "1024",
 		func(s *settings, n int) { s.AfterBytes = int64(n) * 1024 })
 	burst.Default = "5"
-	rateAfter.Needs = "limit-rate"
+	rateAfter.Needs = "limit-rate" // The annotation has no effect without that one.
 	return annotations.Family(settings{Filter: Filter{BurstMultiplier: 5}}, []annotations.Of[settings]{
 		numberAnnotation("limit-rps", "Requests per second from one client address; more get 503 (limitReqStatusCode)."+groupScopeNote, "10",
 			func(s *settings, n int) { s.PerSecond = n }),
@@ -67,6 +67,7 @@ func declareAnnotations() []annotations.Annotation {
 	})
 }
 
+// numberAnnotation declares an annotation whose value is a number. An invalid value causes a warning, and the default is used.
 func numberAnnotation(name, doc, example string, set func(*settings, int)) annotations.Of[settings] {
 	const maxValue = 10_000_000
 	return annotations.Of[settings]{
@@ -76,6 +77,7 @@ func numberAnnotation(name, doc, example string, set func(*settings, int)) annot
 	}
 }
 
+// allowlistAnnotation declares an annotation whose value is a list of networks.
 func allowlistAnnotation(name, doc string, set func(*settings, []netip.Prefix)) annotations.Of[settings] {
 	return annotations.Of[settings]{
 		Name: name, Doc: doc, Values: fmt.Sprintf("networks and addresses with commas between them, at most %d", annotations.MaxNetworks),

@@ -47,14 +47,14 @@ type Filter struct {
 	// BytesPerSecond slows each response down, once AfterBytes of it were sent. It works only if the route buffers responses.
 	BytesPerSecond int64 `json:"bytesPerSecond,omitzero"`
 	AfterBytes     int64 `json:"afterBytes,omitzero"`
-	// Allowlist holds the clients that are not limited. Exempt is the name under which that list is pushed to the proxy.
+	// Allowlist holds the clients that are not limited. The list is pushed to the proxy separately, and Exempt is its name there.
 	Exempt    string             `json:"exempt,omitzero" show:"plain"`
 	Allowlist *model.IPAllowList `json:"-"`
 }
 
 func (Filter) Kind() string { return "limits" }
 
-// Optional lets the route be served without this filter until nginx has been reloaded for it.
+// Optional reports that the route may be served without this filter while the filter waits for a reload of nginx.
 func (Filter) Optional() bool { return true }
 
 // Resolve derives the Zone, pushes the allow-list, and drops a bandwidth limit that cannot work.
@@ -64,7 +64,7 @@ func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 	f.Zone = filter.Hash([]byte(env.Claim.Key().String()))[:zoneDigits]
 	f.Exempt = env.ShareAllowList(f.Allowlist)
 	if f.BytesPerSecond > 0 && !env.Route.Profile.Buffering {
-		setting := env.Claim.Object.Setting("limit-rate")
+		setting := env.Claim.Object.Setting("limit-rate") // identifies the annotation in messages
 		env.Warn(setting, problem.UnusedAnnotation,
 			setting.Title+` has no effect: nginx can only slow down a response that it buffers; set proxy-buffering to "on"`)
 		f.BytesPerSecond, f.AfterBytes = 0, 0

@@ -52,7 +52,7 @@ func (r Replacement) String() string {
 
 func (Filter) Kind() string { return "response_rewrite" }
 
-// Optional lets the route be served without this filter until nginx has been reloaded for it.
+// Optional reports that the route may be served without this filter while the filter waits for a reload of nginx.
 func (Filter) Optional() bool { return true }
 
 // Describe lists the settings for display, each with its name, value and default.
@@ -66,10 +66,10 @@ func (f Filter) Describe() filter.Settings {
 
 // fromIngress adds the filter to an Ingress if its parsed annotations ask for any replacement.
 func fromIngress(in *filter.Ingress) {
-	f := annotations.Get[Filter](in.Values)
+	f := annotations.Get[Filter](in.Values) // the Filter that the Parse functions below have filled in
 	// Location is rewritten only if both proxy-redirect-from and proxy-redirect-to are set.
 	if f.Location.from() != "" && f.Location.to() != "" {
-		f.Relative = in.Values.RelativeRedirects
+		f.Relative = in.Values.RelativeRedirects // the annotation relative-redirects
 	} else {
 		f.Location = Replacement{}
 	}
@@ -78,8 +78,11 @@ func fromIngress(in *filter.Ingress) {
 	}
 }
 
+// declareAnnotations lists the filter's annotations. Parse stores a value in the Filter. Doc, Values, Default and Example go into the
+// manual. With DefaultIfInvalid, an invalid value causes only a warning.
 func declareAnnotations() []annotations.Annotation {
 	const pairValues = `"off", or the old and the new text, in double quotes if they contain spaces; variables such as $host are filled in`
+	// requiresBoth supplies a warning if only one of the two redirect annotations is set.
 	requiresBoth := annotations.NoEffectIf("proxy-redirect-from and proxy-redirect-to work only together", func(v *Filter) bool {
 		hasFrom := v.Location.from() != ""
 		hasTo := v.Location.to() != ""
@@ -146,6 +149,7 @@ func replacementParser(field func(*Filter) *Replacement) func(string, *Filter) e
 // locationParser returns the Parse function for proxy-redirect-from or proxy-redirect-to. It treats "default" like "off",
 // because in ingress-nginx "default" never matches a real Location.
 func locationParser(field func(*Filter) *model.Template) func(string, *Filter) error {
+	// Template requires the value to match plainWord, uses the text in its error message, and passes the parsed value to the function.
 	return annotations.Template(plainWord, "the beginning of a URL, without spaces or regular expressions", func(v *Filter, t model.Template) {
 		if t != switchedOff && t != "default" {
 			*field(v) = t

@@ -16,9 +16,10 @@ import (
 // Kind returns this filter's entry for the registry of all filters.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Prototype:  Filter{},              // identifies the filter's Go type
-		Access:     filter.NeverRestricts, // The filter is not an access check.
-		Module:     "rewrite.handler",     // the Lua module that runs it
+		Prototype: Filter{},              // identifies the filter's Go type
+		Access:    filter.NeverRestricts, // The filter is not an access check.
+		Module:    "rewrite.handler",     // the Lua module that runs it
+		// Reads declares that fromRule translates the Gateway API filters of the type URLRewrite.
 		GatewayAPI: filter.Reads(gatewayv1.HTTPRouteFilterURLRewrite, fromRule),
 	}
 }
@@ -30,6 +31,7 @@ type Filter struct {
 
 func (Filter) Kind() string { return "rewrite" }
 
+// Describe lists the filter's settings for display.
 func (f Filter) Describe() filter.Settings {
 	const noDefault = ""
 	return filter.Settings{}.Add("urlRewrite.path", f.Path.String(), noDefault)
@@ -39,7 +41,7 @@ func (f Filter) Describe() filter.Settings {
 type Path struct {
 	// To is the new path or prefix, percent-encoded.
 	To string `json:"to" show:"url"`
-	// Prefix is the decoded prefix to replace, or nil to replace the whole path. If it is set, neither it nor To ends in a slash.
+	// Prefix is the decoded prefix to replace, or nil to replace the whole path. If Prefix is set, then neither Prefix nor To ends in a slash.
 	Prefix *string `json:"prefix,omitzero" show:"plain"`
 }
 
@@ -72,7 +74,8 @@ func ReadHost(r *filter.Rule, hostname *gatewayv1.PreciseHostname) model.HostNam
 	if text == "" {
 		return ""
 	}
-	// ParsePeerHost validates a Host header. A port, a wildcard or a variable is not allowed here.
+	// ParsePeerHost validates the value of a Host header. A Gateway API hostname is stricter: it must not have a port, a wildcard or a
+	// variable.
 	_, err := model.ParsePeerHost(text)
 	if err != nil || strings.ContainsAny(text, ":*$") {
 		r.Refuse(".hostname", "%.80q is not a host name; write one like shop.example, without wildcard or port", text)
@@ -92,9 +95,9 @@ func ReadModifier(r *filter.Rule, p *gatewayv1.HTTPPathModifier) *Path {
 		return &Path{To: ReadPath(r, ".path.replaceFullPath", *p.ReplaceFullPath)}
 	case !replacesPrefix:
 		r.Refuse(".path", "write type ReplaceFullPath with replaceFullPath, or type ReplacePrefixMatch with replacePrefixMatch")
-	case r.Match.Exact || r.Match.Regex:
+	case r.Match.Exact || r.Match.Regex: // r.Match is the rule's path match.
 		r.Refuse(".path.type", "ReplacePrefixMatch needs a match of type PathPrefix; change the match, or write ReplaceFullPath")
-	default:
+	default: // Replace the prefix that the rule matches.
 		to := ReadPath(r, ".path.replacePrefixMatch", *p.ReplacePrefixMatch)
 		return &Path{To: strings.TrimRight(to, "/"), Prefix: new(strings.TrimRight(r.Match.Value, "/"))}
 	}

@@ -24,8 +24,8 @@ local function current_entry()
     return entry
 end
 
---- Return the memory address of the client's request, which handover.lua uses as the key of per-request state.
--- In a subrequest that refreshes the cache in the background, the result is still the address of the client's request.
+--- Return the memory address of the client's request. handover.lua uses that address as the key of the state that it keeps for each
+-- request. In a subrequest that refreshes the cache in the background, the result is still the address of the client's request.
 function _M.owner()
     local request = cast(REQUEST, get_request())
     local address = tonumber(cast(ADDRESS, request.connection.data)) -- connection.data points to the connection's active request.
@@ -69,8 +69,8 @@ function _M.stream()
 end
 
 --- Report whether nginx has an expired entry that it may serve if the backend fails. Call this in the balancer phase.
--- By then nginx has cleared the entry's timestamps. The cache file's header is still in memory and has them too. entry.etag.data points
--- to a field of that header, so subtracting the field's offset gives the header's address.
+-- By then nginx has cleared the timestamps in the entry. But the header of the cache file is still in memory, and has a copy of them.
+-- entry.etag.data points to the field etag of that header, so subtracting the field's offset gives the header's address.
 function _M.may_serve_stale_on_error(now)
     local entry = current_entry()
     if not entry or entry.etag.data == nil then

@@ -72,7 +72,7 @@ function _M.new(deps)
         end
         body.bytes = bytes
         local file = variable.get_from_request(r, "request_body_file")
-        if not file then
+        if not file then -- the body is still in memory
             return
         end
         -- $upstream_addr is set once nginx contacts the backend, which means that the body is complete.
@@ -111,9 +111,10 @@ function _M.new(deps)
         if cleanup == nil then
             return
         end
-        -- The timer must not touch a freed request, so it has to learn when the request ends. nginx calls cleanup.handler(cleanup.data)
-        -- before it frees a request, but a Lua function is not safe as a C callback here. So the handler is libc's time():
-        -- the call time(ended_at) overwrites the 0 with the current time, which poll_bodies() notices.
+        -- The polling timer must not touch a freed request, so it has to learn when the request ends. nginx calls
+        -- cleanup.handler(cleanup.data) before it frees a request, but a Lua function is not safe as a C callback here. So the handler is
+        -- libc's time(), declared above as headgate_store_time. The call time(ended_at) overwrites the 0 in ended_at with the current time,
+        -- and poll_bodies() notices that.
         local ended_at = ffi.new("int64_t[1]")
         watched_bodies[ended_at] = { request = request, has_room = has_room }
         cleanup.handler = ffi.cast("void *", C.headgate_store_time)

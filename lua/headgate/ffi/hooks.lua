@@ -14,6 +14,7 @@ return function(interface, exports)
     local C, cast = ffi.C, ffi.cast
     jit.off() -- LuaJIT forbids compiled code to call a C function that calls back into Lua
 
+    -- The declarations below give short names to the shared types, and declare the functions of nginx and OpenSSL that we call. The struct
     -- upstream_fields mirrors some consecutive fields in the middle of ngx_http_upstream_t, nginx's state for proxying a request.
     ffi.cdef(interface .. [[
     typedef headgate_request request;
@@ -121,6 +122,7 @@ return function(interface, exports)
         end
     end)
 
+    -- Delete our state when the request ends. new_state, below, registers this callback.
     local on_request_end = callback("void (*)(event *)", nil, function(event)
         cancel_timer(event)
         states_by_request[address_of(event.data)] = nil
@@ -141,7 +143,7 @@ return function(interface, exports)
         return states_by_request[address_of(r)]
     end
 
-    local wrappers = {}
+    local wrappers = {} -- our replacements for two of nginx's handlers, by the handler's name; they are defined below
 
     --- Replace nginx's handler `name` with our wrapper, and save the original in the state. This must be repeated, because
     -- nginx's proxy module replaces its header parser after the status line and before each retry.
@@ -153,7 +155,7 @@ return function(interface, exports)
         end
     end
 
-    -- nginx calls reinit_request before each retry.
+    -- nginx calls reinit_request before each retry. The original handler resets the header parser, so wrap the parser again afterwards.
     wrappers.reinit_request = callback("handler", ERROR, function(r)
         local state = states_by_request[address_of(r)]
         local result = state.reinit_request(r)
@@ -166,7 +168,7 @@ return function(interface, exports)
         local state = states_by_request[address_of(r)]
         local result = state.process_header(r)
         local upstream_fields = state.upstream_fields
-        intercept(state, "process_header")
+        intercept(state, "process_header") -- after the status line, nginx has switched to another parser
         if result == EARLY_HINTS then
             upstream_fields.current_try.status = 0 -- otherwise nginx would keep the interim status 103 as the status of the try
         end
@@ -244,6 +246,7 @@ return function(interface, exports)
         if presented == allowed then
             return true
         end
+        -- The allowed name "a.example.com" also matches the presented name "*.example.com".
         local after_first_label = allowed:match("^[^.]+(%..+)$") or allowed
         return presented == "*" .. after_first_label
     end
@@ -326,8 +329,8 @@ return function(interface, exports)
             if upstream == nil then
                 return false
             end
-            -- Verify the memory layout: the log pointer must appear where we expect it. In the peer, that is one of two
-            -- words, depending on the nginx version.
+            -- Verify the memory layout: the request's log pointer must appear where our declarations expect it. peer.rest holds the last
+            -- words of the peer. The log is the first or the second of them, depending on the nginx version.
             local peer_has_log = upstream.peer.rest[0] == log or upstream.peer.rest[1] == log
             if not peer_has_log or r.connection.read.log ~= log then
                 return false

@@ -1,6 +1,7 @@
---- Limits the temporary file of one buffered response. proxy_max_temp_file_size takes no variable,
--- but nginx copies it from the location's settings into the response's buffering state right after the header filter. Each worker has
--- its own copy of those settings, so the header filter can write a new value for every response.
+--- Limits the size of the temporary file of one buffered response. The directive proxy_max_temp_file_size takes no variable, so this module
+-- overwrites the value in the location's settings. nginx reads the value right after the header filter, and each worker has its own copy of
+-- the settings. The header filter can therefore write a new value for every response.
+--
 -- The value stays in the settings afterwards, so a response that did not write its own limit would inherit the previous one.
 local ffi = require "ffi"
 local get_request = require("resty.core.base").get_request
@@ -24,10 +25,10 @@ local MIB = 1024 * 1024
 -- These constants bound the offset.
 local FIRST_WORD, LAST_WORD = 20, 60
 
-local connection_word = FIRST_WORD -- caches the offset at which the backend connection was last found
+local cached_offset = FIRST_WORD -- the offset at which the backend connection was last found
 
 -- Report whether the words at an offset have the layout above. `r` is nginx's C struct of the request.
-local function is_writer(r, words, offset)
+local function has_writer_at(r, words, offset)
     return words[offset] == r.upstream.peer.connection and words[offset + 1] == r.pool
         and words[offset + 3] ~= nil
 end
@@ -35,17 +36,18 @@ end
 -- Return the proxy settings of the request's location, or false. The search runs only if the cached offset does not match.
 local function find_settings(r)
     local words = cast(WORDS, r.upstream)
-    if not is_writer(r, words, connection_word) then
+    if not has_writer_at(r, words, cached_offset) then
         for offset = FIRST_WORD, LAST_WORD do
-            if is_writer(r, words, offset) then
-                connection_word = offset
+            if has_writer_at(r, words, offset) then
+                cached_offset = offset
             end
         end
     end
-    return is_writer(r, words, connection_word) and cast(SETTINGS, words[connection_word + 3])
+    return has_writer_at(r, words, cached_offset) and cast(SETTINGS, words[cached_offset + 3])
 end
 
---- Check that we have found the real settings: the values must satisfy the rules that the generator of nginx.conf always follows.
+--- Check that we have found the real settings. Their values must satisfy the rules that headgate always follows when it writes nginx.conf.
+-- For example, the configured file size is a whole number of MiB.
 local function is_plausible(settings)
     -- configured_file_size is the value from nginx.conf, and file_size is the effective value that we overwrite.
     local configured = settings.configured_file_size

@@ -40,11 +40,11 @@ local function from_bytes(data, length)
     end
     return text
 end
-_M.of = from_bytes
+_M.of = from_bytes -- other modules call it as span.of(data, length)
 
 --- Return the contents of a string.buffer as a text, which is valid until the buffer is written again.
 local function from_buffer(out)
-    return from_bytes(out:ref())
+    return from_bytes(out:ref()) -- ref() returns a pointer and a length
 end
 _M.from_buffer = from_buffer
 
@@ -107,7 +107,8 @@ function methods:find(wanted, init, plain)
         return nil
     end
     local found = C.memchr(data + (init - 1), byte(wanted), length - init + 1)
-    if found ~= nil and #wanted > 1 then -- memchr, which is much faster than memmem, found the first byte
+    -- memchr is much faster than memmem, but has found only the first byte. Search for the whole of `wanted` from there.
+    if found ~= nil and #wanted > 1 then
         local remaining_bytes = length - (cast(BYTE_POINTER, found) - data)
         found = C.memmem(found, remaining_bytes, wanted, #wanted)
     end
@@ -164,7 +165,7 @@ end
 -- level branches on their first 127 bytes, the level below on the next 127 bytes, and so on. Pieces of that size are cheap strings.
 -- For example, key1 has 200 bytes, and key2 and key3 have 300 bytes each. If key2 and key3 differ in their first piece, the trie is:
 --   { [200] = key1, [300] = { [first piece of key2] = key2, [first piece of key3] = key3 } }
-local tries_by_table = setmetatable({}, { __mode = "k" })
+local tries_by_table = setmetatable({}, { __mode = "k" }) -- the trie of each table; weak keys let unused tables be collected
 local PIECE_BYTES = LONG - 1
 local EMPTY_TRIE = {} -- the shared trie of all tables without long keys
 
@@ -173,7 +174,8 @@ local function piece_at(text, position)
     return piece
 end
 
--- Add a key to the trie at or below node[branch]. `position` is the start of the first piece on which no level has branched yet.
+-- Add a key to the trie at or below node[branch]. `position` is where the key's next piece starts, the piece on which the level below
+-- node[branch] branches.
 local function insert(node, branch, key, position)
     local child = node[branch]
     if not child then
@@ -225,7 +227,8 @@ end
 -- @tparam string variable_name the nginx variable that the setter changes, such as "uri"
 function _M.pass_to_setter(text, set, get_variable, variable_name)
     if type(text) ~= "string" then
-        local placeholder = rep("x", text.length - 1) .. "/" -- the "/" stops nginx's search for a file extension
+        -- The final "/" stops nginx's search for a file extension, which runs backwards from the end.
+        local placeholder = rep("x", text.length - 1) .. "/"
         set(placeholder)
         local nginx_copy = get_variable(variable_name, from_bytes)
         if type(nginx_copy) == "cdata" and nginx_copy == placeholder then

@@ -28,12 +28,13 @@ local HANDLED_BY_NGINX = {
 local LETTER_X, LETTER_S = byte("x"), byte("s")
 local BYTE_VALUES = 256
 
---- A cheap test that rules out the usual headers of browsers without creating a Lua string. `key` is a lower-case header name,
--- given as a 0-based C array (data) and a length (len). For "ssl-", the second letter is tested, because "sec-fetch-*" also starts with s.
+--- Report whether a header name could start with one of PREFIXES. This cheap test rules out the usual headers of browsers without creating
+-- a Lua string. `key` is a lower-case header name, given as a 0-based C array (data) and a length (len).
 local function may_have_prefix(key)
     if key.len <= SHORTEST_PREFIX then
         return false
     end
+    -- To recognize "ssl-", test the second letter, because the common headers "sec-fetch-*" also start with "s".
     return key.data[0] == LETTER_X or key.data[1] == LETTER_S
 end
 
@@ -50,12 +51,12 @@ end
 local function normalize_name(name)
     return (name:gsub("[^%w-]", "-"))
 end
-_M.dashed = normalize_name
+_M.dashed = normalize_name -- the name under which other modules call it
 
 --- Build a predicate for reserved headers, which are the headers that backends trust.
 -- @tparam table names the configured header names, in lower case
--- @treturn function is_reserved(normalized_name, sent_name), where sent_name is optional. For example,
---   is_reserved("x-real-ip", "x_real_ip") is true.
+-- @treturn function is_reserved(normalized_name, sent_name). sent_name is the name as the client has written it, and is optional. For
+-- example, is_reserved("x-real-ip", "x_real_ip") is true.
 function _M.reserved(names)
     local reserved_names = {
         ["x-real-ip"] = true, ["x-scheme"] = true, ["x-request-id"] = true,
@@ -106,8 +107,9 @@ end
 -- @treturn function remove(prefixes_only, r)
 --   prefixes_only  true if nginx.conf removes the listed names, which implies that no proxy is trusted
 --   r              the request object that receives the removed values, or nil
--- The result of remove() is not about the removal. It is a by-product of visiting every header: true means that the request has none
--- of Upgrade, X-Request-ID, X-Forwarded-For and X-Forwarded-Host, so nginx need not search for them. False means that it may have one.
+-- The result of remove() is not about the removal. It is a by-product of visiting every header. True means that the request has none of the
+-- headers Upgrade, X-Request-ID, X-Forwarded-For and X-Forwarded-Host, so nginx need not search for them. False means that the request may
+-- have one of them.
 function _M.new(deps)
     local get_variable, clear_header, list_headers = deps.get, deps.clear, deps.list
     -- A fingerprint combines the length and the first letter of a name. It rules out most headers without creating a Lua string.

@@ -6,7 +6,7 @@ local match = string.match
 
 local _M = {}
 
-local NONE = {}
+local NONE = {} -- an empty list, which saves allocating one for each call
 
 --- Is a path exempt from redirects?
 -- @param path $uri
@@ -62,7 +62,8 @@ function _M.sender(deps)
         ngx.header["Location"] = location
     end
     return function(location, status)
-        -- This sets the header. For a long location, it writes the bytes directly into nginx's copy, to avoid a long Lua string.
+        -- This has the effect of set_location(location), but also accepts a span. It copies the span's bytes directly into nginx's copy of
+        -- the header, which it finds through the variable $sent_http_location. That avoids creating a long Lua string.
         span.pass_to_setter(location, set_location, get, "sent_http_location")
         ngx.exit(status)
     end

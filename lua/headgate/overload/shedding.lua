@@ -16,23 +16,23 @@ local _M = {}
 --- The Retry-After of a refused request, in seconds.
 _M.RETRY_AFTER = 5
 
--- Shares of the worker's connections. Requests that wait for a response are limited first, so that
--- a hung Service is stopped before a healthy one with many WebSockets notices anything.
-local LIMIT_WAITING_FROM = 0.75
-local LIMIT_TOTAL_FROM = 0.80
+-- These are shares of the worker's connections. Each Service has two allowances. The one for requests that wait for a response applies
+-- first, so that a hung Service is stopped before a healthy one with many WebSockets notices anything.
+local LIMIT_WAITING_FROM = 0.75 -- from here on, a Service's waiting requests are limited
+local LIMIT_TOTAL_FROM = 0.80 -- from here on, all connections of a Service are limited
 local CEILING = 0.90 -- from here on, only Services without any connection are admitted
 local REFUSE_ALL_FROM = 0.96 -- the rest is for the control socket, timers and the 503s themselves
 
 -- These shares of the worker's connections decide when the cached census is replaced.
 local MAX_CENSUS_DRIFT = 1 / 32 -- the census is outdated if the number of busy connections has changed by more than this
-local LARGE_ACCOUNT = 1 / 16
-local MANY_ADMITTED = 1 / 256
+local LARGE_ACCOUNT = 1 / 16 -- an account above this size is refused without a new census
+local MANY_ADMITTED = 1 / 256 -- a doubtful case needs a new census if more than this was admitted since the last one
 -- How old the cached census may be, in seconds: normally, and when it is about to cause a refusal.
 local CENSUS_MAX_AGE = 1
 local RECOUNT_MAX_AGE = 0.05
 
 local CONNECTIONS_PER_REQUEST = 2 -- one to the client and one to the backend
-local MIN_FREE_CONNECTIONS = 4
+local MIN_FREE_CONNECTIONS = 4 -- always kept free, even in a worker so small that REFUSE_ALL_FROM would leave fewer
 local NO_USAGE = { total = 0, waiting = 0 }
 
 --- Find the client IP that holds more than half of an account's connections. Trusted proxies do not count.
@@ -45,8 +45,9 @@ local function dominant_client(usage, is_trusted)
     return nil
 end
 
---- Return a function(namespace) that gives the starting allowance for each Service of a namespace. For the namespace with the most
--- connections, it is the usage of the largest single Service. For all other namespaces, it is the usage of that whole namespace.
+--- Return a function(namespace) that gives the starting allowance for each Service of a namespace. That is the allowance at the moment when
+-- shedding begins. In the namespace with the most connections, it equals the usage of the largest single Service. In all other namespaces,
+-- it equals the total usage of the namespace with the most connections.
 --
 -- For example, namespace A has ten Services with 60 connections each, and namespace B has one Service with 150. The Services of A start
 -- at 150, and the Service of B starts at 600. As the allowances shrink, A is refused first, although B has the largest Service.
@@ -104,7 +105,7 @@ function _M.new(deps)
             + census.idle_streams -- the connection slots of idle HTTP/3 clients
         census.starting_waiting_allowance = new_starting_allowance(census, accounts, "waiting")
         census.starting_total_allowance = new_starting_allowance(census, accounts, "total")
-        -- The connections of requests that are admitted after the census, in all and by account.
+        -- These count the connections of requests that are admitted after the census, in total and by account.
         census.new_in_worker = 0
         census.new_by_account = {}
         for account_id, usage in pairs(census.accounts) do
@@ -136,7 +137,8 @@ function _M.new(deps)
         -- Each new connection may have caused a reclaimable connection to be closed, so fewer of those may be left.
         local still_reclaimable = max(0, census.reclaimable - new_in_worker)
         local load = connections.busy() - still_reclaimable
-        -- One client must not lock all others out of a Service. So its connections do not count against the other clients.
+        -- One client must not lock all other clients out of a Service. So the connections of a dominant client are ignored when the request
+        -- comes from another client.
         local ignored = 0
         if usage.dominant_client and usage.dominant_client ~= deps.client_ip() then
             ignored = usage.clients[usage.dominant_client]
@@ -171,6 +173,7 @@ function _M.new(deps)
         return is_below_allowances(account_id, census.new_in_worker, census.new_by_account[account_id] or 0)
     end
 
+    -- Decide on a request while the worker is nearly full. Return true if it is admitted.
     local function admit_under_pressure(account_id)
         connections.unassign() -- the current request must not count against itself
         connections.make_room() -- schedules the closing of idle and slow connections
@@ -185,8 +188,8 @@ function _M.new(deps)
         return true
     end
 
-    --- Make a function(upstream ID) that admits the current request or returns false. Each such
-    -- function has its own account for each Service.
+    --- Make a function(upstream ID) that returns true if it admits the current request. Each function that this returns keeps its own
+    -- account for each Service.
     local function new_admission_check()
         local account_id_by_upstream = {}
         local account_id_by_service = {}

@@ -1,7 +1,7 @@
 --- Limits the disk space of buffered request bodies. A request reserves space before its body is read, and releases it when it ends.
--- Each virtual host may use only a share of the space that the other hosts leave free, so that one host cannot take everything.
--- For example, if other hosts use 500 of 1000 MiB, a host may reserve 4/5 of the remaining 500 MiB.
--- uploads.lua streams the bodies that do not fit. The counters are in KiB, and are shared between the workers.
+-- In this file, a "host" is a virtual host, such as shop.test. Each host may use only a share of the space that the other hosts leave free,
+-- so that one host cannot take everything. For example, if other hosts use 500 of 1000 MiB, a host may reserve 4/5 of the remaining 500
+-- MiB. uploads.lua streams the bodies that do not fit. The counters are in KiB, and are shared between the workers.
 --
 -- Buffered responses count towards the same space. They are never rejected: a response that gets
 -- little or no space is read from the backend only as fast as the client takes it.
@@ -13,6 +13,7 @@ local ceil, floor, min = math.ceil, math.floor, math.min
 local _M = {}
 local mt = { __index = _M }
 
+-- headgate_disk is struct statvfs. `fragment` is the size of a block in bytes. pcall ignores a second declaration of the same names.
 pcall(ffi.cdef, [[
 typedef struct {
     unsigned long block, fragment, blocks, free, available, files[3], id, flags, name, spare[8];
@@ -21,7 +22,7 @@ int statvfs(const char *path, headgate_disk *disk);
 ]])
 
 local KIB = 1024
---- Smaller bodies reserve no space. The limit on temporary files bounds their number.
+--- A body up to this size reserves no space. The limit on temporary files bounds the number of such bodies.
 _M.SMALL = 64 * KIB
 -- A body up to this size is assumed to fit into the memory buffer, and to need no file.
 local IN_MEMORY_BYTES = KIB
@@ -36,7 +37,8 @@ local UNKNOWN_LENGTH_BYTES = KIB * KIB
 -- less, so that they leave room for those that cannot.
 local HOST_SHARE = 4 / 5
 local STREAMABLE_SHARE = 1 / 2
--- The share of all hosts of a namespace together. Without it, a namespace with four hosts could take 80 + 16 + 3.2 + 0.6 = 99.8 %.
+-- The share of all hosts of a namespace together. Without it, each of a namespace's hosts could take 80 % of what is left, so four hosts
+-- would get 80 + 16 + 3.2 + 0.6 = 99.8 %.
 local NAMESPACE_SHARE = 9 / 10
 local DISK_RESERVE_DIVISOR = 20 -- 1/20 of the disk always stays free
 -- Keys of the shared counters. "bodies" counts all uploads and responses, and "responses" only the responses. Uploads are also counted
@@ -47,7 +49,7 @@ local NAMESPACE_PREFIX = "uploads/"
 local UNKNOWN_RESPONSE_SHARE = 1 / 32
 -- Keys in the shared dict `meta`, from which the status report is built.
 local LARGEST_USER, DISK_FULL = "largest body user", "body disk full"
-local DISK_FULL_SECONDS = 60
+local DISK_FULL_SECONDS = 60 -- how long the entry DISK_FULL lasts
 
 --- Measure the free space on the disk that holds a folder. Both results are math.huge if it is unknown.
 -- @treturn number the bytes that may be written until only 5 % of the disk is free
@@ -79,8 +81,9 @@ function _M.new(deps)
         request_key = deps.place,
         can_release = deps.can_release, watch = deps.watch_growth, meta = deps.meta,
         reservation_count = 0, -- of uploads, responses and files together
-        -- The reservations of uploads, by request key: the size, the three counters that include it, and whether the body has outgrown
-        -- the available space. Parallel tables avoid allocating a table for each request.
+        -- The reservations of uploads. Each of these tables is indexed by the request key. They hold the reserved size, the three counters
+        -- that include it, and whether the body has outgrown the available space. Parallel tables avoid allocating a table for each
+        -- request.
         reserved_kib = {}, total_counters = {}, host_counters = {}, namespace_counters = {}, outgrown = {},
         response_reservations = {}, -- by request key
         -- This worker's contribution to each counter.
@@ -98,6 +101,7 @@ local function add(self, counter, kib)
     end
 end
 
+-- Return the value of a counter, summed over all workers.
 local function sum(self, counter)
     return counter and self.counters:sum(counter) or 0
 end
@@ -110,6 +114,7 @@ local function largest_user(self)
     return key, sum(self, key and self.counters:find(key))
 end
 
+-- Record a counter's key as the largest user, if it has overtaken the recorded one.
 local function update_largest_user(self, key, counter)
     local _, largest = largest_user(self)
     if sum(self, counter) > largest then
@@ -157,6 +162,7 @@ local function grow(self, request_key, bytes, complete)
     return fits
 end
 
+-- Have grow() called whenever more of the current request's body has arrived.
 local function watch_growth(self)
     local request_key = self.request_key()
     self.watch(function(bytes, complete) return grow(self, request_key, bytes, complete) end)
@@ -199,7 +205,8 @@ local function release_file(self, request_key)
     end
 end
 
---- @treturn boolean false if the body would take its host or its namespace beyond the share
+--- Reserve disk space for the current request's body. `share` is HOST_SHARE or STREAMABLE_SHARE.
+-- @treturn boolean false if the disk is too full, or if the body would take its host or its namespace beyond its share
 local function reserve_space(self, host, length, share, route)
     local request_key = self.request_key()
     if self.reserved_kib[request_key] then
@@ -236,7 +243,8 @@ local function reserve_space(self, host, length, share, route)
     return true
 end
 
---- Return the route's limit for a body, or else the default limit if the route has the default nginx settings (profile is nil).
+--- Return the size limit for a body. That is the route's own limit (max_bytes) if it has one. Otherwise it is the default limit, but only
+-- if the route has the default nginx settings (profile is nil).
 -- @treturn number|nil bytes; nil if no limit is known
 local function size_limit(self, max_bytes, profile)
     if max_bytes then
@@ -296,8 +304,8 @@ local function release_response(self, request_key)
     end
 end
 
---- Reserve space for the temporary file of the current response. All responses together get half
--- of the space, so that uploads always find room. One namespace gets at most half of that.
+--- Reserve space for the temporary file of the current response. All responses together get half of the space, so that uploads always find
+-- room. One namespace gets at most half of the responses' part.
 -- @tparam string namespace of the backend
 -- @tparam number max_bytes the largest file that the route allows
 -- @tparam number|nil length of the response, if it is known
@@ -334,7 +342,7 @@ function _M:reserve_response(namespace, max_bytes, length)
     for _, counter in ipairs(self.response_reservations[request_key].counters) do
         add(self, counter, kib)
     end
-    self.counters:fence()
+    self.counters:fence() -- a memory barrier, so that the sum below includes other workers' reservations
     if sum(self, responses_counter) > response_budget then -- other workers have reserved at the same moment
         release_response(self, request_key)
         return 0
@@ -343,7 +351,8 @@ function _M:reserve_response(namespace, max_bytes, length)
     return kib * KIB
 end
 
---- @treturn table used, limit and users, in bytes, for control/resources.lua
+--- Report the usage for the status report (control/resources.lua).
+-- @treturn table `used` and `limit` in bytes, and `users`, which maps a description of the largest user to its bytes
 function _M:usage()
     local users = {}
     local key, size = largest_user(self)
@@ -352,7 +361,7 @@ function _M:usage()
         local label = kind == ALL and "uploads to " or "responses of namespace "
         users[label .. name] = size * KIB
     end
-    local used = key and sum(self, self.counters:find(ALL)) or 0
+    local used = key and sum(self, self.counters:find(ALL)) or 0 -- without a largest user, nothing has ever been reserved
     return { used = used * KIB, limit = self.space_kib * KIB, users = users }
 end
 

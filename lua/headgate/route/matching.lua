@@ -4,6 +4,7 @@
 -- A host is an array of rules, which the daemon has sorted by precedence, so the matching rule with the lowest position wins. Its named
 -- fields are indexes that lead from a path to a position. For example, with the exact path /login and the prefixes /api and /:
 --   { login_rule, api_rule, root_rule, exact = { ["/login"] = 1 }, prefix = { ["/api"] = 2 }, lengths = { 4 }, root = 3 }
+-- `lengths` lists the lengths of the prefixes, and `root` is the position of the rule for "/".
 
 -- A path may be a span of nginx's memory instead of a Lua string, so look_up(table, path) stands in for table[path].
 local look_up = require("headgate.ffi.span").look_up
@@ -54,7 +55,7 @@ local function find_wildcard_host(self, listener, name, from)
         end
         dot = find(name, ".", dot + 1, true)
     end
-    return self.hosts:get("/" .. listener, self.stamp)
+    return self.hosts:get("/" .. listener, self.stamp) -- the catch-all host, whose name is ""
 end
 
 local function find_and_cache_host(self, listener, name, stamp)
@@ -106,7 +107,7 @@ end
 --- Several rules may have the same path, and differ in their conditions on the method, headers and query. Given the position of the first
 -- such rule, return the position of the first whose conditions hold. Return nil if there is none, or if `position` is nil.
 local function match_conditions(self, host, position)
-    local meets_conditions = position and host[position].meets_conditions
+    local meets_conditions = position and host[position].meets_conditions -- a function; nil if the rule has no conditions
     if not meets_conditions or meets_conditions(self) then
         return position
     end
@@ -144,7 +145,7 @@ end
 --- Return the position of the first matching regex rule that precedes position `best`, or else `best`.
 local function match_regex(self, host, path, best)
     -- A host with many regexes has an index, which skips the regexes that cannot match. Without an index, try each in turn.
-    local list, regex_index = host.regex, host.regex_index
+    local list, regex_index = host.regex, host.regex_index -- list has a { pattern, position } for each regex, by position
     local search = regex_index and regexes.begin(regex_index, path)
     for i = 1, #list do
         local candidate = i
@@ -172,7 +173,8 @@ local function match_regex(self, host, path, best)
     return best
 end
 
---- Report whether a rule without a regex matches a path. Unlike "prefix", the type "beginning" may end in the middle of a segment.
+--- Report whether a rule without a regex matches a path. The rule's type is "exact", "prefix" or "beginning". Unlike "prefix", the type
+-- "beginning" may end in the middle of a segment.
 local function covers(rule, path)
     local n = #rule.path
     if path:sub(1, n) ~= rule.path then
@@ -208,8 +210,8 @@ local function find_placeholder(self, host, path, winner, winner_position)
     return nil
 end
 
---- Return a rule for a path that a filter serves itself, such as a login callback. host.paths.exact indexes these paths. This is needed
--- only for less specific hosts, because the router has already checked the most specific one.
+--- Return a rule for a path that a filter serves itself, such as a login callback. host.paths.exact indexes these paths. This function is
+-- needed only for less specific hosts, because the router has already looked for such paths in the most specific host.
 local function find_filter_path_rule(host, path)
     local position = look_up(host.paths.exact, path)
     return position and { type = "exact", path = path, route = host[position] }
@@ -252,7 +254,7 @@ end
 -- @treturn table|nil the overriding rule
 local function find_delegated_rule(self, host, path, rule)
     local less_specific_host, broken = next_less_specific_host(self, host)
-    if not less_specific_host and not broken then
+    if not less_specific_host and not broken then -- there is no other host that could have an overriding rule
         return nil
     end
     local delegated_path = find_matching_prefix(rule.delegated_paths, path)
@@ -339,7 +341,7 @@ function _M:match(host, path)
     if not rule then
         return nil, nil, err
     end
-    if rule.route then
+    if rule.route then -- the rule has a single backend
         return rule.route
     end
     -- The rule has several weighted routes (variants). An existing sticky session decides.

@@ -8,10 +8,10 @@ local span = require "headgate.ffi.span"
 local spelling = require "headgate.http.spelling"
 
 local find = string.find
--- A span points into nginx's memory, which avoids copying long texts into Lua strings.
--- pass_to_setter(text, setter, get, variable) has the effect of setter(text), but also accepts a span. It copies the span's bytes
--- directly into the nginx variable that the setter changes. get(name, as_span) reads a variable as a span.
+-- A span points into nginx's memory, which avoids copying long texts into Lua strings. get(name, as_span) reads a variable as a span.
 local as_span = span.of
+-- pass_to_setter(text, setter, get, variable) has the effect of setter(text), but also accepts a span. It copies the span's bytes directly
+-- into the nginx variable that the setter changes.
 local pass_to_setter = span.pass_to_setter
 
 local _M = {}
@@ -40,15 +40,15 @@ function _M.new(deps)
             pass_to_setter(query, ngx.req.set_uri_args, get, "args")
         end
         pass_to_setter(rewrite.path(route.rewrite, captures), set_uri, get, "uri")
-        -- Only HTTP/1 backends accept an explicit target. route.pool names the pool of backend connections: it is unset for plain HTTP,
-        -- and contains "https" for HTTP/1 over TLS.
+        -- Only HTTP/1 backends accept an explicit target. route.pool names the pool of backend connections. It is unset for plain HTTP/1,
+        -- and contains "https" for HTTP/1 over TLS. Any other pool belongs to another protocol, such as gRPC.
         local pool = route.pool
         if pool and not find(pool, "https", 1, true) then
             return nil
         end
-        local target = get("request_uri", as_span)
+        local client_target = get("request_uri", as_span)
         -- Build the new path with the client's percent-encoding. The result is nil if nginx's own encoding will do.
-        local encoded_target = spelling.rewrite_keeping_encoding(route.rewrite, captures, target, path, deps.re_find)
+        local encoded_target = spelling.rewrite_keeping_encoding(route.rewrite, captures, client_target, path, deps.re_find)
         if not encoded_target then
             return nil
         end

@@ -23,7 +23,8 @@ function _M.new(deps)
     local first_ms_left = {}
     local previous_ms_left = {} -- the same, from the scan before
 
-    --- The first idle connection that is registered for a peer is kept. All others are surplus.
+    --- Report whether another connection to the same peer is being kept. The first connection that any worker passes to this function is
+    -- registered in the dict, and is kept. All others are surplus.
     local function is_surplus(idle)
         local key = "idle/" .. deps.connections.remote_address(idle.connection)
         -- safe_add does nothing if the key exists. The entry expires together with the connection.
@@ -35,7 +36,8 @@ function _M.new(deps)
     -- Each element of the batch has the fields connection, id, and ms_left, the time until its idle timeout.
     local function close_surplus(batch)
         for _, idle in ipairs(batch) do
-            -- We only know how much of the timeout is left. So take the first value that a scan has seen as the full timeout.
+            -- We only know how much of the timeout is left. So take the value that a scan has first seen for this connection as its full
+            -- timeout.
             local timeout = previous_ms_left[idle.id] or idle.ms_left
             first_ms_left[idle.id] = timeout
             local idle_ms = timeout - idle.ms_left
@@ -58,7 +60,7 @@ function _M.new(deps)
     local scan = timer_scan.new(list, close_surplus, deps.sleep)
     return function()
         ticks = ticks + 1
-        if ticks % TICKS_PER_SCAN == 0 and deps.worker.count() > 1 then
+        if ticks % TICKS_PER_SCAN == 0 and deps.worker.count() > 1 then -- with one worker, there is no surplus between workers
             scan()
         end
     end

@@ -32,11 +32,12 @@ func Accepts(ctx context.Context, target netip.AddrPort, timeout time.Duration) 
 // so a reply that arrived in time still counts if this process got no CPU time for a while.
 func connectFrom(ctx context.Context, source netip.Addr, target netip.AddrPort, timeout time.Duration) reach.Outcome {
 	const backstop = 10 * time.Second // extra time after which Go's own timeout applies
-	socket := -1                      // a duplicate of the dialer's socket, which can still be inspected after a failed dial
+	// After a failed dial, the dialer closes its socket. This variable holds a duplicate, which receivedTCPSegment can still inspect.
+	socket := -1
 	duplicateAndSetTimeout := func(_, _ string, raw syscall.RawConn) error {
 		var err error
 		controlErr := raw.Control(func(fd uintptr) {
-			if socket >= 0 { // the dialer tries again after some errors
+			if socket >= 0 { // The dialer tries again after some errors, so close the duplicate from the earlier attempt.
 				_ = unix.Close(socket)
 			}
 			socket, err = unix.FcntlInt(fd, unix.F_DUPFD_CLOEXEC, 0)

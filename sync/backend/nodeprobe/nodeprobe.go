@@ -19,7 +19,7 @@ import (
 type Config struct {
 	// Changed is called when the result of Results has changed. It must not block.
 	Changed func()
-	// Interval is the time between two rounds of probes for a key. The default is 10 s.
+	// Interval is the time between two rounds of probes for a key, which stands for the path to one node. The default is 10 s.
 	Interval time.Duration
 	// Timeout limits one connection attempt. The default is 2 s, which allows for one lost SYN.
 	Timeout time.Duration
@@ -115,7 +115,7 @@ func (p *Prober) Recheck(keys ...reach.ProbeKey) {
 	defer p.mu.Unlock()
 	for _, key := range keys {
 		if e := p.entries[key]; e != nil {
-			e.backoff = 0
+			e.backoff = 0 // If the path is still down, start again with the shortest delay.
 			p.enqueue(e)
 		}
 	}

@@ -23,16 +23,17 @@ const (
 	healthyIntervals = 3
 )
 
-// Services detects Services whose pods this host cannot reach, for example because of a NetworkPolicy.
-// It probes paths. A path is a Service port together with the source address of its traffic, which is either the host's own address or
-// a shared address (VIP), which moves between the edge hosts. One round of probes connects to a small sample of the Service's endpoints.
-// After a failed round, a path is "suspicious". It is "failing" once further rounds have confirmed that.
-// Its methods are safe for concurrent use.
+// Services detects Services whose pods this host cannot reach, for example because of a NetworkPolicy. Its methods are safe for concurrent
+// use.
+//
+// It probes paths. A path is a Service port together with the source address of its traffic. That source is either the host's own address,
+// or a shared address (a VIP), which moves between the edge hosts. One round of probes connects to a small sample of the Service's
+// endpoints. After a failed round, a path is a "suspect". It is "failing" once further rounds have confirmed the failure.
 type Services struct {
 	config  Config
 	network network
-	wake    chan struct{} // capacity 1: there may be paths to probe
-	wanted  atomic.Pointer[reach.ServiceProbes]
+	wake    chan struct{}                       // capacity 1: there may be paths to probe
+	wanted  atomic.Pointer[reach.ServiceProbes] // the last argument of Set
 
 	mu      sync.Mutex // guards the fields below, and all entries; only Run writes them
 	entries map[pathKey]*pathEntry
@@ -108,7 +109,8 @@ func (s *Services) collect(keep func(reach.ServiceVerdict) bool) []reach.Service
 func (s *Services) Run(ctx context.Context) error {
 	var current *reach.ServiceProbes
 	for {
-		// Wait for the next batch if there are paths, and otherwise for Set. The other channel stays nil, and never fires.
+		// Wait for the next batch if there are paths, and otherwise for a call of Set. Only one of the two channels is set. The other stays nil,
+		// and so never fires.
 		var nextBatchDue <-chan time.Time
 		var pathsAdded <-chan struct{}
 		if len(s.entries) > 0 {
@@ -152,8 +154,8 @@ func (s *Services) syncEntries(wanted *reach.ServiceProbes) {
 	s.entries = entries
 }
 
-// nextBatch picks the most overdue paths. Paths whose last round failed get up to half of the batch. So a failure is confirmed
-// quickly, but many blocked Services cannot crowd out the other paths.
+// nextBatch picks the most overdue paths. Paths whose last round failed go first, so that a failure is confirmed quickly. They get at most
+// half of the batch, so that many blocked Services cannot crowd out the other paths.
 func (s *Services) nextBatch(now time.Time) []*pathEntry {
 	var suspects, others []*pathEntry
 	for _, e := range s.entries {
@@ -203,12 +205,13 @@ func (s *Services) probeBatch(ctx context.Context, wanted *reach.ServiceProbes) 
 func (s *Services) prepareRound(
 	wanted *reach.ServiceProbes, path reach.ServicePath, localAddresses map[string][]netip.Addr,
 ) (reach.ServiceRound, bool) {
-	round := reach.ServiceRound{Sample: wanted.Table.Sample(path.Backend)}
+	round := reach.ServiceRound{Sample: wanted.Table.Sample(path.Backend)} // a few of the Service's pods or NodePorts
 	if len(round.Sample) == 0 {
 		return round, false
 	}
 	defaultSource := s.network.sourceFor(round.Sample[0].Address)
-	// Probe from the same source address as the real traffic, because a NetworkPolicy may allow one address and block the other.
+	// Probe from the same source address as the real traffic, because a NetworkPolicy may allow one address and block another. wanted.SNAT has
+	// the rules for source NAT that determine this address.
 	source, repliesReturnHere := wanted.SNAT.Source(wanted.Host, path.VIP, defaultSource)
 	if !defaultSource.IsValid() || !repliesReturnHere {
 		return round, false
@@ -244,7 +247,8 @@ func (s *Services) runRound(ctx context.Context, entry *pathEntry, round reach.S
 		outcomes := s.connectAll(ctx, round.Source, slices.Concat(otherTargets, controls))
 		round.Outcomes = append(round.Outcomes, outcomes[:len(otherTargets)]...)
 		round.ControlOutcomes = outcomes[len(otherTargets):]
-	case entry.monitor.IsControlProbeDue() && len(controls) > 0: // the monitor occasionally tests the control port of a working Service too
+	case entry.monitor.IsControlProbeDue() && len(controls) > 0:
+		// The Service responds. The monitor still asks for a probe of the control port from time to time.
 		round.ControlOutcomes = s.connectAll(ctx, round.Source, controls[:1])
 	}
 
@@ -264,6 +268,7 @@ func (s *Services) runRound(ctx context.Context, entry *pathEntry, round reach.S
 	}
 }
 
+// connectAll connects to the targets in parallel, and returns the outcomes in the order of the targets.
 func (s *Services) connectAll(ctx context.Context, source reach.Source, targets []netip.AddrPort) []reach.Outcome {
 	var from netip.Addr // unless the source is a shared address, the kernel chooses it, as it does for nginx
 	if source.Interface != "" {

@@ -5,7 +5,8 @@ import (
 	"net/netip"
 )
 
-// sourceFor returns the address from which the kernel would connect to a target, or zero if it has no route. It sends no packet.
+// sourceFor returns the address from which the kernel would connect to a target, or zero if it has no route. Connecting a UDP socket only
+// looks up the route, and sends no packet.
 func sourceFor(target netip.AddrPort) netip.Addr {
 	conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(target))
 	if err != nil {

@@ -22,8 +22,8 @@ type verdict struct {
 
 func succeeded(a reach.Attempt) bool { return a.Outcome.Answered() }
 
-// recordRound updates the verdict, and returns the delay until the next round. No attempts mean an inconclusive round. The first round
-// sets the verdict at once. Changing it later takes c.Rise successful or c.Fall failed rounds in a row.
+// recordRound updates the verdict, and returns the delay until the next round. An empty list of attempts stands for an inconclusive round.
+// The first conclusive round sets the verdict at once. Changing it later takes c.Rise successful or c.Fall failed rounds in a row.
 func (v *verdict) recordRound(attempts []reach.Attempt, c Config) time.Duration {
 	shortDelay := min(confirmDelay, c.Interval)
 	if len(attempts) == 0 {

@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// For activePeriod after the set of unreachable networks has changed, the sockets are scanned twice per second. By then the proxy has
-	// stopped sending requests there, so a scan every idleScanInterval is enough.
+	// For activePeriod after the set of unreachable networks has changed, the sockets are scanned twice per second. After that period, the
+	// proxy has stopped sending requests to those networks, so one scan every idleScanInterval is enough.
 	activePeriod     = 30 * time.Second
 	idleScanInterval = 10 * time.Second
 	// pausePerSocket lengthens the time between scans on a host with many sockets. With 100,000 sockets, a scan runs every 2 s.
@@ -29,10 +29,10 @@ const (
 type connectionAborter struct {
 	config          Config
 	netlinkSocket   *nl.SocketHandle
-	openErr         error // set if the netlink socket could not be opened
-	warned          bool  // a failure has been logged
-	lastUnreachable []netip.Prefix
-	changedAt       time.Time // when lastUnreachable changed
+	openErr         error          // set if the netlink socket could not be opened
+	warned          bool           // a failure has been logged
+	lastUnreachable []netip.Prefix // the unreachable networks in the last call of abortStuck
+	changedAt       time.Time      // when lastUnreachable changed
 	nextScan        time.Time
 	// lastAbandoned are the abandoned endpoints whose connections have been aborted already.
 	lastAbandoned []netip.AddrPort
@@ -139,23 +139,25 @@ func (a *connectionAborter) findSockets(shouldAbort func(tcpSocket) bool) (found
 	for _, family := range []byte{unix.AF_INET, unix.AF_INET6} {
 		// a dump needs no socket ID, so it is all zeros
 		dump := a.newDiagRequest(nl.SOCK_DIAG_BY_FAMILY, unix.NLM_F_DUMP, family, tcpSocket{}.id())
+		// The error "not found" is treated like an empty list.
 		if err := dump.ExecuteIter(unix.NETLINK_SOCK_DIAG, nl.SOCK_DIAG_BY_FAMILY, visit); ignoreNotFound(err) != nil {
 			return nil, examinedCount, fmt.Errorf("list TCP sockets: %w", err)
 		}
 	}
-	// Spare incoming connections: pods and nodes can also be clients of the proxy.
+	// Spare incoming connections, because pods and nodes can also be clients of the proxy. An incoming connection has a listening port as its
+	// local port. Those ports are only known once all sockets have been visited.
 	return slices.DeleteFunc(found, func(s tcpSocket) bool { return listeningPorts[s.localPort()] }), examinedCount, nil
 }
 
-// newDiagRequest builds a request with a struct inet_diag_req_v2. The netlink library's own functions can neither pause during a dump
-// nor destroy IPv6 sockets.
-func (a *connectionAborter) newDiagRequest(kind, flags int, family byte, id []byte) *nl.NetlinkRequest {
+// newDiagRequest builds a sock_diag request, whose body is a struct inet_diag_req_v2. The netlink library's own functions can neither pause
+// during a dump nor destroy IPv6 sockets.
+func (a *connectionAborter) newDiagRequest(messageType, flags int, family byte, socketID []byte) *nl.NetlinkRequest {
 	// The TCP states to list, with one bit per state.
 	const states = 1<<netlink.TCP_ESTABLISHED | 1<<netlink.TCP_SYN_SENT | 1<<netlink.TCP_LISTEN
-	r := nl.NewNetlinkRequest(kind, flags)
+	r := nl.NewNetlinkRequest(messageType, flags)
 	r.Sockets = map[int]*nl.SocketHandle{unix.NETLINK_SOCK_DIAG: a.netlinkSocket}
 	header := []byte{family, unix.IPPROTO_TCP, 0, 0} // the zeros are idiag_ext (no extra information) and padding
-	r.AddRawData(slices.Concat(header, nl.Uint32Attr(states), id))
+	r.AddRawData(slices.Concat(header, nl.Uint32Attr(states), socketID))
 	return r
 }
 

@@ -36,8 +36,8 @@ type Client struct {
 	onChange   func()
 	log        *slog.Logger
 	readRoutes func() (map[netip.Prefix]reach.RouteState, error)
-	ready      chan struct{}
-	readyOnce  sync.Once // closes ready
+	ready      chan struct{} // see Ready
+	readyOnce  sync.Once     // closes ready
 
 	mu             sync.Mutex     // guards the fields below
 	desired        *reach.Desired // nil before the first Set
@@ -86,8 +86,8 @@ func (c *Client) Ready() <-chan struct{} { return c.ready }
 
 // session tracks the exchange with one instance of the VIP process.
 type session struct {
-	sent    *reach.Desired // the desired state that it has received last
-	version string         // the version of the observed state that it has reported last
+	sent    *reach.Desired // the last desired state that the process has received
+	version string         // the version of the last observed state that the process has reported
 }
 
 // Run talks to the VIP process until ctx ends, across its restarts.
@@ -106,8 +106,9 @@ func (c *Client) Run(ctx context.Context) error {
 			connected = true
 			continue
 		}
-		// If the connection has just been lost, the VIP process is probably restarting. Forget what it knew, and wait for restartGrace
-		// before reporting the failure. If there never was a connection, nextReport is zero, so the failure is reported at once.
+		// If the connection has just been lost, the VIP process is probably restarting. Reset the session, so that the desired state is sent
+		// again, and wait for restartGrace before reporting the failure. If there never was a connection, nextReport is zero, so the failure is
+		// reported at once.
 		if connected {
 			s = session{}
 			connected = false
@@ -145,7 +146,7 @@ func (c *Client) exchange(ctx context.Context, s *session) error {
 	if !alreadySent {
 		method = http.MethodPut
 		query = ""
-		noYield := func() {} // the encoder need not pause for other goroutines
+		noYield := func() {} // Only the real-time VIP process needs to pause while it encodes.
 		if err := writeDesired(body, *desired, noYield); err != nil {
 			return err
 		}
@@ -205,7 +206,7 @@ func (c *Client) publishUnavailable(failure error) {
 // readInstalledRoutes reads the routes to pods directly from the kernel, which needs no privileges.
 func readInstalledRoutes() (map[netip.Prefix]reach.RouteState, error) {
 	var noVIPs []netip.Addr
-	noYield := func() {} // the reader need not pause for other goroutines
+	noYield := func() {} // Only the real-time VIP process needs to pause while it reads.
 	k, err := openKernel(noVIPs, noYield)
 	if err != nil {
 		return nil, err

@@ -17,11 +17,12 @@ import (
 // The bytes that VXLAN encapsulation adds to a packet over IPv4 and IPv6.
 const overhead4, overhead6 = 50, 70
 
-// ensureDevice returns the VXLAN device through which this host sends to the pods of an overlay network. It creates or recreates the
-// device if needed. id has the overlay's network identifier (VNI) and UDP port, and underlay is the interface that carries the
-// encapsulated packets.
-// A device that cannot be configured is left in place. Removing it would cause a netlink event, which would trigger another attempt,
-// in an endless loop.
+// ensureDevice returns the VXLAN device through which this host sends to the pods of an overlay network. It creates or recreates the device
+// if needed. id has the overlay's network identifier (VNI) and UDP port. source is this host's address, and underlay is the interface that
+// carries the encapsulated packets.
+//
+// A device that cannot be configured is left in place. Removing it would cause a netlink event, which would trigger another attempt, in an
+// endless loop.
 func (p *reconcilePass) ensureDevice(id tunnelID, source netip.Addr, underlay *netlink.LinkAttrs) (*device, error) {
 	name := id.name()
 	d := p.current.devices[name] // as read from the kernel at the start of this pass
@@ -79,7 +80,7 @@ func (k *kernel) configureDevice(link *netlink.Vxlan, underlay *netlink.LinkAttr
 		return err
 	}
 	if link.Flags&net.FlagUp == 0 {
-		if err := k.Netlink.LinkSetUp(link); err != nil {
+		if err := k.Netlink.LinkSetUp(link); err != nil { // Bringing the device up binds its UDP port.
 			return fmt.Errorf("open UDP port %d: %w", link.Port, err)
 		}
 	}

@@ -18,8 +18,8 @@ const (
 	maxLineBytes = 1 << 14
 )
 
-// line is one entry in the JSON Lines format in which the daemon and the VIP process exchange the desired and the observed routes. The
-// stored routes use the same format. These are the kernel's IP routes to the pods of each Kubernetes node. For example:
+// line is one entry of a message in JSON Lines format. In such messages, the daemon sends the desired state of the kernel's routes to pods,
+// and the VIP process responds with the observed state. The file with the stored routes has the same format. For example:
 //
 //	{"route":{"to":"10.244.1.0/24","via":"192.0.2.11",...}}
 //	{"watch":"192.0.2.11"}
@@ -129,7 +129,7 @@ func writeObserved(w io.Writer, o reach.Observed, yield func()) error {
 
 func readObserved(r io.Reader) (reach.Observed, error) {
 	o := reach.Observed{Routes: map[netip.Prefix]reach.RouteState{}, Neighbours: map[netip.Addr]reach.Neighbour{}}
-	noYield := func() {}
+	noYield := func() {} // Only the daemon reads this message, and it has no real-time priority.
 	err := readLines(r, noYield, func(l line) {
 		if l.Route.To.IsValid() {
 			o.Routes[l.Route.To] = reach.RouteState{Route: l.Route, Error: l.Error}

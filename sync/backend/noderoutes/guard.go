@@ -71,7 +71,7 @@ func (v *routeValidator) validate(r reach.Route) (*netlink.LinkAttrs, error) {
 		return nil, err
 	}
 	link := v.links[r.Interface]
-	onLink := func(n reach.Network) bool { return n.Interface == r.Interface && n.Prefix.Contains(r.Via) }
+	containsNode := func(n reach.Network) bool { return n.Interface == r.Interface && n.Prefix.Contains(r.Via) }
 	usesTunnel := r.Tunnel != reach.Tunnel{}
 	switch {
 	case link == nil:
@@ -80,7 +80,7 @@ func (v *routeValidator) validate(r reach.Route) (*netlink.LinkAttrs, error) {
 		return nil, fmt.Errorf("%s is down", r.Interface)
 	case !slices.Contains(v.host.Addresses, r.Source):
 		return nil, fmt.Errorf("the source %s is not a fixed address of this host", r.Source)
-	case !usesTunnel && !slices.ContainsFunc(v.host.Networks, onLink): // without a tunnel, the node must be directly connected
+	case !usesTunnel && !slices.ContainsFunc(v.host.Networks, containsNode): // without a tunnel, the node must be directly connected
 		return nil, fmt.Errorf("the node %s is not on a network of %s", r.Via, r.Interface)
 	}
 	return link, nil
@@ -91,7 +91,7 @@ func (v *routeValidator) checkNoConflict(r reach.Route) error {
 	if v.localAddresses[r.Via] {
 		return fmt.Errorf("the node's address %s belongs to this host or is a VIP", r.Via)
 	}
-	// It is enough to check the first protected address at or after the start of the network.
+	// v.protected is sorted. So if the network contains any protected address, it contains the first one at or after its own start.
 	at, _ := slices.BinarySearchFunc(v.protected, r.To.Addr(), func(p protectedAddress, a netip.Addr) int { return p.address.Compare(a) })
 	if at < len(v.protected) && r.To.Contains(v.protected[at].address) {
 		return fmt.Errorf("%s covers %s, %s", r.To, v.protected[at].address, v.protected[at].description)

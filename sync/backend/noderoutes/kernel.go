@@ -12,8 +12,8 @@ import (
 	"headgate/sync/backend/hostnet"
 )
 
-// Metric is the metric of all routes that headgate installs. It is higher than the defaults of the kernel (0 and 1024), of DHCP
-// clients and of routing daemons. So their route to the same destination can coexist with ours, and takes precedence.
+// Metric is the metric of all routes that headgate installs. It is higher than the defaults of the kernel (0 and 1024), of DHCP clients and
+// of routing daemons. So if one of those adds a route to the same destination, both routes coexist, and the other route takes precedence.
 const Metric = 4096
 
 // kernel holds the netlink sockets of one network namespace. Reading through them needs no capability.
@@ -82,7 +82,8 @@ func (s kernelState) routes() map[netip.Prefix]reach.RouteState {
 			Interface: link.Attrs().Name,
 			Source:    hostnet.Addr(kernelRoute.Src),
 		}
-		// For a route through a tunnel, the node's address comes from the device's neighbour and forwarding tables.
+		// For a route through a tunnel, r.Via is only a placeholder so far. The device's neighbour table maps it to a MAC address, and the
+		// forwarding table maps that MAC address to the node's address.
 		if d := s.devices[r.Interface]; d != nil {
 			mac := d.macByGateway[r.Via]
 			r.Via = d.nodeByMAC[mac]

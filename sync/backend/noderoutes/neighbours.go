@@ -15,9 +15,9 @@ import (
 	"headgate/sync/backend/hostnet"
 )
 
-// By itself, the kernel takes 30 s or more to notice a dead neighbour. If it is told to probe, it sends three unicast requests and
-// gives up after 3 s. With these constants, a node is probed at most 1.1 s after it was last confirmed, and is declared dead 3.5 s
-// later.
+// By itself, the kernel takes 30 s or more to notice a dead neighbour. If it is told to probe, it sends three unicast requests and gives up
+// after 3 s. With these constants, a node is probed at most 1.1 s after it was last confirmed (0.6 s of freshness, plus one check
+// interval). It is declared dead 3.5 s (seven checks) later.
 const (
 	checkInterval = 500 * time.Millisecond
 	// freshCentiseconds is how long after a confirmation a node needs no probe. TCP traffic confirms a neighbour, so busy nodes are never
@@ -39,7 +39,7 @@ type neighbourMonitor struct {
 
 // neighbourKey is a key of the neighbour table.
 type neighbourKey struct {
-	link    int
+	link    int // the index of the interface
 	address netip.Addr
 }
 
@@ -49,7 +49,8 @@ type nodeLiveness struct {
 	unanswered int // checks since probing began, including the check that started it
 }
 
-// check reads the neighbour table, makes the kernel probe the watched nodes that are due, and returns the known verdicts.
+// check reads the neighbour table, makes the kernel probe the watched nodes that are due, and returns the known verdicts. It logs an error
+// at most once an hour.
 func (n *neighbourMonitor) check(watch []netip.Addr, host hostnet.State) map[netip.Addr]reach.Neighbour {
 	var err error
 	if len(watch) == 0 {
@@ -99,7 +100,7 @@ func (n *neighbourMonitor) update(watch []netip.Addr, host hostnet.State) error 
 			request.LinkIndex = key.link
 			request.IP = address.AsSlice()
 			probeErr := n.netlink.NeighSet(request)
-			// EINVAL: the entry has failed or was flushed since the listing.
+			// EINVAL is ignored. It means that the entry has failed or was flushed since the table was listed.
 			if probeErr != nil && !errors.Is(probeErr, unix.EINVAL) {
 				next = nodeLiveness{} // A node that could not be probed must not count as dead.
 				err = cmp.Or(err, probeErr)
@@ -111,8 +112,8 @@ func (n *neighbourMonitor) update(watch []netip.Addr, host hostnet.State) error 
 	return err
 }
 
-// interfaceOf returns the interface that is up and directly connected to the address. It returns "" if there is none, or if the
-// address is this host's own.
+// interfaceOf returns the interface that is up and directly connected to the address. If there are several, the longest prefix wins. It
+// returns "" if there is none, or if the address is this host's own.
 func interfaceOf(address netip.Addr, host reach.Host) string {
 	var best reach.Network
 	for _, n := range host.Networks {
@@ -140,7 +141,7 @@ func (n nodeLiveness) advance(entry netlink.Neigh) (nodeLiveness, *netlink.Neigh
 		return nodeLiveness{verdict: reach.NeighbourAlive}, nil
 	case entry.State == unix.NUD_REACHABLE: // alive, but not confirmed recently
 		return nodeLiveness{verdict: reach.NeighbourAlive, unanswered: 1}, probe
-	case entry.State == unix.NUD_STALE, entry.State == unix.NUD_DELAY:
+	case entry.State == unix.NUD_STALE, entry.State == unix.NUD_DELAY: // not confirmed, so keep the verdict and start probing
 		return nodeLiveness{verdict: n.verdict, unanswered: 1}, probe
 	case entry.State == unix.NUD_PROBE: // the kernel is still probing
 		return nodeLiveness{verdict: n.verdict, unanswered: n.unanswered + 1}, nil

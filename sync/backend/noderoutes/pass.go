@@ -68,8 +68,8 @@ func (p *reconcilePass) indexExistingRoutes() {
 	}
 }
 
-// installedFirst moves the routes that are already installed to the front. So a working VXLAN route wins against a new route that
-// conflicts with its MAC address or its device.
+// installedFirst moves the routes that are already installed to the front. If two VXLAN routes conflict, for example because their nodes
+// have the same MAC address, the first one wins. So a new route cannot displace a working one.
 func (p *reconcilePass) installedFirst(routes []reach.Route) []reach.Route {
 	if len(p.current.devices) == 0 { // there are no VXLAN devices, so the order does not matter
 		return routes
@@ -132,7 +132,8 @@ func (p *reconcilePass) removeObsoleteRoutes() error {
 	for i, r := range p.current.OwnRoutes {
 		to := hostnet.Prefix(r.Dst)
 		state, wanted := p.states[to]
-		isIndexed := p.ownRoutesByDestination[to] == &p.current.OwnRoutes[i] // false for a duplicate, or for a route with another metric
+		// isIndexed is false for a second route to the same destination, and for a route with another metric.
+		isIndexed := p.ownRoutesByDestination[to] == &p.current.OwnRoutes[i]
 		if wanted && state.Error == "" && isIndexed {
 			continue
 		}
@@ -163,7 +164,7 @@ func (p *reconcilePass) logChanges(log *slog.Logger, before map[netip.Prefix]rea
 	var example reach.RouteState
 	failed := 0
 	for to, s := range p.states {
-		if s.Error != "" && s != before[to] {
+		if s.Error != "" && s != before[to] { // before holds the states of the previous pass.
 			example = s
 			failed++
 		}

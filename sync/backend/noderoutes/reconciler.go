@@ -51,13 +51,15 @@ type Reconciler struct {
 	config         Config
 	kernel         *kernel
 	events         *hostnet.Events    // triggers a pass when the kernel's links or routes change
-	neighbours     *neighbourMonitor  // detects dead nodes
+	neighbours     *neighbourMonitor  // detects dead nodes by ARP or neighbour discovery
 	aborter        *connectionAborter // aborts the proxy's connections to dead nodes
 	saveRequests   chan struct{}      // signals that desired must be saved; capacity 1
 	ended          chan struct{}      // closed when Run returns
-	lastPassFailed bool               // the last pass failed
+	lastPassFailed bool               // used to log only the first of several failures, and to repeat a failed pass in full
 
-	mu                sync.Mutex // guards the fields below; their slices and maps are replaced, never modified
+	// mu guards the fields below. desired is the state that the daemon asks for, and observed is the state that is reported back to it. Their
+	// slices and maps are replaced, never modified.
+	mu                sync.Mutex
 	desired           reach.Desired
 	desiredGeneration uint64         // the number of desired states received from the daemon
 	appliedGeneration uint64         // the generation that the last completed pass has applied
@@ -100,7 +102,8 @@ func (reconciler *Reconciler) Run(ctx context.Context) error {
 	g.Go(func() error { reconciler.saveLoop(ctx, stored); return nil })
 	g.Go(func() error { reconciler.monitor(ctx); return nil })
 	g.Go(func() error {
-		// Run calls the function after each change in the kernel or of the desired state, and again later if it returns false.
+		// events.Run calls the function after each change in the kernel or of the desired state. If the function returns false, it is called
+		// again later.
 		return reconciler.events.Run(ctx, func() bool {
 			err := reconciler.reconcile(stored)
 			if err != nil && !reconciler.lastPassFailed {
@@ -143,7 +146,7 @@ func (reconciler *Reconciler) reconcile(stored []reach.Route) error {
 	// After a successful pass, skip reading the routing table if no route is installed or desired, and no node is watched.
 	nothingToManage := len(previousRoutes) == 0 && len(desired.Routes) == 0 && len(desired.WatchedNodes) == 0
 	if nothingToManage && !isFirstPass && !reconciler.lastPassFailed {
-		reconciler.publish(desired.Routes, generation, hostnet.State{}, previousRoutes)
+		reconciler.publish(desired.Routes, generation, hostnet.State{}, previousRoutes) // still marks the generation as applied
 		return nil
 	}
 	current, err := reconciler.kernel.readState()
@@ -179,7 +182,8 @@ func inheritedRoutes(stored []reach.Route, installed map[netip.Prefix]reach.Rout
 	return routes
 }
 
-// publish records the result of a pass, which has tried to install these routes for this generation.
+// publish records the result of a pass. routes and generation are what the pass has tried to apply, host describes the host's networks, and
+// states has the outcome for each route.
 func (reconciler *Reconciler) publish(
 	routes []reach.Route, generation uint64, host hostnet.State, states map[netip.Prefix]reach.RouteState,
 ) {
@@ -204,9 +208,9 @@ func (reconciler *Reconciler) notifyWaiters() {
 	reconciler.updated = make(chan struct{})
 }
 
-// timeUntilNextCheck returns the time until the next neighbour check, which runs at each multiple of checkInterval. After a late check,
-// the next multiple may be only milliseconds away. A node could not reply that fast, and would be charged with a missed reply. So such a
-// tick is skipped.
+// timeUntilNextCheck returns the time until the next neighbour check, which runs at each multiple of checkInterval (500 ms). After a late
+// check, the next multiple may be only milliseconds away. A node could not reply that fast, so its reply would wrongly count as missed.
+// Such a multiple is therefore skipped.
 func timeUntilNextCheck() time.Duration {
 	wait := tick.Until(checkInterval)
 	if wait < checkInterval/2 {

@@ -14,7 +14,8 @@ const (
 	// versionHeader identifies the state in a response. A GET with ?after=VERSION is a long poll: it waits up to longPollTimeout for a
 	// different version.
 	versionHeader = "X-Headgate-Version"
-	// inheritedHeader is "true" until this process has received a desired state. It tells the daemon that the process has restarted.
+	// inheritedHeader is "true" until this process has received a desired state, and so still uses the routes that it has inherited from its
+	// predecessor. It tells the daemon that the process has restarted.
 	inheritedHeader = "X-Headgate-Inherited"
 	longPollTimeout = 10 * time.Second
 )
@@ -26,7 +27,9 @@ const (
 // also manages the virtual IPs. That process runs at real-time priority, so long lists are decoded and encoded with calls of
 // config.Yield in between, which let it pause.
 func (reconciler *Reconciler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	var generation uint64 // numbers the desired states; it stays 0 for a GET, which waits for none
+	// Each desired state gets a number, its generation. The response waits until that generation is applied. A GET waits for generation 0,
+	// which is always applied.
+	var generation uint64
 	switch r.Method {
 	case http.MethodGet: // There is nothing to apply.
 	case http.MethodPut:

@@ -27,7 +27,7 @@ func (reconciler *Reconciler) loadRoutes() []reach.Route {
 // saveLoop saves the desired routes whenever they change, and once more on shutdown. It runs in its own goroutine, so that a slow disk
 // does not delay route changes. saved is the file's initial content.
 func (reconciler *Reconciler) saveLoop(ctx context.Context, saved []reach.Route) {
-	var retry <-chan time.Time
+	var retry <-chan time.Time // set only after a failed save
 	for stopping := false; !stopping; {
 		select {
 		case <-ctx.Done():

@@ -25,7 +25,8 @@ const maxTunnels = 4
 // deviceName matches the names of headgate's VXLAN devices.
 var deviceName = regexp.MustCompile(`^hgvx[0-9a-f]{8}$`)
 
-// tunnelID identifies a VXLAN overlay network through which pods are reached. The kernel allows only one device for each such combination.
+// tunnelID identifies a VXLAN overlay network through which pods are reached. The kernel allows only one device for each combination of
+// these three fields.
 type tunnelID struct {
 	vni  uint32 // the VXLAN network identifier
 	port uint16
@@ -100,7 +101,7 @@ func (p *reconcilePass) prepareTunnel(r reach.Route, underlay *netlink.LinkAttrs
 			return 0, netip.Addr{}, fmt.Errorf("the nodes name more than %d different VXLANs", maxTunnels)
 		}
 		t = &tunnel{wanted: newEntries()}
-		t.device, t.err = p.ensureDevice(id, r.Source, underlay)
+		t.device, t.err = p.ensureDevice(id, r.Source, underlay) // r.Source is this host's own address.
 		p.tunnels[id] = t
 	}
 	if t.err != nil {
@@ -145,7 +146,8 @@ func isUnicastEthernetMAC(mac net.HardwareAddr) bool {
 	return !isMulticast && !isZero
 }
 
-// addEntries adds a node to the tunnel's tables. It fails if an earlier route of this pass needs a conflicting entry.
+// addEntries adds a node to the tunnel's tables: first to t.wanted, and then to the kernel's tables if they differ. It fails if an earlier
+// route of this pass needs a conflicting entry.
 func (p *reconcilePass) addEntries(t *tunnel, gateway netip.Addr, mac string, node netip.Addr) error {
 	if otherNode := t.wanted.nodeByMAC[mac]; otherNode.IsValid() && otherNode != node {
 		return fmt.Errorf("the node %s has the same VtepMAC, %s", otherNode, mac)
@@ -191,7 +193,7 @@ func (p *reconcilePass) removeUnusedTunnels() error {
 		wanted[id.name()] = t.wanted
 	}
 	var firstErr error
-	for name, d := range p.current.devices {
+	for name, d := range p.current.devices { // our devices, as the kernel had them at the start of the pass
 		var err error
 		if wantedEntries, used := wanted[name]; used {
 			err = p.removeUnusedEntries(d, wantedEntries)

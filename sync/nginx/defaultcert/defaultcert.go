@@ -44,20 +44,21 @@ func Ensure(stateDir string, now time.Time) (Files, error) {
 	files := Files{Certificate: filepath.Join(stateDir, "default.crt"), Key: filepath.Join(stateDir, "default.key")}
 	pair, err := tls.LoadX509KeyPair(files.Certificate, files.Key)
 	switch {
-	case err != nil:
+	case err != nil: // The files are missing or unusable. Set aside those that exist.
 		cause := fmt.Errorf("read the default certificate: %w", err)
 		for _, path := range []string{files.Certificate, files.Key} {
 			if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
 				continue
 			}
-			// SetAside renames the file, and returns the given error with a note about the new name. So the notes on both files accumulate.
+			// SetAside renames the file. It always returns an error: the given one, with a note about the file's new name. Passing in the previous
+			// result collects the notes on both files.
 			files.SetAsideErr = statefile.SetAside(path, cmp.Or(files.SetAsideErr, cause))
 			if errors.Is(files.SetAsideErr, statefile.ErrStillThere) { // The file could not be renamed, and must not be overwritten.
 				return Files{}, fmt.Errorf("%w: remove %s and %s to get a new pair", files.SetAsideErr, files.Certificate, files.Key)
 			}
 		}
 		return generate(files, now)
-	case now.After(pair.Leaf.NotAfter) && pair.Leaf.Subject.CommonName == CommonName:
+	case now.After(pair.Leaf.NotAfter) && pair.Leaf.Subject.CommonName == CommonName: // An administrator's own certificate is kept.
 		return generate(files, now)
 	}
 	files.NotAfter = pair.Leaf.NotAfter

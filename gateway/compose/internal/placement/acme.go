@@ -29,11 +29,12 @@ type ListenerOrder struct {
 	Listener model.ListenerID
 }
 
-// routeOrders has an element for each listener that orders certificates for its routes. It maps each hostname to the oldest route with
-// that name, on whose behalf the certificate is ordered. A versions.Version is the served version of such a route.
+// routeOrders has an element for each listener that orders certificates for its routes. The element maps each hostname to the oldest route
+// with that hostname, on whose behalf the certificate is ordered. A versions.Version is the parsed route object.
 type routeOrders map[model.ListenerID]map[model.HostName]*versions.Version
 
-// routeHostnamesChanged reports whether such a listener has gained or lost a hostname, or the oldest route of a hostname has changed.
+// routeHostnamesChanged reports whether a listener in routeOrders has gained or lost a hostname, or whether the oldest route of one of its
+// hostnames has changed.
 func (st *Stage) routeHostnamesChanged(changedHosts []model.HostKey) bool {
 	return slices.ContainsFunc(changedHosts, func(key model.HostKey) bool {
 		routesByHost := st.Gateways.routeOrders[key.Listener]
@@ -45,7 +46,7 @@ func (st *Stage) routeHostnamesChanged(changedHosts []model.HostKey) bool {
 		if previous == nil || current == nil {
 			return previous != current
 		}
-		return previous.Key() != current.Key() || !previous.Meta.Created.Equal(current.Meta.Created)
+		return previous.Key() != current.Key() || !previous.Meta.Created.Equal(current.Meta.Created) // another route, or a recreated one
 	})
 }
 
@@ -75,7 +76,7 @@ func (g *gatewayBuild) orderCertificates(l *Listener) {
 		g.serveRouteHost(l, host, routes[host], &list)
 	}
 	l.ModelListener.Certificates = append(list.certificates, l.ModelListener.Certificates...)
-	l.ModelListener.Waiting = append(l.ModelListener.Waiting, list.pending...)
+	l.ModelListener.Waiting = append(l.ModelListener.Waiting, list.pending...) // the hostnames that wait for their first certificate
 }
 
 // routeCertificates collects the certificates that a listener serves for the hostnames of its routes.
@@ -86,7 +87,7 @@ type routeCertificates struct {
 	bytesLeft    int
 }
 
-// add serves a certificate for a hostname. It returns false if the size limit is exceeded.
+// add lists a certificate for a hostname, unless the hostname has an entry already. It returns false if the size limit is exceeded.
 func (r *routeCertificates) add(name model.HostName, cert *certs.Certificate) bool {
 	if r.listed[name] {
 		return true
@@ -111,7 +112,8 @@ func (r *routeCertificates) addPending(name model.HostName) {
 	}
 }
 
-// serveRouteHost orders a certificate for one hostname of a route, and adds the certificate to serve right now to the list.
+// serveRouteHost orders a certificate for one hostname of a route. It then chooses among the certificates that exist already, and adds the
+// chosen one to the list.
 func (g *gatewayBuild) serveRouteHost(l *Listener, host model.HostName, route *versions.Version, list *routeCertificates) {
 	warn := func(reason problem.Reason, message string) {
 		g.problems = append(g.problems, route.Warning("spec.hostnames", reason, message))
@@ -131,7 +133,8 @@ func (g *gatewayBuild) serveRouteHost(l *Listener, host model.HostName, route *v
 		choice = g.chooseWithoutOrder(l, host, storedKeys)
 		if choice.IsFromACME() {
 			warn(problem.CertificateNotRenewed, choice.NotRenewedWarning(host)+": "+noOrderReason)
-		} else if len(l.certificateSecrets) == 0 && !l.FallsBackToStored { // The listener has no certificate, and has not opted out of ACME.
+		} else if len(l.certificateSecrets) == 0 && !l.FallsBackToStored {
+			// The listener has no certificate, and it does ask for ACME. FallsBackToStored marks the listeners that do not ask for it.
 			warn(problem.CertificateNotIssued, noOrderReason)
 		}
 	}
@@ -173,17 +176,17 @@ func listEntryName(l *Listener, host model.HostName, choice certs.Choice) model.
 		// A wildcard entry would also override the Secrets for other hostnames.
 		return host
 	}
-	return model.HostName(choice.Key.Name)
+	return model.HostName(choice.Key.Name) // The key of a stored certificate has the name that it was issued for.
 }
 
-// orderForRoute orders the certificate for a host name of a route, or returns why it does not.
+// orderForRoute orders the certificate for a hostname of a route, and returns "". If it cannot order one, it returns the reason or the fix.
 func (g *gatewayBuild) orderForRoute(l *Listener, host model.HostName, route *versions.Version) (why string) {
 	acme := g.Options.ACME
 	name, why := acme.NameFor(host) // the name to order, which may be a wildcard; or why this hostname cannot get a certificate
 	switch {
 	case !acme.On:
 		return "ask the administrator to set acme.email in headgate.yaml"
-	case l.FallsBackToStored:
+	case l.FallsBackToStored: // The Gateway does not ask for ACME certificates.
 		return fmt.Sprintf(`set the annotation %s of its Gateway to "true", or give %s a Secret with a valid certificate`,
 			claim.ACMEAnnotation, l.ID.Describe())
 	case why != "":

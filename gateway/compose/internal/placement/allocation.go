@@ -13,14 +13,15 @@ import (
 	"headgate/internal/sorted"
 )
 
-// Stage is the step of a configuration build that decides on which IP addresses objects are served. For example, a new LoadBalancer
-// Service gets 192.0.2.20 from the pool 192.0.2.20-192.0.2.29. The package ipam makes that choice. This file gathers its input, and
-// keeps its result for the next build. A claim is the parsed form of an object, including the addresses that it requests.
+// This file holds the step of a configuration build that decides on which IP addresses objects are served. For example, a new LoadBalancer
+// Service gets 192.0.2.20 from the pool 192.0.2.20-192.0.2.29. The package ipam makes that choice. The Stage gathers the input for ipam,
+// and keeps the result for the next build. A claim is the parsed form of an object, including the addresses that it requests.
 
 // MarkIfPoolsChanged schedules a new allocation of addresses if pools, namespaces or nodes have changed since the previous snapshot.
 // It runs at the start of a build, before next replaces st.Inputs.LastSnapshot.
 func (st *Stage) MarkIfPoolsChanged(next *snapshot.Snapshot) {
 	old := st.Inputs.LastSnapshot
+	// FreedAddresses is the history of released addresses, which the edge hosts share through the cluster.
 	poolsChanged := st.MetalLB.Outdated(old, next) || old.FreedAddresses != next.FreedAddresses
 	if poolsChanged || !sorted.EqualSlices(old.Namespaces, next.Namespaces) || !sorted.EqualSlices(old.Nodes, next.Nodes) {
 		st.Inputs.DirtyStreams = true // This flag covers both the TCP and UDP streams and the addresses.
@@ -43,9 +44,9 @@ func (st *Stage) AllocateAddresses() {
 	metalLB := ipam.WithMetalLB(input.Pools, current, input.MetalLBNamespace)
 	input.Pools = metalLB.Pools
 	st.collectAddressRequests(&input)
-	// The history of freed addresses lets a deleted and recreated object get its former address back. All edge hosts must assign the
-	// same addresses, but their histories may differ. That is harmless only with WaitsForStatus, where every host serves the address that
-	// is in the object's status.
+	// The history of freed addresses lets a deleted and recreated object get its former address back. Two edge hosts may have different
+	// histories, and so choose different addresses. The history is therefore used only with WaitsForStatus. In that mode, every host serves
+	// the address that is in the object's status, whichever address it has chosen itself.
 	if input.WaitsForStatus {
 		sharedHistory := ipam.ParseHistory(current.FreedAddresses)
 		st.Freed = st.Freed.Merge(sharedHistory).Record(input.Previous, input.Claims)
@@ -54,7 +55,7 @@ func (st *Stage) AllocateAddresses() {
 	leases, problems := ipam.Allocate(input)
 	// Suppose that Service A gives up the address for which Service B is waiting. B can only get it in the next allocation, which the
 	// update of A's status normally triggers. But some objects have no status, such as those from `headgate apply`. So allocate again now.
-	someObjectHasNoStatus := slices.ContainsFunc(input.Claims, input.ServesAtOnce)
+	someObjectHasNoStatus := slices.ContainsFunc(input.Claims, input.ServesAtOnce) // served without waiting for a status
 	if someObjectHasNoStatus && !slices.EqualFunc(leases, input.Previous, ipam.Lease.Equal) {
 		input.Previous = leases
 		leases, problems = ipam.Allocate(input)
@@ -88,7 +89,7 @@ func (st *Stage) collectAddressRequests(input *ipam.Input) {
 	}
 }
 
-// updateServiceAddresses lists the leased addresses that receive traffic, apart from the configured VIPs.
+// updateServiceAddresses sets st.ServiceAddresses to the leased addresses that receive traffic, apart from the configured VIPs.
 func (st *Stage) updateServiceAddresses(leases []ipam.Lease) {
 	byAddress := map[netip.Addr]model.ServiceAddress{}
 	for _, l := range leases {
@@ -119,7 +120,7 @@ func (st *Stage) reservedAddresses() map[netip.Addr]string {
 	reserve(ownerEdgeHost, options.OwnAddresses...)
 	// OwnAddresses lists all addresses on this host's interfaces. That includes a leased address such as 192.0.2.20 while this host
 	// serves it, and for a moment after its lease has ended. Such an address belongs to its pool, so remove its reservation.
-	// To recognize it after the lease has ended, localLeasedAddresses remembers it until it has left the interfaces.
+	// st.localLeasedAddresses remembers such an address until it has left the interfaces, so that it is recognized after its lease too.
 	leased := slices.Clone(st.localLeasedAddresses)
 	for _, l := range st.Leases {
 		leased = append(leased, ipam.IPsOf(l.Served)...)

@@ -31,7 +31,7 @@ func (g *gatewayBuild) chooseCertificate(host model.HostName, preferred, others 
 // would accept it.
 func (g *gatewayBuild) chooseWithoutOrder(l *Listener, host model.HostName, stored []snapshot.Key) certs.Choice {
 	choice := g.chooseCertificate(host, l.Certificates, stored)
-	requestsACME := !l.FallsBackToStored
+	requestsACME := !l.FallsBackToStored // FallsBackToStored marks a listener that orders no certificates, not even for its routes.
 	clientsAcceptIt := choice.Rank >= certs.Expiring
 	if choice.IsFromACME() && !requestsACME && !clientsAcceptIt {
 		return g.chooseCertificate(host, l.Certificates, nil) // choose again, without the stored certificates
@@ -55,6 +55,7 @@ func (g *gatewayBuild) chooseOffered(l *Listener) []snapshot.Key {
 	if !choice.IsFromACME() {
 		return g.sortBestFirst(l.Certificates)
 	}
+	// The listener serves a stored certificate, but nothing renews that certificate.
 	if !ordersCertificate {
 		g.problems = append(g.problems, problem.New(l.Owner, l.Field+".tls", problem.CertificateNotRenewed,
 			choice.NotRenewedWarning(l.Host)+"; have ACME order it, or name a Secret with a valid certificate").AsWarning())
@@ -77,8 +78,9 @@ func (g *gatewayBuild) sortBestFirst(keys []snapshot.Key) []snapshot.Key {
 	return slices.SortedStableFunc(slices.Values(keys), func(a, b snapshot.Key) int { return cmp.Compare(rank(b), rank(a)) })
 }
 
-// describeOffered returns the model's entry for one of a listener's certificates. It omits the hostnames for which another certificate
-// is better. Otherwise a client that prefers ECDSA would get an expired ECDSA certificate instead of a valid RSA certificate.
+// describeOffered returns the model's entry for one of a listener's certificates. It omits the hostnames for which another offered
+// certificate has a better rank. Otherwise a client that prefers ECDSA would get an expired ECDSA certificate instead of a valid RSA
+// certificate.
 func (g *gatewayBuild) describeOffered(offered []snapshot.Key, cert *certs.Certificate) model.NamedCertificate {
 	named := cert.Named() // the certificate with the hostnames that it covers
 	if rank := g.certs.RankOf(cert); rank != certs.Valid {

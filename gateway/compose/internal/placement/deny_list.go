@@ -29,6 +29,7 @@ func (st *Stage) RefuseAddresses(own, apiServers, edge []netip.Addr) {
 // including those that another host currently announces.
 func (st *Stage) rebuildDenyList() {
 	options := st.Options // a copy, so that the additions below do not accumulate
+	// Add the addresses that come from pools, and the ports that Gateways open on the hosts' addresses.
 	options.VIPs = slices.Concat(options.VIPs, ipam.IPsOf(st.ServiceAddresses))
 	options.GatewayPorts = slices.Concat(options.GatewayPorts, st.Gateways.portsOnHosts)
 	st.DeniedAddresses = options.DenyList()

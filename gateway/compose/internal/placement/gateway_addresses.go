@@ -19,7 +19,7 @@ import (
 type site struct {
 	claim.Placement              // the outcome to report in the Gateway's status
 	listenAddresses []netip.Addr // the addresses to listen on, unless onAllListeners is set
-	onAllListeners  bool         // listen on the addresses of all configured listeners
+	onAllListeners  bool         // listen on the addresses of all listeners in headgate.yaml
 	onPoolAddress   bool         // the addresses come from a pool
 }
 
@@ -31,13 +31,14 @@ func (st *Stage) chooseSite(gateway *core.Entry, input *ipam.Input) {
 	if chosen.AddressError != "" {
 		return
 	}
-	request := gateway.Parsed.Addresses // what the Gateway asks for: specific addresses (Wanted), a Pool, or nothing
-	leased := leasedTo(gateway.Parsed.Key(), input.Previous)
+	request := gateway.Parsed.Addresses                      // what the Gateway asks for: specific addresses (Wanted), a Pool, or nothing
+	leased := leasedTo(gateway.Parsed.Key(), input.Previous) // the Gateway's pool addresses in the previous allocation
 	poolAddressesInStatus := slices.DeleteFunc(slices.Clone(request.Status.Addresses), func(a netip.Addr) bool {
 		return !st.isPoolAddress(a, leased, input.Pools)
 	})
 	hasPoolAddress := len(leased) > 0 || len(poolAddressesInStatus) > 0
-	// With an invalid request, a Gateway keeps its current addresses and gets no new ones. For a pool address, the allocator sees to that.
+	// With an invalid request, a Gateway keeps its current addresses and gets no new ones. If it has a pool address, it goes on to the
+	// allocator, which applies the same rule.
 	isInvalid := request.HasInvalidRequest
 	if isInvalid && !hasPoolAddress {
 		st.keepCurrentHostAddresses(chosen, request.Status.Addresses)
@@ -52,7 +53,7 @@ func (st *Stage) chooseSite(gateway *core.Entry, input *ipam.Input) {
 		// Any address will do. The default is a pool that assigns addresses automatically. But a Gateway that was put on the hosts'
 		// addresses before such a pool existed stays there, because DNS records may point to them.
 		if st.statusHasHostAddress(request, input) || !input.HasAutomaticPool(gateway.Parsed.Claim) {
-			chosen.OnHosts = true
+			chosen.OnHosts = true // The Gateway's status gets the same addresses as the status of an Ingress.
 			chosen.onAllListeners = true
 			return
 		}
@@ -93,7 +94,7 @@ func (st *Stage) keepCurrentHostAddresses(chosen *site, inStatus []netip.Addr) {
 	chosen.listenAddresses = slices.DeleteFunc(slices.Clone(inStatus), func(a netip.Addr) bool {
 		return !st.isListenAddress(a) || st.Options.IsExclusive(a)
 	})
-	chosen.Addresses = chosen.listenAddresses
+	chosen.Addresses = chosen.listenAddresses // the addresses to write into the status
 }
 
 // wantsOnlyHostAddresses reports whether a request names addresses, and all of them belong to the edge hosts.
@@ -106,6 +107,7 @@ func (st *Stage) wantsOnlyHostAddresses(request *claim.Addresses) bool {
 	return len(request.Wanted) > 0
 }
 
+// useWantedHostAddresses serves a Gateway on the addresses of the edge hosts that it has asked for.
 func (st *Stage) useWantedHostAddresses(chosen *site, wanted []netip.Addr) {
 	chosen.Addresses = wanted
 	chosen.listenAddresses = slices.Compact(slices.SortedFunc(slices.Values(wanted), netip.Addr.Compare))
@@ -117,7 +119,8 @@ func (st *Stage) useWantedHostAddresses(chosen *site, wanted []netip.Addr) {
 // statusHasHostAddress reports whether the Gateway's status shows an address of the edge hosts.
 func (st *Stage) statusHasHostAddress(request *claim.Addresses, input *ipam.Input) bool {
 	return slices.ContainsFunc(request.Status.Addresses, func(a netip.Addr) bool {
-		// Reserved names the owner of each address that the allocator must not assign, such as those on the hosts' interfaces.
+		// input.Reserved maps each address that the allocator must not assign to its owner. The addresses on the hosts' interfaces have the owner
+		// ownerEdgeHost.
 		return st.isListenOrPublicAddress(a) || input.Reserved[a] == ownerEdgeHost
 	})
 }
@@ -126,7 +129,8 @@ func (st *Stage) statusHasHostAddress(request *claim.Addresses, input *ipam.Inpu
 func (st *Stage) requestPoolAddresses(chosen *site, gateway *core.Entry, poolAddressesInStatus []netip.Addr, input *ipam.Input) {
 	chosen.onPoolAddress = true
 	request := *gateway.Parsed.Addresses
-	// Show the allocator only the pool addresses in the status. Any others are to be replaced, whoever has written them.
+	// Show the allocator only the pool addresses in the status. Any other address in the status is to be replaced, no matter which controller
+	// has written it.
 	request.Status = snapshot.AddressStatus{WrittenByHeadgate: request.Status.WrittenByHeadgate, Addresses: poolAddressesInStatus}
 	chosen.AddressError = completeRequest(&request, gateway.Parsed.Meta.Namespace)
 	// A Gateway must not mix pool addresses with addresses of the edge hosts.
@@ -162,14 +166,15 @@ func (st *Stage) isListenOrPublicAddress(a netip.Addr) bool {
 	return st.isListenAddress(a) || slices.Contains(st.Options.PublicAddresses, a)
 }
 
-// completeRequest fills in the IP families of an address request, and returns an error message if the request is invalid. Gateways of
-// one namespace that request the same address share it.
+// completeRequest fills in the IP families and the sharing key of an address request. It returns an error message if the request wants two
+// addresses of one family.
 func completeRequest(request *claim.Addresses, namespace string) string {
 	if len(request.Wanted) == 0 {
 		request.Families = []snapshot.Family{snapshot.IPv4, snapshot.IPv6}
-		request.AnyFamily = true
+		request.AnyFamily = true // An address of either family is enough.
 		return ""
 	}
+	// Objects with the same sharing key may share an address. By default, the Gateways of one namespace get the same key.
 	if request.SharingKey == "" {
 		request.SharingKey = "\x00" + namespace // NUL avoids collisions with the sharing keys that users write.
 	}
@@ -189,8 +194,8 @@ func completeRequest(request *claim.Addresses, namespace string) string {
 func (st *Stage) applyLeases(leases []ipam.Lease, problems []problem.Problem) []problem.Problem {
 	for key, s := range st.Gateways.Sites {
 		if s.AddressError != "" {
-			v := st.Inputs.Entries[key].Parsed
-			problems = append(problems, v.Problem(v.Addresses.Field, problem.AllocationFailed, s.AddressError))
+			gateway := st.Inputs.Entries[key].Parsed
+			problems = append(problems, gateway.Problem(gateway.Addresses.Field, problem.AllocationFailed, s.AddressError))
 		}
 	}
 	for _, l := range leases {

@@ -39,7 +39,8 @@ type gatewayParts struct {
 	Placements    map[snapshot.Key]*claim.Placement // the outcome for each Gateway, for its status
 	OpenListeners map[model.ListenerID]*Listener    // excludes closed listeners
 	Slots         slots                             // the owner of each address and port
-	// A change to any Secret that was looked up causes a new placement. Only the served Secrets have their certificates in the model.
+	// lookedUpSecrets are all Secrets that were examined. A change to any of them causes a new placement. servedSecrets are those among them
+	// whose certificates are in the model.
 	lookedUpSecrets, servedSecrets map[snapshot.Key]struct{}
 	LastGoodSecrets                map[snapshot.Key]*certs.LastGoodSecret // only for the Secrets that are invalid now
 	clientCAsByPEM                 map[string]*parsedCABundle             // parsed client CAs, by PEM text
@@ -53,7 +54,7 @@ type gatewayParts struct {
 // Listener is a Gateway listener together with its addresses and certificates.
 type Listener struct {
 	*claim.PortListener
-	Gateway            *core.Entry
+	Gateway            *core.Entry // the Gateway that has the listener
 	Addresses          []netip.AddrPort
 	onPoolAddress      bool                 // The addresses come from a pool.
 	certificateSecrets []snapshot.Key       // the listener's certificates
@@ -79,12 +80,13 @@ func (st *Stage) RefusePorts(why map[netip.AddrPort]string) {
 	}
 }
 
-// PlaceListeners assigns ports to all listeners, starting with the oldest Gateway. It returns false if no input has changed.
+// PlaceListeners assigns ports to all listeners, starting with the oldest Gateway. changedHosts lists the hostnames whose routes have
+// changed in this build. PlaceListeners does nothing and returns false if no input has changed.
 func (st *Stage) PlaceListeners(changedHosts []model.HostKey) bool {
 	in := &st.Inputs
 	out := &st.Gateways
-	ingressHasCustomTLS := len(st.ingresses.HostTLS().Servers) > 0
-	// There are no Gateways, there were none before, and no address is reserved for one.
+	ingressHasCustomTLS := len(st.ingresses.HostTLS().Servers) > 0 // Each host with its own TLS settings has an nginx server block.
+	// Stop if there are no Gateways (Sites), there were none in the previous build (Placements), and no address is reserved for one.
 	if len(out.Sites)+len(out.Placements)+len(st.Options.ExclusiveAddresses) == 0 {
 		return false
 	}
@@ -123,6 +125,7 @@ func (st *Stage) PlaceListeners(changedHosts []model.HostKey) bool {
 	if len(g.Refused) == 0 {
 		g.Refused = nil
 	}
+	// If the ACME orders of the listeners have changed, the list of all orders must be computed again.
 	st.CertificateOrders.Stale = st.CertificateOrders.Stale || !slices.Equal(g.Orders, out.Orders)
 	out.gatewayParts = g.gatewayParts
 	out.ingressHasCustomTLS = ingressHasCustomTLS
@@ -134,7 +137,7 @@ func (st *Stage) PlaceListeners(changedHosts []model.HostKey) bool {
 
 // placeGateway places all listeners of a Gateway, and records the outcome for its status.
 func (g *gatewayBuild) placeGateway(e *core.Entry, s *site) {
-	outcome := s.Placement
+	outcome := s.Placement // a copy, which so far has only the addresses
 	for i := range e.Parsed.Gateway.Listeners {
 		listener := &e.Parsed.Gateway.Listeners[i]
 		faults := g.placeListener(&Listener{
@@ -160,7 +163,7 @@ func (g *gatewayBuild) placeListener(l *Listener) claim.ListenerFaults {
 	faults := claim.ListenerFaults{Closed: l.Closed}
 	l.ModelListener = &model.PortListener{
 		ID: l.ID, Source: model.Source{Kind: l.Owner.Kind, Namespace: l.Owner.Namespace, Name: l.Owner.Name},
-		Closed: l.Closed, Stream: l.Protocol == claim.ListenTLS,
+		Closed: l.Closed, Stream: l.Protocol == claim.ListenTLS, // The stream process serves the protocol TLS.
 	}
 	g.readCertificates(l, &faults)
 	g.readClientCAs(l, &faults)
@@ -184,7 +187,7 @@ func (g *gatewayBuild) placeListener(l *Listener) claim.ListenerFaults {
 	}
 	for _, a := range l.Addresses {
 		g.Slots.add(l, a)
-		// The listener keeps its port even if this host cannot open it, so that all hosts resolve conflicts in the same way.
+		// The listener keeps its slot even if this host cannot open the port, so that all hosts resolve conflicts in the same way.
 		if why := g.checkLocalPort(l, a); why != "" {
 			faults.Port = why
 			faults.Closed = true
@@ -265,7 +268,7 @@ func (g *gatewayBuild) assembleModel() {
 func (g *gatewayBuild) addPorts(m *model.Gateways) {
 	listeners := map[model.ListenerID]*model.PortListener{}
 	for _, s := range g.Slots.ServedByProxy() {
-		// The port is shared with Ingresses if a configured listener covers it and the address is not dedicated.
+		// The port is shared with Ingresses if a configured listener covers it, and the address is not dedicated to certain Gateways.
 		configuredIndex := g.configuredListenerIndex(s.address)
 		isDedicated := s.onPoolAddress || g.Options.IsExclusive(s.address.Addr())
 		port := &model.Port{
@@ -316,6 +319,7 @@ func (g *gatewayBuild) canServe(l model.Listener, s *slot) bool {
 	if s.onPoolAddress {
 		return g.canServePoolAddress(l, s.scheme)
 	}
+	// Suppose that the slot's address is reserved for certain Gateways, and the listener is on 0.0.0.0, which it shares with Ingresses.
 	coversOnlyAsWildcard := l.Address != s.address
 	if g.Options.IsExclusive(s.address.Addr()) && coversOnlyAsWildcard {
 		return !g.wouldInheritIngressTLS(s.scheme)

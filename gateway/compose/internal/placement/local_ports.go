@@ -19,17 +19,18 @@ import (
 //  2. The daemon checks these ports, and stores the conflicts in refusedPorts (TCP) and TakenUDP.
 //  3. The next build reports the conflicts as faults of the listeners.
 
-// checkLocalPort explains why this particular host cannot serve a Gateway listener on an address, or returns "". It also records the
-// port, so that the daemon can check whether another program uses it.
+// checkLocalPort explains why this particular host cannot serve a Gateway listener on an address, or returns "". It also records a
+// forwarded TCP port in ForwardedTCP, so that the daemon can check whether another program uses that port.
 func (g *gatewayBuild) checkLocalPort(l *Listener, a netip.AddrPort) string {
-	servedByNginx := schemeOf(l.Protocol) != ""
-	// Forwarding cannot conflict on an address from a pool, which no other program uses. UDP is left to checkUDP.
+	servedByNginx := schemeOf(l.Protocol) != "" // true for HTTP, HTTPS and TLS
+	// Of the forwarded ports, only TCP ports on the host's addresses are checked here. No other program uses an address from a pool, and
+	// checkUDP handles UDP.
 	forwardsTCPOnHost := l.Protocol == claim.ListenTCP && !l.onPoolAddress
 	if !servedByNginx && !forwardsTCPOnHost {
 		return ""
 	}
-	// Reserve the ports of Kubernetes even if they are free now. The program may be restarting, and would then fail to start. The
-	// exception is a port on which the administrator has configured a listener.
+	// Reserve the ports of Kubernetes components even if they are free now. A component may be restarting, and would fail to start if a
+	// listener took its port. The exception is a port on which the administrator has configured a listener.
 	program := kubernetesProgram(l.Port)
 	hasConfiguredListener := g.configuredListenerIndex(a) >= 0
 	if program != "" && !hasConfiguredListener && g.runsKubernetes() {
@@ -45,7 +46,7 @@ func (g *gatewayBuild) checkLocalPort(l *Listener, a netip.AddrPort) string {
 	// The daemon has reported the ports that it could not open after earlier builds.
 	why := g.refusedPorts[a]
 	if why != "" {
-		g.Refused[a] = why // the conflicts that still affect a listener, for the result of this build
+		g.Refused[a] = why // g.Refused is part of the build's result. It has only the conflicts that still affect a listener.
 	}
 	return why
 }
@@ -104,6 +105,7 @@ func (g *gatewayBuild) checkUDP(l *Listener, faults *claim.ListenerFaults) {
 	if l.Protocol != claim.ListenUDP || l.onPoolAddress {
 		return
 	}
+	// In a full conflict, the other program has the port on all addresses that a covers. In a partial conflict, it has only some of them.
 	var fullConflict, partialConflict string
 	listensOnVIP := false
 	for _, a := range l.Addresses {
@@ -122,7 +124,8 @@ func (g *gatewayBuild) checkUDP(l *Listener, faults *claim.ListenerFaults) {
 		}
 	}
 	const advice = "; write another port, or give this Gateway an address of its own"
-	// PortOnSomeAddresses is only a warning. Port and Closed report in the Gateway's status that the listener is not served.
+	// faults.PortOnSomeAddresses is only a warning. faults.Port and faults.Closed report in the Gateway's status that the listener is not
+	// served.
 	switch {
 	case fullConflict != "" && listensOnVIP:
 		faults.PortOnSomeAddresses = fullConflict + ", so the listener is served only on the VIPs there" + advice

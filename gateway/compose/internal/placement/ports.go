@@ -11,15 +11,18 @@ import (
 	"headgate/gateway/model"
 )
 
-// This file decides who may use which port. Three kinds of users compete: Gateway listeners, the TCP and UDP ports ("streams") of
-// LoadBalancer Services and of the ConfigMaps tcp-services and udp-services ("port maps"), and the "configured listeners" in
-// headgate.yaml. Among objects, the older one wins.
-// For example, two Gateways can share 192.0.2.1:443 for HTTPS with different hostnames, but a TCP listener cannot join them.
+// This file decides who may use which port. Three kinds of users compete:
+//   - Gateway listeners.
+//   - "Streams": the TCP and UDP ports of LoadBalancer Services, and of the ConfigMaps tcp-services and udp-services ("port maps").
+//   - "Configured listeners": the listeners in headgate.yaml.
+//
+// Among objects, the older one wins. For example, two Gateways can share 192.0.2.1:443 for HTTPS with different hostnames, but a younger
+// TCP listener cannot join them.
 
 // slot is one port on one address, and the Gateway listeners or the Service that use it.
 type slot struct {
 	address       netip.AddrPort
-	onPoolAddress bool         // A pool address has its own users: listeners on 0.0.0.0 and :: get none of its connections.
+	onPoolAddress bool         // The address comes from a pool. Listeners on 0.0.0.0 and :: get none of its connections.
 	scheme        model.Scheme // "" for plain TCP and UDP, which nginx does not handle
 	// owner describes the first user of the slot, for messages. namespace is that user's namespace.
 	owner, namespace string
@@ -79,8 +82,8 @@ func (all slots) add(l *Listener, a netip.AddrPort) {
 	s.nameBytes += l.nameBytes()
 }
 
-// overlapping lists the slots that would get some of the connections to an address, sorted. For 192.0.2.1:443, these are its own slot
-// and that of 0.0.0.0:443. Pass dedicated for an address that 0.0.0.0 and :: do not cover, such as a pool address.
+// overlapping lists the slots that would get some of the connections to an address, sorted. For 192.0.2.1:443, these are its own slot and
+// that of 0.0.0.0:443. Set dedicated to true for an address that 0.0.0.0 and :: do not cover, such as a pool address.
 //
 //nolint:revive // flag-parameter: a property of the address
 func (all slots) overlapping(a netip.AddrPort, transport model.Transport, dedicated bool) []*slot {
@@ -117,7 +120,7 @@ func (all slots) ServedByProxy() []*slot {
 
 func compareSlots(x, y *slot) int { return x.address.Compare(y.address) }
 
-// DescribeListenerAt describes the Gateway listener that already uses a stream's port, or returns "".
+// DescribeListenerAt describes the Gateway listener that already uses a stream's port, or returns "". dedicated is passed to overlapping.
 func (all slots) DescribeListenerAt(stream *model.Stream, dedicated bool) string {
 	for _, s := range all.overlapping(stream.Address, stream.Transport, dedicated) {
 		if s.Listeners != nil {
@@ -127,7 +130,8 @@ func (all slots) DescribeListenerAt(stream *model.Stream, dedicated bool) string
 	return ""
 }
 
-// reserveStreams reserves the ports of a LoadBalancer Service or a port-map ConfigMap, so that younger Gateways cannot take them.
+// reserveStreams reserves the ports of a LoadBalancer Service or a port-map ConfigMap, so that younger Gateways cannot take them. e.Served
+// is the version of that object which is served.
 func (g *gatewayBuild) reserveStreams(e *core.Entry) {
 	for i := range e.Served.Streams {
 		stream := &e.Served.Streams[i]
@@ -135,9 +139,10 @@ func (g *gatewayBuild) reserveStreams(e *core.Entry) {
 		if stream.On != claim.OnAllocated && stream.On != claim.OnListeners {
 			continue
 		}
+		// A site describes a set of addresses, and addressesAt combines them with the port.
 		where := site{onAllListeners: stream.On == claim.OnListeners, listenAddresses: ipam.IPsOf(g.addressesByOwner[e.Served.Key()])}
 		for _, a := range g.addressesAt(&where, stream.Port) {
-			dedicated := !where.onAllListeners && !g.isListenAddress(a.Addr())
+			dedicated := !where.onAllListeners && !g.isListenAddress(a.Addr()) // true for a pool address
 			// A pool address can always be reserved. On the hosts' addresses, an older object or a configured listener keeps the port.
 			if !dedicated {
 				taken := len(g.Slots.overlapping(a, stream.Transport, dedicated)) > 0 || g.configuredListenerIndex(a) >= 0
@@ -168,7 +173,8 @@ const portConflictAdvice = "write another %s, or give this Gateway an address of
 func (g *gatewayBuild) checkPort(l *Listener, a netip.AddrPort, faults *claim.ListenerFaults) {
 	scheme := schemeOf(l.Protocol)
 	configuredIndex := g.configuredListenerIndex(a)
-	// The hosts reserve ports such as SSH, unless a configured listener has the port anyway.
+	// The edge hosts reserve some ports for their own programs, such as SSH. The reservation does not apply to the port of a configured
+	// listener.
 	hostPortIndex := slices.IndexFunc(g.Options.HostPorts, func(p core.HostPort) bool { return p.Port == l.Port })
 	if hostPortIndex >= 0 && configuredIndex < 0 {
 		reserved := g.Options.HostPorts[hostPortIndex]
@@ -204,8 +210,9 @@ func (g *gatewayBuild) checkSlotSharing(l *Listener, a netip.AddrPort, s *slot, 
 			l.Port, s.owner, l.Protocol, "port")
 		return
 	}
-	// Suppose that the configuration reserves 192.0.2.1 for certain Gateways (it is "exclusive"). 192.0.2.1:443 may share a socket with
-	// 0.0.0.0:443, so their schemes must agree. But each has its own table of hostnames, so the remaining checks do not apply.
+	// Suppose that the configuration reserves 192.0.2.1 for certain Gateways, which makes that address "exclusive". 192.0.2.1:443 may share a
+	// socket with 0.0.0.0:443, so the check of their schemes above still applies. But each of the two has its own table of hostnames, so the
+	// checks of hostnames below do not apply.
 	eitherIsExclusive := g.Options.IsExclusive(a.Addr()) || g.Options.IsExclusive(s.address.Addr())
 	if s.address != a && eitherIsExclusive {
 		return

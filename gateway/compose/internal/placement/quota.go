@@ -44,7 +44,7 @@ func (all usageByNamespace) forNamespace(namespace string) *listenerUsage {
 
 func (l *Listener) nameBytes() int { return NameBytes(l.Host, l.ID) }
 
-// NameBytes is the size of one host name and its listener in the JSON of a port, where they appear as `"<host>":"<id>",`.
+// NameBytes is the size of one hostname and its listener's ID in the JSON of a port, where they appear as `"<host>":"<id>",`.
 func NameBytes(host model.HostName, id model.ListenerID) int {
 	return len(host) + len(id) + len(`"":"",`)
 }
@@ -53,7 +53,7 @@ func NameBytes(host model.HostName, id model.ListenerID) int {
 func (l *Listener) tlsBytesByID() map[string]int {
 	sizes := map[string]int{}
 	for _, c := range l.usableCertificates {
-		sizes[string(c.ID)] = len(c.Key)
+		sizes[string(c.ID)] = len(c.Key) // the private key
 		for _, der := range c.Chain {
 			sizes[string(c.ID)] += len(der)
 		}
@@ -78,7 +78,8 @@ func (u *listenerUsage) hasRoomFor(a netip.AddrPort, quotaFactor int) bool {
 	return portFits && socketFits
 }
 
-// chargeQuota counts a listener against the quota of its namespace. If it does not fit, it returns an error message.
+// chargeQuota counts a listener against the quota of its namespace, and returns "". If the listener does not fit, it returns an error
+// message.
 func (g *gatewayBuild) chargeQuota(l *Listener) string {
 	usage := g.quotaUsage.forNamespace(l.Owner.Namespace)
 	total := g.quotaUsage.forNamespace("")

@@ -26,6 +26,7 @@ type Stage struct {
 	ingresses *ingresshost.Stage
 	rules     *rulehost.Stage
 
+	// Gateways holds the addresses, ports and listeners of all Gateways, as the last build has placed them.
 	Gateways Gateways
 	// Leases records the IP addresses assigned to each object. ServiceAddresses lists the assigned addresses that are being served.
 	Leases           []ipam.Lease
@@ -70,5 +71,5 @@ func (st *Stage) Inherit(from *Stage) {
 func (st *Stage) AddTo(m *model.Model) {
 	m.Listeners = st.ModelListeners()
 	m.ServiceAddresses = st.ServiceAddresses
-	m.BGPPeering = st.MetalLB.Peering // the BGP configuration
+	m.BGPPeering = st.MetalLB.Peering // the BGP peers and advertisements from MetalLB's objects
 }

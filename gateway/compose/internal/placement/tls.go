@@ -34,13 +34,14 @@ func (g *gatewayBuild) readCertificates(l *Listener, faults *claim.ListenerFault
 func (g *gatewayBuild) loadCertificate(l *Listener, key snapshot.Key, faults *claim.ListenerFaults) {
 	g.lookedUpSecrets[key] = struct{}{} // Build again when this Secret changes.
 	cert, err := g.certs.Read(key)
+	// Read returns neither a certificate nor an error if the Secret does not exist.
 	if secretIsMissing := cert == nil && err == nil; secretIsMissing {
 		faults.MissingSecret = certs.RefIfMissing(key, err)
 		faults.Certificate = fmt.Sprintf("there is no Secret %s; create it with type %s", key, core.TLSSecretType)
 		return
 	}
 	if err != nil { // The Secret is invalid, and cert is its last good certificate or nil.
-		faults.MissingSecret = certs.RefIfMissing(key, err) // A Secret that has yet to be filled counts as missing too.
+		faults.MissingSecret = certs.RefIfMissing(key, err) // This is set only if the Secret has no tls.crt yet, which counts as missing.
 		faults.Certificate = fmt.Sprintf("Secret %s cannot be used: %v; until then its last good certificate is served", key, err)
 		if cert == nil {
 			faults.Certificate += ", if there is one"
@@ -71,6 +72,7 @@ func (l *Listener) handleMissingCertificate(faults *claim.ListenerFaults) {
 		return
 	}
 	hasCertificateSource := len(l.Certificates) > 0 || len(l.StoredCertificates) > 0 // certificateRefs, or earlier ACME orders
+	// A listener for plain HTTP, TCP, UDP or TLS passthrough needs no certificate.
 	if terminatesTLS := isHTTPS || hasCertificateSource; !terminatesTLS {
 		return
 	}
@@ -125,7 +127,7 @@ type parsedCABundle struct {
 
 // readBundle parses a CA bundle, or reuses the result from this build or the previous one.
 func (g *gatewayBuild) readBundle(text string) *parsedCABundle {
-	previousBuild := &g.Gateways
+	previousBuild := &g.Gateways // This field keeps the results of the previous build until the current build is complete.
 	parsed := cmp.Or(g.clientCAsByPEM[text], previousBuild.clientCAsByPEM[text])
 	if parsed == nil {
 		ca, err := pki.ParseCABundle([]byte(text))
@@ -149,16 +151,18 @@ func (g *gatewayBuild) overlappingCertificates(listeners []claim.PortListener) m
 	for certName, ids := range listenersByName {
 		_, parentDomain, _ := strings.Cut(certName.name, ".")
 		wildcardIDs := listenersByName[portAndDNSName{port: certName.port, name: "*." + parentDomain}]
-		// A listener overlaps if another one has the same name, or has the wildcard that covers this name.
+		// ids are the listeners with a certificate for this name, such as shop.example.com. wildcardIDs are those with a certificate for
+		// *.example.com. A listener in ids overlaps if either set contains another listener.
 		for id := range ids {
 			if containsOtherListener(ids, id) || containsOtherListener(wildcardIDs, id) {
 				overlapping[id] = true
 			}
 		}
-		if len(wildcardIDs) > 1 { // They all have the same name, so they are marked when the outer loop visits that wildcard.
+		// Several listeners with the wildcard overlap each other, so they are marked when the outer loop visits the wildcard itself.
+		if len(wildcardIDs) > 1 {
 			continue
 		}
-		// The listener with the wildcard overlaps too.
+		// At most one listener has the wildcard. That listener overlaps too, if another listener has the name that the wildcard covers.
 		for id := range wildcardIDs {
 			if containsOtherListener(ids, id) {
 				overlapping[id] = true
@@ -190,7 +194,7 @@ func (g *gatewayBuild) listenersByCertificateName(listeners []claim.PortListener
 		}
 		for _, key := range l.certificateSecrets {
 			c := g.certs.LastGoodCertificate(key)
-			if c == nil || c.IPOnly {
+			if c == nil || c.IPOnly { // There is no certificate, or it has only IP addresses.
 				continue
 			}
 			for _, name := range c.Names[:min(len(c.Names), maxNames)] {
@@ -205,8 +209,8 @@ func (g *gatewayBuild) listenersByCertificateName(listeners []claim.PortListener
 	return listenersByName
 }
 
-// saveLastGoodCertificate stores the last good certificate of an invalid Secret, so that it survives a
-// restart. An existing entry is reused.
+// saveLastGoodCertificate stores the last good certificate of an invalid Secret, so that it survives a restart. If the previous build has
+// stored the certificate already, its entry is reused.
 func (g *gatewayBuild) saveLastGoodCertificate(key snapshot.Key, c *certs.Certificate) {
 	previousBuild := &g.Gateways
 	kept := previousBuild.LastGoodSecrets[key]

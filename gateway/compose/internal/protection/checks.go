@@ -8,8 +8,9 @@ import (
 	"headgate/gateway/model"
 )
 
-// A check is a piece of access control. The checks of a route are summarized in a string, model.Route.Checks. It has one entry for
-// each policy with a check, followed by one for the object's own annotations or filters:
+// A check is a piece of access control. The checks of a route are summarized in a string, model.Route.Checks. It has one entry for each
+// policy with a check, and each such entry ends with ";". A last entry, a hash without ";", stands for the object's own annotations or
+// filters:
 //
 //	infra/blocklist for most;shop/login;shop/1f3a…
 //
@@ -42,7 +43,7 @@ func StrengthOf(checks string) claim.Strength {
 	strongest := claim.Unchecked
 	for entry := range strings.SplitAfterSeq(checks, separator) {
 		switch {
-		case entry == "":
+		case entry == "": // the empty text after a final separator
 		case strings.HasSuffix(entry, limitsMark):
 			strongest = max(strongest, claim.Limits)
 		case strings.HasSuffix(entry, bansMark):
@@ -70,20 +71,22 @@ func Satisfies(checks, wanted string) bool {
 	if checks == wanted {
 		return true
 	}
-	// In "shop/login;shop/1f3a…", the last entry has no separator, because it stands for an object's own checks. Only an equal string
-	// satisfies such a value. All others are compared entry by entry.
+	// If wanted ends with an entry for an object's own checks, as "shop/login;shop/1f3a…" does, only an equal string satisfies it. If wanted
+	// has only policies, it ends with the separator, and it is enough that checks includes each of them.
 	return strings.HasSuffix(wanted, separator) && Includes(checks, wanted)
 }
 
 // Baseline is the access control that the gateway's configuration gives to every route.
 type Baseline struct {
-	// Checks identifies the default source ranges, the global authentication and the global snippets.
-	Checks   string
+	// Checks identifies the default source ranges, the global authentication and the global snippets. It is the end of a route's checks.
+	Checks string
+	// Policies are the policies that the configuration applies to routes by default.
 	Policies []edgepolicy.Default
 }
 
-// Weaker reports whether route has weaker access control than other, which is in the same namespace. The baseline applies to both, so
-// it cannot make up for a login or an IP list that only the other route has.
+// Weaker reports whether route has weaker access control than other, which is in the same namespace. The baseline applies to both routes,
+// so it cannot make up for a login or an IP list that only the other route has. For example, if the baseline has an IP allow-list, both
+// routes have the strength Selects. Yet route is weaker if only other has a login.
 func (b Baseline) Weaker(route, other *model.Route) bool {
 	if StrengthOf(route.Checks) < StrengthOf(other.Checks) {
 		return true
@@ -96,7 +99,8 @@ func (b Baseline) Weaker(route, other *model.Route) bool {
 // ownChecks returns the checks of a route without the baseline.
 func (b Baseline) ownChecks(route *model.Route) string {
 	checks := strings.TrimSuffix(route.Checks, b.Checks)
-	// The default policies are the first entries, in the order of this list. The strength of each is not known here, so try every suffix.
+	// The default policies are the first entries, in the order of this list. The strength of each policy is not known here, so try the marks
+	// of all strengths.
 	for _, ref := range edgepolicy.RefsForNamespace(b.Policies, route.Source.Namespace) {
 		for _, mark := range []string{separator, limitsMark, bansMark} {
 			checks = strings.TrimPrefix(checks, ref.String()+mark)

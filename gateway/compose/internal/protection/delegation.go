@@ -34,8 +34,8 @@ func DelegationsOn(policies []*edgepolicy.Policy, host model.HostName) (all []De
 	return all
 }
 
-// FindDenial returns the first rule that denies a namespace some of the paths in extent, and an example of such a path. The path is ""
-// if everything is allowed.
+// FindDenial returns the first rule that denies a namespace some of the paths in extent, which is a set of paths such as "everything below
+// /blog". It also returns an example of a denied path, or "" if all paths are allowed.
 func FindDenial(rules []DelegationRule, namespace string, extent edgepolicy.Extent) (rule DelegationRule, path string) {
 	for _, d := range rules {
 		if path := d.ForbiddenPath(namespace, extent); path != "" {
@@ -58,8 +58,9 @@ func WhyHostDenied(policies []*edgepolicy.Policy, namespace string, name model.H
 	return rule.DenialMessage(namespace, path)
 }
 
-// ExtentOf returns the set of paths that a match may cover. It ignores conditions such as headers, which only choose among matches of
-// the same path. A regex covers everything below the last slash of its literal prefix: "/blog/v[0-9]+" covers "/blog/".
+// ExtentOf returns the set of paths that a match may cover. It ignores conditions such as headers, which only choose among matches of the
+// same path. A regex covers everything below the last slash of its literal prefix. For example, "/blog/v[0-9]+" has the literal prefix
+// "/blog/v", and so covers "/blog/".
 func ExtentOf(m *claim.Match) edgepolicy.Extent {
 	if !m.Regex {
 		// With LongerPrefixesWin, a prefix does not cover subpaths that are delegated to other namespaces. For example, the prefix "/"

@@ -13,8 +13,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// This file finds protection gaps. In a gap, a served route gets the requests of a hidden rule, but lacks that rule's access checks.
-// The two main causes are:
+// This file finds protection gaps. A hidden rule is one that should get some requests, but does not. In a gap, a served route gets those
+// requests instead, and lacks the hidden rule's access checks. The two main causes are:
 //
 //   - A conflict. An older public Ingress wins /admin against a younger one that requires a password there.
 //   - An invalid edit. The edit removes the public path /admin/help, so that the protected /admin should get its requests. But the
@@ -25,22 +25,22 @@ import (
 // A Rule embeds a route, and adds two comparisons: a.overlaps(b) if some request may match both, and a.covers(b) if a matches every
 // request that b matches.
 
-// These constants limit the work for one host. A route that exceeds them rejects all its requests. No tenant can cause that for a valid
-// route of another: it happens only to withdrawn routes, and to routes that hide a protected rule of their own namespace.
+// These constants limit the work for one host. A route that exceeds them rejects all its requests. That happens only to withdrawn routes,
+// and to routes that hide a protected rule of their own namespace. So no tenant can cause it for a valid route of another tenant.
 const (
 	maxComparisons   = 1 << 22
 	maxClosingsBytes = 64 << 10 // of one route
 	bytesOfMatch     = 256      // the fixed size of a match, without its strings
 )
 
-// anyNamespace is the key under which comparison.skipped holds the latest skipped rule, whatever its namespace.
+// anyNamespace is the key under which gapFinder.skipped holds the latest skipped rule, whatever its namespace.
 const anyNamespace = ""
 
 // Hidden is a list of rules that would get some requests of a host if all objects were valid and had no conflicts.
 type Hidden struct {
 	// Rules are in matching order.
 	Rules []Rule
-	// EarlierRules lists the rules that get requests before this host does.
+	// EarlierRules lists the rules that would get a request before any of Rules does.
 	EarlierRules []Rule
 	// Name and Port, if set, limit the rules to the requests for that hostname and port.
 	Name model.HostName
@@ -58,8 +58,8 @@ func InvalidRegex(route *model.Route) Hidden {
 	written := route.Match.Path.Value
 	literalPrefix := urlmatch.LiteralPrefix(written)
 	rule := Rule{Route: route, literalPrefix: model.Lower(literalPrefix), literal: true}
-	rule.match.Path = model.PathMatch{Type: model.PathRegex, Value: regexp.QuoteMeta(literalPrefix)}
-	return Hidden{Rules: []Rule{rule}, Why: ByInvalidRegex, regexLength: len(written) + len(")")} // Assume a missing parenthesis.
+	rule.match.Path = model.PathMatch{Type: model.PathRegex, Value: regexp.QuoteMeta(literalPrefix)} // matches all paths with that prefix
+	return Hidden{Rules: []Rule{rule}, Why: ByInvalidRegex, regexLength: len(written) + len(")")}    // Assume a missing parenthesis.
 }
 
 // StringPrefix describes the requests that a protected prefix would get in a gateway that compares prefixes as strings.
@@ -80,7 +80,8 @@ const (
 	ByWithdrawn hidingReason = iota
 	// ByConflict means that the rule has lost a conflict against an older object.
 	ByConflict
-	// ByRightfulWinner is like ByConflict, but the winner may keep the requests: its match is identical, or its listener verifies clients.
+	// ByRightfulWinner is like ByConflict, but the winner may keep the requests. That is the case if its match is identical, or if its
+	// listener verifies client certificates.
 	ByRightfulWinner
 	// ByWithdrawnHost means that the rule has lost its hostname to an object that has this hostname only in its last good version.
 	ByWithdrawnHost
@@ -106,7 +107,8 @@ type Findings struct {
 	FullyClosed map[*model.Route]model.Source
 }
 
-// FindGaps compares the rules that a host serves with the protected rules that they hide.
+// FindGaps compares the rules that a host serves with the protected rules that they hide. baseline has the access checks that every route
+// gets, and listeners are the HTTP and HTTPS listeners of the configuration.
 func FindGaps(served []Rule, all []Hidden, baseline Baseline, listeners []model.Listener) Findings {
 	c := gapFinder{
 		Findings: Findings{Closings: map[*model.Route][]model.Closing{}, FullyClosed: map[*model.Route]model.Source{}},
@@ -140,7 +142,8 @@ func (c *gapFinder) compare(hidden *Hidden) {
 	for i := range hidden.Rules {
 		protected := &hidden.Rules[i]
 		hasNoChecks := protected.Checks == ""
-		// A rule that splits its traffic appears several times in a row, once for each variant of its route. Compare only the first.
+		// A rule that splits its traffic between backends appears several times in a row, once for each backend ("variant"). Compare only the
+		// first variant.
 		isFurtherVariant := protected.Variant.ContinuesRule()
 		if hasNoChecks || protected.Withdrawn || isFurtherVariant {
 			continue
@@ -173,8 +176,10 @@ func (c *gapFinder) compare(hidden *Hidden) {
 	}
 }
 
-// beatsLaterRules reports whether a rule gets the requests that both it and a later rule of its list match. There are two exceptions.
-// The placeholder for an invalid match never wins against another namespace, and some regexes win only below their literal prefix.
+// beatsLaterRules reports whether a rule gets all the requests that both it and a later rule of its list match. That is the norm, with two
+// exceptions:
+//   - A placeholder, which stands in for a rule with an invalid match, never wins against another namespace.
+//   - Some regexes win only for the paths below their literal prefix (Under).
 func beatsLaterRules(r *Rule) bool {
 	isPlaceholder := r.Match.Vague
 	winsOnlyBelowPrefix := r.Match.Path.Under != ""
@@ -183,12 +188,14 @@ func beatsLaterRules(r *Rule) bool {
 
 // reachedRoutes yields the served routes that may get the requests of protected, which is hidden.Rules[i].
 func (c *gapFinder) reachedRoutes(served []Rule, protected *Rule, hidden *Hidden, i int) iter.Seq[*Rule] {
+	// takesAll reports whether a valid rule matches every request of the protected rule. Vague marks a placeholder.
 	takesAll := func(r Rule) bool { return !r.Withdrawn && !r.Match.Vague && r.covers(protected) }
 	return func(yield func(*Rule) bool) {
 		isFirstOverlap := true
 		for k := range served {
 			r := &served[k]
-			// With ByWithdrawn, both rules are on the same host. A withdrawn route that comes after the protected rule cannot hide it.
+			// With ByWithdrawn, both rules are on the same host, so their positions (Index) can be compared. A withdrawn route that comes after the
+			// protected rule cannot hide it.
 			comesTooLate := hidden.Why == ByWithdrawn && protected.Index < r.Index && beatsLaterRules(protected)
 			if comesTooLate || !r.overlaps(protected) {
 				continue
@@ -205,7 +212,7 @@ func (c *gapFinder) reachedRoutes(served []Rule, protected *Rule, hidden *Hidden
 			if !yield(r) {
 				return
 			}
-			// Stop at the first rule that certainly takes all remaining requests.
+			// Stop at the first rule that certainly takes all remaining requests, but only after yielding each of its variants.
 			lastVariant := k+1 == len(served) || !served[k+1].Variant.ContinuesRule()
 			if lastVariant && beatsLaterRules(r) && r.covers(protected) {
 				return
@@ -229,7 +236,7 @@ func (c *gapFinder) classifyGap(served, protected *Rule, hidden *Hidden) gapVerd
 	if len(served.Backends) == 0 { // No request reaches a backend through this route.
 		return noGap
 	}
-	hasAllChecks := Satisfies(served.Checks, protected.Checks)
+	hasAllChecks := Satisfies(served.Checks, protected.Checks) // The served route has every check of the protected rule.
 	if winsThroughLastGoodVersion := served.Withdrawn || hidden.Why == ByWithdrawnHost; winsThroughLastGoodVersion {
 		bypassesLogin := served.SkipsLogin && !protected.SkipsLogin // The setting noAuthLocations exempts only the served route.
 		if !hasAllChecks || bypassesLogin {
@@ -249,8 +256,9 @@ func (c *gapFinder) classifyGap(served, protected *Rule, hidden *Hidden) gapVerd
 	return c.classifyConflictGap(served, protected, hidden)
 }
 
-// classifyStringPrefixGap handles a protected prefix such as /admin. The route "/" is a gap, because it now gets /admin.php.
-// A route for /admin.php is not, because the longer path won in the old gateway too.
+// classifyStringPrefixGap handles a protected prefix such as /admin, which in the user's previous gateway also matched /admin.php. The
+// route "/" is a gap, because in headgate it gets /admin.php. A route for /admin.php is not a gap, because the longer path won in the
+// previous gateway too.
 func classifyStringPrefixGap(served, protected *Rule) gapVerdict {
 	if len(served.literalPrefix) >= len(protected.literalPrefix) {
 		return noGap
@@ -261,8 +269,9 @@ func classifyStringPrefixGap(served, protected *Rule) gapVerdict {
 	return gapToClose
 }
 
-// classifyInvalidRegexGap handles a protected rule whose regex is invalid. Its requests are only a guess, so another namespace does not
-// even get a report. Longer Ingress paths are matched first, so a path that is longer than the regex would keep its requests anyway.
+// classifyInvalidRegexGap handles a protected rule whose regex is invalid. Which requests the rule was meant for is only a guess, so a
+// route of another namespace is neither closed nor reported. A route whose path is longer than the regex is no gap either. Longer Ingress
+// paths are matched first, so it would keep its requests even if the regex were valid.
 func classifyInvalidRegexGap(served, protected *Rule, regexLength int) gapVerdict {
 	if served.Source.Namespace != protected.Source.Namespace || len(served.literalPrefix) > regexLength {
 		return noGap
@@ -284,15 +293,17 @@ func (c *gapFinder) classifyConflictGap(served, protected *Rule, hidden *Hidden)
 	if hidden.Why == ByRightfulWinner || served.Source.Namespace != protected.Source.Namespace {
 		return gapToReport
 	}
-	// Different checks are only reported. Close the gap if the route's checks are weaker, and a client without a certificate can reach it.
+	// If the route's checks are merely different, the gap is only reported. Close it if the route's checks are weaker, and if there is a port
+	// on which a client needs no certificate to reach the route.
 	if c.baseline.Weaker(served.Route, protected.Route) && len(c.portsToClose(served, hidden)) > 0 {
 		return gapToClose
 	}
 	return gapToReport
 }
 
-// portsToClose returns the ports on which a gap of the served rule r must be closed. That is normally just hidden.Port, where 0 means
-// all ports. But if r has won a conflict and verifies client certificates, it is only the ports on which r needs no certificate.
+// portsToClose returns the ports on which a gap of the served rule r must be closed. That is normally just hidden.Port, where 0 means all
+// ports. But if r has won a conflict and verifies client certificates, the result has only the ports on which r accepts a client without a
+// certificate.
 func (c *gapFinder) portsToClose(r *Rule, hidden *Hidden) (ports []uint16) {
 	port := hidden.Port
 	check, verifiesClients := model.FilterOf[clientcertificate.Filter](r.Filters)
@@ -320,7 +331,7 @@ func (c *gapFinder) closeGap(served *Rule, hidden *Hidden, i int, closingRules [
 		Host: hidden.Name, Match: protected.match,
 		For: model.Source{Kind: protected.Source.Kind, Namespace: protected.Source.Namespace, Name: protected.Source.Name},
 	}
-	c.comparisons += i
+	c.comparisons += i // The loop below looks at the i earlier rules.
 	if c.comparisons > maxComparisons {
 		c.recordSkipped(protected, hidden.Why)
 		return
@@ -329,6 +340,7 @@ func (c *gapFinder) closeGap(served *Rule, hidden *Hidden, i int, closingRules [
 	// anyway, so they become an exception to the closing.
 	for k := range hidden.Rules[:i] {
 		earlier := &hidden.Rules[k]
+		// An earlier rule is no exception if it closes this route itself, is withdrawn, or is a further variant of the rule before it.
 		_, closesRouteToo := slices.BinarySearch(closingRules, k)
 		if closesRouteToo || earlier.Withdrawn || earlier.Variant.ContinuesRule() {
 			continue
@@ -340,7 +352,7 @@ func (c *gapFinder) closeGap(served *Rule, hidden *Hidden, i int, closingRules [
 		if earlier.Match.Vague && earlier.Source.Namespace != protected.Source.Namespace {
 			continue
 		}
-		if earlier.covers(served) { // The protected rule would get none of the route's requests.
+		if earlier.covers(served) { // The earlier rule would get all of the route's requests, and the protected rule none. So there is no gap.
 			return
 		}
 		closing.Except = append(closing.Except, earlier.match)
@@ -359,7 +371,8 @@ func (c *gapFinder) closeGap(served *Rule, hidden *Hidden, i int, closingRules [
 	}
 }
 
-// recordSkipped records a rule that exceeds maxComparisons. It keeps the strongest such rule of each namespace.
+// recordSkipped records a protected rule that is not compared because maxComparisons is exceeded. For each namespace, it keeps the skipped
+// rule with the strongest checks.
 func (c *gapFinder) recordSkipped(protected *Rule, why hidingReason) {
 	c.skipped[anyNamespace] = protected // A rule of any namespace can close a withdrawn route.
 	closesOnlyWithdrawnRoutes := why == ByWithdrawn || why == ByRightfulWinner || protected.Checks == c.baseline.Checks
@@ -399,7 +412,8 @@ func closingsBytes(closings []model.Closing) (size int) {
 	return size
 }
 
-// Duplicates returns the indexes of the protected routes whose match is identical to that of an earlier route.
+// Duplicates returns the indexes of the protected routes whose match is identical to that of an earlier route. A route counts as protected
+// if its checks differ from baselineChecks, which every route has.
 func Duplicates(routes []*model.Route, baselineChecks string) (indexes []int) {
 	// For each path that a protected route has, collect the conditions, such as headers, with which that path has occurred so far.
 	seenConditionsByPath := map[model.PathMatch]map[string]bool{}
@@ -410,7 +424,7 @@ func Duplicates(routes []*model.Route, baselineChecks string) (indexes []int) {
 	}
 	for i, r := range routes {
 		seenConditions := seenConditionsByPath[r.Match.Path]
-		if seenConditions == nil || r.Variant.ContinuesRule() {
+		if seenConditions == nil || r.Variant.ContinuesRule() { // No protected route has this path, or r is a further variant of a rule.
 			continue
 		}
 		conditions := r.Match.When.String()

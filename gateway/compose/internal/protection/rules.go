@@ -26,14 +26,14 @@ func RulesOf(host model.HostKey, routes []*model.Route) []Rule {
 	rules := make([]Rule, 0, len(routes))
 	for i, r := range routes {
 		rule := Rule{Route: r, Index: i, match: r.Match, literalPrefix: model.Lower(r.Match.Path.Value), literal: true}
-		// Clear the two fields that affect only precedence, so that matches of the same requests compare as equal.
+		// Clear the two fields that affect only which rule wins, so that matches of the same requests compare as equal.
 		rule.match.Vague = false
 		rule.match.Path.Under = ""
 		switch path := &rule.match.Path; path.Type {
 		case model.PathPrefix:
 			rule.literalPrefix = strings.TrimRight(rule.literalPrefix, "/")
 		case model.PathRegex:
-			if host.Listener != "" { // A Gateway API regex must match the whole path.
+			if host.Listener != "" { // The host belongs to a Gateway listener. A Gateway API regex must match the whole path.
 				path.Value = model.WholeRegex(path.Value)
 			}
 			var literalBytes int
@@ -89,7 +89,7 @@ func (r *Rule) covers(other *Rule) bool {
 	return false
 }
 
-// narrowerThan reports whether r is more specific than the protected rule, so that it would win even if both were served.
+// narrowerThan reports whether r is more specific than the protected rule, so that r would win even if both were served.
 func (r *Rule) narrowerThan(protected *Rule) bool {
 	specificity := func(rule *Rule) int {
 		if rule.hasType(model.PathExact) {
@@ -97,7 +97,8 @@ func (r *Rule) narrowerThan(protected *Rule) bool {
 		}
 		return len(strings.TrimRight(rule.literalPrefix, "/"))
 	}
-	// The specificity of a real regex is unknown. Only an Exact path or an ACME challenge counts as narrower.
+	// If the protected rule has a regex that is more than plain text, its specificity is unknown. Then r counts as narrower only if it is an
+	// Exact path or the path of an ACME challenge.
 	if protected.hasType(model.PathRegex) && !protected.literal && r.match.Path != protected.match.Path {
 		return r.hasType(model.PathExact) || strings.HasPrefix(r.literalPrefix, urlmatch.ACMEChallenges)
 	}

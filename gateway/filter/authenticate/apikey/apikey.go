@@ -26,8 +26,8 @@ type Conf struct {
 	// Issuer is the Secret as "namespace/name".
 	Issuer string      `json:"issuer" show:"plain"`
 	Claims [][2]string `json:"claims,omitzero" show:"plain"` // pairs of name and value
-	// The consumers are split into pages, which are pushed separately. Pages holds their names. A key is on the page
-	// whose index is the first byte of its digest, modulo the number of pages.
+	// Pages holds the names of the pages into which the consumers are split. Each page is pushed separately. To find the page of an API key,
+	// take the first byte of the key's SHA-256 digest, modulo the number of pages.
 	Pages []string `json:"pages"`
 
 	// Secret and Setting are only needed by Resolve. Setting identifies the policy's field, for error messages.
@@ -63,7 +63,8 @@ func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 	if err != nil {
 		return nil, err
 	}
-	// ParseOnce parses each version of the Secret only once. pagePrefix serves as this filter's key in that cache.
+	// ParseOnce parses each version of the Secret only once. Its third argument keeps this result apart from the results of other filters for
+	// the same Secret. The constant pagePrefix ("consumers-") is unique enough for that.
 	consumers, err := filter.ParseOnce(env, secret, pagePrefix, func() (parsedSecret, error) { return readConsumers(secret.Data) })
 	if err != nil {
 		return nil, env.Refuse(c.Setting, problem.InvalidSecret, fmt.Sprintf("Secret %s: %v", secret.Key, err))
@@ -80,7 +81,8 @@ func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 }
 
 // Describe lists the settings for `headgate diff` and the dashboard. Add takes a name, the value and the default.
-// Secret adds a value that is never shown. With HashPrefix, a diff still detects that it has changed.
+// AddSecret adds a value that is never shown. With HashPrefix, a diff still detects that the value has changed. The page names stand in for
+// the consumers, because each name contains a hash of the page's content.
 func (c Conf) Describe() filter.Settings {
 	var extraClaims []string
 	for _, pair := range c.Claims {

@@ -28,8 +28,8 @@ const (
 
 	// offsetBytes is the size of the offset that follows each digest in Consumers.Digests.
 	offsetBytes = 4
-	// recordBytes is the size of one key in a page, without its consumer's name: the digest and the offset in base64 (four characters for
-	// three bytes), and the space after the name.
+	// recordBytes is the size of one key in a page, without its consumer's name. The digest and the offset are in base64, which needs four
+	// characters for three bytes. The 1 is the space after the name.
 	recordBytes = (sha256.Size+offsetBytes)*4/3 + 1
 	// targetPageBytes is the maximum average size of a page. Pages are small because the workers reload a whole page when one key changes.
 	targetPageBytes = 256 << 10
@@ -41,7 +41,8 @@ const (
 // Consumers is one page of API keys, in the form that is pushed to the proxy. A consumer is a named client: in the Secret,
 // each entry's name is a consumer, and its value lists that consumer's API keys. A large Secret is split into several pages.
 type Consumers struct {
-	// Digests is the base64 of sorted records: the SHA-256 of a key, and four bytes with the offset of its consumer in Names.
+	// Digests is the base64 of the records, sorted by digest. A record is the SHA-256 of a key, followed by four bytes with the offset of its
+	// consumer in Names.
 	Digests filter.Secret `json:"digests"`
 	// Names concatenates the consumers' names, each followed by a space. In "alice bob ", the offset 6 stands for bob.
 	Names filter.Secret `json:"names"`
@@ -50,8 +51,8 @@ type Consumers struct {
 // Shared registers Consumers as a type of value that is pushed once for all routes.
 func Shared() filter.Shared { return filter.Shared{Prefix: pagePrefix, Prototype: Consumers{}} }
 
-// Describe returns the page as a setting, for reports that compare two configurations. The value of a secret setting is never shown.
-// Settings.AddSecret would even discard it, unless it begins with HashPrefix. We add that prefix, so that a changed key is detected.
+// Describe returns the page as a setting, for reports that compare two configurations. The value of a secret setting is never shown, but it
+// is compared if it begins with HashPrefix. So the prefix lets a report detect a changed key.
 func (c Consumers) Describe() filter.Settings {
 	return filter.Settings{}.AddSecret("consumers of apiKey", filter.HashPrefix+string(c.Digests+c.Names))
 }
@@ -78,7 +79,7 @@ func MayBeKeys(value []byte) bool {
 // appendKeys appends a record for each line of value. If any line is invalid, it appends nothing. For example, the Secret may also
 // hold a public certificate. Its line "-----BEGIN CERTIFICATE-----" is invalid, and the base64 lines after it must not become API keys.
 func appendKeys(records []keyRecord, consumer string, value []byte) (_ []keyRecord, hasShortKey, valid bool) {
-	text, _ := textfile.Decode(value) // binary data is rejected below
+	text, _ := textfile.Decode(value) // converts encodings such as UTF-16; the error is for binary data, which is rejected below
 	originalCount := len(records)
 	for line := range bytes.Lines(text) {
 		line = bytes.TrimSpace(line)
@@ -89,7 +90,7 @@ func appendKeys(records []keyRecord, consumer string, value []byte) (_ []keyReco
 		if !isValid {
 			return records[:originalCount], false, false
 		}
-		hasShortKey = hasShortKey || len(line) < minSafeKeyBytes // A line with a digest is always longer than that.
+		hasShortKey = hasShortKey || len(line) < minSafeKeyBytes // A "sha256:" line is never short, so only plain keys count.
 		records = append(records, keyRecord{digest: digest, consumer: consumer})
 	}
 	return records, hasShortKey, true
@@ -129,6 +130,7 @@ func (c *affectedConsumers) add(consumer string) {
 	}
 }
 
+// warn adds one warning for all the consumers, if there are any.
 func (c *affectedConsumers) warn(parsed *parsedSecret, message string) {
 	switch {
 	case c.count == 1:
@@ -141,6 +143,7 @@ func (c *affectedConsumers) warn(parsed *parsedSecret, message string) {
 // readConsumers parses a Secret. An invalid entry is skipped with a warning, so that it locks out only its own consumer.
 func readConsumers(data map[string][]byte) (parsed parsedSecret, err error) {
 	records := make([]keyRecord, 0, len(data))
+	// These collect the consumers with an invalid entry, with a short key, and with a key that another consumer has too.
 	var invalid, weak, ambiguous affectedConsumers
 	for consumer, value := range data {
 		var hasShortKey, valid bool
@@ -160,7 +163,7 @@ func readConsumers(data map[string][]byte) (parsed parsedSecret, err error) {
 		}
 		return cmp.Compare(a.consumer, b.consumer)
 	})
-	records = removeAmbiguousKeys(slices.Compact(records), &ambiguous)
+	records = removeAmbiguousKeys(slices.Compact(records), &ambiguous) // Compact drops a key that one consumer has listed twice.
 	invalid.warn(&parsed,
 		fmt.Sprintf("the value is invalid and admits nobody; on each line write a key of at most %d ASCII characters without spaces, "+
 			"or sha256: and 64 hex digits", maxKeyBytes))

@@ -13,8 +13,8 @@ local function claim_mismatch(rule, client_claims)
         return "the client is not authenticated"
     end
     for _, condition in ipairs(rule.claims) do
-        -- Build a test for this condition alone. claims.matcher() also records the claim's name in its second argument, which is
-        -- normally the route. The route already has that name, so pass a throwaway table.
+        -- Build a test for this condition alone. As a side effect, claims.matcher() records the claim's name in its second argument, which
+        -- is normally the route. The name was recorded there when the route was built, so pass a throwaway table.
         local meets_condition = claims.matcher({ condition }, {})
         if not meets_condition(client_claims) then
             local name = condition[1]
@@ -36,7 +36,7 @@ local function rule_mismatch(entry, rule, r)
     if not matched then
         return reason
     end
-    return rule.claims and claim_mismatch(rule, r:claims_of(entry))
+    return rule.claims and claim_mismatch(rule, r:claims_of(entry)) -- claims_of returns nil if the client has not logged in
 end
 
 --- Describe why each rule of a policy rejects the request.

@@ -17,10 +17,10 @@ local REQUEST = { method = "GET", timeout = TIMEOUT }
 
 -- The prefixes of a provider's entries in the shared dict. Each is followed by provider.keysID, which identifies the pushed keys. When
 -- the daemon pushes different keys, the ID changes, and the results of earlier fetches are no longer found.
-local JWKS_PREFIX = "keys "
-local FETCHED_AT_PREFIX = "keys at "
-local COOLDOWN_PREFIX = "keys asked "
-local IN_PROGRESS_PREFIX = "keys running "
+local JWKS_PREFIX = "keys " -- the fetched document
+local FETCHED_AT_PREFIX = "keys at " -- the time of that fetch
+local COOLDOWN_PREFIX = "keys asked " -- exists for MIN_FETCH_INTERVAL after a fetch has started
+local IN_PROGRESS_PREFIX = "keys running " -- exists while a fetch runs
 
 -- Return the usable public keys of a JWKS document, or nil if it has none.
 local function parse_jwks(body)
@@ -38,7 +38,7 @@ end
 --   now(): returns monotonic seconds
 --   call(upstream, request): sends an HTTP request
 --   later(seconds, f, ...): runs f in a timer
---   prepare(endpoint, r, request): returns the arguments for call, or nil and an error
+--   prepare(endpoint, r, request): returns the upstream and the complete request to pass to call, or nil and an error
 -- @treturn table the functions current(provider, r) and renewed(provider, r), where r is the client's request
 function _M.new(deps)
     local ngx, dict, now = deps.ngx, deps.dict, deps.now

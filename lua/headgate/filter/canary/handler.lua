@@ -60,7 +60,7 @@ local function matches(r, header, pattern)
 end
 
 function _M.new(pdk)
-    local read = pdk.get
+    local read = pdk.get -- reads an nginx variable
     -- cookie_mark(value) returns the canary mark in a sticky cookie, if it has one.
     local cookie_mark = pdk.builtin.cookie_mark
     -- cookie_is_for(upstream, value) reports whether a sticky cookie from ingress-nginx contains the hash of that upstream.
@@ -91,7 +91,7 @@ function _M.new(pdk)
         if canary.cookie_variable then
             return CHOICES_BY_VALUE[get(canary.cookie_variable) or ""], "cookie"
         end
-        return nil
+        return nil -- the client has made no choice
     end
 
     --- Report whether a sticky cookie was issued for a canary. A cookie from this gateway then contains the canary's mark. After a
@@ -119,7 +119,7 @@ function _M.new(pdk)
                 end
             end
         end
-        return r:upstream(r.route.backend or "")
+        return r:upstream(r.route.backend or "") -- nil if the main backend has no endpoints
     end
 
     -- Return the canary for this request and the reason for the choice, or nil for the main backend.
@@ -129,11 +129,11 @@ function _M.new(pdk)
         end
         local list = conf.list
         local random = pdk.random() * conf.draw_limit
-        -- Look at all canaries before deciding, because a sticky session with a later canary beats the choice of an earlier one.
+        -- Look at all canaries before deciding, because a sticky session with a later canary beats the client's opt-in to an earlier one.
         local opted_in_canary, opt_in_source, drawn_canary
         for i = 1, #list do
             local canary = list[i]
-            if r:upstream(canary.upstream) then
+            if r:upstream(canary.upstream) then -- a canary without endpoints gets no requests
                 if canary.mark and session_began_on(canary, r, get(canary.session_variable) or "") then
                     return canary, "its sticky session"
                 end

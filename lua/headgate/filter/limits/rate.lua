@@ -1,6 +1,6 @@
 --- Enforces limits per second or minute with a token bucket. For example, a limit of 60 per minute allows a burst of 60 requests, and
 -- then one request per second.
-local rate = require "headgate.pdk.rate"
+local rate = require "headgate.pdk.rate" -- the arithmetic of token buckets
 
 local ceil, floor = math.ceil, math.floor
 
@@ -9,6 +9,7 @@ local _M = { SECONDS = { second = 1, minute = 60 } }
 -- The bucket's arithmetic has rounding errors. This tolerance keeps floor and ceil from being off by one.
 local EPSILON = 1e-6
 
+--- Return the functions take and give_back. `pdk` is the API through which filters use the proxy, such as its clock.
 function _M.new(pdk)
     local self = {}
 
@@ -19,19 +20,21 @@ function _M.new(pdk)
     function self.take(limit, key)
         local requests, seconds = limit.requests, _M.SECONDS[limit.per]
         if not limit.bucket then
-            local burst = requests - 1 -- in addition to the first request
-            local sharing_hosts = limit.group and pdk.group -- with limit.group, all gateway hosts share the bucket
+            local burst = requests - 1 -- A burst counts the requests that may follow the first one at once.
+            -- If limit.group is set, all edge hosts share the bucket. pdk.group is the service through which they do that.
+            local sharing_hosts = limit.group and pdk.group
             limit.bucket = rate.bucket(requests, seconds, burst, sharing_hosts)
         end
         -- `used` is the number of tokens that were missing from the bucket before this request. It can be fractional.
         local allowed, used = rate.take(limit.store, key, limit.bucket, pdk.now())
         if not allowed then
             -- `used` is nil if the request lost a race with another worker or host. Assume an empty bucket then.
-            -- `excess` is the number of tokens that must be refilled first. Each takes seconds / requests, such as 1 s at 60 per minute.
+            -- `excess` is the number of tokens that must be refilled before the next request is allowed. Refilling one token takes seconds
+            -- / requests, which is 1 s at 60 per minute.
             local excess = (used or requests) + 1 - requests
             return false, ceil(excess * seconds / requests - EPSILON)
         end
-        local remaining = floor(requests - 1 - used + EPSILON)
+        local remaining = floor(requests - 1 - used + EPSILON) -- This request has taken 1 token.
         local seconds_until_full = ceil((used + 1) * seconds / requests - EPSILON)
         return remaining, seconds_until_full
     end

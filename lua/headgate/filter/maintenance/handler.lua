@@ -9,7 +9,7 @@ local function access(conf, r)
         if not r:exempt(entry) then
             if not (entry.bypass and r:client_among(entry.bypass)) then
                 r:note("the route is closed by maintenance of EdgePolicy " .. entry.policy)
-                return r:answer(503, "maintenance", entry.retryAfter)
+                return r:answer(503, "maintenance", entry.retryAfter) -- the status, the reason for the log, and Retry-After
             end
             r:note("the client may bypass maintenance of EdgePolicy " .. entry.policy)
         end

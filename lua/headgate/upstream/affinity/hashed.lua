@@ -5,7 +5,7 @@ local mt = { __index = _M }
 
 --- Create the affinity of an upstream.
 -- @tparam table options
---   kind  this module's own table; the caller compares it to tell whether an existing affinity is of the same kind
+--   kind  this module; affinity.lua compares it to recognize two affinities of the same kind
 --   key   an object whose read() returns the current request's hash key, such as the value of X-User; or nil for no key
 -- @treturn table with pick(upstream, ctx, pick_by_algorithm)
 function _M.new(options)
@@ -13,7 +13,7 @@ function _M.new(options)
 end
 
 --- Put the request's key into ctx, the context that the algorithm reads, and let the algorithm pick an endpoint. The other kinds of
--- affinity use this as their fallback.
+-- affinity, such as cookies, fall back to this method.
 function _M:pick(upstream, ctx, pick_by_algorithm)
     ctx.key = self.key and self.key:read() or nil
     return pick_by_algorithm(upstream, ctx)

@@ -59,7 +59,7 @@ function _M.new(deps)
             refreshed, failure = client.build_session(conf, provider, r, tokens, session) -- verifies the tokens and builds the next version
         end
         if refreshed then
-            local cookie_value = sessions.seal(conf, r, refreshed)
+            local cookie_value = sessions.seal(conf, r, refreshed) -- encrypts the session; here only to test its size
             if not cookie_value then -- the session has become too large for its cookie
                 return ENDED
             end
@@ -77,6 +77,7 @@ function _M.new(deps)
     end
 
     --- Refresh a session while this request holds the lock, and share the result with other requests and other gateway hosts.
+    -- `key` is the dict's key for the old version. associated_data is needed to decrypt the stored result; see next_version.
     -- @return the next version of the session, ENDED or POSTPONED
     local function refresh_and_share(conf, provider, r, session, key, associated_data)
         local unlock = deps.defer(function()
@@ -89,7 +90,7 @@ function _M.new(deps)
         local encrypted_session = is_session and seal.encrypt(conf.secret, associated_data, result)
         local ttl = result == POSTPONED and RETRY_SECONDS or RESULT_SECONDS
         dict:set(key, encrypted_session or result, ttl)
-        unlock()
+        unlock() -- This deletes nothing, because the result has replaced the lock. It only ends the deferred cleanup.
         if encrypted_session and deps.group then
             deps.group:copy("LOGIN", key, encrypted_session, RESULT_SECONDS) -- "LOGIN" is the message type
         end
@@ -121,7 +122,7 @@ function _M.new(deps)
             ngx.sleep(POLL_SECONDS)
             stored = dict:get(key)
         end
-        if type(stored) == "string" then
+        if type(stored) == "string" then -- the encrypted next version
             return seal.decrypt(conf.secret, associated_data, stored) or ENDED
         end
         return stored or POSTPONED -- nothing is stored if the provider is down
