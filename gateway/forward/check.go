@@ -14,7 +14,7 @@ import (
 const (
 	MaxPeers    = 4096           // backend endpoints
 	MaxSources  = 4096           // allowed client IP ranges
-	maxShares   = 256            // weighted backends
+	maxShares   = 256            // shares, which are the weighted backends of a traffic split
 	maxAffinity = 24 * time.Hour // timeout of client IP affinity
 )
 
@@ -35,7 +35,8 @@ func (s *Service) Validate() error {
 		return fmt.Errorf("the limits are %d backends, each with a weight, and %d endpoints over all of them", maxShares, MaxPeers)
 	case s.AffinityTimeout != 0 && !affinityInRange:
 		return fmt.Errorf("the affinity of %s is not between 1s and %s", s.AffinityTimeout, maxAffinity)
-	// disjointPrefixes sorts the ranges, and drops nested ranges and those of the other IP family. So it leaves a correct list unchanged.
+	// disjointPrefixes sorts the ranges, and drops nested ranges and those of the other IP family. It leaves a correct list unchanged, so any
+	// difference means that the list is wrong.
 	case slices.ContainsFunc(s.Sources, isInvalid) || !slices.Equal(s.Sources, disjointPrefixes(s.Sources, ip)):
 		return errors.New("the source ranges are not sorted, disjoint networks of the service's address family")
 	case !slices.IsSortedFunc(s.Peers, func(a, b Peer) int { return a.Address.Compare(b.Address) }):
@@ -45,5 +46,6 @@ func (s *Service) Validate() error {
 	return s.Direct.validate(ip)
 }
 
-// Routable reports whether an address is unicast and neither loopback, link-local, in 0.0.0.0/8 nor in ::/8.
+// Routable reports whether an address is unicast, is neither loopback nor link-local, and has no zone. The test of the first byte also
+// excludes 0.0.0.0/8 and ::/8.
 func Routable(a netip.Addr) bool { return a.IsGlobalUnicast() && a.Zone() == "" && a.AsSlice()[0] != 0 }

@@ -20,13 +20,13 @@ const clusterScale = 1000
 func (s *Service) setClusterPeers(m *model.Model, backends []model.StreamBackend, maxPeers int) {
 	for _, backend := range backends {
 		upstream := m.UpstreamNamed(backend.Upstream)
-		s.AffinityTimeout = max(s.AffinityTimeout, upstream.ClientIP) // the timeout of client IP affinity
+		s.AffinityTimeout = max(s.AffinityTimeout, upstream.ClientIP) // upstream.ClientIP is the timeout of client IP affinity.
 		weight := float64(max(backend.Weight, 1)) * clusterScale
 		clusters := peersByCluster(upstream, s.Address.Addr())
 		sharesBefore := len(s.Shares)
 		for _, cluster := range clusters {
 			peers := usablePeers(cluster.Peers, s.Address.Addr())
-			// Divide the limit equally among the backends, and then among this backend's clusters.
+			// Divide maxPeers equally among the backends, and then among this backend's clusters.
 			maxPeersPerCluster := max(1, maxPeers/len(backends)/len(clusters))
 			peers = peers[:min(len(peers), maxPeersPerCluster)]
 			if cluster.TrafficFraction > 0 { // TrafficFraction is the cluster's fraction of the backend's connections.
@@ -47,7 +47,7 @@ func (s *Service) setClusterPeers(m *model.Model, backends []model.StreamBackend
 // peersByCluster groups an upstream's peers by cluster, and computes each cluster's fraction of the traffic.
 // That computation ignores peers whose IP family differs from serviceIP.
 func peersByCluster(u *model.Upstream, serviceIP netip.Addr) []model.ClusterPeers {
-	if u.Clusters == nil {
+	if u.Clusters == nil { // This backend is in only one cluster, which gets all its traffic.
 		return []model.ClusterPeers{{Peers: u.Peers, TrafficFraction: 1}}
 	}
 	otherFamily := func(p model.Peer) bool { return p.Address.Addr().Is4() != serviceIP.Is4() }

@@ -17,11 +17,12 @@ type Direct struct {
 	On bool `json:"on,omitempty"`
 	// Nodes receive the new connections. They are sorted by address and have port 0. A node's weight is its number of pods.
 	Nodes []Peer `json:"nodes,omitempty"`
-	// ClusterIP is the Service's IPv4 cluster IP, or zero. It serves as a test: a node that answers ARP for it would also answer for the
-	// load balancer address, and so take that address from the edge hosts.
+	// ClusterIP is an IPv4 cluster IP, or zero. It serves as a test: a node that answers ARP requests for a cluster IP would also answer them
+	// for the load balancer address, and so take that address from the edge hosts.
 	ClusterIP netip.Addr `json:"clusterIP,omitzero"`
-	// Controls maps each node to an endpoint on it (a pod or the NodePort) for a control experiment. If the node fails a DSR probe, a
-	// normal connection to this endpoint shows whether the cause is DSR, or a NetworkPolicy that blocks the edge host.
+	// Controls maps each node to an endpoint on that node (a pod or the NodePort) for a control experiment. If the node fails a DSR probe, the
+	// prober opens a normal connection to this endpoint. If that works, the cause is DSR. If it fails too, the cause may be a NetworkPolicy
+	// that blocks the edge host.
 	Controls map[netip.Addr]netip.AddrPort `json:"controls,omitempty"`
 	// HealthPort is the Service's healthCheckNodePort, or 0. Probes can use it even if the Service has no TCP port.
 	HealthPort uint16 `json:"healthPort,omitempty"`
@@ -39,7 +40,8 @@ func (d *Direct) Equal(o *Direct) bool {
 		slices.Equal(d.Nodes, o.Nodes) && maps.Equal(d.Controls, o.Controls)
 }
 
-// Slots returns the hash table with which the kernel picks a node for a connection, or nil if there are no nodes.
+// Slots returns the hash table with which the kernel picks a node for a connection, or nil if there are no nodes. It wraps the nodes in a
+// temporary Service, to reuse the Service's algorithm.
 func (d *Direct) Slots() []netip.AddrPort { return (&Service{Peers: d.Nodes}).Slots() }
 
 // Has reports whether a node gets new connections.
@@ -54,6 +56,7 @@ func (d *Direct) Has(node netip.Addr) bool {
 func NodesOf(pods []model.Peer, serviceIP netip.Addr) (nodes []Peer) {
 	best := usablePeers(pods, serviceIP)
 	slices.SortFunc(best, func(a, b Peer) int { return a.Address.Compare(b.Address) })
+	// After sorting, the entries of one node are adjacent. The first adds the node, and each further entry adds 1 to its weight.
 	for _, p := range best[:min(len(best), MaxPeers)] {
 		if last := len(nodes) - 1; last >= 0 && nodes[last].Address == p.Address {
 			nodes[last].Weight++

@@ -54,9 +54,9 @@ type Service struct {
 	// Direct configures direct server return, or is nil. Peers is still used for clients on this host, and whenever direct return is
 	// unavailable.
 	Direct *Direct `json:"direct,omitempty"`
-	// Masquerade changes the source address of forwarded packets. It is normally the address in Key, and with Masquerade it is the host's
-	// own address. That is needed while the Kubernetes Service's status has ipMode: VIP. kube-proxy in IPVS mode then treats the address
-	// in Key as local to each node, and the nodes drop packets that come from it.
+	// Masquerade selects the source address of forwarded packets. Without Masquerade, the source is the address in Key. With Masquerade, it is
+	// the host's own address. That is needed while the Kubernetes Service's status has ipMode: VIP. kube-proxy in IPVS mode then treats the
+	// address in Key as local to each node, and the nodes drop packets that come from that address.
 	Masquerade bool `json:"masquerade,omitempty"`
 }
 
@@ -159,8 +159,8 @@ func (s *Service) setSourceRanges(stream *model.Stream) {
 	s.Sources = s.Sources[:min(len(s.Sources), MaxSources+1)]
 }
 
-// localPortNeedsRules reports whether a port that this host serves itself needs kernel rules. It does if they must filter its clients,
-// or keep its connections alive during a planned move of its address to another host.
+// localPortNeedsRules reports whether a port that this host serves itself needs kernel rules. It needs them for either of two purposes: to
+// filter its clients, or to keep its connections alive during a planned move of its address to another host.
 func (d Desired) localPortNeedsRules(service *Service, vips []netip.Addr) bool {
 	ip := service.Address.Addr()
 	_, isAllocated := d.Addresses[ip]
@@ -201,7 +201,8 @@ func disjointPrefixes(all []netip.Prefix, serviceIP netip.Addr) []netip.Prefix {
 		}
 	}
 	slices.SortFunc(sorted, func(a, b netip.Prefix) int { return cmp.Or(a.Addr().Compare(b.Addr()), a.Bits()-b.Bits()) })
-	// In this order, a prefix directly precedes the prefixes that it contains, so a comparison with the last kept prefix is enough.
+	// In this order, a prefix directly precedes the prefixes that it contains. For example, 10.0.0.0/8 precedes 10.1.0.0/16. So a comparison
+	// with the last kept prefix is enough.
 	for _, p := range sorted {
 		if len(kept) == 0 || !kept[len(kept)-1].Overlaps(p) {
 			kept = append(kept, p)

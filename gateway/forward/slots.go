@@ -14,8 +14,8 @@ const (
 	smallTablePeers      = 16
 )
 
-// SlotCount returns the size of the service's hash table. It is a prime, as Maglev hashing requires, and gives each of up to 1,000
-// peers at least seven slots.
+// SlotCount returns the size of the service's hash table. The size is a prime, as Maglev hashing requires. It is large enough to give each
+// peer at least seven slots, for up to 1,000 peers.
 func (s *Service) SlotCount() int {
 	switch n := len(s.Peers); {
 	case n <= smallTablePeers && len(s.Shares) == 0: // Weighted shares need a larger table to be accurate.
@@ -26,7 +26,8 @@ func (s *Service) SlotCount() int {
 	return 8191
 }
 
-// Slots returns the hash table, with the peer of each slot, or nil if there are no peers. A zero slot refuses its connections.
+// Slots returns the hash table, with the peer of each slot, or nil if there are no peers. A slot with the zero address refuses its
+// connections.
 //
 // Each share (weighted backend) has its own range of slots, so a change to its peers does not affect the other shares.
 // Do not change the algorithm: hosts with different releases must compute the same table.
@@ -37,7 +38,7 @@ func (s *Service) Slots() []netip.AddrPort {
 	size := uint32(s.SlotCount())
 	slots := make([]netip.AddrPort, size)
 	if len(s.Shares) == 0 {
-		fillSlots(slots, 0, size, s.Peers)
+		fillSlots(slots, 0, size, s.Peers) // All peers share the whole table, and the loops below do nothing.
 	}
 	var totalWeight, cumulativeWeight uint64
 	for _, share := range s.Shares {
@@ -46,7 +47,8 @@ func (s *Service) Slots() []netip.AddrPort {
 	from := uint32(0)
 	for i, share := range s.Shares {
 		cumulativeWeight += uint64(share.Weight)
-		// Round to the nearest slot, but give this share and each remaining share at least one slot.
+		// This share gets slots[from:to]. Its end is proportional to the weights so far, rounded to the nearest slot. The end is then adjusted so
+		// that this share and each remaining share get at least one slot.
 		proportionalEnd := uint32((cumulativeWeight*uint64(size) + totalWeight/2) / totalWeight)
 		remainingShares := uint32(len(s.Shares) - 1 - i)
 		to := min(max(proportionalEnd, from+1), size-remainingShares)

@@ -13,7 +13,7 @@ import (
 // WriteWithBackup writes a file atomically, unless it has that content already, and creates its folder if necessary. If the file
 // exists with other content, WriteWithBackup copies it first, and returns the path of the copy.
 func WriteWithBackup(path string, text []byte, mode fs.FileMode) (backup string, err error) {
-	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil { // secret files have their own mode
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil { // anyone may list the folder; mode protects a secret file
 		return "", fmt.Errorf("make the folder: %w", err)
 	}
 	old, err := os.ReadFile(path)

@@ -35,7 +35,8 @@ return function(settings)
     config.countries = settings.state_log and settings.state_log:gsub("[^/]+$", "countries")
     -- The quota files go under bodies/, because the proxy's systemd unit may write to that part of the state directory.
     config.quota_folder = settings.state_log and settings.state_log:gsub("[^/]+$", "bodies/quotas")
-    -- Convert these lists to sets, for fast lookups. Each names some "profiles", which are nginx locations with their own proxy settings.
+    -- Convert these lists to sets, for fast lookups. Each list holds names of profiles, which are nginx locations with their own proxy
+    -- settings. init/config.lua says what the profiles of each list have in common.
     local sets = { "profiles", "streaming", "own_headers", "streamed_copies", "wide_copies" }
     for _, set in ipairs(sets) do
         config[set] = {}
@@ -63,7 +64,7 @@ return function(settings)
     if ngx.shared.headgate_group then
         group_sender.prepare(ngx.shared.headgate_group)
     end
-    -- Give this start or reload a new number, by which old workers notice that they have been replaced.
+    -- Give this start or reload a new number. Old workers notice by that number that they have been replaced.
     config.load = load_number.allocate(ngx.shared.headgate_meta)
     compiler.configure() -- sets LuaJIT's options
     -- A global is faster than calling require in each phase: LuaJIT can compile the read of a global, but not require,

@@ -150,7 +150,7 @@ type listBuilder struct {
 	problems          []problem.Problem
 	gatewayByParent   map[claim.Key]*Gateway // the key is a Gateway or one of its ListenerSets
 	gatewayByListener map[model.ListenerID]*Gateway
-	notServing        map[model.ListenerID]bool
+	notServing        map[model.ListenerID]bool // true for each listener whose state is NotServing
 }
 
 // Of lists the Gateways that match q. result is the outcome of translating the Kubernetes objects into the routing model.
@@ -164,10 +164,11 @@ func Of(result *compose.Result, q Query) List {
 	}
 	var found []*Gateway
 	for _, s := range statuses.Gateways {
-		if q.Name == "" || q.Name == s.Namespace || q.Name == s.String() {
+		if q.Name == "" || q.Name == s.Namespace || q.Name == s.String() { // s.String() is "namespace/name".
 			found = append(found, builder.addGateway(s))
 		}
 	}
+	// The following objects are only added if their Gateway has matched the query.
 	for _, s := range statuses.ListenerSets {
 		builder.addListenerSet(s)
 	}
@@ -193,7 +194,7 @@ func Of(result *compose.Result, q Query) List {
 	return list
 }
 
-// finishGateway corrects a Gateway's state by its listeners, and sorts and truncates its routes. A maxRoutes of 0 keeps them all.
+// finishGateway adjusts a Gateway's state to that of its listeners, and sorts and truncates its routes. A maxRoutes of 0 keeps all routes.
 func finishGateway(g *Gateway, maxRoutes int) {
 	// A Gateway that cannot get a new address is not programmed, but its listeners may still serve on the previous address.
 	anyListenerServes := slices.ContainsFunc(g.Listeners, func(listener Listener) bool { return listener.State != NotServing })

@@ -36,7 +36,8 @@ const (
 	clientHeader = "X-Test-Client"
 )
 
-// The lines that the proxy logs after the first run of a task (filter/plugins/tasks.lua), and after any error in a plugin.
+// The proxy logs taskSucceeded or taskFailed after the first run of a task (see filter/plugins/tasks.lua). The line for any error in a
+// plugin begins with pluginFailedPrefix.
 const (
 	taskSucceeded      = "the task has succeeded"
 	pluginFailedPrefix = "has failed: "
@@ -84,7 +85,7 @@ func startStubServer(reply response) *stubServer {
 	s.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body) // a truncated body shows up in the comparison
 		s.lastRequest.Store(&message{method: r.Method, path: r.RequestURI, header: r.Header, body: string(body)})
-		wakeup.Send(s.received)
+		wakeup.Send(s.received) // never blocks
 		for name, value := range reply.Headers {
 			w.Header().Set(name, value)
 		}
@@ -129,8 +130,8 @@ func (c *caseRunner) checkRequests(ctx context.Context, g gateway) (differences 
 			differences = []string{err.Error()}
 		}
 	}
-	// Wait for the plugin's log hook, which runs after the response was sent. nginx has only one worker here, so the hook has finished
-	// once that worker has responded to another request. This one goes to a host without the plugin.
+	// Wait for the plugin's log hook, which runs after the response was sent. nginx has only one worker here, so the hook has finished once
+	// that worker has responded to another request. Send that extra request to an unknown host, so that it does not run the plugin.
 	_, _ = c.send(ctx, g, "unknown.test")
 	if lastResponse != nil {
 		differences = append(differences, c.Expect.differences("response", lastResponse)...)
@@ -191,6 +192,7 @@ func containing(part string) func(string) bool {
 func (c *caseRunner) configErrors(problems []problem.Problem) (lines []string) {
 	for _, p := range problems {
 		if p.Object.Namespace == c.namespace && p.Object.Kind != "Ingress" && !p.Warning {
+			// Shorten the field's path, because the author of the case has never seen the generated EdgePolicy around the plugin's settings.
 			lines = append(lines, problem.Text(strings.TrimPrefix(p.Field, "spec.plugins[0]."), p.Message))
 		}
 	}
@@ -209,6 +211,7 @@ func (c *caseRunner) send(ctx context.Context, g gateway, host string) (*message
 		r.Header.Set(name, value)
 	}
 	if c.Claims != nil {
+		// Log the client in with a JWT that has the case's claims.
 		r.Header.Set(tokenHeader, c.signToken())
 	}
 	var dialer net.Dialer

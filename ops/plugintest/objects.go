@@ -15,8 +15,8 @@ import (
 // object is a Kubernetes object, or a part of one, in generic JSON form.
 type object = map[string]any
 
-// If a test case has claims, its request carries them in a JWT in tokenHeader. issuer is the token's issuer and audience, and also the
-// name of the Secret with the signing key.
+// If a test case has claims, its request carries them in a JWT in tokenHeader. The constant issuer serves as the token's issuer, as its
+// audience, and as the name of the Secret with the signing key.
 const (
 	tokenHeader = "X-Test-Token"
 	issuer      = "headgate-plugin-test"

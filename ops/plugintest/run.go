@@ -58,6 +58,7 @@ func Run(ctx context.Context, proxy config.Proxy, start StartGateway, suites []*
 	}
 	var report strings.Builder
 	var loadErr error
+	// start calls this function while the gateway is running, and returns once the gateway has stopped.
 	err = start(ctx, cfg, func(problems []problem.Problem, errorLog string) {
 		loadErr = pluginLoadError(problems, dir)
 		if loadErr == nil {
@@ -80,7 +81,7 @@ func gatewayConfig(ctx context.Context, proxy config.Proxy, dir string) (config.
 	c.Proxy = proxy
 	c.Manifests = []string{dir}
 	c.PluginDir = dir
-	c.Upstreams.AllowLoopback = true
+	c.Upstreams.AllowLoopback = true // the stub backends of the test cases listen on a loopback address
 	c.Listeners.HTTP = []netip.AddrPort{address}
 	c.Listeners.HTTPS = nil
 	// To simulate a client IP, a test case sends its request from proxyAddress, with that IP in the header clientHeader.
@@ -100,6 +101,7 @@ func pluginLoadError(problems []problem.Problem, dir string) error {
 	return nil
 }
 
+// runAll runs the test cases in order, and writes the result of each case and a summary line to report.
 func runAll(ctx context.Context, runners []*caseRunner, g gateway, report *strings.Builder) (failures int) {
 	for _, runner := range runners {
 		differences, logged := runner.run(ctx, g)

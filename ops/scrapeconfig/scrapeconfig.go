@@ -98,12 +98,14 @@ func (s *Scrape) configureTLS(der [][]byte, scrapeHost string) error {
 			return fmt.Errorf("the certificate of the host is valid neither for %s nor for any DNS name: give another --address, or replace it",
 				scrapeHost)
 		}
-		s.serverName = strings.Replace(leaf.DNSNames[0], "*", "headgate", 1) // any label satisfies a wildcard
+		s.serverName = strings.Replace(leaf.DNSNames[0], "*", "headgate", 1) // "*.example.com" is valid for "headgate.example.com"
 	}
+	// Without --ca-file, trust the last certificate of the chain. If the chain has only the host's certificate, and a CA has issued it,
+	// Prometheus is "pinned" to that one certificate.
 	if s.options.Authority == nil {
 		s.trusted = pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: chain[len(chain)-1].Raw})
 		isSelfSigned := bytes.Equal(leaf.RawIssuer, leaf.RawSubject)
-		s.pinned = len(chain) == 1 && !isSelfSigned // The CA is missing from the chain.
+		s.pinned = len(chain) == 1 && !isSelfSigned
 		return nil
 	}
 	blocks, err := textfile.Blocks(s.options.Authority)
@@ -126,7 +128,8 @@ func (s *Scrape) configureTLS(der [][]byte, scrapeHost string) error {
 // after a renewal.
 func (s *Scrape) Pinned() bool { return s.pinned }
 
-// Certificate returns the PEM that Prometheus is to trust. It never fails, but has the same signature as the two other outputs.
+// Certificate returns the certificates that Prometheus must trust, as PEM. It never fails, and returns an error only to have the same
+// signature as OperatorManifests and PrometheusJob.
 func (s *Scrape) Certificate() ([]byte, error) { return s.trusted, nil }
 
 // OperatorManifests returns a ScrapeConfig, and the ConfigMap with the certificate that it trusts.

@@ -19,7 +19,7 @@ func (r *runner) compileAll(ctx context.Context, jobs []job, binaries *binaries)
 	failures := map[string]result{}
 	for _, batch := range compileBatches(jobs) {
 		if r.compileBatch(ctx, batch, binaries) == nil {
-			continue
+			continue // The whole batch has compiled.
 		}
 		results := make([]result, len(batch))
 		forEach(ctx, batch, runtime.NumCPU(), func(i int, j job) {
@@ -71,11 +71,13 @@ func (r *runner) compileBatch(ctx context.Context, batch []job, binaries *binari
 	return r.compileCommand(ctx, folder+"/", batch...).Run()
 }
 
+// compileCommand returns the go command that builds the test binaries of a batch. output is a file for one job, or a folder with a trailing
+// slash.
 func (r *runner) compileCommand(ctx context.Context, output string, batch ...job) *exec.Cmd {
 	cmd := r.command(ctx, "go", "test", "-c", "-vet=off", "-ldflags=-s -w", "-o", output)
 	if batch[0].race {
 		cmd.Args = append(cmd.Args, "-race")
-		cmd.Env = append(cmd.Env, "CGO_ENABLED=1")
+		cmd.Env = append(cmd.Env, "CGO_ENABLED=1") // The race detector needs cgo.
 	}
 	for _, j := range batch {
 		cmd.Args = append(cmd.Args, "./"+j.pkg)

@@ -61,8 +61,8 @@ func (j job) rerunCommand(test string) string {
 	if test != "" {
 		command += " TESTS=" + topLevelTest(test)
 	}
-	// HEADGATE_TEST_PROXY selects the nginx binary. It matters for the jobs of `make test-proxy`, which test a particular nginx build.
-	// Only those jobs set mustNotSkip.
+	// HEADGATE_TEST_PROXY selects the nginx binary. It matters only for the jobs of `make test-proxy`, which test a particular nginx build.
+	// mustNotSkip identifies those jobs, because no other job sets it.
 	if proxy := os.Getenv("HEADGATE_TEST_PROXY"); proxy != "" && j.mustNotSkip {
 		command = "HEADGATE_TEST_PROXY=" + proxy + " " + command
 	}

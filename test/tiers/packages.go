@@ -54,7 +54,8 @@ func findTestPackages(ctx context.Context, root string) (testPackages, error) {
 	return found, nil
 }
 
-// below returns the test packages below a folder, except the listed ones. Each exception is a space-separated list of packages.
+// below returns the test packages below a folder, except the listed ones. Each exception is a space-separated list of packages. For
+// example, below("test/e2e", "test/e2e/policy") returns all other packages in test/e2e.
 func (t testPackages) below(folder string, exceptions ...string) []string {
 	return t.without(exceptions, func(name string) bool { return !strings.HasPrefix(name, folder+"/") })
 }

@@ -66,18 +66,20 @@ func plan(packages testPackages) []tier {
 	}
 }
 
-// checkTier returns a tier of cheap checks that start no server. CI uses the variant without unitTests, because it runs `make test` next.
+// checkTier returns a tier of cheap checks that start no server. The tier "check-tree" has no unitTests. CI uses it, because CI runs `make
+// test` next anyway.
 func checkTier(name string, packages testPackages, unitTests []job) tier {
 	linters := makeJobs("go-lint", "web-lint", "lua-lint", "shell-lint")
 	// The first argument of below is a folder. Any further arguments list packages to exclude.
 	checks := withoutIntegrationTests(testJobs(packages.below("test/check")...))
 	return tier{name: name, stages: []stage{
-		// This check rewrites files that the other jobs read.
+		// This check runs first and alone, because it rewrites files that the other jobs read.
 		{name: "generated files", parallel: 1, jobs: makeJobs("generate-check")},
 		{name: "linters, architecture and docs", parallel: 3, jobs: slices.Concat(unitTests, linters, checks)},
 	}}
 }
 
+// basicTier returns the tier of `make test`.
 func basicTier(packages testPackages) tier {
 	helperPackages := append(packages.below("test/kit", kernelUnitTests, kitWithServers), "test/tiers")
 	allPackages := slices.Concat(packages.below("test/e2e"), helperPackages, packages.unitTestPackages())
@@ -93,7 +95,8 @@ func integrationTier(packages testPackages) tier {
 		hostile     = "test/integration/hostile"
 		// The race detector helps only in suites that run headgate in the test's process, or that build it themselves.
 		racedSuites = "test/integration/cluster test/integration/cli/endtoend"
-		longSuites  = "test/e2e/protection test/integration/hostile test/integration/dashboard test/integration/balancing"
+		// longSuites take the longest, so they start first.
+		longSuites = "test/e2e/protection test/integration/hostile test/integration/dashboard test/integration/balancing"
 	)
 	// Leave out the suites that get special jobs below.
 	suites := testJobs(packages.below("test/integration", conformance, hostile, racedSuites)...)
@@ -111,7 +114,7 @@ func integrationTier(packages testPackages) tier {
 			name: "API server, browser and race detector", parallel: 4,
 			jobs: slices.Concat(raceJobs(racedSuites), moveToFront(longSuites, suites), testJobs(kitWithServers), unitRaceJobs(packages)),
 		},
-		// The suite has timeouts that may not be raised, so it gets the machine to itself.
+		// The conformance suite has timeouts that may not be raised, so it gets the machine to itself.
 		{name: "Gateway API conformance", parallel: 1, jobs: []job{{pkg: conformance, flags: []string{"-tests=all"}}}},
 	}}
 }
@@ -146,11 +149,11 @@ func systemTier(packages testPackages) tier {
 	severalHosts := slices.Concat(makeJobs("test-kernel QUICK=1"), suites, raceJobs(kernelUnitTests))
 	return tier{name: "test-system", stages: []stage{
 		{name: "build", parallel: 1, essential: true, jobs: makeJobs("build testcluster testflannel testprovider")},
-		// These tests boot hosts with systemd, and must run alone. The scheduler shares the CPU by cgroup, so each unit of such a host
-		// gets as much as all other tests together, which would then time out.
+		// These tests boot hosts with systemd, and must run alone. The kernel shares the CPU equally between cgroups, and each systemd unit of
+		// such a host has its own cgroup. Each unit would get as much CPU as all other tests together, and those tests would time out.
 		{name: "booted hosts", parallel: 1, rerunSetup: true, jobs: testJobs(boot)},
 		{name: "several hosts, and Debian's kernel in qemu", parallel: 3, rerunSetup: true, jobs: severalHosts},
-		// This package runs several edge hosts and API servers at a time by itself.
+		// This package runs alone, because it already starts several edge hosts and API servers at a time.
 		{name: "how-to guides", parallel: 1, rerunSetup: true, jobs: testJobs(howto)},
 		{name: "failover", parallel: 2, rerunSetup: true, jobs: append(testJobs(vip, demo), raceJobs(heartbeat)...)},
 	}}

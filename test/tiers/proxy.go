@@ -6,7 +6,8 @@ import "strings"
 // binary in HEADGATE_TEST_PROXY. headgate's Lua code writes to some of nginx's internal structures, and
 // docs/design/nginx-structures.md lists the test that covers each write.
 //
-// A tier is the set of tests that one make target runs. A job runs one package; its fields run and skip are patterns for `go test`.
+// A tier is the set of tests that one make target runs. A job runs one package. Its fields run and skip are the patterns for -run and -skip
+// of `go test`, and may match any part of a test's name.
 func proxyTier() tier {
 	jobs := []job{
 		{pkg: "test/integration/proxies"},

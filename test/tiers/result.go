@@ -78,7 +78,8 @@ var (
 	// testMessage matches the first line that t.Log, t.Error or t.Skip prints, such as "    a_test.go:12: got 1, want 2".
 	testMessage = regexp.MustCompile(`^\s+(\w+\.go):(\d+): `)
 	logCall     = regexp.MustCompile(`\.Logf?\(`)
-	// harnessLog matches the log messages of test helpers. t.Helper attributes them to the calling line, where logCall finds no Log call.
+	// harnessLog matches the messages that test helpers write with t.Log, such as the end of a daemon's log. They must be recognized by their
+	// text: t.Helper attributes them to the line that calls the helper, and logCall finds no Log call on that line.
 	harnessLog = regexp.MustCompile(`(its end|\.log|journal of \S+):$|: 0 of \d+ requests failed|in its own process|\[rapid\] draw`)
 )
 
@@ -144,7 +145,7 @@ func (r *result) failUnexpectedSkips() {
 }
 
 // testsWithOnlySetupTimeouts returns the top-level tests whose failures, including those of subtests, are all timeouts during setup.
-// The runner gives these tests a second try.
+// The runner gives these tests a second try. Such a failure is recognized by the text needs.SetupTimeout in its message.
 func (r result) testsWithOnlySetupTimeouts() []string {
 	var timedOut, failedOtherwise []string
 	for _, f := range r.failures {

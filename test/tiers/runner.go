@@ -51,14 +51,14 @@ func (r *runner) runStage(ctx context.Context, s stage) ([]result, error) {
 		switch {
 		case j.pkg == "": // a make command
 			results[i] = r.runCommand(j, r.command(ctx, "make", strings.Fields(j.makeArguments)...))
-		case compileFailures[j.String()].failed():
+		case compileFailures[j.String()].failed(): // A job that has compiled is not in the map, and the zero result has not failed.
 			results[i] = compileFailures[j.String()]
 		default:
 			results[i] = r.runTests(ctx, j, binaries.pathFor(j), j.fileName())
 		}
 		r.printf("%s\n", results[i].progressLine())
 	})
-	// Reruns happen one at a time after all jobs, when the machine is idle.
+	// If the stage allows it, rerun the tests whose setup has timed out. They run one at a time after all jobs, when the machine is idle.
 	forEach(ctx, s.jobs, 1, func(i int, j job) {
 		if s.rerunSetup {
 			r.rerunAfterSetupTimeouts(ctx, &results[i], binaries.pathFor(j))
@@ -96,6 +96,7 @@ func (r *runner) runCommand(j job, cmd *exec.Cmd) result {
 func (r *runner) runTests(ctx context.Context, j job, binary, logName string) result {
 	cmd := r.command(ctx, binary, j.testFlags()...)
 	cmd.Dir = filepath.Join(r.root, j.pkg)
+	// withoutGoroutines matches the packages whose tests only compute, such as those in gateway/.
 	onlyComputes := withoutGoroutines.MatchString(j.pkg) || strings.HasPrefix(j.pkg, "test/check/")
 	if onlyComputes {
 		// Collect garbage less often. These tests allocate a lot on a small heap, and start no daemon that would inherit the setting.
@@ -103,6 +104,7 @@ func (r *runner) runTests(ctx context.Context, j job, binary, logName string) re
 	}
 	res, output, exitErr := r.execute(j, cmd, logName)
 
+	// The binary's output is text. test2json converts it into one JSON event per line, which says what each test did.
 	convert := r.command(ctx, "go", "tool", "test2json")
 	convert.Stdin = bytes.NewReader(output)
 	events, err := convert.Output()

@@ -29,11 +29,11 @@ const minTokenLifetime = 10 * time.Minute
 
 type bootstrapFlags struct {
 	roles           roleFlags
-	adminKubeconfig string
+	adminKubeconfig string // --kubeconfig
 	out             string
 	hosts           []string
-	server          string
-	lifetime        time.Duration
+	server          string        // --api-server
+	lifetime        time.Duration // --token-lifetime
 
 	print, prune, minimal, allNamespaces bool
 }
@@ -116,7 +116,8 @@ func (f *bootstrapFlags) run(cmd *cobra.Command) error {
 		return cli.Failed(err)
 	}
 	ctx := cmd.Context()
-	// Do not widen an existing installation to all namespaces by accident.
+	// Do not widen an existing installation to all namespaces by accident. LimitedTo returns the namespaces to which the account is currently
+	// limited, and an empty list means no limit.
 	currentNamespaces, err := cluster.LimitedTo(ctx, plan.Roles.Account)
 	if err != nil {
 		return cli.Failed(err)
@@ -146,7 +147,8 @@ func (f *bootstrapFlags) run(cmd *cobra.Command) error {
 func (f *bootstrapFlags) writeKubeconfigs(
 	ctx context.Context, report io.Writer, cluster *clustersetup.Cluster, account rbac.Account,
 ) error {
-	write := func(host, path, advice string) error {
+	// destination tells the user where to copy the file.
+	write := func(host, path, destination string) error {
 		text, err := cluster.Kubeconfig(ctx, account, host, f.server, f.lifetime)
 		if err != nil {
 			return err
@@ -154,7 +156,7 @@ func (f *bootstrapFlags) writeKubeconfigs(
 		if err := statefile.WriteExact(path, text, 0o600); err != nil {
 			return fmt.Errorf("--out: %w", err)
 		}
-		_, err = fmt.Fprintf(report, "%-10s %s: treat it as a password, and copy it to %s\n", "wrote", path, advice)
+		_, err = fmt.Fprintf(report, "%-10s %s: treat it as a password, and copy it to %s\n", "wrote", path, destination)
 		return err
 	}
 	if len(f.hosts) == 0 {
@@ -165,9 +167,9 @@ func (f *bootstrapFlags) writeKubeconfigs(
 		return fmt.Errorf("--out: %w", err)
 	}
 	for _, host := range f.hosts {
-		advice := fmt.Sprintf("%s only; to revoke it: kubectl -n %s delete secret %s",
+		destination := fmt.Sprintf("%s only; to revoke it: kubectl -n %s delete secret %s",
 			host, account.Namespace, clustersetup.HostSecret(account, host))
-		if err := write(host, f.kubeconfigPath(host), advice); err != nil {
+		if err := write(host, f.kubeconfigPath(host), destination); err != nil {
 			return err
 		}
 	}
@@ -184,6 +186,7 @@ func (f *bootstrapFlags) buildPlan(cmd *cobra.Command, c config.Config) (cluster
 	if err != nil {
 		return clustersetup.Plan{}, err
 	}
+	// Unless --minimal is given, also grant the permissions for features that the administrator may turn on later.
 	if !f.minimal && !roles.EndpointsOnly {
 		roles.GatewayAPI = true
 		roles.LoadBalancers = true
@@ -210,9 +213,9 @@ func (f *bootstrapFlags) validate(cmd *cobra.Command, c config.Config, account r
 		return errors.New("--all-namespaces contradicts --namespaces and the key namespaces: use only one of them")
 	case f.out == "" && hasKubeconfigFlags:
 		return errors.New("--api-server and --token-lifetime describe the kubeconfig for the edge hosts: add --out FILE")
-	case cmd.Flags().Changed("hosts"):
+	case cmd.Flags().Changed("hosts"): // --out is a folder, and validateHosts checks the files in it.
 		return f.validateHosts(account)
-	case f.out == "":
+	case f.out == "": // No file will be written.
 		return nil
 	}
 	return checkOverwrite(f.out)

@@ -28,8 +28,8 @@ import (
 
 type compareFlags struct {
 	machine                Machine
-	plan                   compare.Plan
-	options                compare.Options
+	plan                   compare.Plan    // which requests to send
+	options                compare.Options // how to send them, and which differences to ignore
 	oldAddress, newAddress string
 	logs, headers, ignore  []string
 	output                 cli.OutputFormat
@@ -135,7 +135,9 @@ func (f *compareFlags) run(cmd *cobra.Command, files []string) error {
 	switch {
 	case cmd.Context().Err() != nil:
 		return &cli.ExitError{Code: cli.ExitUnreachable, Err: errors.New("interrupted")}
-	case report.Alike == 0 && report.Unselected > 0: // The gateway ignored the header that selects a cluster.
+	// Alike counts the requests whose responses matched. Unselected counts those for which the gateway ignored the header that selects a
+	// cluster.
+	case report.Alike == 0 && report.Unselected > 0:
 		return &cli.ExitError{Code: cli.ExitUnreachable, Err: errNoClusterSelected}
 	case report.Alike == 0:
 		return &cli.ExitError{Code: cli.ExitUnreachable, Err: errors.New("neither gateway answered a request; check the addresses and ports")}
@@ -194,7 +196,7 @@ func (f *compareFlags) planRequests(cmd *cobra.Command, c config.Config, files [
 		return err
 	}
 	f.plan.AnnotationPrefix = c.AnnotationsPrefix
-	f.plan.AddObjects(objects)
+	f.plan.AddObjects(objects) // The plan needs the objects even for an access log, to find the host of a line that has none.
 	if len(f.logs) == 0 {
 		f.plan.FromObjects() // derives one or more requests from each route
 	}
@@ -250,6 +252,7 @@ func (f *compareFlags) readObjects(cmd *cobra.Command, c config.Config, files []
 func (f *compareFlags) readFromCluster(ctx context.Context, c config.Config, add func(name string, content []byte)) error {
 	for _, kind := range []string{"Ingress", "HTTPRoute", "GRPCRoute", "Gateway", "ListenerSet"} {
 		err := clusterinput.ListManifests(ctx, c, cli.Version(), kind, add)
+		// A missing permission for Gateway API is no error, because the Ingresses can still be compared.
 		if kind != "Ingress" && apierrors.IsForbidden(err) {
 			f.plan.Note("this kubeconfig may not list all objects of Gateway API, so routes may be missing")
 		} else if err != nil {

@@ -23,10 +23,11 @@ var errNoClusterSelected = errors.New("nothing was compared, because no response
 // so both addresses are the same, and default to this host.
 func (f *compareFlags) parseAddresses(c config.Config) (err error) {
 	options := &f.options
-	if options.NewCluster != "" {
+	if options.NewCluster != "" { // --cluster was given
+		// If only one of --old and --new was given, use its address for both.
 		f.oldAddress = cmp.Or(f.oldAddress, f.newAddress)
 		f.newAddress = cmp.Or(f.newAddress, f.oldAddress)
-		if f.oldAddress == "" {
+		if f.oldAddress == "" { // neither was given
 			options.Old = ownAddress(c)
 			options.New = options.Old
 			return nil
@@ -71,7 +72,7 @@ func listenerIPOr(listener netip.AddrPort, fallback string) string {
 // routes. selectClusters also points c at the home cluster's kubeconfig, so that the requests are derived from its routes.
 func (f *compareFlags) selectClusters(ctx context.Context, c *config.Config) error {
 	options := &f.options
-	if options.NewCluster == "" {
+	if options.NewCluster == "" { // NewCluster holds --cluster, and OldCluster holds --old-cluster.
 		if options.OldCluster != "" {
 			return errors.New("--old-cluster needs --cluster, which names the cluster to compare it with")
 		}
@@ -92,6 +93,7 @@ func (f *compareFlags) selectClusters(ctx context.Context, c *config.Config) err
 	case options.NewCluster:
 		return fmt.Errorf("--cluster %s would be compared with itself: name another cluster, or add --old-cluster", options.NewCluster)
 	}
+	// Check both names against the configured clusters. If this machine's configuration lists none, the names cannot be checked.
 	for _, name := range []string{options.OldCluster, options.NewCluster} {
 		if len(names) > 0 && !slices.Contains(names, name) {
 			return fmt.Errorf("there is no cluster %q: write one of %s", name, strings.Join(names, ", "))

@@ -59,9 +59,9 @@ Exit codes:
 
 func (f *lintFlags) run(cmd *cobra.Command, args []string) error {
 	format := cli.TextOutput
-	printer := findings.Lint
+	printer := findings.Lint // prints the report if the format is text
 	switch f.format {
-	case string(cli.TextOutput):
+	case string(cli.TextOutput): // the defaults above
 	case string(cli.JSONOutput):
 		format = cli.JSONOutput
 	case "github":

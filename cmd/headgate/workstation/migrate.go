@@ -69,6 +69,7 @@ Exit codes:
   headgate migrate ingress-nginx --kubeconfig ~/.kube/config
   headgate migrate metallb pools.yaml`,
 	}
+	// `headgate migrate` itself converts all products. Each product also gets a subcommand that converts only that product.
 	setUpConvertCommand(cmd, all)
 	for _, p := range all {
 		cmd.AddCommand(setUpConvertCommand(&cobra.Command{
@@ -82,8 +83,8 @@ Exit codes:
 	return cmd
 }
 
-// convertFlags holds the flags of `headgate migrate`. Capitalized fields, such as f.InPlace, belong to the embedded options of the
-// converter. run derives them from the raw flag values, such as f.inPlace.
+// convertFlags holds the flags of `headgate migrate`. Lower-case fields, such as f.inPlace and f.set, hold raw flag values. The method run
+// derives from them the capitalized fields, such as f.InPlace and f.Set, which belong to the embedded options of the converter.
 type convertFlags struct {
 	convert.Options
 	// migrationFlags holds the flags that all migrate commands share, such as --kubeconfig, --set and --accept.
@@ -124,21 +125,21 @@ func (f *convertFlags) run(cmd *cobra.Command, paths []string) error {
 	if err != nil {
 		return cli.UsageError(err)
 	}
-	// Collect the input from the files, and then from the cluster. Read replaces template variables by placeholders, and returns the
-	// function that restores them in the output.
+	// Collect the input from the files, and then from the cluster. Read replaces template variables that have no value by placeholders. It
+	// returns the strings.Replacer that restores those variables in the output.
 	input := framework.NewInput(f.Products)
 	f.Restore = files.Read(input)
 	// Pass the flags --set and --accept on to the converter's options.
 	f.Set = f.set
 	f.Accepted = report.Accept(f.accept)
 	f.Now = time.Now()
-	var secretErr error
+	var secretErr error // Secrets are fetched during convert.Run, so the callback below sets this later.
 	if f.kubeconfig != "" {
 		if err := f.readCluster(cmd.Context(), input, func(err error) { secretErr = err }); err != nil {
 			return err
 		}
 	}
-	// Add the Helm values that releases reference, and then the values files that no object references.
+	// Add the Helm values that Helm releases reference, and then the values files that no object references.
 	files.InlineValues(input)
 	files.AddUnreferencedValues(input, f.Products)
 	result, err := convert.Run(cmd.Context(), input, f.Options)
@@ -169,6 +170,7 @@ func (f *convertFlags) run(cmd *cobra.Command, paths []string) error {
 // readCluster adds the objects of the cluster to the input. Secrets are fetched later, when the conversion needs them, and errors in
 // fetching them go to onSecretError. All errors carry an exit code.
 func (f *convertFlags) readCluster(ctx context.Context, input *framework.Input, onSecretError func(error)) error {
+	// The reader calls the callback for each kind of object that it cannot read.
 	cluster, err := clusterinput.NewReader(f.kubeconfig, cli.Version(), func(_ framework.Kind, finding report.Finding) {
 		input.Findings = append(input.Findings, finding)
 	})

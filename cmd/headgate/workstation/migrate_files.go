@@ -25,7 +25,8 @@ type migrationFlags struct {
 	set, accept                []string
 	force                      bool
 	output                     cli.OutputFormat
-	// generatedObjects is the content of objects.yaml before the user's edits from an earlier run were merged into it.
+	// generatedObjects is the output file objects.yaml as the migration has generated it, before the user's edits from an earlier run were
+	// merged into it.
 	generatedObjects []byte
 	// closingCauses holds the reasons why routes in generatedObjects fail closed, such as access control that could not be converted.
 	closingCauses outputdir.ClosingCauses
@@ -62,8 +63,8 @@ func (f *migrationFlags) validate(inputPaths []string, outputFiles ...string) er
 	return nil
 }
 
-// writeResults writes the files and the report into the output folder. It then prints the report, or with -o json the value result.
-// These commands use the exit code ExitUnreachable (2) also for files that cannot be written.
+// writeResults writes the files and the report into the output folder. It then prints the report, or with -o json it prints result as JSON.
+// If a file cannot be written, the exit code is ExitUnreachable (2), as for a cluster that cannot be read.
 func (f *migrationFlags) writeResults(cmd *cobra.Command, result any, page *report.Page, files map[string][]byte) (err error) {
 	names := append(slices.Sorted(maps.Keys(files)), "report.txt", "report.html")
 	files["report.txt"] = page.Text()

@@ -56,7 +56,7 @@ Exit codes:
 }
 
 func (f *migrateIngressFlags) run(cmd *cobra.Command, files []string) error {
-	c, err := cli.LoadConfig(cmd, config.SourceOptional)
+	c, err := cli.LoadConfig(cmd, config.SourceOptional) // the configuration need not name a cluster or a folder of manifests
 	if err != nil {
 		return err
 	}
@@ -71,7 +71,7 @@ func (f *migrateIngressFlags) run(cmd *cobra.Command, files []string) error {
 		s := manifests.Decode(name, content)
 		input.Ingresses = append(input.Ingresses, s.Ingresses...)
 		input.Services = append(input.Services, s.Services...)
-		input.Faults = append(input.Faults, s.Faults...)
+		input.Faults = append(input.Faults, s.Faults...) // the errors from decoding the manifest
 	}
 	for _, file := range files {
 		name, content, err := readFileOrStdin(cmd, file)
@@ -80,8 +80,8 @@ func (f *migrateIngressFlags) run(cmd *cobra.Command, files []string) error {
 		}
 		add(name, content)
 	}
-	// Without files, read the cluster. With several clusters, that is the "home", from which the daemon reads its routes.
-	// WithActiveHome selects it.
+	// Without files, read the cluster. If several clusters are configured, read the "home" cluster, which provides the daemon's routes.
+	// WithActiveHome points the configuration at that cluster.
 	if len(files) == 0 {
 		if c.Kubeconfig == "" {
 			return cli.UsageError(errors.New("nothing to read: give files, - for standard input, or --kubeconfig FILE"))
@@ -106,12 +106,14 @@ func parseGateway(text string) (snapshot.Key, error) {
 	return key, nil
 }
 
-// translate converts the Ingresses and prints the result. It fails if a rule fails closed or a feature could not be translated.
+// translate converts the Ingresses and prints the result. It returns an error if a rule fails closed (result.Closed), or if a feature could
+// not be translated (result.Lost).
 func (f *migrateIngressFlags) translate(out io.Writer, input *snapshot.Snapshot) error {
 	result, err := ingresses.Translate(input, f.Options)
 	if err != nil {
 		return cli.Failed(err)
 	}
+	// The callback prints the default output, which is YAML. For JSON output, PrintAs encodes result itself.
 	err = cli.PrintAs(out, f.output, result, func(w io.Writer) error {
 		text, err := result.YAML()
 		if err == nil {

@@ -70,13 +70,13 @@ func (f *ingressNginxFlags) run(cmd *cobra.Command, paths []string) error {
 	if err := f.validate(paths, "headgate.yaml", "rbac.yaml"); err != nil {
 		return cli.UsageError(err)
 	}
-	f.CompatibilityNote = proofs.Difference // looks up how headgate treats an annotation differently
+	f.CompatibilityNote = proofs.Difference // a function that says how headgate treats an annotation differently from ingress-nginx
 	f.Now = time.Now()
 	// Pass the flags --set and --accept on to the migration's options.
 	f.Overrides = f.set
 	f.Accepted = report.Accept(f.accept)
 	input := ingressnginx.NewInput()
-	sources, err := readGitOps(cmd, paths, f.namespace, f.variables)
+	sources, err := readGitOps(cmd, paths, f.namespace, f.variables) // reads the files and folders in paths
 	if err != nil {
 		return cli.UsageError(err)
 	}
@@ -103,10 +103,11 @@ func (f *ingressNginxFlags) run(cmd *cobra.Command, paths []string) error {
 
 // readCluster adds the objects of the cluster to the input. Its errors have an exit code.
 func (f *ingressNginxFlags) readCluster(ctx context.Context, input *ingressnginx.Input) error {
-	cluster, err := clusterinput.NewReader(f.kubeconfig, cli.Version(), input.AddUnreadable)
+	cluster, err := clusterinput.NewReader(f.kubeconfig, cli.Version(), input.AddUnreadable) // AddUnreadable records unreadable kinds.
 	if err != nil {
 		return clusterError(err)
 	}
+	// add passes one object from the cluster to the input, as JSON.
 	add := func(k framework.Kind, o *unstructured.Unstructured) error {
 		content, err := o.MarshalJSON()
 		if err != nil {

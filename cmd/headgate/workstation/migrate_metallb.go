@@ -48,7 +48,7 @@ Exit codes:
 				_, err := fmt.Fprint(w, result)
 				return err
 			})
-			if err == nil && len(result.Lost) > 0 {
+			if err == nil && len(result.Lost) > 0 { // Lost describes what headgate would not serve.
 				return cli.Failed(fmt.Errorf("not everything would be served: %s", result.Lost[0]))
 			}
 			return err

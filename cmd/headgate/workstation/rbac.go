@@ -16,13 +16,13 @@ import (
 
 // roleFlags holds the flags that `headgate rbac` and `headgate bootstrap` share. They select headgate's permissions in the cluster.
 type roleFlags struct {
-	account string
+	account string // the ServiceAccount, as namespace/name
 	secrets string // allSecrets, grantedSecrets, or "" without the flag
 
 	gatewayAPI, gatewayServices bool
 	companions                  bool // allow writing the NodePort Services through which headgate reaches pods
 	endpointsOnly               bool // the cluster only contributes endpoints to another cluster's routes
-	noStatusPolicy              bool
+	noStatusPolicy              bool // omit the admission policy that limits headgate's writes to statuses
 }
 
 // The values of --secrets.

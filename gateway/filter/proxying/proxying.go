@@ -13,7 +13,7 @@ import (
 // Kind describes the filter.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Prototype: Filter{},
+		Prototype: Filter{},                  // an empty value, which identifies the filter's Go type
 		Access:    filter.NeverRestricts,     // The filter does no access control.
 		Ingress:   recordExplicitAnnotations, // runs for each Ingress, after its annotations are parsed
 		Policy:    filter.ReadsBlock("proxy", readBlock),
@@ -66,11 +66,11 @@ func (Filter) Kind() string { return "proxy" }
 // Describe returns nothing, because the settings are shown as part of the route.
 func (Filter) Describe() filter.Settings { return nil }
 
-// Fit applies the policy's settings to a route through env.SetProxySettings. It leaves out those that the Ingress
-// or route object sets itself.
+// Fit applies the policy's settings to a route through env.SetProxySettings. It leaves out the settings that the Ingress or route object
+// sets itself. It is called for each route that uses the policy.
 func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 	p := f.Settings
-	isIngress := !env.Claim.DependsOnOtherObjects // Claim is the object that defines the route. Gateway API routes are marked as derived.
+	isIngress := !env.Claim.DependsOnOtherObjects // Claim is the object that defines the route. Only Gateway API objects have this flag.
 	switch {
 	case env.Route.RespondsItself(): // There is no backend, so the settings do not apply.
 	case isIngress:
@@ -82,7 +82,7 @@ func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 			p.RequestBuffering = nil
 		}
 		env.SetProxySettings(&p)
-		// An explicit timeout turns off the longer idle timeout that streams on Gateway API routes otherwise get.
+		// The proxy normally extends the idle timeout of a Gateway API route for streamed responses. An explicit timeout turns that off.
 		env.Route.FixedTimeout = env.Route.FixedTimeout || p.Read > 0
 	}
 	// If the user has asked for buffering, a body that does not fit on the disk is rejected instead of streamed.
@@ -99,7 +99,8 @@ func mergeWithAnnotations(policy claim.Proxying, ingress *claim.Settings) *claim
 	policy.Send = cmp.Or(annotated.Send, policy.Send)
 	policy.Read = cmp.Or(annotated.Read, policy.Read)
 	policy.MaxBody = cmp.Or(annotated.MaxBody, policy.MaxBody)
-	// The next two flags come from recordExplicitAnnotations. A zero field in the result leaves the route's value as it is.
+	// OwnBuffering and OwnBuffers, from recordExplicitAnnotations, say that the Ingress has annotations for these settings. Clear the policy's
+	// value then, because a zero field in the result leaves the route's value as it is.
 	if ingress.OwnBuffering {
 		policy.RequestBuffering = nil
 	}

@@ -26,7 +26,8 @@ type Adopted struct {
 	ExposesIngresses bool `json:"ExposesIngresses,omitempty"`
 }
 
-// NoController is the controller in the status entries for a shadowed Gateway. Such entries are shown by commands, but never written.
+// NoController is the controller name in the status entries for a Gateway with Shadow set. Commands show such entries, but the daemon never
+// writes them to the cluster.
 const NoController gatewayv1.GatewayController = ""
 
 // findAdopted returns the entry of a Gateway in headgate.yaml, or nil if it has none. s holds the settings of the translation.
@@ -46,7 +47,7 @@ func (s Source) controllerOf(class *snapshot.GatewayClass, adopted *Adopted) gat
 	case s.controls(class): // The GatewayClass names one of headgate's own controller names.
 		return class.Spec.ControllerName
 	}
-	return gatewayv1.GatewayController(s.ControllerNames[0])
+	return gatewayv1.GatewayController(s.ControllerNames[0]) // The class belongs to another controller.
 }
 
 // adoptAddresses returns the addresses that an adopted Gateway requests. They come from headgate.yaml instead of spec.addresses.
@@ -65,7 +66,8 @@ func (g *gateway) adoptAddresses(adopted *Adopted) *claim.Addresses {
 	return out
 }
 
-// onlyShadowed reports whether all Gateways of a route are shadowed. The route has one binding for each of its parents.
+// onlyShadowed reports whether another controller still writes the status of all Gateways of a route (see Adopted.Shadow). The route has
+// one binding for each of its parents.
 func (r *route) onlyShadowed() bool {
 	for _, b := range r.bindings {
 		if b.controller != NoController {
@@ -75,10 +77,9 @@ func (r *route) onlyShadowed() bool {
 	return len(r.bindings) > 0
 }
 
-// configuredPolicies lists the EdgePolicies that headgate.yaml attaches to a whole object.
-// sections holds the names of its rules or listeners.
-// A policy that targets an unknown section applies to the whole object, so that renaming a rule or listener does not remove its
-// protection.
+// configuredPolicies lists the EdgePolicies that headgate.yaml attaches to a whole object. sections holds the names of the object's rules
+// or listeners. A policy that targets an unknown section applies to the whole object too, so that renaming a rule or listener does not
+// remove its protection.
 //
 // mappings.Entries are the policy entries of headgate.yaml. RefsForTarget returns the policies of the entries with a matching target.
 func (l *lookup) configuredPolicies(object claim.Key, sections []string) []claim.PolicyRef {
@@ -100,7 +101,7 @@ func (l *lookup) configuredSectionPolicies(object claim.Key, names ...string) []
 // ruleNamesAndIndexes lists the names and indexes by which headgate.yaml can select a rule of the route, such as "api" and "0".
 func (r *route) ruleNamesAndIndexes() []string {
 	names := r.ruleNames()
-	for i := range len(names) {
+	for i := range len(names) { // The length is evaluated once, so this appends one index for each rule.
 		names = append(names, strconv.Itoa(i))
 	}
 	return names

@@ -17,8 +17,8 @@ type serviceUse struct {
 	service, gateway snapshot.Key
 }
 
-// updateServiceUses adds delta (1 or -1) to the number of references that a Gateway's routes have to a Service, for each use.
-// The reader translates Gateway API objects incrementally, so the policies of these Services must be marked for re-evaluation.
+// updateServiceUses counts references from a Gateway's routes to a Service. delta is 1 to add the uses, or -1 to remove them. The status of
+// a BackendTLSPolicy lists the Gateways that use its Services, so the function also marks those statuses as stale.
 func (r *reader) updateServiceUses(uses []serviceUse, delta int) {
 	for _, use := range uses {
 		if r.gatewayRefsByService[use.service] == nil {
@@ -32,14 +32,15 @@ func (r *reader) updateServiceUses(uses []serviceUse, delta int) {
 		if len(counts) == 0 {
 			delete(r.gatewayRefsByService, use.service)
 		}
-		r.markChanged(gatewaysOf, use.service) // gatewaysOf names the dependency "the Gateways that use this Service"
+		// Invalidate whatever depends on "the Gateways that use this Service". gatewaysOf is the name of that kind of dependency.
+		r.markChanged(gatewaysOf, use.service)
 	}
 }
 
 // updateBackendTLSPolicyStatus computes the status of a BackendTLSPolicy. The status has one entry for each headgate Gateway that routes
 // to one of the policy's Services. A policy without such a Gateway gets no status.
 func (r *reader) updateBackendTLSPolicyStatus(key snapshot.Key) {
-	// deps records what this translation reads, so that it is repeated when any of that changes. deps.dependent is the policy's key.
+	// deps records what this function reads, so that the function runs again when any of that changes. deps.dependent is the policy's key.
 	deps := r.newLookup(keyOf(KindBackendTLSPolicy, key))
 	policy := find(r.latestSnapshot.BackendTLSPolicies, key) // from the latest snapshot of the cluster; nil if the policy was deleted
 	ancestors := map[snapshot.Key]int{}                      // used as a set of Gateways; the counts do not matter here
@@ -64,8 +65,9 @@ func (r *reader) updateBackendTLSPolicyStatus(key snapshot.Key) {
 			AncestorRef: refToGateway(gateway), ControllerName: r.gateways[gateway].controller, Conditions: conditions,
 		})
 	}
-	// The claim (the translated form of an object) carries the policy's problems. It is marked as Shadow if
-	// another controller still writes the status of all its Gateways.
+	// The claim (the translated form of an object) carries the policy's problems. During a migration, another controller may still write the
+	// status of a Gateway, and the Gateway's entry then has the name NoController. If that is true of all entries, the claim is marked as
+	// Shadow, so that headgate writes nothing about the policy to the cluster.
 	policyClaim := newClaim(KindBackendTLSPolicy, &policy.Meta)
 	policyClaim.Problems = problems
 	isControlledByHeadgate := func(a gatewayv1.PolicyAncestorStatus) bool { return a.ControllerName != NoController }

@@ -38,7 +38,7 @@ type binding struct {
 	matched    []attachment
 	matchFault *fault
 	// attached lists the listeners that finally serve the route. A later step fills it in from matched, once the rules are translated and
-	// their size is known. If there are none, attachFault says why.
+	// their size is known. If attached is empty, attachFault says why.
 	attached    []attachment
 	attachFault *fault
 	ruleFaults  // the errors in the route's rules, as translated for this Gateway
@@ -64,7 +64,7 @@ type routeBinder struct {
 	hostnames []model.HostName
 	// routeFault is an error of the whole route. Every parent that would otherwise accept the route reports it.
 	routeFault *fault
-	// All bindings together may have maxHosts host names.
+	// All bindings together may have maxHosts host names, of which the bindings so far have usedHosts.
 	maxHosts, usedHosts int
 }
 
@@ -112,7 +112,7 @@ func (rb *routeBinder) add(b binding) {
 // Gateways, if the route asks for them.
 func (r *reader) bindParents(rt *route) {
 	binder := newRouteBinder(rt)
-	var explicit []*parent
+	var explicit []*parent // the parents that parentRefs names
 	for i, ref := range rt.common.ParentRefs {
 		field := fmt.Sprintf("spec.parentRefs[%d]", i)
 		if p := r.parentOf(rt, field, ref); p != nil {
@@ -154,8 +154,8 @@ func ParentKey(namespace string, ref gatewayv1.ParentReference) claim.Key {
 	return keyOf(string(valueOr(ref.Kind, KindGateway)), refKey(namespace, ref.Namespace, ref.Name))
 }
 
-// parentOf resolves a parentRef. It returns nil if headgate does not serve that parent. A parent that does not exist is recorded in
-// the route.
+// parentOf resolves a parentRef. It returns nil if headgate does not serve that parent. If the parent does not exist at all, it also sets
+// rt.missingParent, unless that is already set.
 func (r *reader) parentOf(rt *route, field string, ref gatewayv1.ParentReference) *parent {
 	key := ParentKey(rt.meta.Namespace, ref)
 	isParentKind := key.Kind == KindGateway || key.Kind == KindListenerSet
@@ -176,8 +176,9 @@ func (r *reader) parentOf(rt *route, field string, ref gatewayv1.ParentReference
 	return r.parents[key]
 }
 
-// matchListeners returns the listeners of a parent that accept the route. If there are none, the fault describes the check at which
-// the best candidate failed. The checks are, in order: section and port, route kind, namespace, and host name.
+// matchListeners returns the listeners of a parent that accept the route. A listener must pass four checks, in this order: section and
+// port, route kind, namespace, and host name. If no listener passes all four, the fault describes the check at which the listener that got
+// furthest has failed.
 func (r *route) matchListeners(b *binding, p *parent, names []model.HostName) ([]attachment, *fault) {
 	var matched []attachment
 	// Each flag records that at least one listener has passed that check.

@@ -10,11 +10,13 @@ import (
 
 // policyBehindAliases returns the BackendTLSPolicy for a port of a Service, or nil. An alias is an ExternalName Service that points to
 // another Service of the cluster. The policies along a chain of aliases count too.
-// For example, take the chain shop/a -> shop/b -> db/c. The policy of shop/a wins over the policy of shop/b, because it is the first
-// in its namespace. The policy of db/c replaces both, because the owner of a Service decides how its pods are contacted.
+//
+// For example, take the chain shop/a -> shop/b -> db/c, with a policy for each. Within one namespace the first policy wins, so that of
+// shop/a wins over that of shop/b. A policy in a later namespace replaces it, because the owner of a Service decides how its pods are
+// contacted. So the result is the policy of db/c.
 func (c *routeContext) policyBehindAliases(key snapshot.Key, port *snapshot.ServicePort) *snapshot.BackendTLSPolicy {
 	var chosen *snapshot.BackendTLSPolicy
-	for range snapshot.MaxAliases + 1 {
+	for range snapshot.MaxAliases + 1 { // at most MaxAliases aliases, and the Service at the end
 		// A policy for this port takes precedence over a policy for the whole Service.
 		const wholeService = ""
 		policy := cmp.Or(c.oldestPolicy(key, port.Name), c.oldestPolicy(key, wholeService))

@@ -46,13 +46,14 @@ func (b caBundle) caCertificates(maxBytes int) (certificates []byte, why string)
 	switch {
 	case b.secret != nil:
 		text = b.secret.Data["ca.crt"]
-	case b.configMap == nil:
+	case b.configMap == nil: // Neither a Secret nor a ConfigMap was found.
 		return nil, "it does not exist; create it with the authorities in ca.crt"
-	case b.configMap.Unreadable != "": // It holds the reason, such as a missing permission.
+	case b.configMap.Unreadable != "": // Unreadable holds the reason, such as a missing permission.
 		return nil, b.configMap.Unreadable
 	default:
 		text = []byte(b.configMap.Data["ca.crt"])
 	}
+	// headgate drops the data of an oversized ConfigMap when it reads the object, and sets TooLarge.
 	droppedWhenRead := len(text) == 0 && b.configMap != nil && b.configMap.TooLarge
 	if len(text) > maxBytes || droppedWhenRead {
 		return nil, fmt.Sprintf("it is too large; write at most %d KiB into all bundles of a policy", maxPolicyCABytes/1024)
@@ -69,7 +70,7 @@ func (b caBundle) caCertificates(maxBytes int) (certificates []byte, why string)
 func joinBundles(bundles []caBundle) (joined []byte, firstFault *fault) {
 	for i, b := range bundles {
 		field := fmt.Sprintf("spec.validation.caCertificateRefs[%d]", i)
-		certificates, why := b.caCertificates(maxPolicyCABytes - len(joined))
+		certificates, why := b.caCertificates(maxPolicyCABytes - len(joined)) // All bundles share one size limit.
 		switch {
 		case b.unsupportedKind:
 			firstFault = cmp.Or(firstFault,

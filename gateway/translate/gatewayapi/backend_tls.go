@@ -16,8 +16,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// This file translates BackendTLSPolicies. A lookup gives access to other Kubernetes objects, and a routeContext adds the route and the
-// Gateway that are being translated. A fault is an error in one field. It is reported both as a status condition and as a problem.
+// This file translates BackendTLSPolicies. A lookup gives access to other Kubernetes objects. A routeContext is a lookup that also knows
+// the route and the Gateway that are being translated. A fault is an error in one field, and is reported both as a status condition and as
+// a problem.
 
 // The limits that the BackendTLSPolicy CRD sets.
 const (
@@ -37,8 +38,8 @@ type parsedTLSPolicy struct {
 	acceptedFault *fault
 	// resolvedRefsFault makes the condition ResolvedRefs false. It describes a CA bundle that cannot be used.
 	resolvedRefsFault *fault
-	tls               *model.BackendTLS
-	byClientSecret    map[snapshot.Key]tlsWithClientCertificate // keyed by the client certificate's Secret
+	tls               *model.BackendTLS                         // the settings without a client certificate
+	byClientSecret    map[snapshot.Key]tlsWithClientCertificate // a cache, keyed by the client certificate's Secret
 }
 
 // tlsWithClientCertificate holds a policy's TLS settings combined with a Gateway's client certificate. tls is nil if
@@ -65,7 +66,7 @@ func backendTLS(ctx *routeContext, backend claim.Backend, port *snapshot.Service
 	if parsed.acceptedFault != nil {
 		return nil, fmt.Sprintf("BackendTLSPolicy %s cannot be used", policy.Key)
 	}
-	// The Gateway may name a Secret with a client certificate for its backends. The key is empty if it does not.
+	// The Gateway may name a Secret with a client certificate for its backends. secretKey is empty if the Gateway names none.
 	secretKey, whyInvalid := ctx.clientCertificate(ctx.gateway)
 	if whyInvalid != "" {
 		return nil, whyInvalid
@@ -128,7 +129,7 @@ func (l *lookup) parseTLSPolicy(p *snapshot.BackendTLSPolicy) *parsedTLSPolicy {
 	if why := checkUnknownAccessFields(&p.Meta, backendTLSFields, anyFieldPrefix); why != "" {
 		parsed.acceptedFault = newFault("spec", gatewayv1.PolicyReasonInvalid, why+"; remove it; until then the backends get no requests")
 	}
-	if p.Unreadable {
+	if p.Unreadable { // The policy's manifest could not be parsed.
 		parsed.acceptedFault = newFault("spec", gatewayv1.PolicyReasonInvalid,
 			"the manifest cannot be read; correct it; until then the backends get no requests")
 	}
@@ -167,7 +168,7 @@ func readValidation(validation *gatewayv1.BackendTLSPolicyValidation) (model.Bac
 		return refuse("subjectAltNames", fmt.Sprintf("there are too many; write at most %d", maxPolicyNames))
 	}
 	tls := model.BackendTLS{ServerName: model.HostName(name), SystemCA: usesSystemCAs}
-	if len(validation.SubjectAltNames) == 0 {
+	if len(validation.SubjectAltNames) == 0 { // Without subjectAltNames, the backend's certificate must be valid for the hostname.
 		tls.DNSNames = []string{name}
 	}
 	for i, san := range validation.SubjectAltNames {

@@ -26,20 +26,22 @@ func isCrossNamespace(p *snapshot.BackendTLSPolicy) bool {
 	return p.TargetNamespace != "" && p.TargetNamespace != p.Namespace
 }
 
-// crossNamespacePolicy returns a policy that targets the Service port from another namespace, or nil. It considers only policies in
-// the namespace of the route that is being translated (c.meta), or of that route's Gateway.
-// Cross-namespace policies are not supported. But the author expects TLS, so the caller must not send plain text.
-// Policies in any third namespace are ignored, so that they cannot break other tenants' traffic.
+// crossNamespacePolicy returns a BackendTLSPolicy that targets the Service port from another namespace, or nil. headgate does not support
+// such a policy. But its author expects TLS, so the caller must not send plain text to the Service.
+//
+// Only the policies of two namespaces count: that of the route that is being translated (c.meta), and that of the route's Gateway. Policies
+// in any third namespace are ignored, so that they cannot break other tenants' traffic.
 func (c *routeContext) crossNamespacePolicy(service snapshot.Key, port string) *snapshot.BackendTLSPolicy {
 	for _, p := range c.backendTLSPolicies(service) {
 		if !isCrossNamespace(p) {
 			continue
 		}
-		const wholeService = ""
+		const wholeService = "" // in place of a port name, this matches a policy for all ports
 		if !targetsService(p, service, port) && !targetsService(p, service, wholeService) {
 			continue
 		}
-		// Record that the result depends on the Gateway's namespace, so it cannot be reused for every Gateway.
+		// A route is normally translated once for all its Gateways. The next condition reads the Gateway's namespace, so record that this
+		// translation is valid only for that namespace.
 		c.dependsOnGatewayNamespace = true
 		if p.Namespace == c.meta.Namespace || p.Namespace == c.gateway.Namespace {
 			return p

@@ -24,7 +24,7 @@ func (s Source) controls(class *snapshot.GatewayClass) bool {
 // It withdraws both if the class was deleted or belongs to another controller.
 func (r *reader) readClass(key snapshot.Key) {
 	r.markChanged(KindGatewayClass, key)                // Objects that depend on the class must be translated again.
-	class := find(r.latestSnapshot.GatewayClasses, key) // r.latestSnapshot is the newest snapshot of the cluster's objects.
+	class := find(r.latestSnapshot.GatewayClasses, key) // nil if the class was deleted
 	if !r.controls(class) {
 		r.publish(keyOf(KindGatewayClass, key), nil)
 		r.statuses.classes.set(key, nil)

@@ -18,7 +18,8 @@ type routeContext struct {
 	*lookup        // reads other objects, and records them as dependencies
 	kind    string // the route's kind, such as "HTTPRoute"
 	meta    *snapshot.Meta
-	// Use only the key and spec.tls of gateway. Other fields may be outdated, because changing them does not re-translate the routes.
+	// gateway is the Gateway for which the rules are translated. Read only its key and its spec.tls. Its other fields may be outdated, because
+	// the routes are not translated again when those fields change.
 	gateway *snapshot.Gateway
 
 	claim    *claim.Claim // the result of the translation, which also collects its problems
@@ -29,10 +30,10 @@ type routeContext struct {
 	// dependsOnGatewayNamespace is set once the result depends on the namespace of the Gateway.
 	dependsOnGatewayNamespace bool
 	// foreign lists the settings of other gateway products that apply to the route, and that headgate does not enforce.
-	// ignoresForeign is true if the route asks to be served anyway.
+	// ignoresForeign is true if an annotation of the route asks to serve it in spite of those settings.
 	foreign        []foreign.Finding
 	ignoresForeign bool
-	replaces       string // the annotation that lists the foreign policies for which the route has a headgate replacement
+	replaces       string // the value of the route's annotation that lists the foreign policies for which it has a headgate replacement
 	// sections are the name and the index of the rule that is being translated, as in ["admin", "2"]. headgate.yaml can attach a
 	// policy to the rule by either of them.
 	sections []string

@@ -9,7 +9,7 @@ import (
 )
 
 // Translation is incremental: an object is translated again only if something that it has read changes. Each dependency is a kind
-// and a key. Besides real kinds such as "Service", there are these pseudo-kinds for derived data.
+// and a key. Besides real kinds such as "Service", there are these pseudo-kinds for derived data. Their texts only have to be unique.
 //
 // For example, an HTTPRoute with the backend billing/api in another namespace depends on ("Service", billing/api) and on
 // (queryGrantsInNamespace, billing). A new ReferenceGrant in billing therefore makes the route stale.
@@ -51,8 +51,9 @@ func (r relation[K, V]) take(key K) map[V]struct{} {
 	return members
 }
 
-// dependencies tracks which objects must be translated again. A "reader" is an object whose translation has read a dependency.
-// A snapshot.Key is a namespace and a name, and a claim.Key adds the kind to it.
+// dependencies tracks which objects must be translated again. In this type, a "reader" is a Kubernetes object whose translation has read a
+// dependency, such as an HTTPRoute that has looked up a Service. A snapshot.Key is a namespace and a name, and a claim.Key adds the kind to
+// it.
 type dependencies struct {
 	dependenciesByReader map[claim.Key][]claim.Key                    // the dependencies of each reader
 	readers              map[string]relation[snapshot.Key, claim.Key] // the readers of each dependency, by its kind and key

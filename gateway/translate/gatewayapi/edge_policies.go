@@ -16,7 +16,7 @@ import (
 // annotatedPolicies lists the EdgePolicies that an object references in its annotation. If the reference was put into the labels or into
 // spec.infrastructure by mistake, the list gets an entry that marks it as misplaced, so that it is not silently ignored.
 func annotatedPolicies(key claim.Key, obj snapshot.Object) []claim.PolicyRef {
-	metadata := labelsAndAnnotationsOf(obj) // the labels and annotations
+	metadata := labelsAndAnnotationsOf(obj)
 	refs := edgepolicy.RefsFromAnnotations(key, metadata.Annotations)
 	if metadata.Labels[snapshot.PoliciesAnnotation] != "" {
 		refs = append(refs, edgepolicy.MisplacedRef(key, "metadata.labels"))
@@ -40,10 +40,13 @@ func withDraftPolicies(key claim.Key, obj snapshot.Object) []claim.PolicyRef {
 	return refs
 }
 
-// attachListenerPolicies sets the EdgePolicies of each listener.
-// The order is: the Gateway's policies, the ListenerSet's, and the listener's own.
-// Within the first two groups, policies from headgate.yaml come before policies from annotations.
-// The Gateway's policies begin with those of its GatewayClass. l gives access to the configuration and to other objects.
+// attachListenerPolicies sets the EdgePolicies of each listener. l gives access to the configuration and to other objects.
+//
+// A listener gets its policies in this order:
+//  1. those that headgate.yaml attaches to the GatewayClass
+//  2. those of the Gateway, first from headgate.yaml and then from the annotation
+//  3. those of the listener's ListenerSet, if it has one, in the same order
+//  4. those that headgate.yaml attaches to the listener itself
 func (g *gateway) attachListenerPolicies(l *lookup) {
 	classPolicies := l.configuredPolicies(classKey(g.gatewayObject), nil) // nil, because a GatewayClass has no listener names
 	g.claim.Policies = slices.Concat(classPolicies, g.policiesFromConfig(l), withDraftPolicies(g.key(), g.gatewayObject))
@@ -70,7 +73,8 @@ func (p *parent) policiesFromConfig(l *lookup) []claim.PolicyRef {
 	for _, lis := range p.listeners {
 		names = append(names, string(lis.spec.Name))
 	}
-	// p.replacementPolicies are the policies that stand in for annotations of other gateway products.
+	// configuredPolicies needs the names to recognize a policy for a listener that does not exist. Such a policy applies to all listeners, so
+	// that renaming a listener cannot remove its protection. p.replacementPolicies stand in for annotations of other gateway products.
 	return append(l.configuredPolicies(p.key(), names), p.replacementPolicies...)
 }
 
@@ -82,7 +86,8 @@ func lacksPolicy(p *problem.Problem) bool {
 		problem.MappingNotConfirmed:
 		return true
 	case problem.ClosedForProtection:
-		// On a TCP, UDP or TLS route, this means that the policy needs HTTP requests, which the gateway does not see there.
+		// On a TCP, UDP or TLS route, this reason means that the policy cannot be applied: it checks HTTP requests, and the gateway sees no HTTP
+		// on such a route.
 		return p.Object.Kind != KindHTTPRoute && p.Object.Kind != KindGRPCRoute
 	default:
 		return false

@@ -20,7 +20,8 @@ import (
 type history struct {
 	// lastValid holds the newest fully valid version of each route.
 	lastValid map[claim.Key]snapshot.Object
-	// superseded holds those of these versions that an invalid edit has replaced. The cluster no longer has them, so they must be saved.
+	// superseded holds the last valid version of each route that is currently invalid. The cluster has only the invalid version, so these
+	// versions must be saved to survive a restart.
 	superseded map[claim.Key]snapshot.Object
 }
 
@@ -50,8 +51,8 @@ func DescribeServedRules(o snapshot.Object) string {
 // so it cannot keep using something that has been revoked since, such as a ReferenceGrant.
 func (r *reader) chooseRules(rt *route, newest *claim.Claim, paths []claim.Path) *claim.Claim {
 	key := rt.key()
-	// A binding holds the route's status for one of its parentRefs, including the errors of the rules. An invalid rule causes a fallback.
-	// A broken reference, such as a missing Service, does not.
+	// A binding holds the route's status for one of its parentRefs. Any binding has the errors of the rules, so read them from the first. An
+	// invalid rule (binding.invalid) causes a fallback. A broken reference, such as a missing Service (binding.unresolved), does not.
 	brokenReference := rt.bindings[0].unresolved
 	regexFaults, regexProblems := r.validateRegexes(rt, newest, paths)
 	faults := slices.Concat(rt.bindings[0].invalid, regexFaults)
@@ -78,8 +79,8 @@ func (r *reader) chooseRules(rt *route, newest *claim.Claim, paths []claim.Path)
 	// Translate the earlier rules for the newest version's parents. This overwrites the errors in the bindings.
 	earlierClaim, _ := rt.buildClaim(earlier)
 	rt.fallback = &fallback{served: lastValid, faults: faults}
-	// The newest version still matters: its regexes must be validated, it decides which paths must be protected, and its
-	// broken reference stays in the status.
+	// Three things carry over from the newest version. The proxy must still validate its regexes. Later stages read from it which paths must
+	// be protected. And its broken reference stays in the status.
 	earlierClaim.UnvalidatedRegexes = newest.UnvalidatedRegexes
 	earlierClaim.Newest = newest
 	for i := range rt.bindings {
@@ -90,7 +91,7 @@ func (r *reader) chooseRules(rt *route, newest *claim.Claim, paths []claim.Path)
 }
 
 // mergeProblems merges the problems of the served version and the newest version.
-// If only one version has a problem, the message is extended to say which.
+// If only one version has a problem, the message is extended to say which. A problem that both versions have stays unchanged.
 func (f *fallback) mergeProblems(served, newest []problem.Problem) []problem.Problem {
 	const inServed, inNewest = 1, 2 // bit flags
 	foundIn := map[problem.Problem]int{}
@@ -107,7 +108,7 @@ func (f *fallback) mergeProblems(served, newest []problem.Problem) []problem.Pro
 			p.Message = "in " + DescribeServedRules(f.served) + ": " + p.Message
 		case inNewest:
 			p.Message += "; meanwhile " + f.String()
-			p.Effect = problem.LastGood
+			p.Effect = problem.LastGood // tells the user that the last good version is served
 		}
 		all = append(all, p)
 	}
@@ -120,7 +121,7 @@ func (f *fallback) mergeProblems(served, newest []problem.Problem) []problem.Pro
 func (r *reader) validateRegexes(rt *route, c *claim.Claim, paths []claim.Path) (faults []*fault, rejected []problem.Problem) {
 	for i := range paths {
 		for _, pattern := range paths[i].Regexes() {
-			why, isChecked := r.regexVerdict(pattern)
+			why, isChecked := r.regexVerdict(pattern) // why is also set for a pattern that the proxy has not checked yet
 			if why == "" {
 				continue // The proxy has accepted it.
 			}
@@ -144,8 +145,8 @@ func (r *reader) UseRegexVerdicts(verdict claim.RegexVerdict) {
 	r.markChanged(regexVerdicts, snapshot.Key{}) // The key is empty, because all results together count as one dependency.
 }
 
-// The remaining exported methods preserve the history across a restart, and when the reader is replaced. The reader is this
-// package's translator: its method Read translates the objects that have changed or are marked as stale.
+// The remaining methods preserve the history across a restart (Keep and Restore), and when a new reader replaces this one (Inherit). The
+// reader is the object that translates all Gateway API objects. Its method Read translates those that have changed or are stale.
 
 // Keep exports the last valid versions of currently invalid routes, so that they survive a restart.
 func (r *reader) Keep(_ []*claim.Claim, into *snapshot.Kept) {

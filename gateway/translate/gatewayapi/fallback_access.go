@@ -14,10 +14,11 @@ type ruleAccess struct {
 	checksFingerprint string // "" if the rule has no access checks
 }
 
-// isSafeFallbackFor reports whether it is safe to keep serving this route, the last valid version, in place of a newer, invalid
-// version. It is not safe if the newer version adds access checks, or if the old version would expose a rule that the author has
-// removed. For example, an edit adds a login to /admin and has a typo in another rule. The old version would serve /admin without the
-// login. faults are the errors of the newer version.
+// isSafeFallbackFor reports whether it is safe to keep serving r, the last valid version of a route, in place of a newer, invalid version.
+// faults are the errors of the newer version.
+//
+// It is not safe if the newer version adds access checks, or if the old version would expose a rule that the author has removed. For
+// example, an edit adds a login to /admin and has a typo in another rule. The old version would serve /admin without the login.
 func (r *route) isSafeFallbackFor(newer *route, faults []*fault) bool {
 	// An unknown field in the newer version might be an access check.
 	const anyFieldPrefix = ""
@@ -41,15 +42,16 @@ func (r *route) isSafeFallbackFor(newer *route, faults []*fault) bool {
 			}
 		}
 	}
-	// The route has moved if its parentRefs, which are in common, or its host names have changed.
+	// The route has moved if its host names or its parentRefs have changed. The field common holds the parentRefs.
 	moved := !equality.Semantic.DeepEqual(r.common, newer.common) || !slices.Equal(r.hostnames, newer.hostnames)
-	invalid, _ := invalidRules(faults) // keyed by the rule's index
+	invalid, _ := invalidRules(faults) // the indexes of the newer version's invalid rules
 	for i, rule := range oldRules {
-		// A removed rule must not appear on the other parents or host names to which the route has moved.
+		// A fallback serves the old rules on the new parents and host names. A rule that the author has removed must not appear there.
 		if moved && !rule.isIn(newRules) {
 			return false
 		}
-		// A removed rule could bypass the checks of other rules. Here, a rule that merely became invalid does not count as removed.
+		// If the newer version has access checks, serving a removed rule could bypass them. A rule that merely became invalid also differs from
+		// its old version, but does not count as removed.
 		_, becameInvalid := invalid[i]
 		if hasAccessChecks && !becameInvalid && !rule.isIn(newRules) {
 			return false

@@ -65,7 +65,7 @@ func conditionTrueUnless[T ~string](meta *snapshot.Meta, name T, f *fault) metav
 		// By Gateway API's convention, the reason of a true condition is its own type, such as "Accepted".
 		return metav1.Condition{Type: string(name), Status: metav1.ConditionTrue, ObservedGeneration: meta.Generation, Reason: string(name)}
 	}
-	c := conditionTrue(meta, name, f)
+	c := conditionTrue(meta, name, f) // Reuse its reason and message, and then flip the status.
 	c.Status = metav1.ConditionFalse
 	return c
 }

@@ -17,7 +17,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-const maxFilters = 16
+const maxFilters = 16 // in one list, as in the CRDs
 
 var noFilters = &claim.Filters{} //nolint:gochecknoglobals // never changed, and shared by most paths
 
@@ -113,7 +113,8 @@ func (c *routeContext) readFilter(r *filter.Rule, f gatewayv1.HTTPRouteFilter) {
 	case kind != nil:
 		kind.GatewayAPI.Read(r, &f)
 	case f.Type == gatewayv1.HTTPRouteFilterExtensionRef:
-		// The result of filter.Reads checks that f.ExtensionRef is set, and passes it to readExtension.
+		// filter.Reads wraps readExtension in the same kind of reader that the other filter types have. That reader checks that f.ExtensionRef is
+		// set, and passes it to readExtension.
 		extensionReader := filter.Reads(f.Type, c.readExtension)
 		extensionReader.Read(r, &f)
 	default:
@@ -137,7 +138,7 @@ func (c *routeContext) readExtension(r *filter.Rule, ref *gatewayv1.LocalObjectR
 	object := keyOf(string(ref.Kind), snapshot.Key{Namespace: c.meta.Namespace, Name: string(ref.Name)})
 	finding := foreign.Finding{Target: c.claim.Key(), ForeignObject: object}
 	unmapped, replacements := c.replaceForeign([]foreign.Finding{finding}, foreign.TargetAliases{Sections: c.sections})
-	if len(unmapped) == 0 {
+	if len(unmapped) == 0 { // headgate.yaml has a replacement
 		r.Filters.Policies = replacements
 		return
 	}
@@ -183,8 +184,9 @@ func mergeFilters(first, second *claim.Filters) *claim.Filters {
 	if rewriteFilter, found := model.FilterOf[rewrite.Filter](first.List); found && len(second.Callees) > 0 {
 		merged.Bytes += len(second.Callees) * filter.Size(rewriteFilter)
 	}
-	// The list has one filter of each kind, so a later filter replaces an earlier one. A Merger first absorbs the earlier filters. For
-	// example, if the rule sets the header A and its backend sets B, the one remaining header filter sets both.
+	// The list has one filter of each kind, so a later filter replaces an earlier one. If the later filter implements Merger, it is combined
+	// with the earlier filters first. For example, if the rule sets the header A and its backend sets B, the one remaining header filter sets
+	// both.
 	for _, f := range second.List {
 		if merger, ok := f.(filter.Merger); ok {
 			f = merger.MergeAfter(first.List)

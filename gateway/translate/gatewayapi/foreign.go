@@ -26,8 +26,8 @@ const maxForeignProblems = 16
 // of an object, and carries its problems.
 type foreignIndex struct {
 	annotationReader *foreign.Reader
-	acceptsAllRisks  bool // the administrator accepts that risk for all objects
-	// policies is keyed by the namespace and name of each target. A target with a label selector has an empty name.
+	acceptsAllRisks  bool // the administrator has chosen to serve all objects in spite of foreign access control
+	// policies maps the namespace and name of a target to the foreign policies for it. A target with a label selector has an empty name.
 	policies relation[snapshot.Key, *snapshot.ForeignPolicy]
 	mappings foreign.Mappings // the replacements that headgate.yaml defines
 	// objects is nil unless headgate serves objects that were written for another controller.
@@ -103,10 +103,12 @@ func (l *lookup) foreignPolicies(affected claim.Key, kind, name string, labels m
 	return findings
 }
 
-// collectForeignFindings adds an object's foreign policies to the given findings. It then removes the findings that annotations or
-// headgate.yaml replace, and marks the rest as accepted if the user accepts the risk.
-// The caller must attach the returned replacement policies.
-// class is the GatewayClass of a Gateway, whose replacements apply too. For other objects, it is the zero value.
+// collectForeignFindings returns the foreign settings of the affected object that still matter. It starts with the given findings, and adds
+// the foreign policies that target the object. It then removes the findings that the object's annotations or headgate.yaml replace. The
+// remaining findings are marked as accepted if the user accepts the risk. The caller must attach the returned replacement policies.
+//
+// metadata holds the object's labels and annotations. For a Gateway, class is its GatewayClass, whose replacements apply too. For other
+// objects, class is the zero value.
 func (l *lookup) collectForeignFindings(
 	affected, class claim.Key, metadata snapshot.Marks, findings []foreign.Finding,
 ) (remaining []foreign.Finding, replacements []claim.PolicyRef) {
@@ -135,8 +137,10 @@ func reportForeign(c *claim.Claim, findings []foreign.Finding, field string) {
 func (g *gateway) readForeign(l *lookup) {
 	obj := g.gatewayObject
 	findInAnnotations := l.index.foreign.annotationReader.Read
-	// A Gateway has three more sources besides its own policies: spec.infrastructure, the policies of its class, and its annotations.
+	// collectForeignFindings finds the policies that target the Gateway. First gather the findings from the three other sources: the
+	// annotations in spec.infrastructure, the policies for the GatewayClass, and the Gateway's own annotations.
 	infrastructureFindings := findInAnnotations(g.key(), infrastructureOf(obj).Annotations)
+	// The reader assumes that annotations are in metadata, so correct the field paths.
 	for i := range infrastructureFindings {
 		infrastructureFindings[i].Field = strings.Replace(infrastructureFindings[i].Field, "metadata.", "spec.infrastructure.", 1)
 	}
@@ -158,7 +162,7 @@ func (g *gateway) readForeign(l *lookup) {
 			onWholeGateway := foreign.FirstFailClosed(gatewayFindings, "")
 			lis.closedByForeignSetting = cmp.Or(onListener, onWholeGateway)
 		}
-		// A finding for a listener that does not exist gets a warning instead of the usual problem.
+		// Drop the findings for listeners that do not exist. warnIfListenerMissing adds a warning for each of them instead.
 		effective := slices.DeleteFunc(slices.Clone(memberFindings), p.warnIfListenerMissing)
 		reportForeign(p.claim, effective, "")
 	}
@@ -201,6 +205,7 @@ func metadataIncludingDraft(o snapshot.Object) snapshot.Marks {
 	combined := snapshot.Marks{
 		Labels: mergeStringMaps(served.Labels, newest.Labels), Annotations: mergeStringMaps(served.Annotations, newest.Annotations),
 	}
+	// An edit with a mistake must not open anything, so the annotation that accepts the risk counts only if both versions have it.
 	bothAcceptRisk := snapshot.IgnoresForeign(served.Annotations) && snapshot.IgnoresForeign(newest.Annotations)
 	if !bothAcceptRisk {
 		delete(combined.Annotations, snapshot.IgnoreForeignAnnotation)
@@ -224,9 +229,11 @@ func mergeStringMaps(base, overrides map[string]string) map[string]string {
 	return both
 }
 
-// foreignOnRules returns the findings for the rules of one version of the route. A policy that names an unknown rule applies to all
-// rules, because the name may be mistyped, and because older CRDs drop rule names.
-// The labels and annotations come from r. version, which may be another version of the same route, supplies only the rule names.
+// foreignOnRules returns the findings for the rules of one version of the route, and the policies that replace other findings. The labels
+// and annotations come from r. The argument version, which may be another version of the same route, supplies only the rule names.
+//
+// A foreign policy that names an unknown rule applies to all rules, because the name may be mistyped, and because older CRDs drop rule
+// names.
 func (r *route) foreignOnRules(version *route) ([]foreign.Finding, []claim.PolicyRef) {
 	metadata := metadataIncludingDraft(r.object)
 	ofAnnotations := r.lookup.index.foreign.annotationReader.Read(r.key(), metadata.Annotations)
@@ -266,15 +273,15 @@ func (f *ruleFaults) recordFailClosed(finding *foreign.Finding, c *claim.Claim) 
 	return finding.Why()
 }
 
-// whyForeignSettingClosesBackend says why a backend must get no requests, or returns "". A route can accept the
-// risk only within its namespace.
+// whyForeignSettingClosesBackend says why a backend must get no requests, or returns "". The cause is foreign access control on the
+// backend's Service.
 func (c *routeContext) whyForeignSettingClosesBackend(field string, backend claim.Backend) string {
 	key := snapshot.Key{Namespace: backend.Namespace, Name: backend.Service}
 	service := c.service(key)
-	// The second result lists the policies that replace the Service's settings. gateway/compose attaches those itself.
 	metadata := snapshot.Marks{Annotations: service.Annotations}
+	// Ignore the second result, the policies that replace the Service's settings, because gateway/compose attaches those itself.
 	findings, _ := c.collectForeignFindings(keyOf(kindService, key), claim.Key{}, metadata, foreign.OfService(service))
-	// The route's own annotations can declare a finding as replaced, or accept the risk.
+	// The route's own annotations can declare a finding as replaced, or accept the risk, but only for a Service in the route's namespace.
 	if key.Namespace == c.meta.Namespace {
 		findings = foreign.RemoveReplaced(findings, c.replaces)
 		if c.ignoresForeign {

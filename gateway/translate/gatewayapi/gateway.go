@@ -17,14 +17,14 @@ import (
 // This file translates Gateways and their ListenerSets into claims, the kind-independent form that the rest of headgate uses. A fault is
 // an error in such an object, which appears in its status.
 //
-// The reader works incrementally, and translates only "stale" objects, which have changed or depend on an object that has. markChanged
-// makes the dependents of an object stale. For example, a new listener makes the routes of its Gateway stale. The sets in r.statuses
-// list the objects whose status must be computed again.
+// The reader is the object that translates all Gateway API objects. It works incrementally, and translates only "stale" objects, which have
+// changed or depend on an object that has. markChanged makes the dependents of an object stale. For example, a new listener makes the
+// routes of its Gateway stale. The sets in r.statuses list the objects whose status must be computed again.
 
 // parent is an object that routes attach to: a Gateway that headgate serves, or a ListenerSet of such a Gateway.
 type parent struct {
-	claim         *claim.Claim // the translated object, with its problems
-	gatewayObject *snapshot.Gateway
+	claim         *claim.Claim      // the translated object, with its problems
+	gatewayObject *snapshot.Gateway // the Gateway itself, or the Gateway of the ListenerSet
 	controller    gatewayv1.GatewayController
 	// refused says why the object as a whole is not accepted. A refused ListenerSet has no listeners here.
 	refused   *fault
@@ -44,7 +44,7 @@ func (p *parent) sameForRoutes(other *parent) bool {
 	if !reflect.DeepEqual(p.gatewayObject.Spec.TLS, other.gatewayObject.Spec.TLS) {
 		return false
 	}
-	// newestOf returns a Gateway's newest version, even if that has a mistake and is not served.
+	// Compare the TLS settings of the newest versions too. newestOf returns that version even if it has a mistake and is not served.
 	if !reflect.DeepEqual(newestOf(p.gatewayObject).Spec.TLS, newestOf(other.gatewayObject).Spec.TLS) {
 		return false
 	}
@@ -72,7 +72,8 @@ func (r *reader) readGateways() {
 	if len(staleGateways) == 0 {
 		return
 	}
-	// Remove all changed Gateways before adding any of them again, because a ListenerSet may have moved between two of them.
+	// Remove all changed Gateways before adding any of them again, because a ListenerSet may have moved between two of them. oldParents keeps
+	// the removed parents for comparison. The second loop deletes each entry that it has dealt with.
 	oldParents := map[claim.Key]*parent{}
 	for key := range staleGateways {
 		if g := r.gateways[key]; g != nil {
@@ -86,7 +87,7 @@ func (r *reader) readGateways() {
 	}
 	for key := range staleGateways {
 		g, warning := r.readGateway(key)
-		if g == nil {
+		if g == nil { // The Gateway was deleted, or headgate does not serve it.
 			delete(oldParents, keyOf(KindGateway, key))
 			r.dropParent(keyOf(KindGateway, key), warning)
 			continue
@@ -175,7 +176,7 @@ func (r *reader) readGateway(key snapshot.Key) (g *gateway, warning *claim.Claim
 		addProblems(p.claim, p.refused)
 		for _, lis := range p.listeners {
 			addProblems(p.claim, lis.refused, lis.conflict)
-			if gatewayClaim.Gateway != nil && lis.translated != nil {
+			if gatewayClaim.Gateway != nil && lis.translated != nil { // gatewayClaim.Gateway is nil if the Gateway is not accepted.
 				gatewayClaim.Gateway.Listeners = append(gatewayClaim.Gateway.Listeners, *lis.translated)
 			}
 		}
@@ -231,7 +232,7 @@ func checkListenerCount(listeners []gatewayv1.Listener) *fault {
 
 // readListenerSets adds the Gateway's ListenerSets to its members, oldest first.
 func (g *gateway) readListenerSets(objects *lookup) {
-	var allowed namespaceFilter
+	var allowed namespaceFilter // the namespaces whose ListenerSets may attach; by default none
 	if a := g.gatewayObject.Spec.AllowedListeners; a != nil && a.Namespaces != nil {
 		var f *fault
 		allowed, f = readNamespaces("spec.allowedListeners.namespaces", g.gatewayObject.Namespace,

@@ -22,9 +22,10 @@ const maxAddresses = 16
 type addressRequest struct {
 	ip      netip.Addr
 	dnsName model.HostName // a DNS name, which is only copied to the status and never resolved
-	fault   *fault         // set if the entry is invalid
+	fault   *fault         // the error for the Gateway's status if the entry is invalid, and otherwise nil
 }
 
+// parseAddressRequest parses one entry of spec.addresses. field is the entry's path for error messages, such as "spec.addresses[0]".
 func parseAddressRequest(field string, a gatewayv1.GatewaySpecAddress) addressRequest {
 	var request addressRequest
 	fail := func(format, written string) addressRequest {
@@ -40,7 +41,7 @@ func parseAddressRequest(field string, a gatewayv1.GatewaySpecAddress) addressRe
 		request.dnsName = name
 	case kind != gatewayv1.IPAddressType:
 		return fail("the type %s is not supported; write IPAddress or Hostname", string(kind))
-	case a.Value != "":
+	case a.Value != "": // An IPAddress entry without a value matches no case, and so requests any free address.
 		ip, err := netip.ParseAddr(a.Value)
 		if err != nil || ip.Zone() != "" {
 			return fail("%s is not an IP address; write one such as 192.0.2.20, or no value for any", a.Value)
@@ -50,20 +51,21 @@ func parseAddressRequest(field string, a gatewayv1.GatewaySpecAddress) addressRe
 	return request
 }
 
-// readAddresses returns the addresses that a Gateway requests. Besides spec.addresses, it reads the annotations with which
-// LoadBalancer Services choose an address or a pool. They may be in spec.infrastructure or on the Gateway itself.
+// readAddresses returns the addresses that a Gateway requests, and also stores the parsed spec.addresses in g.requestedAddresses. Besides
+// spec.addresses, it reads the annotations with which LoadBalancer Services choose an address or a pool. Those annotations may be in
+// spec.infrastructure or on the Gateway itself.
 //
-// The result is the input of the address allocation, which Gateways share with Services.
+// The result is the input of the address allocation, which assigns addresses from the pools to both Gateways and Services.
 func (g *gateway) readAddresses() (addresses *claim.Addresses, addressFault *fault) {
 	obj := g.gatewayObject
 	addresses = &claim.Addresses{Field: "spec.addresses", Labels: obj.Labels, Status: obj.Status}
-	// The allocation takes a host name in the status as a sign that another load balancer serves the object. That only holds for
-	// Services. On a Gateway, headgate itself has copied the name from the spec.
+	// If the status of a Service has a host name, the allocation concludes that another load balancer serves the Service. That conclusion
+	// would be wrong for a Gateway, because headgate itself copies a host name from the spec to the status. So hide the host name.
 	addresses.Status.HasHostname = false
 	if infrastructureLabels := infrastructureOf(obj).Labels; len(infrastructureLabels) > 0 {
 		addresses.Labels = mergeStringMaps(obj.Labels, infrastructureLabels)
 	}
-	var values annotations.Values
+	var values annotations.Values // a.Parse stores the parsed value of each annotation here
 	for _, a := range annotations.AddressAnnotations() {
 		field, text := addressSetting(obj, a.Name)
 		if text == "" {
@@ -145,7 +147,7 @@ func (g *gateway) whyAddressNotGranted(request addressRequest, placement *claim.
 	if request.fault != nil {
 		return request.fault.message
 	}
-	if g.claim.Gateway == nil {
+	if g.claim.Gateway == nil { // The translation of a rejected Gateway lacks this part.
 		return "the Gateway is not accepted"
 	}
 	isDNSName := request.dnsName != "" // needs no allocation
@@ -175,13 +177,13 @@ func (g *gateway) statusAddresses(placement *claim.Placement) []gatewayv1.Gatewa
 // placement is the result of the address allocation.
 func (g *gateway) addressFault(placement *claim.Placement) *fault {
 	switch {
-	case g.claim.Gateway == nil:
+	case g.claim.Gateway == nil: // The translation of a rejected Gateway lacks this part.
 		return newFault("", gatewayv1.GatewayReasonInvalid, "the Gateway is not accepted")
 	case placement.AddressError != "" && len(g.claim.Addresses.Wanted) > 0:
 		return newFault("spec.addresses", gatewayv1.GatewayReasonAddressNotUsable, placement.AddressError)
 	case placement.AddressError != "":
 		return newFault("", gatewayv1.GatewayReasonAddressNotAssigned, placement.AddressError)
-	case len(placement.Addresses) == 0 && !placement.OnHosts:
+	case len(placement.Addresses) == 0 && !placement.OnHosts: // With OnHosts, the Gateway uses the addresses of the edge hosts.
 		return newFault("", gatewayv1.GatewayReasonAddressNotAssigned, "the Gateway has no address")
 	case placement.Pending:
 		return newFault("", gatewayv1.GatewayReasonPending, "the address is served once it stands in the status")

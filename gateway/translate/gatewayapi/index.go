@@ -25,10 +25,10 @@ type index struct {
 	grants         relation[string, *snapshot.ReferenceGrant]         // by namespace
 	tlsPolicies    relation[snapshot.Key, *snapshot.BackendTLSPolicy] // by Service
 	listenerSets   relation[snapshot.Key, *snapshot.ListenerSet]      // by Gateway
-	keyPairErrors  map[snapshot.Key]error                             // by Secret: the cached result of parsing its certificate and key
+	keyPairErrors  map[snapshot.Key]error                             // by Secret: the cached error from parsing its key pair, or nil
 
-	parsedTLSPolicies map[*snapshot.BackendTLSPolicy]*parsedTLSPolicy
-	foreign           foreignIndex // policies and annotations for other gateway products
+	parsedTLSPolicies map[*snapshot.BackendTLSPolicy]*parsedTLSPolicy // a cache
+	foreign           foreignIndex                                    // policies and annotations for other gateway products
 }
 
 func newIndex(s Source) *index {
@@ -66,6 +66,7 @@ func eachChange[T any, P objectPointer[T]](old, next []*T, change func(key snaps
 	snapshot.EachChange(old, next, func(o *T) snapshot.Key { return P(o).Metadata().Key }, change)
 }
 
+// eachChangedKey is like eachChange, but passes only the kind and the key of each changed object.
 func eachChangedKey[T any, P objectPointer[T]](kind string, old, next []*T, change func(kind string, key snapshot.Key)) {
 	eachChange[T, P](old, next, func(key snapshot.Key, _, _ *T) { change(kind, key) })
 }
@@ -87,7 +88,9 @@ func (index *index) applySnapshot(s *snapshot.Snapshot) {
 	eachChange(previous.BackendTLSPolicies, s.BackendTLSPolicies, index.updateBackendTLSPolicy)
 	index.updateForeignPolicies(previous.ForeignPolicies, s.ForeignPolicies)
 	index.updateForeignObjects(s)
-	if len(index.dependenciesByReader) == 0 { // Nothing has any dependencies, so Gateway API is not in use.
+	// If no translation has any dependencies, Gateway API is not in use, and the comparisons below can be skipped. They would also remove
+	// outdated entries from keyPairErrors, so empty that cache.
+	if len(index.dependenciesByReader) == 0 {
 		clear(index.keyPairErrors)
 		return
 	}
@@ -102,7 +105,8 @@ func (index *index) applySnapshot(s *snapshot.Snapshot) {
 	eachChange(previous.Secrets, s.Secrets, func(key snapshot.Key, old, next *snapshot.Secret) {
 		delete(index.keyPairErrors, key)
 		index.markChanged(kindSecret, key)
-		// Depending on kindSecret makes the daemon fetch a Secret. This query is for translations that only use it if it is there anyway.
+		// A translation that only uses a Secret if it is already loaded depends on this query instead. A dependency on kindSecret would make the
+		// daemon fetch the Secret.
 		index.markChanged(queryLoadedSecret, key)
 		addedOrRemoved := old == nil || next == nil
 		if key.Namespace == claim.IssuedNamespace && addedOrRemoved { // This namespace holds the ACME certificates.
@@ -115,6 +119,8 @@ func (index *index) applySnapshot(s *snapshot.Snapshot) {
 	}
 }
 
+// updateListenerSet marks the old and the new Gateway of a changed ListenerSet as stale, because a ListenerSet is translated as part of its
+// Gateway.
 func (index *index) updateListenerSet(key snapshot.Key, old, next *snapshot.ListenerSet) {
 	if gateway, ok := gatewayOfSet(old); ok {
 		index.listenerSets.remove(gateway, old)
@@ -165,7 +171,7 @@ func targetedServices(p *snapshot.BackendTLSPolicy) []snapshot.Key {
 	var services []snapshot.Key
 	for _, ref := range p.Spec.TargetRefs {
 		if ref.Group == "" && ref.Kind == kindService {
-			services = append(services, refKey(p.Namespace, &p.TargetNamespace, ref.Name))
+			services = append(services, refKey(p.Namespace, &p.TargetNamespace, ref.Name)) // TargetNamespace, if set, overrides p.Namespace.
 		}
 	}
 	return services

@@ -24,8 +24,9 @@ const (
 
 // listener is one entry of spec.listeners of a Gateway or ListenerSet.
 type listener struct {
-	// The translation of routes may read only this first group of fields. If any other field changes, for example the certificate, the
-	// routes are not translated again. They then keep pointing to the previous listener struct, whose other fields are outdated.
+	// The translation of routes may read only the fields from here to policies. If any later field changes, for example because of a new
+	// certificate, the routes are not translated again. They then keep pointing to the previous listener struct, whose later fields are
+	// outdated.
 	id                model.ListenerID
 	spec              gatewayv1.Listener
 	host              model.HostName
@@ -70,7 +71,8 @@ func (l *listener) possibleKinds() []string {
 // readListeners translates the listeners of p, which is the Gateway itself or one of its ListenerSets.
 func (g *gateway) readListeners(objects *lookup, p *parent, specs []gatewayv1.Listener) {
 	parentClaim := p.claim // the translated form of p, which also collects its problems
-	// Only the Gateway's own annotation decides about automatic certificates (ACME). Its ListenerSets inherit that.
+	// Only the Gateway's own annotation decides about automatic certificates (ACME), and its ListenerSets inherit that decision. g.parent is
+	// the Gateway itself.
 	if p == g.parent {
 		g.acme = objects.index.acme.ParseAnnotation(parentClaim, g.gatewayObject.Annotations)
 	}
@@ -109,7 +111,8 @@ func (l *listener) reportUnresolved(c *claim.Claim, f *fault) {
 	l.unresolved = cmp.Or(l.unresolved, f)
 }
 
-// validateIdentity validates the listener's name, protocol, port and host name, and sets l.host.
+// validateIdentity validates the listener's name, protocol, port and host name, and sets l.host. earlier holds the preceding listeners of
+// the same Gateway or ListenerSet.
 func (l *listener) validateIdentity(earlier []*listener) *fault {
 	spec := &l.spec
 	host, hostErr := model.ParseHostName(string(valueOr(spec.Hostname, "")))

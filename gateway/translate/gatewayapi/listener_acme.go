@@ -16,8 +16,8 @@ import (
 // an HTTPS listener for *.shop.test without certificateRefs can get a certificate for the hostname of each route, such as a.shop.test.
 //
 // In these functions, l.spec is the listener as the user wrote it, and l.translated is the result. The claim c is the translation of the
-// listener's Gateway or ListenerSet, and collects its problems. A lookup reads other objects. Its method dependOn has the Gateway
-// translated again when such an object changes.
+// listener's Gateway or ListenerSet, and collects its problems. objects looks up other objects. After a call of its method dependOn, the
+// Gateway is translated again whenever the named object changes.
 
 // useACME sets up automatic certificates for a listener that terminates TLS. It orders a certificate for the listener's host name,
 // or for the host names of its routes if the listener has a wildcard or no host name. It also lists the matching certificates that
@@ -28,7 +28,7 @@ func (l *listener) useACME(objects *lookup, c *claim.Claim, preference claim.ACM
 	if preference == claim.ACMERefused {
 		return false
 	}
-	acme := objects.index.acme
+	acme := objects.index.acme // the ACME settings of headgate.yaml
 	isRequested := preference == claim.ACMEWanted
 	hasNoSecrets := l.spec.TLS == nil || len(l.spec.TLS.CertificateRefs) == 0
 	ordersByDefault := preference == claim.ACMEUnset && hasNoSecrets && acme.On
@@ -39,7 +39,8 @@ func (l *listener) useACME(objects *lookup, c *claim.Claim, preference claim.ACM
 		return false
 	}
 
-	// Without the annotation, a certificate is ordered only if the administrator has listed the namespace or the domain.
+	// Without the annotation, a certificate is ordered only if the administrator has listed the namespace or the domain. OrdersOnlyListedNames
+	// applies that rule to the names of the routes, and AppliesByDefault applies it to the listener's own name.
 	if l.servesManyNames() {
 		l.translated.HasCertificatePerRoute = true
 		l.translated.OrdersOnlyListedNames = !isRequested
@@ -47,6 +48,7 @@ func (l *listener) useACME(objects *lookup, c *claim.Claim, preference claim.ACM
 	if isRequested || acme.AppliesByDefault(c.Meta.Namespace, l.host) {
 		name, whyNotOrdered := acme.NameFor(l.host)
 		l.translated.ACMEOrderName = name
+		// A listener with a certificate for each route works without one for its own name, so it needs no warning.
 		if whyNotOrdered != "" && !l.translated.HasCertificatePerRoute {
 			c.Problems = append(c.Problems, c.Warning(l.field+".hostname", problem.CertificateNotIssued, whyNotOrdered))
 		}
@@ -82,7 +84,8 @@ func (l *lookup) hasStoredCertificateUnder(host model.HostName) bool {
 	l.dependOn(queryACMENames, snapshot.Key{}) // a dependency on the whole list of stored certificates, so it has no key
 	secrets := l.index.latestSnapshot.Secrets
 	compare := func(s *snapshot.Secret, key snapshot.Key) int { return s.Compare(key) }
-	// Secrets are sorted by namespace, so jump to the first Secret of that namespace. Its Secrets are named after their hosts.
+	// Secrets are sorted by namespace and name, so the key with an empty name finds the first Secret in IssuedNamespace. Each Secret there is
+	// named after its host. For example, "a.shop.test" matches the host "*.shop.test".
 	first, _ := slices.BinarySearchFunc(secrets, claim.IssuedKey(""), compare)
 	for _, secret := range secrets[first:] {
 		if secret.Namespace != claim.IssuedNamespace {
@@ -98,7 +101,7 @@ func (l *lookup) hasStoredCertificateUnder(host model.HostName) bool {
 // addStoredCertificates gives the listener the stored certificates for its own host name.
 func (l *listener) addStoredCertificates(objects *lookup) {
 	for _, key := range objects.index.acme.StoredFor(l.host) {
-		objects.dependOn(queryLoadedSecret, key)
+		objects.dependOn(queryLoadedSecret, key) // Depend on the Secret without asking the cluster for it.
 		if find(objects.index.latestSnapshot.Secrets, key) != nil {
 			l.translated.StoredCertificates = append(l.translated.StoredCertificates, key)
 		}
@@ -116,8 +119,9 @@ func (l *listener) waitForACME(c *claim.Claim, field string) {
 	l.translated.Closed = l.spec.Protocol != gatewayv1.HTTPSProtocolType
 }
 
-// lacksCertificate reports whether an open listener may have no valid certificate for some clients. That happens while it waits for
-// ACME, or if it serves many names and only has the certificates that were stored earlier.
+// lacksCertificate reports whether an open listener may have no valid certificate for some clients. That happens while it waits for ACME.
+// It also happens if the listener serves many names, has no Secret, and orders nothing, so that it has only the certificates that were
+// stored earlier.
 func (l *listener) lacksCertificate() bool {
 	if l.waitsForACME {
 		return true

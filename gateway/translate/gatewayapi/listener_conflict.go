@@ -11,7 +11,7 @@ import (
 	"headgate/gateway/problem"
 )
 
-// A listener's spec is the listener as the user wrote it. Its field translated is headgate's form of it, and is nil if the listener is
+// In this file, l.spec is a listener as the user wrote it. l.translated is headgate's form of the listener, and is nil if the listener is
 // disabled. A parent is an object that has listeners: a Gateway or one of its ListenerSets.
 
 // listenerKey is a map key for finding listeners that conflict. It identifies a port, or a host name on a port.
@@ -52,10 +52,11 @@ func (l *listener) conflictWith(other *listener, otherName string) *fault {
 // resolveListenerConflicts disables conflicting listeners. The Gateway wins over its ListenerSets, and an older set wins over a newer one.
 // If two listeners of the same object conflict, both are disabled. A listener that has lost to another object causes no further conflicts.
 func (g *gateway) resolveListenerConflicts() {
-	const earlier = "the Gateway or an older ListenerSet"
-	// These maps hold the listeners accepted so far. The members are the Gateway and its ListenerSets, in order of precedence.
+	const earlier = "the Gateway or an older ListenerSet" // describes the other listener in the message
+	// These maps hold the listeners that have been accepted so far, by port and by port and host name.
 	ports := map[listenerKey]*listener{}
 	hosts := map[listenerKey]*listener{}
+	// The members are the Gateway and its ListenerSets, in order of precedence.
 	for _, p := range g.members {
 		// First drop the listeners that conflict with an earlier object, and then those that conflict within this object.
 		p.dropConflicted(func(l *listener) *fault {

@@ -53,8 +53,8 @@ func (l *listener) readTLS(objects *lookup, c *claim.Claim, acme claim.ACMEPrefe
 	}
 	const invalidRefReason = string(gatewayv1.ListenerReasonInvalidCertificateRef)
 	field := l.field + ".tls.certificateRefs"
-	// Without a usable Secret, a listener can rely on automatic certificates (ACME) alone. If it has ordered a certificate but
-	// none is stored yet, it has to wait.
+	// Without a usable Secret, a listener can rely on automatic certificates (ACME) alone. useACME sets those up, and reports whether they are
+	// enough. If the listener has ordered a certificate but none is stored yet, it has to wait.
 	coveredByACME := l.useACME(objects, c, acme)
 	if coveredByACME && !l.hasSecret(objects, c) {
 		if l.translated.ACMEOrderName != "" && len(l.translated.StoredCertificates) == 0 {
@@ -65,8 +65,8 @@ func (l *listener) readTLS(objects *lookup, c *claim.Claim, acme claim.ACMEPrefe
 	if len(tls.CertificateRefs) == 0 {
 		l.reportUnresolved(c, newFault(field, invalidRefReason, "the listener has no certificate; name a Secret of type kubernetes.io/tls"))
 	}
-	// A broken reference is no error if the listener has a stored certificate that ACME keeps renewing. A certificate that it only falls
-	// back to is not renewed.
+	// A broken reference is no error if the listener has a stored certificate that ACME keeps renewing. With FallsBackToStored, the listener
+	// orders nothing and only uses certificates from earlier orders, which are not renewed.
 	hasRenewedCertificate := len(l.translated.StoredCertificates) > 0 && !l.translated.FallsBackToStored
 	for i, ref := range tls.CertificateRefs {
 		key, f := objects.resolveCertificateRef(c.Key(), fmt.Sprintf("%s[%d]", field, i), ref, invalidRefReason)
@@ -84,7 +84,7 @@ func (l *listener) readTLS(objects *lookup, c *claim.Claim, acme claim.ACMEPrefe
 // clientValidation is the client certificate validation for one port, from spec.tls.frontend.
 type clientValidation struct {
 	claim.ClientAuthorities
-	unresolved *fault
+	unresolved *fault // the error of the first CA bundle that cannot be used, or nil
 }
 
 // clientValidationOf returns the client certificate settings for a port and their field path. They are nil if clients are not verified.
@@ -114,7 +114,8 @@ func (g *gateway) allowsInsecureFallback() bool {
 // applyClientValidation applies the Gateway's spec.tls.frontend to a listener of the Gateway or of a ListenerSet.
 func (g *gateway) applyClientValidation(objects *lookup, l *listener, c *claim.Claim) {
 	field, settings := clientValidationOf(g.gatewayObject, l.spec.Port)
-	// If the Gateway's manifest has a mistake, its last good version is served. Fail closed if the new version verifies clients differently.
+	// If the Gateway's manifest has a mistake, its last good version is served, and newestOf returns the readable part of the new version.
+	// Fail closed if that version verifies clients differently.
 	_, newest := clientValidationOf(newestOf(g.gatewayObject), l.spec.Port)
 	if newest != nil && l.spec.Protocol == gatewayv1.HTTPSProtocolType && !equality.Semantic.DeepEqual(settings, newest) {
 		l.refused = cmp.Or(l.refused, newFault(l.field, problem.ClosedForProtection, fmt.Sprintf(
@@ -124,7 +125,7 @@ func (g *gateway) applyClientValidation(objects *lookup, l *listener, c *claim.C
 		return
 	}
 	if l.spec.Protocol != gatewayv1.HTTPSProtocolType {
-		// Warn only about a listener that terminates TLS, which is the case if it has certificates.
+		// Clients are verified only on HTTPS listeners. Warn if this listener terminates TLS too, which is the case if it has certificates.
 		if len(l.translated.Certificates)+len(l.translated.StoredCertificates) > 0 {
 			c.Problems = append(c.Problems, c.Warning(l.field, problem.Unsupported, "clients of this listener are not verified: "+
 				"spec.tls.frontend holds for HTTPS only; write the mode Passthrough and verify them in the backend, or exempt the port in perPort"))
@@ -149,6 +150,7 @@ func (g *gateway) applyClientValidation(objects *lookup, l *listener, c *claim.C
 func (g *gateway) readClientValidation(objects *lookup, field string, settings *gatewayv1.FrontendTLSValidation) *clientValidation {
 	validation := &clientValidation{}
 	validation.Optional = settings.Mode == gatewayv1.AllowInsecureFallback
+	// An unknown mode is reported, and then treated as the stricter mode, AllowValidOnly.
 	if !validation.Optional && settings.Mode != "" && settings.Mode != gatewayv1.AllowValidOnly {
 		addProblems(g.claim, newFault(field+".mode", gatewayv1.ListenerReasonUnsupportedValue,
 			problem.Quote(string(settings.Mode))+
@@ -188,8 +190,8 @@ func (l *lookup) loadClientCABundle(field, namespace string, ref gatewayv1.Objec
 	}
 	const absent = "it does not exist, or has no key ca.crt; write the certificates of the authorities there, in PEM"
 	f := newFault(field, gatewayv1.ListenerReasonInvalidCACertificateRef, fmt.Sprintf("%s cannot be used: %s", key, cmp.Or(why, absent)))
-	if why == "" {
-		f = f.causedByMissing(key.Kind, key.Key) // Record which object is missing.
+	if why == "" { // The object or its key ca.crt does not exist.
+		f = f.causedByMissing(key.Kind, key.Key)
 	}
 	return bundle, f
 }
@@ -199,13 +201,14 @@ func clientCAsInSecret(secret *snapshot.Secret) (certificates, whyUnusable strin
 	if secret == nil {
 		return "", ""
 	}
-	if secret.Draft != nil { // The Secret has an invalid edit, which may have been meant to remove a CA.
+	if secret.Draft != nil { // The Secret's manifest has an invalid edit, which may have been meant to remove a CA. So fail closed.
 		return "", snapshot.DraftMessage
 	}
 	return string(secret.Data["ca.crt"]), ""
 }
 
-// clientCAsInConfigMap is like clientCAsInSecret. The reason only matters if there are no certificates.
+// clientCAsInConfigMap is like clientCAsInSecret, but may return both certificates and a reason. The caller uses the reason only if there
+// are no certificates.
 func clientCAsInConfigMap(configMap *snapshot.ConfigMap) (certificates, whyUnusable string) {
 	if configMap == nil {
 		return "", ""

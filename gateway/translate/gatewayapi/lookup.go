@@ -28,7 +28,7 @@ func (index *index) newLookup(dependent claim.Key) *lookup {
 	return &lookup{index: index, dependent: dependent}
 }
 
-// dependOn records a dependency. kind is a Kubernetes kind, or one of these queries:
+// dependOn records a dependency. kind is a Kubernetes kind, or the name of a query for derived data. This file uses these queries:
 //   - queryGrantsInNamespace: all ReferenceGrants of the namespace key.Name.
 //   - queryTLSPoliciesOfService: all BackendTLSPolicies of a Service.
 //   - queryLoadedSecret: a Secret. Unlike kindSecret, this does not make the daemon fetch the Secret.
@@ -62,7 +62,8 @@ func (l *lookup) backendTLSPolicies(service snapshot.Key) []*snapshot.BackendTLS
 	})
 }
 
-// isKindUnreadable reports whether headgate failed to read a kind of object, so that the snapshot may be incomplete.
+// isKindUnreadable reports whether headgate failed to read a kind of object, so that the snapshot may be incomplete. A kind whose CRD is
+// not installed does not count, because it has no objects.
 func (l *lookup) isKindUnreadable(kind string) bool {
 	l.dependOn(queryUnreadKinds, snapshot.Key{})
 	return slices.ContainsFunc(l.index.latestSnapshot.UnreadableKinds, func(u snapshot.Unread) bool {
@@ -70,7 +71,8 @@ func (l *lookup) isKindUnreadable(kind string) bool {
 	})
 }
 
-// permitted reports whether a reference to a core object is allowed. Across namespaces, that requires a ReferenceGrant.
+// permitted reports whether an object may reference an object of Kubernetes' core API group, such as a Service or a Secret. Across
+// namespaces, that requires a ReferenceGrant.
 func (l *lookup) permitted(fromKind, fromNamespace, toKind string, to snapshot.Key) bool {
 	if fromNamespace == to.Namespace {
 		return true

@@ -28,9 +28,11 @@ var (
 	matchMethod = regexp.MustCompile(`^(GET|HEAD|POST|PUT|DELETE|CONNECT|OPTIONS|TRACE|PATCH)$`)
 )
 
-// matchReader translates one entry of a route rule's matches. An invalid match fails closed. For example, a match for the path /admin
-// and the invalid method "post" loses its method, and so covers every request that the author may have meant. It is also marked as
-// invalid, so that all requests for /admin get an error, instead of falling through to a less protected rule.
+// matchReader translates one entry of a route rule's matches.
+//
+// An invalid match fails closed. For example, take a match for the path /admin and the invalid method "post". The reader drops the method,
+// so that the match covers every request that the author may have meant. It also marks the match as invalid. All requests for /admin then
+// get an error, instead of falling through to a less protected rule.
 type matchReader struct {
 	// Match is the result. Its Value is the path, which is a prefix unless Exact or Regex is set.
 	claim.Match
@@ -82,7 +84,7 @@ func grpcMatch(ctx *routeContext, field string, spec gatewayv1.GRPCRouteMatch) c
 }
 
 func (m *matchReader) result() claim.Match {
-	// When stays nil if only the path counts.
+	// The field When holds the conditions. It stays nil if the match has none, so that only the path counts.
 	if conditions := m.conditions; !conditions.Equal(&model.Conditions{}) {
 		m.When = &conditions
 	}
@@ -166,7 +168,7 @@ func (m *matchReader) readGRPCMethod(kind gatewayv1.GRPCMethodMatchType, service
 func (m *matchReader) readExactGRPCMethod(service, method string) {
 	if strings.Contains(service+method, "/") {
 		m.reportInvalid("method", "service or method holds a slash; write them apart, such as service: shop.Cart and method: Add")
-		m.Value = path.Clean("/" + service + "/" + method) // Reject the calls that the author has probably meant.
+		m.Value = path.Clean("/" + service + "/" + method) // The invalid match covers the calls that the author has probably meant.
 		return
 	}
 	// A fully qualified service name may start with a dot, which is not part of the path.

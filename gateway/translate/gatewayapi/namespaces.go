@@ -20,8 +20,9 @@ type namespaceFilter struct {
 	selector      labels.Selector
 }
 
-// readNamespaces parses the fields "from" and "selector" below the path field, such as "spec.allowedListeners.namespaces". If they are
-// invalid, it returns a filter that allows no namespace, and a fault, which is an error for the status of the object.
+// readNamespaces parses the fields "from" and "selector" of a namespace filter. field is the filter's path, such as
+// "spec.allowedListeners.namespaces". If the filter is invalid, the function returns one that allows no namespace, and a fault, which is an
+// error for the status of the object.
 func readNamespaces(field, ownNamespace string, from gatewayv1.FromNamespaces, selector *metav1.LabelSelector) (namespaceFilter, *fault) {
 	fail := func(subfield, message string) (namespaceFilter, *fault) {
 		return namespaceFilter{}, newFault(field+subfield, gatewayv1.ListenerReasonUnsupportedValue, message+"; until then nothing attaches")
@@ -43,9 +44,11 @@ func readNamespaces(field, ownNamespace string, from gatewayv1.FromNamespaces, s
 	return fail(".from", fmt.Sprintf("%s is not supported; write Same, All or Selector", problem.Quote(string(from))))
 }
 
-// admits reports whether the filter allows an object's namespace. A selector never matches a Namespace that has not been read,
-// because a selector such as "label x is absent" would match it by mistake. Objects from manifest files (Origin is set) are the exception:
-// they need no Namespace object, so their namespace is assumed to have only the standard name label.
+// admits reports whether the filter allows an object's namespace.
+//
+// A selector needs the labels of the Namespace object. If that object has not been read, the selector does not match. Assuming no labels
+// would be unsafe, because a selector such as "label x is absent" would then match by mistake. An object from a manifest file (Origin is
+// set) is the exception. It needs no Namespace object, so its namespace is assumed to have only the standard name label.
 func (l *lookup) admits(f namespaceFilter, object *snapshot.Meta) bool {
 	if f.selector == nil {
 		isSameNamespace := f.onlyNamespace != "" && f.onlyNamespace == object.Namespace

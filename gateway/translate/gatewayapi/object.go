@@ -30,7 +30,8 @@ func (o claimObject) RulesField() string {
 	return "spec.rules"
 }
 
-// PathFields returns the fields that define one path of a route, such as "spec.rules[0].matches[1]". Whole is the enclosing rule.
+// PathFields returns the fields that define one path of a route. For example, Match is "spec.rules[0].matches[1]", and Whole is the
+// enclosing rule, "spec.rules[0]".
 func (claimObject) PathFields(at claim.Position) claim.PathFields {
 	rule := fmt.Sprintf("spec.rules[%d]", at.Rule)
 	return claim.PathFields{

@@ -39,7 +39,7 @@ type requestRule struct {
 // filterReader translates a list of filters for one match. The match is needed because a rewrite can replace the matched prefix.
 type filterReader func(field string, match claim.Match) *claim.Filters
 
-// ruleBackend is an entry of backendRefs. All fields except ref and filters are set by resolveBackends.
+// ruleBackend is an entry of backendRefs. All fields except ref and readFilters are set by resolveBackends.
 type ruleBackend struct {
 	ref          gatewayv1.BackendRef
 	readFilters  filterReader
@@ -108,7 +108,8 @@ func (r *requestRule) paths(ctx *routeContext) []claim.Path {
 		invalidReason = "the timeouts, retry or sessionPersistence of the rule are invalid"
 	}
 	unenforceableReason := r.findUnenforceableCheck(ctx)
-	// headgate.yaml can attach policies to a rule by its name or by its index.
+	// headgate.yaml can attach policies to a rule by the rule's name or by its index. Store both in ctx.sections, where the translation of the
+	// rule's filters reads them too.
 	ctx.sections = []string{r.name, strconv.Itoa(r.index)}
 	configuredFilters := noFilters
 	if refs := ctx.configuredSectionPolicies(ctx.claim.Key(), ctx.sections...); refs != nil {
@@ -139,7 +140,7 @@ func (r *requestRule) paths(ctx *routeContext) []claim.Path {
 // findUnenforceableCheck looks for access control on the rule that headgate cannot enforce, and reports it in the route's status.
 // It returns the reason why the rule must therefore reject all requests, or "".
 func (r *requestRule) findUnenforceableCheck(ctx *routeContext) string {
-	// An access rule that was written for another gateway product may apply to this rule.
+	// ctx.foreign lists the route's settings that were written for another gateway product. One of them may restrict access to this rule.
 	foreignCheck := foreign.FirstFailClosed(ctx.foreign, r.name)
 	foreignReason := ctx.faults.recordFailClosed(foreignCheck, ctx.claim) // "" if foreignCheck is nil
 	// A field that this release does not know might be an access check too.
@@ -158,9 +159,9 @@ func (r *requestRule) resolveBackends(ctx *routeContext, settings *claim.Setting
 		b := &r.backends[i]
 		b.field = fmt.Sprintf("%s.backendRefs[%d]", r.field, i)
 		backend, port := ctx.resolveBackend(b.field, b.ref.BackendObjectReference)
-		var withProtocol *claim.Settings
-		// port is nil for a broken reference. Otherwise add the backend's protocol and TLS settings, and check whether its Service
-		// has access control for another gateway product.
+		var withProtocol *claim.Settings // the rule's settings, plus the backend's protocol and TLS settings
+		// port is nil for a broken reference. For a valid reference, also check whether the Service has access control that was written for
+		// another gateway product.
 		if port != nil {
 			withProtocol, backend.Invalid = backendSettings(ctx, b.field, settings, backend, port)
 			b.unenforceableReason = ctx.whyForeignSettingClosesBackend(b.field, backend)

@@ -69,7 +69,7 @@ func (r *reader) readDraft(rt *route) *claim.Claim {
 	if rt.meta.Draft == nil && hostnameFault == nil {
 		return nil
 	}
-	draft := routeOf(cmp.Or(rt.meta.Draft, rt.object))
+	draft := routeOf(cmp.Or(rt.meta.Draft, rt.object)) // If only a host name is invalid, the route is its own draft.
 	// The mistake may have removed the draft's parents or host names. In that case, take them from the served version.
 	if len(draft.common.ParentRefs) == 0 && draft.common.UseDefaultGateways == "" {
 		draft.common = rt.common
@@ -82,7 +82,7 @@ func (r *reader) readDraft(rt *route) *claim.Claim {
 			draft.hostnames = append(draft.hostnames, gatewayv1.Hostname(name))
 		}
 	}
-	if draft.hostnames == nil && len(written) > 0 {
+	if draft.hostnames == nil && len(written) > 0 { // No name could be recovered.
 		draft.hostnames = rt.hostnames
 	}
 	// Translate the draft like a normal route. It shares the route's lookup, which records the objects that the translation depends on.
@@ -104,14 +104,15 @@ func (r *route) protectClientCertificateHosts(c *claim.Claim) {
 	// Find the listeners that accept the route and require a valid client certificate. There is one binding for each parent of the route.
 	verifiesClients := map[model.ListenerID]bool{}
 	for _, b := range r.bindings {
-		for _, a := range b.matched {
+		for _, a := range b.matched { // the listeners of that parent that accept the route
 			_, settings := clientValidationOf(newestOf(b.gateway), a.listener.spec.Port)
 			requiresCertificate := settings != nil && settings.Mode != gatewayv1.AllowInsecureFallback
 			verifiesClients[a.listener.id] = requiresCertificate && a.listener.spec.Protocol == gatewayv1.HTTPSProtocolType
 		}
 	}
-	// Several hosts may share one slice of paths, and not all of them require a certificate, so mark the paths in a copy. Each slice is
-	// copied only once: the map finds the copy by the address of the original's first element.
+	// Several hosts may share one slice of paths, and not all of them require a certificate, so the paths are marked in a copy. The hosts that
+	// do require one should share that copy. A slice cannot be a map key, so the map identifies the original slice by the address of its first
+	// element.
 	protectedCopies := map[*claim.Path][]claim.Path{}
 	for i := range c.Hosts {
 		host := &c.Hosts[i]
@@ -130,7 +131,7 @@ func (r *route) protectClientCertificateHosts(c *claim.Claim) {
 	}
 }
 
-// newestOf returns the draft of a Gateway if it has one.
+// newestOf returns the draft of a Gateway if it has one, and otherwise the Gateway itself.
 func newestOf(g *snapshot.Gateway) *snapshot.Gateway {
 	if draft, has := g.Draft.(*snapshot.Gateway); has {
 		return draft
@@ -168,6 +169,7 @@ func narrowRouteNamespaces(served, draft *gatewayv1.Listener) {
 		served.AllowedRoutes.Namespaces = &gatewayv1.RouteNamespaces{From: &draftFrom, Selector: draftSelector}
 		return
 	}
+	// If both versions have a selector, a namespace must match both. selector points into served, so this changes the listener.
 	if draftFrom == gatewayv1.NamespacesFromSelector && selector != nil && draftSelector != nil {
 		addSelectorRequirements(selector, draftSelector)
 	}

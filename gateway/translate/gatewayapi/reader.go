@@ -42,8 +42,8 @@ func newReader(s Source) *reader {
 
 // Read takes a new snapshot, and calls change for each claim that differs from before. A nil claim means that it was removed.
 //
-// The result, which the interface claim.Reader requires, says whether headgate may have gained or lost responsibility for unchanged
-// objects. It is always false here, because that responsibility depends only on the claim itself.
+// The interface claim.Reader requires the result, which says whether an unchanged object may have started or stopped being meant for
+// headgate. The result is always false here, because Owns decides that from the object's claim alone.
 func (r *reader) Read(s *snapshot.Snapshot, change func(claim.Key, *claim.Claim)) bool {
 	r.applySnapshot(s)
 	if len(r.stale) == 0 {
@@ -79,8 +79,11 @@ func (r *reader) publish(key claim.Key, c *claim.Claim) {
 	r.onClaimChanged(key, c)
 }
 
-// orphanWarning returns a claim that only warns about a missing GatewayClass or parent. It does so only for objects from manifest files
-// (Origin is set), because an object in a cluster may be meant for another controller. f describes the missing reference.
+// orphanWarning returns the claim for an orphan, which is an object whose GatewayClass or parent is missing. The claim serves nothing, and
+// only carries a warning. f describes the missing reference, or is nil if there is none.
+//
+// Only an object from a manifest file, which has an Origin, gets the warning. For an object in a cluster the result is nil, because that
+// object may be meant for another controller.
 func orphanWarning(kind string, meta *snapshot.Meta, f *fault) *claim.Claim {
 	if meta.Origin == "" || f == nil {
 		return nil

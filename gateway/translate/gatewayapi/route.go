@@ -28,7 +28,7 @@ type route struct {
 	kind      string
 	object    snapshot.Object
 	meta      *snapshot.Meta
-	common    *gatewayv1.CommonRouteSpec
+	common    *gatewayv1.CommonRouteSpec // the fields that all route kinds have: parentRefs and useDefaultGateways
 	hostnames []gatewayv1.Hostname
 	ruleCount int
 	// translatePaths is set for HTTPRoutes and GRPCRoutes.
@@ -72,6 +72,7 @@ func findRoute(s *snapshot.Snapshot, key claim.Key) *route {
 	return nil
 }
 
+// routeIn finds a route in a sorted list of one kind. P is the pointer type *T, and the conversion P(o) gives access to its methods.
 func routeIn[T any, P objectPointer[T]](list []*T, key snapshot.Key) *route {
 	if o := find[T, P](list, key); o != nil {
 		return routeOf(P(o))
@@ -151,7 +152,7 @@ func (r *reader) reattach(key claim.Key) *route {
 	}
 	rt.lookup = routeLookup
 	rt.draft = r.readDraft(rt)
-	// A route that has never had a valid version (OnlyDraft) attaches to nothing.
+	// A route that has never had a valid version, but only a draft, attaches to nothing.
 	if !rt.meta.OnlyDraft() {
 		r.bindParents(rt)
 	}
@@ -184,7 +185,7 @@ func (r *route) buildClaim(version *route) (c *claim.Claim, paths []claim.Path) 
 	r.serviceUses = nil
 	c = newClaim(r.kind, r.meta)
 	c.Policies = annotatedPolicies(r.key(), version.object)
-	// The draft of a TLS, TCP or UDP route is not translated separately, so add its policies here.
+	// readDraft does not translate the draft of a TLS, TCP or UDP route, so add the draft's policies here.
 	if r.isStreamRoute() {
 		c.Policies = withDraftPolicies(r.key(), version.object)
 	}
@@ -200,6 +201,7 @@ func (r *route) buildClaim(version *route) (c *claim.Claim, paths []claim.Path) 
 	if warning := orphanWarning(r.kind, r.meta, r.missingParent); warning != nil {
 		c.Problems = warning.Problems
 	}
+	// Translate the route for each Gateway in turn. Each call gets the translation for the previous Gateway, and reuses it if it can.
 	var previous *translation
 	for _, bindings := range r.bindingsByGateway() {
 		previous = r.translateForGateway(bindings, version, c, previous)
@@ -231,8 +233,9 @@ type translation struct {
 	paths []claim.Path
 }
 
-// isReusableFor reports whether the translation can be reused for another Gateway. Only the Gateway's client certificate
-// and its namespace can change the result.
+// isReusableFor reports whether the translation can be reused for another Gateway. Only two things about a Gateway can change the result:
+// its namespace, and the client certificate that it presents to backends. So two Gateways can share a translation if neither has such a
+// certificate, and if their namespaces are equal or do not matter.
 func (t *translation) isReusableFor(gateway *snapshot.Gateway) bool {
 	if t.dependsOnGatewayNamespace && t.gateway.Namespace != gateway.Namespace {
 		return false
@@ -256,8 +259,9 @@ func (r *route) translateRules(version *route, gateway *snapshot.Gateway, c *cla
 	return &translation{routeContext: ctx, paths: version.translatePaths(ctx)}
 }
 
-// attachWithinPathLimit attaches a route to the listeners that accept it, and returns those listeners with their host names.
-// All hosts of a route together may have maxRoutePaths paths. A parent that would exceed that limit is rejected as a whole.
+// attachWithinPathLimit attaches a route to the listeners that accept it, and returns those listeners with their host names. All hosts of a
+// route together may have maxRoutePaths paths, including the hosts that c already has from other Gateways. A parent that would exceed that
+// limit is rejected as a whole.
 func attachWithinPathLimit(c *claim.Claim, bindings []*binding, pathsPerHost int) []attachment {
 	remainingPaths := maxRoutePaths
 	for i := range c.Hosts {
@@ -291,7 +295,7 @@ func attachWithinPathLimit(c *claim.Claim, bindings []*binding, pathsPerHost int
 func (r *route) translateForGateway(bindings []*binding, version *route, c *claim.Claim, previous *translation) *translation {
 	gateway := bindings[0].gateway
 	rules := previous
-	if rules == nil || r.isStreamRoute() {
+	if rules == nil || r.isStreamRoute() { // A stream route has no paths to reuse, and needs a context for this Gateway.
 		rules = r.translateRules(version, gateway, c)
 	}
 	// rules may still belong to another Gateway. That is fine for counting, because the number of paths is the same for all Gateways.

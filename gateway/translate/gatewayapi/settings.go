@@ -36,7 +36,7 @@ var (
 type settingsReader struct {
 	ctx      *routeContext
 	rulePath string // the rule's field path, such as "spec.rules[0]"
-	failed   bool
+	failed   bool   // set once any setting has turned out to be invalid
 }
 
 // ruleSettings translates a rule's timeouts, retries and session persistence. Each of them may be nil.
@@ -118,8 +118,9 @@ func (r *settingsReader) session(in *gatewayv1.SessionPersistence) *model.Sessio
 		Name:     cmp.Or(valueOr(in.SessionName, ""), "headgate-session-"+hex.EncodeToString(ruleHash[:4])),
 		Lifetime: r.duration(fieldPrefix+"absoluteTimeout", in.AbsoluteTimeout, 0),
 	}
-	// Derive the secret that signs session tokens from the route's UID, which all edge hosts know and clients do not. A route from
-	// a manifest file has no UID, so use its name. FormerUID is the UID before a move to another cluster, and lets sessions survive it.
+	// Derive the secret that signs session tokens from the route's UID, which all edge hosts know and clients do not. If the route has moved
+	// to another cluster, FormerUID is its UID in the old cluster. Using that UID lets the sessions survive the move. A route from a manifest
+	// file has no UID, so its name is used.
 	seed := cmp.Or(r.ctx.meta.FormerUID, r.ctx.meta.UID, routeName)
 	key := sha256.Sum256([]byte("headgate session " + seed + " " + out.Name))
 	out.Key = hex.AppendEncode(nil, key[:16])
@@ -197,7 +198,7 @@ func backendSettings(
 		proxying.Protocol = model.ProtocolGRPCS
 	case http2:
 		proxying.Protocol = model.ProtocolGRPC
-	default:
+	default: // TLS with HTTP/1.1
 		proxying.Protocol = model.ProtocolHTTPS
 	}
 	if tls != nil {

@@ -18,7 +18,7 @@ import (
 //
 // A Statuses value is immutable. The lists are sorted by key, and an unchanged entry keeps its pointer from one build to the next.
 type Statuses struct {
-	Controllers  []string
+	Controllers  []string // the controller names that headgate serves
 	Classes      []*Status[gatewayv1.GatewayClassStatus]
 	Gateways     []*Status[gatewayv1.GatewayStatus]
 	ListenerSets []*Status[gatewayv1.ListenerSetStatus]
@@ -44,8 +44,8 @@ type Parent struct {
 	Gateway *snapshot.Gateway
 	// Listeners holds the spec of each listener, in the same order as the listeners in the status.
 	Listeners []gatewayv1.Listener
-	// OnHosts is true if the Gateway has no address of its own and shares the addresses of the Ingresses.
-	// The writer of the status must then put those addresses first.
+	// OnHosts is true if the Gateway has no address of its own and shares the addresses of the Ingresses. The computed status does not contain
+	// those addresses, so the code that writes the status must put them at the start of status.addresses.
 	OnHosts            bool
 	RequestedAddresses []AddressVerdict // the result for each entry of spec.addresses
 	// Shadow is set while another controller still writes the status of the Gateway.
@@ -124,7 +124,8 @@ type statusCache struct {
 	outcomes map[snapshot.Key]*gatewayOutcome // the addresses and listener errors of each Gateway
 	attached map[model.ListenerID]int32       // the number of routes on each listener
 	problems []problem.Problem                // the problems that the two maps below were built from
-	// Errors that later stages found in each route: rules that gateway/compose or the proxy rejected, and policies that cannot be used.
+	// These two maps hold the errors that later stages found in each route. rejected has the rules that gateway/compose or the proxy rejected,
+	// and unresolved has the policies that cannot be used.
 	rejected, unresolved map[claim.Key][]*fault
 }
 
@@ -143,7 +144,7 @@ func newStatusCache(s Source) statusCache {
 // Report updates the statuses with the results of the later stages, and returns them. It implements claim.Reporter.
 //
 // The reader translates the Gateway API objects at the start of a build. Only later does the build assign addresses, or find that a
-// route's regular expression is invalid. So it calls Report at its end, with those findings.
+// route's regular expression is invalid. So the build calls Report at its end, with those findings.
 func (r *reader) Report(found claim.Findings) claim.Report {
 	cache := &r.statuses
 	if len(r.routes) > 0 {
@@ -151,6 +152,7 @@ func (r *reader) Report(found claim.Findings) claim.Report {
 	}
 	r.updateRouteStatuses()
 	r.updateParentStatuses(found.Placements) // A placement holds the addresses and ports that a Gateway was assigned.
+	// Each commit below sets changed to true if its list has changed. Without any change, the previous result is returned again.
 	changed := false
 	next := Statuses{
 		Controllers: r.ControllerNames, Classes: cache.classes.commit(&changed), Gateways: cache.gateways.commit(&changed),

@@ -22,7 +22,7 @@ const conditionDefault = "DefaultGateway"
 // gatewayOutcome holds the inputs that the statuses of a Gateway and of its ListenerSets share.
 // The Placement comes from gateway/compose, and has the assigned addresses and any port conflicts or certificate errors.
 type gatewayOutcome struct {
-	placementPointer *claim.Placement // the original pointer, to detect changes; nil if the Gateway is not served
+	placementPointer *claim.Placement // the source of the copy below, kept to detect changes; nil if the Gateway is not served
 	claim.Placement
 	addressFault         *fault
 	acceptedListenerSets int32 // the number of ListenerSets with at least one valid listener
@@ -51,6 +51,7 @@ func faultIfMessage[R ~string](field string, reason R, message string) *fault {
 	return newFault(field, reason, message)
 }
 
+// evaluateListener returns the faults of a listener. An error in its spec takes precedence over an error from gateway/compose.
 func (o *gatewayOutcome) evaluateListener(l *listener) listenerVerdict {
 	// placementErrors has a message for each kind of error that gateway/compose has found, or "".
 	placementErrors := o.Faults[l.id]
@@ -84,7 +85,8 @@ func (o *gatewayOutcome) evaluateListener(l *listener) listenerVerdict {
 
 // listenerSummary sums up the state of all listeners of a Gateway or ListenerSet.
 type listenerSummary struct {
-	// A validCount listener can serve traffic. An accepted listener may still be invalid, for example because its certificate is missing.
+	// validCount counts the listeners that can serve traffic. An accepted listener may still be invalid, for example because its certificate
+	// is missing.
 	acceptedCount, validCount int
 	invalid, unresolved       *fault // each names the affected listeners, or is nil
 }
@@ -182,7 +184,8 @@ func (c *statusCache) gatewayStatus(g *gateway) *Status[gatewayv1.GatewayStatus]
 	summary := outcome.summarize(g.parent)
 	refused := g.refused
 	unprogrammed := outcome.addressFault
-	// The Gateway as a whole fails only if neither its own listeners nor its ListenerSets are usable.
+	// The Gateway as a whole fails only if neither its own listeners nor its ListenerSets are usable. refused makes Accepted false, and
+	// unprogrammed makes Programmed false.
 	if summary.acceptedCount == 0 && outcome.acceptedListenerSets == 0 {
 		refused = cmp.Or(refused, summary.invalid)
 	}
@@ -254,6 +257,7 @@ func (c *statusCache) listenerStatus(meta *snapshot.Meta, l *listener, outcome *
 	if verdict.conflict != nil {
 		conflicted = conditionTrue(meta, gatewayv1.ListenerConditionConflicted, verdict.conflict)
 	}
+	// If the port is unavailable on only some of the Gateway's addresses, the listener is still accepted, with that as the reason.
 	portPartlyUnavailable := faultIfMessage(l.field, gatewayv1.ListenerReasonPortUnavailable, outcome.Faults[l.id].PortOnSomeAddresses)
 	s := gatewayv1.ListenerStatus{
 		Name: l.spec.Name, AttachedRoutes: c.attached[l.id], SupportedKinds: []gatewayv1.RouteGroupKind{},

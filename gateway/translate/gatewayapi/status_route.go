@@ -40,7 +40,7 @@ func (c *statusCache) recordRouteProblems(problems []problem.Problem) {
 	unresolved := map[claim.Key][]*fault{} // for the condition ResolvedRefs
 	for i := range problems {
 		p := &problems[i]
-		isRoute := c.routes[p.Object.Kind] != nil
+		isRoute := c.routes[p.Object.Kind] != nil // c.routes has a list of statuses for each kind of route, and for no other kind
 		if p.Warning || !isRoute {
 			continue
 		}
@@ -74,7 +74,7 @@ func (r *reader) updateRouteStatuses() {
 	attachedDelta := map[model.ListenerID]int32{}
 	for key := range cache.staleRoutes {
 		statusesOfKind := cache.routes[key.Kind]
-		// Count the route out of the listeners that it was attached to, and then into its current listeners.
+		// Subtract the route from the counts of its previous listeners, and then add it to the counts of its current listeners.
 		if old := find(statusesOfKind.list, key.Key); old != nil {
 			for _, id := range old.AttachedListeners {
 				attachedDelta[id]--
@@ -82,7 +82,7 @@ func (r *reader) updateRouteStatuses() {
 		}
 		var status *Status[gatewayv1.RouteStatus]
 		if rt := r.routes[key]; rt != nil {
-			firstPolicyFault := cmp.Or(cache.unresolved[key]...)
+			firstPolicyFault := cmp.Or(cache.unresolved[key]...) // nil if the list is empty
 			status = rt.status(cache.rejected[key], firstPolicyFault)
 			for _, id := range status.AttachedListeners {
 				attachedDelta[id]++
@@ -104,7 +104,8 @@ func (r *reader) updateRouteStatuses() {
 	}
 }
 
-// status builds the status of a route, with one entry for each parent. The arguments are the errors from later stages.
+// status builds the status of a route, with one entry for each parent. Both arguments come from later stages: laterFaults are the rules
+// that were rejected there, and policyFault describes a policy that cannot be used, or is nil.
 func (r *route) status(laterFaults []*fault, policyFault *fault) *Status[gatewayv1.RouteStatus] {
 	s := &Status[gatewayv1.RouteStatus]{Meta: r.meta}
 	for i := range r.bindings {
@@ -153,9 +154,10 @@ func (r *route) classifyRuleFaults(faults []*fault) (routeFault, partialFault *f
 	if routeWideFault != nil {
 		return routeWideFault, nil
 	}
-	if len(invalid) >= r.ruleCount {
+	if len(invalid) >= r.ruleCount { // Every rule is invalid.
 		return faults[0], nil
 	}
+	// Gateway API prescribes that the message begins with "Dropped Rule".
 	return nil, newFault("", faults[0].reason, fmt.Sprintf("Dropped Rule %v: %s", slices.Sorted(maps.Keys(invalid)), faults[0]))
 }
 
@@ -163,7 +165,7 @@ func (r *route) classifyRuleFaults(faults []*fault) (routeFault, partialFault *f
 // rules are served. The route stays accepted, because external-dns would otherwise delete its DNS records.
 func (r *route) fallbackConditions() (accepted metav1.Condition, partialFault *fault) {
 	first := r.fallback.faults[0]
-	servedMeta := r.fallback.served.Metadata()
+	servedMeta := r.fallback.served.Metadata() // so that the Accepted condition has the generation of the served version
 	message := fmt.Sprintf("Fall Back: %s: %s", r.fallback, first)
 	if routeFault, _ := r.classifyRuleFaults(r.fallback.faults); routeFault != nil {
 		// No rule of the new version is valid. The specification forbids PartiallyInvalid then, so Accepted carries the message.

@@ -24,7 +24,7 @@ const (
 // ctx holds the route and collects its problems. rules has the backendRefs of each rule. An attachment is a listener, with the hostnames
 // that it shares with the route. "Foreign" refers to the access rules of other gateway products, which headgate cannot enforce.
 func routeStreams(ctx *routeContext, rules [][]gatewayv1.BackendRef, attachments []attachment) []claim.Stream {
-	plain, secured := streamBackends(ctx, rules, attachments)
+	plain, secured := streamBackends(ctx, rules, attachments) // the backends without and with their BackendTLSPolicies
 	// Fail closed if another gateway product's access rule applies, or if an unknown field might be an access check.
 	// Otherwise closedReason is "", for which failClosedBackends changes nothing.
 	const wholeRoute = "" // in place of the name of a rule
@@ -52,10 +52,12 @@ func routeStreams(ctx *routeContext, rules [][]gatewayv1.BackendRef, attachments
 		case KindTLSRoute:
 			stream.Field = "spec.hostnames"
 		}
-		if a.listener.usesTLS() { // a TCPRoute on a TLS listener inherits the listener's host name
+		// On a TLS listener, the stream is selected by server name. A TCPRoute has no names of its own, and inherits the listener's host name.
+		if a.listener.usesTLS() {
 			stream.Options.Retry = true // Try another endpoint if connecting fails.
 			stream.ServerNames = slices.Compact(slices.Sorted(slices.Values(a.hosts)))
-			// AnyHost is the empty name, so it sorts first. AnyServerName matches every TLS connection, even without SNI.
+			// If neither the listener nor the route has a host name, the list has AnyHost. That is the empty name, so it sorts first. Replace it
+			// with AnyServerName, which matches every TLS connection, even one without SNI.
 			if len(stream.ServerNames) > 0 && stream.ServerNames[0] == model.AnyHost {
 				stream.ServerNames[0] = model.AnyServerName
 			}
@@ -79,6 +81,7 @@ func lacksBackends(rules [][]gatewayv1.BackendRef) bool { return len(rules) == 0
 // streamBackends returns the backends with a weight above 0 twice: plain ignores their BackendTLSPolicies, and secured applies them.
 // An unusable backend stays in both lists with the reason in its field Invalid, so that its share of the connections is rejected.
 func streamBackends(ctx *routeContext, rules [][]gatewayv1.BackendRef, attachments []attachment) (plain, secured []claim.StreamBackend) {
+	// Only the first rule can be served, because these routes have no matches that could select another.
 	for i := 1; i < len(rules); i++ {
 		ctx.reportUnsupported(fmt.Sprintf("spec.rules[%d]", i),
 			"the first rule gets all connections; move these backends there, or write another route")
@@ -110,7 +113,7 @@ func streamBackends(ctx *routeContext, rules [][]gatewayv1.BackendRef, attachmen
 			usable = backend.Invalid == ""
 		}
 		b := claim.StreamBackend{Backend: backend, Field: field, Weight: uint32(weight)}
-		plain = append(plain, b)
+		plain = append(plain, b) // This copies b, so the TLS settings below only reach secured.
 		if usable && slices.ContainsFunc(attachments, attachment.mayEncrypt) {
 			b.TLS, b.Invalid = backendTLS(ctx, backend, port)
 			if b.Invalid != "" {

@@ -12,11 +12,12 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// An object from the cluster can have fields that headgate does not know. These patterns match the field paths where an unknown field
-// might restrict access, and therefore fails closed. Anywhere else, it only causes a warning, because newer CRDs may add a default
-// value to every object. docs/reference/gateway-api.md lists the paths.
+// An object from the cluster can have fields that headgate does not know. These patterns match the field paths where an unknown field might
+// restrict access, so that the listener, rule or policy must fail closed. An unknown field anywhere else only causes a warning, because a
+// newer CRD may add a field with a default value to every object. docs/reference/gateway-api.md lists the paths.
 var (
-	// TooManyUnknown is the placeholder that is listed if an object has too many unknown fields to find them all.
+	// objectAccessFields affect the whole object. TooManyUnknown is not a real field. It is listed as a placeholder if an object has too many
+	// unknown fields to find them all.
 	objectAccessFields = regexp.MustCompile(`^(` + snapshot.TooManyUnknown + `|spec\.filters)$`)
 	// sectionAccessFields matches within one listener or rule, for example spec.rules[0].matches[1].sourceIP. Gateway API 1.1 to 1.3 had
 	// client validation in tls.frontendValidation.
@@ -29,6 +30,7 @@ var (
 	listIndex = regexp.MustCompile(`\[\d+\]`)
 )
 
+// maxUnknownWarnings limits the warnings about unknown fields of one object.
 const maxUnknownWarnings = 8
 
 func controlsAccess(field string) bool {
@@ -57,10 +59,12 @@ func checkUnknownAccessFields(meta *snapshot.Meta, pattern *regexp.Regexp, prefi
 // l.field is the listener's path, such as "spec.listeners[0]".
 func (g *gateway) checkUnknownListenerFields(owner *parent, l *listener) *fault {
 	why := checkUnknownAccessFields(owner.claim.Meta, sectionAccessFields, l.field)
+	// Two settings of the Gateway can affect the listener too: the validation of client certificates (spec.tls.frontend) if the listener
+	// terminates TLS, and spec.allowedListeners if it belongs to a ListenerSet.
 	if l.usesTLS() && !l.isPassthrough() {
 		why = cmp.Or(why, checkUnknownAccessFields(g.claim.Meta, frontendTLSFields, ""))
 	}
-	if owner != g.parent { // The listener belongs to a ListenerSet.
+	if owner != g.parent {
 		why = cmp.Or(why, checkUnknownAccessFields(g.claim.Meta, allowedListenersFields, ""))
 	}
 	if why == "" {
@@ -85,6 +89,7 @@ func warnOfUnknownFields(c *claim.Claim) {
 	reported := map[string]bool{}
 	for _, field := range c.Meta.UnknownFields.List() {
 		name := listIndex.ReplaceAllString(field, "[]")
+		// A field that may control access is not ignored. It gets an error from the checks above instead.
 		if reported[name] || controlsAccess(field) || len(reported) == maxUnknownWarnings {
 			continue
 		}

@@ -54,8 +54,9 @@ local function read_batch(file, crc32)
     return { payload = payload, completes_push = completes_push }
 end
 
--- Check the schema, which is the version of the data format. It is the value of the first record of each push.
--- That record has the operation BODY, which normally stores an object, and a reserved key.
+-- Check that a push has the schema that this code can read. The schema is the version number of the data format.
+-- The first record of each push holds that number. The record looks like one that stores an object (the operation BODY),
+-- but it has the reserved key SCHEMA_KEY.
 local function check_schema(payload)
     local op, key, value = record.parse(payload, 1) -- the record at byte 1
     if op ~= record.BODY or key ~= record.SCHEMA_KEY then

@@ -23,7 +23,7 @@ void headgate_sign_clear_errors(void) asm("ERR_clear_error");
 -- Enough for a key of 16,384 bits. OpenSSL refuses to sign if the buffer is too small.
 local SIGNATURE_BYTES = 2048
 local DIGEST = ("\1"):rep(32) -- arbitrary data to sign, with the size of a SHA-256 digest
-local signature = new_array("unsigned char[?]", SIGNATURE_BYTES)
+local signature = new_array("unsigned char[?]", SIGNATURE_BYTES) -- OpenSSL writes the signature here, and nothing reads it
 local size = ffi.new("size_t[1]") -- passes the size of the buffer to OpenSSL, which overwrites it with the size of the signature
 
 local function sign(key)
@@ -35,7 +35,7 @@ local function sign(key)
         end
         C.headgate_sign_context_free(context)
     end
-    C.headgate_sign_clear_errors() -- or nginx would report them with its next TLS connection
+    C.headgate_sign_clear_errors() -- otherwise nginx would report OpenSSL's queued errors with its next TLS connection
 end
 
 --- Make one signature and discard it. If that fails, for example because a static build of nginx

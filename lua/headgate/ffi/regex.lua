@@ -1,5 +1,5 @@
 --- Replacements for ngx.re.find and ngx.re.match that also accept a span (a pointer with a length, see span.lua) as the subject.
--- ngx.re would first copy the span into a Lua string. lua-resty-core declares the struct of a compiled regex.
+-- ngx.re would first copy the span into a Lua string. In this file, `regex` is lua-resty-core's C struct for a compiled regex.
 local ffi = require "ffi"
 local new_table = require "table.new"
 
@@ -56,7 +56,7 @@ function _M.new(run)
         if not regex then
             return nil, count -- without a match, `count` holds the error or nil
         end
-        -- Most regexes have at most two groups. We read those one by one, because LuaJIT would compile such a short loop badly.
+        -- Most regexes have at most two groups. Read those without a loop, because LuaJIT would compile such a short loop badly.
         local groups = new_table(2, 1) -- room for two groups, and for one field that the caller may add
         groups[0] = group(subject, regex, count, 0)
         groups[1] = group(subject, regex, count, 1)

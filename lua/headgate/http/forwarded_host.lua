@@ -1,15 +1,16 @@
 --- Stops clients from using X-Forwarded-Host to bypass access control. Many trusted proxies forward the client's value of that
 -- header. A client could thus pass the checks of public.example, while the backend believes that the request is for admin.example.
 --
--- In all functions, `get` reads an nginx variable and `var` is ngx.var. $headgate_host is the host by which the request was routed,
--- and $headgate_best_host is the host that the backend will be told. It holds X-Forwarded-Host if a trusted proxy has sent one.
+-- In all functions, `get` reads an nginx variable and `var` is ngx.var. $headgate_host is the host by which the request was routed.
+-- $headgate_best_host is the host that the backend will be told. That is X-Forwarded-Host if a trusted proxy has sent the header,
+-- and otherwise the routed host.
 local host_name = require("headgate.http.redirect").name
 local server_name = require("headgate.http.text").server_name
 
 local _M = {}
 
---- Other headers that proxies use to describe the original request, in lower case. An authentication server would trust them,
--- so it receives them only from the gateway or from the route's configuration, never from the client.
+--- Headers besides X-Forwarded-Host with which proxies describe the original request, in lower case. An authentication server would
+-- trust them, so it receives them only from the gateway or from the route's configuration, never from the client.
 _M.DESCRIBING = {
     "forwarded", "x-forwarded", "x-forwarded-server", "x-forwarded-host-original", "x-host",
     "x-original-host", "x-original-forwarded-host", "x-http-host-override", "x-envoy-original-host",
@@ -53,7 +54,8 @@ function _M.restore(get, var)
 end
 
 --- Report whether this gateway may serve the name, so that a request with that Host could face other checks.
--- When in doubt, the answer is yes: for an invalid name, and for all requests to a Gateway API listener (r.host.listener).
+-- When in doubt, the result is true. That is the case for an invalid name, and for any request that has arrived on a Gateway API
+-- listener (r.host.listener is then set).
 -- @tparam table r the request object that filters receive
 -- @tparam string|boolean name the result of _M.claimed(): a hostname, or true if the header is invalid
 local function is_served_here(router, r, name)
@@ -67,7 +69,8 @@ local function is_served_here(router, r, name)
     elseif not host then
         return false
     end
-    -- A name that only the catch-all host matches counts as served only if this request was routed to the catch-all host too.
+    -- The lookup falls back to the catch-all host. A name that only the catch-all host matches counts as served only if this request
+    -- was routed to the catch-all host too.
     local name_has_own_host = host.name ~= "" -- the catch-all host has the name ""
     return name_has_own_host or r.host.name == ""
 end

@@ -14,9 +14,9 @@ local MAX_NAME_BYTES = 253
 
 local last_version = 0
 
---- Convert a certificate from the daemon to the value in deps.certificates. To save memory, the worker does not keep the PEM text, which
--- takes 6 MiB for 5,000 certificates. It keeps only a version number, which is new each time that the certificate changes. When a
--- handshake finds a version that it has not parsed yet, it reads the PEM text from shared memory.
+--- Convert a certificate from the daemon to the value that deps.certificates:get() returns, which is only a version number. The number
+-- is new each time that the certificate changes. When a handshake finds a version that it has not parsed yet, it reads the PEM text
+-- from shared memory. The worker does not keep that text, because it would take 6 MiB for 5,000 certificates.
 function _M.build_certificate(decoded)
     if type(decoded.chain) ~= "string" or type(decoded.key) ~= "string" then
         return nil, "a certificate without chain or key"
@@ -46,11 +46,12 @@ end
 --   reject: function(reason), fails the handshake
 --   log: writes to the error log
 -- @treturn function the handler, set_certificate
--- @treturn function get_parsed
+-- @treturn function get_parsed(id, config_version), which returns the parsed certificate with an ID
 function _M.new(deps)
     local ssl, cache = deps.ssl, deps.cache
 
-    --- Return a parsed certificate. Each version is parsed only once. If parsing fails, the previous version stays in use.
+    --- Return a parsed certificate, or nil. config_version is the version of the whole configuration, and `version` below is that of the
+    -- certificate. Each version is parsed only once. If parsing fails, the previous version stays in use.
     local function get_parsed(id, config_version)
         local version = deps.certificates:get(id, config_version)
         if not version then
@@ -120,7 +121,8 @@ function _M.new(deps)
         return (lookup_host("", suffix, config_version))
     end
 
-    -- Return the host's certificate, or else the default certificate.
+    -- Return the host's certificate, or else the default certificate. class_port is nil unless the client has connected to an address
+    -- of an Ingress class. It then has the name of the class (`class`) and the ID of its default certificate (`certificate`).
     local function choose_certificate(name, class_port, config_version)
         local certificate = find_host_certificate(name, class_suffix(class_port and class_port.class), config_version)
         if certificate then
@@ -149,8 +151,7 @@ function _M.new(deps)
     end
 
     --- Set the certificate of the current handshake.
-    -- @tparam table|nil class_port set if the client has connected to an address of an Ingress class. It has the name of that class
-    -- (`class`) and the ID of its default certificate (`certificate`)
+    -- @tparam table|nil class_port as for choose_certificate
     local function set_certificate(class_port)
         local config_version = deps.state:stamp()
         local settings = deps.settings:get("global", config_version)

@@ -1,6 +1,6 @@
---- Serves cleartext HTTP/2 (h2c) and HTTP/1.1 on the same port with nginx before 1.25.1. Those versions treat the HTTP/2 preface
--- as a bad request. The error page of that request moves the client's socket to a new connection in the same worker.
--- See docs/design/h2c.md.
+--- Serves cleartext HTTP/2 (h2c) and HTTP/1.1 on the same port with nginx before 1.25.1. Those versions reject the HTTP/2 preface
+-- as a bad request, and show the error page for the status 400. This module runs as that error page. It moves the client's socket
+-- to a new HTTP/2 connection in the same worker. See docs/design/h2c.md.
 local connection = require "headgate.ffi.h2c"
 
 local _M = {}
@@ -24,8 +24,9 @@ end
 --   ngx: the nginx API
 --   status: returns the response status so far
 --   route: the normal routing handler
--- @treturn function function(scheme), for server_rewrite_by_lua
--- @treturn function function(proxy_protocol), for rewrite_by_lua of @headgate_h2c
+-- @treturn function route_or_detect_h2c(scheme), for server_rewrite_by_lua
+-- @treturn function switch_to_h2c(proxy_protocol), for rewrite_by_lua of the location @headgate_h2c. Its argument is true if the
+--   listener uses the PROXY protocol.
 function _M.new(deps)
     local ngx, var, status, route = deps.ngx, deps.ngx.var, deps.status, deps.route
     local last_logged_at = 0

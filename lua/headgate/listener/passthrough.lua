@@ -2,7 +2,8 @@
 -- headgate's stream process (a TCP relay), before it has sent anything to the client.
 --
 -- OpenSSL normally reads ahead: it takes more bytes from the socket than it needs at the moment. The stream process would never see
--- bytes that follow the ClientHello. handshake.defer_read_ahead prevents that, but it takes effect only for later connections.
+-- bytes that follow the ClientHello. handshake.defer_read_ahead prevents that. It changes a setting of the listener, so it takes
+-- effect only for later connections, and not for the current one.
 --
 -- See docs/design/stream-process.md, and sync/stream/relay/passthrough.go for the message format.
 local normalize_name = require("headgate.http.text").server_name
@@ -48,7 +49,8 @@ local function new_connection_sender(deps)
     local ngx = deps.ngx
     local last_logged_at = 0
 
-    --- @treturn string|nil the error message
+    --- Pass the connection's socket and its ClientHello to the recipient. `ssl` is OpenSSL's object for the connection.
+    -- @treturn string|nil the error message
     local function hand_over(ssl, recipient)
         handshake.defer_read_ahead(ssl)
         local fd = handshake.socket(ssl)

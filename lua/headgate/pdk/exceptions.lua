@@ -8,9 +8,9 @@
 --   3. Is the backend path, which results from the route's rewrites, still exempt?
 -- In all functions, `check` is the configuration of one access check: check.policy names its policy, and check.except lists its exceptions.
 local escape = require("headgate.http.spelling").escape
-local readings = require "headgate.http.readings"
+local readings = require "headgate.http.readings" -- lists the ways in which backends may interpret a path or a hostname
 local rewrite_annotation = require "headgate.http.rewrite"
-local reverse_routing = require "headgate.pdk.rewrites"
+local reverse_routing = require "headgate.pdk.rewrites" -- finds the request paths that lead to a given backend path
 local span = require "headgate.ffi.span"
 local uris = require "headgate.pdk.target"
 
@@ -38,8 +38,8 @@ local function may_traverse(route, path)
     return may_rewrite and find(path, "..", 1, true)
 end
 
---- Report whether the path is under the exempt prefix. This tests both r.path, which is normalized and which a snippet may have changed,
--- and the path as the client sent it.
+--- Report whether the request's path is under the exempt prefix. Two forms of the path must be under it. One is r.path, which is
+-- normalized, and which a snippet may have changed. The other is the path as the client sent it, in every interpretation.
 local function matches_path(prefix, r)
     if not is_at_or_below(r.path, prefix) then
         return false
@@ -101,10 +101,10 @@ function _M.overrides_method(r)
     local header = get("http_x_http_method_override") or get("http_x_http_method") or get("http_x_method_override")
     if header then
         return header
-    elseif has_method_parameter(get("args", span.of)) then
+    elseif has_method_parameter(get("args", span.of)) then -- span.of reads the query without copying it
         return true
     end
-    -- A snippet (steps.rules) may have replaced $args, and may still send the client's original query. So check that query too.
+    -- An nginx snippet (steps.rules) may have replaced $args, and may still send the client's original query. So check that query too.
     return r.route.steps.rules and has_method_parameter(get("request_uri"):match("%?(.*)"))
 end
 
@@ -120,7 +120,7 @@ end
 
 --- Report whether a request matches an exception's method, host and client IP.
 local function matches_apart_from_path(exception, r)
-    -- exception.from is set if the exception is limited to some client IPs. The methods are then stored in there too.
+    -- exception.from is set if the exception is limited to some client IPs. Such an exception has its methods in from.methods.
     local client_limit = exception.from
     local methods = (client_limit or exception).methods
     if methods and not matches_method(methods, r) then
@@ -129,7 +129,8 @@ local function matches_apart_from_path(exception, r)
     if exception.host and not matches_host(exception.host, r) then
         return false
     end
-    return not client_limit or r:client_in(client_limit.addresses) == true -- nil, for a missing address list, exempts nobody
+    -- r:client_in returns nil if the address list is missing. Nobody is exempt then.
+    return not client_limit or r:client_in(client_limit.addresses) == true
 end
 _M.matches_apart_from_path = matches_apart_from_path
 
@@ -148,9 +149,9 @@ local function is_exempt_path(check, r, path)
 end
 _M.is_exempt_path = is_exempt_path
 
---- Report whether a backend path is protected, which means that a request path that is not exempt may lead to it on the same upstream.
--- For example, the backend path /admin is protected if a request for /admin must pass the check. That stays true when the exempt
--- /public/admin is rewritten to /admin, so such a request loses its exemption.
+--- Report whether a backend path is protected. It is protected if some request that is not exempt could reach it on the same upstream.
+-- For example, the backend path /admin is protected if a request for /admin must pass the check. Suppose that the exempt path
+-- /public/admin is rewritten to /admin. Such a request would reach a protected backend path, so it loses its exemption.
 function _M.is_protected_backend_path(check, r, upstream, backend_path)
     if is_exempt_path(check, r, backend_path) then
         return false
@@ -187,18 +188,18 @@ end
 
 --- Return the decoded path that the backend will receive.
 -- @treturn string
--- @treturn boolean|nil true if the path comes from a rewrite that reverse_routing can invert
+-- @treturn boolean|nil true if the path comes from a rewrite that reverse_routing can trace back to the request paths
 function _M.planned_backend_path(r)
     local route = r.route
-    -- A filter that will change the path later announces the result through a hook. route.plan holds the hooks of the route's filters.
+    -- A filter that will change the path later announces the new URI through its hook `target`. route.plan holds the route's hooks.
     local uri_from_filter = route.plan and route.plan.target and route.plan.target(r)
     if uri_from_filter then
         return uris.decoded_path(uri_from_filter)
     elseif route.steps.rewrite then
         return uris.decoded_path(uris.of(r, route.steps.rewrite.path)), true
     elseif route.rewrite and not route.origin and not r.keeps_path then
-        -- Apply the annotation rewrite-target. It does not change the backend's path if it is a redirect to another URL (route.origin),
-        -- or if a snippet has overridden it (r.keeps_path).
+        -- Apply the annotation rewrite-target. The condition skips two cases in which the annotation leaves the backend's path alone:
+        -- it redirects to another URL (route.origin), or a snippet has overridden it (r.keeps_path).
         local rewritten = tostring(rewrite_annotation.path(route.rewrite, r.captures))
         return (rewritten:gsub("//+", "/")), true
     end

@@ -41,6 +41,7 @@ function _M.build(route, odd_headers)
     -- On a route with a login, the chain starts with the function that hides the session cookies.
     local remove_headers = route.withhold_sessions
     local declared_names = {}
+    -- route.credential_headers maps the name of each credential header to the checks that read it.
     for name, checks in pairs(route.credential_headers or NONE) do
         declared_names[#declared_names + 1] = name
         for _, check in ipairs(checks) do
@@ -52,6 +53,7 @@ function _M.build(route, odd_headers)
         declared_names[#declared_names + 1] = name
     end
     if odd_headers and declared_names[1] then
+        -- forwarding.reserved returns the function is_reserved for these names.
         remove_headers = chain(remove_headers, remove_lookalikes, forwarding.reserved(declared_names))
     end
     return remove_headers

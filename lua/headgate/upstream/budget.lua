@@ -7,8 +7,9 @@
 --   2. If the try fails, spend() pays for the retry.
 --
 -- Most tries succeed, so a promise normally costs nothing. But suppose that a backend hangs, and thousands of requests wait for their
--- timeout. They would all be promised the same few retries. So while more tries fail than the budget covers, each promise reserves its
--- expected cost. For example, if half of the recent promises led to a retry, each new promise reserves a credit of 0.5.
+-- timeout. None of them has paid yet, so a credit for a few retries would let all of them get a promise. To prevent that, each promise
+-- reserves its expected cost while more tries fail than the budget covers. For example, if half of the recent promises led to a retry,
+-- each new promise reserves a credit of 0.5.
 --
 -- All workers use one account in shared memory. They update it without a lock, so an update is lost now and then. The error does not
 -- add up, because the credit is capped every second. While nothing is retried, the account is inactive: every request is promised
@@ -43,8 +44,8 @@ local NEGLIGIBLE_RETRIES = 0.01
 -- The failure rate is estimated from at least this many promises, so that one failure is not 100 %.
 local MIN_SAMPLE = 10
 
---- Shared state is normally keyed by upstream and peer address, as in "shop/web/80|10.0.0.1:8080". The budget belongs to no peer,
--- so this name takes the place of the address: "shop/web/80|retries".
+--- The budget's name in shared memory. The shared state of an endpoint has a key such as "shop/web/80|10.0.0.1:8080". The budget
+-- belongs to the whole upstream, so this name takes the place of the endpoint's address: "shop/web/80|retries".
 _M.NAME = "retries"
 
 --- Create the budget of an upstream.
@@ -64,7 +65,7 @@ function _M.new(deps, id, requests, since)
     return self
 end
 
---- Keep the account in a shared record. Until then, this worker has an account of its own.
+--- Keep the account in `record`, a pointer to shared memory. Until this is called, the worker has an account of its own.
 function _M:share(record)
     self.account = ffi.cast(ACCOUNT_POINTER, record)
 end
@@ -92,7 +93,8 @@ local function begin_second(self, second)
         account.reserved_credit = 0
         account.active = false
     end
-    -- Carry over no more credit than the last second has earned. A quiet upstream may still save up for one retry.
+    -- Carry over no more credit than the last second has earned. But always allow a credit of 1, so that an upstream with little
+    -- traffic can save up for one retry.
     local earned = account.active and self.credit_per_request * account.requests or 0
     account.free_credit = min(account.free_credit, max(1, earned))
     account.requests = 0
@@ -147,8 +149,9 @@ function _M:promise()
     -- the credit cannot run out, and nothing is reserved.
     local failure_rate = min(1, account.recent_retries / max(MIN_SAMPLE, account.recent_promises))
     local cost = failure_rate > self.credit_per_request and failure_rate or 0
-    -- Cover the promise from the credit if possible, and otherwise from the per-second minimum. A retry that was promised from the
-    -- minimum and then made is in both minimum_reserved and minimum_spent, so the larger count is used instead of their sum.
+    -- Cover the promise from the credit if possible, and otherwise from the per-second minimum.
+    -- The used part of the minimum is the larger of minimum_reserved and minimum_spent. Their sum would be too high, because a retry
+    -- that was first promised and then made appears in both.
     if account.free_credit >= 1 then
         account.free_credit = account.free_credit - cost
         account.reserved_credit = account.reserved_credit + cost
@@ -167,7 +170,7 @@ local function spend_minimum(self)
     local account = self.account
     local key = "retry/" .. self.id .. "/" .. account.second
     local ttl_seconds = 2
-    -- tally() increments the key. It returns nil if the dict is full.
+    -- tally() increments the key, and returns the new count. It returns nil if the dict is full.
     local spent = tally(self.deps.dict, key, ttl_seconds) or account.minimum_spent + 1
     account.minimum_spent = spent
     return spent <= self.minimum_per_second

@@ -16,6 +16,7 @@ local concat, max = table.concat, math.max
 
 local _M = {}
 
+-- The timeout for each connect, in milliseconds.
 local CONNECT_MS = 5000
 local MAX_TRIES = 3
 local MAX_HEAD_BYTES = 64 * 1024
@@ -25,10 +26,12 @@ local BODY_CHUNK_BYTES = 16 * 1024
 -- Each read creates a Lua string, which LuaJIT enters into a hash table. Long strings that differ only in a few bytes, as response heads
 -- do, would collide there. So the first 2 KiB of a head are read in chunks of SHORT_STRING_BYTES, and only the rest in large chunks.
 local SHORT_READ_BYTES = 2048
+-- Requests with these methods always get a Content-Length, even without a body.
 local NEEDS_LENGTH = { PATCH = true, POST = true, PUT = true }
+-- Limits for spare_buffers: how many buffers it keeps, and how large each may be.
 local MAX_SPARE_BUFFERS, MAX_SPARE_BUFFER_BYTES = 128, 4096
 
--- Buffers for heads that no call is using.
+-- Buffers for response heads that are currently unused. Reusing them saves an allocation for each request.
 local spare_buffers = {}
 
 -- A "call" is the state of one request. The functions pass it around as a table, because LuaJIT cannot compile code that creates closures.
@@ -39,7 +42,7 @@ local spare_buffers = {}
 --   failed_tries    how many tries have failed
 -- The call also serves as the context for the balancer's pick(), which uses two more fields:
 --   tried           the set of addresses that have failed, and must be avoided
---   any             whether peers that were ejected after failures may be picked too
+--   any             whether peers that were ejected after failures may be picked too; always false here
 
 --- Set the socket's timeout to the time that remains until the call's deadline.
 -- @treturn boolean whether any time remains
@@ -74,7 +77,7 @@ local function read_head(call, input)
                 response.persistent = response.persistent and is_first_response
                 return response
             end
-            bytes_searched = 0
+            bytes_searched = 0 -- that was a 1xx response, so search the remaining input for the next head
             is_first_response = false
         elseif bytes_read >= MAX_HEAD_BYTES then
             return nil, "the headers of the answer are larger than 64 KiB"
@@ -119,7 +122,7 @@ end
 local function read_or_discard_body(call, response, input)
     local chunked = response.headers["transfer-encoding"]
     local bytes_read = #input
-    if call.request.method == "HEAD" or response.status == 204 or response.status == 304 then
+    if call.request.method == "HEAD" or response.status == 204 or response.status == 304 then -- such a response has no body
         return bytes_read == 0 and not chunked
     end
     if call.request.max_response_bytes then -- the caller wants the body, up to this size
@@ -145,7 +148,7 @@ local function read_or_discard_body(call, response, input)
     return bytes_read == length
 end
 
--- Return the headers Content-Length and Connection, where they are needed, and the empty line that ends the head.
+-- Return the end of the request's head: the headers Content-Length and Connection, where they are needed, and the empty line.
 local function end_of_head(request)
     local ending = request.keepalive and "\r\n" or "Connection: close\r\n\r\n"
     local length = request.length
@@ -170,7 +173,8 @@ local function write_request(call)
     local request = call.request
     local body, pieces = request.body, request.head
     local is_streamed = type(body) == "function"
-    -- request.head is a list of strings. Append to it for the duration of the send, because sending a nested table costs 25 % more.
+    -- request.head is a list of strings. Append the end of the head and the body to that list, and remove them again after the send.
+    -- Sending a nested table instead would cost 25 % more.
     local n = #pieces
     pieces[n + 1] = end_of_head(request)
     if body and not is_streamed then
@@ -195,7 +199,7 @@ local function exchange(call, reuse_count)
     local socket, request = call.socket, call.request
     local keepalive = request.keepalive
     local ok, err = true, nil
-    if request.tls and reuse_count == 0 then
+    if request.tls and reuse_count == 0 then -- a reused connection has already had its handshake
         -- Like nginx's proxy_pass, this does not verify the certificate. The pattern takes "auth.example" from "auth.example:8443".
         -- It requires a letter, so it gives nil for an IP address, which is not allowed as SNI.
         local server_name = match(request.host, "^[%d.-]*%a[%w.-]*")
@@ -225,7 +229,7 @@ local function exchange(call, reuse_count)
     if not pooled then
         socket:close()
     end
-    -- Keep the buffer for another call, unless it has grown large. reserve(0) returns its capacity.
+    -- Keep the buffer for another call, unless it has grown large. The second result of reserve(0) is the buffer's capacity.
     local _, capacity = input:reset():reserve(0)
     if #spare_buffers < MAX_SPARE_BUFFERS and capacity <= MAX_SPARE_BUFFER_BYTES then
         spare_buffers[#spare_buffers + 1] = input
@@ -267,6 +271,7 @@ end
 
 --- Send the request through the internal nginx server (calls.lua), which picks the peer. Each upstream has its own connection
 -- pool, so that stray bytes from one upstream cannot be mistaken for another upstream's response.
+-- The loop repeats only after a pooled connection has failed. Each failure closes one such connection, so the loop ends.
 local function send_through_nginx(deps, call, upstream_id)
     while true do
         local socket = new_socket(deps, call)

@@ -3,7 +3,7 @@
 -- application is running. Accepting the connection does not, because the kernel does that.
 local _M = {}
 
--- This is longer than the time for which the detector waits for the result.
+-- The probe's own timeout. It is longer than the time for which hang_detector.lua waits for the result.
 local TIMEOUT_MS = 3000
 -- The connection preface and an empty SETTINGS frame (RFC 9113 section 3.4).
 local HTTP2 = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" .. "\0\0\0\4\0\0\0\0\0"
@@ -45,7 +45,8 @@ end
 --- @treturn string|nil the error that ended the exchange
 local function exchange(socket, target)
     if target.protocol == "https" or target.protocol == "grpcs" then
-        -- Send the host without its port as SNI, unless it is an IP address. The pattern tells them apart by requiring a letter.
+        -- Send the host without its port as SNI, unless it is an IP address. The pattern requires a letter, so it turns
+        -- "shop.test:8443" into "shop.test", and gives nil for "10.0.0.1".
         local server_name = target.host:match("^[%d.-]*%a[%w.-]*")
         local reuse_session, verify_certificate = false, false
         local ok, err = socket:sslhandshake(reuse_session, server_name, verify_certificate)

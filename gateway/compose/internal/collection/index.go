@@ -19,7 +19,7 @@ func (index Index[From, To]) Remove(from From, to To) {
 	list := index[from]
 	at, known := slices.BinarySearchFunc(list, to, To.Compare)
 	switch {
-	case !known:
+	case !known: // There is nothing to remove.
 	case len(list) == 1:
 		delete(index, from)
 	default:

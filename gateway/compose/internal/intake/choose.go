@@ -49,12 +49,12 @@ func (st *Stage) chooseVersion(entry *core.Entry) []problem.Problem {
 	problems = append(problems, st.regexProblems(entry.Parsed)...)
 	st.pickServedVersion(entry, lastGood)
 	problems = append(problems, st.policies.Attach(entry)...) // applies the object's EdgePolicies
-	// Make the paths fail closed that the Newest version protects and the Served version does not.
+	// If the Newest version protects a path that the Served version does not protect, make that path fail closed.
 	problems = append(problems, st.enforceNewestProtection(entry)...)
 	if entry.ClosedReason == "" {
 		entry.ClosedReason = st.annotationRegexError(entry.Served)
 	}
-	isGatewayAPIObject := entry.Served.DependsOnOtherObjects
+	isGatewayAPIObject := entry.Served.DependsOnOtherObjects // Only Gateway API objects have this flag.
 	if !isGatewayAPIObject {
 		addOutcomeToErrors(entry, problems)
 	}
@@ -87,9 +87,10 @@ func (st *Stage) resetChoice(entry *core.Entry) {
 	st.policies.SetUsedPolicies(entry, nil)
 }
 
-// closeProtectedPathsOfDraft handles an object of which only the draft is meant for this gateway. For example, a broken edit gives an
-// Ingress our class and a login for /admin. Nothing of that Ingress can be served, but /admin must not fall to a route of another
-// object that has no login. So an empty version is served, and the draft's protected paths are added to it as failing closed.
+// closeProtectedPathsOfDraft handles an object whose draft is meant for this gateway, although its current version is not. For example, a
+// broken edit gives an Ingress headgate's class and a login for /admin. Nothing of that Ingress can be served, but the requests for /admin
+// must not reach a route of another object that has no login. So an empty version is served, and the draft's protected paths are added to
+// it as closed paths.
 func (st *Stage) closeProtectedPathsOfDraft(entry *core.Entry) []problem.Problem {
 	draft := entry.Newest
 	entry.Served = versions.New(&claim.Claim{
@@ -135,6 +136,7 @@ func (st *Stage) pickServedVersion(entry *core.Entry, lastGood *versions.Version
 			delete(st.lastGood, id)
 		}
 		entry.Served = entry.Parsed
+		// If only a regex is at fault, whyInvalid is "". The object is then not closed here, and only the paths that need the regex fail.
 		entry.ClosedReason = whyInvalid
 	}
 }
@@ -151,8 +153,8 @@ func (st *Stage) draftOrCurrent(entry *core.Entry) *versions.Version {
 	return entry.Parsed
 }
 
-// ChooseVersions decides for each changed object whether it is meant for this gateway, and which version to serve. It marks the
-// hosts that the object enters or leaves.
+// ChooseVersions decides for each changed object whether it is meant for this gateway, and which version to serve. It also marks for
+// rebuilding the hosts that the object had before, and those that it has now.
 func (st *Stage) ChooseVersions() {
 	in := &st.Inputs
 	for entry := range in.DirtyEntries {
@@ -169,7 +171,7 @@ func (st *Stage) ChooseVersions() {
 		needsNoMemory := entry.Size.WhenServed == 0
 		if needsNoMemory { // Such an object always fits, whatever was decided about its previous version.
 			const withinQuota = fairshare.Served
-			st.applyQuotaDecision(entry, withinQuota)
+			st.applyQuotaVerdict(entry, withinQuota)
 		}
 		// Update the lists that tell the daemon whose status to write.
 		if entry.Ours != wasOurs {

@@ -14,7 +14,8 @@ import (
 // version, so this file carries it across a restart (in a snapshot.Kept) and over to a new builder.
 //
 // A reader translates the objects of one kind into claims: the hosts and paths that an object asks headgate to serve. A Version is the
-// claim of one revision of an object. For each object, the Stage remembers the last good version, and the last one with valid regexes.
+// claim of one revision of an object. For each object, the Stage remembers the last good version. It also remembers the last version whose
+// regexes were all valid, even if that version could not be served.
 
 // exportVersions converts versions of objects into their storable form. The reader of each kind adds its own objects, sorted by key,
 // and any other state that it needs after a restart.
@@ -47,9 +48,10 @@ func (st *Stage) restoreVersions(kept snapshot.Kept) []*versions.Version {
 // PersistentState returns the state that must survive a restart: the last good versions of invalid objects, and the state of the readers.
 func (st *Stage) PersistentState() snapshot.Kept {
 	var earlier []*versions.Version
-	for e := range st.Inputs.ServingLastGood {
+	for e := range st.Inputs.ServingLastGood { // the objects of which an older version is served
 		id := e.Parsed.ID() // e.Parsed is the current version. It need not be stored, because it is read again after the restart.
-		// Without a last good version, store the last version with valid regexes. It is needed to keep their paths blocked.
+		// Without a last good version, store the last version with valid regexes. An invalid regex does not tell which requests it should
+		// protect, so headgate rejects the requests that match the earlier regexes.
 		if v := cmp.Or(st.lastGood[id], st.lastVersionWithValidRegexes[id]); v != nil && v != e.Parsed {
 			earlier = append(earlier, v)
 		}
@@ -60,20 +62,21 @@ func (st *Stage) PersistentState() snapshot.Kept {
 // Restore loads the state that PersistentState returned before a restart.
 func (st *Stage) Restore(kept snapshot.Kept) {
 	for _, v := range st.restoreVersions(kept) {
-		st.rememberRegexes(v)
+		st.rememberRegexes(v)         // stores v in st.lastVersionWithValidRegexes if v has any regexes
 		if v.FailClosedReason == "" { // A version whose access control cannot be enforced never counts as good.
 			st.lastGood[v.ID()] = v
 		}
 	}
 }
 
-// Inherit takes over the last good versions from the stage of another builder. It reads them again, because the options may differ.
+// Inherit takes over the last good versions from the stage of the builder that this stage's builder replaces. It exports the versions and
+// parses them again, because the two builders may have different options.
 func (st *Stage) Inherit(from *Stage) {
 	reread := func(old map[versions.ID]*versions.Version) []*versions.Version {
 		return st.restoreVersions(from.exportVersions(slices.Collect(maps.Values(old))))
 	}
 	for _, v := range reread(from.lastGood) {
-		if v.FailClosedReason == "" {
+		if v.FailClosedReason == "" { // As in Restore, a version that fails closed never counts as good.
 			st.lastGood[v.ID()] = v
 		}
 	}

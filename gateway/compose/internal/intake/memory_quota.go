@@ -12,8 +12,8 @@ import (
 // LimitMemory makes all objects fit into the proxy's memory, because a full proxy would reject every further change. If a namespace
 // needs more than its fair share, the paths of its youngest objects return 503.
 //
-// An entry is the build state of one object, such as an Ingress. st.StateBytes is the shared memory in which the proxy keeps its
-// configuration. Each object gets one of three verdicts: it is served, it is closed (its paths return 503), or it is omitted because
+// An entry is the build state of one object, such as an Ingress. st.StateBytes is the size of the shared memory in which the proxy keeps
+// its configuration. Each object gets one of three verdicts: it is served, it is closed (its paths return 503), or it is omitted because
 // not even the closed form fits.
 func (st *Stage) LimitMemory() {
 	in := &st.Inputs
@@ -40,37 +40,37 @@ func (st *Stage) LimitMemory() {
 	verdicts := fairshare.Divide(items, st.StateBytes)
 	in.OverQuota = 0
 	for n, e := range entries {
-		decision := fairshare.Served
+		verdict := fairshare.Served
 		if verdicts != nil { // nil means that everything fits.
-			decision = verdicts[n]
+			verdict = verdicts[n]
 		}
-		if decision != fairshare.Served {
+		if verdict != fairshare.Served {
 			in.OverQuota++
 		}
-		st.applyQuotaDecision(e, decision)
+		st.applyQuotaVerdict(e, verdict)
 	}
 }
 
-// applyQuotaDecision serves, closes or omits an object according to the quota decision, and updates its indexes and its problem.
-func (st *Stage) applyQuotaDecision(e *core.Entry, decision fairshare.Verdict) {
-	if decision == e.QuotaVerdict {
+// applyQuotaVerdict serves, closes or omits an object according to the verdict, and updates the object's indexes and its problem.
+func (st *Stage) applyQuotaVerdict(e *core.Entry, verdict fairshare.Verdict) {
+	if verdict == e.QuotaVerdict {
 		return
 	}
 	// Take the object out of the indexes while it changes. RemoveFromIndexes and AddToIndexes also mark its hosts for rebuilding.
 	st.Inputs.RemoveFromIndexes(e)
-	e.QuotaVerdict = decision
-	// Reopen the object if the previous decision has closed it. ReapplyQuota closes it again if the new decision requires that.
+	e.QuotaVerdict = verdict
+	// Reopen the object if the previous verdict has closed it. ReapplyQuota closes it again if the new verdict requires that.
 	if e.ClosedReason == core.OverMemoryQuota {
 		e.ClosedReason = ""
 	}
 	e.ReapplyQuota()
 	st.Inputs.AddToIndexes(e)
 	var problems []problem.Problem
-	if decision != fairshare.Served {
+	if verdict != fairshare.Served {
 		problems = []problem.Problem{e.Parsed.Problem(e.Parsed.Object.RulesField(), problem.TooManyPaths, fmt.Sprintf(
 			"the %s of namespace %s need more memory of the proxy than its share: write fewer hosts and paths, or have the administrator raise "+
 				"proxy.stateMemory; the oldest are served, and the paths of this one answer 503", e.Parsed.Object.Plural(), e.Parsed.Meta.Namespace))}
 	}
-	// Replace the object's problems in the category "state". An empty list clears the earlier report.
+	// The category "state" holds the object's problems about the memory quota. An empty list clears the earlier report.
 	st.AllProblems.Set("state", e.Parsed.Key().String(), problems)
 }

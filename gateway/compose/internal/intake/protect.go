@@ -13,9 +13,12 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// An entry is the state of one Ingress or route. Newest is its newest version, and Served is the version in use, which may be the last
-// good one. Its AccessFingerprint is a fingerprint of its access control, or "" if it has none. A version's FailClosedReason is the reason
-// why all its paths fail closed, for example because its access control cannot be enforced.
+// In this file, an entry is the state of one Ingress or route:
+//   - entry.Newest is its newest version.
+//   - entry.Served is the version in use, which may be the last good one.
+//   - entry.AccessFingerprint is a fingerprint of its access control, or "" if it has none.
+//
+// If a version has a FailClosedReason, all its paths fail closed, for example because its access control cannot be enforced.
 
 // enforceNewestProtection makes sure that serving an older version never exposes a path that the newest version protects. If a last
 // good version is served, the paths that only the newest version protects are added to it as closed paths, which reject all requests.
@@ -24,10 +27,11 @@ import (
 // of another Ingress would get those requests. Adding /admin as a closed path prevents that.
 func (st *Stage) enforceNewestProtection(entry *core.Entry) []problem.Problem {
 	newest := entry.Newest
-	entry.AccessFingerprint = cmp.Or(st.ChecksOfObject(newest), st.ChecksOfObject(entry.Served))
+	entry.AccessFingerprint = cmp.Or(st.ChecksOfObject(newest), st.ChecksOfObject(entry.Served)) // ChecksOfObject returns a fingerprint.
 	if entry.Served == newest {
-		// No older version is involved. But an Ingress with access control, enforceable or not, may have an unusable regex.
-		isIngress := !newest.DependsOnOtherObjects
+		// The newest version is served, so no older version can expose anything. One risk remains: an Ingress with access control may have a
+		// regex path that the proxy cannot compile, and that therefore protects nothing.
+		isIngress := !newest.DependsOnOtherObjects // Only Gateway API objects have this flag.
 		hasAccessControl := newest.HasRequestChecks() || newest.FailClosedReason != ""
 		if isIngress && hasAccessControl {
 			entry.Served = st.withEarlierRegexPaths(newest)
@@ -61,11 +65,12 @@ func closedPathsProblem(v *versions.Version, affectedPaths string) problem.Probl
 		v.Kind, affectedPaths))
 }
 
-// withEarlierRegexPaths handles a version that has access control. If one of its regexes cannot be run, it is unknown which requests
-// that regex should protect. The regex paths of the previous version are then added as closed paths.
+// withEarlierRegexPaths returns the version to serve for v, a version that has access control. If the proxy cannot run one of v's regexes,
+// it is unknown which requests that regex should protect. The regex paths of the last version with valid regexes are then added to v as
+// closed paths.
 func (st *Stage) withEarlierRegexPaths(v *versions.Version) *versions.Version {
 	if st.RegexesAccepted(v) {
-		st.rememberRegexes(v.AsWritten())
+		st.rememberRegexes(v.AsWritten()) // Store v, without its attached policies, as the last version with valid regexes.
 		return v
 	}
 	if before := st.lastVersionWithValidRegexes[v.ID()]; before != nil {
@@ -85,6 +90,7 @@ func (st *Stage) protectedServices(entry *core.Entry) (services []snapshot.Key) 
 	}
 	for _, v := range slices.Compact([]*versions.Version{entry.Served, entry.Newest}) { // Visit a version only once if the two are the same.
 		v.EachBackendPath(func(p *claim.Path) {
+			// A path has access control if its object is a canary or references policies, or if the path has checks of its own.
 			if v.Canary != nil || len(v.Policies) > 0 || st.ChecksOfPath(entry, p) != "" {
 				services = collection.AppendUnlessLast(services, v.ServiceOf(p.Backend))
 			}

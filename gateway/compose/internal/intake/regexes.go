@@ -78,7 +78,8 @@ func (st *Stage) eachRegexInUse(visit func(string)) {
 	}
 }
 
-// EvictUnusedRegexVerdicts evicts the unused verdicts once there are too many.
+// EvictUnusedRegexVerdicts evicts the unused verdicts once there are too many. The first condition is a shortcut that avoids visiting all
+// objects.
 func (st *Stage) EvictUnusedRegexVerdicts() {
 	if len(st.RegexVerdicts) <= maxUnusedVerdicts {
 		return
@@ -104,7 +105,7 @@ func (st *Stage) StoreRegexVerdicts(verdicts map[string]string) {
 			changed[pattern] = true
 		}
 	}
-	st.shareRegexVerdicts() // The Gateway API translator needs them too.
+	st.shareRegexVerdicts() // Tell the Gateway API translator, whose routes may be waiting for a verdict.
 	for entry := range st.Inputs.WithRegexes {
 		markIfChanged := func(pattern string) {
 			if changed[pattern] {

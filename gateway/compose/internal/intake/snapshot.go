@@ -12,7 +12,8 @@ import (
 // later stages of the build then redo only the work that depends on those objects.
 //
 // st.Inputs indexes the current objects, and keeps the previous snapshot in LastSnapshot. st.upstreams, st.certs, st.routing and
-// st.policies are other stages. EachChange passes the old and the new version of each changed object; the new one is nil after a deletion.
+// st.policies are other stages. snapshot.EachChange calls its callback with the old and the new version of each changed object. The new
+// version is nil after a deletion, and PutOrDelete then deletes the object from the index.
 func (st *Stage) Read(s *snapshot.Snapshot) {
 	inputs := &st.Inputs
 	for source, reader := range st.readers {
@@ -35,14 +36,15 @@ func (st *Stage) Read(s *snapshot.Snapshot) {
 		}
 		inputs.DirtySecrets[key] = struct{}{}
 	})
-	st.certs.ForgetDeletedCertificates()
+	st.certs.ForgetDeletedCertificates() // covers the Secrets that were deleted while the daemon was not running
 	snapshot.EachChange(inputs.LastSnapshot.ConfigMaps, s.ConfigMaps, keyOfConfigMap,
 		func(key snapshot.Key, _, configMap *snapshot.ConfigMap) {
 			collection.PutOrDelete(inputs.ConfigMaps, key, configMap)
 			st.routing.MarkConfigMap(key)
 		})
-	// Resolutions are DNS results, for example for the hostname of an auth-url. A route registers such a hostname among the Services
-	// that it depends on, under the key core.KeyOfName. Marking that key therefore rebuilds the route.
+	// Resolutions are DNS results, for example for the hostname of an auth-url. A route has no separate list for the hostnames that it depends
+	// on. It lists them among its Services, under the made-up key core.KeyOfName(hostname). Marking that key as a dirty Service therefore
+	// rebuilds the route.
 	snapshot.EachChange(inputs.LastSnapshot.Resolutions, s.Resolutions, nameOfResolution,
 		func(key snapshot.Key, _, resolution *snapshot.Resolution) {
 			collection.PutOrDelete(inputs.Resolutions, key.Name, resolution)
@@ -81,8 +83,8 @@ func (st *Stage) replaceClaim(source string, key claim.Key, c *claim.Claim) {
 	if c != nil {
 		replacement = &core.Entry{Source: source, Parsed: versions.New(c)}
 		if old != nil {
-			// Carry over these flags, so that they agree with the lists OurObjects and ShadowedObjects. A later step,
-			// ChooseVersions, updates the flags and the lists together.
+			// The lists OurObjects and ShadowedObjects still describe the old entry. Copy its two flags, so that the flags agree with those lists. A
+			// later step, ChooseVersions, updates the flags and the lists together.
 			replacement.Ours = old.Ours         // meant for this gateway
 			replacement.Shadowed = old.Shadowed // still owned by another controller
 		}
@@ -95,7 +97,7 @@ func (st *Stage) replaceClaim(source string, key claim.Key, c *claim.Claim) {
 	// Clear everything that was recorded for the old entry. Setting nil, "" or false removes a record.
 	inputs.Forget(old)
 	st.policies.SetUsedPolicies(old, nil)
-	st.AllProblems.Set("state", key.String(), nil) // the problems about its memory quota
+	st.AllProblems.Set("state", key.String(), nil) // the category "state" holds the problems about the object's memory quota
 	// The last good version is served while an object's newest version is invalid. It must not outlive its object, or pass to a new
 	// object with the same name.
 	if id := old.Parsed.ID(); replacement == nil || replacement.Parsed.ID() != id {
@@ -109,8 +111,8 @@ func (st *Stage) replaceClaim(source string, key claim.Key, c *claim.Claim) {
 
 // unlistDeletedObject removes the problems of a deleted object, and takes it off the lists that tell the daemon whose status to write.
 func (st *Stage) unlistDeletedObject(key claim.Key, entry *core.Entry) {
-	st.AllProblems.Set("claim", key.String(), nil)
-	st.Inputs.ListedClasses.Set(key, "")
+	st.AllProblems.Set("claim", key.String(), nil) // the category "claim" holds the problems of the object's translation
+	st.Inputs.ListedClasses.Set(key, "")           // forgets the object's Ingress class
 	if entry.Ours {
 		st.Inputs.OurObjects.Set(key, false)
 	}

@@ -17,10 +17,11 @@ import (
 // last good version of each object, which can be served while an edit is invalid.
 type Stage struct {
 	*core.State // the data that all stages share
-	certs       *certs.Stage
-	upstreams   *upstream.Stage
-	routing     *routing.Stage
-	policies    *attach.Stage
+	// These are the later stages, which this stage notifies of changed objects.
+	certs     *certs.Stage
+	upstreams *upstream.Stage
+	routing   *routing.Stage
+	policies  *attach.Stage
 
 	readers map[string]claim.Reader // by kind
 	// lastGood has the newest version of each object that could be served.
@@ -54,9 +55,10 @@ func New(
 // Reserve preallocates memory for the given number of objects before the first build.
 func (st *Stage) Reserve(objects int) { collection.Reserve(&st.lastGood, objects) }
 
-// Report asks the Gateway API reader to compute the statuses of its objects. It also returns the Secrets and ConfigMaps that they
-// reference. That reader is the only one that implements claim.Reporter. findings holds the build's problems, and the addresses and
-// ports that the Gateways have been given.
+// Report asks the Gateway API reader to compute the statuses of its objects. It also returns the Secrets and ConfigMaps that those objects
+// reference. findings holds the build's problems, and the addresses and ports that the Gateways have been given.
+//
+// Only the Gateway API reader implements claim.Reporter, so the loop finds at most one reporter.
 func (st *Stage) Report(findings claim.Findings) (report claim.Report, secrets, configMaps []snapshot.Key) {
 	for _, reader := range st.readers {
 		if reporter, ok := reader.(claim.Reporter); ok {

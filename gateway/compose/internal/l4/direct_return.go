@@ -28,7 +28,7 @@ import (
 
 // DirectReturn says which load balancer ports use DSR. It is not part of the model, because only the kernel's rules need it.
 type DirectReturn struct {
-	// Ports holds the ports that request DSR and whose nodes are known.
+	// Ports holds the ports that request DSR and whose nodes are known. The field On of each says whether DSR has started.
 	Ports map[forward.Key]*forward.Direct
 	// Obstacles explains why a port that requests DSR does not have it.
 	Obstacles map[forward.Key]string
@@ -52,8 +52,9 @@ func (d DirectReturn) Nodes(port forward.Key) []forward.Peer {
 	})
 }
 
-// Masquerades reports whether the pods of a port see the edge host's own address. That is necessary when a port uses NAT while its
-// ipMode is still VIP, because kube-proxy in IPVS mode then drops packets from the service address.
+// Masquerades reports whether the packets for a port must have the edge host's own address as their source, instead of the Service's
+// address. That is necessary when a port uses NAT while its ipMode is still VIP, because kube-proxy in IPVS mode then drops packets that
+// come from the Service's address.
 func (d DirectReturn) Masquerades(port forward.Key) bool {
 	return d.Draining[port.Address.Addr()] || d.failedProbes[port].FallsBackToNAT
 }
@@ -87,7 +88,7 @@ func (st *Stage) UseDirectVerdicts(verdicts map[forward.Key]forward.Verdict) {
 
 // directRequest is one address of a Service that requests DSR. All its ports are decided together, because ipMode applies to the address.
 type directRequest struct {
-	entry   *core.Entry
+	entry   *core.Entry // the build state of the Service; entry.Served is its version in use
 	service *snapshot.Service
 	address netip.Addr
 	streams []*model.Stream
@@ -136,7 +137,7 @@ func (s *streamBuild) collectDirectReturnRequests(entry *core.Entry) {
 // checkDirectReturnSettings reports whether the settings of a Service ask for DSR and allow it. It warns about settings that contradict
 // each other.
 func (s *streamBuild) checkDirectReturnSettings(entry *core.Entry, service *snapshot.Service, options claim.StreamOptions) bool {
-	wantsClientIPs := service.LocalTraffic
+	wantsClientIPs := service.LocalTraffic // externalTrafficPolicy: Local
 	if !wantsClientIPs {
 		if options.DirectReturn == claim.Yes {
 			s.problems = append(s.problems, entry.Served.Warning(annotations.Field(annotations.DirectReturn), problem.UnusedAnnotation,
@@ -151,8 +152,8 @@ func (s *streamBuild) checkDirectReturnSettings(entry *core.Entry, service *snap
 		s.problems = append(s.problems, entry.Served.Warning(trafficPolicyField, problem.NoDirectReturn,
 			hiddenClientIPWarning+sharedSourceWarning+advice))
 	}
-	// Features such as retries need headgate's user-space proxy, which rules out DSR. Only the PROXY protocol can then carry the client
-	// IP, and only on TCP ports.
+	// Features such as retries need the stream process, headgate's proxy in user space, which rules out DSR. Only the PROXY protocol can then
+	// carry the client IP, and only on TCP ports.
 	if hasPortOf(model.TCP) && options.NeedStreamProcess() {
 		sendsProxyProtocol := options.SendProxy != 0
 		if !sendsProxyProtocol {
@@ -182,7 +183,7 @@ func (s *streamBuild) addRequests(template directRequest) {
 			if stream == nil { // The port is not served.
 				continue
 			}
-			// Skip a port that another object has won.
+			// The stream on this port may belong to another object, which has won the port. Take only the Service's own streams.
 			if stream.Kind == served.Kind && stream.Namespace == served.Meta.Namespace && stream.Name == served.Meta.Name {
 				request.streams = append(request.streams, stream)
 			}
@@ -250,7 +251,7 @@ func (st *Stage) PlanDirectReturn() DirectReturn {
 		failedProbes: map[forward.Key]forward.Verdict{},
 	}
 	var problems []problem.Problem
-	// Then check for shared addresses. By default, DSR is used only if every user of the address can use it.
+	// Then check for shared addresses. Unless an annotation explicitly requests DSR, it is used only if every user of the address can use it.
 	for _, p := range plans {
 		if p.turnedOff {
 			out.drain(p)
@@ -282,7 +283,8 @@ func (st *Stage) mayHaveDirectConnections(request *directRequest) bool {
 	})
 }
 
-// drain keeps the ipMode VIP while DSR connections are open. As soon as the mode changes, Cilium forgets the address and drops them.
+// drain keeps the ipMode VIP of an address while DSR connections are open. As soon as the mode changes, Cilium forgets the address and
+// drops those connections.
 func (d DirectReturn) drain(p directPlan) {
 	if p.mustKeepIPMode && p.service.LoadBalancer.Status.WrittenByHeadgate {
 		d.Addresses[p.service.Key] = append(d.Addresses[p.service.Key], p.address)
@@ -293,7 +295,7 @@ func (d DirectReturn) drain(p directPlan) {
 // warnings returns at most one problem per address, because its ports usually fail for the same reason.
 func (d DirectReturn) warnings(p directPlan) []problem.Problem {
 	obstacle := p.obstacle
-	leftOut := ""
+	leftOut := "" // the message about nodes that get no connections, because they fail their probes
 	for _, s := range p.streams {
 		switch v := d.failedProbes[forward.KeyOf(s)]; {
 		case v.FallsBackToNAT:
@@ -316,7 +318,8 @@ func (p *directPlan) hasIPModeVIP() bool {
 	return slices.Contains(p.service.LoadBalancer.Status.VIPModeAddresses, p.address)
 }
 
-// refuseSharing disables DSR because another user of the address does not use it, unless an annotation explicitly requests DSR.
+// refuseSharing disables DSR because another user of the address does not use DSR. It does nothing if an annotation explicitly requests
+// DSR.
 func (p *directPlan) refuseSharing(otherUser string) {
 	if !p.explicit {
 		p.mustKeepIPMode = false // the ipMode VIP harms the other user of the address
@@ -363,7 +366,7 @@ func (st *Stage) planRequest(request *directRequest) directPlan {
 		directRequest: request, ports: map[forward.Key]*forward.Direct{}, ready: true, failedProbes: map[forward.Key]forward.Verdict{},
 	}
 	for _, s := range request.streams {
-		nodes, controls, obstacle := st.nodesOf(s)
+		nodes, controls, obstacle := st.nodesOf(s) // controls are the endpoints with which the prober cross-checks a failed probe.
 		if obstacle != "" {
 			return directPlan{directRequest: request, obstacle: obstacle}
 		}
@@ -380,8 +383,8 @@ func (st *Stage) planRequest(request *directRequest) directPlan {
 	return p
 }
 
-// clusterIPFor returns an IPv4 cluster IP to probe nodes with. It prefers the API server's Service, because all nodes have long known
-// that address, and one probe then covers all Services.
+// clusterIPFor returns an IPv4 cluster IP with which to probe the nodes, or the zero address if there is none or the request is for IPv6.
+// It prefers the cluster IP of the API server's Service. All nodes have long known that address, and one probe then covers all Services.
 func (st *Stage) clusterIPFor(request *directRequest) netip.Addr {
 	if request.address.Is6() {
 		return netip.Addr{}
@@ -398,8 +401,8 @@ func (st *Stage) clusterIPFor(request *directRequest) netip.Addr {
 	return netip.Addr{}
 }
 
-// nodesOf returns the nodes for a stream, weighted by their number of pods. A pod counts even if it is not probed or cannot be reached
-// from this host, because DSR only needs to reach its node.
+// nodesOf returns the nodes for a stream, weighted by their number of pods. A pod counts even if it is not probed or cannot be reached from
+// this host, because DSR only needs to reach the pod's node.
 //
 // controls maps nodes to a healthy endpoint for a control experiment. If a node fails a DSR probe, the prober opens a normal connection
 // to that endpoint. If this connection works, DSR is at fault. If it fails too, the cause may be a NetworkPolicy.
@@ -413,7 +416,8 @@ func (st *Stage) nodesOf(s *model.Stream) (nodes []forward.Peer, controls map[ne
 	if backend == nil {
 		return nil, nil, ""
 	}
-	// The keys of both maps are pod IPs, or node IPs if this host connects through NodePorts.
+	// Index the peers by IP address. That is the IP of a pod, or the IP of a node if this host connects through NodePorts. healthy holds the
+	// candidates for controls.
 	down := map[netip.Addr]bool{}
 	healthy := map[netip.Addr]netip.AddrPort{}
 	for _, p := range peers {
@@ -442,7 +446,8 @@ func (st *Stage) nodesOf(s *model.Stream) (nodes []forward.Peer, controls map[ne
 		if addressObstacle != "" {
 			return nil, nil, addressObstacle
 		}
-		// Keep the node's existing control endpoint. Otherwise use this pod, or else the node's NodePort, if it is healthy.
+		// Choose the node's control endpoint. Keep it if the node already has one. Otherwise use this pod if it is healthy, and otherwise the
+		// node's NodePort if that is healthy.
 		control := cmp.Or(controls[address], healthy[endpoint.Address.Addr()], healthy[address])
 		if control.IsValid() && len(controls) < forward.MaxControls {
 			controls[address] = control

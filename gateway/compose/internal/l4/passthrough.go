@@ -11,8 +11,9 @@ import (
 	"headgate/gateway/model"
 )
 
-// addPassthroughStreams adds a TCP stream for each Ingress host with ssl-passthrough, oldest Ingress first. Such a stream
-// forwards the TLS connections for one server name (SNI) to the backend without decrypting them. Its Entry identifies the Ingress.
+// addPassthroughStreams adds a TCP stream for each Ingress host with ssl-passthrough, oldest Ingress first. Such a stream forwards the TLS
+// connections for one server name (SNI) to the backend without decrypting them. In an ingresshost.Passthrough, Entry is the Ingress, and
+// Stream is the stream that one of its hosts asks for.
 func (s *streamBuild) addPassthroughStreams() {
 	oldestFirst := func(a, b *ingresshost.Passthrough) int {
 		return cmp.Or(

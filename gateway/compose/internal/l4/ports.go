@@ -24,7 +24,7 @@ import (
 // addressesOf returns the addresses and ports on which a TCP or UDP stream listens.
 func (s *streamBuild) addressesOf(entry *core.Entry, requested *claim.Stream) []netip.AddrPort {
 	var addresses []netip.Addr
-	switch requested.On {
+	switch requested.On { // On says where the stream wants to listen, which depends on the kind of object.
 	case claim.OnHTTPS: // TLS passthrough of an Ingress
 		return s.httpsListeners(requested.Class)
 	case claim.OnAllocated: // a LoadBalancer Service
@@ -76,7 +76,7 @@ func (s *streamBuild) listenerAddresses(entry *core.Entry, requested *claim.Stre
 	var vips []netip.Addr
 	if !reservedPort.OnVIPs { // Otherwise the hosts need the port on the VIPs too.
 		for _, vip := range s.Options.VIPs {
-			// A listener must cover the VIP, either by name or with a wildcard address such as 0.0.0.0.
+			// A listener must accept connections on the VIP: its address must be the VIP itself, or a wildcard such as 0.0.0.0.
 			if slices.ContainsFunc(addresses, func(a netip.Addr) bool { return placement.Overlapping(a, vip) }) {
 				vips = append(vips, vip)
 			}
@@ -108,7 +108,9 @@ func (s *streamBuild) olderStreamOnPort(requested *claim.Stream, stream *model.S
 	if older := s.byKey[key]; older != nil {
 		return older
 	}
-	// A stream on 0.0.0.0 or :: also occupies the configured VIPs. The dedicated addresses of an Ingress class are such VIPs.
+	// An older stream on 0.0.0.0 or :: also occupies the port on the configured VIPs. So if the new stream is on such a VIP, look for a stream
+	// on the wildcard address too. A ConfigMap entry is on a VIP if it has an Ingress class, because the dedicated addresses of a class are
+	// VIPs.
 	isServiceOnVIP := requested.On == claim.OnAllocated && !s.isOnPoolAddress(requested, stream)
 	isConfigMapEntryOnVIP := requested.On == claim.OnListeners && requested.Class != ""
 	if !isServiceOnVIP && !isConfigMapEntryOnVIP {
@@ -126,7 +128,7 @@ func (s *streamBuild) isFreeOfOlderStreams(entry *core.Entry, requested *claim.S
 	}
 	reason := problem.PortConflict
 	subject := fmt.Sprintf("%s://%s", stream.Transport, stream.Address)
-	if stream.ServerName != "" {
+	if stream.ServerName != "" { // TLS streams share a port, and conflict only if they have the same server name.
 		reason = problem.HostConflict
 		subject = fmt.Sprintf("TLS for host %q", stream.ServerName)
 	}
@@ -140,6 +142,8 @@ func (s *streamBuild) isFreeOfGatewayListeners(entry *core.Entry, requested *cla
 	if !isServiceOrConfigMapEntry {
 		return true
 	}
+	// owner describes the Gateway listener that has the port, or is "". The second argument excludes listeners on 0.0.0.0 and ::, which do not
+	// cover a pool address.
 	owner := s.placement.Gateways.Slots.DescribeListenerAt(stream, s.isOnPoolAddress(requested, stream))
 	if owner == "" {
 		return true
@@ -166,6 +170,7 @@ func (s *streamBuild) isFreeOfHTTPListeners(entry *core.Entry, requested *claim.
 			continue
 		}
 		advice := "write another port"
+		// On a pool address, the conflict exists only because the stream needs the stream process, so there are more ways to resolve it.
 		if onPoolAddress {
 			advice += ", do without PROXY protocol, retries and access log, or have the administrator name single addresses in " +
 				"listeners." + string(l.Scheme)
@@ -177,7 +182,8 @@ func (s *streamBuild) isFreeOfHTTPListeners(entry *core.Entry, requested *claim.
 	return true
 }
 
-// These are the quotas of one namespace. A port counts once for each of its addresses, and a source range once for each port.
+// These are the quotas of one namespace. A port that listens on two addresses counts as two streams. A source range (an allowed range of
+// client IPs) counts once for each stream that has it.
 const (
 	maxStreams      = 8192
 	maxSockets      = 256
@@ -199,7 +205,8 @@ func (s *streamBuild) chargeQuota(entry *core.Entry, stream *model.Stream) bool 
 	}
 	used.serverNames += len(stream.ServerNames)
 	used.sourceRanges += len(stream.Sources)
-	// The stream process needs a listening socket, except for TLS passthrough (ServerName), which shares the HTTPS port.
+	// The stream process opens a listening socket for each stream that the kernel cannot forward. The exception is a TLS stream, which has a
+	// ServerName and shares the HTTPS port.
 	if !stream.KernelCanForward() && stream.ServerName == "" {
 		used.sockets++
 	}
@@ -209,7 +216,7 @@ func (s *streamBuild) chargeQuota(entry *core.Entry, stream *model.Stream) bool 
 		s.usageByNamespace[stream.Namespace] = used
 		return true
 	}
-	s.entryOverQuota = entry // Skip the object's remaining ports.
+	s.entryOverQuota = entry // The callers check this field, and skip the object's remaining ports.
 	routeLimits := ""
 	if stream.Listener != "" { // The stream comes from a Gateway API route, to which further limits apply.
 		routeLimits = fmt.Sprintf(", and %d host names of TLSRoutes; a port with several backends counts as %d", maxServerNames, multiBackendCost)

@@ -46,12 +46,13 @@ func (s *streamBuild) addRouteStreams(entry *core.Entry, requested *claim.Stream
 	if listener == nil {
 		return // The listener is not served, and has a problem of its own that says why.
 	}
-	// The hostname of headgate's web dashboard, such as admin.example.com, is reserved. If a tenant's TLSRoute lists it, it is removed.
-	// If the route lists *.example.com, it would still get the dashboard's connections. To prevent that, a second stream without
-	// backends takes the exact hostname, and refuses them.
+	// The hostname of headgate's web dashboard, such as admin.example.com, is reserved. If a tenant's TLSRoute lists that name, the name is
+	// removed from the route. If the route lists *.example.com, it would still get the dashboard's connections. To prevent that, a second
+	// stream without backends takes the exact hostname, and refuses those connections.
 	allowed := *requested
 	var blockedNames []model.HostName // empty, or just the dashboard's hostname
 	allowed.ServerNames, blockedNames = s.excludeDashboardHost(entry, requested, requested.ServerNames)
+	// The second stream is needed only if the route still has names, and if this listener gets the dashboard's connections.
 	if len(blockedNames) > 0 && len(allowed.ServerNames) > 0 && !s.losesNameToOtherListener(listener, blockedNames[0]) {
 		withoutBackends := &claim.Stream{Field: requested.Field, On: requested.On, Transport: requested.Transport, Listener: requested.Listener}
 		s.addStreamPerAddress(entry, withoutBackends, listener, blockedNames)
@@ -67,7 +68,7 @@ func (s *streamBuild) addStreamPerAddress(
 	if len(names) == 0 {
 		return
 	}
-	// A client must be on the route's IP allow-list and on that of the configuration.
+	// A client must be on the route's IP allow-list, and on the list that the configuration applies to every route.
 	clients := entry.AllowedClients.Intersect(s.Restrictions.IPAllowList)
 	template := model.Stream{
 		Kind: entry.Served.Kind, Namespace: entry.Served.Meta.Namespace, Name: entry.Served.Meta.Name, Transport: requested.Transport,
@@ -77,7 +78,7 @@ func (s *streamBuild) addStreamPerAddress(
 	if listener.Protocol == claim.ListenTLS {
 		template.ServerName = names[0]
 		template.ServerNames = names
-		// TLS connections arrive through nginx, so the proxy's global allow-list applies too.
+		// TLS connections arrive through nginx, so the allow-list for the whole proxy applies as a third list.
 		template.Sources = clients.Intersect(s.globalAllowList()).Prefixes()
 	}
 	for _, certificate := range listener.ModelListener.Certificates {
@@ -90,8 +91,8 @@ func (s *streamBuild) addStreamPerAddress(
 	for _, address := range listener.Addresses {
 		stream := template
 		stream.Address = address
-		// The kernel cannot forward from IPv6 to IPv4. So if a dual-stack listener has only IPv4 backends, its IPv6 address is skipped,
-		// and the other way around. If no address has a backend, none is skipped.
+		// The kernel cannot forward between IPv6 and IPv4. So skip an address if no backend has its IP family, such as the IPv6 address of a
+		// dual-stack listener with only IPv4 backends. But if no address has a backend, keep all addresses.
 		if stream.KernelCanForward() && !hasBackendInFamily(address) && slices.ContainsFunc(listener.Addresses, hasBackendInFamily) {
 			continue
 		}
@@ -112,7 +113,7 @@ func (s *streamBuild) addStreamPerAddress(
 func (s *streamBuild) claimServerNames(entry *core.Entry, requested *claim.Stream, listener *placement.Listener) (names []model.HostName) {
 	wanted := requested.ServerNames
 	if listener.Protocol != claim.ListenTLS {
-		wanted = []model.HostName{""}
+		wanted = []model.HostName{""} // A TCP or UDP route claims the whole listener.
 	}
 	reported := false // Only the first conflict is reported.
 	for _, name := range wanted {
@@ -140,9 +141,9 @@ func (s *streamBuild) claimServerNames(entry *core.Entry, requested *claim.Strea
 	return names
 }
 
-// losesNameToOtherListener reports whether a more specific listener gets the connections for a name on all addresses of this listener. It
-// considers only Gateways in the same namespace; the conflict stage decides between namespaces.
-// For example, a listener for shop.example.com shadows that name on a listener for *.example.com with the same address and port.
+// losesNameToOtherListener reports whether a more specific listener gets the connections for a name on all addresses of this listener. For
+// example, a listener for *.example.com loses the name shop.example.com to a listener for shop.example.com with the same address and port.
+// Only Gateways in the same namespace count here, because another build stage settles conflicts between namespaces.
 func (s *streamBuild) losesNameToOtherListener(listener *placement.Listener, name model.HostName) bool {
 	for _, address := range listener.Addresses {
 		if s.winsServerName(listener, name, address.Addr()) {
@@ -158,7 +159,7 @@ func (s *streamBuild) winsServerName(listener *placement.Listener, name model.Ho
 	if len(listenersByHostname) <= 1 {
 		return true
 	}
-	for pattern := range model.ServerNamePatterns(string(name)) { // most specific first
+	for pattern := range model.ServerNamePatterns(string(name)) { // the name itself, and then ever wider wildcards that match it
 		match := listenersByHostname[pattern]
 		if match != nil && match.Gateway.Parsed.Meta.Namespace == listener.Gateway.Parsed.Meta.Namespace {
 			return match == listener
@@ -167,8 +168,9 @@ func (s *streamBuild) winsServerName(listener *placement.Listener, name model.Ho
 	return true
 }
 
-// resolveBackends looks up the route's Services, and copies the options from their annotations to the stream. Upstreams are assigned
-// later, because they depend on the stream's address.
+// resolveBackends looks up the route's Services, and returns the backends. It also adds them to stream.Backends, and copies the options
+// from the Services' annotations to the stream. The backends have no upstreams yet, because an upstream depends on the stream's address.
+// assignUpstreams adds them later.
 func (s *streamBuild) resolveBackends(entry *core.Entry, requested *claim.Stream, stream *model.Stream) (backends []routeBackend) {
 	for _, claimed := range requested.Backends {
 		// backendOf and setOptions work on a stream with one backend, so wrap each backend in such a stream.
@@ -182,14 +184,14 @@ func (s *streamBuild) resolveBackends(entry *core.Entry, requested *claim.Stream
 		}
 		if backend.isUsable() {
 			// The PROXY protocol is set for each backend. Retries and the access log apply to the whole stream if any backend asks for them.
-			var options model.Stream
+			var options model.Stream // only receives the results of setOptions
 			s.setOptions(&options, &singleBackend, backend.service)
 			backend.SendProxy = options.SendProxy
 			stream.Retry = stream.Retry || options.Retry
 			stream.AccessLog = stream.AccessLog || options.AccessLog
 			backend.TLS = claimed.TLS
 			if backend.TLS != nil {
-				backend.Identity = backend.TLS.ID
+				backend.Identity = backend.TLS.ID // The TLS settings are never serialized, so their ID stands for them in JSON.
 			}
 		}
 		backends = append(backends, backend)
@@ -232,9 +234,11 @@ func (s *streamBuild) canOpenSocket(entry *core.Entry, requested *claim.Stream, 
 }
 
 // excludeDashboardHost keeps a TLSRoute from getting the connections for the dashboard's reserved hostname, unless the route is in the
-// dashboard's namespace. remaining is names without that hostname. toBlock holds the hostname if the caller must block it: one of the
-// names matches it, and the dashboard has no route of its own on this listener that would win over a wildcard.
-// lua/headgate/route/protection/reserved.lua does the same for HTTP.
+// dashboard's namespace. lua/headgate/route/protection/reserved.lua does the same for HTTP.
+//
+// remaining is names without the reserved hostname. toBlock holds that hostname if the caller must add a stream that refuses its
+// connections. That is necessary if one of the names matches the hostname, unless the dashboard has its own route on this listener. Such a
+// route has the exact name, and so wins over a wildcard anyway.
 func (s *streamBuild) excludeDashboardHost(
 	entry *core.Entry, requested *claim.Stream, names []model.HostName,
 ) (remaining, toBlock []model.HostName) {
@@ -257,7 +261,7 @@ func (s *streamBuild) excludeDashboardHost(
 	servesDashboard := func(stream claim.Stream) bool {
 		return stream.Listener == requested.Listener && slices.Contains(stream.ServerNames, dashboard.Host)
 	}
-	for other := range s.Inputs.WithStreams {
+	for other := range s.Inputs.WithStreams { // all objects that have streams
 		if other.Served != nil && !dashboard.ExcludesNamespaceOf(other.Served) && slices.ContainsFunc(other.Served.Streams, servesDashboard) {
 			return remaining, nil
 		}

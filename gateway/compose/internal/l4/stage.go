@@ -17,7 +17,7 @@ type Stage struct {
 	placement   *placement.Stage   // knows on which addresses and ports Gateways and LoadBalancer Services listen
 
 	built          streamOutputs                   // the streams of the last build
-	directVerdicts map[forward.Key]forward.Verdict // results of the probes for direct server return
+	directVerdicts map[forward.Key]forward.Verdict // for each port, whether probes have shown that direct server return works
 }
 
 // New returns the stage as it is before the first build.

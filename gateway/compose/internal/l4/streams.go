@@ -31,7 +31,7 @@ import (
 type streamOutputs struct {
 	collectedStreams
 	all  []*model.Stream // sorted
-	open []*model.Stream // the same without the streams that are waiting for endpoints
+	open []*model.Stream // like all, but without the streams that are waiting for endpoints
 }
 
 // collectedStreams holds the fields that a streamBuild fills in, and that are then moved to streamOutputs.
@@ -66,8 +66,8 @@ type streamBuild struct {
 	problems         []problem.Problem
 }
 
-// Build composes the streams, if anything has changed that they depend on. It returns which route has won each Gateway listener
-// or, on a TLS listener, each server name. It returns nil if nothing has changed.
+// Build rebuilds the streams if anything that they depend on has changed. It returns which route has won each Gateway listener or, on a TLS
+// listener, each server name. It returns nil if nothing has changed.
 func (st *Stage) Build() map[RouteSlot]*core.Entry {
 	in := &st.Inputs
 	out := &st.built
@@ -88,7 +88,7 @@ func (st *Stage) Build() map[RouteSlot]*core.Entry {
 			services:       map[snapshot.Key]struct{}{},
 		},
 	}
-	for _, l := range st.placement.Leases {
+	for _, l := range st.placement.Leases { // A lease lists the addresses that one object has been assigned.
 		s.addressesByOwner[l.Owner] = l.Served
 	}
 	for _, entry := range entries {
@@ -98,7 +98,7 @@ func (st *Stage) Build() map[RouteSlot]*core.Entry {
 		s.addStreamsOfObject(entry)
 		s.collectDirectReturnRequests(entry) // With direct server return, the nodes reply to the clients without passing the gateway.
 	}
-	s.findAddressSharers()    // notes for each such request which other objects have the same address
+	s.findAddressSharers()    // notes, for each request for direct server return, which other objects have the same address
 	s.addPassthroughStreams() // for TLS passthrough
 	// Reference the new upstreams before releasing the old ones, so that unchanged upstreams survive.
 	for ref := range s.usedUpstreams {
@@ -199,7 +199,8 @@ func (s *streamBuild) addStreamsOfPort(entry *core.Entry, requested *claim.Strea
 			s.usedUpstreams[ref] = struct{}{}
 		}
 		s.add(&stream)
-		// A stream that the kernel forwards need not close its port, because the kernel refuses connections while there is no endpoint.
+		// RequiresEndpoints asks to keep the port closed while the backend has no endpoints. A stream that the kernel forwards does not need
+		// that, because the kernel refuses its connections anyway while there is no endpoint.
 		if requested.RequiresEndpoints && !stream.KernelCanForward() {
 			s.needsEndpoints[keyOfStream(&stream)] = true
 		}
@@ -227,7 +228,7 @@ func hasFamily(service *snapshot.Service, a netip.Addr) bool {
 	return slices.Contains(service.Families, snapshot.FamilyOf(a))
 }
 
-// setOptions merges the options of the requested stream with those from the Service's annotations.
+// setOptions merges the options of the requested stream with those from the Service's annotations. The options apply only to TCP.
 func (s *streamBuild) setOptions(stream *model.Stream, requested *claim.Stream, service *snapshot.Service) {
 	if requested.Transport != model.TCP {
 		return
@@ -259,9 +260,9 @@ func (s *streamBuild) backendOf(entry *core.Entry, requested *claim.Stream) (*sn
 		s.problems = append(s.problems, p.WaitsFor("Service", key))
 		return nil, 0
 	}
-	// Suppose that an edit of the Service turns on the PROXY protocol, and also adds an invalid annotation. The previous annotations then
-	// stay in effect, so the gateway would send no PROXY header. The pods expect one, and would trust a header that the client has forged.
-	// So refuse connections.
+	// Suppose that an edit of the Service turns on the PROXY protocol, and also adds an invalid annotation. The previous annotations then stay
+	// in effect, which LacksProxyProtocol detects. The gateway would send no PROXY header, but the pods expect one, and would trust a header
+	// that the client has forged. So refuse connections.
 	_, wantsProxyProtocol := service.Annotations[annotations.ProxyProtocol]
 	if wantsProxyProtocol && s.upstreams.LacksProxyProtocol(service) && requested.Transport == model.TCP {
 		s.report(entry, requested, problem.InvalidBackend,

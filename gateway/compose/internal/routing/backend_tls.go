@@ -21,16 +21,17 @@ import (
 // and the other TLS settings in a model.Identity, and stores its ID in route.Profile, which holds the route's nginx settings.
 // It returns a reason if the route must return 503, and otherwise "". ingressPath.Version is the served version of the path's Ingress.
 func (b *Builder) setBackendTLS(ingressPath *ClaimedPath, route *model.Route, backend upstream.Ref) string {
-	settings := ingressPath.Path.Settings.PeerTLS
+	settings := ingressPath.Path.Settings.PeerTLS // the parsed proxy-ssl-* annotations, or nil
 	speaksTLS := route.Profile.Protocol == model.ProtocolHTTPS || route.Profile.Protocol == model.ProtocolGRPCS
 	if settings == nil || !speaksTLS {
 		return ""
 	}
 	if settings.Secret == "" {
-		if !settings.WithoutSecret { // Normally the other annotations take effect only together with proxy-ssl-secret.
+		// Normally the other annotations take effect only together with proxy-ssl-secret. WithoutSecret lifts that rule.
+		if !settings.WithoutSecret {
 			return ""
 		}
-		// Without a Secret there is no CA to verify the backend with.
+		// Without a Secret there is no CA to verify the backend with. Use the other settings, with an empty Secret.
 		unverified := *settings
 		unverified.Verify = false
 		route.Profile.Identity = b.buildIdentity(&unverified, &certs.LastGoodSecret{}, backend).ID
@@ -81,7 +82,7 @@ func (b *Builder) reportBackendSecret(ingressPath *ClaimedPath, key snapshot.Key
 	b.Problems = append(b.Problems, p.UntilThen(problem.Refused, "the paths that need it answer 503"))
 }
 
-// buildIdentity returns the identity for the given settings. Routes of a host with equal settings share one value.
+// buildIdentity returns the TLS settings for a backend as a model.Identity. Routes of a host with equal settings share one value.
 func (b *Builder) buildIdentity(settings *claim.PeerTLS, secret *certs.LastGoodSecret, backend upstream.Ref) *model.Identity {
 	const defaultVerifyDepth = 1
 	identity := &model.Identity{
@@ -95,7 +96,7 @@ func (b *Builder) buildIdentity(settings *claim.PeerTLS, secret *certs.LastGoodS
 	}
 	if settings.Verify {
 		identity.CA = secret.CA
-		identity.Depth = zeroIfDefault(settings.Depth, defaultVerifyDepth)
+		identity.Depth = zeroIfDefault(settings.Depth, defaultVerifyDepth) // The default is stored as 0, so that equal settings get one ID.
 	}
 	identity.ID = identityID(identity)
 	if known := b.backendTLS[identity.ID]; known != nil {
@@ -117,7 +118,7 @@ func (b *Builder) backendTLSName(settings *claim.PeerTLS, backend upstream.Ref) 
 	if settings.Name != "" {
 		return settings.Name
 	}
-	// Default to the Service's DNS name. Without a name, nginx would use that of its upstream block, which no certificate contains.
+	// Default to the Service's DNS name. Without a name, nginx would use the name of its upstream block, which no certificate contains.
 	name, err := model.ParseHostName(backend.Service.Name + "." + backend.Service.Namespace + ".svc")
 	if err != nil { // A Service from a manifest file may have a name that is not a valid DNS label.
 		return ""

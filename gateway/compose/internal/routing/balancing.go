@@ -13,9 +13,10 @@ import (
 // copy is called a variant.
 type balancingChoice struct {
 	Variant string // the name of the variant, or "" for the shared upstream
-	Cookie  bool   // there is a sticky cookie, whose Path attribute is the rule's path
+	Cookie  bool   // the upstream has a sticky cookie without a configured path, so the cookie takes the path of the rule
 }
 
+// choiceKey is the key under which ChooseBalancing caches a result.
 type choiceKey struct {
 	overrides *claim.Balancing
 	service   snapshot.Key
@@ -39,9 +40,10 @@ func (b *Builder) ChooseBalancing(overrides *claim.Balancing, service *snapshot.
 	return choice
 }
 
-// WithWrittenPort records the backend's port in the sticky cookie's settings as the user wrote it, for example "http" instead of 80.
-// The cookies of ingress-nginx depend on that spelling, so headgate needs it to stay compatible with them. The settings are returned
-// unchanged if the user wrote the Service's port number.
+// WithWrittenPort returns the overrides with the backend's port stored in the sticky cookie's settings, spelled as the user wrote it: for
+// example "http" instead of 80. The cookies of ingress-nginx depend on that spelling, and headgate stays compatible with them.
+//
+// port is the number of the Service's port. The overrides are returned unchanged if the user wrote that number.
 func WithWrittenPort(overrides *claim.Balancing, backend claim.Backend, port uint16) *claim.Balancing {
 	hasStickyCookie := overrides != nil && overrides.Affinity
 	if !hasStickyCookie || backend.PortNumber == port {

@@ -32,7 +32,7 @@ func (b *Builder) applyDeliverySettings(c *ClaimedPath, r *model.Route) {
 		r.Timeouts.Read = max(r.Timeouts.Read, idleTimeout)
 	}
 	if deliverySettings != nil {
-		r.Filters = append(r.Filters, delivery.New(b.Env(c, r), deliverySettings))
+		r.Filters = append(r.Filters, delivery.New(b.Env(c, r), deliverySettings)) // This filter carries the settings to the proxy.
 		r.Profile = supervisedProfile(r.Profile)
 	}
 }
@@ -41,8 +41,8 @@ func (b *Builder) applyDeliverySettings(c *ClaimedPath, r *model.Route) {
 // Delivery decides whether to retry a response, so nginx itself may retry only errors and timeouts.
 func supervisedProfile(p model.Profile) model.Profile {
 	const noResponse = model.RetryError | model.RetryTimeout
-	// RetryOn is a bit set of retry conditions, in which 0 stands for the default, noResponse. Remove all other conditions: for
-	// example, "error http_503" becomes "error", and "http_503" alone becomes RetryNever.
+	// RetryOn is a bit set of the conditions in which nginx retries. The value 0 stands for the default, which is noResponse. Remove all
+	// conditions that are about a response. For example, "error http_503" becomes "error", and "http_503" alone becomes RetryNever.
 	if p.RetryOn != 0 {
 		remaining := p.RetryOn & (noResponse | model.RetryNever)
 		if remaining == 0 { // Only status codes were listed.
@@ -54,7 +54,7 @@ func supervisedProfile(p model.Profile) model.Profile {
 	return p
 }
 
-// deadlineAndRetryVariants returns two supervised profiles: one for cleartext backends, and one for TLS backends.
+// deadlineAndRetryVariants returns the two supervised forms of a profile: one for cleartext backends, and one for TLS backends.
 func deadlineAndRetryVariants(p model.Profile) []model.Profile {
 	withTLS := p
 	withTLS.Protocol = model.ProtocolHTTPS

@@ -18,25 +18,28 @@ func (st *Stage) Use(unit core.Unit, out *Output) {
 	}
 	for _, key := range out.Secrets {
 		st.unitsOfSecret.Add(key, unit)
-		// Secrets that are not watched automatically must be fetched by name. Certificates from ACME are not in the cluster at all.
+		// The daemon watches all Secrets of type TLS, and must fetch any other Secret by name. The exception is a certificate from ACME, which
+		// has the made-up namespace IssuedNamespace and is not in the cluster at all.
 		fetchByName := key.Namespace != claim.IssuedNamespace && !st.Inputs.HasTLSSecret(key)
 		collection.Mark(st.secretsToFetchByName, key, fetchByName) // Adds the key to the set, or removes it.
 	}
 	for _, key := range out.configMaps {
 		st.unitsOfConfigMap.Add(key, unit)
 	}
+	// A unit that overrides the balancing settings of a Service uses its own variant of the upstream. Pass the overrides for that variant.
 	for _, ref := range out.upstreams {
-		st.upstreams.Use(ref, out.overridesByVariant[ref.Variant]) // An overlay holds the balancing settings that the unit overrides.
+		st.upstreams.Use(ref, out.overridesByVariant[ref.Variant])
 	}
 	for _, key := range out.backendSecretKeys { // Secrets for authentication and for TLS to backends
 		st.certs.NamedSecretUsers[key]++
 	}
 	st.upstreams.CountCallers(out.calledUpstreams, 1) // upstreams that filters call
 	st.allBackendTLS.Use(out.backendTLS)              // TLS settings for backends
-	st.allFastCGI.Use(out.fastcgis)
-	st.allIPAllowLists.Use(out.ipAllowLists) // IP allow-lists
-	st.sharedValues.Use(out.filterData)
-	// A profile is a set of proxy settings in nginx.conf. Count those in use, and those requested, which a quota may deny.
+	st.allFastCGI.Use(out.fastcgis)                   // FastCGI parameters
+	st.allIPAllowLists.Use(out.ipAllowLists)          // IP allow-lists
+	st.sharedValues.Use(out.filterData)               // values that filters refer to by name, such as keys and pages
+	// A profile is a set of proxy settings in nginx.conf. st.profiles counts the profiles that routes really use. st.profileDemands counts the
+	// profiles that routes ask for, including those that the quota denies.
 	st.profiles.use(out.Profiles)
 	st.profileDemands.use(out.demandedProfiles)
 	if id := out.Host.Certificate; id != "" {
@@ -49,7 +52,8 @@ func (st *Stage) Release(unit core.Unit, previous, next *Output) {
 	if next == nil {
 		next = &Output{}
 	}
-	// Remove only the dependencies that the new output lacks, because Use has already registered the new output. Its lists are sorted.
+	// Use has already registered the dependencies of the new output, so remove only those that the new output lacks. The lists of an output
+	// are sorted, which allows a binary search.
 	release := func(index collection.Index[snapshot.Key, core.Unit], before, after []snapshot.Key) {
 		for _, key := range before {
 			if _, stays := slices.BinarySearchFunc(after, key, snapshot.Key.Compare); !stays {

@@ -30,13 +30,13 @@ func (b *Builder) setFastCGI(path *ClaimedPath, route *model.Route) string {
 	if settings.FastCGIIndex == "" && len(data) == 0 {
 		return ""
 	}
-	// The ID is a hash of the settings, so that routes with equal settings share them.
+	// Collect the parameters, and the input of a hash. That hash becomes the ID, so that routes with equal settings share them.
 	f := &model.FastCGI{Index: settings.FastCGIIndex}
 	hashInput := []byte(settings.FastCGIIndex)
 	for _, name := range slices.Sorted(maps.Keys(data)) {
 		param, err := model.ParseFastCGIParam(name, data[name])
 		if err != nil {
-			// This reports the full error, and returns the short reason "ConfigMap ... cannot be used".
+			// RefuseConfigMap reports the full error as a problem of the Ingress, and returns the short reason "ConfigMap ... cannot be used".
 			reason := env.RefuseConfigMap(configMap.Key, annotation, err.Error())
 			return reason.Error()
 		}

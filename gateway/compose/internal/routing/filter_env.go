@@ -23,11 +23,14 @@ import (
 
 // filterWorld implements filter.World, through which the filters of one path look up Secrets, ConfigMaps and Services. It records each
 // lookup as a dependency, so that the path is rebuilt when that object changes.
-// For example, the annotation "auth-secret: users" calls Secret. The ref argument is then "users", and the setting argument identifies
-// the annotation for error messages. If the Secret is unusable, env.Refuse records a problem, and the path fails closed.
 //
-// The embedded Builder provides the cluster's objects (Inputs) and the configuration (Options), and collects the dependencies (the
-// Seen lists) and the Problems. claimedPath is the path being built, and its Version is the served version of the Ingress or route.
+// For example, the filter for the annotation "auth-secret: users" calls the method Secret. The argument ref is then "users", and the
+// argument setting identifies the annotation for error messages. If the Secret is unusable, env.Refuse records a problem, and returns an
+// error that makes the path fail closed.
+//
+// The embedded Builder provides the cluster's objects (Inputs) and the configuration (Options). It also collects the Problems, and the
+// dependencies in lists such as SeenSecrets. claimedPath is the path that is being built, and its Version is the served version of the
+// Ingress or route.
 type filterWorld struct {
 	*Builder
 	claimedPath *ClaimedPath
@@ -57,7 +60,8 @@ func (w *filterWorld) SetProxySettings(p *claim.Proxying) { w.applyProxySettings
 func (w *filterWorld) Secret(ref claim.Ref, setting claim.Setting, content string) (*snapshot.Secret, error) {
 	namespace := w.claimedPath.Version.Meta.Namespace
 	key := ref.In(namespace)
-	if !annotations.IsObjectName(key.Name) { // it may be the credential itself, so it is neither printed nor sent to the API server
+	// An invalid name may be the credential itself, pasted by mistake. So it is neither printed nor sent to the API server.
+	if !annotations.IsObjectName(key.Name) {
 		return nil, w.env.Refuse(setting, problem.InvalidSecret,
 			"the value is not the name of a Secret; create a Secret with "+content+", and write its name here")
 	}
@@ -97,7 +101,7 @@ func (w *filterWorld) ConfigMap(ref claim.Ref, setting claim.Setting) (*snapshot
 	return configMap, nil
 }
 
-// LargeConfigMap is like ConfigMap, but accepts up to 64 KiB.
+// LargeConfigMap is like ConfigMap, but accepts up to 64 KiB. That is the size above which headgate marks any ConfigMap as TooLarge.
 func (w *filterWorld) LargeConfigMap(ref claim.Ref, setting claim.Setting) (*snapshot.ConfigMap, error) {
 	key := ref.In(w.claimedPath.Version.Meta.Namespace)
 	configMap, why, _ := w.findConfigMap(key)
@@ -110,7 +114,8 @@ func (w *filterWorld) LargeConfigMap(ref claim.Ref, setting claim.Setting) (*sna
 	return configMap, nil
 }
 
-// refuseConfigMap makes the paths that need a ConfigMap fail closed. If creating the ConfigMap would fix that, the problem says so.
+// refuseConfigMap makes the paths that need a ConfigMap fail closed. If the ConfigMap does not exist, the problem also names it as the
+// missing object.
 func (w *filterWorld) refuseConfigMap(key snapshot.Key, setting claim.Setting, why string) error {
 	err := w.env.RefuseConfigMap(key, setting, why)
 	if w.mayReadConfigMap(key) && w.Inputs.ConfigMaps[key] == nil {
@@ -147,7 +152,7 @@ func (w *filterWorld) findConfigMap(key snapshot.Key) (_ *snapshot.ConfigMap, wh
 	if !w.mayReadConfigMap(key) {
 		return nil, "it is in another namespace; copy it, or have the administrator add it to sharedConfigMaps", false
 	}
-	w.seenConfigMaps = collection.AppendUnlessLast(w.seenConfigMaps, key) // Appends the key, unless it is already the last element.
+	w.seenConfigMaps = collection.AppendUnlessLast(w.seenConfigMaps, key) // Rebuild the path when the ConfigMap changes.
 	switch found := w.Inputs.ConfigMaps[key]; {
 	case found == nil:
 		return nil, "it does not exist; create it", true
@@ -185,8 +190,9 @@ func (w *filterWorld) Backend(callee claim.Callee) (model.UpstreamID, error) {
 
 // UpstreamOfFirstPort returns the upstream for the first port of a Service, such as a Service that renders error pages.
 //
-// protected is true if a request to that Service could bypass access control. That is the case if any route or policy protects the
-// Service, or if it is the path's own backend. Both Services are also followed through their ExternalNames.
+// protected is true if a request to that Service could bypass access control. That is the case if any route or policy protects the Service,
+// or if it is the path's own backend. An ExternalName Service may be an alias of another Service, so the comparison follows such aliases on
+// both sides.
 func (w *filterWorld) UpstreamOfFirstPort(key snapshot.Key, setting claim.Setting) (id model.UpstreamID, protected bool) {
 	ref, found := w.firstPort(w.claimedPath, key, setting)
 	if !found {
@@ -251,7 +257,8 @@ func (w *filterWorld) preloadPluginProfiles() {
 	w.preloadedByUnit = []model.Profile{ingressProfile, ingressWithBodyFilter, httpRouteWithBodyFilter}
 }
 
-// Provider returns the fetched state of an identity provider, or nil. The dependency is tracked like a Service, under a special key.
+// Provider returns the data that the daemon has fetched from an identity provider, or nil. The dependency is listed among the Services,
+// under a made-up key.
 func (w *filterWorld) Provider(id string) *snapshot.Provider {
 	w.SeenServices = append(w.SeenServices, core.KeyOfProvider(id))
 	return w.Inputs.Providers[id]
@@ -289,8 +296,8 @@ func (w *filterWorld) IdentityProviderUpstream(url *claim.URL, setting claim.Set
 	return id, resolver.problems
 }
 
-// OwnListenerUpstream is the fallback for a URL whose host DNS does not know, but this gateway may serve. It returns an upstream for the
-// gateway's HTTPS listener, or "". It does not check that any object serves that host, because the caller verifies the certificate.
+// OwnListenerUpstream is the fallback for a URL whose host is unknown to DNS, but may be served by this gateway. It returns an upstream for
+// the gateway's HTTPS listener, or "". It does not check that any object serves that host, because the caller verifies the certificate.
 func (w *filterWorld) OwnListenerUpstream(url *claim.URL) model.UpstreamID {
 	resolver := &urlResolver{Builder: w.Builder, version: w.claimedPath.Version, url: url}
 	if !url.TLS || !resolver.atGatewayPort() {
@@ -303,6 +310,7 @@ func (w *filterWorld) OwnListenerUpstream(url *claim.URL) model.UpstreamID {
 	}
 	for _, listener := range resolver.Options.Listeners {
 		address, reachable := resolver.localAddressOf(listener)
+		// A listener with the PROXY protocol would expect a header that the call does not send.
 		if listener.Scheme != model.HTTPS || listener.ProxyProtocol || !reachable {
 			continue
 		}
@@ -316,15 +324,16 @@ func (w *filterWorld) OwnListenerUpstream(url *claim.URL) model.UpstreamID {
 
 // localAddressOf returns an address at which this host reaches one of its own listeners.
 //
-// For a listener on all addresses, it avoids 127.0.0.1. A call to one of the host's addresses also comes from that address, so the call
-// would pass an IP allow-list of 127.0.0.1. Users write such a list to keep everybody out, and any policy's author can cause this call.
+// For a listener on all addresses, it avoids 127.0.0.1. A call to 127.0.0.1 would also come from 127.0.0.1, and so pass an IP allow-list of
+// just that address. Users write such a list to keep everybody out, and the author of any policy can cause this call.
 func (r *urlResolver) localAddressOf(listener model.Listener) (_ netip.Addr, found bool) {
 	bound := listener.Address.Addr()
 	if !bound.IsUnspecified() {
 		return bound, true
 	}
 	for _, hostAddress := range r.Options.OwnAddresses {
-		// Skip virtual IPs, which can move to another host. The list of denied backend addresses identifies them by the reason VIP.
+		// Skip virtual IPs, which can move to another host. DeniedAddresses, the addresses that backends may not have, gives the reason VIP for
+		// them.
 		isVirtualIP := r.DeniedAddresses.WhyAddressRefused(hostAddress) == reach.VIP
 		if hostAddress.IsGlobalUnicast() && hostAddress.Is4() == bound.Is4() && !isVirtualIP {
 			return hostAddress, true
@@ -336,7 +345,7 @@ func (r *urlResolver) localAddressOf(listener model.Listener) (_ netip.Addr, fou
 // externalNameChain lists a Service and the chain of Services that its ExternalName may refer to, regardless of DNS.
 func (b *Builder) externalNameChain(key snapshot.Key) []snapshot.Key {
 	keys := []snapshot.Key{key}
-	for range snapshot.MaxAliases {
+	for range snapshot.MaxAliases { // The limit also ends a cycle of aliases.
 		s := b.Inputs.Services[key]
 		if s == nil || s.Type != snapshot.ServiceExternalName {
 			break

@@ -32,7 +32,7 @@ func filtersNeedingNoLookup(list []model.Filter) []model.Filter {
 func (b *Builder) addFilters(claimed *ClaimedPath, route *model.Route) string {
 	for _, unresolved := range claimed.Path.Filters.List {
 		if resolver, ok := unresolved.(filter.Resolver); ok {
-			f, err := resolver.Resolve(b.Env(claimed, route))
+			f, err := resolver.Resolve(b.Env(claimed, route)) // f is nil if the route does not need the filter
 			if err != nil {
 				return cmp.Or(err.Error(), "a filter cannot be applied")
 			}
@@ -46,26 +46,28 @@ func (b *Builder) addFilters(claimed *ClaimedPath, route *model.Route) string {
 	if why := b.addPolicies(claimed, route); why != "" {
 		return why
 	}
-	// A Service in another namespace may trust a header such as X-User. Strip such headers, so that this route cannot forge them.
+	// The backend may be a Service of another namespace that trusts a header such as X-User. Strip such headers, so that this route cannot
+	// forge them.
 	if why := b.stripIdentityHeaders(claimed, route); why != "" {
 		return why
 	}
-	b.applyDeliverySettings(claimed, route)      // Gateway API deadlines, retries and backend TLS
-	why := b.dialect.Finish(claimed, route)      // the steps specific to Ingresses or to Gateway API
+	b.applyDeliverySettings(claimed, route) // Gateway API deadlines, retries and backend TLS
+	// The dialect implements the steps that differ between Ingresses and Gateway API routes.
+	why := b.dialect.Finish(claimed, route)
 	route.Profile.Steps = len(route.Filters) > 0 // Enable the nginx phases that run filters.
 	return why
 }
 
 // UseAllowList adds an IP allow-list to the values that are sent to the proxy, and returns its ID. A nil list allows all clients,
 // and has the ID "".
-func (b *Builder) UseAllowList(c *model.IPAllowList) model.IPAllowListID {
-	if c == nil {
+func (b *Builder) UseAllowList(allowList *model.IPAllowList) model.IPAllowListID {
+	if allowList == nil {
 		return ""
 	}
-	if b.ipAllowLists[c.ID] == nil {
-		collection.Store(&b.ipAllowLists, c.ID, c)
+	if b.ipAllowLists[allowList.ID] == nil {
+		collection.Store(&b.ipAllowLists, allowList.ID, allowList)
 	}
-	return c.ID
+	return allowList.ID
 }
 
 // hasFixedResponse reports whether a policy responds to the path's requests itself, so that no backend is needed.
@@ -76,7 +78,7 @@ func hasFixedResponse(p *claim.Path) bool {
 
 // addPolicies gives a route the filters of its EdgePolicies. It returns a reason if the route must fail closed, and otherwise "".
 func (b *Builder) addPolicies(claimed *ClaimedPath, route *model.Route) string {
-	attached := claimed.Path.Filters.Attached
+	attached := claimed.Path.Filters.Attached // the combined result of all policies that apply to the path
 	if attached == nil {
 		return "" // The path has no policies.
 	}
@@ -84,7 +86,8 @@ func (b *Builder) addPolicies(claimed *ClaimedPath, route *model.Route) string {
 		return attached.ClosedReason // the reason why one of the policies cannot be applied
 	}
 	route.Filters = slices.Concat(route.Filters, attached.Filters)
-	// A Fitter adapts its filter to this route, or returns nil to remove it.
+	// Some filters of a policy must be adapted to each route, and implement Fitter for that. Fit returns the filter that replaces the
+	// original, or nil to remove it. For example, the cache filter removes itself if the route's backend does not speak HTTP/1.
 	for _, f := range attached.Filters {
 		fitter, ok := f.(filter.Fitter)
 		if !ok {
@@ -104,7 +107,8 @@ func (b *Builder) addPolicies(claimed *ClaimedPath, route *model.Route) string {
 	if len(route.Filters) == 0 {
 		route.Filters = nil
 	}
-	// The keys, pages and IP lists of a policy are sent to the proxy only if a route uses the policy, so register them here.
+	// A policy can have values that its filters refer to by name or ID: keys, pages and IP allow-lists. The proxy gets those values only if a
+	// route uses the policy, so register them here.
 	for _, key := range attached.Policies {
 		values, lists := b.PolicyValues(key)
 		for name, value := range values {

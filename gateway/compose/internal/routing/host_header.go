@@ -18,8 +18,9 @@ func (b *Builder) setBackendHost(claimed *ClaimedPath, route *model.Route) strin
 	if len(claimed.Path.Settings.PeerHost) == 0 {
 		return ""
 	}
-	// PeerHost is the parsed annotation: a list of literal parts and variables. Ask for the route's hostname only if the annotation
-	// contains $host, because a route that has called ServedName can no longer be shared between hosts.
+	// PeerHost is the parsed annotation: a list of literal parts and variables, in which RequestHost stands for $host. Ask for the route's
+	// hostname only if the annotation contains $host. Calling ServedName ties the route to that hostname, so that other hosts cannot share the
+	// route.
 	var name model.HostName
 	isHostVariable := func(p claim.PeerHostPart) bool { return p.Field == claim.RequestHost }
 	if slices.ContainsFunc(claimed.Path.Settings.PeerHost, isHostVariable) {
@@ -30,10 +31,11 @@ func (b *Builder) setBackendHost(claimed *ClaimedPath, route *model.Route) strin
 		claim.RouteService: route.Source.Service, claim.RoutePort: route.Source.Port,
 	}
 	lookUpVariable := func(f claim.PeerHostField) string { return variables[f] }
-	// On a wildcard or catch-all host, $host is known only when a request arrives.
+	// On a wildcard or catch-all host, $host is known only when a request arrives. So the annotation is expanded twice: first with a sample
+	// value for $host, to validate the rest, and then with a placeholder. lookUpVariable sees both changes of the map.
 	isWildcard := name == model.AnyHost || name.Wildcard()
 	if isWildcard {
-		variables[claim.RequestHost] = "host" // A sample value, so that the rest can be validated.
+		variables[claim.RequestHost] = "host" // the sample value
 	}
 	host, err := claimed.Path.Settings.PeerHost.Resolve(lookUpVariable) // expands the variables and validates the result
 	if err != nil {

@@ -24,13 +24,15 @@ import (
 // points its auth-url at an ExternalName Service that leads to shop/app. Unless a ReferenceGrant allows that, X-User is stripped from
 // the requests to that server.
 //
-// In this example, FindForgeableHeaders returns shop/app as the target, and in setByRoute the identity headers that blog's route sets
-// itself. If no other namespace is involved, or a grant exists, its result is empty, and nothing is stripped.
+// Each function below calls FindForgeableHeaders. In the example, the result's field target is shop/app, and its field setByRoute lists the
+// identity headers that blog's route sets itself. If no other namespace is involved, or a grant exists, the result is empty, and nothing is
+// stripped.
 
 // stripForAuthServers removes forgeable identity headers from all authentication requests of a route. It returns a reason if the
 // route must fail closed, and otherwise "".
 func (b *Builder) stripForAuthServers(path *ClaimedPath, route *model.Route) string {
-	// There are three sources of such requests: the auth-url annotation, Gateway API's ExternalAuth filter, and EdgePolicies.
+	// Three things send authentication requests, and are handled in this order: the auth-url annotation, Gateway API's ExternalAuth filter,
+	// and the authenticate block of EdgePolicies.
 	b.stripForAuthURL(route)
 
 	failClosedReason := b.stripForExternalAuth(path, route)
@@ -40,6 +42,7 @@ func (b *Builder) stripForAuthServers(path *ClaimedPath, route *model.Route) str
 			if method.External == nil { // The method, such as JWT, calls no authentication server.
 				continue
 			}
+			// A policy's authentication server gets all headers of the request.
 			if service, isService := b.serviceOfServer(method.External.Server); isService {
 				failClosedReason = cmp.Or(failClosedReason, b.stripFromWholeRoute(path, route, service))
 			}
@@ -72,7 +75,8 @@ func (b *Builder) stripForAuthURL(route *model.Route) {
 	// Remove the headers that the target trusts, and the identity headers that the route sets itself.
 	trusted := b.trustedHeaderNames(forgeable.target)
 	namesToRemove := slices.Concat(trusted, forgeable.setByRoute)
-	// The route may add {name, value} pairs of its own to the authentication request. Remove those that state an identity, too.
+	// The route may add {name, value} pairs of its own to the authentication request. Also remove a pair if the target trusts its header, or
+	// if it sets a well-known identity header to a constant.
 	for _, header := range auth.External.Headers {
 		writtenName, value := header[0], header[1]
 		name := normalizeHeaderName(writtenName)
@@ -83,7 +87,8 @@ func (b *Builder) stripForAuthURL(route *model.Route) {
 		}
 	}
 
-	// Edit a copy, because routes share their filters. Of several pairs with the same name, the proxy uses the last.
+	// Edit a copy, because routes share their filters. Appending a pair overrides any earlier pair with that name, because the proxy uses the
+	// last one.
 	server := *auth.External
 	server.Headers = slices.Clone(server.Headers)
 	for _, name := range collection.SortedUnique(namesToRemove, strings.Compare) {
@@ -109,7 +114,7 @@ func (b *Builder) stripForExternalAuth(path *ClaimedPath, route *model.Route) st
 	auth.Checks = slices.Clone(auth.Checks)
 	for i, check := range auth.Checks {
 		service := path.Version.ServiceOf(check.Callee.Backend) // the Service of the authentication server
-		if len(check.Headers) == 0 {                            // the server gets all headers
+		if len(check.Headers) == 0 {                            // Without allowedHeaders, the server gets all headers.
 			failClosedReason = cmp.Or(failClosedReason, b.stripFromWholeRoute(path, route, service))
 			continue
 		}
@@ -123,7 +128,7 @@ func (b *Builder) stripForExternalAuth(path *ClaimedPath, route *model.Route) st
 			return slices.Contains(trusted, normalizeHeaderName(name)) || slices.Contains(forgeable.setByRoute, name)
 		})
 		if len(allowed) == 0 {
-			allowed = []string{"host"} // every server gets it, and an empty list would mean all headers
+			allowed = []string{"host"} // An empty list would mean all headers. Host is harmless, because every server gets it anyway.
 		}
 		auth.Checks[i].Headers = allowed
 	}
@@ -163,7 +168,7 @@ func (b *Builder) stripFromWholeRoute(path *ClaimedPath, route *model.Route, ser
 	return b.StripForgeableHeaders(path, route, forgeable)
 }
 
-// trustedHeaderNames lists the identity headers that the routes of a Service fill in.
+// trustedHeaderNames lists the identity headers that a Service trusts, which are those that its own routes set after a login.
 func (b *Builder) trustedHeaderNames(service snapshot.Key) []string {
 	var names []string
 	for header := range b.Inputs.TrustedHeaders[service] {

@@ -25,13 +25,15 @@ import (
 
 // This file keeps forged identity headers away from a Service that another namespace reaches through an ExternalName.
 //
-// For example, shop/app is served with `forward: {X-User: sub}`, so it trusts X-User. A route in namespace blog that leads to
-// app.shop.svc has no such policy. Without this file it would pass on an X-User that a client, or the route's author, has made up.
+// For example, the Service shop/app is served with the policy setting `forward: {X-User: sub}`, so it trusts X-User. A route in namespace
+// blog that leads to app.shop.svc has no such policy. Without this file, that route would pass on an X-User that a client, or the route's
+// author, has made up.
 //
 // The entry point is stripIdentityHeaders. Its route is the proxy route that is being built, and path is the path of an Ingress or
 // Gateway API route from which it comes.
 
-// maxStrippedHeaders limits the headers to remove. Another namespace determines them, and must not be able to inflate this route.
+// maxStrippedHeaders limits the headers that one route removes. The target's namespace decides which headers those are, and must not be
+// able to make another namespace's route arbitrarily large.
 const maxStrippedHeaders = 64
 
 // IdentityHeadersOf lists the headers in which the filters pass the user's identity to the backend. Each header comes with its source,
@@ -82,8 +84,8 @@ func (b *Builder) FindForgeableHeaders(route *model.Route, backend snapshot.Key)
 	}
 	// SeenServices lists what the route depends on. With this special key, the route is rebuilt when the target's trusted headers change.
 	b.SeenServices = append(b.SeenServices, core.KeyOfTrust(target))
-	// The keys of trustedBySource are pairs such as {"x-user", "shop/login"}. Each value is the number of objects that send the target
-	// that header from that source. isTrusted has only the header names.
+	// trustedBySource says which identity headers the target's own routes send it, and from which source. Its keys are pairs such as
+	// {"x-user", "shop/login"}, and each value is the number of objects that send that pair. isTrusted has only the header names.
 	trustedBySource := b.Inputs.TrustedHeaders[target]
 	isTrusted := map[string]bool{}
 	for _, name := range b.trustedHeaderNames(target) {
@@ -94,7 +96,8 @@ func (b *Builder) FindForgeableHeaders(route *model.Route, backend snapshot.Key)
 	fromClient := maps.Clone(isTrusted)
 	for _, header := range IdentityHeadersOf(route.Filters) {
 		delete(fromClient, header.Name) // the route's own authentication already removes the client's value
-		// Suppose that the target trusts X-User from the policy shop/login. This route's X-User from blog/login could name any user.
+		// Suppose that the target trusts X-User from the policy shop/login. An X-User that this route sets from its own policy, blog/login, could
+		// name any user. So it is forgeable unless it comes from the same source.
 		isFromTrustedSource := trustedBySource[header] != 0
 		if isTrusted[normalizeHeaderName(header.Name)] && !isFromTrustedSource {
 			setByRoute = append(setByRoute, header.Name)
@@ -103,7 +106,7 @@ func (b *Builder) FindForgeableHeaders(route *model.Route, backend snapshot.Key)
 	// Check the headers that the route's author sets: those that the target trusts, and well-known identity headers.
 	for _, rule := range headersSetByAuthor(route) {
 		name := normalizeHeaderName(rule.Name)
-		// With a check on the route, a variable may hold a verified identity, as in `proxy_set_header Remote-User $remote_user`.
+		// If the route has an access check, a variable may hold a verified identity, as in `proxy_set_header Remote-User $remote_user`.
 		mayBeVerified := route.Checks != "" && strings.Contains(string(rule.Value), "$")
 		isUnverifiedIdentity := model.IsIdentityHeader(name) && !mayBeVerified
 		if isTrusted[name] || isUnverifiedIdentity {
@@ -150,8 +153,9 @@ func (b *Builder) stripIdentityHeaders(path *ClaimedPath, route *model.Route) st
 
 	pages, _ := model.FilterOf[errorpages.Filter](path.Path.Filters.List)
 	if pages.Service != "" {
-		// Stripping affects the whole route, including its real backend, and error pages are often shared between namespaces. So strip
-		// only if the pages' Service trusts some header, or if it gets all requests because the real backend is missing.
+		// The route may also send requests to a Service for error pages. Stripping affects the whole route, including its real backend, and error
+		// pages are often shared between namespaces. So strip only if the pages' Service trusts some header, or if it gets all requests because
+		// the real backend is missing.
 		forgeable := b.FindForgeableHeaders(route, path.Version.ServiceOf(claim.Backend{Service: pages.Service}))
 		if path.usesErrorBackend || len(b.Inputs.TrustedHeaders[forgeable.target]) > 0 {
 			why = cmp.Or(why, b.StripForgeableHeaders(path, route, forgeable))
@@ -217,7 +221,8 @@ func (b *Builder) StripForgeableHeaders(path *ClaimedPath, route *model.Route, f
 	if len(forgeable.setByRoute) > 0 {
 		b.warnOfForgeries(path, forgeable, "these headers are removed")
 	}
-	// First removal: strip the client's values on arrival, merged into the route's filter for forwarded identities.
+	// First removal: strip the client's values on arrival. The forward filter, which passes identities to the backend, can do that too. A
+	// route has only one such filter, so merge the removal into it.
 	if len(forgeable.fromClient) > 0 {
 		origin := filter.Origin{Policy: "Service " + forgeable.target.String()}
 		removal := forward.Removing(origin, forgeable.fromClient)
@@ -249,8 +254,8 @@ func withoutKind(filters []model.Filter, kind string) []model.Filter {
 	return slices.DeleteFunc(slices.Clone(filters), func(f model.Filter) bool { return f.Kind() == kind })
 }
 
-// ungrantedTarget returns the Service at the end of a chain of ExternalName Services, if the chain enters another namespace
-// without a ReferenceGrant.
+// ungrantedTarget follows a chain of ExternalName Services, and returns the Service at its end. ungranted is true if any step of the chain
+// enters another namespace without a ReferenceGrant.
 func (b *Builder) ungrantedTarget(key snapshot.Key) (target snapshot.Key, ungranted bool) {
 	for range snapshot.MaxAliases {
 		alias := b.Inputs.Services[key]

@@ -19,8 +19,8 @@ import (
 // limits the number of profiles, and shares it fairly between namespaces.
 //
 // Each route that needs a profile registers a "demand" for it. After all hosts are built, LimitProfiles computes the quota. For example,
-// if the quota is 8 and a namespace demands 10 profiles, the two that only its youngest objects need are denied. The affected hosts are
-// then built again, and those paths return 503.
+// suppose that the quota is 8 and a namespace demands 10 profiles. The profiles are ordered by the oldest object that needs each, and the
+// last two are denied. The affected hosts are then built again, and their paths with those profiles return 503.
 
 // profileDemand records that an object needs a profile.
 type profileDemand struct {
@@ -80,7 +80,8 @@ func (p *profileDemands) release(all []profileDemand) {
 // isExemptFromProfileQuota reports whether a profile differs from the default only in running filters, or in having one of the few
 // common limits for the body size. There are few such profiles, and all namespaces share them.
 func (b *Builder) isExemptFromProfileQuota(p model.Profile) bool {
-	p.Steps = false
+	// Reset the two fields that may differ, in the copy p, and then compare it with the default.
+	p.Steps = false // Steps enables the nginx phases that run filters.
 	hasCommonBodyLimit := p.BodyClass.IsPredefined() || b.isDefaultBodyLimit(p.BodyClass.Bytes())
 	if hasCommonBodyLimit {
 		p.BodyClass = b.DefaultProfile.BodyClass
@@ -96,7 +97,7 @@ func (b *Builder) demandProfile(c *ClaimedPath, p model.Profile) string {
 	// Keep one demand for each namespace and profile, on behalf of the oldest object.
 	namespace := c.Version.Meta.Namespace
 	key := profileKey{namespace, p}
-	at, known := b.demandIndexes[key]
+	at, known := b.demandIndexes[key] // the index in b.demandedProfiles
 	switch {
 	case !known:
 		collection.Store(&b.demandIndexes, key, len(b.demandedProfiles))
@@ -116,9 +117,11 @@ func (b *Builder) demandProfile(c *ClaimedPath, p model.Profile) string {
 	return "its namespace asks for too many different settings"
 }
 
-// LimitProfiles decides which profiles each namespace gets, marks the units for which that has changed, and calls rebuild. A unit is
-// built as a whole: an Ingress host, a Gateway API route or an EdgePolicy. Hosts with special TLS settings need extra server blocks in
-// nginx.conf, and each of these blocks repeats all profiles.
+// LimitProfiles decides which profiles each namespace gets. It marks the units whose profiles have become denied or allowed, and then calls
+// rebuild. A unit is an Ingress host, a Gateway API route or an EdgePolicy, and is always built as a whole.
+//
+// extraServerBlocks is the number of server blocks that nginx.conf has for hosts with special TLS settings. Each of those blocks repeats
+// all profiles, so more blocks mean a lower quota.
 func (st *Stage) LimitProfiles(extraServerBlocks int, units iter.Seq2[core.Unit, *Output], rebuild func()) {
 	if len(st.profileDemands.changedNamespaces) == 0 {
 		return
@@ -134,7 +137,7 @@ func (st *Stage) LimitProfiles(extraServerBlocks int, units iter.Seq2[core.Unit,
 			youngestProfiles := profilesOldestFirst(units, namespace)[st.profileDemands.quota:]
 			st.setDenied(units, namespace, youngestProfiles)
 		case wasOverQuota:
-			st.setDenied(units, namespace, nil)
+			st.setDenied(units, namespace, nil) // The namespace fits again, so nothing is denied.
 		}
 	}
 	rebuild() // Rebuilding does not change the demands, so one pass is enough.
@@ -148,7 +151,8 @@ func (st *Stage) MarkAllProfileQuotasChanged() {
 	}
 }
 
-// profileQuota returns how many profiles each namespace may have.
+// profileQuota returns how many profiles each namespace may have. That is the lowest of three limits: the fixed limit per namespace, what
+// fits into nginx.conf, and the namespace's fair share of the total limit.
 func (st *Stage) profileQuota(extraServerBlocks int) int {
 	demands := make([]int64, 0, len(st.profileDemands.hostCounts))
 	for _, profiles := range st.profileDemands.hostCounts {
@@ -217,8 +221,8 @@ func (st *Stage) setDenied(units iter.Seq2[core.Unit, *Output], namespace string
 	}
 }
 
-// profileQuotaForServers returns how many profiles a namespace may have so that nginx.conf stays within maxLocations. A profile is
-// written only once, so if four namespaces demand the same profile, each is charged a quarter of it.
+// profileQuotaForServers returns how many profiles a namespace may have so that nginx.conf stays within maxLocations. Namespaces that
+// demand the same profile share its location in nginx.conf. So if four namespaces demand one profile, each is charged a quarter of it.
 func profileQuotaForServers(hostCounts map[string]map[model.Profile]int, extraServerBlocks int) int {
 	if extraServerBlocks == 0 {
 		return core.MaxProfiles

@@ -11,7 +11,7 @@ import (
 )
 
 // profileCounts counts the hosts that use each profile. A profile is a combination of proxy settings with its own location in
-// nginx.conf, so adding one needs a reload. Counting avoids a scan of all routes, which takes milliseconds with 50,000.
+// nginx.conf, so adding one needs a reload. Counting avoids a scan of all routes, which takes milliseconds with 50,000 routes.
 // For example, all routes that send gRPC with otherwise default settings share one profile.
 type profileCounts struct {
 	usageByProfile map[model.Profile]*profileUsage
@@ -60,8 +60,8 @@ func (c *profileCounts) sorted() []model.Profile {
 	return c.sortedCache
 }
 
-// grpcBodyBufferKiB holds the 64 KiB that an HTTP/2 client may send before nginx starts to read. The mirror filter needs that, because
-// it can copy a gRPC call only from memory.
+// grpcBodyBufferKiB is large enough for the 64 KiB that an HTTP/2 client may send before nginx starts to read. The mirror filter needs the
+// whole body in that buffer, because it can copy a gRPC call only from memory.
 const grpcBodyBufferKiB = 65
 
 // ForFilters returns the variant of a profile that can run any Gateway API filter.
@@ -83,16 +83,18 @@ func (st *Stage) preloadedProfiles() []model.Profile {
 	buffered.RequestUnbuffered = false
 	buffered.BodyMinutes = st.DefaultProfile.BodyMinutes // Only a streamed body needs a longer timeout.
 
-	// nginx reaches cleartext HTTP/2 backends with its gRPC module. That always streams, so the flag for streaming is left off.
+	// nginx reaches cleartext HTTP/2 backends with its gRPC module. That module always streams request bodies, so it does not need
+	// RequestUnbuffered.
 	h2c := st.httpRouteProfile()
 	h2c.Protocol = model.ProtocolGRPC
 	h2c.RequestUnbuffered = false
 
-	// Redirects run as filters in the default profile. Rules with deadlines or retries need further variants, in which Lua controls
-	// each try.
+	// The list starts with two profiles that can run filters: the default profile, in which redirects run, and the buffered profile. Rules
+	// with deadlines or retries need further variants, in which Lua controls each try.
 	all := []model.Profile{ForFilters(st.DefaultProfile), ForFilters(buffered)}
 	all = append(all, deadlineAndRetryVariants(ForFilters(buffered))...)
-	// Each protocol needs its plain profile, the variant for filters, and the variants for deadlines and retries.
+	// Each protocol (HTTP/1, cleartext HTTP/2 and gRPC) needs its plain profile, the variant for filters, and the variants for deadlines and
+	// retries.
 	for _, p := range []model.Profile{st.httpRouteProfile(), h2c, st.grpcProfile()} {
 		all = append(all, deadlineAndRetryVariants(ForFilters(p))...)
 		all = append(all, ForFilters(p))
@@ -114,8 +116,8 @@ func (st *Stage) modelProfiles(gateways *model.Gateways) []model.Profile {
 		counts.preloaded = st.preloadedProfiles()
 		counts.use(counts.preloaded)
 	}
-	// Even without a Gateway, a policy may call a server over TLS. The settings for that are among the named values that routes share,
-	// so look for a name with their prefix.
+	// Even without a Gateway, a policy may call a server over TLS, which needs a profile of its own. The TLS settings of each such call are
+	// stored in st.sharedValues, under a name that starts with delivery.TLSPrefix. So such a name shows that the profile is needed.
 	hasTLSCalls := len(model.SharedWithPrefix(delivery.TLSPrefix, st.sharedValues.Sorted())) > 0
 	if !hasTLSCalls {
 		counts.release(counts.forTLSCalls)

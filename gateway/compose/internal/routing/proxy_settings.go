@@ -44,7 +44,8 @@ func (b *Builder) applyProxySettings(r *model.Route, settings *claim.Proxying) {
 	ApplyToProfile(&r.Profile, settings)
 	r.Profile.BodyClass = b.bodyClass(r)
 	r.Retry.NonIdempotent = r.Profile.RetryNonIdempotent
-	// The client may pause a streamed body for as long as the backend's timeouts allow.
+	// BodyMinutes is how long nginx waits for the next part of a request body. If the body is streamed to the backend, the client may pause
+	// for as long as the backend's timeouts allow.
 	r.Profile.BodyMinutes = b.DefaultProfile.BodyMinutes
 	if r.Profile.StreamsRequestBody() {
 		r.Profile.BodyMinutes = roundUpBodyTimeout(max(r.Timeouts.Send, r.Timeouts.Read))
@@ -66,12 +67,14 @@ func (st *Stage) bodyClass(r *model.Route) model.BodyClass {
 	if r.Profile.StreamsRequestBody() {
 		return model.ExactBody(limit)
 	}
-	// The same goes for a route whose retries Lua controls: there, Lua's rejection would look like a failed try, and be retried.
+	// nginx must also enforce the exact limit if Lua controls the route's retries, which is what Supervised means. On such a route, a
+	// rejection by Lua would look like a failed try, and be retried.
 	if r.Profile.Supervised {
 		return model.ExactBody(limit)
 	}
 	class := sharedBodyClass(limit)
-	// With a default of 10 MiB, round 5 MiB up to 10 instead of 16, so that the route can use the default profile.
+	// If the limit and the default limit are in the same class, round up only to the default, so that the route can use the default profile.
+	// For example, with a default of 10 MiB, 5 MiB becomes 10 instead of 16.
 	if limit < defaultLimit && class == sharedBodyClass(defaultLimit) {
 		return model.ExactBody(defaultLimit)
 	}
@@ -93,7 +96,8 @@ func (st *Stage) isDefaultBodyLimit(limit int64) bool {
 	return limit == st.Options.DefaultMaxBodyBytes || limit == st.Options.HTTPRouteMaxBodyBytes
 }
 
-// roundUpBodyTimeout rounds a timeout up to one of a few values in minutes, because each value needs its own profile. 0 means the default.
+// roundUpBodyTimeout rounds a timeout up to one of a few values in minutes, because each value needs its own profile. For a timeout of up
+// to one minute it returns 0, which selects the default.
 func roundUpBodyTimeout(timeout time.Duration) uint16 {
 	const (
 		hour       = 60
@@ -153,7 +157,8 @@ const (
 // applyBufferSettings applies nginx's proxy_buffer_size, proxy_buffers and proxy_busy_buffers_size. Sizes are in KiB.
 func applyBufferSettings(profile *model.Profile, settings *claim.Proxying) {
 	if settings.BufferSize > 0 {
-		// A user who asks for 8 or 16 KiB wants more than ingress-nginx's 4 KiB. BufferKiB gives such a user headgate's default of 32 KiB.
+		// BufferKiB raises a size between 4 and 32 KiB to headgate's default of 32 KiB. A user who asks for 8 KiB wants more than ingress-nginx's
+		// default of 4 KiB, and does not mean to get less than headgate's default.
 		requested := model.Profile{BufferSize: settings.BufferSize}
 		profile.BufferSize = zeroIfDefault(requested.BufferKiB(), model.DefaultBufferKiB)
 	}
@@ -168,7 +173,7 @@ func applyBufferSettings(profile *model.Profile, settings *claim.Proxying) {
 		busyKiB = 0 // The value was meant for smaller buffers, so treat it as unset.
 	}
 	if busyKiB == 0 && profile.Buffers == 2 {
-		busyKiB = bufferKiB // The default would be too large.
+		busyKiB = bufferKiB // With only two buffers, nginx's default would exceed "all buffers but one".
 	}
 	if busyKiB > 0 {
 		profile.BusyBuffers = zeroIfDefault(busyKiB, defaultBusyKiB)

@@ -18,6 +18,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// singleBackendWeight is the weight of a route's only backend. Any value above 0 would do.
 const singleBackendWeight = 1
 
 // ClaimedPath is one path of an Ingress or Gateway API route, such as /cart, from which the Builder makes a model.Route for the proxy.
@@ -57,8 +58,9 @@ func (b *Builder) newRouteWithSettings(claimed *ClaimedPath, match model.Match, 
 		route.Source.Port = claimed.Path.Backend.Port()
 	}
 	b.applySettings(route, claimed.Path.Settings)
-	isGatewayAPI := claimed.Version.DependsOnOtherObjects
-	// Unless FixedTimeout is set, the proxy extends the read timeout of a Gateway API route for streamed responses.
+	isGatewayAPI := claimed.Version.DependsOnOtherObjects // Only Gateway API objects have this flag.
+	// For a streamed response, the proxy normally extends the read timeout of a Gateway API route. FixedTimeout prevents that if the
+	// administrator has chosen the timeout.
 	route.FixedTimeout = isGatewayAPI && b.hasCustomReadTimeout()
 	// If the administrator has asked for request buffering on all Ingresses, the proxy must not fall back to streaming.
 	if b.Options.Defaults.ExplicitBuffering && !isGatewayAPI && !route.Profile.StreamsRequestBody() {
@@ -74,7 +76,7 @@ func (b *Builder) newRouteWithSettings(claimed *ClaimedPath, match model.Match, 
 // reports for the user, and the Services and upstreams on which the route depends.
 func (b *Builder) Route(claimed *ClaimedPath, match model.Match, inline []model.Inline) *model.Route {
 	route := b.newRouteWithSettings(claimed, match, inline)
-	// The route must fail if its whole object is blocked, or if it has a regex that the proxy has not compiled successfully.
+	// The route must fail if its whole object is closed, or if its path has a regex that the proxy has not compiled successfully.
 	closedReason := cmp.Or(claimed.Entry.ClosedReason, b.WhyUnmatchable(claimed.Path))
 	if route.RespondsItself() || hasFixedResponse(claimed.Path) {
 		route.Unavailable = closedReason
@@ -91,11 +93,11 @@ func (b *Builder) Route(claimed *ClaimedPath, match model.Match, inline []model.
 			return route
 		}
 	}
-	backend := b.cachedBackend(ref)
+	backend := b.cachedBackend(ref) // After a backendError, this is a dummy that the route never uses.
 	if backendError == "" && !claimed.usesErrorBackend {
 		route.Source.Port = backend.port // Replace a port name by its number.
 	}
-	protectionError := b.CheckForeignProtection(claimed, ref.Service)
+	protectionError := b.CheckForeignProtection(claimed, ref.Service) // access control for another gateway product
 	route.Unavailable = cmp.Or(closedReason, backendError, protectionError)
 	if route.Unavailable == "" {
 		fastCGIError := b.setFastCGI(claimed, route)
@@ -109,7 +111,7 @@ func (b *Builder) Route(claimed *ClaimedPath, match model.Match, inline []model.
 	}
 	route.Backends = backend.backends
 	b.UsedUpstreams = collection.AppendUnlessLast(b.UsedUpstreams, ref)
-	if hasStickyCookie && !claimed.Path.Regex {
+	if hasStickyCookie && !claimed.Path.Regex { // A regex is not a valid Path attribute for a cookie.
 		route.CookiePath = CookiePath(claimed.Value)
 	}
 	return route
@@ -160,8 +162,9 @@ func (b *Builder) cachedBackend(ref upstream.Ref) sharedBackend {
 	return s
 }
 
-// resolveBackend returns the upstream of a path, and whether that upstream sets a sticky cookie for the path. If there is no upstream,
-// it records a problem and returns the reason as its last result.
+// resolveBackend returns the upstream of a path, and whether that upstream has a sticky cookie that takes the route's path as its Path
+// attribute. If there is no upstream, it returns the reason as its last result. It also records a problem if the Service or the port is
+// missing.
 func (b *Builder) resolveBackend(claimed *ClaimedPath) (upstream.Ref, bool, string) {
 	backend := claimed.Path.Backend
 	if backend.Invalid != "" {
@@ -226,7 +229,8 @@ func (b *Builder) CheckForeignProtection(claimed *ClaimedPath, key snapshot.Key)
 		foreign.AcceptRisk(findings)
 	}
 	for _, f := range findings {
-		// Consecutive paths often lead to the same Service. Do not repeat a problem that was just recorded for the previous one.
+		// Consecutive paths often lead to the same Service, and have the same findings. So skip a problem that is among the last len(findings)
+		// problems, which may be those of the previous path.
 		p := f.Problem(claimed.Version.Claim, claimed.Fields().Whole)
 		recentStart := max(0, len(b.Problems)-len(findings))
 		if !slices.Contains(b.Problems[recentStart:], p) {
@@ -240,7 +244,7 @@ func (b *Builder) CheckForeignProtection(claimed *ClaimedPath, key snapshot.Key)
 	return ""
 }
 
-// EncodedSizeOfRoutes returns the encoded size of the routes in their host's record in the proxy.
+// EncodedSizeOfRoutes returns how many bytes the routes take in the record that is pushed to the proxy for their host.
 func EncodedSizeOfRoutes(routes []*model.Route, defaultProfile model.Profile) int64 {
 	pathSizes, routeSizes := luastate.RouteSizes(&model.Host{Routes: routes}, defaultProfile)
 	var sum int64

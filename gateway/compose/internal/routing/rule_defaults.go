@@ -43,7 +43,8 @@ func (st *Stage) RuleDefaults(p *claim.Path) *claim.Settings {
 	return &settings
 }
 
-// hasCustomReadTimeout reports whether the administrator has set upstreams.readTimeout.
+// hasCustomReadTimeout reports whether the administrator has set upstreams.readTimeout. Any value other than the default counts, even if
+// the flag ExplicitReadTimeout is not set.
 func (st *Stage) hasCustomReadTimeout() bool {
 	const defaultReadTimeout = time.Minute
 	if st.Options.Defaults.ExplicitReadTimeout {
@@ -66,7 +67,7 @@ func needsWholeBody(p *claim.Path) bool {
 }
 
 // plainProfile returns the profile, which is the set of nginx proxy directives, of a rule without filters or settings. It finds the
-// profile by building a dummy route in the same way as a real route. m only says whether the rule is for gRPC.
+// profile by building a dummy route in the same way as a real route. Only the field GRPC of m matters.
 func (st *Stage) plainProfile(m claim.Match) model.Profile {
 	r := &model.Route{Profile: st.DefaultProfile, Timeouts: st.Options.Defaults.Timeouts}
 	plainPath := &claim.Path{Match: m, Filters: &claim.Filters{}, Settings: &claim.Settings{}}

@@ -13,12 +13,15 @@ func replaceSnippet(route *model.Route, f snippet.Filter) {
 	route.Filters = append(withoutKind(route.Filters, f.Kind()), f)
 }
 
-// respondWithoutBackend serves a path whose Service is missing, if its snippet can respond by itself, for example with "return 301".
-// That is common for an Ingress that only redirects. It reports whether the path has such a snippet. A ClaimedPath is the path as the
-// Ingress declares it, and the route is what the proxy gets for it. A route's profile is its set of nginx proxy settings.
+// respondWithoutBackend serves a path whose Service is missing, if the path's snippet can respond by itself, for example with "return 301".
+// That is common for an Ingress that only redirects. The function reports whether the path has such a snippet.
+//
+// claimed is the path as the Ingress declares it, and route is what the proxy gets for that path. A route's profile is its set of nginx
+// proxy settings.
 func (b *Builder) respondWithoutBackend(claimed *ClaimedPath, route *model.Route) bool {
 	f, _ := model.FilterOf[snippet.Filter](route.Filters) // Without a snippet, f is the zero value, and fails the next check.
-	// The snippet must be one that responds or rewrites the path. A malformed backend, unlike a missing one, is never tolerated.
+	// AffectsRouting means that the snippet responds or rewrites the path. Backend.Invalid means that the backend is malformed instead of
+	// missing, which is never tolerated.
 	if !f.AffectsRouting || claimed.Path.Backend.Invalid != "" {
 		return false
 	}
@@ -29,14 +32,15 @@ func (b *Builder) respondWithoutBackend(claimed *ClaimedPath, route *model.Route
 	return true
 }
 
-// completeSnippet gives the snippet filter its route's path, and copies its nginx settings into the route's profile. It must run after
-// the error pages are resolved, because it adds to their status codes.
+// completeSnippet gives the snippet filter its route's path, and copies the snippet's nginx settings into the route's profile. It must run
+// after the route's error pages are resolved, because it adds the snippet's status codes to those of the error pages.
 func (b *Builder) completeSnippet(claimed *ClaimedPath, route *model.Route) {
 	f, found := model.FilterOf[snippet.Filter](route.Filters)
 	if !found {
 		return
 	}
-	// The proxy compares this path with the location blocks of a server-snippet, to find the better match for a request.
+	// The proxy compares f.Path with the location blocks of a server-snippet, to find out which of them matches a request better. For a regex
+	// path, it compares the literal text at the start of the regex.
 	f.Path = urlmatch.TrimTrailingSlashes(claimed.Path.Value)
 	f.PathType = route.Match.Path.Type
 	if f.PathType == model.PathRegex {
@@ -50,7 +54,8 @@ func (b *Builder) completeSnippet(claimed *ClaimedPath, route *model.Route) {
 		hasErrorPages := profile.ErrorPages != "" // The set of statuses is stored as a string, such as "404,500".
 		profile.InterceptErrors = f.InterceptsBackendErrors == model.ToggleOn && hasErrorPages
 	}
+	// Intercepting errors needs the error pages filter, which tells a timeout from a 502. Add an empty one if the route has none.
 	if _, has := model.FilterOf[errorpages.Filter](route.Filters); !has && profile.InterceptErrors {
-		route.Filters = append(route.Filters, errorpages.Filter{}) // This filter distinguishes a timeout from a 502.
+		route.Filters = append(route.Filters, errorpages.Filter{})
 	}
 }

@@ -74,7 +74,8 @@ func (st *Stage) CopyRejectedProfiles(from *Stage) {
 	st.NginxErrorsByName = maps.Clone(from.NginxErrorsByName)
 }
 
-// AddTo sets the profiles of a model, and the values that its routes share. The model must have its Gateways already.
+// AddTo sets the profiles of a model, and the values that its routes share. m.Gateways must already be set, because Gateways need
+// additional profiles.
 func (st *Stage) AddTo(m *model.Model) {
 	m.Identities = st.allBackendTLS.Sorted()
 	m.FastCGI = st.allFastCGI.Sorted()
@@ -83,7 +84,7 @@ func (st *Stage) AddTo(m *model.Model) {
 	m.Profiles = st.modelProfiles(m.Gateways)
 }
 
-// ForgetUnused drops what filters have parsed from objects that no route uses any more.
+// ForgetUnused drops the data that filters have parsed from Secrets that are no longer in use.
 func (st *Stage) ForgetUnused() { st.parsedSecrets.Prune(st.isSecretInUse) }
 
 // ConfigMaps returns the ConfigMaps that routes and policies reference, sorted.
@@ -95,7 +96,7 @@ func (st *Stage) ConfigMaps() []snapshot.Key {
 // 503. Existing routes stay as they are until their host is rebuilt for another reason.
 func (st *Stage) RejectProfileWithoutRebuild(profileName, why string) {
 	isDefaultProfile := profileName == ""
-	canLookUpNames := st.Options.ProfileName != nil
+	canLookUpNames := st.Options.ProfileName != nil // Without that function, a route cannot find out the name of its profile.
 	if !isDefaultProfile && canLookUpNames {
 		st.NginxErrorsByName[profileName] = why
 	}

@@ -13,10 +13,11 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// resolveBackendOrFallback finds the upstream of a path. If its Service or port does not exist, it falls back to the standby backend,
-// which is the Service from the default-backend annotation. why is set if there is no upstream at all.
+// resolveBackendOrFallback finds the upstream of a path. If the path's Service or port does not exist, it falls back to the standby
+// backend, which is the Service from the default-backend annotation. c.usesErrorBackend records whether that has happened. why is set if
+// there is no upstream at all.
 func (b *Builder) resolveBackendOrFallback(c *ClaimedPath) (ref upstream.Ref, usesAffinityCookie bool, why string) {
-	problemIndex := len(b.Problems) // resolveBackend appends one problem if the Service or port is missing.
+	problemIndex := len(b.Problems) // where resolveBackend will append its one problem, if the Service or port is missing
 	ref, usesAffinityCookie, why = b.resolveBackend(c)
 	// There is no fallback if the backend was found, or if the reference is malformed.
 	if why == "" || c.Path.Backend.Invalid != "" {
@@ -32,7 +33,8 @@ func (b *Builder) resolveBackendOrFallback(c *ClaimedPath) (ref upstream.Ref, us
 	return ref, false, ""
 }
 
-// findStandby returns the upstream of the default-backend annotation, whose Service is stored in the filter for error pages.
+// findStandby returns the upstream of the default-backend annotation. The annotation's Service also serves error pages, so its name is
+// stored in the filter for error pages.
 func (b *Builder) findStandby(c *ClaimedPath) (upstream.Ref, bool) {
 	errorPages, _ := model.FilterOf[errorpages.Filter](c.Path.Filters.List)
 	if errorPages.Service == "" {
@@ -44,7 +46,8 @@ func (b *Builder) findStandby(c *ClaimedPath) (upstream.Ref, bool) {
 // firstPort finds the first TCP port of a Service, or warns that there is none. setting is the annotation that names the Service.
 func (b *Builder) firstPort(c *ClaimedPath, key snapshot.Key, setting claim.Setting) (upstream.Ref, bool) {
 	b.SeenServices = append(b.SeenServices, key) // rebuild the path when this Service changes
-	// Do not use a Service whose access control, by another product or by a policy, would be bypassed.
+	// Do not use the Service if that would bypass its access control. That may be a setting for another gateway product (a "foreign" one), or
+	// a policy.
 	if b.CheckForeignProtection(c, key) != "" || b.bypassesPolicy(c, key, setting) {
 		return upstream.Ref{}, false
 	}
@@ -72,9 +75,11 @@ func (b *Builder) policiesOfService(key snapshot.Key) []claim.PolicyRef {
 // proxy switches to a default backend only after the path's access checks have run, so it could not apply that policy.
 func (b *Builder) bypassesPolicy(c *ClaimedPath, key snapshot.Key, setting claim.Setting) bool {
 	for _, ref := range b.policiesOfService(key) {
-		// After a migration, the policy may replace access rules of the old gateway product. Verify returns a reason if those rules have
-		// changed since the administrator confirmed the replacement. A reference without a name has only such a confirmation.
+		// There are two reasons to refuse the Service. First, the policy may replace access rules of another gateway product, after a migration.
+		// Verify returns a reason if those rules have changed since the administrator confirmed the replacement.
 		why := b.Inputs.Foreign.Verify(ref.Replaces)
+		// Second, the path may lack the policy. A reference without a name means that the administrator has dropped the old rules without a
+		// replacement, so there is no policy to lack.
 		if ref.Name != "" && !slices.Contains(c.Path.Filters.AttachedPolicies().Policies, ref.Key) {
 			why = fmt.Sprintf("Service %s is protected by EdgePolicy %s, which this Ingress lacks; add that policy to %s, or use another Service",
 				key, ref.Key, snapshot.PoliciesAnnotation)

@@ -33,7 +33,7 @@ type Output struct {
 type sharedResources struct {
 	backendTLS         map[model.IdentityID]*model.Identity // TLS settings for backends
 	fastcgis           map[model.FastCGIID]*model.FastCGI
-	overridesByVariant map[string]*claim.Balancing // balancing overrides, by upstream variant
+	overridesByVariant map[string]*claim.Balancing // load-balancing overrides, by the name of the upstream variant that they need
 	ipAllowLists       map[model.IPAllowListID]*model.IPAllowList
 	filterData         map[string]*model.Shared // values that filters reference by name, such as API keys
 	// demandedProfiles lists the profiles that the routes ask for, even if a quota denies them. Each appears once per namespace.
@@ -58,7 +58,7 @@ type Builder struct {
 	preloadedByUnit []model.Profile
 
 	dialect      Dialect
-	Name         model.HostName // the hostname that is being built
+	Name         model.HostName // the hostname that is being built, or "" unless the unit is an Ingress host
 	Problems     []problem.Problem
 	backendCache BackendCache
 
@@ -126,8 +126,9 @@ func profilesOf(h *model.Host, defaultProfile model.Profile) []model.Profile {
 	return all
 }
 
-// TakeValues removes and returns the filter data and IP allow-lists collected so far. Everything in an Output is sent to the proxy. But
-// the API keys of a policy, for example, should only be sent while a route uses that policy, so the policy takes them out beforehand.
+// TakeValues removes and returns the filter data and IP allow-lists that the Builder has collected so far. The unit of a policy calls it
+// before Done, because everything in an Output is sent to the proxy. A policy's values, such as its API keys, should only be sent while a
+// route uses that policy.
 func (b *Builder) TakeValues() (map[string]*model.Shared, map[model.IPAllowListID]*model.IPAllowList) {
 	values := b.filterData
 	ipAllowLists := b.ipAllowLists

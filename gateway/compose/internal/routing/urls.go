@@ -18,8 +18,9 @@ import (
 
 // urlResolver finds the upstream for a URL that the proxy itself calls, such as an auth-url or a mirror target.
 //
-// The route is rebuilt when an object in SeenServices changes. Despite its name, that list also takes made-up keys for other
-// dependencies: a DNS name (KeyOfName), or the ReferenceGrants of a namespace (KeyOfGrants).
+// The resolver adds everything that it looks up to the Builder's SeenServices, so that the route is rebuilt when any of that changes.
+// Despite its name, that list also takes made-up keys for other dependencies: a DNS name (KeyOfName), or the ReferenceGrants of a namespace
+// (KeyOfGrants).
 type urlResolver struct {
 	*Builder
 	version  *versions.Version // the object that contains the URL
@@ -35,13 +36,13 @@ type urlResolver struct {
 func (r *urlResolver) resolveURL() (remote model.Remote, why string) {
 	url := r.url
 	remote = model.Remote{TLS: url.TLS, Target: url.Target}
-	// HostOfRequest stands for $host. A URL such as https://$host/auth leads back to this gateway.
+	// HostOfRequest is the text "$host". A URL such as https://$host/auth leads back to this gateway.
 	if url.Host == model.HostOfRequest && r.atGatewayPort() {
 		return remote, ""
 	}
 	host := url.Host
 	if strings.Contains(host, model.HostOfRequest) {
-		name := r.dialect.ServedName() // the hostname of the route that is being built
+		name := r.dialect.ServedName() // the hostname of the route that is being built; AnyHost if the route has none
 		if name == model.AnyHost || name.Wildcard() {
 			return remote, r.reportProblem(problem.InvalidBackend,
 				"the rule has no single host to put in the place of $host", "write the name of the server")
@@ -49,13 +50,13 @@ func (r *urlResolver) resolveURL() (remote model.Remote, why string) {
 		host = strings.ReplaceAll(host, model.HostOfRequest, string(name))
 	}
 	remote.Host = host
-	// A name such as auth.shop.svc is certainly a Service. The route's own hostname on a port of the gateway needs no upstream. Any other
-	// name is resolved through DNS.
+	// There are three cases. A name such as auth.shop.svc is certainly a Service. The route's own hostname, on a port of this gateway, needs
+	// no upstream, and takes neither branch. Any other name is resolved through DNS.
 	if service, certain := snapshot.ServiceOfName(remote.Host); certain {
 		remote.Upstream, why = r.serviceUpstream(service)
 	} else if !r.isOwnHost(remote.Host) {
 		remote.Upstream, why = r.externalUpstream(remote.Host)
-		remote.Class = r.targetClass
+		remote.Class = r.targetClass // set by externalUpstream if the name resolves to this gateway
 	}
 	if strings.Contains(remote.Host, ":") { // an IPv6 address
 		remote.Host = "[" + remote.Host + "]"
@@ -79,6 +80,7 @@ func (r *urlResolver) reportProblem(reason problem.Reason, why, advice string) s
 	return why
 }
 
+// useUpstream records that a filter of the route calls the upstream, and returns the upstream's ID.
 func (r *urlResolver) useUpstream(ref upstream.Ref) model.UpstreamID {
 	r.calledUpstreams = append(r.calledUpstreams, ref)
 	return ref.ID()
@@ -86,7 +88,7 @@ func (r *urlResolver) useUpstream(ref upstream.Ref) model.UpstreamID {
 
 // serviceUpstream returns the upstream for a Service that the URL names, or the reason why there is none.
 func (r *urlResolver) serviceUpstream(key snapshot.Key) (model.UpstreamID, string) {
-	// The administrator's URLs, such as globalAuth.url, are in no field of the object, and need no grant.
+	// A URL that the administrator has configured, such as globalAuth.url, is in no field of the object, and needs no ReferenceGrant.
 	isWrittenInObject := r.field != ""
 	if r.Options.RequireReferenceGrants && isWrittenInObject && key.Namespace != r.version.Meta.Namespace {
 		r.SeenServices = append(r.SeenServices, core.KeyOfGrants(key.Namespace))
@@ -99,13 +101,13 @@ func (r *urlResolver) serviceUpstream(key snapshot.Key) (model.UpstreamID, strin
 	if service == nil {
 		why := r.reportProblem(problem.BackendNotFound, fmt.Sprintf("the URL names Service %s, which does not exist", key),
 			"create it, in a namespace that headgate reads, or correct the URL")
-		r.problems[len(r.problems)-1].Missing = problem.Ref{Kind: "Service", Key: key} // Add it to the problem that was just recorded.
+		r.problems[len(r.problems)-1].Missing = problem.Ref{Kind: "Service", Key: key} // Name the missing Service in that problem.
 		return "", why
 	}
 	backend := claim.Backend{PortNumber: r.url.Port}
 	port, why := upstream.FindServicePort(service, backend, "TCP")
 	if isHeadless := len(service.ClusterIPs) == 0; isHeadless {
-		// The name of a headless Service resolves to its pods, so the URL may also have their port, the targetPort.
+		// The name of a headless Service resolves directly to its pods. So the URL may also use the port of the pods, which is the targetPort.
 		port, why = upstream.FindServiceOrTargetPort(service, backend)
 	}
 	if why != "" {
@@ -114,11 +116,14 @@ func (r *urlResolver) serviceUpstream(key snapshot.Key) (model.UpstreamID, strin
 	return r.useUpstream(upstream.Ref{Service: key, Port: port}), ""
 }
 
-// externalUpstream returns the upstream for a hostname or IP address, or the reason why there is none. Both results are empty if the
-// name resolves to this gateway. The mere existence of an Ingress with that hostname does not count. Otherwise any tenant could create
-// an Ingress for login.example.com, and receive the calls that are meant for the real authentication server.
+// externalUpstream returns the upstream for a hostname or IP address, or the reason why there is none. Both results are empty if the name
+// resolves to this gateway, which then serves the URL itself.
+//
+// Only DNS decides whether a name belongs to this gateway. If an Ingress with that hostname were enough, any tenant could create an Ingress
+// for login.example.com, and receive the calls that are meant for the real authentication server.
 func (r *urlResolver) externalUpstream(name string) (model.UpstreamID, string) {
-	// Depend on the DNS result. Register the upstream even if it ends up unused, so that the daemon keeps resolving the name.
+	// Rebuild the route when the DNS result changes. Register the upstream even if it ends up unused, so that the daemon keeps resolving the
+	// name. The variant ByURL says that the upstream's Service field holds a hostname instead of a real Service.
 	r.SeenServices = append(r.SeenServices, core.KeyOfName(name))
 	id := r.useUpstream(upstream.Ref{
 		Service: snapshot.Key{Namespace: r.version.Meta.Namespace, Name: name}, Port: r.url.Port, Variant: core.ByURL,
@@ -134,6 +139,7 @@ func (r *urlResolver) externalUpstream(name string) (model.UpstreamID, string) {
 	// The URL fails if the proxy may call none of its addresses, and gets a warning if it may call only some.
 	refused := upstream.Refusals{}
 	for _, a := range addresses {
+		// IsEdge reports whether an address belongs to the edge hosts.
 		if leadsToThisGateway := r.atGatewayPort() && r.DeniedAddresses.IsEdge(a); leadsToThisGateway {
 			// Ingress classes can have separate addresses. Record which class's hosts are served at this one.
 			if classes := r.Options.Settings.Classes; len(classes) > 0 {

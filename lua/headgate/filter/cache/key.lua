@@ -24,7 +24,7 @@ local function set_of(words)
     return set
 end
 
--- These filters neither change the request to the backend nor identify a user. Any other filter may do both.
+-- These filters neither change the request to the backend nor identify a user. Any other filter may do either.
 local NEUTRAL_FILTERS = set_of [[
     breaker cache canary clients cors delivery error_pages inspection limits maintenance mirror
     pages policy_limits redirect response_headers response_rewrite
@@ -35,13 +35,14 @@ local VOLATILE = set_of [[
     traceparent tracestate x-request-id
 ]]
 -- The class of a request header says how it affects the cache. A policy can also put an ordinary header, a credential or the cookies
--- into the key, by listing the header in keyHeaders. The order of the numbers matters, because put_headers() compares them with > and >=.
+-- into the key, by listing the header in its setting keyHeaders. The order of the numbers matters, because put_headers() compares them
+-- with > and >=.
 local ORDINARY = 0 -- is not part of the key
 local ALWAYS_IN_KEY = 1 -- is part of the key, in plain text
 local FORWARDED = 2 -- comes from a trusted proxy, and is hashed into the key
 local CREDENTIAL = 3 -- is hashed into the key if the user is authenticated, and otherwise bypasses the cache
 local COOKIE = 4 -- normally bypasses the cache, unless the policy ignores all its cookies
-local RANGE, CONDITION = 5, 6 -- bypass the cache if both are present
+local RANGE, CONDITION = 5, 6 -- a request bypasses the cache if it has headers of both classes
 local UNCACHEABLE = 7 -- always bypasses the cache
 local CLUSTER_SELECTOR = 8 -- bypasses the cache if a tester uses it to send the request to a particular Kubernetes cluster
 local CLASSES = {
@@ -77,7 +78,7 @@ local MAX_KEY_BYTES = 1024
 local DIGEST_BYTES = 16
 local EMPTY = {}
 
-local class_cache, class_count = {}, 0
+local class_cache, class_count = {}, 0 -- the class of each header name that has been seen, and the number of those names
 
 local function is_client_ip_header(name)
     for _, pattern in ipairs(CLIENT_IP_PATTERNS) do
@@ -129,6 +130,8 @@ function _M.prepare(conf, route, sha1)
         conf.filters_may_change_request = conf.filters_may_change_request or not NEUTRAL_FILTERS[name]
     end
     conf.may_rewrite_url = conf.filters_may_change_request or route.rewrite ~= nil
+    -- The filter `auth` implements the Ingress annotations for auth-url (external) and for passwords. The filter `ext_authz` is
+    -- Gateway API's ExternalAuth.
     local forward_auth = filters.auth and filters.auth.external
     conf.has_external_auth = filters.ext_authz or forward_auth
     conf.has_password_auth = filters.auth and filters.auth.password
@@ -145,7 +148,8 @@ function _M.prepare(conf, route, sha1)
     }, "\n")
 end
 
---- Shorten the constant part of the key for a route and backend to a digest, because nginx hashes each key three times.
+--- Compute and cache the digest of the part of the key that is constant for a route and backend. The digest is shorter than that
+-- text, which saves time because nginx hashes each key three times.
 local function route_digest(conf, backend)
     conf.digests_by_backend[backend] = conf.sha1(conf.route_settings .. "\n" .. backend):sub(1, DIGEST_BYTES)
     return conf.digests_by_backend[backend]
@@ -227,7 +231,8 @@ function _M.new(pdk, crc32)
         return crc32(begin_with_scheme_and_host(r):put(target, "\n"))
     end
 
-    --- Append the user's identity, and the changes that filters have made to the headers.
+    --- Append the user's identity, and the changes that filters have made to the headers. `sent` holds the headers as the client sent them.
+    -- external_auth is true if an external authentication server has checked the request. The client IP and all headers are then added.
     -- @treturn table|nil the set of headers that are now in the key; nil if the request must bypass the cache
     local function put_user(conf, r, sent, external_auth)
         put_field(sensitive, r.identity or "") -- identifies the user whom a policy has authenticated
@@ -255,13 +260,14 @@ function _M.new(pdk, crc32)
             local value = list[i].value
             local name = ffi.string(list[i].key.data, math.min(list[i].key.len, MAX_NAME_BYTES))
             local is_key_header = conf.key_header_set[name]
-            local class = CREDENTIAL
+            local class = CREDENTIAL -- the class of a header from which the route's authentication reads tokens
             if not conf.credential_headers[name] then
                 class = class_cache[name] or classify(name, pdk.reserved)
             end
             local belongs_in_key = is_key_header or class ~= ORDINARY
             if class >= UNCACHEABLE then -- UNCACHEABLE or CLUSTER_SELECTOR
-                -- Requests that test a specific cluster must not share responses with normal requests.
+                -- A request that tests a specific cluster must not share responses with normal requests. Its header is harmless only
+                -- if it selects no cluster, and if the policy does not list it in keyHeaders.
                 if class == UNCACHEABLE or is_key_header or pdk.builtin.selects_test_cluster() then
                     return false
                 end
@@ -278,7 +284,7 @@ function _M.new(pdk, crc32)
                 if class == CREDENTIAL and not is_key_header and not authenticated then
                     return false
                 end
-                -- The higher classes that get here are FORWARDED, CREDENTIAL and COOKIE, which are all sensitive.
+                -- Of the classes above ALWAYS_IN_KEY, only FORWARDED, CREDENTIAL and COOKIE get here. All three are sensitive.
                 local out = class > ALWAYS_IN_KEY and sensitive or key
                 out:put(name, ":", value.len, " "):putcdata(value.data, value.len)
             end
@@ -294,7 +300,7 @@ function _M.new(pdk, crc32)
         -- So far, the key is the URL and a line feed. query.kind takes a pointer to the URL and its length.
         local kind = query.kind(key:ref(), #key - 1)
         if kind ~= query.CREDENTIAL then
-            return kind == query.PLAIN
+            return kind == query.PLAIN -- the only other kind is a signed URL
         end
         if authenticated then
             return true
@@ -335,7 +341,7 @@ function _M.new(pdk, crc32)
             -- $hg_pool holds the name of the connection pool, followed by the rewritten path and query, if any.
             put_field(key, match(get("hg_pool"), "/.*") or "")
         end
-        if sent then
+        if sent then -- the route has filters that may change the request or identify the user
             if r.unnamed then -- the user is authenticated but has no subject, so the key cannot tell this user from others
                 return nil
             end

@@ -58,6 +58,7 @@ local function write_variable(out, r, name)
     append_part_length(out, part_start)
 end
 
+-- template.reader returns a function(r) that reads an nginx variable.
 local client_cert_status = template.reader("ssl_client_verify")
 local client_cert_fingerprint = template.reader("ssl_client_fingerprint")
 
@@ -106,7 +107,7 @@ end
 
 --- Report whether an nginx variable can identify the user, like $cookie_session and unlike $uri or $remote_addr.
 local function identifies_user(name)
-    if name == "http_host" or name == "ssl_client_verify" then
+    if name == "http_host" or name == "ssl_client_verify" then -- these have the prefixes below, but identify nobody
         return false
     end
     local is_request_field = find(name, "^http_") or find(name, "^cookie_") or find(name, "^arg_")
@@ -174,7 +175,7 @@ function _M.lifetime(lifetimes_by_status, response)
     if find(cache_control, "no%-cache") or find(cache_control, "no%-store") or find(cache_control, "private") then
         return 0
     end
-    -- The cache stores no variants, so it tolerates only these two names in Vary.
+    -- The cache stores only one result for each key, so it cannot honor Vary. It tolerates only these two names in that header.
     for name in gmatch(lower(concat(headers.vary or EMPTY, ",")), "[^%s,]+") do
         if name ~= "accept-encoding" and name ~= "origin" then
             return 0
@@ -196,7 +197,8 @@ function _M.new(dict, now)
     return setmetatable({ dict = dict, worker_cache = memory.new(now) }, mt)
 end
 
---- @param config_version the worker's copies expire when it changes
+--- Look a key up in this worker's own cache, and then in the shared dict.
+-- @param config_version the version of the configuration; the entries in the worker's own cache expire when it changes
 -- @treturn table|nil the cached result. Requests share it, so it must not be changed.
 function _M:get(key, config_version)
     local result = self.worker_cache:get(key, config_version)

@@ -11,7 +11,7 @@ local senders = require "headgate.filter.mirror.senders"
 local target = require "headgate.pdk.target"
 local template = require "headgate.pdk.template"
 
-local head = http.head
+local head = http.head -- writes the request line and the headers of an HTTP request
 
 local _M = {}
 
@@ -27,7 +27,8 @@ local MAX_BUFFERED_BYTES = 1024 * 1024
 local BODY_WAIT_SECONDS = 0.002
 local RESPONSE_HEADERS = http.wanted() -- the response is ignored, so ask for no extra headers
 local LOG_SECONDS = 10
--- The client's values of these headers are dropped, because only the gateway may set them.
+-- The client's values of these headers are dropped, because only the gateway may set them. head.names() merges them with
+-- head.NOT_PASSED, the headers that no call passes on.
 local DROPPED_HEADERS = head.names(head.NOT_PASSED, {
     ["cdn-loop"] = true, ["x-forwarded-for"] = true, ["x-forwarded-host"] = true,
     ["x-forwarded-port"] = true, ["x-forwarded-proto"] = true, ["x-forwarded-scheme"] = true,
@@ -98,12 +99,14 @@ function _M.new(pdk)
         if not ok then
             err = response -- the error that pcall has caught
         elseif not err and copy.through and response.status == 502 then
-            -- A copy with `through` travels through an internal nginx server, which responds with 502 if it cannot reach the mirror.
+            -- If copy.through is set, the copy travels through an internal nginx server. That server responds with 502 if it cannot
+            -- reach the mirror.
             err = "nginx cannot pass them on"
         end
         finish_copy(mirror, copy, err)
     end
 
+    -- timer_pool:start(copy) runs deliver(copy) in a timer.
     local timer_pool = senders.new({
         run = deliver, timer = pdk.later, semaphore = require "ngx.semaphore",
     })
@@ -142,13 +145,14 @@ function _M.new(pdk)
         copy.body = function() return file:read(FILE_CHUNK_BYTES) end
     end
 
-    -- Write the request line and headers for a mirror-target mirror: the client's headers, plus the usual proxy headers.
+    -- Write the request line and headers for a mirror from the annotation mirror-target: the client's headers, plus the usual proxy
+    -- headers. This leaves the copy's path and query in target_buffer.
     local function build_head(mirror, r, method)
         mirror.write_target(target_buffer:reset(), r)
         head.begin(method, target_buffer, mirror.host)
         head.pass_on(DROPPED_HEADERS, r.header_list(true)) -- true keeps the original spelling of the header names
         local client = get("remote_addr")
-        -- The listener "forwarded" is behind a trusted proxy, which may supply the original host.
+        -- r.listener is "forwarded" if trusted proxies are configured. $headgate_best_host then has the host from X-Forwarded-Host.
         local host = get(r.listener == "forwarded" and "headgate_best_host" or "headgate_host")
         head.add("X-Real-IP", client)
         head.add("X-Forwarded-For", client)
@@ -175,10 +179,10 @@ function _M.new(pdk)
         -- The copy must show the effect of the filters that the route lists before the mirror. For example, with "set header A, mirror,
         -- set header B", the copy has only header A. mirror.after is the number of earlier header edits, and mirror.path is an earlier
         -- path rewrite.
-        headers.apply(r, mirror.after)
+        headers.apply(r, mirror.after) -- applies that many of the route's header edits to the request
         local copy_headers = headers.all(r)
         copy_headers["cdn-loop"] = get("hg_loop")
-        local path = target.of(r, mirror.path)
+        local path = target.of(r, mirror.path) -- the path and query, after that rewrite
         return http.request(gateway_api_backend, method, path, copy_headers), path
     end
 
@@ -191,7 +195,7 @@ function _M.new(pdk)
         end
         local copy, path = build_copy(mirror, r)
         -- The request may have skipped authentication because a policy exempts its path, such as /public. Its copy must then not reach
-        -- a path that the policy protects.
+        -- a path that the policy protects. r:permit checks that for the copy's upstream and path.
         if not r:permit(copy, "copy", { id = mirror.upstream, target = path }) then
             return finish_copy(mirror, copy, "their target needs a check that they were exempt from")
         end
@@ -207,7 +211,8 @@ function _M.new(pdk)
                 return finish_copy(mirror, copy, err)
             end
         end
-        -- Defer the copy if its body is still arriving, or if the route has ModSecurity (`inspection`), which may yet reject the body.
+        -- Defer the copy if its body is still arriving. Also defer it if the route has the filter `inspection` (ModSecurity), which may
+        -- yet reject the body.
         if copy.streamed or r.route.steps.inspection then
             r.deferred_copies = r.deferred_copies or {}
             r.deferred_copies[mirror] = copy
@@ -221,7 +226,7 @@ function _M.new(pdk)
         local any_copy_waits = false
         for _, mirror in ipairs(settings.copies) do
             local share = mirror.share -- for example, { 1, 10 } mirrors 1 in 10 requests; nil mirrors all
-            if r.explaining then -- a dry run by `headgate explain`
+            if r.explaining then -- this is a dry run by `headgate explain`, so only describe the copy
                 r:note("a copy of the request goes to " .. mirror.upstream .. " ("
                     .. (share and share[1] .. " in " .. share[2] or "mirror-target") .. ")")
             elseif not share or pdk.random() * share[2] < share[1] then
@@ -234,7 +239,7 @@ function _M.new(pdk)
         end
     end
 
-    --- Start the deferred copies, if the original request has reached a backend.
+    --- Start the deferred copies, if the original request has reached a backend. The unused argument is the filter's settings.
     local function start_deferred_copies(_, r)
         local copies_by_mirror = r.deferred_copies
         if not copies_by_mirror then
@@ -272,7 +277,8 @@ function _M.new(pdk)
         end
     end
 
-    -- Deferred copies start when the response headers arrive, or else at the end of the request.
+    -- These are the filter's hooks. Deferred copies start when the response headers arrive (`header`). If no headers arrive, they
+    -- start at the end of the request (`log`).
     return {
         build = build, send = send, header = start_deferred_copies, log = start_deferred_copies,
         early = function() return true end, -- the router may run this filter on its fast path

@@ -87,8 +87,8 @@ local function wrap_item_callback(pdk, state, callback)
         if ngx.worker.exiting() then
             return "the worker is shutting down"
         end
-        -- The plugin API only works while state.hook names a running plugin function. The task is waiting for the response, so
-        -- state.hook is false. Set it for the duration of the callback.
+        -- The plugin API only works while state.hook names a running plugin function. This callback runs while the task is waiting for
+        -- the response, and during such a wait state.hook is false. So set it for the duration of the callback.
         state.hook = "task"
         local skip_cpu_limit = false
         local ok, err = budget.run(skip_cpu_limit, callback, item, list_name) -- returns like pcall
@@ -96,7 +96,7 @@ local function wrap_item_callback(pdk, state, callback)
         if ok then
             state.callback_error = nil
         else
-            state.callback_error = err -- raised again once the HTTP client has returned
+            state.callback_error = err -- streaming_method raises this error once the HTTP client has returned
         end
         return state.callback_error
     end
@@ -113,7 +113,8 @@ function _M.new(pdk)
     local in_flight_by_namespace = {}
     local self = {}
 
-    --- @return the upstream and the request, or nil and an error
+    --- Validate a call by the plugin, and build its HTTP request.
+    -- @return the upstream and the request, or nil and an error
     local function build_request(state, url, options)
         local r = state.r -- the client's request
         local endpoint = state.settings.endpoints[url]
@@ -127,13 +128,14 @@ function _M.new(pdk)
         end
         state.calls = (state.calls or 0) + 1
         if state.calls > MAX_CALLS then
-            budget.stop("it makes more than " .. MAX_CALLS .. " calls for one request")
+            budget.stop("it makes more than " .. MAX_CALLS .. " calls for one request") -- aborts the plugin with this error
         end
         r:refresh() -- pick up any newer configuration
-        local connection_settings = endpoint.to
+        local connection_settings = endpoint.to -- the ID of the URL's upstream, and how to connect to it
         local upstream = r:upstream(connection_settings.upstream)
         -- A server outside the cluster could send the call back to this gateway. The CDN-Loop header (RFC 8586) reveals such a loop.
-        -- $hg_loop has the value to send, or is empty if the client's request has already looped. A task has no client request.
+        -- $hg_loop has the value to send, or is empty if the client's request has already looped. A task has no client request, so it
+        -- sends the initial value "headgate".
         local cdn_loop = state.hook == "task" and "headgate" or r.get("hg_loop")
         if not upstream then
             return nil, "it has no endpoints"
@@ -151,7 +153,7 @@ function _M.new(pdk)
         local request = http.request(connection_settings, method, target_of(endpoint, options), header_values)
         request.body = options.body
         request.timeout = options.timeout or DEFAULT_TIMEOUT
-        r:permit(request, "own_request") -- pdk.call sends only requests with a declared purpose
+        r:permit(request, "own_request") -- pdk.call sends only permitted requests; "own_request" means that it is not the client's
         return upstream, request
     end
 
@@ -208,7 +210,8 @@ function _M.new(pdk)
                 return not splitter_error
             end
             local response, err = send_and_wait(state, upstream, request)
-            local received_whole_body = response and response.body -- only a signal, because the data went to the sink
+            -- The data has gone to the sink, so response.body is only a flag here. It is set if the body has arrived completely.
+            local received_whole_body = response and response.body
             local failure
             if splitter_error then
                 failure = splitter_error
@@ -250,14 +253,14 @@ function _M.new(pdk)
     end
 
     function self.send(state, url, options)
-        local namespace = state.entry.policy:match("^[^/]*") -- the policy's name is "namespace/name"
+        local namespace = state.entry.policy:match("^[^/]*") -- the plugin's EdgePolicy is named "namespace/name"
         local in_flight_for_namespace = in_flight_by_namespace[namespace] or 0
         local upstream, request_or_error = build_request(state, url, options)
         if not upstream then
             return nil, request_or_error
         end
-        -- A namespace may use only as many slots as are still free. So one namespace with a slow server stops at 32 of the 64 slots,
-        -- a second one at 16, and some slots remain for the others.
+        -- A namespace may start a request only while it has fewer requests in flight than there are free slots. So one namespace with a
+        -- slow server stops at 32 of the 64 slots, a second one stops at 16, and some slots remain for the others.
         local free_slots = MAX_IN_FLIGHT - in_flight
         if in_flight_for_namespace >= free_slots then
             return nil, "too many requests are under way"

@@ -52,7 +52,7 @@ function _M.lines(emit)
 end
 
 --- Find the next bracket or comma that is not in a string.
--- @tparam table scan in_string and escaped, which carry over to the next chunk
+-- @tparam table scan the flags in_string and escaped (the previous byte was a backslash), which carry over to the next chunk
 -- @treturn number|nil its position
 local function next_punctuation(scan, chunk, from)
     for pos = from, #chunk do
@@ -87,7 +87,8 @@ function _M.json_items(emit, decode)
 
     --- Consume and return the pending text before position `pos` of the current chunk. The punctuation at `pos` is discarded.
     local function take_text_before(chunk, pos)
-        -- `pending` and the chunk end at the same byte, so count from the end.
+        -- `pending` and the chunk end at the same byte, so count from the end. For example, if `pending` is `10, 20, 3` and the chunk is
+        -- `0, 3` with pos = 2, then the 3 bytes `, 3` start at the punctuation, and the text before them is `10, 20`.
         local bytes_from_punctuation = #chunk - pos + 1
         local text = pending:get(#pending - bytes_from_punctuation)
         pending:skip(1)
@@ -109,6 +110,7 @@ function _M.json_items(emit, decode)
         return nil
     end
 
+    --- Handle "[" or "{" at `pos`. Return an error message or nil. A bracket inside an item only increases the depth.
     local function open_bracket(chunk, pos)
         local is_array = byte(chunk, pos) == OPEN_ARRAY
         depth = depth + 1
@@ -129,6 +131,7 @@ function _M.json_items(emit, decode)
         end
     end
 
+    --- Handle "]" or "}" at `pos`. Return an error message or nil.
     local function close_bracket(chunk, pos)
         local closes_list = depth == list_depth
         depth = depth - 1

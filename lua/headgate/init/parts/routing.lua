@@ -28,7 +28,7 @@ local span = require "headgate.ffi.span"
 local stall = require "headgate.control.stall"
 
 local ngx = ngx
-local dict = core.dict
+local dict = core.dict -- the shared dict that holds the pushed configuration
 local state = core.state -- the configuration that the daemon has pushed
 local variables = core.variables
 local get_variable = core.get
@@ -42,7 +42,7 @@ local sessions = balancing.sessions -- picks the backend of a sticky session
 local build_host = gateway_hosts.builder({
     build_ingress_host = router.build_host, route = router.build_route, dict = dict, decode = cjson.decode,
 })
--- state:kind returns this worker's cache of one kind of pushed object.
+-- state:kind("host", build) returns this worker's cache of the pushed hosts, which it fills by calling build.
 -- After a reload, an old worker still serves its open connections with the old nginx.conf. An updated host may need a location that
 -- only the new nginx.conf has. So a retired worker also keeps each host's previous version, and falls back to it.
 local hosts = state:kind("host", previous_load.with_previous_version(build_host, is_worker_retired))
@@ -51,6 +51,7 @@ local read_query = query.reader({ get_request = base.get_request, nginx = ffi.C 
 ngx_re.opt("jit_stack_size", pcre.STACK_BYTES)
 -- All regexes of routes run through this object, which limits the CPU time that they may take for one request.
 local regex_budget = regex_time.new({
+    -- The engine calls may_continue during a long match, to ask whether any time is left.
     new_engine = function(may_continue) return pcre.new({ nginx = ffi.C, should_continue = may_continue }) end,
     data_of = span.data_of, -- returns a pointer to the bytes of the text to match
     request_key = handover.place, -- returns a key that identifies the current request
@@ -91,8 +92,9 @@ local function make_listener_aware(inner_router, skip_client_certificates)
     return reserved.router(listener_router, config.reserved, get_variable)
 end
 
--- To save memory, the default router drops the fields of a route that requests do not need. The detailed router keeps all of them,
--- for callers such as `headgate explain`. It only describes requests and never admits one, so it need not check client certificates.
+-- To save memory, the default router drops the fields of a route that requests do not need. The detailed router keeps all fields,
+-- for callers such as `headgate explain`. The detailed router only describes requests and never admits one, so it need not check
+-- client certificates.
 local build_detailed_host = gateway_hosts.builder({
     build_ingress_host = router.build_whole_host, route = router.build_whole_route, for_explain = true,
     dict = dict, decode = cjson.decode,

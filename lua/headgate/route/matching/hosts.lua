@@ -56,7 +56,7 @@ end
 --
 -- route.profile names the location with the route's nginx settings, and getting there costs an internal redirect. The daemon sets
 -- route.inline if that location differs from "location /" only in how it handles large bodies. This function then returns the route
--- without a profile, and for_large_body restores the profile when a large body arrives.
+-- without a profile, so that its requests stay in "location /". for_large_body restores the profile when a large body arrives.
 local function hide_body_profile(route)
     if route.inline then
         route.large_profile = route.profile
@@ -93,13 +93,13 @@ local function build_rule(rule, variants, namespace)
     }
     built.is_placeholder = rule.vague -- the JSON calls a placeholder "vague"
     built.meets_conditions = conditions.compile(rule) -- tests the method, headers and query; nil without such conditions
-    if rule.yields then -- the paths below this rule that a policy delegates to other namespaces
+    if rule.yields then -- the JSON's name for the paths below this rule that a policy delegates to other namespaces
         built.delegated_paths = rule.yields
     end
     if rule.type == "regex" then
         built.regex = rule.regex
     end
-    if rule.weights then
+    if rule.weights then -- the rule splits traffic, so each request picks one of the variants
         built.variants = variants
         built.route = nil
         built.bounds = split.bounds(#variants, rule.weights) -- cumulative weights
@@ -151,7 +151,8 @@ local function append(holder, key, value)
     list[#list + 1] = value
 end
 
---- Index the first rule for a path. Further rules for that path are listed in host.same_path, under the first rule's position.
+--- Store a rule's position in `index`, if it is the first rule for the path `key`. Further rules for that path are listed in
+-- host.same_path, under the first rule's position. For example, if the rules 2 and 5 have the same path, same_path[2] is { 5 }.
 local function add_to_index(host, index, key, position)
     if index[key] then
         append(ensure_table(host, "same_path"), index[key], position)
@@ -195,7 +196,7 @@ end
 
 local function build_indexes(host, pages)
     for _, page in ipairs(pages) do
-        if host.pages then
+        if host.pages then -- only a large host has pages; reuse_indexes() needs to know where each starts
             append(host, "page_starts", #host + 1)
         end
         index_page(host, page)
@@ -271,7 +272,7 @@ local function build_ingress_host(deps, decoded, id, previous)
     for _, pushed in ipairs(decoded.routes or NONE) do
         stored_checks.resolve(deps, pushed)
     end
-    local fallback_route = decoded.rest
+    local fallback_route = decoded.rest -- the route for requests that match no path
     stored_checks.resolve(deps, fallback_route)
     local host, err = deps.build_ingress_host(decoded, id, previous)
     -- If the Ingress class has its own IP addresses, the ID names the class, as in "shop.example/@internal".
@@ -296,7 +297,8 @@ local function build_gateway_host(deps, decoded, id, previous)
     else
         build_indexes(host, { build_page(deps, host, decoded) })
     end
-    -- On most hosts, the first rule is for "/" and takes every request. host.single_route then saves two table lookups.
+    -- On most hosts, the first rule is for "/" and takes every request. Store its route in host.single_route, which saves each request
+    -- two table lookups.
     local first_rule = host[1]
     if host.root == 1 and not first_rule.meets_conditions and not first_rule.delegated_paths then
         host.single_route = first_rule.route
@@ -333,13 +335,13 @@ end
 --   listeners  finds the listeners for a hostname; see listener/listeners.lua
 function _M.label_finder(deps)
     return function(name, wanted_label)
-        -- A label's lines are host, object, Service and port. Objects other than Ingresses add their kind as a fifth line.
+        -- A label has one line each for host, object, Service and port. Objects other than Ingresses add their kind as a fifth line.
         local has_four_lines = match(wanted_label, "^[^\n]*\n[^\n]+\n[^\n]*\n[^\n]*$")
         if has_four_lines then
             return false -- the label belongs to an Ingress
         end
         local stamp = deps.state:stamp() -- the version of the configuration
-        for id in pairs(deps.listeners:covering(name, stamp)) do
+        for id in pairs(deps.listeners:covering(name, stamp)) do -- the IDs of the listeners whose hostname covers the name
             local host = deps.hosts:peek(name .. "/" .. id, stamp)
             if host then
                 host.labels = host.labels or labels_of(host)

@@ -26,7 +26,7 @@ function _M.new(peers, previous, options)
         self.weights_differ = self.weights_differ or peer.weight ~= peers[1].weight
         self.balances[peer.address] = previous_balances[peer.address] or 0
     end
-    self.random_picker = weighted_random.new(peers, nil, options)
+    self.random_picker = weighted_random.new(peers, nil, options) -- pick() uses it to warm up peers in slow start
     -- The next scan begins after this index. It starts at random, so that the workers do not all begin with the same peer.
     self.scan_offset = options.random(#peers) - 1
     return setmetatable(self, mt)
@@ -83,8 +83,9 @@ local function pick_weighted(self, ctx, window_size)
             min_score = score
         end
     end
-    -- Second pass: each peer with that score adds its weight to its balance. The highest balance wins, and the sum of the weights is
-    -- subtracted from it. With the weights 2 and 1, the winners are a, b, a, after which both balances are 0 again.
+    -- Second pass: each peer with that score adds its weight to its balance. The peer with the highest balance wins, and the sum of the
+    -- weights is subtracted from its balance. For peers a and b with the weights 2 and 1, the winners are a, b, a, after which both
+    -- balances are 0 again.
     local balances = self.balances
     local total_weight = 0
     local best
@@ -128,7 +129,7 @@ function _M:pick(ctx)
     end
     if self.saw_slow_start then
         -- Under light load, some normal peer is always idle and wins the scan, so a peer in slow start would never warm up.
-        -- Therefore also draw a peer at random, which respects weights and shares. Use it if it is in slow start and idle.
+        -- Therefore also draw a peer at random, in proportion to weights and shares. Use the drawn peer if it is in slow start and idle.
         local drawn = self.random_picker:pick(ctx)
         local drawn_is_in_slow_start = drawn and drawn.share
         if drawn_is_in_slow_start and self.in_flight(drawn) == 0 then

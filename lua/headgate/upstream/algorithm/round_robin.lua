@@ -2,7 +2,7 @@
 -- weights 5, 1 and 1, the picks are a a b a c a a. Each pick adds every peer's weight to its balance (self.balances), chooses the
 -- highest balance, and subtracts the total weight from it. Balances are stored by address, so they survive a change of the peers.
 
--- eligible(peer, ctx) is false if the peer is ejected, down or at its limit, or has already failed the current request.
+-- eligible(peer, ctx) is false if the peer is ejected, down or at its limit, or has already failed the request whose state is `ctx`.
 local eligible = require "headgate.upstream.algorithm.eligible"
 local weighted_random = require "headgate.upstream.algorithm.random"
 
@@ -15,8 +15,9 @@ local MAX_WEIGHTED = 256
 _M.random = math.random
 _M.weighted = false
 
---- Find where the round continues in a new list: after the last picked peer or, if that is gone,
--- after the nearest remaining one before it. Peers keep their order.
+--- Find where the round continues in a new list of peers, and return the new value of self.last. That is the new index of the peer
+-- that `previous` picked last. If that peer is gone, it is the index of the nearest peer before it that remains. This works because
+-- the peers keep their order from one list to the next.
 local function resume_position(peers, previous)
     local index_by_address = {}
     for i, peer in ipairs(peers) do
@@ -42,8 +43,8 @@ function _M.new(peers, previous, options)
     end
     local self = {
         peers = peers,
-        -- The index of the last picked peer; 0 makes the first peer the next. It starts at random, so that the workers do not all
-        -- begin with the same peer.
+        -- The index of the last picked peer; 0 makes the first peer the next. In a new upstream it starts at random, so that the workers
+        -- do not all begin with the same peer.
         last = previous and resume_position(peers, previous) or options.random(#peers) - 1,
     }
     if options.random ~= _M.random then -- store it only if it differs from the inherited default
@@ -69,7 +70,8 @@ function _M.new(peers, previous, options)
     return setmetatable(self, mt)
 end
 
---- Pick the next eligible peer. A peer in slow start takes its turn only with the probability peer.share.
+--- Pick the next eligible peer. A peer that has just been added may be in slow start. It then has a peer.share between 0 and 1, and
+-- takes its turn only with that probability.
 local function pick_unweighted(self, ctx, ignore_slow_start)
     local peers, n, random = self.peers, #self.peers, self.random
     local index = self.last

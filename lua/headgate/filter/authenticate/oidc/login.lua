@@ -18,12 +18,13 @@ local crypto = require "headgate.pdk.crypto"
 local oauth = require "headgate.filter.authenticate.oidc.client"
 local page = require "headgate.filter.authenticate.oidc.page"
 local rate = require "headgate.pdk.rate"
-local seal = require "headgate.filter.authenticate.oidc.seal"
+local seal = require "headgate.filter.authenticate.oidc.seal" -- encryption and random values
 local sessions = require "headgate.filter.authenticate.oidc.session"
 local unmap_ipv4 = require("headgate.pdk.text").unmapped
 
 local _M = {}
 
+-- The time that a user has to sign in at the provider.
 local ATTEMPT_SECONDS = 900
 -- The longest path to return to after the login. It is sent inside `state`, and providers limit the length of their URLs.
 local MAX_TARGET_BYTES = 1800
@@ -90,7 +91,7 @@ local function scopes_of(conf, provider, attempt)
     if attempt.fallback and conf.fallbackScopes then
         scopes = conf.fallbackScopes[attempt.fallback] or scopes
     end
-    -- The daemon of release 0.3 pushes no scopes unless the policy lists them.
+    -- conf.scopes can be missing: during an upgrade, a daemon of release 0.3 pushes scopes only if the policy lists them.
     if not scopes then
         scopes = "openid email profile"
         if provider.offline then -- the provider supports this scope, which asks for a refresh token
@@ -118,7 +119,7 @@ local function next_fallback_index(conf, attempt, args)
     return nil
 end
 
---- Give the browser a changed session.
+--- Encrypt a changed session, and send it to the browser as the new session cookie.
 -- @treturn boolean false if the session has become too large for its cookie
 local function update_cookie(conf, r, session)
     local value = sessions.seal(conf, r, session)
@@ -167,6 +168,7 @@ function _M.new(deps)
         }
         local extra_query = conf.parameters -- more parameters for the provider, already URL-encoded
         local prompt, login_hint
+        -- A recheck must not show a page to the user, and has its own extra parameters.
         if options.session then
             prompt = "none"
             -- conf.loginHint names the claim that identifies the user's account.
@@ -196,8 +198,8 @@ function _M.new(deps)
 
     --- Ask the provider, without showing a page, whether the user of a session is still signed in.
     function self.recheck(conf, r, session)
-        -- session.asked is the time at which the first unfinished recheck began. Some providers never send a deleted user back, so
-        -- the session is suspended if a recheck stays unfinished for too long.
+        -- session.asked is the time at which the first unfinished recheck began. It is needed because some providers never redirect
+        -- a deleted user back to the callback. If a recheck stays unfinished for too long, the session is suspended.
         if not session.asked then
             session.asked = ngx.time()
             update_cookie(conf, r, session)
@@ -215,6 +217,7 @@ function _M.new(deps)
         local why, origin = failure.why, page.origin(r)
         if failure.code then
             local advice_template = ADVICE[failure.code] or DEFAULT_ADVICE
+            -- Fill in the placeholders {client}, {callback} and {scopes}.
             local advice = advice_template:gsub("{(%l+)}", {
                 client = "the client " .. conf.clientID, callback = origin .. page.CALLBACK,
                 scopes = scopes_of(conf, deps.providers.get(conf.provider, r) or {}, attempt),
@@ -226,7 +229,7 @@ function _M.new(deps)
         local log_level = is_caused_by_user and ngx.INFO or ngx.ERR
         ngx.log(log_level, "policy ", conf.policy, ": a login has failed: ", why, quote_for_log(failure.description))
         local default_status = failure.temporary and 503 or 502
-        local sentence = why:gsub("^%l", string.upper) .. "."
+        local sentence = why:gsub("^%l", string.upper) .. "." -- capitalizes the first letter
         local link = { "Try again", origin .. attempt.target }
         return page.show(r, failure.status or default_status, FAILURE_TITLE, sentence, link)
     end
@@ -239,7 +242,7 @@ function _M.new(deps)
             return nil, { why = "the endpoints of the provider are not known yet", temporary = true }
         elseif args.iss and args.iss ~= provider.issuer then -- RFC 9207
             return nil, { why = "the answer comes from another provider", status = 400 }
-        elseif type(args.code) ~= "string" then
+        elseif type(args.code) ~= "string" then -- the provider has sent an error instead of an authorization code
             local error_code = oauth.sanitize_error_code(args.error)
             return nil, {
                 why = "the provider answers " .. error_code,
@@ -258,6 +261,7 @@ function _M.new(deps)
             return nil, { why = "too many logins from this address have failed", status = 429 }
         end
         rate.give_back(conf.failures, rate_key, BAD_CODE_LIMIT)
+        -- Send the code to the provider's token endpoint.
         local tokens, failure = client.redeem(conf, provider, r, {
             { "grant_type", "authorization_code" }, { "code", args.code },
             { "redirect_uri", page.origin(r) .. page.CALLBACK },
@@ -269,7 +273,7 @@ function _M.new(deps)
         return tokens, failure
     end
 
-    --- Log a hint for the operator, unless it was logged recently.
+    --- Log a hint for the operator, unless a hint on the same topic was logged within WARN_SECONDS. dict:add fails if its key exists.
     local function warn(conf, topic, ...)
         if deps.dict:add("oidc warned " .. topic .. " " .. conf.id, true, WARN_SECONDS) then
             ngx.log(ngx.WARN, "policy ", conf.policy, ": ", ...)
@@ -284,7 +288,8 @@ function _M.new(deps)
                 "recheckDeadline (see provider: ", conf.providerName,
                 " in docs/reference/login-providers.md)")
         end
-        -- Warn about an unverified address only if some policy of the host uses the email claim.
+        -- Warn about an unverified email address only if some policy of the host uses the email claim. claims.verified returns
+        -- false only if the provider has explicitly marked the address as unverified.
         if claims.verified(session.claims) == false and not conf.trustEmail
             and sessions.used_claims(conf, r).email then
             warn(conf, "email", "the provider says that a user's email address is not verified, ",
@@ -301,7 +306,7 @@ function _M.new(deps)
     end
 
     --- Handle the callback of a recheck that did not confirm the user. If the provider has an outage, the session continues. Otherwise
-    -- the session ends, and a normal login starts.
+    -- the session ends, and a normal login starts. A normal login also starts if the session no longer fits into its cookie.
     -- @tparam table|nil session nil if it has ended in the meantime
     local function handle_failed_recheck(conf, r, attempt, session, failure)
         ngx.log(failure.temporary and ngx.WARN or ngx.INFO, "policy ", conf.policy,
@@ -344,8 +349,8 @@ function _M.new(deps)
         if tokens then
             -- A recheck keeps the ID and the start time of its session. A new login gets new ones.
             local base_session = rechecked or { id = seal.random(12), began = ngx.time() }
-            -- client.build_session verifies the tokens and builds the new session. It reads the expected nonce from the base session, so
-            -- pass a view that adds this field.
+            -- client.build_session verifies the tokens and builds the new session. It reads the expected nonce from its last argument.
+            -- So pass a table that has the nonce, and that inherits all other fields from base_session.
             local base_with_nonce = setmetatable({ nonce = attempt.nonce }, { __index = base_session })
             session, failure = client.build_session(conf, provider, r, tokens, base_with_nonce)
         end
