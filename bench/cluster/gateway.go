@@ -19,7 +19,7 @@ const (
 )
 
 // InstallGateway installs the Gateway API CRDs for HTTP routing, and creates a GatewayClass and the Gateway "edge".
-// crdDir is a folder with the official CRD files.
+// crdDir is a folder with the official CRD files. The Gateway has one HTTP listener, with the given port and hostname.
 func (c *Cluster) InstallGateway(ctx context.Context, crdDir string, port uint16, hostname string) error {
 	ctx, cancel := context.WithTimeout(ctx, apiTimeout)
 	defer cancel()
@@ -91,6 +91,7 @@ func (c *Cluster) createObject(ctx context.Context, path, kind, name, spec strin
 	return send(ctx, c.request(http.MethodPost, path).SetHeader("Content-Type", "application/json").Body(body))
 }
 
+// patchSpec merges JSON members into the spec of a Gateway API object. object is its resource and name, such as "gateways/edge".
 func (c *Cluster) patchSpec(ctx context.Context, object, spec string) error {
 	return c.mergePatch(ctx, namespacedGatewayAPI+object, `{"spec": {`+spec+`}}`)
 }

@@ -10,7 +10,7 @@ import (
 // The dimensions of the bar chart in docs/performance.md, in pixels.
 const (
 	longestBar  = 420
-	barDistance = 34
+	barDistance = 34 // from the top of one bar to the top of the next
 )
 
 // bar is one proxy in the chart.
@@ -25,8 +25,8 @@ type bar struct {
 func (all results) bars() ([]bar, error) {
 	bars := []bar{{Label: "headgate", Cost: 1}}
 	for _, rival := range []struct {
-		row, program string // key in the benchmark's results; name of the proxy
-		position     int    // selects a version if the benchmark used several of this proxy
+		row, program string // row is the proxy's key in the benchmark's results, and program is its name
+		position     int    // the index in the benchmark's list of this program's versions: 1 is the second HAProxy
 	}{
 		{row: "site_nginx", program: "nginx"},
 		{row: "site_haproxy", program: "HAProxy"},
@@ -34,7 +34,8 @@ func (all results) bars() ([]bar, error) {
 		{row: "site_traefik", program: "Traefik"},
 		{row: "site_caddy", program: "Caddy"},
 	} {
-		// The benchmark reports headgate's time divided by the other proxy's, or NaN if it did not measure that proxy.
+		// The key is "<benchmark>.<row>.<statistic>", and "site" is the web site benchmark. The value is headgate's CPU time divided by the other
+		// proxy's, or NaN if that proxy was not measured.
 		ratio, valueErr := all.value("site." + rival.row + ".median")
 		version, versionErr := all.version("site", rival.program, rival.position)
 		if err := errors.Join(valueErr, versionErr); err != nil {

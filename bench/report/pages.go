@@ -77,8 +77,10 @@ func renderPages(all results, readme string) (map[string]string, error) {
 	return files, nil
 }
 
-// templateFuncs returns the functions that the templates can call. For example, {{value "scale.build_ms" | atMost 700 0}} compares a
-// result with a target ("budget") of 700, without decimal places. It may produce the table cells "1,371 | 700, **missed**".
+// templateFuncs returns the functions that the templates can call. For example, the template below compares a result with a target (a
+// "budget") of 700, and shows 0 decimal places. It may produce the two table cells "1,371 | 700, **missed**".
+//
+//	{{value "scale.build_ms" | atMost 700 0}}
 func templateFuncs(all results) template.FuncMap {
 	return template.FuncMap{
 		"value":    all.value,
@@ -90,7 +92,7 @@ func templateFuncs(all results) template.FuncMap {
 		"min":      math.Min,
 		"max":      math.Max,
 		"named":    all.byName,
-		"inCell":   strings.NewReplacer("|", `\|`).Replace,
+		"inCell":   strings.NewReplacer("|", `\|`).Replace, // escapes text for a cell of a Markdown table
 		"atMost":   atMost,
 		"atLeast":  atLeast,
 	}

@@ -15,8 +15,8 @@ func plan() []benchmark {
 	// bench-cpu compares two proxy setups in pairs of runs, and "-latency 0" skips its latency measurement. -only lists the comparisons
 	// to run. A name that ends in "?" is skipped if it cannot run here, for example because Caddy is not installed.
 	const cpu = "bin/bench-cpu -pairs 3 -latency 0 "
-	// bench-vip measures failovers, and the empty -router leaves out BGP. -repeats says how often each event is played for headgate,
-	// and -rivals how often for keepalived.
+	// bench-vip measures failovers, and the empty -router leaves out BGP. -repeats says how many times each event, such as a lost link, is
+	// measured for headgate. -rivals says the same for keepalived.
 	const vip = "bin/bench-vip -router= "
 	return []benchmark{
 		{"site", cpu + "-only 'site_haproxy,site_haproxy3,site_nginx,site_traefik?,site_caddy?,site_mixed,site_protected'"},

@@ -61,7 +61,7 @@ func (all results) Measured() results {
 }
 
 // selectForReuse returns the named results with Kept set, for reuse in a new run. They must come from the same type of machine.
-// The user lists the names in the variable KEEP, so that these benchmarks need not run again.
+// The user lists the names in the make variable KEEP, so that these benchmarks need not run again.
 func (all results) selectForReuse(names []string, current origin) (kept results, err error) {
 	for _, name := range names {
 		r, err := all.byName(name)
@@ -118,7 +118,8 @@ func (all results) value(path string) (float64, error) {
 	return number, nil
 }
 
-// lacksProgramIn reports whether a text, such as "site.site_caddy.median", names an optional program that was not installed.
+// lacksProgramIn reports whether a text mentions an optional program that was not installed. For example, that is true for
+// "site.site_caddy.median" if the benchmark's figure "not_installed" lists "caddy".
 func (r result) lacksProgramIn(text string) bool {
 	missing, _ := r.Figures["not_installed"].([]any)
 	return slices.ContainsFunc(missing, func(program any) bool { return strings.Contains(strings.ToLower(text), fmt.Sprint(program)) })

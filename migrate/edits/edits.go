@@ -1,8 +1,8 @@
 // Package edits preserves the user's manual edits of objects.yaml when `headgate migrate` runs again. It is a three-way merge of the
 // file that the last run generated (the base), the file as the user has edited it, and the file that this run has generated.
 //
-// If the user and this run have changed the same field, this run wins. The old gateway may have gained an access check, which must not
-// be lost.
+// If the user and this run have changed the same field, this run wins. The reason is that the gateway being migrated may have gained an
+// access check since the last run, and that check must not be lost.
 package edits
 
 import (
@@ -45,7 +45,8 @@ type Result struct {
 //  2. The user writes a policy for that login, and reopens the route.
 //  3. The IngressRoute gains a second check that cannot be converted. The next run generates the same closed route as before.
 //
-// The three files do not show the new cause, so the caller lists such objects in withNewCause, as in "IngressRoute shop/web".
+// The user's policy does not cover the second check, so the route must fail closed again. The three files do not show that. So the caller
+// lists such objects in withNewCause, as in "IngressRoute shop/web".
 func Merge(baseFile, editedFile, generatedFile []byte, withNewCause []string) (Result, error) {
 	baseDocuments, err := parseDocuments(baseFile)
 	if err != nil {
@@ -146,10 +147,10 @@ func (d document) source() string {
 	return name
 }
 
-// hasFewerClosedRulesThan reports whether an edited object has fewer rules that fail closed than the generated object.
-// It ignores YAML comments.
+// hasFewerClosedRulesThan reports whether d, an edited object, has fewer rules that fail closed than the generated object from which the
+// user started. It ignores YAML comments.
 func (d document) hasFewerClosedRulesThan(generated document) bool {
-	// A rule fails closed by referencing the policy with the name ClosedPolicy.
+	// A rule fails closed by referencing a policy that does not exist, whose name is framework.ClosedPolicy. Count that name.
 	closedRules := func(value any) int { return strings.Count(fmt.Sprint(value), framework.ClosedPolicy) }
 	return d.value != nil && closedRules(d.value) < closedRules(generated.value)
 }

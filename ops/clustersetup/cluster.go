@@ -79,7 +79,8 @@ func (c *Cluster) Apply(ctx context.Context, plan Plan) error {
 	if err != nil {
 		return err
 	}
-	// headgate may read Secrets either in all namespaces, or only in those that grant it. Prepare a switch between these two modes.
+	// headgate may read Secrets either in all namespaces, or only in those that grant it access. If the plan switches between these two modes,
+	// some steps must come before the roles are changed.
 	if err := c.prepareSecretsMode(ctx, plan); err != nil {
 		return err
 	}
@@ -128,7 +129,8 @@ func (p Plan) Manifest(command string) ([]byte, error) {
 		if err != nil {
 			return nil, fmt.Errorf("encode %s: %w", describe(class), err)
 		}
-		if class.GetKind() == "GatewayClass" { // Print it as a comment, because kubectl would fail if the CRD is not installed.
+		// Append the GatewayClass to the previous document as a comment, because kubectl would fail on it if its CRD is not installed.
+		if class.GetKind() == "GatewayClass" {
 			commented := "# " + strings.ReplaceAll(strings.TrimSpace(string(text)), "\n", "\n# ")
 			documents[len(documents)-1] += "# If the CRDs of Gateway API are installed, also apply:\n" + commented + "\n"
 			continue
@@ -138,6 +140,7 @@ func (p Plan) Manifest(command string) ([]byte, error) {
 	return []byte(strings.Join(documents, "---\n")), nil
 }
 
+// roleObjects returns the ServiceAccount with its namespace, and the roles, bindings and admission policies of the plan.
 func (p Plan) roleObjects() ([]*unstructured.Unstructured, error) {
 	text, err := rbac.JSON(p.Roles)
 	if err != nil {
@@ -152,6 +155,7 @@ func (p Plan) roleObjects() ([]*unstructured.Unstructured, error) {
 	return list.Items, nil
 }
 
+// classes returns the IngressClass, and also a GatewayClass if the roles cover Gateway API.
 func (p Plan) classes() []*unstructured.Unstructured {
 	if p.Class == "" || len(p.Controllers) == 0 {
 		return nil
@@ -226,9 +230,11 @@ func (c *Cluster) applyCRD(ctx context.Context) error {
 	return nil
 }
 
-// applyAdmissionPolicy installs an admission policy that limits what headgate may write. If the cluster is too old for admission policies,
-// that is only a warning, because headgate must still write statuses. The exception is the policy for companions (NodePort Services that
-// headgate creates): that feature is optional, so its permission is never granted without the policy.
+// applyAdmissionPolicy installs an admission policy that limits what headgate may write, or the binding of such a policy.
+//
+// If the cluster is too old for admission policies, it normally only warns, because headgate cannot do without its permission to write
+// statuses. It fails, however, for the policy that limits companions (the NodePort Services that headgate creates). Companions are
+// optional, so the permission to create Services is never granted without that policy.
 func (c *Cluster) applyAdmissionPolicy(ctx context.Context, policy *unstructured.Unstructured, account rbac.Account) error {
 	err := c.overwrite(ctx, policy)
 	clusterIsTooOld := apierrors.IsNotFound(err) // The cluster does not know this kind.

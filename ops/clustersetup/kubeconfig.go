@@ -67,10 +67,10 @@ func (c *Cluster) Kubeconfig(ctx context.Context, account rbac.Account, host, se
 	return text, nil
 }
 
-// serverForEdge returns the API server and CA for the new kubeconfig. That is explicitServer, if it is set, or else the server in
-// the administrator's kubeconfig (c.admin). But an edge host cannot always use the latter: k3s and RKE2 write a loopback address into
-// their kubeconfig, and Rancher writes its proxy, which by default refuses the tokens of ServiceAccounts. In those cases, serverForEdge
-// asks the cluster for the addresses of its API servers.
+// serverForEdge returns the API server and CA for the new kubeconfig. The server is explicitServer, if that is set, or else the server in
+// the administrator's kubeconfig (c.admin). But an edge host cannot always use the administrator's server. k3s and RKE2 write a loopback
+// address into their kubeconfig. Rancher writes its proxy, which by default refuses the tokens of ServiceAccounts. In those cases,
+// serverForEdge asks the cluster for the addresses of its API servers.
 func (c *Cluster) serverForEdge(ctx context.Context, explicitServer string) (*api.Cluster, error) {
 	admin := rest.CopyConfig(c.admin)
 	if err := rest.LoadTLSFiles(admin); err != nil {
@@ -98,8 +98,9 @@ func (c *Cluster) serverForEdge(ctx context.Context, explicitServer string) (*ap
 			c.reportf("WARNING", "only this machine can reach %s; for other edge hosts, pass --api-server https://NODE:6443", adminServer)
 		}
 	}
-	// The edge hosts always verify the server. Fetch the cluster's CA if the administrator's kubeconfig skips that verification.
-	// Also fetch it for a different server, if that kubeconfig has no CA or only the CA of Rancher's proxy.
+	// The edge hosts always verify the server, so they need its CA. Fetch the cluster's CA in two cases. The first is that the administrator's
+	// kubeconfig skips the verification. The second is that the edge hosts get another server, and the administrator's kubeconfig has no CA or
+	// only the CA of Rancher's proxy.
 	serverChanged := cluster.Server != adminServer.String()
 	lacksClusterCA := viaRancherProxy || len(admin.CAData) == 0
 	newServerNeedsCA := serverChanged && lacksClusterCA

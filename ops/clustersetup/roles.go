@@ -85,8 +85,8 @@ func (c *Cluster) applyRole(ctx context.Context, role *unstructured.Unstructured
 	return nil
 }
 
-// subtractPermissions returns the permissions in rules that others does not grant, as one rule per resource. Wildcards are not expanded,
-// so the result may contain too much, but never too little.
+// subtractPermissions returns the permissions that rules grants and others does not grant, as one rule per resource. It compares "*" like
+// any other name. So the result may list a permission that others grants through a wildcard, but it never omits one that others lacks.
 func subtractPermissions(rules, others []rbacv1.PolicyRule) []rbacv1.PolicyRule {
 	var notGranted []rbacv1.PolicyRule
 	for _, rule := range rules {
@@ -110,7 +110,8 @@ func subtractPermissions(rules, others []rbacv1.PolicyRule) []rbacv1.PolicyRule 
 	return notGranted
 }
 
-// allows reports whether rule lists a verb for the single resource of target. A rule without names applies to all names.
+// allows reports whether rule grants a verb on target, which has exactly one API group and one resource. If rule is limited to certain
+// object names, it must list all the names of target. A rule without names applies to all objects.
 func allows(rule, target rbacv1.PolicyRule, verb string) bool {
 	if len(rule.ResourceNames) > 0 {
 		unlisted := func(name string) bool { return !slices.Contains(rule.ResourceNames, name) }
@@ -126,6 +127,7 @@ func allows(rule, target rbacv1.PolicyRule, verb string) bool {
 func describeRule(rule rbacv1.PolicyRule) string {
 	words := slices.Concat([]string{strings.Join(rule.Verbs, ", ")}, rule.NonResourceURLs)
 	if len(rule.Resources) > 0 {
+		// The core API group is "", so its resources would end with a dot.
 		words = append(words, strings.TrimSuffix(rule.Resources[0]+"."+rule.APIGroups[0], "."))
 	}
 	return strings.Join(append(words, rule.ResourceNames...), " ")
@@ -166,7 +168,7 @@ func (c *Cluster) applyBinding(ctx context.Context, binding *unstructured.Unstru
 type grant struct {
 	binding       *unstructured.Unstructured
 	role          string
-	otherSubjects []rbacv1.Subject
+	otherSubjects []rbacv1.Subject // the binding's subjects apart from the ServiceAccount
 }
 
 // grantsOf finds the bindings that headgate has made for an account, in all namespaces.
@@ -209,7 +211,7 @@ func (c *Cluster) reviewOtherBindings(ctx context.Context, planned []*unstructur
 			c.reportf("kept", "%s (not needed with these options)", name)
 			continue
 		}
-		if len(g.otherSubjects) > 0 {
+		if len(g.otherSubjects) > 0 { // Others use the binding too, so remove only the ServiceAccount from it.
 			err = c.updateRBACFields(ctx, g.binding, rbacFields{Subjects: g.otherSubjects})
 			name += ": the ServiceAccount"
 		} else {
@@ -231,8 +233,9 @@ func (c *Cluster) LimitedTo(ctx context.Context, account rbac.Account) ([]string
 	if err != nil {
 		return nil, err
 	}
-	// An account that reads the whole cluster has one of two setups. Either it may read all Secrets, or it reads everything else and
-	// is granted Secrets by namespace. NoSecretsRole has no permissions, and only marks the second setup.
+	// An account that reads the whole cluster has one of two setups. In the first, it may read all Secrets. In the second, it may read
+	// everything except Secrets (ReadRole), and each namespace grants its Secrets separately. NoSecretsRole has no permissions, and exists
+	// only to mark the second setup.
 	readsAllSecrets := bindsRole(grants, account.SecretsRole())
 	readsAllButSecrets := bindsRole(grants, account.NoSecretsRole()) && bindsRole(grants, account.ReadRole())
 	if readsAllSecrets || readsAllButSecrets {

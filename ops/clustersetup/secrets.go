@@ -34,15 +34,16 @@ func clusterObject(kind, name string) *unstructured.Unstructured {
 	return o
 }
 
-// GrantsSecretsByNamespace reports whether an earlier run with --secrets granted has limited the account. That is also true if an
-// administrator has deleted just the binding for all Secrets.
+// GrantsSecretsByNamespace reports whether the account is in the mode --secrets granted, as the result of an earlier run. The result is
+// also true if an administrator has merely deleted the binding for all Secrets.
 func (c *Cluster) GrantsSecretsByNamespace(ctx context.Context, account rbac.Account) (bool, error) {
 	grants, err := c.grantsOf(ctx, account)
 	if err != nil || bindsRole(grants, account.SecretsRole()) {
 		return false, err
 	}
-	// The account cannot read all Secrets, but the cluster may simply be new. An existing ClusterRole tells the two cases apart. That is
-	// normally NoSecretsRole. For an account that reads all namespaces, it is enough that SecretsRole exists without its binding.
+	// The account cannot read all Secrets. Either it is in the mode --secrets granted, or the cluster has not been prepared for reading
+	// Secrets at all. An existing ClusterRole, the marker, shows the first case. The marker is normally NoSecretsRole. If the account reads
+	// all namespaces, the marker is SecretsRole, which then exists without its cluster-wide binding.
 	markerRole := account.NoSecretsRole()
 	if bindsRole(grants, account.ReadRole()) {
 		markerRole = account.SecretsRole() // a cluster that was prepared with --endpoints-only does not have this role
@@ -55,7 +56,8 @@ func bindsRole(grants []grant, role string) bool {
 	return slices.ContainsFunc(grants, func(g grant) bool { return g.role == role })
 }
 
-// prepareSecretsMode runs before the roles are applied. If the plan does not grant Secrets by namespace, it removes that mode's objects.
+// prepareSecretsMode runs before the roles are applied. For --secrets granted, it checks that no earlier Role still allows reading Secrets.
+// For --secrets all, it removes NoSecretsRole and its binding.
 func (c *Cluster) prepareSecretsMode(ctx context.Context, plan Plan) error {
 	if plan.Roles.EndpointsOnly {
 		return nil
@@ -74,9 +76,9 @@ func (c *Cluster) prepareSecretsMode(ctx context.Context, plan Plan) error {
 	return c.remove(ctx, marker)
 }
 
-// applyClusterBinding applies a ClusterRoleBinding. When switching to granted Secrets, it first deletes the binding for all Secrets,
-// because a binding's role cannot be changed. That binding comes last in the plan, so Secrets that are granted by name stay readable
-// throughout.
+// applyClusterBinding applies a ClusterRoleBinding. A switch to --secrets granted must point the binding for Secrets from SecretsRole to
+// NoSecretsRole. A binding's role cannot be changed, so the binding is deleted first. It comes last in the plan, after the roles that grant
+// Secrets by name, so those Secrets stay readable throughout.
 func (c *Cluster) applyClusterBinding(ctx context.Context, binding *unstructured.Unstructured, plan Plan) error {
 	if account := plan.Roles.Account; plan.Roles.GrantedSecrets && binding.GetName() == account.SecretsRole() {
 		removed, err := c.unbind(ctx, account, account.SecretsRole())
@@ -125,6 +127,7 @@ func (c *Cluster) checkNoLeftoverSecretAccess(ctx context.Context, plan Plan) er
 	if err != nil || !bindsRole(grants, account.NamespaceRole()) {
 		return err
 	}
+	// If an earlier run has used --secrets granted already, these Roles do not allow reading Secrets.
 	if limited, err := c.GrantsSecretsByNamespace(ctx, account); err != nil || limited {
 		return err
 	}

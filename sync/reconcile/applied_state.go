@@ -46,7 +46,7 @@ func (l *Loop) CurrentState(ctx context.Context) (StateSnapshot, error) {
 
 func (l *Loop) copyState() StateSnapshot {
 	state := StateSnapshot{Applied: l.applied, Identities: l.applied.Config.Identities}
-	// Callers use Applied only for comparisons, so remove its secrets.
+	// Callers use Applied only for comparisons, so remove the fields that may contain secrets.
 	state.Applied.State = luastate.State{}
 	state.Applied.Config.Text = nil
 	state.Applied.Config.Files = nil

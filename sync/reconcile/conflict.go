@@ -14,8 +14,8 @@ const (
 	conflictResetTime = 15 * time.Minute
 )
 
-// daemonConflict keeps two daemons from overwriting each other's pushes without end. A daemon that finds a push of the other one backs off
-// exponentially. The zero value has seen no conflict.
+// daemonConflict keeps two daemons from overwriting each other's pushes without end. A daemon that finds a push from the other daemon backs
+// off exponentially. The zero value has seen no conflict.
 type daemonConflict struct {
 	otherDaemon string // ID of the other daemon; "" if there is no conflict
 	wait        time.Duration
@@ -29,7 +29,7 @@ func (c *daemonConflict) notePush(name string, now time.Time) {
 		c.wait = 0
 	}
 	if now.Before(c.resumeAt) {
-		// It pushed again during our back-off. That is the same conflict, so the delay does not grow.
+		// The other daemon has pushed again during our backoff. That is the same conflict, so the delay does not grow.
 		c.resumeAt = now.Add(c.wait)
 	} else {
 		c.wait = retry.Backoff{Initial: initialConflictWait, Max: maxConflictWait}.Next(c.wait)
@@ -39,8 +39,8 @@ func (c *daemonConflict) notePush(name string, now time.Time) {
 	c.lastSeen = now
 }
 
-// noteLocked notes that the other daemon holds the push lock. The delay does not grow, because nothing was overwritten. The lock of a
-// dead daemon expires within ten seconds.
+// noteLocked records that the other daemon holds nginx's lock for pushes. The delay does not grow, because nothing was overwritten. The
+// lock of a dead daemon expires within ten seconds.
 func (c *daemonConflict) noteLocked(name string, now time.Time) {
 	c.otherDaemon = name
 	c.lastSeen = now

@@ -38,7 +38,7 @@ type Source interface {
 }
 
 // Resolver resolves the DNS names of ExternalName Services in the background.
-// In this and the next interfaces, Want sets the items to work on, and Changed signals new results.
+// In Resolver, Providers and Checker, the method Want or SetChecks sets the items to work on, and Changed signals new results.
 type Resolver interface {
 	Changed() <-chan struct{}
 	Want(names []string)
@@ -90,7 +90,7 @@ type Proxy interface {
 	Test(ctx context.Context, c nginxproc.Conf) error
 	// HandOver detects an upgrade of nginx's binary, and reports whether a new master process has just taken over.
 	HandOver(context.Context) (bool, error)
-	// DrainingGenerations returns how many earlier configurations still have connections, and the limit.
+	// DrainingGenerations returns how many earlier configurations still have workers with open connections, and the limit for that number.
 	DrainingGenerations() (count, limit int)
 }
 
@@ -109,7 +109,8 @@ type Control interface {
 type StateLog interface {
 	Append(revision uint64, records []luastate.Record) error
 	Revision() uint64
-	// PointersAndSizes lists the stored objects. A name such as "host/shop.test" points to the hash of the object's content, its body.
+	// PointersAndSizes lists the stored objects. hashByName maps an object's name, such as "host/shop.test", to the hash of its content.
+	// sizeByHash has the size of each content, and Body returns the content itself.
 	PointersAndSizes() (hashByName map[string]string, sizeByHash map[string]int)
 	Body(hash string) ([]byte, error)
 	// Condition returns the error that currently prevents writing, or nil.
@@ -172,7 +173,7 @@ type Pass struct {
 	Objects *snapshot.Snapshot
 	// Revision is the revision that nginx has committed.
 	Revision uint64
-	// Changed signals that this pass pushed or reloaded.
+	// Changed is true if this pass has pushed or reloaded.
 	Changed bool
 	Started time.Time
 	Took    time.Duration
@@ -204,7 +205,7 @@ type Loop struct {
 	log                 *slog.Logger
 	encoder             *luastate.Encoder
 	status              atomic.Pointer[Status]
-	snapshotRequests    chan chan StateSnapshot // unbuffered, so that a caller knows whether the loop took its request
+	snapshotRequests    chan chan StateSnapshot // asks for a copy of the state; unbuffered, so that a caller knows that the loop took it
 	heartbeats          atomic.Uint64
 	reconfigureRequests chan reconfigureRequest // unbuffered, for the same reason
 	// catchUpRequests carries the calls of CatchUp, which waits until pending changes are applied. It is unbuffered, too.
@@ -223,9 +224,9 @@ type Loop struct {
 	storedConfig     storedConfig       // the contents of Config.AppliedFile
 	rejectedProfiles map[string]bool    // names of the profiles that nginx does not accept
 	failedReload     reloadBackoff      // delays another attempt after a failed reload
-	// If nginx -t rejects a configuration, a search tests the new profiles to find the faulty ones. It is nil unless one is running.
+	// search is the running search for faulty profiles, or nil. A search starts when nginx -t rejects a configuration.
 	search *profileSearch
-	// validatedProfiles names the profiles that a search has found valid, and that nginx does not run yet.
+	// validatedProfiles names the profiles and TLS servers that a search has found valid, and that nginx does not run yet.
 	validatedProfiles     map[string]bool
 	unreachableCause      error                                   // the known cause of nginx not responding, or nil
 	firstPassWaitingSince time.Time                               // when the first pass began to wait for DNS or probes
@@ -236,10 +237,10 @@ type Loop struct {
 	daemonConflict        daemonConflict // the backoff while a second daemon pushes to the same nginx
 	reloadLimiter         reloadLimiter  // limits how often a namespace may cause a reload
 	ports                 portTracker    // which listener ports this host can open
-	// wantedSecrets caches the last request for Secrets, so that a changed endpoint does not repeat it.
+	// wantedSecrets caches the last request for Secrets, so that a pass for a changed endpoint need not repeat that request.
 	wantedSecrets wantedSecrets
-	// Routes normally refer to large access checks by name. Workers of release 0.3 do not understand that, so during an upgrade, the
-	// checks are copied into the routes until this time. It is zero otherwise.
+	// Routes normally refer to large access checks by name. Workers of release 0.3 do not understand that, so during an upgrade, the checks
+	// are copied into the routes until the time copyChecksUntil. Outside an upgrade, the field is zero.
 	copyChecksUntil time.Time
 	// handledCertificateChange is the last Result.NextCertificateChange for which a pass was requested.
 	handledCertificateChange time.Time
@@ -277,9 +278,9 @@ func defaultTo(d *time.Duration, defaultValue time.Duration) {
 func (l *Loop) Run(ctx context.Context) error {
 	defer l.cancelSearch()
 	l.adoptOrStartProxy(ctx)
-	l.debounce.noteChange(time.Now())
+	l.debounce.noteChange(time.Now()) // noteChange schedules a pass, here the first one.
 
-	nextObservation := tick.After(l.cfg.ObservePeriod)
+	nextObservation := tick.After(l.cfg.ObservePeriod) // like time.After, but fires at the next multiple of the period
 	rebuild := time.NewTicker(rebuildPeriod)
 	defer rebuild.Stop()
 	timer := time.NewTimer(0)
@@ -324,7 +325,7 @@ func (l *Loop) Run(ctx context.Context) error {
 		case r := <-l.reconfigureRequests:
 			r.reply <- l.reconfigure(ctx, r.change)
 		}
-		l.publish()
+		l.publish() // makes l.nextStatus visible to Status
 	}
 }
 
@@ -343,8 +344,8 @@ func (l *Loop) checkCertificateValidity(now time.Time) {
 	}
 }
 
-// Beats is a heartbeat counter of Run's goroutine. It rises at least once in Config.ObservePeriod, and between the steps of a pass. The
-// longest step, a call to the control socket, may take a minute. Any goroutine may call it.
+// Beats returns a heartbeat counter of Run's goroutine. The counter rises at least once per Config.ObservePeriod, and between the steps of
+// a pass. The longest step, a call to the control socket, may take a minute. Any goroutine may call Beats.
 func (l *Loop) Beats() uint64 { return l.heartbeats.Load() }
 
 // resolverChanged and the next two methods return a nil channel, which never fires, if the dependency is not configured.
@@ -378,7 +379,7 @@ func (l *Loop) nextPassTime() time.Time {
 			next = d
 		}
 	}
-	// If another daemon pushes to the same proxy, nothing is due before our back-off ends.
+	// If another daemon pushes to the same proxy, nothing is due before our backoff ends.
 	if until := l.daemonConflict.until(); next.Before(until) {
 		next = until
 	}
@@ -396,8 +397,8 @@ func (l *Loop) runPassIfDue(ctx context.Context) {
 
 // runPass runs a pass, and schedules a retry if it fails.
 func (l *Loop) runPass(ctx context.Context, now time.Time) error {
-	l.debounce.notePass(now)
-	l.retry.cancelPending() // this pass replaces any scheduled retry
+	l.debounce.notePass(now) // clears the pending changes, because this pass handles them
+	l.retry.cancelPending()  // this pass replaces any scheduled retry
 	err := l.pass(ctx)
 	// Restart the debounce window at the end too, so that a slow pass is followed by a pause.
 	l.debounce.notePass(time.Now())
@@ -425,7 +426,7 @@ func (l *Loop) scheduleRetryOfPass(err error) {
 	}
 	l.appliedIsStale = true
 	if errors.Is(err, errOtherDaemon) {
-		// The conflict has been logged, and has a back-off of its own.
+		// The conflict has been logged, and has a backoff of its own.
 		l.retry.scheduleAfter(time.Now(), time.Until(l.daemonConflict.until()))
 		return
 	}

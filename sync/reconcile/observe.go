@@ -15,11 +15,8 @@ import (
 // observe polls the state of nginx (the proxy). It schedules a reconciliation pass if that state is not the state that the loop has
 // applied, for example because nginx was restarted.
 //
-// l.applied is the loop's record of nginx's state. Setting l.appliedIsStale makes the next pass read that state again.
+// l.applied is the loop's record of nginx's state. Setting l.appliedIsStale makes the next pass read that state again, and
 // l.debounce.noteChange schedules that pass.
-//
-// A push is an update of the routes in nginx's shared memory. nginx remembers the ID of the daemon that has pushed last, the "pusher".
-// Each push is also written to the state log on disk. l.nextStatus collects the status that the loop will publish next.
 func (l *Loop) observe(ctx context.Context) {
 	l.completeBinaryUpgrade(ctx)
 	observed, err := l.fetchProxyState(ctx)
@@ -30,7 +27,8 @@ func (l *Loop) observe(ctx context.Context) {
 		return // nginx has no free connection, but it is alive and has kept its state
 	}
 	if err != nil {
-		if !l.appliedIsStale && l.nextStatus.Synced { // warn only once, and not during start-up
+		// l.nextStatus collects the status that the loop will publish next. Warn only once, and not before the cluster has been read.
+		if !l.appliedIsStale && l.nextStatus.Synced {
 			l.log.Warn("proxy does not answer", "err", err)
 		}
 		l.noteUnreachable()
@@ -41,15 +39,16 @@ func (l *Loop) observe(ctx context.Context) {
 		l.debounce.noteChange(time.Now())
 		return
 	}
-	if l.appliedIsStale || l.matchesApplied(observed) {
+	if l.appliedIsStale || l.matchesApplied(observed) { // If the state is stale already, a pass has been scheduled.
 		return
 	}
 	l.appliedIsStale = true
 	l.debounce.noteChange(time.Now())
 }
 
-// completeBinaryUpgrade completes a binary upgrade of nginx, so that only one master has workers. Each master keeps the routes in its own
-// shared memory (the shared dict), and an update (a push) would reach only one of them.
+// completeBinaryUpgrade completes an upgrade of the nginx binary, during which an old and a new master process run side by side. Only one
+// master may keep its workers. Each master has the routes in its own shared memory (the shared dict), and a push would reach only one of
+// them.
 func (l *Loop) completeBinaryUpgrade(ctx context.Context) {
 	switched, err := l.cfg.Proxy.HandOver(ctx)
 	if err != nil {
@@ -71,14 +70,15 @@ func (l *Loop) noteUnreachable() {
 	}
 }
 
-// matchesApplied compares the IDs of nginx's shared memory (Boot), of the last push (Revision), of nginx.conf (Generation), and of the
-// Lua code.
+// matchesApplied reports whether nginx is in the state that the loop has applied. It compares four IDs: Boot identifies nginx's shared
+// memory, Revision the last push, Generation the nginx.conf, and LuaBuild the Lua code.
 func (l *Loop) matchesApplied(observed luapush.State) bool {
 	sameRoutes := observed.Boot == l.applied.BootID && observed.Revision == l.applied.Revision
 	sameSetup := observed.Generation == l.applied.Config.Generation && observed.LuaBuild == l.applied.LuaBuild
 	return sameRoutes && sameSetup
 }
 
+// isOtherDaemon reports whether pusher, the ID of the daemon that has last pushed to nginx, differs from this daemon's own ID.
 func (l *Loop) isOtherDaemon(pusher string) bool {
 	return pusher != "" && pusher != l.cfg.Control.Pusher()
 }
@@ -86,8 +86,8 @@ func (l *Loop) isOtherDaemon(pusher string) bool {
 // errOtherDaemon ends a pass because another daemon pushes to the same proxy.
 var errOtherDaemon = errors.New("another daemon pushes to this proxy: run only one headgate per proxy, or give each its own runtimeDir")
 
-// detectConflict reports whether another daemon has pushed since the last poll, and starts a backoff if so.
-// A push that predates the first poll of this nginx does not count, because it most likely came from this daemon's previous run.
+// detectConflict reports whether another daemon has pushed since the last poll, and starts a backoff if so. The first poll of an nginx
+// never finds a conflict, because sameNginx is false then. A push before that poll most likely came from this daemon's previous run.
 func (l *Loop) detectConflict(observed luapush.State) bool {
 	sameNginx := observed.Boot == l.applied.BootID
 	hasNewPush := observed.Revision != l.applied.Revision
@@ -167,8 +167,8 @@ func (l *Loop) resync(ctx context.Context) error {
 	}
 	l.applied = actual
 	l.appliedIsStale = false
-	l.stateLogInSync = false // the state log on disk must be compared with the new contents
-	l.revision = max(l.revision, actual.Revision)
+	l.stateLogInSync = false                      // The state log, the copy of all pushes on disk, must be compared with the new contents.
+	l.revision = max(l.revision, actual.Revision) // The next push must get a higher number than nginx has seen.
 	return nil
 }
 
@@ -213,9 +213,9 @@ func (l *Loop) configOf(observed luapush.State) nginxconf.Config {
 	return nginxconf.Config{}
 }
 
-// restoreKeptObjects handles objects that are marked Keep. Suppose that a certificate's Secret becomes invalid. The desired state then
-// has no content for it, and only says to keep what nginx has. If nginx has lost that, for example in a restart, the last good version
-// is taken from the state log.
+// restoreKeptObjects gives content to the objects that are marked Keep but that nginx does not have. Suppose that a certificate's Secret
+// becomes invalid. The desired state then has no content for the certificate, and only says to keep the version in nginx. If nginx has lost
+// that version, for example in a restart, it is taken from the state log on disk.
 func (l *Loop) restoreKeptObjects(desired luastate.State) luastate.State {
 	isLost := func(o *luastate.Object) bool {
 		if !o.Keep {
@@ -224,7 +224,7 @@ func (l *Loop) restoreKeptObjects(desired luastate.State) luastate.State {
 		_, exists := l.applied.Pointers[o.Key]
 		return !exists
 	}
-	if !slices.ContainsFunc(desired.Skipped(), isLost) {
+	if !slices.ContainsFunc(desired.Skipped(), isLost) { // Skipped lists the objects that are not pushed, including those marked Keep.
 		return desired
 	}
 	loggedHashes, _ := l.cfg.StateLog.PointersAndSizes()

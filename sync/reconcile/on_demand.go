@@ -19,15 +19,15 @@ type fetchWait struct {
 	complete bool
 }
 
-// wantedSecrets holds the inputs that decide which Secrets the source fetches: the referenced Secrets, and the Secrets that it has
-// already.
+// wantedSecrets holds the inputs that decide which Secrets the source fetches: the Secrets that a build references, and the Secrets that
+// the source already has.
 type wantedSecrets struct {
 	forBackends, forCertificates []snapshot.Key
 	present                      []*snapshot.Secret
 }
 
-// same reports whether the inputs are unchanged. The list of present Secrets is replaced on every change, so comparing its address is
-// enough (SameSlice).
+// same reports whether the inputs are unchanged. Every change of a Secret replaces the slice present, so it is enough for SameSlice to
+// compare the slices' addresses.
 func (w wantedSecrets) same(other wantedSecrets) bool {
 	return sorted.EqualSlices(w.forBackends, other.forBackends) && sorted.EqualSlices(w.forCertificates, other.forCertificates) &&
 		sorted.SameSlice(w.present, other.present)
@@ -49,8 +49,8 @@ func (l *Loop) mustWaitForFetches(result *compose.Result, objects *snapshot.Snap
 	return waitForSecrets || waitForConfigMaps
 }
 
-// mustWaitFor requests the wanted objects. If the loop has to wait for them, it schedules a retry and returns true.
-// The wait ends after fetchTimeout at the latest.
+// mustWaitFor requests the wanted objects from source, and updates the state of the wait in fetch. If the loop has to wait for the objects,
+// it schedules a retry and returns true. The wait ends after fetchTimeout at the latest.
 func (l *Loop) mustWaitFor(source OnDemandFetcher, fetch *fetchWait, wanted []snapshot.Key) bool {
 	if source == nil {
 		fetch.complete = true // without a source, snapshots already contain all objects
@@ -69,7 +69,8 @@ func (l *Loop) mustWaitFor(source OnDemandFetcher, fetch *fetchWait, wanted []sn
 		if fetch.complete {
 			fetch.finished = wanted
 		}
-		// If a wait has just ended, the current build may come from a snapshot that predates the fetch. Skip it, and build again at once.
+		// If a wait has just ended, the current build may come from a snapshot that predates the fetch. So return true one last time, which
+		// discards that build, and schedule another build at once.
 		if waited {
 			l.retry.scheduleAfter(time.Now(), 0)
 		}

@@ -33,7 +33,7 @@ var errRebuild = errors.New("build again")
 // combination of buffer, protocol and TLS settings).
 const maxBuilds = 16
 
-// adoptOrStartProxy adopts a running nginx. If there is none, it starts nginx from the state log, without waiting for the cluster.
+// adoptOrStartProxy takes over a running nginx. If there is none, it starts nginx from the state log, without waiting for the cluster.
 func (l *Loop) adoptOrStartProxy(ctx context.Context) {
 	var err error
 	l.storedConfig, err = statefile.Load(l.cfg.AppliedFile, statefile.JSON[storedConfig])
@@ -49,7 +49,7 @@ func (l *Loop) adoptOrStartProxy(ctx context.Context) {
 		running = err == nil
 	}
 	if !running {
-		// Resume starts nginx with its old configuration, which is better than none.
+		// As a last resort, Resume starts nginx with the nginx.conf that is on disk. An old configuration is better than none.
 		if _, err := l.cfg.Proxy.Resume(ctx); err != nil {
 			l.log.Error("proxy not resumed", "err", err)
 		}
@@ -84,7 +84,7 @@ func (l *Loop) pass(ctx context.Context) error {
 		if result == nil { // the build has failed, or has to wait
 			return err
 		}
-		// Update the kernel's TCP and UDP forwarding, then the stream process (the TCP and UDP proxy), and then nginx.
+		// Update the kernel's TCP and UDP forwarding, then the stream process (TLS passthrough and the PROXY protocol), and then nginx.
 		if l.cfg.Forward != nil {
 			l.cfg.Forward(ctx, result)
 		}
@@ -98,7 +98,7 @@ func (l *Loop) pass(ctx context.Context) error {
 		result = l.reloadLimiter.withWaitingProblems(result, snap)
 		result = l.withLateCheckWarnings(result, snap)
 		l.lastBuild = result
-		l.nextStatus.Objects = l.builtSnapshot
+		l.nextStatus.Objects = l.builtSnapshot // snap plus the background results, exactly as the build has used it
 		if err != nil {
 			l.nextStatus.Ready = false
 			return err
@@ -114,7 +114,7 @@ func (l *Loop) pass(ctx context.Context) error {
 func (l *Loop) finishPass(p Pass) {
 	l.nextStatus.Ready = true
 	l.nextStatus.LastPass = time.Now()
-	l.daemonConflict.markResolved()
+	l.daemonConflict.markResolved() // The pass has succeeded, so no second daemon is competing for this nginx.
 	if p.Changed {
 		l.log.Info("applied", "revision", p.Revision, "took", p.Took)
 	}
@@ -156,7 +156,7 @@ func (l *Loop) build(ctx context.Context, snap *snapshot.Snapshot) (*compose.Res
 	if err := l.refreshApplied(ctx); err != nil {
 		return nil, err
 	}
-	if isProxyUsable := l.applied.Known; !isProxyUsable {
+	if isProxyUsable := l.applied.Known; !isProxyUsable { // Known is true if the objects in nginx could be listed.
 		// Only a running nginx can validate the expressions, so start it without the rules that use them.
 		if err := l.startForRegexCheck(ctx, result); err != nil {
 			return nil, err
@@ -177,7 +177,7 @@ func (l *Loop) build(ctx context.Context, snap *snapshot.Snapshot) (*compose.Res
 	return result, nil
 }
 
-// requestBackgroundWork tells the resolver, the health checker and the key fetcher which items the build needs.
+// requestBackgroundWork tells the DNS resolver, the health checker and the fetcher of identity providers' keys which items the build needs.
 func (l *Loop) requestBackgroundWork(result *compose.Result) {
 	if l.cfg.Resolver != nil {
 		l.cfg.Resolver.Want(result.ExternalNames)
@@ -190,6 +190,8 @@ func (l *Loop) requestBackgroundWork(result *compose.Result) {
 	}
 }
 
+// startForRegexCheck starts nginx, so that it can compile regular expressions. A rejected profile (errRebuild) is not a failure here,
+// because the caller builds again anyway.
 func (l *Loop) startForRegexCheck(ctx context.Context, result *compose.Result) error {
 	err := l.reload(ctx, result.Model, plan.Plan{Reload: []plan.Reason{plan.FirstStart}, StateBytes: l.stateBytes(result.Model)})
 	if err != nil && !errors.Is(err, errRebuild) {
@@ -255,7 +257,7 @@ func (l *Loop) refreshApplied(ctx context.Context) error {
 	if err := l.resync(ctx); err != nil {
 		return err
 	}
-	if nginxResponds := l.applied.BootID != ""; nginxResponds {
+	if nginxResponds := l.applied.BootID != ""; nginxResponds { // resync clears l.applied if nginx is unreachable.
 		return nil
 	}
 	running, err := l.cfg.Proxy.Resume(ctx)
@@ -263,7 +265,7 @@ func (l *Loop) refreshApplied(ctx context.Context) error {
 		l.log.Error("proxy not resumed", "err", err)
 	}
 	if !running {
-		return ctx.Err()
+		return ctx.Err() // This is usually nil. The caller sees from l.applied that nginx is down.
 	}
 	return l.resync(ctx)
 }
@@ -296,14 +298,14 @@ func (l *Loop) apply(ctx context.Context, result *compose.Result) (changed bool,
 		if outcome, err = l.reloadAndVerify(ctx, served, diff); err != nil {
 			return outcome.reloaded, err
 		}
-		// If nginx -t has rejected the configuration, a search for the faulty profiles may now be running. Meanwhile, a host that needs
-		// a new profile keeps its previous version, unless it has access control, which must not lag behind.
-		// Without a search, these two calls change nothing.
+		// If nginx -t has rejected the configuration, a background search for the faulty profiles may be running. Until it ends, a host that
+		// needs a new profile is frozen at its previous version. A host with access control must not lag behind, so it gets all its changes
+		// except the new profile. Without a search, these two calls change nothing.
 		served = l.updateProtectedHosts(served)
 		state := l.freezeWaitingHosts(served, l.encoder.Encode(served))
 
 		// Compare again, because the reload has changed nginx's state.
-		desired.State = l.restoreKeptObjects(state)
+		desired.State = l.restoreKeptObjects(state) // takes from the state log any last good objects that nginx has lost
 		diff = plan.Diff(l.applied, desired)
 	}
 	l.nextStatus.TooLarge = diff.Delta.TooLarge // the objects that are too large to be pushed
@@ -324,8 +326,8 @@ type reloadOutcome struct {
 	err      error // why the reload has failed
 }
 
-// reloadAndVerify reloads nginx. It returns an error only if the pass cannot go on to push. After a failed reload, nginx usually keeps
-// running with its old configuration, and can still take pushes.
+// reloadAndVerify reloads nginx. After a failed reload, nginx usually keeps running with its old configuration, and can still take pushes.
+// So such a failure is reported in reloadOutcome.err. The second result is set only if the pass cannot go on to push.
 func (l *Loop) reloadAndVerify(ctx context.Context, m *model.Model, diff plan.Plan) (reloadOutcome, error) {
 	reloadErr := l.reload(ctx, m, diff)
 	if errors.Is(reloadErr, errRebuild) {
@@ -355,8 +357,8 @@ func (l *Loop) rememberServedProfiles(desired plan.Desired) {
 	l.servedDeps = profileDeps{identities: confInUse.Identities, fastcgi: confInUse.FastCGI}
 }
 
-// recordUnreachableCause makes Status report a port conflict or a deleted control socket, instead of the resulting connection error.
-// It returns cause.
+// recordUnreachableCause is called when nginx is unreachable after a failed reload. If the cause is a port conflict or a deleted control
+// socket, it makes Status report that, and not the resulting connection error. It returns cause.
 func (l *Loop) recordUnreachableCause(cause error) error {
 	l.unreachableCause = nil
 	var taken *portConflictError
@@ -410,7 +412,8 @@ func (l *Loop) computeDesired(m *model.Model, encoded luastate.State) (plan.Desi
 func (l *Loop) push(ctx context.Context, state luastate.State, delta plan.Delta) error {
 	l.revision = max(l.revision, l.applied.Revision, l.cfg.StateLog.Revision()) + 1
 	records := delta.Records(l.revision)
-	recordCommit := l.recordPush(state, delta) // prepares the history entry while the old objects are still known
+	// recordPush prepares the history entry while the old objects are still known. recordCommit stores that entry.
+	recordCommit := l.recordPush(state, delta)
 	l.appendToStateLog(l.revision, state, records)
 	l.heartbeats.Add(1)
 	pushCtx, cancel := context.WithTimeout(ctx, callTimeout)
@@ -429,8 +432,8 @@ func (l *Loop) push(ctx context.Context, state luastate.State, delta plan.Delta)
 	return nil
 }
 
-// appendToStateLog brings the state log to the given state. If the log is out of sync with nginx, it computes the log's own difference
-// instead of using records.
+// appendToStateLog brings the state log to the given state. records holds the changes from nginx's current state. If the log is out of sync
+// with nginx, those records do not fit it, so the changes are computed again from the log's own contents.
 func (l *Loop) appendToStateLog(revision uint64, state luastate.State, records []luastate.Record) {
 	if !l.stateLogInSync {
 		hashByName, sizeByHash := l.cfg.StateLog.PointersAndSizes()

@@ -18,16 +18,15 @@ import (
 // listeners), the reconcile loop checks the new ports. For example, if a Gateway asks for port 22 and sshd has it, the loop tells the
 // Builder to refuse that port, builds again without it, and checks periodically whether the port has become free.
 //
-// A listener is either "configured" in headgate.yaml, or added by a Gateway, whose namespace is then in its field OpenedBy.
-// l.storedConfig describes the last applied nginx.conf as saved on disk. l.applied describes the running nginx, unless
-// l.appliedIsStale is set. A Generation identifies one version of nginx.conf.
+// A listener is either "configured" in headgate.yaml, or added by a Gateway, whose namespace is then in the listener's field OpenedBy.
 
 // Ports finds out whether other programs on this host occupy a port. *nginxproc.Proxy implements it.
 type Ports interface {
 	// Unavailable says why nginx cannot listen on the address, or returns "". heldByService is true if a systemd service has the port, and
 	// so will want it again after a restart.
 	Unavailable(netip.AddrPort) (reason string, heldByService bool)
-	// Free is a cheaper check. Unlike Unavailable, it also treats nginx's own sockets as occupied.
+	// Free reports whether nothing listens on the address. It is cheaper than Unavailable, but also counts nginx's own sockets as occupying
+	// the address.
 	Free(netip.AddrPort) bool
 	// InUse is like Unavailable, for a TCP port that the kernel forwards to pods without nginx.
 	InUse(netip.AddrPort) (reason string, heldByService bool)
@@ -46,8 +45,8 @@ type portTracker struct {
 	// udp lists the UDP ports of the last build. takenUDP has the subset that other programs occupy.
 	udp      []netip.AddrPort
 	takenUDP map[netip.AddrPort]compose.TakenPort
-	// requesters are the namespaces whose port changes cause the next reload. throttled are the namespaces whose changes must wait,
-	// because they have caused too many reloads.
+	// requesters are the namespaces whose changed ports cause the next reload. throttled are the namespaces whose changed ports must wait,
+	// because those namespaces have caused too many reloads.
 	requesters, throttled []string
 }
 
@@ -79,6 +78,7 @@ func (l *Loop) checkPorts(result *compose.Result) *compose.Result {
 	if l.cfg.Ports == nil {
 		return result
 	}
+	// First the UDP ports. updateUDPConflicts reports those that other programs occupy to the Builder.
 	if !slices.Equal(l.ports.udp, result.UDPPorts) {
 		l.ports.udp = result.UDPPorts
 		conflictsChanged := l.updateUDPConflicts()
@@ -86,6 +86,8 @@ func (l *Loop) checkPorts(result *compose.Result) *compose.Result {
 			return nil
 		}
 	}
+	// Without Gateways, there is nothing more to check, unless ports of earlier Gateways must be cleaned up. l.storedConfig describes the last
+	// applied nginx.conf, and its field Opened lists the Gateway listeners in that file.
 	hasEarlierGatewayPorts := len(l.storedConfig.Opened)+len(l.ports.refused)+len(l.ports.conflictFreeForwarded) > 0
 	if result.Model.Gateways == nil && !hasEarlierGatewayPorts {
 		return result
@@ -95,9 +97,11 @@ func (l *Loop) checkPorts(result *compose.Result) *compose.Result {
 	maps.Copy(refused, result.RefusedPorts)
 	refusedBefore := len(refused)
 	l.checkForwarded(result.ForwardedTCPPorts, refused)
+	// adjusted is a copy of the model, with the listeners that nginx is really going to get.
 	adjusted := *result.Model
 	adjusted.Listeners = keepWildcards(adjusted.Listeners, l.storedConfig.Opened)
-	// storedConfig.Opened lists the Gateway listeners of the last applied nginx.conf. They are open only if nginx still runs that file.
+	// The listeners in storedConfig.Opened are open only if nginx still runs that nginx.conf. l.applied describes the running nginx, unless
+	// l.appliedIsStale is set, and Generation is the ID of an nginx.conf.
 	storedPortsAreOpen := !l.appliedIsStale && l.storedConfig.Generation == l.applied.Config.Generation
 	added := subtractGatewayListeners(adjusted.Listeners, l.storedConfig.Opened)
 	removed := subtractGatewayListeners(l.storedConfig.Opened, adjusted.Listeners)
@@ -109,7 +113,7 @@ func (l *Loop) checkPorts(result *compose.Result) *compose.Result {
 			refused[listener.Address] = reason
 		}
 	}
-	// If all ports are usable, the change needs a reload, which the limit on reloads per namespace may postpone.
+	// If all new ports are usable, opening and closing them takes a reload. The limit on reloads per namespace may postpone that reload.
 	mustWait := false
 	if storedPortsAreOpen && len(refused) == refusedBefore {
 		mustWait = l.throttlePortChanges(slices.Concat(added, removed))
@@ -143,8 +147,8 @@ func postponeListenerChanges(wanted, added, removed []model.Listener, refused ma
 	return open
 }
 
-// unavailableReason says why the listener cannot be opened, or returns "". A listener needs no socket of its own if a wildcard
-// listener in `all` covers it. With Layout.Private, nginx opens no public ports at all.
+// unavailableReason says why the listener cannot be opened, or returns "". Two cases need no check. A listener has no socket of its own if
+// a wildcard listener in `all` covers it. And a private nginx (Layout.Private), as in `headgate explain`, opens no public ports.
 func (l *Loop) unavailableReason(listener model.Listener, all []model.Listener) string {
 	isCoveringWildcard := func(other model.Listener) bool {
 		return other.Address != listener.Address && other.Covers(listener.Address)
@@ -160,7 +164,7 @@ func (l *Loop) unavailableReason(listener model.Listener, all []model.Listener) 
 func (l *Loop) checkForwarded(wanted []netip.AddrPort, refused map[netip.AddrPort]string) {
 	conflictFree := make(map[netip.AddrPort]bool, len(wanted))
 	for _, a := range wanted {
-		// Check each port only once. A private instance (Layout.Private) opens no public ports, and needs no check.
+		// Check each port only once. A private nginx opens no public ports, and needs no check.
 		if refused[a] == "" && !l.ports.conflictFreeForwarded[a] && !l.cfg.Layout.Private {
 			if reason := l.checkPort(a, l.cfg.Ports.InUse); reason != "" {
 				refused[a] = reason
@@ -171,7 +175,8 @@ func (l *Loop) checkForwarded(wanted []netip.AddrPort, refused map[netip.AddrPor
 	l.ports.conflictFreeForwarded = conflictFree
 }
 
-// checkPort runs a check of the Ports interface and returns its message. If a systemd service has the port, it also records the time.
+// checkPort calls check, which is Ports.Unavailable or Ports.InUse, and returns its message. If a systemd service has the port, it also
+// records the time, and extends the advice at the end of the message.
 func (l *Loop) checkPort(a netip.AddrPort, check func(netip.AddrPort) (string, bool)) string {
 	reason, heldByService := check(a)
 	if !heldByService {
@@ -184,7 +189,8 @@ func (l *Loop) checkPort(a netip.AddrPort, check func(netip.AddrPort) (string, b
 	return fmt.Sprintf("%s, or free it: it is used after %v, or when headgate restarts", reason, serviceRestartGrace)
 }
 
-// shouldRetryPort reports whether a refused port may be usable now: it is free, or one of nginx's configured listeners covers it.
+// shouldRetryPort reports whether a refused port may be usable now. That is so if the port is free, and no systemd service has had it
+// within serviceRestartGrace. It is also so if the port is occupied by the running nginx itself, through a configured listener.
 func (l *Loop) shouldRetryPort(a netip.AddrPort) bool {
 	lastSeen, heldByService := l.ports.serviceLastSeenAt[a]
 	if l.cfg.Ports.Free(a) {
@@ -196,8 +202,8 @@ func (l *Loop) shouldRetryPort(a netip.AddrPort) bool {
 	return !l.appliedIsStale && slices.ContainsFunc(l.cfg.Listeners, func(configured model.Listener) bool { return configured.Covers(a) })
 }
 
-// subtractGatewayListeners returns the Gateway listeners that are in listeners but not in others. A Gateway listener has its namespace
-// in OpenedBy, but the comparison ignores that namespace.
+// subtractGatewayListeners returns the Gateway listeners that are in listeners but not in others. Two listeners that differ only in their
+// namespace count as equal, so OpenedBy is cleared before the comparison.
 func subtractGatewayListeners(listeners, others []model.Listener) []model.Listener {
 	known := make(map[model.Listener]bool, len(others))
 	for _, listener := range others {
@@ -265,6 +271,7 @@ func (l *Loop) retryPostponedChanges() {
 	}
 	throttleEnded := len(l.ports.throttled) > 0 && !l.isReloadThrottled(l.ports.throttled)
 	refusedBefore := len(l.ports.refused)
+	// Forget each refusal that is worth another try. The next build then checks that port again.
 	maps.DeleteFunc(l.ports.refused, func(a netip.AddrPort, reason string) bool {
 		if reason == throttledPortMessage() {
 			return throttleEnded
@@ -275,7 +282,7 @@ func (l *Loop) retryPostponedChanges() {
 	if throttleEnded {
 		l.ports.throttled = nil
 	}
-	// A reload may also have been postponed for new settings instead of ports.
+	// The reload limiter has its own list of namespaces, whose reloads were postponed for new settings and not for ports.
 	settingsThrottleEnded := func() bool {
 		return len(l.reloadLimiter.throttled) > 0 && !l.isReloadThrottled(l.reloadLimiter.throttled)
 	}
@@ -306,7 +313,8 @@ func (l *Loop) storedListeners() (all []model.Listener, lost bool) {
 	all = slices.Clone(l.cfg.Listeners)
 	opened := slices.SortedFunc(slices.Values(l.storedConfig.Opened), func(a, b model.Listener) int { return a.Address.Compare(b.Address) })
 	for _, listener := range opened {
-		// If a configured listener has this address, it was stored because a Gateway has enabled cleartext HTTP/2 on it. Restore that.
+		// An entry with the address of a configured listener was stored because a Gateway has enabled HTTP/2 without TLS on that listener. Enable
+		// it again, if the configured listener is still plain HTTP.
 		if i := slices.IndexFunc(l.cfg.Listeners, func(c model.Listener) bool { return listener.Covers(c.Address) }); i >= 0 {
 			all[i].HTTP2 = all[i].HTTP2 || all[i].Scheme == model.HTTP
 			continue

@@ -22,8 +22,8 @@ var ErrPending = errors.New("the proxy does not have it yet, and gets it as soon
 
 // Reconfigure changes the Config of a running loop, and immediately runs a reconciliation pass to apply it.
 //
-// change is called on Run's goroutine with a copy of the Config, so it may use the Builder. It may replace only Builder, Layout,
-// Settings, Listeners, Window, MaxDelay, Adapt and Applied.
+// change receives a copy of the Config. It runs on the goroutine of Run, so it may safely call Config.Builder, which belongs to that
+// goroutine. It may replace only the fields Builder, Layout, Settings, Listeners, Window, MaxDelay, Adapt and Applied.
 //
 // If nginx rejects the result or fails to load it, Reconfigure restores the previous Config and returns the cause.
 // It returns ErrPending after other failures, and ErrBusy if ctx ends before the loop accepts the request.

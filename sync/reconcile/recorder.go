@@ -12,8 +12,8 @@ import (
 // maxEdits limits the length of Push.Edits, so that recording a large push stays cheap.
 const maxEdits = 50
 
-// Recorder keeps a history of nginx reloads and of pushes, the updates that need no reload. It is called on the loop's goroutine and
-// must not block. pass numbers the reconciliation passes, so a reload and the push that needed it have the same number.
+// Recorder keeps a history of nginx reloads and of pushes, the updates that need no reload. It is called on the loop's goroutine and must
+// not block. The argument pass is the number of the reconciliation pass, so a reload and the push that needed it have the same number.
 type Recorder interface {
 	Reloaded(pass uint64, r Reload)
 	Pushed(pass uint64, p Push)
@@ -35,7 +35,7 @@ type Push struct {
 // Edit has the JSON of one object before and after a push. The JSON may contain secrets, and must not be modified.
 type Edit struct {
 	Pointer string // the object's name, such as "host/example.com"
-	Existed bool
+	Existed bool   // the proxy had the object before the push
 	// Before is nil if the object is new or its old version is unknown. After is nil if the object was removed.
 	Before, After []byte
 }
@@ -73,7 +73,8 @@ func (l *Loop) recordPush(state luastate.State, delta plan.Delta) (onCommit func
 		}
 		p.Edits = append(p.Edits, e)
 	}
-	// First list the objects that refer to others, such as virtual hosts. Upstreams and certificates follow.
+	// Go through the changes twice. The first round lists the objects that refer to others, such as virtual hosts. The second round lists the
+	// rest, such as upstreams and certificates.
 	for _, referring := range []bool{true, false} {
 		for _, objectName := range delta.DeletePointers {
 			if luastate.HasReferences(objectName) == referring {

@@ -24,8 +24,8 @@ import (
 //   - l.servedProfiles has those of the last push. It is nil until this daemon has pushed.
 //   - l.storedConfig describes the last applied nginx.conf. It is kept on disk, so it also covers the time before that first push.
 
-// reloadBackoff delays retries of a configuration that nginx failed to run. Each attempt restarts the workers, which closes all idle
-// client connections.
+// reloadBackoff delays retries of a configuration that nginx failed to run. The delay matters because each attempt restarts the workers,
+// which closes all idle client connections.
 type reloadBackoff struct {
 	generation string
 	err        error
@@ -76,16 +76,16 @@ func withDictSize(m *model.Model, dictBytes int64) *model.Model {
 	return &sized
 }
 
-// layout returns the rendering options. The old routes stay active between a reload and the next push, so the new nginx.conf must keep
-// the profiles and features that they use.
+// layout returns the rendering options. keep lists the profiles to render in addition to those of the model. The old routes stay active
+// between a reload and the next push, so the new nginx.conf must keep the profiles and features that they use.
 func (l *Loop) layout(keep []model.Profile) nginxconf.Layout {
 	layout := l.cfg.Layout
 	layout.KeepProfiles = keep
 	kept := l.keptDeps()
 	layout.KeepIdentities = kept.identities
 	layout.KeepFastCGI = kept.fastcgi
-	// Until this daemon's first push, nginx serves the routes of the previous daemon. So keep the optional features that those may need:
-	// Lua code in the log phase, concurrency limits (Limited), and TLS passthrough.
+	// Until this daemon's first push, nginx serves the routes of the previous daemon. So keep the optional features that those routes may
+	// need: Lua code in the log phase, and concurrency limits (Limited). TLS passthrough is kept likewise, until the first build.
 	hasNotPushedYet := l.servedProfiles == nil
 	layout.KeepLogPhase = hasNotPushedYet && l.storedConfig.LogPhase
 	layout.KeepLimited = hasNotPushedYet && l.storedConfig.Limited
@@ -118,8 +118,8 @@ func (l *Loop) keptDeps() profileDeps {
 	return l.servedDeps
 }
 
-// startFromLog starts nginx with the routes that are stored in the state log, before the Kubernetes objects have been read.
-// It renders the last applied configuration again, for the installed version and this host.
+// startFromLog starts nginx with the routes that are stored on disk in the state log, before the Kubernetes objects have been read. It
+// renders the last applied configuration again, for the installed version and this host.
 func (l *Loop) startFromLog(ctx context.Context) error {
 	listeners, _ := l.storedListeners()
 	m := &model.Model{Settings: l.cfg.Settings, Listeners: listeners, HostTLS: l.storedConfig.HostTLS}
@@ -153,15 +153,16 @@ func (l *Loop) reload(ctx context.Context, m *model.Model, p plan.Plan) error {
 	err = l.loadConfig(ctx, config, m, p)
 	var confErr *nginxproc.ConfError
 	if !errors.As(err, &confErr) {
-		clear(l.validatedProfiles) // nginx -t has rejected nothing, so earlier search results are obsolete
+		clear(l.validatedProfiles) // nginx -t has accepted the configuration, so the results of earlier searches are not needed any more.
 		return err
 	}
+	// nginx -t has rejected the configuration. If nginx is running, search in the background.
 	if l.proxyRunsKnownConfig() {
 		l.startSearch(ctx, m, p, config, confErr)
 		// This still reloads if there is a reason other than the new profiles. Otherwise it returns errSearching.
 		return l.reloadDuringSearch(ctx, m, p, config)
 	}
-	// Without a working nginx, there are no pushes to keep going, so wait for the search.
+	// nginx is not running, so a search cannot hold up any pushes. Wait for its result.
 	err = l.searchSynchronously(ctx, m, p.StateBytes, config, confErr)
 	if !errors.Is(err, errRebuild) {
 		l.recordRejectedConfig(config.Generation, p.Reload, err)
@@ -207,7 +208,8 @@ func (l *Loop) loadConfig(ctx context.Context, config nginxconf.Config, m *model
 
 func (l *Loop) recordSuccessfulReload(config nginxconf.Config, m *model.Model, p plan.Plan) {
 	l.failedReload = reloadBackoff{}
-	// Charge the reload to the namespaces that have caused it, because each may cause only a limited number.
+	// Charge the reload to the namespaces whose new settings or ports have caused it, because each namespace may cause only a limited number
+	// of reloads.
 	l.reloadLimiter.Record(slices.Concat(l.reloadLimiter.requesters, l.ports.requesters), time.Now())
 	l.nextStatus.ReloadCount++
 	for _, r := range p.Reload {
@@ -235,8 +237,8 @@ const (
 	workerPollPeriod  = 10 * time.Millisecond
 )
 
-// awaitNewWorkers waits until a worker with the new configuration and Lua code responds, so that later calls reach the new workers.
-// It then waits until the old workers stop accepting connections, because they lack the profiles that the next push may need.
+// awaitNewWorkers waits until a worker with the new configuration and Lua code responds, so that later calls reach the new workers. It then
+// waits until the old workers stop accepting connections, because those workers lack the profiles that the next push may need.
 //
 // A timeout is not an error, because the loop's next check of nginx notices the mismatch. Only a cancelled ctx is an error.
 func (l *Loop) awaitNewWorkers(ctx context.Context, config nginxconf.Config) error {
@@ -299,7 +301,7 @@ func explainPortConflict(err error, listeners []model.Listener) error {
 		if t.UDP {
 			key = "listeners.http3"
 		}
-		messages[i] = t.String() + " or change " + key
+		messages[i] = t.String() + " or change " + key // t.String() says who has the address, and ends with advice on how to free it.
 	}
 	return &portConflictError{message: strings.Join(messages, "; "), cause: err}
 }

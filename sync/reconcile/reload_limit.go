@@ -14,7 +14,7 @@ import (
 
 // reloadLimiter limits how often one namespace may cause a reload of nginx, because frequent reloads end other tenants' long-lived
 // connections. A namespace causes a reload by using new TLS handshake settings or a new profile (a combination of buffer, protocol and
-// backend TLS settings), because these are part of nginx.conf.
+// backend TLS settings). Both are part of nginx.conf.
 type reloadLimiter struct {
 	plan.ReloadLimiter
 	lastServed *model.Model        // the model that nginx currently serves
@@ -52,8 +52,9 @@ func (l *Loop) postponeReload(desired *model.Model, changes plan.Plan) *model.Mo
 		l.reloadLimiter.requesters = requesters
 		return nil
 	}
-	l.retry.scheduleAfter(now, wait)
+	l.retry.scheduleAfter(now, wait) // runs another pass when the wait is over
 	l.reloadLimiter.throttled = requesters
+	// In the interim model, each route whose profile is missing keeps its previous profile, or responds with 503.
 	interim, waiting := plan.Postpone(desired, l.reloadLimiter.lastServed, isMissingInNginx)
 	interim.HostTLS = l.applied.Config.HostTLS // keep the handshake settings that the running nginx.conf has
 	l.reloadLimiter.waiting = slices.Concat(waiting, handshakes)

@@ -32,7 +32,7 @@ type profileSearch struct {
 	cancel     context.CancelFunc
 }
 
-// searchResult is the outcome of a search. If it has no faulty profile or server, the error has another cause.
+// searchResult is the outcome of a search. If it names no faulty profile or TLS server, `nginx -t` has failed for another reason.
 type searchResult struct {
 	faultyProfiles []faultyProfile
 	validProfiles  []model.Profile
@@ -51,12 +51,12 @@ func (l *Loop) proxyRunsKnownConfig() bool {
 }
 
 // startSearch starts a background search for the cause of confErr. fullConf is the rejected nginx.conf, which has all profiles of the
-// desired model m.
+// desired model m. p is the plan that asked for the reload.
 func (l *Loop) startSearch(ctx context.Context, m *model.Model, p plan.Plan, fullConf nginxconf.Config, confErr *nginxproc.ConfError) {
 	ctx, cancel := context.WithCancel(ctx)
 	s := &profileSearch{generation: fullConf.Generation, reasons: p.Reload, confErr: confErr, done: make(chan searchResult, 1), cancel: cancel}
-	suspects, others := l.splitSuspects(fullConf)
-	dictBytes := p.StateBytes // the size of nginx's shared dict for the routes, which is needed to render nginx.conf
+	suspects, others := l.splitSuspects(fullConf) // the profiles that nginx has never accepted, and the rest
+	dictBytes := p.StateBytes                     // the size of nginx's shared dict for the routes, which is needed to render nginx.conf
 	test := l.newProfileTester(ctx, m, dictBytes, fullConf)
 	searchServers := l.newServerSearch(ctx, m, dictBytes, fullConf) // tests the TLS servers, and adds them to a result
 	go func() {
@@ -92,6 +92,7 @@ func (l *Loop) finishSearch(result searchResult) {
 	l.search = nil
 	s.cancel()
 	err := l.rejectFaulty(result, s.confErr)
+	// rejectFaulty returns errRebuild if the search has found the cause. Otherwise, record the reload as failed.
 	if foundCause := errors.Is(err, errRebuild); !foundCause {
 		l.recordRejectedConfig(s.generation, s.reasons, err)
 	}
@@ -104,7 +105,7 @@ func (l *Loop) finishSearch(result searchResult) {
 	l.debounce.noteChange(time.Now()) // schedules the build
 }
 
-// searchSynchronously runs a search that blocks the loop. It is used if no nginx is running that would need updates meanwhile.
+// searchSynchronously runs a search that blocks the loop. It is used if nginx is not running, so that no updates are held up.
 func (l *Loop) searchSynchronously(
 	ctx context.Context, m *model.Model, dictBytes int64, fullConf nginxconf.Config, confErr *nginxproc.ConfError,
 ) error {
@@ -119,8 +120,9 @@ func (l *Loop) searchSynchronously(
 	return l.rejectFaulty(result, confErr)
 }
 
-// rejectFaulty tells the builder of the model to leave out the faulty profiles and TLS servers. The reload has failed in any case, so
-// the result is never nil. It is errRebuild if the cause was found and a new build will fix it, and otherwise the error to report.
+// rejectFaulty tells the builder of the model to leave out the faulty profiles and TLS servers. It never returns nil, because the reload
+// has failed in any case. If the search has found the cause, it returns errRebuild, which asks for a new build of the model. Otherwise, it
+// returns the error to report.
 func (l *Loop) rejectFaulty(result searchResult, confErr *nginxproc.ConfError) error {
 	for _, faulty := range result.faultyProfiles {
 		l.rejectProfile(nginxconf.ProfileName(faulty.profile), faulty.reason)
@@ -229,8 +231,8 @@ func bisect[T any](parts []T, test func([]T) error, onFaulty func(part T, why st
 	return bisect(parts[half:], test, onFaulty)
 }
 
-// withoutTenantReasons removes the reload reasons that come from new profiles or TLS settings. The remaining reasons need not wait for
-// a search.
+// withoutTenantReasons removes the reload reasons that a tenant's objects cause: new profiles, and new TLS settings for backends or
+// hostnames. A reload for one of the remaining reasons need not wait for a search.
 func withoutTenantReasons(reasons []plan.Reason) []plan.Reason {
 	return slices.DeleteFunc(slices.Clone(reasons), func(r plan.Reason) bool {
 		return r == plan.NewProfile || r == plan.NewIdentity || r == plan.HostTLS
@@ -258,7 +260,8 @@ func (l *Loop) reloadDuringSearch(ctx context.Context, m *model.Model, reloadPla
 	// Likewise, a hostname gets its new client CAs and ciphers only if nginx is known to accept them.
 	hostTLS := l.hostTLSDuringSearch(m.HostTLS)
 	addsProfiles := len(layout.KeepProfiles) != len(running.ProfileList)
-	// If this reload would bring neither new profiles nor new TLS settings, remove those from its reasons. Others may remain.
+	// If the validated settings bring nothing new, profiles and TLS settings are no reason to reload. The reload then happens only if the plan
+	// has another reason for it.
 	if !addsProfiles && len(plan.ChangedHandshakes(running.HostTLS, hostTLS)) == 0 {
 		reloadPlan.Reload = withoutTenantReasons(reloadPlan.Reload)
 	}
@@ -283,14 +286,14 @@ func (l *Loop) reloadDuringSearch(ctx context.Context, m *model.Model, reloadPla
 	return err
 }
 
-// updateProtectedHosts and freezeWaitingHosts handle the virtual hosts that need a new profile while a search is running.
-// Normally such a host is frozen: nginx keeps its previous version. That is unsafe in two cases:
+// updateProtectedHosts handles some of the virtual hosts that need a new profile while a search is running. Normally, freezeWaitingHosts
+// freezes such a host, which means that nginx keeps the host's previous version. That is unsafe in two cases:
 //
 //   - The host has access control. The same edit may have added a login, which the previous version lacks.
 //   - The host belongs to a Gateway. The previous version may have a route that the Gateway no longer allows.
 //
-// updateProtectedHosts returns a model in which these hosts have all their changes except the new profiles. They then need no missing
-// profile, and so are not frozen.
+// In the returned model, these hosts have all their changes except the new profiles. They then need no profile that nginx.conf lacks, so
+// freezeWaitingHosts leaves them alone.
 func (l *Loop) updateProtectedHosts(m *model.Model) *model.Model {
 	if l.search == nil {
 		return m
@@ -299,9 +302,10 @@ func (l *Loop) updateProtectedHosts(m *model.Model) *model.Model {
 		// The route fails closed, has an IP allow-list, or has a filter that must not be skipped.
 		return r.Unavailable != "" || r.Clients != "" || !model.AllOptional(r.Filters)
 	}
-	// Postpone copies the model. In the copy, a route whose profile is missing keeps its previous profile, or else responds with 503.
+	// Postpone copies the model. In the copy, a route whose profile is missing keeps the profile that it has in lastServed, the model that
+	// nginx currently serves. If that is not possible, the route responds with 503.
 	next, _ := plan.Postpone(m, l.reloadLimiter.lastServed, func(p model.Profile) bool { return l.isProfileMissing(m, p) })
-	// Restore all other hosts, so that they are frozen later.
+	// Postpone has changed every host. Undo that for the hosts that are safe to freeze.
 	for i, h := range m.Hosts {
 		belongsToGateway := h.Listener != ""
 		if !belongsToGateway && !slices.ContainsFunc(h.Routes, restrictsAccess) {
@@ -326,8 +330,9 @@ func (l *Loop) freezeWaitingHosts(m *model.Model, desired luastate.State) luasta
 	if len(frozen) == 0 {
 		return desired
 	}
-	// Find the removed objects that a frozen host may need. Start with the keys of all objects in nginx. Objects that themselves refer to
-	// others, such as hosts, are no candidates. The loop then takes out the objects that are still desired.
+	// Collect in removedDeps the objects that nginx has, that are not desired any more, and that a frozen host may still refer to. Start with
+	// all objects in nginx (Pointers has their keys). Take out those that refer to other objects, such as hosts, because a frozen host does
+	// not need them. The loop then takes out the objects that are still desired, and also freezes the hosts.
 	removedDeps := maps.Clone(l.applied.Pointers)
 	maps.DeleteFunc(removedDeps, func(key, _ string) bool { return luastate.HasReferences(key) })
 	objects := desired.Objects()

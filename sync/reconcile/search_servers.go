@@ -9,18 +9,19 @@ import (
 	"headgate/gateway/nginxconf"
 )
 
-// newServerSearch returns the second step of the search for the cause of a failed `nginx -t`.
-// The first step tests the profiles (per-route proxy settings). This step bisects the new TLS servers, which are the server blocks for
-// hostnames with their own ciphers or client certificates, and adds to the first step's result. It may run on another goroutine.
+// newServerSearch returns a function that runs the second step of the search for the cause of a failed `nginx -t`. The first step tests the
+// profiles. The second step tests the TLS servers, which are the server blocks for hostnames with their own ciphers or client certificates.
+// The returned function takes the first step's result, and adds its own findings. It may run on another goroutine.
 //
-// fullConf is the configuration that nginx has rejected, and m is the model that it was rendered from. dictBytes is the size of the
-// shared dict in nginx.conf. A suspect is a server or profile that nginx has not accepted before.
+// fullConf is the configuration that nginx has rejected, and m is the model that it was rendered from. dictBytes is the size of the shared
+// dict in nginx.conf.
 func (l *Loop) newServerSearch(
 	ctx context.Context, m *model.Model, dictBytes int64, fullConf nginxconf.Config,
 ) func(searchResult) searchResult {
-	suspects := slices.DeleteFunc(slices.Clone(fullConf.HostTLS.Servers), l.isServerAccepted)
+	// A suspect is a TLS server or a profile that nginx has not accepted before.
+	suspectServers := slices.DeleteFunc(slices.Clone(fullConf.HostTLS.Servers), l.isServerAccepted)
 	suspectProfiles, _ := l.splitSuspects(fullConf)
-	layout := l.layout(nil) // the rendering options, with no additional profiles to keep
+	layout := l.layout(nil) // the options for rendering nginx.conf; nil means that it gets no profiles beyond those of the model
 	proxy := l.cfg.Proxy
 	// Run `nginx -t` on a configuration that has the given TLS servers, but no routes.
 	testServers := func(servers []*model.TLSServer) error {
@@ -38,7 +39,7 @@ func (l *Loop) newServerSearch(
 			return result
 		}
 		// bisect calls the callback for each server that fails the test on its own.
-		result.err = bisect(suspects, testServers, func(s *model.TLSServer, why string) {
+		result.err = bisect(suspectServers, testServers, func(s *model.TLSServer, why string) {
 			result.faultyTLSServers = append(result.faultyTLSServers, faultyServer{id: s.ID, reason: why})
 		})
 		// If neither step has found a fault, the failure is unexplained, and no suspect may be marked as valid.
@@ -48,7 +49,7 @@ func (l *Loop) newServerSearch(
 		if len(result.faultyProfiles) == 0 {
 			result.validProfiles = suspectProfiles // only servers were at fault, so all new profiles are valid
 		}
-		for _, s := range suspects {
+		for _, s := range suspectServers {
 			if !slices.ContainsFunc(result.faultyTLSServers, func(c faultyServer) bool { return c.id == s.ID }) {
 				result.validTLSServers = append(result.validTLSServers, s.ID)
 			}
@@ -61,7 +62,7 @@ type faultyServer struct{ id, reason string }
 
 // isServerAccepted reports whether nginx already runs a TLS server, or has accepted it in a search.
 func (l *Loop) isServerAccepted(s *model.TLSServer) bool {
-	// The map has the profile names and the server IDs that have passed a search.
+	// Despite its name, validatedProfiles also holds the IDs of the TLS servers that have passed a search.
 	return l.validatedProfiles[s.ID] ||
 		slices.ContainsFunc(l.applied.Config.HostTLS.Servers, func(running *model.TLSServer) bool { return running.ID == s.ID })
 }
@@ -84,10 +85,10 @@ func (l *Loop) hostTLSDuringSearch(desired model.HostTLS) model.HostTLS {
 	var next model.HostTLS
 	for _, h := range desired.Hosts {
 		if h.Server != "" && acceptedServersByID[h.Server] == nil { // h.Server is a server's ID, or "" for the default TLS settings
-			// nginx has not accepted the desired server yet, so fall back to the hostname's running settings.
+			// nginx has not accepted the desired server yet, so replace h with the hostname's running settings.
 			h = runningHostsByKey[h.Key()]
 			if h.Name == "" {
-				continue // the hostname has no previous server
+				continue // The lookup has found nothing: the hostname has no running settings to fall back to.
 			}
 		}
 		next.Hosts = append(next.Hosts, h)

@@ -69,12 +69,12 @@ type Reload struct {
 	Err error
 }
 
-// Status gives the newest snapshot. It may be called from any goroutine.
+// Status returns the newest published status. It may be called from any goroutine.
 func (l *Loop) Status() Status { return *l.status.Load() }
 
 // publish makes the loop's current state visible to Status.
 func (l *Loop) publish() {
-	// The loop updates l.nextStatus as it works. Complete a copy of it; l.applied is the last known state of nginx.
+	// The loop updates l.nextStatus as it works. Copy it, and fill in the remaining fields. l.applied is the last known state of nginx.
 	s := l.nextStatus
 	s.Applied = l.applied.Revision
 	s.Pushed = l.applied.State

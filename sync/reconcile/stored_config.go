@@ -8,9 +8,9 @@ import (
 	"headgate/internal/statefile"
 )
 
-// storedConfig describes the last applied nginx.conf, and is stored on disk. After a restart of the daemon, it avoids a needless reload.
-// After a reboot, it is used to render an nginx.conf that fits the stored routes. The file contains private keys for TLS to backends,
-// and is protected only by its mode.
+// storedConfig describes the last applied nginx.conf, and is stored on disk. After a restart, the daemon uses it to avoid a needless
+// reload. After a reboot, it is used to render an nginx.conf that fits the stored routes. The file contains private keys for TLS to
+// backends. They are not encrypted, so only the file's permissions protect them.
 type storedConfig struct {
 	// Generation is the ID of the nginx.conf.
 	Generation string `json:"generation"`

@@ -28,7 +28,8 @@ func (l *Loop) correctStoredState(ctx context.Context) error {
 	if !l.applied.Known || len(l.applied.Pointers) == 0 {
 		return errors.New("the stored endpoints cannot be corrected, because the proxy does not serve the state log")
 	}
-	// A "pointer" is an object's name in nginx's shared memory, such as "host/shop.test". Keep marks an object as unchanged.
+	// Build the desired state from all objects that nginx has. A "pointer" is an object's name in nginx's shared memory, such as
+	// "host/shop.test". An object without a correction becomes a stub with Keep set, which tells nginx to leave it unchanged.
 	var objects []*luastate.Object
 	for _, pointer := range slices.Sorted(maps.Keys(l.applied.Pointers)) {
 		object, isCorrected := corrections[pointer]
@@ -38,13 +39,14 @@ func (l *Loop) correctStoredState(ctx context.Context) error {
 		objects = append(objects, object)
 	}
 	state := luastate.NewState(objects...)
+	// Compare it with what nginx has: the objects' names (Pointers) and their contents (Bodies).
 	delta := plan.Changes(l.applied.Pointers, l.applied.Bodies, state)
 	if delta.Empty() {
 		return nil
 	}
 	err := l.push(ctx, state, delta)
-	// This state has no data for the kept objects, so it cannot be the base of an incremental comparison. Make the first build compare
-	// all objects.
+	// push has saved the state in l.applied.State, as the base of the next incremental comparison. The stubs have no content, so that
+	// comparison would be wrong. Clear the state, so that the first build compares all objects, both with nginx and with the state log.
 	l.applied.State = luastate.State{}
 	l.stateLogInSync = false
 	return err

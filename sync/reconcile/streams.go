@@ -11,7 +11,7 @@ import (
 
 // Streams configures the stream process, headgate's TCP proxy for TLS passthrough and the PROXY protocol.
 type Streams interface {
-	// Changed signals that Problems has changed.
+	// Changed signals that the result of Problems has changed.
 	Changed() <-chan struct{}
 	Apply(context.Context, *model.Model)
 	Problems(*snapshot.Snapshot) []problem.Problem

@@ -60,7 +60,7 @@ type Link struct {
 
 // Config holds the options of a Set.
 type Config struct {
-	// StateFile records the owned addresses. Its folder must exist, preferably on a tmpfs, because the file is synced before each addition.
+	// StateFile records the owned addresses. Its folder must exist. A tmpfs is best, because the file is synced before each addition.
 	StateFile string
 	Log       *slog.Logger // required
 	// Yield is called between the steps of a long operation, so that a real-time process can give up the CPU. It may be nil.
@@ -164,7 +164,7 @@ func (s *Set) Apply(desired []Address) error {
 	wanted, err = s.recordOwnership(wanted)
 	errs = append(errs, err)
 	s.yield()
-	foreign := s.findForeign(existing)
+	foreign := s.findForeign(existing) // the other addresses of each interface, such as the host's own
 	errs = append(errs, s.syncPlaceholders(wanted, foreign)...)
 	// Add the new addresses before removing the old ones.
 	var changed changeLog
@@ -177,8 +177,9 @@ func (s *Set) Apply(desired []Address) error {
 	return errors.Join(errs...)
 }
 
-// syncPlaceholders visits each interface that gets an IPv4 VIP. The kernel drops the routes of an interface that loses its last IPv4
-// address. So an interface whose only IPv4 addresses are VIPs gets a permanent link-local address as a placeholder.
+// syncPlaceholders adds or removes the placeholder address of each interface that gets an IPv4 VIP. The kernel drops the routes of an
+// interface that loses its last IPv4 address. So an interface whose only IPv4 addresses are VIPs gets a permanent link-local address as a
+// placeholder.
 func (s *Set) syncPlaceholders(wanted []resolvedAddress, foreign foreignAddresses) []error {
 	var errs []error
 	visited := map[int]bool{} // by interface index
@@ -249,7 +250,7 @@ func (s *Set) Add(addresses []Address) error {
 	// Without a listing, a foreign address cannot be recognized in advance. So Add records every address as owned, and adds it with
 	// NLM_F_EXCL, which fails if the address exists. If such an address turns out to be foreign, Add takes it out of the state file again.
 	var noListing kernelListing
-	ownedBefore := s.owned
+	ownedBefore := s.owned // recordOwnership replaces s.owned with a new map, so this map stays unchanged.
 	wanted, errs := s.resolveAll(addresses, noListing)
 	wanted, err := s.recordOwnership(wanted)
 	errs = append(errs, err)
@@ -271,8 +272,9 @@ func (s *Set) Add(addresses []Address) error {
 	return errors.Join(errs...)
 }
 
-// handleAddResult handles err, the kernel's response to adding target. If the address already exists, it is refreshed if it is in
-// ownedBefore, and reported as foreign otherwise. Only this case may need a listing of the kernel's addresses.
+// handleAddResult handles err, the kernel's response to adding target. If the address already exists and is in ownedBefore, it is
+// refreshed. If it exists and is not in ownedBefore, it is reported as foreign. Only an existing address may need a listing of the kernel's
+// addresses.
 func (s *Set) handleAddResult(target resolvedAddress, err error, ownedBefore ownedAddresses, changed *changeLog) error {
 	if err == nil {
 		s.recordRefresh(target)
@@ -286,7 +288,7 @@ func (s *Set) handleAddResult(target resolvedAddress, err error, ownedBefore own
 	// have another prefix length, which only the listing below shows.
 	if ownedBefore.has(target.entry()) && target.IP.Is4() {
 		var noListing kernelListing
-		var notLogged changeLog // A refresh is no change.
+		var notLogged changeLog // Without a listing, replace would log the address as added, although this is only a refresh.
 		return s.replace([]resolvedAddress{target}, noListing, &notLogged)
 	}
 	existing, err := listAddresses(s.kernel)
@@ -387,6 +389,7 @@ type resolvedAddress struct {
 	linkIndex int
 }
 
+// entry returns the address as an entry of the state file.
 func (a resolvedAddress) entry() stateEntry {
 	return stateEntry{Interface: a.Interface, Index: a.linkIndex, IP: a.IP, Bits: a.Bits}
 }
@@ -510,7 +513,7 @@ func (s *Set) isUpToDate(target resolvedAddress, existing kernelListing) bool {
 	if !ok {
 		return false
 	}
-	// If either lifetime is infinite (0), both must be.
+	// A lifetime of 0 is infinite. If one of the two lifetimes is infinite, the address is up to date only if the other is too.
 	if target.Lifetime == 0 || actual.lifetime == 0 {
 		return target.Lifetime == actual.lifetime
 	}
@@ -616,7 +619,8 @@ func (s *Set) removeEntries(stale []stateEntry, wantedEntries map[stateEntry]boo
 	var listedEntries, unlistedEntries []int // for each address of a group, the index of its entry in stale
 	for i, e := range stale {
 		for _, actual := range existing.byIP[e.IP] {
-			// Suppose that eth0 was renamed to lan0. The entry for eth0 is stale, but matches the address that is now wanted on lan0.
+			// Keep an address that is wanted under another entry. Suppose that eth0 was renamed to lan0. The entry for eth0 is stale, but it matches
+			// the address that is now wanted on lan0.
 			if e.matches(actual) && !wantedEntries[actual.entry()] {
 				listed = append(listed, actual)
 				listedEntries = append(listedEntries, i)
@@ -639,7 +643,7 @@ func (s *Set) removeEntries(stale []stateEntry, wantedEntries map[stateEntry]boo
 	return errs
 }
 
-// isWantedUnderOtherLinkName reports whether the same kernel address is kept under another name of its interface.
+// isWantedUnderOtherLinkName reports whether a wanted entry describes the same address as e, on an interface that has been renamed.
 func isWantedUnderOtherLinkName(wantedEntries map[stateEntry]bool, e stateEntry) bool {
 	for k := range wantedEntries {
 		if k.Index == e.Index && k.IP == e.IP && k.Bits == e.Bits {
@@ -737,11 +741,12 @@ func toNetlinkAddr(target resolvedAddress) *netlink.Addr {
 		a.Flags |= unix.IFA_F_NODAD
 		return a // PreferedLft stays 0, which marks the address as deprecated
 	}
-	// An IPv4 address is not marked as deprecated, because that would only change the output of "ip addr".
+	// An IPv4 address is not marked as deprecated. The kernel would still choose it as a source, and only the output of "ip addr" would
+	// change.
 	a.PreferedLft = a.ValidLft
 	if target.Interface == loopback {
-		// With a wider scope, an interface without an address would use this VIP as the sender of its ARP requests (see the kernel's
-		// inet_select_addr). Neighbours would then send the VIP's traffic to this host.
+		// Limit a VIP on the loopback interface to the scope "host". With a wider scope, an interface without an address would use this VIP as
+		// the sender of its ARP requests (see the kernel's inet_select_addr). Neighbours would then send the VIP's traffic to this host.
 		a.Scope = unix.RT_SCOPE_HOST
 	}
 	return a

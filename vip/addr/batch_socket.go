@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// batchSize is the number of requests per system call. The kernel handles them at the calling thread's priority, and needs about 0.5
-// ms for 32 new addresses.
+// batchSize is the number of requests per system call. It is kept small because the kernel handles the requests at the calling thread's
+// real-time priority. 32 new addresses take about 0.5 ms.
 const batchSize = 32
 
 // batchSocket is a netlink socket that sends many requests in one system call. netlink.Handle would need a system call and a 64 KiB
@@ -84,7 +84,7 @@ func (b *batchSocket) sendAll(requests []*nl.NetlinkRequest, yield func()) []res
 // sendBatch sends the requests in one system call and fills in responses. It returns an error only if the socket fails.
 //
 // Only the last request asks for an acknowledgement. The kernel handles the requests in order, and always reports a failure. So once the
-// last request is answered, every earlier request without an error has succeeded.
+// last request is acknowledged, every earlier request without an error has succeeded.
 func (b *batchSocket) sendBatch(requests []*nl.NetlinkRequest, responses []response) error {
 	var payload []byte
 	indexBySeq := make(map[uint32]int, len(requests))

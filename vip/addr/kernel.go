@@ -41,7 +41,7 @@ type kernelListing struct {
 	partial bool // concurrent changes interrupted the listing, so addresses may be missing
 }
 
-// find returns the address that has the same IP, interface and prefix length as target.
+// find returns the kernel's address that has the same IP, interface and prefix length as target, which is a VIP.
 func (i kernelListing) find(target resolvedAddress) (kernelAddress, bool) {
 	for _, address := range i.byIP[target.IP] {
 		if address.linkIndex == target.linkIndex && address.bits == target.Bits {
@@ -67,7 +67,7 @@ func listAddresses(kernel *netlink.Handle) (kernelListing, error) {
 		}
 		var linkErr error
 		links, linkErr = kernel.LinkList()
-		err = cmp.Or(linkErr, err)
+		err = cmp.Or(linkErr, err) // the first error that is not nil, so an interruption of either dump repeats both
 	}
 	partial := errors.Is(err, netlink.ErrDumpInterrupted)
 	if err != nil && !partial {
@@ -77,12 +77,12 @@ func listAddresses(kernel *netlink.Handle) (kernelListing, error) {
 	for _, l := range links {
 		interfaceNames[l.Attrs().Index] = l.Attrs().Name
 	}
-	found := newInventory(list, interfaceNames)
+	found := newKernelListing(list, interfaceNames)
 	found.partial = partial
 	return found, nil
 }
 
-func newInventory(list []netlink.Addr, interfaceNames map[int]string) kernelListing {
+func newKernelListing(list []netlink.Addr, interfaceNames map[int]string) kernelListing {
 	result := kernelListing{byIP: map[netip.Addr][]kernelAddress{}}
 	for _, a := range list {
 		ip, ok := netip.AddrFromSlice(a.IP)

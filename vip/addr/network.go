@@ -16,9 +16,6 @@ import (
 
 // A Set manages the virtual IPs (VIPs) that headgate puts on this host's interfaces. This file makes sure that the host can also send
 // replies from them, even if an interface has no other address in the VIP's subnet, or no other address at all.
-//
-// A resolvedAddress is a VIP with the index of its interface. s.batch.sendAll sends netlink requests, and returns one result for each.
-// Its argument s.yield lets the process pause during long work.
 
 // loopback is the interface for virtual IPs (VIPs) on which this host accepts packets without announcing them to its neighbours.
 const loopback = "lo"
@@ -26,6 +23,7 @@ const loopback = "lo"
 // foreignAddresses lists, by interface index, the addresses that are not VIPs of this Set, such as the host's own address.
 type foreignAddresses map[int][]netip.Prefix
 
+// findForeign picks the foreign addresses from the list of all addresses that the kernel has.
 func (s *Set) findForeign(existing kernelListing) foreignAddresses {
 	foreign := foreignAddresses{}
 	for _, address := range existing.list {
@@ -45,14 +43,15 @@ func (a foreignAddresses) hasRoutableIPv4(index int) bool {
 	return slices.ContainsFunc(a[index], func(p netip.Prefix) bool { return p.Addr().Is4() && !p.Addr().IsLinkLocalUnicast() })
 }
 
-// hasSubnetOf reports whether the VIP lies in the subnet of a foreign address on the same interface.
+// hasSubnetOf reports whether the VIP lies in the subnet of a foreign address on the same interface. A resolvedAddress is a VIP together
+// with the index of its interface.
 func (a foreignAddresses) hasSubnetOf(vip resolvedAddress) bool {
 	return slices.ContainsFunc(a[vip.linkIndex], func(p netip.Prefix) bool { return p.Contains(vip.IP) })
 }
 
 // PrepareInterface makes sure that an interface keeps its routes when its IPv4 VIPs are removed. Apply does this automatically.
 //
-// When an interface loses its last IPv4 address, the kernel removes all its routes, including the administrator's (see
+// When an interface loses its last IPv4 address, the kernel removes all its routes, including the administrator's (see the kernel function
 // fib_disable_ip). So an interface that has only VIPs gets a link-local placeholder address.
 //
 // The placeholder has a second use. When a VIP moves from this host to host B, some connections are still open here. B forwards their
@@ -77,7 +76,7 @@ func (s *Set) PrepareInterface(iface string) error {
 // interface has a routable address again.
 func (s *Set) syncPlaceholder(link Link, foreign foreignAddresses) error {
 	placeholder := netip.PrefixFrom(placeholderAddress(link.HardwareAddr), linkLocalBits)
-	// The placeholder is no VIP, so it is listed among the foreign addresses.
+	// The placeholder is not a VIP, so it is listed among the foreign addresses.
 	hasPlaceholder := slices.Contains(foreign[link.Index], placeholder)
 	if hasPlaceholder && foreign.hasRoutableIPv4(link.Index) {
 		if err := s.sendPlaceholderRequest(unix.RTM_DELADDR, 0, link, placeholder); err != nil {
@@ -106,6 +105,7 @@ func (s *Set) sendPlaceholderRequest(messageType, flags int, link Link, placehol
 		Scope:     unix.RT_SCOPE_LINK,
 		Flags:     unix.IFA_F_NOPREFIXROUTE,
 	})
+	// sendAll returns one result for each request. It calls s.yield to let the process do other work during a long batch.
 	results := s.batch.sendAll([]*nl.NetlinkRequest{request}, s.yield)
 	if err := results[0].err; err != nil {
 		return fmt.Errorf("%s on %s, which keeps the routes there when VIPs go: %w", placeholder.Addr(), link.Name, err)
@@ -185,7 +185,7 @@ func (s *Set) UnreachableReason(iface string, vip netip.Addr) (string, error) {
 	}
 	// With arp_ignore=2, the kernel ignores ARP requests from outside the subnet of the VIP, which for a /32 means all requests.
 	arpIgnore := arpIgnoreRule(iface)
-	if isSetTo2 := arpIgnore.hasStricterValue(); isSetTo2 {
+	if isSetTo2 := arpIgnore.hasStricterValue(); isSetTo2 { // headgate asks for the value 1, and accepts 2 as a stricter one
 		return fmt.Sprintf("%s has no address in the network of %s, and with %s=2 it answers nobody who asks for it",
 			iface, vip, sysctlKey(arpIgnore.path)), nil
 	}
@@ -213,7 +213,8 @@ func (s *Set) UnreachableReason(iface string, vip netip.Addr) (string, error) {
 // Recheck signals the Changes channel, so that its reader checks the addresses and interfaces again.
 func (s *Set) Recheck() { s.notify() }
 
-// routeRequest builds the netlink request that adds a route to the subnet. source is a VIP in that subnet.
+// routeRequest builds the netlink request that adds a route to the subnet. source is a VIP in that subnet. An IPv4 route gets that VIP as
+// its source address, and an IPv6 route gets an expiry time instead.
 func (s vipSubnet) routeRequest(source netip.Addr) *nl.NetlinkRequest {
 	r := nl.NewNetlinkRequest(unix.RTM_NEWROUTE, unix.NLM_F_CREATE|unix.NLM_F_REPLACE)
 	m := nl.NewRtMsg()

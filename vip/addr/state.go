@@ -80,7 +80,7 @@ func (l ownedAddresses) remove(e stateEntry) {
 	}
 }
 
-// hasEntriesOutside reports whether the ledger has entries that are not in keep.
+// hasEntriesOutside reports whether any entry is missing from keep.
 func (l ownedAddresses) hasEntriesOutside(keep map[stateEntry]bool) bool {
 	for _, entries := range l {
 		if slices.ContainsFunc(entries, func(e stateEntry) bool { return !keep[e] }) {
@@ -98,7 +98,7 @@ func (l ownedAddresses) clone() ownedAddresses {
 	return other
 }
 
-// list returns the entries sorted by IP, so that equal ledgers produce equal files.
+// list returns the entries sorted by IP, so that the same entries always produce the same file.
 func (l ownedAddresses) list() []stateEntry {
 	all := []stateEntry{}
 	for _, ip := range slices.SortedFunc(maps.Keys(l), netip.Addr.Compare) {
@@ -115,7 +115,7 @@ type stateFile struct {
 // errInvalidState means that the state file is damaged or has an unknown format.
 var errInvalidState = errors.New("not a state file of VIP addresses")
 
-// loadState reads the state file. A missing file yields an empty ledger.
+// loadState reads the state file. If the file is missing or unusable, the returned map is empty, but not nil.
 func loadState(path string) (ownedAddresses, error) {
 	owned, err := statefile.Read(path, parseState)
 	if owned == nil {
@@ -142,7 +142,7 @@ func parseState(text []byte) (ownedAddresses, error) {
 	return owned, nil
 }
 
-// loadOrSetAside is like loadState, but renames an invalid file, logs a warning, and continues with an empty ledger.
+// loadOrSetAside is like loadState, but renames an invalid file, logs a warning, and continues with no owned addresses.
 func loadOrSetAside(path string, log *slog.Logger) (ownedAddresses, error) {
 	owned, err := loadState(path)
 	if errors.Is(err, errInvalidState) {

@@ -77,8 +77,8 @@ type sysctlRule struct {
 
 const confDir, globalConfDir = "net/ipv4/conf/", "net/ipv4/conf/all/"
 
-// arpIgnoreRule also accepts the value 2, with which the kernel responds only to ARP requests from the interface's own subnets. The
-// values 3 to 8 would hide the VIP, or respond for addresses of other interfaces.
+// arpIgnoreRule asks for arp_ignore=1. It also accepts the value 2, with which the kernel responds only to ARP requests from the
+// interface's own subnets. The values 3 to 8 would hide the VIP, or respond for addresses of other interfaces.
 func arpIgnoreRule(iface string) sysctlRule {
 	return sysctlRule{
 		path: confDir + iface + "/arp_ignore", globalPath: globalConfDir + "arp_ignore", want: "1", acceptable: []string{"1", "2"},
@@ -139,8 +139,8 @@ func (r sysctlRule) enforce() (_ Sysctl, exists bool) {
 	// Read the value back, to see whether the write has taken effect.
 	result.Have, result.Err = r.effectiveValue()
 	if result.Err == nil && !slices.Contains(r.acceptable, result.Have) {
-		// For example, all/arp_ignore=3 overrides the 1 that was just written for the interface. Lowering it would affect the other
-		// interfaces too, so that is left to the administrator. Make the warning name the global setting.
+		// The setting for all interfaces is higher, and overrides the value that was just written. An example is all/arp_ignore=3. Lowering it
+		// would affect the other interfaces too, so that is left to the administrator. Make the warning name the global setting.
 		result.Key = sysctlKey(r.globalPath)
 		result.path = r.globalPath
 		result.Changed = false

@@ -22,9 +22,6 @@ const eventBufferBytes = 1 << 20
 
 // eventSocket is a netlink socket that receives the kernel's address and link events. A Set uses it to notice when one of its virtual
 // IP addresses (VIPs) is removed, or when an interface changes.
-//
-// Events are compared with two maps of the Set. s.owned lists, for each VIP, the interfaces to which the Set has added it. s.links holds
-// the last known state of each watched interface by name; a Link that has only a name stands for a missing interface.
 type eventSocket = netlinksocket.Conn
 
 func subscribe() (*eventSocket, error) {
@@ -46,9 +43,10 @@ func subscribe() (*eventSocket, error) {
 // dropNewAddressFilter is a BPF filter that drops RTM_NEWADDR. Otherwise each refresh of a thousand addresses would wake this process a
 // thousand times.
 func dropNewAddressFilter() []bpf.RawInstruction {
-	// This is the offset of the message type in struct nlmsghdr. The field has host byte order, but BPF loads it in network byte order,
-	// so the value to compare is converted in the same way.
+	// typeOffset is the offset of the message type in struct nlmsghdr.
 	const typeOffset = 4
+	// The field is in host byte order, but BPF loads it as big-endian. So write RTM_NEWADDR in host byte order and read it as big-endian, to
+	// get the value that BPF will see.
 	newAddressType := binary.BigEndian.Uint16(binary.NativeEndian.AppendUint16(nil, unix.RTM_NEWADDR))
 	program, err := bpf.Assemble([]bpf.Instruction{
 		bpf.LoadAbsolute{Off: typeOffset, Size: 2},
@@ -108,6 +106,7 @@ func (s *Set) isRelevant(m netlinksocket.Message) bool {
 	return false
 }
 
+// isWatched reports whether an interface is in s.links, which holds the last known state of each watched interface by name.
 func (s *Set) isWatched(linkIndex int) bool {
 	for _, l := range s.links {
 		if l.Index == linkIndex {
@@ -131,7 +130,8 @@ func (s *Set) isRelevantRemoval(data []byte) bool {
 	if err != nil {
 		return false
 	}
-	// Otherwise the removal matters only if this Set has added the address to that interface (s.owned).
+	// Otherwise the removal matters only if this Set has added the address to that interface. s.owned lists, for each VIP, the interfaces to
+	// which the Set has added it.
 	for _, a := range attributes {
 		if a.Attr.Type != unix.IFA_LOCAL && a.Attr.Type != unix.IFA_ADDRESS {
 			continue
@@ -164,8 +164,8 @@ func parseLink(m netlinksocket.Message) (Link, bool) {
 	return linkOf(link.Attrs()), true
 }
 
-// updateLink stores the new state of a watched interface, and reports whether it has changed. A renamed interface is recorded as
-// missing under its old name.
+// updateLink stores the new state of a watched interface, and reports whether it has changed. A renamed interface is recorded as missing
+// under its old name. In s.links, a Link that has only a name stands for a missing interface.
 func (s *Set) updateLink(current Link) bool {
 	changed := false
 	for name, last := range s.links {

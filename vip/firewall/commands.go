@@ -15,6 +15,7 @@ import (
 // MarkMatch returns the nft expression that matches the connections which headgate forwards in the kernel, by their conntrack mark.
 func MarkMatch() string { return fmt.Sprintf("ct mark and %#x != 0", conntrack.Mark) }
 
+// iptablesMarkMatch is MarkMatch in the syntax of iptables, "--mark VALUE/MASK". The mark is also the mask, so other bits are ignored.
 func iptablesMarkMatch() string { return fmt.Sprintf("-m connmark --mark %#x/%#[1]x", conntrack.Mark) }
 
 // Opening is a port that the host's firewall should allow.
@@ -102,8 +103,9 @@ func (s *script) insertAcceptRule(c Chain, nftMatch, iptablesMatch string) {
 // iptablesCommand returns the command that edits the table, such as "ip6tables-legacy". It names the backend explicitly, because plain
 // "iptables" may use the other backend.
 func (t *table) iptablesCommand() string {
-	backendSuffix := strings.TrimPrefix(string(t.program), "ip") // "tables-nft" or "tables-legacy"
-	command := t.family + backendSuffix                          // The family is "ip" or "ip6".
+	// The family is "ip" or "ip6", and the program is "iptables-nft" or "iptables-legacy". So "ip6" + "tables-nft" gives "ip6tables-nft".
+	backendSuffix := strings.TrimPrefix(string(t.program), "ip")
+	command := t.family + backendSuffix
 	if t.name != "filter" {
 		command += " -t " + t.name
 	}
@@ -179,13 +181,13 @@ func (s *script) openWithAcceptRule(chain Chain, opening portRange) {
 	s.insertAcceptRule(chain, nftMatch, iptablesMatch)
 }
 
-// AllowForwardingCommand returns a command line, in the format of OpenCommand, that makes these forward chains accept the connections
-// which headgate forwards in the kernel.
+// AllowForwardingCommand returns a command line, in the format of OpenCommand, that makes the chains accept the connections which headgate
+// forwards in the kernel. The list must hold only forward chains.
 func (all Chains) AllowForwardingCommand() string {
 	var s script
 	for _, c := range all {
 		switch c.table.program {
-		case ufw: // add the rule after those of 'ufw route', so that they still take precedence
+		case ufw: // The rule goes into after.rules, so that the administrator's 'ufw route' rules still take precedence.
 			familySuffix := strings.TrimPrefix(c.table.family, ipv4) // "" for the family "ip", and "6" for "ip6", as in after6.rules
 			// sed's command "/pattern/a text" appends the rule below the line ":ufw-after-forward ...", which declares that chain.
 			// %[1]s repeats the suffix.

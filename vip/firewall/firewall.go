@@ -58,7 +58,8 @@ type Chain struct {
 // Chains is a list of base chains, which may belong to different firewalls.
 type Chains []Chain
 
-// Read lists the chains of the caller's network namespace, except headgate's. The error wraps unix.EPERM without CAP_NET_ADMIN.
+// Read lists the chains of the caller's network namespace, except headgate's. If the caller lacks CAP_NET_ADMIN, the error wraps
+// unix.EPERM.
 func Read(ctx context.Context) (Chains, error) {
 	chains, err := ReadNFTables(func() {}) // The callback could pause a long listing, which is not needed here.
 	if err != nil {
@@ -106,7 +107,8 @@ func (all Chains) DroppingByDefault(h Hook) Chains {
 	})
 }
 
-// Suspects returns the chains that might drop headgate's traffic, either by default or by port. family is any address of the IP family.
+// Suspects returns the chains of a hook that might drop headgate's traffic, either by default or by port. family is a sample address that
+// selects IPv4 or IPv6.
 func (all Chains) Suspects(h Hook, family netip.Addr) Chains {
 	return all.filter(func(c Chain) bool {
 		if c.hook != h || !c.AppliesTo(family) {
@@ -128,5 +130,6 @@ func (all Chains) filter(keep func(Chain) bool) (list Chains) {
 	return list
 }
 
-// indicatesUFW reports whether a chain exists only while ufw is enabled. ufw leaves its other chains behind when it is disabled.
+// indicatesUFW reports whether a chain is one of those that exist only while ufw is enabled. ufw's other chains prove nothing, because they
+// stay when it is disabled.
 func indicatesUFW(name string) bool { return name == "ufw-user-input" || name == "ufw6-user-input" }

@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// readLegacy reads the base chains of the iptables-legacy table "filter" from the output of iptables-legacy-save. It first checks that
+// readLegacy reads the built-in chains of the iptables-legacy table "filter" from the output of iptables-legacy-save. It first checks that
 // the table exists, because running that command would create it. family is "ip" or "ip6".
 func readLegacy(ctx context.Context, family string) (Chains, error) {
 	// Ignore the error: the file is missing unless the kernel module is loaded.
@@ -29,9 +29,10 @@ func readLegacy(ctx context.Context, family string) (Chains, error) {
 	chains := Chains{
 		{table: t, name: "INPUT", hook: Input}, {table: t, name: "FORWARD", hook: Forward}, {table: t, name: "OUTPUT", hook: Output},
 	}
+	// recordRule notes in t and in chains what each rule drops or accepts.
 	for line := range strings.Lines(string(text)) {
 		switch words := strings.Fields(line); {
-		case len(words) < 2:
+		case len(words) < 2: // a line such as "*filter" or "COMMIT"
 		case words[0] == "-A": // a rule, such as "-A INPUT -p tcp --dport 80 -j DROP"
 			chains.recordRule(t, words[1], parseLegacyRule(words[2:]))
 		case strings.HasPrefix(words[0], ":"): // a chain and its policy, such as ":INPUT DROP [0:0]"

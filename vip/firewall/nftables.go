@@ -17,8 +17,9 @@ import (
 // These are the kernel's verdict codes NF_DROP and NF_ACCEPT.
 const verdictDrop, verdictAccept = 0, 1
 
-// ReadNFTables reads the base chains of other programs' firewalls over netlink. Unlike Read, it ignores iptables-legacy, and so needs
-// no external command. It calls yield for each chain and rule, so that the caller can let other work run during a long listing.
+// ReadNFTables reads the nftables firewalls of other programs over netlink, and returns their base chains (those attached to a netfilter
+// hook). Unlike Read, it ignores iptables-legacy, and so needs no external command. It calls yield for each chain and rule, so that the
+// caller can let other work run during a long listing.
 func ReadNFTables(yield func()) (chains Chains, err error) {
 	s, err := nfnetlink.Open()
 	if err != nil {
@@ -28,14 +29,15 @@ func ReadNFTables(yield func()) (chains Chains, err error) {
 	families := map[uint8]string{unix.NFPROTO_INET: inet, unix.NFPROTO_IPV4: ipv4, unix.NFPROTO_IPV6: ipv6}
 	type tableKey struct{ family, name string }
 	tables := map[tableKey]*table{}
-	// dump lists all chains or all rules, and calls visit for each of them with its table. Netlink attributes form a tree, in which
-	// At(kind) returns a child, or nil.
+	// dump lists all chains or all rules, and calls visit for each of them with the summary of its table. It skips headgate's own tables, and
+	// the families that are not listed above. Netlink attributes form a tree, in which At(kind) returns a child, or nil.
 	dump := func(messageType uint16, visit func(*table, nfnetlink.Attributes)) error {
 		request := nfnetlink.Message{Type: unix.NFNL_SUBSYS_NFTABLES<<8 | messageType, Flags: unix.NLM_F_DUMP} // high byte: the subsystem
 		return s.Do(request, func(m nfnetlink.Message) {
 			yield()
 			family := families[m.Family]
-			name := m.Attributes.At(unix.NFTA_CHAIN_TABLE).Text() // NFTA_RULE_TABLE has the same number
+			// This also finds the table of a rule, because NFTA_RULE_TABLE has the same number as NFTA_CHAIN_TABLE.
+			name := m.Attributes.At(unix.NFTA_CHAIN_TABLE).Text()
 			if family == "" || strings.HasPrefix(name, "headgate_") {
 				return
 			}
@@ -46,7 +48,7 @@ func ReadNFTables(yield func()) (chains Chains, err error) {
 			visit(tables[key], m.Attributes)
 		})
 	}
-	// First list the chains, and keep the filter chains of the three hooks that matter.
+	// First list the chains. Keep those of the type "filter" that are attached to the input, forward or output hook.
 	hooks := map[uint64]Hook{unix.NF_INET_LOCAL_IN: Input, unix.NF_INET_FORWARD: Forward, unix.NF_INET_LOCAL_OUT: Output}
 	chainsErr := dump(unix.NFT_MSG_GETCHAIN, func(t *table, a nfnetlink.Attributes) {
 		name := a.At(unix.NFTA_CHAIN_NAME).Text()
@@ -96,8 +98,9 @@ type rule struct {
 	iface, target string
 }
 
-// recordRule updates the summaries of a table and of one of its chains with a rule.
-func (all Chains) recordRule(t *table, chain string, r rule) {
+// recordRule adds what a rule does to the summary of its table t. If the rule drops all packets, recordRule also marks the rule's chain as
+// dropping by default, provided that the chain is in the list.
+func (all Chains) recordRule(t *table, chainName string, r rule) {
 	// Dropping a port only for certain addresses is a ban, and does not close the port.
 	if r.drops && r.matchesPorts && !r.matchesAddresses {
 		t.dropsPorts = true
@@ -105,7 +108,7 @@ func (all Chains) recordRule(t *table, chain string, r rule) {
 	if r.accepts && r.matchesForwarded {
 		t.acceptsForwarded = true
 	}
-	// firewalld assigns an interface to a zone with a jump to the chain filter_IN_<zone>. The chains filter_IN_policy_* are no zones.
+	// firewalld assigns an interface to a zone with a jump to the chain filter_IN_<zone>. Chains named filter_IN_policy_* are not zones.
 	zone, hasPrefix := strings.CutPrefix(r.target, "filter_IN_")
 	jumpsToZone := hasPrefix && !strings.HasPrefix(zone, "policy_")
 	if jumpsToZone && t.program == firewalld && r.iface != "" {
@@ -113,7 +116,7 @@ func (all Chains) recordRule(t *table, chain string, r rule) {
 	}
 	dropsEverything := r.drops && !r.conditional
 	for i, c := range all {
-		if dropsEverything && c.table == t && c.name == chain {
+		if dropsEverything && c.table == t && c.name == chainName {
 			all[i].dropsByDefault = true
 		}
 	}
@@ -167,8 +170,8 @@ func (r *rule) recordCondition(kind string, data nfnetlink.Attributes) {
 	r.conditional = true
 	switch kind {
 	case "ct":
-		// headgate's forwarded connections have a conntrack mark, and firewalld accepts them with "ct status dnat". We assume that any
-		// test of the mark or the status is meant for them.
+		// headgate puts a conntrack mark on the connections that it forwards, so a firewall can select them by that mark. firewalld selects them
+		// with "ct status dnat" instead. We assume that any test of the mark or the status is meant for these connections.
 		key := data.At(unix.NFTA_CT_KEY).Number()
 		r.matchesForwarded = r.matchesForwarded || key == unix.NFT_CT_STATUS || key == unix.NFT_CT_MARK
 	case "payload":
@@ -181,7 +184,7 @@ func (r *rule) recordCondition(kind string, data nfnetlink.Attributes) {
 		r.matchesAddresses = r.matchesAddresses || isAddress
 	case "match": // an iptables match extension
 		switch data.At(unix.NFTA_MATCH_NAME).Text() {
-		case "connmark": // Its settings begin with the mark to test for.
+		case "connmark": // NFTA_MATCH_INFO holds the extension's C struct, whose first field is the mark to test for.
 			headgateMark := binary.NativeEndian.AppendUint32(nil, conntrack.Mark)
 			r.matchesForwarded = r.matchesForwarded || bytes.HasPrefix(data.At(unix.NFTA_MATCH_INFO), headgateMark)
 		case "tcp", "udp", "multiport":

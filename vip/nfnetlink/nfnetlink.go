@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// HeaderBytes is the length of nlmsghdr and nfgenmsg, after which the attributes begin.
+// HeaderBytes is the length of struct nlmsghdr plus the 4 bytes of struct nfgenmsg. The attributes begin after these headers.
 const HeaderBytes = unix.NLMSG_HDRLEN + 4
 
 // These are the offsets of the header fields in a message.
@@ -59,7 +59,8 @@ func (s *Socket) Close() { _ = unix.Close(s.fd) } // nothing is buffered
 // Subscribe joins the multicast groups in the bit mask groups. The socket receives only the events that the BPF filter passes.
 func (s *Socket) Subscribe(groups uint32, filter []unix.SockFilter, bufferBytes int) error {
 	if unix.SetsockoptInt(s.fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, bufferBytes) != nil {
-		_ = unix.SetsockoptInt(s.fd, unix.SOL_SOCKET, unix.SO_RCVBUF, bufferBytes) // without privileges, take the largest size allowed
+		// SO_RCVBUFFORCE needs privileges. Without them, SO_RCVBUF gives the largest size that the system allows.
+		_ = unix.SetsockoptInt(s.fd, unix.SOL_SOCKET, unix.SO_RCVBUF, bufferBytes)
 	}
 	program := &unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}
 	return errors.Join(
@@ -88,8 +89,8 @@ func (s *Socket) Drain(limit int, handle func(Message)) error {
 
 // Wait blocks until events are pending, or returns an error when ctx is canceled. It may run concurrently with Drain, but not with Close.
 func (s *Socket) Wait(ctx context.Context) error {
-	// Go's network poller would wake up for every event on a descriptor that it knows, even while nobody waits. So the socket itself is
-	// never wrapped in an os.File. Only this duplicate is, and closing it at the end of the call takes it out of the poller again.
+	// Wrapping a descriptor in an os.File registers it with Go's network poller, which then wakes up for every event, even while nobody waits.
+	// So only a duplicate of the socket is wrapped. Closing the duplicate at the end of the call removes it from the poller again.
 	fd, err := unix.FcntlInt(uintptr(s.fd), unix.F_DUPFD_CLOEXEC, 0)
 	if err != nil {
 		return err
@@ -191,7 +192,7 @@ func parseMessage(b []byte) Message {
 // aligned rounds a length up to a multiple of 4, as netlink requires.
 func aligned(n int) int { return (n + 3) &^ 3 }
 
-// Attributes is an encoded list of netlink attributes. The value of an attribute has the same type, because it may be a nested list.
+// Attributes is an encoded list of netlink attributes. The value of an attribute is an Attributes too, because it may be a nested list.
 // That lets calls be chained: a.At(outer).At(inner).Number() reads a number from a nested attribute.
 type Attributes []byte
 

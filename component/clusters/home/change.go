@@ -39,7 +39,7 @@ type Request struct {
 
 // Change is the response of POST /clusters/home.
 type Change struct {
-	// From and To are equal if the cluster was the home already. Difference is missing then.
+	// From and To are equal if the cluster was the home already. Difference is nil then.
 	From       string             `json:"from"`
 	To         string             `json:"to"`
 	Difference *diffreport.Report `json:"difference,omitempty"`
@@ -70,7 +70,7 @@ func (k *Coordinator) changeHome(ctx context.Context, r Request) (Change, error)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), ChangeTimeout) // the REST API's usual timeout is too short
 	defer cancel()
 
-	currentHome := clusterNameOf(k.host.CurrentConfig(), k.wantedKubeconfig())
+	currentHome := clusterNameOf(k.host.CurrentConfig(), k.wantedKubeconfig()) // the cluster that the group has chosen so far
 	change := Change{From: currentHome, To: r.Cluster}
 	if change.From != change.To {
 		if err := k.compareAndCommit(ctx, r, &change); err != nil {
@@ -103,8 +103,9 @@ func (k *Coordinator) checkRequest(r Request) error {
 	return nil
 }
 
-// compareAndCommit previews the change. Unless it is a dry run or would lose something, it then distributes the handover and switches
-// the home. The order matters, because a host without the handover would assign new addresses.
+// compareAndCommit previews the change, and fills in the fields of change. Unless the request is a dry run or is refused for its losses, it
+// then distributes the handover, and only afterwards switches the home. The order matters, because a host without the handover would assign
+// new addresses.
 func (k *Coordinator) compareAndCommit(ctx context.Context, r Request, change *Change) error {
 	// First fetch a newer handover if another host has one. Ignore errors, because unreadyHosts reports the hosts that do not respond.
 	_ = k.syncHandover(ctx)
@@ -119,7 +120,8 @@ func (k *Coordinator) compareAndCommit(ctx context.Context, r Request, change *C
 		return nil
 	}
 
-	// Store the handover on this host under a new version number. awaitHosts announces that number, which makes the other hosts fetch it.
+	// Store the handover on this host under a new version number. awaitHosts sends that number with each poll, which makes the other hosts
+	// fetch the handover.
 	previewed.handover.Number = group.NextVersion(k.currentHandover().Number, time.Now())
 	previewed.handover.To = r.Cluster
 	k.layer.current.Adopt(previewed.handover) // k.layer holds the handover, and applies it to the objects of the home.

@@ -10,10 +10,12 @@ import (
 	"headgate/sync/source/kubewatch"
 )
 
-// EffectiveConfig returns c with the effective home, which is the Kubernetes cluster that defines the routes.
-// For example, the configuration file marks blue as the home, and c.Kubeconfig points to blue. `headgate clusters home green`
-// overrides this "configured home", and stores green as the "chosen home" in a record in the state folder. The effective home is then
+// EffectiveConfig returns c, changed to name the cluster that really is the home. The home is the cluster that defines the routes.
+//
+// For example, the configuration file marks blue as the home, and c.Kubeconfig points to blue. Blue is the "configured home". `headgate
+// clusters home green` overrides that, and stores green as the "chosen home" in a record in the state folder. The "effective home" is then
 // green.
+//
 // EffectiveConfig needs no running daemon. If the user may not read the record, it returns c unchanged.
 func EffectiveConfig(c config.Config) config.Config {
 	if len(c.Clusters) == 0 || c.Kubeconfig == "" { // there is only one cluster, or the routes do not come from a cluster
@@ -35,8 +37,8 @@ func EffectiveConfig(c config.Config) config.Config {
 	return c
 }
 
-// HandlesReload reports whether the old or the new configuration lists clusters. In that case, CheckReload decides whether the setting
-// kubeconfig may change. Otherwise such a change needs a restart.
+// HandlesReload reports whether CheckReload decides if a reload may change the setting kubeconfig. That is the case if the routes come from
+// a cluster, and the old or the new configuration has a list of clusters. Otherwise such a change needs a restart.
 func HandlesReload(before, next config.Config) bool {
 	return before.Kubeconfig != "" && len(before.Clusters)+len(next.Clusters) > 0
 }
@@ -66,13 +68,13 @@ func (k *Coordinator) CheckReload(file string, next config.Config) error {
 	return &config.FieldError{Place: file, Key: key, Message: message}
 }
 
-// reloadError returns the offending setting and a message if next would change the home, and otherwise two empty strings. isHome
-// reports whether a kubeconfig points to the current home.
+// reloadError returns the offending setting and a message if next would change the home, and otherwise two empty strings. record holds the
+// home that `headgate clusters home` has chosen. isHome reports whether a kubeconfig points to the current home.
 func reloadError(before, next *config.Config, record clusters.Record, isHome func(kubeconfig string) bool) (key, message string) {
 	chosen := record.Home
-	// The other hosts may have chosen a home that this host has never listed. Allow the reload that adds it, so that this host can follow.
-	// That exception does not apply if this host once listed the cluster. ForgottenClusters counts the clusters removed from its
-	// configuration.
+	// The other hosts may have chosen a home that this host has never listed. Allow the reload that adds that cluster, so that this host can
+	// follow. This exception does not apply if this host once listed the cluster and has removed it. record.ForgottenClusters counts such
+	// removals.
 	removedOnThisHost := record.ForgottenClusters != 0
 	neverListed := clusterNamed(before, chosen) == nil && !removedOnThisHost
 	if neverListed && isHome(next.Kubeconfig) {
@@ -81,7 +83,7 @@ func reloadError(before, next *config.Config, record clusters.Record, isHome fun
 
 	nextEffectiveHome := homeKubeconfig(next, chosen)
 	if isHome(nextEffectiveHome) {
-		// The configured home may stay as it was, although the chosen home overrides it, or be updated to the effective home.
+		// The effective home stays the same. The configured home may then either stay unchanged, or be updated to the effective home.
 		if next.Kubeconfig == before.Kubeconfig || isHome(next.Kubeconfig) {
 			return "", ""
 		}

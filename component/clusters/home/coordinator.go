@@ -39,7 +39,8 @@ const (
 	handoverSyncPeriod = 5 * time.Second // between two syncs of the handover with the other hosts
 )
 
-// Daemon holds the dependencies beyond component.Host. This component needs them because it redirects the daemon's main watch.
+// Daemon holds the parts of the daemon that this component needs in addition to component.Host. Other components do without them, but this
+// one switches the daemon's main watch to another cluster.
 type Daemon struct {
 	// Watch reads the home. It is nil if the routes do not come from a cluster.
 	Watch *kubewatch.Source
@@ -72,13 +73,14 @@ type Coordinator struct {
 	layer    *layer    // holds the handover, and applies it to the objects
 	fallback *fallback // keeps the copy of the home's objects on disk
 
-	wake              chan struct{}          // wakes follow
+	wake              chan struct{}          // wakes the loop in the method follow
 	handoverOutdated  atomic.Bool            // another host has a newer handover
 	appliedKubeconfig atomic.Pointer[string] // the kubeconfig from which the proxy's current routes were read
 	changing          sync.Mutex             // held during a change that this host leads
 }
 
-// Component connects the feature to the daemon. Its layer must be applied first. The Coordinator is nil unless the home is a cluster.
+// Component connects the feature to the daemon. The component's layer must be the first to be applied to the home's objects. The returned
+// Coordinator is nil if the routes do not come from a cluster.
 func Component(h *component.Host, d Daemon) (component.Component, *Coordinator) {
 	coordinator := &Coordinator{host: h, daemon: d, log: h.Log.With("component", "home"), wake: make(chan struct{}, 1)}
 	c := component.Component{
@@ -116,7 +118,7 @@ func Component(h *component.Host, d Daemon) (component.Component, *Coordinator) 
 	c.ShutdownStage = component.StopWithSources // at shutdown, stop together with the other providers of objects, before the proxy
 	c.Layer = coordinator.layer
 	c.AfterBuild = func(r *compose.Result) *compose.Result {
-		coordinator.wakeUp() // every change of the record causes a build, so check whether the home has changed
+		coordinator.wakeUp() // Every change of the group's clusters.Record causes a build, so check whether the home has changed.
 		return r
 	}
 	c.AfterSync = func(synced component.Sync) {
@@ -154,7 +156,7 @@ func (k *Coordinator) addToStatus(s *admin.Status) {
 	}
 }
 
-// servedHome is the name of the cluster whose routes the proxy has. It is "" before the first sync run.
+// servedHome returns the name of the cluster whose routes the proxy has. It is "" until the daemon has first configured the proxy.
 func (k *Coordinator) servedHome() string {
 	if kubeconfig := k.appliedKubeconfig.Load(); kubeconfig != nil {
 		return clusterNameOf(k.host.CurrentConfig(), *kubeconfig)
@@ -168,8 +170,8 @@ func (k *Coordinator) wantedKubeconfig() string {
 	return homeKubeconfig(k.host.CurrentConfig(), chosen)
 }
 
-// recordHome makes a cluster the home of the group. Once the record has changed, a timeout of Update is not an error, because reading
-// the new home may take longer than Update waits.
+// recordHome makes a cluster the home of the group, by writing its name into the shared record. Update also waits for the change to take
+// effect, and can time out while the new home is being read. So an error of Update counts only if the record has not changed.
 func (k *Coordinator) recordHome(ctx context.Context, name string) error {
 	err := k.daemon.Clusters.Update(ctx, func(record *clusters.Record) error {
 		record.Home = name
@@ -182,12 +184,12 @@ func (k *Coordinator) recordHome(ctx context.Context, name string) error {
 	return nil
 }
 
-// overwrittenHome returns the name of the current home if it has vanished from the record, and otherwise "". wanted is the result of
+// overwrittenHome returns the name of the current home if that name has vanished from the record, and otherwise "". wanted is the result of
 // wantedKubeconfig.
 //
-// For example, the home changes from blue to green while one host is cut off. An administrator then changes the clusters' traffic shares
-// on that host. Its record, which names no home, is now the newest, and replaces the others as a whole. The caller restores green, so
-// that the group does not fall back to blue, the configured home, without any checks.
+// For example, the home changes from blue to green while one host is cut off. An administrator then changes the clusters' traffic shares on
+// that host. That host's record is now the newest, and replaces the other hosts' records as a whole, although it names no home. The group
+// would then fall back to blue, the configured home, without any checks. So the caller writes green into the record again.
 func (k *Coordinator) overwrittenHome(wanted string) string {
 	watched, _ := k.daemon.Watch.Kubeconfig()
 	name := clusterNameOf(k.host.CurrentConfig(), watched)
@@ -214,7 +216,7 @@ func (k *Coordinator) follow(ctx context.Context) error {
 		watchedKubeconfig, _ := k.daemon.Watch.Kubeconfig()
 		// A host that was down may learn of the new home before it has the handover. It must not switch yet, or it would assign new addresses.
 		switching := wantedKubeconfig != watchedKubeconfig && homeName != ""
-		// This is a function, because the sync below can change the answer. A handover's To is the cluster that it is for.
+		// lacksHandover is a function, because the sync below can change the answer. A handover's To is the cluster that it is for.
 		lacksHandover := func() bool { return switching && k.currentHandover().To != homeName }
 		needsPeriodicSync := homeName != "" || !k.currentHandover().empty()
 		syncIsDue := needsPeriodicSync && time.Since(lastSync) >= handoverSyncPeriod

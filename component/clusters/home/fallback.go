@@ -31,10 +31,10 @@ const (
 // While several clusters are configured, it also keeps a copy of these objects on disk. If the daemon starts while the home is down,
 // it provides that copy, so that endpoint changes in the other clusters still reach the proxy.
 //
-// An outdated copy could lack an access rule that the proxy already enforces. Two independent measures prevent its use:
+// An outdated copy could lack an access rule that the proxy already enforces. Two independent measures keep such a copy from being used:
 //
 //   - The file is deleted before the loop sees a change to anything but endpoints and nodes. It is written again once the proxy has
-//     the change. Deleting works on a full disk, too.
+//     the change. Unlike writing, deleting works even on a full disk.
 //   - The file has a digest of the proxy's routes, access rules and certificates, and is used only if that digest still matches.
 type fallback struct {
 	fallbackConfig
@@ -45,7 +45,7 @@ type fallback struct {
 	copyInUse    *storedHome        // the copy in use, or nil
 	lastSnapshot *snapshot.Snapshot // the last snapshot returned to the loop
 	pending      *gatewayState      // the state that the proxy has last accepted, until it is saved
-	fileMayExist bool               // the file may exist
+	fileMayExist bool               // false after removeFile, until the file is written again
 	rejectReason string             // why the copy is not used
 }
 
@@ -89,7 +89,7 @@ func (f *fallback) Snapshot() (*snapshot.Snapshot, bool) {
 		f.lastSnapshot = f.copyInUse.Objects
 		return f.lastSnapshot, true
 	}
-	// Live objects replace the copy. Delete the file if more than endpoints and nodes have changed.
+	// Live objects replace the copy. Delete the file if anything other than endpoints and nodes has changed.
 	if f.fileMayExist && !sameRules(f.lastSnapshot, objects) {
 		f.removeFile()
 	}
@@ -141,9 +141,9 @@ func (f *fallback) forwardChanges(ctx context.Context) error {
 	}
 }
 
-// run restores the copy if the daemon needs it, and then keeps it up to date. It saves for the last time when ctx ends.
+// run restores the copy if the daemon needs it, and then keeps the file up to date. It saves for the last time when ctx ends.
 func (f *fallback) run(ctx context.Context) error {
-	_ = statefile.Remove(f.stagingFile()) // left by a crash; the next write replaces it anyway
+	_ = statefile.Remove(f.stagingFile()) // A crash may have left this file. If it cannot be removed, the next write replaces it.
 	for f.enabled() {
 		decided := f.restore()
 		if decided {
@@ -189,7 +189,7 @@ func (f *fallback) restore() (decided bool) {
 		return false
 	}
 	hashes, known := f.proxyObjectHashes()
-	if !known {
+	if !known { // The copy cannot be compared with the proxy yet.
 		return false
 	}
 	stored, err := readStoredHome(f.file)
@@ -214,7 +214,8 @@ func (f *fallback) restore() (decided bool) {
 
 func (f *fallback) stagingFile() string { return f.file + ".next" }
 
-// save writes to a staging file without the lock, so that a slow disk does not hold up the loop.
+// save writes the pending state to the file, or deletes the file if only one cluster is configured. It writes to a staging file without
+// holding the lock, so that a slow disk does not hold up the loop, and then renames that file.
 func (f *fallback) save() error {
 	f.mu.Lock()
 	if !f.enabled() {

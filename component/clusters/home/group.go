@@ -17,16 +17,16 @@ import (
 // of these is the "handover". This file replicates it between the gateway hosts. k.layer.current holds this host's copy.
 
 const (
-	// topic is the channel on which gateway hosts replicate the handover. It is separate from the channel for the clusters' shares of the
-	// traffic, because a handover can exceed one message, and because it is still needed when only one cluster is left.
+	// topic is the channel on which gateway hosts replicate the handover. The hosts have another channel for each cluster's share of the
+	// traffic. The handover does not use that one, because it can exceed one message, and is still needed when only one cluster is left.
 	topic gossip.Topic = "home"
 
 	callTimeout      = 5 * time.Second
 	maxHandoverBytes = 16 << 20
 )
 
-// hostRequest is a message to another host. In both requests and responses, Number is the version of the sender's handover. A host
-// that sees a higher Number than its own fetches that handover.
+// hostRequest is a message to another host. Number is the version of the sender's handover, like HandoverNumber in a response. A host that
+// sees a higher version than its own fetches that handover.
 type hostRequest struct {
 	Number uint64 `json:"number"`
 	// Offset asks for the chunk of the handover's JSON that starts there. The chunk is the body of the response.
@@ -39,7 +39,7 @@ type hostResponse struct {
 	HandoverNumber uint64 `json:"number"`
 	// Home is the cluster whose routes the host's proxy has.
 	Home string `json:"home,omitempty"`
-	// Size and Digest describe the whole JSON. They are only set if a chunk was requested.
+	// Size and Digest describe the handover's whole JSON. They are only set if a chunk was requested.
 	Size   int    `json:"size,omitempty"`
 	Digest string `json:"digest,omitempty"`
 }
@@ -78,7 +78,7 @@ func (k *Coordinator) callHost(ctx context.Context, host string, request hostReq
 	return group.SendMessage[hostResponse](ctx, k.channel, host, group.Message[hostRequest]{Head: request})
 }
 
-// newCall returns a call that sends the request together with the number of this host's handover.
+// newCall returns a function that sends the request to a host, together with the version of this host's handover.
 func (k *Coordinator) newCall(request hostRequest) group.Call[hostResponse] {
 	request.Number = k.layer.current.Load().Number
 	return group.NewCall[hostResponse](k.channel, request)
@@ -99,7 +99,8 @@ func unknownHostsError(cause error) error {
 	return fmt.Errorf("the other hosts of the group are not known: %w", cause)
 }
 
-// syncHandover compares handover numbers with the other hosts, and fetches a newer handover. After an error, this host may still lack it.
+// syncHandover compares handover versions with the other hosts, and fetches a newer handover. If it returns an error, a newer handover may
+// exist that this host still lacks.
 func (k *Coordinator) syncHandover(ctx context.Context) error {
 	// group.Sync sends Announce to all other hosts, calls Fetch with their responses, and stores a newer handover in k.layer.current.
 	results, err := group.Sync(ctx, k.layer.current, group.SyncProtocol[handover, hostResponse]{

@@ -17,8 +17,8 @@ import (
 // object in the new home inherits the IP addresses and sticky sessions of the object with the same name in the old home.
 // For example, the Service shop/db has 192.0.2.5 in the cluster blue. When green becomes the home, its shop/db gets that address.
 //
-// The entries identify the inheriting objects by UID. So they have no effect while the old home is served, and none on an object that
-// is deleted and created again. A handover is immutable. Its JSON is saved in a file, and sent to the other gateway hosts.
+// The entries identify the inheriting objects by UID. So they have no effect while the old home is served, and no effect on an object that
+// is deleted and created again. A finished handover is never modified. Its JSON is saved in a file, and sent to the other gateway hosts.
 type handover struct {
 	// Number is the version; the hosts keep the handover with the highest Number. It is 0 if the home was never changed.
 	Number uint64 `json:"number"`
@@ -40,8 +40,9 @@ type objectRef struct {
 type carriedAddresses struct {
 	objectRef
 	Addresses []netip.Addr `json:"addresses"`
-	// Replaces holds the addresses that the status had at the time of the change. Once the status differs from them, headgate has
-	// written it, and the override ends. The list is empty unless the cluster was the home before, and so still has old addresses.
+	// Replaces holds the addresses that the inheriting object's status had when the home was changed. Once the status differs from them,
+	// headgate has written it, and the override ends. The list is usually empty. It has addresses if the new home was the home once before,
+	// and its statuses still show the addresses of that time.
 	Replaces []netip.Addr `json:"replaces,omitempty"`
 }
 
@@ -74,13 +75,14 @@ type gatewayState struct {
 	result  *compose.Result
 }
 
-// next returns the handover from the current home to the cluster with the given objects. webhook is the key of the admission
-// webhook's Secret.
+// next returns the handover from the current home to a new home. current describes the current home, and newHomeObjects holds the objects
+// of the new one. webhook is the key of the admission webhook's Secret.
 //
 // Suppose that h was made for the change from blue to green, and the home now moves on to red. The result still has h's entries for
 // green's objects, because the hosts go on serving green for a moment, or permanently if the change fails.
 func (h *handover) next(current gatewayState, newHomeObjects *snapshot.Snapshot, webhook snapshot.Key) *handover {
 	next := &handover{}
+	// Keep the entries for objects of the current home. entry.find looks up an entry's object by name and UID.
 	for _, entry := range h.Addresses {
 		if entry.find(current.objects) != nil {
 			next.Addresses = append(next.Addresses, entry)
@@ -95,7 +97,8 @@ func (h *handover) next(current gatewayState, newHomeObjects *snapshot.Snapshot,
 	for _, lease := range current.result.Leases {
 		next.carryAddresses(lease, find(newHomeObjects, lease.Owner))
 	}
-	// Carry the UIDs that key the session cookies. After an earlier change of the home, that is the object's FormerUID.
+	// Carry over the UIDs that key the session cookies. An object that has itself inherited its sessions, in an earlier change of the home,
+	// keys its cookies with FormerUID and not with its own UID.
 	for _, key := range stickyObjects(current) {
 		old, successor := find(current.objects, key), find(newHomeObjects, key)
 		if old != nil && successor != nil {
@@ -109,8 +112,8 @@ func (h *handover) next(current gatewayState, newHomeObjects *snapshot.Snapshot,
 	return next
 }
 
-// carryAddresses lets successor inherit the addresses of a lease. It does not override a status that another controller has written.
-// The preview of the change then reports the address as lost.
+// carryAddresses lets successor, an object of the new home, inherit the addresses of a lease. successor may be nil. If another controller
+// has written the successor's status, nothing is inherited, and the preview of the change reports the addresses as lost.
 func (h *handover) carryAddresses(lease ipam.Lease, successor snapshot.Object) {
 	status := addressStatus(successor)
 	addresses := ipam.IPsOf(lease.Served)

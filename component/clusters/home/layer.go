@@ -24,8 +24,9 @@ const (
 	folderMode = 0o750
 )
 
-// layer applies the handover to every snapshot of the Kubernetes objects, and saves the handover on disk. After another cluster has
-// become the home, which defines the routes, the handover gives its objects the IP addresses and cookie keys of their predecessors.
+// layer applies the handover to every snapshot of the Kubernetes objects, and saves the handover on disk. The home is the cluster that
+// defines the routes. When another cluster becomes the home, the handover gives that cluster's objects the IP addresses and cookie keys of
+// their counterparts in the previous home.
 type layer struct {
 	*layers.Notifier // Notify tells the daemon that the layer has changed
 	file             string
@@ -44,7 +45,7 @@ func newLayer(file string, log *slog.Logger) *layer {
 	return l
 }
 
-// load reads the file. It runs before the first sync run.
+// load reads the saved handover. It runs before the daemon first configures the proxy. A damaged file only causes a warning.
 func (l *layer) load(context.Context) error {
 	stored, err := statefile.Load(l.file, statefile.JSON[handover])
 	if err != nil {
@@ -64,7 +65,8 @@ func newerHandover(own, received *handover) *handover {
 	return own
 }
 
-// save drops the entries that the cluster's own objects have made unnecessary, and brings the file up to date.
+// save drops the entries of the handover that are finished, such as an address that has been written to the object's real status. Update
+// writes each change to the file, and Flush repeats a write that has failed.
 func (l *layer) save() error {
 	if base := l.base.Load(); base != nil {
 		l.current.Update(func(current *handover) *handover { return current.withoutFinished(base) })
@@ -90,7 +92,8 @@ func writePrivate(path string, text []byte) error {
 	return statefile.WriteExact(path, text, fileMode)
 }
 
-// Track implements layers.Tracker. It remembers the snapshot for save, but only while there is a handover to prune.
+// Track implements layers.Tracker. It remembers the snapshot that the daemon has read, so that save can find the finished entries. With an
+// empty handover there are none, so the snapshot is not kept.
 func (l *layer) Track(base *snapshot.Snapshot, _ uint64) {
 	if l.current.Load().empty() {
 		base = nil
@@ -98,8 +101,8 @@ func (l *layer) Track(base *snapshot.Snapshot, _ uint64) {
 	l.base.Store(base)
 }
 
-// Over implements layers.Layer. It returns base with the handover applied, and true because the layer never has to wait for data. An
-// unchanged object keeps its pointer from one call to the next, so the builder does not rebuild it.
+// Over implements layers.Layer. It returns base with the handover applied. The second result says that the layer is ready, which it always
+// is.
 func (l *layer) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) {
 	current := l.current.Load()
 	if current.empty() {
@@ -108,6 +111,7 @@ func (l *layer) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) {
 	changes := current.changesTo(base)
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	// Reuse an equal object from the last call. The model's builder recognizes an unchanged object by its pointer, and does not rebuild it.
 	for key, object := range changes {
 		if reflect.DeepEqual(l.patched[key], object) {
 			changes[key] = l.patched[key]
@@ -117,8 +121,8 @@ func (l *layer) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) {
 	return withObjects(base, changes), true
 }
 
-// changesTo returns modified copies of the objects that inherit something. Each entry of the handover names one object by its UID.
-// entry.find returns that object or nil, and entry.isStatusUnchanged reports whether its status is still as it was when the home changed.
+// changesTo returns modified copies of the objects that inherit something. Each entry of the handover names one object by its UID, and
+// entry.find returns that object or nil.
 func (h *handover) changesTo(base *snapshot.Snapshot) map[claim.Key]snapshot.Object {
 	changes := map[claim.Key]snapshot.Object{}
 	// modifiable returns the object's copy in changes, and creates that copy on first use.
@@ -135,6 +139,7 @@ func (h *handover) changesTo(base *snapshot.Snapshot) map[claim.Key]snapshot.Obj
 		}
 	}
 	for _, entry := range h.Addresses {
+		// isStatusUnchanged is true if the object exists, and its status is still as it was when the home changed.
 		if object := entry.find(base); entry.isStatusUnchanged(object) {
 			// Pretend that headgate has written these addresses. Carried says that the real status does not have them yet.
 			status := addressStatus(modifiable(entry.Object, object))

@@ -32,7 +32,7 @@ type Loss struct {
 // Ingress that was not copied to the new cluster, or that was copied without its password annotation.
 type comparison struct {
 	old, next gatewayState // each has a cluster's objects, and the proxy configuration (result.Model) built from them
-	// validBefore and validAfter have the certificates that are usable and have not expired.
+	// validBefore and validAfter say for each certificate of old and of next whether it is still valid.
 	validBefore, validAfter map[model.CertificateID]bool
 	losses                  []Loss
 }
@@ -81,8 +81,8 @@ func (c *comparison) compareHosts() {
 	}
 }
 
-// matchKeyOf returns a key that is equal for routes that match the same requests. It must not be shown, because a condition on a header
-// may contain a token. Variant.Number tells apart the routes over which one rule splits its traffic.
+// matchKeyOf returns a key that is equal for routes that match the same requests. The key must not be shown, because a condition on a
+// header may contain a token. If one rule splits its traffic over several routes, Variant.Number tells them apart.
 func matchKeyOf(r *model.Route) string { return fmt.Sprintln(r.Match, r.Variant.Number) }
 
 // ownerOf identifies the Kubernetes object that defines a route, such as an Ingress.
@@ -101,8 +101,8 @@ func (c *comparison) compareRoutes(oldHost, nextHost *model.Host) {
 		name := fmt.Sprintf("%s %s of %s", oldHost.Key(), old.Match.Path.Value, ownerOf(old.Source))
 		c.compareRoute(name, old, after[match])
 	}
-	// A new, more specific route can take requests away from a check. For example, the old home protects /admin, and the new home also
-	// has an open /admin/api. So compare each new route with the old route that gets its requests now.
+	// A new, more specific route can take requests away from a check. For example, the old home protects /admin, and the new home also has an
+	// unprotected /admin/api. So compare each added route with the old route that gets its requests today.
 	for _, added := range nextHost.Routes {
 		existedBefore := before[matchKeyOf(added)] != nil
 		onlyReturnsErrors := added.Unavailable != ""
@@ -133,7 +133,7 @@ func (c *comparison) compareRoute(name string, old, next *model.Route) {
 		}
 		return
 	}
-	// If the present owner exists in the new home but another object gets the route, the two are in conflict there.
+	// If the object that defines the route today also exists in the new home, but another object gets the route, the two conflict there.
 	ownerChanges := ownerOf(old.Source) != ownerOf(next.Source)
 	switch {
 	case ownerChanges && find(c.next.objects, ownerOf(old.Source)) != nil:
@@ -165,7 +165,7 @@ func routeFor(host *model.Host, path string) *model.Route {
 // check is weaker, so every change counts as a loss.
 func keepsChecks(old, next *model.Route) bool {
 	allowListChanged := old.Clients != "" && old.Clients != next.Clients
-	// Closings describe the requests that a route must reject because another rule protects them.
+	// Each of a route's Closings describes requests that it must reject, because another rule protects them.
 	hasFewerRejectRules := len(next.Closings) < len(old.Closings)
 	if allowListChanged || hasFewerRejectRules {
 		return false
@@ -173,11 +173,11 @@ func keepsChecks(old, next *model.Route) bool {
 	if old.Checks == "" {
 		return true
 	}
-	// The route's checks are listed in one text, so a substring test allows next to have additional checks.
+	// Route.Checks lists a route's checks in one string, so a substring test allows next to have additional checks.
 	if !strings.Contains(next.Checks, old.Checks) {
 		return false
 	}
-	// That text has only the names of policies and Secrets. A change of their content, such as another password, shows in the filters.
+	// That string has only the names of policies and Secrets. A change of their content, such as another password, shows in the filters.
 	for _, f := range old.Filters {
 		if isCheck(f) && !slices.ContainsFunc(next.Filters, func(other model.Filter) bool { return sameFilter(f, other) }) {
 			return false
@@ -188,7 +188,7 @@ func keepsChecks(old, next *model.Route) bool {
 
 // isCheck reports whether a filter is of a kind that controls access.
 func isCheck(f model.Filter) bool {
-	for _, kind := range all.Kinds() {
+	for _, kind := range all.Kinds() { // The package "all" lists every kind of filter.
 		controlsAccess := kind.Access != filter.NeverRestricts
 		if controlsAccess && kind.Prototype.Kind() == f.Kind() { // Prototype is an empty filter of this kind
 			return true
@@ -346,7 +346,8 @@ func (s gatewayState) canServe(r *model.Route) bool {
 	return slices.ContainsFunc(r.Backends, func(b model.Backend) bool { return hasUsableEndpoint(s.result.Model.UpstreamNamed(b.Upstream)) })
 }
 
-// compareLogins checks the Secrets of OpenID Connect clients. The key of the login cookies is derived from their content.
+// compareLogins checks the Secrets of OpenID Connect clients. The key of the login cookies is derived from a Secret's cookieKey, or from
+// its clientSecret if it has no cookieKey.
 func (c *comparison) compareLogins() {
 	cookieKey := func(s *snapshot.Secret) string {
 		return cmp.Or(strings.TrimSpace(string(s.Data["cookieKey"])), strings.TrimSpace(string(s.Data["clientSecret"])))

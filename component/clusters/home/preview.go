@@ -38,6 +38,7 @@ type preview struct {
 // and ConfigMaps are fetched only once a build has found a reference to them, so it repeats the build until no new references appear.
 func (k *Coordinator) preview(ctx context.Context, name string) (*preview, error) {
 	c := k.host.CurrentConfig()
+	// Watch the named cluster with the settings that the daemon would use for its home.
 	watch, err := kubewatch.New(assemble.HomeWatch(*c, homeKubeconfig(c, name), k.host.Version))
 	if err != nil {
 		return nil, err
@@ -100,8 +101,8 @@ func awaitObjects(ctx context.Context, watch *kubewatch.Source, secrets, configM
 	}
 }
 
-// compare builds the objects of the named cluster as the daemon would, including the handover, and compares the result with the
-// current configuration.
+// compare builds the objects of the named cluster as the daemon would, including the handover, and compares the result with the baseline,
+// which is what the proxy serves now.
 func (k *Coordinator) compare(ctx context.Context, name string, objects *snapshot.Snapshot) (*preview, error) {
 	baseline, err := k.daemon.CurrentBaseline(ctx)
 	if err != nil {
@@ -114,8 +115,9 @@ func (k *Coordinator) compare(ctx context.Context, name string, objects *snapsho
 	// succeeded, so the new handover is built on top of the active one.
 	activeHandover := k.layer.current.Load()
 	p.handover = activeHandover.next(current, objects, webhookSecret)
-	// The daemon passes a cluster's objects through layers that add to them, and k.layer is the one for the handover. Apply the new
-	// handover in its place, and then the later layers, which add ACME certificates, for example.
+	// The daemon passes a cluster's objects through a stack of layers, each of which adds or changes objects. k.layer is the layer that
+	// applies the active handover. Apply the new handover in its place. Then let PreviewAbove apply the layers after k.layer, which add ACME
+	// certificates, for example.
 	objects = withObjects(objects, p.handover.changesTo(objects))
 	objects = k.daemon.PreviewAbove(k.layer, objects)
 	oldHome := clusterNameOf(k.host.CurrentConfig(), current.objects.Kubeconfig)
@@ -134,7 +136,7 @@ func (k *Coordinator) compare(ctx context.Context, name string, objects *snapsho
 }
 
 // presentState returns what the gateway serves now. If the present home has never been read, only the assigned addresses are known, from
-// the file of last good state. The function then also returns a loss that says so.
+// the saved last good state. The function then also returns a Loss, which warns the user that the comparison is incomplete.
 func (k *Coordinator) presentState() (gatewayState, []Loss) {
 	loop := k.host.LoopStatus()
 	if loop.Result != nil && loop.Objects != nil {

@@ -16,24 +16,25 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// copyFormat is the prefix of storedHome.Scope. Increase it when the snapshot gains a field that controls access, so that an older
-// release rejects the copy instead of ignoring that field. readStoredHome must then convert the earlier formats.
+// copyFormat is the format version of the on-disk copy (storedHome), and the prefix of its field Scope. Increase it when the snapshot gains
+// a field that controls access, so that an older release rejects the copy instead of ignoring that field. readStoredHome must then convert
+// the earlier formats.
 const copyFormat = "format 1"
 
-// versionOfRelease04 matches what release 0.4 wrote in place of copyFormat, such as "0.4.0+1628.ga82aa044fea0". The match ends at the
-// "[" that begins the list of namespaces.
+// versionOfRelease04 matches the start of a Scope that release 0.4 has written. That release put its own version, such as
+// "0.4.0+1628.ga82aa044fea0", in place of copyFormat. The match ends before the "[" that begins the list of namespaces.
 var versionOfRelease04 = regexp.MustCompile(`^0\.4\.[^[]*`)
 
 // storedHome is an on-disk copy of the objects in the home, the Kubernetes cluster that defines the routes. The daemon uses the copy
 // if it starts while that cluster is down.
 type storedHome struct {
-	Scope string `json:"scope"` // the format, and which namespaces and kinds were read
-	// RulesDigest is a hash of the proxy's routes and other rules at the time when the copy was written.
+	Scope string `json:"scope"` // copyFormat, followed by the namespaces and kinds that were read
+	// RulesDigest is a hash of the proxy's configuration, without the upstreams, at the time when the copy was written.
 	RulesDigest string             `json:"rules"`
 	ReadAt      time.Time          `json:"readAt"`
 	Objects     *snapshot.Snapshot `json:"objects"`
-	// Secrets and PeerPasswords are stored separately, because a snapshot omits secret data from its JSON. The passwords are in the order
-	// of Objects.BGPPeers.
+	// Secrets and PeerPasswords are stored separately, because a snapshot omits secret data from its JSON. PeerPasswords[i] is the password of
+	// the BGP peer Objects.BGPPeers[i].
 	Secrets       []storedSecret      `json:"secrets,omitempty"`
 	PeerPasswords []map[string][]byte `json:"peerPasswords,omitempty"`
 }
@@ -44,6 +45,7 @@ type checksummed struct {
 	Home   json.RawMessage `json:"home"`
 }
 
+// write saves the copy. s is a value, so the changes below do not reach the caller.
 func (s storedHome) write(path string) error {
 	for _, secret := range s.Objects.Secrets {
 		s.Secrets = append(s.Secrets, storeSecret(secret))
@@ -83,7 +85,7 @@ func readStoredHome(path string) (*storedHome, error) {
 	if s.Objects == nil || len(s.PeerPasswords) != len(s.Objects.BGPPeers) {
 		return nil, errDamaged
 	}
-	s.Scope = versionOfRelease04.ReplaceAllLiteralString(s.Scope, copyFormat)
+	s.Scope = versionOfRelease04.ReplaceAllLiteralString(s.Scope, copyFormat) // a copy from release 0.4 is still usable
 	for _, secret := range s.Secrets {
 		s.Objects.Secrets = append(s.Objects.Secrets, secret.secret())
 	}
@@ -119,7 +121,8 @@ func rulesDigest(proxyObjects map[string]string) string {
 	return fmt.Sprintf("%x", hash.Sum(nil))
 }
 
-// sameRules reports whether two snapshots differ at most in endpoints and nodes, which never decide who gets access. old may be nil.
+// sameRules reports whether two snapshots are equal apart from their endpoints and nodes, which never decide who gets access. old may be
+// nil.
 func sameRules(old, next *snapshot.Snapshot) bool {
 	if old == nil || old.Kubeconfig != next.Kubeconfig {
 		return false
@@ -131,7 +134,7 @@ func sameRules(old, next *snapshot.Snapshot) bool {
 		if kind.Name == "EndpointSlice" || describesNodes {
 			continue
 		}
-		if same { // The callback runs for each object that was added, changed or removed.
+		if same { // EachChange calls the function for each added, changed or removed object. One call is enough to clear same.
 			kind.EachChange(old, next, func(snapshot.Key, snapshot.Object, snapshot.Object) { same = false })
 		}
 	}
@@ -139,7 +142,8 @@ func sameRules(old, next *snapshot.Snapshot) bool {
 }
 
 // withSecretsInUse returns the objects without the Secrets that the gateway does not need, such as the TLS keys of other programs.
-// s holds the cluster's objects and the result of building them. configured lists the Secrets that the configuration names.
+// s.objects holds the cluster's objects, and s.result holds the model that was built from them. configured lists the Secrets that
+// headgate's configuration names.
 func withSecretsInUse(s gatewayState, configured []snapshot.Key) *snapshot.Snapshot {
 	used := map[string]bool{} // by "namespace/name", which is also the ID of a certificate from a Secret
 	for _, key := range slices.Concat(configured, s.result.BackendSecrets, s.result.CertificateSecrets) {

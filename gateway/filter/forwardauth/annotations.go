@@ -28,7 +28,8 @@ type settings struct {
 	NoGlobal        bool           // enable-global-auth is "false"
 }
 
-// CompatibilityNotes lists, for each annotation, how it differs from ingress-nginx and which test covers it.
+// CompatibilityNotes lists, for each annotation, how it differs from ingress-nginx and which test covers it. The first matching entry
+// applies.
 func CompatibilityNotes() []filter.CompatibilityNote {
 	return []filter.CompatibilityNote{
 		{Names: "auth-keepalive-share-vars", Test: "TestEveryAnnotationIsDocumentedAndParsesItsExample", Difference: filter.NoEffect},
@@ -50,7 +51,8 @@ func FromIngress(in *filter.Ingress) *Server {
 	if server == nil && in.GlobalAuth != nil && !optedOut {
 		server = ServerOf(in.GlobalAuth)
 		urlSetting = claim.Setting{Title: "setting globalAuth.url"}
-		// The fingerprint tells headgate whether an edit changes who has access. Opting into or out of globalAuth is such a change.
+		// headgate compares the AccessFingerprint of two versions of an Ingress to see whether an edit changes who has access. Opting into or out
+		// of globalAuth is such a change, so it must alter the fingerprint.
 		in.AccessFingerprint += " global"
 		if server == nil {
 			in.FailClosedReason = cmp.Or(in.FailClosedReason, "the setting globalAuth is invalid") // this reason makes the paths return 503
@@ -92,13 +94,16 @@ func ServerOf(v *annotations.Values) *Server {
 	if server.Cache.Key == "" {
 		server.Cache = Cache{}
 	} else if server.Cache.TTLs == nil {
-		server.Cache.TTLs, _ = parseCacheTimes(defaultCacheTimes)
+		server.Cache.TTLs, _ = parseCacheTimes(defaultCacheTimes) // the constant is valid
 	}
 	return &server
 }
 
-// Annotations declares auth-url and the related annotations. An invalid value of a DefaultIfInvalid annotation only causes a
-// warning, and the default applies.
+// Annotations declares auth-url and the related annotations. In each entry:
+//   - Doc, Values, Default and Example are the documentation.
+//   - Risk rates the harm that the annotation's author could do to other tenants.
+//   - DefaultIfInvalid means that an invalid value only causes a warning, and the default applies.
+//   - Parse validates a value and stores it. Helpers such as ParsedBy and Number validate, and pass the result to their last argument.
 func Annotations() []annotations.Annotation {
 	const maxIdleConnections = 1024
 	const maxRequests = 1_000_000
@@ -172,7 +177,7 @@ func Annotations() []annotations.Annotation {
 		Name:   "auth-keepalive-share-vars",
 		Doc:    "Not needed: the request to auth-url always has the variables of the client's request, and the same X-Request-ID.",
 		Values: annotations.BooleanValues, Default: "false", Example: "true", Risk: annotations.Low, DefaultIfInvalid: true,
-		Parse: annotations.Boolean(func(*settings, bool) {}),
+		Parse: annotations.Boolean(func(*settings, bool) {}), // the value is validated, but not used
 	}, {
 		Name: "auth-cache-key",
 		Doc: "Caches the answers of auth-url. Requests share an answer if they have the same key, rule, host, method, query, client address, " +

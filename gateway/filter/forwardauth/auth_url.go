@@ -14,7 +14,7 @@ import (
 	"headgate/gateway/problem"
 )
 
-// maxTimeout is how long ingress-nginx waits for an authentication server.
+// maxTimeout is the longest time that the auth-url of an Ingress may take to respond. ingress-nginx waits just as long.
 const maxTimeout = time.Minute
 
 // Server describes an external authentication server, as configured by the annotation auth-url. The proxy calls it for each
@@ -24,7 +24,7 @@ const maxTimeout = time.Minute
 type Server struct {
 	// Upstream is the server's upstream. It is "" if a route of this gateway itself serves the URL.
 	Upstream model.UpstreamID `json:"upstream,omitzero" show:"plain"`
-	// Class says in which Ingress class to look for that route.
+	// Class is the Ingress class in which to look for the route, if a route of this gateway serves the URL.
 	Class *model.ClassName `json:"class,omitzero" show:"plain"`
 	// For the URL https://auth.test/check?app=shop, TLS is true, Host is "auth.test" and Target is "/check?app=shop".
 	TLS       bool           `json:"tls"`
@@ -38,12 +38,12 @@ type Server struct {
 	// CopiedResponseHeaders lists the headers that are copied from the server's response to the backend request.
 	// The client's own headers of these names are removed.
 	CopiedResponseHeaders []string `json:"copied" show:"plain"`
-	// SnippetHeaders lists the response headers that snippets read with auth_request_set (model.Program.AuthVariables).
+	// SnippetHeaders lists the headers of the server's response that the Ingress's nginx snippets read with the directive auth_request_set.
 	// The names are in lower case, with "_" instead of "-".
 	SnippetHeaders []string `json:"kept,omitzero" show:"plain"`
 	// SignIn is where clients are redirected instead of getting 401.
 	SignIn model.Template `json:"signIn,omitzero" show:"url"`
-	// AlwaysSetCookie passes the server's cookies to the client with errors, too.
+	// AlwaysSetCookie passes the server's cookies to the client with error responses too, not only with successes and redirects.
 	AlwaysSetCookie bool `json:"alwaysCookie"`
 	// RelaysDenials passes the server's responses with a status from 300 to 499 to the client unchanged. Only a policy can set it.
 	RelaysDenials bool `json:"relays,omitzero"`
@@ -55,7 +55,7 @@ type Server struct {
 	URL *claim.URL `json:"-"`
 	// HeadersConfigMap names a ConfigMap with more headers.
 	HeadersConfigMap claim.Ref `json:"-"`
-	// These identify the annotations or policy fields, for error messages.
+	// URLSetting and HeadersSetting name the annotation or policy field that has set URL and HeadersConfigMap, for error messages.
 	URLSetting, HeadersSetting claim.Setting `json:"-"`
 }
 
@@ -101,12 +101,13 @@ func NewServer(url *claim.URL, signIn string) (_ *Server, err error) {
 }
 
 // Resolve returns a copy of s in which the URL is resolved to an upstream, and the headers from the ConfigMap are filled in.
-// env looks up Kubernetes objects, and describes the user of the server: one path (env.Path) of an Ingress (env.Claim), or a policy.
+// env looks up Kubernetes objects, and says where the server is configured. For an Ingress, env.Claim is the Ingress, and env.Path and
+// env.Route describe one of its paths. For a policy, env.Path and env.Route are nil.
 func (s Server) Resolve(env *filter.Env) (*Server, error) {
 	remote, problems, err := env.ResolveRemoteURL(s.URL, s.URLSetting)
 	for _, p := range problems {
 		p.Message = s.URLSetting.Title + ": " + p.Message
-		// For an Ingress, tell the user that its paths fail closed. For a policy, env.Path and env.Route are nil.
+		// For an Ingress, tell the user that its paths fail closed.
 		if err != nil && env.Path != nil {
 			p = p.WithOutcome(problem.PathsClosed)
 		}
@@ -129,7 +130,8 @@ func (s Server) Resolve(env *filter.Env) (*Server, error) {
 		}
 	}
 	if s.Cache.Key != "" {
-		// Only an Ingress can set a cache key, so env.Path is not nil. Hash the Ingress's name, the path's match and all settings.
+		// Only an Ingress can set a cache key, so env.Path is not nil. The scope is a hash of the Ingress's name, of everything that decides
+		// which requests match the path, and of all settings in s.
 		match := &env.Path.Match
 		s.Cache.Scope = filter.Hash(fmt.Appendf(nil, "%s %q %t %t %q %s",
 			env.Claim.Key(), match.Value, match.Exact, match.Regex, match.When, filter.Encode(s)))
@@ -143,8 +145,9 @@ func (s Server) allHeaders(env *filter.Env) ([]headerPair, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Many paths share this result, so it is cached for each version of the ConfigMap. It also depends on s.Headers, but a slice cannot
-	// be part of a cache key. Parsing an Ingress creates both s.Headers and s.URL anew, so the pointer s.URL identifies s.Headers too.
+	// Many paths need the same list, so ParseOnce caches it for each version of the ConfigMap. The list also depends on s.Headers, so
+	// ParseOnce needs an additional cache key for them. A slice cannot be a key, so the pointer s.URL stands in for it. That works because
+	// s.URL and s.Headers are always allocated together, whenever an Ingress is parsed.
 	ownHeadersIdentity := s.URL
 	headers, err := filter.ParseOnce(env, configMap, ownHeadersIdentity, func() ([]headerPair, error) {
 		var headers []headerPair
@@ -158,13 +161,13 @@ func (s Server) allHeaders(env *filter.Env) ([]headerPair, error) {
 		return append(headers, s.Headers...), nil
 	})
 	if err != nil {
-		return nil, env.RefuseConfigMap(configMap.Key, s.HeadersSetting, err.Error())
+		return nil, env.RefuseConfigMap(configMap.Key, s.HeadersSetting, err.Error()) // reports the problem, and returns an error
 	}
 	return headers, nil
 }
 
-// Describe lists the settings for display. Add takes a name, the value and the default. filter.Number formats a number, or returns its
-// second argument for 0.
+// Describe lists the settings for display. Add takes a name, the value and the default. AddComputed adds a value that headgate has derived,
+// and AddSecret adds one that is never shown. filter.Number formats a number, or returns its second argument for 0.
 func (s Server) Describe() filter.Settings {
 	var times []string
 	for _, t := range s.Cache.TTLs {

@@ -1,5 +1,6 @@
-// Package forwardauth implements external authentication, in which another server approves each request. It serves the annotation
-// auth-url, as part of the filter in package basicauth, and Gateway API's ExternalAuth, which uses Envoy's ext_authz protocols.
+// Package forwardauth implements external authentication, in which another server approves each request. There are two ways to configure
+// it. The annotation auth-url is parsed here, and runs as part of the filter in package basicauth. Gateway API's ExternalAuth is a filter
+// of its own, and uses Envoy's ext_authz protocols.
 package forwardauth
 
 import (
@@ -21,9 +22,10 @@ func Kind() filter.Kind {
 		Prototype: Filter{},                // identifies the Go type of the settings
 		Access:    filter.Restricts,        // The filter is an access check.
 		Module:    "forwardauth.ext_authz", // the Lua module that runs it
-		// FieldsIrrelevantToAccess names the JSON fields that do not change who is admitted. Both belong to call.Call.
+		// FieldsIrrelevantToAccess names the JSON fields that do not change who is admitted: the rewritten path, and the nginx location that
+		// forwards the call. Both are part of the call.Call in a Check.
 		FieldsIrrelevantToAccess: []string{"path", "profile"},
-		GatewayAPI:               filter.Reads(gatewayv1.HTTPRouteFilterExternalAuth, fromRule),
+		GatewayAPI:               filter.Reads(gatewayv1.HTTPRouteFilterExternalAuth, fromRule), // fromRule parses filters of this type
 	}
 }
 
@@ -39,10 +41,11 @@ func (f Filter) ReadsBody() bool {
 
 // Check describes the call to one authentication server.
 type Check struct {
-	// Call identifies the server (Callee), and says which changes by the rule's earlier filters it sees.
+	// Call.Callee identifies the server. The rest of Call records how the rule's earlier filters have changed the request's path and headers,
+	// because the server must see the changed request.
 	call.Call
 	GRPC bool `json:"grpc"`
-	// Prefix is prepended to the request's path with the HTTP protocol. It is percent-encoded and does not end in a slash.
+	// Prefix is put before the request's path if the server uses HTTP and not gRPC. It is percent-encoded and does not end in a slash.
 	Prefix string `json:"prefix,omitzero" show:"plain"`
 	// Headers lists the request headers that are sent to the server. Copied lists the headers that are copied from the server's
 	// HTTP response to the backend request. The names are in lower case, and an empty list means all headers.
@@ -56,7 +59,7 @@ func (Filter) Kind() string { return "ext_authz" }
 
 // fromRule validates the ExternalAuth filter of a route's rule, and adds it to the rule.
 func fromRule(r *filter.Rule, config *gatewayv1.HTTPExternalAuthFilter) {
-	// readHeaderNames validates the names and converts them to lower case.
+	// readHeaderNames validates the names and converts them to lower case. field says where the list is, for error messages.
 	readHeaderNames := func(field string, list []string) []string {
 		names := filter.Tokens(r, field, list)
 		// A valid name has no spaces, so joining and splitting only serves to convert all names at once.
@@ -75,6 +78,7 @@ func fromRule(r *filter.Rule, config *gatewayv1.HTTPExternalAuthFilter) {
 	case config.ExternalAuthProtocol == gatewayv1.HTTPRouteExternalAuthHTTPProtocol && config.GRPCAuthConfig == nil:
 		http := filter.ValueOr(config.HTTPAuthConfig, gatewayv1.HTTPAuthConfig{})
 		check.Prefix = strings.TrimRight(rewrite.ReadPath(r, ".http.path", http.Path), "/")
+		// The Authorization header is always sent, even if allowedHeaders does not list it.
 		check.Headers = append(readHeaderNames(".http.allowedHeaders", http.AllowedRequestHeaders), "authorization")
 		check.Copied = readHeaderNames(".http.allowedResponseHeaders", http.AllowedResponseHeaders)
 	default:
@@ -87,11 +91,11 @@ func fromRule(r *filter.Rule, config *gatewayv1.HTTPExternalAuthFilter) {
 	r.Add(Filter{[]Check{check}})
 }
 
-// MergeAfter implements filter.Merger. It appends this filter's checks to the earlier ones. Each new check sees the request
-// as the earlier filters have changed it.
+// MergeAfter implements filter.Merger. before holds the filters that precede f in the rule. If one of them is an ExternalAuth filter, the
+// result has its checks, followed by those of f. Each check of f sees the request as the earlier filters have changed it.
 func (f Filter) MergeAfter(before []model.Filter) filter.Filter {
 	merged, _ := model.FilterOf[Filter](before)
-	merged.Checks = slices.Clip(merged.Checks)
+	merged.Checks = slices.Clip(merged.Checks) // makes append copy the slice, so that the earlier filter stays unchanged
 	for _, check := range f.Checks {
 		check.ApplyEarlierFilters(before)
 		merged.Checks = append(merged.Checks, check)

@@ -16,8 +16,9 @@ import (
 // This file parses the values of the annotations for external authentication, such as auth-signin and auth-cache-duration.
 // A model.Template is a string with nginx variables, such as "https://${host}/login", that the proxy expands for each request.
 
-// withReturnAddress appends the request's URL to the sign-in URL as the query parameter param, unless that is already set.
-// As in ingress-nginx, it is appended even after a fragment, where single-page applications read it.
+// withReturnAddress appends the request's URL to the sign-in URL as the query parameter param, unless the sign-in URL already sets that
+// parameter. For example, /login becomes /login?rd=<the request's URL>. As in ingress-nginx, the parameter is appended even after a
+// fragment, where single-page applications read it.
 func withReturnAddress(signIn model.Template, param string) model.Template {
 	if signIn == "" {
 		return ""

@@ -37,11 +37,12 @@ type Filter struct {
 	To model.Template `json:"to,omitzero" show:"url"`
 	// Host redirects to the same URL on another host.
 	Host model.HostName `json:"host,omitzero" show:"plain"`
-	// Relative sends a path as it is, without the scheme and host of the request.
+	// Relative applies if To is a path. The Location header then has only that path, without the scheme and host of the request.
 	Relative bool `json:"relative"`
 	URL      *URL `json:"url,omitzero"`
-	// HidesChecks is set if this is the redirect of the annotation app-root, and it has replaced a rule for "/" that had access checks.
-	// The proxy then refuses a request such as "/public/..;/", which matches another rule but which a backend could read as "/".
+	// HidesChecks is set if this is the redirect of the annotation app-root, and it has replaced a rule for "/" that had access checks. The
+	// proxy then refuses requests that could reach "/" in another way. For example, "/public/..;/" matches an open rule for /public, but a
+	// backend could read it as "/".
 	HidesChecks bool `json:"hidesChecks,omitzero"`
 }
 
@@ -71,7 +72,8 @@ func (f Filter) MergeAfter(before []model.Filter) filter.Filter {
 	return f
 }
 
-// Describe lists the settings for display, each with its name, value and default. filter.ValueOr dereferences a pointer that may be nil.
+// Describe lists the settings for display, each with its name, value and default. filter.ValueOr dereferences a pointer, with a default for
+// nil. filter.Number formats a number, or returns its second argument for 0.
 func (f Filter) Describe() filter.Settings {
 	u := filter.ValueOr(f.URL, URL{})
 	return filter.Settings{}.
@@ -93,6 +95,7 @@ func fromRule(r *filter.Rule, in *gatewayv1.HTTPRequestRedirectFilter) {
 	to := &URL{Scheme: model.Scheme(filter.ValueOr(in.Scheme, "")), Host: rewrite.ReadHost(r, in.Hostname)}
 	if in.Path != nil {
 		path := *in.Path
+		// A valid filter sets only one of these two fields. Its query and fragment, if any, move into `to`.
 		path.ReplaceFullPath = to.extractQueryAndFragment(r, path.ReplaceFullPath)
 		path.ReplacePrefixMatch = to.extractQueryAndFragment(r, path.ReplacePrefixMatch)
 		to.Path = rewrite.ReadModifier(r, &path)

@@ -1,8 +1,8 @@
 --- A faster replacement for ngx.var. LuaJIT can compile these functions, and they hash the name of a variable only once.
 --
--- The function behind ngx.var ends in a tail call, which LuaJIT cannot compile when a trace starts there. After some attempts,
--- LuaJIT blacklists that function and its callers. A request then costs 1.36 times the CPU of a static nginx, instead of 1.16 times.
--- For the same reason, hot functions write `local n = tonumber(x); return n` instead of `return tonumber(x)`.
+-- The function behind ngx.var ends in a tail call, which LuaJIT cannot compile when a trace starts there. After some attempts, LuaJIT
+-- blacklists that function and its callers. A request then costs 1.36 times the CPU of a static nginx, instead of 1.16 times. The functions
+-- below avoid tail calls for the same reason. They write `local n = tonumber(x); return n` instead of `return tonumber(x)`.
 local bit = require "bit"
 local ffi = require "ffi"
 local clear_table = require "table.clear"
@@ -17,6 +17,7 @@ local _M = {}
 -- headgate_name is an ngx_str_t, followed by the hash of the name and by the variable's index (-1 if it has no index).
 -- headgate_value is ngx_http_variable_value_t. Its field `bits` holds a 28-bit length and four flags. We mask them by hand,
 -- because LuaJIT does not compile access to bit-fields.
+-- pcall ignores the error that occurs if these types are already declared.
 pcall(ffi.cdef, [[
 typedef struct { size_t length; const char *text; uintptr_t hash; int index; } headgate_name;
 typedef struct { uint32_t bits; unsigned char *data; } headgate_value;
@@ -128,7 +129,8 @@ function _M.open(deps)
         name_struct.hash = C.ngx_hash_key(name, #name)
         name_struct.index = -1
         name_structs[name] = name_struct
-        -- Try three times, because other workers may change a counter such as $connections_active between the two reads.
+        -- Run the self-test up to three times, because other workers may change a counter such as $connections_active between our read and
+        -- that of ngx.var.
         if use_ffi then
             use_ffi = matches_ngx_var(name, name_struct) or matches_ngx_var(name, name_struct) or matches_ngx_var(name, name_struct)
         end
@@ -214,19 +216,20 @@ function _M.open(deps)
         local name_struct = name_structs[name] or cache_name(name)
         local request_uri = name_structs.request_uri or cache_name("request_uri")
         local length = #value
-        -- Writing directly requires that both variables are indexed, and memory for the value. Otherwise use ngx.var.
+        -- Writing directly needs memory for the value. It also needs the indexes of this variable and of $request_uri, whose slot is the
+        -- starting point for finding this variable's slot. Otherwise use ngx.var.
         local both_indexed = use_ffi and name_struct.index >= 0 and request_uri.index >= 0
         local data = both_indexed and deps.allocate(length)
         if not data then
             var[name] = tostring(value)
             return
         end
-        -- Reading the variable would return its slot, but nginx would first evaluate the old value, which is about to be replaced.
-        -- So start from the slot of another variable: if $request_uri has index 4 and this variable has 7, go 3 slots further.
+        -- Reading the variable would return its slot too, but nginx would first evaluate the old value, which is about to be replaced. So
+        -- compute the address: if $request_uri has index 4 and this variable has 7, its slot is 3 slots after that of $request_uri.
         local slot = read_raw_value(request_uri) + (name_struct.index - request_uri.index)
         if not keep_existing or band(slot.bits, VALID) == 0 then
             ffi.copy(data, value, length)
-            slot.bits = VALID + length
+            slot.bits = VALID + length -- sets the flag VALID and the length, and clears the other flags
             slot.data = data
         end
     end

@@ -6,13 +6,13 @@ local span = require "headgate.ffi.span"
 local _M = {}
 
 local PREFIX = "/.well-known/acme-challenge/"
--- The "." in "/.well-known". Comparing this one byte rules out nearly all other paths cheaply.
+-- The "." in "/.well-known", which is the second byte. Comparing this one byte rules out nearly all other paths cheaply.
 local DOT = PREFIX:byte(2)
 local MAX_TOKEN_BYTES = 256
 -- All tokens are stored under this shared dict key as one JSON object, because there are few and they are replaced together.
 -- The object maps "<hostname>/<token>" to the response body.
 local TOKENS_KEY = "acme"
-local ALPN_EXTENSION = 16
+local ALPN_EXTENSION = 16 -- the number of the TLS extension in which a client lists its application protocols
 -- The extension's value if the only protocol is acme-tls/1 (RFC 8737): the list's length (11), the name's length (10) and the name.
 local ACME_PROTOCOL_LIST = "\0\11\10acme-tls/1"
 
@@ -46,7 +46,8 @@ end
 function _M.around(route, deps)
     local ngx, get = deps.ngx, deps.get
 
-    -- Return the response body for a challenge path, or nil if the token is unknown or must not be served here.
+    -- Return the response body for a challenge path, which ACME calls the key authorization. Return nil if the token is unknown or must not
+    -- be served here. `path` is a string or a span (a view of nginx's memory), which tostring() converts.
     local function find_key_authorization(path)
         if #path > #PREFIX + MAX_TOKEN_BYTES or tostring(path:sub(1, #PREFIX)) ~= PREFIX then
             return nil
@@ -62,7 +63,7 @@ function _M.around(route, deps)
     end
 
     return function(scheme)
-        -- A span points into nginx's memory, which avoids creating a Lua string for every request. tostring() converts it.
+        -- span.of points into nginx's memory, which avoids creating a Lua string for every request.
         local path = get("uri", span.of)
         local key_authorization = path and path:byte(2) == DOT and find_key_authorization(path)
         if not key_authorization then
@@ -76,16 +77,17 @@ function _M.around(route, deps)
 end
 
 --- Wrap the ClientHello handler so that TLS-ALPN-01 connections go to the daemon.
--- @tparam function hand_over function(recipient), passes the client's socket to another process
--- @tparam function withheld function(name), as for around()
+-- @tparam function next_handler the ClientHello handler for all other connections
+-- @tparam function hand_over function(recipient), passes the client's socket to another process. The recipient "acme" is the daemon.
+-- @tparam function is_in_other_class function(name), as in the deps of around()
 -- @treturn function
-function _M.before_hello(next_handler, hand_over, withheld)
+function _M.before_hello(next_handler, hand_over, is_in_other_class)
     local clienthello = require "ngx.ssl.clienthello"
     local extension = clienthello.get_client_hello_ext
     return function()
         if extension(ALPN_EXTENSION) == ACME_PROTOCOL_LIST then
             local name = normalize_name(clienthello.get_client_hello_server_name())
-            if not withheld(name) then
+            if not is_in_other_class(name) then
                 return hand_over("acme")
             end
         end

@@ -35,16 +35,18 @@ local SOL_SOCKET, SCM_RIGHTS, EPOLL_CTL_DEL, ENOENT = 1, 1, 2, 2
 -- The highest descriptor to try when searching for the epoll instance. Its number is low, because it is created before any connection.
 local MAX_EPOLL_FD = 8192
 
--- The arguments of sendmsg(), which all calls share. `rights` is a control message with one descriptor, so it ends after fd.
+-- The arguments of sendmsg(), which all calls share. `rights` is the control message. Its first field is its length, which is the size of
+-- the struct up to the end of `fd`, without padding.
 local iovec = ffi.new("headgate_iovec")
 local rights = ffi.new("headgate_rights",
     ffi.offsetof("headgate_rights", "fd") + ffi.sizeof("int"), SOL_SOCKET, SCM_RIGHTS)
 -- The values follow the order of the fields: no destination address (nil, 0), one part (iovec, 1), and the control message.
 local header = ffi.new("headgate_message", nil, 0, iovec, 1, rights, ffi.sizeof(rights))
-local epoll_fd = 0
+local epoll_fd = 0 -- the epoll instance once it has been found; the search starts here
 
---- Remove a socket from the worker's epoll instance. nginx relies on close() for that, which only works for the last copy of a socket.
--- nginx does not expose its epoll descriptor, so try descriptors until epoll_ctl accepts one, and remember it.
+--- Remove a socket from the worker's epoll instance. nginx relies on close() for that. But close() removes a socket from epoll only if no
+-- other descriptor refers to it, and the receiving process is going to have one. nginx does not expose its epoll descriptor, so try
+-- descriptors until epoll_ctl accepts one, and remember it.
 function _M.unwatch(fd)
     for candidate = epoll_fd, MAX_EPOLL_FD do
         -- ENOENT also proves that the candidate is an epoll instance: it just was not watching the socket.

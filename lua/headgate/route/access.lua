@@ -5,17 +5,20 @@
 --
 -- The checks are grouped into a linked list of steps, for example:
 --   the Gateway's rate limits -> the Gateway's login -> the route's IP allow-list -> PASSED
--- r.step records how far the request r has come, so that exit.lua can verify that it has reached PASSED before it is forwarded.
+-- r.step records how far the request r has come, so that exit.lua can verify that the request has reached PASSED before it is forwarded. A
+-- check rejects a request with r:answer(status, reason for the logs), and returns true if it has responded.
 local chain = require "headgate.route.chain"
 local exceptions = require "headgate.pdk.exceptions"
 
---- The owner numbers must match filter.Owner in Go. The Gateway is 2 and the ListenerSet is 3.
+--- The numbers of the owners, which must match filter.Owner in Go. CONFIGURATION is headgate.yaml. This file needs no names for the Gateway
+-- (2) and the ListenerSet (3).
 local _M = { CONFIGURATION = 1, ROUTE = 4 }
 
 -- The end of every list of steps. A step has an owner, a position in the running order, a function run(r), and the next step.
 local PASSED = { owner = math.huge, position = math.huge }
 _M.PASSED = PASSED
 
+-- A check that has the signature of a filter's hook. Its first argument, the filter's settings, is not needed.
 local function check_ip_allow_list(_, r)
     -- r:admitted() looks up the client IP in the route's allow-list. It returns nil if the list has not been loaded.
     local admitted = r:admitted()
@@ -29,22 +32,22 @@ end
 --- Wrap a filter's "limit" hook, so that fetching an error page does not count as a second request.
 --
 -- Suppose that the backend responds with 404, and a snippet has "error_page 404 /missing". The request then restarts with the path
--- /missing, and meets the checks again. It skips the rate limits from annotations, as it would in nginx. It skips the rate limits of
--- a policy only if it had passed them before the restart.
+-- /missing, and meets the checks again. It skips the rate limits from annotations, as it would in nginx. It skips the rate limits of a
+-- policy only if it had passed them before the restart. `position` is the position of the step that contains this limit.
 local function skip_limit_for_error_page(filter, position)
     local limit = filter.hooks.limit
     return function(conf, r)
         if r.fetches_error_page then
             local passed_before = r.step_before_restart and r.step_before_restart.position > position
             if passed_before or not filter.is_from_policy then
-                return false
+                return false -- skip the limit, and let the request continue
             end
         end
         return limit(conf, r)
     end
 end
 
---- Append the hook `name` of each filter that belongs to the step's owner to step.run.
+--- Add hooks to step.run. From each filter that has the same owner as the step, take the hook with the given name, if there is one.
 local function add_hooks(step, filters, name)
     for _, filter in ipairs(filters) do
         local hook = filter.owner == step.owner and filter.hooks[name]
@@ -52,7 +55,7 @@ local function add_hooks(step, filters, name)
             if name == "limit" then
                 hook = skip_limit_for_error_page(filter, step.position)
             end
-            -- chain returns a function that calls the earlier hooks and then this hook, until a hook responds.
+            -- chain returns a function that calls the earlier hooks and then this hook. It stops as soon as a hook has responded.
             step.run = chain(step.run, hook, filter.conf)
         end
     end
@@ -77,7 +80,7 @@ function _M.build(filters, allow_list_owner)
         end
         add_hooks(checks, filters, "access")
 
-        for _, step in ipairs({ checks, limits }) do
+        for _, step in ipairs({ checks, limits }) do -- `limits` is put in front last, so it runs first
             if step.run then
                 step.next = first
                 first = step
@@ -90,8 +93,8 @@ end
 --- Decide whether the `except` list of a policy exempts the request. This runs once, before the first check, so that all checks
 -- of the policy agree even if a filter changes the request later. r.explaining is true for a dry run by `headgate explain`.
 function _M.decide_exemption(entry, r)
-    -- entry holds a policy's name and its `except` list. Suppose that the list has /public, but the route rewrites /public/admin to
-    -- the protected /admin. Then no exception is found, and lost_by_rewrite is true.
+    -- `entry` holds a policy's name and its `except` list. lost_by_rewrite is true if only a path rewrite prevents the exemption. For
+    -- example, the list has /public, but the route rewrites /public/admin to the protected path /admin.
     local exception, lost_by_rewrite = exceptions.find(entry, r)
     if exception then
         r.exemptions = r.exemptions or {}
@@ -114,8 +117,8 @@ function _M.decide_exemption(entry, r)
     end
 end
 
---- Run `step` and its successors, until a check responds (true) or the steps up to last_owner are done (false).
--- The owner of PASSED is infinite, so the recursion always ends there.
+--- Run `step` and its successors. Return true as soon as a check has responded, and false once the steps of all owners up to last_owner are
+-- done. The owner of PASSED is infinite, so the recursion ends there at the latest.
 local function run_from(step, r, last_owner)
     r.step = step
     if step.owner > last_owner then
@@ -133,7 +136,7 @@ end
 function _M.run(r, last_owner)
     -- The plan is the compiled form of the route's filters. Its first_step is the result of build().
     local plan = r.route.plan
-    if plan.decide_exemptions then
+    if plan.decide_exemptions then -- calls decide_exemption for each policy that has an `except` list
         plan.decide_exemptions(r)
     end
     return run_from(plan.first_step, r, last_owner)

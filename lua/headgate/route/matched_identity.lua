@@ -1,9 +1,9 @@
 --- Keeps a forged identity header from selecting a rule of an HTTPRoute.
 --
--- For example, a policy has "forward: {X-User: sub}", and a rule sends "X-User: ann" to an admin
--- backend. Rules are matched before any check runs, so bob can select that rule by sending the
--- header himself. This module remembers what the match has seen, and compares it with the identity
--- that the policy has verified.
+-- For example, a policy has "forward: {X-User: sub}", which passes the token's claim "sub" to the backend in the header X-User. And a rule
+-- sends requests with "X-User: ann" to an admin backend. Rules are matched before any check runs, so bob can select that rule by sending
+-- the header himself. This module remembers the header values that the client has sent, and later compares them with the identity that the
+-- policy has verified.
 local header_variable = require("headgate.http.text").header_variable
 
 local _M = {}
@@ -13,7 +13,8 @@ local NONE = {}
 -- the header, so there is no verified value to compare with.
 local NO_CLAIM = ""
 
---- @treturn string|nil the lower-case name of the forwarded header that an nginx variable reads: "x-user" for "http_x_user"
+--- Look for a header that the route's policies forward, and that the given nginx variable reads.
+-- @treturn string|nil the header's name in lower case, such as "x-user" for the variable "http_x_user"
 local function forwarded_header(route, variable)
     -- route.steps holds the route's filters. The filter "forward" lists the policies that pass identity headers to the backend.
     local forward = route.steps and route.steps.forward
@@ -43,7 +44,7 @@ function _M.mark(route, rule)
     end
 end
 
---- Store the client's values in r.claimed_identity. Call this before any header is removed.
+--- Store the client's values of those headers in r.claimed_identity, where `r` is the request. Call this before any header is removed.
 function _M.remember(r)
     r.claimed_identity = {}
     for name, variable in pairs(r.route.matched_identity) do

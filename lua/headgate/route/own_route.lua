@@ -2,8 +2,8 @@
 -- If the subrequest went through a listener, it would lose the headers that describe the client. It would also come from the
 -- gateway's own address, which an IP allow-list may trust.
 --
--- Two routes are involved. A client asks for /app, whose route (r.route) has an authentication filter. That filter sends the
--- subrequest for /oauth2/auth, which matches the second route (`route`).
+-- Two routes are involved. A client asks for /app, whose route has an authentication filter. That filter sends the subrequest for
+-- /oauth2/auth, which matches a second route. Below, `r` is the client's request, `r.route` is the first route, and `route` is the second.
 local filter_list = require "headgate.route.filter_list"
 local rewrite = require "headgate.http.rewrite"
 local split = require "headgate.route.split"
@@ -13,8 +13,8 @@ local find, gsub, match = string.find, string.gsub, string.match
 local _M = {}
 
 local NONE = {}
--- A direct subrequest runs none of its route's filters, so each of them must be safe to skip. This maps a filter's name to true if it
--- always is, or to a function that decides.
+-- A subrequest that goes directly to the backend runs none of the second route's filters, so each of them must be safe to skip. SKIPPABLE
+-- maps a filter's name to true if skipping is always safe, to a function that decides, or to nil if it is never safe.
 local SKIPPABLE = {}
 for _, filter in ipairs(filter_list) do
     SKIPPABLE[filter.name] = filter.skippable or filter.handler.skippable
@@ -27,7 +27,9 @@ local function why_unusable(route, r, path)
     -- If the route's Service does not exist, its error_pages filter sends requests to the default backend instead. That backend may
     -- respond with 200, which must not count as successful authentication.
     local service_is_missing = (filters.error_pages or NONE).missing
-    local rejects_all_requests = route.unavailable == true -- other values only mark a route that needs more than plain proxying
+    -- route.unavailable is true if the route fails closed. The field can also have other values, which do not mean that requests are
+    -- rejected. They only mark a route that needs more than plain proxying.
+    local rejects_all_requests = route.unavailable == true
     local has_backend = route.backend or route.backends
     if rejects_all_requests or service_is_missing or not has_backend then
         return "has no backend"
@@ -35,7 +37,7 @@ local function why_unusable(route, r, path)
     for filter_name, conf in pairs(filters) do
         local skip_rule = SKIPPABLE[filter_name]
         local may_skip = skip_rule == true
-        if skip_rule and not may_skip then
+        if skip_rule and not may_skip then -- skip_rule is a function
             -- The function also gets the filter's settings on the client's route, to see whether the client has passed the same check.
             may_skip = skip_rule(conf, r.route.steps[filter_name], path, r)
         end
@@ -61,8 +63,9 @@ end
 -- @tparam string hostname the hostname in the URL
 -- @tparam table subrequest
 -- @tparam table r the client's request
--- @tparam string|nil class an Ingress class can have an IP address and routes of its own. This names the class to whose address the
---   hostname resolves. It is "" for the address that the other classes share, and nil to use the class of the client's request.
+-- @tparam string|nil class the Ingress class in which to look for the route. A class can have an IP address and routes of its own, so
+--   this is the class to whose address the hostname resolves. It is "" for the address that the remaining classes share, and nil to use
+--   the class of the client's request.
 -- @treturn[1] string the ID of the upstream
 -- @treturn[2] nil
 -- @treturn[2] string error
@@ -93,6 +96,7 @@ function _M.find(deps, hostname, subrequest, r, class)
     if reason then
         return nil, "it leads to a route of this gateway that " .. reason
     end
+    -- Apply the route's path rewrite, if it has one. `captures` holds the groups of a path that is a regular expression.
     if route.rewrite then
         local new_path, query = rewrite.build(route.rewrite, captures, ngx.escape_uri)
         query = rewrite.join_query(query or "", args)

@@ -15,13 +15,14 @@ local valid, is_sampled = traceparent.valid, traceparent.sampled
 
 local _M = {}
 
-local NO_ROUTE = { label = "" }
+local NO_ROUTE = { label = "" } -- stands in for the route of a request that has matched none
 local SWITCHING_PROTOCOLS = 101
 -- Length limits for values that clients control.
 local PATH_BYTES = 512
 local VARIABLE_BYTES = 1024
 local TRACEPARENT_BYTES = 55 -- the standard fields of a traceparent header
 
+-- __asm__ binds a private name to the C function, so that other modules may declare gettimeofday with other types.
 pcall(ffi.cdef, [[
 typedef struct { long seconds, micros; } headgate_timeval;
 int headgate_gettimeofday(headgate_timeval *time, void *zone) __asm__("gettimeofday");
@@ -131,7 +132,7 @@ end
 --   settings: the tracing configuration
 --   dict, later: the queue to the daemon, and a function that starts timers (outbox.lua)
 --   get, append: read an nginx variable, or append it to a buffer
---   handover: provides the current request's key (place), route label and upstream
+--   handover: its functions place(), label() and upstream() return a key for the current request, its metrics label and its upstream
 --   req: ngx.req
 --   may_have: a fast test that returns false if a request header is certainly absent
 --   ids: generates traceparent headers
@@ -162,7 +163,8 @@ function _M.new(deps)
     -- @treturn string|nil why the request is sampled; nil if it is not
     local function sampling_reason(route, parent)
         if parent and settings.parent_based then
-            -- Follow the parent's decision. Beyond the normal ratio, a rate limit keeps clients from having everything sampled.
+            -- Follow the parent's decision. A client could thus have all its requests sampled, so those beyond the normal ratio are subject
+            -- to a rate limit.
             if not is_sampled(parent) then
                 return nil
             end
@@ -196,13 +198,13 @@ function _M.new(deps)
     function self.begin(route)
         route = route or NO_ROUTE
         local request_key = get_request_key()
-        -- X-Accel-Redirect brings a request here again.
+        -- Skip a request that is known already, because X-Accel-Redirect brings a request here a second time.
         if routes_by_request[request_key] or not is_route_traced(settings, route) then
             return
         end
         routes_by_request[request_key] = route
         local header = may_have("traceparent") and get("http_traceparent")
-        local filters = route.steps
+        local filters = route.steps -- the route's filters, by name
         local forces_new_trace = filters and filters.new_trace
         local trusted = (trust_on_all_routes or route.traceTrust) and not forces_new_trace
         local parent
@@ -210,8 +212,10 @@ function _M.new(deps)
             parent = header
         end
         local reason = sampling_reason(route, parent)
+        -- If the parent is trusted but the request is not sampled, keep the client's header. With a new header, the backend's span would
+        -- refer to a parent span that we do not export.
         if parent and not reason then
-            return -- keep the header, because the backend's span must not refer to a parent span that we do not export
+            return
         end
         local must_replace = reason -- the request is sampled
             or header -- the client's header has not become the parent, so it is invalid or untrusted

@@ -1,6 +1,7 @@
 --- Multi-probe consistent hashing (Appleton and O'Reilly, 2015). Each peer (endpoint) has a few points on a ring of 2^32 positions.
 -- A key probes the ring at many positions, and goes to the peer whose point follows one of the probes most closely.
--- For example, peer A has a point at 100 and peer B has one at 500. A key with probes at 40 and 490 goes to B, because 10 is less than 60.
+-- For example, peer A has a point at 100 and peer B has one at 500. A key has probes at 40 and 490. A's point follows the first probe at a
+-- distance of 60, and B's point follows the second at a distance of 10. So the key goes to B.
 --
 -- Adding a peer only moves keys to that peer, and the keys of a removed or unavailable peer spread evenly over the others.
 -- The result depends only on the current peers, so all workers and edge hosts agree. Eight points and 16 probes spread keys as evenly
@@ -36,7 +37,7 @@ local MAX_POINTS_FACTOR = 32
 local MAX_POINTS = 131072
 -- Hash constants: 2^32 divided by the golden ratio, and the two multipliers of MurmurHash3's finalizer.
 local GOLDEN, MIX_1, MIX_2 = 0x9E3779B9, 0x85EBCA6B, 0xC2B2AE35
-local FNV_START, FNV_PRIME = 0x811C9DC5, 0x01000193
+local FNV_START, FNV_PRIME = 0x811C9DC5, 0x01000193 -- the constants of the 32-bit FNV-1a hash
 
 --- Return the low 32 bits of a product. It multiplies in two halves, because a Lua number has only 53 bits of precision.
 local function multiply(a, b)
@@ -89,8 +90,9 @@ local function point_counter(peers)
         return function() return BASE_POINTS end
     end
     local max_total_points = max(MAX_POINTS, BASE_POINTS * #peers)
-    -- base_weight is the weight that earns BASE_POINTS points. Normally it is the greatest common divisor, so the weights 10 and 30
-    -- give 8 and 24 points. It is raised if the heaviest peer or the whole ring would get too many points.
+    -- base_weight is the weight that earns BASE_POINTS points. Normally it is the greatest common divisor, so the weights 10 and 30 give 8
+    -- and 24 points. A higher base_weight gives fewer points. So it has two lower bounds, which keep the heaviest peer and the whole ring
+    -- within their limits.
     local minimum_for_heaviest_peer = largest / MAX_POINTS_FACTOR
     local minimum_for_ring = sum * BASE_POINTS / max_total_points
     local base_weight = max(divisor, minimum_for_heaviest_peer, minimum_for_ring)
@@ -103,6 +105,8 @@ local function ketama_point_count()
     return ketama.POINTS
 end
 
+--- Report whether the previous ring has the same peers in the same order, so that its points can be reused. The weights and pods are
+-- compared with the previous ring's own copies, because a configuration update changes the peer tables in place.
 local function has_same_peers(self, previous)
     local peers = self.peers
     if not previous or previous.is_ketama ~= self.is_ketama or #previous.peers ~= #peers then
@@ -152,7 +156,7 @@ local function build_ring(self, hash)
     while bucket_count < count do
         bucket_count = bucket_count * 2
     end
-    -- First pass: compute the position of every point, and count the points of bucket s in bucket_starts[s + 1].
+    -- First pass: compute the position of every point. Count the points of each bucket b in bucket_starts[b + 1].
     local positions = new_array("uint32_t[?]", count)
     local point_index = 0
     local bucket_starts = new_array("int32_t[?]", bucket_count + 1)
@@ -176,8 +180,8 @@ local function build_ring(self, hash)
             bucket_starts[bucket + 1] = bucket_starts[bucket + 1] + 1
         end
     end
-    -- Sum up the counts, so that bucket_starts[s] becomes the index of the first point of bucket s.
-    -- For example, with 2, 0 and 1 points in the first three, { 0, 2, 0, 1 } becomes { 0, 2, 2, 3 }.
+    -- Sum up the counts, so that bucket_starts[b] becomes the index of the first point of bucket b. For example, if three buckets have 2, 0
+    -- and 1 points, { 0, 2, 0, 1 } becomes { 0, 2, 2, 3 }.
     for i = 1, bucket_count do
         bucket_starts[i] = bucket_starts[i] + bucket_starts[i - 1]
     end
@@ -279,12 +283,12 @@ local function closest_peer(self, key_hash)
     return self.owners[closest_point_index]
 end
 
---- Report whether a peer may receive a key. A peer in slow start receives only the fraction peer.share of its keys.
--- self.excluded_in_lookup excludes the peers that the current call of ranked() has already passed over.
+--- Report whether a peer may receive a key. A peer in slow start receives only the fraction peer.share of its keys. The peers that the
+-- current call of ranked() has already passed over are excluded. ctx is the request's state, with the set of addresses that it has `tried`.
 local function may_receive_key(self, peer_index, key_hash, ctx, ignore_slow_start)
     local peer = self.peers[peer_index]
-    -- Normally a peer is available if this request has not tried it and it is not blocked, for example after failures (eligible).
-    -- A sticky session is more patient: it stays with a peer that only hangs briefly, as in a garbage collection (resumable).
+    -- eligible() is true if this request has not tried the peer, and the peer is not blocked, for example after failures. A sticky session
+    -- also accepts a peer for which resumable() is true: one that only hangs briefly, as in a garbage collection.
     local available = eligible(peer, ctx)
     if not available and self.sticky then
         available = resumable(peer, ctx.tried)
@@ -352,7 +356,7 @@ end
 --   any    true if blocked peers may be chosen too
 -- @treturn table|nil peer; nil when no peer is available
 function _M:winner(key, ctx)
-    self.lookup_number = self.lookup_number + 1
+    self.lookup_number = self.lookup_number + 1 -- ends the exclusions of the previous lookup
     local peer_index = choose_peer(self, self.hash(key), ctx)
     return peer_index and self.peers[peer_index]
 end

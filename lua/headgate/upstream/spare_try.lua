@@ -1,9 +1,11 @@
 --- Detects whether this nginx build retries a request by itself after a keepalive connection was dropped.
 --
--- A backend may close a keepalive connection just as a request is sent over it. nginx normally grants one extra try for that, but
--- some OpenResty builds cancel that try, and balancer.lua must then ask for it. The test uses the internal server at retry.sock,
--- which proxies /ask to its own location /answer. Only /answer closes reused connections, so the test's connection to /ask stays open.
--- The proxied request then either gets the extra (spare) try or ends with 502. `granted` is one test's result, and `given` stores it.
+-- A backend may close a keepalive connection just as a request is sent over it. nginx normally grants one extra (spare) try for that. Some
+-- OpenResty builds cancel that try, and balancer.lua must then ask for it.
+--
+-- The test provokes this situation with the internal server at retry.sock. It requests /ask, which the server proxies to its own location
+-- /answer. /answer closes a connection that is being reused. The proxied request then either gets the extra try or ends with 502. The
+-- test's own connection to /ask stays open.
 local find, sub = string.find, string.sub
 
 local _M = {}
@@ -15,7 +17,7 @@ local TIMEOUT_MS = 5000
 local REQUEST = "GET /ask HTTP/1.1\r\nHost: retry\r\n\r\n"
 
 --- Send one request. The response header Tries lists nginx's tries, separated by commas.
--- @treturn boolean|nil whether there was a second try; nil if none was needed
+-- @treturn boolean|nil true if nginx made a second try, false if it responded with 502, and nil if the first try succeeded
 -- @treturn boolean whether a response arrived
 local function send_request(socket)
     local line = socket:send(REQUEST) and socket:receive()
@@ -36,8 +38,8 @@ local function send_request(socket)
 end
 
 --- Send up to two requests over one connection, so that the same worker handles both. Usually the first request leaves a keepalive
--- connection in that worker's pool, and the second fails on it. The test of another worker may use that connection first,
--- and this test is then inconclusive.
+-- connection to /answer in that worker's pool, and the second request fails on that connection. If another worker's test uses the
+-- connection in between, this test is inconclusive.
 -- @treturn boolean|nil whether nginx grants the extra try; nil if the test was inconclusive
 local function run_test(tcp, path)
     local socket = tcp()
@@ -66,7 +68,7 @@ end
 --   tick()     runs the test if it is due. Call it once a second from code that may yield.
 --   balance()  the balancer phase of the nginx upstream that connects to retry.sock
 function _M.new(deps)
-    local self = { given = true }
+    local self = { given = true } -- assume nginx's normal behavior until a test shows otherwise
     local next_test_at = 0
 
     function self.tick()

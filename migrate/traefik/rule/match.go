@@ -18,7 +18,8 @@ type Match struct {
 	// affects whether two matches overlap or cover each other.
 	ClientIP        string
 	DeniedClientIPs []string
-	// OmittedMatcher describes a matcher that Gateway API cannot express, if any. Without it, the match includes too many requests.
+	// OmittedMatcher describes a matcher that Gateway API cannot express, if the rule has one. That matcher is left out, so the match includes
+	// more requests than the rule does.
 	OmittedMatcher string
 
 	// FromNegatedMethod is true if the match comes from a negation such as !Method(`GET`), which is expanded into one match for each other
@@ -80,7 +81,7 @@ func (h Host) intersect(other Host) (Host, bool) {
 	case otherMayBeNarrower && h.includesInTraefik(other):
 		return other, true
 	}
-	return h, other.includesInTraefik(h)
+	return h, other.includesInTraefik(h) // Either h is the narrower host, or the two do not overlap.
 }
 
 // Intersect returns a match for the requests that satisfy both matches. found is false if there are certainly no such requests.
@@ -154,7 +155,8 @@ func (m Match) coversIgnoringPath(other Match) bool {
 	return coversMethod && isSubset(m.Headers, other.Headers) && isSubset(m.Query, other.Query)
 }
 
-// complement returns the alternatives that match all other requests. m must come from a single matcher.
+// complement returns the alternatives that together match all requests that m does not match. m must come from a single matcher, so only
+// one of its fields is set.
 func (m Match) complement() (all []Match) {
 	switch {
 	case m.Host != Host{}:
@@ -175,9 +177,9 @@ func (m Match) complement() (all []Match) {
 	return all
 }
 
-// resolveHost applies the host conditions that Gateway API cannot express. For an exact host, they can be decided now: for
-// Host(`a.test`) && !Host(`b.test`), the negation is simply dropped, and with !Host(`a.test`) the result is false. For any other host,
-// the conditions are recorded in OmittedMatcher.
+// resolveHost applies the host conditions that Gateway API cannot express, and returns false if no request can match. For an exact host,
+// the conditions can be decided at once. In Host(`a.test`) && !Host(`b.test`), the negation is always true and is dropped. Host(`a.test`)
+// && !Host(`a.test`) matches nothing. For any other host, the conditions are recorded in OmittedMatcher.
 func (m Match) resolveHost() (Match, bool) {
 	excluded := false
 	switch {

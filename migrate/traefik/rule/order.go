@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// Two orders matter in this file. "Priority" is Traefik's order, and says which target should get a request. "Rank" is the order of
-// Gateway API, and says which match would really get it. A claim "steals" a request that it wins by rank although it loses by priority.
+// Two orders matter in this file. "Priority" is Traefik's order, and says which target should get a request. "Rank" is the order of Gateway
+// API, and says which match would really get it. A match "steals" a request if it wins by rank although it loses by priority.
 //
 // A Match is a set of requests, given by host, path, method, headers and query. One match "covers" another if it contains all of
 // the other's requests. A Path is the set of paths that satisfy all of its required matchers and none of its excluded matchers.
@@ -24,9 +24,10 @@ type Claim[T any] struct {
 // Order translates explicit priorities into the precedence of Gateway API, where the most specific match wins. It takes claims sorted
 // by descending priority, and returns claims that send each request to the same target in Gateway API.
 //
-// A claim that would never receive a request is dropped. A claim that would beat one of higher priority is narrowed, or else an extra
-// claim is added for their overlap. For example, if "POST" has priority over the more specific "/api", Order adds "POST /api" for the
-// first target. Overlaps are left alone if interchangeable reports that either target is acceptable.
+// A claim that would never receive a request is dropped. A claim that would steal requests is narrowed. If that is impossible, an extra
+// claim gives the overlap to the target of higher priority. For example, "POST" goes to target A and has priority over "/api", which goes
+// to B but ranks higher. Order then adds "POST /api" for A. An overlap is left alone if interchangeable reports that either target is
+// acceptable.
 func Order[T any](claims []Claim[T], interchangeable func(first, second T) bool) []Claim[T] {
 	o := &ordering[T]{interchangeable: interchangeable}
 	for i, c := range claims {
@@ -34,14 +35,16 @@ func Order[T any](claims []Claim[T], interchangeable func(first, second T) bool)
 		o.add(c)
 	}
 	// Traefik's prefix /a/ becomes Gateway API's prefix /a, which also matches the bare path /a. In Traefik, that path goes to some other
-	// claim, such as the one for /. Give it back to that claim.
+	// claim, such as the one for /. The loop below finds such prefixes, and gives the bare path back to the other claim.
 	for _, c := range slices.Clone(o.claims) {
 		if kind, text := c.Path.ToGatewayAPI(); kind == SegmentPrefix && !c.Path.Has(text) {
-			// Treat the extra path as a claim of the lowest priority, so that every other claim is protected from it.
+			// Describe the bare path as a claim of the lowest priority. This claim is never added. It only serves to find the claims from which it
+			// would steal, so that those get extra claims.
 			barePath := c
 			barePath.Path = NewPath(Exact, text)
 			barePath.position = math.MaxInt
-			// It competes with the rank of the prefix, and must not win even against an otherwise interchangeable target.
+			// In Gateway API, the bare path is matched by c, so it competes with c's rank. It must not win even against a target that is otherwise
+			// interchangeable.
 			neverInterchangeable := func(_, _ T) bool { return false }
 			o.addOverlapClaims(&barePath, c.rank(), neverInterchangeable)
 		}
@@ -75,10 +78,12 @@ func steals[T any](c *Claim[T], rank []int, higher *Claim[T]) (Match, bool) {
 		return Match{}, false
 	}
 	overlap, found := higher.Intersect(c.Match)
+	// Intersect compares hosts as Traefik does, and Includes compares them as Gateway API does. c cannot steal a request that its hostname
+	// does not match in Gateway API.
 	if !found || !c.Host.Includes(overlap.Host.Name) {
 		return overlap, false
 	}
-	// c wins the overlap if it ranks at least as high. It also wins if, in Gateway API, only its own hostname covers the overlap.
+	// c wins the overlap if it ranks at least as high. It also wins if the other claim's hostname does not match the overlap in Gateway API.
 	onlyOwnHostCovers := !higher.Host.Includes(overlap.Host.Name)
 	return overlap, onlyOwnHostCovers || slices.Compare(rank, higher.rank()) >= 0
 }
@@ -88,7 +93,8 @@ func steals[T any](c *Claim[T], rank []int, higher *Claim[T]) (Match, bool) {
 func (o *ordering[T]) add(c Claim[T]) {
 	for i := range o.claims {
 		existing := &o.claims[i]
-		// Only a claim of the same or a higher priority whose other conditions cover c can make c redundant, or narrow its path.
+		// Skip a claim of lower priority. Also skip one whose host, method, headers or query do not cover those of c. Neither can make c
+		// redundant, or narrow its path.
 		if existing.position > c.position || !existing.coversIgnoringPath(c.Match) {
 			continue
 		}
@@ -98,8 +104,8 @@ func (o *ordering[T]) add(c Claim[T]) {
 		if _, stolen := steals(&c, c.rank(), existing); !stolen || o.interchangeable(existing.Target, c.Target) {
 			continue
 		}
-		// Exclude the existing claim's paths from c. If that really makes c smaller, start over with the result, because its longer
-		// pattern may outrank claims that were already checked.
+		// c steals from the existing claim, so exclude that claim's paths from c. If this really makes c smaller, start over with the narrowed
+		// claim, because its longer regular expression may outrank claims that were already checked.
 		if narrowed, ok := c.Path.subtract(existing.Path); ok && !narrowed.covers(c.Path) {
 			c.Path = narrowed
 			o.add(c)
@@ -119,7 +125,8 @@ func (o *ordering[T]) makesRedundant(existing, c *Claim[T]) bool {
 		// Both come from the same input claim. c is an extra claim for an overlap, and only helps if it ranks higher.
 		return slices.Compare(existing.rank(), c.rank()) >= 0
 	}
-	// By priority, the existing claim gets all requests of c. Keep c only if it may have them too, and is more specific.
+	// By priority, the existing claim gets all requests of c. So c is kept only if it matches fewer requests and either target is acceptable
+	// for them.
 	hasSameRequests := c.Covers(existing.Match)
 	return hasSameRequests || !o.interchangeable(existing.Target, c.Target)
 }
@@ -134,7 +141,8 @@ func (o *ordering[T]) addOverlapClaims(c *Claim[T], rank []int, interchangeable 
 			continue
 		}
 		higher := o.claims[i]
-		// A regular expression outranks a prefix and any shorter regular expression, but never an exact path.
+		// If the overlap does not outrank c, write its path as a long regular expression. That outranks a prefix and any shorter regular
+		// expression. It cannot outrank an exact path.
 		if kind, _ := c.Path.ToGatewayAPI(); kind != Exact && !outranksClaim(overlap) {
 			overlap.Path = intersectionAsLongPattern(higher.Path, c.Path)
 		}

@@ -34,8 +34,8 @@ func Parse(text string) ([]Match, error) {
 	}
 	var matches []Match
 	for _, m := range all {
-		// resolveHost drops an alternative whose host is excluded by a negation. splitStringPrefix turns Traefik's prefix /a into one match
-		// for /a and /a/b, and one for /ab.
+		// resolveHost reports false for an alternative whose host is excluded by a negation, so that one is dropped. Traefik's prefix /a also
+		// matches /ab, but Gateway API's prefix does not. So splitStringPrefix makes two matches of it: one for /a and /a/b, and one for /ab.
 		if m, found := m.resolveHost(); found {
 			matches = append(matches, m.splitStringPrefix()...)
 		}
@@ -76,11 +76,11 @@ func expandNegation(expr ast.Expr) ([]Match, error) {
 		return expandExpr(&ast.BinaryExpr{X: not(e.X), Op: opposite[e.Op], Y: not(e.Y)})
 	case *ast.UnaryExpr:
 		if e.Op == token.NOT {
-			return expandExpr(e.X)
+			return expandExpr(e.X) // a double negation
 		}
 	}
 	// What remains is a single matcher, which may have several alternatives: !Path(`/a`, `/b`) means !Path(`/a`) && !Path(`/b`).
-	// Start with the empty match, which takes all requests, and exclude each alternative.
+	// Start with the empty match, which takes all requests, and intersect it with the complement of each alternative.
 	matches, err := expandExpr(expr)
 	all := []Match{{}}
 	for i := 0; i < len(matches) && err == nil; i++ {
@@ -143,12 +143,12 @@ func parseMatcherValue(matcher, arg string) ([]Match, error) {
 		return parseHostRegexp(arg)
 	case "path", "pathprefix":
 		kind := StringPrefix
-		end := ""
+		end := "" // what follows the regular expression of a template: "$" for Path, and nothing for PathPrefix
 		if matcher == "path" {
 			kind = Exact
 			end = "$"
 		}
-		if templateVariable.MatchString(arg) {
+		if templateVariable.MatchString(arg) { // such as /users/{id}; a variable without its own pattern matches one segment
 			return parsePathRegexp("^" + templateToRegex(arg, "[^/]+") + end)
 		}
 		if !strings.HasPrefix(arg, "/") {
@@ -167,7 +167,8 @@ func parseMatcherValue(matcher, arg string) ([]Match, error) {
 	return nil, errors.New("there is no such matcher")
 }
 
-// queryArgsAsPairs rewrites the short forms Query(`name=value`) and Query(`name`) as alternating names and values.
+// queryArgsAsPairs rewrites the short forms of Query as alternating names and values. Query(`a=1`, `b=2`) gives a, 1, b, 2, and Query(`a`)
+// gives a and the empty value.
 func queryArgsAsPairs(args []string) []string {
 	if strings.Contains(args[0], "=") {
 		var pairs []string
@@ -195,11 +196,12 @@ func parseConditions(matcher string, args []string) ([]Match, error) {
 	if len(args)%2 == 1 {
 		return nil, fmt.Errorf("%s needs a name and a value", matcher)
 	}
-	// An empty value matches any value in a regex and in Traefik 2's Headers. In Header and Query, it matches only the empty value.
+	// An empty value matches any value in the matchers that end with Regexp, and in Traefik 2's Headers. In Header and Query, it matches only
+	// the empty value.
 	emptyMatchesAnyValue := baseName == "headers" || isRegex
 	var list []Condition
 	for pair := range slices.Chunk(args, 2) {
-		c := Condition{Name: pair[0], Value: pair[1], Regex: true}
+		c := Condition{Name: pair[0], Value: pair[1], Regex: true} // Every case below needs a regular expression, except the default.
 		switch {
 		case c.Value == "" && emptyMatchesAnyValue:
 			c.Value = ".*"
@@ -212,7 +214,7 @@ func parseConditions(matcher string, args []string) ([]Match, error) {
 			c.Value = toFullMatch(c.Value) // Traefik searches within the value, but Gateway API matches all of it.
 		case baseName == "query" && templateVariable.MatchString(c.Value):
 			c.Value = templateToRegex(c.Value, ".*")
-		default:
+		default: // a literal value
 			c.Regex = false
 		}
 		list = append(list, c)

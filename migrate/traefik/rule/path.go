@@ -18,11 +18,12 @@ const (
 	Pattern                    // The text is a regular expression.
 )
 
-// plainPath matches the paths that Gateway API accepts in an exact or prefix match, except for percent-encoded paths. No segment may
-// be empty or end with a dot, so /v1.0/users/ is plain, and /a//b and /a/.. are not.
+// plainPath matches the paths that Gateway API accepts in an exact or prefix match, except for percent-encoded paths. No segment may be
+// empty or end with a dot, which is why the second character class lacks the dot. So /v1.0/users/ is plain, and /a//b and /a/.. are not.
 var plainPath = regexp.MustCompile(`^(/[-\w~!$&'()*+,;=:@.]*[-\w~!$&'()*+,;=:@])*/?$`)
 
-// pathMatcher is a single condition on the path. Apart from patterns, the path sets of two matchers are either nested or disjoint.
+// pathMatcher is a single condition on the path. Two matchers that are not patterns never overlap partly: either one matches all paths of
+// the other, or they have no path in common.
 type pathMatcher struct {
 	kind Kind
 	text string
@@ -62,8 +63,8 @@ func (m pathMatcher) contains(other pathMatcher) bool {
 	if m.kind == StringPrefix {
 		return m.matches(other.literalPrefix)
 	}
-	// The other two kinds also depend on the character after m's text, so that character must be known. For example, the segment
-	// prefix /a contains all paths that begin with /a/, but not all that begin with /a, such as /ab.
+	// m is a SegmentPrefix or a PartialSegment. These also depend on the character after m's text, so that character must be known. For
+	// example, the segment prefix /a contains all paths that begin with /a/, but not all that begin with /a, such as /ab.
 	knowsNextCharacter := len(other.literalPrefix) > len(m.text)
 	return knowsNextCharacter && m.matches(other.literalPrefix)
 }
@@ -167,7 +168,8 @@ func (p Path) intersect(q Path) (both Path, found bool) {
 		if slices.ContainsFunc(both.required, matcher.isDisjoint) {
 			return both, false
 		}
-		// Of two nested matchers, keep only the narrower one.
+		// Of two nested matchers, keep only the narrower one. Skip this matcher if it contains one that was kept. Otherwise, it replaces the kept
+		// matchers that contain it.
 		if !slices.ContainsFunc(both.required, matcher.contains) {
 			both.required = slices.DeleteFunc(both.required, func(kept pathMatcher) bool { return kept.contains(matcher) })
 			both.required = append(both.required, matcher)
@@ -178,14 +180,14 @@ func (p Path) intersect(q Path) (both Path, found bool) {
 		if slices.ContainsFunc(both.required, matcher.contains) {
 			return both, false
 		}
-		if !both.excludes(matcher) {
+		if !both.excludes(matcher) { // otherwise the matcher is redundant
 			both.excluded = append(both.excluded, matcher)
 		}
 	}
 	return both, true
 }
 
-// excludes reports whether it is certain that no path in the set matches a.
+// excludes reports whether it is certain that the matcher a matches no path of the set.
 func (p Path) excludes(a pathMatcher) bool {
 	return slices.ContainsFunc(p.required, a.isDisjoint) || slices.ContainsFunc(p.excluded, func(b pathMatcher) bool { return b.contains(a) })
 }

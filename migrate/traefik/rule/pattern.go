@@ -36,7 +36,8 @@ var (
 	bracketed = regexp.MustCompile(`\\.|\[(\\.|[^\]\\])*\]|\([^()\[\\]*\)`)
 )
 
-// templateToRegex converts a Traefik 2 template, such as /users/{id:[0-9]+}. A variable without a pattern gets defaultPattern.
+// templateToRegex converts a Traefik 2 template, such as /users/{id:[0-9]+}, to a regular expression. A variable without a pattern gets
+// defaultPattern.
 func templateToRegex(text, defaultPattern string) (pattern string) {
 	for {
 		indexes := templateVariable.FindStringSubmatchIndex(text)
@@ -55,9 +56,10 @@ func templateToRegex(text, defaultPattern string) (pattern string) {
 	}
 }
 
-// toFullMatch converts a pattern that may match anywhere into one for the whole text. For example, `^/api` becomes `/api.*`.
+// toFullMatch converts a pattern that may match anywhere in a text into one that must match the whole text. For example, `^/api` becomes
+// `/api.*`.
 func toFullMatch(pattern string) string {
-	// Mask everything in brackets, so that only the operators at the top level remain.
+	// Replace each escape, character class and group with the letter x, so that only the operators at the top level remain.
 	topLevel := pattern
 	for bracketed.MatchString(topLevel) {
 		topLevel = bracketed.ReplaceAllString(topLevel, "x")
@@ -117,7 +119,7 @@ func outlinesOfNode(re *syntax.Regexp) []string {
 // outlinesOfClass expands a small character class into its characters, because the parser turns a|b into the class [ab].
 func outlinesOfClass(class *syntax.Regexp) (all []string) {
 	const maxCharacters = 4
-	for span := range slices.Chunk(class.Rune, 2) {
+	for span := range slices.Chunk(class.Rune, 2) { // class.Rune lists the first and last character of each range
 		first, last := span[0], span[1]
 		for r := first; r <= last; r++ {
 			all = append(all, string(r))
@@ -171,8 +173,8 @@ func concatOutlines(parts []*syntax.Regexp) []string {
 	return heads
 }
 
-// parseHost converts the argument of a Host matcher. A Host value has a hostname for Gateway API and, where that is only an
-// approximation, a regular expression for the names that Traefik accepts. The empty Match takes all requests.
+// parseHost converts the argument of a Host matcher. In the resulting Host, Name is the hostname for Gateway API. Where that is only an
+// approximation, traefikPattern matches the names that Traefik accepts. The empty Match takes all requests.
 func parseHost(name string) []Match {
 	name = strings.TrimSuffix(strings.ToLower(name), ".")
 	switch {
@@ -191,17 +193,20 @@ func parseHost(name string) []Match {
 	return []Match{{Host: Host{Name: name}}}
 }
 
-// parseHostRegexp converts a pattern into hostnames and wildcards. If that is impossible, it returns one match marked as complexHost.
+// parseHostRegexp converts a pattern into hostnames and wildcards, with one match for each. If that is impossible, it returns a single
+// match that is marked as complexHost.
 func parseHostRegexp(pattern string) (all []Match, _ error) {
 	re, err := regexp.Compile(pattern)
 	if err != nil {
 		return nil, errPattern
 	}
 	var names []string
+	// Take an unescaped dot literally. Ignore case and a missing or present "$".
 	simplifyMarks := strings.NewReplacer(markDot, ".", markIgnoreCase, "", markEnd, "")
 	for _, outline := range outlines(re) {
 		outline = simplifyMarks.Replace(strings.ToLower(outline))
 		text, anchored := strings.CutPrefix(outline, markBegin)
+		// rest is the outline without its leading wildcards.
 		switch rest := strings.TrimLeft(text, wildcardMarks); {
 		case rest == "": // .* matches all hosts.
 			names = append(names, "")
@@ -224,7 +229,7 @@ func parseHostRegexp(pattern string) (all []Match, _ error) {
 	return all, nil
 }
 
-// parsePathRegexp converts a pattern into up to eight exact paths and prefixes if it can, because Gateway API can rewrite only those.
+// parsePathRegexp converts a pattern into up to eight exact paths and prefixes if it can, because Gateway API can rewrite only such paths.
 // Otherwise it returns a single match with the regular expression.
 func parsePathRegexp(pattern string) (all []Match, _ error) {
 	re, err := regexp.Compile(pattern)
@@ -294,8 +299,8 @@ func commonLiteralStart(alternatives []string) string {
 
 // ExtractLiterals returns the literal hosts and paths in the pattern of a rewrite or redirect middleware. For example,
 // `^https://old\.example/docs/(.*)` gives "old.example" and "/docs/".
-// onlyWholeHosts is false if the pattern tests a part of the hostname, as `^https://www\..*` does. ok is false if a path is more than a
-// literal with an optional wildcard at its end.
+// onlyWholeHosts is false if the pattern tests only a part of the hostname, as `^https://www\..*` does. ok is false if a path is not a
+// literal with an optional wildcard at its end, or if the pattern has too many alternatives.
 func ExtractLiterals(re *regexp.Regexp) (hosts, paths []string, onlyWholeHosts, ok bool) {
 	alternatives := outlines(re)
 	onlyWholeHosts = true

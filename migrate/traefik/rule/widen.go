@@ -14,7 +14,7 @@ func Widen(text string) (all []Match) {
 	if matches, err := Parse(text); err == nil {
 		return matches
 	}
-	// Split the rule at its weakest operator, and widen each side separately.
+	// Split the rule at the operator with the lowest precedence, and widen each side separately.
 	if left, right, found := cutAtTopLevel(text, "||"); found {
 		return append(Widen(left), Widen(right)...)
 	}
@@ -23,7 +23,7 @@ func Widen(text string) (all []Match) {
 		if intersection, err := intersectAll(first, Widen(right)); err == nil {
 			return intersection
 		}
-		return first // The intersection is too large. One side alone still includes all its requests.
+		return first // The intersection has too many alternatives. The left side alone is wider, and so includes all of its requests.
 	}
 	if inner, found := strings.CutPrefix(text, "("); found {
 		return Widen(strings.TrimSuffix(inner, ")"))
@@ -42,8 +42,8 @@ func Widen(text string) (all []Match) {
 	return all
 }
 
-// hostCall captures the arguments of Host, HostHeader or HostSNI, as in Host(`a.test`, `b.test`). It is lenient: it accepts any kind
-// of quotes, and a missing closing parenthesis.
+// hostCall captures the arguments of Host, HostHeader or HostSNI, as in Host(`a.test`, `b.test`). It is lenient: it accepts any kind of
+// quotes. If the closing parenthesis is missing, the arguments end at "&" or at the end of the text.
 var hostCall = regexp.MustCompile("(?i)\\bHost(?:Header|SNI)?\\(([\\w.*`'\", -]+)(?:\\)|$|&)")
 
 // cutAtTopLevel splits text at the first occurrence of an operator outside quotes and parentheses.

@@ -25,7 +25,7 @@ func (s *Source) SetAdoption(a Adoption) {
 		sess.tables.setAdoption(a)
 		sess.startNeededWatches()
 	}
-	s.onSessionChange()
+	s.onSessionChange() // signals that the snapshot may have changed
 }
 
 // setAdoption passes the setting to a session's tables, which store the watched objects and build snapshots from them.
@@ -34,7 +34,7 @@ func (t *tables) setAdoption(a Adoption) {
 	defer t.mu.Unlock()
 	if t.adoption != a {
 		t.adoption = a
-		t.cachedSnapshot = nil // Discard the cached snapshot.
+		t.cachedSnapshot = nil // The snapshot depends on this setting, so it must be built again.
 	}
 }
 

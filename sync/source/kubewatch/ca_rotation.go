@@ -23,7 +23,7 @@ import (
 
 // This file follows a rotation of the cluster's CA. Kubernetes publishes the new CA in a ConfigMap of every namespace before the API
 // servers begin to use it, so a host can learn it over a connection that the old CA still verifies.
-// knownServers, which also remembers the cluster's API servers, saves that CA bundle to disk.
+// The type knownServers holds the learned CA bundle together with the list of the cluster's API servers, and saves both to disk.
 
 // maxConfigMapBytes is twice Kubernetes' size limit for a ConfigMap, which leaves room for the JSON encoding.
 const maxConfigMapBytes = 2 << 20
@@ -46,10 +46,11 @@ type learnedCABundle struct {
 	KubeconfigHashAtRotation string `json:"rotatedUnder,omitempty"`
 }
 
-// OwnNamespace returns the namespace of the kubeconfig's ServiceAccount. It returns "" if a rotation cannot be followed, because
-// the kubeconfig has no CA or names a proxy.
+// OwnNamespace returns the namespace from which to read the CA bundle: that of the kubeconfig's ServiceAccount. It returns "" if a rotation
+// cannot be followed, because the kubeconfig has no CA or names a proxy.
 func OwnNamespace(config *rest.Config) string {
-	// Failover between API servers has the same requirement: a direct connection that the cluster's own CA verifies.
+	// Following a rotation needs a direct connection that the cluster's own CA verifies. canFailOver checks exactly that, because a failover
+	// between API servers needs it too.
 	if !canFailOver(config) {
 		return ""
 	}
@@ -62,7 +63,7 @@ func ReadCABundle(ctx context.Context, config *rest.Config, client *http.Client,
 	if err != nil {
 		return "", err
 	}
-	// optionalRequest keeps a failure of this request from counting as a fault of the connection.
+	// The context key optionalRequest keeps a failure of this request from counting as a fault of the connection.
 	ctx, cancel := context.WithTimeout(context.WithValue(ctx, optionalRequest{}, true), optionalKindTimeout)
 	defer cancel()
 	address := server.JoinPath("/api/v1/namespaces", namespace, "configmaps", rbac.RootCAConfigMap)
@@ -152,7 +153,7 @@ func (k *knownServers) storeCABundle(file loadedKubeconfig, bundle string) {
 	}
 }
 
-// predatesRotation reports whether the cluster has added a CA since this kubeconfig came into use.
+// predatesRotation reports whether the cluster has added a CA while this very kubeconfig was in use.
 func (k *knownServers) predatesRotation(file loadedKubeconfig) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()

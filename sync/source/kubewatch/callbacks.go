@@ -14,8 +14,8 @@ type callbacks struct {
 	faultReason string
 }
 
-// recordFault records a connection fault, such as a broken watch. Call it before reacting to the fault, for example by listing the
-// objects again, so that anyone who sees the result also sees the fault.
+// recordFault records a connection fault, such as a broken watch. Call it before you react to the fault, for example before you list the
+// objects again. Anyone who sees the new list is then sure to see the fault too.
 func (c *callbacks) recordFault(reason string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

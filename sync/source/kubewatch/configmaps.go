@@ -21,7 +21,7 @@ const configMapKind = "ConfigMap"
 // only those that an object or the configuration refers to by name.
 type ConfigMaps struct{ source *Source }
 
-// ConfigMaps returns the selector of this Source.
+// ConfigMaps returns the object with which to choose the ConfigMaps that this Source reads.
 func (s *Source) ConfigMaps() ConfigMaps { return ConfigMaps{s} }
 
 // Want sets the ConfigMaps to watch, and reports whether all of them have been read, found missing or denied. A ConfigMap that cannot
@@ -31,7 +31,8 @@ func (c ConfigMaps) Want(keys []snapshot.Key) bool {
 	s.mu.Lock()
 	s.wantedConfigMaps = keys
 	s.mu.Unlock()
-	// A second session exists while a new connection is being prepared. Both get the keys, but only the one in use decides the result.
+	// A second session (connection to the cluster) exists while a replacement is being prepared. Both get the keys, but only the session in
+	// use decides the result.
 	current := s.current.Load()
 	allSettled := false
 	for _, sess := range s.sessions() {
@@ -63,14 +64,14 @@ type configMapWatch struct {
 	cancel context.CancelFunc
 	// synced is done when the ConfigMap has been read or found missing.
 	synced cache.DoneChecker
-	// settled is closed at that time too, but also if access is denied. There is then no point in waiting any longer.
+	// settled is closed when synced is done, but also if access is denied. In both cases, there is no point in waiting any longer.
 	settled chan struct{}
 }
 
 // start starts the watches, and waits up to namedTimeout for their first results.
 func (c *configMaps) start(ctx context.Context) {
 	c.mu.Lock()
-	// optionalRequest keeps a failure of these watches from counting as a fault of the connection.
+	// The context key optionalRequest keeps a failure of these watches from counting as a fault of the connection.
 	c.runCtx = context.WithValue(ctx, optionalRequest{}, true)
 	// Until a pinned ConfigMap has been read, a placeholder keeps it from looking deleted.
 	for _, key := range c.pinned {
@@ -115,10 +116,11 @@ func (c *configMaps) inherit(previous *snapshot.Snapshot) {
 	}
 }
 
-// syncWatches starts and stops watches to match the wanted ConfigMaps. The number of watches is limited, and is shared fairly among
-// namespaces. It returns a channel for each watch that has not settled yet. The caller holds c.mu.
+// syncWatches starts and stops watches to match the wanted ConfigMaps. It returns a channel for each watch that has not settled yet. The
+// caller holds c.mu.
 func (c *configMaps) syncWatches() (pending []<-chan struct{}) {
 	unpinned := slices.DeleteFunc(slices.Clone(c.wanted), c.isPinned)
+	// The number of watches is limited. shareWatches divides them fairly among the namespaces, and returns the set of keys to watch.
 	watched, overLimit := shareWatches(unpinned)
 	for _, key := range c.pinned {
 		watched[key] = struct{}{}
@@ -222,7 +224,8 @@ func (c *configMaps) copyFromStore(key snapshot.Key, store cache.Store) {
 	}
 }
 
-// markForbidden stores a placeholder for a ConfigMap that RBAC denies access to, unless an earlier version was read.
+// markForbidden stores a placeholder for a ConfigMap that RBAC denies access to. It keeps an earlier version that was read, and a
+// placeholder that already says Forbidden.
 func (c *configMaps) markForbidden(key snapshot.Key) {
 	c.warned.Do(func() {
 		c.session.log.Warn("named ConfigMaps cannot be read", "err", resourceRead{verb: "watch", resource: "configmaps"}.advice())

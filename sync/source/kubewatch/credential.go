@@ -26,10 +26,10 @@ type Credential struct {
 	Notice time.Duration
 }
 
-// credentialOf returns the token or the client certificate, whichever is due for a warning first. Credentials from an exec plugin
-// renew themselves, and have no known expiry.
+// credentialOf returns the token or the client certificate, whichever is due for a warning first. A credential from an exec plugin renews
+// itself and has no known expiry, so the result for it is the zero value.
 func credentialOf(config *rest.Config) Credential {
-	token, _ := TokenOf(config) // An unreadable token makes requests to the API server fail, which Health reports.
+	token, _ := TokenOf(config) // If the token file is unreadable, requests to the API server fail, and Source.Health reports that.
 	block, _ := pem.Decode(config.CertData)
 	if block == nil {
 		return token
@@ -38,10 +38,10 @@ func credentialOf(config *rest.Config) Credential {
 	if err != nil {
 		return token
 	}
-	tokenExpires := token.Kind != ""
+	tokenHasExpiry := token.Kind != ""
 	tokenWarningAt := token.Expires.Add(-token.Notice)
 	certificateWarningAt := leaf.NotAfter.Add(-ExpiryNotice)
-	if tokenExpires && tokenWarningAt.Before(certificateWarningAt) {
+	if tokenHasExpiry && tokenWarningAt.Before(certificateWarningAt) {
 		return token
 	}
 	return Credential{Kind: "client certificate", Expires: leaf.NotAfter, Notice: ExpiryNotice}
@@ -50,7 +50,8 @@ func credentialOf(config *rest.Config) Credential {
 // TokenOf returns the expiry of the kubeconfig's token. It fails only if the token file cannot be read.
 //
 // Another program may renew a token file, usually after 80% of the token's lifetime, as the kubelet does. So a token in a file causes a
-// warning only in the last tenth of its lifetime: 6 minutes for a token of one hour, and the full 30 days for a token of one year.
+// warning only in the last tenth of its lifetime, and at most ExpiryNotice ahead. That is 6 minutes for a token of one hour, and 30 days
+// for a token of one year.
 func TokenOf(config *rest.Config) (Credential, error) {
 	token, err := bearerToken(config)
 	if err != nil {

@@ -31,8 +31,9 @@ func ServedVersion(ctx context.Context, client kubernetes.Interface, kind snapsh
 	return ""
 }
 
-// versionsOf lists the API versions of a kind that headgate can read, preferred version first. For another product's policy, any
-// version in the cluster is acceptable.
+// versionsOf lists the API versions of a kind that headgate can read, preferred version first. For a policy or filter of another product (a
+// Foreign kind), any version in the cluster is acceptable. If the cluster cannot be asked, it falls back to the versions that headgate
+// knows.
 func versionsOf(ctx context.Context, client kubernetes.Interface, kind snapshot.Kind) (versions []string) {
 	if kind.Foreign() {
 		var group metav1.APIGroup
@@ -49,16 +50,17 @@ func versionsOf(ctx context.Context, client kubernetes.Interface, kind snapshot.
 // isServed reports whether the API server serves kind.Version. If discovery fails without a definite result, the kind is assumed to
 // exist.
 //
-// kind.RequiredSibling can name a second resource that must be served too. Calico needs this: its API group may come from CRDs, which
-// headgate reads, or from an aggregated API server, which only mirrors other objects. Only the CRDs include "ipamblocks".
+// kind.RequiredSibling can name a second resource that must be served too. Calico needs this, because its API group can have two sources.
+// headgate reads Calico's CRDs, but not Calico's aggregated API server, which only mirrors other objects. Only the CRDs include the
+// resource "ipamblocks", so that resource tells the two apart.
 func isServed(ctx context.Context, client kubernetes.Interface, kind snapshot.Kind) bool {
 	var served metav1.APIResourceList
 	if err := discover(ctx, client, &served, kind.Group, kind.Version); err != nil {
 		if apierrors.IsNotFound(err) {
 			return false
 		}
-		// If the main API server is ready, a 503 means that the group belongs to an aggregated API server that is down. So the CRDs are
-		// not installed.
+		// Any other error leaves the result in doubt, with one exception. If the main API server is ready, a 503 means that the group belongs to
+		// an aggregated API server that is down. The group then does not come from CRDs.
 		isAggregated := kind.RequiredSibling != "" && apierrors.IsServiceUnavailable(err) &&
 			checkReady(ctx, client.Discovery().RESTClient()) == nil
 		return !isAggregated

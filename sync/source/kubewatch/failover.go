@@ -23,7 +23,7 @@ const (
 // failoverRequest asks Run to replace a session (a Kubernetes client with its informers) whose API server has failed.
 type failoverRequest struct {
 	from *session
-	to   netip.AddrPort // the new server; in this file, the zero address means the server in the kubeconfig
+	to   netip.AddrPort // the new server. Throughout this file, the zero address means the server in the kubeconfig.
 }
 
 // searchServers looks for a working API server whenever the newest session fails a health check, until ctx ends.
@@ -50,7 +50,7 @@ func (s *Source) searchServers(ctx context.Context, failovers chan<- failoverReq
 		if recovered || !hasAlternative {
 			continue
 		}
-		// The server in use comes first, so that one lost packet does not make us read the whole cluster again.
+		// The server in use (newest.failoverServer) comes first, so that one lost packet does not make us read the whole cluster again.
 		preferred := slices.Concat([]netip.AddrPort{newest.failoverServer, kubeconfigServer}, others)
 		server, err := firstReady(ctx, newest.kubeconfig.config, preferred, s.log)
 		// Record whether the search has failed with at least one server whose certificate comes from an unknown CA.
@@ -114,11 +114,12 @@ func firstReady(ctx context.Context, config *rest.Config, servers []netip.AddrPo
 // probeServer asks for /readyz over a new connection, which is closed when ctx ends. The TLS handshake verifies the server before the
 // token or the client certificate is sent.
 func probeServer(ctx context.Context, config *rest.Config) error {
-	// net/http detaches a dial from its request, so a silent server would otherwise hold the connection beyond the probe.
+	// Dial with the probe's ctx, and close the connection when ctx ends. net/http lets a dial outlive its request, so a silent server would
+	// otherwise keep the connection open after the probe.
 	config.Dial = func(_ context.Context, network, address string) (net.Conn, error) {
 		conn, err := new(net.Dialer).DialContext(ctx, network, address)
 		if err == nil {
-			context.AfterFunc(ctx, func() { _ = conn.Close() }) // the result is already known
+			context.AfterFunc(ctx, func() { _ = conn.Close() }) // The probe is over by then, so an error does not matter.
 		}
 		return conn, err
 	}
@@ -129,8 +130,8 @@ func probeServer(ctx context.Context, config *rest.Config) error {
 	return checkReady(ctx, client.Discovery().RESTClient())
 }
 
-// WorkingServer provides failover for commands that connect only once. client is the result of ClientConfig, and is normally returned
-// as is. If its API server is down and a server from config.ServersFile works, the result is a copy that connects to that server.
+// WorkingServer provides failover for commands that connect only once. client is the result of ClientConfig. The returned configuration
+// normally names the same API server. If that server is down and a server from config.ServersFile works, it names the working server.
 func WorkingServer(ctx context.Context, config Config, client *rest.Config) *rest.Config {
 	log := slog.New(slog.DiscardHandler)
 	others := loadServers(config, log).failoverServers(client)

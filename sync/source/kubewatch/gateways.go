@@ -8,11 +8,7 @@ import (
 )
 
 // This file handles the Gateway API kinds, which are watched only once headgate has Gateways to serve. A session is one Kubernetes client
-// with its informers. Its tables store the objects that it has read, and produce snapshots of them. t.statuses holds the current
-// status of each Gateway API object, and t.unread holds the reason why a kind cannot be read, such as missing RBAC permissions.
-//
-// s.gatewayKinds and s.foreignFilterKinds are groups of watches that start on demand. s.foreignFilterKinds covers other products' objects
-// that routes can reference, such as Traefik's Middlewares.
+// with its informers. The session's tables store the objects that it has read, and produce snapshots of them.
 
 const (
 	gatewayClassKind = "GatewayClass"
@@ -28,10 +24,10 @@ func (s *Source) SetControllers(names []string) {
 		sess.tables.setControllers(names)
 		sess.startNeededWatches()
 	}
-	s.onSessionChange()
+	s.onSessionChange() // signals that the snapshot may have changed
 }
 
-// Observed returns the current status of a Gateway API object in the cluster, or nil if there is no such object.
+// Observed returns the status that a Gateway API object currently has in the cluster, or nil if there is no such object.
 func (s *Source) Observed(kind string, key snapshot.Key) *snapshot.ObservedStatus {
 	current := s.current.Load()
 	if current == nil {
@@ -43,8 +39,8 @@ func (s *Source) Observed(kind string, key snapshot.Key) *snapshot.ObservedStatu
 	return t.statuses[objectID{kind, key}]
 }
 
-// addGatewayKinds registers the kinds that are watched only after a GatewayClass of headgate appears. The watches then never stop,
-// because headgate must still remove its statuses after the last such class is deleted.
+// addGatewayKinds registers in s.gatewayKinds the kinds that are watched only after a GatewayClass of headgate appears. The watches then
+// never stop, because headgate must still remove its statuses after the last such class is deleted.
 func (s *session) addGatewayKinds(config Config) {
 	if !slices.Contains(config.Features, snapshot.GatewayClasses) {
 		return
@@ -57,7 +53,8 @@ func (s *session) addGatewayKinds(config Config) {
 	}
 }
 
-// startNeededWatches enables the watches on Gateway API kinds and on other products' filters, if they are now needed.
+// startNeededWatches starts two groups of watches, if they are needed: those on the Gateway API kinds, and those on other products' filters
+// that routes can reference, such as Traefik's Middlewares. A group's watches start when its method demand is called.
 func (s *session) startNeededWatches() {
 	if !s.readsGateways() && s.tables.usesGateways(s.tables.snapshot()) {
 		s.enableGatewayWatches()
@@ -76,7 +73,7 @@ func (t *tables) setControllers(names []string) {
 	defer t.mu.Unlock()
 	if !slices.Equal(t.controllers, names) {
 		t.controllers = names
-		t.cachedSnapshot = nil // Discard the cached snapshot.
+		t.cachedSnapshot = nil // The snapshot depends on the controller names, so it must be built again.
 	}
 }
 
@@ -118,9 +115,10 @@ func (t *tables) reportStatuses(changed func(kind string, key snapshot.Key)) {
 	}
 }
 
-// isWithheld reports whether the objects of a kind must be kept out of snapshots, because they or their policies are not fully listed.
-// With an incomplete list, a request could fall through to a route without authentication. A route without its policies could be
-// unprotected, or send plain text to a TLS backend. The caller holds t.mu.
+// isWithheld reports whether the objects of a kind must be kept out of snapshots. The caller holds t.mu. There are two reasons:
+//   - The kind has not been listed completely. If a route is missing, its requests could match another route that has no authentication.
+//   - The kind is a route, and the policies for routes have not been listed. The route could be unprotected, or send plain text to a TLS
+//     backend.
 func (t *tables) isWithheld(kind snapshot.Kind) bool {
 	if kind.Feature != snapshot.GatewayAPI && kind.Feature != snapshot.ReferenceGrants {
 		return false
@@ -132,10 +130,11 @@ func (t *tables) isWithheld(kind snapshot.Kind) bool {
 	return strings.HasSuffix(kind.Name, "Route") && slices.ContainsFunc(t.kinds, t.holdsRoutesBack)
 }
 
-// holdsRoutesBack reports whether routes must wait until a kind of policy has been listed. They always wait for BackendTLSPolicies.
-// For another product's policies, they wait only if the listing has failed with an error, and not if RBAC forbids it.
+// holdsRoutesBack reports whether routes must be withheld because the given kind of policy has not been listed yet. Routes always wait for
+// BackendTLSPolicies. They wait for another product's policies only if listing those has failed with an error, and not if RBAC forbids it.
 // The caller holds t.mu.
 func (t *tables) holdsRoutesBack(kind snapshot.Kind) bool {
+	// t.unread holds, for each kind that cannot be read, the reason why.
 	failedPolicy := kind.Feature == snapshot.ForeignPolicies && t.unread[kind.Name].Cause == snapshot.Failed
 	routesNeedIt := kind.Name == tlsPolicyKind || failedPolicy
 	return routesNeedIt && !t.knownKinds[kind.Name]
@@ -153,7 +152,7 @@ func (t *tables) gatewayFaults() (faults []snapshot.Fault) {
 			continue
 		}
 		if reason.Cause == snapshot.NotInstalled || reason == notListedYet(kind) {
-			continue // A kind that is not installed, or is still loading, is no fault.
+			continue // It is not a fault if a kind is not installed, or is still loading.
 		}
 		if reason.Cause == snapshot.Forbidden {
 			reason.Message = "headgate may not list and watch " + kind.Resource + ": run headgate rbac --gateway-api | kubectl apply -f -"
@@ -164,7 +163,7 @@ func (t *tables) gatewayFaults() (faults []snapshot.Fault) {
 			effect = "no route of Gateway API is served"
 		case kind.Foreign(): // a policy of another product
 			effect = "routes are open unless such a policy was read before"
-		case t.knownKinds[kind.Name]:
+		case t.knownKinds[kind.Name]: // the kind was readable earlier
 			effect = "those that were read last stay in force"
 		}
 		faults = append(faults, snapshot.Fault{

@@ -25,12 +25,12 @@ import (
 )
 
 const (
-	// An unresponsive API server is noticed within pollInterval plus pollTimeout. After a further delay (handoverDelay in
-	// vip/speaker), this host hands its virtual IPs to a healthier host. Keep two rules when you change these values:
+	// pollInterval and pollTimeout decide how soon an unresponsive API server is noticed: within their sum. After a further delay
+	// (handoverDelay in vip/speaker), this host hands its virtual IPs to a healthier host. Keep two rules when you change these values:
 	//   - handoverDelay must exceed pollInterval.
 	//   - pollInterval + pollTimeout + handoverDelay must stay well below the 15 s that such a handover may take.
 	pollInterval  = 3 * time.Second
-	retryInterval = time.Second
+	retryInterval = time.Second // replaces pollInterval after a failure
 	pollTimeout   = 3 * time.Second
 	// failuresToReport is how many polls must fail in a row, so that one lost packet does not count as an outage.
 	failuresToReport = 2
@@ -44,12 +44,12 @@ type healthMonitor struct {
 	log        *slog.Logger
 	kubeconfig string        // its path, for messages
 	pollNow    chan struct{} // capacity 1; triggers an immediate poll after a failed request
-	// recordFault is called for each sign of an unstable connection, such as a single failed request. That is weaker than being
-	// unhealthy, which takes failuresToReport failed polls in a row.
+	// recordFault is called for each sign of an unstable connection, such as a single failed request. A fault alone does not make the server
+	// unhealthy. That takes failuresToReport failed polls in a row.
 	recordFault func(reason string)
 	synced      atomic.Bool // true once the informers have finished their initial lists
-	// onRecovery is called when the server responds again after a failure, and after each further poll until it returns true.
-	// outage is true if the failure lasted long enough for the server to count as unhealthy.
+	// onRecovery is called when the server responds again after a failure. If it returns false, it is called again after the next successful
+	// poll. outage is true if the failure lasted long enough for the server to count as unhealthy.
 	onRecovery func(ctx context.Context, outage bool) bool
 	// onPollFailure is called after each failed poll. It must not block.
 	onPollFailure func()
@@ -211,7 +211,8 @@ type observer struct {
 // RoundTrip implements http.RoundTripper.
 func (o *observer) RoundTrip(request *http.Request) (*http.Response, error) {
 	response, err := o.next.RoundTrip(request)
-	// run evaluates the polls itself. The context key optionalRequest marks other requests whose failure is no fault of the connection.
+	// Two kinds of requests only update the time of the last contact. Polls of /readyz are evaluated by healthMonitor.run. And a request whose
+	// context has the key optionalRequest may fail without that being a fault of the connection.
 	if request.URL.Path == readyPath || request.Context().Value(optionalRequest{}) != nil {
 		if err == nil {
 			o.health.recordContact()
@@ -276,7 +277,7 @@ func (h *healthMonitor) recordResponse(request *http.Request, status int) {
 		return
 	}
 	read, ok := parseResourceRead(request)
-	// refusalExpected marks requests for Secrets, which an administrator may deny on purpose.
+	// The context key refusalExpected marks requests for Secrets, which an administrator may deny on purpose.
 	isExpectedDenial := status == http.StatusForbidden && request.Context().Value(refusalExpected{}) != nil
 	if !ok || isExpectedDenial {
 		return
@@ -303,7 +304,7 @@ func isFullList(request *http.Request, r resourceRead) bool {
 	if strings.Contains(query.Get("fieldSelector"), "metadata.name=") {
 		return false
 	}
-	return r.verb == "list" || query.Get("sendInitialEvents") == "true"
+	return r.verb == "list" || query.Get("sendInitialEvents") == "true" // the latter is a watch that begins with all objects
 }
 
 // isFaultStatus reports whether a status code suggests that later data may be unreliable: a server error, rejected credentials,
@@ -338,7 +339,7 @@ type resourceRead struct {
 // parseResourceRead parses an informer's request, whose path is /api/v1/[namespaces/NS/]RESOURCE or
 // /apis/GROUP/VERSION/[namespaces/NS/]RESOURCE. It returns false for any other request.
 func parseResourceRead(request *http.Request) (resourceRead, bool) {
-	// A list with the page size probeLimit is headgate's own request for the resourceVersion, and not an informer's.
+	// A list with the page size probeLimit does not come from an informer. headgate sends it only to learn the current resourceVersion.
 	if request.Method != http.MethodGet || request.URL.Query().Get("limit") == strconv.Itoa(probeLimit) {
 		return resourceRead{}, false
 	}
@@ -358,8 +359,9 @@ func parseResourceRead(request *http.Request) (resourceRead, bool) {
 	return r, true
 }
 
-// cutAPIPrefix returns the API group of a path, and the segments after the API version. There are none if the path has no API prefix.
-// Anything before that prefix is ignored, because a proxy in front of the server may add segments there.
+// cutAPIPrefix splits a path such as /apis/apps/v1/namespaces/shop/deployments into the API group ("apps") and the segments after the API
+// version. It returns no segments if the path contains neither /apis/GROUP/VERSION nor /api/v1. Anything before that prefix is ignored,
+// because a proxy in front of the server may add segments there.
 func cutAPIPrefix(path string) (group string, remaining []string) {
 	segments := strings.Split(strings.Trim(path, "/"), "/")
 	if at := slices.Index(segments, "apis"); at >= 0 {

@@ -25,7 +25,7 @@ const (
 	goneAfter = 2 * time.Minute
 )
 
-// Reading describes the connection that snapshots come from.
+// Reading describes the connection to the cluster from which the snapshots are read.
 type Reading struct {
 	// Cluster is the identity of the cluster: the UID of the Service default/kubernetes. That stays the same with a new CA, a new
 	// address or a restored etcd. It is "" if the roles do not allow reading that Service.
@@ -46,12 +46,13 @@ func (s *Source) Reading() Reading {
 	return Reading{Cluster: current.clusterIdentity(), Kubeconfig: current.kubeconfig.path, Began: current.began, InUse: s.promotedAt}
 }
 
-// Reconnect lists all objects again over a new connection, for use when the watches may have stalled. It does not interrupt a listing
-// that has just begun. Unlike Relist, it counts as a connection fault, so objects that suddenly vanish are not trusted to be deleted.
+// Reconnect lists all objects again over a new connection, for use when the watches may have stalled. It does not interrupt a listing that
+// has just begun. Unlike Relist, it counts as a fault of the connection. So if objects are missing from the new list, the loss guard does
+// not assume that they were really deleted.
 func (s *Source) Reconnect() {
 	all := s.sessions() // the current session, and then the candidate
 	onlyCurrent := len(all) == 1 && s.current.Load() != nil
-	candidateIsStuck := len(all) == 2 && time.Since(all[1].began) > slowSync
+	candidateIsStuck := len(all) == 2 && time.Since(all[1].began) > slowSync // slowSync is how long a listing should take at most
 	if onlyCurrent || candidateIsStuck {
 		all[0].requestRenewal(reconnect)
 	}
@@ -88,6 +89,7 @@ func (s *Source) refuseOtherCluster(ctx context.Context) bool {
 	if !candidate.readsOtherClusterThan(current) || !current.health.currentHealth().Healthy {
 		return false
 	}
+	// The current session's identity may be up to identityPeriod old, so read it again before refusing.
 	refreshed := current.readIdentity(ctx)
 	if refreshed && !candidate.readsOtherClusterThan(current) {
 		return false // It is the same cluster, whose Service was recreated after the previous read.
@@ -108,7 +110,7 @@ func (s *Source) chooseKubeconfig(file loadedKubeconfig) (chosen loadedKubeconfi
 	if current == nil || file.contentHash != s.rejectedKubeconfig || s.isConfirmed(file) {
 		return file, ""
 	}
-	if h := current.health.currentHealth(); !h.Healthy && time.Since(h.Since) >= goneAfter {
+	if h := current.health.currentHealth(); !h.Healthy && time.Since(h.Since) >= goneAfter { // The previous cluster seems to be gone.
 		return file, ""
 	}
 	return current.kubeconfig, fmt.Sprintf("%s now names another cluster: restore the file, or run `headgate reload` to use it", file.path)
@@ -126,8 +128,8 @@ func (s *session) readsOtherClusterThan(other *session) bool {
 	return ours != "" && theirs != "" && ours != theirs
 }
 
-// followIdentity polls the cluster's identity until ctx ends. It calls onSettled after a definite response, or after identityAttempts
-// failures.
+// followIdentity polls the cluster's identity until ctx ends. It calls onSettled after each response that a retry would not change. From
+// attempt number identityAttempts on, it also calls onSettled after a failure.
 func (s *session) followIdentity(ctx context.Context, onSettled func()) {
 	for attempt := 1; ; attempt++ {
 		pause := identityRetry
@@ -147,7 +149,7 @@ func (s *session) followIdentity(ctx context.Context, onSettled func()) {
 // readIdentity fetches the cluster's identity, and reports whether the response was definite: a success, 403 or 404, which a retry
 // would not change. It lists by name, because headgate's RBAC roles do not include "get".
 func (s *session) readIdentity(ctx context.Context) bool {
-	// optionalRequest keeps a failure from counting against the health of the connection.
+	// The context key optionalRequest keeps a failure from counting against the health of the connection.
 	ctx, cancel := context.WithTimeout(context.WithValue(ctx, optionalRequest{}, true), pollTimeout)
 	defer cancel()
 	const name = "kubernetes"

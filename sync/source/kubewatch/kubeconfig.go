@@ -27,7 +27,7 @@ const (
 	settleTimeout = time.Second
 )
 
-// fingerprint is a hash that shows whether credentials have changed. The zero value means that there are none.
+// fingerprint is a hash that shows whether a kubeconfig or a token has changed. The zero value means that there is none.
 type fingerprint [sha256.Size]byte
 
 // loadedKubeconfig is a parsed kubeconfig, together with the files that it references.
@@ -62,7 +62,7 @@ func loadKubeconfig(config Config) (loadedKubeconfig, error) {
 		return result, fmt.Errorf("the kubeconfig %s has no current-context: write the name of one of its contexts", config.Kubeconfig)
 	}
 	restConfig, err := clientcmd.NewDefaultClientConfig(*parsed, &clientcmd.ConfigOverrides{}).ClientConfig()
-	// Replace the message, because it quotes the URL including any password.
+	// Replace an error about proxy-url, because it quotes the URL including any password.
 	if err != nil && strings.Contains(err.Error(), "proxy-url") {
 		err = errors.New("proxy-url is invalid: write a URL that begins with http://, https:// or socks5://")
 	}
@@ -77,6 +77,7 @@ func loadKubeconfig(config Config) (loadedKubeconfig, error) {
 	if err := rest.LoadTLSFiles(restConfig); err != nil {
 		return result, fmt.Errorf("the kubeconfig %s names a file that cannot be read: %w", config.Kubeconfig, err)
 	}
+	// LoadTLSFiles has copied the files' content into the configuration. Clear their names, so that client-go does not watch them.
 	restConfig.CertFile = ""
 	restConfig.KeyFile = ""
 	restConfig.CAFile = ""
@@ -152,8 +153,8 @@ func parseKubeconfig(path string, raw []byte) (*api.Config, error) {
 	return parsed, clientcmd.ResolveLocalPaths(parsed)
 }
 
-// cleanPEM normalizes the CA, certificate and key. Data without any PEM block is left unchanged, because empty data would silently
-// mean "trust the system CAs" or "send no client certificate".
+// cleanPEM normalizes the CA, certificate and key. If one of them has no PEM block, normalizing would make it empty, which silently means
+// "trust the system CAs" or "send no client certificate". Such data is therefore left unchanged.
 func cleanPEM(c *rest.TLSClientConfig) error {
 	keys := []string{"certificate-authority", "client-certificate", "client-key"}
 	for i, data := range []*[]byte{&c.CAData, &c.CertData, &c.KeyData} {

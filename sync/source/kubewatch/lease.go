@@ -11,10 +11,11 @@ import (
 )
 
 const (
-	// leasePeriod is how often the Lease is read. It can be long, because a running host sees the recorded changes through its own watches.
+	// leasePeriod is how often the leader-election Lease is read. It can be long, because the Lease only records changes of objects, and a
+	// running host sees those changes through its own watches anyway.
 	leasePeriod = 30 * time.Second
-	// leaseRetry is the shorter delay after a failed read, or while an older headgate release holds the Lease. That state ends as soon as
-	// an upgraded host writes the Lease.
+	// leaseRetry is the shorter delay after a failed read. It also applies while an older headgate release holds the Lease, because that
+	// situation ends as soon as an upgraded host writes the Lease.
 	leaseRetry = time.Second
 	// leaseTimeout limits each read, because startup waits for the first one.
 	leaseTimeout = 5 * time.Second
@@ -56,7 +57,8 @@ func (s *session) readLease(ctx context.Context, lease snapshot.Key) bool {
 	case err == nil:
 		classless := snapshot.FromLease(object, time.Now())
 		s.storeLeaseRecords(classless, object.Annotations[snapshot.FreedAddressesAnnotation])
-		heldByOlderRelease := classless.All // An older release writes no list of Ingresses, and FromLease then sets All.
+		// An older release writes no list of Ingresses. FromLease then sets All, which stands for all Ingresses without a class.
+		heldByOlderRelease := classless.All
 		return !heldByOlderRelease
 	case apierrors.IsNotFound(err):
 		s.storeLeaseRecords(nil, "") // Without a Lease, both records are empty.

@@ -21,7 +21,7 @@ func (s *Source) Lookup(ctx context.Context, kind string, key snapshot.Key) snap
 	if client == nil {
 		return nil
 	}
-	// optionalRequest keeps a failure from counting against the health of the connection.
+	// The context key optionalRequest keeps a failure from counting against the health of the connection.
 	ctx, cancel := context.WithTimeout(context.WithValue(ctx, optionalRequest{}, true), lookupTimeout)
 	defer cancel()
 	selector := fields.Set{"metadata.name": key.Name}

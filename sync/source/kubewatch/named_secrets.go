@@ -27,7 +27,7 @@ import (
 // watch. If more Secrets are referenced, each namespace gets a fair share of the limit.
 const maxNamedWatches = 600
 
-// namedTimeout is how long a new session waits for these Secrets after everything else has been listed.
+// namedTimeout is how long a new session waits for the named Secrets after everything else has been listed.
 const namedTimeout = 5 * time.Second
 
 // isNeededSecretEntry reports whether an entry of a Secret must be kept in memory: certificate data, or an entry that a request filter
@@ -39,7 +39,7 @@ func isNeededSecretEntry(key string, value []byte) bool {
 
 // Want sets the referenced Secrets that must be read even if their type is not kubernetes.io/tls, such as an Opaque Secret in the
 // annotation proxy-ssl-secret. Up to maxNamedWatches of them are watched individually; within a namespace, earlier entries come first.
-// Want does not block. It reports whether all have been read or found missing. If not, the channel Source.Changed signals when they have.
+// Want does not block. It reports whether all Secrets have been read or found missing. If not, ask again when Source.Changed fires.
 func (s *Source) Want(secrets []snapshot.Key) bool {
 	s.mu.Lock()
 	s.wantedSecrets = slices.Clone(secrets)
@@ -146,7 +146,8 @@ func (n *namedSecrets) syncWatches() bool {
 	if n.runCtx == nil {
 		return false
 	}
-	// Keep the Secrets that RBAC allows reading. allSettled is false while the permission for some namespace is still being checked.
+	// Keep the Secrets that RBAC allows reading. allSettled starts as false if the permission for some namespace is still being checked. It
+	// also becomes false below if a watch has not synced.
 	readable, allSettled := n.grants.setWantedSecrets(n.wanted)
 	watched, overLimit := n.toWatch(readable)
 	n.setOverLimit(overLimit)
@@ -208,7 +209,7 @@ func (n *namedSecrets) setOverLimit(overLimit []snapshot.Key) {
 			"left", len(overLimit), "most", maxNamedWatches)
 	}
 	for _, key := range n.overLimit {
-		n.tables.remove(objectID{overLimitKind, key})
+		n.tables.remove(objectID{overLimitKind, key}) // The tables store the placeholders under this kind.
 	}
 	for _, key := range overLimit {
 		n.tables.put(&cachedObject{id: objectID{overLimitKind, key}, fault: &snapshot.Fault{Kind: "Secret", Key: key, Message: fmt.Sprintf(
@@ -273,6 +274,7 @@ type namedHandler struct {
 	watch *namedWatch
 }
 
+// isCurrentWatch reports whether this handler's watch is still the one for the Secret in an event. The caller holds h.named.mu.
 func (h *namedHandler) isCurrentWatch(in any) bool {
 	o, ok := in.(*cachedObject)
 	if !ok {

@@ -15,8 +15,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Secrets are stored under three kind names, depending on how they are read. secretKind is for TLS Secrets, which are watched in bulk.
+// Secrets are stored under three kind names, depending on how they are read.
 const (
+	// secretKind is for TLS Secrets, which are watched in bulk.
 	secretKind = "Secret"
 	// secretByNameKind is for Secrets that are watched individually by name. A separate kind keeps the two watches from overwriting each
 	// other.
@@ -36,7 +37,7 @@ type objectID struct {
 type cachedObject struct {
 	id              objectID
 	uid             types.UID
-	resourceVersion string                   // resourceVersion
+	resourceVersion string
 	value           snapshot.Object          // nil if headgate has no use for the object
 	fault           *snapshot.Fault          // set if the object cannot be converted
 	status          *snapshot.ObservedStatus // only for kinds whose status has conditions
@@ -47,7 +48,8 @@ func (c *cachedObject) GetObjectMeta() metav1.Object {
 	return &metav1.ObjectMeta{Namespace: c.id.key.Namespace, Name: c.id.key.Name, UID: c.uid, ResourceVersion: c.resourceVersion}
 }
 
-// sameAs reports whether other has the same converted value and fault, compared by pointer. It ignores the status.
+// sameAs reports whether other has the same value and fault, compared by pointer. It ignores the status. other is the previous version of
+// the object, as an informer's event delivers it.
 func (c *cachedObject) sameAs(other any) bool {
 	o, ok := other.(*cachedObject)
 	return ok && c.value == o.value && c.fault == o.fault
@@ -67,9 +69,9 @@ func (c *objectCache) transform(kind snapshot.Kind) cache.TransformFunc {
 	return func(in any) (any, error) {
 		o, ok := in.(metav1.Object)
 		if !ok {
-			return in, nil // A *cachedObject is no metav1.Object.
+			return in, nil // It is already a *cachedObject, which does not implement metav1.Object.
 		}
-		if custom, ok := in.(*unstructured.Unstructured); ok && kind.HasHeadgateConditions() {
+		if custom, ok := in.(*unstructured.Unstructured); ok && kind.HasHeadgateConditions() { // headgate writes this kind's status
 			return c.convertWithStatus(kind, custom)
 		}
 		return c.getOrConvert(kind.Name, o, func() (snapshot.Object, error) { return trim(kind, in) }), nil
@@ -82,7 +84,8 @@ func (c *objectCache) convertWithStatus(kind snapshot.Kind, in *unstructured.Uns
 	if err != nil {
 		return nil, err
 	}
-	// The status and managedFields make up two thirds of a route, so drop them before the conversion. Only Gateways need them there.
+	// The status and managedFields make up two thirds of a route, so drop them before the conversion. Only a Gateway's conversion needs them,
+	// to read its addresses and to see who has written them.
 	if kind.Name != "Gateway" {
 		delete(in.Object, "status")
 		in.SetManagedFields(nil)
@@ -201,7 +204,7 @@ func (h *handler) OnUpdate(before, in any) {
 		h.tables.put(o)
 		h.notifyChanged()
 	} else if o.status != nil { // Only the status may have changed, which needs no new snapshot.
-		h.tables.observe(o.id, o.status)
+		h.tables.observe(o.id, o.status) // stores only the status
 	}
 }
 

@@ -18,7 +18,8 @@ import (
 const (
 	// defaultRecheck is how often a kind that cannot be read is tried again.
 	defaultRecheck = 15 * time.Second
-	// optionalKindTimeout is how long a new session (a Kubernetes client with its informers) waits for a result on its optional kinds.
+	// optionalKindTimeout is how long a new session (a Kubernetes client with its informers) waits for the first attempt to list each optional
+	// kind.
 	optionalKindTimeout = 15 * time.Second
 )
 
@@ -36,7 +37,7 @@ type optionalKind struct {
 	namespaces           []string
 	recheckInterval      time.Duration // the pause before another attempt
 	firstAttemptDone     chan struct{} // closed when the first attempt has succeeded or failed
-	markFirstAttemptDone func()        // closes settled; may be called repeatedly
+	markFirstAttemptDone func()        // closes firstAttemptDone; may be called repeatedly
 }
 
 func (s *session) newOptionalKind(kind snapshot.Kind, config Config) *optionalKind {
@@ -57,7 +58,7 @@ func notListedYet(kind snapshot.Kind) snapshot.Unread {
 // onDemandKinds is a group of optional kinds that are watched only after demand is called. The watches then last as long as the session.
 type onDemandKinds struct {
 	kinds    []*optionalKind
-	demanded chan struct{}
+	demanded chan struct{} // closed by demand
 	once     sync.Once
 }
 
@@ -94,8 +95,8 @@ func (s *session) awaitOptionals(ctx context.Context, optionals []*optionalKind)
 	waitCtx, cancel := context.WithTimeout(ctx, optionalKindTimeout)
 	defer cancel()
 	for _, o := range optionals {
-		settled := await(waitCtx, o.firstAttemptDone)
-		if !settled && ctx.Err() == nil {
+		attempted := await(waitCtx, o.firstAttemptDone)
+		if !attempted && ctx.Err() == nil {
 			s.log.Warn("an optional kind is not listed yet: serving without it", "resource", o.kind.Resource)
 		}
 	}
@@ -129,7 +130,7 @@ func awaitAll(ctx context.Context, channels []<-chan struct{}) bool {
 // run watches the kind until ctx ends. Whenever that fails, it records the reason and tries again later.
 func (o *optionalKind) run(ctx context.Context) {
 	ctx = context.WithValue(ctx, optionalRequest{}, true)
-	// If the first list takes too long, record that in the snapshots.
+	// A kind that is still loading is not reported to the user. If the first list takes too long, markOverdue turns it into a fault.
 	overdue := time.AfterFunc(optionalKindTimeout, func() {
 		marked := o.session.tables.markOverdue(o.kind)
 		if marked {
@@ -159,7 +160,8 @@ func (o *optionalKind) watchUntilFailure(ctx context.Context) (cause snapshot.Ca
 		kind.Version = version
 		kind.List = o.kind.ListAt(version) // converts the objects of this API version
 		err := o.runInformers(ctx, kind)
-		// The informers also fail if the CRD was upgraded or removed. Continue with the new version then, if there is one.
+		// The informers also fail if the CRD was upgraded or removed. After an upgrade, continue with the new version. After a removal, the new
+		// version is "", which ends the loop.
 		if newVersion := o.versionToWatch(ctx); newVersion != version {
 			version = newVersion
 			continue
@@ -185,8 +187,8 @@ func (o *optionalKind) versionToWatch(ctx context.Context) string {
 	if version != "" {
 		return version
 	}
-	// The kind seems to be missing. But an API server that is starting does not know its CRDs yet, and believing it could remove
-	// routes or their policies. So if such a kind disappears, a ready server must confirm that.
+	// The kind seems to be missing. But an API server that is still starting does not know its CRDs yet, and trusting its response could
+	// remove routes or their policies. So if routes depend on a kind that has just disappeared, a ready server must confirm that it is gone.
 	wasAbsentBefore := o.session.tables.unreadCause(o.kind.Name) == snapshot.NotInstalled
 	if wasAbsentBefore || !o.routesDependOnKind() {
 		return ""
@@ -225,7 +227,7 @@ func (o *optionalKind) reportUnreadable(cause snapshot.Cause, message string) {
 // logUnreadable tells the operator what the failure means for this kind.
 func (o *optionalKind) logUnreadable(cause snapshot.Cause, message string) {
 	switch {
-	case o.kind.Name == gatewayClassKind && !o.session.readsGateways(): // the CRDs may be there for another controller
+	case o.kind.Name == gatewayClassKind && !o.session.readsGateways(): // No warning, because the CRDs may be there for another controller.
 		o.session.log.Info("Gateway API is not read; to use it, apply the output of headgate rbac --gateway-api", "why", message)
 	case o.kind.Foreign() && cause == snapshot.Failed:
 		o.session.log.Warn("the policies of another product cannot be read", "resource", o.kind.Resource, "err", message)
@@ -240,12 +242,13 @@ func (o *optionalKind) logUnreadable(cause snapshot.Cause, message string) {
 	}
 }
 
-// shouldStopInformers reports whether an error must be reported to the user. The informers silently retry after all other errors.
+// shouldStopInformers reports whether an error should stop the informers, so that the kind is reported as unreadable. After all other
+// errors, the informers silently retry.
 func (o *optionalKind) shouldStopInformers(err error) bool {
 	if apierrors.IsForbidden(err) || apierrors.IsNotFound(err) {
 		return true
 	}
-	// A 500, for example from a broken conversion webhook, counts only if it keeps routes from being read at all.
+	// A 500, for example from a broken conversion webhook, counts only if the kind can affect routes and has not been listed yet.
 	if !apierrors.IsInternalError(err) || !canAffectRoutes(o.kind) {
 		return false
 	}
@@ -291,7 +294,8 @@ func (o *optionalKind) runInformers(ctx context.Context, kind snapshot.Kind) err
 	return context.Cause(ctx)
 }
 
-// markListed marks the kind as readable, and drops stored objects that the informers no longer have.
+// markListed marks the kind as readable. It also drops from the session's tables the objects that are in none of the informers' stores,
+// because those were deleted while nothing watched them.
 func (o *optionalKind) markListed(stores []cache.Store) {
 	o.session.tables.markRead(o.kind.Name, func(key snapshot.Key) bool {
 		return slices.ContainsFunc(stores, func(store cache.Store) bool {

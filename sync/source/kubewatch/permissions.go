@@ -20,8 +20,8 @@ import (
 const (
 	// rechecksPerReview is the review period as a multiple of the session's recheck interval. By default, that is 4 × 15 s = 1 minute.
 	rechecksPerReview = 4
-	// permissionsPerReview limits the load on the API server, which gets one request for each permission. Every 300 permissions add one
-	// period to the pause between reviews. For example, 700 permissions are reviewed every three periods.
+	// permissionsPerReview limits the load on the API server, which gets one request for each permission. For every 300 permissions, the pause
+	// between reviews grows by one period. For example, 700 permissions are reviewed every 1 + 2 = 3 periods.
 	permissionsPerReview = 300
 	reviewTimeout        = 10 * time.Second
 )
@@ -77,7 +77,8 @@ func (s *session) reviewPermissions(ctx context.Context) {
 		if missing, err := s.missingPermissions(ctx, s.permissionsInUse()); err == nil {
 			s.health.setMissing(missing)
 		}
-		// Reconnecting is safe: the new session takes over only after it has read the Secrets that it may read, so no certificate goes missing.
+		// If the access to Secrets has changed, start a new session. That is safe, because the new session takes over only after it has read the
+		// Secrets that it may read, so no certificate goes missing.
 		if s.secretListsChanged(ctx) && s.canReadRequiredKinds(ctx) {
 			s.log.Info("the permission to read Secrets has changed: reading the cluster again")
 			s.requestRenewal(reconnect)
@@ -109,9 +110,9 @@ func (s *session) permissionsInUse() []Permission {
 
 // requiredWatches returns the permissions of the informers that the first snapshot waits for, except those for Secrets.
 func (s *session) requiredWatches() (permissions []Permission) {
-	for _, l := range s.requiredInformers {
-		if l.secrets == nil {
-			permissions = append(permissions, l.permission)
+	for _, informer := range s.requiredInformers {
+		if informer.secrets == nil { // The informer is not for Secrets.
+			permissions = append(permissions, informer.permission)
 		}
 	}
 	return permissions

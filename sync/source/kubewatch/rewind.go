@@ -13,7 +13,8 @@ import (
 // probeLimit is the page size of list requests that only fetch the resourceVersion. It also distinguishes them from an informer's lists.
 const probeLimit = 1
 
-// newVersionProbe returns a function that fetches the API server's current resourceVersion. KEP-5504 allows comparing these versions.
+// newVersionProbe returns a function that fetches the API server's current resourceVersion. KEP-5504 allows a client to compare two
+// resourceVersions of a resource, to see which is newer.
 func newVersionProbe(requests *cache.ListWatch) func(context.Context) (string, error) {
 	return func(ctx context.Context) (string, error) {
 		// A list without a resourceVersion returns the latest state rather than a cached one.
@@ -38,18 +39,20 @@ const (
 	relist
 )
 
-// detectRewind checks whether etcd was restored, when the API server responds again after a failure. After a restore, watches resume
-// without an error, but send no events until the resourceVersion has passed its old value (seen with Kubernetes 1.36).
-// It requests a new session after a restore, and also if the failure was long enough to count as an outage. It returns false if the
-// check failed and must be repeated.
+// detectRewind is called when the API server responds again after a failure, and checks whether etcd was restored from a backup. The check
+// is needed because watches resume without an error after a restore, but send no events until the resourceVersion has passed its old value
+// (seen with Kubernetes 1.36).
+//
+// It requests a new session after a restore. It also does so if outage is set, which means that the failure lasted long. The result is
+// false if the check failed and must be repeated, and true otherwise.
 func (s *session) detectRewind(ctx context.Context, outage bool) bool { //nolint:revive // an observed fact, not a switch
-	// s.requiredInformers are the session's required informers. Compare the last resourceVersion that each has seen with the server's.
-	for _, l := range s.requiredInformers {
-		seen := l.seenVersion()
-		if !cache.IsDone(l.initialList) || seen == "" { // The informer has not finished its first list.
+	// Compare the last resourceVersion that each required informer has seen with the server's current one.
+	for _, informer := range s.requiredInformers {
+		seen := informer.seenVersion()
+		if !cache.IsDone(informer.initialList) || seen == "" { // The informer has not finished its first list.
 			continue
 		}
-		serverVersion, err := l.fetchServerVersion(ctx)
+		serverVersion, err := informer.fetchServerVersion(ctx)
 		if apierrors.IsForbidden(err) {
 			continue // RBAC may allow "watch" but not "list". The informer can still work then, so this is no failure.
 		}
@@ -57,7 +60,7 @@ func (s *session) detectRewind(ctx context.Context, outage bool) bool { //nolint
 			return false
 		}
 		if order, err := resourceversion.CompareResourceVersion(serverVersion, seen); err == nil && order < 0 {
-			s.log.Warn("the API server went back to an older state: reading it again", "list", l.name, "seen", seen, "now", serverVersion)
+			s.log.Warn("the API server went back to an older state: reading it again", "list", informer.name, "seen", seen, "now", serverVersion)
 			s.requestRenewal(rewind)
 			return true
 		}

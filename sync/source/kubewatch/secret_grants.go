@@ -24,12 +24,12 @@ const (
 	grantListTimeout = time.Minute
 )
 
-// secretGrants reads TLS Secrets namespace by namespace, for a session (a Kubernetes client with its informers) that may not list them
-// all. A grant is an RBAC permission to read the Secrets of a scope. headgate has no list of its grants. It asks the API server about
-// each namespace in which an object references a Secret, and asks again periodically while access is denied.
+// secretGrants reads TLS Secrets namespace by namespace, for a session (a Kubernetes client with its informers) that may not list them all.
+// A grant is an RBAC permission to read some Secrets. headgate has no list of its grants. It asks the API server about each namespace in
+// which an object references a Secret, and asks again periodically while access is denied.
 //
-// A scope is a snapshot.Key in one of two forms. {Namespace: "shop"} stands for all Secrets of that namespace.
-// {Namespace: "shop", Name: "tls"} stands for a single Secret that the configuration names, because a role can grant it by name.
+// A "scope" says which Secrets a grant covers. It is a snapshot.Key in one of two forms. {Namespace: "shop"} stands for all Secrets of that
+// namespace. {Namespace: "shop", Name: "tls"} stands for a single Secret that the configuration names, because a role can grant it by name.
 type secretGrants struct {
 	session *session
 	account snapshot.Key // headgate's ServiceAccount, which needs the grants
@@ -51,7 +51,7 @@ func (s *session) startGrants(ctx context.Context) *secretGrants {
 		forbidden: map[snapshot.Key]bool{}, watched: map[snapshot.Key]func(){},
 	}
 	for _, informer := range s.requiredInformers {
-		if informer.secrets.isGivenUp() { // RBAC has denied this list of Secrets.
+		if informer.secrets.isGivenUp() { // The informer is for Secrets, and RBAC has denied its list.
 			g.listDenied[informer.secrets.scope.Namespace] = true
 		}
 	}
@@ -60,8 +60,9 @@ func (s *session) startGrants(ctx context.Context) *secretGrants {
 	}
 	s.log.Info("Secrets are read only in the namespaces that are granted")
 	ctx = context.WithValue(ctx, optionalRequest{}, true) // Failures of these requests do not count as a fault of the connection.
-	// Begin with the namespaces in which the previous session had Secrets, the Secrets that are requested now, and the likely ones.
-	// setWantedSecrets looks only at the namespace of a key, so it also accepts keys without a name.
+	// Begin with the namespaces in which the previous session had Secrets, the Secrets that the daemon has asked for by name, and the
+	// namespaces that are likely to have certificates. setWantedSecrets looks only at the namespace of a key, so it also accepts keys without
+	// a name.
 	likelyNamespaces := likelySecretNamespaces(s.tables.snapshot())
 	g.setWantedSecrets(slices.Concat(s.previousSecretNamespaces, s.namedSecrets.wantedNow(), likelyNamespaces))
 	// Check again and again until every scope is either watched or forbidden.
@@ -98,15 +99,15 @@ func (g *secretGrants) needsGrant(namespace string) bool {
 	return g.listDenied[metav1.NamespaceAll] || g.listDenied[namespace]
 }
 
-// setWantedSecrets sets the Secrets that objects reference. It returns the Secrets that may be read, and whether access has been decided
-// for all of them. A nil receiver allows everything.
+// setWantedSecrets sets the Secrets that objects reference. It returns those that may be read, and whether the API server has allowed or
+// denied each wanted scope. g is nil if no list of Secrets was denied, and every Secret is then readable.
 func (g *secretGrants) setWantedSecrets(secrets []snapshot.Key) (readable []snapshot.Key, allDecided bool) {
 	if g == nil {
 		return secrets, true
 	}
 	g.mu.Lock()
 	g.wanted = map[snapshot.Key]bool{}
-	for _, key := range g.session.configuredSecrets {
+	for _, key := range g.session.configuredSecrets { // Each Secret that the configuration names is a scope of its own.
 		if g.needsGrant(key.Namespace) {
 			g.wanted[key] = true
 		}
@@ -117,7 +118,7 @@ func (g *secretGrants) setWantedSecrets(secrets []snapshot.Key) (readable []snap
 			readable = append(readable, key)
 			continue
 		}
-		// Accept only valid names. If the grant is missing, headgate suggests a shell command with this namespace to the administrator.
+		// Accept only a valid namespace name, because the name ends up in a shell command that headgate suggests if the grant is missing.
 		if nameErrors := validation.IsDNS1123Label(key.Namespace); len(nameErrors) > 0 {
 			continue
 		}
@@ -147,7 +148,7 @@ func (g *secretGrants) undecidedScopes() []snapshot.Key {
 func (g *secretGrants) run(ctx context.Context) {
 	newGrantsTicker := time.NewTicker(g.session.recheckInterval)
 	defer newGrantsTicker.Stop()
-	withdrawalsTicker := time.NewTicker(rechecksPerReview * g.session.recheckInterval) // once a minute by default
+	withdrawalsTicker := time.NewTicker(rechecksPerReview * g.session.recheckInterval) // 4 × 15 s by default
 	defer withdrawalsTicker.Stop()
 	for {
 		var scopes []snapshot.Key
@@ -180,7 +181,7 @@ func (g *secretGrants) watchedScopes() []snapshot.Key {
 
 // checkScopes asks the API server about the scopes, and starts or stops their watches. A scope keeps its state if a request fails.
 func (g *secretGrants) checkScopes(ctx context.Context, scopes []snapshot.Key) {
-	// A denial is deliberate only if the other permissions still work. Otherwise RBAC as a whole may be broken or not loaded yet.
+	// A denial is deliberate only if headgate can still read the other kinds. Otherwise RBAC as a whole may be broken or not loaded yet.
 	isDenialDeliberate := sync.OnceValue(func() bool { return g.session.canReadRequiredKinds(ctx) })
 	changed := make([]bool, len(scopes))
 	var checks errgroup.Group

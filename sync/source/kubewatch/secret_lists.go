@@ -57,23 +57,23 @@ func (l *secretList) isGivenUp() bool {
 // settled reports whether the initial list has completed or has been given up.
 func (r requiredInformer) settled() bool { return cache.IsDone(r.initialList) || r.secrets.isGivenUp() }
 
-// runRequiredInformer runs an informer until ctx ends or its list is given up. Retrying a forbidden list would fill the
-// cluster's audit log.
-func (s *session) runRequiredInformer(ctx context.Context, l requiredInformer) {
-	if l.secrets == nil {
-		l.run(ctx)
+// runRequiredInformer runs an informer until ctx ends. It stops an informer for Secrets as soon as its list is given up, because retrying a
+// forbidden list would fill the cluster's audit log.
+func (s *session) runRequiredInformer(ctx context.Context, informer requiredInformer) {
+	if informer.secrets == nil {
+		informer.run(ctx)
 		return
 	}
 	ctx, cancel := context.WithCancel(context.WithValue(ctx, refusalExpected{}, true))
 	s.running.Go(func() {
-		await(ctx, l.secrets.givenUp)
+		await(ctx, informer.secrets.givenUp)
 		cancel()
 	})
-	l.run(ctx)
+	informer.run(ctx)
 }
 
-// confirmRefusal gives up a list if an access review confirms the 403. An API server that is starting denies everything until it has
-// loaded its RBAC roles. That cannot mislead this check, because it runs only after the other kinds have been listed successfully.
+// confirmRefusal gives up a list if an access review confirms the 403. An API server that is starting denies everything until it has loaded
+// its RBAC roles. That cannot mislead this check, because it runs only after the other kinds have been listed successfully.
 func (s *session) confirmRefusal(ctx context.Context, l *secretList) {
 	if allowed, err := s.mayReadSecrets(ctx, l.scope); err == nil && !allowed {
 		close(l.givenUp)
@@ -86,17 +86,18 @@ func (s *session) mayReadSecrets(ctx context.Context, scope snapshot.Key) (bool,
 	return MayAccessSecrets(ctx, s.reviews, scope, "watch", "list")
 }
 
-// secretListsChanged reports whether a running list of Secrets is now forbidden, or one that was given up is now allowed.
+// secretListsChanged reports whether the permission for a list of Secrets has changed: a running list has become forbidden, or a list that
+// was given up has become allowed.
 func (s *session) secretListsChanged(ctx context.Context) bool {
-	return slices.ContainsFunc(s.requiredInformers, func(l requiredInformer) bool {
-		if l.secrets == nil {
+	return slices.ContainsFunc(s.requiredInformers, func(informer requiredInformer) bool {
+		if informer.secrets == nil {
 			return false
 		}
-		allowed, err := s.mayReadSecrets(ctx, l.secrets.scope)
+		allowed, err := s.mayReadSecrets(ctx, informer.secrets.scope)
 		if err != nil {
 			return false
 		}
-		wasAllowed := !l.secrets.isGivenUp()
+		wasAllowed := !informer.secrets.isGivenUp()
 		return allowed != wasAllowed
 	})
 }

@@ -34,7 +34,7 @@ const (
 // ListServers returns the sorted addresses of the cluster's API servers. Each API server publishes its address in the EndpointSlice
 // default/kubernetes. ListServers uses a list request with a name selector, because headgate's RBAC roles do not include "get".
 func ListServers(ctx context.Context, client kubernetes.Interface) ([]netip.AddrPort, error) {
-	// optionalRequest keeps a failure from counting against the health of the connection.
+	// The context key optionalRequest keeps a failure from counting against the health of the connection.
 	ctx, cancel := context.WithTimeout(context.WithValue(ctx, optionalRequest{}, true), pollTimeout)
 	defer cancel()
 	byName := metav1.ListOptions{FieldSelector: "metadata.name=kubernetes"}
@@ -106,7 +106,7 @@ type storedServers struct {
 	// KubeconfigURL is the server URL in the kubeconfig with which the list was read.
 	KubeconfigURL string           `json:"cluster"`
 	Servers       []netip.AddrPort `json:"servers"`
-	// CABundle are CA certificates that headgate has learned from the cluster. They verify the servers after a rotation of its CA.
+	// CABundle holds the CA certificates that headgate has learned from the cluster. They verify the servers after a rotation of its CA.
 	CABundle learnedCABundle `json:"authorities,omitzero"`
 }
 
@@ -138,8 +138,9 @@ func (k *knownServers) failoverServers(config *rest.Config) []netip.AddrPort {
 	})
 }
 
-// add puts the listed servers first, and keeps earlier ones behind them. The cluster stops listing a server while it is down, and that
-// server may be the first to come back. If the kubeconfig's URL has changed, the earlier servers are dropped.
+// add stores the servers that the cluster has just listed, followed by the earlier servers that it has not listed. Those are kept because
+// the cluster stops listing a server while it is down, and that server may be the first to come back. If the kubeconfig's URL has changed,
+// the earlier servers are dropped.
 func (k *knownServers) add(kubeconfigURL string, listed []netip.AddrPort) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

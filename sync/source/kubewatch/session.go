@@ -81,7 +81,7 @@ type session struct {
 type requiredInformer struct {
 	name        string
 	run         func(context.Context)
-	initialList cache.DoneChecker // initialList when the initial list is stored
+	initialList cache.DoneChecker // done when the initial list is stored
 	// seenVersion returns the newest resourceVersion that the informer has seen. serverVersion fetches the API server's current one.
 	// If the server's version is the older one, etcd was restored from a backup.
 	seenVersion   func() string
@@ -90,7 +90,8 @@ type requiredInformer struct {
 	secrets       *secretList // nil unless the kind is Secret
 }
 
-// newSession builds the clients and informers. No request is sent until start is called.
+// newSession builds the clients and informers. No request is sent until start is called. server is the API server to connect to, or the
+// zero value for the one in the kubeconfig.
 func newSession(
 	config Config, kubeconfig loadedKubeconfig, server netip.AddrPort, objects *objectCache, log *slog.Logger, callbacks *callbacks,
 ) (*session, error) {
@@ -170,7 +171,7 @@ func (s *session) addInformers(config Config) error {
 		}
 		if kind.Optional() {
 			o := s.newOptionalKind(kind, config)
-			o.markPending()
+			o.markPending() // Until it is listed, snapshots must not claim that the kind has no objects.
 			s.optionals = append(s.optionals, o)
 			continue
 		}
@@ -181,6 +182,7 @@ func (s *session) addInformers(config Config) error {
 			errs = append(errs, s.addRequiredInformer(kind, snapshot.Key{Namespace: namespace}))
 		}
 	}
+	// Register the kinds that are watched only once they are needed.
 	s.addGatewayKinds(config)
 	s.addFilterKinds(config)
 	for _, key := range secretsOutsideNamespaces(config) {
@@ -189,7 +191,8 @@ func (s *session) addInformers(config Config) error {
 	return errors.Join(errs...)
 }
 
-// secretKindFor returns the kind Secret with a selector for the scope: the named Secret of any type, or else all TLS Secrets.
+// secretKindFor returns the kind Secret with a field selector for the scope. If the scope has a name, it selects that Secret, whatever its
+// type. Otherwise the kind keeps its own selector, for all TLS Secrets.
 func secretKindFor(scope snapshot.Key) snapshot.Kind {
 	kind, _ := snapshot.KindNamed(secretKind)
 	if scope.Name != "" {
@@ -314,7 +317,8 @@ func (s *session) awaitSync(ctx context.Context) {
 	s.running.Go(func() { s.reviewPermissions(ctx) })
 }
 
-// awaitRequiredKinds waits until each required informer has its initial list, or has been given up. It returns false if ctx ends first.
+// awaitRequiredKinds waits until each required informer has its initial list. A list of Secrets may instead be given up, if RBAC forbids
+// it. It returns false if ctx ends first.
 func (s *session) awaitRequiredKinds(ctx context.Context) bool {
 	slow := time.NewTimer(slowSync)
 	defer slow.Stop()

@@ -54,8 +54,8 @@ type Config struct {
 	// Recheck is how often an optional kind that is forbidden or not installed is tried again, and likewise a namespace whose Secrets
 	// are forbidden; 0 means 15 s.
 	Recheck time.Duration
-	// Secrets are read even if they are outside Namespaces, as the default certificate may be. If Namespaces is empty, they are covered
-	// by the list of all Secrets of the type kubernetes.io/tls.
+	// Secrets lists Secrets that are read even if they are outside Namespaces, such as the default certificate. If Namespaces is empty, they
+	// need no watch of their own, because all Secrets of the type kubernetes.io/tls are listed anyway.
 	Secrets []snapshot.Key
 	// MetalLBNamespace is the namespace whose Secrets may hold the passwords of MetalLB's BGPPeers.
 	MetalLBNamespace string
@@ -81,24 +81,24 @@ type Source struct {
 	callbacks        *callbacks              // lets the sessions report changes and connection faults
 	store            *store                  // saves Gateway API objects on disk
 	servers          *knownServers           // the cluster's API servers, for failover
-	tokenFingerprint fingerprint             // the tokenFile's content when the last session began; owned by Run
+	tokenFingerprint fingerprint             // a hash of the kubeconfig's token file when the last session began; owned by Run
 	current          atomic.Pointer[session] // nil until the first session has synced
 
-	// A replaced kubeconfig that leads to another cluster is rejected while the previous cluster is healthy, unless the administrator
-	// confirms it with `headgate reload`. A fingerprint is a hash that identifies the content.
+	// If a replaced kubeconfig leads to another cluster while the previous cluster is healthy, it is rejected until the administrator confirms
+	// it with `headgate reload`. These two fields hold hashes of the kubeconfig's content.
 	rejectedKubeconfig  fingerprint                 // owned by Run
 	confirmedKubeconfig atomic.Pointer[fingerprint] // set by ConfirmKubeconfig
 
 	// failoverFoundUnknownCA is true if the last failover found no working API server, and at least one had an unknown CA.
 	failoverFoundUnknownCA atomic.Bool
 
-	validateKubeconfig func(path, server string) error // see SetKubeconfigValidator; may be nil
+	validateKubeconfig func(path, server string) error // the owner's own check of each kubeconfig that is read; may be nil
 
 	serverFailed     chan struct{} // capacity 1: a session has failed a health check
 	reloadKubeconfig chan struct{} // capacity 1: UseKubeconfig or ConfirmKubeconfig was called
 
 	mu                         sync.Mutex     // guards the fields below
-	kubeconfigPath             string         // the kubeconfig to use; Run copies it to config
+	kubeconfigPath             string         // the kubeconfig to use; Run copies it to config.Kubeconfig
 	candidate                  *session       // the session that is still listing objects, or nil
 	promotedAt                 time.Time      // when the current session took over
 	candidateHasSameKubeconfig bool           // false if the candidate tries a new kubeconfig
@@ -146,8 +146,8 @@ func New(config Config) (*Source, error) {
 // Changed returns a channel that receives a value when the snapshot may have changed.
 func (s *Source) Changed() <-chan struct{} { return s.changed }
 
-// Snapshot returns the known objects of the cluster, and whether every required kind has been listed. Once true, that stays true. The
-// snapshot is never nil, and an unchanged cluster gives the same pointer.
+// Snapshot returns the known objects of the cluster, and whether every required kind has been listed. Once the second result is true, it
+// stays true. The snapshot is never nil, and an unchanged cluster gives the same pointer.
 func (s *Source) Snapshot() (*snapshot.Snapshot, bool) {
 	if current := s.current.Load(); current != nil {
 		return current.tables.snapshot(), true
@@ -186,7 +186,8 @@ type Health struct {
 	LastContact time.Time
 	// Forbidden has a message for each denied list or watch of a required kind, with the RBAC rule to add.
 	Forbidden []string
-	// MissingPermissions are needed, but the last periodic access review found them denied. Open watches still work without them.
+	// MissingPermissions lists the needed permissions that the last periodic access review found denied. A watch that is already open keeps
+	// working without its permission.
 	MissingPermissions []string
 	// Synced is true once Snapshot is complete.
 	Synced bool
@@ -261,7 +262,9 @@ func (s *Source) healthOf(sess *session) Health {
 	h.Server = sess.restConfig.Host
 	h.CARotated = s.servers.predatesRotation(sess.kubeconfig)
 	h.Credential = *sess.credential.Load()
-	if sess.failoverServer.IsValid() { // After a failover, the kubeconfig's own server is one of the alternatives.
+	// sess.failoverServer is the API server that the session uses instead of the kubeconfig's own, or the zero value. After such a failover,
+	// the kubeconfig's own server is one of the alternatives.
+	if sess.failoverServer.IsValid() {
 		h.OtherServers = []string{sess.kubeconfigURL}
 	}
 	for _, server := range s.servers.failoverServers(sess.kubeconfig.config) {
@@ -307,11 +310,11 @@ func (s *Source) Run(ctx context.Context) error {
 	background.Go(func() { s.store.run(ctx, s.current.Load) }) // saves the current session's Gateway API objects
 	failovers := make(chan failoverRequest)
 	background.Go(func() { s.searchServers(ctx, failovers) }) // looks for a working API server after a failed health check
-	// lastTried identifies the kubeconfig of the newest session. Clearing it forces a new session.
+	// lastTried is the hash of the kubeconfig with which the newest session was started. Clearing it forces a new session.
 	var lastTried fingerprint
 	for {
 		// Each event of the select below leads back here, where the kubeconfig is read again.
-		if changed := s.applyKubeconfigPath(); changed {
+		if changed := s.applyKubeconfigPath(); changed { // takes over a path that was set with UseKubeconfig
 			lastTried = fingerprint{}
 		}
 		lastTried = s.connectIfChanged(ctx, fileWatch, lastTried)
@@ -333,9 +336,9 @@ func (s *Source) Run(ctx context.Context) error {
 			}
 		case request := <-failovers:
 			s.failOver(ctx, request)
-		case reason := <-s.renewalRequests():
+		case reason := <-s.renewalRequests(): // a session asks to be replaced
 			lastTried = fingerprint{}
-			if reason == rewind { // etcd was restored, so a resourceVersion may now stand for other content.
+			if reason == rewind { // etcd was restored from a backup, so a cached resourceVersion may stand for other content.
 				s.objectCache = newObjectCache()
 			}
 			s.mu.Lock()
@@ -345,11 +348,11 @@ func (s *Source) Run(ctx context.Context) error {
 	}
 }
 
-// connectIfChanged reads the kubeconfig, and starts a candidate session if it differs from lastTried, or if a rejected token has been
-// renewed. It returns the new value for lastTried.
+// connectIfChanged reads the kubeconfig, and starts a candidate session if the kubeconfig's hash differs from lastTried. It also starts one
+// if the API server rejects the token and the token file has changed. It returns the new value for lastTried.
 func (s *Source) connectIfChanged(ctx context.Context, fileWatch *folderwatch.Watch, lastTried fingerprint) fingerprint {
 	file, err := loadKubeconfig(s.config)
-	watchAdded := fileWatch.Follow(file.files)
+	watchAdded := fileWatch.Follow(file.files) // watches the kubeconfig and the files that it names, even if err is set
 	if watchAdded {
 		// Read again, because a change before the file watch was added caused no event.
 		file, err = loadKubeconfig(s.config)
@@ -372,7 +375,8 @@ func (s *Source) connectIfChanged(ctx context.Context, fileWatch *folderwatch.Wa
 			sess.credential.Store(new(credentialOf(file.config))) // a token file may have been renewed
 		}
 	}
-	// A new token in a token file does not change the kubeconfig's hash. It needs a new session only if the old token gets 401.
+	// A new token in a token file does not change the kubeconfig's hash, and client-go picks it up within a minute. A new session is needed
+	// only if the old token already gets 401. file.token is the hash of the token file.
 	rejectedTokenRenewed := file.token != s.tokenFingerprint && s.credentialsRejected()
 	if file.contentHash == lastTried && !rejectedTokenRenewed {
 		return lastTried
@@ -402,8 +406,8 @@ func (s *Source) startCandidate(ctx context.Context, kubeconfig loadedKubeconfig
 		s.servers.refreshLoop(ctx, candidate, s.config.Recheck)
 	}
 	current := s.current.Load()
-	// If Secrets are readable only in some namespaces, the candidate must read the namespaces of the known Secrets before it takes over.
-	// A session's tables hold the objects that it has read.
+	// If Secrets are readable only in some namespaces, the candidate must not take over before it has read every namespace in which the
+	// current session has Secrets. A session's tables hold the objects that it has read.
 	if current != nil {
 		candidate.previousSecretNamespaces = secretNamespacesOf(current.tables.snapshot())
 	}
@@ -420,13 +424,14 @@ func (s *Source) startCandidate(ctx context.Context, kubeconfig loadedKubeconfig
 	if !s.candidateHasSameKubeconfig { // With a new kubeconfig, this is no longer just a relist.
 		s.plannedRelist = false
 	}
-	candidate.configMaps.setWanted(s.wantedConfigMaps) //nolint:contextcheck // as below
+	candidate.configMaps.setWanted(s.wantedConfigMaps) //nolint:contextcheck // its watches live as long as its session
 	candidate.namedSecrets.setWanted(s.wantedSecrets)  //nolint:contextcheck // its watches live as long as its session
 	s.mu.Unlock()
 	if replacedCandidate != nil {
 		replacedCandidate.stop()
 	}
-	// If headgate served Gateways before, watch their kinds at once, without waiting for a GatewayClass.
+	// If the GatewayClasses from the previous session or from disk show that headgate serves Gateways, watch the Gateway API kinds at once,
+	// without waiting until the candidate has listed the classes.
 	previous := s.previousState(candidate, func(kind string) bool { return kind == gatewayClassKind })
 	if candidate.tables.usesGateways(previous.objects) {
 		candidate.enableGatewayWatches()
@@ -435,7 +440,8 @@ func (s *Source) startCandidate(ctx context.Context, kubeconfig loadedKubeconfig
 	return nil
 }
 
-// secretNamespacesOf returns a key without a name for each namespace in which a snapshot has Secrets.
+// secretNamespacesOf returns the namespaces in which a snapshot has Secrets, each as a Key with an empty Name. The Secrets are sorted by
+// namespace, so Compact removes all duplicates.
 func secretNamespacesOf(objects *snapshot.Snapshot) []snapshot.Key {
 	var namespaces []snapshot.Key
 	for _, secret := range objects.Secrets {
@@ -515,11 +521,12 @@ func (s *Source) promoteCandidate() {
 	s.candidate = nil
 	s.plannedRelist = false
 	s.mu.Unlock()
-	// Objects that are missing after an unplanned reconnect may not really be deleted, so record it for Health.LastFault.
-	// A planned relist is meant to confirm such deletions, so it must not cast doubt on them again.
+	// Objects that are missing after an unplanned reconnect may not really be deleted, so record the reconnect as a fault (Health.LastFault).
+	// The purpose of a planned relist is to confirm such deletions, so a planned relist must not count as another fault.
 	if !plannedRelist && s.current.Load() != nil {
 		s.callbacks.recordFault("everything was read over a new connection")
 	}
+	// On the same cluster, carry over what the candidate lacks: first the ConfigMaps, and then the kinds that it cannot read.
 	if old := s.current.Load(); old != nil && old.kubeconfigURL == candidate.kubeconfigURL {
 		candidate.configMaps.inherit(old.tables.snapshot())
 	}

@@ -16,8 +16,8 @@ import (
 
 const (
 	storePeriod = time.Second
-	// After each save, the pause grows by storePauseFactor times the duration of that save, up to maxStorePause. This limits the share of
-	// time that is spent on saving.
+	// The pause after a save is storePeriod plus storePauseFactor times the duration of that save, but at most maxStorePause. So saving takes
+	// about 2% of the time at most.
 	storePauseFactor = 50
 	maxStorePause    = 30 * time.Second
 )
@@ -28,8 +28,8 @@ type knownState struct {
 	completeKinds map[string]bool // the optional kinds, such as HTTPRoute, of which the snapshot has all objects
 }
 
-// store saves the Gateway API objects on disk, in one file per kind. If the daemon restarts and cannot read a kind from the cluster,
-// it uses the saved copy. Otherwise it would have to either drop the routes or stop all updates.
+// store saves the Gateway API objects on disk, in one file per kind. If the daemon restarts and cannot read a kind from the cluster, it
+// uses the saved copy. Without a copy, it would have to either drop the routes or stop all updates.
 type store struct {
 	dir        string // "" disables saving
 	namespaces []string
@@ -81,13 +81,13 @@ func copyKind(kind snapshot.Kind, to, from *snapshot.Snapshot) {
 			objects[o.Metadata().Key] = o
 		}
 	}
-	kind.Patch(to, objects)
+	kind.Patch(to, objects) // adds or replaces each object
 }
 
 // run saves the current session's objects periodically, and once more when ctx ends.
 func (st *store) run(ctx context.Context, current func() *session) {
 	pause := storePeriod
-	failing := false
+	failing := false // the last save has failed, so another failure is not logged
 	if st.dir == "" {
 		return
 	}
@@ -108,7 +108,8 @@ func (st *store) run(ctx context.Context, current func() *session) {
 	}
 }
 
-// save writes the kinds that have changed since the last save. If headgate no longer serves Gateways, it removes all files.
+// save writes the kinds that have changed since the last save. If headgate has stopped serving Gateways, it removes all files. It does
+// nothing without a session, or if the session does not watch Gateway API.
 func (st *store) save(s *session) error {
 	if s == nil || !s.readsGateways() {
 		return nil
@@ -123,7 +124,7 @@ func (st *store) save(s *session) error {
 			continue
 		}
 		changed := !st.saved.completeKinds[kind.Name] || st.savedHost != s.kubeconfigURL
-		if !changed {
+		if !changed { // EachChange calls the function for each added, changed or removed object.
 			kind.EachChange(st.saved.objects, state.objects, func(snapshot.Key, snapshot.Object, snapshot.Object) { changed = true })
 		}
 		if changed {

@@ -35,8 +35,8 @@ func (s *Source) Kubeconfig() (path, server string) {
 	return s.kubeconfigPath, ""
 }
 
-// applyKubeconfigPath switches to the path that UseKubeconfig has set. It runs on Run's goroutine. It stops any candidate session
-// for the old path, so that this session cannot become the current one.
+// applyKubeconfigPath switches to the path that UseKubeconfig has set. It runs on Run's goroutine. It stops any candidate session for the
+// old path, so that such a candidate cannot become the current session.
 func (s *Source) applyKubeconfigPath() (changed bool) {
 	s.mu.Lock()
 	if s.config.Kubeconfig == s.kubeconfigPath {

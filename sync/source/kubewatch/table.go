@@ -12,10 +12,10 @@ import (
 // tables stores the objects that one session (a Kubernetes client with its informers) has read, and builds immutable snapshots from
 // them. Changes are collected, and applied when the next snapshot is requested.
 //
-// An "optional" kind is one without which headgate can run, such as a CRD that is not installed or that RBAC forbids. An empty list of
-// such a kind is ambiguous: there may be no objects, or they may not have arrived yet. The kind is "known" once that doubt is gone.
-// This matters because an HTTPRoute may arrive before the policy that protects it. So the Gateway API kinds are "withheld" from
-// snapshots until the kinds of their policies are known.
+// An "optional" kind is one without which headgate can run, such as a kind whose CRD is not installed or that RBAC forbids. If the tables
+// have no objects of such a kind, the cluster may have none, or they may not have arrived yet. The kind is "known" once that doubt is gone.
+// This matters because an HTTPRoute may arrive before the policy that protects it. So the Gateway API kinds are "withheld" from snapshots
+// until the kinds of their policies are known.
 type tables struct {
 	kinds []snapshot.Kind
 
@@ -76,9 +76,9 @@ func (t *tables) set(id objectID, o snapshot.Object) {
 		t.objects[id] = o
 	}
 	if id.kind == secretKind || id.kind == secretByNameKind {
-		// Secrets come from two watches, whose objects are stored under different kinds: all TLS Secrets (secretKind), and other Secrets
-		// that are referenced by name. A snapshot has one list for both. If both watches have a Secret, it was recreated with another type
-		// and one watch has not noticed yet. Until it does, the TLS Secret wins.
+		// Secrets come from two watches, whose objects are stored under different kinds: all TLS Secrets (secretKind), and other Secrets that are
+		// referenced by name. A snapshot has one list for both, so id and o are changed to describe the entry in that list. If both watches have
+		// a Secret, it was recreated with another type and one watch has not noticed yet. Until it does, the TLS Secret wins.
 		id.kind = secretKind
 		o = cmp.Or(t.objects[id], t.objects[objectID{kind: secretByNameKind, key: id.key}])
 	}
@@ -88,8 +88,8 @@ func (t *tables) set(id objectID, o snapshot.Object) {
 	t.pendingChanges[id.kind][id.key] = o
 }
 
-// setLeaseRecords stores the records that the hosts share on their Lease, and reports whether they changed. They list the served
-// Ingresses without a class, and the previous owners of released load balancer addresses.
+// setLeaseRecords stores the two records that the hosts share on their Lease, and reports whether they have changed. c lists the served
+// Ingresses without a class, and freedAddresses lists the previous owners of released load balancer addresses.
 func (t *tables) setLeaseRecords(c *snapshot.Classless, freedAddresses string) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -142,8 +142,9 @@ func (t *tables) markUnread(u snapshot.Unread) bool {
 	return true
 }
 
-// markOverdue is called when a kind's initial list takes too long. While that list is awaited, the kind has the placeholder notListedYet
-// in t.unread, which is not reported as a fault. markOverdue changes the entry, so that it is. It returns false for any other entry.
+// markOverdue is called when a kind's initial list takes too long. While that list is awaited, the kind's entry in t.unread equals
+// notListedYet(kind), and exactly that value is not reported as a fault. markOverdue extends the message, so that the entry differs and is
+// reported. It returns false if the kind has any other entry.
 func (t *tables) markOverdue(kind snapshot.Kind) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -207,7 +208,7 @@ func (t *tables) exportState() knownState {
 	defer t.mu.Unlock()
 	k := knownState{objects: t.snapshotLocked(), completeKinds: map[string]bool{}}
 	for _, kind := range t.kinds {
-		// The snapshot lacks the pending objects of a withheld kind (see snapshotLocked), so that kind does not count as known.
+		// A snapshot lacks the latest objects of a withheld kind, so such a kind does not count as complete.
 		k.completeKinds[kind.Name] = t.knownKinds[kind.Name] && !t.isWithheld(kind)
 	}
 	return k

@@ -28,7 +28,7 @@ type VersionWarning struct{ Message, Fix string }
 func (r VersionRange) Check(installed string) VersionWarning {
 	minor, err := utilversion.ParseMajorMinor(installed)
 	switch {
-	case err != nil:
+	case err != nil: // no warning
 	case minor.LessThan(utilversion.MustParseMajorMinor(r.Oldest)):
 		return r.tooOld(installed)
 	case minor.GreaterThan(utilversion.MustParseMajorMinor(r.Newest)):

@@ -25,7 +25,7 @@ type Process struct {
 	children []int
 }
 
-// Run starts a program in the host's namespace; its output is added to NAME.log.
+// Run starts a program in the host's network namespace. Its output is appended to the file <name>.log in h.LogDir.
 func (h *Host) Run(t testing.TB, name string, argv ...string) *Process {
 	t.Helper()
 	if h.LogDir == "" {
@@ -43,7 +43,8 @@ func (h *Host) Run(t testing.TB, name string, argv ...string) *Process {
 	p.cmd = exec.Command(argv[0], argv[1:]...) //nolint:noctx // ended by signals
 	p.cmd.Stdout, p.cmd.Stderr = out, out
 	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	// kube-proxy and flannel end when this pipe closes, so they do not outlive a test that is killed.
+	// Keep a pipe to the program's standard input. kube-proxy and flannel, as the tests run them, end when that pipe closes. So they do not
+	// outlive a test that is killed.
 	if _, err := p.cmd.StdinPipe(); err != nil {
 		t.Fatal(err)
 	}

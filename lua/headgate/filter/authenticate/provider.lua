@@ -41,8 +41,8 @@ local function build_request(endpoint, r, options)
         headers[name] = value
     end
     headers.host = endpoint.host
-    -- With internalURL, the request goes directly to the provider, and not through the reverse proxy that terminates its public TLS.
-    -- Many providers build their issuer URL from Host and X-Forwarded-Proto. Without this header they would issue tokens for
+    -- With internalURL, the request goes directly to the provider, and not through the reverse proxy that terminates its public TLS. Many
+    -- providers build their issuer URL from Host and X-Forwarded-Proto. Without X-Forwarded-Proto, they would issue tokens for
     -- "http://login.example" instead of "https://login.example".
     if endpoint.internal then
         headers["x-forwarded-proto"] = "https"
@@ -61,7 +61,9 @@ end
 -- @treturn table an object with the functions get, verify and call
 function _M.new(pdk)
     local ngx = ngx
-    -- `providers` looks up pushed providers by name. `key_cache` fetches newer signing keys when a provider rotates them.
+    -- `providers` looks up pushed providers by name, and passes each through parse_provider. `key_cache` fetches newer signing keys when a
+    -- provider rotates them. It builds its requests with `prepare`, sends them with `call`, starts timers with `later`, and shares the keys
+    -- between workers through `dict`.
     local providers = pdk.setting(parse_provider)
     local key_cache = rotation.new({
         ngx = ngx, dict = ngx.shared.headgate_verdicts, now = pdk.now, call = pdk.call,
@@ -96,10 +98,11 @@ function _M.new(pdk)
         return false, failed_attempts
     end
 
-    --- @return nothing if the signature is valid; otherwise the reason and an HTTP status
+    --- Verify the signature of a parsed JWT, within the client's rate limit for failures. `store` holds the counters of that limit.
+    -- @return nothing if the signature is valid; otherwise the reason and an HTTP status
     local function signature_error(provider, jwt, r, store)
-        -- The rate limit applies to each namespace, key set and client IP. Use only the first 8 bytes of the IP, because an IPv6
-        -- client controls a whole /64.
+        -- Each combination of namespace, key set and client IP has its own limit. Use only the first 8 bytes of the IP, because an IPv6
+        -- client controls a whole /64. unmap_ipv4 turns ::ffff:192.0.2.1 into its 4 IPv4 bytes, which would otherwise be cut off.
         local client_ip_prefix = unmap_ipv4(r.get("binary_remote_addr")):sub(1, 8)
         local rate_key = "jwt " .. store.namespace .. " " .. provider.keysID .. client_ip_prefix
         -- Only failures may use up the limit. So take a slot just to see whether one is free, and give it back at once.
@@ -122,7 +125,7 @@ function _M.new(pdk)
         local no_known_key_fits = failed_attempts == 0
         if no_known_key_fits or not jwt.header.kid then
             local newest_keys = key_cache.renewed(provider, r)
-            local has_new_keys = newest_keys ~= known_keys
+            local has_new_keys = newest_keys ~= known_keys -- the cache returns the same table while the keys are unchanged
             if has_new_keys and verify_with_keys(jwt, newest_keys) then
                 return
             elseif #newest_keys == 0 then

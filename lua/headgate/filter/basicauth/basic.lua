@@ -16,9 +16,9 @@ local _M = {}
 
 -- nginx.conf declares this thread pool.
 local THREAD_POOL = "headgate_passwords"
--- How long the shared cache keeps the result for a correct and a wrong password.
+-- How many seconds the shared cache keeps the result for a correct and a wrong password.
 local CORRECT_TTL, WRONG_TTL = 3600, 60
--- How long a worker accepts a header without consulting the shared cache again.
+-- How many seconds a worker accepts a header without consulting the shared cache again.
 local WORKER_CACHE_TTL = 60
 -- The longest Authorization header. It is limited because some hashes get slower with longer passwords.
 local MAX_HEADER_BYTES = 2048
@@ -73,7 +73,7 @@ function _M.new(deps)
         return hash
     end
 
-    -- Return whether the password is correct; nil if the queue is full; or nil and an error.
+    -- Return true or false, depending on whether the password is correct. Return nil if the hasher's queue is full, or nil and an error.
     local function verify_password(conf, password, stored_hash)
         local shared_cache = deps.store("passwords", conf.namespace)
         local key = sign(conf.namespace .. "\0" .. stored_hash .. "\0" .. password)
@@ -110,8 +110,8 @@ function _M.new(deps)
 
     -- Authenticate the request r with the route's settings, conf. The results are those of check_header.
     local function authenticate(conf, hashes_by_user, r)
-        -- Copy the Authorization header into a reusable buffer. If it has already been removed from the request to hide it from the
-        -- backend, use the saved value.
+        -- Copy the Authorization header into a reusable buffer. If the header has already been removed from the request to hide it from the
+        -- backend, use the saved value. A header that is too long leaves the buffer empty, which leads to 401.
         local removed_header = withheld(r, "authorization")
         header_buffer:reset()
         if not removed_header then
@@ -129,7 +129,7 @@ function _M.new(deps)
 
         local status, challenge, user = check_header(conf, hashes_by_user, header_buffer:get())
         if status == 200 then
-            local entry_bytes = #user
+            local entry_bytes = #user -- the size that counts against the cache's limit
             worker_cache:set(key, r.stamp, { hashes_by_user = hashes_by_user, user = user }, WORKER_CACHE_TTL, entry_bytes)
         end
         return status, challenge, user

@@ -98,12 +98,13 @@ function _M.new(deps)
         if not knows_password(params, conf, users) then
             return 401, new_challenge(conf)
         end
-        -- Test the nonce with ttl, because get would mark it as recently used. A full dict then evicts a nonce before the records of
-        -- its used counts, so no request can be replayed.
+        -- Test the nonce with dict:ttl, because dict:get would mark it as recently used. A full dict evicts the least recently used
+        -- entries, so the nonce is always evicted before the entries for its used counts. In the opposite order, a request could be
+        -- replayed.
         local key = nonce_key(params.nonce)
         local seconds_left = dict:ttl(key) or 0
         if seconds_left > 0 then
-            local is_first_use = dict:add(key .. params.nc, true, NONCE_SECONDS)
+            local is_first_use = dict:add(key .. params.nc, true, NONCE_SECONDS) -- add fails if the entry exists
             if is_first_use then
                 return 200
             end

@@ -5,8 +5,9 @@
 -- Plugins call their view `r`. For example, r:header("Accept") runs the function that is registered as "header" below.
 -- `pdk` is the API that headgate offers to all filters.
 --
--- Behind each view is a `state`, which belongs to one plugin in one request. state.r is the internal request (a stand-in in a task),
--- and state.hook is the name of the running hook, or false between hooks. state.entry is the plugin's entry in the route's configuration.
+-- Behind each view is a `state`, which belongs to one plugin in one request. state.r is the internal request. A task has no request, so it
+-- gets a stand-in. state.hook is the name of the running hook, or false between hooks. state.entry is the plugin's entry in the route's
+-- configuration.
 local budget = require "headgate.filter.plugins.budget"
 local calls = require "headgate.filter.plugins.calls"
 local cookies = require "headgate.pdk.cookies"
@@ -44,7 +45,7 @@ local FORBIDDEN_IN_REQUEST = set_of(FRAMING .. [[host expect proxy cdn-loop x-re
     x-forwarded-for x-forwarded-host x-forwarded-port x-forwarded-proto x-forwarded-scheme x-scheme
     x-original-forwarded-for x-original-forwarded-host]])
 
--- Like assert, but the error points to the plugin's line.
+-- Like assert, but budget.blame raises the error with the position of the plugin's own line of code.
 local function must(condition, why)
     if not condition then
         budget.blame(why)
@@ -116,7 +117,7 @@ function FIELDS.ctx(state)
 end
 
 --- r.claims holds the identity of the authenticated client, such as the claims of its JWT. Other requests and access checks share that
--- table, so the plugin gets a copy. The copies are cached together with the settings that the policy gives to the plugin.
+-- table, so the plugin gets a copy. state.settings.claims caches the copies, with each original table as a weak key.
 function FIELDS.claims(state)
     local claims = state.r:claims_of(state.entry)
     local copies = state.settings.claims
@@ -134,8 +135,8 @@ local function add_to_cache_key(state, lower_name)
     end
 end
 
--- Return the request body, or nil and an error. state.body caches it, and is false if reading has failed. budget.wait suspends the
--- plugin's CPU limit while the body arrives.
+-- Return the request body, or nil and an error. state.body caches the body, and is false if reading has failed. budget.wait calls the
+-- function that it is given, and suspends the plugin's CPU limit meanwhile.
 local function read_body(state)
     if state.body == nil then
         if state.r.body_length() == 0 then
@@ -156,13 +157,14 @@ local function register_request_getters(register_method)
         local lower_name = checked_name(name)
         local value, line_count = state.r:header(lower_name)
         if not value then
-            -- The header may be a credential, such as an API key, that headgate has moved from the request to r.withheld. A Gateway's
-            -- plugin may still read the API key of a route, but a route's plugin may not read that of the Gateway.
+            -- The header may be a credential, such as an API key, that headgate has moved from the request to r.withheld. may_disclose
+            -- decides whether this plugin may see it. For example, a Gateway's plugin may read the API key of a route, but a route's plugin
+            -- may not read the API key of the Gateway.
             local may_read = state.hook == "access" and state.r.withheld and credentials.may_disclose(state.r, lower_name)
             return may_read and headers.joined(lower_name, state.r.withheld[lower_name]) or nil
         end
         add_to_cache_key(state, lower_name)
-        if line_count > 1 then
+        if line_count > 1 then -- `value` is only the first line of a repeated header, so join all lines into one string
             return headers.joined(lower_name, ngx.req.get_headers(NO_LIMIT)[lower_name])
         end
         return value
@@ -205,8 +207,9 @@ end
 local function register_request_setters(register_method, pdk)
     register_method("set_header", "access", function(state, name, value)
         headers.set(state.r, name, checked_value(name, value, FORBIDDEN_IN_REQUEST))
-        -- Most requests are proxied straight from the router's nginx location. That location drops the headers whose names are reserved
-        -- for proxies. If the plugin sets such a header, the request must go through the route's own location, its "profile".
+        -- Most requests are proxied straight from the router's nginx location. That location drops the headers whose names are reserved for
+        -- proxies. If the plugin sets such a header, needs_profile sends the request through the location of the route's profile.
+        -- header.reserved caches whether the name is reserved.
         local header = known_headers[name] -- checked_value has just created this entry
         if header.reserved == nil then
             header.reserved = pdk.reserved(header.lowercase) or false
@@ -222,7 +225,8 @@ local function register_request_setters(register_method, pdk)
         must(is_well_formed and not has_dot_segment,
             "the path must begin with /, and have neither control characters nor dot segments")
         state.r:set_path(path)
-        state.r.path_set_by_plugin = true -- the access checks of the route that matches the new path do not apply
+        -- A plugin is trusted to choose any path. The flag keeps an exemption from a policy valid, although the path has changed.
+        state.r.path_set_by_plugin = true
     end)
 
     register_method("set_query", "access", function(state, query)
@@ -236,14 +240,15 @@ local function register_request_setters(register_method, pdk)
         must(type(body) == "string", "the body is not a string")
         local old_body, err = read_body(state)
         must(old_body, err)
-        -- nginx replaces only a body that it has read. read_body() skips an empty body, so have nginx read before the first replacement.
+        -- nginx replaces only a body that it has read, and the local read_body() does not make it read an empty body. So call
+        -- ngx.req.read_body before the first replacement.
         if not state.has_replaced_body then
             budget.wait(state, ngx.req.read_body)
         end
         ngx.req.set_body_data(body)
         state.body = body
         state.has_replaced_body = true
-        state.r.needs_profile = true -- a new body, too, works only in the route's own location
+        state.r.needs_profile = true -- like a reserved header, a new body works only in the location of the route's profile
     end)
 
     register_method("respond", "access", function(state, status, body, response_headers)
@@ -256,7 +261,7 @@ local function register_request_setters(register_method, pdk)
             response[#response + 1] = { "set", name, checked_value(name, value, FORBIDDEN_IN_RESPONSE) }
             response.typed = response.typed or checked_name(name) == "content-type"
         end
-        -- Leave the response for the filter to send, and end the plugin's hook without an error.
+        -- Leave the response for the filter to send. budget.stop() ends the plugin's hook without an error.
         state.answer = response
         budget.stop()
     end)
@@ -369,7 +374,7 @@ local function register_utility_methods(register_method, pdk)
         local is_finite = type(amount) == "number" and amount - amount == 0 -- for NaN and infinity, the difference is NaN
         must(is_finite, "the amount is not a number")
         check_lifetime(seconds, "counter")
-        local value, err = counters:incr(key, amount, 0, seconds)
+        local value, err = counters:incr(key, amount, 0, seconds) -- 0 and `seconds` are the start value and lifetime of a new counter
         must(value, err)
         return value
     end)
@@ -387,7 +392,7 @@ local function wrap_method(name, hooks, f)
         local state = type(view) == "table" and view[1] -- a view is { state }
         if type(state) ~= "table" then
             error(("write r:%s with a colon"):format(name), 2)
-        elseif not hooks[state.hook] then
+        elseif not hooks[state.hook] then -- state.hook is false if the plugin has kept the view past its hook
             error(("r:%s cannot be used in %s"):format(name,
                 state.hook and "the hook " .. state.hook or "another request"), 2)
         end

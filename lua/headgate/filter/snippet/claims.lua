@@ -1,8 +1,9 @@
 --- Lets the blocking rules of nginx configuration snippets see request headers that the proxy has removed. For example, `if
 -- ($http_x_api_key = revoked) { return 403; }` must still work if a policy hides that header.
 --
--- The proxy removes forged headers (r.removed) and credentials (r.withheld), and they must not leak to backends, authentication
--- servers or responses. So the request gets a second set of snippet variables, r.snippet.original:
+-- The proxy removes forged headers (kept in r.removed) and credentials (kept in r.withheld) from the request `r`. Their values must not
+-- leak to backends, authentication servers or responses, so the ordinary snippet variables do not have them. Instead, the request gets a
+-- second set of snippet variables, r.snippet.original:
 --
 --   values          the variables, with the header values that the client sent
 --   may_be_forged   true if a value may be forged, so it may cause a rejection but must never grant access
@@ -16,7 +17,7 @@ local EMPTY = {}
 
 --- Create the second set of variables, if the snippet reads a header that was removed.
 -- @tparam table program the compiled snippet; program.header_readers is the set of header variables that it reads
--- @tparam boolean has_trusted_proxies if true, only those proxies may send headers that describe the client
+-- @tparam boolean has_trusted_proxies true if only trusted proxies may send headers that describe the client
 function _M.begin(r, program, has_trusted_proxies)
     local original = { values = {} }
 
@@ -30,7 +31,8 @@ function _M.begin(r, program, has_trusted_proxies)
         end
         original.values[name] = value
         original.has_credential = original.has_credential or is_credential
-        -- A value may be forged if only the gateway may set the header (it has an identity_setter), or if only trusted proxies may.
+        -- A value may be forged in two cases. The first is a header that only the gateway may set; identity_setter then returns who
+        -- provides its value. The second is a header that only trusted proxies may send.
         local only_for_proxies = has_trusted_proxies and not is_credential
         if not original.may_be_forged then
             local only_for_gateway = credentials.identity_setter(r.route, header) ~= nil
@@ -54,14 +56,15 @@ function _M.begin(r, program, has_trusted_proxies)
     end
 end
 
---- Call f(r, argument) with the second set of variables and its regex captures (groups) swapped in.
+--- Call f(r, argument) with the second set of variables in place of the ordinary set, and then switch back. `groups` holds the captures of
+-- the last regex match, such as $1. The second set uses the ordinary captures until a match of its own replaces them.
 function _M.call(r, f, argument)
     local state, original = r.snippet, r.snippet.original
     local values, groups = state.values, state.groups
     state.values = original.values
     state.groups = original.groups or groups
     local result = f(r, argument)
-    -- Keep separate captures only if they differ from the ordinary ones.
+    -- Save the captures for the next call, but only if they are not the ordinary ones.
     if state.groups == groups then
         original.groups = nil
     else

@@ -1,9 +1,9 @@
 --- The filter that interprets nginx configuration snippets and headgate.io annotations. The daemon compiles both into a program
 -- (model.Rules in Go), so they need no change to nginx.conf.
 --
--- The proxy calls the hook `build` once for a route's settings, `conf`. For a request `r`, it calls first, prepare, limit, access,
--- choose and send, in this order; each of them ends the request by returning true. For the response, it calls received, header and
--- log. The hook `target` tells the proxy in advance which path `send` will set.
+-- The proxy calls the hook `build` once for a route's settings, `conf`. For a request `r`, it calls the hooks `first`, `prepare`, `limit`,
+-- `access`, `choose` and `send`, in this order. Each of them can end the request by returning true. For the response, it calls `received`,
+-- `header` and `log`. The hook `target` tells the proxy in advance which path `send` will set.
 --
 -- "auth-url" is the annotation with which an external server authorizes each request.
 local access = require "headgate.filter.snippet.access"
@@ -32,7 +32,7 @@ local function state_of(conf, r)
         scope = program.paths, -- the current block, whose headers and limits apply; at first, the block for the Ingress's own paths
         values = {}, -- the variables by name
         pending_access_lists = {}, -- the allow/deny lists of the entered blocks; the client must pass all of them
-        copied = 0, -- the total size of the variables that were read, which is limited
+        copied = 0, -- the total size of the variables that the request has read; a limit applies to it
         requested_path = r.path,
     }
     r.snippet = state
@@ -51,13 +51,14 @@ local function build(conf, route)
     scopes.prepare(conf.program)
     local intercepts = conf.program.intercepts -- the set of statuses that have an error_page
     conf.has_error_pages = next(intercepts) ~= nil
-    -- hooks.first gives this set to the proxy, which has only one such set per request. So it must also include the statuses of the
-    -- annotation custom-http-errors, such as "404,503".
+    -- hooks.first hands this set to the proxy, as r.intercepts. The proxy has only one such set per request, so the set must also include
+    -- the statuses of the annotation custom-http-errors, such as "404,503".
     local error_pages = route.steps.error_pages or EMPTY
     for status in (error_pages.statuses or ""):gmatch("%d+") do
         intercepts[tonumber(status)] = true
     end
-    -- The auth-url server may replace request headers such as Authorization. The snippet must then see the new values.
+    -- The auth-url server may replace request headers such as Authorization; auth_url.copied lists them. The snippet must then see the new
+    -- values.
     conf.variables_replaced_by_auth = {}
     local auth = route.steps.auth or EMPTY
     local auth_url = auth.external or EMPTY
@@ -66,15 +67,16 @@ local function build(conf, route)
     end
 end
 
---- Return the header variables whose values are saved at the start of a request, as a map from the name to a function that reads it.
--- For example, Basic authentication removes the Authorization header, but $http_authorization must keep its value. The exceptions are
--- headers that authentication itself sets, such as X-User. $http_x_user must show the verified user, not the earlier value.
+--- Return the header variables whose values are saved at the start of a request, as a map from the name to a function that reads it. Saving
+-- is needed because later filters remove headers. For example, Basic authentication removes the Authorization header, but
+-- $http_authorization must keep its value. A header that authentication itself sets, such as X-User, is not saved, because $http_x_user
+-- must show the verified user and not the client's value.
 local function variables_to_save(conf, route)
     if not conf.variables_to_save then
         conf.variables_to_save = {}
         for name, read in pairs(conf.program.header_readers) do -- all header variables that the program reads
             local header = (name:match("^http_(.*)") or ""):gsub("_", "-")
-            if not credentials.identity_setter(route, header) then
+            if not credentials.identity_setter(route, header) then -- no filter of the route sets this header
                 conf.variables_to_save[name] = read
             end
         end
@@ -90,7 +92,8 @@ local function proxy_pass_target(_, r)
     if target:sub(1, 1) ~= "/" then
         return
     end
-    -- The backend must speak HTTP (no `pool`) or HTTPS, rather than gRPC for example.
+    -- The backend must speak HTTP or HTTPS, and not gRPC, for example. `pool` names the route's pool of backend connections, and is nil for
+    -- plain HTTP.
     if not pool or pool:find("https", 1, true) then
         return text.encode(target, actions.UNSAFE_IN_URL) -- percent-encodes every byte that is not visible ASCII
     end
@@ -121,15 +124,15 @@ function _M.new(pdk)
         if has_hidden_headers and not state.original then
             original_headers.begin(r, conf.program, pdk.trusts_headers)
         end
-        -- The program rejects some requests for this host. A backend that trusts X-Forwarded-Host must not take the request for one to
-        -- another host of this gateway, so pin_host() keeps that header from naming one.
+        -- conf.restricts means that the program rejects some requests for this host. A client could avoid those rules if the backend trusts
+        -- X-Forwarded-Host, and that header named another host of this gateway. pin_host() resets the header in that case.
         if conf.restricts then
             r:pin_host()
         end
         -- Save Authorization before basicauth removes it, because the request for an error page must authenticate again.
         state.authorization = conf.has_error_pages and get("http_authorization") or nil
         r.intercepts = conf.program.intercepts
-        r.fetches_error_page = state.fetches_error_page
+        r.fetches_error_page = state.fetches_error_page -- true if the request was routed again, to get an error page
         return flow.run_program(conf, r)
     end
 

@@ -29,8 +29,8 @@ local MAX_SEARCH_BYTES = 255
 -- Matches one attribute of a cookie, such as "; Secure" or "; SameSite=Lax", and captures its name.
 local COOKIE_ATTRIBUTE_PATTERN = ";%s*([^;=%s]*)[^;]*"
 
---- Apply the first proxy_cookie_flags rule that matches the cookie's name. For example, a rule with remove = { "samesite" } and
--- append = "; SameSite=Strict" turns "id=1; SameSite=Lax" into "id=1; SameSite=Strict".
+--- Apply the first proxy_cookie_flags rule that matches the cookie's name. `re.find` works like ngx.re.find. For example, a rule with
+-- remove = { "samesite" } and append = "; SameSite=Strict" turns "id=1; SameSite=Lax" into "id=1; SameSite=Strict".
 -- @treturn string|nil the new cookie. After a regex error, nil drops the cookie, because it might have needed Secure or HttpOnly.
 local function apply_cookie_flags(re, cookie, rules)
     for _, rule in ipairs(rules) do
@@ -105,7 +105,7 @@ local function set_sub_filters(r, scope)
     local media_type = headers.media_type(ngx.header["Content-Type"])
     -- Substitute only in HTML and in the sub_filter_types, only in uncompressed bodies, and only if nginx.conf has the variables.
     local type_matches = media_type == "text/html" or types[media_type] or types["*"]
-    if not type_matches or ngx.header["Content-Encoding"] or not r.get("headgate_find_1") then
+    if not type_matches or ngx.header["Content-Encoding"] or not r.get("headgate_find_1") then -- r.get reads an nginx variable
         return
     end
     for i, sub_filter in ipairs(scope.replace) do
@@ -121,7 +121,8 @@ end
 --- Apply the directives that affect every response, whether it comes from the backend or from the gateway.
 function _M.filter(r, scope)
     local is_success = SUCCESS_STATUSES[ngx.status]
-    -- scope.set has the rules of more_set_headers and more_clear_headers. The rules of the enclosing blocks apply too.
+    -- Call set_response_header for each rule in scope.set, which come from more_set_headers and more_clear_headers. The rules of the
+    -- enclosing blocks apply too.
     headers.for_each_rule(r, scope, "set", headers.set_response_header)
     if is_success and scope.expires then
         set_expires(scope.expires(r))

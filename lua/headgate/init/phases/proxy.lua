@@ -40,10 +40,12 @@ local _M = {}
 _M.retry = policy_tries.retry
 
 --- The balancer_by_lua handler of a self-test, which serves no client traffic. When a backend drops a keepalive connection, most nginx
--- builds grant the request a spare try. The test finds out whether this build does, or whether the balancer must ask for that try.
+-- builds retry the request without counting that try against its limit. This is the "spare try". The self-test finds out whether this build
+-- grants it, or whether the balancer must ask for it.
 _M.balance_retry = spare_try.balance
 
--- Gateway API routes are not retried after a read timeout, unless the administrator has configured the retries.
+-- By default, a request on a Gateway API route is not retried after a read timeout. If the administrator has configured the retries, that
+-- configuration alone decides.
 local timeout_is_final -- a function that reports whether the current request must not be retried after a timeout, or nil
 if not config.custom_retries then
     timeout_is_final = handover.is_gateway_route
@@ -53,7 +55,7 @@ end
 _M.balance = balancer.new({
     ngx = ngx, api = ngx_balancer, get = get_variable, handover = handover, state = state,
     upstreams = upstreams, spare = spare_try, policy_tries = policy_tries, used_keepalive = was_connection_reused,
-    -- For a route with a cache, the upstream is not in `handover`. On a cache miss, the balancer gets it from this function.
+    -- For a route with a cache, the upstream is not in `handover`. On a cache miss, the balancer calls `claim` to get the upstream.
     claim = response_cache and response_cache.claim,
     timeout_is_final = timeout_is_final,
 })
@@ -62,12 +64,12 @@ if tracer then
 end
 
 --- The log_by_lua handler. It records the result of a request and releases its resources.
--- @tparam boolean|nil has_filter_failure true if a filter has recorded a failure, whatever the status is
+-- @tparam boolean|nil has_filter_failure true if a filter has recorded a failure, which can happen with any status
 function _M.log(has_filter_failure)
     local upstream_id = handover.upstream()
     local status = response_status()
     if upstream_id then
-        peer_registry:finished(upstream_id, status, get_variable)
+        peer_registry:finished(upstream_id, status, get_variable) -- updates the state of the endpoints that the request has used
     end
     local reason
     -- Look for a failure reason only if the request may have failed. Even a 200 has failed if its response was cut short.
@@ -129,8 +131,9 @@ _M.call, _M.end_call = calls.server({
 --- The rewrite_by_lua handler of error pages. It takes the status code.
 _M.error_page = filters.error
 
---- The rewrite_by_lua handler for a 500 that nginx generated. It responds with 507 if the request body ran out of disk space.
--- reasons.exit sends a status, and records a failure reason for the logs and metrics.
+--- The rewrite_by_lua handler for a 500 that nginx generated. It responds with 507 if the request body ran out of disk space. nginx.conf
+-- calls it only if that space is limited, so body_space is not nil. reasons.exit sends a status, and records a failure reason for the logs
+-- and metrics.
 function _M.failed()
     if body_space:lacked_room() then
         return reasons.exit(ngx, 507, "no-body-space")

@@ -50,8 +50,8 @@ local function ketama_ring(self)
     return self.ketama
 end
 
---- Report whether the peer to which a key hashes (its "owner") has failed. resumable() is false if the peer is ejected, down or `full`,
--- or has already failed this request. But `full` only means that the peer is at its concurrency limit, which is no failure.
+--- Report whether the peer to which a key hashes (its "owner") has failed. resumable() is false if the peer is ejected or down, or has
+-- already failed this request. It is also false if the peer is `full`, at its concurrency limit, but that is not a failure.
 local function owner_has_failed(session_ring, key, ctx)
     local owner = session_ring:owner(key)
     return not resumable(owner, ctx.tried) and not owner.full
@@ -75,7 +75,7 @@ end
 --- Pick the peer of the request's session, or start a new session. ctx.tried is the set of addresses that have failed this request.
 function _M:pick(upstream, ctx, pick_by_algorithm)
     ctx.any = false -- true would allow blocked peers, such as ejected ones, as a last resort
-    local key, is_ingress_nginx_format = self.jar:read()
+    local key, is_ingress_nginx_format = self.jar:read() -- the key is nil if the request has no valid cookie
     local session_ring = is_ingress_nginx_format and ketama_ring(self) or self.ring
     local peer
     local must_move = key and self.change_on_failure and owner_has_failed(session_ring, key, ctx)

@@ -54,7 +54,7 @@ function _M:read()
         end
         return self.allow_empty and "" or nil
     end
-    local has_key = self.allow_empty
+    local has_key = self.allow_empty -- becomes true with the first variable that is not empty; literals do not count
     key_buffer:reset()
     for i = 1, self.count do
         local value

@@ -26,7 +26,7 @@ local function decayed(value, updated_at, now)
     return value * exp(-elapsed / DECAY_SECONDS)
 end
 
---- Return the mean of the averages of all peers that have one, or 0 if none has.
+--- Return the mean of the peers' average response times. Peers without an average are left out. The result is 0 if no peer has one.
 local function mean_over_peers(self, peers, now)
     local sum, count = 0, 0
     for _, peer in ipairs(peers) do
@@ -44,7 +44,7 @@ end
 -- `previous` is the instance that this one replaces, or nil.
 function _M.new(peers, previous, options)
     local self = {
-        peers = peers, random_picker = weighted_random.new(peers, nil, options), -- it needs no previous instance
+        peers = peers, random_picker = weighted_random.new(peers, nil, options), -- nil: the picker needs no previous instance
         in_flight = options.load, now = options.now,
         averages = {}, updated_at = {}, -- by the peer's address
         -- The longest recent response time of a successful request to any peer, and when it was measured.

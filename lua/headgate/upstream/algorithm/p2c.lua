@@ -22,8 +22,9 @@ function _M:pick(ctx)
     if not second then
         return first
     end
-    -- Pick the second peer if its load / weight is lower. Both sides are multiplied by both weights, which avoids the divisions.
-    -- While a new peer is ramping up (slow start), `share` is the fraction of its weight that counts.
+    -- Pick the second peer if load(second) / second.weight < load(first) / first.weight. The test below is that comparison multiplied by
+    -- both weights, which avoids the divisions. While a new peer is ramping up (slow start), only the fraction `share` of its weight
+    -- counts.
     if load(second) * first.weight * (first.share or 1) < load(first) * second.weight * (second.share or 1) then
         return second
     end

@@ -2,7 +2,7 @@
 -- the clusters, and existing sessions stay with their peer (endpoint).
 -- For example, after all weight has moved from the cluster "blue" to "green", a client with a cookie for a blue pod keeps that pod.
 --
--- Each pick_* function replaces the method `pick` of an ordinary affinity object, which is its `self`:
+-- pick_persistent and pick_by_client_ip each replace the method `pick` of an ordinary affinity object, which is their `self`. They use:
 --   self.jar           reads and writes the affinity cookie
 --   self.ring          a consistent-hash ring; pick_ready(key, ctx) returns the ready peer for a key
 --   ctx                the balancer's state for the request. ctx.cluster is only set for a test request, which selects a cluster
@@ -17,8 +17,9 @@ local ring_of = require "headgate.upstream.clusters.rings"
 
 local _M = {}
 
---- A persistent cookie names its peer, whichever cluster the peer is in. But cookies in ingress-nginx's format are hashes without
--- a secret, so a client can forge them. They are replaced with cookies in headgate's format, and never lead to a cluster with weight 0.
+--- Pick the peer that a persistent cookie names, whichever cluster the peer is in. A cookie in ingress-nginx's format is a hash without a
+-- secret, so a client can forge it. Such a cookie is ignored if its cluster has the weight 0 (is not `in_use`). Otherwise it is replaced
+-- with a cookie in headgate's format.
 local function pick_persistent(self, upstream, ctx, pick_by_algorithm)
     local peer_name, is_forgeable = self.jar:read() -- the second result is true for ingress-nginx's format
     local bound_peer = peer_name and self:find(peer_name, is_forgeable)
@@ -48,6 +49,7 @@ local function pick_by_client_ip(self, upstream, ctx, pick_by_algorithm)
         return client_address.pick(self, upstream, ctx, pick_by_algorithm)
     end
     ctx.any = false -- do not pick blocked peers, such as ejected ones
+    -- self.get reads an nginx variable. The ring is the one that new_client_ip sets up below.
     return self.ring:pick_ready(self.get("binary_remote_addr"), ctx) or pick_by_algorithm(upstream, ctx)
 end
 
@@ -57,7 +59,8 @@ local function new_client_ip(options)
         return #cluster.ready > 0 and ring_of(cluster, crc32):pick_ready(address, ctx)
     end
     -- Replace the hash ring of all peers: a new client first gets a cluster, and then a peer from that cluster's ring.
-    -- choice:search() calls pick_in_cluster for each cluster, the best one first, until it gets a peer.
+    -- choice:search() calls pick_in_cluster for each cluster, the best one first, until it gets a peer. Among equally good clusters, the
+    -- hash of the address decides.
     options.ring = {
         pick_ready = function(_, address, ctx) return choice:search(ctx, address, pick_in_cluster) end,
     }
@@ -77,7 +80,7 @@ function _M.new(config, upstream, choice, previous, deps)
     local options = affinity.options(config, upstream, previous, deps)
     options.choice = choice
     options.clusters = upstream.runtime.clusters
-    options.first = config.clusters.first -- the cluster of cookies that were issued before there were several clusters
+    options.first = config.clusters.first -- a cookie from the time when there was only one cluster belongs to this cluster
     if config.cookie and config.cookie.persistent then
         return new_persistent(options)
     elseif config.cookie then

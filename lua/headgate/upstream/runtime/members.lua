@@ -17,10 +17,10 @@ local new_table = require "table.new"
 local ipairs, min, pairs = ipairs, math.min, pairs
 
 local _M = {}
-local runtime = base.class
+local runtime = base.class -- the methods and default fields of every `self`
 local build_peer_index, key_of, peers_by_address = base.build_peer_index, base.key_of, base.peers_by_address
 local set = base.set -- set(table, field, value) assigns only if the value differs, so that default values take no memory
-local LEAST_SHARE, EMPTY = base.LEAST_SHARE, base.NONE
+local LEAST_SHARE, EMPTY = base.LEAST_SHARE, base.NONE -- the share of traffic with which a slow start begins, and an empty table
 local UNLIMITED_ADMISSION = base.UNLIMITED_ADMISSION -- the value of self.admission for upstreams that never had a concurrency limit
 local CLIENT_CLOSED = base.CLIENT_CLOSED -- nginx's status 499; the log phase always examines responses with this status or a higher one
 
@@ -29,7 +29,7 @@ local DEFAULT_FAILURES, DEFAULT_BASE_MS, DEFAULT_MAX_MS = 3, 5000, 300000
 -- The algorithms that need to know the number of requests in flight.
 local LOAD_AWARE_ALGORITHMS = { least_conn = true, p2c = true, ewma = true }
 
--- Fill in the defaults of the ejection settings. Also return the lowest status that the log phase must examine.
+-- Fill in the defaults of the pushed ejection settings. Also return the lowest status that the log phase must examine.
 local function read_ejection(pushed)
     local statuses -- the set of statuses that count as failures, or nil
     local lowest_status = CLIENT_CLOSED
@@ -79,15 +79,16 @@ local function get_or_create_peer(self, peer_index, address)
         peer = base.peer(address)
         peer_index[address] = peer
     end
-    -- Read the peer's ejection from the shared dict. If no worker has published any event yet, no peer can be ejected.
+    -- refresh_peer reads the peer's ejection from the shared dict. Skip it if no worker has published any event yet, because no peer can be
+    -- ejected then.
     if registry.counters:events() ~= 0 then
         self:refresh_peer(peer)
     end
     return peer
 end
 
--- Begin the slow start of a peer that a recent push has added, unless a later slow start is already running. The peer first gets only a
--- small share of its normal traffic.
+-- Begin the slow start of a peer that a recent push has added, unless this slow start or a later one has begun already. The peer first gets
+-- only a small share of its normal traffic.
 local function begin_slow_start(self, peer)
     local added_at = slow_start.added_at(self.registry.dict, self.id, peer.address)
     if added_at and added_at > (peer.slow_start_at or 0) then
@@ -132,7 +133,7 @@ local function drop_removed_peers(self, peer_index, pushed_peers)
             peer.ejected_until = nil
             peer.share = nil
             peer.slow_start_at = nil
-            set(peer, "silence", nil) -- is set while a peer is ejected for not responding to probes
+            set(peer, "silence", nil) -- this field is set while a peer is ejected for not responding to probes
             self:set_watched(peer, false) -- stop reporting its successful requests to the other workers
             local requests_in_flight = self.registry.load(peer)
             if requests_in_flight <= 0 then
@@ -145,8 +146,8 @@ local function drop_removed_peers(self, peer_index, pushed_peers)
     return any_in_flight
 end
 
---- Set holder.counter to the shared counter of a key, and publish this worker's count in it. A nil key releases the counter.
--- `holder` is the table that the count belongs to, such as a peer.
+--- Set holder.counter to the shared counter of a key, and write this worker's count into it. A nil key releases the counter, and sets this
+-- worker's count in it to 0. `holder` is the table that the count belongs to, such as a peer.
 local function assign_counter(counters, holder, key, count)
     local counter = key and counters:find(key)
     if counter ~= holder.counter then
@@ -178,7 +179,8 @@ end
 --- Assign or renew the shared counters of the peers, the concurrency limit, the queue and the retry budget.
 function _M.find_counters(self)
     local counters, admission_control = self.registry.counters, self.admission
-    -- If a push has switched counting off, the peers still have counters, which the nil key releases.
+    -- counts_per_peer says that the requests of each peer are counted. If a push has just switched that off, the peers still have counters
+    -- (has_peer_counters), and the nil key releases them.
     if self.counts_per_peer or self.has_peer_counters then
         for _, peer in pairs(peers_by_address(self)) do
             local key = self.counts_per_peer and key_of(self, peer) or nil
@@ -187,7 +189,7 @@ function _M.find_counters(self)
         self.has_peer_counters = self.counts_per_peer
     end
     if admission_control ~= UNLIMITED_ADMISSION then
-        -- While any limit is configured, share the number of admitted requests.
+        -- While any limit is configured (`bounded`), share the number of running requests.
         local admitted_key = admission_control.bounded and self.id or nil
         assign_counter(counters, admission_control, admitted_key, admission_control.running)
         -- With a queue, also share its length and its oldest ticket, which is the sequence number of the request that has waited longest.
@@ -266,7 +268,7 @@ local function apply_peers(self, config, peer_index)
     local pushed_peers = {}
     self.ready = build_peer_list(self, config.peers, config.weights, peer_index, pushed_peers)
     set(self, "draining", build_peer_list(self, config.draining, nil, peer_index, pushed_peers))
-    set(self, "draining_is_backup", config.reserve == true and #self.draining > 0)
+    set(self, "draining_is_backup", config.reserve == true and #self.draining > 0) -- they take over if no ready peer is available
     for _, address in ipairs(config.down or EMPTY) do
         if pushed_peers[address] then
             pushed_peers[address].down = true
@@ -289,9 +291,10 @@ function runtime:update(config)
     local pushed_peers = apply_peers(self, config, peer_index)
     local removed_peers_have_requests = drop_removed_peers(self, peer_index, pushed_peers)
 
-    -- To save memory, the index is kept only if requests will need it to decrement the counts of their peers.
+    -- To save memory, self.peer_index is kept only if requests will need it to decrement the counts of their peers.
     local keeps_index = self.counts_per_peer or removed_peers_have_requests
-    -- If this push has switched counting off, the index is needed one last time, to release the counters of the peers.
+    -- find_counters needs the index too. If this push has switched counting off, store the index one last time, so that find_counters can
+    -- release the counters of the peers. It is removed again right afterwards.
     if keeps_index or self.has_peer_counters then
         self.peer_index = peer_index
     end
