@@ -118,7 +118,8 @@ func (g *Gateway) configPath() string { return filepath.Join(g.dir, "headgate.ya
 
 // Run starts the daemon. It can be called again after the daemon has exited.
 func (g *Gateway) Run(ctx context.Context) (err error) {
-	// nginx can outlive the daemon, so the stage needs its PIDs to stop it. It calls this function during cleanup, when ctx may be canceled.
+	// nginx can outlive the daemon, so the stage needs nginx's PIDs to stop it. The stage calls detachedProcesses during its cleanup, when ctx
+	// may already be canceled.
 	detachedProcesses := func() []int { return g.proxyProcesses(context.WithoutCancel(ctx)) }
 	g.process, err = g.stage.StartWithPriority(ctx, daemonPriority, g.config.Name, detachedProcesses, g.config.Binary,
 		"run", "--config", g.configPath())

@@ -24,6 +24,7 @@ func (s *Stalls) Watch(ctx context.Context, g *Gateway, work func() error) error
 	watchCtx, stopWatching := context.WithCancel(ctx)
 	var mu sync.Mutex // guards s
 	var watchers sync.WaitGroup
+	// The second goroutine starts with half a window, which creates the offset. All later windows have the full length.
 	for _, firstWindow := range []time.Duration{window, window / 2} {
 		watchers.Go(func() {
 			for length := firstWindow; watchCtx.Err() == nil; {

@@ -48,7 +48,8 @@ func (g *Generator) runClient(ctx context.Context, transport *http.Transport) {
 	}
 }
 
-// Await waits until n more requests have completed, or fails after the timeout. Do not call Cut meanwhile, because it resets the count.
+// Await waits until n more requests have completed, or fails after the timeout. Do not call TakeSegment meanwhile, because it resets the
+// count.
 func (g *Generator) Await(n int, timeout time.Duration) error {
 	count := func() int {
 		g.mu.Lock()
@@ -82,7 +83,7 @@ func (c Config) transport() *http.Transport {
 	return &http.Transport{
 		DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
 			to := c.Address
-			if strings.HasSuffix(address, ":443") {
+			if strings.HasSuffix(address, ":443") { // The URLs have no port, so this is an https URL.
 				to = c.TLSAddress
 			}
 			if c.Dial != nil {

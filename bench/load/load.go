@@ -107,6 +107,7 @@ func Start(ctx context.Context, c Config) *Generator {
 	pool := g.config.transport()
 	// Share one connection pool among all hostnames, so that the number of connections does not grow with them.
 	client := g.config.client(hostInHeader{pool})
+	// The hook Wrap takes the place of hostInHeader, so with it, each hostname has its own connections.
 	if c.Wrap != nil {
 		client.Transport = c.Wrap(pool)
 	}

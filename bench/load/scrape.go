@@ -38,7 +38,7 @@ func (s *Scraper) Run(ctx context.Context) {
 			return
 		case <-ticker.C:
 		}
-		if s.periodic.TryLock() {
+		if s.periodic.TryLock() { // fails during a pause, so that the scrape is skipped
 			if body, err := s.request(ctx); err == nil {
 				_, _ = io.Copy(io.Discard, body)
 				_ = body.Close()

@@ -14,7 +14,7 @@ import (
 
 // headgateWithBGP is a set of headgate hosts that announce their virtual IP (VIP) to a router by BGP.
 type headgateWithBGP struct {
-	headgate                // provides the lab (a test network with hosts, a router and a client), and the methods that start and stop a host
+	headgate                // the variant without BGP: it provides the test network (lab), and the methods that start and stop a host
 	hosts    []*viplab.Host // the hosts that should announce the VIP when nothing has failed
 }
 
@@ -57,7 +57,8 @@ func (b *bench) bgpFailovers(announcedBy string) func(testing.TB) {
 // groupResult shows how headgate scales with the number of hosts, when all of them announce one VIP (ECMP).
 type groupResult struct {
 	Hosts int `json:"hosts"`
-	// The shares are the lowest and highest number of connections on any host, divided by the average. 1 means an even spread.
+	// LowestShare and HighestShare are the lowest and highest number of connections on any host, divided by the average. 1 means an even
+	// spread.
 	LowestShare  float64 `json:"least_share"`
 	HighestShare float64 `json:"most_share"`
 	// The CPU usage is per VIP process, in percent of one core. The idle traffic is what one host sends to other hosts and the router.
@@ -79,6 +80,7 @@ type usage struct {
 	accepted                     []int // connections, for each host
 }
 
+// usageOf reads the CPU time of each host's VIP process, what the host has sent on its interface, and the connections that it has accepted.
 func usageOf(t testing.TB, lab *viplab.Lab) usage {
 	t.Helper()
 	u := usage{at: time.Now()}
@@ -160,7 +162,8 @@ func (b *bench) measureGroup(t testing.TB, size int) groupResult {
 	}
 }
 
-// reportBGP prints the connection survival with BGP and the table of group sizes, and adds both to the JSON result.
+// reportBGP prints how many open connections survived a planned stop with BGP, and the table of group sizes. It also adds both to result,
+// which becomes the JSON output.
 func reportBGP(out io.Writer, measured *measurements, result map[string]any) error {
 	for _, s := range measured.withBGP {
 		if _, err := fmt.Fprintf(out, "open connections that survived planned_stop   %s %s\n", s.name, formatSurvivors(s)); err != nil {

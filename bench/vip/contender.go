@@ -57,8 +57,8 @@ type keepalived struct {
 	running        map[*viplab.Host]*labhost.Process
 }
 
-// keepalivedConfig is the template of keepalived.conf. The IPv6 address is "excluded", because a VRRP instance can advertise only one
-// address family. It still moves together with the IPv4 address.
+// keepalivedConfig is the template of keepalived.conf. The IPv6 address is listed under virtual_ipaddress_excluded, because a VRRP instance
+// can advertise only one address family. That address still moves together with the IPv4 address.
 const keepalivedConfig = `global_defs {
   router_id <host>
   script_user root
@@ -132,7 +132,8 @@ func (k *keepalived) signalAndWait(t testing.TB, h *viplab.Host, sig syscall.Sig
 	k.running[h].Wait(t)
 }
 
-// Stop implements contender. It signals only the main process, like KillMode=process in Debian's systemd unit.
+// Stop implements contender. It signals only keepalived's main process, like KillMode=process in Debian's systemd unit. The other methods
+// use Process.Signal, which signals the whole process group.
 func (k *keepalived) Stop(t testing.TB, h *viplab.Host) {
 	t.Helper()
 	if err := syscall.Kill(k.running[h].PID(), syscall.SIGTERM); err != nil {
@@ -173,6 +174,7 @@ func (k *keepalived) AwaitSettled(t testing.TB) {
 	host := k.lab.Hosts[0]
 	onlyFirstHost := []string{host.Name}
 	for deadline := time.Now().Add(waitTimeout); ; pause(t, pollInterval) {
+		// Web4 and Web6 are the two addresses of the VIP. Holders returns the names of the hosts that have an address.
 		ipv4Holders, ipv6Holders := k.addressWatcher.Holders(viplab.Web4()), k.addressWatcher.Holders(viplab.Web6())
 		if slices.Equal(ipv4Holders, onlyFirstHost) && slices.Equal(ipv6Holders, onlyFirstHost) && isMaster(t, host) {
 			return

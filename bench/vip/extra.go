@@ -39,13 +39,13 @@ func (b *bench) measureClusterStart(t testing.TB) {
 	}
 	began := time.Now()
 	for _, h := range lab.Hosts {
-		h.SpawnVIP(t) // does not wait, so that all hosts start at the same time
+		h.SpawnVIP(t) // starts the VIP process without waiting for it, so that all hosts start at the same time
 	}
 	for _, h := range lab.Hosts {
-		h.AwaitVIP(t)
+		h.AwaitVIP(t) // waits until the process responds
 	}
 	lab.AwaitSettled(t)
-	pause(t, time.Second)
+	pause(t, time.Second)                                         // Leave time for unwanted further moves of the VIP.
 	owned := addressWatcher.Events(t, viplab.Web4(), began)[0].At // when the first host added the VIP
 	b.results.starts = append(b.results.starts, figure.Milliseconds(owned.Sub(began)))
 	b.results.flaps += addressWatcher.Ownership(t, viplab.Web4(), began).Changes - 1 // The first change, to the first owner, is expected.
@@ -80,7 +80,7 @@ func (b *bench) measureTakeovers(t testing.TB) {
 	// This client connects to the second host's own address, to show whether a takeover disturbs that host's other traffic.
 	bystander := viplab.NewClient(t, lab.Client, viplab.Address4(lab.Hosts[1].Number), time.Millisecond)
 	for range b.opts.takeovers {
-		headgate{lab}.AwaitSettled(t)
+		headgate{lab}.AwaitSettled(t) // waits until the first host owns the addresses
 		b.measureTakeover(t, lab, bystander, count)
 	}
 }
@@ -94,7 +94,7 @@ func (b *bench) measureTakeover(t testing.TB, lab *viplab.Lab, bystander *viplab
 	b.results.bystander.beforeTakeover.add(bystander.TakeAttempts(t))
 	// Use a nested testing.TB, so that the recording of announcements is cleaned up right after this takeover.
 	b.runAndCleanUp(t, func(t testing.TB) {
-		announcements := viplab.RecordAnnouncements(t, lab.Client)
+		announcements := viplab.RecordAnnouncements(t, lab.Client) // By(mac) returns when a host first announced each address.
 		mac := second.Namespace.HardwareAddr(t, viplab.Interface)
 		began := time.Now()
 		first.KillVIPAndProxy(t) // the VIP process and nginx

@@ -16,7 +16,7 @@ import (
 	"headgate/test/kit/product"
 )
 
-// A group of gateway hosts shares a rate limit and a quota.
+// These are the rate limit and the quota that a group of gateway hosts shares in this benchmark.
 const (
 	groupRate   = 100  // requests per second
 	groupQuota  = 2000 // requests per month
@@ -32,7 +32,8 @@ type limitAccuracy struct {
 	AtTenTimesTheRate rateAccuracy `json:"rate_tenfold"`
 	// QuotaKnown is the part of a client's quota usage that the least informed host knows of, one second after the last request.
 	QuotaKnown float64 `json:"quota_known"`
-	// QuotaAdmitted is for a client that sends half of its quota every second. For example, 1.02 means that 2% too many requests got through.
+	// QuotaAdmitted is the number of admitted requests divided by the quota, for a client that sends half of its quota every second. For
+	// example, 1.02 means that 2% too many requests got through.
 	QuotaAdmitted float64 `json:"quota_admitted"`
 }
 
@@ -72,7 +73,7 @@ func startLimitedGroup(t testing.TB, size int) *limitedGroup {
 	// The backend responds to everything with 200. It listens on this process's own lab address (TestProcessIP), on any free port.
 	pod := lab.Listen(hosts.TestProcessIP, 0)
 	go func() { _ = http.Serve(pod, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})) }()
-	// The hosts trust X-Forwarded-For, so that one HTTP client can act as several client IPs.
+	// The hosts trust X-Forwarded-For from the lab's network, 10.77.0.0/16, so that one HTTP client can act as several client IPs.
 	g := &limitedGroup{TB: t, hosts: lab.Start(size, "trustedProxies: [10.77.0.0/16]\nuseForwardedHeaders: true")}
 	g.client = http.Client{Timeout: product.WaitTimeout, Transport: &http.Transport{MaxIdleConnsPerHost: 64}}
 	t.Cleanup(g.client.CloseIdleConnections)
@@ -84,7 +85,7 @@ func startLimitedGroup(t testing.TB, size int) *limitedGroup {
 	for _, h := range g.hosts {
 		h.Settle(t)
 		h.Await(t, "it knows the others", func(s admin.Status) bool {
-			heardFromAll := s.Group.Compared == size-1
+			heardFromAll := s.Group.Compared == size-1 // Compared counts the other hosts that have reported their state.
 			return heardFromAll && len(s.Group.Replication.ErrorsByHost) == 0
 		})
 	}
@@ -121,6 +122,7 @@ func (g *limitedGroup) measure() limitAccuracy {
 	return result
 }
 
+// measureRate sends perSecond requests each second, and compares the admitted requests with what a single host would admit.
 func (g *limitedGroup) measureRate(clientIP string, perSecond int) rateAccuracy {
 	admitted := g.send("rate", clientIP, perSecond, rateSeconds)
 	// A single host would admit groupRate requests per second, plus an initial burst of the same size.
@@ -137,6 +139,7 @@ func (g *limitedGroup) measureQuotaSync(clientIP string) float64 {
 	const sendSeconds = 1
 	sent := sum(g.send("quota", clientIP, groupQuota/10, sendSeconds))
 	<-time.After(time.Second)
+	// Ask each host how much of the quota is left, and derive the usage that this host knows of.
 	counts := make([]int, len(g.hosts))
 	var asking sync.WaitGroup
 	for i, h := range g.hosts {
@@ -169,6 +172,7 @@ func (g *limitedGroup) send(site, clientIP string, perSecond, seconds int) []int
 	return admitted
 }
 
+// get sends one request to a host. remaining is the number of requests that the limit still allows, according to that host.
 func (g *limitedGroup) get(h *hosts.Host, site, clientIP string) (admitted bool, remaining int) {
 	request, _ := http.NewRequestWithContext(g.Context(), http.MethodGet, "http://"+h.Address.String(), nil) // the URL is valid
 	request.Host = site + ".example.com"

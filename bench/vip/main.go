@@ -66,7 +66,7 @@ func main() {
 		opts.load.duration = 2 * time.Second
 		opts.sizes = []int{4}
 		opts.groupTime = time.Second
-		opts.moves = 0 // A quick run takes its measurements in parallel, and the request load of the planned moves would disturb the others.
+		opts.moves = 0 // A quick run measures in parallel, and the many requests of the planned moves would disturb the other measurements.
 	}
 	os.Exit(stage.Program{ //nolint:forbidigo // main exits
 		Name: "bench-vip", CorePolicy: stage.ShareAllCores, Binaries: []stage.Binary{stage.Headgate(&opts.headgate)},

@@ -22,7 +22,7 @@ import (
 
 // eventResult holds the effect of one kind of fault on clients, with one entry per repetition.
 type eventResult struct {
-	key        string
+	key        string          // the name of the event, such as "link_down"
 	ipv4, ipv6 []viplab.Damage // the failures that each client has seen
 	splitBrain []time.Duration // how long both hosts had the virtual IP (VIP) at once
 	unfinished int             // repetitions in which the outage outlasted the observation
@@ -41,13 +41,13 @@ type survivors struct{ open, alive int }
 
 // measurements holds the results of all parts of the benchmark.
 type measurements struct {
-	headgate, keepalived *contenderResults // with ARP
+	headgate, keepalived *contenderResults // failovers of a VIP that is announced by ARP
 	withBGP              []*contenderResults
-	groups               []groupResult
-	limits               []limitAccuracy
-	stale                staleResults
-	starts               []float64 // ms from the start of three hosts until one has the VIP
-	flaps                int       // further VIP moves after such a start
+	groups               []groupResult   // how headgate scales with the number of hosts
+	limits               []limitAccuracy // how accurately the hosts enforce shared rate limits and quotas
+	stale                staleResults    // the outage when the VIP's owner misses updates of the cluster
+	starts               []float64       // ms from the start of three hosts until one has the VIP
+	flaps                int             // further VIP moves after such a start
 	moves                moveResults
 	takeovers            []float64 // ms to take over 1,000 addresses
 	falseDetections      uint64    // healthy hosts that were declared dead under CPU stress
@@ -75,15 +75,15 @@ func measure(ctx context.Context, opts options) (*measurements, error) {
 		return nil, fmt.Errorf("-events: %w", err)
 	}
 	err = stage.RunWithTB(ctx, func(t testing.TB) { //nolint:contextcheck // the helpers use t.Context()
-		proxy := viplab.GenerateProxy(t, opts.headgate)
+		proxy := viplab.GenerateProxy(t, opts.headgate) // generates the files with which each simulated host runs nginx
 		b := &bench{opts: opts, proxy: proxy, wanted: wanted, results: results}
 		b.runParts(t)
 	})
 	return results, err
 }
 
-// runParts runs the selected parts sequentially. A quick run only checks that the benchmark works, so it runs the parts that mostly
-// wait in parallel. The CPU-intensive parts always run last, one at a time.
+// runParts runs the selected parts of the benchmark, normally one after another. A quick run only checks that the benchmark works, so it
+// saves time: the parts that spend most of their time waiting run in parallel. The CPU-intensive parts always run last, one at a time.
 func (b *bench) runParts(t testing.TB) {
 	t.Helper()
 	parts := []func(testing.TB){b.measureHeadgate}
@@ -146,7 +146,7 @@ func (b *bench) measureHeadgate(t testing.TB) {
 	lab := viplab.New(t, viplab.Config{
 		Binary: b.opts.headgate, Proxy: b.proxy, Hosts: []string{"a", "b"}, VIPs: viplab.Web("preemptDelay: 300ms"),
 	})
-	lab.Hosts[0].Settings = []string{"priority: 150"}
+	lab.Hosts[0].Settings = []string{"priority: 150"} // The higher priority makes the first host the owner.
 	b.results.headgate = &contenderResults{name: "headgate"}
 	b.measureEvents(t, lab, headgate{lab}, b.results.headgate, b.opts.repeats)
 }
@@ -230,13 +230,14 @@ const (
 func (r *eventRunner) events() []event {
 	owner, standby := r.lab.Hosts[0], r.lab.Hosts[1]
 	c := r.contender
-	// These times are long enough for the failure detection to react. keepalived needs longer.
+	// partitionTime is how long the heartbeats are blocked, and deadTime is how long the killed failover process stays down. Both are long
+	// enough for the failure detection to react. keepalived needs longer.
 	partitionTime := 1500 * time.Millisecond
 	deadTime := 2500 * time.Millisecond
 	if c.ControlProtocol() == viplab.VRRP {
 		partitionTime, deadTime = 4*time.Second, 4*time.Second
 	}
-	var firewalls []*viplab.Firewall
+	var firewalls []*viplab.Firewall // installed by the fault of the event "partition", and removed by its repair
 	start := func(t testing.TB) { c.Start(t, owner) }
 	startProxy := func(t testing.TB) { owner.StartProxy(t) }
 	return []event{
@@ -365,7 +366,8 @@ func (r *eventRunner) collectUntilRecovered(t testing.TB, deadline time.Time) (i
 		if !stillFailing || time.Now().After(deadline) {
 			return ipv4, ipv6
 		}
-		// An attempt that is still running may have begun up to MaxAttemptTime ago. Its failure must count in the next round.
+		// An attempt that is still running may have begun up to MaxAttemptTime ago. If it fails, that must count as a recent failure in the next
+		// round.
 		recentSince = time.Now().Add(-viplab.MaxAttemptTime)
 	}
 }

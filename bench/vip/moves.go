@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// requestsPerMove sets the pace: 200 moves are spread over a million requests.
+	// requestsPerMove is the average number of requests between two moves. For example, 200 moves are spread over a million requests.
 	requestsPerMove = 5000
 	// hungRequestTimeout is the request timeout. It is long, so that a slow request on a busy machine does not count as failed.
 	hungRequestTimeout = 10 * time.Second
@@ -26,8 +26,8 @@ type moveResults struct {
 	Restarts int     `json:"restarts"` // moves that were caused by restarting the owner's VIP process
 	Requests int     `json:"requests"`
 	Failed   int     `json:"failed"`
-	Gaps     int     `json:"gaps"` // times that no host had the address
-	Longest  float64 `json:"longest_ms"`
+	Gaps     int     `json:"gaps"`       // times that no host had the address
+	Longest  float64 `json:"longest_ms"` // the duration of the slowest request
 }
 
 func (m moveResults) String() string {
@@ -52,18 +52,20 @@ func (m *moveResults) addAttempts(t testing.TB, attempts []viplab.Attempt) {
 }
 
 // measurePlannedMoves moves the VIP randomly among three hosts, and upgrades nginx on a random host before every second move.
-// Half of the moves follow the previous move within 200 ms. The others wait for seconds, until the request count has caught up.
+// Half of the moves follow the previous move within 200 ms. The others wait for seconds, until the clients have sent requestsPerMove
+// requests for each move so far.
 func (b *bench) measurePlannedMoves(t testing.TB) {
 	t.Helper()
 	if b.opts.moves == 0 {
 		return
 	}
-	// The lab runs each host in its own network namespace. Its one VIP, "web", has the addresses Web4 and Web6.
+	// The lab runs each host in its own network namespace. Its one VIP, "web", has the addresses Web4 and Web6. With nopreempt, the VIP does
+	// not move back by itself.
 	lab := viplab.New(t, viplab.Config{
 		Binary: b.opts.headgate, Proxy: b.proxy, Hosts: []string{"a", "b", "c"}, VIPs: viplab.Web("nopreempt: true"),
 	})
 	for _, h := range lab.Hosts {
-		h.Upgradable = true
+		h.Upgradable = true // UpgradeProxy needs this
 	}
 	addressWatcher := lab.Watch(t) // records when each host's kernel gains or loses an address
 	lab.Start(t)

@@ -97,8 +97,8 @@ func report(ctx context.Context, out io.Writer, opts options, measured *measurem
 	if err := table.Write(out); err != nil {
 		return err
 	}
-	// In this part, a host takes over 1,000 addresses. The "bystander" is a client of another address of that host. It is measured
-	// before the takeover, during the takeover, and while the addresses move back.
+	// The keys takeover_1000_* describe the benchmark in which a host takes over 1,000 addresses. The "bystander" is a client of another
+	// address of that host. It is measured before the takeover, during the takeover, and while the addresses move back (the failback).
 	result["takeover_1000_ms"] = figure.SpreadOf(measured.takeovers).Rounded(1)
 	result["takeover_1000_others_ms"] = figure.SpreadOf(measured.bystander.duringTakeover.longest).Rounded(1)
 	result["takeover_1000_others_failed"] = measured.bystander.duringTakeover.failed + measured.bystander.duringFailback.failed

@@ -57,6 +57,7 @@ func (b *bench) measureStaleHostOnce(t testing.TB) {
 	lab, cluster := hosts.New(t), apiserver.Start(t)
 	oldPod := startPod(t, lab, cluster)
 	cluster.Apply(t, product.Class("edge")+"---\n"+staleIngress)
+	// Start two hosts. "manifests: []" turns off their default source, a folder, so that they read the cluster instead.
 	pair := lab.Start(2, "manifests: []\nkubeconfig: "+writeKubeconfig(t, lab, cluster))
 	lab.AwaitGroup() // waits until the hosts have discovered each other
 	owner := pair[0]
@@ -67,9 +68,9 @@ func (b *bench) measureStaleHostOnce(t testing.TB) {
 		URL: func(int64) string { return "http://shop.example.com/" },
 	})
 	defer clients.Stop()
-	awaitRecovery(t, clients)
+	awaitRecovery(t, clients) // Wait until the clients are served without failures.
 
-	// Block the API server. The clients have the same IP address, so the rules exempt port 80.
+	// Block the API server for the owner. The clients have the same IP address as the API server, so the rules exempt the owner's port 80.
 	block := exec.CommandContext(t.Context(), "nft", fmt.Sprintf(`table ip stale {
 		chain requests { type filter hook output priority 0; ip daddr %[1]s tcp sport != 80 drop; }
 		chain responses { type filter hook input priority 0; ip saddr %[1]s tcp dport != 80 drop; }
@@ -77,6 +78,7 @@ func (b *bench) measureStaleHostOnce(t testing.TB) {
 	product.Must(t, owner.Namespace.Start(block))
 	product.Must(t, block.Wait())
 	began := time.Now()
+	// Replace the pod. The owner does not learn of that, and keeps sending requests to the old pod.
 	startPod(t, lab, cluster)
 	product.Must(t, oldPod.Close())
 
@@ -106,7 +108,7 @@ func startPod(t testing.TB, lab *hosts.Lab, cluster *apiserver.Cluster) io.Close
 func writeKubeconfig(t testing.TB, lab *hosts.Lab, cluster *apiserver.Cluster) string {
 	t.Helper()
 	listener := lab.Listen(hosts.TestProcessIP, 0)
-	cluster.Relay(t, listener)
+	cluster.Relay(t, listener) // forwards the hosts' connections to the API server, which is in another network namespace
 	config, err := clientcmd.LoadFromFile(cluster.KubeconfigPath)
 	product.Must(t, err)
 	for _, c := range config.Clusters {

@@ -18,8 +18,9 @@ local function parse_duration(duration)
 end
 
 -- Applies one decision from the list "new" or "deleted", and returns whether that succeeded.
--- One response can delete an address's old ban and add a new ban, in either order. So each ban stores
--- the time of the poll that added it, and a poll never deletes a ban that has its own time.
+-- One response can delete an address's old ban and add a new ban, in either order. The deletion must not
+-- remove the new ban. So each ban stores the time of the poll that added it, and a poll never deletes a
+-- ban whose stored time equals poll_time.
 local function apply_decision(t, decision, list, poll_time)
     if list == "new" then
         local seconds = math.min(parse_duration(decision.duration), LONGEST_LIFETIME)

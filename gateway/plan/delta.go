@@ -46,13 +46,13 @@ func (d Delta) Empty() bool {
 // Each object of the state is one pointer with its body. For example, if the routes of shop.example have changed, the delta adds the
 // new body, sets "host/shop.example" to the new hash, and deletes the old body.
 //
-// An object's flag Keep asks to retain the body that the proxy already has. Such an object, and an object that is too large, leaves
-// its pointer unchanged. If that pointer does not exist, nothing is pushed.
+// Two kinds of object leave their pointer unchanged, so that the proxy keeps the body that it already has: an object with the flag Keep,
+// and an object that is too large. If the pointer of such an object does not exist yet, nothing is pushed for it.
 func Changes(pointers map[string]string, bodies map[string]int, state luastate.State) Delta {
 	var d Delta
 	objects := state.Objects()
-	usedHashes := make(map[string]struct{}, len(objects)) // hashes that stay
-	remainingPointers := 0                                // pointers that stay
+	usedHashes := make(map[string]struct{}, len(objects)) // the hashes of the bodies that the new state needs
+	remainingPointers := 0                                // how many of the dict's current pointers the new state still has
 	for _, object := range objects {
 		currentHash, ok := pointers[object.Key]
 		if ok {
@@ -67,7 +67,7 @@ func Changes(pointers map[string]string, bodies map[string]int, state luastate.S
 		if keepCurrentBody {
 			hash = currentHash
 		}
-		if hash == "" { // the pointer should stay unchanged, but does not exist
+		if hash == "" { // The current body should be kept, but the dict has none.
 			continue
 		}
 		// Add each missing body once, even if several pointers share it.
@@ -123,6 +123,7 @@ func comparePointers(a, b string) int {
 	return strings.Compare(a, b)
 }
 
+// pointerRank returns 1 for an object that references others, such as a host, and 0 for any other object, such as an upstream.
 func pointerRank(pointer string) int {
 	if luastate.HasReferences(pointer) {
 		return 1

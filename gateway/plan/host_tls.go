@@ -12,7 +12,7 @@ func ChangedHandshakes(applied, desired model.HostTLS) []model.TLSHost {
 	if slices.Equal(applied.Hosts, desired.Hosts) {
 		return nil
 	}
-	unmatched := map[model.HostKey]model.TLSHost{}
+	unmatched := map[model.HostKey]model.TLSHost{} // the applied hosts; the second loop removes each one that is also desired
 	for _, h := range applied.Hosts {
 		unmatched[h.Key()] = h
 	}
@@ -26,7 +26,7 @@ func ChangedHandshakes(applied, desired model.HostTLS) []model.TLSHost {
 		}
 		delete(unmatched, h.Key())
 	}
-	// The remaining hosts no longer have their own TLS settings. They go back to the defaults, so list them without settings and CA.
+	// The remaining hosts had their own TLS settings, and go back to the defaults. So list them without settings and CA.
 	for _, h := range unmatched {
 		changed = append(changed, model.TLSHost{Name: h.Name, Class: h.Class, Source: h.Source})
 	}
@@ -43,7 +43,7 @@ func WaitingHandshakes(applied, desired model.HostTLS) []WaitingRoute {
 	}
 	var waiting []WaitingRoute
 	for _, h := range ChangedHandshakes(applied, desired) {
-		needsNewCA := h.Authority != "" && h.Authority != loadedClientCAs[h.Key()]
+		needsNewCA := h.Authority != "" && h.Authority != loadedClientCAs[h.Key()] // Authority identifies the client CA, if there is one.
 		waiting = append(waiting, WaitingRoute{Source: h.Source, Host: h.Key(), Served: !needsNewCA})
 	}
 	return waiting

@@ -15,7 +15,8 @@ func (a Applied) changes(next luastate.State) Delta {
 	}
 	builder := deltaBuilder{applied: a, maybeUnused: map[string]struct{}{}, added: map[string]struct{}{}}
 	a.State.EachChange(next, builder.recordChange)
-	// Skipped objects are not pushed, so nginx keeps their old bodies. Report the objects that were skipped for their size.
+	// An object is skipped if it is too large, or has the flag Keep. It is then not pushed, and nginx keeps its old body. Report the objects
+	// that are too large.
 	for _, o := range next.Skipped() {
 		if o.TooLarge() {
 			builder.delta.TooLarge = append(builder.delta.TooLarge, o.Key)
@@ -34,15 +35,17 @@ type deltaBuilder struct {
 	maybeUnused map[string]struct{} // hashes that have lost a pointer
 }
 
+// recordChange handles one object that differs between the two states. old is nil for a new object, and next is nil for a deleted one.
 func (b *deltaBuilder) recordChange(old, next *luastate.Object) {
 	switch {
 	case next == nil:
 		b.remove(old)
-	case !next.IsSkipped(): // otherwise the old body stays
+	case !next.IsSkipped(): // A skipped object needs no change, because its old body stays.
 		b.set(next)
 	}
 }
 
+// set points the object's pointer to its new body, and adds that body unless nginx or the delta already has it.
 func (b *deltaBuilder) set(o *luastate.Object) {
 	if _, stored := b.applied.Bodies[o.Hash]; !stored {
 		if _, duplicate := b.added[o.Hash]; !duplicate {
@@ -72,7 +75,7 @@ func (b *deltaBuilder) dropUnusedBodies(next luastate.State) {
 	if len(b.maybeUnused) == 0 {
 		return
 	}
-	// A body stays if a pushed object has its hash, or if a skipped object still points to it.
+	// Remove the hashes that are still needed from maybeUnused: those of the objects in next, and those that skipped objects still point to.
 	next.RemoveUsedHashes(b.maybeUnused)
 	for _, o := range next.Skipped() {
 		delete(b.maybeUnused, b.applied.Pointers[o.Key])

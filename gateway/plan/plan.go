@@ -45,7 +45,8 @@ func Reasons() []Reason {
 
 // Applied is the observed state of the proxy (nginx).
 type Applied struct {
-	// Config is the configuration that an nginx worker reported. Config.Generation is empty if the configuration is unknown.
+	// Config is the configuration that an nginx worker reported. Config.Generation, a hash of nginx.conf, is empty if the configuration is
+	// unknown.
 	Config nginxconf.Config
 	// The shared dict stores each configuration object as a JSON body under the hash of that body.
 	// Pointers maps the name of each object, such as "host/shop.example", to that hash.
@@ -118,7 +119,7 @@ func reloadReasons(applied Applied, desired Desired, neededBytes int64) []Reason
 	}
 	configUnknown := applied.Config.Generation == ""
 	addIf(configUnknown, FirstStart)
-	if applied.LuaBuild != "" {
+	if applied.LuaBuild != "" { // The proxy has reported which Lua files it runs.
 		addIf(applied.LuaBuild != desired.LuaBuild || applied.Schema != luastate.Schema, LuaVersion)
 	}
 	if !configUnknown {
@@ -130,7 +131,8 @@ func reloadReasons(applied Applied, desired Desired, neededBytes int64) []Reason
 		addIf(hasNewProfile || firstConcurrencyLimit, NewProfile)
 		addIf(hasNewIdentity, NewIdentity)
 		addIf(len(ChangedHandshakes(applied.Config.HostTLS, desired.Config.HostTLS)) > 0, HostTLS)
-		// A log phase that is no longer needed stays until the next reload: it costs less than a reload.
+		// Only adding the log phase needs a reload. One that is no longer needed stays until the next reload, because it costs less than a
+		// reload.
 		addIf(desired.Config.LogPhase && !applied.Config.LogPhase, LogPhase)
 		addIf(applied.Config.Globals != desired.Config.Globals, GlobalSetting)
 	}
@@ -145,8 +147,9 @@ func reloadReasons(applied Applied, desired Desired, neededBytes int64) []Reason
 }
 
 // findNewProfiles looks for profiles that nginx.conf lacks, and reports why they are needed. A profile includes its identity, which is the
-// certificate, CA and name for TLS to the backend. So renewing such a certificate also creates a profile. That sets hasNewIdentity, and
-// any other new profile sets hasNewProfile. Profiles that are no longer used are no reason to reload.
+// certificate, CA and name for TLS to the backend. So renewing such a certificate also creates a new profile. A new profile with an
+// identity that nginx.conf lacks sets hasNewIdentity. Any other new profile sets hasNewProfile. Profiles that are no longer used are no
+// reason to reload.
 func findNewProfiles(applied, desired nginxconf.Config) (hasNewProfile, hasNewIdentity bool) {
 	// Profiles maps each profile's name to a hash of its text in nginx.conf, and ProfileList holds the profiles themselves.
 	if maps.Equal(applied.Profiles, desired.Profiles) {

@@ -31,8 +31,8 @@ type reloadRecord struct {
 	namespaces []string
 }
 
-// Delay returns how long a reload for these namespaces must wait, given the number of draining generations and their limit. 0 means
-// now.
+// Delay returns how long a reload for these namespaces must wait. 0 means that it may happen at once. draining is the number of generations
+// that are still draining, and maxDraining is the number of slots.
 func (l *ReloadLimiter) Delay(namespaces []string, draining, maxDraining int, now time.Time) time.Duration {
 	l.recentReloads = slices.DeleteFunc(l.recentReloads, func(reload reloadRecord) bool { return now.Sub(reload.at) >= reloadWindow })
 	// Reload at once if any of the namespaces occupies fewer slots than are free. Each draining generation takes one slot.
@@ -70,7 +70,8 @@ func (l *ReloadLimiter) Record(namespaces []string, now time.Time) {
 	}
 }
 
-// NamespacesNeedingReload returns the sorted namespaces whose routes need a profile that the running nginx.conf lacks.
+// NamespacesNeedingReload returns the sorted namespaces whose routes need a profile that the running nginx.conf lacks. isMissing reports
+// whether a profile is lacking.
 func NamespacesNeedingReload(m *model.Model, isMissing func(model.Profile) bool) []string {
 	var namespaces []string
 	forEachRouteWithMissingProfile(m, isMissing, func(_, _ int, r *model.Route) { namespaces = append(namespaces, r.Source.Namespace) })
@@ -112,7 +113,8 @@ func Postpone(m, previousModel *model.Model, isMissing func(model.Profile) bool)
 		} else {
 			makeUnavailable(&interim, m.Settings.DefaultProfile)
 		}
-		// This drops no access control. Either all the filters are optional, or the route responds with 503 anyway.
+		// Only a profile with Steps has the Lua phases that run filters. Dropping the filters here bypasses no access control: either
+		// canUsePreviousProfile has found that all of them are optional, or the route responds with 503 anyway.
 		if !interim.Profile.Steps {
 			interim.Filters = nil
 		}
@@ -143,18 +145,19 @@ func makeUnavailable(route *model.Route, defaultProfile model.Profile) {
 // canUsePreviousProfile reports whether a route can safely be served with the profile of its previous version.
 func canUsePreviousProfile(route, previous *model.Route) bool {
 	old, wanted := &previous.Profile, &route.Profile
-	if !old.Steps && !model.AllOptional(route.Filters) { // for example, the edit has added a login
+	// A profile without Steps cannot run filters. That is not safe if the edit has added a required filter, such as a login.
+	if !old.Steps && !model.AllOptional(route.Filters) {
 		return false
 	}
 	_, usesModSecurity := model.FilterOf[inspection.Filter](route.Filters)
-	if usesModSecurity && old.Firewall != wanted.Firewall {
+	if usesModSecurity && old.Firewall != wanted.Firewall { // Firewall holds the ModSecurity settings.
 		return false
 	}
-	if wanted.BodyFilter && !old.BodyFilter { // the filter may remove secrets from the response body
+	if wanted.BodyFilter && !old.BodyFilter { // The old profile cannot rewrite response bodies, which may have to be cleared of secrets.
 		return false
 	}
-	// In a supervised profile, Lua controls retries and backend TLS instead of nginx. The route's other settings are made for one way
-	// or the other, so both profiles must be supervised, and must use the same protocol.
+	// In a supervised profile, Lua controls retries and backend TLS instead of nginx. A route's other settings work either only with
+	// supervision or only without it. So if one profile is supervised, the other must be too, and both must use the same protocol.
 	protocolChanged := old.Protocol != wanted.Protocol
 	if old.Supervised || wanted.Supervised {
 		return old.Supervised == wanted.Supervised && !protocolChanged

@@ -30,7 +30,7 @@ func (f *File) Lookup(key string) (origin string, values []string) {
 // DeriveClasses sets the key ingressClasses, and validates the resulting configuration.
 func (f *File) DeriveClasses(origin string, classes []config.IngressClass) error {
 	f.IngressClasses = classes
-	// WriteList adds an entry for the key, with the value that was just stored in the Config.
+	// WriteList adds the key to f.entries, with the value that was just stored in the Config. origin says where that value comes from.
 	if err := f.WriteList("ingressClasses", origin); err != nil {
 		return err
 	}

@@ -17,8 +17,8 @@ import (
 	"headgate/migrate/report"
 )
 
-// File is a headgate.yaml under construction. Config is the effective configuration, including defaults. entries holds only the keys
-// that will appear in the file.
+// File is a headgate.yaml under construction. Config is the effective configuration, including defaults. Its methods Set, Value and Check
+// assign a key, read a key, and validate the whole configuration. entries holds only the keys that will appear in the file.
 type File struct {
 	config.Config
 	entries []entry
@@ -178,7 +178,8 @@ func (f *File) edgeHostsExample() string {
 `
 }
 
-// ensureSection returns the mapping under a key of parent, and creates it if needed. Content alternates between keys and values.
+// ensureSection returns the mapping under a key of parent, and creates it if needed. In a YAML mapping node, Content alternates between
+// keys and values.
 func ensureSection(parent *yaml.Node, name string) *yaml.Node {
 	for i := 0; i < len(parent.Content); i += 2 {
 		if parent.Content[i].Value == name {

@@ -38,7 +38,7 @@ func setTimeSlice(slice time.Duration) error {
 	if err != nil {
 		return fmt.Errorf("read the scheduler's settings: %w", err)
 	}
-	attr.Runtime = uint64(slice)
+	attr.Runtime = uint64(slice) // For a normal process, this field is the time slice in nanoseconds.
 	if err := unix.SchedSetAttr(callingThread, attr, noSchedFlags); err != nil {
 		return fmt.Errorf("set the time slice: %w", err)
 	}

@@ -68,7 +68,8 @@ func (p *Proxy) Close() { p.control.Close() }
 // tries the last accepted configuration, which loadAccepted returns.
 func (p *Proxy) Bootstrap(ctx context.Context, loadAccepted func() (config.Config, error)) error {
 	// Unlike the unit's other commands, Bootstrap runs as the daemon's user. nginx's user can write to ProxyDir, and could plant a symlink
-	// there for `nginx -t` to follow with the daemon's rights. Naming the folder here makes the test avoid it.
+	// there, which `nginx -t` would follow with the daemon's rights. With processConfig.ProxyDir set, `nginx -t` uses another folder in its
+	// place. So recreate p.nginx with that setting.
 	p.processConfig.ProxyDir = p.paths.ProxyDir
 	p.nginx = nginxproc.New(p.processConfig)
 	acceptedconfig.LogRefused(p.log, p.configErr) // logs nothing if configErr is nil
@@ -80,7 +81,7 @@ func (p *Proxy) Bootstrap(ctx context.Context, loadAccepted func() (config.Confi
 	if err := p.nginx.RemoveDeadSockets(ctx); err != nil {
 		return err
 	}
-	// Another program may have taken a port of a Gateway since the existing nginx.conf was written. nginx could then not start with it.
+	// Another program may have taken a Gateway's port since the existing nginx.conf was written. nginx could then not start with that file.
 	portsLost := reconcile.LostPorts(reconcile.Config{
 		Listeners:   routing.Listeners(p.config),
 		Ports:       p.nginx, // tests whether a port is free
@@ -92,17 +93,17 @@ func (p *Proxy) Bootstrap(ctx context.Context, loadAccepted func() (config.Confi
 	return p.recreateConf(ctx, machine, loadAccepted)
 }
 
-// recreateConf writes nginx.conf for the state that the daemon applied last. It tries the current settings, then the last accepted ones,
-// and finally writes a file without listeners.
+// recreateConf writes nginx.conf for the state that the daemon applied last. It first tries the current settings, and then the last
+// accepted settings. If both fail, it writes a file without listeners.
 func (p *Proxy) recreateConf(ctx context.Context, machine assemble.Machine, loadAccepted func() (config.Config, error)) error {
 	renderInput, everApplied, err := p.installLastApplied(ctx, p.config, machine)
 	accepted, acceptedErr := loadAccepted()
 	if err != nil && acceptedErr == nil && len(accepted.Changes(p.config)) > 0 {
 		// The current file may have a mistake that only nginx finds, such as an unknown cipher. Retry with the accepted configuration.
-		installErr := err
+		currentConfigErr := err
 		renderInput, everApplied, err = p.installLastApplied(ctx, accepted, machine)
 		if err == nil {
-			acceptedconfig.LogRefused(p.log, installErr)
+			acceptedconfig.LogRefused(p.log, currentConfigErr)
 		}
 	}
 	if err != nil {
@@ -128,8 +129,9 @@ func (p *Proxy) installWithoutListeners(ctx context.Context, renderInput reconci
 	return p.nginx.Install(ctx, nginxConf)
 }
 
-// installLastApplied writes the nginx.conf for the state that the daemon applied last, with the settings of c. everApplied is false if
-// the daemon has never applied any state.
+// installLastApplied writes the nginx.conf for the state that the daemon applied last, with the settings of c. everApplied is false if the
+// daemon has never applied any state. renderInput holds the values from which nginx.conf was rendered. It is valid even after an error, so
+// that the caller can render a simpler file from it.
 func (p *Proxy) installLastApplied(
 	ctx context.Context, c config.Config, machine assemble.Machine,
 ) (renderInput reconcile.Config, everApplied bool, err error) {
@@ -154,11 +156,13 @@ func (p *Proxy) installLastApplied(
 
 // Start starts nginx in the background, and returns when nginx is serving.
 func (p *Proxy) Start(ctx context.Context) error {
-	// The daemon's `nginx -t` creates the temporary folders at each boot. Taking ownership of them is therefore routine, and is not logged.
+	// At each boot, the daemon's `nginx -t` creates the temporary folders, so they belong to the daemon's user. Giving them to nginx's user is
+	// therefore routine, and the list of changed folders is not logged.
 	if _, err := nginxproc.EnsureOwnedFolders(p.paths.Temp); err != nil {
 		return err
 	}
-	// The temporary folders are in memory. PlaceBodies replaces those for large bodies with symlinks to a folder on disk.
+	// The temporary folders are in memory. PlaceBodies replaces the folders for large bodies with symlinks into paths.Bodies, which is on
+	// disk.
 	_, err := nginxproc.EnsureOwnedFolders(p.paths.Bodies)
 	if err == nil {
 		err = assemble.PlaceBodies(p.paths, assemble.Account{}) // the empty Account means that nginx does not switch users

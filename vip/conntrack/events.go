@@ -17,8 +17,8 @@ type Change int
 // These are the kinds of event. A connection that is Closed may also be reported as Destroyed, minutes later.
 const (
 	Opened Change = iota
-	// HalfClosed means that the first FIN has passed. The nftables rules in vip/nat enable this event only for addresses that all hosts
-	// serve at once.
+	// HalfClosed means that one side has sent its FIN. The nftables rules in vip/nat enable this event only for active-active addresses, which
+	// all hosts serve at once.
 	HalfClosed
 	Closed
 	// Destroyed means that the kernel has removed the entry.
@@ -68,7 +68,8 @@ func (e *Events) Drain(limit int, handle func(Change, Flow)) error {
 		case m.Type == msgDelete:
 			handle(Destroyed, f)
 		case m.Port != 0:
-			// Ignore changes that a program has made. Port is the sender's netlink port ID, which is 0 if a packet has caused the event.
+			// Ignore a change that a program has made through netlink. m.Port is that program's netlink port ID. It is 0 if a packet has caused the
+			// event.
 		case f.State == finWait:
 			handle(HalfClosed, f)
 		case f.IsOpen():
@@ -82,8 +83,8 @@ func (e *Events) Drain(limit int, handle func(Change, Flow)) error {
 // eventFilter returns a classic BPF program that discards irrelevant events in the kernel: events of unmarked connections such as
 // nginx's, the intermediate states of TCP handshakes, and the expiry of closed connections. A and X are BPF's two registers.
 //
-// K is an instruction's operand. A jump skips Jt instructions if its test is true, and Jf if it is false. So instruction 3 reaches
-// drop by skipping drop - 4 instructions.
+// K is an instruction's operand. A jump skips Jt instructions if its test is true, and Jf instructions if it is false. The count starts at
+// the next instruction. So to jump from instruction 3 to the instruction with the index drop, Jt must be drop - 4.
 func eventFilter() []unix.SockFilter {
 	const (
 		setA          = unix.BPF_LD | unix.BPF_IMM
@@ -101,13 +102,13 @@ func eventFilter() []unix.SockFilter {
 		// is missing). The first searches from offset A onwards, and the second inside the attribute at A.
 		findAttr, findNestedAttr = 0xfffff000 + 12, 0xfffff000 + 16
 		pass, drop               = 22, 23 // indexes of the last two instructions
-		typeOffset               = 4      // nlmsg_type
+		typeOffset               = 4      // the offset of nlmsg_type in the netlink header
 	)
 	// The message type is stored in host byte order, but BPF loads it in network byte order.
 	deletion := binary.BigEndian.Uint16(binary.NativeEndian.AppendUint16(nil, msgDelete))
 	return []unix.SockFilter{
 		// Drop the event unless it has a conntrack mark with the bit Mark.
-		0: {Code: setA, K: nfnetlink.HeaderBytes},
+		0: {Code: setA, K: nfnetlink.HeaderBytes}, // the attributes start after the headers
 		1: {Code: setX, K: ctaMark},
 		2: {Code: callExtension, K: findAttr},
 		3: {Code: jumpIfEqual, K: 0, Jt: drop - 4},

@@ -16,8 +16,8 @@ import (
 const (
 	// Mark is set on every flow of a forwarded service.
 	Mark uint32 = 0x10000000
-	// Active is set on flows to virtual IP addresses until their first FIN, and on flows replicated from other hosts. It lets a listing
-	// skip closed connections, which the kernel keeps for two minutes and can filter out only by their mark.
+	// Active is set on flows to virtual IP addresses until their first FIN, and on flows replicated from other hosts. This bit lets a listing
+	// skip closed connections. The kernel keeps those for two minutes, and it can filter a listing by mark, but not by TCP state.
 	Active uint32 = 0x20000000
 )
 
@@ -30,7 +30,7 @@ type Key struct {
 // Flow is a TCP connection or an exchange of UDP datagrams.
 type Flow struct {
 	Key
-	// Backend and Source are the addresses after NAT: Backend is the backend, and Source is the source address that the backend sees.
+	// Backend and Source are the addresses after NAT: Backend is the destination, and Source is the source address that the backend sees.
 	Backend, Source netip.AddrPort
 	// State is the TCP state. It is 0 for UDP, and in events that do not change the state.
 	State          uint8
@@ -52,14 +52,14 @@ const (
 
 // IsOpen reports whether data can still flow in at least one direction. A UDP flow is always open.
 func (f Flow) IsOpen() bool {
-	if f.State == 0 {
+	if f.State == 0 { // UDP, or an event without a state
 		return true
 	}
-	return f.State >= Established && f.State <= closeWait
+	return f.State >= Established && f.State <= closeWait // Established, or half-closed (finWait and closeWait)
 }
 
-// Movable reports whether another host could take over the flow. That is the case if the backend replies to the service's address,
-// because the replies then follow that address to its next host.
+// Movable reports whether another host could take over the flow. That is the case if the source NAT uses the service's own address. The
+// backend then replies to that address, so its replies reach whichever host has the address.
 func (f Flow) Movable() bool { return f.Source.Addr() == f.Service.Addr() }
 
 // Messages and attributes of linux/netfilter/nfnetlink_conntrack.h.
@@ -112,7 +112,8 @@ const (
 	confirmed = 8
 )
 
-// decodeFlow decodes one conntrack entry. At returns a nested attribute, and Number reads it as an integer, which is 0 if it is missing.
+// decodeFlow decodes one conntrack entry. value.At(kind) returns the nested attribute of that kind. Number reads an attribute as an
+// integer, and returns 0 if the attribute is missing.
 func decodeFlow(m nfnetlink.Message) Flow {
 	var f Flow
 	for kind, value := range m.Attributes.All {
@@ -164,7 +165,8 @@ func (k Key) family() uint8 {
 	return unix.AF_INET6
 }
 
-// encodeTuple encodes the key as a conntrack tuple from Client to Service. kind is ctaOriginal or ctaReply.
+// encodeTuple encodes the key as a conntrack tuple, with Client as the source and Service as the destination. kind is the type of the
+// enclosing attribute: ctaOriginal or ctaReply.
 func (k Key) encodeTuple(kind uint16) nfnetlink.Attributes {
 	family := k.family()
 	ips := nfnetlink.Nested(tupleIP,

@@ -99,7 +99,8 @@ func (t *Table) request(messageType, flags uint16, k Key, onResponse func(nfnetl
 	}, onResponse)
 }
 
-// tupleKey returns the key of the packets that travel from one address to another, on either side of a flow and in either direction.
+// tupleKey returns the key of the packets that travel from one address to another. It works for either side of a flow and for either
+// direction. In the result, Client just means the source, and Service the destination.
 func tupleKey(protocol uint8, from, to netip.AddrPort) Key {
 	return Key{Protocol: protocol, Client: from, Service: to}
 }
@@ -133,9 +134,11 @@ func (t *Table) Add(f Flow) error {
 		tcp)
 }
 
-// Put adds a copy of a flow, or renews the timeout of an identical entry. It replaces conflicting entries, with one exception.
-// Suppose that the client runs on this host, and connects to a VIP that another host serves. This host already tracks those packets,
-// without NAT. If a copy replaced that transit entry, both hosts would translate the packets. So Put then changes nothing.
+// Put adds a copy of a flow, or renews the timeout of an identical entry. It replaces conflicting entries, except for transit entries.
+//
+// A transit entry tracks packets that this host sees, but that another host translates. For example, a client on this host connects to a
+// VIP that another host serves. This host then already tracks those packets, without NAT. If a copy replaced that entry, both hosts would
+// translate the packets. So Put changes nothing in that case.
 func (t *Table) Put(f Flow) error {
 	if err := t.Add(f); !errors.Is(err, unix.EEXIST) {
 		return err
@@ -153,7 +156,7 @@ func (t *Table) Put(f Flow) error {
 			return nil
 		}
 	}
-	// The flow may also pass through this host on the backend's side, after another host has translated it.
+	// Look for a transit entry on the backend's side. The flow may pass through this host after another host has translated it.
 	toBackend := tupleKey(f.Protocol, f.Source, f.Backend)
 	backendSide, _ := t.Find(toBackend)
 	if backendSide.isTransit(toBackend) {
@@ -190,7 +193,7 @@ func (t *Table) setClosingState(k Key, state byte) error {
 	return t.request(msgNew, noFlags, k, nil,
 		nfnetlink.Nested(ctaProtoInfo, tcp),
 		encodeUint32(ctaTimeout, timeoutSeconds),
-		encodeUint32(ctaMark, 0), encodeUint32(ctaMarkMask, Active)) // set only the masked bit to 0
+		encodeUint32(ctaMark, 0), encodeUint32(ctaMarkMask, Active)) // the mask limits the new value 0 to the bit Active
 }
 
 // DeleteCopy deletes an entry only if it has headgate's mark, as the entries from Put do.

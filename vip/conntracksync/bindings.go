@@ -27,7 +27,7 @@ type sentBinding struct {
 // copyBindings replicates session affinity until ctx is canceled. In each round, it writes the bindings received from other hosts to
 // the kernel, and sends them the local changes. It polls, because the kernel has no events for bindings.
 func (c *Replicator) copyBindings(ctx context.Context) {
-	var sent map[conntrack.Key]sentBinding
+	var sent map[conntrack.Key]sentBinding // the bindings as the other hosts know them
 	var previousDuration time.Duration
 	pause := bindingPollInterval
 	for retry.Sleep(ctx, pause) {
@@ -56,15 +56,16 @@ func (c *Replicator) copyBindings(ctx context.Context) {
 			c.eachLink(func(l *link) { l.send(records) }) // a link is the connection to one other host
 		}
 
-		// The shorter of the last two rounds counts, because a single round may have been starved of CPU.
+		// Base the pause on the shorter of the last two rounds, because a single round may have been slow only for lack of CPU time.
 		duration := time.Since(began)
 		pause = max(bindingPollInterval, pollPauseFactor*min(previousDuration, duration))
 		previousDuration = duration
 	}
 }
 
-// changedBindings encodes the bindings that must be sent, and returns all bindings as the other hosts will then know them.
-// A binding is sent if it is new, has a new backend, or if client activity has extended its lifetime by more than a tenth.
+// changedBindings encodes the bindings that must be sent, and returns all bindings as the other hosts will then know them. bindings are
+// those in the kernel, and received are those that other hosts have sent in this round. A binding is sent if it is new, if it has a new
+// backend, or if client activity has extended its lifetime by more than a tenth.
 //
 // On an address that all hosts serve at once (IsSpread), a binding that has just been received is not sent back. Otherwise the hosts
 // would keep renewing each other's copies, and the binding would never expire.
@@ -73,7 +74,7 @@ func (c *Replicator) changedBindings(bindings []conntrack.Flow, received map[con
 ) (records []byte, sent map[conntrack.Key]sentBinding) {
 	sent = make(map[conntrack.Key]sentBinding, len(bindings))
 	for _, b := range bindings {
-		known := previouslySent[b.Key]
+		known := previouslySent[b.Key] // what the other hosts know; the zero value for a new binding
 		remaining := time.Duration(b.TimeoutSeconds) * time.Second
 		current := sentBinding{peer: b.Backend, expires: now.Add(remaining)}
 		tolerance := remaining/10 + 2*time.Second // the 2 s allow for rounding
@@ -81,7 +82,7 @@ func (c *Replicator) changedBindings(bindings []conntrack.Flow, received map[con
 		receivedPeer, wasReceived := received[b.Key]
 		switch {
 		case wasReceived && receivedPeer == b.Backend && c.IsSpread(b.Service.Addr()):
-			known = current
+			known = current // Record the binding as known, without sending it.
 		case known.peer != b.Backend || wasExtended:
 			known = current
 			records = appendRecord(records, opBind, b)

@@ -2,9 +2,9 @@
 // (flows) survive a failover. Receivers write the copies into their kernel immediately, so a takeover needs no further work. It runs
 // in the VIP process, and never decides which host serves a virtual IP address (VIP).
 //
-// A VIP usually has one owner, which sends its flows to all other hosts. A "spread" VIP is served by all hosts at once, and each host
-// sends its flows to all others. Two hosts must then not choose the same NAT source port, so each port is assigned to one host,
-// which is the port's home.
+// A VIP usually has one owner, which sends its flows to all other hosts. A "spread" VIP is served by all hosts at once, and each host sends
+// its flows to all others. Two hosts must then not choose the same NAT source port. So each port is assigned to one host, which is called
+// the port's home.
 package conntracksync
 
 import (
@@ -62,7 +62,7 @@ type Replicator struct {
 	Config
 
 	// These channels have capacity 1. They wake up the sender, which is the loop that sends conntrack events to the other hosts.
-	flush     chan struct{} // the pending flows should be sent at once
+	flush     chan struct{} // the new flows, which normally wait for a moment, should be sent at once
 	tookOver  chan struct{} // this host has become the owner of a VIP
 	connected chan struct{} // a link to another host is up, and that host needs all flows
 
@@ -97,7 +97,7 @@ func (c *Replicator) NotifyTakeover() { wakeup.Send(c.tookOver) }
 // NotifyPortsReassigned tells the Replicator that the results of Config.HomeOfPort have changed. It does not block.
 func (c *Replicator) NotifyPortsReassigned() {
 	c.portsReassigned.Store(true)
-	wakeup.Send(c.flush)
+	wakeup.Send(c.flush) // wakes the sender, which then sees the flag
 }
 
 // Status describes the state of the replication.
@@ -157,9 +157,9 @@ func (c *Replicator) Run(ctx context.Context) error {
 	var running sync.WaitGroup
 	running.Go(func() { c.acceptConnections(networkCtx, listener) })
 	running.Go(func() { c.maintainLinks(networkCtx) })
-	running.Go(func() { c.copyBindings(ctx) })
-	newSender(c, table, events).run(ctx)   // blocks until ctx ends
-	retry.Sleep(networkCtx, retryInterval) // give the last records time to be transmitted
+	running.Go(func() { c.copyBindings(ctx) }) // replicates session affinity
+	newSender(c, table, events).run(ctx)       // blocks until ctx ends
+	retry.Sleep(networkCtx, retryInterval)     // give the last records time to be transmitted
 	closeConnections()
 	running.Wait()
 	c.sentFlows.Store(0)

@@ -34,13 +34,13 @@ type link struct {
 	address   netip.AddrPort
 	stop      func()          // ends run
 	wake      chan struct{}   // capacity 1; signals that queue has data
-	connected chan<- struct{} // tells the goroutine that feeds all links that needsSnapshot was set
+	connected chan<- struct{} // wakes the goroutine that sends the flows, after needsSnapshot has been set
 
 	mu            sync.Mutex  // guards the fields below
 	abort         func(error) // closes the connection; nil while disconnected
-	needsSnapshot bool
-	inSync        bool   // the other host has acknowledged a snapshot
-	queue         []byte // encoded records that wait to be written
+	needsSnapshot bool        // the connection is new, and the other host must be sent all flows
+	inSync        bool        // the other host has acknowledged a snapshot
+	queue         []byte      // encoded records that wait to be written
 	lastAck       time.Time
 	err           error // why the last connection failed
 }

@@ -29,7 +29,7 @@ func (c *Replicator) acceptConnections(ctx context.Context, listener net.Listene
 	for {
 		c.Yield() // lets more urgent goroutines run
 		conn, err := listener.Accept()
-		if err != nil {
+		if err != nil { // The listener is closed because ctx has ended, or the error is temporary.
 			stillRunning := retry.Sleep(ctx, retryInterval)
 			if !stillRunning {
 				break
@@ -65,8 +65,9 @@ func (c *Replicator) memberAt(remote net.Addr) string {
 	return ""
 }
 
-// receiveRecords applies the records from one host until the connection fails. It acknowledges each ping and each end of a snapshot,
-// and otherwise one record per pingInterval, so that the sender knows that the connection is alive.
+// receiveRecords applies the records from one host until the connection fails. It acknowledges each ping (opPing) and each end of a
+// snapshot (opEnd). While other records arrive, it also acknowledges one of them per pingInterval, so that the sender knows that the
+// connection is alive.
 func (c *Replicator) receiveRecords(ctx context.Context, tcpConn net.Conn, host string) error {
 	stop := context.AfterFunc(ctx, func() { _ = tcpConn.Close() })
 	defer stop()
@@ -151,6 +152,7 @@ func (r *receiver) applyRecord(op byte, f conntrack.Flow) error {
 		if r.fromOwner(f) {
 			return r.table.Put(f)
 		}
+		// The sender is not the owner, so keep an existing entry. Unlike Put, Add does not replace it.
 		if err := r.table.Add(f); !errors.Is(err, unix.EEXIST) {
 			return err
 		}

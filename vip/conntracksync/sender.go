@@ -51,7 +51,7 @@ type sender struct {
 	records     []byte                        // encoded records for the next broadcast
 
 	sweepAt, snapshotAt time.Time // when the next sweep and the next snapshot are due
-	secondPurgeAt       time.Time // when purgeIfDue runs again; zero if it is not scheduled
+	secondPurgeAt       time.Time // when purgeIfDue (spread.go) deletes closed connections a second time; zero if not scheduled
 	// listInactive makes the next sweep also list the flows without the mark conntrack.Active, such as half-closed connections. It is set
 	// when such flows may not have been sent.
 	listInactive bool
@@ -74,7 +74,8 @@ func newSender(c *Replicator, table *conntrack.Table, events *conntrack.Events) 
 func (s *sender) run(ctx context.Context) {
 	var waiter sync.WaitGroup
 	defer waiter.Wait()
-	// When the loop has nothing to do, it signals idle. The goroutine then blocks on the kernel's event socket, and signals eventsReady.
+	// When the loop has nothing to do, it signals idle. awaitEvents then blocks on the kernel's event socket, and signals eventsReady when an
+	// event arrives.
 	idle, eventsReady := make(chan struct{}, 1), make(chan struct{}, 1)
 	waiter.Go(func() { s.awaitEvents(ctx, idle, eventsReady) })
 	timer := time.NewTimer(0)
@@ -84,7 +85,7 @@ func (s *sender) run(ctx context.Context) {
 		case <-ctx.Done():
 			s.processEvents(minAge) // Looking ahead by minAge makes all pending flows due at once.
 			return
-		case <-s.flush: // an address is about to move
+		case <-s.flush: // an address is about to move, so send all pending flows
 			s.processEvents(minAge)
 		case <-s.tookOver: // this host has become the owner of an address
 			s.snapshotAt = time.Now().Add(settleDelay)
@@ -95,7 +96,8 @@ func (s *sender) run(ctx context.Context) {
 		next := time.Now().Add(drainInterval)
 		busy := s.processEvents(0)
 		s.sweepIfDue(time.Now())
-		// After NAT source ports have been reassigned to another host, the closed connections that still use them are purged.
+		// For addresses that all hosts serve, each NAT source port is assigned to one host. After ports have been reassigned, purgeIfDue deletes
+		// the closed connections that still use them.
 		purgePending := s.purgeIfDue(time.Now())
 		// Keep polling while events arrive, or while a purge of closed connections is unfinished. Otherwise sleep until the next event,
 		// sweep or snapshot.
@@ -127,7 +129,7 @@ func (s *sender) awaitEvents(ctx context.Context, idle <-chan struct{}, eventsRe
 
 // shouldReplicate reports whether this host is responsible for the flow's address, and another host could take the flow over.
 func (s *sender) shouldReplicate(f conntrack.Flow) bool {
-	_, isLocal := s.Edge.Owner(f.Service.Addr())
+	_, isLocal := s.Edge.Owner(f.Service.Addr()) // true for the owner, and for a moment also for the previous owner after a planned move
 	return isLocal && f.Movable()
 }
 
@@ -202,9 +204,9 @@ func (s *sender) queueCopy(f conntrack.Flow, now time.Time) {
 		s.queueSpreadCopy(f, now)
 		return
 	}
-	// A busy TCP connection often has unacknowledged data, and the kernel then shows a timeout of only five minutes. Once the data is
-	// acknowledged, the local entry gets its long timeout back, and may be idle for hours. The copy must last as long, so a timeout of
-	// nearly five minutes or more is raised to at least a day.
+	// While a TCP connection has unacknowledged data, the kernel gives its entry a timeout of only five minutes. That is common for a busy
+	// connection. Once the data is acknowledged, the entry gets its long timeout back, and the connection may then be idle for hours. The copy
+	// must last as long. So a timeout of more than four minutes is raised to at least a day.
 	const day = 24 * 60 * 60
 	const nearlyFiveMinutes = 4 * 60
 	if f.Protocol == unix.IPPROTO_TCP && f.State == conntrack.Established && f.TimeoutSeconds > nearlyFiveMinutes {
@@ -277,7 +279,8 @@ func (s *sender) sweepIfDue(now time.Time) {
 	s.broadcast()
 }
 
-// sweep sends the flows whose copies are missing or about to expire, and deletes the copies of flows that have ended.
+// sweep sends the flows whose copies are missing or about to expire, and deletes the copies of flows that have ended. isLocal says for each
+// address whether this host is responsible for it.
 func (s *sender) sweep(isLocal map[netip.Addr]bool, now time.Time) error {
 	// s.copyExpiry is built again, from the flows that are still open.
 	previousExpiry := s.copyExpiry
@@ -296,7 +299,8 @@ func (s *sender) sweep(isLocal map[netip.Addr]bool, now time.Time) error {
 		if !f.IsOpen() || !f.Movable() || !isLocal[f.Service.Addr()] {
 			return
 		}
-		// To save traffic, a copy is renewed only when it has less than half of the local entry's time left, plus a margin of two sweeps.
+		// To save traffic, a copy is not renewed at every sweep. It is kept while its remaining time exceeds half of the local entry's remaining
+		// time, plus a margin of two sweeps.
 		minRemaining := timeoutOf(f)/2 + 2*sweepInterval
 		expires := previousExpiry[f.Key]
 		if expires.Sub(now) > minRemaining {

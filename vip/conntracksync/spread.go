@@ -12,24 +12,22 @@ import (
 	"headgate/vip/conntrack"
 )
 
-// This file replicates the flows of "spread" addresses, which all hosts serve at once through ECMP routing. Routers may send the
-// client's packets to one host and the pod's replies to another, and both hosts must apply the same NAT. No single kernel is sure to
-// see the whole flow, so the hosts manage the flow's conntrack entries together.
+// This file replicates the flows of "spread" addresses, which all hosts serve at once through ECMP routing. Routers may send the client's
+// packets to one host and the pod's replies to another, and both hosts must apply the same NAT. So each host needs a conntrack entry for
+// the flow. The entries that a host creates for another host's flow are called copies.
 //
-// All entries of a flow expire at the same time. A host that sees packets renews them on all hosts before they expire.
+// All entries of a flow expire at the same time. A host that sees packets renews the entries on all hosts before they expire.
 //
-// Each flow has a "home": the host that allocates its NAT source port. At the first FIN or reset, the home takes the flow over. The
-// other hosts delete their entries, and forward the remaining packets. So the home never reuses a port that another host still
-// translates.
+// Each flow has a "home": the host that allocates its NAT source port (HomeOfPort). At the first FIN or reset, the home takes the flow
+// over. The other hosts delete their entries, and forward the remaining packets to the home. So the home never reuses a port that another
+// host still translates.
 //
-// In a conntrack.Flow, Service is the spread address, and Source is the source address after NAT. State is 0 for UDP. TCP states below
-// Established belong to the opening handshake, and higher ones to the closing. HasHeadgateMark is set for the flows that headgate forwards,
-// and Movable flows are the flows that another host could take over.
+// The hosts exchange records, each of which is a flow with an operation:
+//   - opPut adds or renews a copy, and opDelete removes it.
+//   - opFIN tells the home about a FIN, and opClosed tells it that the connection has ended.
 //
-// The Replicator holds this host's replication state, and the sender is its goroutine that watches the local conntrack table. A link is the
-// connection to another host, over which records are sent. A record is a flow with an operation: opPut adds or renews the flow's entry
-// (a "copy"), opDelete removes it, and opFIN and opClosed tell the home about the first FIN and the end of the connection. A newly
-// connected host first gets a snapshot, which has an opPut for every flow.
+// The Replicator holds this host's replication state. The sender is its goroutine that watches the local conntrack table. A link is the
+// connection to one other host.
 
 const (
 	// spreadLifetime is the timeout of a TCP connection's entries. They are renewed after half of it, so a connection may be idle for a day.
@@ -53,13 +51,13 @@ type spreadRegistry struct {
 
 type spreadEntry struct {
 	sourcePort uint16    // the NAT source port
-	closing    bool      // the entry is kept, because this host may still have to report a FIN
+	closing    bool      // the flow is ending; the entry is kept, because this host may still have to report a FIN
 	expires    time.Time // when the copies expire
 	updated    time.Time // when this entry was last written
 }
 
-// find returns the entry of a flow. It returns false if there is none, or if the entry has a different NAT source port and thus
-// belongs to another connection from the same client port.
+// find returns the entry of a flow. It returns false if there is none. It also returns false if the entry has a different NAT source port
+// than the flow (f.Source), because the entry then belongs to another connection from the same client port.
 func (r *spreadRegistry) find(f conntrack.Flow) (spreadEntry, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -111,7 +109,8 @@ func withTimeout(f conntrack.Flow, d time.Duration) conntrack.Flow {
 func (c *Replicator) applySpreadRecord(table *conntrack.Table, op byte, f conntrack.Flow) error {
 	now := time.Now()
 	if op == opPut {
-		// The snapshots of all hosts contain the flow, so the same record arrives several times. Skip one that does not extend the entry.
+		// Each host that connects sends all its flows, so the same flow arrives several times. Skip a record that would not make the local entry
+		// last longer.
 		if e, known := c.spreadFlows.find(f); known && e.expires.Sub(now) > timeoutOf(f)-timeoutTolerance {
 			return nil
 		}
@@ -126,8 +125,8 @@ func (c *Replicator) applySpreadRecord(table *conntrack.Table, op byte, f conntr
 	c.spreadFlows.closeMu.Lock()
 	defer c.spreadFlows.closeMu.Unlock()
 	local, found := table.Find(f.Key)
-	isSameFlow := found && local.HasHeadgateMark && local.Source == f.Source
-	isOpening := local.State != 0 && local.State < conntrack.Established
+	isSameFlow := found && local.HasHeadgateMark && local.Source == f.Source // The mark is set on all flows that headgate forwards.
+	isOpening := local.State != 0 && local.State < conntrack.Established     // in the TCP handshake; State is 0 for UDP
 	if !isSameFlow || isOpening {
 		return nil // the entry is gone, or belongs to a new connection from the same client port
 	}
@@ -145,20 +144,21 @@ func (c *Replicator) applySpreadRecord(table *conntrack.Table, op byte, f conntr
 // worthCopying selects established TCP connections and long-lived UDP flows. Short UDP exchanges, such as DNS queries, need no copies:
 // their replies reach the right host through the tunnel between the hosts.
 func worthCopying(f conntrack.Flow) bool {
-	if !f.Movable() {
+	if !f.Movable() { // No other host could take over this flow.
 		return false
 	}
 	longLivedUDP := f.Protocol == unix.IPPROTO_UDP && f.Assured
 	return f.State == conntrack.Established || longLivedUDP
 }
 
-// handleSpreadEvent reacts to an event of the local conntrack table. New flows wait in s.pending for minAge before they are sent.
+// handleSpreadEvent reacts to an event of the local conntrack table. A new flow waits in s.pending for minAge before it is sent, so that
+// very short connections are never sent.
 func (s *sender) handleSpreadEvent(change conntrack.Change, f conntrack.Flow, now time.Time) {
-	e, copied := s.spreadFlows.find(f)
+	e, copied := s.spreadFlows.find(f) // copied is true if this host has sent or received the flow
 	switch change {
 	case conntrack.Opened:
-		// Send the flow unless the other hosts already have it. The registry may instead describe an earlier connection with the same
-		// ports. For TCP, that entry is marked as closing. UDP has no such mark, so a UDP flow is always sent.
+		// Send the flow unless the other hosts already have it. A registry entry does not prove that, because it may describe an earlier
+		// connection with the same ports. For TCP, such an old entry is marked as closing. UDP has no such mark, so a UDP flow is always sent.
 		othersHaveIt := copied && !e.closing && f.Protocol != unix.IPPROTO_UDP
 		if worthCopying(f) && !othersHaveIt {
 			s.pending[f.Key] = pendingFlow{f, now.Add(minAge)}
@@ -178,7 +178,7 @@ func (s *sender) queueSpreadCopy(f conntrack.Flow, now time.Time) {
 	if f.Protocol == unix.IPPROTO_TCP {
 		f = withTimeout(f, spreadLifetime)
 	} else {
-		f = withTimeout(f, timeoutOf(f)+copyTimeoutMargin)
+		f = withTimeout(f, timeoutOf(f)+copyTimeoutMargin) // A UDP copy lasts a little longer than the local entry.
 	}
 	s.spreadFlows.markOpen(f, now)
 	s.records = appendRecord(s.records, opPut, f)
@@ -192,17 +192,17 @@ func (s *sender) handOverToHome(f conntrack.Flow, now time.Time) {
 	if f.IsOpen() { // Only one side has sent its FIN.
 		op = opFIN
 	}
-	s.broadcast() // a queued copy of this flow must be sent first
+	s.broadcast() // Send the queued records first, because a copy of this flow may be among them.
 	handedOver := false
 	s.eachLink(func(l *link) {
-		if l.host == home && l.status().InSync {
+		if l.host == home && l.status().InSync { // The home is connected, and has acknowledged this host's flows.
 			handedOver = true
 			l.send(appendRecord(nil, op, f))
 		} else {
 			l.send(appendRecord(nil, opDelete, f))
 		}
 	})
-	// Finally update this host's own entry.
+	// Finally, update this host's own entry.
 	switch {
 	case handedOver:
 		s.endLocalEntry(opDelete, f)
@@ -219,10 +219,10 @@ func (s *sender) endLocalEntry(op byte, f conntrack.Flow) {
 	}
 }
 
-// sweepSpread lists the spread flows in the conntrack table. It renews the flows for which this host has seen packets, sends all flows
-// to newly connected hosts, and reports the FINs whose events were missed.
+// sweepSpread lists the spread flows in the conntrack table. It renews the flows for which this host has seen packets, and reports the FINs
+// whose events were missed. It also sends a snapshot, which has an opPut for every flow, to the hosts that have just connected (newLinks).
 func (s *sender) sweepSpread(newLinks []*link, now time.Time) error {
-	hasSpreadAddress := slices.ContainsFunc(s.Edge.Addresses(), s.IsSpread)
+	hasSpreadAddress := slices.ContainsFunc(s.Edge.Addresses(), s.IsSpread) // Edge.Addresses lists the virtual IP addresses.
 	if !hasSpreadAddress {
 		return nil
 	}
@@ -265,7 +265,8 @@ func (s *sender) sweepSpread(newLinks []*link, now time.Time) error {
 			_ = s.table.Renew(f) // fails if the connection has just ended
 		}
 	}
-	// A flow that has left the listing without an event may be closing. If so, report it now.
+	// A flow leaves the listing at its first FIN. If no event has reported that FIN, and the flow is in one of TCP's closing states, report it
+	// here.
 	for _, key := range s.spreadFlows.prune(listed, now) {
 		if f, found := s.table.Find(key); found && f.HasHeadgateMark && f.State > conntrack.Established {
 			s.handOverToHome(f, now)
@@ -301,9 +302,10 @@ func (s *sender) renewSpread(f conntrack.Flow, now time.Time) bool {
 	return localTimeLeft < min(localRenewalThreshold(f), copiesTimeLeft)
 }
 
-// isUnusedCopyFromBeforeRestart examines a flow that is not in the registry. After a restart of this process, the registry is empty,
-// while the kernel still has the copies from other hosts. A copy that has seen no packet still counts down from spreadLifetime, whereas
-// the first packet would have given it one of the kernel's own timeouts.
+// isUnusedCopyFromBeforeRestart examines a flow that is not in the registry. After a restart of this process, the registry is empty, while
+// the kernel still has the copies from other hosts. Such a copy can be recognized by its timeout. If it has seen no packet, it still counts
+// down from spreadLifetime. The first packet would have replaced that with one of the kernel's own timeouts. A flow whose home is this host
+// is never treated as such a copy.
 func (s *sender) isUnusedCopyFromBeforeRestart(f conntrack.Flow) bool {
 	hasTimeoutOfCopy := timeoutOf(f) > unacknowledgedTimeout && timeoutOf(f) <= spreadLifetime
 	return hasTimeoutOfCopy && s.HomeOfPort(f.Source.Port()) != s.Host
@@ -322,7 +324,7 @@ func copyRenewalThreshold(f conntrack.Flow) time.Duration {
 // localRenewalThreshold returns the remaining time below which the local entry of a flow is extended.
 func localRenewalThreshold(f conntrack.Flow) time.Duration {
 	if f.Protocol == unix.IPPROTO_TCP {
-		return unacknowledgedTimeout - time.Minute // The connection has been idle for a minute.
+		return unacknowledgedTimeout - time.Minute // With this much time left, the connection has been idle for a minute.
 	}
 	return time.Minute
 }

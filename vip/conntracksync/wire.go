@@ -21,13 +21,15 @@ const (
 	// opPut adds or renews a flow, and opDelete removes it.
 	opPut    = 'P'
 	opDelete = 'D'
-	// opFIN and opClosed are used for addresses that all hosts serve at once. They tell the host that allocates the flow's source port
-	// that the sender has seen the first FIN, or the end of the connection.
+	// opFIN and opClosed are used for active-active addresses, which all hosts serve at once. There, one host allocates the NAT source port of
+	// a flow, and must learn when the flow ends. opFIN tells that host that the sender has seen the first FIN, and opClosed that the
+	// connection has ended.
 	opFIN    = 'F'
 	opClosed = 'X'
 	// opBind carries a session affinity entry, which ties a client IP to a backend. The client port is 0.
 	opBind = 'B'
-	// A snapshot consists of one opCover for each service address that it covers, an opPut for each flow of these addresses, and opEnd.
+	// A snapshot lists all flows of some service addresses. It consists of one opCover for each of these addresses, one opPut for each flow,
+	// and a final opEnd.
 	opCover = 'C'
 	opEnd   = 'E'
 	// opPing is a keepalive. The receiver acknowledges opPing and opEnd by sending the operation's byte back.
@@ -59,8 +61,9 @@ func parseRecord(b *[recordBytes]byte) (op byte, f conntrack.Flow) {
 
 var errKeyMismatch = errors.New("the other host has another gossip key")
 
-// newTLSConfig returns the TLS configuration for both client and server. The key pair is derived from the group's shared key keys[0],
-// so only hosts that know this key can complete a handshake. The other side may use any of the keys.
+// newTLSConfig returns the TLS configuration for both client and server. keys holds the group's shared secrets (the gossip keys). This host
+// derives its key pair from keys[0], and accepts another host whose key pair is derived from any of the keys. So only hosts that know one
+// of the secrets can complete a handshake.
 func newTLSConfig(keys [][]byte) (*tls.Config, error) {
 	certificate, err := pinnedkey.Certificate(keys[0], pkix.Name{})
 	if err != nil {

@@ -173,7 +173,8 @@ func (a Assessment) Bits() (bits uint32) {
 	return bits
 }
 
-// FromBits decodes what another host has sent. The level is sent as well, so the grade is right even if a fact is unknown to this release.
+// FromBits decodes the Level and the Bits that another host has sent. The bits alone would not be enough: a newer release may set a bit
+// that this release does not know, and only the level then gives the right grade.
 func FromBits(level int, bits uint32) Assessment {
 	a := Assessment{Grade: OfLevel(level)}
 	for i, r := range rules() {

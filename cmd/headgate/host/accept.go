@@ -50,11 +50,12 @@ Exit codes:
 			if err := admin.Call(cmd.Context(), cfg.RuntimeDir, admin.Request{Method: http.MethodPost, Path: "/accept"}, &accepted); err != nil {
 				return daemonCallError(err)
 			}
+			// Choose the text output. The first message is for the case that there was nothing to accept.
 			printMessage := cli.LinePrinter("there is no loss to accept: exactly what the source lists is served")
 			switch {
 			case accepted.Held != nil: // A deletion was being held back.
 				printMessage = cli.LinePrinter("accepted: the source listed %s before, and now lists %s", accepted.Held.Before, accepted.Held.Now)
-			case accepted.Endpoints > 0:
+			case accepted.Endpoints > 0: // This many endpoints got no traffic, because the cluster might have been rebuilt.
 				printMessage = cli.LinePrinter("accepted: the quarantine of endpoints has ended (%d)", accepted.Endpoints)
 			case accepted.Group != "": // Group describes a change that concerns all edge hosts, such as a switch to a new cluster.
 				printMessage = cli.LinePrinter("accepted: %s", accepted.Group)

@@ -46,12 +46,13 @@ func (f *changeFlags) addTo(cmd *cobra.Command) *cobra.Command {
 	return withCallFlags(cmd, &f.output)
 }
 
-// send adds the flags to a request, sends it to the daemon, and prints the result.
+// send adds the values of the flags to a request, sends the request to the daemon, and prints the result. query holds the parameters that
+// are specific to one command.
 func (f *changeFlags) send(cmd *cobra.Command, request admin.Request, query url.Values) error {
 	query.Set("dryRun", strconv.FormatBool(f.dryRun))
 	query.Set("force", strconv.FormatBool(f.force))
 	request.Path += "?" + query.Encode()
-	// --if-version becomes a conditional request. An explicit 0 requires that the manifest does not exist.
+	// --if-version becomes a conditional request. An explicit --if-version=0 requires that the manifest does not exist.
 	if f.ifVersion != 0 {
 		request.Header = http.Header{"If-Match": {manifeststore.Version{Version: f.ifVersion}.ETag()}}
 	} else if cmd.Flags().Changed("if-version") {
@@ -70,8 +71,8 @@ func (f *changeFlags) send(cmd *cobra.Command, request admin.Request, query url.
 	return nil
 }
 
-// manifestPath returns the API path of a manifest. The name comes from the first argument or, without one, from the file name:
-// Shop.yaml becomes /manifests/shop. A plugin keeps its extension .lua.
+// manifestPath returns the API path of a manifest. The name comes from the first argument or, without one, from the file name: Shop.yaml
+// becomes /manifests/shop. The name of a Lua plugin keeps its extension, so tenant.lua becomes /manifests/tenant.lua.
 func manifestPath(args []string, file string) (string, error) {
 	stem := strings.TrimSuffix(filepath.Base(file), filepath.Ext(file))
 	name := strings.ToLower(stem)
@@ -225,7 +226,9 @@ without comments and without the values of Secrets.` + exitCodesOfCalls,
   headgate get shop --version 3`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if len(args) == 0 && !history && version == 0 { // Without a name, --history and --version fail below.
+			// Without a name, list all manifests. --history and --version need a name, so with these flags, go on to manifestPath, which reports the
+			// missing name.
+			if len(args) == 0 && !history && version == 0 {
 				return printList(cmd, output, "/manifests", text.Versions)
 			}
 			path, err := manifestPath(args, "")

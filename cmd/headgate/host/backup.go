@@ -49,7 +49,7 @@ Exit codes:
 	return cmd
 }
 
-// run writes the backup. UsageError and failed give an error the exit code 3 or 1. failed(nil) is nil.
+// run writes the backup. cli.UsageError gives an error the exit code 3, and cli.Failed the exit code 1. cli.Failed(nil) returns nil.
 func (f *backupFlags) run(cmd *cobra.Command) error {
 	if f.out == "-" && isTerminalOutput(cmd) {
 		return cli.UsageError(errors.New("--out -: standard output is a terminal; redirect it, or write a file name"))
@@ -76,6 +76,7 @@ func (f *backupFlags) run(cmd *cobra.Command) error {
 		return cli.Failed(archive.Write(cmd.OutOrStdout()))
 	}
 	if f.out == "" {
+		// archive.Member is the name of this host.
 		f.out = fmt.Sprintf("headgate-backup-%s-%s.tar.gz", archive.Member, inputs.Now.UTC().Format("20060102T150405Z"))
 	}
 	if err := writeBackupFile(f.out, archive); err != nil {

@@ -55,7 +55,7 @@ Exit codes:
 			if err != nil {
 				return &cli.ExitError{Code: cli.ExitUnreachable, Err: err}
 			}
-			// Also report if the running process has not applied the BGP settings of the configuration.
+			// It is also a problem if the running VIP process has not applied the BGP settings of the configuration file.
 			if message, fix := processStatus.UnappliedBGP(cfg); message != "" {
 				bgpStatus.Problems = append(bgpStatus.Problems, message+": "+fix)
 			}

@@ -49,7 +49,7 @@ Exit codes:
 				return err
 			}
 			someHostsLag := len(change.Pending) > 0
-			wouldLoseSomething := !change.Changed && len(change.Losses) > 0
+			wouldLoseSomething := !change.Changed && len(change.Losses) > 0 // The change was refused, or this is a dry run.
 			if someHostsLag || wouldLoseSomething {
 				return &cli.ExitError{Code: cli.ExitFailed}
 			}

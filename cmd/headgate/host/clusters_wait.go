@@ -64,7 +64,8 @@ Exit codes:
 // cluster must appear drained in two consecutive responses, because one response can miss a request that has just begun.
 func awaitClusterDrain(cmd *cobra.Command, timeout time.Duration, fetch func() (clusters.Drain, error)) (clusters.Drain, error) {
 	deadline := time.Now().Add(timeout)
-	last, err := fetch() // not printed, because it still counts the idle keepalive connections as busy
+	// The first response is not printed. The daemon counts idle keepalive connections as busy until a second after the first call.
+	last, err := fetch()
 	if err != nil {
 		return last, err
 	}

@@ -31,7 +31,8 @@ func writeManPagesAndCompletions(root *cobra.Command, out string) error {
 		return fmt.Errorf("make the folder of the pages: %w", err)
 	}
 	root.DisableAutoGenTag = true
-	// Use a fixed date for reproducible builds. GenManTree reads SOURCE_DATE_EPOCH only if the header has no date.
+	// The build must be reproducible, so the pages must not carry today's date. Use SOURCE_DATE_EPOCH if it is set, and otherwise 1970.
+	// GenManTree reads that variable itself, but only if the header has no date.
 	date := time.Unix(0, 0).UTC()
 	header := &doc.GenManHeader{Title: "HEADGATE", Section: "1", Source: "headgate", Manual: "headgate", Date: &date}
 	if os.Getenv("SOURCE_DATE_EPOCH") != "" {

@@ -65,6 +65,7 @@ func awaitConnections(cmd *cobra.Command, c config.Config, timeout time.Duration
 	}
 	ctx, cancel := context.WithTimeout(cmd.Context(), timeout)
 	defer cancel()
+	// In a terminal, each new count overwrites the previous line.
 	progress := text.Progress{W: cmd.OutOrStdout(), Overwrite: setup.IsTerminal(cmd.InOrStdin())}
 	stillOpen, err := progress.Wait(ctx, func() (int, error) { return doctor.VIPConnections(c) })
 	switch {

@@ -80,8 +80,8 @@ Exit codes:
 }
 
 func (f *explainFlags) run(cmd *cobra.Command) error {
-	// runningConfig tolerates an invalid configuration file, which is enough to find the running daemon. A temporary proxy is built
-	// from the configuration, so it needs a valid file.
+	// Choose how to load the configuration. To find the running daemon, runningConfig is enough: it tolerates an invalid file. But a temporary
+	// proxy is built from the configuration, so it needs a valid file.
 	useTemporaryProxy := cmd.Flags().Changed("manifests")
 	load := runningConfig
 	if useTemporaryProxy {
@@ -101,7 +101,7 @@ func (f *explainFlags) run(cmd *cobra.Command) error {
 		err = admin.Call(cmd.Context(), c.RuntimeDir, admin.Request{Method: http.MethodPost, Path: "/explain", Body: request}, &explanation)
 		return explanation, err
 	}
-	// The lookup function is used only if the explanation of a TCP or UDP port depends on the address of its hostname.
+	// WithDNSLookup calls explainRequest. It uses lookup only for a TCP or UDP port whose explanation depends on the address of the hostname.
 	lookup := func(name string) ([]netip.Addr, error) {
 		ctx, cancel := context.WithTimeout(cmd.Context(), 5*time.Second)
 		defer cancel()
@@ -114,7 +114,7 @@ func (f *explainFlags) run(cmd *cobra.Command) error {
 	if err := cli.PrintResult(cmd.OutOrStdout(), f.output, explanation, text.Explanation); err != nil {
 		return err
 	}
-	if explanation.Outcome == explain.Failure {
+	if explanation.Outcome == explain.Failure { // The gateway would return an error. The printed explanation already says why.
 		return &cli.ExitError{Code: cli.ExitFailed}
 	}
 	return nil

@@ -27,20 +27,21 @@ func Commands() []*cobra.Command {
 	}
 }
 
-// Machine implements workstation.Machine with the nginx and the daemon of this host.
+// Machine implements workstation.Machine. Through that interface, the commands that also run on a workstation, such as lint, use the nginx
+// and the daemon of this host.
 type Machine struct{}
 
-// WithProxy implements workstation.Machine.
+// WithProxy starts a temporary nginx, and passes it to use.
 func (Machine) WithProxy(ctx context.Context, c config.Config, use func(admission.Proxy)) error {
 	return daemon.WithProxy(ctx, c, cli.Version(), use)
 }
 
-// WithActiveHome implements workstation.Machine.
+// WithActiveHome returns c with the home cluster that the daemon really uses. With several clusters, the home defines the routes.
 func (Machine) WithActiveHome(cmd *cobra.Command, c config.Config) config.Config {
 	return withActiveHome(cmd, c)
 }
 
-// RunningHome implements workstation.Machine.
+// RunningHome asks the daemon for the name of its home cluster. It returns "" if the daemon does not respond or has no home cluster.
 func (Machine) RunningHome(ctx context.Context, c config.Config) string {
 	status, _ := admin.FetchStatus(ctx, c.RuntimeDir) // without a daemon, the status lists no clusters
 	for _, cluster := range status.Clusters {

@@ -108,10 +108,11 @@ func (f *setupFlags) sourceCount() int {
 	return count
 }
 
+// hasServerFlags reports whether any of --api-server, --token-file and --ca is set.
 func (f *setupFlags) hasServerFlags() bool { return f.access != setup.ClusterAccess{} }
 
 // prepareKubeconfig checks that the flags name at most one source of objects, and returns the kubeconfig to write. The path is "" if no
-// cluster is read. The content is nil if the file is already in place. Call it after the prompts.
+// cluster is read. The content is nil if the file is already in place. Call it after the interactive prompts, which may set f.kubeconfig.
 func (f *setupFlags) prepareKubeconfig() (path string, content []byte, err error) {
 	if f.sourceCount() > 1 {
 		return "", nil,
@@ -162,8 +163,9 @@ func (f *setupFlags) manifestDirs() ([]string, error) {
 	return list, nil
 }
 
-// detectNetwork fills in --interface and --address if they are not set. neighbours lists addresses in the host's own network, such as
-// its virtual IP addresses (VIPs).
+// detectNetwork fills in --interface and --address if they are not set. neighbours lists addresses in the host's own subnet, such as its
+// virtual IP addresses (VIPs). The interface is the one whose subnet contains the first neighbour. The address is the first one of that
+// interface that is not a neighbour itself.
 func (f *setupFlags) detectNetwork(neighbours []string) error {
 	bothSet := f.iface != "" && f.address != ""
 	if bothSet || len(neighbours) == 0 {
@@ -255,7 +257,8 @@ func (f *initFlags) run(cmd *cobra.Command) error {
 			return cli.Failed(err)
 		}
 	}
-	// Parse the network flags. The VIPs and the routers' addresses then reveal the host's interface and its own address.
+	// Parse the flags for BGP and the control plane. Then detect this host's interface and address, from the subnet of the VIPs or, if BGP
+	// announces all VIPs, of the routers.
 	bgp, err := f.routers.ApplyTo(config.BGP{})
 	if err != nil {
 		return cli.UsageError(err)
@@ -313,7 +316,7 @@ func (f *initFlags) prompt(terminal *setup.Terminal, cmd *cobra.Command) error {
 	if cmd.Flags().Changed("vip") {
 		return nil
 	}
-	// The callbacks store and validate the answers, so the result of Ask is not needed.
+	// Ask passes each answer to the callback, which stores and validates it. So the answer that Ask returns is not needed.
 	const noDefault = ""
 	_, err := terminal.Ask(ctx, "Addresses that the hosts share (VIPs), or nothing", noDefault, func(answer string) error {
 		f.vips = setup.SplitList(answer)
@@ -322,7 +325,7 @@ func (f *initFlags) prompt(terminal *setup.Terminal, cmd *cobra.Command) error {
 	if err != nil || len(f.vips) == 0 {
 		return err
 	}
-	bgp, _ := f.routers.ApplyTo(config.BGP{}) // run reports this error later
+	bgp, _ := f.routers.ApplyTo(config.BGP{}) // f.run repeats this call later, and reports the error
 	if err := f.promptForInterface(ctx, terminal, setup.InterfaceHints(config.VIP{Addresses: f.vips}, bgp)); err != nil {
 		return err
 	}
@@ -359,9 +362,10 @@ func (f *setupFlags) promptForKubeconfig(ctx context.Context, terminal *setup.Te
 	return err
 }
 
-// promptForInterface asks which interface carries the VIPs, unless --interface is set.
-func (f *setupFlags) promptForInterface(ctx context.Context, terminal *setup.Terminal, vips []string) error {
-	if f.iface != "" || len(vips) == 0 {
+// promptForInterface asks which interface carries the VIPs, unless --interface is set. It suggests the interface whose subnet contains the
+// first of the neighbours.
+func (f *setupFlags) promptForInterface(ctx context.Context, terminal *setup.Terminal, neighbours []string) error {
+	if f.iface != "" || len(neighbours) == 0 {
 		return nil
 	}
 	all, err := setup.Interfaces()
@@ -372,7 +376,7 @@ func (f *setupFlags) promptForInterface(ctx context.Context, terminal *setup.Ter
 	for i := range all {
 		names[i] = all[i].Name
 	}
-	defaultAnswer, err := setup.InterfaceOf(all, vips[0])
+	defaultAnswer, err := setup.InterfaceOf(all, neighbours[0])
 	if err != nil {
 		defaultAnswer = ""
 	}
@@ -444,6 +448,7 @@ func printInitNextSteps(cmd *cobra.Command, c config.Config, file string) error 
 			return cli.Failed(err)
 		}
 		b.WriteString(joinWarning)
+		// Reveal returns the join string, which holds the group's settings and its unencrypted secret.
 		fmt.Fprintf(&b, "headgate join %s\n", setup.JoinFromConfig(c, secret).Reveal())
 	}
 	if _, err := io.WriteString(cmd.ErrOrStderr(), b.String()); err != nil {

@@ -20,9 +20,9 @@ import (
 )
 
 // joinFlags holds the flags of `headgate join`, which sets up another host for a group of gateway hosts that share virtual IPs (VIPs).
-// Its methods wrap errors to choose the exit code: UsageError gives 3, and failed gives 1.
+// Its methods wrap errors to choose the exit code: cli.UsageError gives 3, and cli.Failed gives 1.
 type joinFlags struct {
-	// setupFlags has the flags that `headgate init` has too, such as config (the file to write), address (this host's IP address) and
+	// setupFlags has the flags that `headgate init` has too, such as configFile (the file to write), address (this host's IP address) and
 	// start (start the systemd units afterwards). Its method writeMode says whether existing files may be replaced (--force).
 	setupFlags
 	show bool
@@ -90,7 +90,7 @@ func (f *joinFlags) run(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return cli.UsageError(err)
 	}
-	invitation, err := setup.ParseJoin(text)
+	invitation, err := setup.ParseJoin(text) // the group's settings and its secret
 	if err != nil {
 		return cli.UsageError(err)
 	}
@@ -139,6 +139,7 @@ func (f *joinFlags) run(cmd *cobra.Command, args []string) error {
 	return startUnits(cmd)
 }
 
+// joinedVIPs returns the addresses of all VIPs in the join string.
 func joinedVIPs(invitation setup.Join) []string {
 	vips := slices.Clone(invitation.Addresses)
 	for _, g := range invitation.VIPGroups {
@@ -216,7 +217,7 @@ func (f *joinFlags) showJoinString(cmd *cobra.Command, args []string) error {
 		return cli.Failed(err)
 	}
 	invitation := setup.JoinFromConfig(c, secret)
-	if _, err := fmt.Fprintln(cmd.OutOrStdout(), invitation.Reveal()); err != nil {
+	if _, err := fmt.Fprintln(cmd.OutOrStdout(), invitation.Reveal()); err != nil { // Reveal returns the join string, with the secret.
 		return cli.Failed(fmt.Errorf("print: %w", err))
 	}
 	if setup.IsTerminal(cmd.InOrStdin()) {
@@ -225,8 +226,9 @@ func (f *joinFlags) showJoinString(cmd *cobra.Command, args []string) error {
 	return nil
 }
 
-// secretInUse returns the group's current secret. After a rotation it is in the keyring, a file in the state directory, while
-// gossip.keyFile still has the old secret. The VIP process knows which one is in use. If it is not running, the keyring takes precedence.
+// secretInUse returns the group's current secret. At first, that is the secret in gossip.keyFile. After a rotation, the new secret is in
+// the keyring, a file in the state directory, while gossip.keyFile still has the old one. secretInUse asks the VIP process which secret it
+// uses. If that process is not running, it returns the keyring's first secret or, without a keyring, that of gossip.keyFile.
 func secretInUse(cmd *cobra.Command, c config.Config) (gossip.Secret, error) {
 	paths := vipclient.PathsOf(c)
 	var secrets []gossip.Secret
@@ -245,6 +247,7 @@ func secretInUse(cmd *cobra.Command, c config.Config) (gossip.Secret, error) {
 	if err != nil || len(status.Keys) == 0 {
 		return secrets[0], nil //nolint:nilerr // the VIP process is not running
 	}
+	// The running process may use a secret from gossip.keyFile even if there is a keyring, so search both.
 	if fromKeyFile, err := gossip.ReadSecretFile(c.Gossip.KeyFile); err == nil {
 		secrets = append(secrets, fromKeyFile...)
 	}

@@ -27,7 +27,7 @@ func newLogger(c config.Log, w io.Writer) (*slog.Logger, *slog.LevelVar, error) 
 // newQueuedLogger is like newLogger, but writes through a queue, so that a stalled journal cannot block a long-running process. Flush
 // the queue before exiting. With a nil queue, the logger writes directly.
 func newQueuedLogger(c config.Log, w io.Writer, queue *logqueue.Queue) (*slog.Logger, *slog.LevelVar, error) {
-	// Test this before w is wrapped, because only the original file shows whether it leads to the journal.
+	// Find out whether w leads to the journal. That must happen before w is wrapped, because it needs the underlying file.
 	toJournal := cli.IsJournal(w)
 	if queue != nil {
 		w = queue.Writer(w)
@@ -58,7 +58,7 @@ func newQueuedLogger(c config.Log, w io.Writer, queue *logqueue.Queue) (*slog.Lo
 	if queue != nil {
 		queue.OnRecovery = func(dropped int) { log.Warn("log lines were dropped while the log was stalled", "lines", dropped) }
 	}
-	kubewatch.RouteKlog(log)
+	kubewatch.RouteKlog(log) // redirects client-go's log
 	return log, level, nil
 }
 

@@ -7,11 +7,11 @@ import (
 	"headgate/cmd/headgate/cli"
 )
 
-// levelField matches the start of a log line in the text format or the JSON format.
+// levelField matches the start of a log line in the text format or the JSON format, and captures its level, such as WARN.
 var levelField = regexp.MustCompile(`^(?:time=\S+ level=|\{"time":"[^"]*","level":")([A-Z]+)`)
 
-// priorityWriter gives each log line the priority of its level, so that `journalctl -p warning` finds warnings and errors. slog
-// writes one line with each call.
+// priorityWriter starts each log line with the syslog priority of its level, such as "<4>" for a warning. journald reads that prefix, so
+// that `journalctl -p warning` finds warnings and errors. slog calls Write once for each line.
 type priorityWriter struct{ journal io.Writer }
 
 func (w priorityWriter) Write(line []byte) (int, error) {

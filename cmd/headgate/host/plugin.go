@@ -56,7 +56,7 @@ Exit codes:
 				return cli.Failed(err)
 			}
 			_, err := fmt.Fprintf(cmd.OutOrStdout(), "wrote %s and %s\nnext: headgate plugin test %[1]s\n", path, plugintest.CasesPath(path))
-			return cli.Failed(err) // failed adds exit code 1 to an error, and returns nil for nil
+			return cli.Failed(err) // Failed adds exit code 1 to an error, and returns nil for nil
 		},
 	}
 }

@@ -43,7 +43,7 @@ func proxyCommandAs(runAsUnit unit, cmd *cobra.Command, run func(*cobra.Command,
 			return err
 		}
 		defer proxy.Close()
-		return cli.Failed(run(cmd, proxy)) // failed gives an error the exit code 1, and returns nil for nil
+		return cli.Failed(run(cmd, proxy)) // Failed gives an error the exit code 1, and returns nil for nil
 	})
 	cli.AddConfigFlags(cmd, "state-dir", "runtime-dir", "log-level", "log-format")
 	return cmd
@@ -52,7 +52,7 @@ func proxyCommandAs(runAsUnit unit, cmd *cobra.Command, run func(*cobra.Command,
 // openProxy loads the configuration, and returns the object that controls nginx. An invalid configuration file does not keep nginx
 // from starting: the last accepted configuration or the defaults are used instead.
 func openProxy(cmd *cobra.Command) (*proxyunit.Proxy, error) {
-	c, fileErr, err := configLoader(cmd).ForStartOrDefaults() // fileErr says why the file was not used, if so
+	c, fileErr, err := configLoader(cmd).ForStartOrDefaults() // if the file is invalid, fileErr says why
 	if err != nil {
 		return nil, err
 	}
@@ -71,6 +71,7 @@ func openProxy(cmd *cobra.Command) (*proxyunit.Proxy, error) {
 	return proxy, cli.Failed(err)
 }
 
+// newProxyBootstrap builds `headgate proxy bootstrap`. Unlike the other subcommands, it runs as the daemon's user.
 func newProxyBootstrap() *cobra.Command {
 	return proxyCommandAs(daemonUnit(), &cobra.Command{
 		Use:   "bootstrap",

@@ -39,13 +39,14 @@ Exit codes:
 	})
 	cmd.Flags().BoolVar(&force, "force", false, "switch even if the new nginx fails the trial, or lacks a feature that is in use")
 	// proxyCommand has set RunE to run the function above as nginx's user. If root starts the command, that happens in a child process.
+	// upgradeUnit is that RunE, extended to tell systemd about the new nginx.
 	upgradeUnit := withMainPIDUpdate(cmd.RunE)
 	// If the daemon runs nginx itself (proxy.mode managed), it must perform the upgrade. Otherwise nginx belongs to its systemd unit.
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		c, err := cli.LoadConfig(cmd, config.SourceOptional)
 		if err == nil && c.Proxy.Mode == config.Managed {
 			result, err := proxyupdate.Upgrade{Config: c, Force: force}.RunInDaemon(cmd.Context())
-			return cli.Failed(reportUpgrade(cmd, result, err)) // failed gives an error the exit code 1, and returns nil for nil
+			return cli.Failed(reportUpgrade(cmd, result, err)) // Failed gives an error the exit code 1, and returns nil for nil
 		}
 		return upgradeUnit(cmd, args)
 	}
@@ -57,7 +58,8 @@ Exit codes:
 func withMainPIDUpdate(upgrade runFunc) runFunc {
 	return func(cmd *cobra.Command, args []string) error {
 		if os.Geteuid() != 0 {
-			// Only root may reload the unit. If root started this command, the parent process does that when this child has finished.
+			// Only root may reload the unit. If root started this command, this is the child process. Its parent also runs this wrapper, and reloads
+			// the unit after the child has finished.
 			return upgrade(cmd, args)
 		}
 		pidBefore, beforeErr := nginxproc.MainPID(cmd.Context(), assemble.ProxyUnit)

@@ -42,7 +42,7 @@ Exit codes:
   headgate reach -o json | jq '.nodes[] | select(.state == "down")'`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			c, err := runningConfig(cmd)
+			c, err := runningConfig(cmd) // tolerates an invalid configuration file, because only the daemon's socket must be found
 			if err != nil {
 				return err
 			}

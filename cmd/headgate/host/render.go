@@ -52,7 +52,7 @@ Exit codes:
 	return cmd
 }
 
-// run implements `headgate render`. An error wrapped by failed gives the exit code 1, and one wrapped by UsageError gives 3.
+// run implements `headgate render`. An error wrapped by cli.Failed gives the exit code 1, and one wrapped by cli.UsageError gives 3.
 func (f *renderFlags) run(ctx context.Context, cmd *cobra.Command) error {
 	c, err := cli.LoadConfig(cmd, config.SourceOptional) // A missing source of objects gets a more specific message below.
 	if err != nil {
@@ -68,7 +68,7 @@ func (f *renderFlags) run(ctx context.Context, cmd *cobra.Command) error {
 	if err := writeRendered(cmd, rendered, f.out, f.output); err != nil {
 		return cli.Failed(err)
 	}
-	if n := rendered.Errors(); f.strict && n > 0 {
+	if n := rendered.Errors(); f.strict && n > 0 { // Errors counts the problems that are not warnings.
 		return cli.Failed(fmt.Errorf("%d problems", n))
 	}
 	return nil

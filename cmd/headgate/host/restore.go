@@ -109,7 +109,7 @@ func (f *restoreFlags) run(cmd *cobra.Command, source string) error {
 			"  2. start it: systemctl enable --now headgate && headgate status --wait\n"
 	}
 	_, err = io.WriteString(cmd.OutOrStdout(), report)
-	return cli.Failed(err) // failed attaches the exit code 1, and returns nil for nil.
+	return cli.Failed(err) // Failed attaches the exit code 1, and returns nil for nil.
 }
 
 // readBackup reads an archive from a file, or from standard input for "-". It refuses a file that anyone but root could have changed,
@@ -119,7 +119,7 @@ func readBackup(cmd *cobra.Command, source string) (*backup.Archive, error) {
 	if source == "-" {
 		source = "standard input"
 	} else {
-		content, err := adminfile.Read(source, backup.MaxBytes)
+		content, err := adminfile.Read(source, backup.MaxBytes) // checks who could have changed the file
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", source, err)
 		}
@@ -162,9 +162,10 @@ func describeRestore(archive *backup.Archive, plan *backup.Plan) string {
 	}
 	var steps []string
 	for _, step := range plan.Steps {
-		// The daemon's user chooses the names of state files, so they may contain control characters.
+		// The daemon's user chooses the names of state files, so the names may contain control characters. Escape them before they reach root's
+		// terminal.
 		quoted := fmt.Sprintf("%q", step.Entry.Path)
-		steps = append(steps, fmt.Sprintf("%-7s %s", step.Action, quoted[1:len(quoted)-1])) // escaped, but without the quotes
+		steps = append(steps, fmt.Sprintf("%-7s %s", step.Action, quoted[1:len(quoted)-1])) // strips the quotes that %q has added
 	}
 	if len(steps) == 0 {
 		steps = []string{"all files are as in the backup"}

@@ -44,7 +44,7 @@ Exit codes:
 				return err
 			}
 			if configLoader(cmd).NamedFileIsMissing() {
-				return fileErr // a misspelt --config must not start the daemon with that earlier configuration
+				return fileErr // a misspelt --config must not start the daemon with the last accepted configuration
 			}
 			// Log lines are written from a queue, so that a slow log destination cannot block the daemon.
 			var queue logqueue.Queue
@@ -58,7 +58,7 @@ Exit codes:
 				return err
 			}
 			if file == "" && fileErr != nil {
-				file = config.DefaultFile // the file was deleted; let the daemon notice when it is back
+				file = config.DefaultFile // the default file has been deleted; name it anyway, so that the daemon notices when it is back
 			}
 			ctx, stopHandlingHangup := handleHangup(cmd.Context(), cfg.Proxy, log)
 			defer stopHandlingHangup()
@@ -68,7 +68,7 @@ Exit codes:
 				LoadAccepted: func() (config.Config, error) { return configLoader(cmd).LastAccepted(config.SourceRequired) },
 			}
 			if err := daemon.Run(ctx, cfg, options); err != nil {
-				if errors.As(err, new(*config.FieldError)) {
+				if errors.As(err, new(*config.FieldError)) { // The error is about a key of the configuration.
 					return cli.UsageError(err)
 				}
 				return cli.Failed(err)

@@ -57,7 +57,7 @@ Exit codes:
 			if wait < 0 {
 				return cli.UsageError(fmt.Errorf("--wait: %s is negative: write a time such as --wait=30s", wait))
 			}
-			c, err := runningConfig(cmd)
+			c, err := runningConfig(cmd) // tolerates an invalid configuration file, because only the daemon's socket must be found
 			if err != nil {
 				return err
 			}
@@ -68,7 +68,8 @@ Exit codes:
 			if err != nil {
 				return &cli.ExitError{Code: cli.ExitUnreachable, Err: fmt.Errorf("ask the daemon: %w", err)}
 			}
-			// Normalized completes and sorts the status for output. The exit code is 1 if there is any reason why the host is degraded.
+			// Normalized completes and sorts the status for output. Degraded lists the reasons why the host is degraded. If there is any, the exit
+			// code is 1.
 			return cli.PrintWithFaults(cmd, output, status.Normalized(), text.Status, len(status.Degraded()))
 		},
 	}

@@ -38,7 +38,7 @@ After an upgrade of headgate, the process switches to the new binary once the ne
 connections. So does a restart by systemd. Stopping the process closes them.`,
 		Example: `  ExecStart=/usr/bin/headgate stream run`,
 		Args:    cobra.NoArgs,
-		RunE:    serveAs(proxyUnit(), runStream), // runs as the same system user as the proxy
+		RunE:    serveAs(proxyUnit(), runStream), // if root starts the command, it first switches to the proxy's system user
 	}
 	cli.AddConfigFlags(run, "state-dir", "runtime-dir", "log-level", "log-format")
 	run.Flags().Bool(waitForDaemonFlag, false, "serve nothing until the daemon sends the ports")
@@ -60,13 +60,13 @@ func runStream(cmd *cobra.Command, _ []string) error {
 	if err != nil {
 		return err
 	}
-	// Before an upgrade, the running process calls the new binary with this flag. Respond only after the configuration has been loaded,
-	// so that a binary which could not start does not take over.
+	// Before an upgrade, the running process calls the new binary with this flag, to ask whether that binary can read its saved state. Respond
+	// only after the configuration has been loaded, so that a binary which could not start does not take over.
 	if printFormat, _ := cmd.Flags().GetBool(relay.FormatFlag); printFormat {
 		_, err := fmt.Fprintln(cmd.OutOrStdout(), relay.StateFormat)
 		return err
 	}
-	var queue logqueue.Queue
+	var queue logqueue.Queue // decouples logging from the journal, so that a stalled journal cannot block the process
 	defer queue.Flush()
 	log, _, err := newQueuedLogger(c.Log, cmd.ErrOrStderr(), &queue)
 	if err != nil {
@@ -80,7 +80,7 @@ func runStream(cmd *cobra.Command, _ []string) error {
 		Log:     log.With("component", "relay"),
 		TLSArgs: []string{"stream", "tls"}, // the relay starts `headgate stream tls` to handle TLS
 		Version: cli.Version(),
-		Ready:   func() { _, _ = systemd.SdNotify(false, systemd.SdNotifyReady) }, // systemd reports a missing notification itself
+		Ready:   func() { _, _ = systemd.SdNotify(false, systemd.SdNotifyReady) }, // if the call fails, systemd itself reports that
 	}
 	if waits, _ := cmd.Flags().GetBool(waitForDaemonFlag); !waits {
 		relayConfig.TableFile = paths.Streams // start with the ports that the daemon stored last
@@ -97,5 +97,5 @@ func runStream(cmd *cobra.Command, _ []string) error {
 	relayConfig.Binary, _ = os.Executable() // if the path is unknown, the process cannot upgrade itself
 	// Allow one thread for each event loop, and one for all other goroutines.
 	runtime.GOMAXPROCS(relayConfig.Loops + 1)
-	return cli.Failed(relay.Run(cmd.Context(), relayConfig)) // failed adds the exit code 1 to an error, and returns nil for nil
+	return cli.Failed(relay.Run(cmd.Context(), relayConfig)) // Failed adds the exit code 1 to an error, and returns nil for nil
 }

@@ -39,13 +39,14 @@ func (u unit) targetAccount(cmd *cobra.Command) (target account.Account, mustSwi
 	target, mustSwitch = account.Owner(folders...) // the owner of the first folder that is not root's
 	switch target.Name {
 	case account.Daemon, account.Proxy:
-		// The owner is one of the users that headgate's package creates. Use the unit's own user if it has one.
-		const noRootPrefix = ""
+		// The owner is one of the users that headgate's package creates. Prefer the unit's own user. If u.user is "", Find fails, and the owner
+		// stays the target.
+		const noRootPrefix = "" // Find reads /etc/passwd, and not a copy under another root folder.
 		if unitAccount, found := account.Find(noRootPrefix, u.user); found {
 			target = unitAccount
 		}
 	default:
-		// Switch only if the same user owns both folders. Otherwise only root can use both.
+		// The owner is some other user. Switch only if that user owns both folders. If the owners differ, only root can use both.
 		for _, folder := range folders {
 			owner, ownedByOther := account.Owner(folder)
 			if !ownedByOther || owner.UID != target.UID {
@@ -85,6 +86,8 @@ func serveAs(u unit, run runFunc) runFunc {
 	})
 }
 
+// switchUser wraps the function run. If the command must switch from root to another user, the wrapper calls runAsOther instead, which
+// starts the same command line again as that user.
 func switchUser(u unit, run runFunc, runAsOther func(*cobra.Command, account.Account, unit) error) runFunc {
 	return func(cmd *cobra.Command, args []string) error {
 		target, mustSwitch, err := u.targetAccount(cmd)

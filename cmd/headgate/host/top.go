@@ -124,6 +124,7 @@ func (t *top) runLive(ctx context.Context, screen *os.File) error {
 	resized := make(chan os.Signal, 1)
 	signal.Notify(resized, syscall.SIGWINCH)
 	defer signal.Stop(resized)
+	// In raw mode, each key arrives at once. That fails if standard input is no terminal, and top then runs without keys.
 	if before, err := term.MakeRaw(syscall.Stdin); err == nil {
 		defer func() { _ = term.Restore(syscall.Stdin, before) }() // the terminal may be gone
 		go readTopKeys(os.Stdin, toggled, quit)
@@ -174,7 +175,7 @@ func (t *top) draw(ctx context.Context, screen *os.File) error {
 		height = 24
 	}
 	t.view.Width = width - 1
-	t.view.Height = height - 1
+	t.view.Height = height - 1 // The last row shows the keys.
 	var page strings.Builder
 	if current, err := t.fetchOverview(ctx); err != nil {
 		page.WriteString(t.view.Fit("Waiting for the daemon:\n" + admin.OneLine(err.Error())))

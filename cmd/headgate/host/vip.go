@@ -72,21 +72,23 @@ Exit codes:
 	return cmd
 }
 
-// loadVIPConfig loads the configuration for the VIP process. If the configuration file is invalid, fileErr says why, and c is the last
-// configuration that the daemon accepted. The daemon has fewer privileges than the VIP process, so some keys of its copy are not
-// trusted. The message in fault names the keys that were ignored for this reason. err is set if there is no usable configuration.
-func loadVIPConfig(cmd *cobra.Command) (c config.Config, fault string, fileErr, err error) {
+// loadVIPConfig loads the configuration for the VIP process. err is set if there is no usable configuration.
+//
+// If the configuration file is invalid, fileErr says why, and c is the last configuration that the daemon accepted. The daemon has fewer
+// privileges than the VIP process, so some keys of the daemon's copy are not trusted. ignoredKeysWarning names the keys that were ignored
+// for this reason, or is "".
+func loadVIPConfig(cmd *cobra.Command) (c config.Config, ignoredKeysWarning string, fileErr, err error) {
 	c, fileErr, err = configLoader(cmd).ForStart(config.SourceOptional)
 	if fileErr != nil {
-		c, fault = configLoader(cmd).TrustedByVIP(c)
+		c, ignoredKeysWarning = configLoader(cmd).TrustedByVIP(c)
 	}
-	return c, fault, fileErr, err
+	return c, ignoredKeysWarning, fileErr, err
 }
 
-// runVIP runs the VIP process until the context ends. If the process asks for a restart, runVIP loads the configuration again and
-// starts a new instance.
+// runVIP runs the VIP process until the context ends. A process that was started without VIPs asks for a restart when the configuration
+// gains some (ErrStartOver). runVIP then calls itself, which loads the configuration again.
 func runVIP(cmd *cobra.Command, _ []string) error {
-	c, fault, fileErr, err := loadVIPConfig(cmd)
+	c, ignoredKeysWarning, fileErr, err := loadVIPConfig(cmd)
 	if err != nil {
 		return err
 	}
@@ -110,9 +112,9 @@ func runVIP(cmd *cobra.Command, _ []string) error {
 	}
 	process.LogLevel = loglevel.Handler(level, log) // lets a client change the log level at run time
 	log.Info("the VIP process starts", "version", cli.Version(), "scheduler", vipd.Scheduler())
-	if fault != "" {
-		log.Error("a part of the last accepted configuration is not used", "err", fault)
-		process.ConfigFaults = append(process.ConfigFaults, fault)
+	if ignoredKeysWarning != "" {
+		log.Error("a part of the last accepted configuration is not used", "err", ignoredKeysWarning)
+		process.ConfigFaults = append(process.ConfigFaults, ignoredKeysWarning)
 	}
 	process.Reread = func() (config.Config, error) {
 		next, _, _, err := loadVIPConfig(cmd)
@@ -160,6 +162,7 @@ Exit codes:
 			if err != nil {
 				return &cli.ExitError{Code: cli.ExitUnreachable, Err: err}
 			}
+			// The file may have been edited since the process started. Report a needed restart as one more fault.
 			if status.StartedWithoutVIPs(c) {
 				restartNeeded := health.New(health.VIPRestartNeeded,
 					"the VIP process was started before a VIP was configured: systemctl restart headgate-vip")

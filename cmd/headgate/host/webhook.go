@@ -75,9 +75,9 @@ func (f *webhookFlags) addProbeFlags(cmd *cobra.Command, defaultWait time.Durati
 }
 
 func (f *webhookFlags) connectToCluster(cmd *cobra.Command, c config.Config) (*webhooksetup.Cluster, error) {
-	secretKey, _ := config.ParseKey(c.Webhook.Secret) // validated when the configuration was loaded
+	secretKey, _ := config.ParseKey(c.Webhook.Secret) // the Secret's namespace and name; validated when the configuration was loaded
 	cluster, err := webhooksetup.Open(cmd.Context(), f.kubeconfig, secretKey)
-	// failed gives an error the exit code 1, and returns nil for nil.
+	// Failed gives an error the exit code 1, and returns nil for nil.
 	return cluster, cli.Failed(err)
 }
 
@@ -134,7 +134,8 @@ func (f *webhookFlags) install(cmd *cobra.Command, c config.Config) error {
 	} else if err != nil {
 		return cli.Failed(err)
 	}
-	// The webhook is registered with initialPolicy and tested, and then gets finalPolicy. Both default to the policy that is registered now.
+	// The webhook is first registered with initialPolicy, then tested, and then gets finalPolicy. Both default to the policy of the existing
+	// registration. But a new registration or a new address is untested, and so starts with Ignore.
 	initialPolicy := cluster.Policy()
 	address := cmp.Or(f.address, keys.Address)
 	finalPolicy = cmp.Or(finalPolicy, initialPolicy)
@@ -146,7 +147,7 @@ func (f *webhookFlags) install(cmd *cobra.Command, c config.Config) error {
 	if err := cluster.Install(cmd.Context(), keys, c.Namespaces, initialPolicy); err != nil {
 		return cli.Failed(err)
 	}
-	status, err := cluster.Status(cmd.Context(), f.wait)
+	status, err := cluster.Status(cmd.Context(), f.wait) // This is the test: the API server must call the webhook within f.wait.
 	// Switch to Fail only if the test has shown that the API server can reach the webhook.
 	if err == nil && status.Problem == "" && finalPolicy == webhooksetup.Fail {
 		status.FailurePolicy = finalPolicy
@@ -181,7 +182,7 @@ func (f *webhookFlags) printRegistration(cmd *cobra.Command, c config.Config, po
 	if err != nil {
 		return err
 	}
-	secretKey, _ := config.ParseKey(c.Webhook.Secret) // validated when the configuration was loaded
+	secretKey, _ := config.ParseKey(c.Webhook.Secret) // the Secret's namespace and name; validated when the configuration was loaded
 	objects := []any{keys.Secret(secretKey), keys.Registration(secretKey.Name, c.Namespaces, policy)}
 	list := map[string]any{"apiVersion": "v1", "kind": "List", "items": objects}
 	// With "-o json", PrintAs encodes list. Otherwise it calls the function, which writes one YAML document for each object.

@@ -18,7 +18,8 @@ type Demands map[snapshot.Key]Demand
 type Demand struct {
 	// Needed are the ports that this host cannot reach without a companion. Routed are all ports that it sends traffic to.
 	Needed, Routed []Port
-	// These are the resourceVersions of the two Services. A change makes the Reconciler check them again, so it needs no watch of its own.
+	// These are the resourceVersions of the original Service and of its companion. If either Service is edited, the Demand changes, and the
+	// Reconciler checks both again. So the Reconciler needs no watch of its own.
 	originalVersion, companionVersion string
 }
 
@@ -27,9 +28,10 @@ func (d Demand) equal(other Demand) bool {
 		slices.Equal(d.Needed, other.Needed) && slices.Equal(d.Routed, other.Routed)
 }
 
-// DemandsOf derives the demands from a cluster's Services and from the backends that the routes use. Only backends whose field Cluster
-// equals qualifier count. That is the cluster's name, or "" for the main cluster.
-func DemandsOf(services []*snapshot.Service, backends []*reach.Backend, qualifier string) Demands {
+// DemandsOf derives the demands of one cluster from its Services, and from the backends (Service ports) that the routes use. backends may
+// include those of other clusters, which are skipped. clusterName is the cluster's name, or "" for the home cluster, which defines the
+// routes.
+func DemandsOf(services []*snapshot.Service, backends []*reach.Backend, clusterName string) Demands {
 	demands := Demands{}
 	// Start with the existing companions. CompanionOf is the name of the original Service.
 	for _, service := range services {
@@ -39,7 +41,7 @@ func DemandsOf(services []*snapshot.Service, backends []*reach.Backend, qualifie
 	}
 	// Add the ports of this cluster's backends whose Service has or needs a companion.
 	for _, backend := range backends {
-		if backend.Cluster != qualifier {
+		if backend.Cluster != clusterName {
 			continue
 		}
 		demand, exists := demands[backend.Service]

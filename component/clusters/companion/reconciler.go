@@ -34,7 +34,7 @@ const (
 type Config struct {
 	// Client returns nil while there is no connection to the cluster.
 	Client func() kubernetes.Interface
-	Lease  snapshot.Key
+	Lease  snapshot.Key // the Lease through which the hosts elect the leader
 	// Identity is this host's name on the Lease.
 	Identity string
 	// Changed is called when Refusals has a new result. It must not block.
@@ -42,8 +42,8 @@ type Config struct {
 	Logger  *slog.Logger
 	// HeadStart is how long other hosts wait for the leader to make a change before they make it themselves. The default is 2 s.
 	HeadStart time.Duration
-	// Linger delays removals. The leader marks a port after not needing it for this long. If no other host claims the port for the same
-	// time again, the leader removes it. The default is 5 minutes.
+	// Linger delays the removal of a companion's port. The leader marks a port as unused after not needing it for this long. A host that needs
+	// the port clears the mark. If the mark survives the same time again, the leader removes the port. The default is 5 minutes.
 	Linger time.Duration
 }
 
@@ -122,7 +122,7 @@ func (r *Reconciler) Run(ctx context.Context) {
 	defer electing.Wait()
 	electing.Go(func() { election.Run(ctx) })
 	for ctx.Err() == nil {
-		var due <-chan time.Time
+		var due <-chan time.Time // stays nil, and so never fires, if no entry is scheduled
 		key, next := r.nextDueEntry()
 		if next != nil {
 			due = time.After(time.Until(next.due))
@@ -191,7 +191,8 @@ func (r *Reconciler) attempt(ctx context.Context, key snapshot.Key, e *entry) {
 	}
 	e.retryDelay = retry.Backoff{Initial: minRetryDelay, Max: maxRetryDelay}.Next(e.retryDelay)
 	e.due = time.Now().Add(e.retryDelay)
-	// A refusal is an error that the administrator must fix, such as a missing permission. It is "" for others, such as a write conflict.
+	// explainRefusal returns a message for an error that the administrator must fix, such as a missing permission. It returns "" for other
+	// errors, such as a write conflict. Only a new refusal is logged as a warning.
 	refusal := explainRefusal(err)
 	if refusal == "" || refusal == e.refusal {
 		r.config.Logger.Debug("companion Service not written yet", "service", key.String(), "err", err)

@@ -7,12 +7,13 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// routedFactor multiplies the delay before a port is removed if a route still uses the port. Another gateway host may need the port
-// but be unable to say so, because it has lost the API server. The Service may also just have no pods at the moment.
+// routedFactor lengthens the delay before a port is removed from a companion Service, if a route still uses that port. Such a port may only
+// seem unneeded: another gateway host may need it but have lost the API server, or the Service may have no pods at the moment.
 const routedFactor = 12
 
-// idlePort tracks a port of a companion that the leading gateway host does not need. A companion is a NodePort Service that headgate
-// has created to reach another Service's pods. Only the leader's clock is used, so the clocks of the hosts need not agree.
+// idlePort is the removal timer of a companion's port that the leader does not need. A companion is a NodePort Service that headgate has
+// created to reach another Service's pods. The leader is the elected gateway host that removes ports. Only the leader's clock is used, so
+// the clocks of the hosts need not agree.
 type idlePort struct {
 	since  time.Time // when the leader first saw the current value of marked
 	marked bool      // the companion's UnusedAnnotation lists the port
@@ -31,12 +32,12 @@ func keptPorts(existing *corev1.Service, needed []Port) map[Port]bool {
 	return unusedByPort
 }
 
-// retireUnneededPorts removes unneeded ports in two steps from the map that keptPorts has returned. After one period, it marks a port
-// as unused. A host that needs the port then clears the mark. If the mark is still there after a second period, the port is deleted.
-// The function also schedules the next step.
+// retireUnneededPorts removes the ports that this host does not need from unusedByPort, the result of keptPorts. It takes two steps. After
+// one period, it marks a port as unused. Another host that needs the port then clears the mark. If the mark is still there after a second
+// period, the port is deleted. The function also schedules the time of the next step.
 //
-// e holds the state of one Service. e.Needed lists the ports that this host cannot reach without the companion, and e.Routed lists all
-// ports to which it sends traffic, by whichever way.
+// e holds the state of one Service. e.Needed lists the ports that this host cannot reach without the companion. e.Routed lists all ports to
+// which this host sends traffic, with or without the companion.
 func (e *entry) retireUnneededPorts(unusedByPort map[Port]bool, period time.Duration, now time.Time) {
 	before := e.idlePorts
 	e.idlePorts = map[Port]idlePort{}

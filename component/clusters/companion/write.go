@@ -25,9 +25,11 @@ var (
 	errNameTaken    = errors.New("a Service with that name exists and was not created by headgate; rename or delete it")
 )
 
-// reconcile creates, updates or deletes the companion of a Service. A companion is a NodePort Service with the same selector, through
-// which the gateway reaches the pods. Each write is conditional on the resourceVersion that was read, so two gateway hosts cannot
-// overwrite each other's changes.
+// reconcile creates, updates or deletes the companion of the Service that key names. A companion is a NodePort Service with the same
+// selector, through which the gateway reaches the pods. e holds this host's state for the Service, such as the ports that need a companion
+// (e.Needed).
+//
+// Each write is conditional on the resourceVersion that was read, so two gateway hosts cannot overwrite each other's changes.
 func (r *Reconciler) reconcile(ctx context.Context, key snapshot.Key, e *entry) error {
 	client := r.config.Client()
 	if client == nil {
@@ -51,10 +53,10 @@ func (r *Reconciler) reconcile(ctx context.Context, key snapshot.Key, e *entry) 
 	if original != nil && original.DeletionTimestamp != nil {
 		return nil // the garbage collector removes the companion
 	}
-	// ports has the existing and the needed ports, each with a flag that says whether it is marked as unused. Removal takes two steps:
-	// retire marks a port that has not been needed for the time Linger, and deletes it from ports after the same time again.
+	// ports maps each existing or needed port to whether it is marked as unused. retireUnneededPorts removes a port in two steps. It marks a
+	// port that has not been needed for the duration Linger. If the mark survives that duration again, it deletes the port from the map.
 	ports := keptPorts(existing, e.Needed)
-	// Only the leader removes unneeded ports, and only while its view of the cluster is up to date.
+	// Only the leader, which the gateway hosts elect, removes unneeded ports. It does so only while its view of the cluster is up to date.
 	if r.isLeader.Load() && r.upToDate.Load() {
 		e.retireUnneededPorts(ports, r.config.Linger, time.Now())
 	}
@@ -77,16 +79,16 @@ func getService(ctx context.Context, services corev1client.ServiceInterface, nam
 	return service, err
 }
 
-// write turns existing into wanted. Either may be nil.
+// write creates, updates or deletes a Service, so that existing becomes wanted. nil stands for a Service that does not exist.
 func (r *Reconciler) write(ctx context.Context, services corev1client.ServiceInterface, existing, wanted *corev1.Service) (err error) {
 	var action string
-	subject := existing
+	serviceToLog := existing
 	switch {
 	case equality.Semantic.DeepEqual(existing, wanted):
 		return nil
 	case existing == nil:
 		action = "created"
-		subject, err = services.Create(ctx, wanted, metav1.CreateOptions{FieldManager: snapshot.FieldManager})
+		serviceToLog, err = services.Create(ctx, wanted, metav1.CreateOptions{FieldManager: snapshot.FieldManager})
 	case wanted == nil:
 		action = "deleted"
 		unchanged := &metav1.Preconditions{UID: &existing.UID, ResourceVersion: &existing.ResourceVersion}
@@ -96,7 +98,7 @@ func (r *Reconciler) write(ctx context.Context, services corev1client.ServiceInt
 		_, err = services.Update(ctx, wanted, metav1.UpdateOptions{FieldManager: snapshot.FieldManager})
 	}
 	if err == nil {
-		r.config.Logger.Info("companion Service written", "service", subject.Namespace+"/"+subject.Name, "action", action)
+		r.config.Logger.Info("companion Service written", "service", serviceToLog.Namespace+"/"+serviceToLog.Name, "action", action)
 	}
 	return err
 }

@@ -24,7 +24,8 @@ func Kind() filter.Kind {
 }
 
 // Filter holds a route's settings as they are pushed (sent) to the proxy. It only works in an nginx location that lets Lua code control
-// each try (Profile.Supervised). RequestMs is the timeout of the whole request, and TryMs the timeout of each try.
+// each try (Profile.Supervised). A try is one attempt to get the response from an endpoint. RequestMs is the timeout of the whole request,
+// and TryMs the timeout of each try.
 //
 // The struct tag "show" says how a string appears when the configuration is shown to a user: as plain text, or only as a hash.
 type Filter struct {
@@ -95,7 +96,8 @@ type TLS struct {
 	Unverified bool           `json:"unverified,omitzero"`
 	SystemCA   bool           `json:"systemCA,omitzero"`
 	CA         string         `json:"ca,omitzero" show:"plain"`
-	// Names lists the accepted subject alternative names, such as "DNS:a URI:b IP:7f000001".
+	// Names lists the accepted subject alternative names, separated by spaces. An IP address is written in hex. For example, "DNS:api.test
+	// IP:7f000001" accepts api.test and 127.0.0.1.
 	Names string        `json:"names,omitzero" show:"plain"`
 	Chain string        `json:"chain,omitzero" show:"plain"` // the gateway's client certificate, as PEM
 	Key   filter.Secret `json:"key,omitzero" show:"hash"`
@@ -127,6 +129,7 @@ func ShareTLS(env *filter.Env, t *model.BackendTLS) string {
 	return name
 }
 
+// Describe lists the settings for display. It shows certificates only as a hash. Add takes a name, the value and the default.
 func (t TLS) Describe() filter.Settings {
 	const shownDigits = 16
 	digest := func(pem string) string {

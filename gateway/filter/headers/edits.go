@@ -17,7 +17,7 @@ import (
 // The name is a valid HTTP token, and the value is a literal without control characters.
 type Edit = [3]string
 
-// The actions.
+// These are the actions of an Edit.
 const (
 	Set    = "set"
 	Add    = "add"
@@ -46,7 +46,7 @@ func NewEdits(list []Edit) Edits {
 
 // describe lists header changes as settings for display. direction is "request" or "response", and set holds [name, value] pairs.
 func describe(direction string, edits Edits, set [][2]string) (s filter.Settings) {
-	const noDefault = ""
+	const noDefault = "" // Add takes a setting's name, its value and its default value.
 	if edits.List != nil {
 		name := direction + "HeaderModifier"
 		s = s.Add(name, edits.Summary, noDefault)
@@ -66,11 +66,13 @@ const (
 	maxEditBytes = 4096
 )
 
-// readEdits validates a header modifier, and returns its edits in the order remove, set, add. It skips, with a warning,
-// hop-by-hop and framing headers, and the headers in reserved.
+// readEdits validates a header modifier, and returns its edits in the order remove, set, add. It skips some headers with a warning, because
+// only the gateway may set them: the hop-by-hop and framing headers, and any others that the caller lists in reserved.
+//
 // r collects the errors, each with a field path within the filter such as ".set[0].value". Any error makes the route rule invalid.
 func readEdits(r *filter.Rule, h *gatewayv1.HTTPHeaderFilter, reserved ...string) []Edit {
 	reserved = append(reserved, "connection", "content-length", "keep-alive", "te", "transfer-encoding", "upgrade")
+	// h.Remove has only names. Convert them to headers without a value, so that read can handle all three lists.
 	removed := make([]gatewayv1.HTTPHeader, len(h.Remove))
 	for i, name := range h.Remove {
 		removed[i].Name = gatewayv1.HTTPHeaderName(name)
@@ -85,7 +87,7 @@ func readEdits(r *filter.Rule, h *gatewayv1.HTTPHeaderFilter, reserved ...string
 			edit := readEdit(r, field, action, header)
 			if slices.Contains(reserved, key) {
 				r.Warn(field, fmt.Sprintf("only the gateway sets header %s, so the entry has no effect; remove it", header.Name))
-			} else if !seen[key] { // the first entry of a name counts
+			} else if !seen[key] { // If a list names a header twice, only the first entry counts.
 				edits = append(edits, edit)
 				seen[key] = true
 			}

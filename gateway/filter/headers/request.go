@@ -19,9 +19,11 @@ func RequestKind() filter.Kind {
 		Access:               filter.NeverRestricts, // the filter is not an access check
 		Module:               "headers.request",     // the Lua module that runs the filter
 		SkippableInAuthCalls: true,                  // the proxy may skip the filter when it calls an authentication server behind this gateway
-		Annotations:          requestAnnotations(), Ingress: requestFromIngress,
+		// The filter comes from Ingress annotations, or from a RequestHeaderModifier of a Gateway API rule.
+		Annotations: requestAnnotations(), Ingress: requestFromIngress,
 		GatewayAPI: filter.Reads(gatewayv1.HTTPRouteFilterRequestHeaderModifier, requestFromRule),
-		// For the manual: the test that shows each annotation's compatibility with ingress-nginx, and any difference.
+		// For the manual: the test that shows each annotation's compatibility with ingress-nginx, and any difference. "*" stands for the filter's
+		// other annotations.
 		CompatibilityNotes: []filter.CompatibilityNote{
 			{Names: "connection-proxy-header", Test: "TestHeaderAnnotations", Difference: "WebSockets keep working."},
 			{Names: "*", Test: "TestHeaderAnnotations"},
@@ -42,8 +44,8 @@ type Request struct {
 
 func (Request) Kind() string { return "request_headers" }
 
-// Optional reports whether the route may be served without this filter. With edits it may not, because the backend
-// might trust a header that they set.
+// Optional reports whether the route may be served without this filter while it waits for a reload of nginx. That is not allowed if the
+// filter has Gateway API edits (r.List), because the backend might trust a header that they set.
 func (r Request) Optional() bool { return len(r.List) == 0 }
 
 // MergeAfter implements filter.Merger. It appends this filter's edits to those of an earlier Request filter.
@@ -62,7 +64,7 @@ func (r Request) Describe() filter.Settings {
 
 // requestFromRule validates the RequestHeaderModifier of a Gateway API rule, and adds the filter to that rule.
 func requestFromRule(r *filter.Rule, h *gatewayv1.HTTPHeaderFilter) {
-	forbiddenHeaders := []string{"cdn-loop", "expect", "proxy"}
+	forbiddenHeaders := []string{"cdn-loop", "expect", "proxy"} // readEdits skips the edits of these headers, with a warning
 	edits := readEdits(r, h, forbiddenHeaders...)
 	for _, edit := range edits {
 		action := edit[0] // "set", "add" or "remove"
@@ -111,8 +113,8 @@ func requestAnnotations() []annotations.Annotation {
 		Values: annotations.WordValues(connections), Default: "none", Example: "keep-alive", Risk: annotations.Low, DefaultIfInvalid: true,
 		Parse: annotations.WordOfAnyCase(connections, func(v *Request, word string) { v.Connection = word }),
 	}})
-	// list[0], x-forwarded-prefix, depends on rewrite-target, which is not parsed into Request. Its check is therefore added here, where
-	// it can see the values of all annotations.
+	// list[0] is x-forwarded-prefix, which has no effect without rewrite-target. rewrite-target is not parsed into Request, so the check for
+	// that is added here, where it can see the values of all annotations.
 	list[0].NoEffectReason = annotations.NoEffectIf("rewrite-target is not set", func(v *annotations.Values) bool {
 		return v.RewriteTarget.Text == ""
 	})

@@ -21,7 +21,8 @@ func ResponseKind() filter.Kind {
 		Access:               filter.NeverRestricts, // it does not restrict access
 		Module:               "headers.response",    // the Lua module that runs the filter
 		SkippableInAuthCalls: true,                  // it may be skipped in the gateway's own calls to an authentication server
-		Annotations:          responseAnnotations(), Ingress: responseFromIngress,
+		// The filter comes from the Ingress annotation custom-headers, or from a ResponseHeaderModifier of a Gateway API rule.
+		Annotations: responseAnnotations(), Ingress: responseFromIngress,
 		GatewayAPI: filter.Reads(gatewayv1.HTTPRouteFilterResponseHeaderModifier, responseFromRule),
 		// For the manual: the test that shows each annotation's compatibility with ingress-nginx, and any difference.
 		// "*" stands for all annotations of this filter.
@@ -38,8 +39,9 @@ type Response struct {
 	Set [][2]string `json:"set" show:"headers"`
 }
 
-// configMapHeaders is the unresolved filter of the annotation custom-headers. Resolve turns it into a Response with the entries
-// of a ConfigMap. It is a separate type so that Response itself has no Resolve method, and routes can share it without copying.
+// configMapHeaders is the filter of the annotation custom-headers before its ConfigMap has been read. Resolve turns it into a Response with
+// the entries of the ConfigMap. It is a separate type so that Response itself has no Resolve method. Routes can share a filter without that
+// method, instead of each getting a copy.
 type configMapHeaders struct {
 	Response
 	ConfigMap claim.Ref     `json:"-"`
@@ -48,7 +50,7 @@ type configMapHeaders struct {
 
 func (Response) Kind() string { return "response_headers" }
 
-// Optional lets the route be served without this filter until nginx has been reloaded for it.
+// Optional lets the route be served without this filter while the route waits for a reload of nginx that the filter needs.
 func (Response) Optional() bool { return true }
 
 func (r Response) Describe() filter.Settings { return describe("response", r.Edits, r.Set) }
@@ -78,6 +80,7 @@ func (h configMapHeaders) Resolve(env *filter.Env) (filter.Filter, error) {
 	return h.Response, nil
 }
 
+// parseHeaders converts the entries of a ConfigMap to [name, value] pairs, sorted by name. Each name must be in allowed.
 func parseHeaders(data map[string]string, allowed []string) (set [][2]string, _ error) {
 	for _, name := range slices.Sorted(maps.Keys(data)) {
 		header, err := model.ParseHeader(name, data[name])
@@ -92,12 +95,14 @@ func parseHeaders(data map[string]string, allowed []string) (set [][2]string, _ 
 	return set, nil
 }
 
+// responseFromRule adds the filter for a ResponseHeaderModifier to a Gateway API rule.
 func responseFromRule(r *filter.Rule, h *gatewayv1.HTTPHeaderFilter) {
 	if edits := readEdits(r, h); len(edits) > 0 {
 		r.Add(Response{Edits: NewEdits(edits)})
 	}
 }
 
+// responseFromIngress adds the filter to an Ingress that has the annotation custom-headers.
 func responseFromIngress(in *filter.Ingress) {
 	if f, isSet := annotations.Lookup[configMapHeaders](in.Values); isSet {
 		f.Setting = in.Setting("custom-headers")
@@ -106,6 +111,7 @@ func responseFromIngress(in *filter.Ingress) {
 	}
 }
 
+// responseAnnotations declares the annotation custom-headers. Parsing it stores the ConfigMap's name in a configMapHeaders.
 func responseAnnotations() []annotations.Annotation {
 	return annotations.Family(configMapHeaders{}, []annotations.Of[configMapHeaders]{{
 		Name: "custom-headers",

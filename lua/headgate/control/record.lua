@@ -35,8 +35,8 @@ end
 -- @tparam number offset the 1-based position of the record
 -- @treturn[1] string the operation, one of the constants of this module
 -- @treturn[1] string the key
--- @treturn[1] string the value. An object's body is returned as a span (a pointer into data, and a length), because
---   bodies are so similar that they would collide in LuaJIT's table of interned strings.
+-- @treturn[1] string the value. An object's body is returned as a span (a pointer into data, and a length) instead of a string.
+--   LuaJIT keeps all strings in one hash table, and bodies are so similar that they would collide there.
 -- @treturn[1] number the position of the next record
 -- @treturn[2] nil
 -- @treturn[2] string the error message

@@ -18,7 +18,8 @@ local bor = require("bit").bor
 local _M = {}
 
 -- Each __asm__ binds a private name to the real symbol of nginx or libc, so that other modules' declarations cannot clash with ours.
--- headgate_connection, headgate_event and headgate_log mirror nginx's ngx_connection_t, ngx_event_t and ngx_log_t.
+-- headgate_connection, headgate_event and headgate_log mirror nginx's ngx_connection_t, ngx_event_t and ngx_log_t. They are declared in
+-- ffi/structures.lua.
 ffi.cdef [[
 typedef struct {
     void *unused_callbacks[4];
@@ -53,15 +54,16 @@ local EAGAIN = 11
 local SOL_SOCKET = 1
 local SO_SNDBUF = 7
 
--- forward_output() cannot resume a partial write to the client. So the socket pair gets a small SO_SNDBUF, with which the kernel
--- queues at most 12 KiB, including its own allowance. That much fits into our buffer, and into one write to the client's socket.
+-- forward_output(), further down, copies nginx's first frames to the client, and cannot resume a partial write. So the socket pair gets a
+-- small SO_SNDBUF. With that value, the kernel queues at most 12 KiB, including its own allowance. That much fits into the forward buffer,
+-- and into one write to the client's socket.
 local PAIR_SEND_BUFFER_SIZE = ffi.new("int[1]", 4096)
 local FORWARD_BUFFER_BYTES = 16384
 -- The memory pool is large enough for everything that clone_connection() copies, so those allocations cannot fail.
 local POOL_BYTES = 1024
 local PRETENDED_FREE_CONNECTIONS = 2 ^ 30 -- see allocate_connection()
 
--- Looking up a C symbol raises an error if nginx was built without it, here without HTTP/2.
+-- Looking up a C symbol raises an error if nginx was built without it. So these two calls find out which modules this nginx has.
 local has_http2, HTTP2_INIT_HANDLER = pcall(function() return ffi.cast("void *", C.h2c_http_v2_init) end)
 local has_active_counter = pcall(function() return C.h2c_stat_active end) -- only with stub_status
 
@@ -73,7 +75,8 @@ local function can_restart(c)
     if fields.requests ~= 1 or c.type ~= SOCK_STREAM or has_tls then
         return false
     end
-    -- clone_connection() copies both addresses with one length, and copies only one log.
+    -- clone_connection() uses one length for the client's address and the local address, and makes one copy of the log. Check that this is
+    -- enough for this connection.
     local same_address_length = fields.local_socklen == c.socklen
     local has_one_log = c.pool.log == c.log and c.read.log == c.log
     local uses_epoll = C.ngx_cycle.files == nil -- nginx allocates `files` only for other event methods
@@ -154,6 +157,7 @@ local function clone_connection(old, nginx_end)
     if has_active_counter then
         count_as_active()
     end
+    -- Set up the connection for HTTP as nginx does after an accept, and then replace the HTTP/1.1 read handler with that of HTTP/2.
     C.h2c_init_connection(c)
     c.read.handler = HTTP2_INIT_HANDLER
     return c
@@ -209,11 +213,12 @@ function _M.restart(proxy_header, sleep)
     -- Forward nginx's first frames to the client until the replay is over.
     while forward_output(lua_end, old.fd) do
         if new.read.handler ~= HTTP2_INIT_HANDLER then -- nginx replaces the handler when it reads the replayed bytes
-            -- Take both connections out of epoll, move the client's socket to the new connection's descriptor, and register it again.
+            -- The replay is over. Take both connections out of epoll. Then put the client's socket under the new connection's descriptor,
+            -- and add the new connection to epoll again.
             C.h2c_events.del_conn(old, 0)
             C.h2c_events.del_conn(new, 0)
             C.h2c_dup2(old.fd, nginx_end)
-            C.h2c_dup2(lua_end, old.fd) -- now nginx can close the old connection without affecting the client
+            C.h2c_dup2(lua_end, old.fd) -- the old connection gets a harmless socket, so closing it does not affect the client
             C.h2c_events.add_conn(new)
             break
         end

@@ -4,7 +4,7 @@
 --   NAME.HOST_ID  for each key, the highest count that one host has reported
 --   NAME.others   for each key, the sum of the counts of all other hosts
 --
--- For example, host B has reported 5 requests of a client, and now reports 8. We raise the count in B's file to 8, and add the
+-- For example, host B has reported 5 requests of a client, and now reports 8. This host raises the count in B's file to 8, and adds the
 -- difference of 3 to NAME.others. If the report arrives a second time, the difference is 0, so nothing is counted twice.
 --
 -- A host ID is random, and is stored in the host's quota folder. It is used instead of the hostname for two reasons. A host that
@@ -32,21 +32,24 @@ local HOST_ID_DIGITS, KEY_BYTES = 16, 8
 -- Splits a file name of the form NAME.HOST_ID, such as "shop.addresses.0123456789abcdef", into these two parts.
 local HOST_FILE_PATTERN = "^([%w-]+%.%l+)%.(" .. ("%x"):rep(HOST_ID_DIGITS) .. ")$"
 
---- Pad an 8-byte key to the 16 bytes that the counter files expect. A file stores only the first 8 bytes of a key.
--- Repeating them means that a key which list() has read from a file can be expanded to the same 16 bytes again.
+--- Expand an 8-byte key to the 16 bytes that the counter files expect, by repeating it. A file stores only the first 8 bytes of a key.
+-- Because the second half is a copy, those 8 bytes are enough to rebuild the full key after list() has read them from a file.
 local function expand_key(key)
     return key .. key
 end
 
---- @tparam table files the counter files (shared/quota_files.lua). Its methods take a quota of the form
---   { file = name, ends = end of the period, requests = maximum count }. add() adds to a count, and raise() lifts it to a value.
---   Both return the previous count, an error message, and whether the file was full.
+--- @tparam table files the counter files (shared/quota_files.lua). This module uses two of its methods:
+--     files:add(quota, key, change, now) adds to a count.
+--     files:raise(quota, key, count, now) sets a count, unless the stored count is already as high.
+--   quota has the form { file = name, ends = end of the period, requests = maximum count }.
+--   Both methods return the previous count, an error message, and whether the file was full.
 -- @tparam function md5 ngx.md5_bin
 function _M.new(files, md5)
     return setmetatable({ files = files, md5 = md5 }, mt)
 end
 
---- Derive the 8-byte key that all hosts use for a local key in one quota period. period_end is in Unix seconds.
+--- Derive the 8-byte key under which all hosts count a client in one quota period. `key` identifies the client in this host's own quota
+-- file. period_end is in Unix seconds.
 function _M:key(key, period_end)
     return sub(self.md5(key .. period_end), 1, KEY_BYTES)
 end
@@ -88,7 +91,8 @@ function _M:store(file, key, count, period_end, now)
     end
     if file_is_full then
         -- A full file evicts keys, so the previous count is unknown. Suppose that a host reported 500, the key was evicted, and the
-        -- host now reports 501. previous_count is 0, but NAME.others already includes the 500. So assume the smallest increase.
+        -- host now reports 501. previous_count is 0, but NAME.others already includes the 500. Adding 501 would count those twice, so
+        -- assume the smallest possible increase.
         return 1
     end
     return count - previous_count
@@ -112,7 +116,8 @@ function _M:merge(own_host_id, file, key, count, period_end, now)
     return add_err
 end
 
---- Return the alphabetically first NAME.HOST_ID file whose name is at least min_name and whose host is not excluded.
+--- Return the alphabetically first NAME.HOST_ID file whose name does not sort before min_name. Skip the files of the hosts whose ID occurs
+-- in the string excluded_host_ids.
 local function first_file(self, min_name, excluded_host_ids)
     local matches = ffi.new("headgate_glob_result")
     local first
@@ -154,7 +159,8 @@ function _M:list(page, max_bytes, cursor, excluded_host_ids, now)
     if next_offset then
         return file .. ":" .. next_offset
     end
-    -- This file is finished. No file is called "FILE~", but that name sorts directly after FILE, so the next call finds the next file.
+    -- This file is finished. No file is called "FILE~", but that name sorts directly after FILE. So with this cursor, the next call starts
+    -- at the beginning of the following file.
     return file .. "~:0"
 end
 

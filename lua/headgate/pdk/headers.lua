@@ -43,16 +43,18 @@ end
 function _M.add_to_key(r, name)
     local cache = r.cache -- nil if the request is not cached
     if cache then
-        cache.written = cache.written or {}
+        cache.written = cache.written or {} -- the names of the headers that filter/cache/key.lua adds to the key
         cache.written[#cache.written + 1] = lower(name)
     end
 end
 
---- Remove other spellings of a header. This is separate from replace(), because LuaJIT cannot compile a function that creates a closure.
+--- Remove the look-alikes of a header, such as X_Tenant for the key "x-tenant". This is separate from replace(), because LuaJIT cannot
+-- compile a function that creates a closure.
 local function clear_lookalikes(r, key)
     local changed = r.changed_headers or {}
     r.changed_headers = changed
-    changed[key] = true -- never remove a header that a filter has set, because a route may set both spellings on purpose
+    -- `changed` is the set of headers that filters have set. They are never removed, because a route may set both spellings on purpose.
+    changed[key] = true
     -- dashed() normalizes a name, for example x_tenant to x-tenant. The callback gets each header's normalized and actual name,
     -- and returns true to remove the header.
     local wanted = forwarding.dashed(key)
@@ -101,7 +103,8 @@ function _M.change(r, action, name, value)
     end
 end
 
---- Apply the route's first n header edits, each a list {action, name, value}. r.request_headers counts the edits already applied.
+--- Apply the route's first n header edits, each a list {action, name, value}. A filter such as a mirror may need only some of the edits, so
+-- this function can be called several times with a growing n. r.request_headers counts the edits that are already applied.
 function _M.apply(r, n)
     for i = (r.request_headers or 0) + 1, n do
         local edit = r.route.steps.request_headers.edits[i]

@@ -42,13 +42,15 @@ function COMPUTED.remote_user(r)
     return user or r.get("remote_user")
 end
 
--- route.made_by names the route's Kubernetes object and backend, as the list {kind, namespace, name, service, port}.
+-- route.made_by names the route's Kubernetes object and backend, as the list {kind, namespace, name, service, port}. Each of these four
+-- variables reads one position of that list.
 for name, index in pairs({ namespace = 2, ingress_name = 3, service_name = 4, service_port = 5 }) do
     COMPUTED[name] = function(r) return r.route.made_by[index] end
 end
 
--- Expose the client certificate only if this route has verified it (filter/clientcertificate/handler.lua).
--- The TLS handshake may have been for another host, which trusts other CAs.
+-- Expose the client certificate only if this route has verified it. In that case, filter/clientcertificate/handler.lua sets
+-- r.client_certificate. nginx's own variables are not enough, because the TLS handshake may have been for another host, which trusts other
+-- CAs.
 for _, part in ipairs({ "fingerprint", "i_dn", "s_dn", "serial", "verify" }) do
     local read = nginx_variable_reader("ssl_client_" .. part)
     local default_value = part == "verify" and "NONE" or ""

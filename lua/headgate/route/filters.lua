@@ -20,10 +20,11 @@ local plans = require "headgate.route.plan"
 
 local _M = {}
 
--- r.step records how far the access checks have got: the level (`owner`, counted from 1) and the position within it. It is nil or false
--- before they begin. This value comes before every real step, so a request that has it counts as having passed no check.
+-- r.step records how far the access checks have got. `owner` is the level of stage 3, counted from 1, and `position` is the check within
+-- that level. r.step is nil or false before the checks begin. NO_CHECK_PASSED comes before every real step, so a request with this value
+-- counts as having passed no check.
 local NO_CHECK_PASSED = { owner = 0, position = 0 }
-local LAST_LEVEL_BEFORE_ROUTE = access.ROUTE - 1
+local LAST_LEVEL_BEFORE_ROUTE = access.ROUTE - 1 -- access.ROUTE is the number of the last level, that of the route
 local UNKNOWN_LENGTH = -1
 
 --- Make the hooks of all filters.
@@ -52,6 +53,7 @@ local function respond_before_checks(r, plan)
     end
     local listener_scheme = r.listener
     if route.to_https and listener_scheme ~= "https" then
+        -- r.phase holds the router's functions. r.stamp is the version of the configuration.
         local redirected = r.phase.redirect_to_https(route.to_https, r.get("host"), r.path, listener_scheme, r.stamp)
         if redirected then
             return true
@@ -75,8 +77,9 @@ end
 -- @treturn boolean true if the request was sent there, or was answered by a check
 local function fetch_error_page(r, destination)
     -- Suppose that a snippet says "return 404" before any check has run, and the route names a Service for its error pages. That Service
-    -- would get a request that has bypassed the Gateway's checks. So run the checks above the route's level first.
-    -- The administrator's own error backend needs no checks, and exit.permits refuses a protected Service anyway.
+    -- would get a request that has bypassed the Gateway's checks. So first run the checks of the levels above the route.
+    -- There are two exceptions. The administrator's own error backend needs no checks. And for a protected Service, the checks would be
+    -- pointless, because exit.permits refuses it anyway.
     local checks_have_begun = r.step
     local needs_outer_checks = not checks_have_begun and not destination.protected and not destination.of_administrator
     local rejected = needs_outer_checks and access.run(r, LAST_LEVEL_BEFORE_ROUTE)
@@ -87,7 +90,8 @@ local function fetch_error_page(r, destination)
         and r.phase.divert(r, destination.id, destination.target)
 end
 
---- Copy the state that leave() has saved into the new request object. A request "restarts" when it is routed again, as after a rewrite.
+--- Copy the state that self.leave(), at the end of this file, has saved into the new request object. A request "restarts" when it is routed
+-- again, as after a rewrite.
 local function restore_after_restart(r, saved)
     r.restarted = true
     r.carried = saved.state -- the value that a filter has passed to leave()
@@ -97,8 +101,9 @@ local function restore_after_restart(r, saved)
     r.step_before_restart = saved.step -- how far the access checks had got
 end
 
---- Read a body of unknown length, so that its size can be checked before the request is forwarded. Otherwise a body that is too large
--- would be noticed only in the balancer, and the client would get the custom error page for 502 instead of that for 413.
+--- Read a body of unknown length, so that its size can be checked before the request is forwarded. This matters on a route with custom
+-- error pages. Otherwise a body that is too large would be noticed only in the balancer, and the client would get the page for 502 instead
+-- of that for 413.
 -- @treturn boolean|nil true if the request was answered
 local function read_body_of_unknown_length(r)
     local may_exceed_limit = r.route.maxBody and r.body_length() < 0 -- the length is unknown
@@ -166,7 +171,8 @@ function _M.new(deps)
         local saved = saved_for_restart[key]
         if saved then
             saved_for_restart[key] = nil
-            -- Request keys are reused, so the state may belong to an earlier request whose restart never happened.
+            -- Request keys are reused, so the state may belong to an earlier request whose restart never happened. Compare $hg_id, the
+            -- generated request ID, to rule that out.
             if r.phase.ngx.req.is_internal() and r.phase.get("hg_id") == saved.request_id then
                 restore_after_restart(r, saved)
             end
@@ -184,7 +190,7 @@ function _M.new(deps)
         end
     end
 
-    --- Prepare the filters of some routes of a host.
+    --- Build the plans of the given routes of a host.
     -- @treturn table the routes whose filters were built successfully
     function self.prepared(host, routes)
         local ready = {}
@@ -238,8 +244,8 @@ function _M.new(deps)
         if responded then
             return
         end
-        -- A rule may match on an identity header, such as "X-User: ann". The match has used the client's own value, so that value
-        -- must equal the identity that the checks have now verified.
+        -- A rule may match on an identity header, such as "X-User: ann". The router has matched the value that the client sent, before any
+        -- check. So that value must equal the identity that the checks have verified since.
         if route.matched_identity and matched_identity.is_forged(r) then
             return reject_after_checks(r, "the rule matches on a header of forward, and the client has "
                 .. "sent a value that the policy has not verified")
@@ -259,8 +265,8 @@ function _M.new(deps)
         if responded then
             return
         end
-        -- Reject a URL that a backend could read as a path with other checks. That can only happen if the URL was suspicious from
-        -- the start (r.readings_examined), or if a snippet has rewritten it (r.rerouted).
+        -- Reject a URL that a backend could read as a path with other checks, such as /public/..;/admin. That can only happen if the router
+        -- has already found the URL suspicious (r.readings_examined), or if a snippet has rewritten it (r.rerouted).
         local maybe_ambiguous = r.readings_examined or r.rerouted
         responded = maybe_ambiguous and phase.reject_if_ambiguous(r)
         if responded then
@@ -285,6 +291,7 @@ function _M.new(deps)
         end
     end
 
+    --- Run the filters in the nginx location of the route.
     function self.run()
         local r = requests[request_key()]
         -- r is nil if the route's filters were removed. Such a route keeps using this location until the next reload.
@@ -293,18 +300,19 @@ function _M.new(deps)
         end
     end
 
-    --- Run the filters in the router's phase, if none of them needs a later one.
+    --- Run the filters while the request is still being routed, which saves the internal redirect. That is possible only if no filter of
+    -- the route needs a later nginx phase (plan.early).
     -- @tparam table r a request without a body, for which begin() has been called
     -- @treturn boolean false if the request must still enter the nginx location of its route
     function self.run_early(r)
         if not r.route.plan.early then
             return false
         end
-        requests[request_key()] = nil
+        requests[request_key()] = nil -- unregister the request, so that nginx's later phases run no hooks
         local has_plain_headers = r.has_plain_headers
         run_request_hooks(r, has_plain_headers)
-        -- Some changes by a plugin, such as a new body, work only in the route's location. The filters do not run again there,
-        -- because the request was unregistered above.
+        -- Some changes by a plugin, such as a new body, work only in the route's location, and set r.needs_profile. The filters do not run
+        -- again in that location, because the request was unregistered above.
         local needs_route_location = r.needs_profile and r.forwarded
         return not needs_route_location
     end
@@ -329,13 +337,15 @@ function _M.new(deps)
         end
     end
 
-    --- @treturn boolean|nil true if a filter has failed, and the response must be cut off
+    --- Run the hooks for the response body, in nginx's body filter phase.
+    -- @treturn boolean|nil true if a filter has failed, and the response must be cut off
     function self.body()
         local r = requests[request_key()]
         local hook = r and r.route.plan.body
         return hook and hook(r)
     end
 
+    --- Run the "log" hooks at the end of the request, and unregister the request.
     function self.log()
         local key = request_key()
         local r = requests[key]
@@ -346,7 +356,7 @@ function _M.new(deps)
         end
     end
 
-    --- End the filters of a request that goes to another route.
+    --- End the filters of a request that restarts, which means that it is routed again. Save the state that the new route needs.
     -- @param state becomes r.carried on the new route
     -- @treturn boolean false if access control forbids the restart
     function self.leave(r, state)
@@ -354,7 +364,8 @@ function _M.new(deps)
             return false
         end
         self.log() -- runs the "log" hooks of the old route, and unregisters the request
-        -- The request may end before it reaches the new route, so nothing here may point into its memory.
+        -- The request may end before it reaches the new route, and the saved state would then outlive it. So nothing here may point into
+        -- the request's memory. That is why the cookies are copied into a Lua string.
         saved_for_restart[request_key()] = {
             state = state, removed = r.removed, withheld = r.withheld,
             sent_cookies = r.sent_cookies and tostring(r.sent_cookies),

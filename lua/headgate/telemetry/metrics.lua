@@ -4,8 +4,9 @@
 -- So a counter never decreases, and a killed worker loses at most one second of counts. Clients cannot inflate the metrics:
 -- hostnames come from routes, methods come from a fixed list, and each route has a limit on statuses.
 --
--- A "label" is one string that identifies a route or an upstream (see _M.label). Each label gets a numeric ID. The dict's keys are:
---   next                    the highest ID
+-- A "label" is one string that identifies a route or an upstream (see _M.label). Each label gets a numeric ID. Each worker gets a number at
+-- its first flush. The dict's keys are:
+--   next                    the highest ID that has been assigned
 --   free                    a list of IDs that can be reused
 --   id/<label>, label/<id>  the mapping between labels and IDs
 --   v/<id>                  the series, which has a fixed size, so that nginx updates it in place
@@ -54,7 +55,7 @@ _M.BUCKETS = BUCKETS
 --- The slots of an upstream's counters, keyed by the names that peers:take_counts() uses.
 _M.UPSTREAM_COUNTER_SLOTS = {
     retries = 1,
-    refused = 2, -- retries that were denied
+    refused = 2, -- retries that the retry budget did not allow
     ejections = 3,
     returns = 4, -- ejected endpoints that are used again
     broken = 5, -- requests that the circuit breaker (the upstream's concurrency limit) has rejected
@@ -70,7 +71,7 @@ local CODES_PER_STATUS = 16
 _M.CODES_PER_STATUS = CODES_PER_STATUS
 --- A backend can send arbitrary statuses. Only this many codes of a route are counted separately, and the others are counted together.
 _M.MAX_CODES = 64
-local OTHER_CODES_INDEX = _M.MAX_CODES
+local OTHER_CODES_INDEX = _M.MAX_CODES -- the separate codes use the indexes 0 to 63, and index 64 counts all others
 
 -- The value of v/<id>. count[k] is the number of requests with code[k]. With its key, the struct fits into 1 KiB of the dict.
 -- The array sizes are ROUTE_SLOTS and MAX_CODES + 1. Increase FORMAT whenever the struct changes.
@@ -84,14 +85,16 @@ typedef struct {
 local FORMAT = 1
 local SERIES_BYTES = ffi.sizeof("headgate_series")
 local scratch = ffi.new("headgate_series") -- reused for each update of a series
-local LOCK_SECONDS = 1
--- In a timer, the worker sleeps for a millisecond between attempts to lock. An exiting worker retries without sleeping.
+local LOCK_SECONDS = 1 -- the TTL of the key "lock"
+-- How often a worker tries to take that lock. In a timer, it sleeps for a millisecond between attempts. An exiting worker retries without
+-- sleeping.
 local LOCK_ATTEMPTS = 20000
-local ENTRIES_PER_YIELD = 100
--- The sweep yields more often, because it may have to decode a host's configuration for each label.
+local ENTRIES_PER_YIELD = 100 -- a flush lets requests run after this many entries
+-- A sweep looks for the series of deleted routes. It yields more often than a flush, because it may have to decode a host's configuration
+-- for each label.
 local SWEPT_PER_YIELD = 10
-local WORKER_TTL_SECONDS = 10
-local SWEEP_SECONDS = 60
+local WORKER_TTL_SECONDS = 10 -- the TTL of the key w/<number>, which each flush renews
+local SWEEP_SECONDS = 60 -- the time between two sweeps
 --- The series of a deleted route are kept for this long, so that a scrape still sees their final values.
 _M.GONE_SECONDS = 300
 -- The pool of unused entries is emptied after this many flushes. Otherwise it would stay as large as in the busiest second.
@@ -103,7 +106,8 @@ for i, name in ipairs(_M.METHODS) do
 end
 local OTHER_METHOD = #_M.METHODS
 
---- Return the histogram bucket of a duration. This is unrolled, because LuaJIT compiles loops with an early exit poorly.
+--- Return the histogram bucket of a duration, from 1 to 12. The limits repeat _M.BOUNDS. They are written out, because LuaJIT compiles
+-- loops with an early exit poorly.
 local function bucket(seconds)
     if seconds <= 0.005 then return 1 end
     if seconds <= 0.01 then return 2 end
@@ -123,7 +127,8 @@ _M.bucket = bucket
 --- Return the label of a route, such as "shop.example.com\nshop/web\nweb\n80".
 -- Valid names contain no line feed. If one occurs anyway, it is replaced by a space.
 -- @tparam string host
--- @tparam table|nil source the route's origin, such as { "Ingress", "shop", "web", "web", "80" }; nil for the label of the host itself
+-- @tparam table|nil source the route's origin as { kind, namespace, name, service, port }, or nil for the label of the host itself.
+--   An example is { "Ingress", "shop", "web", "web", "80" }.
 function _M.label(host, source)
     local function one_line(s)
         return (tostring(s or ""):gsub("\n", " "))
@@ -148,7 +153,7 @@ end
 -- @tparam table deps
 --   dict: the shared metrics dict
 --   get, numbers: read nginx variables as strings and as numbers
---   fields: reads values directly from nginx's request struct
+--   fields: reads values directly from nginx's request struct. Its functions may return nil, and the nginx variable is then used.
 --   handover: label() returns the current request's route label, and place() returns a key that identifies the request
 --   now: returns the wall-clock time
 --   age: returns the seconds since the current request began
@@ -195,7 +200,8 @@ local function new_entry(slots)
     return entry
 end
 
---- Assign an entry to a label, reusing one from the pool if possible. Permanent entries for 10,000 hosts took 6 MiB per worker.
+--- Assign an entry to a label, reusing one from the pool if possible. Entries are pooled, because permanent entries for 10,000 hosts would
+-- take 6 MiB per worker.
 local function acquire_entry(self, label)
     local entry_pool = self.entry_pool
     local n = #entry_pool
@@ -241,7 +247,7 @@ end
 
 --- Call this when a request is first sent to a backend. It counts open protocol upgrades, such as WebSockets.
 function _M:track_upgrade()
-    if self.is_set("headgate_upgrade") then
+    if self.is_set("headgate_upgrade") then -- this variable holds the Upgrade header that nginx sends to the backend
         local request_key = self.handover.place()
         self.upgraded[request_key] = true
         self.open_upgrades = self.open_upgrades + 1
@@ -290,7 +296,8 @@ function _M:count(status, reason)
     if self.open_upgrades > 0 then
         untrack_upgrade(self)
     end
-    -- An exiting worker has no timer that would flush later. The log phase cannot yield, hence the empty function.
+    -- An exiting worker has no timer that would flush later, so flush at once. The log phase cannot yield, so the yield function does
+    -- nothing.
     if self.exiting then
         self:flush(function() end)
     end
@@ -298,6 +305,7 @@ end
 
 -- Flushing the worker's entries to the shared dict
 
+--- Assign an ID to a label, and return it. Return nil if the dict is full.
 local function new_id(dict, label)
     local id = dict:rpop("free") or dict:incr("next", 1)
     if not id or not dict:safe_set("label/" .. id, label) then
@@ -357,8 +365,8 @@ local function add_failures(dict, id, failures)
     return dict:safe_set("f/" .. id, table.concat(words, " "))
 end
 
---- Add an entry to the dict; the worker holds the lock.
--- @treturn boolean false when it was lost, because the dict is full
+--- Add an entry's counts to its series in the dict. The worker must hold the lock.
+-- @treturn boolean false if counts were lost, because the dict is full
 local function add_entry(self, entry)
     local dict = self.dict
     local id = dict:get("id/" .. entry.label) or new_id(dict, entry.label)
@@ -381,7 +389,7 @@ local function add_entry(self, entry)
     return stored
 end
 
---- Reset an entry to zero, after passing its counts to `traffic` if that is not nil.
+--- Reset an entry to zero. If `traffic` (see _M.new) is not nil, first pass the entry's counts to it.
 local function reset_entry(entry, traffic)
     entry.is_dirty = false
     entry.failures = nil
@@ -399,7 +407,8 @@ local function reset_entry(entry, traffic)
     end
 end
 
---- Take the lock that lets only one worker update the dict. If its holder is killed, the lock expires within a second.
+--- Take the lock that lets only one worker update the dict, and return whether that has succeeded. If the holder is killed, the lock
+-- expires within a second.
 local function lock(self, yield)
     for _ = 1, LOCK_ATTEMPTS do
         local ok, err = self.dict:safe_add("lock", self.worker_number, LOCK_SECONDS)
@@ -416,8 +425,8 @@ local function unlock(self)
     end
 end
 
---- Add entries to the dict.
--- @treturn number how many were added
+--- Add the entries list[from] to list[to] to the dict, and reset them.
+-- @treturn number how many entries were handled; fewer than requested if the worker has lost the lock
 local function add_entries(self, list, from, to)
     for i = from, to do
         -- A worker that was stalled for too long has lost the lock.
@@ -432,6 +441,7 @@ local function add_entries(self, list, from, to)
     return to - from + 1
 end
 
+--- Move the counters of the upstreams, such as retries, from self.peers into entries, so that the flush includes them.
 local function collect_upstream_counters(self)
     self.peers:take_counts(function(id, counts)
         local label = _M.UPSTREAM_LABEL_PREFIX .. id
@@ -500,7 +510,7 @@ function _M:flush(yield)
     local added_count = add_in_batches(self, list, entry_count, yield)
     for k = 1, entry_count do
         local entry = list[k]
-        if k > added_count then
+        if k > added_count then -- the entry could not be added, so keep it for the next flush
             -- Move the entry to the new list. Clear its flag first, or mark_dirty() would assume that it is there already.
             entry.is_dirty = false
             mark_dirty(self, entry)
@@ -523,13 +533,14 @@ function _M:tick(is_worker_exiting)
         self.exiting = true
         return self:flush(function() end)
     end
-    if self.flushing then
+    if self.flushing then -- the previous flush has yielded, and is not finished yet
         return
     end
     self.flushing = true
     self:flush(self.yield)
     self.flushing = false
-    -- The key lets only one worker sweep in each interval. A sweep takes seconds on a large site; the next ticks flush meanwhile.
+    -- The key "sweeping" lets only one worker sweep in each interval. On a large site, a sweep takes seconds. self.flushing is already
+    -- false, so the following ticks can flush in the meantime.
     if self.dict:safe_add("sweeping", true, SWEEP_SECONDS) then
         self:sweep()
     end
@@ -580,7 +591,7 @@ end
 
 -- Reading labels and series, for scrapes and for the test whether a label is still in use
 
---- The host of a route's label.
+--- Return the hostname in a route's label.
 function _M.host_of(label)
     local line_feed = find(label, "\n", 1, true)
     return label:sub(1, line_feed - 1)
@@ -612,7 +623,7 @@ function _M.has_label(host, label)
     return false
 end
 
---- The status and the method of the k-th code of a series.
+--- Return the status and the method of the k-th code of a series. k starts at 0.
 -- @treturn number|string status
 -- @treturn string method
 function _M.decode(series, k)
@@ -631,7 +642,8 @@ end
 function _M.workers(dict, alive)
     local live_workers, open_upgrades = 0, 0
     local last = dict:get("workers") or 0
-    -- Worker numbers grow with each reload. "first" lets later calls skip the low numbers, whose workers have all exited.
+    -- Each reload starts workers with new, higher numbers. To keep this loop short, the key "first" records how far the numbers belong to
+    -- exited workers, and the next call starts there.
     local first = dict:get("first") or 1
     local all_dead_so_far = true
     for i = first, last do

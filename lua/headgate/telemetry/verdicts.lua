@@ -6,7 +6,7 @@
 local _M = {}
 
 local WEAK_VALUES = { __mode = "v" }
--- A worker logs at most one refusal of a policy in this time, so that no client floods the journal.
+-- A worker logs at most one refusal per policy in this many seconds, so that no client can flood the journal.
 local LOG_SECONDS = 1
 local MAX_REQUEST_ID_BYTES = 64
 
@@ -23,7 +23,7 @@ end
 --   now: returns monotonic seconds
 --   counter: function(name, ...), returns a function that increments the Prometheus counter with the given label values
 --   has_access_log: whether the access log is enabled
--- @treturn table has_access_log, admitted and refused
+-- @treturn table the recorder, with the field has_access_log and the functions admitted() and refused()
 function _M.new(deps)
     local self = { has_access_log = deps.has_access_log }
     local counters = setmetatable({}, WEAK_VALUES) -- a weak cache, so that entries for deleted policies do not pile up
@@ -37,6 +37,7 @@ function _M.new(deps)
         counter()
     end
 
+    -- Return true only for the first call with this policy in the current interval.
     local function may_log(policy)
         if deps.now() - interval_start >= LOG_SECONDS then
             logged = {}
@@ -47,18 +48,18 @@ function _M.new(deps)
         return first
     end
 
-    --- Name the user in the access log. Call it only if has_access_log is true.
+    --- Record the name of an allowed user for the access log. Call this function only if has_access_log is true.
     function self.admitted(r, user)
         r.phase.set("headgate_user", user)
     end
 
     --- Count a refusal, and put it into the access log.
     -- @tparam string check the block of the policy, such as "allow"
-    -- @tparam string reason one of a few fixed words, because it is the label of a metric
+    -- @tparam string reason why the request was refused. It becomes a metric label, so it must be one of a few fixed words
     -- @tparam string detail a human-readable explanation. It must not contain credentials
-    -- @tparam string|nil user an authenticated user, whose refusal also goes into the error log
+    -- @tparam string|nil user the authenticated user, if any. The refusal of such a user also goes into the error log
     function self.refused(r, policy, check, reason, detail, user)
-        if r.explaining then -- a test request of `headgate explain`
+        if r.explaining then -- `headgate explain` has sent this test request, so do not record it
             return
         end
         count(policy, check, reason)

@@ -5,7 +5,7 @@
 --   1. request() adds the header X-Headgate-Call, which says where the call should go.
 --   2. The HTTP client sends the call to an internal nginx server on a Unix socket.
 --   3. That server, whose handlers come from server(), reads the header, and proxies the call from a suitable nginx location.
--- The name of that location is the backend's `profile`.
+-- In this file, `backend` is the table that describes a call's destination, and backend.profile is the name of that location.
 --
 -- The module `head` writes the request line and the headers into a shared buffer: begin() starts, add() appends, finish() returns them.
 local head = require "headgate.upstream.call_head"
@@ -66,7 +66,7 @@ end
 --   state, upstreams  the pushed state and its upstreams; see shared/state.lua
 --   peers             tracks the load and health of endpoints; see peers.lua
 --   handover          passes the upstream to the balancer phase; see route/handover.lua
---   policy_tries      applies the backend's TLS settings
+--   policy_tries      its function secure() applies the backend's TLS settings, and finish() releases the call's state
 --   profiles          the set of valid profile names
 -- @treturn function the handler for server_rewrite_by_lua
 -- @treturn function the handler for log_by_lua
@@ -74,7 +74,8 @@ function _M.server(deps)
     local ngx, get, handover = deps.ngx, deps.get, deps.handover
 
     local function route()
-        -- handover keys its values by the request's memory address, which nginx reuses. Clear what an earlier request has left.
+        -- handover stores its values under the request's memory address, and nginx reuses such addresses. So clear any values that an
+        -- earlier request has left.
         handover.forget()
         -- The header has the form "PROFILE,PROTOCOL,TLS_NAME,UPSTREAM_ID". The protocol is "h2" or empty, and TLS_NAME may be empty.
         local header = get("http_x_headgate_call") or ""

@@ -65,7 +65,8 @@ func (s *trafficSplit) pick(client netip.Addr) *backend {
 	case len(s.backends) == 1:
 		return s.backends[0]
 	case s.sticky:
-		// Each backend owns a stretch of the range from 0 to totalWeight, as long as its weight. Find the stretch in which the hash falls.
+		// Divide the numbers from 0 to totalWeight into one range per backend, as long as its weight. Find the range in which the hash falls. For
+		// example, with the weights 3 and 1, the points 0 to 2 select the first backend, and 3 selects the second.
 		point := int64(hashOf(client.AsSlice()) % uint64(s.totalWeight))
 		for _, b := range s.backends {
 			point -= int64(b.Weight)
@@ -76,7 +77,8 @@ func (s *trafficSplit) pick(client netip.Addr) *backend {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	// Each backend earns its weight as credit. The one with the most credit is chosen, and pays the total weight.
+	// The usual case is round robin. Each backend adds its weight to its credit. The backend with the most credit is chosen, and the total
+	// weight is subtracted from its credit.
 	best := s.backends[0]
 	for _, b := range s.backends {
 		b.credit += int64(b.Weight)

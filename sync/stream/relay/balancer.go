@@ -22,7 +22,7 @@ type balancer struct {
 	byAddress map[netip.AddrPort]*peer
 	clusters  []*cluster    // nil if all peers are in one Kubernetes cluster
 	affinity  time.Duration // how long a client sticks to its peer; 0 disables affinity
-	// bindingsByClient remembers each client's peer, so that the client stays there when peers are added. It holds at most maxBound
+	// bindingsByClient remembers each client's peer, so that the client stays there when peers are added. It holds at most maxBindings
 	// clients. For further clients, only the hash decides.
 	bindingsByClient map[netip.Addr]binding
 	maxBindings      int
@@ -41,11 +41,12 @@ type binding struct {
 	Until time.Time      `json:"Until"`
 }
 
-func (b *balancer) update(config Backend, maxBound int) {
+// update applies the configuration of the backend. The existing bindings stay.
+func (b *balancer) update(config Backend, maxBindings int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.affinity = config.Affinity
-	b.maxBindings = maxBound
+	b.maxBindings = maxBindings
 	if b.bindingsByClient == nil {
 		b.bindingsByClient = map[netip.Addr]binding{}
 	}
@@ -93,7 +94,7 @@ func (b *balancer) pickEligible(client netip.Addr, tried []netip.AddrPort, now t
 		return b.pickUnbound(client, tried, eligible)
 	}
 	last, known := b.bindingsByClient[client]
-	p := b.byAddress[last.Peer]
+	p := b.byAddress[last.Peer] // nil for an unknown client, and if the client's peer is gone
 	if p == nil || now.After(last.Until) || !eligible(p) {
 		p = b.pickUnbound(client, tried, eligible)
 	}
@@ -120,7 +121,8 @@ func (b *balancer) pickAmong(peers []*peer, client netip.Addr, eligible func(*pe
 	return rendezvous(peers, client, eligible)
 }
 
-// roundRobin is smooth weighted round robin: each peer gains its weight as credit, and the richest is picked and pays the total.
+// roundRobin is smooth weighted round robin. At each call, every eligible peer adds its weight to its credit. The peer with the highest
+// credit is picked, and the sum of all weights is subtracted from its credit.
 // For example, the weights A=2 and B=1 give the repeating sequence A, B, A.
 func roundRobin(peers []*peer, eligible func(*peer) bool) *peer {
 	var best *peer
@@ -141,7 +143,8 @@ func roundRobin(peers []*peer, eligible func(*peer) bool) *peer {
 	return best
 }
 
-// rendezvous is weighted rendezvous hashing. It gives the same peer on every edge host.
+// rendezvous is weighted rendezvous hashing: it computes a score for each pair of the client and a peer, and picks the highest. So every
+// edge host picks the same peer for a client.
 func rendezvous(peers []*peer, client netip.Addr, eligible func(*peer) bool) *peer {
 	const golden = 0x9e3779b97f4a7c15 // 2^64 divided by the golden ratio, a common multiplier for mixing bits
 	var best *peer
@@ -151,7 +154,8 @@ func rendezvous(peers []*peer, client netip.Addr, eligible func(*peer) bool) *pe
 		// Mix the hashes of the client and the peer into one pseudo-random number for this pair.
 		h := (key ^ p.hash) * golden
 		h = (h ^ h>>32) * golden
-		// Map the top 53 bits to a uniform value u in [0, 1). The highest weight / -ln(u) selects peers in proportion to their weights.
+		// Map the top 53 bits, the precision of a float64, to a uniform value u in [0, 1). With the score weight / -ln(u), each peer wins in
+		// proportion to its weight.
 		u := float64(h>>11) / (1 << 53)
 		score := float64(p.Weight) / -math.Log(u)
 		if score > highest && eligible(p) {

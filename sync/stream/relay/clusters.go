@@ -26,8 +26,8 @@ func clustersOf(u *model.Upstream) []Cluster {
 	}
 	var clusters []Cluster
 	for _, c := range u.Clusters.Divide(u.Peers) {
-		// TrafficFraction is the share of the traffic that the cluster really gets. A standby that has taken over has no weight, so it
-		// counts as 1.
+		// TrafficFraction is the share of the traffic that the cluster really gets. A standby that has taken over gets traffic although its
+		// configured weight is 0, so it is given the weight 1.
 		if c.TrafficFraction > 0 {
 			clusters = append(clusters, Cluster{Name: c.Name, Weight: max(c.Weight, 1), Peers: usablePeers(c.Peers)})
 		} else if c.Healthy() {
@@ -79,6 +79,7 @@ func (b *balancer) updateClusters(wanted []Cluster) {
 	same := slices.EqualFunc(b.clusters, wanted, func(c *cluster, want Cluster) bool { return c.Name == want.Name && c.Weight == want.Weight })
 	var clusters []*cluster
 	for i, want := range wanted {
+		// A standby has the weight 0. It needs a positive weight to be picked when pickCluster falls back to it.
 		c := &cluster{Cluster: want, asPeer: peer{Peer: Peer{Weight: max(want.Weight, 1)}, hash: hashOf([]byte(want.Name))}}
 		if same {
 			c.asPeer.credit = b.clusters[i].asPeer.credit // its current weight in the smooth weighted round robin
@@ -91,8 +92,9 @@ func (b *balancer) updateClusters(wanted []Cluster) {
 	b.clusters = clusters
 }
 
-// rank returns a cluster's priority for the next connection attempt; lower is better. Each failed attempt makes a cluster less
-// preferred. A standby ranks after a cluster with one failure, which may be the fault of a single pod, but before a cluster with two.
+// rank returns a cluster's priority for the next connection attempt; lower is better. tried lists the peers to which this connection has
+// already failed. Each such failure in the cluster makes it less preferred. A standby ranks after a cluster with one failure, which may be
+// the fault of a single pod, but before a cluster with two.
 func (c *cluster) rank(tried []netip.AddrPort) int {
 	const failurePenalty, standbyPenalty = 2, 3
 	rank := 0
@@ -110,7 +112,7 @@ func (c *cluster) rank(tried []netip.AddrPort) int {
 // pickCluster selects one of the best-ranked clusters by weight, and returns its peers. It returns nil if no cluster in use has an
 // eligible peer.
 func (b *balancer) pickCluster(client netip.Addr, tried []netip.AddrPort, eligible func(*peer) bool) []*peer {
-	var best []*peer
+	var best []*peer // the best-ranked clusters so far, each represented by its field asPeer
 	bestRank := math.MaxInt
 	for _, c := range b.clusters {
 		rank := c.rank(tried)

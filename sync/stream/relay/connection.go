@@ -19,6 +19,7 @@ const (
 	// retryTimeout replaces connectTimeout if another endpoint can be tried. It allows for one lost SYN.
 	retryTimeout = 2 * time.Second
 
+	// socketEvents are the epoll events that are watched on both sockets of a TCP connection, in edge-triggered mode.
 	socketEvents = unix.EPOLLIN | unix.EPOLLOUT | unix.EPOLLRDHUP | unix.EPOLLPRI | unix.EPOLLET
 )
 
@@ -32,7 +33,7 @@ type flow struct {
 // The exported fields of connections and sessions are saved as JSON when the relay upgrades its binary.
 type connState struct {
 	service *service // the route that the connection belongs to, with its counters
-	// backend is nil until one is picked. After an upgrade, it is found again through Upstream.
+	// backend is nil until one is picked. The pointer cannot be saved in an upgrade, so Upstream holds the ID by which it is found again.
 	backend  *backend
 	Upstream model.UpstreamID `json:"Upstream,omitempty"`
 	// flow comes from the PROXY header if there is one, and otherwise from the socket.
@@ -77,7 +78,7 @@ func (c *connState) mayRetry() bool {
 // outcomeServed, or else the reason why no peer is left.
 func (c *connState) dialNext(socketType int, now time.Time) (int, outcome) {
 	for {
-		if len(c.Tried) > 0 {
+		if len(c.Tried) > 0 { // The previous attempt has failed.
 			c.backend.balancer.markFailed(c.peer(), now)
 			if !c.mayRetry() {
 				return noFD, unreachable
@@ -119,7 +120,8 @@ func newConnection(fd int, f flow, now time.Time) *connection {
 	}
 }
 
-// start admits a new connection to a service. It registers even a rejected connection, because end undoes the registration.
+// start admits a new connection to a service. It registers even a rejected connection with the event loop, because c.end always undoes that
+// registration.
 func (c *connection) start(l *loop, s *service) {
 	result := c.admit(s, c.Sender)
 	err := c.register(l)
@@ -167,8 +169,8 @@ func (c *connection) readPreface(l *loop) {
 	c.route(l)
 }
 
-// parsePreface consumes the PROXY header, and reads the server name. The ClientHello stays in the buffer. With errIncomplete, the
-// outcome is the one to report if no more data arrives.
+// parsePreface consumes the PROXY header, and reads the server name. The ClientHello stays in c.Front.Pending, because it must be
+// forwarded. If the error is errIncomplete, the returned outcome is the one to report if no more data arrives.
 func (c *connection) parsePreface(l *loop) (outcome, error) {
 	if c.NeedsProxyHeader {
 		fromHeader, rest, err := parseProxyHeader(c.Front.Pending, c.flow)
@@ -211,9 +213,9 @@ func (c *connection) route(l *loop) {
 // forward connects to a peer. If the backend expects a PROXY header, it is put before the buffered client data. With TLS to the peer,
 // the header is sent before the handshake instead.
 func (c *connection) forward(l *loop) {
-	c.Front.countBytes(len(c.Front.Pending), &c.service.bytesIn)
-	c.PeerTLS = c.backend.Identity != ""        // Identity names the backend's TLS settings.
-	if !c.PeerTLS && c.backend.SendProxy != 0 { // SendProxy is the version of the PROXY protocol, or 0 for none.
+	c.Front.countBytes(len(c.Front.Pending), &c.service.bytesIn) // Count the client's bytes that were read before this step.
+	c.PeerTLS = c.backend.Identity != ""                         // Identity names the backend's TLS settings.
+	if !c.PeerTLS && c.backend.SendProxy != 0 {                  // SendProxy is the version of the PROXY protocol, or 0 for none.
 		c.Front.Pending = append(c.proxyHeader(), c.Front.Pending...)
 	}
 	c.connect(l)
@@ -287,7 +289,8 @@ func hasData(fd int) bool {
 func (c *connection) sweep(l *loop) {
 	switch {
 	case c.Connected:
-		// There is no deadline any more, and TCP keepalives take over. Enabling them only now saves the system calls for short connections.
+		// An established connection has no deadline. TCP keepalives detect a dead one instead. They are enabled here, at the first sweep, so that
+		// short connections save these system calls.
 		keepAlive(c.Front.FD)
 		keepAlive(c.Back.FD)
 		delete(l.sweepers, c)

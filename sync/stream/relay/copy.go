@@ -7,8 +7,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// This file moves the data of a proxied TCP connection between its two sockets: Front leads to the client, and Back to the backend.
-// A loop is an epoll event loop that serves many connections. They all share its read buffer and its pipe for splice(2).
+// This file moves the data of a proxied TCP connection between its two sockets: Front leads to the client, and Back to the backend. The
+// type loop is an epoll event loop that serves many connections. These connections share the loop's read buffer, and the loop's pipe for
+// splice(2).
 
 const (
 	// A read copies up to readSize bytes through user space. If it fills the buffer, the following data is moved with splice(2), up to
@@ -23,23 +24,23 @@ const (
 // fields are saved when the relay upgrades its binary.
 type side struct {
 	FD int `json:"FD"`
-	// Pending was read from this side, and is not yet written to the other.
+	// Pending holds the bytes that were read from this side, and are not yet written to the other side. Bytes counts all bytes read.
 	Pending []byte `json:"Pending,omitempty"`
 	Bytes   uint64 `json:"Bytes"`
-	// Done is set once no more data flows from this side. FINSent is set once that was passed on to the other side as a FIN.
+	// Done is set once no more data flows from this side. FINSent is set once the relay has told the other side so, by sending it a FIN.
 	Done    bool `json:"Done"`
 	FINSent bool `json:"Told"`
 
 	conn               *connection
 	readable, writable bool // remembered here, because epoll is edge-triggered
-	// mustDrain is set if a short read does not prove that the socket is empty, because a FIN or urgent data may follow without another
-	// event.
+	// mustDrain is set if the socket must be read until it returns EAGAIN or the end of the data. Usually, a short read proves that the socket
+	// is empty. But a FIN or urgent data may still be waiting behind a short read, and epoll would not report it again.
 	mustDrain bool
 	// broken is set if nothing can be written any more.
 	broken bool
 }
 
-// ready records the socket's epoll events, and lets the connection proceed.
+// ready records the socket's epoll events. It then calls advance, which continues the connection's current step, such as copying data.
 func (s *side) ready(l *loop, events uint32) {
 	if events&(unix.EPOLLRDHUP|unix.EPOLLHUP|unix.EPOLLERR|unix.EPOLLPRI) != 0 {
 		s.mustDrain = true
@@ -80,7 +81,7 @@ func (s *side) forwardFIN(to *side) {
 	}
 }
 
-// pump transfers data in one direction until a socket would block, or for maxRounds. It adds the bytes to total.
+// pump transfers data in one direction until a socket would block, or for maxRounds. It adds the number of bytes to the counter total.
 func (l *loop) pump(from, to *side, total *atomic.Uint64) {
 	useSplice := false
 	for range maxRounds {
@@ -98,7 +99,9 @@ func (l *loop) pump(from, to *side, total *atomic.Uint64) {
 		if useSplice {
 			n := l.spliceOnce(from, to)
 			from.countBytes(n, total)
-			useSplice = n > 0 // splice returns 0 for any error and at the end of the data. The ordinary read below tells these apart.
+			// spliceOnce returns 0 both for an error and at the end of the data. The next round then uses an ordinary read, which tells these cases
+			// apart.
+			useSplice = n > 0
 			continue
 		}
 		n, errno := receive(from.FD, l.buffer[:readSize])
@@ -117,8 +120,8 @@ func (l *loop) pump(from, to *side, total *atomic.Uint64) {
 			from.readable = useSplice || from.mustDrain
 		}
 	}
-	// More data may be waiting. Re-arm both sockets, so that epoll reports them again after the other connections. That fails only for a
-	// closed socket.
+	// All rounds are used up, but more data may be waiting. Re-arm both sockets, so that epoll reports them again after the other connections
+	// have had their turn. The errors are ignored, because re-arming fails only for a closed socket.
 	_ = l.epollCtl(unix.EPOLL_CTL_MOD, from.FD, socketEvents)
 	_ = l.epollCtl(unix.EPOLL_CTL_MOD, to.FD, socketEvents)
 }

@@ -16,9 +16,11 @@ type port struct {
 	Transport model.Transport `json:"Transport"`
 }
 
+// port returns the port of the stream (route) that the key identifies.
 func (k Key) port() port { return port{k.Address, k.Transport} }
 
-// servicesByName holds the services of one port by TLS server name (SNI). A service under the name "" gets all connections of the port.
+// servicesByName holds the services of one port by TLS server name (SNI). A service is the runtime state of one configured route. A service
+// under the name "" gets all connections of the port.
 type servicesByName map[model.HostName]*service
 
 // find returns the service for a server name. For "a.example.com", it falls back to "*.example.com".
@@ -57,7 +59,8 @@ func (li *listener) bind(siblings []int) error {
 	if li.Address.Addr().Is6() {
 		errs = append(errs, enableOption(fd, unix.IPPROTO_IPV6, unix.IPV6_V6ONLY))
 	}
-	// A UDP socket must report the destination address of each datagram (PKTINFO), so that replies can be sent from that address.
+	// A TCP listener gets the usual options. A UDP socket must report the destination address of each datagram (PKTINFO), so that replies can
+	// be sent from that address.
 	switch {
 	case socketType == unix.SOCK_STREAM:
 		noDelay(fd)
@@ -95,6 +98,7 @@ func (r *relay) loopsOf(p port) []*loop {
 // openListener binds the socket, unless it was inherited from the previous relay process, and adds it to the event loops.
 func (r *relay) openListener(li *listener) error {
 	if li.fd == noFD {
+		// Find the open sockets that overlap with this one. wildcard returns the same port on 0.0.0.0 or [::].
 		var siblings []int
 		for _, other := range r.listeners {
 			if other.fd == noFD || other.Transport != li.Transport {
@@ -140,7 +144,9 @@ func (li *listener) ready(l *loop, _ uint32) {
 	}
 	fd, from, errno := accept(li.fd)
 	if errno != 0 {
-		return // another loop accepted it first; the connection limit rules out a lack of descriptors
+		// Usually, another event loop has accepted the connection first. A lack of file descriptors cannot be the cause, because the relay's
+		// connection limit is below the limit of open files.
+		return
 	}
 	c := newConnection(fd, flow{Client: from, Local: li.Address}, l.now)
 	if li.Address.Addr().IsUnspecified() {

@@ -14,8 +14,8 @@ import (
 const (
 	// sweepInterval is how often deadlines are checked.
 	sweepInterval = 250 * time.Millisecond
-	// rawWaitTimeout is how long a loop waits for events in a raw system call, without notifying Go's scheduler. The scheduler's thread
-	// handoff costs more than proxying a small message.
+	// rawWaitTimeout is how long a loop waits for events in a raw system call, without notifying Go's scheduler. In a normal blocking call,
+	// the scheduler may hand the goroutines over to another thread, and that costs more than proxying a small message.
 	rawWaitTimeout = 20 * time.Millisecond
 	// maxMessage is large enough for any datagram, and for any ClientHello that OpenSSL accepts.
 	maxMessage = 160 << 10
@@ -48,8 +48,8 @@ type loop struct {
 	buffer         []byte // scratch space for reads, shared by all connections
 }
 
-// registration is a watched descriptor. Descriptor numbers are reused, so each epoll event carries the serial number in its Pad field.
-// That identifies stale events of a descriptor that was closed.
+// registration is a watched descriptor. Descriptor numbers are reused, so an event of a closed descriptor could reach the watcher of a new
+// one. To detect that, each registration has a serial number, which its epoll events carry in their Pad field.
 type registration struct {
 	watcher
 	serial int32
@@ -147,7 +147,7 @@ func (l *loop) handleEvents(events []unix.EpollEvent) int {
 func (l *loop) startBalanced(start func(*loop)) {
 	const toleratedImbalance = 16
 	for _, other := range l.relay.loops {
-		// Only try the lock, because two loops that wait for each other would deadlock.
+		// Only try to take the other loop's lock. This loop holds its own lock, so two loops that waited for each other would deadlock.
 		if other.connectionCount.Load()+toleratedImbalance < l.connectionCount.Load() && other.mu.TryLock() {
 			other.now = l.now
 			start(other)

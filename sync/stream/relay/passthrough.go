@@ -43,6 +43,7 @@ func (c handoverConn) ready(l *loop, _ uint32) {
 	const descriptorBytes = 4
 	control := make([]byte, unix.CmsgLen(descriptorBytes)) // room for one descriptor; the kernel closes any others
 	n, controlLength, flags, _, err := unix.Recvmsg(int(c), l.buffer, control, unix.MSG_CMSG_CLOEXEC)
+	// After EAGAIN, wait for the next event. In all other cases, nginx's connection has done its job, and is closed.
 	if errors.Is(err, unix.EAGAIN) {
 		return
 	}
@@ -60,7 +61,8 @@ func (c handoverConn) ready(l *loop, _ uint32) {
 	}
 }
 
-// takeOver starts proxying a client's socket. It returns false if no service matches, and the caller must then close the socket.
+// takeOver starts proxying a client's socket, fd. message is nginx's message, in the format described at passthroughSocket. takeOver
+// returns false if no service (configured route) matches. The caller must then close the socket.
 func (l *loop) takeOver(fd int, message []byte) bool {
 	line, hello, _ := bytes.Cut(message, []byte("\n"))
 	words := strings.Split(string(line), " ")
@@ -71,11 +73,12 @@ func (l *loop) takeOver(fd int, message []byte) bool {
 	if err != nil || s == nil {
 		return false
 	}
-	// Use the addresses from nginx's PROXY header only if the socket's peer is a trusted proxy.
+	// Use the addresses from the PROXY header that nginx has read, but only if a trusted proxy has sent that header. parseFlow fails if the
+	// message has no addresses.
 	if fromHeader, err := parseFlow(proxyHeaderFields); err == nil && containsAddr(l.relay.trustedProxies, addresses.Client.Addr()) {
 		addresses = fromHeader
 	}
-	noDelay(fd)
+	noDelay(fd) // sets TCP_NODELAY
 	c := newConnection(fd, addresses, l.now)
 	// nginx has already read the ClientHello from the client's (front) socket, so queue it as the first data for the backend.
 	c.Front.Pending = bytes.Clone(hello)

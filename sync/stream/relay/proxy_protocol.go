@@ -15,12 +15,12 @@ import (
 // read from a blocking connection, so the relay's event loops cannot use them.
 const (
 	signatureV1 = "PROXY "
-	maxLineV1   = 107
+	maxLineV1   = 107 // the longest line that the specification allows, including "\r\n"
 
 	signatureV2            = "\r\n\r\n\x00\r\nQUIT\n"
-	fixedHeaderSizeV2      = 16 // signature, command, family and length
-	commandLocal           = 0x20
-	commandProxy           = 0x21
+	fixedHeaderSizeV2      = 16   // signature, command, family and length
+	commandLocal           = 0x20 // version 2, for the sender's own connection, such as a health check
+	commandProxy           = 0x21 // version 2, for a connection on behalf of a client
 	familyIPv4, familyIPv6 = 0x10, 0x20
 )
 
@@ -119,7 +119,8 @@ func parseV2(b []byte, fallback flow) (flow, []byte, error) {
 	return flow{Client: address(0), Local: address(1)}, b[end:], nil
 }
 
-// proxyHeader encodes a PROXY header. socketType is SOCK_STREAM or SOCK_DGRAM, whose values on Linux equal the protocol's own codes.
+// proxyHeader encodes a PROXY header of version 1 or 2. socketType is SOCK_STREAM or SOCK_DGRAM. On Linux, these constants equal the PROXY
+// protocol's codes for the transport, so the value goes into the header as it is.
 func proxyHeader(version uint8, socketType byte, f flow) []byte {
 	from := f.Client.Addr()
 	to := f.Local.Addr()

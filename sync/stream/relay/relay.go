@@ -34,7 +34,7 @@ type relay struct {
 	loops           []*loop
 	stopEventFD     int // an eventfd that wakes all loops at shutdown
 	stopped         atomic.Bool
-	files           runtimeFiles // the lock file, the daemon's control socket, and the socket for handovers from nginx (Intake)
+	files           runtimeFiles // Lock is the lock file, Control the daemon's control socket, and Intake the socket for handovers
 	freeConnections atomic.Int64 // how many more connections the limit allows
 	accessLog       accessLog
 	upgrades        int // how often the process has replaced its binary
@@ -138,17 +138,17 @@ func (r *relay) updateServices(streams []Stream, now time.Time) {
 		s := r.ensureService(want.Key)
 		s.Stream = want
 		s.removedAt = time.Time{}
-		// Divide maxBindings equally among the namespaces with affinity, and then among the sticky streams of each. With 2 such namespaces,
-		// each of 3 sticky streams in one of them gets a sixth. s.split chooses among the stream's weighted backends.
+		// Divide maxBindings equally among the namespaces with affinity, and then among the streams with affinity in each namespace. For example,
+		// if there are 2 such namespaces, and this one has 3 such streams, each of them gets a sixth.
 		parts := len(stickyStreamsByNamespace) * stickyStreamsByNamespace[want.Namespace]
-		s.split.update(want.allBackends(), maxBindings/max(1, parts))
+		s.split.update(want.allBackends(), maxBindings/max(1, parts)) // s.split chooses among the stream's weighted backends
 		r.currentServices = append(r.currentServices, s)
 	}
 	r.pruneServices(now)
 }
 
-// pruneServices deletes the removed services whose linger time is over and that have no connections. It rebuilds shares and
-// handoverServices from the rest.
+// pruneServices deletes the removed services that have no connections, once removedStreamLinger has passed. It then rebuilds r.shares and
+// r.handoverServices from the remaining services.
 func (r *relay) pruneServices(now time.Time) {
 	r.handoverServices = map[netip.AddrPort]servicesByName{}
 	clear(r.shares)
@@ -160,14 +160,14 @@ func (r *relay) pruneServices(now time.Time) {
 		}
 		r.shares[k.Namespace] = s.share
 		// Index only the passthrough Ingresses. The TLSRoutes of a Gateway listener are found through r.routes.
-		isPassthroughIngress := s.HandedOver && s.Listener == ""
+		isPassthroughIngress := s.HandedOver && s.Listener == "" // Only a TLSRoute has a Listener.
 		if isPassthroughIngress && !expired {
 			r.indexForHandover(k, s)
 		}
 	}
 }
 
-// indexForHandover adds a service to handoverServices, unless a better one has its address and server name.
+// indexForHandover adds a service to handoverServices, unless a service that takes precedence has the same address and server name.
 func (r *relay) indexForHandover(k Key, s *service) {
 	if r.handoverServices[k.Address] == nil {
 		r.handoverServices[k.Address] = servicesByName{}
@@ -204,7 +204,8 @@ func (r *relay) updateListeners() {
 			continue
 		}
 		li := r.ensureListener(s.port())
-		// A port that is shared by server name needs a placeholder service for the connections whose name has not been read yet.
+		// If services share a port by server name, the port needs a placeholder service for the connections whose name has not been read yet. The
+		// first service of the port sets it up.
 		if s.ServerName != "" && len(li.services) == 0 {
 			li.unnamed = r.ensureService(Key{Address: s.Address, Transport: model.TCP})
 			li.unnamed.AcceptProxy = s.AcceptProxy
@@ -253,6 +254,7 @@ func (r *relay) removeExpired(now time.Time) {
 		backends = append(backends, s.split.backends...)
 	}
 	resume()
+	// Each balancer has its own lock, so this slow step can run while the loops work again.
 	for _, b := range backends {
 		b.balancer.expireBindings(now)
 	}

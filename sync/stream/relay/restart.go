@@ -14,14 +14,14 @@ import (
 // differ from all such numbers, and from noFD, which stands for "no descriptor".
 const stateKey = -2
 
-// saveForRestart passes the state and all sockets to keep. The event loops must have stopped. The lock file is not passed, because the
-// next process takes the lock itself.
+// saveForRestart passes the state and all sockets to the function keep, which is Config.StoreSockets. The event loops must have stopped.
+// The lock file is not passed, because the next process takes the lock itself.
 func (r *relay) saveForRestart(keep func(map[int]int) error) error {
 	resumeLoops := r.pause()
 	defer resumeLoops()
 	saved := r.save()
-	// The same state also serves an upgrade, in which the process replaces its binary in place.
-	// But a restart creates a new process, which inherits neither the upgrade count, the TLS child processes nor the lock.
+	// r.save is made for an upgrade, in which the process replaces its binary in place. A restart creates a new process instead. That process
+	// does not inherit the upgrade count, the TLS child processes or the lock, so clear them.
 	saved.Upgrades = 0
 	saved.Children = nil
 	saved.RuntimeFiles.Lock = noFD
@@ -63,7 +63,8 @@ func (r *relay) resumeAfterRestart(dir string, kept map[int]int) error {
 	return nil
 }
 
-// renumber replaces the old process's descriptor numbers with those of this process. It returns how many descriptors were not passed on.
+// renumber replaces the old process's descriptor numbers with those of this process. kept maps each old number to the new one. The result
+// is the number of descriptors that kept lacks.
 func (s *state) renumber(kept map[int]int) (missing int) {
 	newFD := func(oldFD int) int {
 		fd, found := kept[oldFD]

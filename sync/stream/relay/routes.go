@@ -46,11 +46,13 @@ func (r *relay) findHandoverService(target string, local netip.AddrPort, hello [
 		// Look for the Ingress's host on the exact address, and then on the wildcard address (0.0.0.0 or [::]) with the same port.
 		key := model.ParseHostKey(target) // the hostname, which may be followed by an IngressClass
 		host := key.Name
-		if key.Class != "" { // this IngressClass has its own addresses; a stream on the wildcard address belongs to another class
+		// A class is named only if it has its own addresses. A stream on the wildcard address belongs to another class, so do not use it.
+		if key.Class != "" {
 			return r.handoverServices[local][host]
 		}
 		return cmp.Or(r.handoverServices[local][host], r.handoverServices[wildcard(local)][host])
 	}
+	// The target is a Gateway's listener. Find its routes, again first for the exact address and then for the wildcard address.
 	names := r.routes[gatewayListener{model.ListenerID(id), local}]
 	if names == nil {
 		names = r.routes[gatewayListener{model.ListenerID(id), wildcard(local)}]

@@ -37,8 +37,8 @@ type Config struct {
 	Version string
 	// TLSArgs are the arguments that start this binary as the TLS child process, which calls relaytls.Serve on its standard input.
 	TLSArgs []string
-	// StoreSockets, if not nil, is called when Run ends, to keep the relay's sockets open outside the process, as systemd's file
-	// descriptor store does. The map's values are the descriptors. Their numbers change across a restart, so the keys identify them.
+	// StoreSockets, if not nil, is called when Run ends. It keeps the relay's sockets open outside the process, for example in systemd's file
+	// descriptor store. It gets a map from keys to descriptors. The descriptor numbers change across a restart, and the keys do not.
 	StoreSockets func(map[int]int) error
 	// InheritedSockets holds the descriptors that the previous process has stored, under the same keys. With them, all connections continue.
 	InheritedSockets map[int]int
@@ -86,7 +86,7 @@ func Run(ctx context.Context, c Config) error {
 	r.stopLoops()
 	err = g.Wait()
 	r.accessLog.flush(r.log)
-	// If the sockets can be passed on to the next process, their files must stay. Otherwise remove them.
+	// If the sockets can be passed on to the next process, the files of the two Unix sockets must stay. Otherwise remove these files.
 	if err == nil && c.StoreSockets != nil {
 		storeErr := r.saveForRestart(c.StoreSockets)
 		if storeErr == nil {
@@ -101,7 +101,7 @@ func Run(ctx context.Context, c Config) error {
 //   - After an upgrade, the same process has executed a new binary. All descriptors are still open, and an environment variable names
 //     the one with the saved state.
 //   - After a restart, a new process gets the descriptors that the previous one has stored.
-//   - Otherwise it starts afresh with the stored Table.
+//   - Otherwise the relay starts afresh, with the Table from Config.TableFile.
 func (r *relay) initState(c Config) (err error) {
 	stateFD, upgraded := os.LookupEnv(stateFDEnvVar)
 	switch {
@@ -122,7 +122,8 @@ func (r *relay) initState(c Config) (err error) {
 		}
 		r.loadStoredTable(c.TableFile)
 	}
-	// Every loop accepts the TLS connections that nginx hands over on the socket Intake. EPOLLEXCLUSIVE avoids waking all loops.
+	// nginx hands TLS connections over on the Unix socket r.files.Intake. Every loop watches that socket, and EPOLLEXCLUSIVE keeps one
+	// connection from waking all loops.
 	for _, l := range r.loops {
 		if err := l.watch(r.files.Intake, unix.EPOLLIN|unix.EPOLLEXCLUSIVE, handoverListener(r.files.Intake)); err != nil {
 			return err
@@ -153,7 +154,7 @@ func (r *relay) maintain(ctx context.Context, c Config, tableLoaded <-chan struc
 	everyMinute := time.NewTicker(time.Minute)
 	defer everySecond.Stop()
 	defer everyMinute.Stop()
-	lastSeenBinary, _ := os.Stat("/proc/self/exe") // after an error it is nil, which differs from every file
+	lastSeenBinary, _ := os.Stat("/proc/self/exe") // nil after an error; os.SameFile then reports a difference to every file
 	for {
 		select {
 		case <-ctx.Done():
@@ -174,7 +175,7 @@ func (r *relay) maintain(ctx context.Context, c Config, tableLoaded <-chan struc
 	}
 }
 
-// controlHandler returns the HTTP API of the control socket.
+// controlHandler returns the HTTP API of the control socket. It signals tableLoaded after each new Table, and calls stop to end the relay.
 func (r *relay) controlHandler(tableLoaded chan<- struct{}, stop func()) http.Handler {
 	mux := http.NewServeMux()
 	status := func(w http.ResponseWriter, _ *http.Request) { socket.WriteJSON(w, http.StatusOK, r.status()) }

@@ -13,8 +13,8 @@ import (
 	"headgate/internal/socket"
 )
 
-// runtimeFiles holds the file descriptors of the relay's lock file and its two Unix sockets. They stay open while the relay upgrades
-// its binary, so callers only have to wait, and no second relay can start.
+// runtimeFiles holds the file descriptors of the relay's lock file and its two Unix sockets. They stay open while the relay upgrades its
+// binary. So the daemon and nginx get no errors during an upgrade, but only have to wait. And no second relay can start meanwhile.
 type runtimeFiles struct {
 	Lock    int `json:"Lock"`
 	Control int `json:"Control"` // listens for the daemon's HTTP requests

@@ -9,14 +9,16 @@ import (
 // have ended.
 type service struct {
 	Stream
-	split trafficSplit // picks a backend and an endpoint for each connection
-	share *namespaceShare
+	split trafficSplit    // picks a backend and an endpoint for each connection
+	share *namespaceShare // counts the connections of all services in the namespace
 	// removedAt is when the stream was removed from the configuration, or zero if it is still there.
 	removedAt time.Time
-	// pendingWarning is a message that has not been logged yet. lastWarningPeriod numbers the time period of the last one, for rate limiting.
+	// pendingWarning is a TLS warning that has not been logged yet. To limit the rate of warnings, time is divided into numbered periods.
+	// lastWarningPeriod is the period of the latest warning.
 	pendingWarning    atomic.Pointer[string]
 	lastWarningPeriod atomic.Int64
 
+	// active counts the open connections. The other counters only grow, and are reported in StreamStatus.
 	active                                                  atomic.Int64
 	connections, bytesIn, bytesOut, denied, failed, retries atomic.Uint64
 }
@@ -35,9 +37,9 @@ const (
 	unreachable    outcome = "peer unreachable"
 )
 
-// namespaceShare keeps one namespace from using up the relay's connection limit. A namespace may have only as many connections as are
-// still free, so it gets at most half of the capacity that the other namespaces leave unused. For example, with a limit of 1000
-// and 200 connections in other namespaces, it may have 400.
+// namespaceShare keeps one namespace from using up the relay's connection limit. A namespace may have only as many connections as are still
+// free. So it gets at most half of the capacity that the other namespaces leave unused. For example, the limit is 1000, and other
+// namespaces have 200 connections. This namespace may then have 400, which leaves 400 free.
 type namespaceShare struct {
 	used atomic.Int64
 	free *atomic.Int64 // shared by all namespaces
@@ -56,6 +58,7 @@ func (s *service) acquire() {
 	s.share.add(1)
 }
 
+// release ends the count that acquire has begun. It also counts the connection as denied or failed, unless it was served.
 func (s *service) release(result outcome) {
 	switch result {
 	case outcomeServed:

@@ -49,7 +49,7 @@ type Status struct {
 	// TLSProcesses are the PIDs of the child processes that encrypt and decrypt TLS. The last is the current one. The others still serve
 	// connections from before an upgrade.
 	TLSProcesses []int `json:"tlsProcesses,omitempty"`
-	// Table is the hash of the configuration in use; see Hash.
+	// Table is the hash of the configuration in use, as the function Hash computes it.
 	Table   string         `json:"table"`
 	Streams []StreamStatus `json:"streams"`
 }

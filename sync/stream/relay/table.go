@@ -32,13 +32,13 @@ type Table struct {
 
 // Stream is a TCP, UDP or TLS route, together with its endpoints (peers).
 type Stream struct {
-	Key
+	Key // the route's Kubernetes object, its address and transport, and its TLS server name (ServerName) if it has one
 	// HandedOver is set if nginx listens on the address, and hands the connections for ServerName over.
 	HandedOver  bool           `json:"handedOver,omitempty"`
 	Sources     []netip.Prefix `json:"sources,omitzero"`      // allowed client networks; nil allows all
 	AcceptProxy bool           `json:"acceptProxy,omitempty"` // expect a PROXY header from clients
 	SendProxy   uint8          `json:"sendProxy,omitempty"`   // version of the PROXY header sent to peers, or 0
-	Retry       bool           `json:"retry,omitempty"`
+	Retry       bool           `json:"retry,omitempty"`       // try another peer if connecting fails
 	AccessLog   bool           `json:"accessLog,omitempty"`
 	Affinity    time.Duration  `json:"affinity,omitempty"` // how long a client IP sticks to its peer, or 0
 	// Peers are the endpoints that get new connections.
@@ -46,8 +46,8 @@ type Stream struct {
 	// Clusters groups the peers by Kubernetes cluster, and is nil if there is only one. During an upgrade, a relay of an older release may
 	// read this Table. It ignores Clusters and uses Peers, which therefore omits the clusters with weight 0.
 	Clusters []Cluster `json:"clusters,omitempty"`
-	// BypassedNodePorts get no new traffic, but keep their existing UDP sessions. They lead to pods that the gateway used to
-	// reach through a NodePort, and now reaches directly.
+	// BypassedNodePorts get no new traffic, but keep their existing UDP sessions. A NodePort is listed here once the gateway reaches the pods
+	// behind it directly.
 	BypassedNodePorts []netip.AddrPort `json:"bypassedNodePorts,omitempty"`
 
 	// Backends is set for a route with weighted backends, and then replaces SendProxy, Affinity and Peers.
@@ -59,7 +59,7 @@ type Stream struct {
 	Certificates []model.CertificateID `json:"certificates,omitempty"`
 }
 
-// Backend is one weighted destination of a stream, together with its peers.
+// Backend is one weighted destination of a stream, together with its peers. Fields that Stream has too mean the same as there.
 type Backend struct {
 	Upstream  model.UpstreamID   `json:"upstream,omitempty"`
 	Weight    uint32             `json:"weight"`
@@ -91,7 +91,7 @@ type Peer struct {
 func TableOf(m *model.Model) Table {
 	var t Table
 	if m.Gateways != nil {
-		// The flag Stream marks a listener with the protocol TLS.
+		// PortListener.Stream is true for a listener with the protocol TLS.
 		t.HasTLSListeners = slices.ContainsFunc(m.Gateways.Listeners, func(l *model.PortListener) bool { return l.Stream })
 	}
 	for _, s := range m.Streams {
@@ -124,8 +124,9 @@ func TableOf(m *model.Model) Table {
 	return t
 }
 
-// isHandedOverByNginx reports whether nginx owns the stream's port. It does if the stream is selected by TLS server name, and the port
-// is a Gateway's listener or an HTTPS listener.
+// isHandedOverByNginx reports whether nginx listens on the stream's port, and hands the connections over to the relay. That requires a
+// stream that is selected by TLS server name. In addition, its port must belong to a Gateway's listener (s.Listener is set) or to an HTTPS
+// listener.
 func isHandedOverByNginx(m *model.Model, s *model.Stream) bool {
 	if s.ServerName == "" {
 		return false
@@ -158,7 +159,7 @@ func usablePeers(peers []model.Peer) []Peer {
 	return down
 }
 
-// Hash returns the identifier of a JSON-encoded table, as reported in Status.Table.
+// Hash returns the identifier of a JSON-encoded table. The relay reports it in Status.Table, to show which table it serves.
 func Hash(table []byte) string {
 	sum := sha256.Sum256(table)
 	return hex.EncodeToString(sum[:16])

@@ -11,8 +11,9 @@ import (
 )
 
 // The relay proxies TCP connections in epoll event loops (type loop). A connection has two sides: Front is the socket to the client, and
-// Back is the socket to the peer, which is a backend endpoint. Its service is the configured stream, such as a listener with a TLSRoute.
-// This file adds TLS to either side: beginHandshake hands the socket to a child process, and readHandshakeResult resumes the connection.
+// Back is the socket to the peer, which is a backend endpoint. c.service is the configured route (stream) to which the connection belongs,
+// such as a TLSRoute. This file adds TLS to either side: beginHandshake hands the socket to a child process, and readHandshakeResult
+// resumes the connection.
 
 // tlsSettingsKey is the key under which the relay stores TLS settings. One field is set: either the listener that terminates TLS from
 // clients, or the TLS identity that is used to connect to a backend.
@@ -52,7 +53,8 @@ func (c *connection) handshakeSide() *side {
 func (c *connection) sendToTLSChild(l *loop) {
 	s := c.handshakeSide()
 	key := tlsSettingsKey{listener: c.service.Listener}
-	// The preface holds the bytes already read from the client, or the PROXY header to send to the peer before the handshake.
+	// The preface is passed to the child with the socket. For a handshake with the client, it holds the bytes that the relay has already read
+	// from the client. For a handshake with the peer, it is the PROXY header, which must be sent before the handshake.
 	preface := c.Front.Pending
 	if c.Handshake.WithPeer {
 		key = tlsSettingsKey{identity: c.backend.Identity}
@@ -63,13 +65,15 @@ func (c *connection) sendToTLSChild(l *loop) {
 		c.failHandshake(l, "its certificates are gone")
 		return
 	}
-	keepAlive(s.FD)
+	keepAlive(s.FD) // enables TCP keepalive while the relay still has the socket
 	plaintextFD, err := l.relay.child.sendSocket(s.FD, settings, preface)
 	if err != nil {
 		c.queueTLSWarning(l, err.Error())
 		return
 	}
-	l.unwatch(s.FD) // closing alone would leave it in epoll, because the child holds a copy
+	// Replace the TCP socket with the Unix socket for the plaintext. Closing the TCP socket would not remove it from epoll, because the child
+	// holds a copy.
+	l.unwatch(s.FD)
 	closeFD(s.FD)
 	*s = side{FD: plaintextFD, conn: c}
 	c.Handshake.SentToChild = true
@@ -99,7 +103,7 @@ func (c *connection) readHandshakeResult(l *loop, s *side) {
 	default: // the handshake with the client has succeeded
 		c.Handshake = nil
 		s.readable = true
-		c.forward(l)
+		c.forward(l) // connects to a peer
 	}
 }
 
@@ -120,13 +124,14 @@ func (c *connection) failHandshake(l *loop, reason string) {
 	}
 	c.queueTLSWarning(l, "endpoint "+c.peer().String()+": "+reason)
 	c.Handshake = nil
-	c.connect(l)
+	c.connect(l) // starts the next connection attempt
 }
 
 // queueTLSWarning stores a warning for logTLSWarnings. It does not log directly, because an event loop must never block on the log.
 func (c *connection) queueTLSWarning(l *loop, reason string) {
 	s := c.service
-	// Time is divided into numbered periods. Only the first warning of a period finds another number stored, and is kept.
+	// Limit the rate of warnings. Time is divided into numbered periods of tlsWarningInterval. Swap returns the period of the previous
+	// warning. If that is the current period, this warning is dropped.
 	period := l.now.UnixNano() / int64(tlsWarningInterval)
 	if s.lastWarningPeriod.Swap(period) != period {
 		s.pendingWarning.Store(&reason)

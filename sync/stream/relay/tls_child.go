@@ -18,8 +18,8 @@ import (
 // tlsChild tracks the child process that encrypts and decrypts for the relay (package relaytls). Its fields may only be changed while
 // the event loops are paused.
 type tlsChild struct {
-	args   []string
-	needed bool // whether the relay's current configuration uses TLS at all
+	args   []string // the arguments that start this binary as the child
+	needed bool     // whether the relay's current configuration uses TLS at all
 	// jobSocket is the socket on which connections are sent to the child, or noFD while there is no child. Closing it, as an upgrade does,
 	// tells the child to exit after its last connection.
 	jobSocket int
@@ -35,6 +35,7 @@ func (r *relay) superviseTLSChild() {
 	var running []int
 	for i, pid := range c.pids {
 		var status unix.WaitStatus
+		// A child that has exited is left out of running. For an older child, that is expected, and needs no further action.
 		switch exitedPID, err := unix.Wait4(pid, &status, unix.WNOHANG, nil); {
 		case exitedPID == 0 && err == nil:
 			running = append(running, pid)
@@ -103,7 +104,8 @@ func (c *tlsChild) sendSocket(fd int, settings *tlsSettings, preface []byte) (in
 	}
 	relayEnd, childEnd := pair[0], pair[1]
 	defer closeFD(childEnd)
-	// The message has the hash of the settings and the preface. It carries the TLS socket, the plaintext socket and the settings file.
+	// The message's data is the hash of the settings, followed by the preface. Three descriptors are attached: the TLS socket, the child's end
+	// of the plaintext socket, and the settings file.
 	descriptors := unix.UnixRights(fd, childEnd, int(file.Fd()))
 	if err := unix.Sendmsg(c.jobSocket, append(id[:], preface...), descriptors, nil, unix.MSG_NOSIGNAL); err != nil {
 		closeFD(relayEnd)

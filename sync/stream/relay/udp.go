@@ -82,7 +82,8 @@ func (li *listener) forward(l *loop, svc *service, sender flow, data []byte) {
 		s.end(l, outcomeServed)
 		s = nil
 	}
-	// Some proxies put a PROXY header before every datagram, and others only before the first.
+	// Some proxies put a PROXY header before every datagram, and others only before the first. So the first datagram of a session must have
+	// one, and a later datagram has one if it starts with the signature of version 2.
 	mayHaveHeader := s == nil || bytes.HasPrefix(data, []byte(signatureV2))
 	if svc.AcceptProxy && mayHaveHeader {
 		var err error
@@ -95,7 +96,7 @@ func (li *listener) forward(l *loop, svc *service, sender flow, data []byte) {
 	if s == nil {
 		s = &session{connState: connState{flow: clientFlow, Started: l.now}, Sender: sender, PeerFD: noFD, Timeout: queryTimeout}
 		s.register(l, li)
-		// admit applies the limits on connections. The outcome "served" means success.
+		// admit counts the session, and applies the limits on connections. It returns outcomeServed on success.
 		if result := s.admit(svc, sender.Client.Addr()); result != outcomeServed {
 			s.end(l, result)
 			return
@@ -122,8 +123,8 @@ func (s *session) stillConfigured() bool {
 	}
 	// Look the peer up in the session's backend. findOrNew returns an empty backend if that one has been removed.
 	stillInBackend := s.service.split.findOrNew(s.Upstream).balancer.has(s.peer())
-	// A session may have begun through a NodePort while its pod was not directly reachable. Once the pod is, the NodePort leaves the
-	// backend. It gets no new sessions, but keeps the existing ones.
+	// A session may have begun through a NodePort while its pod was not directly reachable. Once the pod is reachable, the NodePort leaves the
+	// backend, and is listed in BypassedNodePorts. It gets no new sessions, but keeps the existing ones.
 	return stillInBackend || slices.Contains(s.service.BypassedNodePorts, s.peer())
 }
 
@@ -156,6 +157,7 @@ func (s *session) sendToPeer(l *loop, data []byte) {
 		s.lastDatagram = append(s.lastDatagram[:0], data...)
 	}
 	s.Deadline = l.now.Add(s.Timeout)
+	// On a connected UDP socket, ECONNREFUSED means that the peer has rejected an earlier datagram.
 	if _, errno := send(s.PeerFD, data); errno == unix.ECONNREFUSED {
 		s.retryWithNextPeer(l)
 	}

@@ -140,7 +140,8 @@ func (r *relay) save() *state {
 	for _, s := range r.services {
 		stateOf(s) // Save the service even if it has no open connection.
 	}
-	// descriptors yields each open file descriptor, with the object that handles its events.
+	// descriptors yields each open file descriptor, with the object that handles its events. A session is a UDP exchange, and a side is one of
+	// the two sockets of a TCP connection.
 	for fd, owner := range r.descriptors() {
 		switch owner := owner.(type) {
 		case handoverConn:
@@ -156,7 +157,7 @@ func (r *relay) save() *state {
 			if owner != &c.Front {
 				continue // A connection has two sides, and is saved only for its client side.
 			}
-			backendHandshakePending := c.PeerTLS && !c.Connected
+			backendHandshakePending := c.PeerTLS && !c.Connected // the backend needs TLS, and the connection to it is not ready yet
 			if c.Handshake != nil || backendHandshakePending {
 				s.AwaitingTLS = append(s.AwaitingTLS, c)
 			} else {
@@ -172,8 +173,9 @@ func (s *service) save() *serviceState {
 		Stream: s.Stream, Removed: s.removedAt, Counters: s.status(),
 		StickyClientsByBackend: map[model.UpstreamID]map[netip.Addr]binding{},
 	}
-	for _, b := range s.split.backends { // the backends among which the service splits its connections
-		if b.Upstream == "" { // The stream has no Stream.Backends, but only its own endpoints.
+	// s.split divides the service's connections between its backends. Each backend has its own session affinity.
+	for _, b := range s.split.backends {
+		if b.Upstream == "" { // A stream without Stream.Backends has a single unnamed backend.
 			out.StickyClients = b.balancer.bindingsByClient
 		} else {
 			out.StickyClientsByBackend[b.Upstream] = b.balancer.bindingsByClient
@@ -211,13 +213,13 @@ func (r *relay) restore(previous *state) error {
 		li.fd = fd
 		errs = append(errs, r.openListener(li))
 	}
-	for _, d := range previous.HandoverConns {
-		d.register(r.loops[0])
+	for _, handover := range previous.HandoverConns {
+		handover.register(r.loops[0])
 	}
 	for _, saved := range previous.Services {
 		errs = append(errs, r.restoreService(saved)...)
 	}
-	r.setDescriptorFlags(unix.FD_CLOEXEC)
+	r.setDescriptorFlags(unix.FD_CLOEXEC) // upgrade has cleared this flag for execve
 	if previous.Table != nil {
 		errs = append(errs, r.loadTable(previous.Table))
 	}
@@ -229,17 +231,17 @@ func (r *relay) restoreService(saved *serviceState) (errs []error) {
 	s := r.ensureService(saved.Stream.Key)
 	s.Stream = saved.Stream
 	s.removedAt = saved.Removed
-	const maxStickyClients = 0 // a placeholder until the caller loads the configuration
+	const maxStickyClients = 0 // a placeholder; the real limit is set when the caller loads the Table
 	s.split.update(s.allBackends(), maxStickyClients)
 	for _, b := range s.split.backends {
-		// Only one of these two maps is filled, depending on whether the stream has a list of backends.
+		// Only one of the two saved maps has entries: StickyClientsByBackend if the stream has a list of backends, and otherwise StickyClients.
 		maps.Copy(b.balancer.bindingsByClient, saved.StickyClients)
 		maps.Copy(b.balancer.bindingsByClient, saved.StickyClientsByBackend[b.Upstream])
 	}
 	s.restore(saved.Counters)
 	for i, c := range slices.Concat(saved.Connections, saved.AwaitingTLS) {
 		c.service = s
-		c.backend = s.split.findOrNew(c.Upstream)
+		c.backend = s.split.findOrNew(c.Upstream)                // an empty backend if the connection's backend is no longer configured
 		s.acquire()                                              // counts the connection as open
 		errs = append(errs, c.register(r.loops[i%len(r.loops)])) // Spread the connections over the event loops.
 	}

@@ -54,7 +54,7 @@ func statTree(path string) error {
 			_, err = os.Stat(path)
 		}
 		if errors.Is(err, fs.ErrNotExist) {
-			return nil // an editor's temporary file
+			return nil // The file has vanished during the walk, as an editor's temporary file may.
 		}
 		return err
 	})

@@ -163,7 +163,8 @@ func (g *Gateway) Status(tb testing.TB) admin.Status {
 	return g.Await(tb, "the daemon answers", func(admin.Status) bool { return true })
 }
 
-// Await polls the daemon's status until the condition holds, and returns that status. what describes the wait in a failure message.
+// Await polls the daemon's status until the function holds returns true, and returns that status. The parameter what describes the
+// condition for the failure message, such as "the daemon answers".
 func (g *Gateway) Await(tb testing.TB, what string, holds func(admin.Status) bool) admin.Status {
 	tb.Helper()
 	return g.await(tb, what, admin.FetchStatus, holds)
@@ -173,7 +174,8 @@ func (g *Gateway) Await(tb testing.TB, what string, holds func(admin.Status) boo
 // it accepts a degraded status, which many tests cause on purpose. It also does not wait for a VIP process that is not running.
 func (g *Gateway) Settle(tb testing.TB) admin.Status {
 	tb.Helper()
-	// admin.Await is what that command calls. Let it ask only once, because g.await does the polling, with our own condition.
+	// That command calls admin.Await. Here, admin.Await must fetch the status only once, because g.await does the polling with the condition
+	// below.
 	fetchOnce := func(ctx context.Context, runtimeDir string) (admin.Status, error) {
 		const noClientVersion, noWait = "", 0
 		return admin.Await(ctx, runtimeDir, noClientVersion, noWait)

@@ -7,9 +7,9 @@ import (
 	"testing"
 )
 
-// Install puts the command `headgate` into a folder, for scripts that call it hundreds of times.
-// The package's TestMain must have called Isolate with RacedHeadgate, which builds the program that Binary returns. Under `go test -race`,
-// that program has the race detector.
+// Install puts the command `headgate` into a folder, for scripts that call it hundreds of times. The command runs the program at the path
+// Binary(). To build that program, the package's TestMain must have called Isolate with RacedHeadgate. Under `go test -race`, the program
+// has the race detector.
 //
 // The race detector adds more than half a second to the start of each process. So in that case, Install writes a wrapper script that uses
 // the detector only for subcommands that keep running or work concurrently, such as `headgate run`. Other subcommands, such as

@@ -9,19 +9,20 @@ import (
 	"strings"
 )
 
-// Class is the manifest of an IngressClass of headgate. Like all manifests of this file it begins with a separator, so that they
-// can be concatenated.
+// Class returns the manifest of an IngressClass for headgate. Like all manifests of this file, it begins with the YAML separator "---", so
+// that manifests can be concatenated.
 func Class(name string) string {
 	return "---\napiVersion: networking.k8s.io/v1\nkind: IngressClass\nmetadata: {name: " + name +
 		"}\nspec: {controller: headgate.io/ingress}\n"
 }
 
-// TLSSecret is the manifest of a Secret of type kubernetes.io/tls. More metadata may follow the name: "tls, namespace: shop".
+// TLSSecret returns the manifest of a Secret of type kubernetes.io/tls. name is inserted into the YAML as it is, so it may be followed by
+// more metadata, as in "tls, namespace: shop".
 func TLSSecret(name string, c *tls.Certificate) string {
 	return RawTLSSecret(name, CertificatePEM(c), KeyPEM(c))
 }
 
-// RawTLSSecret is TLSSecret for any bytes.
+// RawTLSSecret is like TLSSecret, but accepts any bytes as the certificate chain and the key, even invalid ones.
 func RawTLSSecret(name string, chain, key []byte) string {
 	encode := base64.StdEncoding.EncodeToString
 	return fmt.Sprintf("---\napiVersion: v1\nkind: Secret\nmetadata: {name: %s}\ntype: kubernetes.io/tls\ndata: {tls.crt: %s, tls.key: %s}\n",

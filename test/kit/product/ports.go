@@ -16,10 +16,12 @@ const firstPort, portCount = 20_000, 12_000
 // FreeAddress returns a loopback address with a free port. The port is reserved until the test ends, even against other test processes.
 func FreeAddress(tb testing.TB) string {
 	tb.Helper()
+	// Try random ports until one is neither reserved by another test nor in use.
 	for {
 		address := net.JoinHostPort("127.0.0.1", strconv.Itoa(firstPort+rand.IntN(portCount)))
 
-		// An abstract Unix socket serves as the lock. It is unique within the network namespace, and is released when the process exits.
+		// Reserve the port with an abstract Unix socket that is named after the address. Such a name is unique within the network namespace, and
+		// the kernel releases it when the process exits.
 		lock, err := net.Listen("unix", "@headgate-test-"+address) //nolint:noctx // returns at once
 		if err == nil {
 			tb.Cleanup(func() { _ = lock.Close() })
@@ -34,6 +36,7 @@ func FreeAddress(tb testing.TB) string {
 	}
 }
 
+// tryListen checks that an address is free, by listening on it and closing the listener at once.
 func tryListen(address string) error {
 	// Block forks for a moment. A forked child would inherit the socket, and would keep the port busy until its exec.
 	syscall.ForkLock.RLock()

@@ -16,7 +16,8 @@ import (
 	"headgate/test/kit/netns"
 )
 
-// The names of the headgate binary for Isolate. Any other name refers to a folder in test/programs that has a build.sh.
+// These constants select the headgate binary in the argument programs of Isolate. Any other name refers to a folder in test/programs that
+// has a build.sh.
 const (
 	// Headgate is the binary as it is shipped, or the one that HEADGATE_TEST_BINARY names.
 	Headgate = "headgate"
@@ -29,7 +30,7 @@ const binaryVariable = "HEADGATE_TEST_BINARY"
 // Binary returns the path of headgate. TestMain must have built it through Isolate or Main.
 func Binary() string { return os.Getenv(binaryVariable) }
 
-// Use sets Binary, for a program that has no TestMain.
+// Use sets the path that Binary returns. It is for a program that has no TestMain, such as a benchmark.
 func Use(path string) error { return os.Setenv(binaryVariable, path) }
 
 // Isolate builds the programs while the network is still available, and then runs the tests in a new network namespace
@@ -73,7 +74,7 @@ func runWithPrograms(programs []string, run func() int) int {
 	return run()
 }
 
-// ensureProgram builds a program if necessary. path is used only for headgate itself.
+// ensureProgram builds a program if necessary. If the program is headgate, it is built at path, and Binary then returns its location.
 func ensureProgram(name, path string) (err error) {
 	switch {
 	case name != Headgate && name != RacedHeadgate:
@@ -83,7 +84,7 @@ func ensureProgram(name, path string) (err error) {
 		err = errors.Join(GoBuild(path, "headgate/cmd/headgate", "-race"), os.Setenv("GORACE", "atexit_sleep_ms=0"))
 	case Binary() == "":
 		err = Build(path)
-	default:
+	default: // HEADGATE_TEST_BINARY names an existing binary.
 		path = Binary()
 	}
 	if proxy := os.Getenv("HEADGATE_TEST_PROXY"); proxy != "" {

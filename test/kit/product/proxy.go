@@ -10,8 +10,8 @@ import (
 // Proxy returns the path of the nginx under test: HEADGATE_TEST_PROXY, or else Debian's nginx.
 func Proxy() string { return cmp.Or(os.Getenv("HEADGATE_TEST_PROXY"), "/usr/sbin/nginx") }
 
-// ProxyVariables are the environment variables that make headgate use the proxy under test. Without HEADGATE_TEST_PROXY
-// there are none, so that the search for a proxy is tested too.
+// ProxyVariables returns the environment variables that make headgate use the nginx under test. Without HEADGATE_TEST_PROXY, it returns
+// none, so that the tests also cover headgate's own search for nginx.
 func ProxyVariables() []string {
 	if os.Getenv("HEADGATE_TEST_PROXY") == "" {
 		return nil

@@ -27,7 +27,7 @@ spec:
 type Route struct {
 	Kind      string // HTTPRoute or GRPCRoute
 	Namespace string
-	// These are entries of YAML flow mappings, such as "a: b, c: d".
+	// These are entries of YAML flow mappings, such as "a: b, c: d". They are added to the route's annotations and to its only rule.
 	Annotations, RuleFields string
 }
 

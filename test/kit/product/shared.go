@@ -26,7 +26,7 @@ func Shared(m *testing.M, setUp func(testing.TB)) int {
 	return 0
 }
 
-// inGoroutine runs f in its own goroutine and waits for it. Fatal then ends only that goroutine.
+// inGoroutine runs f in its own goroutine and waits for it. If f calls Fatal, that ends only this goroutine, and the cleanups still run.
 func inGoroutine(f func()) {
 	var done sync.WaitGroup
 	done.Go(f)

@@ -16,7 +16,7 @@ import (
 
 // balancing holds the effective load-balancing and health-check settings of one upstream, and says where its endpoints come from.
 type balancing struct {
-	template model.Upstream // without ID and Peers
+	template model.Upstream // the settings for the proxy; the upstream's ID and Peers are filled in later
 	// useClusterIP sends traffic to the Service's cluster IP instead of its pods.
 	useClusterIP bool
 	reachMode    model.ReachMode    // how pods are reached, for example directly or through a NodePort
@@ -39,6 +39,7 @@ func (st *Stage) balancingOf(service *snapshot.Service, overrides ...*claim.Bala
 	for _, override := range overrides {
 		merged.apply(override)
 	}
+	// A persistent cookie keeps a session on its endpoint for as long as that endpoint exists. It needs a secret key.
 	if cookie := merged.template.Cookie; cookie != nil && cookie.Persistent && service != nil {
 		cookie.Key = cookieKey(&service.Meta)
 	}
@@ -56,7 +57,7 @@ func (st *Stage) balancingOf(service *snapshot.Service, overrides ...*claim.Bala
 }
 
 // withTextClientIP returns a copy of a hash key in which $remote_addr replaces $binary_remote_addr. Earlier releases of headgate hash the
-// client IP as text for both variables. The binary form has another hash, so using it would move clients to other endpoints on upgrade.
+// client IP as text for both variables. The binary form would give another hash, and an upgrade would then move clients to other endpoints.
 func withTextClientIP(parts []model.HashPart) []model.HashPart {
 	parts = slices.Clone(parts)
 	for i, part := range parts {
@@ -156,8 +157,9 @@ func applyEjection(ejection model.Ejection, override *claim.Balancing) model.Eje
 	if override.EjectMaxTime > 0 {
 		ejection.Max = override.EjectMaxTime
 	}
-	// Base and Max can come from different sources, so Base may now exceed Max. The value that this override has set wins.
-	// For example, it raises Max to 600 s by setting a Base of 600 s, or lowers an inherited Base of 30 s by setting a Max of 10 s.
+	// Base and Max can come from different sources, so Base may exceed Max at this point. Then the value that this override has set wins. For
+	// example, if the override sets a Base of 600 s, Max rises from 300 s to 600 s. If it sets a Max of 10 s, an inherited Base of 30 s falls
+	// to 10 s.
 	if maxTime := cmp.Or(ejection.Max, defaultEjectMax); ejection.Base > maxTime {
 		if override.EjectTime > 0 {
 			ejection.Max = ejection.Base

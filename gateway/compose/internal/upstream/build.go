@@ -32,7 +32,7 @@ type upstreamOutput struct {
 	// backends has one element for each cluster, with all its pod endpoints. The daemon probes them to find out how they can be reached.
 	backends         []*reach.Backend
 	dnsNames         []string       // DNS names to resolve
-	followedServices []snapshot.Key // the Services that ExternalNames have led to, existing or not
+	followedServices []snapshot.Key // the Services to which ExternalName Services have led, whether or not they exist
 	requestedPeers   int            // the number of peers before the quota is applied
 }
 
@@ -42,7 +42,7 @@ func (r Ref) isForURL() bool { return r.Variant == core.ByURL }
 // rebuildDirty rebuilds the upstreams whose inputs have changed, and drops those that are no longer used.
 func (st *Stage) rebuildDirty() {
 	// Find the upstreams that depend on a changed Service, on its endpoints, or on a changed DNS name.
-	maps.Copy(st.Inputs.DirtyEndpoints, st.Inputs.DirtyServices)
+	maps.Copy(st.Inputs.DirtyEndpoints, st.Inputs.DirtyServices) // Merge both sets of Services, so that one loop handles them.
 	for key := range st.Inputs.DirtyEndpoints {
 		st.upstreamsOfService.Each(key, func(id model.UpstreamID) { st.dirtyUpstreams[id] = struct{}{} })
 	}
@@ -80,8 +80,8 @@ func (st *Stage) dropUpstream(id model.UpstreamID, out *upstreamOutput) {
 	st.peerQuota.setDemand(out, 0) // Its peers no longer count against the limit on the number of peers.
 	delete(st.upstreams, id)
 	st.upstreamsOfService.Remove(out.ref.Service, id)
-	st.AllProblems.Set("upstream", string(id), nil)
-	st.changedUpstreams[id.SortKey()] = nil // nil records a deletion.
+	st.AllProblems.Set("upstream", string(id), nil) // Clear its problems.
+	st.changedUpstreams[id.SortKey()] = nil         // nil records a deletion.
 	st.replaceBackends(out, nil)
 }
 
@@ -89,10 +89,11 @@ func (st *Stage) dropUpstream(id model.UpstreamID, out *upstreamOutput) {
 func (st *Stage) buildUpstream(id model.UpstreamID, out *upstreamOutput) {
 	u := &upstreamBuild{Stage: st, cluster: st.homeIndex(), service: st.serviceOf(out.ref), ref: out.ref, id: id}
 	u.followAliases() // Follows ExternalName Services to the Service that has the endpoints.
+	// Later elements override earlier ones, so the route's own settings come last.
 	overrides := slices.Concat(u.aliasSettings, []*claim.Balancing{out.overrides})
 	u.balancing = st.balancingOf(u.service, overrides...)
 	u.collectPeers()
-	next := u.balancing.template
+	next := u.balancing.template // the upstream's settings, to which the ID and the peers are added
 	next.ID = id
 	next.Peers = u.sortedPeers()
 	next.Pods = u.onlyPodByNodePort
@@ -120,7 +121,8 @@ func (st *Stage) buildUpstream(id model.UpstreamID, out *upstreamOutput) {
 	}
 }
 
-// replaceBackends records the changed backends of an upstream. Unchanged backends keep their pointers.
+// replaceBackends sets the backends of an upstream to next, and records the differences in st.changedBackends. A backend that has not
+// changed keeps its old pointer. So in the second loop, a pointer that out.backends lacks is a new or changed backend.
 func (st *Stage) replaceBackends(out *upstreamOutput, next []*reach.Backend) {
 	for _, old := range out.backends {
 		if at := slices.IndexFunc(next, old.Equal); at >= 0 {
@@ -145,13 +147,13 @@ type upstreamBuild struct {
 	ref              Ref
 	balancing        balancing
 	id               model.UpstreamID
-	endpoints        []reach.Endpoint // the usable endpoints from the EndpointSlices
-	backends         []*reach.Backend // see upstreamOutput
-	peers            []model.Peer     // an address may occur more than once
-	viaClusterIP     bool             // traffic goes to the cluster IP, and the endpoints are only a fallback
-	hasExternalPeers bool             // some peers may be outside the cluster
-	dnsNames         []string
-	followedServices []snapshot.Key
+	endpoints        []reach.Endpoint   // the usable endpoints from the EndpointSlices
+	backends         []*reach.Backend   // see upstreamOutput
+	peers            []model.Peer       // an address may occur more than once
+	viaClusterIP     bool               // traffic goes to the cluster IP, and the endpoints are only a fallback
+	hasExternalPeers bool               // some peers may be outside the cluster
+	dnsNames         []string           // DNS names that the daemon must resolve
+	followedServices []snapshot.Key     // the Services to which ExternalName Services have led
 	aliasSettings    []*claim.Balancing // annotations of the ExternalName Services that led here, in reverse order
 	problems         []problem.Problem
 	// unreachable is set if the probes of all peers fail.
@@ -182,8 +184,8 @@ func (u *upstreamBuild) collectPeers() {
 
 // addHomePeers adds the peers in the home cluster, which is the primary or only cluster.
 func (u *upstreamBuild) addHomePeers() {
-	// If two clusters have overlapping pod networks, they probably also have the same cluster IPs. Traffic to a cluster IP might then
-	// arrive in the wrong cluster.
+	// If two clusters have overlapping pod networks, they probably also have the same cluster IPs. Traffic to a cluster IP might then arrive
+	// in the wrong cluster, so only the endpoints are used.
 	const homeCluster = ""
 	overlapsOtherCluster := u.Reachability.PodNetworks[homeCluster].Overlaps != ""
 	if u.usesClusterIP() && !overlapsOtherCluster {
@@ -204,7 +206,7 @@ func (u *upstreamBuild) usesClusterIP() bool {
 // addClusterIP adds the Service's cluster IP as a peer. The endpoints are used instead if there is no cluster IP, as in ingress-nginx,
 // or if it does not respond, which is common on a host that is not a node.
 func (u *upstreamBuild) addClusterIP() {
-	setting := "service-upstream"
+	setting := "service-upstream" // names the setting that asks for the cluster IP, for the messages below
 	if u.balancing.reachMode == model.ReachService {
 		setting = "the mode service"
 	}
@@ -217,7 +219,7 @@ func (u *upstreamBuild) addClusterIP() {
 		})
 		return
 	}
-	address := u.service.ClusterIPs[at] // the others are the same Service in another family (KEP-563)
+	address := u.service.ClusterIPs[at] // A dual-stack Service has one cluster IP for each IP family (KEP-563), and one is enough.
 	// Some addresses, such as the API server's, must not get traffic. WhyEndpointRefused returns the reason, or Allowed.
 	if why := u.DeniedAddresses.WhyEndpointRefused(netip.AddrPortFrom(address, u.ref.Port)); why != reach.Allowed {
 		refused := Refusals{address: why}
@@ -305,7 +307,7 @@ func (u *upstreamBuild) addEndpoint(slice *snapshot.EndpointSlice, e *snapshot.E
 	}
 	u.endpoints = append(u.endpoints, reach.Endpoint{
 		Address: netip.AddrPortFrom(address.Unmap(), port), Pod: e.Pod, Draining: draining,
-		Node: snapshot.QualifiedNode(u.cluster.qualifier, e.Node),
+		Node: snapshot.QualifiedNode(u.cluster.qualifier, e.Node), // unique among all clusters, such as "green/worker-1"
 		// Kubernetes discovers no pods for a Service without a selector, so its slices count as hand-written whatever their labels say.
 		ManuallyWritten: slice.ManagedExternally || !u.service.HasSelector,
 	})

@@ -12,10 +12,10 @@ import (
 // clusterIndex holds the Services and EndpointSlices of one cluster. With several clusters, the "home" cluster defines the routes, and
 // the others only contribute endpoints.
 type clusterIndex struct {
-	qualifier       string // the cluster's name, or "" for the home cluster
-	objects         *snapshot.Snapshot
+	qualifier       string             // the cluster's name, or "" for the home cluster
+	objects         *snapshot.Snapshot // the snapshot from which the two maps were filled; nil for the home cluster
 	services        map[snapshot.Key]*snapshot.Service
-	slicesByService map[snapshot.Key][]*snapshot.EndpointSlice // by Service
+	slicesByService map[snapshot.Key][]*snapshot.EndpointSlice
 }
 
 func (st *Stage) homeIndex() clusterIndex {
@@ -88,9 +88,11 @@ func (st *Stage) MarkOriginals(changed ...*snapshot.Service) {
 	}
 }
 
-// CountCallers counts the hosts whose filters call a Service, for example to authenticate clients. refs lists the backends that
-// one host's filters call, and delta is 1 to add that host or -1 to remove it. A Service that filters call
-// uses only the home cluster by default, so it is rebuilt when it gains its first caller or loses its last.
+// CountCallers counts, for each Service, the virtual hosts whose filters call that Service, for example to authenticate clients. refs lists
+// the upstreams that the filters of one virtual host call. delta is 1 to add that virtual host, or -1 to remove it.
+//
+// By default, a Service that filters call gets its endpoints only from the home cluster. So its upstreams must be rebuilt when it gains its
+// first caller or loses its last one.
 func (st *Stage) CountCallers(refs []Ref, delta int) {
 	for _, ref := range refs {
 		if ref.Variant == core.ByURL { // The filter calls a URL, not a Service.

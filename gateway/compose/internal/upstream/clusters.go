@@ -13,9 +13,10 @@ import (
 )
 
 // This file builds an upstream from several clusters. The "home" cluster defines the routes, and the others only contribute endpoints
-// (peers). Each cluster gets its own upstreamBuild, called a part, which works as it would for a single cluster. The parts are then
-// merged. For example, if the clusters old and new have the weights 90 and 10, the upstream of shop/web lists the pods of both, and
-// the proxy sends a tenth of the requests to the pods in new.
+// (peers). An upstreamBuild is the state while one upstream is built, and its field balancing.template collects the upstream's settings.
+// Each cluster gets its own upstreamBuild, called a part, which works as it would for a single cluster. The parts are then merged. For
+// example, if the clusters old and new have the weights 90 and 10, the upstream of shop/web lists the pods of both, and the proxy sends a
+// tenth of the requests to the pods in new.
 
 const clustersAnnotation = snapshot.ServicePrefix + "clusters"
 
@@ -33,8 +34,8 @@ func (u *upstreamBuild) clustersServingNamespace() []*snapshot.Cluster {
 
 // whyHomeOnly explains why only the home cluster may serve the upstream, or returns "".
 func (u *upstreamBuild) whyHomeOnly() string {
-	// The Service's own annotation is read unparsed, and any value but "all" opts out. A typo in the value, or in another annotation,
-	// makes the parser discard the settings. That must not start sending traffic to other clusters.
+	// Read the Service's own annotation as raw text, and treat any value but "all" as an opt-out. The parsed settings are not enough here.
+	// After a typo in this or another annotation, the parser discards them, and that must not start sending traffic to other clusters.
 	value, isAnnotated := u.service.Annotations[clustersAnnotation]
 	serviceOptsOut := isAnnotated && value != string(claim.AllClusters)
 	serviceOptsIn := isAnnotated && value == string(claim.AllClusters)
@@ -73,7 +74,8 @@ func (u *upstreamBuild) addPeersOfClusters(servingClusters []*snapshot.Cluster) 
 	}
 	objects := u.Inputs.LastSnapshot
 	clusters := &model.Clusters{
-		// The oldest cluster gets the sticky sessions that began when it was the only one, and whose cookies therefore name no cluster.
+		// A sticky session that began while there was only one cluster has a cookie that names no cluster. Such sessions go to First, the cluster
+		// that was configured first.
 		First: objects.Clusters[0].Name,
 		// Clients in these networks may pick a cluster with a request header.
 		TestNetworks: objects.ClusterTestNetworks,
@@ -83,7 +85,7 @@ func (u *upstreamBuild) addPeersOfClusters(servingClusters []*snapshot.Cluster) 
 		share := c.ShareIn(u.service.Namespace)
 		clusters.Shares = append(clusters.Shares, model.ClusterShare{Name: c.Name, Weight: share.Weight, Standby: share.Standby})
 		parts[i] = u.buildPart(c)
-		u.mergePart(parts[i], uint8(i), share) // there are at most eight clusters
+		u.mergePart(parts[i], uint8(i), share) // The index fits, because there are at most eight clusters.
 	}
 	// Two clusters may list the same external server. When duplicates are removed later, the first one is kept, so put the peers of the
 	// cluster with the higher weight first.
@@ -91,7 +93,7 @@ func (u *upstreamBuild) addPeersOfClusters(servingClusters []*snapshot.Cluster) 
 		return cmp.Compare(precedence(clusters.Shares[b.Cluster]), precedence(clusters.Shares[a.Cluster]))
 	})
 	u.balancing.template.Clusters = clusters
-	// A sticky cookie identifies its cluster by a keyed hash, so it needs a key.
+	// A sticky cookie identifies its cluster by a keyed hash. So give the cookie a key if it has none yet.
 	if cookie := u.balancing.template.Cookie; cookie != nil && cookie.Key == "" {
 		keyed := *cookie
 		keyed.Key = cookieKey(&u.service.Meta)
@@ -100,9 +102,9 @@ func (u *upstreamBuild) addPeersOfClusters(servingClusters []*snapshot.Cluster) 
 	u.balancing.template.Check = commonHealthCheck(parts)
 }
 
-// precedence ranks clusters by weight. A standby cluster gets traffic only if the weighted clusters fail, so it ranks above weight 0,
-// and below any positive weight.
-// Doubling the weights makes room for it: weight 0 gives 0, standby 1, and weight 1 gives 2.
+// precedence ranks clusters by weight. A standby cluster gets traffic only if the weighted clusters fail, so it ranks above weight 0, and
+// below any positive weight. The weights are doubled to leave a gap for that rank: weight 0 has rank 0, a standby has rank 1, and weight 1
+// has rank 2.
 func precedence(share model.ClusterShare) int {
 	if share.Standby {
 		return 1
@@ -110,12 +112,12 @@ func precedence(share model.ClusterShare) int {
 	return 2 * int(share.Weight)
 }
 
-// addHomePeersOnly sends no traffic to the other clusters. It still has their pods probed, so that it is known how to reach them
-// when the administrator makes another cluster the home cluster.
+// addHomePeersOnly adds only the peers of the home cluster. why is the reason, from whyHomeOnly. The daemon still probes the pods of the
+// other clusters, so that it already knows how to reach them when the administrator makes another cluster the home cluster.
 func (u *upstreamBuild) addHomePeersOnly(servingClusters []*snapshot.Cluster, why string) {
 	for _, c := range servingClusters {
 		if !c.Home {
-			// The prober gets its targets from u.backends, and the proxy from u.peers.
+			// Take only the part's backends, which the daemon probes. Leave out its peers, which would get traffic.
 			u.backends = append(u.backends, u.buildPart(c).backends...)
 		}
 	}
@@ -151,7 +153,7 @@ func (u *upstreamBuild) mergePart(part *upstreamBuild, index uint8, share snapsh
 	u.hasExternalPeers = u.hasExternalPeers || part.hasExternalPeers
 	for _, p := range part.peers {
 		p.Cluster = index
-		p.Down = part.unreachable
+		p.Down = part.unreachable // set if the probes of all peers in this cluster fail
 		u.addPeer(p)
 	}
 	// Report no problems for a cluster without traffic, which may be only partly deployed. `headgate clusters` shows what it lacks.

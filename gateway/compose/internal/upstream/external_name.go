@@ -25,11 +25,11 @@ func (st *Stage) ServiceMeantBy(name string) (snapshot.Key, bool) {
 	return snapshot.ServiceForDNSName(name, st.Inputs.Resolutions[name])
 }
 
-// followAliases follows ExternalName Services (aliases) that point to other Services of the cluster, because the edge host's DNS
-// cannot resolve such names. For example, if blog/api has the externalName web.shop.svc, u.service becomes shop/web. The upstream
-// keeps its ID, and so counts towards the quota of blog. If the target may not be used, u.service becomes nil.
+// followAliases follows ExternalName Services (aliases) that point to other Services of the cluster, because the edge host's DNS cannot
+// resolve such names. For example, if blog/api has the externalName web.shop.svc, u.service becomes shop/web. The upstream keeps its ID, so
+// its peers still count towards the limit of the namespace blog. If the target may not be used, u.service becomes nil.
 func (u *upstreamBuild) followAliases() {
-	if u.ref.isForURL() {
+	if u.ref.isForURL() { // The upstream stands for the host of a URL, such as an auth-url, and not for a Service.
 		return
 	}
 	for u.service != nil && u.service.Type == snapshot.ServiceExternalName {
@@ -57,7 +57,8 @@ func (u *upstreamBuild) followAliases() {
 			u.service = nil
 			return
 		}
-		// Keep the alias's balancing annotations. Later elements override earlier ones, so prepending lets the first alias of a chain win.
+		// Keep the alias's load-balancing annotations. In u.aliasSettings, later elements override earlier ones. The first alias of a chain must
+		// win, so each further alias is inserted at the front.
 		u.aliasSettings = slices.Insert(u.aliasSettings, 0, u.ServiceAnnotations[u.service.Key])
 		u.service = target
 		u.ref.Service = key
@@ -78,7 +79,8 @@ func (u *upstreamBuild) checkAliasGrant(target snapshot.Key) bool {
 	if !u.Options.RequireReferenceGrants {
 		return true
 	}
-	// Rebuild when the ReferenceGrants of the target's namespace change. Such a change is reported as a change of a pseudo-Service.
+	// Rebuild the upstream when the ReferenceGrants of the target's namespace change. The build tracks these grants as if they were a Service,
+	// under the key that KeyOfGrants returns.
 	u.followedServices = append(u.followedServices, core.KeyOfGrants(target.Namespace))
 	from := core.ExternalNameReferrer(u.service.Namespace)
 	if u.Inputs.Granted(from, target) {
@@ -97,7 +99,8 @@ func (u *upstreamBuild) checkAliasTarget(target *snapshot.Service) (uint16, prob
 			"more than %d Services of type ExternalName lead to one another; write the name of one that has endpoints", snapshot.MaxAliases)
 	}
 	// The target may have an annotation that tells another gateway product to protect it, for example with a login. headgate does not
-	// enforce that annotation, so following the alias would expose the target. Refuse, unless its owner has accepted that risk.
+	// enforce that annotation, so following the alias would expose the target. Refuse, unless the target's owner has accepted that risk with
+	// an annotation, which IgnoresForeign checks.
 	const wholeObject = "" // as opposed to a named section of it
 	unenforced := foreign.FirstFailClosed(foreign.OfService(target), wholeObject)
 	if unenforced != nil && !snapshot.IgnoresForeign(target.Annotations) {
@@ -167,14 +170,15 @@ func (u *upstreamBuild) resolutionProblem(name, dnsError string, lastGoodAddress
 func (u *upstreamBuild) addAllowedAddresses(addresses []netip.Addr, port uint16) {
 	refused := Refusals{}
 	for _, address := range addresses {
-		if !u.ref.acceptsFamily(address) {
+		if !u.ref.acceptsFamily(address) { // A TCP or UDP upstream may be limited to IPv4 or IPv6.
 			continue
 		}
-		// Some URLs may deliberately point back at this gateway, whose addresses are otherwise denied. If such a URL has an IP address as
-		// its host, that is the address of a listener. It is allowed even if it is a loopback address.
+		// This gateway's own addresses are normally denied. But an upstream for a URL may be allowed to point back at the gateway. Then two kinds
+		// of address are exempt: an address at which clients reach the gateway (IsEdge), and an IP address that is written as the URL's host. The
+		// latter is the address of a listener, and is allowed even if it is a loopback address.
 		isOwnGateway := false
 		if u.ref.MayPointToGateway {
-			urlHost := u.ref.Service.Name
+			urlHost := u.ref.Service.Name // An upstream for a URL stores the URL's host in place of a Service's name.
 			isOwnGateway = u.DeniedAddresses.IsEdge(address) || urlHost == address.String()
 		}
 		why := u.DeniedAddresses.WhyEndpointRefused(netip.AddrPortFrom(address, port))

@@ -48,6 +48,7 @@ func (st *Stage) UpdateHealth(verdicts []snapshot.Verdict) {
 			unhealthy[model.UpstreamID(v.Upstream)] = append(unhealthy[model.UpstreamID(v.Upstream)], v.Address)
 		}
 	}
+	// Compare each upstream that has unhealthy endpoints in the new results (unhealthy) or in the previous ones (inputs.Unhealthy).
 	markIfChanged := func(id model.UpstreamID) {
 		if st.upstreams[id] != nil && !slices.Equal(unhealthy[id], inputs.Unhealthy[id]) {
 			st.dirtyUpstreams[id] = struct{}{}
@@ -73,8 +74,8 @@ func sortedVerdicts(list []snapshot.Verdict) []snapshot.Verdict {
 	return list
 }
 
-// markUnhealthy marks the endpoints that fail their health check as down. If all active endpoints fail, the proxy uses them anyway,
-// and the Service gets a warning.
+// markUnhealthy marks the endpoints that fail their health check as down. Active endpoints are those that are not draining. If all of them
+// fail, the proxy uses them anyway, and the Service gets a warning.
 func (u *upstreamBuild) markUnhealthy(out *model.Upstream) {
 	if out.Check == nil {
 		return // Ignore old results from a check that has been removed.
@@ -106,7 +107,7 @@ func (u *upstreamBuild) markUnhealthy(out *model.Upstream) {
 // first. It returns nil if there is none, or if the peers would need different port numbers.
 // For example, the pods behind port 53/UDP of a DNS Service are checked on 53/TCP. u.ref is the Service port of the upstream.
 func (u *upstreamBuild) checkOverTCP(check model.HealthCheck, peers []reach.Peer) *model.HealthCheck {
-	port := servicePort(u.service, u.ref.Port, "TCP")
+	port := servicePort(u.service, u.ref.Port, "TCP") // nil if the Service has no such port; the loop then finds its first TCP port
 	for i := 0; port == nil && i < len(u.service.Ports); i++ {
 		port = servicePort(u.service, u.service.Ports[i].Number, "TCP")
 	}

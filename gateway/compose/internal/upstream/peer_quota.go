@@ -13,7 +13,8 @@ import (
 )
 
 const (
-	// alwaysFittingPeers is a number of peers (endpoint addresses) that is certain to fit into one record of the proxy's state.
+	// alwaysFittingPeers is a number of peers (endpoint addresses) that is certain to fit into one record. A record is the JSON of one
+	// upstream in the proxy's shared memory, and may have at most luastate.MaxValueBytes.
 	alwaysFittingPeers = 8_000
 	// settingsBytes is an upper bound on the size of an upstream without its peers.
 	settingsBytes = 64 << 10
@@ -38,15 +39,16 @@ func (p *peerQuota) setDemand(out *upstreamOutput, peers int) {
 // enforcePeerQuota applies the limit on the total number of peers, st.TotalPeers. It divides the limit fairly between namespaces, and
 // then between the upstreams of each namespace. Every upstream keeps at least one peer.
 //
-// An upstream is a Service port. fairshare.ShareLimit returns the highest common limit under which a list of demands fits a capacity.
-// For example, the demands 90, 1 and 2 with a capacity of 10 give a limit of 7, which affects only the first.
+// fairshare.ShareLimit takes a list of demands and a capacity, and returns the highest limit per demand that keeps the total within the
+// capacity. For example, the demands 90, 1 and 2 with a capacity of 10 give a limit of 7, because 7 + 1 + 2 = 10.
 func (st *Stage) enforcePeerQuota() {
 	quota := &st.peerQuota
 	if !quota.demandChanged {
 		return
 	}
-	// ShareLimit also caps each demand at MaxPerOwner, 15/16 of the capacity. If even the total is within that cap, and no earlier limit
-	// must be lifted, there is nothing to do. demandChanged stays set, so the next call repeats this cheap check.
+	// No single namespace may use more than MaxPerOwner, which is 15/16 of the capacity. If all namespaces together stay within that amount,
+	// none needs a limit. So there is nothing to do, unless an earlier limit must be lifted. demandChanged stays set, and the next call
+	// repeats this cheap check.
 	if quota.totalDemand <= fairshare.MaxPerOwner(st.TotalPeers) && len(quota.maxPerUpstream) == 0 {
 		return
 	}
@@ -58,11 +60,11 @@ func (st *Stage) enforcePeerQuota() {
 		peerCounts[namespace] = append(peerCounts[namespace], int64(out.requestedPeers))
 		namespaceTotals[namespace] += int64(out.requestedPeers)
 	}
-	share := fairshare.ShareLimit(slices.Collect(maps.Values(namespaceTotals)), st.TotalPeers) // the limit per namespace
-	newLimits := map[string]int64{}
+	limitPerNamespace := fairshare.ShareLimit(slices.Collect(maps.Values(namespaceTotals)), st.TotalPeers)
+	newLimits := map[string]int64{} // for each namespace that asks for too much, the limit per upstream
 	for namespace, sum := range namespaceTotals {
-		if sum > share {
-			newLimits[namespace] = max(1, fairshare.ShareLimit(peerCounts[namespace], share))
+		if sum > limitPerNamespace {
+			newLimits[namespace] = max(1, fairshare.ShareLimit(peerCounts[namespace], limitPerNamespace))
 		}
 	}
 	for id, out := range st.upstreams {
@@ -78,16 +80,17 @@ func (st *Stage) enforcePeerQuota() {
 func (u *upstreamBuild) limitPeers(next *model.Upstream) {
 	total := len(next.Peers)
 	limit := total
-	if share, limited := u.peerQuota.maxPerUpstream[u.ref.Service.Namespace]; limited { // here, share is the limit per upstream
-		limit = int(min(int64(limit), share))
+	if maxPeers, limited := u.peerQuota.maxPerUpstream[u.ref.Service.Namespace]; limited {
+		limit = int(min(int64(limit), maxPeers))
 	}
 	if limit == total && total <= alwaysFittingPeers {
 		return
 	}
+	// The peers arrive sorted by address. A stable sort moves the draining peers to the end, and keeps that order within both groups.
 	slices.SortStableFunc(next.Peers, func(a, b model.Peer) int { return cmp.Compare(drainingLast(a), drainingLast(b)) })
 	limit = min(limit, countPeersFittingRecord(next))
 	next.Peers = next.Peers[:limit:limit]
-	// Restore the order by address, in which the peers arrived.
+	// Sort the remaining peers by address again.
 	slices.SortFunc(next.Peers, func(a, b model.Peer) int { return a.Address.Compare(b.Address) })
 	if limit == total || u.service == nil {
 		return

@@ -20,15 +20,15 @@ func (u *upstreamBuild) distinctPeers() []model.Peer {
 		switch last := len(peers) - 1; {
 		case last < 0 || peers[last].Address != p.Address:
 			peers = append(peers, p)
-		case peers[last].Draining: // A duplicate replaces a draining entry, and is otherwise dropped.
+		case peers[last].Draining: // p is a duplicate. It replaces the earlier entry if that is draining, and is otherwise dropped.
 			peers[last] = p
 		}
 	}
 	return peers
 }
 
-// maxFallbackPeers limits the endpoints that are kept as a fallback when traffic goes to the Service's cluster IP. Users often choose
-// the cluster IP precisely to avoid a long list of endpoints.
+// maxFallbackPeers limits the endpoints that are kept as a fallback when traffic goes to the Service's cluster IP (u.viaClusterIP). Users
+// often choose the cluster IP precisely to avoid a long list of endpoints.
 const maxFallbackPeers = 1000
 
 // sortedPeers returns the distinct peers, sorted by address, without the fallback endpoints that exceed the limit.

@@ -15,6 +15,7 @@ func FindServiceOrTargetPort(service *snapshot.Service, b claim.Backend) (uint16
 	return findPortOrTarget(service, b, "TCP")
 }
 
+// findPortOrTarget is FindServiceOrTargetPort for any protocol. The string is the error message, or "" on success.
 func findPortOrTarget(service *snapshot.Service, b claim.Backend, protocol string) (uint16, string) {
 	port, why := FindServicePort(service, b, protocol)
 	if why == "" {
@@ -38,13 +39,14 @@ func FindServicePort(service *snapshot.Service, b claim.Backend, protocol string
 			return p.Number, ""
 		}
 	}
-	// A Service of type ExternalName needs no ports: the number is the port of the named host.
+	// A Service of type ExternalName need not list any ports. The backend's port number is then used as the port of the external host.
 	if service.Type == snapshot.ServiceExternalName && b.PortNumber != 0 {
 		return b.PortNumber, ""
 	}
 	return 0, fmt.Sprintf("Service %s has no %s port %s; %s", service.Key, protocol, b.Port(), suggestPorts(service, protocol))
 }
 
+// suggestPorts returns the advice for a wrong port, such as "write one of http (80), 8080".
 func suggestPorts(service *snapshot.Service, protocol string) string {
 	var ports []string
 	for _, p := range service.Ports {

@@ -13,8 +13,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// SetReachability sets the table that says in which way this host reaches the pods of each node, for example over an IP route
-// or through a NodePort. It marks the affected upstreams for rebuilding, and reports whether the next build may have another result.
+// SetReachability sets the table that says in which way this host reaches the pods of each node, for example over an IP route or through a
+// NodePort. It also reports nodeProblems as warnings about the Nodes. It marks the affected upstreams for rebuilding, and returns whether
+// the next build may have another result.
 func (st *Stage) SetReachability(table *reach.Table, nodeProblems []reach.Problem) bool {
 	var problems []problem.Problem
 	for _, p := range nodeProblems {
@@ -43,8 +44,9 @@ func (st *Stage) SetReachability(table *reach.Table, nodeProblems []reach.Proble
 // choosePeers turns the endpoints into peers, the addresses that the proxy connects to: pod IPs or NodePorts. For example, the
 // pod 10.244.1.7:8080 is a peer while this host reaches the pods of its node. Otherwise the node's NodePort takes its place.
 //
-// u is the state while one upstream (a Service port) is built. Users can override the choice by setting a mode, such as "nodeport",
-// in the annotation headgate.io/reach.
+// u is the state while one upstream (a Service port) is built, and u.balancing.template collects the upstream's settings. Users can
+// override the choice by setting a mode, such as "nodeport", in the annotation headgate.io/reach. u.viaClusterIP is set if the traffic goes
+// to the Service's cluster IP. The peers that are chosen here are then only a fallback.
 func (u *upstreamBuild) choosePeers(port *snapshot.ServicePort) {
 	slices.SortFunc(u.endpoints, reach.Endpoint.Compare)
 	backend := &reach.Backend{Endpoints: u.endpoints, BackendSettings: u.backendSettingsOf(port)}
@@ -54,7 +56,7 @@ func (u *upstreamBuild) choosePeers(port *snapshot.ServicePort) {
 	backend.NeedsCompanion = u.Reachability.NeedsCompanion(backend) && !wantsClusterIP
 	u.backends = append(u.backends, backend)
 	choice := u.Reachability.Choose(backend)
-	u.unreachable = choice.AllDown
+	u.unreachable = choice.AllDown // The probes of all peers fail.
 	added := u.addChosenPeers(backend, choice.Peers)
 	if u.needsShortConnectTimeout(choice, added) {
 		u.balancing.template.Reconnect = u.Options.ReconnectTimeout
@@ -68,7 +70,8 @@ func (u *upstreamBuild) choosePeers(port *snapshot.ServicePort) {
 // addedPeers summarizes how the peers that addChosenPeers has added are reached.
 type addedPeers struct {
 	nodePortCount int
-	// hasIndirect is set if some pod is not reached directly, but through a NodePort or an IP route via its node.
+	// hasIndirect is set if some peer has another method than reach.WayDirect, for example a NodePort or an IP route via its node. WayDirect
+	// means that headgate neither routes nor probes the address, as for a pod in the host network.
 	hasIndirect bool
 }
 
@@ -82,11 +85,12 @@ func (u *upstreamBuild) addChosenPeers(backend *reach.Backend, peers []reach.Pee
 			}
 			added.nodePortCount++
 		}
-		// Record the only pod behind a NodePort, so that sticky sessions can be bound to the pod.
+		// If this NodePort leads to exactly one pod, record that pod, so that sticky sessions can be bound to the pod instead of the node.
 		if p.OnlyPod.IsValid() {
 			collection.Store(&u.onlyPodByNodePort, p.Address, p.OnlyPod)
 		}
-		// For a UDP pod that is reached directly, record the NodePort of its node, so that flows that began through it can be kept.
+		// For a UDP pod that is reached without a NodePort, record the NodePort of its node. UDP flows that began through that NodePort can then
+		// be kept.
 		if backend.UDP {
 			if nodePort, found := u.Reachability.BypassedNodePort(backend, p); found {
 				collection.Store(&u.nodePortByUDPPod, p.Address, nodePort)
@@ -107,7 +111,8 @@ func (u *upstreamBuild) needsShortConnectTimeout(choice reach.Choice, added adde
 	if added.nodePortCount > 0 || clusterIPHasFallback {
 		return true
 	}
-	// Packets can also get lost on a route via a node. But with sticky sessions, one lost SYN must not move a session to another pod.
+	// Packets can also get lost on a route via a node, so use the short timeout there too. The exception is an upstream with sticky sessions,
+	// where one lost SYN must not move a session to another pod.
 	settings := &u.balancing.template
 	hasStickySessions := settings.Cookie != nil || settings.ClientIP > 0 || len(settings.Hash) > 0
 	return added.hasIndirect && !hasStickySessions
@@ -123,7 +128,8 @@ func (u *upstreamBuild) adaptHealthCheck(choice reach.Choice, added addedPeers) 
 	if settings.Check != nil || u.service.HealthCheckNodePort == 0 {
 		return
 	}
-	// Default to kube-proxy's health check, which says whether a node has a ready pod of the Service.
+	// No health check is configured, but the Service has a healthCheckNodePort. On that port, kube-proxy says whether a node has a ready pod
+	// of the Service. Use that as the health check if all peers are nodes.
 	allPeersAreNodePorts := added.nodePortCount > 0 && added.nodePortCount == len(u.distinctPeers())
 	if allPeersAreNodePorts {
 		settings.Check = &model.HealthCheck{
@@ -222,7 +228,7 @@ func (u *upstreamBuild) nodePortAdvice(backend *reach.Backend) string {
 	advice := "give the Service the type NodePort"
 	if backend.NodePort != 0 {
 		advice = fmt.Sprintf("open NodePort %d to the edge hosts", backend.NodePort)
-	} else if u.service.NoNodePorts {
+	} else if u.service.NoNodePorts { // The Service has turned off the allocation of NodePorts.
 		advice = "set spec.allocateLoadBalancerNodePorts to true"
 	}
 	if backend.Mode == model.ReachPod {

@@ -18,7 +18,7 @@ type Ref struct {
 	// Variant is "" for the default HTTP upstream, a hash for custom balancing settings, or "url" for the host of a URL. For a TCP or UDP
 	// stream, it is the transport and optionally the IP family, such as "tcp" or "udp6".
 	Variant string
-	// MayPointToGateway is set if the URL is allowed to point to this gateway itself.
+	// MayPointToGateway is set for the upstream of a URL that is allowed to point to this gateway itself. Its ID then ends in "-own".
 	MayPointToGateway bool
 }
 
@@ -35,7 +35,8 @@ func (r Ref) protocol() string {
 	return "TCP"
 }
 
-// acceptsFamily reports whether an address is of a family that the upstream can use.
+// acceptsFamily reports whether an address is of an IP family that the upstream can use. For example, the variant "tcp6" rejects IPv4
+// addresses, and "tcp" accepts both families.
 func (r Ref) acceptsFamily(a netip.Addr) bool {
 	if !r.isStream() {
 		return true
@@ -86,7 +87,7 @@ func StreamRef(service snapshot.Key, port uint16, s *model.Stream) Ref {
 	return ref
 }
 
-// appliedMark follows the transport in a Variant, as in "tcp-applied4".
+// appliedMark marks the Variant of a Service from `headgate apply`. It follows the transport, as in "tcp-applied4".
 const appliedMark = "-applied"
 
 // ForAppliedService converts a stream's Ref for a Service that the administrator has created with `headgate apply`. No object in the

@@ -9,7 +9,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// LastGoodService is the last good version of a Service whose annotations are broken.
+// LastGoodService holds the most recent valid annotations of a Service. It is saved across restarts while the Service's current annotations
+// are invalid.
 type LastGoodService struct {
 	snapshot.Key
 	UID         string            `json:"UID"`
@@ -20,7 +21,7 @@ type LastGoodService struct {
 type lastGoodAnnotations struct {
 	stored *LastGoodService  // the raw annotations, in the form that survives a restart
 	values *claim.Balancing  // the parsed annotations
-	source *snapshot.Service // the version that they come from, or nil if they were restored after a restart
+	source *snapshot.Service // the version of the Service that had these annotations, or nil if they were restored after a restart
 }
 
 // belongsTo reports whether the annotations belong to the Service with this UID, and not to an earlier Service with the same name.
@@ -50,6 +51,7 @@ func (st *Stage) UpdateService(key snapshot.Key, service *snapshot.Service) {
 	}
 	values, valid, faults := st.parseAnnotations(service.Annotations)
 	lastGood := st.lastGoodAnnotations[key]
+	// Update lastGood. If neither case applies, the annotations are invalid, and the Service's earlier valid annotations stay.
 	switch {
 	case valid:
 		stored := &LastGoodService{Key: key, UID: service.UID, Annotations: service.Annotations}
@@ -63,7 +65,7 @@ func (st *Stage) UpdateService(key snapshot.Key, service *snapshot.Service) {
 	if lastGood != nil {
 		st.ServiceAnnotations[key] = lastGood.values
 	}
-	// Report each fault. UntilThen records its effect, and appends to the message what happens until it is fixed.
+	// Report each fault. UntilThen records the fault's effect, and appends to the message what happens until the fault is fixed.
 	var problems []problem.Problem
 	for _, f := range faults {
 		p := problem.New(problem.ObjectOf("Service", &service.Meta), annotations.Field(f.Name), f.Kind.Reason(), f.Message)
@@ -80,7 +82,8 @@ func (st *Stage) UpdateService(key snapshot.Key, service *snapshot.Service) {
 	st.AllProblems.Set("service", key.String(), problems)
 }
 
-// LacksProxyProtocol reports whether the annotations in effect, which may be the last good ones, do not set the PROXY protocol.
+// LacksProxyProtocol reports whether a Service has no PROXY protocol annotation in effect. While the Service's annotations are invalid, its
+// last good annotations count.
 func (st *Stage) LacksProxyProtocol(service *snapshot.Service) bool {
 	lastGood := st.lastGoodAnnotations[service.Key]
 	return lastGood == nil || lastGood.stored.Annotations[annotations.ProxyProtocol] == ""

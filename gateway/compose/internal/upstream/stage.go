@@ -19,7 +19,7 @@ import (
 // A build turns Kubernetes objects into the proxy's configuration, and is incremental. Routes call Use and Release for the upstreams
 // that they need. Build then rebuilds only the "dirty" upstreams, for example those of a Service whose pods have changed.
 type Stage struct {
-	*core.State
+	*core.State // shared by all stages; its field Inputs holds the Kubernetes objects, and lists those that have changed
 
 	upstreams map[model.UpstreamID]*upstreamOutput
 	// upstreamsOfService and upstreamsOfDNSName map a Service or DNS name to the upstreams that depend on it.
@@ -34,18 +34,19 @@ type Stage struct {
 	// Reachability says how the pods of each node are reached.
 	Reachability *reach.Table
 
-	serviceReader *annotations.Reader
+	serviceReader *annotations.Reader // parses the annotations of Services
 	// ServiceAnnotations holds the balancing settings that are in effect for each Service. If an edit makes a Service's annotations
 	// invalid, they come from lastGoodAnnotations.
 	ServiceAnnotations  map[snapshot.Key]*claim.Balancing
 	lastGoodAnnotations map[snapshot.Key]*lastGoodAnnotations
 
-	// The results of the previous build. The upstreams go to the proxy. A reach.Backend lists the pods of one upstream in one cluster,
-	// and goes to the daemon, which finds a network path to them. The daemon also runs the active health checks.
+	// These lists are the results of the previous build. upstreamList goes to the proxy, and the other two go to the daemon. Each entry of
+	// backendList has the pods of one upstream in one cluster, to which the daemon finds a network path. healthCheckList has the active health
+	// checks that the daemon runs.
 	upstreamList    sorted.List[*model.Upstream]
 	backendList     sorted.List[*reach.Backend]
 	healthCheckList sorted.List[*Check]
-	// The changes that the running build will apply to those lists. A nil value removes the entry.
+	// These maps hold the changes that the running build will apply to upstreamList and backendList. A nil value removes the entry.
 	changedUpstreams map[sorted.Key]*model.Upstream
 	changedBackends  map[sorted.Key]*reach.Backend
 }
@@ -68,7 +69,8 @@ func New(state *core.State) *Stage {
 	}
 }
 
-// Inherit copies the last good annotations of Services from the stage of another builder.
+// Inherit copies the last good annotations of Services from the Stage of another compose.Builder. Unlike the other fields, they depend on
+// earlier builds, and cannot be rebuilt from the current objects.
 func (st *Stage) Inherit(from *Stage) {
 	st.lastGoodAnnotations = maps.Clone(from.lastGoodAnnotations)
 }
@@ -125,7 +127,8 @@ func (st *Stage) Release(ref Ref) {
 func (st *Stage) MarkAllDirty() {
 	for id, out := range st.upstreams {
 		if out.ref.isForURL() {
-			// A route that calls https://auth.test depends on a pseudo-Service for "auth.test". Marking that as changed rebuilds the route.
+			// The build tracks the host of a URL as if it were a Service, under the key that KeyOfName returns. Marking that key as changed rebuilds
+			// the routes that call the URL.
 			urlHost := out.ref.Service.Name
 			st.Inputs.DirtyServices[core.KeyOfName(urlHost)] = struct{}{}
 		}
@@ -136,7 +139,8 @@ func (st *Stage) MarkAllDirty() {
 // HasPeers reports whether an upstream that is in use has somewhere to send traffic.
 func (st *Stage) HasPeers(id model.UpstreamID) bool { return len(st.upstreams[id].upstream.Peers) > 0 }
 
-// EndpointsOf returns the peers of an upstream, and its endpoints in the home cluster. Both are nil unless the upstream has endpoints.
+// EndpointsOf returns the peers of an upstream, and its pod endpoints in the home cluster. If the upstream has no list of endpoints for the
+// home cluster, both results are nil.
 func (st *Stage) EndpointsOf(id model.UpstreamID) ([]model.Peer, *reach.Backend) {
 	if out := st.upstreams[id]; out != nil {
 		for _, b := range out.backends {

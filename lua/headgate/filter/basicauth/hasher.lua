@@ -6,7 +6,7 @@ local insert, remove = table.insert, table.remove
 local _M = {}
 local mt = { __index = _M }
 
--- How many checks may wait in a worker.
+-- These limit how many checks may wait in one worker: for one namespace, and for one client IP within that namespace.
 local MAX_PER_NAMESPACE, MAX_PER_CLIENT = 128, 16
 local WAIT_SECONDS = 30
 
@@ -16,13 +16,13 @@ local WAIT_SECONDS = 30
 function _M.new(deps)
     return setmetatable({
         spawn = deps.spawn, semaphore = deps.semaphore,
-        jobs = {}, -- by key
-        queues = {}, -- by namespace
+        jobs = {}, -- all queued jobs, by job.key; run() describes the fields of a job
+        queues = {}, -- for each namespace, the list of its jobs
         turns = {}, -- the namespaces that have waiting jobs, in round-robin order
     }, mt)
 end
 
--- Run jobs until all queues are empty. A job is skipped if no request waits for it any more.
+-- Run jobs until all queues are empty. job.waiting counts the requests that wait for a job's result. If none is left, the job is skipped.
 local function run_jobs(self)
     while self.turns[1] do
         local namespace = self.turns[1]
@@ -30,8 +30,8 @@ local function run_jobs(self)
         local job = queue[1]
         if job.waiting > 0 then
             job.ok, job.result = pcall(job.check)
-            -- Wake up the waiting requests. job.done is a semaphore, and job.waiting counts the requests that wait on it.
-            -- The extra permit is harmless, because the semaphore is discarded with the job.
+            -- Wake up the requests that wait on the semaphore job.done. One permit more than necessary is harmless, because the semaphore
+            -- is discarded with the job.
             job.done:post(job.waiting + 1)
         end
         -- Remove the job. If its namespace has more jobs, move it to the end of the line.
@@ -56,7 +56,8 @@ local function has_room(queue, client)
     return #queue < MAX_PER_NAMESPACE and client_jobs < MAX_PER_CLIENT
 end
 
--- Add a job, and start the timer if no job is queued yet. Return nil if the queue is full or the timer cannot start.
+-- Add a job, and start the timer if no job is queued yet. Return nil if the queue is full or the timer cannot start. The timer runs only
+-- after this request has yielded, so it finds the job in the queue.
 local function enqueue(self, job)
     local queue = self.queues[job.namespace] or {}
     if not has_room(queue, job.client) then
@@ -93,7 +94,8 @@ function _M:run(new_job)
     job.waiting = job.waiting + 1
     job.done:wait(WAIT_SECONDS)
     job.waiting = job.waiting - 1
-    if not job.ok then -- false if the check has raised an error; nil, like job.result, if the wait has timed out
+    -- job.ok is false if the check has raised an error, and job.result is then that error. Both are nil if the wait has timed out.
+    if not job.ok then
         return nil, job.result
     end
     return job.result

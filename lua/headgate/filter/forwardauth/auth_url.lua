@@ -14,7 +14,7 @@ local concat, gsub, lower = table.concat, string.gsub, string.lower
 
 local _M = {}
 
-local FAILED = { status = 500 }
+local FAILED = { status = 500 } -- the result if the authentication server gives no decision
 local EMPTY = {}
 -- The values of these variables are already URL-encoded.
 local URL_ENCODED_VARIABLES = {
@@ -37,7 +37,8 @@ end
 -- ${auth_resp_err}.
 local VOUCH_HEADERS = { "x-vouch-err", "x-vouch-failcount", "x-vouch-jwt" }
 
--- Return a function that reads the value of VOUCH_HEADERS[i]. The filter stores the result of check() in r.auth.
+-- Return a function that reads the value of VOUCH_HEADERS[i] from r.auth. That is where the filter stores the result of the subrequest (see
+-- response_to_result).
 local function vouch_reader(i)
     return function(r) return r.auth and r.auth.vouch and r.auth.vouch[i] end
 end
@@ -101,6 +102,7 @@ end
 local function response_to_result(conf, response)
     local headers = response.headers
     local result = { status = response.status, cookies = headers["set-cookie"] }
+    -- conf.kept is nil unless a configuration snippet reads headers of the response.
     result.kept = conf.kept and {}
     for _, name in ipairs(conf.kept or EMPTY) do
         local dashed_name = gsub(name, "_", "-")
@@ -124,10 +126,11 @@ local function response_to_result(conf, response)
     return result
 end
 
---- @treturn table two functions:
+--- Create the functions that call authentication servers.
+-- @treturn table two functions:
 --   check(conf, r): returns a result with `status` (200, 401, 403 or 500), and optionally `copied`, `cookies` and `challenges`.
 --     With conf.relays, the status can be any from 300 to 499, and `refusal` holds the whole response.
---   locate(conf, r): returns the server's upstream, or nil and an error
+--   locate(conf, r): returns the server's upstream and the subrequest, or nil and an error
 function _M.new(pdk)
     local ngx, get = ngx, pdk.get
     local result_cache = cache.new(ngx.shared.headgate_verdicts, pdk.now)
@@ -150,7 +153,7 @@ function _M.new(pdk)
             method = conf.method,
             target = target,
             tls = conf.tls and not conf.verified_target, -- for a verified target, the internal proxy does the TLS
-            through = conf.verified_target,
+            through = conf.verified_target, -- if set, pdk.call sends the request through the internal proxy
             host = custom_host or url_host,
             head = false, -- the request line and headers, which call_server fills in
             timeout = conf.timeoutMs / 1000,
@@ -172,7 +175,9 @@ function _M.new(pdk)
     end
 
     local function call_server(conf, r)
-        if get("hg_loop") == "" then -- $hg_loop is empty if CDN-Loop shows that the request is in a loop
+        -- A subrequest may come back to this gateway, and cause another subrequest. The CDN-Loop header counts the passes through headgate.
+        -- After five of them, nginx sets $hg_loop to "".
+        if get("hg_loop") == "" then
             return nil, "it leads back to a path that needs authentication"
         end
         local upstream, request_or_error = locate(conf, r)
@@ -197,6 +202,7 @@ function _M.new(pdk)
 
     local function check(conf, r)
         local cache_key -- stays nil if the result must not be cached
+        -- write_cache_key writes the key into the buffer, and returns false if this request must not be cached.
         local cacheable = conf.write_cache_key and conf.write_cache_key(scratch:reset(), r)
         if cacheable then
             cache_key = pdk.sign(scratch) -- a keyed hash, because the buffer contains credentials

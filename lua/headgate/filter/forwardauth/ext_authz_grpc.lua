@@ -5,7 +5,8 @@ local protobuf = require "headgate.filter.forwardauth.protobuf"
 -- field(number, value) encodes one field, and omits it if the value is nil or false. A message is the concatenation of its fields, and
 -- a nested message is a field whose value is such a string.
 local field = protobuf.field
--- decode(message) returns two tables by field number: the last value, and the list of all values. Both are empty for a nil message.
+-- decode(message) returns two tables, both indexed by field number. The first has each field's last value. The second has the list of all
+-- values, for repeated fields. Both tables are empty for a nil message.
 local decode = protobuf.read
 local char, concat, floor = string.char, table.concat, math.floor
 
@@ -62,7 +63,7 @@ end
 --- Encode an AttributeContext.HttpRequest for the request `r`. `original` has the client's method, target, headers and body.
 local function encode_http_request(r, original)
     local get = r.get
-    -- Servers reject strings that are not valid UTF-8. Like Envoy, replace the bytes by "!".
+    -- Servers reject strings that are not valid UTF-8. In such a string, replace all non-ASCII bytes by "!", like Envoy.
     local function text_field(number, value)
         if not is_utf8(value) then
             value = value:gsub("[\128-\255]", "!")
@@ -157,8 +158,8 @@ local function decode_ok_response(text)
     return result
 end
 
--- Decode the server's CheckResponse. Return the result of decode_ok_response if the request is allowed, or else the status, header
--- edits and body of the rejection. Raise an error if the call has failed.
+-- Decode the server's CheckResponse. Return the result of decode_ok_response if the request is allowed, or else the status, header edits
+-- and body of the rejection. Raise an error if the call has failed. The first parameter, the filter's settings, is not needed.
 function _M.parse_response(_, response)
     -- grpc-status is a trailer, or a header if the response has no body.
     local grpc_status = (response.trailers or EMPTY)["grpc-status"]

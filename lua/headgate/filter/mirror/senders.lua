@@ -20,8 +20,9 @@ function _M.new(deps)
     }, mt)
 end
 
---- Wait for a job, and return nil after the idle timeout. If a job arrives just as the wait times out, this sender still takes it. The
--- semaphore then causes a spurious wake-up later, which the loop handles.
+--- Wait for a job, and return nil after the idle timeout. If a job arrives just as the wait times out, this sender still takes the job. The
+-- permit that was posted for that job then stays in the semaphore, and later wakes a sender although the queue is empty. That is why the
+-- loop waits again if a wake-up finds no job.
 local function next_job(self)
     self.wake = self.wake or self.semaphore.new()
     repeat
@@ -41,11 +42,11 @@ local function next_job(self)
     return job
 end
 
--- The timer callback. It ignores nginx's first argument, `premature`.
+-- The timer callback: run the given job, and then further jobs from the queue. nginx's first argument, `premature`, is ignored.
 local function run_sender(_, self, job)
     for done = 1, MAX_JOBS_PER_SENDER do
         self.run(job)
-        job = done < MAX_JOBS_PER_SENDER and next_job(self)
+        job = done < MAX_JOBS_PER_SENDER and next_job(self) -- after the last allowed job, do not take another from the queue
         if not job then
             return
         end

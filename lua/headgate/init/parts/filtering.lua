@@ -31,7 +31,7 @@ local client_lists = core.client_lists -- IP allow-lists
 local variables = core.variables -- fast access to nginx variables, in place of ngx.var
 local get_variable = core.get
 local handover = core.handover -- carries the routing result to later phases
-local current_request_key = handover.place
+local current_request_key = handover.place -- returns a key that identifies the current request
 local headers = core.headers
 local start_timer = core.timers.later
 local group = core.group -- replicates state to the other edge hosts, or nil
@@ -83,7 +83,7 @@ local function current_upstream()
 end
 
 -- An upstream can span several Kubernetes clusters, and a tester can pick one of them with the header Headgate-Cluster.
--- Report whether the current request does so. The response cache leaves such requests alone.
+-- Report whether the current request does so. Such requests bypass the response cache.
 local function selects_test_cluster()
     local upstream = current_upstream()
     return upstream and upstream.clusters and upstream.clusters:requested_test_cluster() ~= nil
@@ -118,7 +118,8 @@ local filter_runner = filters.new({
     place = current_request_key, state = state, report = worker_report, exit = ngx.exit,
     kinds = filter_kinds, odd_headers = config.odd_headers,
     metatable = filter_request.metatable(pdk_deps), -- the methods of the request object that filters receive
-    -- A background update of the cache is a subrequest without filters of its own, but the cache must see its response headers.
+    -- When nginx refreshes a cached response in the background, it uses a subrequest, which has no filters of its own. The cache must still
+    -- see the headers of that response.
     fallback_header_filter = response_cache and response_cache.header,
 })
 

@@ -38,7 +38,7 @@ local trace_ids = telemetry.trace_ids
 
 local _M = {}
 
-local peers_dict = ngx.shared.headgate_peers
+local peers_dict = ngx.shared.headgate_peers -- shared memory; this file uses it only for the time of the last cleanup
 -- A number that grows with each reload of nginx. Workers publish it, so that older workers can tell that they have been replaced.
 local reload_number = config.load
 
@@ -73,7 +73,7 @@ local function clean_shared_memory()
     end
     local is_worker_alive = siblings.new(io.open)
     counters:reap(worker_report.pid, is_worker_alive)
-    core.stores:sweep()
+    core.stores:sweep() -- the filters' key-value stores
     -- After an upgrade, import the OpenID Connect logouts that release 0.3 has recorded.
     local is_first_time = ngx.shared.headgate_store_index:safe_add("logouts are inherited", true)
     if is_first_time then
@@ -92,9 +92,9 @@ local function tick()
             certificates.preloader.tick() -- parses certificates before any client asks for them
         end
     end
-    load_number.make_current(meta_dict, reload_number)
-    -- Drop deleted objects from this worker's caches. The peer registry looks for removed upstreams only if it gets a function to ask,
-    -- and that search is needed only after a deletion.
+    load_number.make_current(meta_dict, reload_number) -- publishes this worker's reload number, unless a higher one is published
+    -- Drop deleted objects from this worker's caches. The peer registry searches for removed upstreams only if it is passed a function that
+    -- checks them. That search is needed only after a deletion, so pass nil otherwise.
     local saw_deletion = state:sweep()
     local check_upstream = saw_deletion and keep_or_evict_upstream or nil
     peer_registry:sweep(check_upstream, state.yield)
@@ -135,7 +135,7 @@ end
 function _M.start()
     -- Identify this worker in its status report. Register it, so that a crash can be told from an orderly exit.
     worker_report.pid = ngx.worker.pid()
-    worker_report.generation = config.generation
+    worker_report.generation = config.generation -- a hash of the nginx.conf with which this worker was started
     if ngx.worker.id() then -- nginx's cache manager and cache loader have no ID
         worker_report.on_leave = crashes.register(meta_dict, ngx.worker.id(), reload_number, monotonic_now())
     end
@@ -144,9 +144,10 @@ function _M.start()
     math.randomseed(ngx.now() * 1000 + ngx.worker.pid())
     request_ids.seed(random.bytes(16))
     trace_ids.seed(random.bytes(24))
+    -- Publish this worker's reload number, both in the shared dict and in the shared counters.
     load_number.make_current(meta_dict, reload_number)
-    -- Each worker needs a slot in the shared counters. The slots of dead workers can be reused.
     counters:set_load(reload_number)
+    -- Each worker needs a slot in the shared counters. The slots of dead workers can be reused.
     local is_worker_alive = siblings.new(io.open)
     local has_slot = counters:claim(worker_report.pid, is_worker_alive)
     if not has_slot then

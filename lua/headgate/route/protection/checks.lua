@@ -13,9 +13,9 @@ local ipairs, pairs, tostring, type = ipairs, pairs, tostring, type
 local _M = {}
 
 local NONE = {}
-local CLOSED = { closed = true }
--- Deny rules, such as a snippet's "location /admin { deny all; }", give a different result for each path. Passing them for one path
--- proves nothing about another, so they are not described. This entry only marks a route that has some.
+local CLOSED = { closed = true } -- the set of a route that rejects all requests
+-- Deny rules, such as a snippet's "location /admin { deny all; }", give a different result for each path. Passing them for one path proves
+-- nothing about another path, so a set does not describe them. It only has this string, which says that the route has deny rules.
 local HAS_DENY_RULES = "bans"
 
 --- Serialize a value canonically, so that equal values give equal strings.
@@ -37,12 +37,13 @@ local function serialize(value, ignored)
     return "{" .. concat(parts, ",") .. "}"
 end
 
---- Return a function(conf, route) that describes the checks of one filter module, with one string result per check. By default, all the
--- module's settings are one check. A module can instead supply the function handler.checks, for example to return one string per policy.
+--- Return a "describer" for one filter module: a function(conf, route) that returns one string for each check of that module. By default,
+-- all the module's settings are one check. A module can instead supply the function handler.checks, for example to return one string per
+-- policy.
 local function new_describer(filter)
     local custom_describer = filter.handler.checks
     local part = filter.handler.part -- if set, the module handles only this field of the filter's settings
-    -- `owner` says whether a policy is attached to the Gateway or to the route. It is the same check in both cases.
+    -- The setting `owner` says whether a policy is attached to the Gateway or to the route. Ignore it, because the check is the same.
     local ignored = { owner = true }
     for _, field in ipairs(filter.ignored or NONE) do
         ignored[field] = true
@@ -79,7 +80,7 @@ end
 local function describe_satisfy_any(alternatives, auth, route)
     alternatives.byAddress = auth.byAddress -- whether an allowed client IP is enough
     alternatives.clients = route.clients -- the name of the IP allow-list
-    local snippet = route.steps.rules or NONE
+    local snippet = route.steps.rules or NONE -- "rules" is the filter that runs configuration snippets
     if snippet.restricts then -- the snippet rejects some requests, so it may have allow and deny directives
         alternatives.lists = snippet.id
     end
@@ -94,13 +95,13 @@ local function describe_checks(name, conf, route)
             descriptions[#descriptions + 1] = description
         end
     end
-    if name == "auth" and conf.any then
+    if name == "auth" and conf.any then -- conf.any is "satisfy: any"
         return { describe_satisfy_any(descriptions, conf, route) }
     end
     return descriptions
 end
 
--- Routes with the same checks share one set.
+-- Routes with the same checks share one set. The key is the text of all checks. The values are weak, so unused sets disappear.
 local shared_sets = setmetatable({}, { __mode = "v" })
 
 --- Make the set for a route as the daemon has pushed it. Call this before the filters prepare their settings, which changes them.
@@ -124,8 +125,9 @@ function _M.build(route)
     if deny_prefixes or snippet.restricts then
         descriptions[#descriptions + 1] = HAS_DENY_RULES
     end
-    -- The annotation app-root has replaced a protected rule for "/" with a redirect, which has no checks. The backend's "/" must stay
-    -- protected, for example against /public/..;/. So the redirect gets a check that no other kind of route has.
+    -- The annotation app-root may replace a protected rule for "/" with a redirect, which has no checks. The backend's "/" must stay
+    -- protected, for example against a request for /public/..;/, which a backend may read as "/". So the redirect gets a check that no
+    -- other kind of route has.
     if (filters.redirect or NONE).hidesChecks then
         descriptions[#descriptions + 1] = "hidden by app-root"
     end
@@ -142,9 +144,10 @@ function _M.build(route)
     return set
 end
 
---- Return the set of a route. A closed route, which rejects all requests, has a check that no request can pass.
+--- Return the set of a route, which the router has stored in route.checks. A closed route, which rejects all requests, has a check that no
+-- request can pass.
 function _M.of(route)
-    if route.unavailable == true then
+    if route.unavailable == true then -- the field has another true value for a route that only needs its checks to run first
         return CLOSED
     end
     return route.checks or NONE

@@ -19,7 +19,7 @@ end
 
 -- Return the value of a header; nil if it is missing; false if it was sent more than once.
 local function single_header(r, name)
-    local value, count = credentials.read(r, name)
+    local value, count = credentials.read(r, name) -- also finds a header that a policy has hidden from the backend
     if value and count ~= 1 then
         return false
     end
@@ -33,7 +33,8 @@ local function parse_time(digits)
     return nil
 end
 
--- Decode the first MAX_SIGNATURES valid matches of a pattern.
+-- Return the signatures in a text. The pattern captures each encoded signature, and decode() converts it to bytes, or returns nil if it is
+-- invalid. At most MAX_SIGNATURES are returned.
 local function find_signatures(text, pattern, decode)
     local signatures = {}
     for encoded in text:gmatch(pattern) do
@@ -45,7 +46,7 @@ local function find_signatures(text, pattern, decode)
     return signatures
 end
 
---- X-Hub-Signature-256: sha256=HEX
+--- Parse GitHub's header, "X-Hub-Signature-256: sha256=HEX".
 function _M.github(r)
     local header = single_header(r, "x-hub-signature-256")
     if not header then
@@ -58,7 +59,7 @@ function _M.github(r)
     return { signatures = { from_hex(digits) }, prefix = "" }
 end
 
---- Stripe-Signature: t=TIME,v1=HEX,v1=HEX
+--- Parse Stripe's header, "Stripe-Signature: t=TIME,v1=HEX,v1=HEX".
 function _M.stripe(r)
     local header = single_header(r, "stripe-signature")
     if not header then
@@ -75,7 +76,7 @@ function _M.stripe(r)
     return { signatures = signatures, prefix = time .. ".", time = seconds }
 end
 
---- Webhook-Signature: v1,BASE64 v1,BASE64, together with Webhook-Id and Webhook-Timestamp.
+--- Parse the headers of Standard Webhooks: "Webhook-Signature: v1,BASE64 v1,BASE64", Webhook-Id and Webhook-Timestamp.
 -- The signed text is "ID.TIME.BODY". An ID with a dot is rejected, because it would let an attacker move the boundaries and present
 -- the beginning of the body as the timestamp.
 _M["standard-webhooks"] = function(r)

@@ -28,7 +28,7 @@ local MAX_SEALED_BYTES = 16384
 
 -- Reusable buffers for OpenSSL: the number of bytes written, which is ignored, and the authentication tag.
 local written, tag = ffi.new("int[1]"), new_array("char[?]", TAG_BYTES)
-local context -- one for each worker, which is safe because no function here yields
+local context -- OpenSSL's cipher context. Each worker reuses a single one, which is safe because no function here yields.
 
 --- Raise an error if an OpenSSL call has failed. Clear OpenSSL's error queue first, or nginx would attribute the error to a TLS connection.
 local function assert_openssl(ok)
@@ -84,7 +84,7 @@ function _M.decrypt(key, aad, sealed)
     if not bytes or #bytes <= NONCE_BYTES + TAG_BYTES then
         return nil
     end
-    local text = bytes:sub(NONCE_BYTES + 1, -TAG_BYTES - 1)
+    local text = bytes:sub(NONCE_BYTES + 1, -TAG_BYTES - 1) -- the encrypted JSON, between the nonce and the tag
     local out = run_cipher(DECRYPT, key, bytes:sub(1, NONCE_BYTES), aad, text)
     -- Give OpenSSL the received tag. EVP_CipherFinal_ex then fails unless the tag is authentic.
     ffi.copy(tag, bytes:sub(-TAG_BYTES), TAG_BYTES)

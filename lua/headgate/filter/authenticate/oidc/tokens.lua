@@ -6,15 +6,17 @@ local parse_jwt = require("headgate.filter.authenticate.token").parse
 local _M = {}
 
 local EMPTY = {}
--- A session is refreshed after these fractions of its tokens' lifetime. The proxy that created the session refreshes first
--- (session.due), and other proxies later (session.late). The remaining 10% lets a request reach the backend before its token expires.
+-- A session is refreshed after these fractions of its tokens' lifetime. The proxy that created the session refreshes it at the time
+-- session.due. The proxies on other hosts wait until session.late. The remaining 10% lets a request reach the backend before its token
+-- expires.
 local DUE_FRACTION, LATE_FRACTION = 0.75, 0.9
 
--- Maps a session's claims table to the headers for the backend. The claims are the key because a request keeps only them, not the session.
--- The keys are weak, so an entry disappears when its claims are garbage collected.
+-- Maps a session's claims table (the user's identity) to the headers for the backend. The claims serve as the key, because a request
+-- remembers only the claims, and not the whole session. The keys are weak, so an entry disappears when its claims are garbage collected.
 local headers_by_claims = setmetatable({}, { __mode = "k" })
 
---- Return the lifetime of an ID token in seconds, or nil. Both times come from the token, so clock skew does not matter.
+--- Return the lifetime of an ID token in seconds, or nil. Both the issue time (iat) and the expiry (exp) come from the token, so clock skew
+-- does not matter.
 local function lifetime_of_id_token(text)
     local claims = (parse_jwt(text) or EMPTY).claims or EMPTY
     if type(claims.exp) == "number" and type(claims.iat) == "number" then
@@ -76,20 +78,21 @@ function _M.offer(conf, session)
     return true
 end
 
---- Register the token headers on a route. declare_identity removes any value that the client sent, and declare_handover sets the
--- headers after all checks. A client's Authorization header is replaced only if a session has authenticated the request, because
--- another method of the policy, or the backend, may need it.
+--- Register the token headers on a route. declare_identity makes the gateway remove any value that the client has sent in such a header.
+-- declare_handover registers a function that runs after all checks, and sets the headers.
+-- Authorization is treated differently, because another login method of the policy, or the backend, may need the client's value. That
+-- header is replaced only if a session has authenticated the request.
 function _M.declare(conf, route)
     if not conf.forwardTokens then
         return
     end
     for _, name in pairs(conf.forwardTokens) do
         if name:lower() ~= "authorization" then
-            credentials.declare_identity(route, name:lower(), "policy") -- a policy sets it, not an authentication server
+            credentials.declare_identity(route, name:lower(), "policy") -- "policy" says who sets the header; the alternative is "server"
         end
     end
     credentials.declare_handover(route, function(r)
-        local claims = r[conf.policy] -- set only if this policy has authenticated the request
+        local claims = r[conf.policy] -- the request has claims under the policy's name only if this policy has authenticated it
         local headers = claims and headers_by_claims[claims]
         for name, value in pairs(headers or EMPTY) do
             ngx.req.set_header(name, value)
