@@ -14,11 +14,11 @@ type canaryRoute struct{ host, ingress, service string }
 type canaries map[canaryRoute]canaryLabels
 
 type canaryLabels struct {
-	mainIngress string
-	labels      string // such as `canary="shop-preview-80",canary_ingress="next",`
+	mainIngress string // the name of the Ingress from which the canary takes a share of the requests
+	labels      string // the additional labels, such as `canary="shop-preview-80",canary_ingress="next",`
 }
 
-// canariesOf finds all canaries in the model. They are stored in a filter on the route of their main Ingress.
+// canariesOf finds all canaries in the routing model. The model stores them in a filter on the route of their main Ingress.
 func canariesOf(m *model.Model) canaries {
 	all := canaries{}
 	for _, host := range m.Hosts {

@@ -31,8 +31,8 @@ func Families() []Family {
 // routeFamilies lists the metrics that have series for each route.
 //
 // The _bucket, _sum and _count parts of a histogram must normally have the same labels. Dashboards for ingress-nginx need the label
-// "status" on request_duration_seconds_count, but the proxy does not keep buckets for each status. So the parts are exported as
-// separate counters.
+// "status" on request_duration_seconds_count, but the proxy does not keep buckets for each status. So the three parts are exported as
+// separate counters, and that _count takes its values from requests_total, which has the label.
 func routeFamilies() []Family {
 	renamed := func(ingressNginxName, headgateName, help string) Family {
 		return Family{Name: prefix + ingressNginxName, Kind: "counter", Help: help, headgateName: headgateName}
@@ -85,7 +85,8 @@ func controllerFamilies() []Family {
 // Controller has the values of the labels controller_namespace, controller_class and controller_pod.
 type Controller struct{ Namespace, Class, Pod string }
 
-// Translate writes all ingress-nginx metrics. proxy is empty if the proxy did not respond to this scrape.
+// Translate writes all ingress-nginx metrics. proxy holds the proxy's own metrics, and is empty if the proxy did not respond to this
+// scrape. status is the daemon's status, and served is the routing configuration that the proxy serves.
 func (c Controller) Translate(w *proxymetrics.Writer, proxy proxymetrics.Report, status admin.Status, served *model.Model) {
 	controllerLabels := proxymetrics.Label("controller_class", c.Class) +
 		commaLabel("controller_namespace", c.Namespace) + commaLabel("controller_pod", c.Pod)
@@ -129,15 +130,17 @@ func relabel(routes []*proxymetrics.Route, controllerLabels string, canaries can
 		}
 		key := route.RouteKey
 		key.Ingress = name
-		// As in ingress-nginx, a canary's requests count under the name of its main Ingress. For other routes, canary.labels is empty.
+		// As in ingress-nginx, a canary's requests count under the name of its main Ingress, with an additional label "canary". That label is in
+		// canary.labels, which is empty for other routes.
 		canary, isCanary := canaries[canaryRoute{route.Host, route.Ingress, route.Service}]
 		if isCanary {
 			key.Ingress = canary.mainIngress
 		}
-		// Labels are written in alphabetical order, and each sample adds its own method, reason or status. So the new labels go here:
+		// The labels of a sample must be in alphabetical order. Each sample inserts its own method, reason or status between the two fixed parts
+		// of a route's labels, BeforeMethod and BeforeReason. The labels that are added here (marked with +) belong at the start of those parts:
 		//
-		//	BeforeMethod: canary (new), controller_* (new), host, ingress, kind
-		//	BeforeReason: namespace (new), port
+		//	BeforeMethod: +canary, +controller_*, host, ingress, kind
+		//	BeforeReason: +namespace, port
 		labels := key.Labels()
 		labels.BeforeMethod = canary.labels + controllerLabels + "," + labels.BeforeMethod
 		labels.BeforeReason = commaLabel("namespace", namespace) + labels.BeforeReason
@@ -175,8 +178,8 @@ func (f samplesByFamily) addReloads(s admin.Status) {
 	for _, n := range s.Reloads {
 		count += n
 	}
-	f.add("success", float64(count)) // ingress-nginx's name for the number of reloads
-	f.add("config_hash", float64(crc32.ChecksumIEEE([]byte(s.Proxy.Generation))))
+	f.add("success", float64(count))                                              // ingress-nginx's name for the number of reloads
+	f.add("config_hash", float64(crc32.ChecksumIEEE([]byte(s.Proxy.Generation)))) // Generation identifies the loaded nginx.conf.
 	last := s.LastReload
 	if last == nil {
 		last = &admin.Reload{Time: s.Started}

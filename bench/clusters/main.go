@@ -14,13 +14,14 @@ import (
 )
 
 func main() {
-	// Faults adds mishaps that clients must not notice, such as a wrong kubeconfig. Failovers is how often all nodes of a cluster die.
-	// They stay down for Outage, which is longer than a failover may take, so that requests that fail late are noticed too.
+	// Faults injects errors that clients must not notice, such as a wrong kubeconfig. Failovers is how many times all nodes of a cluster are
+	// killed. The nodes stay down for Outage. That is longer than a failover may take, so that late failures of requests are noticed too.
 	config := replacement.Config{Faults: true, Failovers: 3, Outage: 15 * time.Second}
-	if stage.Quick() {
+	if stage.Quick() { // a short trial run of the benchmark
 		config = replacement.Config{Failovers: 1}
 	}
-	// Program is the common frame of all benchmarks. It stores the binary's path in config.Headgate, and calls measure and then report.
+	// stage.Program is the common main function of all benchmarks. It stores the path of the headgate binary in config.Headgate. Then it calls
+	// measure, and passes the result to report.
 	os.Exit(stage.Program{ //nolint:forbidigo // main exits
 		Name: "bench-clusters", CorePolicy: stage.ShareAllCores, Binaries: []stage.Binary{stage.Headgate(&config.Headgate)},
 		Run: stage.MeasureAndReport(&config, measure, report),

@@ -11,7 +11,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// hashDigits is the length of filter.Hash. No name that contains a hash is shorter.
+// hashDigits is the length of a result of filter.Hash. The name of a shared object contains such a hash, so a shorter string cannot be a
+// reference to one.
 const hashDigits = 32
 
 // commonHashes hashes the objects of the proxy's configuration so that two gateway hosts with the same Kubernetes objects get the same
@@ -41,7 +42,8 @@ func newCommonHashes(objects []*luastate.Object, providers []*model.Shared) comm
 			c.sharedByName[path.Base(o.Key)] = o
 		}
 	}
-	// A provider's common hash covers only the settings for fetching its keys, and not the keys themselves.
+	// A provider's common hash covers only the settings for fetching its keys, and not the keys themselves. Putting that hash into the cache
+	// makes hashOf use it for every reference to the provider.
 	for _, p := range providers {
 		if o := c.sharedByName[p.Name]; o != nil {
 			fetch := p.Value.(provider.Provider).Fetch
@@ -53,13 +55,17 @@ func newCommonHashes(objects []*luastate.Object, providers []*model.Shared) comm
 
 // hashOf returns the hash of o's body after each reference to another object has been replaced by that object's common hash.
 func (c commonHashes) hashOf(o *luastate.Object) string {
-	if c.sharedByName == nil || o.Keep { // an object with Keep is a placeholder without a body
+	// Without identity providers, all hashes are equal on all hosts anyway. An object with Keep has no body to hash: it only tells the proxy
+	// to keep its current value.
+	if c.sharedByName == nil || o.Keep {
 		return o.Hash
 	}
 	if hash, found := c.cache[o.Hash]; found {
 		return hash
 	}
-	c.cache[o.Hash] = o.Hash // ends the recursion if a body contains its own name
+	// Start with the object's own hash. That is the result if no reference is replaced, and it ends the recursion if a body contains its own
+	// name.
+	c.cache[o.Hash] = o.Hash
 	var body []byte
 	hasReplacedReference := false
 	// The body is JSON, so splitting at the quotes isolates each string that may be a reference.

@@ -43,7 +43,8 @@ func Component(h *component.Host) (component.Component, *traffic.Group) {
 		Facts:   func() drift.Facts { return facts(h) }, // everything that should be equal on all hosts
 		Stamp:   func() any { return stampOf(h) },       // a cheap value that changes whenever the facts may have changed
 	})
-	// A host is new if it has just been installed. The temporary ("private") gateway of a command such as `headgate explain` never is.
+	// A host is new if it has just been installed into a group. A command such as `headgate explain` runs a temporary gateway, which never
+	// counts as new.
 	files := missingfiles.New(missingfiles.Config{
 		File:      h.Paths.ExpectedFiles,
 		IsNew:     h.FirstStart && !h.IsTemporary && h.Config.InGroup(),
@@ -60,8 +61,8 @@ func Component(h *component.Host) (component.Component, *traffic.Group) {
 			if h.InGroup() {
 				s.Group.Compared, s.Group.Differences = comparer.Differences()
 				s.Group.Replication = replicator.Statistics()
-				// Ask whether the list of files is still awaited before reading it. Otherwise a list that arrives between the two calls would look
-				// like a known, empty list.
+				// The order of these two calls matters. A new host waits for the list of files that the other hosts have. If Missing were called first,
+				// and the list arrived between the calls, the status would wrongly say that the list is known and that no file is missing.
 				s.Group.MissingFilesUnknown = files.AwaitsFileList()
 				s.Group.MissingFiles = files.Missing()
 			}

@@ -39,7 +39,8 @@ func facts(h *component.Host) drift.Facts {
 		drift.Manifests:     maps.All(h.Manifests.Digests()),
 	}
 	if files, known := installedFiles(h); known {
-		// Only the names are compared: directives may contain a host's own address, and each host updates its country database by itself.
+		// Only the names of the files are compared, because their content may rightly differ. An nginx file may contain the host's own address,
+		// and each host updates its country database by itself.
 		names := map[string]string{}
 		for _, name := range files {
 			names[name] = ""
@@ -66,7 +67,7 @@ func installedFiles(h *component.Host) (names []string, known bool) {
 	for _, file := range h.CurrentIncludes() {
 		names = append(names, fmt.Sprintf("nginx file %s/%s", file.Context, file.Name))
 	}
-	if h.CurrentOptions().WhyNoCountryLookup == "" { // this field holds the reason why there is no country database
+	if h.CurrentOptions().WhyNoCountryLookup == "" { // "" means that a country database is installed
 		names = append(names, "country database")
 	}
 	return names, true
@@ -102,9 +103,10 @@ func servedItems(pushed luastate.State, r *compose.Result) iter.Seq2[string, str
 	}
 }
 
-// pushedItems yields a hash for each object that was pushed to the proxy. Values that routes share, such as keys, are combined into
-// one item, because their names may be hashes of secrets. Ports and global settings are left out, because they come from each host's
-// own configuration. It returns false if yield has asked to stop.
+// pushedItems yields a hash for each object that was pushed to the proxy. It returns false if yield has asked to stop.
+//
+// Values that routes share, such as API keys, are combined into one item, because their names may be hashes of secrets. Ports and global
+// settings are left out, because they come from each host's own configuration.
 func pushedItems(pushed luastate.State, providers []*model.Shared, yield func(name, value string) bool) bool {
 	objects := pushed.Objects()
 	// Each host fetches the keys of identity providers at another time. These hashes leave that difference out.
@@ -118,10 +120,10 @@ func pushedItems(pushed luastate.State, providers []*model.Shared, yield func(na
 			if !yield(strings.TrimSpace(kind+" "+name), hashes.hashOf(o)) {
 				return false
 			}
-		case name != "global" && !strings.HasPrefix(name, "port"):
+		case name != "global" && !strings.HasPrefix(name, "port"): // a value that routes share
 			shared = append(shared, hashes.hashOf(o))
 		}
 	}
-	slices.Sort(shared) // the objects are sorted by name, and some names differ between hosts
+	slices.Sort(shared) // Sort by hash. The objects came sorted by name, but some names differ between hosts.
 	return yield("keys, lists or listeners that routes share", strings.Join(slices.Compact(shared), ""))
 }

@@ -43,12 +43,16 @@ type ACME struct {
 // ACMEPreference is the parsed value of an object's ACMEAnnotation.
 type ACMEPreference uint8
 
-// With ACMEUnset, the object has no annotation, so ACME.Domains and ACME.Namespaces decide. ACMEIneffective means that the annotation
-// is invalid, or requests ACME while ACME is off. Like ACMERefused it orders nothing, but the object keeps its existing certificates.
+// The values of ACMEPreference.
 const (
+	// ACMEUnset means that the object has no annotation, so ACME.Domains and ACME.Namespaces decide.
 	ACMEUnset ACMEPreference = iota
+	// ACMEWanted means that the annotation is "true".
 	ACMEWanted
+	// ACMERefused means that the annotation is "false".
 	ACMERefused
+	// ACMEIneffective means that the annotation is invalid, or is "true" while ACME is off. No certificate is ordered, as with ACMERefused.
+	// But unlike with ACMERefused, the object keeps its existing certificates.
 	ACMEIneffective
 )
 
@@ -109,9 +113,11 @@ func (a ACME) NameFor(host model.HostName) (name model.HostName, why string) {
 	return host, ""
 }
 
-// StoredFor returns the keys under which ACME's store may have a certificate for a host: the host's own name, and the wildcard that
-// covers it. The name that NameFor returns comes first. The other one may be left from earlier settings, or from an import.
-// The store keeps its certificates while ACME is off.
+// StoredFor returns the keys under which ACME's store may have a certificate for a host: the host's own name, and the wildcard that covers
+// it. For example, these are shop.example.com and *.example.com. The name that would be ordered with the current settings comes first. A
+// certificate for the other name may remain from earlier settings, or from an import.
+//
+// StoredFor ignores a.On, because the store keeps its certificates while ACME is off.
 func (a ACME) StoredFor(host model.HostName) []snapshot.Key {
 	if host == model.AnyHost {
 		return nil

@@ -13,6 +13,7 @@ type Target struct {
 func ParseTarget(text string) Target {
 	var t Target
 	text, t.Section, _ = strings.Cut(text, "#")
+	// Assume the form "Kind/name" first. If that name contains another slash, it is really "namespace/name".
 	t.Object.Kind, t.Object.Name, _ = strings.Cut(text, "/")
 	if namespace, name, found := strings.Cut(t.Object.Name, "/"); found {
 		t.Object.Namespace = namespace

@@ -32,8 +32,8 @@ type Claim struct {
 	// Object is the version that the claim was read from.
 	Object Object
 	// DependsOnOtherObjects is set if the claim also depends on permissions from other objects, as an HTTPRoute depends on its Gateway.
-	// The previous claim of such an object is never served, because it could rely on a permission that has been withdrawn.
-	// The translator itself makes a new claim from the last good version instead.
+	// For such an object, gateway/compose never falls back to the previous claim, which could rely on a permission that has been withdrawn.
+	// Instead, the translator makes a new claim from the object's last good version.
 	DependsOnOtherObjects bool
 	// Newest is usually nil. Suppose that an edit adds /admin with a login, but also makes the object invalid. The translator may then
 	// make this claim from the earlier version. Newest is the claim of the edited version, and shows that /admin must be protected.
@@ -41,18 +41,19 @@ type Claim struct {
 
 	// ListedClass is the class of an Ingress, if headgate's configuration lists that class in ingressClasses.
 	ListedClass string
-	// Class is the class of an Ingress only if that class has IP addresses of its own. Each such class has its own set of hosts, so the
-	// class is also part of the keys in Hosts.
+	// Class is the class of an Ingress, but only if that class has IP addresses of its own. Otherwise it is "". Each such class has its own
+	// set of hosts, so the class is also part of the keys in Hosts.
 	Class model.ClassName
 
 	// IngressTLS holds the TLS settings of an Ingress.
 	IngressTLS Listener
 	// Hosts is sorted and has no duplicate keys. Either all hosts belong to a Gateway listener, or none does.
 	Hosts []Host
-	// AppRootRedirect is the redirect of the annotation app-root, or nil. It serves exactly "/" of each host, ahead
-	// of the paths of all claims.
+	// AppRootRedirect is the redirect of the annotation app-root, or nil. On each host, it serves exactly the path "/", and takes precedence
+	// over the paths of all claims.
 	AppRootRedirect *Path
-	// UnmatchedFilters are the filters for requests that no path matches, on hosts where this is the oldest claim; may be nil.
+	// UnmatchedFilters are the filters for requests that match no path. They apply on the hosts where this is the oldest claim. The field may
+	// be nil.
 	UnmatchedFilters *Filters
 	// Streams are the TCP and UDP ports that the object wants to have forwarded.
 	Streams []Stream
@@ -70,8 +71,8 @@ type Claim struct {
 	AssumesStringPrefixes bool
 	// OnlyDenyList is set if IPAllowList comes from a deny-list, without an allow-list.
 	OnlyDenyList bool
-	// DenyRulesFingerprint identifies the access rules that only reject some paths, methods or user agents. They have a fingerprint of
-	// their own, because they are no substitute for a login. AccessFingerprint covers them too.
+	// DenyRulesFingerprint identifies the access rules that only reject some paths, methods or user agents. These rules are also part of
+	// AccessFingerprint. They have a separate fingerprint too, because they are too weak to stand in for a login.
 	DenyRulesFingerprint string
 	// AccessFingerprint is a fingerprint of all access control other than IPAllowList, or "" if there is none.
 	// A last good version with a different fingerprint is not served: it might lack a login that the invalid edit has added.
@@ -139,7 +140,7 @@ func CompareAge(a, b *Claim) int {
 		return order
 	}
 	if isGatewayAPI := a.DependsOnOtherObjects; !isGatewayAPI {
-		return b.Meta.Compare(a.Meta.Key) // Descending order, as in ingress-nginx.
+		return b.Meta.Compare(a.Meta.Key) // Ingresses are sorted by namespace and name in descending order, as in ingress-nginx.
 	}
 	// Gateway API requires the ascending order of "namespace/name". The slash matters: "a-b/x" sorts before "a/x".
 	if a.Meta.Namespace != b.Meta.Namespace {

@@ -8,9 +8,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Gateway holds the listeners that a Gateway API Gateway requests. It is part of a Claim, the translated form of a Kubernetes
-// object, and its listeners are opened on the addresses from Claim.Addresses.
-// If the Gateway requests no specific address or pool, and no pool offers an address, they use the edge hosts' own addresses.
+// Gateway holds the listeners that a Gateway API Gateway requests. It is part of a Claim, the translated form of a Kubernetes object. The
+// listeners are opened on the addresses that Claim.Addresses requests. If the Gateway requests no specific address or pool, and no pool
+// offers an address, the listeners use the edge hosts' own addresses.
 type Gateway struct {
 	// Listeners are in the order of precedence.
 	Listeners []PortListener
@@ -26,20 +26,21 @@ type PortListener struct {
 	Port     uint16
 	Protocol ListenerProtocol
 	Host     model.HostName
-	// Certificates are Secrets. A listener of the protocol TLS passes TLS through if both this list and StoredCertificates are empty.
+	// Certificates are the Secrets with the listener's certificates. If both this list and StoredCertificates are empty, a listener with the
+	// protocol TLS does not terminate TLS, but passes it through.
 	Certificates []snapshot.Key
 	// StoredCertificates lists the certificates in the ACME store that may be served for Host, the preferred first. They are alternatives to
 	// Certificates.
 	StoredCertificates []snapshot.Key
-	// ACMEOrderName is the name whose certificate ACME is to provide, or "".
+	// ACMEOrderName is the name for which a certificate must be ordered through ACME, or "" if none is needed.
 	ACMEOrderName model.HostName
-	// HasCertificatePerRoute is set if Host matches many names, such as *.example.com, so
-	// certificates are ordered for the hostnames of the attached routes.
+	// HasCertificatePerRoute is set if Host matches many names, such as *.example.com. ACME certificates are then ordered for the hostnames of
+	// the attached routes.
 	HasCertificatePerRoute bool
 	// OrdersOnlyListedNames restricts those orders to the domains and namespaces in the administrator's ACME settings.
 	OrdersOnlyListedNames bool
-	// FallsBackToStored is set if the listener orders no certificates, not even for its routes. It still falls back to a stored certificate
-	// if its Secrets have no valid certificate for a name.
+	// FallsBackToStored is set if the listener orders no certificates, not even for its routes, but may use those that the ACME store already
+	// has. It uses a stored certificate if its Secrets have no valid certificate for a name.
 	FallsBackToStored bool
 	// ClientCAs configures mutual TLS. It is nil if clients are not asked for a certificate.
 	ClientCAs *ClientAuthorities
@@ -69,7 +70,7 @@ type ClientAuthorities struct {
 
 // Bundle is the ca.crt entry of an object. It has not been validated yet.
 type Bundle struct {
-	From string // "ConfigMap shop/clients"
+	From string // the object, for messages, such as "ConfigMap shop/clients"
 	PEM  string
 }
 
@@ -79,7 +80,7 @@ type Placement struct {
 	// Addresses is then empty, and the status gets the same addresses as the status of an Ingress.
 	Addresses []netip.Addr
 	OnHosts   bool
-	// Pending is set while Addresses are not served, because they have not been written to the status yet.
+	// Pending is set while Addresses have not been written to the Gateway's status yet. They are served only after that.
 	Pending bool
 	// AddressError says why the Gateway does not have the addresses that it asks for.
 	AddressError string
@@ -100,6 +101,6 @@ type ListenerFaults struct {
 	// Certificate and ClientCA describe an unusable reference to a certificate or a CA. NoUsableClientCA is set if no CA bundle is usable.
 	Certificate, ClientCA string
 	NoUsableClientCA      bool
-	// MissingSecret is set if Certificate is about a Secret that does not exist, or has no certificate yet.
+	// MissingSecret names the Secret that the message in Certificate is about, if that Secret does not exist or has no certificate yet.
 	MissingSecret problem.Ref
 }

@@ -12,7 +12,8 @@ import (
 type Listener struct {
 	// TLS has the entries of spec.tls in their original order. Set it with SetTLS.
 	TLS []TLS
-	// UnmatchedTLS has the entries of spec.tls that name none of the object's hosts. Their certificates may still be valid for those hosts.
+	// UnmatchedTLS has the entries of spec.tls that name none of the hosts in the Ingress's rules. Their certificates are still candidates,
+	// because they may be valid for those hosts anyway.
 	UnmatchedTLS []TLS
 	// ClientCertificates is nil if clients are not asked for a certificate.
 	ClientCertificates *ClientCertificates

@@ -9,7 +9,7 @@ import (
 
 // Host holds the paths that one object, such as an Ingress or an HTTPRoute, requests (claims) for a hostname. For example, an Ingress
 // rule for shop.example.com with the paths /cart and /api becomes one Host with two Paths. The package gateway/compose later merges
-// the Hosts of all objects. If an edit makes an object invalid, it keeps serving the previous, "last good" version.
+// the Hosts of all objects. If an edit makes an object invalid, headgate keeps serving the object's previous, "last good" version.
 type Host struct {
 	model.HostKey
 	Paths []Path
@@ -17,14 +17,14 @@ type Host struct {
 	Fallback *Path
 	// Aliases are further names of the host. Within one object, each name appears only once, as a host or as an alias.
 	Aliases []Alias
-	// Policies are the EdgePolicies of the Gateway to whose listener the host belongs.
+	// Policies are the EdgePolicies of the Gateway whose listener serves this host.
 	Policies []PolicyRef
 }
 
 // Alias is an additional hostname that serves all paths of a host. It is ignored if some object uses that name as a regular host.
 type Alias struct {
 	Name model.HostName
-	// Redirect sends clients to the host instead.
+	// Redirect is set if requests for the alias are redirected to the host's main name instead of being served.
 	Redirect bool
 	// Withdrawn is set if the alias exists only in the last good version of the object, and not in the newest version.
 	Withdrawn bool
@@ -38,11 +38,12 @@ type Path struct {
 	Filters  *Filters
 	Settings *Settings
 	Backend  Backend
-	// Variant is set where a rule has several backends: each has a Path of its own, with the same Position and Match.
+	// Variant is set if a rule splits its traffic between several backends by weight. Each backend then has its own Path, with the same
+	// Position and Match, and Variant tells these Paths apart.
 	Variant model.Variant
 	// UnservableReason says why a rule of Gateway API cannot be served as it is written. Its requests get 500.
 	UnservableReason string
-	// AccessFingerprint identifies the access control of a Gateway API rule, whether that access control is valid or not.
+	// AccessFingerprint is a text that changes whenever the access control of a Gateway API rule changes. It also covers invalid settings.
 	AccessFingerprint string
 	// Withdrawn is set by gateway/compose if the path exists only in the last good version of the object, and not in the newest version.
 	Withdrawn bool
@@ -50,7 +51,7 @@ type Path struct {
 	DelegatedPrefixes *model.Prefixes
 }
 
-// Position locates a path within its object. It orders the object's paths, and Object.PathFields turns it into a field name.
+// Position locates a path within its object. It orders the object's paths, and Object.PathFields turns it into a field path for messages.
 // In an Ingress, {Rule: 0, Index: 2} is spec.rules[0].http.paths[2].
 type Position struct {
 	Rule, Index int
@@ -65,7 +66,8 @@ func (p Position) IsFallback() bool { return p.Rule == FallbackRule }
 // Match is the condition on the path of a request. By default Value is a prefix of whole path elements.
 type Match struct {
 	Value string
-	// InvalidReason says why the path is invalid. Value then holds only the start of the path, and requests that start with it get 503.
+	// InvalidReason says why the path is invalid. Value then holds only the start of the invalid path, and all requests with that prefix get
+	// 503.
 	InvalidReason string
 	Exact         bool
 	Regex         bool // Value is a PCRE
@@ -91,14 +93,14 @@ func (m *Match) HasOnlyPlainCharacters() bool {
 
 // Filters respond to a request, or change it, before it reaches the backend. The zero value does nothing.
 type Filters struct {
-	ToHTTPS           Redirect
-	KeepTrailingSlash bool // keep a trailing slash in the redirect to HTTPS
-	RedirectWithPort  bool // include the port in the redirect to HTTPS
+	ToHTTPS           Redirect // when to redirect a request from HTTP to HTTPS
+	KeepTrailingSlash bool     // keep a trailing slash in the redirect to HTTPS
+	RedirectWithPort  bool     // include the port in the redirect to HTTPS
 	// Rewrite applies to matches by regular expression only.
 	Rewrite Rewrite
 	// List has at most one filter of each kind. gateway/compose resolves those that depend on other objects.
 	List []model.Filter
-	// Checks are the filters of List that restrict access to an Ingress.
+	// Checks repeats those filters of List that restrict access to an Ingress.
 	Checks []model.Filter
 	// Policies are the EdgePolicies that the rule or its backend references.
 	Policies []PolicyRef
@@ -110,7 +112,7 @@ type Filters struct {
 	Bytes int
 	// Invalid says why a filter cannot be applied. The requests get 500.
 	Invalid string
-	// UnenforceableReason says why access control that the author asked for cannot be served. The requests get an error.
+	// UnenforceableReason says why headgate cannot enforce the access control that the object asks for. The path then fails closed.
 	UnenforceableReason string
 }
 
@@ -135,9 +137,9 @@ const (
 // Rewrite replaces the path of a request. The zero value leaves it as it is.
 type Rewrite struct {
 	Text string // as the user wrote it, such as "/v1/$2"
-	// Origin is set if Text is a full URL, to which clients are redirected. An example is "https://shop.example:8443".
+	// Origin is the scheme, host and port of Text if Text is a full URL, such as "https://shop.example:8443". Clients are then redirected.
 	Origin string
-	// Parts is the rest of Text, split into literal texts and references to capture groups.
+	// Parts is the part of Text after Origin, split into literal texts and references to capture groups.
 	Parts []model.RewritePart
 }
 

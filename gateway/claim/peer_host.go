@@ -21,7 +21,7 @@ type PeerHostField string
 // RequestHost is the Host of the request, in lower case and without its port.
 const RequestHost PeerHostField = "host"
 
-// The other fields are the same for every request of a route.
+// The remaining variables have the same value for every request of a route.
 const (
 	RouteNamespace PeerHostField = "namespace"
 	RouteName      PeerHostField = "ingress_name"

@@ -16,11 +16,12 @@ type PolicyRef struct {
 	Field    string
 	// Invalid says why the reference cannot be parsed. It is then treated like a reference to a missing policy.
 	Invalid string
-	// Replaces lists the access rules of another gateway product that this policy replaces. The routes fail closed if those rules change.
-	// Key is the zero value if the administrator has dropped the rules without a replacement.
+	// Replaces lists the access rules of another gateway product that this policy replaces. The routes fail closed if those rules change. The
+	// administrator can also drop such rules without a replacement. The embedded Key is then the zero value, and names no policy.
 	Replaces Fingerprints
-	// UnappliedEdit describes an edit to the previous gateway's objects that headgate cannot apply. Such a reference names no policy,
-	// and exists only to make the routes fail closed. If the edit deleted an object, Referrer is that object.
+	// UnappliedEdit is set if, after a migration, somebody edits the old gateway's objects in a way that headgate cannot apply. It describes
+	// that edit. Such a reference names no policy, and exists only to make the routes fail closed. If the edit deleted an object, Referrer is
+	// that object.
 	UnappliedEdit string
 }
 
@@ -28,9 +29,9 @@ type PolicyRef struct {
 type Attached struct {
 	// Policies are in the order in which they were combined.
 	Policies []snapshot.Key
-	// Names has the same policies in the text form of model.Route.Policies.
+	// Names has the same policies as texts, for model.Route.Policies.
 	Names []string
-	// Mentions is like Names, but lists a policy once for every reference to it.
+	// Mentions is like Names, but repeats a policy that is referenced several times, for example by both a Gateway and a rule.
 	Mentions []string
 	// Filters has at most one filter of each kind.
 	Filters []model.Filter
@@ -56,12 +57,13 @@ func (c *Claim) ReferencesPolicies() bool {
 		if len(host.Policies) > 0 {
 			return true
 		}
-		// Only Gateway API rules (DependsOnOtherObjects) can reference policies. The hosts of one route share their
-		// paths, so scan those only once.
+		// Only the paths of a Gateway API route can have policies of their own. DependsOnOtherObjects is set for such a route, because it depends
+		// on its Gateway.
 		if !c.DependsOnOtherObjects || len(host.Paths) == 0 {
 			continue
 		}
-		// Equal addresses of the first elements mean that this host shares the previous host's paths.
+		// The hosts of one route usually share one slice of paths, which needs scanning only once. Two slices are the same if their first
+		// elements have the same address.
 		if i > 0 && len(c.Hosts[i-1].Paths) > 0 && &host.Paths[0] == &c.Hosts[i-1].Paths[0] {
 			continue
 		}

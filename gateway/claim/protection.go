@@ -24,7 +24,7 @@ const (
 // Protects reports whether the path p has an access check. c is the translated form of the path's object, such as an Ingress.
 // Any reference to an EdgePolicy counts as a check, because a check may be added to that policy at any time.
 //
-// The path, its policies and its object each have a string that is a fingerprint of their access checks. It is empty if there are none.
+// Each field named AccessFingerprint is a text that identifies a set of access checks. It is empty if there are no checks.
 func (c *Claim) Protects(p *Path) bool {
 	policiesHaveChecks := p.Filters.AttachedPolicies().AccessFingerprint != ""
 	return len(c.Policies) > 0 || policiesHaveChecks || c.ProtectsItself(p)
@@ -33,14 +33,14 @@ func (c *Claim) Protects(p *Path) bool {
 // ProtectsItself is like Protects, but ignores the policies of the whole object, of its Gateway and of the configuration.
 func (c *Claim) ProtectsItself(p *Path) bool {
 	ruleHasChecks := p.AccessFingerprint != ""
-	// Each of these texts says why some access control cannot be enforced: that of the path, or that of the whole object.
+	// UnenforceableReason is set if the path's access control cannot be enforced, and FailClosedReason if that of the whole object cannot.
 	failsClosed := p.Filters.UnenforceableReason != "" || c.FailClosedReason != ""
 	restrictsClientIPs := c.IPAllowList != nil
 	if ruleHasChecks || failsClosed || restrictsClientIPs {
 		return true
 	}
 	if !p.SkipsLogin() {
-		return c.AccessFingerprint != ""
+		return c.AccessFingerprint != "" // The usual case: the checks of the object apply to all its paths.
 	}
 	// The path is exempt from the login, so only client certificates or another check can still protect it.
 	applies := func(check model.Filter) bool { return !p.isExemptFrom(check) }
@@ -79,12 +79,14 @@ type MatchKey struct {
 	exact, regex, grpc bool
 }
 
-// MatchKeyOf identifies a match across versions of the object. On an Ingress, a path without regex metacharacters keeps its key
-// even if an annotation turns it into a regex.
+// MatchKeyOf returns a key that identifies a match across versions of the object.
+//
+// On an Ingress, an annotation can turn all paths into regexes. A path without regex metacharacters, such as /admin, keeps its key in that
+// case, so that it still counts as the same path.
 func (c *Claim) MatchKeyOf(p *Path) MatchKey {
 	key := MatchKey{value: p.Value, when: p.When.String(), exact: p.Exact, grpc: p.GRPC}
 	if p.Regex {
-		isGatewayAPIRoute := c.DependsOnOtherObjects
+		isGatewayAPIRoute := c.DependsOnOtherObjects // Such a route depends on its Gateway.
 		key.regex = isGatewayAPIRoute || !p.HasOnlyPlainCharacters()
 	}
 	if !key.exact && !key.regex {

@@ -6,23 +6,25 @@ import (
 )
 
 // Reporter is a Reader that also resolves references to other objects and computes the status of its objects, as Gateway API requires.
-// A Reader follows one kind of Kubernetes object through successive snapshots of the cluster, and its Read method translates the
-// objects that have changed. Each Source (such as Ingress or Gateway API) has its own Reader, and at most one may be a Reporter.
+//
+// A Reader translates one family of Kubernetes objects, such as Ingresses or the objects of Gateway API. Its Read method gets each new
+// snapshot of the cluster, and translates the objects that have changed. At most one of the Readers may be a Reporter.
 type Reporter interface {
 	Reader
-	// Named returns the sorted keys of the Secrets and ConfigMaps that the Reporter needs in the snapshot.
+	// Named returns the sorted keys of the Secrets and ConfigMaps that the Reporter's objects refer to, and that the snapshot must contain.
 	Named() (secrets, configMaps []snapshot.Key)
 	// Report computes the statuses. It is called at the end of each build of the routing model.
 	Report(Findings) Report
 	// UseRegexVerdicts tells the Reporter which regular expressions are valid. Only the proxy can check that, because it has PCRE.
 	// It is called before the first Read, and whenever the proxy has validated more regular expressions.
 	UseRegexVerdicts(RegexVerdict)
-	// Inherit takes over the in-memory state of the previous Reader, which may be nil. That is the state which is not saved for restarts.
-	// It is called before the first Read.
+	// Inherit takes over the in-memory state of the previous Reader, which may be nil. This covers the state that is not stored on disk for
+	// restarts. Inherit is called before the first Read.
 	Inherit(Reader)
 }
 
-// RegexVerdict says why a regular expression of a match cannot be run, or returns "". known is false until the proxy has checked it.
+// RegexVerdict looks up whether the proxy can run a regular expression. why gives the reason if it cannot, and is "" otherwise. known is
+// false until the proxy has checked the pattern.
 type RegexVerdict func(pattern string) (why string, known bool)
 
 // Findings are the results of a build, from which a Reporter computes statuses.

@@ -15,6 +15,7 @@ type Restrictions struct {
 // Restricter is implemented by a Source (the translator for one kind of object) whose global access control must also apply to
 // Gateway API routes. For example, a global IP allow-list that is configured for Ingresses also restricts HTTPRoutes.
 type Restricter interface {
-	// Restrictions returns the restrictions for an Ingress class that has its own addresses. The class "" stands for all other routes.
+	// Restrictions returns the restrictions for the routes of one Ingress class. Only a class with its own IP addresses is passed by name. The
+	// class "" stands for all other routes.
 	Restrictions(class model.ClassName) Restrictions
 }

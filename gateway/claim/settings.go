@@ -11,7 +11,7 @@ import (
 // As in nginx, a "peer" is one server of a backend.
 type Settings struct {
 	NoAccessLog bool
-	Trace       *model.RouteTrace
+	Trace       *model.RouteTrace // the route's own settings for distributed tracing
 	// PeerHost is the Host header for the backend. It is empty when it is not set.
 	PeerHost PeerHost
 	// FastCGIIndex is nginx's fastcgi_index, such as "index.php". It is "" when it is not set.
@@ -25,8 +25,8 @@ type Settings struct {
 	Delivery  *model.Delivery // TLS, timeouts, retries and sticky sessions that Lua code enforces
 	// NoIdleTimeout lifts the idle timeout, so that only the timeouts in Delivery, if any, limit the wait for the backend.
 	NoIdleTimeout bool
-	// OwnBuffering is set if the object itself has set Proxying.RequestBuffering, and OwnBuffers if it has set the response buffers.
-	// Otherwise the values are defaults from the configuration, which a policy may override.
+	// OwnBuffering is set if Proxying.RequestBuffering comes from the object itself. OwnBuffers says the same of the settings for response
+	// buffers. Without these flags, the values are defaults from the configuration, which a policy may override.
 	OwnBuffering, OwnBuffers bool
 }
 
@@ -51,7 +51,7 @@ type Proxying struct {
 }
 
 // Balancing configures load balancing and health checking for the endpoints of a Service. A zero or nil field is not set.
-// A route can set the fields from Algorithm to ServiceUpstream. A Service can set all fields except Hash and Cookie.
+// A route can set only the first group of fields, from Algorithm to ServiceUpstream. A Service can set all fields except Hash and Cookie.
 type Balancing struct {
 	Algorithm       model.Algorithm  `json:"Algorithm,omitzero"`
 	Hash            []model.HashPart `json:"Hash,omitzero"`
@@ -96,7 +96,7 @@ type PeerTLS struct {
 	Ciphers         string // validated by model.ParseCiphers; "": not set
 	// WithoutSecret makes the settings take effect even without a Secret.
 	WithoutSecret bool
-	// NameOfHost replaces Name with the hostname of each routing rule, such as shop.example.com.
+	// NameOfHost is set if the name to verify is not Name, but the hostname of each routing rule, such as shop.example.com.
 	NameOfHost bool
 }
 

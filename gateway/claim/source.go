@@ -20,7 +20,7 @@ type Source interface {
 // the cluster, so the Reader must be able to save it and to restore it after a restart of the daemon.
 type Reader interface {
 	// Read calls change for each object that differs from the previous snapshot. The claim of a deleted object is nil.
-	// ownersChanged is true if Owns may now return a different result even for unchanged objects.
+	// ownersChanged is true if the method Owns, below, may return a different result than before, even for unchanged objects.
 	Read(s *snapshot.Snapshot, change func(Key, *Claim)) (ownersChanged bool)
 	// Owns reports whether the object behind the claim c is meant for this gateway, for example because of its Ingress class.
 	// lastGood is the claim of the version that was last served, or nil.
@@ -41,7 +41,7 @@ type Object interface {
 	PathFields(Position) PathFields
 	// TLSFields names the fields of the TLS entry with the given index.
 	TLSFields(index int) TLSFields
-	// Setting says how this object names a setting. name is the equivalent Ingress annotation, without its prefix.
+	// Setting says how this object names a setting. name is the equivalent Ingress annotation without its prefix, such as "upstream-vhost".
 	Setting(name string) Setting
 }
 
@@ -57,9 +57,9 @@ type TLSFields struct {
 	Whole, Secret string
 }
 
-// Setting is how an object spells a setting.
+// Setting says how an object names one of its settings. The examples are those of an Ingress.
 type Setting struct {
-	Name  string // "upstream-vhost"
-	Title string // "annotation nginx.ingress.kubernetes.io/upstream-vhost"
-	Field string // "metadata.annotations[nginx.ingress.kubernetes.io/upstream-vhost]"
+	Name  string // the short name: "upstream-vhost"
+	Title string // the name in messages: "annotation nginx.ingress.kubernetes.io/upstream-vhost"
+	Field string // the field path: "metadata.annotations[nginx.ingress.kubernetes.io/upstream-vhost]"
 }

@@ -8,8 +8,10 @@ import (
 )
 
 // Stream asks for the TCP connections or UDP datagrams of a port to be sent to a backend. It is part of a Claim, which lists everything
-// that one Kubernetes object asks the gateway to serve. For example, port 5432 of a LoadBalancer Service is a Stream with OnAllocated,
-// and a TCPRoute gives a Stream with OnGateway.
+// that one Kubernetes object asks the gateway to serve.
+//
+// The field On says on which addresses the stream is served, and decides which other fields are used. For example, port 5432 of a
+// LoadBalancer Service is a Stream with On set to OnAllocated, and a TCPRoute gives a Stream with OnGateway.
 type Stream struct {
 	// Field is the field path in the Kubernetes object, for error messages.
 	Field     string
@@ -30,7 +32,7 @@ type Stream struct {
 	// With OnGateway, Listener is used instead of Port, and Backends instead of Backend.
 	Listener model.ListenerID
 	Backends []StreamBackend
-	// ServerNames are the SNI hostnames that select this stream on a TLS listener, sorted. See model.ServerNamePatterns.
+	// ServerNames are the SNI hostnames that select this stream on a TLS listener, sorted. They may contain wildcards.
 	ServerNames []model.HostName
 	// Policies are the EdgePolicies of the Gateway to which Listener belongs.
 	Policies []PolicyRef
@@ -58,7 +60,7 @@ const (
 	OnGateway                        // the addresses of a Gateway's listener
 )
 
-// StreamOptions say how the connections of a stream are carried. See model.Stream.
+// StreamOptions say how the connections of a stream are forwarded.
 type StreamOptions struct {
 	AcceptProxy bool  `json:"AcceptProxy"` // expect a PROXY protocol header from the client
 	SendProxy   uint8 `json:"SendProxy"`   // the PROXY protocol version to send to the backend; 0 for none
@@ -99,10 +101,10 @@ type Addresses struct {
 	Status snapshot.AddressStatus
 }
 
-// AddressWish narrows which addresses an object gets. The zero value takes any.
+// AddressWish narrows which addresses an object gets. With the zero value, any address will do.
 type AddressWish struct {
-	Wanted []netip.Addr // at most one of each family
-	Pool   string
+	Wanted []netip.Addr // the specific addresses that the object asks for; at most one of each family
+	Pool   string       // the name of the pool from which the addresses must come
 	// SharingKey lets objects with the same key have the same address, on different ports.
 	SharingKey string
 }

@@ -52,7 +52,7 @@ import (
 type Builder struct {
 	state *core.State
 
-	// The stages of a build. The package comment describes them by the name of their package.
+	// The stages of a build. The package comment describes each under the name of its package, such as attach for the field policies.
 	certs        *certs.Stage
 	upstreams    *upstream.Stage
 	routing      *routing.Stage
@@ -133,19 +133,21 @@ func (b *Builder) Build(s *snapshot.Snapshot, now time.Time) *Result {
 
 // buildHosts rebuilds the virtual hosts that the changes affect. It returns the hosts whose Ingresses or routes may have changed.
 func (b *Builder) buildHosts() []model.HostKey {
-	// Copy the dirty hosts before MarkDependents adds more. It adds those for which only a Service or Secret has changed.
+	// Copy the dirty hosts, which are those that must be built again, before MarkDependents adds more. It adds the hosts for which only a
+	// Service or Secret has changed, and those do not belong in the result.
 	changedHosts := make([]model.HostKey, 0, len(b.state.Inputs.DirtyHosts))
 	changedHosts = slices.AppendSeq(changedHosts, maps.Keys(b.state.Inputs.DirtyHosts))
 	b.routing.MarkDependents()
 	rebuiltGatewayHosts := b.buildDirtyHosts()
 	changedHosts = slices.AppendSeq(changedHosts, rebuiltGatewayHosts)
 
-	// Special TLS settings need a server block of their own in nginx.conf. Special proxy directives, such as buffer sizes, need a location
-	// of their own, called a profile. Each namespace may add only a limited number of both. Only now is it known how many each one wants.
-	// So the two Limit calls mark the hosts that gain or lose a server block or a profile as dirty, and build them again.
+	// Special TLS settings need a server block of their own in nginx.conf. Special proxy directives, such as buffer sizes, need a location of
+	// their own, called a profile. Each namespace may add only a limited number of both. How many each namespace wants is known only after the
+	// hosts are built. So the two Limit calls apply the limits afterwards. They mark the hosts that gain or lose a server block or a profile
+	// as dirty, and call rebuild.
 	rebuild := func() { b.buildDirtyHosts() }
 	b.ingressHosts.LimitServers(rebuild)
-	extraServerBlocks := len(b.ingressHosts.HostTLS().Servers) // Each of them repeats all profiles.
+	extraServerBlocks := len(b.ingressHosts.HostTLS().Servers) // Each server block repeats all profiles, and so makes a profile cost more.
 	b.routing.LimitProfiles(extraServerBlocks, b.units, rebuild)
 	return changedHosts
 }

@@ -19,23 +19,24 @@ func (b *Builder) StoreRegexVerdicts(verdicts map[string]string) {
 
 // RejectProfile records that `nginx -t` rejected a profile, which is a set of proxy settings in nginx.conf such as buffer sizes. The
 // routes that use the profile then return 503 and get the problem ConfigRejected. The call is ignored for the default profile, whose
-// name is "", and if Options.ProfileName is nil.
+// name is "". It is also ignored if the Builder creates no named profiles, which is the case if Options.ProfileName is nil.
 func (b *Builder) RejectProfile(profileName, reason string) {
 	b.RejectProfileOfChanges(profileName, reason)
-	// Mark every unit for rebuilding. A unit is a host of Ingresses, or a Gateway API route.
+	// Mark everything for rebuilding, so that all routes that use the profile are affected. A unit is the smallest part that is rebuilt: one
+	// hostname with all its Ingresses, or one Gateway API route.
 	for u := range b.units {
 		b.state.Inputs.MarkUnit(u)
 	}
 }
 
-// RejectProfileOfChanges is a cheaper RejectProfile that affects only the hosts that are built again anyway. It is for a Builder whose
-// model is not served, such as that of the webhook.
+// RejectProfileOfChanges is a cheaper form of RejectProfile. It triggers no rebuild, so the rejection affects only the hosts that a later
+// change rebuilds. That is enough for a Builder that only validates objects, such as the Builder of the admission webhook.
 func (b *Builder) RejectProfileOfChanges(profileName, reason string) {
 	b.routing.RejectProfileWithoutRebuild(profileName, reason)
 }
 
-// ForbidBackendAddresses updates the addresses that must not be used as backends. It replaces Options.OwnAddresses, APIServers and
-// EdgeAddresses, which can change while the daemon runs.
+// ForbidBackendAddresses updates the addresses that must not be used as backends: those of this host, of the Kubernetes API servers, and of
+// the other edge hosts. They start as Options.OwnAddresses, APIServers and EdgeAddresses, but can change while the daemon runs.
 func (b *Builder) ForbidBackendAddresses(own, apiServers, edge []netip.Addr) {
 	b.placement.RefuseAddresses(own, apiServers, edge)
 }
@@ -43,13 +44,13 @@ func (b *Builder) ForbidBackendAddresses(own, apiServers, edge []netip.Addr) {
 // DenyList returns the addresses that no request is sent to. The pointer changes only when the list does.
 func (b *Builder) DenyList() *reach.DenyList { return b.state.DeniedAddresses }
 
-// RefusePorts replaces the addresses on which this host cannot listen, each with its reason. Listeners that need them serve nothing.
+// RefusePorts sets the addresses on which this host cannot listen, each with its reason. Listeners that need them serve nothing.
 func (b *Builder) RefusePorts(reasons map[netip.AddrPort]string) { b.placement.RefusePorts(reasons) }
 
 // TakenPort describes another program that uses the address of a UDP listener.
 type TakenPort = placement.TakenPort
 
-// ReportTakenUDP replaces the ports of Result.UDPPorts that other programs on this host use. They are reported as problems.
+// ReportTakenUDP sets which ports of Result.UDPPorts other programs on this host are using. The next build reports them as problems.
 func (b *Builder) ReportTakenUDP(taken map[netip.AddrPort]TakenPort) {
 	b.placement.ReportTakenUDP(taken)
 }
@@ -60,7 +61,8 @@ func (b *Builder) SetReachability(table *reach.Table, nodeProblems []reach.Probl
 	return b.upstreams.SetReachability(table, nodeProblems)
 }
 
-// UseDirectVerdicts sets which ports the hosts can serve with direct server return. The map must not change afterwards.
+// UseDirectVerdicts sets, for each forwarded port, whether all edge hosts can serve it with direct server return. With direct server
+// return, pods respond to clients without passing through an edge host. The caller must not change the map afterwards.
 func (b *Builder) UseDirectVerdicts(verdicts map[forward.Key]forward.Verdict) {
 	b.streams.UseDirectVerdicts(verdicts)
 }

@@ -27,5 +27,5 @@ func ApplyProxySettings(profile *model.Profile, settings *claim.Proxying) {
 	routing.ApplyToProfile(profile, settings)
 }
 
-// ReadsSecretType reports whether Secrets of a type are read from a cluster.
+// ReadsSecretType reports whether headgate reads Secrets of this type from a cluster. It reads the types kubernetes.io/tls and Opaque.
 func ReadsSecretType(name string) bool { return core.ReadsSecretType(name) }

@@ -22,8 +22,8 @@ type PersistentState struct {
 	// BackendSecrets holds the last good version of every Secret that is referenced for TLS to backends. Valid Secrets are included, so that
 	// routes do not return 503 if a Secret cannot be read when the daemon starts.
 	BackendSecrets []*LastGoodSecret `json:"PeerSecrets"`
-	// Certificates holds the last good version of each invalid Secret that a Gateway listener uses. The listener's status must keep
-	// reporting that the old certificate is served.
+	// Certificates holds the last good version of each invalid Secret that a Gateway listener uses. It is stored so that, after a restart, the
+	// listener's status still reports that the old certificate is served.
 	Certificates []*LastGoodSecret `json:"Certificates,omitempty"`
 	// Leases records the IP addresses assigned to each object, oldest object first. It keeps an address stable if no object status
 	// records the address, or if its pool has been deleted.
@@ -56,7 +56,8 @@ func (s PersistentState) Equal(other PersistentState) bool {
 // A Builder turns snapshots of the Kubernetes objects into the proxy's configuration. Each of its stages keeps a part of the state:
 // intake has the Ingresses and routes, upstreams the Services, certs the Secrets, policies the EdgePolicies, and placement the addresses.
 func (b *Builder) PersistentState() PersistentState {
-	// These three lists are cached, because computing them visits all Services, Secrets and policies. Build drops the cache when needed.
+	// The last good Services, Secrets and EdgePolicies are cached, because computing them visits all such objects. Build drops the cache when
+	// needed.
 	if b.lastGoodCache == nil {
 		b.lastGoodCache = &PersistentState{Services: b.upstreams.LastGoodServices(), BackendSecrets: b.certs.LastGoodBackendSecrets()}
 		b.lastGoodCache.EdgePolicies = b.policies.LastGoodVersions()

@@ -8,11 +8,12 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// references caches the parts of a Result that are expensive to compute, because that visits all objects. They do not depend on
-// endpoints, so a build in which only pods have changed reuses the previous value.
+// references lists the Secrets, ConfigMaps and other things that the served objects refer to. Computing these lists visits all objects,
+// which is expensive. The lists do not depend on endpoints, so a build in which only pods have changed reuses the previous value.
 type references struct {
-	// peerSecrets are the Secrets that routes, policies and BGP peers need. certificateSecrets are other Secrets with certificates.
-	peerSecrets        []snapshot.Key
+	// routeAndBGPSecrets are the Secrets that routes, policies and BGP peers need.
+	routeAndBGPSecrets []snapshot.Key
+	// certificateSecrets are the remaining Secrets with TLS certificates that the daemon must fetch by name.
 	certificateSecrets []snapshot.Key
 	configMaps         []snapshot.Key
 	unknownRegexes     []string         // patterns that the proxy has not validated yet
@@ -28,13 +29,14 @@ func (b *Builder) listReferences() *references {
 	b.intake.EvictUnusedRegexVerdicts()
 	b.routing.ForgetUnused()
 	r := &references{
-		peerSecrets:        b.referencedSecrets(),
+		routeAndBGPSecrets: b.referencedSecrets(),
 		certificateSecrets: b.routing.CertificateSecrets(),
 		configMaps:         b.routing.ConfigMaps(),
 		unknownRegexes:     b.intake.UnknownRegexes(),
 		loginDomains:       b.policies.LoginDomains(),
 	}
-	// An object is held back until the proxy has validated its regular expressions. It may need a Secret that looks unused until then.
+	// Drop the cached Secrets only if no regular expression awaits validation. An object is not served until the proxy has validated its
+	// regular expressions. During that wait, a Secret that the object needs would look unused.
 	if len(r.unknownRegexes) == 0 {
 		b.certs.ForgetUnused()
 	}

@@ -52,7 +52,8 @@ type Result struct {
 	DirectReturn DirectReturn
 	// RefusedPorts lists the ports that a listener needs but this host cannot open, with the reason given to Builder.RefusePorts.
 	RefusedPorts map[netip.AddrPort]string
-	// ForwardedTCPPorts lists the ports of TCP listeners on the edge hosts' own addresses. The daemon may refuse these ports too.
+	// ForwardedTCPPorts lists the ports of TCP listeners on the edge hosts' own addresses. If this host cannot use such a port, the daemon
+	// passes it to Builder.RefusePorts too.
 	ForwardedTCPPorts []netip.AddrPort
 	// UDPPorts lists the ports of UDP listeners on the edge hosts' own addresses.
 	UDPPorts []netip.AddrPort
@@ -85,9 +86,8 @@ type Result struct {
 	NextCertificateChange time.Time
 	// ConfigMaps lists the ConfigMaps that objects reference, sorted. The daemon does not need to read any others.
 	ConfigMaps []snapshot.Key
-	// UnvalidatedRegexes lists the patterns that the proxy must validate, sorted. Until
-	// Builder.StoreRegexVerdicts gets the result, the last good
-	// version of an affected object is served. If there is none, its routes return 503.
+	// UnvalidatedRegexes lists the patterns that the proxy must validate, sorted. Until Builder.StoreRegexVerdicts gets the result, the last
+	// good version of an affected object is served. If there is none, its routes return 503.
 	UnvalidatedRegexes []string
 }
 
@@ -110,7 +110,8 @@ func (r *Result) IsShadowed(o problem.Object) bool {
 func (r *Result) ServiceReports() []reach.ServiceReport {
 	reports := make([]reach.ServiceReport, 0, r.Backends.Len())
 	for b := range r.Backends.All() {
-		// With several clusters, an upstream has a backend in each. Leave out the further clusters if the upstream may not use them.
+		// With several clusters, an upstream has one backend in each cluster. HomeOnlyReason is set if the upstream must stay in the primary
+		// cluster. Its backends in the other clusters are then left out.
 		isInPrimaryCluster := b.Cluster == ""
 		mayUseOtherClusters := b.HomeOnlyReason == ""
 		if isInPrimaryCluster || mayUseOtherClusters {
@@ -120,7 +121,8 @@ func (r *Result) ServiceReports() []reach.ServiceReport {
 	return reports
 }
 
-// collectResult assembles the Result from the output of all stages.
+// collectResult assembles the Result. The fields of the Builder, such as placement, routing and certs, are the stages of the build, and
+// each contributes its own output.
 func (b *Builder) collectResult(s *snapshot.Snapshot) *Result {
 	streams, streamsWithoutEndpoints := b.streams.Streams()
 	m := &model.Model{Streams: streams, HostTLS: b.ingressHosts.HostTLS()}
@@ -133,7 +135,8 @@ func (b *Builder) collectResult(s *snapshot.Snapshot) *Result {
 	b.certs.AddTo(m)
 
 	direct := b.streams.PlanDirectReturn()
-	const buildStep, allObjects = "faults", "" // Set replaces the problems that were last stored under these two keys
+	// AllProblems groups the problems by the build step that found them, and by object. Replace those about unreadable inputs.
+	const buildStep, allObjects = "faults", ""
 	b.state.AllProblems.Set(buildStep, allObjects, faultProblems(s.Faults))
 	// Where headgate lacks the permission to read a Secret, say that instead of "missing".
 	problems := problem.ExplainForbiddenSecrets(b.state.AllProblems.List(), s.SecretGrants)
@@ -161,7 +164,7 @@ func (b *Builder) collectResult(s *snapshot.Snapshot) *Result {
 		HealthChecks:            b.upstreams.HealthChecks(),
 		Backends:                b.upstreams.Backends(),
 		Reachability:            b.upstreams.Reachability,
-		BackendSecrets:          collection.Union(b.references.peerSecrets, secrets),
+		BackendSecrets:          collection.Union(b.references.routeAndBGPSecrets, secrets),
 		CertificateSecrets:      b.references.certificateSecrets,
 		CertificateOrders:       b.state.CertificateOrders.Sorted,
 		NextCertificateChange:   b.certs.NextChange(),

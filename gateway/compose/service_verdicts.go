@@ -11,10 +11,12 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// ServicePaths lists the network paths that the daemon probes to find Services that a NetworkPolicy or firewall blocks. Such rules depend
-// on the source address, so a Service can have several paths. For example, nginx connects to it from the host's own address, while the
-// kernel forwards the connections that arrive on a virtual IP (VIP). A path names that VIP, or has the zero address for the host's own.
-// vips are the configured VIPs.
+// ServicePaths lists the network paths that the daemon probes to find Services that a NetworkPolicy or firewall blocks. vips are the
+// configured VIPs.
+//
+// Such rules depend on the source address of a connection, so a Service can have several paths. For example, nginx connects to it from the
+// host's own address, while the kernel forwards the connections that arrive on a VIP. In the second case, the path's field VIP has that
+// VIP. In the first case, the field has the zero address.
 func (r *Result) ServicePaths(vips []netip.Addr) []reach.ServicePath {
 	// Collect, for each upstream, the VIPs through which TCP and UDP streams reach it.
 	vipsByUpstream := map[model.UpstreamID][]netip.Addr{}
@@ -27,10 +29,10 @@ func (r *Result) ServicePaths(vips []netip.Addr) []reach.ServicePath {
 	paths := make([]reach.ServicePath, 0, r.Backends.Len())
 	for backend := range r.Backends.All() {
 		isInOtherCluster := backend.Cluster != ""
-		if isInOtherCluster || !backend.ProbesByTCP() {
+		if isInOtherCluster || !backend.ProbesByTCP() { // Only TCP ports in the primary cluster are probed.
 			continue
 		}
-		// Skip an upstream whose traffic goes to the Service's ClusterIP, with the pods only as fallbacks.
+		// Skip an upstream whose traffic goes to the Service's ClusterIP. Its pods are only a reserve, in case the ClusterIP fails.
 		if r.Model.UpstreamNamed(backend.Upstream).Reserve {
 			continue
 		}
@@ -53,10 +55,11 @@ func (r *Result) pathVIPs(stream *model.Stream, vips []netip.Addr) []netip.Addr 
 	if r.DirectReturn.Serves(forward.KeyOf(stream)) {
 		return nil // With direct server return, the pods see the client IP, from which we cannot probe.
 	}
-	var hostsOwnAddress netip.Addr
+	var hostsOwnAddress netip.Addr // The zero address stands for the host's own address.
 	if r.connectsFromHostAddress(stream) {
 		return []netip.Addr{hostsOwnAddress}
 	}
+	// A stream on one specific VIP has only the path through that VIP. An address from a pool is a VIP too.
 	address := stream.Address.Addr()
 	_, isFromAddressPool := slices.BinarySearchFunc(r.Model.ServiceAddresses, address, func(a model.ServiceAddress, b netip.Addr) int {
 		return a.Address.Compare(b)
@@ -82,7 +85,7 @@ func (r *Result) connectsFromHostAddress(stream *model.Stream) bool {
 }
 
 // WithServiceVerdicts returns a copy of the result with a problem for each Service whose probes fail. The problem is only a warning if
-// the pods do not respond but are not known to be blocked.
+// the pods do not respond but are not known to be blocked. failing has the results of the failed probes.
 func (r *Result) WithServiceVerdicts(failing []reach.ServiceVerdict, objects *snapshot.Snapshot) *Result {
 	if len(failing) == 0 {
 		return r

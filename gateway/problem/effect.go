@@ -21,8 +21,8 @@ func (e Effect) String() string {
 	return [...]string{"served", "last good", "left out", "no backend", "refused"}[e]
 }
 
-// defaultEffect returns the effect that an error has unless the reporting code overrides it. An unlisted reason gives Refused, the
-// most severe effect, so that `headgate check` never hides a new kind of error.
+// defaultEffect returns the effect of an error with this reason, unless the reporting code overrides it. A reason that is not listed here
+// gives Refused, the most severe effect, so that `headgate check` never hides a new kind of error.
 func (r Reason) defaultEffect() Effect {
 	switch r {
 	case BackendNotFound, PortNotFound, InvalidBackend, InvalidExternalName, UnresolvedExternalName, AddressRefused, PodsUnreachable,
@@ -41,7 +41,7 @@ func (r Reason) defaultEffect() Effect {
 // Outcome is a predefined pair of an Effect and the phrase that describes it in a message.
 type Outcome uint8
 
-// The common outcomes; see describe for their meanings. "Closed" means that requests are rejected (fail closed).
+// The common outcomes. The method describe, below, gives the effect and the wording of each. "Closed" means that requests are rejected.
 const (
 	PathsClosed Outcome = iota
 	ObjectClosed

@@ -14,8 +14,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Problem says what is wrong with an object. It becomes an Event, a line of
-// "headgate status" and a metric.
+// Problem says what is wrong with an object. It becomes an Event, a line of "headgate status" and a metric.
 type Problem struct {
 	Object Object `json:"Object"`
 	// Field is the place within the object, such as "spec.rules[0].http.paths[1].path", or "" for the
@@ -29,7 +28,7 @@ type Problem struct {
 	Warning bool `json:"Warning"`
 	// Effect is what happens to traffic until the problem is fixed. For example, the last valid version of the object is served.
 	Effect Effect `json:"Effect"`
-	// Consequence is the end of Message that puts the effect into words, such as "; until then the paths return 503". It may be empty.
+	// Consequence repeats the last part of Message, which describes the Effect, such as "; until then the paths return 503". It may be empty.
 	Consequence string `json:"Consequence"`
 	// Missing is the referenced object that does not exist, or has no usable content yet. It is zero for all other problems.
 	Missing Ref `json:"Missing"`
@@ -127,8 +126,8 @@ func Text(field, message string) string {
 	return field + ": " + message
 }
 
-// StartsWithField reports whether a message begins with the name of the field. For a map entry such as "metadata.annotations[a/b]", it
-// looks for the key, as in "annotation a/b is unknown".
+// StartsWithField reports whether a message begins with the name of the field. The name of a map entry is its key. For example, the message
+// "annotation a/b is unknown" starts with the field "metadata.annotations[a/b]".
 func StartsWithField(message, field string) bool {
 	if m := mapEntry.FindStringSubmatch(field); m != nil {
 		field = m[1]

@@ -16,11 +16,13 @@ import (
 // because root switches to the socket's owner before it connects (see Dial).
 const userHeader = "X-Headgate-User"
 
+// These are the keys of context values: the client's connection on the server's side, and the name that OnBehalfOf has set.
 type (
 	connectionKey struct{}
 	behalfKey     struct{}
 )
 
+// withConnection stores a client's connection in the context of its requests, so that peerCredentials can find it.
 func withConnection(ctx context.Context, c net.Conn) context.Context {
 	return context.WithValue(ctx, connectionKey{}, c)
 }
@@ -69,6 +71,7 @@ func FromOwner(r *http.Request) bool {
 	return peer.Uid == 0 || int(peer.Uid) == os.Geteuid()
 }
 
+// peerCredentials asks the kernel for the user and the PID of the process that has sent a request. It returns nil if they are unknown.
 func peerCredentials(ctx context.Context) (peer *unix.Ucred) {
 	conn, ok := ctx.Value(connectionKey{}).(*net.UnixConn)
 	if !ok {

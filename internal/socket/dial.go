@@ -27,15 +27,16 @@ func Dial(ctx context.Context, path string) (net.Conn, error) {
 	}
 	results := make(chan dialResult)
 	go func() {
-		// The thread is never unlocked, so Go does not reuse it with its changed groups.
+		// Linux keeps user and group IDs for each thread, so change them on a dedicated thread. The goroutine never unlocks the thread. Go
+		// therefore discards the thread afterwards, instead of reusing it with the changed groups.
 		runtime.LockOSThread()
 		var result dialResult
 		result.err = switchThreadTo(owner)
 		if result.err == nil {
 			result.conn, result.err = new(net.Dialer).DialContext(ctx, "unix", path)
 		}
-		// Switch back to root, because the thread lives on for a moment, or forever if it is the main thread.
-		// Calls that apply to all threads, such as syscall.Setregid, crash the process if one thread lacks the permission.
+		// Make the thread root again, because it lives on for a moment, or forever if it is the main thread. In that time, the program may make a
+		// call that applies to all threads, such as syscall.Setregid. Go crashes if one thread lacks the permission for such a call.
 		_, _, _ = unix.RawSyscall(unix.SYS_SETRESUID, unchanged, 0, unchanged) // allowed, because the saved UID is still 0
 		results <- result
 	}()

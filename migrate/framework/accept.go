@@ -2,9 +2,9 @@ package framework
 
 import "headgate/migrate/report"
 
-// A finding reports something that the migration could not convert exactly. Its field "at" is the position in the input object. Its
-// level is Closed if the affected routes reject all requests, Different if they behave differently, or Alike for a mere note.
-// Closed and Different findings have a cause ID, which the user can pass to --accept after reviewing them.
+// A finding reports something that the migration could not convert exactly. f.field is the field of the input object that it is about. Its
+// level is Closed if the affected routes reject all requests, Different if they behave differently, or Alike for a mere note. Closed and
+// Different findings have a cause ID, which the user can pass to --accept after reviewing them.
 
 func (f *finding) needsUserReview() bool {
 	return f.level == report.Closed || f.level == report.Different
@@ -21,14 +21,17 @@ func (f *finding) causeIDs() (underOwnObject, underOtherObject string) {
 	return report.CauseID(positionWithoutName, cause), report.CauseID(positionWithName, cause)
 }
 
-// reviewedValue returns the input that the user must review before accepting a finding that makes routes fail closed. It is part of
-// the ID, because two values can have the same message: one snippet with "if" only sets a header, and another returns 403.
+// reviewedValue returns the input value that the user must review before accepting a finding of level Closed. The value is part of the
+// cause ID, because very different values can give the same message. For example, one snippet with "if" only sets a header, and another
+// returns 403. Accepting the first snippet must not accept the second one too.
+//
 // The result is compact JSON, or "" if the ID must not depend on the value.
 func (f *finding) reviewedValue() string {
 	switch {
-	case f.level != report.Closed, f.field.object.Kind == "Secret": // The content of a Secret must not go into an ID.
+	case f.level != report.Closed, f.field.object.Kind == "Secret": // Only Closed findings need the value, and a Secret's must never be used.
 		return ""
-	case f.field.path == "metadata.name": // the finding is about where the object comes from, such as a kustomization that does not build
+	// A finding on the name is not about any value. It concerns where the object comes from, such as a kustomization that does not build.
+	case f.field.path == "metadata.name":
 		return ""
 	case f.field.path == "": // For a whole object, use only its spec, because metadata and status change all the time.
 		return report.CompactJSON(f.field.Key("spec").value)
@@ -61,7 +64,8 @@ func (in *Input) setAccepted(causes report.Accepted) {
 	}
 }
 
-// withCause adds the cause ID, or the remark that it was accepted, to a finding that the report lists under the given object.
+// withCause completes shown, the report's form of a finding that is listed under the given object. It adds the cause ID, or says in the
+// message that the user has accepted the finding.
 func (f *finding) withCause(shown report.Finding, listedUnder *Object) report.Finding {
 	switch {
 	case f.acceptedAs != "":

@@ -26,13 +26,14 @@ const wholeObjectPath = "metadata.name"
 // annotations on backend Services to From, so that an unconverted konghq.com/plugins on a Service, for example, closes its rules.
 func (c *Conversion) checkRules(r *Route) {
 	for _, rule := range r.Rules {
-		// Choose the field for the findings below; Field.FailClosed adds a finding of level Closed. A rule's first From is the rule in the input.
-		// If that lies in the route's source object, only this rule needs to be closed. Otherwise close the whole object.
+		// Choose the input field to which the findings below are attached. rule.From[0] is the original rule in the input. If the original rule
+		// is part of the route's source object, a finding on its backendRefs closes only this rule. Otherwise, attach the findings to the source
+		// object as a whole, which closes all its rules.
 		findingField := r.Source.Get(wholeObjectPath)
 		if len(rule.From) > 0 && rule.From[0].object == r.Source {
 			findingField = rule.From[0].Key("backendRefs")
 		}
-		// Extensions are the rule's product-specific filters. Source.convertedPaths holds the paths of the fields that a converter has read.
+		// Extensions are the rule's product-specific filters. A filter that no converter has read is missing from convertedPaths.
 		for _, e := range rule.Extensions {
 			if !r.Source.convertedPaths[e.Field.path] {
 				e.Field.FailClosed("the filter %s %s is not converted, and may restrict access", e.Kind, e.Name)
@@ -85,7 +86,8 @@ func (r *Rule) fields() []Field { return append(slices.Clone(r.From), fieldsOf(r
 
 func (g *Gateway) fields() []Field { return append(slices.Clone(g.From), fieldsOf(g.Policies)...) }
 
-// findingsAffecting returns the findings on the fields, on their children and parents, and on their objects as a whole.
+// findingsAffecting returns the findings that concern any of the input fields. A finding concerns a field if it is attached to the field
+// itself, to a field inside or around it, or to the field's object as a whole.
 func findingsAffecting(fields []Field) (all []*finding) {
 	for _, from := range fields {
 		if from.object == nil {
@@ -162,6 +164,7 @@ func (c *Conversion) reviewInput(used map[*Object]bool) {
 		isCustomRoute := isCustom && kind.DefinesRoutes
 		isCustomSetting := isCustom && !kind.DefinesRoutes // such as a policy or a middleware
 		isStandardRoute := isOwned && o.Kind != "Gateway" && o.Kind != "ListenerSet"
+		// An object that matches neither case has nothing to do with this product's routes.
 		switch {
 		case isCustomSetting && !used[o] && !o.Touched(): // Touched means that a field was read or has a finding.
 			o.Note("no route uses it, so it is not converted")
@@ -183,7 +186,8 @@ func (c *Conversion) reportSourcesWithoutRoutes(used map[*Object]bool) {
 		}
 		c.addToVerdict(o, o.findings)
 		v := c.Verdicts[o]
-		// An object needs no further explanation if it contributes to another object's route, or if a note already says why it has none.
+		// Report the object as not served, with two exceptions. It may contribute to another object's route, or one of its notes may already
+		// explain why it has no route.
 		hasOnlyNotes := len(o.findings) > 0 && v.Verdict == report.Alike
 		if !used[o] && !hasOnlyNotes {
 			v.AddFindings(report.Finding{Level: report.NotServed, Message: "no route is made from it"})
@@ -206,7 +210,7 @@ func isSourceOfAnyRule(field Field, routes []*Route) bool {
 	return false
 }
 
-// closeRules closes the rules of r that a closing finding applies to. siblings are all routes that were made from the same source.
+// closeRules closes each rule of r that a finding of level Closed applies to. siblings are all routes that were made from the same source.
 // Suppose that an Ingress with two hosts becomes two routes. A finding on one of its paths closes only the rule that was made from that
 // path, in whichever route it is. A finding on a field from which no rule was made closes both routes completely.
 func (c *Conversion) closeRules(r *Route, siblings []*Route) {
@@ -250,8 +254,9 @@ func (r *run) addToVerdict(source *Object, findings []*finding) {
 	r.Verdicts[source].AddFindings(shown...)
 }
 
-// toReport converts a finding for the report. The subject names the finding's object, unless the finding is listed under that object.
-// withCause adds the ID by which the user can accept the finding with --accept.
+// toReport converts a finding for the report, which lists it under the object listedUnder. The Subject is only the field's path if the
+// field belongs to that object. Otherwise the Subject also names the field's object. withCause adds the ID by which the user can accept the
+// finding with --accept.
 func (f *finding) toReport(listedUnder *Object) report.Finding {
 	at := f.field
 	if at.path == wholeObjectPath {

@@ -38,7 +38,8 @@ func (c *Conversion) RequestSetting(from Field, key string, values ...string) {
 	}
 }
 
-// applySettings applies the requested settings. It retries as long as it makes progress, because some keys are valid only after others.
+// applySettings writes the requested settings into headgate.yaml. Some keys are valid only after other keys have been set. So the loop
+// tries the rejected requests again, until a pass accepts none of them.
 func (c *Conversion) applySettings() {
 	for previousCount := 0; previousCount != len(c.pendingSettings); {
 		previousCount = len(c.pendingSettings)
@@ -69,7 +70,8 @@ func (c *Conversion) changeOf(namespace, name string) *ServiceChange {
 	return c.Services[key]
 }
 
-// AnnotateService requests an annotation on a Service. The migration plan gets a kubectl command for it. The first value wins.
+// AnnotateService requests an annotation on a Service. The migration plan gets a kubectl command for it. If two requests conflict, the
+// first value wins, and the input field of the second gets a warning.
 func (c *Conversion) AnnotateService(from Field, namespace, name, annotation, value string) {
 	annotations := c.changeOf(namespace, name).Annotations
 	annotations[annotation] = cmp.Or(annotations[annotation], value)
@@ -79,7 +81,7 @@ func (c *Conversion) AnnotateService(from Field, namespace, name, annotation, va
 	}
 }
 
-// RequestAppProtocol requests an appProtocol for a Service's port. The migration plan gets a kubectl command for it. The first value wins.
+// RequestAppProtocol requests an appProtocol for a Service's port, in the same way as AnnotateService requests an annotation.
 func (c *Conversion) RequestAppProtocol(from Field, namespace, name string, port int, protocol string) {
 	protocolsByPort := c.changeOf(namespace, name).AppProtocols
 	protocolsByPort[port] = cmp.Or(protocolsByPort[port], protocol)
@@ -88,8 +90,10 @@ func (c *Conversion) RequestAppProtocol(from Field, namespace, name string, port
 	}
 }
 
-// Value is one line in an entry of a new Secret. It has one of three forms: a reference to an entry of an existing Secret (Namespace,
-// Secret and Key), a public Text, or a confidential Hidden text, which is redacted in the report.
+// Value is one line in an entry of a new Secret. It has one of three forms:
+//   - Secret and Key refer to an entry of an existing Secret. Namespace defaults to that of the new Secret.
+//   - Text is a literal text that is public.
+//   - Hidden is a literal text that is confidential, and is redacted in the report.
 type Value struct{ Namespace, Secret, Key, Text, Hidden string }
 
 // Secret is a new Secret that the converted objects need.
@@ -99,8 +103,8 @@ type Secret struct {
 	Keys map[string][]Value // the lines of each entry, by key
 }
 
-// RequestSecret requests a new Secret, and returns its name. The name always gets a suffix: the migration does not list the existing
-// Secrets, so it cannot tell whether the plain name is free.
+// RequestSecret requests a new Secret, and returns its name. The name always gets the suffix "-headgate". The migration does not list the
+// existing Secrets, so it cannot tell whether the plain name is free.
 func (c *Conversion) RequestSecret(from Field, namespace, name string, keys map[string][]Value) string {
 	for _, values := range keys {
 		for _, v := range values {

@@ -76,8 +76,8 @@ func (c *Check) appliesToGateway(g *Gateway) bool {
 	return slices.ContainsFunc(listeners, func(l gatewayv1.Listener) bool { return slices.Contains(c.Ports, int(l.Port)) })
 }
 
-// requireReview adds a finding about the installation as a whole. A finding is an entry in the migration report, and at is
-// the input field that caused it. This finding does not change how the report rates any route, but it changes the exit code.
+// requireReview adds a finding, which is an entry in the migration report, about the installation as a whole. at is the input field that
+// caused it. The finding does not affect the result of any route, but it changes the exit code of `headgate migrate`.
 func (c *Conversion) requireReview(at Field, format string, args ...any) {
 	added := &finding{field: at, level: report.Different, message: fmt.Sprintf(format, args...)}
 	if at.object != nil {
@@ -103,7 +103,7 @@ func closesRoutes(fields ...Field) bool {
 // gatewayCheck records how completely a Check protects one Gateway.
 type gatewayCheck struct {
 	*Check
-	// sourcesWithoutCheck are the objects with a rule that reaches a backend without the check.
+	// sourcesWithoutCheck are the input objects, such as Ingresses, with a rule that reaches a backend without passing the check.
 	sourcesWithoutCheck []*Object
 	// coversAllHosts is set if the Gateway applies the check to all its hosts.
 	coversAllHosts bool
@@ -112,7 +112,7 @@ type gatewayCheck struct {
 // reachesBackend reports whether the rule forwards requests, as opposed to rejecting or redirecting all of them.
 func (r *Rule) reachesBackend() bool { return !r.closed && len(r.BackendRefs) > 0 }
 
-// sourcesWithout returns the objects with a rule that reaches a backend without the check.
+// sourcesWithout returns the input objects with a rule that reaches a backend without passing the check.
 func (g *Gateway) sourcesWithout(check *Check) (sources []*Object) {
 	for _, r := range g.routes {
 		bypassesCheck := func(rule *Rule) bool {
@@ -148,7 +148,7 @@ type policyAttachment struct {
 // attachChecksToGateways moves the checks of each installation to its Gateways, and closes the Gateways whose checks cannot be
 // converted. It runs after the routes have been converted, when it is known which rules are closed.
 func (c *Conversion) attachChecksToGateways() {
-	attachments := map[policyAttachment][]string{} // each with the hosts that are exempt from the policy
+	attachments := map[policyAttachment][]string{} // The value lists the hosts that are exempt from the policy on that Gateway.
 	for _, installation := range c.ownInstallations {
 		for _, g := range installation.Gateways {
 			// Close the Gateway if its own settings, or settings that affect all routes, may restrict access and were not converted.
@@ -187,7 +187,7 @@ func (c *Conversion) moveCheckToGateway(g *Gateway, check *Check, attachments ma
 // its routes, so the hosts of routes that did not have the check must be exempt.
 func (c *Conversion) attachCheck(g *Gateway, check *Check) (exempt []string, attached bool) {
 	exempt = g.hostsToExempt(check)
-	if why := g.whyCannotAttach(exempt); why != "" {
+	if why := g.whyCannotAttach(exempt); why != "" { // The routes then keep their own references to the policy.
 		c.deferGatewayWarning(g, check.From, "it cannot be attached to Gateway %s/%s, because %s; "+
 			"each route that you add later must name the EdgePolicy %s itself", g.Namespace, g.Name, why, check.Policy.Name)
 		return nil, false
@@ -223,8 +223,9 @@ func (g *Gateway) whyCannotAttach(exempt []string) string {
 
 // hostsToExempt returns the hosts on which a rule lacks the check.
 func (g *Gateway) hostsToExempt(check *Check) (hosts []string) {
-	// A rule without a backend is typically the redirect from HTTP to HTTPS, which often lacks the check. It needs no exemption from an
-	// IP allow-list, because its target rejects the same clients. It does from a login, which would ask for the password over plain HTTP.
+	// A rule without a backend is typically the redirect from HTTP to HTTPS, which often lacks the check. If the check is an IP allow-list,
+	// the redirect needs no exemption, because the HTTPS route would reject the same clients anyway. If the check is a login, the redirect
+	// must be exempt. Otherwise clients would be asked for their password over plain HTTP.
 	checksOnlyClientIPs := len(check.Policy.Spec) == 1 && check.Policy.Spec["clients"] != nil
 	for _, r := range g.routes {
 		for _, rule := range r.Rules {
@@ -235,7 +236,7 @@ func (g *Gateway) hostsToExempt(check *Check) (hosts []string) {
 			switch {
 			case hasNoBackend && checksOnlyClientIPs:
 				continue
-			case hasNoBackend && len(r.Hostnames) == 0: // the redirect of a whole port
+			case hasNoBackend && len(r.Hostnames) == 0: // The rule redirects a whole port, so it applies to all hosts of the other routes.
 				hosts = append(hosts, g.servedHosts()...)
 			default:
 				hosts = append(hosts, g.hostsOf(r)...)
@@ -282,8 +283,8 @@ func (g *Gateway) servedHosts() (hosts []string) {
 	return slices.Compact(hosts)
 }
 
-// refuseNewHosts handles a check that cannot be attached to a Gateway. It makes the Gateway return 403 for unknown hosts, because a
-// route that is added later would otherwise be public.
+// refuseNewHosts handles a check that has no usable EdgePolicy. It makes the Gateway return 403 for all hosts that have no route yet,
+// because a route that is added later would lack the check, and would be public.
 func (c *Conversion) refuseNewHosts(g *Gateway, check *Check) {
 	anyRuleReachesBackend := slices.ContainsFunc(g.routes, func(r *Route) bool {
 		return slices.ContainsFunc(r.Rules, (*Rule).reachesBackend)
@@ -329,8 +330,9 @@ func withExceptions(spec Map, hosts []string) Map {
 	return spec
 }
 
-// dropInheritedPolicies removes a policy from a route if all the route's Gateways already apply it to all the route's hosts.
-// attachments lists the exempt hosts of each policy on a Gateway.
+// dropInheritedPolicies removes a policy from a route and its rules if the route inherits that policy anyway. That is the case if every
+// Gateway of the route has the policy, and exempts none of the route's hosts. attachments lists the exempt hosts of each policy on a
+// Gateway.
 func dropInheritedPolicies(r *Route, attachments map[policyAttachment][]string) {
 	inherited := func(p *Policy) bool {
 		if !r.IsHTTP() {
@@ -353,7 +355,8 @@ func dropInheritedPolicies(r *Route, attachments map[policyAttachment][]string) 
 	}
 }
 
-// ShareHost reports whether any hostname matches both lists. An empty list matches every hostname.
+// ShareHost reports whether some hostname matches an entry of a and also an entry of b. For example, ["*.a.test"] and ["shop.a.test"] share
+// a host. An empty list matches every hostname.
 func ShareHost(a, b []string) bool {
 	covers := func(pattern, name string) bool {
 		if suffix, isWildcard := strings.CutPrefix(pattern, "*"); isWildcard {

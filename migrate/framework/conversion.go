@@ -27,13 +27,14 @@ type Conversion struct {
 	servesClassless bool
 	// helmValues caches the values of the product's Helm releases; see Values.
 	helmValues []Field
-	// replacementServices holds the Services that replace a Helm release's private Service, by the namespace and name of the release.
+	// replacementServices maps the "namespace/name" of a Helm release with a private Service to the Services that replace that Service.
 	replacementServices map[string][]*Object
 	// affectsAllRoutes lists configuration that could not be read or converted. Its findings affect all routes.
 	affectsAllRoutes []Field
-	// ownInstallations lists the deployments of this product. exposureByProxy describes its workloads and Helm releases that are not public.
+	// ownInstallations lists the deployments of this product.
 	ownInstallations []*Installation
-	exposureByProxy  map[*Object]Exposure
+	// exposureByProxy says who can reach each of the product's workloads and Helm releases. It omits those that are public.
+	exposureByProxy map[*Object]Exposure
 }
 
 // Objects returns the input objects of a kind, sorted by namespace and name. For the product's own kinds, the API group must match too.
@@ -53,7 +54,7 @@ func (c *Conversion) customResourceKindOf(o *Object) *Kind {
 	return &c.product.Kinds[at]
 }
 
-// Find returns an input object, or nil.
+// Find returns an input object, or nil. Several API groups may have a kind of this name, so Find tries the product's own kinds first.
 func (c *Conversion) Find(kind, namespace, name string) *Object {
 	for _, k := range slices.Concat(c.product.Kinds, c.in.kinds) {
 		if k.Kind != kind {
@@ -69,9 +70,10 @@ func (c *Conversion) Find(kind, namespace, name string) *Object {
 	return nil
 }
 
-// Granted reports whether a ReferenceGrant of the input lets an object refer to another, or whether none is needed.
+// Granted reports whether the object from may refer to the object with the given kind, namespace and name. It may if both are in the same
+// namespace, or if the input has a ReferenceGrant that allows the reference.
 func (c *Conversion) Granted(from *Object, kind, namespace, name string) bool {
-	var group string
+	var group string // the API group of the target; "" (the core group) unless the kind is one of the product's
 	if at := slices.IndexFunc(c.product.Kinds, func(k Kind) bool { return k.Kind == kind }); at >= 0 {
 		group = c.product.Kinds[at].Group
 	}
@@ -151,7 +153,7 @@ func (c *Conversion) productServesIngress(ingress *Object, class string) bool {
 	classIsAmbiguous := strings.Contains(class, "nginx")
 	hasIngressNginxAnnotations := len(ingress.Annotations("nginx.ingress.kubernetes.io/")) > 0
 	switch {
-	case hasIngressNginxAnnotations:
+	case hasIngressNginxAnnotations: // probably an Ingress of ingress-nginx, unless the class name clearly says otherwise
 		return ownsClass && !classIsAmbiguous
 	case classIsAmbiguous:
 		return ownsClass && c.hasSignsOfInstallation()
@@ -184,13 +186,13 @@ func (c *Conversion) Values() []Field {
 	if c.helmValues != nil {
 		return c.helmValues
 	}
-	c.helmValues = []Field{}
+	c.helmValues = []Field{}                     // not nil, so that an empty result is cached too
 	for _, o := range c.Objects("HelmRelease") { // Flux
 		c.addReleaseValues(c.chartOf(o), o.Get("spec.valuesFrom"), o.Get("spec.values"))
 	}
 	for _, o := range append(c.Objects("HelmChart"), c.Objects("HelmChartConfig")...) { // k3s
 		chart := o.Get("spec.chart").peekText()
-		if chart == "" || strings.Contains(chart, "/static/charts/") { // k3s names its own charts with their versions
+		if chart == "" || strings.Contains(chart, "/static/charts/") { // The URL of a chart that ships with k3s has a version in its file name.
 			chart = o.Name
 		}
 		c.addReleaseValues(chart, o.Get("spec.valuesSecrets"), o.Get("spec.valuesContent"), o.Get("spec.values"))
@@ -219,7 +221,9 @@ func (c *Conversion) addReleaseValues(chartReference string, externalValues Fiel
 	if !isParentChart && !slices.Contains(c.product.Charts, chart) {
 		return
 	}
-	// A product without annotations is configured only through custom resources. Its chart merely installs the controller.
+	// Values in other files or ConfigMaps cannot be read, so all routes fail closed if those values may restrict access. There are two
+	// exceptions. In a live cluster, the objects that the chart has generated show the effect of the values. And a product without annotations
+	// is configured only through custom resources, so its chart merely installs the controller.
 	valuesMayRestrictAccess := len(c.product.Annotations) > 0
 	if len(externalValues.Items()) > 0 && !c.RunsInCluster() && valuesMayRestrictAccess {
 		c.CloseAll(externalValues,
@@ -254,9 +258,11 @@ func (c *Conversion) chartOf(release *Object) string {
 	return cmp.Or(release.Get("spec.chart.spec.chart").peekText(), name)
 }
 
-// Installs reports whether the input is a cluster, or has a workload or a release of a product.
+// Installs reports whether the input would show an installation of the product. That is the case if the input is a whole cluster, or if it
+// contains a workload or a Helm release of the product.
 func (in *Input) Installs(p Product) bool {
-	p.Annotations = nil // This is only a query. Without annotations, addReleaseValues adds no findings to the input.
+	// This method must not change the input. For a product without annotations, Values adds no findings, so clear them in this copy of p.
+	p.Annotations = nil
 	c := &Conversion{run: &run{in: in}, product: p}
 	return in.IsFromCluster || len(c.Workloads())+len(c.Values()) > 0
 }
@@ -280,7 +286,7 @@ func (c *Conversion) addChartObjects() {
 // RunsInCluster reports whether the input is a live cluster that runs the product. All objects that Helm generates are then in the input.
 func (c *Conversion) RunsInCluster() bool { return c.in.IsFromCluster && len(c.Workloads()) > 0 }
 
-// ReadsCluster reports whether the input is a cluster, so that a missing object does not exist.
+// ReadsCluster reports whether the input is a live cluster. An object that is missing from the input then really does not exist.
 func (c *Conversion) ReadsCluster() bool { return c.in.IsFromCluster }
 
 // OwnNamespace returns headgate's namespace. A converter needs it to reserve paths of a host for certain namespaces (path delegation):
@@ -352,6 +358,7 @@ func (c *Conversion) Backend(namespace, service string, port int) (ref gatewayv1
 // empty, the system CAs are used. The first name is sent as SNI, and the certificate may match any of the names.
 func (c *Conversion) BackendTLS(from Field, service snapshot.Key, port int, ca gatewayv1.LocalObjectReference, names ...string) {
 	target := Map{"group": "", "kind": "Service", "name": service.Name}
+	// A BackendTLSPolicy can select a port only by its name. If the port has no name, the policy applies to the whole Service.
 	for _, p := range c.portsOf(service.Namespace, service.Name) {
 		if name := p.Key("name").peekText(); name != "" && p.Key("port").peekText() == strconv.Itoa(port) {
 			target["sectionName"] = name

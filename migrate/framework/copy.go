@@ -31,6 +31,7 @@ const policyGroup = "headgate.io"
 // product, and the input has policies of this product.
 func (c *Conversion) ownsGateway(o *Object) bool {
 	class := o.Get("spec.gatewayClassName").peekText()
+	// Without the GatewayClass in the input, ownsClass guesses from the class name.
 	owns, classInInput := c.ownsClass("GatewayClass", class)
 	if owner := c.owners[o]; owner != nil {
 		return owner == c
@@ -41,6 +42,7 @@ func (c *Conversion) ownsGateway(o *Object) bool {
 	if containsAny(class, strings.Fields("cilium istio nginx traefik kong contour headgate gateway-api gke kgateway agentgateway")) {
 		return false
 	}
+	// ForeignKind reports whether the daemon knows a kind as a policy of another product.
 	return slices.ContainsFunc(c.product.Kinds, func(k Kind) bool {
 		_, isPolicy := snapshot.ForeignKind(k.Group+"/v1", k.Kind)
 		return isPolicy && len(c.Objects(k.Kind)) > 0
@@ -79,6 +81,7 @@ func (c *Conversion) copyGatewayAPI() {
 			}
 		}
 	}
+	// Policies of other products, and policies that cannot be parsed, may protect the originals. They would not protect the copies.
 	c.closeForOtherPolicies()
 	c.closeForUnreadablePolicies()
 }
@@ -97,7 +100,8 @@ func dropCoreGroup(listeners []gatewayv1.Listener) {
 	}
 }
 
-// findParent resolves a parentRef. It returns the product's Gateway, or nil, and the referenced Gateway or ListenerSet object, or nil.
+// findParent resolves a parentRef of the object child. The second result is the referenced Gateway or ListenerSet, or nil if the input
+// lacks it. The first result is the copied Gateway to which that object belongs, or nil if it is not one of this product's.
 func (c *Conversion) findParent(child *Object, ref Field) (*Gateway, *Object) {
 	kind := cmp.Or(ref.Key("kind").peekText(), "Gateway")
 	namespace := cmp.Or(ref.Key("namespace").peekText(), child.Namespace)
@@ -132,8 +136,9 @@ func (c *Conversion) copyRoute(o *Object) {
 			otherParents = append(otherParents, f)
 		}
 	}
-	// Suppose that the input files have a route for the Gateway "traefik-gateway", which only Traefik's Helm chart would create.
-	// Such a route is copied on the guess that its parent is the product's. In a live cluster, a missing Gateway really does not exist.
+	// None of the route's parents is a known Gateway of the product. Normally the route is then not the product's. But suppose that the input
+	// files have a route for the Gateway "traefik-gateway", which only Traefik's Helm chart would create. Such a route is copied on the guess
+	// that its parent is the product's. No guess is made for a live cluster, in which a missing Gateway really does not exist.
 	if len(r.Parents) == 0 {
 		mayGuess := !c.in.IsFromCluster && c.owners[o] == nil && r.IsHTTP()
 		if !mayGuess || !c.ownsMissingParent(o, missing) {
@@ -190,7 +195,7 @@ func (c *Conversion) copyRule(r *Route, f Field) *Rule {
 		case name == "filters":
 			rule.copyFilters(part)
 		default:
-			// Decode each key separately, so that an error is reported at that key.
+			// Decode each key separately, so that an error is reported at that key. Decode needs a whole rule, so wrap the key in one.
 			ruleWithOneKey := Field{object: f.object, path: part.path, value: Map{name: part.value}}
 			ruleWithOneKey.Decode(&rule.HTTPRouteRule)
 		}
@@ -262,7 +267,8 @@ func serviceOf(r *Route, b *gatewayv1.BackendObjectReference) snapshot.Key {
 	return snapshot.Key{Namespace: namespace, Name: string(b.Name)}
 }
 
-// Target is a Gateway or a route that a policy attaches to. Section is a listener or a rule, or "".
+// Target is a Gateway or a route that a policy attaches to; exactly one of the two is set. Section names one of its listeners or rules, or
+// is "" for the whole object.
 type Target struct {
 	Gateway *Gateway
 	Route   *Route
@@ -357,8 +363,8 @@ func (c *Conversion) closeForOtherPolicies() {
 	}
 }
 
-// closeForUnreadablePolicies handles the policies whose targets could not be parsed. c.in.UnparsablePolicies holds their raw text.
-// An object counts as a target, and fails closed, if that text mentions both its kind and its name.
+// closeForUnreadablePolicies handles the policies whose targets could not be parsed. c.in.UnparsablePolicies holds their raw text, by their
+// place in the input. An object counts as a target, and fails closed, if that text mentions both its kind and its name.
 func (c *Conversion) closeForUnreadablePolicies() {
 	for _, origin := range slices.Sorted(maps.Keys(c.in.UnparsablePolicies)) {
 		words := strings.FieldsFunc(c.in.UnparsablePolicies[origin], func(r rune) bool { return strings.ContainsRune(" \t\r\n\"',{}[]", r) })

@@ -48,7 +48,7 @@ func (c *Conversion) closeUnprotectedDuplicates() {
 	}
 }
 
-// matchKeys returns a key for each listener, host and match of a rule.
+// matchKeys returns a key for each combination of a rule's listeners, hosts and matches. Two rules conflict if they share a key.
 func (r *Route) matchKeys(rule *Rule) (keys []string) {
 	matches := rule.Matches
 	hosts := r.Hostnames
@@ -61,7 +61,7 @@ func (r *Route) matchKeys(rule *Rule) (keys []string) {
 	for i, parent := range r.Parents {
 		for _, host := range hosts {
 			for _, m := range matches {
-				gateway := r.Gateways[i].layout.Key // r.Parents and r.Gateways are parallel lists.
+				gateway := r.Gateways[i].layout.Key // the namespace and name of the Gateway to which r.Parents[i] refers
 				parts := []any{gateway, parent.SectionName, parent.Port, host, normalizeMatch(m), rule.grpcMatches}
 				keys = append(keys, report.CompactJSON(parts)) // as JSON
 			}

@@ -29,13 +29,13 @@ const (
 // adminService matches the names of Services for the proxy's admin API, dashboard or metrics, which carry no client traffic.
 var adminService = regexp.MustCompile(`-(admin|manager|portal|portalapi|dashboard|metrics|status)$`)
 
-// ExposureOf determines the exposure of the old gateway's proxy from the Services that select it, and from its pod template. It also
+// ExposureOf determines the exposure of the old gateway's proxy from the Services that select it, and from its pod template, pods. It also
 // returns the input field that decided.
 func ExposureOf(services []*Object, pods Field) (Exposure, Field) {
 	external := slices.DeleteFunc(slices.Clone(services), isPrivateService)
 	hasPublicService := slices.ContainsFunc(external, func(s *Object) bool { return !adminService.MatchString(s.Name) })
 	privateIndex := slices.IndexFunc(services, isPrivateService)
-	// The proxy is private if it has a private Service, and neither another Service nor a host port lets outside clients reach its routes.
+	// The proxy is private if it has a private Service, no public Service for client traffic, and no host port.
 	if privateIndex >= 0 && !hasPublicService && !listensOnNode(pods, unnamedField) {
 		return Private, services[privateIndex].Get("spec.type")
 	}
@@ -47,10 +47,11 @@ func ExposureOf(services []*Object, pods Field) (Exposure, Field) {
 	return Public, Field{}
 }
 
+// isPrivateService applies IsPrivate to a Service object. A Service without a type has the type ClusterIP.
 func isPrivateService(s *Object) bool { return IsPrivate(s.Key("spec"), "ClusterIP") }
 
-// ReadExposure returns the Services through which a proxy is reached from outside the cluster, or all its Services if there are none.
-// If the proxy is private, all its routes are made to fail closed.
+// ReadExposure returns the Services through which a proxy is reached from outside the cluster. If there are none, it returns all Services
+// of the proxy. proxy is a Deployment or DaemonSet. If the proxy is private, all its routes are made to fail closed.
 func (c *Conversion) ReadExposure(proxy *Object) []*Object {
 	services := c.servicesOf(proxy)
 	if exposure, at := ExposureOf(services, proxy.Get("spec.template")); exposure == Private {
@@ -73,7 +74,7 @@ func (c *Conversion) ChartExposure(values, service Field) []*Object {
 		return nil
 	}
 	c.markIfInternal(values.object, service.Key("annotations"))
-	if !IsPrivate(service, "LoadBalancer") {
+	if !IsPrivate(service, "LoadBalancer") { // A chart's Service is assumed to be a LoadBalancer unless the values say otherwise.
 		return nil
 	}
 	services := c.FindReplacementServices(values)
@@ -96,11 +97,11 @@ func (c *Conversion) ChartExposure(values, service Field) []*Object {
 func (c *Conversion) FindReplacementServices(values Field) []*Object {
 	release := releaseName(values.object)
 	namespace := targetNamespace(values.object)
-	// labels holds the values that the chart may give to each label of the proxy's pods.
+	// The chart is not rendered, so the labels of the proxy's pods are unknown. labels lists the possible values of each label.
 	labels := map[string][]string{
 		"app.kubernetes.io/name":      {cmp.Or(values.Key("nameOverride").peekText(), c.product.Charts[0])},
 		"app.kubernetes.io/instance":  {release, cmp.Or(values.Key("instanceLabelOverride").peekText(), release+"-"+namespace)},
-		"app.kubernetes.io/component": {"app", "envoy"}, // of Kong and Contour
+		"app.kubernetes.io/component": {"app", "envoy"}, // "app" in Kong's chart, and "envoy" in Contour's
 	}
 	selectsProxy := func(s *Object) bool {
 		selector := s.Get("spec.selector")
@@ -129,12 +130,13 @@ func releaseName(release *Object) string {
 	return cmp.Or(release.Get("spec.releaseName").peekText(), release.Get("spec.source.helm.releaseName").peekText(), name)
 }
 
+// targetNamespace returns the namespace into which a Helm release is installed.
 func targetNamespace(release *Object) string {
 	return cmp.Or(release.Get("spec.targetNamespace").peekText(), release.Get("spec.destination.namespace").peekText(), release.Namespace)
 }
 
 // IsPrivate reports whether a Service is reachable only from the cluster or through Tailscale. It accepts a Service's spec, or the
-// equivalent section of a chart's values.
+// equivalent section of a chart's values. defaultType is the Service's type if the field "type" is missing.
 func IsPrivate(service Field, defaultType string) bool {
 	clusterOnly := cmp.Or(service.Key("type").peekText(), defaultType) == "ClusterIP" && len(service.Key("externalIPs").Items()) == 0
 	onTailscale := service.Key("loadBalancerClass").peekText() == "tailscale"
@@ -170,7 +172,7 @@ func ReportInternal(annotations Field) []Field {
 // markIfInternal records that a proxy is behind an internal load balancer, if the annotations say so. proxy is a workload or Helm release.
 func (c *Conversion) markIfInternal(proxy *Object, annotations Field) {
 	if found := ReportInternal(annotations); len(found) > 0 {
-		c.affectsAllRoutes = append(c.affectsAllRoutes, found...)
+		c.affectsAllRoutes = append(c.affectsAllRoutes, found...)          // The warning then appears under every route in the report.
 		c.exposureByProxy[proxy] = max(c.exposureByProxy[proxy], Internal) // Private stays Private
 	}
 }
@@ -193,7 +195,7 @@ func HasHostPorts(f Field) bool {
 	return listensOnNode(f, unnamedField) && f.Key("hostNetwork").value != true
 }
 
-// unnamedField is the key of a field that has no name: the top level of a search, or an item of a list.
+// unnamedField is the key that listensOnNode gets for a field without a name: the field at which the search starts, or an item of a list.
 const unnamedField = ""
 
 // listensOnNode searches a pod spec or a chart's values recursively for hostPort or hostNetwork, ignoring admin ports.
@@ -222,8 +224,8 @@ func enablesHostPort(f Field) bool {
 	return slices.ContainsFunc(f.Keys(), func(name string) bool { return name != "metrics" && f.Key(name).value == true })
 }
 
-// closeForParameters closes a Gateway whose settings are in an object that the converter cannot read. That object may give the Gateway
-// a Service of type ClusterIP, for example.
+// closeForParameters makes a Gateway fail closed if its parametersRef, or that of its GatewayClass, names an object that the converter
+// cannot read. That object might keep the Gateway private, for example by giving it a Service of type ClusterIP.
 func (c *Conversion) closeForParameters(g *Gateway) {
 	check := func(ref Field, namespace string) {
 		if !ref.Exists() {

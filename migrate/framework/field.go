@@ -46,7 +46,7 @@ func (f Field) Get(dotted string) Field {
 	return f
 }
 
-// Key returns an entry of a mapping.
+// Key returns an entry of a mapping. Unlike Get, it does not split the name at dots.
 func (f Field) Key(name string) Field {
 	entries, _ := f.value.(Map)
 	if strings.ContainsAny(name, "./[]") { // as in metadata.annotations[example.com/name]
@@ -116,8 +116,8 @@ func (f Field) Unread() (all []Field) {
 	if f.object == nil || f.object.convertedPaths[f.path] {
 		return nil
 	}
-	turnsNothingOn := f.value == nil || f.value == false || f.value == ""
-	if turnsNothingOn {
+	isOffOrEmpty := f.value == nil || f.value == false || f.value == ""
+	if isOffOrEmpty {
 		return nil
 	}
 	if _, isMap := f.value.(Map); !isMap {
@@ -287,7 +287,7 @@ func isWithin(path, outer string) bool {
 	return rest[0] == '.' || rest[0] == '['
 }
 
-// origin describes the object and the field, for messages.
+// origin describes the object and the field for messages, such as "Ingress shop/web, spec.tls".
 func (f Field) origin() string {
 	if f.object == nil {
 		return "the defaults of the product"

@@ -38,8 +38,8 @@ func As[T ~string](texts []string) (all []T) {
 	return all
 }
 
-// OnlyHeaders returns the allowedResponseHeaders for an ExternalAuth filter that copies only the given headers. In Gateway API an
-// empty list means all headers, so a dummy name stands for none.
+// OnlyHeaders returns the value of allowedResponseHeaders for an ExternalAuth filter that copies only the given headers. In Gateway API, an
+// empty list means all headers. So if no header is to be copied, the list gets a dummy name instead.
 func OnlyHeaders(names []string) []string {
 	if len(names) == 0 {
 		return []string{"X-None"}

@@ -18,8 +18,8 @@ type Setting struct {
 	From  Field
 }
 
-// Flags reads the arguments of a container, written as -name=value, --name value or --switch. A repeated flag gets all its values,
-// with commas between them.
+// Flags reads the arguments of a container, written as -name=value, --name value or --switch. A switch gets the value "true". A repeated
+// flag gets all its values, with commas between them.
 func Flags(args Field) Settings {
 	flags := Settings{}
 	words := args.Items()
@@ -29,7 +29,8 @@ func Flags(args Field) Settings {
 			continue
 		}
 		name, value, hasValue := strings.Cut(strings.TrimLeft(word.peekText(), "-"), "=")
-		// "--token abc" may be written as a single argument. Cut the value off, because the name is printed in the report.
+		// A manifest may have "--token abc" as a single argument. The name would then include the value, which may be a credential. Drop
+		// everything after the space, because the report prints the name.
 		name, _, _ = strings.Cut(name, " ")
 		if !hasValue {
 			value = "true"
@@ -67,8 +68,9 @@ func (s Setting) Namespaces() []string {
 	return strings.Fields(strings.NewReplacer(",", " ", `"`, " ").Replace(s.Value))
 }
 
-// ListUnknown reports the remaining settings, except those whose names match harmless. The user must review them, because they might
-// affect access control. Values are never shown, because they may be credentials.
+// ListUnknown adds a finding to the migration report that lists the remaining settings, except those whose names match harmless. at is the
+// input field to which the finding is attached. The user must review these settings, because they might affect access control. Values are
+// never shown, because they may be credentials.
 func (c *Conversion) ListUnknown(at Field, settings Settings, harmless *regexp.Regexp) {
 	names := slices.DeleteFunc(slices.Sorted(maps.Keys(settings)), harmless.MatchString)
 	if len(names) > 0 {

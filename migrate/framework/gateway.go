@@ -15,8 +15,8 @@ import (
 	"headgate/migrate/report"
 )
 
-// PoolAnnotation and Pool give each Gateway its own address when there are several. On a shared address, a private Gateway would
-// become public.
+// If a migration produces several Gateways, each one gets its own address: the annotation PoolAnnotation requests an address from the pool
+// that is named Pool. On a shared address, a private Gateway would become public.
 const (
 	PoolAnnotation = snapshot.ServicePrefix + "address-pool"
 	Pool           = "gateways"
@@ -45,7 +45,7 @@ type Gateway struct {
 	layout         gateways.Layout // builds the listeners of a generated Gateway
 	routes         []*Route        // the routes that are attached to it
 	checks         []gatewayCheck  // the gateway-wide access control that applies to it
-	// warnings holds functions that report later where those checks cannot be fully enforced.
+	// warnings holds functions that are called later. Each adds a warning to the report where one of the checks cannot be fully enforced.
 	warnings []func()
 	// addresses are the addresses that the user has chosen with --gateway-address.
 	addresses []netip.Addr
@@ -111,7 +111,8 @@ func (c *Conversion) attachRoutes() {
 	// holds the parentRefs of a copied route.
 	c.routes = slices.DeleteFunc(c.routes, func(r *Route) bool { return len(r.Rules) == 0 || len(r.On)+len(r.Parents) == 0 })
 	c.createGateways()
-	// A copy may need another name than its original, because both will exist in the cluster.
+	// A copied Gateway or ListenerSet may need another name than its original, because both will exist in the cluster. renamed maps each
+	// original to the name of its copy.
 	renamed := map[*Object]string{}
 	for _, g := range c.gateways {
 		g.Name = c.reserveUnusedName(objectID{snapshot.GatewayGroup, "Gateway", g.Namespace, g.Name})
@@ -140,7 +141,8 @@ func (c *Conversion) reserveUnusedName(wanted objectID) string {
 
 // generateListeners makes the listeners of the generated Gateways, and attaches the routes to them.
 func (c *Conversion) generateListeners() {
-	// Three passes are needed: a default listener is added only where no specific one exists, and routes attach once all exist.
+	// Three passes are needed. The first adds the listeners with their own certificate or without one. The second adds a listener with the
+	// default certificate for each host that is still not covered. The third attaches the routes, once all listeners exist.
 	c.eachListener(c.addListener)
 	c.eachListener(c.addDefaultListener)
 	c.eachListener(func(r *Route, l Listener, host string, g *Gateway) {
@@ -164,7 +166,8 @@ func (c *Conversion) generateListeners() {
 
 // forgetListeners undoes generateListeners. An in-place migration needs that, because the routes that stay in place need no listeners.
 func (c *Conversion) forgetListeners() {
-	// Remove the step of the migration plan that asks for a default certificate, unless another product may have added it.
+	// Remove the step of the migration plan that asks for a default certificate. If several products are migrated, the step stays, because
+	// another product may need it.
 	c.Steps = slices.DeleteFunc(c.Steps, func(s report.Step) bool { return s.Text == defaultCertificateStepText && len(c.Products) == 1 })
 	for _, g := range c.gateways {
 		g.routes = nil
@@ -218,7 +221,8 @@ func usesTLS(l Listener) bool {
 	return l.Protocol == gatewayv1.HTTPSProtocolType || l.Protocol == gatewayv1.TLSProtocolType
 }
 
-// addListener adds a listener, unless it needs the default certificate.
+// addListener adds the listener that a route needs for one host. No case matches for a TLS listener that has neither a Secret nor an ACME
+// certificate. addDefaultListener handles that listener later.
 func (c *Conversion) addListener(r *Route, l Listener, host string, g *Gateway) {
 	switch {
 	case !usesTLS(l):
@@ -234,6 +238,7 @@ func (c *Conversion) addListener(r *Route, l Listener, host string, g *Gateway) 
 				l.Secret, g.secrets[listenerKey])
 		}
 		g.layout.Listen(l.Port, l.Protocol, host, terminateTLS(l.Protocol, l.Secret))
+	// The next two cases are for a certificate from ACME. tryEnableACME also turns ACME on, which the second case relies on.
 	case l.ACME && host != "" && !c.tryEnableACME():
 		r.Source.Get("metadata.name").
 			Differs("it gets the default certificate, because ACME needs a valid email address; give --set acme.email=ADDRESS")
@@ -249,8 +254,9 @@ func (c *Conversion) addListener(r *Route, l Listener, host string, g *Gateway) 
 
 // tryEnableACME writes acme.email into headgate.yaml, which enables ACME. It returns false if there is no valid address.
 func (c *Conversion) tryEnableACME() bool {
-	// The address comes from the old gateway's settings, or from the user's --set, which wins. options.Set reports whether the key ends up
-	// with a valid value. If the old gateway has no address, pass the invalid value "missing", so that only --set can make it succeed.
+	// c.settings holds the values that the converter has taken from the old gateway. options.Set writes such a value, unless the user has
+	// overridden the key with --set. It reports whether the key ends up with a valid value. If the old gateway has no email address, pass the
+	// invalid value "missing", so that the call succeeds only if the user has given one.
 	email := cmp.Or(c.settings["acme.email"], &settingRequest{values: []string{"missing"}})
 	return c.options.Set("acme.email", email.from.origin(), email.values...)
 }
@@ -274,7 +280,8 @@ func (c *Conversion) addDefaultListener(_ *Route, l Listener, host string, g *Ga
 		c.AddPlanStep(defaultCertificateStepText,
 			report.Kubectl(g.Namespace, "create", "secret", "tls", g.DefaultCertificate.Name, "--cert", "CERTIFICATE", "--key", "KEY"))
 	}
-	// Only HTTPS gets a catch-all listener. A TLS listener may share the port, and at most one of them can omit the hostname.
+	// Only HTTPS gets a catch-all listener without a hostname. A listener with the protocol TLS may share the port, and only one listener on a
+	// port can omit the hostname.
 	if l.Protocol == gatewayv1.HTTPSProtocolType {
 		host = ""
 	}
@@ -313,7 +320,7 @@ func (c *Conversion) writeGateway(g *Gateway) {
 	c.annotateReplaced(gatewayManifest, g.From, g.Policies)              // tells the daemon which policies of the old gateway they replace
 	c.withholdAddresses(gatewayManifest)
 	c.assignAddresses(gatewayManifest, g)
-	gatewayManifest.Routes = sourcesOf(g.routes)
+	gatewayManifest.Routes = sourcesOf(g.routes) // the input routes whose entries in the report depend on this Gateway
 	// Copy the ListenerSets, and point them to the Gateway's copy.
 	for _, set := range g.listenerSets {
 		spec := ToMap(set.Key("spec").value)
@@ -355,8 +362,8 @@ func (c *Conversion) withholdAddresses(m *Manifest) {
 	names = slices.AppendSeq(names, maps.Keys(labels))
 	names = slices.AppendSeq(names, maps.Keys(m.Annotations))
 	requestsAddress := spec["addresses"] != nil || slices.ContainsFunc(names, AsksForAddress)
-	c.HasAddresses = c.HasAddresses || requestsAddress
-	m.requestsAddress = requestsAddress && c.options.TakeOver
+	c.HasAddresses = c.HasAddresses || requestsAddress        // whether any input Gateway requests an address
+	m.requestsAddress = requestsAddress && c.options.TakeOver // whether this copy keeps its request
 	if !c.options.TakeOver {
 		delete(spec, "addresses")
 		maps.DeleteFunc(m.Annotations, func(name, _ string) bool { return AsksForAddress(name) })

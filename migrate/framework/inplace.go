@@ -62,13 +62,14 @@ func (c *Conversion) adopt(originals map[any]string) {
 	c.dropUnusedGateways()
 	c.confirmUncopied() // marks the IngressRoutes that need no copy as reviewed, so that the daemon does not block their hosts
 	for _, r := range c.routes {
-		warnIfManaged(r.Source)
+		warnIfManaged(r.Source) // The copy of an object that Helm or a controller manages will not follow its changes.
 	}
 }
 
 // dropUnusedGateways removes the adopted Gateways from the output, and rebuilds the generated ones for the routes that are left.
 // A leftover listener would compete with an adopted Ingress for its host.
 func (c *Conversion) dropUnusedGateways() {
+	// A generated Gateway is needed if it has a route other than the redirect of a whole port.
 	var needed []*Gateway
 	for _, r := range c.routes {
 		if !c.isPortRedirect(r) {
@@ -89,10 +90,11 @@ func (c *Conversion) dropUnusedGateways() {
 	c.generateListeners()
 }
 
-// isPortRedirect reports whether a route stands for a setting of the installation, such as the redirect of port 80 to HTTPS.
+// isPortRedirect reports whether a route redirects a whole port, such as port 80 to HTTPS. Such a route is made from a setting of the
+// installation, and not from a routing object.
 func (c *Conversion) isPortRedirect(r *Route) bool {
-	// The source of such a route is, for example, the old gateway's Deployment. The report does not count that object as a route, and
-	// customResourceKindOf does not know it as one of the product's custom resources. The route also asks for listeners to be generated.
+	// The source of such a route is, for example, the old gateway's Deployment. It is recognized by three properties: the report does not
+	// count the source as a route, the source is not one of the product's custom resources, and the route needs generated listeners.
 	return c.Uncounted[r.Source] && c.customResourceKindOf(r.Source) == nil && len(r.On) > 0
 }
 

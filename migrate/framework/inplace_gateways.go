@@ -46,9 +46,11 @@ func (c *Conversion) serializeGatewaysAndRoutes() map[any]string {
 	return texts
 }
 
-// adoptGateways serves a Gateway in place only if all its routes can stay too. On the same Gateway, the copy of a route would get no
+// adoptGateways decides for each Gateway whether it is served in place or copied. originals is the result of serializeGatewaysAndRoutes
+// from before the conversion.
+//
+// A Gateway is served in place only if all its routes can stay too. If one route were copied onto the same Gateway, the copy would get no
 // requests, because Gateway API prefers the older of two routes with the same match.
-// originals is the result of serializeGatewaysAndRoutes from before the conversion.
 func (c *Conversion) adoptGateways(originals map[any]string) {
 	converted := c.serializeGatewaysAndRoutes()
 	changed := func(part any) bool { return originals[part] != converted[part] }
@@ -61,7 +63,7 @@ func (c *Conversion) adoptGateways(originals map[any]string) {
 	}
 	c.spreadCopiesThroughRoutes(copyReasons)
 	for _, g := range candidates {
-		g.addresses = c.options.InPlace.GatewayAddresses[keyOf(g.Source).Key.String()]
+		g.addresses = c.options.InPlace.GatewayAddresses[keyOf(g.Source).Key.String()] // from --gateway-address NAMESPACE/NAME=ADDRESS
 		if why := copyReasons[g]; why == "" {
 			c.adoptGateway(g)
 		} else if len(g.routes) == 0 {
@@ -95,9 +97,10 @@ func (c *Conversion) spreadCopiesThroughRoutes(copyReasons map[*Gateway]string) 
 	}
 }
 
-// whyGatewayIsCopied explains why a Gateway and its routes cannot be served in place, or returns "" if they can.
+// whyGatewayIsCopied explains why a Gateway and its routes cannot be served in place, or returns "" if they can. changed reports whether
+// the conversion has changed a *Gateway or a *Route.
 func (c *Conversion) whyGatewayIsCopied(g *Gateway, changed func(any) bool) string {
-	for _, in := range c.ownInstallations {
+	for _, in := range c.ownInstallations { // An installation is one deployment of the old gateway.
 		if why := in.whyNotAdopted(); why != "" && slices.Contains(in.Gateways, g) {
 			return why
 		}
@@ -109,7 +112,8 @@ func (c *Conversion) whyGatewayIsCopied(g *Gateway, changed func(any) bool) stri
 	if !g.Closed && slices.ContainsFunc(g.checks, func(k gatewayCheck) bool { return !k.coversAllHosts }) {
 		return "some hosts must be exempt from a gateway-wide check, and would stay exempt whatever happens to their routes and policies"
 	}
-	// The daemon blocks a Gateway that has an access policy of the old gateway, unless an EdgePolicy was made from that policy.
+	// The daemon makes a Gateway fail closed if an access policy of the old gateway targets it, unless one of the Gateway's EdgePolicies
+	// replaces that policy. foreignSources lists the objects that the EdgePolicies were made from.
 	for _, f := range c.foreignPolicies(g.Source) {
 		if f.Effect == foreign.FailsClosed && !g.Closed && !slices.Contains(foreignSources(g.Policies), f.ForeignObject) {
 			return fmt.Sprintf("no policy for the whole Gateway replaces %s", f.ForeignObject)
@@ -135,8 +139,9 @@ func (c *Conversion) whyRouteIsCopied(r *Route) string {
 		if !r.IsHTTP() && rule.closed {
 			return fmt.Sprintf("%s must fail closed, and cannot have a policy", r.Source)
 		}
-		// There are three ways to attach a rule's policies: by the rule's name, to the whole route, or through the rule's filters.
-		// The rule's index would not be safe, because a chart upgrade may insert a rule and so shift the protection.
+		// headgate.yaml can attach a rule's policies in three ways: by the rule's name, to the whole route, or through the rule's ExtensionRef
+		// filters. The route must be copied if none of them works. Using the rule's index would not be safe, because a chart upgrade may insert a
+		// rule and so shift the protection to another rule.
 		if rule.Name == nil && !r.hasUniformPolicies() && !c.policiesFollowFilters(r, rule) {
 			return fmt.Sprintf("the rules of %s have different policies, and no names by which to attach them", r.Source)
 		}
@@ -160,8 +165,8 @@ func (r *Route) hasUniformPolicies() bool {
 	return true
 }
 
-// policiesFollowFilters reports whether all policies of a rule replace its ExtensionRef filters, so that they can be attached wherever
-// those filters are referenced.
+// policiesFollowFilters reports whether a rule's policies are exactly the replacements of its ExtensionRef filters. The policies can then
+// be attached wherever those filters are referenced.
 func (c *Conversion) policiesFollowFilters(r *Route, rule *Rule) bool {
 	return c.matchesFilterPolicies(attachment{policies: r.policiesOf(rule), closed: rule.closed, findings: filtersOf(r, rule)})
 }
@@ -247,7 +252,10 @@ func (c *Conversion) adoptRoute(r *Route) {
 }
 
 // policiesForWholeRoute returns the policies that all rules have. They are attached to the route, so that they also cover a rule that is
-// added later. The result is empty if a rule gets its policies through its filters, because such a rule must keep all of them.
+// added later.
+//
+// The result is empty if a rule gets its policies through its filters. That works only if the rule's policies are exactly the replacements
+// of those filters, so none of them may move to the route.
 func (c *Conversion) policiesForWholeRoute(r *Route) []*Policy {
 	common := r.policiesOf(r.Rules[0])
 	for _, rule := range r.Rules {

@@ -13,8 +13,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// unusedPrefix is an annotation prefix that no chart uses. Configuring it makes headgate ignore the annotations of ingress-nginx, as
-// the old gateway did. Annotations that restrict access then count as another product's, and fail closed.
+// unusedPrefix is an annotation prefix that no chart uses. The migration writes it into the setting annotationsPrefix, in place of the
+// prefix of ingress-nginx. headgate then ignores the annotations of ingress-nginx, as the old gateway did. If such an annotation restricts
+// access, it counts as another product's access control, and its Ingress fails closed.
 const unusedPrefix = "ingress.headgate.io"
 
 // classPlan decides which Ingresses of one installation of the old gateway headgate can adopt, which means to serve them in place,
@@ -23,16 +24,16 @@ const unusedPrefix = "ingress.headgate.io"
 // For example, an Ingress with a basic authentication middleware stays in place, and headgate.yaml attaches an EdgePolicy to it. An
 // Ingress that needs a path rewrite is copied, and so are all other Ingresses of its host.
 //
-// At this point, the converter has already turned every Ingress into routes (Conversion.routes), which behave like the old gateway. The
-// Source of a route is the object from which it was made. An Ingress stays in place if it can do everything that its routes do.
-// Conversion.Adoption collects the result. An installation's From is the input field at which the report shows findings about it.
+// When a classPlan is made, the converter has already turned every Ingress into routes (Conversion.routes), which behave like the old
+// gateway. The Source of a route is the object from which it was made. An Ingress stays in place if it can do everything that its routes
+// do. Conversion.Adoption collects the resulting settings for headgate.yaml.
 type classPlan struct {
 	*Conversion
 	installation *Installation
 	// gateway is the generated Gateway that would serve the Ingresses if they were copied.
 	gateway    *Gateway
-	classNames []string     // all but the first become aliases
-	addresses  []netip.Addr // from --class-address; empty if the class uses the shared addresses
+	classNames []string     // the names of the Ingress classes; headgate.yaml lists the first as the class, and the others as its aliases
+	addresses  []netip.Addr // from --class-address; empty if the class uses the addresses that the edge hosts share
 	ingresses  []*Object
 	// copyReasons says why an Ingress cannot be served in place.
 	copyReasons map[*Object]string
@@ -47,6 +48,7 @@ func (c *Conversion) adoptClasses() {
 			continue
 		}
 		if why := p.whyNotAdopted(); why != "" {
+			// requireReview adds a finding to the migration report, about the input field installation.From that describes the installation.
 			c.requireReview(installation.From, "the Ingresses of class %s are copied, and not served in place, because %s", p.classNames[0], why)
 			continue
 		}
@@ -133,7 +135,7 @@ func (p *classPlan) whyNotAdopted() string {
 	switch {
 	case p.installation.WhyPrivateByDefault != "":
 		return p.installation.WhyPrivateByDefault
-	case p.gateway == nil:
+	case p.gateway == nil: // mainGatewayOf has found only Gateways that ask for client certificates.
 		return "all of them ask for client certificates"
 	}
 	// The Gateway's checks are the access control that the old gateway applies to all routes. A Closed Gateway rejects all requests,
@@ -154,7 +156,7 @@ func (p *classPlan) whyNotAdopted() string {
 
 // chooseRedirectMode returns the HTTPS redirect setting with which the fewest Ingresses must be copied. It applies to all classes.
 func (c *Conversion) chooseRedirectMode(plans []*classPlan) redirectMode {
-	if c.redirects != "" { // an earlier product has chosen
+	if c.redirects != "" { // The setting is global, and the conversion of an earlier product has already chosen it.
 		return c.redirects
 	}
 	var fewest int
@@ -163,8 +165,8 @@ func (c *Conversion) chooseRedirectMode(plans []*classPlan) redirectMode {
 		for _, p := range plans {
 			count += len(p.findCopies(mode))
 		}
-		// In a tie, the earlier mode wins. The exception is an old gateway that redirects all of port 80 to HTTPS. redirectAlways then
-		// wins, so that an Ingress that is added later is redirected as it would have been.
+		// In a tie, the earlier mode wins. The exception is an old gateway that redirects all of port 80 to HTTPS. redirectAlways then wins, so
+		// that an Ingress that is added later is redirected as the old gateway would have done.
 		matchesInstallation := mode == redirectAlways && slices.ContainsFunc(c.routes, c.isPortRedirect)
 		winsTie := count == fewest && matchesInstallation
 		if i == 0 || count < fewest || winsTie {
@@ -196,8 +198,8 @@ func (p *classPlan) findCopies(mode redirectMode) map[*Object]string {
 	return copyReasons
 }
 
-// spreadCopiesThroughHosts adds the Ingresses that share a host with a copy, because a host is served either by Ingresses or by routes.
-// Their other hosts may in turn affect further Ingresses, so it repeats until nothing changes.
+// spreadCopiesThroughHosts adds to copyReasons the Ingresses that share a host with a copy, because headgate serves a host either with
+// Ingresses or with routes. The added Ingresses may share other hosts with further Ingresses, so the loop repeats until nothing changes.
 func (p *classPlan) spreadCopiesThroughHosts(copyReasons map[*Object]string) {
 	for {
 		countBefore := len(copyReasons)
@@ -227,7 +229,8 @@ func (p *classPlan) hostsOfIngress(o *Object) (hosts []string) {
 	return hosts
 }
 
-// hostsOfCopies maps each host that copies serve to one of their source objects. "" stands for the catch-all host.
+// hostsOfCopies returns the hosts that converted routes will serve. It maps each host to an input object from which such a route was made.
+// "" stands for the catch-all host.
 func (p *classPlan) hostsOfCopies(copyReasons map[*Object]string) map[string]*Object {
 	copyByHost := map[string]*Object{}
 	var redirects []*Route
@@ -248,8 +251,8 @@ func (p *classPlan) hostsOfCopies(copyReasons map[*Object]string) map[string]*Ob
 			}
 		}
 	}
-	// Ingresses get their HTTPS redirect from a setting. As soon as there is any copy, the redirect of port 80 is needed as a route too,
-	// and that route takes the catch-all host.
+	// An Ingress that stays in place gets its HTTPS redirect from a setting. A copy instead needs the route that redirects all of port 80. So
+	// if there is any copy, that route is written too, and it takes the catch-all host.
 	if len(copyByHost) > 0 && len(redirects) > 0 {
 		copyByHost[""] = cmp.Or(copyByHost[""], redirects[0].Source)
 	}
@@ -267,7 +270,8 @@ func (p *classPlan) whyCopied(o *Object) string {
 	if slices.ContainsFunc(p.gateway.checks, func(k gatewayCheck) bool { return slices.Contains(k.sourcesWithoutCheck, o) }) {
 		return "it is exempt from a gateway-wide check, which its class applies to every Ingress"
 	}
-	// Policies attach to a whole Ingress, so all rules except HTTPS redirects must have the same ones.
+	// Policies attach to a whole Ingress, so all rules except HTTPS redirects must have the same ones. Two rules have equal signatures if they
+	// have the same policies.
 	var policySignatures []string
 	for _, r := range p.routesOf(o) {
 		if why := p.whyListenerNeedsCopy(r); why != "" {
@@ -353,7 +357,7 @@ func (p *classPlan) whyRuleNeedsCopy(r *Route, rule *Rule) string {
 	}
 	key := serviceOf(r, &rule.BackendRefs[0].BackendObjectReference)
 	service := p.Find("Service", key.Namespace, key.Name)
-	serviceNeedsEdit := p.Services[key] != nil
+	serviceNeedsEdit := p.Services[key] != nil // The converter has requested an annotation or an appProtocol for the Service.
 	serviceRestrictsAccess := service != nil && hasAccessControl(service)
 	if serviceNeedsEdit || serviceRestrictsAccess {
 		return fmt.Sprintf("Service %s needs another protocol or has settings for %s", key, p.product.Name)
@@ -388,7 +392,7 @@ func (p *classPlan) writeClass() {
 			p.RequestSetting(p.installation.From, "defaultCertificate", secret.String())
 		}
 	}
-	if len(p.addresses) == 0 {
+	if len(p.addresses) == 0 { // Record that only this class's copies may use the shared addresses too.
 		p.sharedAddressGateway = p.gateway
 	}
 	p.Adoption.Classes = append(p.Adoption.Classes, class)
@@ -403,7 +407,8 @@ func (p *classPlan) adoptIngress(o *Object) {
 		o.Get("metadata.name").Note("%s", note)
 	}
 	for _, r := range p.routesOf(o) {
-		// Find any rule that is no HTTPS redirect. whyCopied has checked that all such rules have the same policies.
+		// The policies come from the first rule that is not an HTTPS redirect, so the loop returns once it has found that rule. whyCopied has
+		// checked that all such rules have the same policies.
 		ruleIndex := slices.IndexFunc(r.Rules, func(rule *Rule) bool { return !redirectsToHTTPS(rule) })
 		if ruleIndex < 0 {
 			continue
@@ -417,7 +422,7 @@ func (p *classPlan) adoptIngress(o *Object) {
 	}
 }
 
-// foreignAnnotations returns the annotations of an object that headgate does not enforce.
+// foreignAnnotations returns the annotations of the old gateway on an object that the daemon would notice, and cannot enforce.
 func (c *Conversion) foreignAnnotations(o *Object) []foreign.Finding {
 	values := map[string]string{}
 	for _, name := range o.Annotations("") {

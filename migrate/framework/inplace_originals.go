@@ -35,7 +35,7 @@ func (c *Conversion) annotateOriginals(m *Manifest, r *Route) {
 		return
 	}
 	objects := []claim.Key{keyOf(r.Source)}
-	if c.originals().Fingerprints(objects) == "" {
+	if c.originals().Fingerprints(objects) == "" { // The daemon does not read this kind of object.
 		r.Source.Get("metadata.name").Note("headgate does not read this object, so its copy will not notice if it changes or is deleted")
 	}
 	// Collect the fields of the input manifests that have shaped the route: its own, the global defaults of the old gateway, and the
@@ -60,8 +60,8 @@ func (c *Conversion) annotateOriginals(m *Manifest, r *Route) {
 	}
 }
 
-// confirmUncopied records in the configuration the IngressRoutes that need no copy, such as the one for Traefik's dashboard. The
-// daemon would otherwise treat them as added after the migration, and block their hosts.
+// confirmUncopied records in headgate.yaml the Traefik IngressRoutes that need no copy, such as the one for Traefik's dashboard. The daemon
+// would otherwise assume that they were added after the migration, and would block their hosts.
 func (c *Conversion) confirmUncopied() {
 	for _, o := range c.Objects(snapshot.KindIngressRoute) {
 		belongsToThisProduct := c.customResourceKindOf(o) != nil

@@ -19,8 +19,8 @@ import (
 //
 //	{use: shop/office, targets: [Ingress/shop/web], replaces: [{object: Middleware/shop/vpn, fingerprint: ...}]}
 //
-// In Go, an entry is a config.DefaultPolicy. Conversion is the migration of one product, and embeds the state of the whole run.
-// A classPlan covers the Ingresses of one installation of that product, which become one Ingress class in headgate.yaml.
+// In Go, an entry is a config.DefaultPolicy. Its fingerprint is a hash of the foreign object's rules, by which the daemon notices later
+// edits. An entry without a policy only marks the foreign object as reviewed, so that it does not block any route.
 
 // attachment lists the policies that an object, or one of its rules, needs.
 type attachment struct {
@@ -28,7 +28,7 @@ type attachment struct {
 	section  string
 	policies []*Policy
 	closed   bool // its access control could not be converted, so it must reject all requests
-	// findings are the foreign annotations, filters and policies that need a mapping.
+	// findings are the foreign annotations, filters and policies that apply to the object. Each needs an entry that replaces it.
 	findings []foreign.Finding
 }
 
@@ -47,7 +47,8 @@ func (r *run) mapper() foreign.Mapper {
 	return foreign.Mapper{Objects: r.originals().Objects}
 }
 
-// matchesFilterPolicies reports whether the attachment's policies are exactly the equivalents of the filters that the object references.
+// matchesFilterPolicies reports whether a.policies are exactly the policies that RecordEquivalent has recorded for the foreign filters that
+// the object references. It returns false if a filter has no recorded equivalent, or if the object must fail closed.
 func (c *Conversion) matchesFilterPolicies(a attachment) bool {
 	var expected []*Policy
 	for _, f := range a.findings {
@@ -90,16 +91,17 @@ func (c *Conversion) attachTo(o *Object, a attachment) {
 	}
 }
 
-// markEntryPointsReviewed handles the annotations that select a Traefik entry point with an unusual name, and returns the other findings.
-// headgate would block such an Ingress, because that port may be private. But the converter has already checked the port.
+// markEntryPointsReviewed marks as reviewed the annotations that select a Traefik entry point with an unusual name. It returns the
+// remaining findings. Such an entry point may be a private port, so the daemon would otherwise block the Ingress. The converter has already
+// checked the port.
 func (c *Conversion) markEntryPointsReviewed(o *Object, findings []foreign.Finding) (others []foreign.Finding) {
 	const wholeObject = ""
 	for _, f := range findings {
-		if f.Effect != foreign.MayExpose {
+		if f.Effect != foreign.MayExpose { // MayExpose marks a setting that may have kept the backend private, such as that annotation.
 			others = append(others, f)
 			continue
 		}
-		annotation := c.mapper().RequiredMappings(&f)[0]
+		annotation := c.mapper().RequiredMappings(&f)[0] // The only mapping that such a finding needs is the annotation itself.
 		c.markReviewed(targetList(o, wholeObject), c.withFingerprint(o, annotation))
 	}
 	return others
@@ -139,12 +141,14 @@ func (c *Conversion) mapEverywhere(referrer *Object, filter claim.Key) {
 	}
 }
 
-// classPolicies returns the policies for all Ingresses of a class. The converter has collected the old gateway's global access checks
-// on a generated Gateway, p.gateway. In an in-place migration, the Ingress class gets these checks instead.
+// classPolicies returns the policies for all Ingresses of a class. A classPlan covers the Ingresses of one installation of the old gateway,
+// which become one Ingress class in headgate.yaml. The converter has collected the installation's global access checks on a generated
+// Gateway, p.gateway. In an in-place migration, the Ingress class gets these checks instead.
 //
-// Some of the Gateway's policies are variants of a check that exempt certain hosts. The function drops these variants and adds the
-// original checks, because the class needs no exemptions. An Ingress redirects to HTTPS before its checks run, and an Ingress that
-// must skip a check is converted to an HTTPRoute instead of being served in place.
+// On the Gateway, a check may have been replaced by a variant that exempts certain hosts: hosts that only redirect to HTTPS, and hosts that
+// must skip the check. The class needs neither exemption. An Ingress redirects to HTTPS before its checks run, and an Ingress that must
+// skip a check is converted to an HTTPRoute instead of being served in place. So classPolicies drops the variants, and adds the original
+// checks.
 func (p *classPlan) classPolicies() []*Policy {
 	policies := slices.DeleteFunc(slices.Clone(p.gateway.Policies), func(policy *Policy) bool { return policy.exemptsHosts })
 	for _, check := range p.gateway.checks {
@@ -157,7 +161,7 @@ func (p *classPlan) classPolicies() []*Policy {
 
 // classEntries returns the entries for the "policies" list of the class.
 func (p *classPlan) classEntries() (entries []config.DefaultPolicy) {
-	if p.gateway.Closed {
+	if p.gateway.Closed { // A setting that may restrict all routes could not be converted, so the whole class fails closed.
 		entries = append(entries, config.DefaultPolicy{Use: p.gateway.Namespace + "/" + ClosedPolicy})
 	}
 	for _, policy := range p.classPolicies() {

@@ -14,8 +14,8 @@ import (
 // "copied", which means converted to HTTPRoutes. Sample requests are routed as the old gateway would and as headgate would, and the
 // results are compared.
 //
-// A classPlan holds one installation of the old gateway. p.ingresses are its Ingresses, and p.gateway.routes are the converted routes,
-// which stand in for the old gateway's behavior.
+// A classPlan, p, describes one installation of the old gateway. p.ingresses are its Ingresses. p.gateway.routes are the routes that were
+// converted from its objects. They reproduce the old gateway's behavior, so routing a request by them shows what the old gateway does.
 
 // redirectMode says which HTTP requests headgate redirects to HTTPS. It applies to all Ingresses.
 type redirectMode string
@@ -53,7 +53,7 @@ func pathsOf(ingress *Object) (paths []ingressPath) {
 type comparison struct {
 	// conflict is the first difference that forbids serving the Ingress in place, or "".
 	conflict string
-	// notes lists the harmless differences, which admit no client that was rejected before.
+	// notes is the set of messages about harmless differences. A difference is harmless if it admits no client that was rejected before.
 	notes map[string]bool
 }
 
@@ -73,9 +73,9 @@ func (p *classPlan) compareRequests(ingress *Object, mode redirectMode) comparis
 			return result
 		}
 		pathsOnHost := p.ingressPathsOnHost(ownPath.host)
-		redirects := mode == redirectAlways
+		redirects := mode == redirectAlways // whether headgate redirects this host's HTTP requests to HTTPS
 		if mode == redirectWithTLS {
-			redirects = len(p.secretsFor(ownPath.host)) > 0
+			redirects = len(p.secretsFor(ownPath.host)) > 0 // some Ingress lists the host in spec.tls
 		}
 		for _, path := range p.samplePaths(ownPath.host, pathsOnHost) {
 			inHeadgate := matchInHeadgate(pathsOnHost, path)
@@ -116,7 +116,8 @@ type sample struct {
 	redirected bool        // whether headgate redirects the HTTP request to HTTPS
 }
 
-// compareSchemes compares a sample with the old gateway's rules for HTTP and for HTTPS.
+// compareSchemes compares a sample with the old gateway's rules for HTTP and for HTTPS, and records the differences in result. If headgate
+// serves the request, both gateways must agree on whether it is served over plain HTTP. The backends are then compared for each scheme.
 func (p *classPlan) compareSchemes(result *comparison, s sample, oldHTTPRule, oldHTTPSRule matchedRule) {
 	wasServedOverHTTP := oldHTTPRule.rule != nil && !redirectsToHTTPS(oldHTTPRule.rule)
 	if isServedNow := s.inHeadgate.ingress != nil; isServedNow {
@@ -187,8 +188,9 @@ func (p *classPlan) compareBackends(result *comparison, s sample, oldRule matche
 	}
 }
 
-// samplePaths returns request paths at and around the boundaries of a host's paths, and of all converted rules that may get its
-// requests. "~" stands for arbitrary text. For /admin, the samples are /admin, /admin/, /admin/~, /admin~ and /~/admin.
+// samplePaths returns the request paths to try on a host. They lie at and around the paths of the host's Ingresses, and of all converted
+// rules that may get its requests. "~" stands for arbitrary text. For /admin, the samples are /admin, /admin/, /admin/~, /admin~ and
+// /~/admin.
 func (p *classPlan) samplePaths(host string, paths []ingressPath) []string {
 	var boundaries []string
 	for _, path := range paths {
@@ -218,7 +220,8 @@ func (p *classPlan) samplePaths(host string, paths []ingressPath) []string {
 	return slices.Compact(samples)
 }
 
-// matchInHeadgate prefers an exact path, and then the longest prefix. It returns the zero value if no path matches.
+// matchInHeadgate returns the Ingress path to which headgate would give a request. An exact path wins, and otherwise the longest prefix. It
+// returns the zero value if no path matches.
 func matchInHeadgate(paths []ingressPath, request string) (best ingressPath) {
 	for _, p := range paths {
 		if p.exact && p.path == request {
@@ -235,8 +238,8 @@ func hasPathPrefix(request, prefix string) bool {
 	return strings.HasPrefix(request+"/", strings.TrimSuffix(prefix, "/")+"/")
 }
 
-// oldGatewayRule returns the converted rule for a GET request without special headers. As in headgate, the most specific hostname goes
-// first. Among its rules, an exact path goes before a pattern, a pattern before a prefix, and a longer one before a shorter one.
+// oldGatewayRule returns the converted rule that gets a GET request without special headers. It ranks the converted rules as headgate does.
+// The most specific hostname wins. Within it, an exact path beats a regex, a regex beats a prefix, and a longer path beats a shorter one.
 func (p *classPlan) oldGatewayRule(protocol gatewayv1.ProtocolType, host, path string) (best matchedRule) {
 	isIngressListener := func(l Listener) bool {
 		onIngressPort := l.Port == 80 || l.Port == 443
@@ -328,8 +331,8 @@ func redirectsToHTTPS(rule *Rule) bool {
 	return toHTTPS && keepsHostAndPath && toDefaultPort
 }
 
-// policySignature returns a text that is equal for two rules if they have the same policies, compared by pointer, and if either both
-// or neither of them reject all requests (closed).
+// policySignature returns a text by which the access control of two rules can be compared. The text consists of the rule's flag "closed",
+// which means that it rejects all requests, and the addresses of its Policy values.
 func (r *Route) policySignature(rule *Rule) string {
 	text := fmt.Sprint(rule.closed)
 	for _, p := range r.policiesOf(rule) {
@@ -340,7 +343,8 @@ func (r *Route) policySignature(rule *Rule) string {
 
 func (r *Route) policiesOf(rule *Rule) []*Policy { return slices.Concat(r.Policies, rule.Policies) }
 
-// ingressPolicySignature returns the policySignature of the first rule of an Ingress that is not an HTTPS redirect.
+// ingressPolicySignature returns the policySignature that an Ingress would have if it were served in place. All paths of an Ingress get the
+// same policies, so it takes the first converted rule that is not an HTTPS redirect.
 func (p *classPlan) ingressPolicySignature(o *Object) string {
 	for _, r := range p.routesOf(o) {
 		for _, rule := range r.Rules {

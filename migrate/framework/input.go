@@ -34,7 +34,8 @@ type Object struct {
 	// versions of a ConfigMap. Most ConfigMaps have nothing to do with the gateway, so it is reported only if a converter reads the object.
 	UnreliableReason string
 
-	// These are sets of field paths. Converting spec.tls adds "spec.tls" to the first, and its parents "spec" and "" to the second.
+	// These are sets of field paths. For example, converting spec.tls adds "spec.tls" to convertedPaths. It adds the parents "spec" and "",
+	// which is the root of the object, to visitedParents.
 	convertedPaths, visitedParents map[string]bool
 	findings                       []*finding      // messages about its fields, for the migration report
 	accepted                       report.Accepted // the findings that the user has accepted with --accept
@@ -72,7 +73,7 @@ func NewObject(origin string, manifest Map, namespace string) *Object {
 	return o
 }
 
-// Touched reports whether any field was read, or has a finding.
+// Touched reports whether any field was read, or has a finding. Either marks the root of the object, "", as a visited parent.
 func (o *Object) Touched() bool { return o.visitedParents[""] }
 
 // Copy returns a deep copy of the manifest, with its namespace filled in.
@@ -125,12 +126,13 @@ func NewInput(products []Product) *Input {
 	}
 }
 
-// Reads reports whether objects of a kind, in any group, are kept.
+// Reads reports whether Add stores objects of a kind, in any API group.
 func (in *Input) Reads(kind string) bool {
 	return slices.ContainsFunc(in.kinds, func(k Kind) bool { return k.Kind == kind })
 }
 
-// Add stores an object. If two have the same kind and name, the first one is used.
+// Add stores an object, unless its kind is not needed or an earlier migration has written it. If two objects have the same kind, namespace
+// and name, the first one is used.
 func (in *Input) Add(o *Object) {
 	if o.Annotation(FromAnnotation).Exists() || o.Name == "" {
 		return
@@ -158,7 +160,7 @@ func (in *Input) Add(o *Object) {
 		in.objects[key] = o
 		delete(in.sortedByKind, o.Kind)
 	} else if o.Origin != "" && report.CompactJSON(first.Copy()) != report.CompactJSON(o.Copy()) {
-		// A file has another version of the object, whose JSON differs.
+		// o comes from a file, and differs from the version that is already stored.
 		first.reportDuplicate(o, in.kinds[at])
 	}
 }
@@ -202,6 +204,7 @@ func (o *Object) mayDifferInAccessControl(other *Object, kind Kind) bool {
 	if isGatewayAPINonRoute || specIsDeclaredHarmless {
 		return false
 	}
+	// For a policy, a route or another custom resource, any difference may concern access control.
 	if _, isPolicy := snapshot.ForeignKind(o.APIVersion, o.Kind); isPolicy || o.Kind != "Ingress" {
 		return true
 	}
@@ -269,14 +272,14 @@ func (in *Input) SecretData(key snapshot.Key) (map[string]string, bool) {
 // objects, and short values, which would match by chance.
 func (in *Input) Redactor() *strings.Replacer {
 	const minLength = 8
-	var public strings.Builder
+	var public strings.Builder // the text of all objects other than Secrets; it is only needed if there is something to hide
 	for _, o := range in.objects {
 		if len(in.secretLines) > 0 {
 			public.WriteString(report.CompactJSON(o.value))
 		}
 	}
 	var pairs []string
-	// Reverse order replaces a longer line before its own prefix.
+	// The replacer prefers earlier pairs. In reverse sorted order, a line comes before any shorter line that is a prefix of it.
 	for _, line := range slices.Backward(slices.Sorted(maps.Keys(in.secretLines))) {
 		if len(line) >= minLength && !in.disclosed[line] && !strings.Contains(public.String(), line) {
 			pairs = append(pairs, line, "HIDDEN")

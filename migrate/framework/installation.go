@@ -26,18 +26,20 @@ type Installation struct {
 	Gateways []*Gateway
 	// Closed is set if a setting that may restrict all of its routes is not converted.
 	Closed bool
-	// WhyPrivateByDefault explains why headgate would expose an Ingress without annotations more widely than before, or is "". If it is set,
-	// the Ingresses are converted to routes, instead of being served unchanged ("in place").
+	// WhyPrivateByDefault is set if the installation keeps an Ingress without annotations more private than headgate would, and says how. The
+	// Ingresses are then converted to routes, instead of being served unchanged ("in place").
 	WhyPrivateByDefault string
-	// Defaults are settings for all its routes to which access control could be added later, such as Traefik's default TLSOption.
+	// Defaults are the input objects that configure all its routes, such as Traefik's default TLSOption. They matter because somebody could
+	// add access control to them after the migration.
 	Defaults []Field
-	// RisksInPlace are other ways in which serving its class in place could publish an Ingress that is added later.
+	// RisksInPlace are warnings for an in-place migration. Each describes how an Ingress that is added later could become public by accident.
 	RisksInPlace []string
 }
 
 // Scope says which objects an installation watches. The zero value includes all.
 type Scope struct {
-	// Classes are its Ingress classes. Includes ignores them, because each product has its own rules for objects without a class.
+	// Classes are the installation's Ingress classes. The method Includes ignores them, because each product has its own rules for objects
+	// without a class.
 	Classes []string
 	// Namespaces is empty for all namespaces.
 	Namespaces []string
@@ -56,7 +58,8 @@ func (s Scope) IncludesNamespace(namespace string) bool {
 	return len(s.Namespaces) == 0 || slices.Contains(s.Namespaces, namespace)
 }
 
-// Selector parses the label selector of a setting, and returns nil for an empty text. An invalid selector selects nothing.
+// Selector parses the label selector that the input field from contains. It returns nil for an empty text. An invalid selector gets a
+// warning in the report, and selects nothing.
 func Selector(from Field, text string) labels.Selector {
 	if text == "" {
 		return nil
@@ -90,8 +93,8 @@ func (c *Conversion) installationsOf(class string) []*Installation {
 	})
 }
 
-// InstallationOf returns the installation that serves an object of a class, or nil if the object is outside the scope of all that
-// have the class. If the input has no installation for the class, one that watches everything is assumed.
+// InstallationOf returns the installation that serves an object of a class. It returns nil if some installations have the class, but none
+// of them watches the object. If no installation in the input has the class, InstallationOf adds one that watches everything.
 func (c *Conversion) InstallationOf(o *Object, class string) *Installation {
 	candidates := c.installationsOf(class)
 	if len(candidates) == 0 {
@@ -106,16 +109,18 @@ func (c *Conversion) InstallationOf(o *Object, class string) *Installation {
 	return nil
 }
 
-// SeparateGateway keeps two installations with the same class apart, because one of them may be private. Each generated Gateway is
-// identified by a label, and the converter passes the label that it would use for the object's class. An object of the first
-// installation keeps that label. For a second installation ops/internal, the label "web" becomes "web-ops-internal".
+// SeparateGateway returns the label of the generated Gateway for an object. The label tells generated Gateways apart, and the converter
+// passes the label that it would use for the object's class.
+//
+// Two installations with the same class need separate Gateways, because one of them may be private. So only the first installation of a
+// class keeps the given label. For a second installation ops/internal, the label "web" becomes "web-ops-internal".
 func (c *Conversion) SeparateGateway(o *Object, class, label string) string {
 	installation := c.InstallationOf(o, class)
 	if installation == nil {
 		return label
 	}
 	// Find the installation's position among those that serve its first class.
-	firstClass := cmp.Or(installation.Scope.Classes...)
+	firstClass := cmp.Or(installation.Scope.Classes...) // "" if it has no class
 	position := slices.Index(c.installationsOf(firstClass), installation)
 	if position <= 0 {
 		return label
@@ -133,7 +138,8 @@ func (c *Conversion) AssignInstallations(classOf func(*Route) string) {
 	}
 }
 
-// DropUnwatched removes the routes of an object that no installation in the input serves. Converting it would publish it.
+// DropUnwatched removes the routes of an object that no installation in the input serves. The object may be unreachable today, and
+// converting it would make it public.
 func (c *Conversion) DropUnwatched(o *Object) {
 	o.MarkConverted() // Mark all fields as read, so that the report does not list each of them.
 	o.Get("metadata.name").Differs("no installation of %s in the input watches its namespace, labels and kind, "+
@@ -155,6 +161,7 @@ func (c *Conversion) completeInstallations() {
 	}
 }
 
+// linkGatewaysToInstallations fills Installation.Gateways. A Gateway belongs to the installations of its routes.
 func (c *Conversion) linkGatewaysToInstallations() {
 	for _, g := range c.gateways {
 		for _, r := range g.routes {
@@ -167,16 +174,18 @@ func (c *Conversion) linkGatewaysToInstallations() {
 		if slices.ContainsFunc(c.ownInstallations, func(installation *Installation) bool { return slices.Contains(installation.Gateways, g) }) {
 			continue
 		}
-		// A Gateway without routes does not show which installation serves it, so it gets the checks of all.
+		// No route shows which installation serves this Gateway. Add it to all installations, so that it gets the access checks of all.
 		for _, installation := range c.ownInstallations {
 			installation.Gateways = append(installation.Gateways, g)
 		}
 	}
 }
 
-// applyExposureOfProxies makes an installation as private as the most private proxy that may belong to it. With Traefik, the proxy is
-// the installation itself. But Kong and Contour run proxies and controllers as separate workloads, and the input does not show which
-// belong together. Such a separate proxy counts for all installations.
+// applyExposureOfProxies makes an installation as private as the most private proxy that may belong to it. A proxy is a workload or Helm
+// release that receives the old gateway's traffic.
+//
+// With Traefik, the proxy is the installation itself. But Kong and Contour run proxies and controllers as separate workloads, and the input
+// does not show which belong together. Such a separate proxy counts for all installations.
 func (c *Conversion) applyExposureOfProxies(installation *Installation) {
 	for proxy, exposure := range c.exposureByProxy {
 		isSeparateProxy := !slices.ContainsFunc(c.ownInstallations, func(other *Installation) bool { return other.From.object == proxy })

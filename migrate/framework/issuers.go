@@ -26,7 +26,8 @@ func isForCertManager(annotation string) bool {
 // This file reads fields with peekText, which returns their text without marking them as converted for the migration report.
 func (c *Conversion) planCertificates() {
 	for _, o := range c.sources { // the input objects that define routes
-		// If headgate serves the class unchanged, its Ingresses are not deleted, and its ACME solvers keep working.
+		// In an in-place migration, headgate may take over an Ingress class (c.Adoption.servesClass). The Ingresses of that class are not
+		// deleted, and its ACME solvers keep working.
 		isReplacedIngress := o.Kind == "Ingress" && !c.Adoption.servesClass(ClassOf(o))
 		const anyPrefix = ""
 		if isReplacedIngress && slices.ContainsFunc(o.Annotations(anyPrefix), isForCertManager) {
@@ -35,6 +36,7 @@ func (c *Conversion) planCertificates() {
 		}
 	}
 	for _, issuer := range append(c.Objects("ClusterIssuer"), c.Objects("Issuer")...) {
+		// A solver has only one of the two types below. Each function does nothing if its field is missing.
 		for i, solver := range issuer.Get("spec.acme.solvers").Items() {
 			jsonPointer := fmt.Sprintf("/spec/acme/solvers/%d/http01", i)
 			c.planIngressSolver(issuer, solver.Get("http01.ingress"), jsonPointer+"/ingress")
@@ -88,8 +90,8 @@ func (c *Conversion) planIngressSolver(issuer *Object, solver Field, pointer str
 	if c.Adoption.servesClass(class) { // headgate takes over the class itself, so the solver keeps working.
 		return
 	}
-	// Use the field "class", which unlike "ingressClassName" needs no IngressClass. Drop "name", which makes cert-manager edit an old
-	// Ingress.
+	// Point the solver to headgate's class. Use the field "class" for that, which unlike "ingressClassName" works without an IngressClass
+	// object. Drop the field "name", which would make cert-manager add its challenges to an existing Ingress of the old gateway.
 	replacement := ToMap(solver.value)
 	delete(replacement, "ingressClassName")
 	delete(replacement, "name")

@@ -22,7 +22,8 @@ func warnIfManaged(source *Object) {
 
 const managedByLabel = "app.kubernetes.io/managed-by"
 
-// helmRelease describes the release that an object belongs to, or returns "". The output of `helm template` has only the labels.
+// helmRelease describes the Helm release that an object belongs to, or returns "". An installed object names its release in an annotation.
+// The output of `helm template` lacks that annotation, so the labels serve as a fallback.
 func helmRelease(o *Object) string {
 	name := o.Annotation("meta.helm.sh/release-name").peekText()
 	if name == "" && o.Labels[managedByLabel] != "Helm" {

@@ -96,8 +96,9 @@ func validObjectName(kind, text string) string {
 	return cmp.Or(strings.Trim(truncated, ".-"), "converted")
 }
 
-// reserveName returns a valid name that neither the input nor the output uses. A second call with the same content returns the same
-// name, unless content is nil.
+// reserveName returns a valid name that neither the input nor the output uses, and that is as close to the wanted name as possible. content
+// is the object's body. A second call with the same wanted name and content returns the same name, with isNew set to false. If content is
+// nil, every call reserves a new name.
 func (r *run) reserveName(wanted objectID, content any) (name string, isNew bool) {
 	wanted.name = validObjectName(wanted.kind, wanted.name)
 	if r.in.objects[wanted] != nil {
@@ -119,8 +120,8 @@ func (r *run) reserveName(wanted objectID, content any) (name string, isNew bool
 	}
 }
 
-// isOwnershipMarker reports whether a label or annotation marks an object as managed by a tool such as Helm or Argo CD. The tool would
-// delete a copy that has it.
+// isOwnershipMarker reports whether a label or annotation marks an object as managed by a tool such as Helm or Argo CD. A copy must not
+// inherit such a marker, because the tool would then delete the copy as an object that it does not expect.
 func isOwnershipMarker(name string) bool {
 	return containsAny(name, strings.Fields(`kubectl.kubernetes.io/ helm.sh/ argocd.argoproj.io/ toolkit.fluxcd.io/ cattle.io/ kapp.k14s.io/
 		app.kubernetes.io/managed-by app.kubernetes.io/instance kubernetes.io/ingress.class`))
@@ -161,7 +162,7 @@ func productOf(annotation string) (found *snapshot.Product) {
 		if p.ListsAnnotation(p.Annotations, annotation) || p.ListsAnnotation(p.SnippetAnnotations, annotation) {
 			return &p
 		}
-		// Any other annotation is recognized by its prefix. An empty prefix would match everything.
+		// Any other annotation is recognized by its prefix. Skip a product whose prefix is empty, because that would match everything.
 		if p.AnnotationPrefixes != nil && p.AnnotationPrefixes[0] != "" && hasAnyPrefix(annotation, p.AnnotationPrefixes) {
 			found = cmp.Or(found, &p)
 		}
@@ -178,7 +179,8 @@ func (c *Conversion) hideFromExternalDNS(m *Manifest) {
 	}
 }
 
-// usePolicy adds a policy to the output on first use, and shares it with a namespace. It returns the reference to use in that namespace.
+// usePolicy adds a policy to the output on first use, and lets objects in the given namespace use it. routes are the input routes that rely
+// on it. The result is the reference to write in that namespace: "name", or "namespace/name" for a policy in another namespace.
 func (c *Conversion) usePolicy(p *Policy, namespace string, routes []*Object) string {
 	if p.manifest == nil {
 		id := objectID{policyGroup, snapshot.KindEdgePolicy, p.Namespace, p.Name}
@@ -218,8 +220,11 @@ func (m *Manifest) appendToAnnotation(annotation, entry string) {
 	}
 }
 
-// annotateReplaced lists the old gateway's policies and annotated Services that were converted into m. These objects stay in the cluster.
-// Without the annotation, the daemon would take them for access control that it does not enforce, and make m fail closed.
+// annotateReplaced adds an annotation to m that lists the old gateway's policies and annotated Services that were converted into m. It
+// finds them among the objects of the input fields from, and of the fields that the policies were made from.
+//
+// These objects stay in the cluster. Without the annotation, the daemon would take them for access control that it does not enforce, and
+// make m fail closed.
 func (c *Conversion) annotateReplaced(m *Manifest, from []Field, policies []*Policy) {
 	for _, f := range append(slices.Clone(from), fieldsOf(policies)...) {
 		o := f.object

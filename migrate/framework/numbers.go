@@ -9,8 +9,8 @@ import (
 	"headgate/migrate/report"
 )
 
-// These are the largest backend weight in Gateway API, and the largest request limits in an EdgePolicy: maxRate per second or minute,
-// and maxQuota for longer periods.
+// maxWeight is the largest backend weight that Gateway API allows. maxRate is the largest request limit that an EdgePolicy allows per
+// second or minute, and maxQuota the largest for longer periods.
 const maxWeight, maxRate, maxQuota = 1_000_000, 1_000_000, 1_000_000_000
 
 // Weight reads the "weight" of one entry in a list of backends. If any weight is too large for Gateway API, all are scaled down equally.
@@ -24,7 +24,8 @@ func Weight(entry Field, list []Field) *int32 {
 		// FailClosed adds a finding to the migration report, and makes the affected rules reject all requests.
 		weight.FailClosed("the weight is negative; write 0 or more")
 	}
-	// largest is at least maxWeight, so weights that fit are unchanged. Round up, so that a small weight does not become 0.
+	// Scale by maxWeight/largest. That factor is 1 if all weights fit, because largest starts at maxWeight. Round up, so that a small weight
+	// does not become 0.
 	nonNegative := float64(max(0, weight.Int()))
 	scaled := math.Ceil(nonNegative * maxWeight / float64(largest))
 	return new(int32(min(maxWeight, scaled)))
@@ -50,7 +51,7 @@ func validLimits(from Field, limits []Map) (valid []Map) {
 		delete(limit, "requests")
 		key := report.CompactJSON(limit)
 		if earlier, known := lowest[key]["requests"].(int); known {
-			maxRequests = earlier // A second limit with the same key can only lower the number.
+			maxRequests = earlier // A second limit with the same key can only lower the number, so the earlier number is its upper bound.
 		} else {
 			lowest[key] = limit
 			valid = append(valid, limit)
@@ -72,7 +73,7 @@ func checkNetworks(from Field, spec Map) {
 	for _, entry := range entries {
 		if _, err := annotations.ParseNetwork(entry.peekText()); err != nil {
 			from.FailClosed("%q is not a network; write one such as 10.0.0.0/8, and convert again", entry.peekText())
-			delete(spec, "allow")
+			delete(spec, "allow") // It may contain the malformed range, which would make the policy invalid.
 			spec["clients"] = Map{"deny": []string{"0.0.0.0/0", "::/0"}}
 		}
 	}

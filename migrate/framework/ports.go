@@ -14,8 +14,8 @@ import (
 // as port 22 for SSH. An HTTP, HTTPS or TLS listener on such a reserved port is dropped. For other conflicts, such as a TCP listener on
 // port 22, the Gateway needs an IP address of its own.
 //
-// A run is the state of the whole migration. A Conversion embeds it, and holds the converted routes and Gateways of one product.
-// On a field of an input object, Differs adds a warning to the migration report, and Note adds a remark.
+// The type run holds the state of the whole migration. The type Conversion embeds run, and holds the converted routes and Gateways of one
+// old gateway product. The methods Differs and Note of an input field add a warning or an informational line to the migration report.
 
 // schemeOf returns the scheme with which nginx accepts a protocol, or "" for TCP and UDP, which the kernel forwards.
 func schemeOf(protocol gatewayv1.ProtocolType) model.Scheme {
@@ -25,7 +25,8 @@ func schemeOf(protocol gatewayv1.ProtocolType) model.Scheme {
 	return schemes[protocol]
 }
 
-// settingThatReserves returns the setting of headgate.yaml that reserves a port for the edge hosts, such as that for SSH, or "".
+// settingThatReserves returns the key of headgate.yaml that reserves a port for the edge hosts, such as "reservedPorts". It returns "" if
+// the port is not reserved.
 func (r *run) settingThatReserves(port int) string {
 	at := slices.IndexFunc(r.options.HostPorts, func(p compose.HostPort) bool { return int(p.Port) == port })
 	if at < 0 {
@@ -34,7 +35,8 @@ func (r *run) settingThatReserves(port int) string {
 	return r.options.HostPorts[at].Setting
 }
 
-// whyPortRefused explains why headgate cannot open a listener on any address, or returns "".
+// whyPortRefused explains why headgate refuses an HTTP, HTTPS or TLS listener on a reserved port. It returns "" if the port is not
+// reserved, and for TCP and UDP listeners, which can use a reserved port on an address of their own.
 func (r *run) whyPortRefused(port int, protocol gatewayv1.ProtocolType) string {
 	if r.settingThatReserves(port) == "" || schemeOf(protocol) == "" {
 		return ""
@@ -55,12 +57,12 @@ func (c *Conversion) dropRefusedListeners() {
 			}
 			return why != ""
 		}
-		// A route that was converted from the product's own resources lists the listeners that must be generated for it.
+		// r.On lists the listeners that must be generated for a route that was converted from an Ingress or a custom resource.
 		r.On = slices.DeleteFunc(slices.Clone(r.On), func(l Listener) bool { return reportIfRefused(l.Port, l.Protocol) })
 		// A route that was copied from a Gateway API route has parentRefs instead. r.Gateways[i] is the Gateway of r.Parents[i].
 		// Iterate backwards, so that a deletion does not shift the remaining indexes.
 		for i, ref := range slices.Backward(slices.Clone(r.Parents)) {
-			// Find the parent's listeners that can serve this kind of route, and drop the parent if all of them are refused.
+			// Keep only the parent's listeners that the parentRef selects and that can serve this kind of route.
 			listeners := slices.DeleteFunc(slices.Clone(r.Gateways[i].ListenersOf(r, ref)), func(l gatewayv1.Listener) bool {
 				isHTTPListener := schemeOf(l.Protocol) != "" && l.Protocol != gatewayv1.TLSProtocolType
 				return !Attaches(ref, l) || r.IsHTTP() != isHTTPListener
@@ -68,6 +70,7 @@ func (c *Conversion) dropRefusedListeners() {
 			if len(listeners) == 0 {
 				continue
 			}
+			// Drop the parent if all of those listeners are refused.
 			usable := slices.DeleteFunc(listeners, func(l gatewayv1.Listener) bool { return reportIfRefused(int(l.Port), l.Protocol) })
 			if len(usable) == 0 {
 				r.Parents = slices.Delete(slices.Clone(r.Parents), i, i+1)
@@ -75,12 +78,13 @@ func (c *Conversion) dropRefusedListeners() {
 			}
 		}
 	}
-	// Drop the ListenerSets and Gateways that lose all their listeners. A generated Gateway has no listeners yet, and stays.
+	// Drop the ListenerSets and Gateways that lose all their listeners. A generated Gateway gets its listeners only later.
 	c.gateways = slices.DeleteFunc(c.gateways, func(g *Gateway) bool {
 		g.listenerSets = slices.DeleteFunc(g.listenerSets, func(set *Object) bool {
 			g.listenersBySet[set] = c.withoutRefused(set, g.listenersBySet[set])
 			return len(g.listenersBySet[set]) == 0
 		})
+		// Keep a Gateway that had no listeners in the first place.
 		originalCount := len(g.Spec.Listeners)
 		g.Spec.Listeners = c.withoutRefused(g.Source, g.Spec.Listeners)
 		return originalCount > 0 && len(g.Spec.Listeners)+len(g.listenerSets) == 0
@@ -106,16 +110,17 @@ func Attaches(ref gatewayv1.ParentReference, l gatewayv1.Listener) bool {
 	return nameMatches && portMatches
 }
 
-// whyOwnAddress explains why a Gateway or ListenerSet needs its own address, or returns "". It does if the edge hosts use one of its
-// ports for something else.
+// whyOwnAddress explains why a Gateway or ListenerSet needs its own IP address, or returns "" if it can share the edge hosts' addresses. It
+// needs its own address if the edge hosts use one of its ports for something else.
 func (r *run) whyOwnAddress(m *Manifest) string {
 	spec := Field{value: m.Body["spec"]} // The Field only serves to navigate the untyped manifest.
-	for _, f := range spec.Key("listeners").Items() {
-		port := f.Key("port").Int()
-		protocol := gatewayv1.ProtocolType(f.Key("protocol").Text())
+	for _, listener := range spec.Key("listeners").Items() {
+		port := listener.Key("port").Int()
+		protocol := gatewayv1.ProtocolType(listener.Key("protocol").Text())
 		setting := r.settingThatReserves(port)
 		for _, l := range r.options.Listeners {
-			// The port conflicts if the host listens on it with another scheme. A UDP listener conflicts only with HTTP/3.
+			// l is one of the edge hosts' own HTTP or HTTPS listeners. It conflicts if it has the same port but another scheme, such as HTTPS
+			// against plain TCP on port 443. A UDP listener conflicts only if l also serves HTTP/3, which runs over UDP.
 			sameTransport := protocol != gatewayv1.UDPProtocolType || l.HTTP3
 			if sameTransport && int(l.Address.Port()) == port && l.Scheme != schemeOf(protocol) {
 				setting = "listeners." + string(l.Scheme)

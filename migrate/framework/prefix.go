@@ -17,7 +17,8 @@ import (
 // An "obstacle" is a reason why the regex cannot reproduce the old behaviour. The migration report then lists the route as different.
 // If the rule restricts access, paths such as /admin.php get a 404, so that they cannot reach an unprotected rule.
 func (c *Conversion) expandStringPrefixes() {
-	// The rules are only changed afterwards, so that the new regexes do not count as competing with each other.
+	// The first loop only collects the changes, and the second loop applies them. Otherwise a regex that was just added would count as a
+	// competing rule when the next regex is computed.
 	addedMatches := map[*Rule][]gatewayv1.HTTPRouteMatch{}
 	notFoundRules := map[*Rule]*Rule{}
 	for _, r := range c.routes {
@@ -71,7 +72,8 @@ func (c *Conversion) notFoundRuleFor(r *Route, original *Rule, matches []gateway
 	}
 }
 
-// PrefixDiffers returns the message for a prefix that matches only whole segments after the conversion.
+// PrefixDiffers returns the report's message for a prefix that matches only whole segments after the conversion. outcome says what happens
+// to the other paths, such as "get 404", and obstacle says why no regex covers them.
 func PrefixDiffers(prefix, outcome, obstacle string) string {
 	return fmt.Sprintf("paths such as %sx, which continue the last segment of the prefix, %s, because %s; if clients use one, "+
 		"give it a rule", prefix, outcome, obstacle)
@@ -80,8 +82,9 @@ func PrefixDiffers(prefix, outcome, obstacle string) string {
 // WholeSegments is the reason why a rule that rewrites its prefix cannot get the additional regex.
 const WholeSegments = "Gateway API replaces only whole segments"
 
-// continuationRegex returns the regex for the paths that extend the prefix's last segment, and the reason why the rule cannot use it,
-// if any. In headgate, a regex wins over all prefixes and all shorter regexes, so it must not match their paths.
+// continuationRegex returns the regex for the paths that extend the prefix's last segment. obstacle says why the rule cannot use that
+// regex, or is "". In headgate, a regex takes precedence over all prefixes and over all shorter regexes. So the new regex must not match
+// paths that belong to such rules.
 //
 // For example, if another rule has the prefix /administrator, the regex for /admin is /admin(?!istrator(/|$))[^/].*.
 func (c *Conversion) continuationRegex(r *Route, rule *Rule) (pattern, obstacle string) {
@@ -95,12 +98,13 @@ func (c *Conversion) continuationRegex(r *Route, rule *Rule) (pattern, obstacle 
 			return
 		}
 		if *m.Path.Type == gatewayv1.PathMatchExact || !extendsLastSegment(path, prefix) {
-			return // The regex takes no requests from this match.
+			return // The regex takes no requests from this match: an exact path outranks it, and the other prefixes do not conflict with it.
 		}
 		rest := strings.TrimPrefix(path, prefix)
 		hasConditions := m.Method != nil || len(m.Headers) > 0 || len(m.QueryParams) > 0
 		switch {
-		// Suppose that /administrator has a rule only for POST. The regex would have to take its GET requests, but not its POST requests.
+		// Suppose that /administrator has a rule only for POST. The regex would have to take its GET requests, but not its POST requests. An
+		// exclusion in the regex cannot express that. The same holds if the other rule has other hostnames.
 		case hasConditions || !slices.Equal(r.Hostnames, other.Hostnames):
 			obstacle = "some requests for " + path + " belong to another rule"
 		case otherRule.StringPrefix == path && !strings.HasSuffix(path, "/"): // The longer prefix is compared as a string too.

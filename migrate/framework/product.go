@@ -9,7 +9,7 @@
 //   - The output can be applied while the old gateway is still running.
 //
 // Start with run.go. unread.go finds the unread fields, account.go decides which routes fail closed, and write.go creates the output.
-// installation.go describes what surrounds the routes, and checks.go moves gateway-wide checks onto the Gateways.
+// installation.go describes a deployment of the old gateway, and checks.go moves its gateway-wide access checks onto the Gateways.
 package framework
 
 import (
@@ -22,7 +22,7 @@ import (
 // Map is a JSON object within a manifest.
 type Map = map[string]any
 
-// Product describes a gateway that users move from.
+// Product describes a gateway that users migrate from, such as Traefik or Kong. In the comments of its fields, "its" means the product's.
 type Product struct {
 	// Name is the display name, and Command is the subcommand of `headgate migrate`.
 	Name, Command string
@@ -41,10 +41,11 @@ type Product struct {
 	AccessControlValues []string
 	// ReadsSourceRanges is set if Convert handles loadBalancerSourceRanges itself.
 	ReadsSourceRanges bool
-	// Annotations are the prefixes of its annotations. Harmless lists the annotations that never restrict access, such as timeouts; a
-	// trailing "*" is a wildcard.
+	// Annotations are the prefixes of its annotations. Harmless lists the annotations that never restrict access, such as timeouts. An entry
+	// of Harmless may end in "*", which matches any suffix.
 	Annotations, Harmless []string
-	// ChartObjects, if set, returns the objects that its chart would generate from the values, which are missing when the input is files.
+	// ChartObjects, if set, returns the objects that its Helm chart would generate from the chart's values. A cluster has these objects, but
+	// they are missing if the migration reads files.
 	ChartObjects func(values Field) []Map
 	// Convert reads the objects, and adds or changes routes.
 	Convert func(*Conversion)
@@ -60,7 +61,7 @@ type Kind struct {
 	Group, Kind, Resource string
 	// ClusterScoped is set if its objects have no namespace.
 	ClusterScoped bool
-	// DefinesRoutes is set if its objects define routes, and so get a verdict in the report.
+	// DefinesRoutes is set if its objects define routes. The migration report then gives an overall result (a verdict) for each object.
 	DefinesRoutes bool
 	// Harmless lists the fields that never restrict access, including their children. The paths omit list indexes.
 	Harmless []string
@@ -70,8 +71,8 @@ type Kind struct {
 	// IfUnreadable tells the user what is lost if a cluster forbids reading the kind, such as "certificates are not checked".
 	// If it is "", the kind is required, and the command fails instead.
 	IfUnreadable string
-	// OnlyForNetworkPolicies is set if the kind is read only to evaluate network policies. The generated files do not depend on such a
-	// kind, so a migration also continues if the cluster fails to list it.
+	// OnlyForNetworkPolicies is set if the kind is read only to evaluate network policies. The generated files do not depend on such a kind,
+	// so a migration continues after any error in listing it.
 	OnlyForNetworkPolicies bool
 }
 
@@ -103,8 +104,8 @@ func Kinds(products []Product) []Kind {
 		Kind{Group: "argoproj.io", Kind: "Application", Resource: "applications"},
 	)
 	all = append(all, NetworkPolicyKinds()...)
-	// snapshot.Kinds lists the kinds that the daemon reads. A conversion needs three groups of them: the kinds named in the next line,
-	// all kinds of Gateway API, and the policies of other products. BareName is the name of a kind without its API group.
+	// snapshot.Kinds lists the kinds that the daemon reads. A conversion needs three groups of them: commonKindNames, all kinds of Gateway
+	// API, and the policies of other gateway products (ForeignPolicies). BareName is the name of a kind without its API group.
 	commonKindNames := strings.Fields("Ingress IngressClass Service EndpointSlice Namespace EdgePolicy")
 	for _, k := range snapshot.Kinds() {
 		alreadyListed := slices.ContainsFunc(all, func(other Kind) bool { return other.Group == k.Group && other.Kind == k.BareName() })

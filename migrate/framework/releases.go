@@ -24,8 +24,8 @@ func (in *Input) Kinds() []Kind { return slices.Clone(in.kinds) }
 // A Field is a position in an input object, such as spec.values. Fields are read with peekText here, which does not mark them as
 // converted, so the migration report is not affected.
 func (in *Input) Releases(p Product) (all []Release) {
-	// Conversion.Values finds the chart values of each release, so create a temporary Conversion to call it. For a product without
-	// Ingress annotations, that call adds no findings to the report.
+	// Conversion.Values finds the chart values of each release, so create a temporary Conversion to call it. That call must not add findings
+	// to the report. It adds none for a product without Ingress annotations, so clear them in this copy of p.
 	p.Annotations = nil
 	c := &Conversion{run: &run{in: in}, product: p}
 	for _, values := range c.Values() {

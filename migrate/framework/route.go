@@ -17,9 +17,10 @@ import (
 // and adds its results to a Conversion. The framework then writes each Route as one or more Gateway API routes.
 // If the input already has Gateway API routes, the framework turns them into Routes itself. These are called "copied" routes.
 //
-// Routes, rules and Gateways list in From the input fields that they were made from. That decides what a finding of the migration
-// report affects. For example, if a middleware cannot be converted, only the rules that list it in From, or in the fields of one of
-// their policies, fail closed. Any other finding in the Source object affects the whole route.
+// Routes, rules and Gateways list in From the input fields that they were made from. A finding (an entry of the migration report) is
+// attached to an input field, and affects only what was made from that field. For example, if a middleware cannot be converted, only the
+// rules that were made from it, or whose policies were made from it, fail closed. A finding on a field of Source that no rule lists affects
+// the whole route.
 type Route struct {
 	// Source is the input object. It provides the namespace, labels and annotations, and gets the verdict in the report.
 	Source *Object
@@ -59,7 +60,8 @@ type Rule struct {
 	From     []Field
 	// StringPrefix holds the original path if the product compares prefixes as strings, so that /admin also matches /admin.php.
 	StringPrefix string
-	// Extensions are the ExtensionRef filters of a copied rule. The rule fails closed unless the converter marks each Field as used.
+	// Extensions are the ExtensionRef filters of a copied rule. The rule fails closed unless the converter marks each one's Field as
+	// converted.
 	Extensions []Extension
 
 	// grpcMatches are the matches of a copied rule of a GRPCRoute.
@@ -114,12 +116,13 @@ type Policy struct {
 // From returns the first field that the policy was made from.
 func (p *Policy) From() Field { return p.from[0] }
 
-// Policy creates an EdgePolicy in the namespace of from. A second call with the same name and spec returns the same Policy.
+// Policy creates an EdgePolicy for the input field from, in the namespace of that field's object. A second call with the same name and spec
+// returns the same Policy.
 func (c *Conversion) Policy(from Field, name string, spec Map) *Policy {
 	return c.PolicyIn(from.object.Namespace, from, name, spec)
 }
 
-// PolicyIn makes an EdgePolicy in another namespace.
+// PolicyIn is like Policy, but creates the EdgePolicy in the given namespace. "" means the namespace of the generated Gateway.
 func (c *Conversion) PolicyIn(namespace string, from Field, name string, spec Map) *Policy {
 	namespace = cmp.Or(namespace, c.options.Gateway.Namespace)
 	checkNetworks(from, spec) // If an IP range is malformed, this reports it and makes spec deny all clients.
@@ -147,8 +150,8 @@ func (c *Conversion) AddRoute(r *Route) *Route {
 // Routes returns the copies of the input's routes, and those that were added.
 func (c *Conversion) Routes() []*Route { return slices.Clone(c.routes) }
 
-// RedirectToHTTPS removes a finished route from its HTTP listeners. It adds and returns a second route that redirects the same matches
-// on those listeners to HTTPS.
+// RedirectToHTTPS removes a route from its HTTP listeners. It returns a second route that redirects the same matches on those listeners to
+// HTTPS, and adds that route to the conversion if there are such listeners. Call it after r has all its rules.
 func (c *Conversion) RedirectToHTTPS(r *Route, status int) *Route {
 	redirect := &Route{Source: r.Source, Name: cmp.Or(r.Name, r.Source.Name) + "-to-https", Hostnames: r.Hostnames}
 	isHTTP := func(l Listener) bool { return l.Protocol == gatewayv1.HTTPProtocolType }
@@ -227,7 +230,8 @@ func (r *Rule) RequestHeaders() *gatewayv1.HTTPHeaderFilter {
 	f := r.ensureFilter(gatewayv1.HTTPRouteFilter{
 		Type: gatewayv1.HTTPRouteFilterRequestHeaderModifier, RequestHeaderModifier: &gatewayv1.HTTPHeaderFilter{},
 	})
-	// The pointer is nil if a copied filter has the type but lacks its settings. The same goes for the next two methods.
+	// The pointer is nil if a copied filter has the type but lacks its settings. Return a throwaway value then, so that callers need no nil
+	// check. The next two methods do the same.
 	return cmp.Or(f.RequestHeaderModifier, &gatewayv1.HTTPHeaderFilter{})
 }
 

@@ -37,7 +37,7 @@ type Options struct {
 	Members []string
 	// Accepted lists the findings that the user has accepted with --accept. They no longer affect any route.
 	Accepted report.Accepted
-	// Set writes a key of headgate.yaml, and reports whether the value is valid.
+	// Set writes a key of headgate.yaml, and reports whether the value is valid. origin describes the input field that the value comes from.
 	Set func(key, origin string, values ...string) bool
 }
 
@@ -112,8 +112,10 @@ func Convert(in *Input, products []Product, o Options) *Result {
 	return &r.Result
 }
 
-// findProductsInUse returns a Conversion for each product that appears in the input, and lets it claim the Ingresses of its classes.
-// If there are several candidate products, an Ingress without a class says nothing about which is in use. It is claimed only later.
+// findProductsInUse returns a Conversion for each product that appears in the input, and assigns to it the Ingresses of its classes.
+//
+// An Ingress without a class is assigned here only if there is a single candidate product. With several candidates, such an Ingress does
+// not show which product is in use. convertProduct assigns it later.
 func (r *run) findProductsInUse(products []Product) []*Conversion {
 	var found []*Conversion
 	for _, p := range products {
@@ -132,7 +134,8 @@ func (r *run) findProductsInUse(products []Product) []*Conversion {
 
 // convertProduct converts all objects of one product, and adds the result to the output.
 func (c *Conversion) convertProduct() {
-	// Claim again, so that the remaining Ingresses without a class go to the first product that serves Ingresses.
+	// Assign the Ingresses without a class that findProductsInUse has left over. The first product that serves Ingresses gets them all. Only
+	// such a product declares annotations.
 	c.servesClassless = len(c.product.Annotations) > 0
 	c.claimIngresses()
 
@@ -166,6 +169,7 @@ func (c *Conversion) convertProduct() {
 	}
 }
 
+// claimIngresses records the product as the owner of the Ingresses that it serves.
 func (c *Conversion) claimIngresses() {
 	for _, o := range c.Ingresses() {
 		c.owners[o] = c
@@ -190,8 +194,8 @@ func (r *run) reportRemainingFindings() {
 			r.recordUnconverted(o)
 			continue
 		}
-		// The input's version of an object may differ from the cluster's, for example if a Kustomize patch could not be applied.
-		// Warn about that if a converter has read the object.
+		// UnreliableReason is set if the input's version of an object may differ from the cluster's, for example because a Kustomize patch could
+		// not be applied. Warn about that if a converter has read the object (Touched).
 		if o.UnreliableReason != "" && o.Touched() && o.Kind != "Service" {
 			o.Get("metadata.name").Differs("%s", o.UnreliableReason)
 		}
@@ -204,8 +208,8 @@ func (r *run) reportRemainingFindings() {
 				continue
 			}
 			shown := f.toReport(nil) // nil, because the finding is not listed under any route
-			// No route was made from this object, so nothing can fail closed because of it. Downgrade a finding that says so (Closed), or
-			// that leaves it open (undecided), to a warning about different behaviour.
+			// No route was made from this object, so no route can fail closed because of it. Findings with the level Closed, or with a level that is
+			// still undecided, therefore become warnings about different behavior.
 			if shown.Level == report.Closed || shown.Level == undecided {
 				shown.Level = report.Different
 			}
@@ -239,7 +243,7 @@ func (r *run) completeGatewayManifests() {
 func (r *run) useServedAPIVersions() {
 	for _, m := range r.Manifests {
 		served := r.in.Versions[m.Kind]
-		hasDifferentFields := m.Kind == "BackendTLSPolicy" && strings.HasSuffix(served, "v1alpha2")
+		hasDifferentFields := m.Kind == "BackendTLSPolicy" && strings.HasSuffix(served, "v1alpha2") // Our manifest is invalid in that version.
 		if m.APIVersion == gatewayAPI && served != "" && !hasDifferentFields {
 			m.APIVersion = served
 		}
@@ -278,8 +282,9 @@ func (r *run) sortManifestsForApply() {
 // files lack the route's Gateway, its controller is unknown. The route may belong to the product after all, and is reported as not served.
 func (r *run) recordUnconverted(o *Object) {
 	parents := o.Get("spec.parentRefs").Items()
-	// If a parent Gateway is in the input and belonged to a product, that product would have claimed the route. So it belongs to another
-	// controller, as does a parent of another kind. peekText reads a field without marking it as converted.
+	// A parent is foreign if it belongs to another controller. That is true for every parent that is not a Gateway. It is also true for a
+	// Gateway in the input: had it belonged to one of the products, that product would have converted the route. peekText reads a field
+	// without marking it as converted.
 	isForeignParent := func(ref Field) bool {
 		kind := cmp.Or(ref.Key("kind").peekText(), "Gateway")
 		namespace := cmp.Or(ref.Key("namespace").peekText(), o.Namespace)

@@ -121,8 +121,8 @@ func (c *Conversion) sourceRangesByBalancer() map[string][]Field {
 		// The name omits the kind, because k3s describes one release with both a HelmChart and a HelmChartConfig.
 		name := values.object.Namespace + "/" + values.object.Name
 		all[name] = append(all[name], SourceRangesIn(values)...)
-		// A user may make the chart's Service private, and write a public Service by hand instead. The ranges of that Service count
-		// then. The release must not appear beside it as a second load balancer that is open to everyone.
+		// A user may make the chart's Service private, and write a public Service by hand instead. The ranges of that replacement count then.
+		// Remove the release's own entry if it has no ranges, because it would look like a second load balancer that is open to everyone.
 		for _, s := range c.replacementServices[name] {
 			all[s.String()] = SourceRangesIn(s.Field)
 			if len(all[name]) == 0 {
@@ -170,7 +170,8 @@ func (c *Conversion) convertSourceRanges() {
 	}
 	for _, r := range c.routes {
 		if !r.IsHTTP() {
-			r.Policies = append(r.Policies, policy) // A policy cannot be enforced on TCP, UDP or TLS routes, so they fail closed.
+			// This policy cannot be enforced on a TCP, UDP or TLS route. Attaching it makes a later check close the route.
+			r.Policies = append(r.Policies, policy)
 		}
 	}
 }

@@ -9,28 +9,33 @@ import (
 	"headgate/migrate/gateways"
 )
 
-// VerifyBackend adds a BackendTLSPolicy to the migration's output. The policy verifies that the backend's certificate has one of the
-// names, and is signed by the CA in a Secret of any namespace. origin is the input field that asks for the verification. If the Secret
-// or the names are missing, origin.FailClosed makes the routes that depend on that field reject all requests.
+// VerifyBackend adds a BackendTLSPolicy to the migration's output. The policy requires the backend's certificate to have one of the given
+// names, and to be signed by the CA in the Secret ca. That Secret may be in any namespace.
+//
+// origin is the input field that asks for the verification. If ca or the names are missing, the routes that depend on origin fail closed.
 func (c *Conversion) VerifyBackend(origin Field, service snapshot.Key, port int, ca snapshot.Key, names ...string) {
 	if ca.Name == "" || len(names) == 0 {
 		origin.FailClosed("a backend is verified by an authority and a name; write both")
 		return
 	}
 	if ca.Namespace != service.Namespace { // A BackendTLSPolicy can reference only its own namespace, so copy the Secret.
-		// c.RequestSecret requests the new Secret and returns its name. The map says from where each of its keys gets its value.
+		// c.RequestSecret asks for a copy in the Service's namespace, and returns the copy's name. The map says that the copy's key "ca.crt"
+		// takes its value from the same key of the original Secret.
 		ca.Name = c.RequestSecret(origin, service.Namespace, ca.Name, map[string][]Value{
 			"ca.crt": {{Namespace: ca.Namespace, Secret: ca.Name, Key: "ca.crt"}},
 		})
 	}
+	// The Secret is in the Service's namespace at this point, so write the policy.
 	c.BackendTLS(origin, service, port, gatewayv1.LocalObjectReference{Kind: "Secret", Name: gatewayv1.ObjectName(ca.Name)}, names...)
 }
 
-// VerifyingGateway creates a Gateway whose HTTPS listeners verify client certificates against a CA Secret. A separate Gateway is
-// needed because Gateway API cannot verify clients for only some hosts of a port. All listeners of such a host must use it.
+// VerifyingGateway creates a Gateway whose HTTPS listeners verify client certificates against a CA Secret. A separate Gateway is needed
+// because Gateway API cannot verify clients for only some hosts of a port. If a host requires client certificates, all of its listeners
+// must be on this Gateway.
 //
-// Converters refer to generated Gateways by a label, where "" is the main Gateway. VerifyingGateway returns the new label, for
-// Listener.Gateway. For example, the base label "internal" and the CA shop/clients give "internal-shop-clients".
+// Converters refer to a generated Gateway by a short label, where "" is the main Gateway. VerifyingGateway returns the label of the new
+// Gateway, which the caller stores in Listener.Gateway. For example, the base label "internal" and the CA Secret shop/clients give
+// "internal-shop-clients".
 func (c *Conversion) VerifyingGateway(base string, ca snapshot.Key, mode gatewayv1.FrontendValidationModeType) string {
 	label := strings.TrimPrefix(base+"-"+ca.Namespace+"-"+ca.Name, "-")
 	if mode == gatewayv1.AllowInsecureFallback {
@@ -40,7 +45,7 @@ func (c *Conversion) VerifyingGateway(base string, ca snapshot.Key, mode gateway
 	ref := gatewayv1.ObjectReference{Kind: "Secret", Name: gatewayv1.ObjectName(ca.Name)}
 	if ca.Namespace != g.Namespace {
 		ref.Namespace = new(gatewayv1.Namespace(ca.Namespace))
-		// Let the Gateway read the Secret in the other namespace. One Secret needs only one grant.
+		// Let the Gateway read the Secret in the other namespace. Grants returns a list, which has a single element for a single Secret.
 		grants := gateways.Grants([]string{"Gateway"}, g.Namespace, "Secret", []string{ca.Name})
 		// Add the grant to the output, under the Secret's namespace and name. nil means that it was not made from an input object.
 		c.Add(nil, gatewayAPI, "ReferenceGrant", ca.Namespace, ca.Name, Map{"spec": grants[0]})

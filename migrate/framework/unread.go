@@ -29,10 +29,11 @@ func (c *Conversion) reportUnreadFields(o *Object) {
 		if hasAnyPrefix(name, c.product.Annotations) {
 			reportUnread(o.Annotation(name), harmless)
 		} else if c.convertsWhole(o) && o.Kind != "Gateway" {
-			reportForeignAnnotation(o, name)
+			reportForeignAnnotation(o, name) // The annotation is not this product's, but may belong to another gateway product.
 		}
 	}
-	// Give a severity level to the findings about unread or malformed fields. A finding that the user has accepted becomes a mere note.
+	// A finding about an unread or malformed field starts with the level `undecided`. Choose its severity here. A finding that the user has
+	// accepted with --accept becomes a mere note.
 	for _, f := range o.findings {
 		if f.level == undecided {
 			f.decideLevel(harmless)
@@ -41,8 +42,9 @@ func (c *Conversion) reportUnreadFields(o *Object) {
 	}
 }
 
-// convertsWhole reports whether the whole object is converted: it is an Ingress, Gateway or route that this product serves, or one of
-// the product's custom resources. For other objects, such as Services, only the annotations are.
+// convertsWhole reports whether all fields of an object are converted. That is true for the product's custom resources, and for the
+// Ingresses, Gateways and routes that the product serves (c.owners). Of any other object, such as a Service, only the annotations are
+// converted.
 func (c *Conversion) convertsWhole(o *Object) bool {
 	return c.owners[o] == c || c.customResourceKindOf(o) != nil
 }
@@ -79,7 +81,9 @@ func reportUnread(f Field, harmless []string) {
 	if isEmpty || f.object.convertedPaths[f.path] {
 		return
 	}
-	// The harmless paths have no list indexes: they say spec.routes.priority rather than spec.routes[0].priority.
+	// Report the children one by one if f also contains a field that was read or that is harmless. Always do so for "spec", because a finding
+	// about the whole spec would say too little. The harmless paths have no list indexes: they say spec.routes.priority rather than
+	// spec.routes[0].priority.
 	path := listIndexes.ReplaceAllString(f.path, "")
 	partlyHarmless := slices.ContainsFunc(harmless, func(h string) bool { return h != path && isWithin(h, path) })
 	partlyRead := f.object.visitedParents[f.path]
@@ -94,7 +98,8 @@ func reportUnread(f Field, harmless []string) {
 	f.addFinding(undecided, "it is not converted")
 }
 
-// reportForeignAnnotation reports an unread annotation that belongs to a third product.
+// reportForeignAnnotation reports an unread annotation that belongs to another gateway product than the one that is being converted. An
+// example is an annotation of Kong on an Ingress that Traefik serves.
 func reportForeignAnnotation(o *Object, name string) {
 	f := o.Annotation(name)
 	otherProduct := productOf(name)

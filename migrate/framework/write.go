@@ -20,12 +20,13 @@ const (
 	maxMatches   = 64
 )
 
-// ClosedPolicy is the name of an EdgePolicy that deliberately does not exist. A rule that must fail closed references it, and so
-// returns 500. An invalid rule would not do: the admission webhook would reject it, and its requests could then reach an unprotected
-// rule.
+// ClosedPolicy is the name of an EdgePolicy that deliberately does not exist. A rule that must fail closed references this policy, and so
+// returns 500. Writing an invalid rule instead would be unsafe: the admission webhook would reject the route, and its requests could then
+// match another, unprotected rule.
 const ClosedPolicy = "not-converted"
 
-// routePart holds the rules of one output object, and the policies that its annotation references.
+// routePart is the share of a converted route that fits into one output object. policies apply to all of its rules, and are attached with
+// an annotation on that object.
 type routePart struct {
 	rules      []*Rule
 	policies   []*Policy
@@ -40,7 +41,7 @@ type routePart struct {
 func (r *Route) split() (parts []*routePart) {
 	allRulesSharePolicies := !slices.ContainsFunc(r.Rules, func(rule *Rule) bool { return !slices.Equal(rule.Policies, r.Rules[0].Policies) })
 	for _, original := range r.Rules {
-		var routePolicies []*Policy
+		var routePolicies []*Policy // the policies for the annotation; nil if the rule keeps them as filters
 		isInOtherNamespace := func(p *Policy) bool { return p.Namespace != r.Source.Namespace }
 		if allRulesSharePolicies || slices.ContainsFunc(original.Policies, isInOtherNamespace) {
 			routePolicies = original.Policies
@@ -53,7 +54,7 @@ func (r *Route) split() (parts []*routePart) {
 			rule := *original
 			rule.Matches = matches
 			if routePolicies != nil {
-				rule.Policies = nil
+				rule.Policies = nil // The annotation replaces the rule's own filters.
 			}
 			parts = addToFittingPart(parts, &rule, routePolicies)
 		}
@@ -63,7 +64,8 @@ func (r *Route) split() (parts []*routePart) {
 
 // addToFittingPart puts a rule into the first part that has room and the same policies, or else into a new part.
 func addToFittingPart(parts []*routePart, rule *Rule, policies []*Policy) []*routePart {
-	// A route may have 2*maxMatches matches. Reserve one per rule, because a rule without matches gets a default match.
+	// Gateway API allows 128 matches (2*maxMatches) in a whole route. A rule without matches gets one default match, which matchCount does not
+	// include. So keep one match in reserve for each rule.
 	const maxMatchesPerPart = 2*maxMatches - MaxRules
 	for _, p := range parts {
 		hasRoom := len(p.rules) < MaxRules && p.matchCount+len(rule.Matches) <= maxMatchesPerPart
@@ -104,7 +106,7 @@ func (c *Conversion) writePart(r *Route, p *routePart, hosts []string) {
 		inputFields = slices.Concat(inputFields, rule.From, fieldsOf(rule.Policies))
 	}
 	spec := Map{"parentRefs": r.parentsFor(hosts), "rules": rules}
-	// All rules have the form of an HTTPRoute so far. Adapt them to the other kinds.
+	// Up to here, every rule is an HTTPRouteRule. An HTTPRoute therefore needs no case below; the other kinds of route are adapted.
 	switch {
 	case id.kind == "GRPCRoute" && r.Source.Kind == id.kind: // a copy of an existing GRPCRoute
 		spec["rules"] = restoreGRPCMatches(p.rules, rules)
@@ -119,7 +121,8 @@ func (c *Conversion) writePart(r *Route, p *routePart, hosts []string) {
 	if len(hosts) > 0 && id.kind != "TCPRoute" && id.kind != "UDPRoute" {
 		spec["hostnames"] = hosts
 	}
-	id.name, _ = c.reserveName(id, nil) // Make the name unique. Only objects with equal content share a name, and nil equals nothing.
+	// Make the name unique. With nil as the content, reserveName never reuses the name of an equal object.
+	id.name, _ = c.reserveName(id, nil)
 	manifest := newManifest(r.Source, gatewayAPI, id, Map{"spec": spec})
 	if r.Source.Kind == id.kind {
 		manifest.APIVersion = r.Source.APIVersion
@@ -127,7 +130,7 @@ func (c *Conversion) writePart(r *Route, p *routePart, hosts []string) {
 	dropDefaults(manifest)
 	c.inheritMetadata(manifest, r.Source)
 	maps.Copy(manifest.Annotations, r.Annotations)
-	c.hideFromExternalDNS(manifest)
+	c.hideFromExternalDNS(manifest) // DNS must keep pointing to the old gateway, unless --take-over is given
 	policies := slices.Concat(r.Policies, p.policies)
 	if r.IsHTTP() {
 		c.annotatePolicies(manifest, policies, sources)
@@ -153,10 +156,11 @@ func (c *Conversion) requestH2CBackends(r *Route, rules []*Rule) {
 	}
 }
 
-// parentsFor returns the parentRefs for some of a route's hosts. It omits the generated listeners of its other hosts.
+// parentsFor returns the parentRefs for the output object that serves the given hosts, which are a subset of r.Hostnames. It omits the
+// listeners that were generated for the route's remaining hosts.
 func (r *Route) parentsFor(hosts []string) []gatewayv1.ParentReference {
 	return slices.DeleteFunc(slices.Clone(r.Parents), func(ref gatewayv1.ParentReference) bool {
-		hasGeneratedListeners := len(r.On) > 0
+		hasGeneratedListeners := len(r.On) > 0 // r.On lists the listeners that are generated for the route
 		if !hasGeneratedListeners || ref.SectionName == nil {
 			return false
 		}
@@ -180,7 +184,7 @@ func (c *Conversion) finalizeRule(r *Route, rule *Rule) gatewayv1.HTTPRouteRule 
 		hasValidPort := b.Port != nil && *b.Port >= 1 && *b.Port <= math.MaxUint16
 		return !isService(&b.BackendObjectReference) || !hasValidPort
 	})
-	rejectsAll := rule.closed || len(out.BackendRefs) == 0
+	rejectsAll := rule.closed || len(out.BackendRefs) == 0 // rule.closed means that the rule must fail closed
 	if rejectsAll && !r.IsHTTP() {
 		// A TCP, UDP or TLS route has no filters, and its CRD requires a backend. It fails closed through a Service that does not exist.
 		const missingService, anyPort = ClosedPolicy, 1
@@ -233,7 +237,7 @@ func dropDefaults(m *Manifest) {
 	drop(spec.Key("parentRefs"), Map{"group": snapshot.GatewayGroup, "kind": "Gateway", "namespace": m.Namespace})
 	for _, rule := range spec.Key("rules").Items() {
 		defaults := Map{"group": "", "kind": "Service"}
-		if len(rule.Key("backendRefs").Items()) == 1 {
+		if len(rule.Key("backendRefs").Items()) == 1 { // With several backends, the weights stay visible.
 			defaults["weight"] = 1
 		}
 		drop(rule.Key("backendRefs"), defaults)
@@ -268,7 +272,8 @@ func (r *run) writeGrants() {
 				group: snapshot.GatewayGroup, kind: "ReferenceGrant",
 				namespace: g.serviceNamespace, name: "routes-of-" + g.routeNamespace,
 			}
-			key.name, _ = r.reserveName(key, nil)
+			key.name, _ = r.reserveName(key, nil) // makes the name unique
+			// The first argument is the input object from which a manifest was made. A grant has none.
 			r.Manifests = append(r.Manifests, newManifest(nil, gatewayAPI, key, Map{"spec": spec}))
 		}
 	}

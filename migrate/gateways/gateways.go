@@ -56,6 +56,7 @@ func hostOf(l gatewayv1.Listener) string {
 
 // Listen adds a listener, unless there is one for the same port, protocol and host.
 func (layout *Layout) Listen(port int, protocol gatewayv1.ProtocolType, host string, tls *gatewayv1.ListenerTLSConfig) {
+	// find may also return a wildcard listener that covers the host. Only a listener for exactly this host counts as a duplicate.
 	if at := layout.find(port, protocol, host); at >= 0 && hostOf(layout.listeners[at]) == host {
 		return
 	}
@@ -132,7 +133,8 @@ func (layout *Layout) Attach(port int, protocol gatewayv1.ProtocolType, host str
 	return ref
 }
 
-// parentName returns the name of the Gateway or ListenerSet that has the i-th listener.
+// parentName returns the name of the Gateway or ListenerSet that has the i-th listener. For a Gateway "edge", listeners 0 to 63 are in
+// "edge", listeners 64 to 127 are in the ListenerSet "edge-1", and so on.
 func (layout *Layout) parentName(i int) string {
 	if i < maxListeners {
 		return layout.Key.Name

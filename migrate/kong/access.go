@@ -29,9 +29,10 @@ type consumer struct {
 	// unusableJWTs names the Secrets of the JWT credentials that headgate cannot use.
 	unusableJWTs  []string
 	htpasswdLines []framework.Value // the basic-auth credentials
-	hasAlias      bool              // the user name of such a credential differs from the consumer's name
+	hasAlias      bool              // the user name of a basic-auth credential differs from the consumer's name
 }
 
+// usernameHeader is the request header in which Kong tells the backend the consumer's name.
 const usernameHeader = "X-Consumer-Username"
 
 var validSecretKey = regexp.MustCompile(`^\w[-.\w]{0,200}$`)
@@ -59,7 +60,7 @@ func (c *converter) consumersOf(class string) []*consumer {
 			// An unreadable credential might be an acl that puts the consumer into a denied group. So the consumer may not log in at all.
 			if !c.readCredential(user, field) {
 				field.Differs("the input lacks this Secret, its type or a usable value, so the consumer is left out; add it, or read the cluster")
-				object.Key("credentials").MarkConverted()
+				object.Key("credentials").MarkConverted() // The report need not list the remaining credentials.
 				user.keys = nil
 				user.htpasswdLines = nil
 				user.signers = nil
@@ -84,7 +85,8 @@ func (c *converter) readCredential(user *consumer, field framework.Field) bool {
 		// A key must fit on one line, and must not expire (ttl).
 		return data["key"] != "" && !strings.ContainsAny(data["key"], "\r\n") && data["ttl"] == ""
 	case basicAuth:
-		sum := sha1.Sum([]byte(data["password"])) // a salt would change the output with each run
+		// Use the unsalted htpasswd format {SHA}, because a random salt would change the output with each run.
+		sum := sha1.Sum([]byte(data["password"]))
 		htpasswdLine := data["username"] + ":{SHA}" + base64.StdEncoding.EncodeToString(sum[:])
 		user.htpasswdLines = append(user.htpasswdLines, framework.Value{Hidden: htpasswdLine}) // Hidden keeps the value out of the report
 		user.hasAlias = user.hasAlias || data["username"] != user.name
@@ -95,7 +97,7 @@ func (c *converter) readCredential(user *consumer, field framework.Field) bool {
 		} else {
 			user.unusableJWTs = append(user.unusableJWTs, secret)
 		}
-		return true
+		return true // An unusable JWT credential cannot hide a group, so the consumer keeps its other credentials.
 	case acl:
 		user.groups = append(user.groups, data["group"])
 		return data["group"] != ""
@@ -117,6 +119,7 @@ func (r *rule) aclAllows(user *consumer) bool {
 	if slices.ContainsFunc(deny, member) {
 		return false
 	}
+	// With only a deny list, everybody else is allowed. Otherwise the consumer must be in a group of the allow list.
 	hasOnlyDenyList := allow == nil && deny != nil
 	return hasOnlyDenyList || slices.ContainsFunc(allow, member)
 }
@@ -145,7 +148,7 @@ func (r *rule) authPluginCount() int {
 	return count
 }
 
-// consumersWith returns the consumers that have a certain type of credential, and converts their own plugins.
+// consumersWith returns the consumers for which hasCredential is true. It also converts the plugins that are attached to these consumers.
 func (r *rule) consumersWith(hasCredential func(*consumer) bool) (all []*consumer) {
 	if r.class == "" { // it is unknown which Kong installation serves the route
 		r.failClosed(r.reportField, "each of the classes %s has its own consumers, and it names none; convert one installation at a time",
@@ -155,7 +158,7 @@ func (r *rule) consumersWith(hasCredential func(*consumer) bool) (all []*consume
 	for _, user := range r.consumersOf(r.class) {
 		// r.From lists the inputs that the rule is made from, so findings about the consumer now affect this rule.
 		r.From = append(r.From, user.Field)
-		user.Annotation(annotationPrefix + "plugins").MarkConverted()
+		user.Annotation(annotationPrefix + "plugins").MarkConverted() // also for a consumer that cannot log in here
 		if hasCredential(user) {
 			r.applyConsumerPlugins(user)
 			all = append(all, user)
@@ -236,7 +239,7 @@ func (r *rule) convertBasicAuth(config framework.Field) {
 			anyAlias = anyAlias || user.hasAlias
 		}
 	}
-	basic := framework.Map{"realm": cmp.Or(config.Key("realm").Text(), "service")}
+	basic := framework.Map{"realm": cmp.Or(config.Key("realm").Text(), "service")} // "service" is Kong's default
 	if !config.Key("hide_credentials").Bool() {
 		basic["forwardPassword"] = true
 	}
@@ -244,12 +247,12 @@ func (r *rule) convertBasicAuth(config framework.Field) {
 		return
 	}
 	if aclPlugin := r.plugins[acl]; aclPlugin != nil {
-		secretName += "-" + aclPlugin.Name
+		secretName += "-" + aclPlugin.Name // Each acl selects other users, and so needs its own Secret.
 		aclPlugin.Key("plugin").Note("with basic-auth, users of other groups get 401 instead of 403")
 	}
 	basic["secret"] = r.RequestSecret(config, r.Gateway("").Namespace, secretName, map[string][]framework.Value{"auth": logins})
 	r.spec["authenticate"] = []framework.Map{{"basic": basic}}
-	if anyAlias {
+	if anyAlias { // The claim sub holds the user name of the login, which is then not always the consumer's name.
 		r.dropUsernameHeader(config)
 	} else {
 		r.spec["forward"] = framework.Map{usernameHeader: "sub"}
@@ -315,7 +318,7 @@ func (r *rule) applyConsumerPlugins(user *consumer) {
 			object.Note("it is disabled, and is left out")
 		case slices.Contains(r.referencedPluginsByClass[r.class], object) && !slices.Contains(r.referencedPlugins, object):
 			// Other routes or Services reference the plugin, but this rule does not, so the plugin does not apply here.
-		case object.Key("plugin").Text() == rateLimiting:
+		case object.Key("plugin").Text() == rateLimiting: // becomes limits that apply only to this consumer
 			r.From = append(r.From, object.Field)
 			r.addLimits(object.Key("config"), framework.Map{"claims": framework.Map{r.consumerClaim(): []string{user.name}}})
 			reportUnreadConfig(object)

@@ -8,12 +8,14 @@ import (
 	"headgate/migrate/framework"
 )
 
-// addGatewayWideChecks records the access checks that Kong applies to all routes: the load balancer's source ranges and the global
-// plugins. Routes that are added after the migration need these checks too. Each check is added to an installation, which is one Kong
-// controller with its Ingress classes. A Check without a Policy records that the check exists, but cannot be enforced on the Gateway.
-// The Gateway then rejects requests for hosts that have no route yet. Check.From is the input field that the check comes from.
+// addGatewayWideChecks records the access checks that Kong applies to all routes: the load balancer's source ranges and the global plugins.
+// Routes that are added after the migration need these checks too. Each check is added to an installation, which is one Kong controller
+// with its Ingress classes.
+//
+// Check.From is the input field that a check comes from. A Check without a Policy cannot be enforced on the Gateway. The Gateway then
+// rejects requests for hosts that have no route yet.
 func (c *converter) addGatewayWideChecks(rules []*rule) {
-	if len(c.OwnInstallations()) == 0 { // the input has neither a controller nor a route
+	if len(c.OwnInstallations()) == 0 { // The input has neither a controller nor a route, so assume one installation to hold the checks.
 		firstKnownClass := cmp.Or(c.classes...) // "" if there is none
 		class := cmp.Or(firstKnownClass, defaultClass)
 		c.AddInstallation(&framework.Installation{Name: class, Scope: framework.Scope{Classes: []string{class}}})
@@ -63,7 +65,7 @@ func (c *converter) addGlobalPluginChecks(installation *framework.Installation, 
 	}
 	check := &framework.Check{From: accessPlugins[0].Field}
 	// Create the EdgePolicy "kong-global". Every call of PolicyIn returns that same policy, and records one more plugin as its source.
-	const noNamespace = ""
+	const noNamespace = "" // The policy then goes into the namespace of the generated Gateway.
 	for _, o := range accessPlugins {
 		check.Policy = c.PolicyIn(noNamespace, o.Field, "kong-global", placeholder.spec)
 	}

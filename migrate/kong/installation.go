@@ -30,8 +30,8 @@ var harmlessOption = regexp.MustCompile(`^(kong-admin|admission-webhook|election
 	`gateway-api-controller-name|metrics-|health-|update-status|proxy-(sync|timeout)|apiserver-|dump-|` +
 	`(feature-gates|anonymous-reports|profiling|sync-period|kubeconfig)$)`)
 
-// readControllers finds the class and the namespaces of each controller. An option is a flag, or a variable such as
-// CONTROLLER_WATCH_NAMESPACE.
+// readControllers finds the class and the namespaces of each controller. A controller gets its options as flags, such as --watch-namespace,
+// or as environment variables, such as CONTROLLER_WATCH_NAMESPACE.
 func (c *converter) readControllers() {
 	for _, o := range c.Workloads() {
 		for _, container := range o.Get("spec.template.spec.containers").Items() {
@@ -63,7 +63,8 @@ func (c *converter) readControllerContainer(container framework.Field) {
 
 func (c *converter) readControllerValues(values framework.Field) {
 	controller := values.Key("ingressController")
-	// The Helm chart "ingress" nests the values.
+	// Kong's Helm chart "ingress" has the controller's values under the key "controller". They lie outside of values, so start at the root of
+	// the release.
 	if wrapped := values.Object().Get("spec.values.controller.ingressController"); wrapped.Exists() {
 		controller = wrapped
 	}
@@ -83,8 +84,8 @@ func (c *converter) readControllerValues(values framework.Field) {
 	}
 }
 
-// addController records which class and namespaces one controller serves, and reports its unknown options.
-// Take removes an option as it reads it, so ListUnknown sees only the remaining ones.
+// addController records which class and namespaces one controller serves, and reports its unknown options. from is the container or the
+// Helm values that describe the controller. Take removes an option as it reads it, so ListUnknown sees only the remaining ones.
 func (c *converter) addController(from framework.Field, options framework.Settings) {
 	c.AddInstallation(&framework.Installation{From: from, Scope: framework.Scope{
 		Classes:    []string{cmp.Or(options.Take("ingress-class").Value, defaultClass)},
@@ -135,8 +136,8 @@ func (c *converter) readProxies() {
 	}
 }
 
-// isKongProxy reports whether a workload with these settings serves client traffic. Without proxy_listen, Kong uses its default
-// listener, and the setting database then shows that the workload is Kong at all.
+// isKongProxy reports whether a workload with these KONG_* settings serves client traffic. If proxy_listen is set, it decides. Otherwise
+// Kong uses its default listener, so the only question is whether the workload is Kong at all. The setting "database" shows that it is.
 func isKongProxy(settings map[string]framework.Field) bool {
 	if listen, isSet := settings["proxy_listen"]; isSet {
 		return peekText(listen) != "off"
@@ -144,8 +145,8 @@ func isKongProxy(settings map[string]framework.Field) bool {
 	return settings["database"].Exists()
 }
 
-// readSettings converts the settings of kong.conf. A setting that is read from elsewhere, as with valueFrom, is present with an empty
-// value.
+// readSettings converts the settings of kong.conf, and attaches its findings to the input field at. If a variable gets its value from
+// elsewhere, as with valueFrom, settings contains its name with an empty value.
 func (c *converter) readSettings(at framework.Field, settings map[string]framework.Field) {
 	remaining := framework.Settings{}
 	for _, name := range slices.Sorted(maps.Keys(settings)) {
@@ -153,7 +154,7 @@ func (c *converter) readSettings(at framework.Field, settings map[string]framewo
 			c.CloseAll(settings[name], "the directive of %s may restrict access; write an EdgePolicy in its place, and remove it from the input",
 				name)
 		} else {
-			remaining[name] = framework.Setting{}
+			remaining[name] = framework.Setting{} // ListUnknown needs only the name.
 		}
 	}
 	c.ListUnknown(at, remaining, harmlessSetting) // reports the remaining settings for review

@@ -24,7 +24,8 @@ const (
 	kindConsumer      = "KongConsumer"
 	kindGroup         = "KongConsumerGroup"
 
-	// Kong reads routeAnnotations only on Ingresses and routes, and serviceAnnotations only on Services.
+	// These are space-separated lists of annotation names, without annotationPrefix. Kong reads routeAnnotations only on Ingresses and routes,
+	// and serviceAnnotations only on Services.
 	routeAnnotations = "strip-path preserve-host protocols https-redirect-status-code methods snis host-aliases regex-priority " +
 		"regex-prefix rewrite request-buffering"
 	serviceAnnotations = "path protocol host-header client-cert connect-timeout read-timeout write-timeout retries upstream-policy"
@@ -67,7 +68,8 @@ type converter struct {
 	referencedPluginsByClass map[string][]*framework.Object
 	// consumers caches the consumers of each ingress class.
 	consumers map[string][]*consumer
-	// firstRouteByCounter maps each rate limit counter (a plugin, and the Service that references it) to the first route that uses it.
+	// firstRouteByCounter maps each of Kong's rate limit counters to the first route that uses it. The key of a counter is its plugin, and the
+	// Service that references the plugin. The Service is nil for a global plugin.
 	firstRouteByCounter map[[2]*framework.Object]*framework.Object
 	// classes lists the ingress classes of the installations.
 	classes []string
@@ -93,12 +95,12 @@ func convert(conversion *framework.Conversion) {
 		}
 	}
 	for _, o := range c.Ingresses() {
-		ingresses.Convert(c.Conversion, o, convertIngressMatches)
+		ingresses.Convert(c.Conversion, o, convertIngressMatches) // makes HTTPRoutes, and then corrects their matches for Kong
 	}
 	c.readControllers() // finds the class and the namespaces of each controller
 	c.readProxies()     // finds the restrictions that apply to all routes
 	c.findClasses()
-	// Create all rules before converting any, because a consumer's plugin depends on which routes reference it.
+	// Create all rules before converting any. Whether a consumer's plugin applies to a rule depends on the plugins that all routes reference.
 	routes := c.Routes()
 	var rules []*rule
 	for _, r := range routes {
@@ -143,8 +145,8 @@ func ingressClassesOf(objects []*framework.Object) (classes []string) {
 	return classes
 }
 
-// classOf returns a route's ingress class. It returns "" if there are several classes and the route names none, as with any Gateway
-// API route.
+// classOf returns a route's ingress class. A route that names no class, such as any Gateway API route, gets Kong's only class. If Kong has
+// several classes, the route's class is unknown, and the result is "".
 func (c *converter) classOf(r *framework.Route) string {
 	if class := framework.ClassOf(r.Source); class != "" {
 		return class
@@ -163,9 +165,10 @@ func (c *converter) prepareRoute(r *framework.Route) {
 	class := c.classOf(r)
 	label := "" // identifies one of the generated Gateways; "" is the main Gateway
 	if len(c.classes) > 1 && class != defaultClass {
-		label = cmp.Or(class, "default")
+		label = cmp.Or(class, "default") // The routes of an unknown class share the Gateway with the label "default".
 	}
 	for i := range r.On { // the listeners to generate for a converted Ingress
+		// SeparateGateway extends the label if several installations have this class, so that each gets its own Gateway.
 		r.On[i].Gateway = c.SeparateGateway(r.Source, class, label)
 	}
 	if r.Source.Kind == "HTTPRoute" {
@@ -181,7 +184,8 @@ func (c *converter) prepareRoute(r *framework.Route) {
 	}
 }
 
-// noteIgnored reports the listed annotations as skipped, because Kong does not read them on this kind of object.
+// noteIgnored adds a note to the report for each annotation in names that the object has, because Kong does not read these annotations on
+// this kind of object. names is a space-separated list.
 func noteIgnored(o *framework.Object, names string) {
 	o.Annotation(annotationPrefix + "tags").MarkConverted() // tags only label entities in Kong's admin API
 	for name := range strings.FieldsSeq(names) {

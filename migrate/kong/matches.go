@@ -72,14 +72,15 @@ func pathMatch(rule *framework.Rule) *gatewayv1.HTTPPathMatch {
 	if pattern, isRegex := regexOfIngressPath(rule.From[0]); isRegex {
 		return prefixRegexMatch(pattern)
 	}
-	// The generic conversion percent-encodes paths. Kong's paths are already encoded, so /a%20b has become /a%2520b. Undo that.
+	// The generic conversion percent-encodes paths. But a path for Kong is already encoded, so /a%20b has become /a%2520b. Undo that.
 	genericMatch := rule.Matches[0].Path
 	encodedOnce := doublyEncoded.ReplaceAllString(*genericMatch.Value, "%$1")
 	return &gatewayv1.HTTPPathMatch{Type: genericMatch.Type, Value: &encodedOnce}
 }
 
-// regexOfIngressPath returns the regex that Kong makes of a path, or false if the path is plain text. Kong's controller inserts Exact and
-// Prefix paths into a regex without escaping them, so metacharacters take effect there too.
+// regexOfIngressPath returns the regex that Kong makes of a path. If isRegex is false, the path is plain text, and the caller must ignore
+// pattern. Kong's controller inserts Exact and Prefix paths into a regex without escaping them, so metacharacters take effect in those
+// paths too.
 func regexOfIngressPath(pathField framework.Field) (pattern string, isRegex bool) {
 	path := pathField.Key("path").Text()
 	pathType := pathField.Key("pathType").Text()
@@ -109,7 +110,8 @@ func regexOfIngressPath(pathField framework.Field) (pattern string, isRegex bool
 	}
 	pathField.FailClosed("it is a regular expression before Kong 3 and with enableLegacyRegexDetection, and a plain prefix otherwise; " +
 		"write /~ before a regular expression")
-	// The rule now rejects its requests. If the path is a valid regex, let it reject the requests that the regex matches.
+	// The rule fails closed either way. If the path is a valid regex, return it as one, so that the rule rejects all requests that it might
+	// have matched in Kong.
 	_, err := regexp.Compile(path)
 	return path, err == nil
 }
@@ -136,8 +138,8 @@ func failClosedForDroppedRegexes(r *framework.Route, marker string) {
 	}
 }
 
-// methodsOf returns the methods of the annotation, or nil for all methods. A method that Gateway API does not know fails closed,
-// because the API server would reject the whole route.
+// methodsOf returns the methods in the annotation konghq.com/methods, or nil for all methods. If Gateway API does not know one of them, the
+// rule fails closed and matches all methods. Writing that method would make the API server reject the whole route.
 func methodsOf(ingress *framework.Object) []string {
 	field := ingress.Annotation(annotationPrefix + "methods")
 	methods := splitList(strings.ToUpper(field.Text()))
@@ -150,7 +152,8 @@ func methodsOf(ingress *framework.Object) []string {
 	return methods
 }
 
-// headerMatches converts the headers.* annotations. A header matches if it has any of the listed values, ignoring case.
+// headerMatches converts the annotations konghq.com/headers.NAME. A header matches if it has any of the listed values, ignoring case. For
+// example, the annotation value "eu,us" becomes the regex "(?i)(?:eu|us)".
 func headerMatches(o *framework.Object) (all []gatewayv1.HTTPHeaderMatch) {
 	separator := cmp.Or(o.Annotation(annotationPrefix+"headers-separator").Text(), ",")
 	for _, name := range o.Annotations(annotationPrefix + "headers.") {
@@ -191,7 +194,8 @@ func widenPatterns(r *framework.Route) {
 	}
 }
 
-// addAliases adds the host-aliases to a route's hostnames. As in Kong, a route without a host then matches only its aliases.
+// addAliases adds the names in the annotation konghq.com/host-aliases to a route's hostnames. A route that had no hostname matched all
+// hosts before. Afterwards it matches only its aliases, as it does in Kong.
 func addAliases(r *framework.Route) {
 	field := r.Source.Annotation(annotationPrefix + "host-aliases")
 	for _, alias := range splitList(strings.ToLower(field.Text())) {

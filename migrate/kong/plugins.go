@@ -70,8 +70,8 @@ func (r *rule) globalPlugins() []*framework.Object {
 	})
 }
 
-// mayRestrict reports whether a plugin is enabled, and of a type that may refuse clients. That is narrower than not being harmless:
-// transformers and size limits must not be dropped, but they do not decide who has access.
+// mayRestrict reports whether a plugin is enabled, and decides who has access. This is not simply the opposite of isHarmless. Transformers
+// and size limits are not harmless, because a route must not be served without them. But they do not decide who has access.
 func mayRestrict(plugin *framework.Object) bool {
 	pluginType := peekText(plugin.Key("plugin"))
 	if plugin.Key("disabled").Peek() == true {
@@ -114,8 +114,8 @@ func (r *rule) readRoutePlugins() (plugins []*framework.Object, reportAt framewo
 	return plugins, reportAt
 }
 
-// isConsumerScoped reports whether a consumer or a consumer group references the plugin too. Kong then applies it only to that
-// consumer's requests on this route.
+// isConsumerScoped reports whether a plugin of this route is also referenced by a consumer or a consumer group. Kong then applies the
+// plugin only to that consumer's requests on this route.
 func (r *rule) isConsumerScoped(plugin *framework.Object) bool {
 	if plugin.Labels["global"] == "true" {
 		return false
@@ -156,8 +156,9 @@ func (r *rule) overridePlugins(field framework.Field, plugins []*framework.Objec
 	maps.Copy(r.plugins, chosenByType)
 }
 
-// kongMaySkipClusterPlugin reports whether it is doubtful that Kong loads a KongClusterPlugin for this rule. That is so if the plugin
-// belongs to another class, or if it has no class and would displace another plugin of its type.
+// kongMaySkipClusterPlugin reports whether it is uncertain that Kong applies a KongClusterPlugin to this rule. That is the case if the
+// plugin belongs to another ingress class. It is also the case if the plugin has no class, and would override another plugin of its type:
+// choosing the wrong one of the two could weaken access control.
 func (r *rule) kongMaySkipClusterPlugin(plugin *framework.Object, pluginType string) bool {
 	inEffect := r.plugins[pluginType]
 	if plugin.Kind != kindClusterPlugin || plugin == inEffect {
@@ -204,7 +205,9 @@ func (r *rule) applyPlugins() {
 }
 
 // reportUnreadConfig reports the settings in a plugin's config that its converter has not read.
-// Outside of config, it accepts instance_name and checks protocols. Any other field that stays unread makes the routes fail closed.
+//
+// It also handles two fields outside of config: instance_name has no effect, and protocols must include both http and https. The framework
+// makes the routes fail closed if any other field outside of config stays unread.
 func reportUnreadConfig(plugin *framework.Object) {
 	plugin.Key("instance_name").AcceptText()
 	if field := plugin.Key("protocols"); field.Exists() {

@@ -16,8 +16,9 @@ import (
 // For example, take a rule for "POST /" that needs an API key, and a public rule for "/orders". Kong gives POST /orders to the first
 // rule, because it has more kinds of conditions. Gateway API prefers the longer path, so the request would bypass the key check.
 //
-// rule.accessFingerprint is equal for rules with the same access control, and "" for a rule without any. rule.reportField takes the
-// findings for the migration report: Differs reports a change of behavior, and FailClosed also makes the rule fail closed.
+// Two fields of the embedded rule are important here. accessFingerprint is equal for rules with the same access control, and "" for a rule
+// without any. reportField is the input field to which the rule's findings in the migration report are attached. Its method Differs reports
+// a change of behavior, and FailClosed also makes the rule fail closed.
 type selector struct {
 	*rule
 	gateway      *framework.Gateway // nil for a converted Ingress
@@ -28,8 +29,8 @@ type selector struct {
 	// literalPrefix is the text with which all matching paths begin.
 	literalPrefix                          string
 	method                                 string // "" for all methods
-	pathLength, headerCount, regexPriority int
-	// unconverted counts the conditions that could not be converted. Such a rule fails closed.
+	pathLength, headerCount, regexPriority int    // regexPriority comes from the annotation konghq.com/regex-priority
+	// unconverted counts the kinds of conditions that could not be converted. A rule with such a condition fails closed.
 	unconverted int
 }
 
@@ -42,6 +43,7 @@ func keepPrecedence(rules []*rule) {
 			all = append(all, r.selectors()...)
 		}
 	}
+	// The selectors of a rule are adjacent in the list. Call blockBarePath only for the first one, because it adds a rule to the route.
 	for i, s := range all {
 		if isFirstOfRule := i == 0 || all[i-1].rule != s.rule; isFirstOfRule {
 			s.blockBarePath(all)
@@ -57,7 +59,8 @@ func keepPrecedence(rules []*rule) {
 	}
 }
 
-// takesRequestsFrom reports whether s would, after the migration, forward requests that Kong subjects to the checks of protected.
+// takesRequestsFrom reports whether s would, after the migration, forward requests that Kong gives to the selector protected. Those
+// requests would then bypass the access checks of protected.
 func (s selector) takesRequestsFrom(protected selector, all []selector) bool {
 	wouldBypassChecks := protected.accessFingerprint != "" && protected.accessFingerprint != s.accessFingerprint && len(s.BackendRefs) > 0
 	if !wouldBypassChecks || !protected.overlaps(s) {
@@ -67,12 +70,14 @@ func (s selector) takesRequestsFrom(protected selector, all []selector) bool {
 	if !kongPrefersProtected {
 		return false
 	}
-	// The protected rule has a selector for each of its listeners. All is well if one is on the listener of s, and wins in headgate too.
+	// The protected rule has one selector for each of its listeners. It keeps its requests if one of these selectors is on the same listener
+	// as s, and outranks s in headgate too.
 	return !slices.ContainsFunc(all, func(candidate selector) bool { return candidate.keepsRequestsOf(protected, s) })
 }
 
-// blockBarePath handles a prefix with a trailing slash. For example, /a/ is public, and "/" needs an API key. Kong sends the "bare" path
-// /a to the protected rule, but in Gateway API the prefix /a/ also matches /a. An extra rule then responds to /a with 404.
+// blockBarePath handles a prefix with a trailing slash. For example, /a/ is public, and "/" needs an API key. Kong sends the "bare" path /a
+// to the protected rule. In Gateway API, the prefix /a/ also matches /a, which would become public. To prevent that, blockBarePath adds a
+// rule that responds to exactly /a with 404.
 func (s selector) blockBarePath(all []selector) {
 	// StringPrefix is the path as written (/a/), and literalPrefix is the converted prefix (/a).
 	if !strings.HasSuffix(s.StringPrefix, "/") || s.literalPrefix == "/" {
@@ -96,7 +101,8 @@ func (s selector) blockBarePath(all []selector) {
 	})
 }
 
-// unconvertedConditions counts the kinds of conditions that the rule has in Kong but loses here. They raise its rank in Kong.
+// unconvertedConditions counts the kinds of conditions, such as an SNI name, that the rule has in Kong but that are not converted. They
+// still matter, because they raise the rule's rank in Kong.
 func (r *rule) unconvertedConditions() int {
 	source := r.route.Source
 	countAnnotations := func(namePrefix string) int { return len(source.Annotations(annotationPrefix + namePrefix)) }
@@ -123,12 +129,13 @@ func (r *rule) selectors() (all []selector) {
 		s.unconverted = unconverted
 		s.regexPriority = r.annotation("regex-priority").Int()
 		for _, m := range matches {
-			s.pathType, s.literalPrefix = framework.PathOf(m)
+			s.pathType, s.literalPrefix = framework.PathOf(m) // For a regex, this is the whole pattern, which is shortened below.
 			s.pathLength = len(s.literalPrefix)
 			s.headerCount = len(m.Headers)
 			s.method = textOrEmpty(m.Method)
 			if s.pathType == gatewayv1.PathMatchRegularExpression {
-				s.literalPrefix = framework.LiteralPrefix(strings.Replace(s.literalPrefix, "(?:^", "(?:", 1)) // drop a leading ^ first
+				// A converted regex has the form "(?:PATTERN)(?s).*". Drop a ^ at the start of PATTERN, and keep only the literal text that follows.
+				s.literalPrefix = framework.LiteralPrefix(strings.Replace(s.literalPrefix, "(?:^", "(?:", 1))
 			}
 			all = append(all, s)
 		}
@@ -151,7 +158,8 @@ func (r *rule) hostsAndListeners() (all []selector) {
 		hosts = []string{""}
 	}
 	for _, host := range hosts {
-		// All Ingresses of one host get the same listeners, so one selector is enough.
+		// All Ingresses of one host get the same listeners, so one selector is enough. route.On lists the listeners that are generated for a
+		// converted Ingress, and is empty for a Gateway API route.
 		if isConvertedIngress := len(r.route.On) > 0; isConvertedIngress {
 			all = append(all, selector{installation: r.class, host: host})
 		}
@@ -197,8 +205,8 @@ func sharesHost(r, other *framework.Route) bool {
 	})
 }
 
-// overlaps reports whether a request in Kong may match both selectors. It is unknown which installation serves a Gateway's routes, so
-// they may overlap with any Ingress.
+// overlaps reports whether a request in Kong may match both selectors. That needs the same Kong installation. But a Gateway class cannot be
+// compared with an Ingress class, so a Gateway's route is assumed to share its installation with every Ingress.
 func (s selector) overlaps(other selector) bool {
 	onlyOneIsIngress := (s.gateway == nil) != (other.gateway == nil)
 	sameInstallation := s.installation == other.installation || onlyOneIsIngress
@@ -218,6 +226,7 @@ func (s selector) mayMatch(path string) bool {
 	case s.pathType == gatewayv1.PathMatchRegularExpression || s.StringPrefix != "": // compared as strings, not by whole segments
 		return strings.HasPrefix(path, s.literalPrefix)
 	}
+	// A prefix of whole segments. The added slashes make /a match /a and /a/b, but not /ab.
 	return strings.HasPrefix(path+"/", strings.TrimSuffix(s.literalPrefix, "/")+"/")
 }
 
@@ -232,8 +241,9 @@ func (s selector) rankInKong(rival selector) []int {
 		host = ""
 		length = 0
 	}
-	// Kong implements an exact path as a regex. It also adds a regex to each prefix, so that the prefix /a matches /a itself. With a
-	// regex-priority, that extra regex can beat the rival's regex or exact path.
+	// Kong ranks regexes above prefixes, and implements an exact path as a regex. For a prefix such as /a, Kong also adds a regex that matches
+	// /a itself. If the rule has a regex-priority, that extra regex can beat the rival's regex or exact path. The prefix then ranks as a regex
+	// too.
 	competesAsRegex := s.regexPriority > 0 && rival.pathType != gatewayv1.PathMatchPathPrefix
 	if s.pathType != gatewayv1.PathMatchPathPrefix || competesAsRegex {
 		regexRank = 1
@@ -253,14 +263,15 @@ func (s selector) rankInKong(rival selector) []int {
 // rankInHeadgate returns the selector's sort key in headgate; the higher key wins.
 func (s selector) rankInHeadgate() []int {
 	// An exact hostname beats all wildcards, and a longer wildcard beats a shorter one.
-	host := len(s.host)
+	hostRank := len(s.host)
 	if s.host != "" && s.host[0] != '*' {
-		host = math.MaxInt
+		hostRank = math.MaxInt
 	}
+	// The path types, from the lowest rank to the highest.
 	order := []gatewayv1.PathMatchType{gatewayv1.PathMatchPathPrefix, gatewayv1.PathMatchRegularExpression, gatewayv1.PathMatchExact}
 	pathTypeRank := slices.Index(order, s.pathType)
 	methodRank := min(1, len(s.method)) // 1 if the selector requires a method
-	return []int{host, pathTypeRank, s.pathLength, methodRank, s.headerCount}
+	return []int{hostRank, pathTypeRank, s.pathLength, methodRank, s.headerCount}
 }
 
 // keepsRequestsOf reports whether s is the same match as protected, is on the same listener as rival, and outranks rival in headgate.

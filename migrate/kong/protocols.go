@@ -11,11 +11,11 @@ import (
 
 const statusFound, statusUpgradeRequired = 302, 426
 
-// shareTLS adds an HTTPS listener to each converted Ingress whose host another Ingress serves over HTTPS. Kong serves all Ingresses on
-// both protocols, so without this, the other Ingress would get the HTTPS requests.
+// shareTLS adds an HTTPS listener to each converted Ingress whose host another Ingress serves over HTTPS. Kong serves every Ingress on both
+// protocols. Without the added listener, the HTTPS requests for this Ingress would go to the other Ingress.
 func shareTLS(routes []*framework.Route) {
-	// The first listener of a converted Ingress is for HTTP, and any further one is for HTTPS. The list is empty for a route that already
-	// was a Gateway API route.
+	// r.On lists the listeners of a converted Ingress. The first is for HTTP, and any further one is for HTTPS. The list is empty for a route
+	// that already was a Gateway API route.
 	isHTTPOnlyIngress := func(r *framework.Route) bool { return len(r.On) == 1 }
 	// Start with the converted Ingresses that have HTTPS or require it.
 	var secure []*framework.Route
@@ -28,7 +28,8 @@ func shareTLS(routes []*framework.Route) {
 	}
 	for i := 0; i < len(secure); i++ { // the list grows, because each added route may cover further hosts
 		for _, r := range routes {
-			// Add HTTPS to an HTTP-only route on the same Gateway, if it requires HTTPS itself or shares a host with a route that has it.
+			// Add HTTPS to an HTTP-only route on the same Gateway in two cases. The route may be secure[i] itself, which requires HTTPS but has no
+			// listener for it yet. Or the route may share a host with secure[i].
 			if !isHTTPOnlyIngress(r) || r.On[0].Gateway != secure[i].On[0].Gateway {
 				continue
 			}
@@ -49,8 +50,8 @@ func shareTLS(routes []*framework.Route) {
 	}
 }
 
-// statusForPlainHTTP returns the status for plain HTTP requests if a route requires HTTPS, and otherwise 0. There is no opposite case,
-// because Kong serves an HTTP-only route over HTTPS too.
+// statusForPlainHTTP returns the status with which Kong responds to plain HTTP requests if a route requires HTTPS. That is a redirect, or
+// by default 426. It returns 0 if the route accepts plain HTTP. A route cannot refuse HTTPS: Kong serves an HTTP-only route over HTTPS too.
 func statusForPlainHTTP(r *framework.Route) int {
 	protocols := splitList(r.Source.Annotation(annotationPrefix + "protocols").Text())
 	status := statusUpgradeRequired

@@ -16,9 +16,11 @@ import (
 
 // rule is a Gateway API rule while it is being converted. It corresponds to a route in Kong, together with its service.
 //
-// Reading a framework.Field, or calling MarkConverted, marks it as converted. Note and Differs add a line to the migration report, and
-// FailClosed also makes the affected routes fail closed. Exists and Peek look at a field without marking it.
-// Annotation names are given without annotationPrefix, so "strip-path" means konghq.com/strip-path.
+// A framework.Field is a field of an input object. Reading its value, or calling MarkConverted, marks it as converted. Exists and Peek look
+// at a field without marking it. Note and Differs add a line to the migration report, and FailClosed also makes the affected routes fail
+// closed.
+//
+// The methods annotation and serviceAnnotation add annotationPrefix to a name, so "strip-path" means konghq.com/strip-path.
 type rule struct {
 	*converter
 	*framework.Rule
@@ -40,8 +42,10 @@ type rule struct {
 	accessFingerprint string
 }
 
-// rulesOf creates the rules of a route. It also records which plugins they reference. In Kong, a plugin that is attached to a consumer
-// applies on all routes, unless some routes reference it too.
+// rulesOf creates the rules of a route.
+//
+// It also records in c.referencedPluginsByClass which plugins the rules reference. That is needed later for the plugins of consumers. In
+// Kong, such a plugin normally applies on all routes. But if some routes reference it too, it applies only on those.
 func (c *converter) rulesOf(route *framework.Route) (all []*rule) {
 	originals := route.Rules
 	route.Rules = nil
@@ -64,8 +68,8 @@ func (c *converter) rulesOf(route *framework.Route) (all []*rule) {
 	return all
 }
 
-// splitRule gives each match a rule of its own if the path may be rewritten, because the rewrite depends on the matched prefix. It does
-// the same for an Ingress, whose rule has one match for each method.
+// splitRule gives each match a rule of its own if the path may be rewritten, because the rewrite depends on the matched prefix. It also
+// splits the rule of an Ingress, which has one match for each HTTP method in the annotation konghq.com/methods.
 func (c *converter) splitRule(route *framework.Route, whole *framework.Rule) (parts []*framework.Rule) {
 	rewrites := route.Source.Annotation(annotationPrefix+"strip-path").Exists() ||
 		slices.ContainsFunc(whole.BackendRefs, func(b gatewayv1.HTTPBackendRef) bool {
@@ -116,8 +120,9 @@ func (r *rule) convert() {
 		}
 		return
 	}
-	// These annotations may restrict access, and are not converted. They stay unread, so the framework makes the rule fail closed. Give the
-	// rule a fingerprint too, so that no public rule takes its requests. kongAPIGroup is also the name of an old annotation.
+	// The following annotations may restrict access, and are not converted. Nothing reads them, so the framework later makes the rule fail
+	// closed. Extend accessFingerprint too, so that the rule counts as protected, and no public rule takes its requests. The name of Kong's
+	// API group (kongAPIGroup) is in the list because an old annotation has the same name.
 	for _, name := range []string{annotationPrefix + "snis", annotationPrefix + "override", "plugins.konghq.com", kongAPIGroup} {
 		onService := r.service != nil && r.service.Annotation(name).Exists()
 		if r.route.Source.Annotation(name).Exists() || onService {
@@ -133,8 +138,8 @@ func (r *rule) convert() {
 	source := r.route.Source
 	namespace := source.Namespace
 	name := source.Name
-	// The policy's Secret collects the credentials of consumers from all namespaces. The route's owner must not be able to read them, so put
-	// both into the Gateway's namespace.
+	// A policy with authentication uses a Secret that collects the credentials of consumers from all namespaces. The route's owner must not be
+	// able to read them. So the Secret is in the Gateway's namespace, and the policy must be there too.
 	if r.spec["authenticate"] != nil {
 		name = source.Namespace + "-" + name
 		namespace = r.Gateway("").Namespace // "" selects the main Gateway
@@ -159,7 +164,7 @@ func (r *rule) findService() {
 			noteIgnored(service, routeAnnotations) // on a Service, Kong ignores the annotations that are meant for routes
 			for _, name := range service.Annotations(annotationPrefix) {
 				annotations += fmt.Sprintln(service.Namespace, name, service.Annotation(name).Peek())
-				if service != r.service { // only the first Service's annotations are converted
+				if service != r.service { // Only the first Service's annotations are read. Mark the others, which are compared with them below.
 					service.Annotation(name).MarkConverted()
 				}
 			}

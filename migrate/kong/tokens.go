@@ -19,14 +19,15 @@ import (
 // signer is a consumer's JWT credential.
 type signer struct {
 	issuer string
-	// file is the key's name in the generated Secret. Its extension tells the policy the type of the key.
+	// file is the name of the key's entry in the generated Secret: key.pem or key.hmac. The extension tells headgate the type of the key.
 	file   string
 	keyRef framework.Value // where the signing key is stored: the Secret, and its entry (Key)
 }
 
 // readSigner parses the data of a credential's Secret, and reports whether headgate can use it.
 func readSigner(data map[string]string, secretRef framework.Value) (signer, bool) {
-	// Kong stores the issuer in the entry "key". The signing key is a public key, or a shared secret for HS256 and its relatives.
+	// In Kong's Secret, the entry "key" holds the issuer, not a key. Assume first that tokens are verified with a public key, and switch to
+	// the shared secret if the algorithm is HS256 or one of its relatives.
 	s := signer{issuer: data["key"], file: "key.pem", keyRef: secretRef}
 	s.keyRef.Key = "rsa_public_key"
 	_, err := jwk.FromPEM([]byte(data[s.keyRef.Key]))
@@ -36,7 +37,7 @@ func readSigner(data map[string]string, secretRef framework.Value) (signer, bool
 		s.keyRef.Key = "secret"
 		_, err = jwk.FromSecret([]byte(data[s.keyRef.Key]))
 	}
-	// The issuer appears in the output, so it must differ from the secret.
+	// The issuer is written into the EdgePolicy. If it were equal to the shared secret, the policy would reveal that secret.
 	return s, err == nil && s.issuer != "" && s.issuer != data["secret"]
 }
 
@@ -61,13 +62,15 @@ func (r *rule) convertJWT(config framework.Field) {
 		field.FailClosed("headgate does not limit how long a token is valid; remove it if that is acceptable")
 	}
 	config.Key("realm").AcceptText() // marks the field as handled, whatever its value
-	// This returns false, and makes the rule fail closed, if no consumer is allowed or if there is a second authentication plugin.
+	// prepareAuthentication makes the rule fail closed, and returns false, if no consumer is allowed or if there is a second authentication
+	// plugin.
 	if !r.prepareAuthentication(len(users)) {
 		return
 	}
 	for _, user := range users {
 		for _, s := range user.signers {
-			// The issuer comes from a Secret. Unless it equals the consumer's public name, it may only be written with --with-secrets.
+			// The issuer comes from a Secret, and must be written into the policy. That is harmless if it equals the consumer's public name.
+			// Otherwise it needs the flag --with-secrets, which r.Disclose checks.
 			if s.issuer != user.name && !r.Disclose(s.issuer) {
 				r.failClosed(r.reportField,
 					"its EdgePolicy must name the key of each jwt credential, which is the claim iss and a value of a Secret; give --with-secrets")
@@ -95,8 +98,10 @@ func (r *rule) convertJWT(config framework.Field) {
 	if aclPlugin := r.plugins[acl]; aclPlugin != nil {
 		aclPlugin.Key("plugin").Note("with jwt, consumers of other groups get 401 instead of 403")
 	}
-	forward := framework.Map{"X-Credential-Identifier": "iss", usernameHeader: "iss"} // the request headers that get a claim
-	if issuerDiffersFromName {                                                        // iss cannot stand in for the user name
+	// The policy's `forward` block sends claims of the token to the backend as request headers. The claim iss can serve as the consumer's name
+	// only if all issuers equal their consumers' names.
+	forward := framework.Map{"X-Credential-Identifier": "iss", usernameHeader: "iss"}
+	if issuerDiffersFromName {
 		delete(forward, usernameHeader)
 		r.dropUsernameHeader(config)
 	}
@@ -107,7 +112,8 @@ func (r *rule) convertJWT(config framework.Field) {
 // maxMethods is the maximum number of methods in a policy's `authenticate` block.
 const maxMethods = 16
 
-// tokenPlaces returns the headers and cookies that may hold the token, in the syntax of jwt.from.
+// tokenPlaces returns the headers and cookies that may hold the token, as the field jwt.from of an EdgePolicy names them. Examples are
+// "Authorization" and "cookie:session".
 func tokenPlaces(config framework.Field) []string {
 	if field := config.Key("uri_param_names"); len(field.Texts()) > 0 || !field.Exists() { // Kong reads a query parameter by default
 		field.Differs("a token in the query is not read, so such requests get 401")

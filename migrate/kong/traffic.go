@@ -16,9 +16,12 @@ import (
 	"headgate/migrate/report"
 )
 
-// This file converts Kong's traffic plugins into filters and into a rule's EdgePolicy (r.spec). Each converter takes the plugin's
-// `config`. Field.Note and Field.Differs add a line to the migration report, and FailClosed also makes the affected routes fail closed.
-// A rule is the Gateway API rule that is being built for one Kong route.
+// This file converts Kong's traffic plugins. The receiver r is the Gateway API rule that is being built for one Kong route. A plugin
+// becomes a filter of that rule, or a block in r.spec, which is the spec of the rule's EdgePolicy. The parameter `config` is the plugin's
+// field of that name.
+//
+// Three methods of a Field add a line to the migration report. Note gives information, Differs warns of a change in behavior, and
+// FailClosed also makes the affected routes reject all requests.
 
 func (r *rule) convertRateLimit(config framework.Field) {
 	r.reportSharedCounter(config.Object())
@@ -31,7 +34,9 @@ func (r *rule) reportSharedCounter(plugin *framework.Object) {
 	if slices.Contains(r.routePlugins, plugin) {
 		return // A plugin that the route itself names has a counter for that route.
 	}
-	var service *framework.Object // stays nil for a global plugin, which nobody references
+	// Identify Kong's counter by the plugin and its Service. referencedPlugins lists the plugins that the route or its Service names. The
+	// route does not name this plugin, so a plugin in that list belongs to the Service.
+	var service *framework.Object // stays nil for a global plugin
 	if slices.Contains(r.referencedPlugins, plugin) {
 		service = r.service
 	}
@@ -43,8 +48,8 @@ func (r *rule) reportSharedCounter(plugin *framework.Object) {
 	}
 }
 
-// addLimits adds a limit for each period that the plugin sets. For example, `minute: 60` becomes {requests: 60, per: minute}. common
-// holds further fields that all of these limits get.
+// addLimits adds a limit for each period that the plugin sets. For example, `minute: 60` becomes {requests: 60, per: minute}. common holds
+// the fields that all of these limits share. addLimits adds "by" and "scope" to it where needed.
 func (r *rule) addLimits(config framework.Field, common framework.Map) {
 	switch by := config.Key("limit_by"); by.Text() {
 	case "", "consumer", "credential":
@@ -58,9 +63,10 @@ func (r *rule) addLimits(config framework.Field, common framework.Map) {
 	if policy := config.Key("policy").Text(); policy == "redis" || policy == "cluster" {
 		common["scope"] = "group" // counted across all edge hosts
 	}
-	for _, name := range config.Keys() { // headgate's hosts share their counts without Redis
+	// Kong's settings for shared counters need no equivalent, because headgate's hosts share their counts without Redis.
+	for _, name := range config.Keys() {
 		if strings.HasPrefix(name, "redis") || name == "fault_tolerant" || name == "sync_rate" {
-			config.Key(name).MarkConverted() // marks the field as converted
+			config.Key(name).MarkConverted()
 		}
 	}
 	if field := config.Key("hide_client_headers"); field.Bool() {
@@ -68,6 +74,7 @@ func (r *rule) addLimits(config framework.Field, common framework.Map) {
 	} else {
 		field.Note("clients get the headers RateLimit-*, and not X-RateLimit-*")
 	}
+	// Append to the limits that another plugin of this rule may already have added.
 	limits, _ := r.spec["limits"].([]framework.Map)
 	for period := range strings.FieldsSeq("second minute hour day month") {
 		if requests := config.Key(period); requests.Exists() {
@@ -115,13 +122,13 @@ func (r *rule) convertProxyCache(config framework.Field) {
 	if headers := config.Key("vary_headers").Texts(); headers != nil {
 		cache["keyHeaders"] = headers
 	}
-	config.Key("strategy").AcceptText() // any strategy counts as converted
+	config.Key("strategy").AcceptText() // Kong's choice of storage needs no equivalent, so only mark the field as converted.
 	config.Key("content_type").Differs("answers of all media types are stored, and their Cache-Control counts")
 	r.spec["cache"] = cache
 }
 
 func (r *rule) convertSizeLimit(config framework.Field) {
-	const defaultSize = 128
+	const defaultSize = 128 // in the unit that size_unit names, which defaults to megabytes
 	bytesPerUnit := map[string]int64{"": 1 << 20, "megabytes": 1 << 20, "kilobytes": 1 << 10, "bytes": 1}
 	unit := bytesPerUnit[config.Key("size_unit").Text()]
 	size := unit * int64(cmp.Or(config.Key("allowed_payload_size").Int(), defaultSize))
@@ -193,9 +200,12 @@ func (r *rule) transformRequest(config framework.Field) {
 
 func (r *rule) transformResponse(config framework.Field) { transform(config, r.ResponseHeaders, nil) }
 
-// transform converts the header changes of a transformer plugin. Kong's "add" applies only if the header is missing, and "replace"
-// only if it is present, but a Gateway API filter always sets it. setHost is nil for responses.
-// ensureFilter returns the rule's header filter, and creates it on the first call. So a rule without header changes gets none.
+// transform converts the header changes of a request-transformer or response-transformer plugin. The plugin lists headers under the verbs
+// remove, replace, add and append. Kong's "add" sets a header only if it is missing, and "replace" only if it is present. A Gateway API
+// filter has no such conditions, and always sets the header.
+//
+// ensureFilter returns the rule's header filter, and creates it on the first call, so that a rule without header changes gets no filter.
+// setHost rewrites the Host header of a request. It is nil for responses.
 func transform(config framework.Field, ensureFilter func() *gatewayv1.HTTPHeaderFilter, setHost func(string)) {
 	isRequest := setHost != nil
 	// isListed reports whether the plugin lists a header under a verb. Each entry is "Name" or "Name:value".
@@ -221,7 +231,8 @@ func transform(config framework.Field, ensureFilter func() *gatewayv1.HTTPHeader
 				// With "replace: X-Role:admin", Kong sets the header only for clients that send it. A filter would give it to every client.
 				field.FailClosed("a filter would also set %s for clients that do not send it; if that is right, list it under add, too", name)
 			default:
-				// Always setting the header is only equivalent if Kong removes it first, or both adds and replaces it.
+				// The filter sets the header unconditionally. Kong does the same only if the plugin removes the header first, or lists it under both
+				// "add" and "replace". Warn in all other cases.
 				isRemoved := verb == "remove" || isListed("remove", name)
 				isAddedAndReplaced := isListed("add", name) && isListed("replace", name)
 				if !isRemoved && !isAddedAndReplaced {

@@ -8,7 +8,8 @@ import (
 	"headgate/internal/metric"
 )
 
-// fromTraffic calls read with the traffic counters of a port. A port for which this host has no counters gets no series.
+// fromTraffic wraps read, which emits series from the traffic counters of a port. The wrapper skips a port for which this host has no
+// counters. In this package, a Service is one TCP or UDP port that headgate serves.
 func fromTraffic(read func(*Traffic, metric.Emit)) func(Service, metric.Emit) {
 	return func(s Service, emit metric.Emit) {
 		if s.Traffic != nil {
@@ -18,8 +19,9 @@ func fromTraffic(read func(*Traffic, metric.Emit)) func(Service, metric.Emit) {
 }
 
 // metricTable defines the Prometheus metrics of the TCP and UDP ports that headgate serves. Each entry has a name, a help text, label
-// names, and a function that emits the values. "Direct return" means that responses go from the Kubernetes node straight to the
-// client, bypassing this host.
+// names, and a function that emits the values. perPort, below, runs such a function once for each port.
+//
+// "Direct return" means that responses go from the Kubernetes node straight to the client, bypassing this host.
 func metricTable() metric.Table[List] {
 	return metric.Table[List]{
 		metric.GaugeVec("headgate_service_ready_peers",
@@ -61,6 +63,7 @@ func metricTable() metric.Table[List] {
 			"TCP and UDP ports by state: serving, refusing (no endpoint), failed (on this host), "+
 				"blocked (by a NetworkPolicy; only while there are any); pending counts load balancers without any.",
 			[]string{"state"}, func(l List, emit metric.Emit) {
+				// These four states always have a series, even with the value 0. The state "blocked" appears only if a port has it.
 				counts := map[State]uint64{Serving: 0, Refusing: 0, Failed: 0, Pending: 0}
 				for _, s := range l.Services {
 					counts[s.State]++

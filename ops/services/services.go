@@ -134,8 +134,8 @@ func FromBuild(build *compose.Result, observe Observer) List {
 		list.Services = append(list.Services, Describe(build, stream, observe))
 		listed[problem.Object{Kind: stream.Kind, Namespace: stream.Namespace, Name: stream.Name}] = true
 	}
-	// A lease records the addresses that an object got from the pools. A load balancer with a lease but without a stream is pending.
-	// A Gateway is not, because its HTTP listeners are no streams.
+	// A lease records the addresses that an object got from the pools. A load balancer with a lease but without a stream is pending. That does
+	// not hold for a Gateway, which may have only HTTP listeners, and those are not streams.
 	for _, lease := range build.Leases {
 		owner := problem.Object{Kind: lease.Owner.Kind, Namespace: lease.Owner.Namespace, Name: lease.Owner.Name}
 		if owner.Kind != "Gateway" && !listed[owner] {
@@ -263,7 +263,8 @@ func Targets(stream *model.Stream) []string {
 		if len(stream.Backends) > 1 {
 			line = formatShare(stream, b.Weight) + " " + line
 		}
-		// SendProxy is the version of the PROXY protocol. Features lists the stream's version, so mention only a backend that differs.
+		// SendProxy is the version of the PROXY protocol that is sent. The function Features already lists the version of the stream as a whole,
+		// so mention only a backend that differs from it.
 		if b.SendProxy != stream.SendProxy {
 			line += fmt.Sprintf(" with the PROXY protocol v%d", b.SendProxy)
 		}
@@ -308,7 +309,8 @@ func describePending(build *compose.Result, lease ipam.Lease) Service {
 	service := Service{
 		Kind: lease.Owner.Kind, Namespace: lease.Owner.Namespace, Name: lease.Owner.Name, State: Pending, Reason: "it has no ports",
 	}
-	// An address has been assigned, but it receives no traffic until it appears in the object's status.
+	// An address has been assigned, but it is not served until it appears in the object's status. If another controller is known to overwrite
+	// that status, the problem that says so replaces the general explanation.
 	if len(lease.Served) == 0 && len(lease.Assigned) > 0 {
 		service.Reason = fmt.Sprintf("%s is not in its status yet; that needs status.enabled and the roles of `headgate rbac`; "+
 			"if another controller removes the address, the Service has the Event StatusConflict", lease.Assigned[0].Address)

@@ -27,7 +27,7 @@ func Kind() filter.Kind {
 		Annotations:          declareAnnotations(),
 		Ingress:              fromIngress,
 		GatewayAPI:           filter.Reads(gatewayv1.HTTPRouteFilterRequestMirror, fromRule),
-		// For the manual: the test that shows each annotation's compatibility with ingress-nginx, and any difference.
+		// For the manual's compatibility table: TestMirror shows that all of these annotations ("*") behave as in ingress-nginx.
 		CompatibilityNotes: []filter.CompatibilityNote{{Names: "*", Test: "TestMirror"}},
 	}
 }
@@ -40,7 +40,7 @@ type Filter struct {
 	Upstream model.UpstreamID `json:"upstream" show:"plain"`
 	Host     string           `json:"host" show:"plain"`
 	Target   model.Template   `json:"target" show:"url"`
-	// Namespace is the namespace against whose limit the mirrored requests in flight are counted.
+	// Namespace is the route's namespace. Each namespace may have only a limited number of mirrored requests in flight.
 	Namespace    string `json:"namespace" show:"plain"`
 	TLS          bool   `json:"tls"`
 	IncludesBody bool   `json:"body"` // the copies include the request body
@@ -67,8 +67,8 @@ func (Filter) Optional() bool { return true }
 // ReadsBody reports whether the filter needs the request body. It implements filter.BodyReader.
 func (f Filter) ReadsBody() bool { return f.IncludesBody }
 
-// MergeAfter combines f with the mirrors that come earlier in the same rule (filter.Merger). Each mirror sees the request as the filters
-// before it have left it. For example, with "mirror to A, set a header, mirror to B", only B gets the header.
+// MergeAfter implements filter.Merger. It combines f with the mirrors that come earlier in the same rule. Each mirror gets the request with
+// the changes of the filters before it. For example, with "mirror to A, set a header, mirror to B", only B gets the header.
 func (f Filter) MergeAfter(before []model.Filter) filter.Filter {
 	earlier, _ := model.FilterOf[Filter](before)
 	copies := slices.Clip(earlier.Copies)
@@ -108,7 +108,7 @@ func (f *Filter) resolveURL(env *filter.Env) (usable bool) {
 		return false
 	}
 	remote, problems, err := env.ResolveRemoteURL(f.URL, f.Setting)
-	leadsToThisGateway := err == nil && remote.Upstream == ""
+	leadsToThisGateway := err == nil && remote.Upstream == "" // A URL that this gateway serves itself resolves to no upstream.
 	if leadsToThisGateway {
 		problems = append(problems, env.Claim.Problem(f.Setting.Field, problem.AddressRefused,
 			"the URL leads back to this gateway; write NAME.NAMESPACE.svc of the Service that is to get the copies"))
@@ -176,7 +176,7 @@ func fromRule(r *filter.Rule, m *gatewayv1.HTTPRequestMirrorFilter) {
 // fromIngress adds the filter to an Ingress that has a valid mirror-target. The annotations have already been parsed into a Filter.
 func fromIngress(in *filter.Ingress) {
 	if f := annotations.Get[Filter](in.Values); f.URL != nil {
-		f.Target = cmp.Or(f.URL.Target, "${request_uri}")
+		f.Target = cmp.Or(f.URL.Target, "${request_uri}") // Without a path in the URL, the copy keeps the client's path and query.
 		f.Setting = in.Setting("mirror-target")
 		in.Add(f)
 		in.Filters.Bytes += filter.URLBytes // the memory that the URL takes in the proxy

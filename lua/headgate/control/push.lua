@@ -14,7 +14,7 @@ local match = string.match
 
 local _M = {}
 
--- The error codes, which the daemon receives.
+-- The error codes that the daemon receives in a response.
 local MALFORMED_REQUEST = "record"
 local OUT_OF_MEMORY = "memory"
 local WRONG_SCHEMA = "schema"
@@ -139,6 +139,7 @@ function _M.new(deps, http)
             local status = lock_error == OUT_OF_MEMORY and 507 or 409
             return send_error(status, lock_error, { pusher = lock_holder })
         end
+        -- Check the revision only for the first part. The sender holds the lock afterwards, and an earlier part may already have committed.
         if push.part == 1 then
             local ok, revision_error = check_revision(push)
             if not ok then

@@ -1,7 +1,8 @@
 --- Encodes and decodes the binary records with which edge hosts replicate rate limits, quotas and session state
 -- (docs/design/host-group.md). The daemon's Go package "replication" reads the same format.
 --
--- A record has a kind, two strings (key and text) and two numbers (a and b), whose meaning depends on the kind.
+-- A record has a kind, two strings (key and text) and two numbers (a and b). The constants below are the kinds, and their comments say what
+-- the fields mean. On the wire, a record is a header of 12 bytes, followed by the key and the text.
 -- Hosts of older releases use the header to skip kinds that they do not know, so the header's layout must not change.
 local ffi = require "ffi"
 
@@ -10,7 +11,7 @@ local min, sub = math.min, string.sub
 local _M = {
     -- Tells the local daemon that the proxy has started with empty shared dicts. It is not sent to other hosts.
     START = 0,
-    -- Adds usage to a rate limit's leaky bucket, which measures requests as time. At 10 requests per second, each adds 100 ms.
+    -- Adds usage to a rate limit's leaky bucket. The bucket is measured in time: at 10 requests per second, each request adds 100 ms.
     --   key   the bucket's key
     --   text  the namespace that owns the bucket. Release 0.3 leaves it empty, and ignores it.
     --   a     the microseconds to add to the bucket
@@ -22,8 +23,9 @@ local _M = {
     --   a     the count
     --   b     the end of the quota period, in Unix seconds
     QUOTA = 2,
-    -- These kinds copy an entry of a shared dict: a TLS session ticket key, a refreshed login or a logout, and the
-    -- binding of a client IP to an endpoint (session affinity).
+    -- These three kinds copy an entry of a shared dict. TICKET_KEY is a TLS session ticket key. LOGIN is a refreshed login or a logout.
+    -- BINDING ties a client IP to an endpoint, for session affinity.
+    --   key   the entry's key
     --   text  the entry's value. For a logout, this is the namespace (release 0.3 leaves it empty).
     --   a     the entry's TTL in seconds
     TICKET_KEY = 3, LOGIN = 4, BINDING = 5,

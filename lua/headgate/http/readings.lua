@@ -41,7 +41,8 @@ local function replacer(pattern, replacement)
     return function(path) return (gsub(path, pattern, replacement)) end
 end
 
--- Return a function that cuts a path before the first match. Without a match, the end index is -1, which keeps the whole path.
+-- Return a function that cuts a path before the first match of a pattern. Without a match, the end index is 0 - 1 = -1, which keeps the
+-- whole path.
 local function truncate_at(pattern)
     return function(path) return sub(path, 1, (find(path, pattern) or 0) - 1) end
 end
@@ -66,8 +67,9 @@ local function dot_segment_resolver(ending)
 end
 
 local decode = percent_decoder(".") -- the class "." matches every character
--- Decodes the harmless escapes: characters that clients normally encode and that cannot change a path's structure, such as the space.
--- The class excludes the unreserved characters (letters, digits and ._~-) and the delimiters / \ ; ? # %.
+-- Decodes the "harmless" escapes, such as %20 for a space. These stand for characters that clients normally encode, and that cannot change
+-- a path's structure. The class matches everything except the unreserved characters (letters, digits and ._~-) and the delimiters / \ ; ? #
+-- %.
 local decode_harmless_escapes = percent_decoder("[^%w._~/\\;?#%%-]")
 
 -- Each step is one normalization. To save time, it runs only on a path that contains the text `trigger`.
@@ -145,13 +147,13 @@ end
 --   "/users" may read the path as /admin/users. For that hostname, this result is "\admin".
 function _M.of_name(name)
     local names = {}
-    local seen = { [name] = true, [""] = true }
+    local seen = { [name] = true, [""] = true } -- the result omits the name itself, and an empty reading
     if #name > MAX_NAME_LENGTH then
         return nil
     end
     local decoded = lower(decode(name))
     local authority = match(decoded, "^[^\\?#]*")
-    -- A backend may read the name from its start, or from one of two later positions.
+    -- A backend may take the hostname from the start of the text, from after an "@", or from after a comma.
     local after_user_info = match(authority, "[^@]*$") -- "b" in "a@b"
     local last_list_item = match(decoded, "[^@,]*$") -- "b" in "a,b"
     for _, candidate in ipairs({ decoded, after_user_info, last_list_item }) do

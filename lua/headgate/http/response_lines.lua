@@ -8,8 +8,9 @@ local _M = {}
 
 local WWW_AUTHENTICATE = "www-authenticate"
 
--- Call setter(name, value). Old versions of lua-nginx-module overwrite WWW-Authenticate instead of adding a line, unless
--- we clear nginx's pointer to the existing line (see challenges.lua).
+-- Call setter(name, value), with a workaround for WWW-Authenticate. nginx keeps a pointer to the existing line of that header. While the
+-- pointer is set, old versions of lua-nginx-module overwrite that line instead of adding another. challenges.forget_line clears the
+-- pointer.
 local function write(setter, name, value)
     -- Comparing the lengths first avoids lower() for most headers.
     if #name ~= #WWW_AUTHENTICATE or name:lower() ~= WWW_AUTHENTICATE then

@@ -25,7 +25,8 @@ local MAX_BACKLOG_BYTES = 4 * 1024 * 1024
 --   count_dropped: function(lines), counts lost lines
 -- @treturn function function(text, backlog_bytes), which takes complete lines and the number of bytes that are still queued
 function _M.writer(deps)
-    -- The count persists across calls. Once the reader has stalled, lines are dropped at once until a write succeeds again.
+    -- `retries` keeps its value between calls. So once the reader has stalled, later calls drop their lines without waiting, until a write
+    -- succeeds again.
     local retries = 0
     return function(text, backlog_bytes)
         local from = 1
@@ -62,21 +63,22 @@ end
 --   1. descriptors.divert(5) duplicates the pipe, say as descriptor 20, and makes descriptor 5 refer to a new queue file.
 --   2. nginx keeps writing to descriptor 5, which now never blocks. A timer copies the lines from the queue to descriptor 20.
 --   3. The timer ends when the worker exits, or when nginx reopens its logs and thereby closes descriptor 5.
--- @tparam table skipped_fds the set of pipes that must not get another queue: our own duplicates, and pipes whose timer is scheduled
+-- @tparam table skipped_fds the set of file descriptors that must not get another queue. These are the duplicates (20 in the example),
+--   and the logs whose timer is scheduled but has not yet run.
 local function divert_log_pipes(deps, skipped_fds)
     local ngx = deps.ngx
 
     -- The timer for one log. Its first argument is nginx's `premature` flag.
     local function forward_log(_, log_fd)
         local pipe_fd, queue_fd = descriptors.divert(log_fd)
-        skipped_fds[log_fd] = nil -- nginx may later reuse this number for a reopened log
+        skipped_fds[log_fd] = nil -- The timer has started. nginx may later reuse this number for a reopened log, which needs a new queue.
         if not pipe_fd then
             return
         end
         skipped_fds[pipe_fd] = true
         local queue = queues.new({
             path = "/proc/self/fd/" .. queue_fd,
-            verbatim = true, -- query strings are removed only from the error log
+            verbatim = true, -- forward the lines unchanged; by default, a queue removes query strings from them
             yield = deps.yield,
             write = writer_for(deps, pipe_fd, "access"),
         })

@@ -9,13 +9,14 @@ local _M = {}
 local mt = { __index = _M }
 
 local DEFAULT_COUNTER_NAME = "in flight"
--- Each worker publishes its total in a shared counter (a "cell"). Unused cells expire, so the cell is looked up again at this interval.
+-- Each worker publishes its total in one shared counter, `self.cell`. A counter expires if nobody looks it up, so it is looked up again at
+-- this interval.
 local RENEW_SECONDS = 60
 
 --- Create a limiter. Call enter() when a request begins, and leave() when it ends.
 -- @tparam table deps
 --   counters: the counters that workers share (shared/counters.lua)
---   place: returns a key that identifies the current request
+--   place: a function that returns a key that identifies the current request
 --   now: returns the time in seconds
 --   name: the name of the shared counter, which must be unique for each instance
 function _M.new(deps)
@@ -31,6 +32,8 @@ end
 -- Remember the store and key under which the current request is counted, and add `change` to this worker's total.
 -- To forget the request, pass nil for the store and the key, and a change of -1.
 local function track_request(self, store, key, change)
+    -- The lookup may return another counter. So do it only while this worker's total is 0, when no count would be left behind in the old
+    -- one.
     if self.count == 0 and self.now() >= self.renew_at then
         self.cell = self.counters:find(self.name)
         self.renew_at = self.now() + RENEW_SECONDS
@@ -51,7 +54,7 @@ local function acquire(self, store, key)
     key = key .. self.epoch
     local count = store:incr(key, 1, 0) -- a missing key starts at 0
     if count == 1 then
-        store:expire(key, 0) -- remove the TTL that the store has set while the count was zero
+        store:expire(key, 0) -- The store gives a count a TTL when it drops to zero. The count is in use again, so remove that TTL.
     end
     return count
 end
@@ -74,6 +77,7 @@ end
 function _M:enter(store, key, limit)
     self:leave() -- an internal redirect may bring a request here twice
     local epoch = self.counters:losses() -- grows whenever a worker has died with requests in flight
+    -- A worker has died, and the old counts still include its requests. Move this worker's open requests to the keys of the new epoch.
     if epoch ~= self.epoch then
         self.epoch = epoch
         for request_key, client_key in pairs(self.keys) do

@@ -28,9 +28,9 @@ function _M.email_verified(claims)
     end
 end
 
---- The name for logs: a verified email address, or else the claim sub. Claims that users can choose
--- themselves are never used, so nobody can put another person's name into the log. The name has no
--- spaces, which separate the fields of the combined log format.
+--- Return the user's name for logs: a verified email address, or else the claim sub. Claims that users can choose themselves are never
+-- used, so nobody can put another person's name into the log. Spaces in the name are encoded, because they separate the fields of the
+-- combined log format.
 -- @tparam table|nil claims
 -- @treturn string|nil nil if the claims name nobody
 function _M.name(claims)
@@ -42,13 +42,12 @@ function _M.name(claims)
     return name and (gsub(name, "[%c %%]", percent_encode)) -- encodes control characters, spaces and "%"
 end
 
---- The name by which users recognize their own account. It need not be verified, so show it to
--- nobody else.
+--- Return the name by which users recognize their own account. The name may be unverified, so show it only to that user.
 function _M.display_name(claims)
     return text_of(claims.email) or text_of(claims.preferred_username) or text_of(claims.sub)
 end
 
---- Copy the claims that the functions above read, except sub, into the claims of a session.
+--- Copy into `session_claims` the claims that name() and display_name() need, apart from sub.
 function _M.keep(claims, session_claims)
     session_claims.email_verified = claims.email_verified
     if text_of(claims.email) then

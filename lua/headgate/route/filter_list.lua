@@ -7,8 +7,8 @@ local list = {}
 
 local function add(entry, module)
     local handler = require("headgate.filter." .. module)
-    -- `ignored` names the settings that make no difference when the access checks of two routes are compared.
-    -- If the handler has no such list, it is inherited from `entry`, like all other fields.
+    -- The new list entry inherits every field from `entry`, except that it has its own `handler`. The handler may also override `ignored`.
+    -- That field lists the settings to skip when the access checks of two routes are compared, such as the realm of a login.
     local own_fields = { handler = handler, ignored = handler.ignored }
     list[#list + 1] = setmetatable(own_fields, { __index = entry })
     if handler.followed_by then

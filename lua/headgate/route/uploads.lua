@@ -1,7 +1,7 @@
 --- Decides how a large request body reaches the backend. nginx sets that per location, not per request. So nginx.conf has up to
 -- two copies of a location, and this module chooses a copy by the suffix of its name:
 --
---   "_streamed"  passes the body on as it arrives, instead of buffering it. It is for a body without room on the disk.
+--   "_streamed"  passes the body on as it arrives, instead of buffering it. It is used if the disk has no room for the body.
 --   "_wide"      streams too, and has an HTTP/2 flow-control window of 1 MiB. With nginx's usual 64 KiB, a client that is
 --                100 ms away can upload only 5 Mbit/s.
 --
@@ -24,7 +24,8 @@ local HTTP3_BUDGET = 512 * MIB
 --- route.profile names a route's nginx location. A route without it is served by "location /", whose copies have this base name.
 _M.DEFAULT_PROFILE = "headgate"
 
---- Return how many bytes to reserve for a body. A body that is smaller than the window cannot fill it.
+--- Return how many bytes to reserve for a body of this length, which is -1 if unknown. A body that is smaller than the window cannot fill
+-- it.
 local function window_for(length)
     if length > 0 and length < WIDE_WINDOW_BYTES then
         return length
@@ -48,8 +49,8 @@ function _M.new(deps)
     local reserve_http3 = upload_memory.new(HTTP3_BUDGET, deps.defer)
     local self = {}
 
-    --- Report whether the request uses the given protocol, and its body may be large enough for a wide window.
-    -- nginx.conf must run Lua in the log phase (config.log_phase), because that phase releases the reservation.
+    --- Report whether the request uses the given protocol, and its body may be large enough for a wide window. The result is also false if
+    -- nginx.conf runs no Lua in the log phase (config.log_phase), because nothing would then release the reservation.
     local function needs_reservation(protocol, length)
         local may_be_large = length < 0 or length > SMALL_BODY_BYTES
         return may_be_large and config.log_phase and get("server_protocol") == protocol
@@ -64,7 +65,8 @@ function _M.new(deps)
         return reserve(namespace_of(route), window_for(length))
     end
 
-    --- @treturn string|nil the suffix of the copy; nil for the route's usual location
+    --- Choose the copy of the route's location for the current request. `host` is the virtual host.
+    -- @treturn string|nil the suffix of the copy; nil for the route's usual location
     function self.choose_copy(host, route, length)
         local location = route.profile or _M.DEFAULT_PROFILE
         -- This location already streams every body, so only the window is left to choose.
@@ -91,7 +93,7 @@ function _M.new(deps)
         if not (config.http3 and needs_reservation("HTTP/3.0", length)) then
             return true
         end
-        -- Over HTTP/3, a GET seems to have a body until the end of its stream has arrived.
+        -- Over HTTP/3, a GET seems to have a body of unknown length until the end of its stream has arrived. Reserve nothing for it.
         if length < 0 and get("request_method") == "GET" then
             return true
         end

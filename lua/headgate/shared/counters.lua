@@ -43,15 +43,17 @@ local BASE_ADDRESS_KEY, EXTENSION_ADDRESS_KEY = "page/2/256/32768", "extension/1
 -- The dict key for the number of counters that have been allocated, and the prefix of the entries that map a key to its counter.
 -- Older releases read these too, so the strings must not change.
 local ALLOCATED_COUNT_KEY, COUNTER_KEY_PREFIX = "cells", "cell/"
--- The indexes of the header's 32-bit fields. Three of them belong to other modules, which keep them here to read them without a lock.
+-- The indexes of the header's 32-bit fields. EJECTION_EVENTS, CONFIG_VERSION and LOAD_NUMBER have nothing to do with counters. Other
+-- modules keep these values in the header, so that they can read them without a lock.
 local EJECTION_EVENTS = 0 -- the number of events about failing endpoints
 local USED_BASE_SLOTS = 1 -- how many slots of the base mapping were ever in use
 local CONFIG_VERSION = 2 -- the version of the configuration that the daemon has pushed
 local LOSSES = 3 -- changes when the counts of a dead worker are cleared
 local LOAD_NUMBER = 4 -- the sequence number of the active nginx.conf
 local USED_EXTENSION_SLOTS = 10 -- how many slots of the extension mapping were ever in use
-local HEAD_FIELDS = 16
+local HEAD_FIELDS = 16 -- the size of the header; the remaining fields are unused here
 local UINT32_RANGE = 2 ^ 32
+-- The sizes of the two mappings that are drawn above. A header field, a time and a part each have 4 bytes.
 local BASE_BYTES = 4 * (HEAD_FIELDS + COUNTERS + PARTS_PER_BANK)
 local EXTENSION_BYTES = RECORD_BYTES * COUNTERS + 4 * PARTS_PER_BANK * (BANKS - 1)
 local KEY_TTL_SECONDS = 600
@@ -62,7 +64,7 @@ local MAX_REUSE_CANDIDATES = 64
 -- The TTL of the keys that act as locks while a worker clears a dead worker's slot or reuses an expired counter.
 local LOCK_SECONDS = 10
 
---- Return the mapping whose address is stored under `key`. It exists after a reload, and is created otherwise.
+--- Return the mapping whose address is stored under `key`. After a reload, the mapping already exists. At the first start, it is created.
 local function find_or_create_mapping(lossless_dict, key, bytes)
     local address = lossless_dict:get(key)
     if not address then
@@ -130,6 +132,7 @@ local function clear_slot(self, slot)
 end
 
 --- Clear the slot of a dead worker. If several workers try at once, only one of them does it and returns true.
+-- `owner` is the PID of the dead worker, and `pid` is the PID of this worker.
 local function try_clear_slot(self, slot, owner, pid)
     local won_lock = self.lossless_dict:safe_add("slot/" .. slot .. "/" .. owner, pid, LOCK_SECONDS)
     if not won_lock then
@@ -164,7 +167,8 @@ local function take_free_slot(self)
     return false
 end
 
---- Raise the number of used slots, so that sums include a slot.
+--- Raise the header's two numbers of used slots, so that sum() includes `slot`. For example, slot 300 needs all 256 slots of the base
+-- mapping, and 45 slots of the extension mapping.
 -- @treturn boolean true if the number had to be raised
 local function include_slot(self, slot)
     local in_base = math.min(slot + 1, SLOTS_PER_BANK)
@@ -191,8 +195,9 @@ function _M:ensure_slot()
             return false
         end
     end
-    -- No lock protects the number of used slots. Suppose that the workers with the slots 3 and 4 start together: the second writes 5,
-    -- the first overwrites that with 4, and sums would miss slot 4. So after each write, also include the higher slots that have an owner.
+    -- No lock protects the number of used slots. Suppose that the workers with the slots 3 and 4 start together. The worker with slot 4
+    -- writes 5, and the worker with slot 3 overwrites that with 4, so sums would miss slot 4. To repair this, a worker that has written the
+    -- number looks for higher slots that have an owner, and includes them too. The loop ends once no write is needed.
     local highest = self.slot
     while include_slot(self, highest) do
         while self.lossless_dict:get("slot/" .. (highest + 1)) do
@@ -207,7 +212,7 @@ function _M:slots()
     return self.head[USED_BASE_SLOTS] + self.head[USED_EXTENSION_SLOTS]
 end
 
---- Clear and give back the slots of workers that died.
+--- Clear and release the slots of workers that died. `pid` and `alive` are the same as for claim().
 function _M:reap(pid, alive)
     for slot = 0, math.max(self:slots(), SLOTS_PER_BANK) - 1 do
         local owner = self.lossless_dict:get("slot/" .. slot)
@@ -274,7 +279,7 @@ end
 --- A memory barrier: makes this worker's writes visible before it reads those of other workers. Without it, two workers that
 -- increment at the same time may each miss the other's write. Taking the lock of a shared dict is the only barrier available in Lua.
 function _M:fence()
-    return self.lossless_dict:get(ALLOCATED_COUNT_KEY)
+    return self.lossless_dict:get(ALLOCATED_COUNT_KEY) -- any key would do; get() takes the dict's lock
 end
 
 --- Return an unassigned counter: a new one if any is left, or else one whose key has expired. Returns nil if none is found.
@@ -309,7 +314,7 @@ end
 
 --- Find the counter of a key, or give it one. Call it again within ten minutes to keep it.
 -- @tparam string key
--- @treturn number|nil nil when no counter is free
+-- @treturn number|nil nil when no counter is free, or when the key has no counter yet and this worker has no slot
 function _M:find(key)
     local name = COUNTER_KEY_PREFIX .. key
     local now = math.floor(self.now())
@@ -358,7 +363,7 @@ function _M:set_load(number)
     self.head[LOAD_NUMBER] = math.max(self.head[LOAD_NUMBER], number)
 end
 
---- Return the low 32 bits of the last published stamp, a number that changes with the pushed state (see state.lua).
+--- Return the low 32 bits of the "stamp", which is the version of the configuration that the daemon has pushed (see state.lua).
 function _M:stamp()
     return self.head[CONFIG_VERSION]
 end

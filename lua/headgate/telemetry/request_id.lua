@@ -13,7 +13,8 @@ pcall(ffi.cdef, "unsigned char *ngx_hex_dump(unsigned char *to, unsigned char *f
 
 local BYTES = 16
 local HEX_DIGITS = 2 * BYTES
--- The constants of SplitMix64 (Steele, Lea, Flood 2014). Its mixing function is a bijection, so different counts never give the same ID.
+-- The constants of the random number generator SplitMix64 (Steele, Lea, Flood 2014). STEP is added to the counter for each ID. mix() never
+-- maps two numbers to the same result, so different counter values never give the same ID.
 local STEP = 0x9e3779b97f4a7c15ULL
 local MIX1, MIX2 = 0xbf58476d1ce4e5b9ULL, 0x94d049bb133111ebULL
 
@@ -25,17 +26,18 @@ local function mix(n)
 end
 _M.mix = mix
 
---- @tparam table deps
---   set: sets an nginx variable
+--- Create the ID generator of one worker.
+-- @tparam table deps
+--   set: function(name, value, keep_existing), which sets an nginx variable
 --   nginx: nginx's C functions (ffi.C)
 -- @treturn table
 --   seed(bytes): each worker calls it once, with 16 random bytes
 --   set(): stores a new ID for the current request in $hg_id
 function _M.new(deps)
     local C = deps.nginx
-    local count = ffi.new("uint64_t[1]")
-    local id, digits = ffi.new("uint64_t[2]"), buffer.new()
-    local raw = ffi.cast("unsigned char *", id)
+    local count = ffi.new("uint64_t[1]") -- an array of one element, so that the 64-bit counter can be updated in place
+    local id, digits = ffi.new("uint64_t[2]"), buffer.new() -- the two halves of the ID, and its hexadecimal text
+    local raw = ffi.cast("unsigned char *", id) -- the same ID, as 16 bytes
 
     local function seed(bytes)
         -- id[1] keeps its random value and identifies the worker. id[0] gives the counter's starting value.
@@ -49,7 +51,8 @@ function _M.new(deps)
         -- Let nginx write the digits straight into the buffer. commit() then makes them the buffer's content.
         local free_space = digits:reset():reserve(HEX_DIGITS)
         C.ngx_hex_dump(free_space, raw, BYTES)
-        local keep_existing = true -- a snippet may route a request twice, and its ID must not change
+        -- An nginx snippet may cause a request to be routed a second time. The request must then keep its first ID.
+        local keep_existing = true
         deps.set("hg_id", digits:commit(HEX_DIGITS), keep_existing)
     end
 

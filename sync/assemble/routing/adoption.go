@@ -11,7 +11,8 @@ import (
 	"headgate/gateway/translate/gatewayapi"
 )
 
-// adoptedGateways converts the "gateways" list of the configuration, which names the other controller's Gateways that headgate serves.
+// adoptedGateways converts the "gateways" list of the configuration. That list names Gateways that were written for another controller, and
+// that headgate serves ("adopts") without changing them.
 func adoptedGateways(c config.Config) (list []gatewayapi.Adopted) {
 	for _, g := range c.Gateways {
 		list = append(list, gatewayapi.Adopted{
@@ -19,8 +20,7 @@ func adoptedGateways(c config.Config) (list []gatewayapi.Adopted) {
 			Addresses: g.Addresses,
 			// Shadow means that the other controller still serves the Gateway too.
 			Shadow: g.Shadow,
-			// ExposesIngresses means that clients can reach the Ingresses on an address of this Gateway, although that address is not
-			// published for the Ingresses.
+			// ExposesIngresses means that an address of this Gateway also serves the Ingresses, although their status does not list that address.
 			ExposesIngresses: c.ExposesIngresses(g),
 		})
 	}
@@ -55,9 +55,9 @@ func AdoptedGatewayKeys(c config.Config) (keys []snapshot.Key) {
 
 // topLevelPolicies converts the top-level "policies" list of the configuration.
 //
-// An entry can replace another product's access control, such as a Traefik Middleware. If the entry has neither namespaces nor
-// targets, it applies to every object that references that Middleware (AppliesWhereReferenced). In the policy list of an Ingress class, the
-// same entry would apply to the whole class instead.
+// An entry can replace another product's access control, such as a Traefik Middleware. If the entry has neither namespaces nor targets, it
+// applies to every object that references that Middleware (AppliesWhereReferenced). This rule holds only for the top-level list. In the
+// policy list of an Ingress class, such an entry applies to the whole class.
 func topLevelPolicies(c config.Config) []edgepolicy.Default {
 	list := defaultPolicies(c.Policies)
 	for i, d := range list {
@@ -89,7 +89,8 @@ func defaultPolicies(entries []config.DefaultPolicy) (list []edgepolicy.Default)
 // foreignMappings collects the policy entries that can stand in for another product's access control: entries with "targets" or
 // "replaces".
 func foreignMappings(c config.Config) foreign.Mappings {
-	// Adopting is set during a migration. FollowOldGateway keeps watching the old product's objects for changes afterwards.
+	// Adopting reports whether headgate serves objects that were written for another controller. With FollowOldGateway, routes fail closed if
+	// somebody edits the old gateway's access rules in a way that headgate cannot apply.
 	m := foreign.Mappings{ServesForeignObjects: c.Adopting(), FollowOldGateway: c.FollowOldGateway}
 	for _, d := range topLevelPolicies(c) {
 		if len(d.Targets) > 0 || len(d.Replaces) > 0 {

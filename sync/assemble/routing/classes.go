@@ -26,7 +26,7 @@ func ingressSource(c config.Config, acme claim.ACME) ingress.Source {
 		for _, name := range class.Except { // the Ingresses that are not served, as namespace/name
 			converted.Except = append(converted.Except, parseObjectKeys(name)...)
 		}
-		// A class can have its own version of the configuration, which overrides the global defaults for its Ingresses.
+		// A class can override global settings. c.OfClass holds the complete configuration that results for each such class.
 		if classConfig := c.OfClass[class.Name]; classConfig != nil {
 			converted.Defaults = new(sourceWithoutClasses(*classConfig, acme))
 			// Settings that differ from the global ones, such as a timeout, become default annotations of the class's Ingresses.
@@ -35,8 +35,8 @@ func ingressSource(c config.Config, acme claim.ACME) ingress.Source {
 			converted.Defaults.AllowedResponseHeaders = c.AllowedResponseHeaders
 			// The class can turn on ModSecurity's blocking for its own Ingresses, if it is not already on globally.
 			converted.Defaults.FirewallBlocks = classConfig.ModSecurity.Block && !c.ModSecurity.Block
-			// nginx takes the client IP only from the globally trusted proxies, such as a CDN. If the class is behind other proxies, the
-			// real IPs of its clients are unknown.
+			// nginx reads the client IP from a header only if the request comes from a globally trusted proxy, such as a CDN. If the class sits
+			// behind other proxies, nginx does not trust them, and so does not know the real client IPs.
 			converted.LosesClientIP = classConfig.LosesClientIP(c)
 		}
 		source.Classes = append(source.Classes, converted)
@@ -103,7 +103,8 @@ func classAddresses(c config.Config) []string {
 	return all
 }
 
-// PublishedByClass returns the addresses for the status of Ingresses, for each class that does not use publish.addresses.
+// PublishedByClass returns, by class name, the addresses to write into the status of a class's Ingresses. It omits the classes that have no
+// addresses of their own, because those use the global setting publish.addresses.
 func PublishedByClass(c config.Config) map[string][]string {
 	byClass := map[string][]string{}
 	for _, class := range c.IngressClasses {

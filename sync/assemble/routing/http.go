@@ -66,7 +66,7 @@ func globalRules(c config.Config) *model.GlobalRules {
 		RejectUnknownNames: c.TLS.RejectUnknownNames,
 	}
 	if AccessLogPath(c) != "" {
-		rules.Unlogged = parseAll(c.AccessLog.Skip, model.ParseTextPattern)
+		rules.Unlogged = parseAll(c.AccessLog.Skip, model.ParseTextPattern) // the requests that the access log leaves out
 	}
 	if !rules.HasRequestRules() && !rules.HasResponseRules() && !rules.RejectUnknownNames {
 		return nil
@@ -104,8 +104,9 @@ func defaultProfile(c config.Config) model.Profile {
 	if values.Proxying != nil {
 		compose.ApplyProxySettings(&p, values.Proxying)
 	}
-	// The default profile always buffers request bodies. Only a profile's name tells the proxy that it streams bodies, and the default
-	// profile has no name. So routes that stream bodies need a named profile, even if streaming is the configured default.
+	// The default profile must always buffer request bodies. The proxy learns from a profile's name whether that profile streams request
+	// bodies, and the default profile has no name. So a route that streams bodies gets a named profile, even if streaming is the configured
+	// default.
 	p.RequestUnbuffered = false
 	p.RetryNonIdempotent = p.RetryNonIdempotent || c.Upstreams.RetryNonIdempotent
 	return p

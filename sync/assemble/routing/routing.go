@@ -41,12 +41,13 @@ func BuildOptions(c config.Config) compose.Options {
 	return withStreamOptions(c, compose.Options{
 		ACME: acme,
 		// Each source translates one Kubernetes API into routes.
-		Sources:               []claim.Source{ingressSource(c, acme), gatewayAPISource},
-		Dashboard:             dashboard(c.Dashboard),
-		AllowLoopback:         c.Upstreams.AllowLoopback,
+		Sources:       []claim.Source{ingressSource(c, acme), gatewayAPISource},
+		Dashboard:     dashboard(c.Dashboard),
+		AllowLoopback: c.Upstreams.AllowLoopback,
+		// Deny and Allow restrict the address ranges that may be used as backends.
 		Deny:                  c.Upstreams.Deny,
 		Allow:                 c.Upstreams.Allow,
-		VIPs:                  VIPs(c.VIP.WithoutControlPlane()),
+		VIPs:                  VIPs(c.VIP.WithoutControlPlane()), // all VIPs except that of the Kubernetes API
 		PublicAddresses:       publicAddresses(c),
 		GatewayPorts:          gatewayPorts(c),
 		Settings:              Settings(c),
@@ -55,7 +56,7 @@ func BuildOptions(c config.Config) compose.Options {
 		HTTPRouteMaxBodyBytes: int64(c.HTTPRouteMaxBodySize),
 		Defaults:              upstreamDefaults(c),
 		DefaultReachMode:      c.Reach.Mode, // how this host reaches pods
-		// a short connect timeout, after which the proxy tries a new connection
+		// ReconnectTimeout is a short connect timeout, after which the proxy tries a new connection.
 		ReconnectTimeout: time.Duration(c.Reach.ConnectTimeout),
 		ProfileName:      nginxconf.ProfileName,
 
@@ -88,7 +89,7 @@ func Settings(c config.Config) model.Settings {
 			IncludeSubdomains: c.HSTS.IncludeSubdomains, Preload: c.HSTS.Preload,
 		},
 		ClientBodyTimeout:     time.Duration(c.ClientBodyTimeout),
-		RedirectPort:          uint16(c.Publish.HTTPSPort), // config keeps it within 1–65535
+		RedirectPort:          uint16(c.Publish.HTTPSPort), // The config package has checked that the port fits.
 		HTTPPort:              uint16(c.Publish.HTTPPort),
 		NoTLSRedirectPrefixes: c.NoTLSRedirectLocations,
 		GuardLoosePaths:       c.GuardLoosePaths, // keeps "/Admin" from bypassing the checks of "/admin"
@@ -131,9 +132,9 @@ func upstreamDefaults(c config.Config) compose.Defaults {
 		},
 		Retry: model.Retry{Tries: upstreams.NextUpstreamTries, Total: time.Duration(upstreams.NextUpstreamTimeout)},
 
-		// Two settings are stricter if the administrator has written them, even with the default value:
-		//   - A read timeout that was written also applies to streamed responses of Gateway API routes, which otherwise get more time.
-		//   - If request buffering was written, an Ingress rejects a body that does not fit on the disk, instead of streaming it.
+		// Two settings have a stricter meaning if the administrator has written them into the configuration, even with their default value:
+		//   - An explicit read timeout also applies to streamed responses of Gateway API routes, which otherwise get more time.
+		//   - With explicit request buffering, an Ingress rejects a body that does not fit on the disk, instead of streaming it.
 		ExplicitReadTimeout: c.IsExplicitDefault(config.ReadTimeoutKey),
 		ExplicitBuffering:   c.IsExplicitDefault(config.RequestBufferingKey),
 	}
@@ -151,7 +152,7 @@ func upstreamDefaults(c config.Config) compose.Defaults {
 		return result
 	}
 	if upstreams.EjectFailures != builtIn.EjectFailures {
-		result.Ejection.Failures = uint16(upstreams.EjectFailures) // config keeps it within 1–1000
+		result.Ejection.Failures = uint16(upstreams.EjectFailures) // The config package allows only 1 to 1000.
 	}
 	if upstreams.EjectTime != builtIn.EjectTime || upstreams.EjectMaxTime != builtIn.EjectMaxTime {
 		result.Ejection.Base = time.Duration(upstreams.EjectTime)

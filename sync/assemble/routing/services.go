@@ -14,8 +14,8 @@ import (
 func withStreamOptions(c config.Config, options compose.Options) compose.Options {
 	if lb := c.LoadBalancer; lb.Enabled() {
 		options.Sources = append(options.Sources, services.LoadBalancers{Class: lb.Class, WithoutClass: lb.WithoutClass})
-		// All edge hosts must give a Service the same address. With a cluster, they agree through the Service's status (WaitsForStatus).
-		// Without one, each derives the address from a hash of the name (ByHash).
+		// All edge hosts must give a Service the same address. If there is a cluster, the hosts agree through the Service's status
+		// (WaitsForStatus). If the objects come from files, each host derives the address from a hash of the Service's name (ByHash).
 		options.Addresses = ipam.Config{
 			MetalLBNamespace: lb.MetalLBNamespace, MaxObjectsPerNamespace: lb.PerNamespace,
 			WaitsForStatus: c.Kubeconfig != "", ByHash: c.Kubeconfig == "",
@@ -37,8 +37,8 @@ func withStreamOptions(c config.Config, options compose.Options) compose.Options
 	return options
 }
 
-// hostPorts lists the ports that headgate uses itself or that the administrator has reserved, each with its configuration key. OnVIPs
-// reserves a port on the shared virtual IP addresses too.
+// hostPorts lists the ports that headgate uses itself or that the administrator has reserved, each with its configuration key. A port is
+// normally reserved only on the host's own addresses. With OnVIPs, it is reserved on the VIPs too.
 func hostPorts(c config.Config) []compose.HostPort {
 	ports := []compose.HostPort{
 		{Port: c.Gossip.Listen.Port(), Setting: "gossip.listen"},

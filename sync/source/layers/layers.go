@@ -25,9 +25,8 @@ type Source interface {
 
 // Layer adds objects to snapshots. It must be safe for concurrent use. Embed a *Notifier to implement Changed and Version.
 type Layer interface {
-	// Over returns base with the layer's objects added, and does not modify base. complete is false until the layer has loaded its
-	// objects. The proxy receives no updates during that time, so a layer that cannot load must report the fault
-	// and return complete = true.
+	// Over returns base with the layer's objects added, and does not modify base. complete is false until the layer has loaded its objects.
+	// The proxy receives no updates during that time. So if loading fails, the layer must report the fault, and still return complete = true.
 	Over(base *snapshot.Snapshot) (s *snapshot.Snapshot, complete bool)
 	// Changed receives a value after Version has increased. Only the Stack receives from it.
 	Changed() <-chan struct{}
@@ -35,7 +34,8 @@ type Layer interface {
 	Version() uint64
 }
 
-// Tracker is implemented by a Layer that needs to know what the reconcile loop has read. Stack.Preview does not call it.
+// Tracker is implemented by a Layer that needs to know what the reconcile loop has read. Stack.Snapshot calls it, but Stack.Preview does
+// not.
 type Tracker interface {
 	// Track reports that the loop has read the given version of the layer on top of base.
 	Track(base *snapshot.Snapshot, version uint64)
@@ -102,6 +102,7 @@ func (s *Stack) Snapshot() (*snapshot.Snapshot, bool) {
 	return current, complete
 }
 
+// apply returns the cached result if base and the layer are unchanged. Otherwise it applies the layer, and caches a complete result.
 func (c *cached) apply(layer Layer, base *snapshot.Snapshot) (*snapshot.Snapshot, bool) {
 	// The version is read first. If the layer changes during Over, the next call sees a higher version and applies it again.
 	version := layer.Version()

@@ -43,6 +43,7 @@ func (c Client) Dial(ctx context.Context) (net.Conn, error) {
 	if c.Protocol == HTTP1 {
 		return dialer.DialContext(ctx, "tcp", c.Proxy)
 	}
+	// Offer only X25519, which costs less CPU time than Go's default post-quantum key exchange.
 	config := &tls.Config{InsecureSkipVerify: true, CurvePreferences: []tls.CurveID{tls.X25519}}
 	if c.Protocol == HTTP2 {
 		config.NextProtos = []string{"h2"}

@@ -13,9 +13,10 @@ import (
 const (
 	PartialHeaders = "GET / HTTP/1.1\r\nHost: healthy.test\r\n"
 	PartialBody    = "POST / HTTP/1.1\r\nHost: healthy.test\r\nContent-Length: 100\r\n\r\nx"
-	// PartialHandshake is the start of a TLS record. Send it to the TLS port with the protocol HTTP1.
+	// PartialHandshake is the start of a TLS record. Send it to the TLS port with a Client whose Protocol is HTTP1, so that Dial does not
+	// perform a handshake of its own.
 	PartialHandshake = "\x16\x03\x01\x02\x00\x01"
-	// PartialHTTP2 is the preface, empty SETTINGS, and a HEADERS frame without END_HEADERS.
+	// PartialHTTP2 has three parts: the connection preface, an empty SETTINGS frame, and a HEADERS frame without the flag END_HEADERS.
 	PartialHTTP2 = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + "\x00\x00\x00\x04\x00\x00\x00\x00\x00" + "\x00\x00\x01\x01\x00\x00\x00\x00\x01\x82"
 )
 

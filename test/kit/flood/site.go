@@ -66,7 +66,7 @@ func Serve(tb testing.TB, ip string, handler http.HandlerFunc) string {
 // Manifests returns the objects of the site. The hung application has default settings, and the healthy application has a long read
 // timeout, which keeps idle WebSockets open.
 func (s *Site) Manifests() string {
-	return product.Class("headgate") +
+	return product.Class("headgate") + // the IngressClass
 		Application{Name: Hung, Backend: s.HungAddress}.Manifests() +
 		Application{
 			Name: Healthy, Backend: s.HealthyAddress, IngressAnnotations: `nginx.ingress.kubernetes.io/proxy-read-timeout: "3600"`,
@@ -77,12 +77,13 @@ func (s *Site) Manifests() string {
 type Application struct {
 	Name    string
 	Backend string // "address:port"
-	// These are entries of YAML flow mappings, such as "a: b, c: d".
+	// The annotations are written as the entries of a YAML flow mapping, such as "a: b, c: d".
 	IngressAnnotations, ServiceAnnotations string
 }
 
 // Manifests returns the application's Service with Backend as its endpoint, and its Ingress.
 func (a Application) Manifests() string {
+	// At returns the YAML of the Service, and of an EndpointSlice with the given address.
 	return product.Service{Name: a.Name, Namespace: a.Name, Annotations: a.ServiceAnnotations}.At(a.Backend) + fmt.Sprintf(`---
 apiVersion: networking.k8s.io/v1
 kind: Ingress

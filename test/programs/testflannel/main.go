@@ -45,6 +45,8 @@ func run(ctx context.Context, args []string) error {
 	if len(args) != 2 {
 		return errors.New("usage: NODE_NAME=NAME testflannel KUBECONFIG NET-CONF.JSON")
 	}
+	// After ctx, the arguments are: the API server's URL ("" takes it from the kubeconfig), the kubeconfig, the prefix of flannel's node
+	// annotations, the network configuration file, and whether to set the node's condition NetworkUnavailable.
 	subnets, err := kube.NewSubnetManager(ctx, "", args[0], "flannel.alpha.coreos.com", args[1], true)
 	if err != nil {
 		return fmt.Errorf("read the nodes: %w", err)
@@ -74,6 +76,7 @@ func joinNetwork(ctx context.Context, subnets subnet.Manager, config *subnet.Con
 	if err != nil {
 		return nil, err
 	}
+	// The two empty arguments are other ways to select the interface: by a regular expression, or by an address that it can reach.
 	link, err := ipmatch.LookupExtIface("eth0", "", "", families, ipmatch.PublicIPOpts{})
 	if err != nil {
 		return nil, err
@@ -95,7 +98,9 @@ func installRules(ctx context.Context, config *subnet.Config, nodeLease *lease.L
 		return err
 	}
 	rules.SetupAndEnsureForwardRules(ctx, config.Network, config.IPv6Network, resyncSeconds)
-	// flannel also takes the previous networks, to remove their rules. There are no old rules, so pass the current networks in their place.
+	// For IPv4 and then for IPv6, flannel takes the network, the node's previous subnet and the previous network. It uses the previous values
+	// to remove outdated rules. There are none, so pass the current values in their place. The final false keeps flannel's default of fully
+	// random source ports.
 	return rules.SetupAndEnsureMasqRules(ctx,
 		config.Network, nodeLease.Subnet, config.Network, config.IPv6Network, nodeLease.IPv6Subnet, config.IPv6Network,
 		nodeLease, resyncSeconds, false)

@@ -36,7 +36,7 @@ type attacher struct {
 	pathCache   map[pathCacheKey][]claim.Path
 	filterCache map[filterCacheKey]*claim.Filters
 
-	referencedPolicies []snapshot.Key
+	referencedPolicies []snapshot.Key // the policies that the object depends on, including missing ones
 	problems           []problem.Problem
 	// accessFingerprint comes from the first path that has access checks, and closedReason from the first path that is closed.
 	accessFingerprint, closedReason string
@@ -46,6 +46,8 @@ type attacher struct {
 	acmeDeniedHosts []model.HostKey
 }
 
+// pathCacheKey identifies a slice of paths and the policies that were applied to it. Each pointer stands for a slice, and is the address of
+// its first element (see sliceIdentity).
 type pathCacheKey struct {
 	paths           *claim.Path
 	gatewayPolicies *claim.PolicyRef
@@ -66,7 +68,8 @@ func (st *Stage) Attach(entry *core.Entry) (problems []problem.Problem) {
 		entry.Served = served.version
 		policyKeys = served.referencedPolicies
 		problems = served.problems
-		// An Ingress is closed as a whole, because all its paths have the same policies.
+		// An Ingress is closed as a whole, because all its paths have the same policies. DependsOnOtherObjects is set only for the objects of
+		// Gateway API, whose paths are closed one by one.
 		if !entry.Served.DependsOnOtherObjects {
 			entry.ClosedReason = cmp.Or(entry.ClosedReason, served.closedReason)
 		}
@@ -86,8 +89,8 @@ func (st *Stage) Attach(entry *core.Entry) (problems []problem.Problem) {
 // attachToVersion applies policies to a copy of the version, and returns the attacher that holds the copy. It returns nil if no policy
 // applies.
 func (st *Stage) attachToVersion(original *versions.Version) *attacher {
-	// Normally an object references its policies. A policy that instead selects the object with targetRefs is invalid. Treat it as if
-	// the object referenced it, so that the object fails closed and does not stay unprotected.
+	// Normally an object references its policies. A policy that instead selects the object with targetRefs is invalid. withTargetingPolicies
+	// treats the object as if it referenced that policy, so that the object fails closed and does not stay unprotected.
 	version := st.withTargetingPolicies(original)
 	defaults := st.defaultPoliciesFor(version)
 	backendPolicies := st.policiesOfBackends(version)
@@ -99,6 +102,7 @@ func (st *Stage) attachToVersion(original *versions.Version) *attacher {
 		pathCache: map[pathCacheKey][]claim.Path{}, filterCache: map[filterCacheKey]*claim.Filters{},
 	}
 	attachedClaim := a.attachToClaim()
+	// Build the new version around the changed claim, and add what the attacher has found out.
 	a.version = &versions.Version{
 		Claim: attachedClaim, Regexes: version.Regexes, ImplicitRegexes: version.ImplicitRegexes, WithoutPolicies: original,
 		PolicyAccessFingerprint: a.accessFingerprint, DelegationPolicies: a.delegatingPolicies, ACMEDeniedHosts: a.acmeDeniedHosts,
@@ -138,7 +142,7 @@ func (a *attacher) attachToClaim() *claim.Claim {
 			a.enforceRouteDelegation(host)
 		}
 	}
-	if !a.version.IsHTTPOrGRPCRoute() {
+	if !a.version.IsHTTPOrGRPCRoute() { // The only other kind of object that has hosts is an Ingress.
 		claimCopy.Hosts = a.enforceIngressDelegation(claimCopy.Hosts)
 	}
 	for i := range claimCopy.Streams {
@@ -168,6 +172,7 @@ func (a *attacher) attachToPaths(original []claim.Path, gatewayPolicies []claim.
 	paths := slices.Clone(original)
 	for i := range paths {
 		p := &paths[i]
+		// Add the policies of the path's Service first, and then combine them with all the other policies.
 		p.Filters = a.withPolicies(a.withBackendPolicies(p), gatewayPolicies)
 		if urlmatch.IsACMESolver(*p) {
 			a.warnOfCheckedChallenge(p)
@@ -214,7 +219,8 @@ func (a *attacher) combinePolicies(refs []claim.PolicyRef) *claim.Attached {
 		}
 		out.ClosedReason = cmp.Or(out.ClosedReason, closedReason)
 		if policy != nil {
-			// Copy the blocks, and note in each access check who attached it. A Gateway's checks run before those of its routes.
+			// AttachedBy copies the blocks, and records in each access check which object has attached it. That decides the order of the checks: a
+			// Gateway's checks run before those of its routes.
 			attached := edgepolicy.AttachedBy(ref, policy.blocks)
 			if !firstReference {
 				attached = slices.DeleteFunc(attached, func(b edgepolicy.Block) bool { return b.IsAccessCheck })
@@ -251,14 +257,14 @@ func (a *attacher) lookUpPolicy(ref claim.PolicyRef) (policy *resolvedPolicy, cl
 		a.reportProblem(ref, problem.InvalidPolicy, ref.Invalid)
 		return nil, "the name of one of its policies cannot be read"
 	}
-	if ref.Name != "" {
+	if ref.Name != "" { // A reference that only concerns the old gateway's access rules may name no policy.
 		a.referencedPolicies = collection.AppendUnlessLast(a.referencedPolicies, ref.Key)
 	}
 	// A policy may replace access rules of the old gateway. Fail closed if those rules have changed since the administrator
 	// confirmed the replacement.
 	if mismatch := a.fingerprintMismatch(ref); mismatch != "" {
 		unconfirmed := a.version.Problem(a.version.Object.RulesField(), problem.MappingNotConfirmed, mismatch).WithOutcome(a.outcome())
-		// If the change was the deletion of one of the old gateway's objects, the reference names that object as its origin.
+		// If the change was the deletion of one of the old gateway's objects, ref.Referrer names the deleted object. Record it as missing.
 		if deletedObject := ref.Referrer; deletedObject.Kind != "" {
 			unconfirmed = unconfirmed.WaitsFor(deletedObject.Kind, deletedObject.Key)
 		}
@@ -310,7 +316,7 @@ func (a *attacher) reportProblem(ref claim.PolicyRef, reason problem.Reason, mes
 	case ref.Referrer.Kind == snapshot.KindEdgePolicy:
 		field = a.version.Object.RulesField()
 		message = "a policy targets this object, its Gateway or its backend, and targets are not supported: " + message
-	case ref.Referrer != a.version.Key():
+	case ref.Referrer != a.version.Key(): // The route inherits the reference from its Gateway or ListenerSet.
 		field = "spec.parentRefs"
 		message = ref.Referrer.String() + " names a policy: " + message
 	}
@@ -356,7 +362,7 @@ func (a *attacher) attachToStream(s *claim.Stream) {
 	if refusalReason != "" {
 		s.Backends = slices.Clone(s.Backends)
 		for i := range s.Backends {
-			s.Backends[i].Invalid = refusalReason
+			s.Backends[i].Invalid = refusalReason // A stream without a valid backend refuses all connections.
 		}
 	}
 }

@@ -26,7 +26,7 @@ import (
 func (st *Stage) updateForeignObjects(s *snapshot.Snapshot) {
 	objects, accessRulesChanged := st.Inputs.Foreign.Update(s)
 	st.Inputs.Foreign = objects
-	// With followOldGateway, headgate watches for edits not only to access rules, but also to the originals of converted routes.
+	// The setting followOldGateway also watches the old gateway's routes from which converted routes were made (their "originals").
 	if st.Options.MigrationMappings.FollowOldGateway {
 		oldGatewayChanged := accessRulesChanged || !foreign.SameOriginals(st.Inputs.LastSnapshot, s)
 		if oldGatewayChanged {
@@ -42,7 +42,8 @@ func (st *Stage) updateForeignObjects(s *snapshot.Snapshot) {
 			st.Inputs.DirtyServices[service.Key] = struct{}{}
 		}
 	}
-	// In the rare case that a fingerprint has started or stopped matching, drop the cached results, and evaluate everything again.
+	// Verify the cached fingerprints against the new objects. In the rare case that a result has changed, drop the whole cache, and evaluate
+	// all objects again.
 	for fingerprints, cachedResult := range st.policies.mismatchByFingerprints {
 		if objects.Verify(fingerprints) != cachedResult {
 			st.policies.mismatchByFingerprints = nil
@@ -71,8 +72,9 @@ func (st *Stage) reevaluateAllObjects() {
 
 // fingerprintMismatch explains how the foreign objects that a policy replaces differ from their confirmed state, or returns "".
 func (st *Stage) fingerprintMismatch(ref claim.PolicyRef) string {
-	// Replaces holds the confirmed fingerprints. An ordinary reference has none, and its UnappliedEdit is "" too. UnappliedEdit is set
-	// only in the placeholder references that make a route fail closed after followEdits has detected an edit.
+	// ref.Replaces holds the confirmed fingerprints, and two kinds of references have none. An ordinary reference replaces nothing, and its
+	// UnappliedEdit is "". A placeholder reference makes a route fail closed after followEdits has detected an edit, and its UnappliedEdit
+	// describes that edit.
 	if ref.Replaces == "" {
 		return ref.UnappliedEdit
 	}
@@ -84,9 +86,8 @@ func (st *Stage) fingerprintMismatch(ref claim.PolicyRef) string {
 	return mismatch
 }
 
-// isConfirmedWaiver reports whether a reference comes from a mapping that drops foreign access rules without
-// naming a policy in their place.
-// It returns false if those rules have changed since the administrator confirmed that.
+// isConfirmedWaiver reports whether a reference is a waiver, which drops foreign access rules without naming a policy in their place. It
+// returns false if those rules have changed since the administrator confirmed the waiver.
 func (st *Stage) isConfirmedWaiver(ref claim.PolicyRef) bool {
 	namesNoPolicy := ref.Key == snapshot.Key{}
 	isValid := ref.Invalid == ""
@@ -117,8 +118,9 @@ func (st *Stage) policiesOfBackends(version *versions.Version) (byService map[sn
 	return byService
 }
 
-// withBackendPolicies returns the filters of a path with the policies of its Service added. These policies come last, because they are
-// nearest to the backend. a.backendPolicies is the result of policiesOfBackends.
+// withBackendPolicies returns the filters of a path with the policies of its Service added. These policies come last, and so count as the
+// most specific ones. An attacher applies policies to one object, a.version, and a.backendPolicies is the result of policiesOfBackends for
+// that object.
 func (a *attacher) withBackendPolicies(p *claim.Path) *claim.Filters {
 	refs := a.backendPolicies[a.version.ServiceOf(p.Backend)]
 	if refs == nil {

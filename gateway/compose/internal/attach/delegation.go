@@ -20,8 +20,9 @@ import (
 // With delegation, an EdgePolicy says which namespaces may serve which paths of a hostname, for example "/blog belongs to the
 // namespace blog". This file enforces that for routes, Ingresses and TLS streams.
 //
-// An attacher applies the policies to one object, a.version. They come from three places: headgate.yaml (a.defaults), the Gateway, and
-// the object's own references. The types of package claim hold the hosts, paths and streams that the object asks for.
+// An attacher applies the policies to one object, a.version, such as an Ingress or an HTTPRoute. The policies come from three places:
+// headgate.yaml (a.defaults), the Gateway, and the object's own references. The types of package claim hold the hosts, paths and streams
+// that the object asks for.
 
 // findDelegatingPolicies returns the policies whose delegation restricts the object. A policy does not restrict its own namespace.
 // Unusable policies are skipped, because they already make all paths fail closed.
@@ -53,7 +54,7 @@ func (a *attacher) enforceRouteDelegation(host *claim.Host) {
 	if delegations == nil {
 		return
 	}
-	// Hosts with the same paths and the same delegations share the result.
+	// The hosts of a route usually share one slice of paths. If they also have the same delegations, compute the result only once.
 	var delegationsKey strings.Builder
 	for _, d := range delegations {
 		delegationsKey.WriteString(d.Policy.String() + " " + d.Host + " ")
@@ -116,9 +117,10 @@ func (a *attacher) excludeDelegatedSubpaths(p *claim.Path, delegations []protect
 	}
 }
 
-// hasUnknownDelegation reports whether a policy is missing or invalid, so that its delegations are unknown.
+// hasUnknownDelegation reports whether the delegations of a referenced policy are unknown, because the policy is missing or invalid.
 func (a *attacher) hasUnknownDelegation(ref claim.PolicyRef) bool {
-	if a.isConfirmedWaiver(ref) { // The reference names no policy. It only waives an access rule of a gateway that headgate replaces.
+	// A waiver names no policy, and so has no delegations. It only drops an access rule of the old gateway that headgate has replaced.
+	if a.isConfirmedWaiver(ref) {
 		return false
 	}
 	policy := a.policies.byKey[ref.Key]
@@ -129,7 +131,8 @@ func (a *attacher) hasUnknownDelegation(ref claim.PolicyRef) bool {
 	return policy.status.Served == nil && policy.newest.Invalid
 }
 
-// disableMatch disables a match whose path is not delegated to the namespace, and records a problem with advice.
+// disableMatch disables a match that covers a path that is not delegated to the namespace. It records a problem with advice. path is an
+// example of such a path, for the message.
 func (a *attacher) disableMatch(p *claim.Path, delegation protection.DelegationRule, path string, host model.HostName) {
 	why := delegation.DenialMessage(a.version.Meta.Namespace, path)
 	advice := ""
@@ -151,8 +154,9 @@ func (a *attacher) disableMatch(p *claim.Path, delegation protection.DelegationR
 		why+"; "+advice+", or have the namespace added to spec.delegate of the policy; until then the match is not served"))
 }
 
-// enforceIngressDelegation removes a hostname or alias from an Ingress unless all its paths are delegated to the Ingress's namespace. An
-// Ingress cannot be limited to some paths: it takes the whole hostname from Gateway API routes, and affects the other Ingresses there.
+// enforceIngressDelegation removes a hostname or alias from an Ingress unless the whole host is delegated to the Ingress's namespace. A
+// part of the host is not enough, because an Ingress takes the whole hostname away from Gateway API routes, and also affects the other
+// Ingresses on that host.
 func (a *attacher) enforceIngressDelegation(hosts []claim.Host) []claim.Host {
 	a.delegatingPolicies = a.findDelegatingPolicies(nil) // An Ingress has no Gateway to inherit policies from.
 	if a.delegatingPolicies == nil {

@@ -16,9 +16,10 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// setLoginDomains records the domains of a policy's OIDC session cookies (cookieDomain). p is nil if the policy was deleted. The
-// domains count even while the policy is invalid or unused, because browsers keep sending its cookies, and a stolen cookie would work
-// again once the policy is fixed.
+// setLoginDomains records the domains of a policy's OIDC session cookies (cookieDomain). p is nil if the policy was deleted.
+//
+// The proxy uses these domains to keep the session cookies from other backends in them. That is needed even while the policy is invalid or
+// unused. Browsers keep sending the cookies, and a cookie that leaks in that time would work again once the policy is fixed.
 func (st *Stage) setLoginDomains(key snapshot.Key, p *resolvedPolicy) {
 	delete(st.loginDomains, key)
 	if p == nil {
@@ -74,8 +75,10 @@ func (a *attacher) warnOfLoginLoop(host *claim.Host) {
 	}
 }
 
-// loginPageOf returns the provider's authorization endpoint, if the provider is used for browser logins. OIDC discovery fails when a
-// provider is behind its own login, so the issuer URL is the fallback.
+// loginPageOf returns the URL of the provider's login page. isLogin is false if the provider is not used for browser logins.
+//
+// The URL is the authorization endpoint, which OIDC discovery finds. But discovery fails if the provider is behind its own login, which is
+// exactly the case to detect. The issuer URL then serves as the fallback.
 func loginPageOf(p provider.Provider) (_ provider.URL, isLogin bool) {
 	if !p.Fetch.Login {
 		return provider.URL{}, false
@@ -84,7 +87,8 @@ func loginPageOf(p provider.Provider) (_ provider.URL, isLogin bool) {
 	return page, err == nil
 }
 
-// bestMatch returns the longest path that matches the request path target, or nil. It treats regexes as literal text.
+// bestMatch returns the longest of the paths that match target, which is the path of a request. It returns nil if none matches. It treats
+// regexes as literal text.
 func bestMatch(paths []claim.Path, target string) (best *claim.Path) {
 	for i := range paths {
 		path := &paths[i]

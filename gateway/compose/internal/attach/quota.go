@@ -19,13 +19,14 @@ const RangeBytes = 96
 // admitted oldest first, and those above the quota fail closed. A value that several policies share counts once.
 func (st *Stage) enforceMemoryQuota(namespace string) {
 	policyObjects := st.Inputs.LastSnapshot.EdgePolicies
-	// The list is sorted by namespace. Appending NUL gives the first key after this namespace.
+	// Find the policies of this namespace in the list, which is sorted by namespace. The name plus a NUL byte is the smallest string that
+	// sorts after the namespace, so the second search finds the end of the range.
 	first, _ := slices.BinarySearchFunc(policyObjects, snapshot.Key{Namespace: namespace}, (*snapshot.EdgePolicy).Compare)
 	end, _ := slices.BinarySearchFunc(policyObjects, snapshot.Key{Namespace: namespace + "\x00"}, (*snapshot.EdgePolicy).Compare)
 	policyObjects = slices.Clone(policyObjects[first:end])
 	slices.SortStableFunc(policyObjects, func(x, y *snapshot.EdgePolicy) int { return x.Created.Compare(y.Created) })
 
-	// Values are named by a hash of their content, so the size measured in an earlier build is still correct.
+	// The name of a key, page or list is a hash of its content. So a size that an earlier build measured for that name is still correct.
 	previousSizes := st.policies.sizes[namespace]
 	sizes := map[string]int64{}
 	var totalBytes int64
@@ -48,7 +49,7 @@ func (st *Stage) enforceMemoryQuota(namespace string) {
 			addSize(string(id), func() int { return RangeBytes * (len(ipList.IPv4) + len(ipList.IPv6)) })
 		}
 		var quotaProblem problem.Problem
-		// PolicyBytes is the quota. A policy without such values needs no memory, so it is served even after the quota is used up.
+		// st.PolicyBytes is the quota. A policy without keys, pages and lists needs no memory, so it is served even after the quota is used up.
 		if totalBytes > st.PolicyBytes && len(policy.sharedValues)+len(policy.ipLists) > 0 {
 			message := fmt.Sprintf(
 				"the keys, pages and lists of the policies of namespace %s take more than %s, and the oldest are served; write fewer",

@@ -82,7 +82,8 @@ func (p *resolvedPolicy) strength() claim.Strength {
 	return p.status.Served.Strength
 }
 
-// hasSameEffect reports whether both policies would produce the same routes. Either may be nil.
+// hasSameEffect reports whether both policies would produce the same routes. Either may be nil. The ShareWith of the newest version is
+// compared too, because it decides which namespaces may use the policy while no version is served.
 func (p *resolvedPolicy) hasSameEffect(other *resolvedPolicy) bool {
 	if p == nil || other == nil {
 		return p == other
@@ -102,14 +103,15 @@ func (st *Stage) MarkAll() {
 func (st *Stage) MarkChangedPolicies(s *snapshot.Snapshot) {
 	snapshot.EachChange(st.Inputs.LastSnapshot.EdgePolicies, s.EdgePolicies, keyOfPolicy,
 		func(key snapshot.Key, _, _ *snapshot.EdgePolicy) { st.Inputs.MarkPolicy(key) })
-	// In the first build, also check the policies restored after a restart, because they may have been deleted meanwhile.
+	// byKey is empty in the first build. lastGoodPolicies then holds the policies that were restored from disk after a restart. Mark those
+	// too, because they may have been deleted while the daemon was down.
 	if len(st.policies.byKey) == 0 {
 		for key := range st.lastGoodPolicies {
 			st.Inputs.MarkPolicy(key)
 		}
 	}
-	st.recheckTargetsIfGatewaysChanged(s)
-	st.updateForeignObjects(s) // the access rules of other gateway products, which policies can replace
+	st.recheckTargetsIfGatewaysChanged(s) // the selector in a policy's targets may match a changed Gateway
+	st.updateForeignObjects(s)            // the access rules of other gateway products, which policies can replace
 	st.updateReadError(s)
 }
 
@@ -135,7 +137,8 @@ func keyOfPolicy(o *snapshot.EdgePolicy) snapshot.Key { return o.Key }
 // Resolve looks up the Secrets, ConfigMaps and URLs of each policy that a change affects. If the result differs, the objects that use
 // the policy are marked for re-evaluation.
 func (st *Stage) Resolve() {
-	// Mark the policies whose Secrets or Services have changed. EachDependent also visits hosts and routes, which are skipped here.
+	// Mark the policies whose Secrets or Services have changed. A unit is anything that depends on such objects: a host, a route or a policy.
+	// Only the policies matter here.
 	if len(st.policies.byKey) > 0 {
 		st.routing.EachDependent(func(u core.Unit) {
 			if key, ok := u.Policy(); ok {
@@ -153,7 +156,7 @@ func (st *Stage) Resolve() {
 			maps.Copy(st.Inputs.DirtyEntries, st.policies.referrers[key])
 		}
 		collection.Store(&st.policies.staleStatuses, key, struct{}{})
-		st.AllProblems.Set("policy", key.String(), problems)
+		st.AllProblems.Set("policy", key.String(), problems) // replaces the problems that the last build found in this policy
 	}
 	st.Inputs.DirtyPolicies = nil
 	for namespace := range changedNamespaces {
@@ -164,7 +167,7 @@ func (st *Stage) Resolve() {
 // replacePolicy stores a newly resolved policy, and updates the indexes that refer to it. previous is nil for a new policy, and next is
 // nil for a deleted policy.
 func (st *Stage) replacePolicy(key snapshot.Key, previous, next *resolvedPolicy) {
-	st.setTargets(key, next)
+	st.setTargets(key, next)      // updates st.policies.targets
 	st.setLoginDomains(key, next) // the domains of the policy's OIDC session cookies
 	delete(st.policies.byKey, key)
 
@@ -221,7 +224,8 @@ func (st *Stage) resolvePolicy(key snapshot.Key, previous *resolvedPolicy) (*res
 	policy.sharedValues, policy.ipLists = builder.TakeValues()
 	policy.recordProviders(builder.Problems)
 	policy.recordSessionCheck()
-	policy.otherDependencies = new(builder.Done(&model.Host{})) // Done expects the built host, but a policy has none.
+	// Done returns the dependencies that the builder has recorded. It expects the host that was built, but a policy has none.
+	policy.otherDependencies = new(builder.Done(&model.Host{}))
 	return policy, append(problems, builder.Problems...)
 }
 
@@ -239,8 +243,8 @@ func (st *Stage) choosePolicyVersion(newest *edgepolicy.Policy) *edgepolicy.Poli
 	return nil
 }
 
-// newPolicyEnv returns the environment through which the filters of a policy look up Secrets and report problems. The builder creates
-// an environment only for a path of an object, so it gets an empty placeholder path that belongs to the policy.
+// newPolicyEnv returns the environment through which the filters of a policy look up Secrets and report problems. builder.Env needs a path
+// of an Ingress or route, which a policy does not have. So newPolicyEnv passes an empty placeholder path that belongs to the policy.
 func newPolicyEnv(builder *routing.Builder, policyObject *versions.Version) *filter.Env {
 	placeholder := &routing.ClaimedPath{
 		Entry:   &core.Entry{Parsed: policyObject, Served: policyObject},
@@ -289,8 +293,8 @@ func resolveBlocks(builder *routing.Builder, policy *resolvedPolicy) {
 	}
 }
 
-// resolveFilters resolves every filter, even after an error, and returns the first error. A large filter is stored separately, so
-// that the routes of the policy need not each carry a copy.
+// resolveFilters resolves every filter, even after an error, and returns the first error. StoreIfLarge moves a large filter into the shared
+// values, so that the routes of the policy need not each carry a copy.
 func resolveFilters(env *filter.Env, filters []filter.Filter) (resolved []filter.Filter, firstErr error) {
 	for _, f := range filters {
 		if resolver, ok := f.(filter.Resolver); ok {
@@ -355,7 +359,7 @@ func (st *Stage) Statuses() []*edgepolicy.Status {
 		if resolved := policies.byKey[key]; resolved != nil {
 			next = new(resolved.status)
 			next.Users = len(policies.referrers[key])
-			if resolved.quotaProblem.Reason != "" {
+			if resolved.quotaProblem.Reason != "" { // The policy exceeds the memory quota, so no version is served.
 				next.Served = nil
 				next.Unresolved = resolved.quotaProblem
 			}
@@ -377,6 +381,7 @@ func (st *Stage) Statuses() []*edgepolicy.Status {
 // LastGoodVersions returns the last good version of each policy whose newest version is invalid. The daemon stores them across restarts.
 func (st *Stage) LastGoodVersions() (lastGood []*snapshot.EdgePolicy) {
 	for key, last := range st.lastGoodPolicies {
+		// Skip a policy whose last good version is its newest version, because the daemon reads that version from the cluster anyway.
 		if current := st.policies.byKey[key]; current == nil || current.newest != last {
 			lastGood = append(lastGood, last.EdgePolicy)
 		}
@@ -418,7 +423,7 @@ func (policyStub) Setting(name string) claim.Setting {
 	return claim.Setting{Name: name, Title: name, Field: "spec"}
 }
 
-// MarkIfPluginsChanged marks all policies to be resolved again if a plugin has changed.
+// MarkIfPluginsChanged marks all policies to be resolved again if a Lua plugin has changed, because any policy may use that plugin.
 func (st *Stage) MarkIfPluginsChanged(s *snapshot.Snapshot) {
 	if !slices.Equal(st.Inputs.LastSnapshot.Plugins, s.Plugins) {
 		st.MarkAll()

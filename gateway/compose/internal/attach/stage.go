@@ -21,12 +21,12 @@ type Stage struct {
 	policies edgePolicies
 	// lastGoodPolicies has the newest valid version of each policy.
 	lastGoodPolicies map[snapshot.Key]*edgepolicy.Policy
-	// providers holds the identity providers of all policies, reference-counted. A model.Shared is a value that is sent to the proxy
-	// once, and that routes refer to by name.
+	// providers holds the identity providers of all policies, by name and with reference counts. Each is a model.Shared, which is a value that
+	// is sent to the proxy once, and that routes refer to by name.
 	providers collection.Catalog[string, model.Shared]
-	// oldGatewayEdits tracks changes to the objects of the gateway that headgate replaces. It is empty unless followOldGateway is configured.
+	// oldGatewayEdits tracks edits to the objects of the old gateway after a migration. It is empty unless followOldGateway is configured.
 	oldGatewayEdits foreign.Edits
-	// loginDomains holds the domains of the session cookies of each policy that sets cookieDomain.
+	// loginDomains holds, for each policy that sets cookieDomain, the domains of its OIDC session cookies.
 	loginDomains map[snapshot.Key][]model.HostName
 }
 

@@ -11,9 +11,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// An EdgePolicy applies to the objects that reference it. The policies of other products work the other way round, with a field
-// such as targetRefs. An EdgePolicy with such a field is invalid, and its targets are treated as if they referenced it, so they
-// fail closed. A policy can target only objects of its own namespace.
+// An EdgePolicy applies to the objects that reference it. The policies of other products work the other way round: they select their
+// objects with a field such as targetRefs. An EdgePolicy with such a field is invalid. Its targets are treated as if they referenced the
+// invalid policy, so they fail closed. A policy can target only objects of its own namespace.
 //
 // For example, a user writes an EdgePolicy that requires a login, with "targetRefs: [{kind: HTTPRoute, name: admin}]". Ignoring
 // the field would leave the route "admin" open to everyone, so the route rejects its requests until the policy is corrected.
@@ -45,7 +45,8 @@ func (st *Stage) setTargets(key snapshot.Key, p *resolvedPolicy) {
 	st.reevaluateTargets(key.Namespace)
 }
 
-// recheckTargetsIfGatewaysChanged re-evaluates targets if a Gateway or ListenerSet has changed, because a selector may now match it.
+// recheckTargetsIfGatewaysChanged re-evaluates the targets if a Gateway or ListenerSet has changed, because a policy's label selector may
+// match the changed object.
 func (st *Stage) recheckTargetsIfGatewaysChanged(s *snapshot.Snapshot) {
 	if len(st.policies.targets) == 0 {
 		return
@@ -63,7 +64,7 @@ func (st *Stage) recheckTargetsIfGatewaysChanged(s *snapshot.Snapshot) {
 // routes from any namespace may attach to a targeted Gateway.
 func (st *Stage) reevaluateTargets(namespace string) {
 	for key, e := range st.Inputs.Entries {
-		if key.Namespace == namespace || e.Parsed.DependsOnOtherObjects {
+		if key.Namespace == namespace || e.Parsed.DependsOnOtherObjects { // DependsOnOtherObjects is set for Gateway API objects.
 			st.Inputs.DirtyEntries[e] = struct{}{}
 		}
 	}
@@ -85,8 +86,8 @@ func (st *Stage) withTargetingPolicies(v *versions.Version) *versions.Version {
 	for _, service := range backendServices(v.Claim) {
 		claimCopy.Policies = append(claimCopy.Policies, st.policiesTargeting(claim.Key{Kind: "Service", Key: service}, anyListener)...)
 	}
-	// listenerPolicies adds the policies that target a listener to the policies that its Gateway references. The result is cached, because
-	// the hosts of one listener can later share a single copy of their paths only if they have the very same slice of policies.
+	// listenerPolicies adds the policies that target a listener to the policies that its Gateway references. It returns the same slice for all
+	// hosts of a listener. That saves memory later: hosts share one copy of their paths only if they have the very same slice of policies.
 	byListener := map[model.ListenerID][]claim.PolicyRef{}
 	listenerPolicies := func(id model.ListenerID, referenced []claim.PolicyRef) []claim.PolicyRef {
 		if id == "" { // The hosts of an Ingress have no listener, and so inherit no policies.
@@ -176,8 +177,8 @@ func (st *Stage) matchesTarget(target snapshot.PolicyTarget, object claim.Key, l
 	return st.matchesLabelSelector(target, object)
 }
 
-// matchesLabelSelector applies a label selector. The snapshot has no labels of Ingresses and Services. To fail closed,
-// all of them count as selected.
+// matchesLabelSelector reports whether the label selector of a target selects an object. The snapshot does not store the labels of
+// Ingresses and Services. To fail closed, all of them count as selected.
 func (st *Stage) matchesLabelSelector(selector snapshot.PolicyTarget, object claim.Key) bool {
 	kind, _ := snapshot.KindNamed(object.Kind)
 	switch o := kind.Find(st.Inputs.LastSnapshot, object.Key).(type) {

@@ -35,14 +35,16 @@ func (st *Stage) identityHeadersOfPath(p *claim.Path) []core.IdentityHeader {
 	return all
 }
 
-// TrustedHeaders returns the identity headers that an Ingress or Gateway API route sends to each of its backends.
+// TrustedHeaders returns the identity headers that an Ingress or Gateway API route sends to each of its backends. e holds the versions of
+// that object.
 func (st *Stage) TrustedHeaders(e *core.Entry) (all map[core.TrustedHeader]struct{}) {
 	if len(e.Protected) == 0 { // None of the object's paths has access control.
 		return nil
 	}
 	// Visit the served version and the newest version. They differ while the newest one is invalid.
 	for _, v := range slices.Compact([]*versions.Version{e.Served, e.Newest}) {
-		// Add the headers of the configuration's globalAuth for Gateway API routes. An Ingress already has globalAuth among its filters.
+		// The setting globalAuth of headgate.yaml requires authentication on all routes, and st.Restrictions.Checks holds its filters. An Ingress
+		// already has these among its own filters, so they must be added only for a Gateway API route.
 		var global []core.IdentityHeader
 		if isGatewayAPIRoute := v.IsHTTPOrGRPCRoute(); isGatewayAPIRoute {
 			global = routing.IdentityHeadersOf(st.Restrictions.Checks)

@@ -37,9 +37,9 @@ type Conf struct {
 	Style string `json:"style" show:"plain"`
 	// MaxAge is in seconds.
 	MaxAge int64 `json:"maxAge"`
-	// Issuer is the Secret as "namespace/name".
+	// Issuer is the "namespace/name" of the Secret. The proxy uses it as the identity of an authenticated sender.
 	Issuer string `json:"issuer" show:"plain"`
-	// Keys are in base64.
+	// Keys holds the current signing secret, and the previous one if there is one, in base64.
 	Keys []filter.Secret `json:"keys"`
 
 	// Secret and Setting are only needed by Resolve. Setting identifies the policy's field, for error messages.
@@ -47,7 +47,7 @@ type Conf struct {
 	Setting claim.Setting `json:"-"`
 }
 
-// ReadsKey reports whether the method reads an entry of a Secret.
+// ReadsKey reports whether the method reads the entry with this name from a Kubernetes Secret.
 func ReadsKey(key string) bool { return key == currentEntry || key == previousEntry }
 
 // Read validates the spec, reports its problems to b, and returns the settings without the keys, which Resolve adds later.
@@ -65,6 +65,7 @@ func Read(b *filter.Block, spec *Spec) *Conf {
 
 // Resolve looks up the signing secrets.
 func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
+	// The last argument describes the expected content, for the message about a missing Secret.
 	secret, err := env.Secret(c.Secret, c.Setting, "the sender's signing secret in the key "+currentEntry)
 	if err != nil {
 		return nil, err
@@ -74,7 +75,7 @@ func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 	for _, name := range []string{currentEntry, previousEntry} {
 		text, _ := textfile.Decode(secret.Data[name]) // converts to UTF-8; ignore the error, because a key may be binary
 		value := strings.TrimSpace(string(text))
-		if value == "" && name == previousEntry {
+		if value == "" && name == previousEntry { // The previous secret is optional.
 			continue
 		}
 		key, err := c.decodeKey(value)
@@ -107,7 +108,8 @@ func (c Conf) decodeKey(value string) (key []byte, err error) {
 	return key, nil
 }
 
-// Describe lists the settings for display, each with its name, value and default. Only a hash of the signing secrets is included.
+// Describe lists the settings for display. Each Add takes a name, the value and the default value. The signing secrets appear only as a
+// hash.
 func (c Conf) Describe() filter.Settings {
 	return filter.Settings{}.
 		Add("secret", c.Issuer, "").

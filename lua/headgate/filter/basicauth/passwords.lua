@@ -20,9 +20,10 @@ function _M.build(conf)
     conf.quoted_realm = '"' .. conf.realm:gsub('["\\]', "\\%0") .. '"'
 end
 
--- `pdk` provides the proxy's services to filters. pdk.setting gives access to data that the daemon has pushed.
+-- Create the functions check and users_of, which _M.checker describes below. `pdk` provides the proxy's services to filters.
 local function new_checker(pdk)
     local ngx = ngx
+    -- pdk.setting gives access to data that the daemon has pushed. user_lists:get(name, version) returns one list, parsed by parse_users.
     local user_lists = pdk.setting(parse_users)
     local deps = {
         ngx = ngx, get = pdk.get, store = pdk.store, sign = pdk.sign, now = pdk.now,
@@ -34,7 +35,7 @@ local function new_checker(pdk)
     }
     local check_basic, check_digest = basic.new(deps), digest.new(deps)
     local function users_of(conf, r)
-        return (user_lists:get(conf.users, r.stamp)) -- r.stamp is the version of the configuration
+        return (user_lists:get(conf.users, r.stamp)) -- conf.users is the list's name, and r.stamp is the version of the configuration
     end
     local function check(conf, r)
         local users = users_of(conf, r)

@@ -17,8 +17,8 @@ local COUNT = _M.COUNT
 -- COUNT is a power of two, so any odd stride visits all zones.
 local ODD_STRIDES = COUNT / 2
 local ORDER_COUNT = COUNT * ODD_STRIDES
--- Zone names are padded with up to 31 underscores, exactly as in nginx.conf. For example, zone 3 is named "cache03___".
--- This speeds up nginx's search for a zone, which compares only names of equal length.
+-- Zone names are padded with up to 31 underscores, exactly as in nginx.conf. For example, zone 3 is named "cache03___". The names thus have
+-- 32 different lengths. That speeds up nginx's search for a zone, which compares the characters only of names of equal length.
 local NAME_LENGTHS = 32
 -- The dict key of the shared list. The list holds the time of each namespace's last renewal, such as "blog=7200 shop=9000".
 -- The same dict also has keys for URLs, but those are longer than this key, so they cannot collide with it.
@@ -73,8 +73,8 @@ function _M.new(deps)
     }, mt)
 end
 
---- Read the shared list, add or renew the namespace, and recompute the assignment. If two workers write at the same time, one update is
--- lost, and that worker repeats it a second later.
+--- Read the shared list, add or renew the namespace, and recompute the assignment. If two workers write the list at the same time, one
+-- update is lost. The worker that lost it notices that when it reads the list a second later, and writes it again.
 local function sync_namespaces(self, namespace, now)
     local list_text = self.dict:get(LIST_KEY) or ""
     local renewal_times, namespaces = {}, {}
@@ -135,7 +135,7 @@ function _M:of(namespace, hash)
     if now - self.list_read_at >= 1 or now - (self.renewal_times[namespace] or NEVER_RENEWED) >= RENEW_AFTER then
         sync_namespaces(self, namespace, now)
     end
-    local order = hash % ORDER_COUNT
+    local order = hash % ORDER_COUNT -- the number of the URL's preference order
     local zone_names_by_order = self.zone_name_cache[namespace]
     local cached_zone = zone_names_by_order and zone_names_by_order[order]
     return cached_zone or choose_zone(self, namespace, order)

@@ -2,10 +2,11 @@
 -- differently than nginx does, for example /admin;x as /admin. This module runs the compiled snippet (model.Program in Go) on such an
 -- alternative path, to see whether it would be rejected. The dry run does not change the real request, and sends and counts nothing.
 --
--- The dry run works on `trial`, a throwaway request with the alternative path. `real` is the client's request. In both, the field
--- `snippet` is the interpreter's state, and route.steps holds the settings of the route's filters.
+-- The dry run works on `trial`, a throwaway request with the alternative path. `real` is the client's request. In both, the field `snippet`
+-- is the interpreter's state, and route.steps holds the settings of the route's filters. The settings of the snippet filter are
+-- route.steps.rules.
 local access = require "headgate.filter.snippet.access"
-local original_headers = require "headgate.filter.snippet.claims"
+local original_headers = require "headgate.filter.snippet.claims" -- shows a snippet the request headers that the proxy has removed
 local text = require "headgate.pdk.text"
 
 local ipairs, lower, match, toggle_slash = ipairs, string.lower, string.match, text.toggle_trailing_slash
@@ -52,6 +53,7 @@ end
 
 --- Replace the trial's methods, so that it has no side effects, and so that nginx's path variables show the alternative path.
 local function replace_methods(trial)
+    -- Every method that would send a response only marks the trial as refused.
     trial.answer, trial.respond, trial.redirect, trial.fail = mark_refused, mark_refused, mark_refused, mark_refused
     trial.restart = return_true -- routing the request again ends the snippet, but is not a refusal
     trial.set_path = set_path
@@ -70,7 +72,8 @@ end
 --- Return the set of limit_req and limit_conn zones that count a request, each as "NAMESPACE ZONE".
 local function limit_zones(r)
     local set = {}
-    -- The limits come from the block in which the request has ended up, and from the block for the Ingress's own paths.
+    -- The limits come from two blocks of the snippet: the block, such as a location, in which the request has ended up, and the block for
+    -- the Ingress's own paths. `rates` lists a block's limit_req directives, and `inFlight` its limit_conn directives.
     for _, scope in ipairs({ r.snippet.scope, r.route.steps.rules.program.paths }) do
         for _, list in ipairs({ scope.rates or EMPTY, scope.inFlight or EMPTY }) do
             for _, limit in ipairs(list) do
@@ -98,7 +101,8 @@ local function evades(real)
 end
 
 --- Run the snippet on one alternative path.
--- @tparam function run_program the interpreter from flow.lua
+-- @tparam function run_program the snippet interpreter from flow.lua; it returns true if the snippet has ended the request's processing
+-- @tparam table conf the settings of the snippet filter; conf.program is the compiled snippet
 -- @tparam boolean has_trusted_proxies whether the gateway trusts any proxy's forwarding headers
 -- @treturn boolean true if the snippet would respond itself instead of passing the request on
 function _M.refuses(run_program, conf, trial, has_trusted_proxies)
@@ -127,10 +131,10 @@ function _M.refuses(run_program, conf, trial, has_trusted_proxies)
         trial.snippet.values[name] = value
     end
     original_headers.begin(trial, conf.program, has_trusted_proxies) -- lets rules see the removed headers
-    local stopped = run_program(conf, trial) or access.check(conf, trial)
+    local stopped = run_program(conf, trial) or access.check(conf, trial) -- access.check applies the snippet's allow and deny lists
 
-    -- A limit or a rewrite is no refusal. It matters only if the real request does not meet it too. So collect these results on the
-    -- real request. After all dry runs, our caller (route/protection/ambiguity.lua) compares them by calling real:evades().
+    -- The dry run may have met a limit or a rewrite. Neither is a refusal, and they matter only if the real request does not meet them too.
+    -- So record them on the real request. After all dry runs, our caller (route/protection/ambiguity.lua) calls real:evades() to compare.
     if not stopped then
         real.alternative_zones = real.alternative_zones or {}
         for zone in pairs(limit_zones(trial)) do

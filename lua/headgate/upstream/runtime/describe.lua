@@ -2,12 +2,13 @@
 -- upstream and its peers (endpoints), for GET /v1/peers on the proxy's control socket.
 -- A peer is "down" if it fails its health checks. It is "ejected" while it is taken out of rotation because requests to it have failed.
 --
--- They read these fields of the runtime:
+-- The methods read these fields of the runtime:
 --   registry   the worker's clock, the ejections of all workers, and load(peer), which is the number of requests in flight
 --   ready      the normal peers
 --   draining   the peers that get new requests only if no ready peer can
 --   observer   the load-balancing algorithm, if it measures response times
 --   admission  enforces the concurrency limits, and has the queue
+--   counts_per_peer  whether requests in flight are counted for each peer
 local base = require "headgate.upstream.runtime"
 
 local ceil, ipairs, max = math.ceil, ipairs, math.max
@@ -15,8 +16,8 @@ local ceil, ipairs, max = math.ceil, ipairs, math.max
 local runtime = base.class -- the table of methods that all runtimes share
 local key_of = base.key_of
 
---- Describe one peer. In the result, ejectedMs is the remaining time of its ejection, share is its progress through slow start,
--- and ewmaMs is its average response time, if the algorithm measures that.
+--- Describe one peer. In the result, ejectedMs is the remaining time of its ejection. share is the fraction of its normal traffic that the
+-- peer gets during slow start, and 1 afterwards. ewmaMs is its average response time, if the algorithm measures that.
 function runtime:describe_peer(peer, draining)
     local registry = self.registry
     local ejections, failures = registry.ejections:history(key_of(self, peer)) -- recent ejections and consecutive failures

@@ -16,12 +16,14 @@ import (
 // canceled and these processes have exited.
 func createPodNetwork(ctx context.Context, podIP, nodeIP string) (starter, error) {
 	podThread, namespace := newStarter(ctx), netns.None()
+	// netns.New creates a namespace, and moves the calling thread into it.
 	if err := podThread.runOnThread(func() (err error) { namespace, err = netns.New(); return err }); err != nil {
 		return nil, fmt.Errorf("make a network namespace: %w", err)
 	}
 	defer func() { _ = namespace.Close() }()
 	address := netlink.NewIPNet(net.ParseIP(podIP).To4())
 	veth := netlink.NewVeth(netlink.NewLinkAttrs())
+	// The node's end is named after the pod's address in hexadecimal, such as pod0af48001. The other end is eth0 in the pod's namespace.
 	veth.Name, veth.Flags = fmt.Sprintf("pod%x", []byte(address.IP)), net.FlagUp
 	veth.PeerName, veth.PeerNamespace = "eth0", netlink.NsFd(namespace)
 	if err := netlink.LinkAdd(veth); err != nil {
@@ -44,12 +46,15 @@ func configurePodInterface(address *net.IPNet, gateway net.IP) (err error) {
 			return err
 		}
 	}
+	// After the loop, link is eth0.
 	if err := netlink.AddrAdd(link, &netlink.Addr{IPNet: address}); err != nil {
 		return err
 	}
+	// ONLINK is needed because the pod's address is a /32, so the gateway is in none of the pod's subnets.
 	return netlink.RouteAdd(&netlink.Route{LinkIndex: link.Attrs().Index, Gw: gateway, Flags: int(netlink.FLAG_ONLINK)})
 }
 
+// socketInUse matches a line of /proc/PID/net/sockstat that counts at least one socket, such as "TCP: inuse 1".
 var socketInUse = regexp.MustCompile(`(TCP|UDP)6?: inuse [1-9]`)
 
 // awaitSocket waits until a TCP or UDP socket exists in the network namespace of a process, or until ctx is canceled. Without this

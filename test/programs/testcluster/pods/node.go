@@ -66,7 +66,7 @@ type allocator struct {
 func newAllocator(prefix netip.Prefix) *allocator {
 	return &allocator{
 		prefix: prefix, last: prefix.Addr(),
-		used: map[netip.Addr]bool{netip.MustParseAddr(hostIP): true},
+		used: map[netip.Addr]bool{netip.MustParseAddr(hostIP): true}, // The node's default address lies within the prefix.
 	}
 }
 

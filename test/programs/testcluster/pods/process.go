@@ -16,9 +16,9 @@ import (
 	"k8s.io/kubernetes/third_party/forked/golang/expansion"
 )
 
-// starter starts the processes of simulated pods from one dedicated operating system thread, which lives until its context is
-// canceled. This is needed for Pdeathsig: Linux sends that signal when the thread that started a child exits, and the Go runtime may
-// end its ordinary threads at any time.
+// starter starts the processes of simulated pods from one dedicated operating system thread, which lives until its context is canceled.
+// Each process sets Pdeathsig, so that Linux kills it when the test cluster dies. But Linux sends that signal as soon as the thread that
+// started the process exits, and the Go runtime may end its ordinary threads at any time.
 type starter chan<- startRequest
 
 type startRequest struct {
@@ -67,7 +67,7 @@ func startContainer(start starter, cfg Config, pod *corev1.Pod, c corev1.Contain
 	cmd.Env = env
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
-	if cfg.Isolate {
+	if cfg.Isolate { // An isolated container runs in a chroot, inside which the binary has the path programPath.
 		cmd.Path, cmd.SysProcAttr.Chroot = programPath, containerRoot(cfg, pod, c)
 	}
 	if err := start.runOnThread(cmd.Start); err != nil {
@@ -172,4 +172,5 @@ func unsupportedReason(images []Image, pod *corev1.Pod) string {
 	return ""
 }
 
+// signalGroup sends a signal to a container's whole process group, which the negative PID selects.
 func signalGroup(cmd *exec.Cmd, sig syscall.Signal) { _ = syscall.Kill(-cmd.Process.Pid, sig) }

@@ -36,7 +36,7 @@ import (
 const (
 	// NodeName is the name of the cluster's only node.
 	NodeName       = "testcluster"
-	hostIP         = "10.244.255.254"
+	hostIP         = "10.244.255.254"  // the default of Config.NodeIP
 	podCIDR        = "10.244.128.0/17" // the lower half of 10.244.0.0/16 is left to hand-written EndpointSlices
 	resyncInterval = 5 * time.Second   // catches up on work that was missed while the API server was down
 )
@@ -75,6 +75,7 @@ type Config struct {
 // Run runs pods until ctx is canceled. It then kills their processes, but keeps the Pod objects, so that a later Run resumes them.
 func Run(ctx context.Context, cfg Config) error {
 	cfg.NodeIP = cmp.Or(cfg.NodeIP, hostIP)
+	// The listener checks that NodeIP is a local address. With Isolate, it also serves the logs of the containers.
 	listener, err := net.Listen("tcp", net.JoinHostPort(cfg.NodeIP, "0"))
 	if err != nil {
 		return fmt.Errorf("pods need local addresses (ip route add local 10.244.0.0/16 dev lo): %w", err)
@@ -124,6 +125,8 @@ func (r *runner) run(ctx context.Context) error {
 	}); err != nil {
 		return err
 	}
+	// The starter is the thread that starts all containers, and Linux kills them when it exits. So it ignores the cancellation of ctx. The
+	// deferred calls run in reverse order, and stop the starter only after all workers have ended.
 	starterCtx, stopStarter := context.WithCancel(context.WithoutCancel(ctx))
 	defer stopStarter()
 	start := newStarter(starterCtx)

@@ -40,8 +40,8 @@ func (w *worker) readinessGatesPassed() bool {
 	return true
 }
 
-// updateCondition records and returns a pod condition. An unchanged condition keeps its transition time, because minReadySeconds
-// counts from that time, and because the worker skips the update only if the status is identical.
+// updateCondition records and returns a pod condition. An unchanged condition keeps its transition time, for two reasons. A Deployment's
+// minReadySeconds counts from that time. And a new time would change the status, so the worker would write it again on every pass.
 func (w *worker) updateCondition(kind corev1.PodConditionType, ok bool) corev1.PodCondition {
 	c := corev1.PodCondition{Type: kind, Status: corev1.ConditionFalse}
 	if ok {
@@ -79,6 +79,7 @@ func dropCondition(list []corev1.PodCondition, kind corev1.PodConditionType) []c
 func (w *worker) phase() corev1.PodPhase {
 	failed := false
 	for _, c := range w.containers {
+		// The container is running, has not been started yet, or will be restarted.
 		if c.cmd != nil || c.lastTermination == nil || w.shouldRestart(c.lastTermination.ExitCode) {
 			return corev1.PodRunning
 		}

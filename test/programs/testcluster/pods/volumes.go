@@ -42,6 +42,7 @@ func writeContainerRoots(ctx context.Context, cfg Config, pod *corev1.Pod) (err 
 		}
 		for _, mount := range c.VolumeMounts {
 			for name, content := range volumes[mount.Name] {
+				// The inner Join removes any leading "..", so that the file stays below root.
 				path := filepath.Join(root, filepath.Join("/", mount.MountPath, name))
 				if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 					return err
@@ -77,7 +78,7 @@ func volumeFiles(ctx context.Context, client kubernetes.Interface, namespace str
 		}
 		items = v.ConfigMap.Items
 	}
-	if len(items) == 0 {
+	if len(items) == 0 { // Without a list of items, each key becomes a file of the same name.
 		return data, nil
 	}
 	files := map[string][]byte{}
@@ -97,7 +98,7 @@ func installProgram(binary, root string) error {
 		return err
 	}
 	binary, err := filepath.EvalSymlinks(binary)
-	if err != nil || os.Link(binary, root+programPath) == nil {
+	if err != nil || os.Link(binary, root+programPath) == nil { // If the link has succeeded, err is nil, and the work is done.
 		return err
 	}
 	content, err := os.ReadFile(binary)

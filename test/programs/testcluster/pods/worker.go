@@ -27,7 +27,7 @@ const (
 type worker struct {
 	cfg   Config
 	ips   *allocator
-	start starter
+	start starter // starts processes from a long-lived thread; with Isolate, run replaces it by one in the pod's network namespace
 
 	podUpdates chan *corev1.Pod // capacity 1; holds only the latest Pod object
 	deleted    chan struct{}    // closed when the Pod object no longer exists
@@ -86,6 +86,7 @@ func (w *worker) markDeleted() { close(w.deleted) }
 
 func (w *worker) run(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
+	// The deferred calls run in reverse order: cancel the helper goroutines, kill the processes, and wait for the goroutines.
 	defer w.wg.Wait()
 	defer w.kill()
 	defer cancel()
@@ -102,7 +103,8 @@ func (w *worker) run(ctx context.Context) {
 	defer w.ips.release(w.ip)
 	w.started = metav1.Now()
 	if w.cfg.Isolate {
-		// The thread that starts the pod's processes must outlive ctx, because a call to a stopped starter would block forever.
+		// createPodNetwork returns a new starter, whose thread is in the pod's own network namespace. That thread must outlive ctx, because a
+		// call to a stopped starter would block forever.
 		sandboxCtx, stopSandbox := context.WithCancel(context.WithoutCancel(ctx))
 		defer stopSandbox()
 		var err error
@@ -125,6 +127,7 @@ func (w *worker) run(ctx context.Context) {
 // awaitVolumes retries until the containers' files are written or the pod starts terminating. It returns false if the Pod object is
 // gone or ctx is canceled.
 func (w *worker) awaitVolumes(ctx context.Context) bool {
+	// logged is the last error that was logged, so that a repeated error appears only once.
 	for logged := ""; w.pod.DeletionTimestamp == nil; {
 		err := writeContainerRoots(ctx, w.cfg, w.pod)
 		if err == nil {
@@ -159,7 +162,7 @@ func (w *worker) supervise(ctx context.Context) {
 		case w.pod = <-w.podUpdates:
 		case e := <-w.events:
 			w.handleEvent(ctx, e)
-		case <-retry.C:
+		case <-retry.C: // Repeat reportStatus, in case its last write has failed.
 		}
 	}
 	w.terminate(ctx)
@@ -173,7 +176,7 @@ func (w *worker) handleEvent(ctx context.Context, e event) {
 	case e.restart:
 		c.restarts++
 		w.startContainer(ctx, e.index)
-	case e.exited == c.cmd:
+	case e.exited == c.cmd: // The container's current process has exited.
 		w.handleExit(ctx, e.index)
 	}
 }
@@ -211,6 +214,7 @@ func (w *worker) startContainer(ctx context.Context, index int) {
 	cmd, err := startContainer(w.start, w.cfg, w.pod, c.spec, w.ip)
 	if err != nil {
 		klog.FromContext(ctx).Error(err, "Container not started", "pod", klog.KObj(w.pod), "container", c.spec.Name)
+		// Container runtimes also report the exit code 128 for a container that cannot start.
 		c.lastTermination = &corev1.ContainerStateTerminated{ExitCode: 128, Reason: "StartError", Message: err.Error(), FinishedAt: metav1.Now()}
 		return
 	}
@@ -243,7 +247,7 @@ func (w *worker) bind(ctx context.Context) bool {
 			ObjectMeta: metav1.ObjectMeta{Name: w.pod.Name, UID: w.pod.UID},
 			Target:     corev1.ObjectReference{Kind: "Node", Name: NodeName},
 		}, metav1.CreateOptions{})
-		if err == nil || apierrors.IsConflict(err) {
+		if err == nil || apierrors.IsConflict(err) { // A conflict means that the pod is already bound.
 			return true
 		}
 		if apierrors.IsNotFound(err) || !w.waitBeforeRetry(ctx) {
@@ -292,6 +296,7 @@ func (w *worker) reportStatus(ctx context.Context) {
 	w.lastPatch = patch
 }
 
+// statusPatch returns the patch that sets the status. It includes the UID, so that it cannot change a new pod with the same name.
 func (w *worker) statusPatch(status corev1.PodStatus) string {
 	b, err := json.Marshal(map[string]any{"metadata": map[string]any{"uid": w.pod.UID}, "status": status})
 	if err != nil {
@@ -312,7 +317,7 @@ func (w *worker) patch(ctx context.Context, patch string) error {
 // finally deletes the Pod object. Probes and status updates continue until the processes have exited, so that an endpoint can be both
 // serving and terminating.
 func (w *worker) terminate(ctx context.Context) {
-	grace := 30 * time.Second
+	grace := 30 * time.Second // the default of Kubernetes
 	if s := w.pod.DeletionGracePeriodSeconds; s != nil {
 		grace = time.Duration(*s) * time.Second
 	}

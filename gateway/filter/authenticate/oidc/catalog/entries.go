@@ -7,8 +7,10 @@ import "time"
 //   - TokenURLPattern and JWKSURLPattern recognize the provider by the endpoints in its discovery document. "*" matches any text, and
 //     "{issuer}" stands for the issuer URL.
 //   - OptionalScopes are requested along with Scopes, and dropped if the provider refuses them.
-//   - Refresh says how to get a refresh token. The default is to request the scope offline_access.
-//   - RecheckAfter is how often a session without a refresh token is confirmed by redirecting the browser to the provider.
+//   - Refresh says how to get a refresh token. The default is to request the scope offline_access. With RefreshWithoutAsking, the
+//     provider issues one anyway. With RefreshByParameters, headgate sends the query parameters in OfflineParameters.
+//   - RecheckAfter is how often a session without a refresh token is confirmed by redirecting the browser to the provider. This is
+//     called a "recheck". LoginHintClaim names the claim that is sent as login_hint in that redirect.
 //   - AccessTokenClaims are claims that the provider puts only into its access token.
 //   - Logout describes a non-standard logout endpoint. Its Path is relative to the authorization endpoint. With PreferStandard,
 //     it is used only if the discovery document has no end_session_endpoint.
@@ -174,7 +176,7 @@ func google() Entry {
 		Refresh:           RefreshByParameters,
 		OfflineParameters: map[string]string{"access_type": "offline", "prompt": "consent"},
 		LoginHintClaim:    "sub",
-		SkipRevocation:    true,
+		SkipRevocation:    true, // Do not revoke the refresh token at logout; the last note says why.
 		Recipe: Recipe{
 			ExampleIssuer: "https://accounts.google.com", ExampleAllowRule: "hd: [example.com]",
 			Setup: []string{"Create an OAuth client of the type **Web application**."},

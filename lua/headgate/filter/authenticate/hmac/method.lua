@@ -1,5 +1,5 @@
---- The authentication method for webhooks whose body is signed with HMAC-SHA256 (hmac.Conf in Go). A "style" is a sender's signature
--- format, such as GitHub's or Stripe's. docs/internals/pdk.md describes the hooks and the request object `r`.
+--- The authentication method for webhooks whose body is signed with HMAC-SHA256. `conf` holds its settings (hmac.Conf in Go), and `r` is
+-- the request. A "style" is a sender's signature format, such as GitHub's or Stripe's. docs/internals/pdk.md describes the hooks.
 local body = require "headgate.pdk.body"
 local crypto = require "headgate.pdk.crypto"
 local styles = require "headgate.filter.authenticate.hmac.styles"
@@ -13,7 +13,7 @@ local MAX_BODY = 32 * 1024 * 1024
 -- @tparam table signed the parsed signature headers. `signatures` lists the signatures, and `prefix` is the text that the sender has
 --   signed before the body, such as Stripe's "<timestamp>."
 -- @treturn boolean|nil whether a signature is valid; nil if the body cannot be read
--- @treturn number|false the HTTP status if the body cannot be read
+-- @treturn number|false the HTTP status if the body cannot be read, and false otherwise
 local function verify(conf, signed, r)
     local macs = {}
     for i, key in ipairs(conf.decoded_keys) do
@@ -44,6 +44,7 @@ function _M.new()
     local ngx = ngx
     local hooks = {}
 
+    --- Prepare the settings once, when they are loaded: look up the style's parser for signature headers, and decode the keys.
     function hooks.build(conf)
         conf.parse = styles[conf.style] or error("unknown style of signature", 0)
         conf.decoded_keys = {}
@@ -52,8 +53,8 @@ function _M.new()
         end
     end
 
-    --- Return the sender's claims; nil if the request is unsigned; or nil and a status. Malformed and expired signatures are rejected
-    -- before the body is read.
+    --- Authenticate a request. Returns the sender's claims if the signature is valid. Returns nil if the request has no signature, and nil
+    -- and an HTTP status if it is rejected. Malformed and expired signatures are rejected before the body is read.
     function hooks.identify(conf, r)
         -- The parser returns nil if there is no signature header, and false if the header is malformed.
         local signed = conf.parse(r)

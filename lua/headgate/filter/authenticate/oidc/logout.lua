@@ -13,13 +13,15 @@ local KEY_PREFIX = "oidc ended "
 -- The type of the messages in which gateway hosts send each other logouts.
 local MESSAGE_TYPE = "LOGIN"
 
---- Report whether a key belongs to the revocation list. Other hosts send logouts and refreshed sessions in the same kind of message.
+--- Report whether a key belongs to the revocation list. Messages of MESSAGE_TYPE carry both logouts and refreshed sessions, so the receiver
+-- tells them apart by their key.
 function _M.is_revocation_key(key)
     return key:sub(1, #KEY_PREFIX) == KEY_PREFIX
 end
 
 --- Each entry of the revocation list counts against the quota of a Kubernetes namespace. Release 0.3 did not record the namespace of a
--- logout, so its logouts count against this placeholder. The namespace is not part of the key, so every policy still finds them.
+-- logout, so its logouts count against this placeholder. The namespace affects only the quota, and not the lookup, so every policy still
+-- finds these logouts.
 _M.UNKNOWN_NAMESPACE = "release-0.3"
 
 --- After an upgrade, copy the logouts of release 0.3 to the revocation list. Release 0.3 kept them in `dict`, together with other login
@@ -88,7 +90,7 @@ function _M.new(deps)
     -- still in flight can set it again.
     function self.is_logged_out(conf, session)
         local key = KEY_PREFIX .. session.id
-        -- Workers of release 0.3 write their logouts into the dict.
+        -- Also look in the dict, because workers of release 0.3 may still be running after an upgrade, and they write their logouts there.
         if conf.logouts:get(key) or deps.dict:get(key) then
             return true
         end
@@ -106,7 +108,8 @@ function _M.new(deps)
             conf.logouts:set(key, true, conf.lifetime)
             deps.dict:set(key, true, conf.lifetime) -- where release 0.3 looks after a downgrade
             if deps.group then
-                -- Send the entry to the other hosts. Its value tells them which namespace's quota it counts against.
+                -- Send the entry to the other hosts, as a key, a value and a TTL. The value tells them which namespace's quota the entry
+                -- counts against.
                 deps.group:copy(MESSAGE_TYPE, key, conf.logouts.namespace, conf.lifetime)
             end
         end
@@ -149,7 +152,7 @@ function _M.new(deps)
             redirect_url = redirect_url or url
             is_any_provider_down = is_any_provider_down or is_provider_down
         end
-        -- A request that a script has sent cannot follow a redirect to the provider.
+        -- A request that a script has sent (a subresource) cannot follow a redirect to the provider, so it gets a page instead.
         if redirect_url and not page.is_subresource(r) then
             return page.redirect(r, redirect_url)
         elseif is_any_provider_down then

@@ -25,7 +25,7 @@ local forwarded_tokens = require "headgate.filter.authenticate.oidc.tokens"
 
 local max, min = math.max, math.min
 
--- title names the method in messages. The gateway responds to `paths` itself, through the hook `serve`.
+-- `title` names the method in messages. `paths` are the paths to which the gateway responds itself, through the hook `serve` below.
 local _M = { title = "a login", paths = { page.CALLBACK, page.LOGOUT } }
 
 -- For how many seconds a worker caches a decrypted session. This is also the longest delay before the worker notices a logout.
@@ -35,7 +35,8 @@ local OVERDUE_CACHE_TTL = 1
 -- An encrypted cookie begins with a random nonce, so its first characters serve as the cache key.
 local CACHE_KEY_LENGTH = 16
 
--- Add the derived fields to a configuration. entry.policy is the policy's name, and conf.key is the encryption key of the cookies.
+-- Add the derived fields to a configuration. entry.policy is the policy's name. conf.key is the encryption key of the cookies, and conf.id
+-- is the ID with which the name of the session cookie ends.
 local function prepare_conf(pdk, conf, entry)
     conf.failures = pdk.store("rates", entry.policy) -- shared counters that rate-limit failed logins
     conf.logouts = pdk.store("logouts", entry.policy) -- the shared list of sessions that were logged out
@@ -69,7 +70,8 @@ local function explain(conf)
         conf.expectsRefresh and "by refresh token" or "by a redirect at page loads")
 end
 
--- Report whether the router may run this method itself, which is faster. It cannot add the request headers for forwarded tokens.
+-- Report whether the router may run this method itself, before the filters, which is faster. That is not possible with forwardTokens,
+-- because the router cannot add the request headers for the tokens.
 local function supports_fast_path(conf)
     return not conf.forwardTokens
 end
@@ -87,7 +89,7 @@ function _M.new(pdk)
         dict = ngx.shared.headgate_logins,
         now = pdk.now,
         group = pdk.group, -- sends data to the other gateway hosts
-        defer = pdk.defer,
+        defer = pdk.defer, -- runs a callback when the current request ends
         proxy = base64url.encode(pdk.sign("oidc proxy"):sub(1, 6)), -- a short name of this proxy, the same in all its workers
     }
     function deps.count_login(conf, result)
@@ -104,11 +106,11 @@ function _M.new(pdk)
     -- This worker's decrypted sessions. Each entry is tied to r.stamp, the version of the proxy's configuration, so a configuration
     -- change invalidates the cache.
     local cache = memory.new(pdk.now)
-    -- withhold_sessions and identify look up the same session, one after the other. To save the second lookup, withhold_sessions leaves
-    -- its cache hit here. A field in the request would also work, but it would enlarge every request table.
+    -- withhold_sessions and identify look up the same session, one after the other. To save the second lookup, withhold_sessions stores the
+    -- request and its cache entry in these two variables. A field in the request would also work, but it would enlarge every request table.
     local last_hit_request, last_hit_entry
 
-    --- Decrypt the request's session, refresh or recheck it if that is due, and cache the result.
+    --- Decrypt the request's session, refresh or recheck it if that is due, and cache the result under `key`.
     -- @return the claims; true if a response was sent; nil if the request has no valid session
     local function load_session(conf, r, key)
         local session = sessions.read(conf, r)
@@ -122,7 +124,8 @@ function _M.new(pdk)
         elseif verdict == recheck.REFUSE then
             return nil
         end
-        local old_deadline = session.late -- the latest time for the next refresh, which every refresh moves forward
+        -- session.late is the latest time for the next refresh. Every refresh moves it forward, which shows below whether one has happened.
+        local old_deadline = session.late
         local newest_session = session
         if ngx.now() >= refresh.due(session) then
             newest_session = refresh.renew(conf, r, session)
@@ -212,7 +215,7 @@ function _M.new(pdk)
     -- Prepare a route that uses this method. This runs once, before the route's first request.
     local function build(conf, route, entry)
         prepare_conf(pdk, conf, entry)
-        forwarded_tokens.declare(conf, route)
+        forwarded_tokens.declare(conf, route) -- registers the request headers in which tokens are forwarded
         -- The router calls this function before any filter runs.
         route.withhold_sessions = function(r) withhold_sessions(conf, r) end
     end
@@ -236,6 +239,7 @@ function _M.new(pdk)
             r:note(("the gateway answers this path for the login of policy %s; register %s%s as a "
                 .. "redirect URI at its provider"):format(confs[1].policy, page.origin(r) or "",
                 page.CALLBACK))
+            -- Predict the status of a real request. The callback gets 400, because no login is in progress.
             local status = r.path == page.CALLBACK and 400 or 200
             return r:answer(status, "unauthenticated")
         elseif r.path == page.CALLBACK then
@@ -245,14 +249,14 @@ function _M.new(pdk)
     end
 
     return {
-        remembers = true, -- identify returns the same claims table for many requests
+        remembers = true, -- tells the caller that identify returns the same claims table for many requests
         build = build,
         early = supports_fast_path,
         identify = identify,
         sign_in = sign_in,
         refuse = refuse,
         serve = serve,
-        forbidden = forbidden,
+        forbidden = forbidden, -- responds to a user who is logged in, but is not allowed
         explain = explain,
     }
 end
