@@ -23,7 +23,7 @@ import (
 // A client, the forwarding hosts and a backend pod run in network namespaces on one virtual Ethernet.
 type cpuLab struct {
 	testing.TB
-	*bench             // provides the report's writer (out) and the JSON result (result)
+	*bench             // provides the report's writer (out), the JSON result (result), and the path of the headgate binary
 	edge   *viplab.Lab // the virtual Ethernet, with a pair of headgate hosts on it
 	client *netns.Namespace
 	node   *netns.Namespace // the Kubernetes node on which the pod runs
@@ -53,8 +53,8 @@ type cpuSamples struct {
 
 // measureCPU measures how much CPU time each forwarder adds to the baseline, a direct connection from the client to the pod.
 //
-// The first pairForwarderCount forwarders run on the pair of headgate hosts. Their VIP process uses CPU time even without traffic, so
-// each of them gets a second row in the report, from which that idle time is subtracted.
+// Two of the forwarders run on the pair of headgate hosts. They are the first pairForwarderCount entries in the list of forwarders. Their
+// VIP process uses CPU time even without traffic, so each of them gets a second row in the report, from which that idle time is subtracted.
 func measureCPU(ctx context.Context, b *bench) error {
 	// The speed of a shared machine changes within seconds, so run many short rounds.
 	rounds := 71
@@ -66,7 +66,8 @@ func measureCPU(ctx context.Context, b *bench) error {
 		forwarders := l.startForwarders()
 		samples := l.collectSamples(forwarders, rounds)
 
-		idleShare := samples.idle.forwarderCPU / samples.idle.elapsed // the share of one core
+		idleShare := samples.idle.forwarderCPU / samples.idle.elapsed // the fraction of one core that the idle VIP process uses
+		// Compute the values of the second rows, and then insert each second row below its forwarder.
 		for key, usages := range samples.pairUsage {
 			samples.added[sampleKey{key.forwarder + withoutIdleSuffix, key.workload}] = withoutIdle(usages, idleShare)
 		}
@@ -88,9 +89,10 @@ func measureCPU(ctx context.Context, b *bench) error {
 
 // collectSamples runs the rounds. Each round sends a part of each workload first directly to the pod, and then through each forwarder.
 func (l *cpuLab) collectSamples(forwarders []forwarder, rounds int) cpuSamples {
-	const sharePerRound = 0.05
+	const sharePerRound = 0.05 // Each round runs 5% of a workload.
 	samples := cpuSamples{added: map[sampleKey][]float64{}, pairUsage: map[sampleKey][]usage{}}
-	// The pair's VIP process is idle during a baseline. Measuring it then gives its idle usage.
+	// The baseline does not pass through the pair, so the pair's VIP process is idle meanwhile. Listing that process as the baseline's
+	// forwarder measures its idle usage at no extra cost.
 	vipProcess := forwarders[0].pids
 	directToPod := forwarder{address: l.pod, pids: vipProcess}
 	for round := range rounds {
@@ -122,8 +124,9 @@ const withoutIdleSuffix, withoutIdleTitle = "_less_idle", "the same, less idle C
 // usage holds the CPU time of the shared processes, the CPU time of the forwarder's own processes, and the elapsed time, in seconds.
 type usage struct{ sharedCPU, forwarderCPU, elapsed float64 }
 
-// withoutIdle returns the CPU time of each sample, minus the forwarder's idle usage. It spreads the forwarder's remaining work evenly
-// over the samples, because that work comes in bursts, which a median would ignore.
+// withoutIdle returns the CPU time of each sample, minus the forwarder's idle usage. The CPU time that the forwarder has used beyond its
+// idle usage is averaged over all samples. That work comes in bursts, so it falls into only a few samples, and the median in the report
+// would otherwise ignore it.
 func withoutIdle(samples []usage, idleShare float64) (added []float64) {
 	var totalAboveIdle float64
 	for _, u := range samples {
@@ -153,6 +156,7 @@ func newCPULab(t testing.TB, b *bench) *cpuLab {
 	return l
 }
 
+// addHost adds a host with the address 192.0.2.<number> to the virtual Ethernet.
 func (l *cpuLab) addHost(number int) *netns.Namespace {
 	n := l.edge.Join(l, number)
 	n.Sysctl(l, "net/ipv4/tcp_max_tw_buckets", "0") // Sockets in TIME_WAIT would use up the ports.
@@ -173,11 +177,12 @@ func (l *cpuLab) useOneCore() {
 			_ = unix.SchedSetaffinity(id, set) // The thread may have exited.
 		}
 	}
-	procs := runtime.GOMAXPROCS(4) // Client and pod each hold a scheduler slot while they block in system calls.
+	// The client and the pod each occupy one of Go's scheduler slots while they block in system calls, so one slot is not enough.
+	previousMaxProcs := runtime.GOMAXPROCS(4)
 	pin(&one)
 	l.Cleanup(func() {
 		pin(&before)
-		runtime.GOMAXPROCS(procs)
+		runtime.GOMAXPROCS(previousMaxProcs)
 	})
 	// Under load, the kernel processes packets in this core's thread ksoftirqd, so that must be measured too.
 	all, _ := process.Host.All()
@@ -210,9 +215,11 @@ func (l *cpuLab) measureUsage(fwd forwarder, work workload, scale float64) usage
 	}
 }
 
-// report prints the added CPU time of each forwarder, followed by ratios to the best user-space proxy.
+// report prints the added CPU time of each forwarder, followed by ratios to the best user-space proxy. added returns the statistics of one
+// cell of the table.
 func (l *cpuLab) report(forwarders []forwarder, rounds int, added func(forwarderKey, workloadKey string) figure.Spread) {
 	var table figure.Table
+	// addRow adds a row with a name, and then one cell for each workload.
 	addRow := func(name string, cell func(workload) string) {
 		cells := []string{name}
 		for _, work := range workloads() {

@@ -29,21 +29,23 @@ type forwarder struct {
 	// command writes the forwarder's configuration to dir, and returns the command line that starts it.
 	command func(dir string, address netip.AddrPort) []string
 
-	address netip.AddrPort
-	pids    []int
+	address netip.AddrPort // where the client connects
+	pids    []int          // the processes whose CPU time is attributed to the forwarder
 }
 
-// startForwarders starts each forwarder on its own simulated host, so that the user-space proxies do not pay for the connection
-// tracking that the NAT rules need.
+// startForwarders starts all forwarders, and returns them. Each one gets its own simulated host, so that the user-space proxies do not pay
+// for the connection tracking that the NAT rules need.
 //
 // All hosts are network namespaces on one virtual Ethernet, where viplab.Address4(n) is 192.0.2.n. l.client sends the traffic, and
 // the backend listens at l.pod on the Kubernetes node l.node.
 func (l *cpuLab) startForwarders() []forwarder {
+	// These forwarders run on a single host each. startPair adds two more, which run on a high-availability pair of hosts.
 	forwarders := []forwarder{
 		{key: "kernel_alone", name: "headgate, kernel, one host", command: l.kernelCommand},
 		{key: "nftables", name: "two nftables rules", command: l.minimalNATCommand},
 		{
 			key: "nftables_fwd", name: "one nftables rule with fwd", command: l.minimalDSRCommand,
+			// Direct server return (DSR) needs an address that is not the host's own, and the same port as the pod.
 			address: netip.AddrPortFrom(viplab.Address4(minimalDSROctet), viplab.PodPort),
 		},
 		{key: "process", name: "headgate, process", command: l.streamProcessCommand},
@@ -54,10 +56,10 @@ func (l *cpuLab) startForwarders() []forwarder {
 			return []string{"/proc/self/exe", spliceCommand, a.String(), l.pod.String()}
 		}},
 	}
-	const firstNumber = 60 // last octet of the first host's IP address
+	const firstHostOctet = 60 // last octet of the first host's IP address
 	for i := range forwarders {
-		forwarders[i].address = cmp.Or(forwarders[i].address, netip.AddrPortFrom(viplab.Address4(firstNumber+i), servicePort))
-		host := l.addHost(firstNumber + i)
+		forwarders[i].address = cmp.Or(forwarders[i].address, netip.AddrPortFrom(viplab.Address4(firstHostOctet+i), servicePort))
+		host := l.addHost(firstHostOctet + i)
 		// While headgate listens for conntrack events in one network namespace, the kernel generates them in all namespaces.
 		// Turn them off here, because a separate machine would not have that cost.
 		host.Sysctl(l, "net/netfilter/nf_conntrack_events", "0")
@@ -68,7 +70,8 @@ func (l *cpuLab) startForwarders() []forwarder {
 
 const servicePort = 5432
 
-// These are the last octets of the service addresses that belong to no single host. Other forwarders listen on their host's address.
+// These are the last octets of the three service addresses that are not a host's own address: those of the pair's two services, and that of
+// minimalDSRCommand. All other forwarders listen on their host's address.
 const pairNATOctet, pairDSROctet, minimalDSROctet = 120, 121, 122
 
 // pairForwarderCount is the number of forwarders that startPair returns. They come first in the list.
@@ -77,7 +80,8 @@ const pairForwarderCount = 2
 // startPair configures a high-availability pair of headgate hosts with two services: one with NAT, and one with direct server return.
 // All CPU time of the active host's VIP process is counted, including the replication of connection state to the standby host.
 func (l *cpuLab) startPair() []forwarder {
-	owner := l.edge.Hosts[0]
+	owner := l.edge.Hosts[0] // the active host
+	// podNumber is the last octet of the pod's address.
 	withNAT := viplab.Service(model.TCP, viplab.Address4(pairNATOctet), servicePort, podNumber)
 	// Direct server return does not rewrite packets, so the service must use the pod's port, and the node must have the service's address.
 	withDSR := viplab.WithDirectReturn(viplab.Service(model.TCP, viplab.Address4(pairDSROctet), viplab.PodPort, podNumber))
@@ -128,6 +132,7 @@ func (l *cpuLab) writeFile(dir, name, format string, args ...any) string {
 	return path
 }
 
+// streamModel returns a routing model that forwards the TCP address to the pod.
 func (l *cpuLab) streamModel(address netip.AddrPort) *model.Model {
 	return &model.Model{
 		Streams:   []*model.Stream{{Address: address, Transport: model.TCP, Upstream: "pod"}},
@@ -146,6 +151,7 @@ func (l *cpuLab) kernelCommand(dir string, address netip.AddrPort) []string {
 	ctx, cancel := context.WithCancel(l.Context())
 	l.Cleanup(cancel)
 	daemon := forwarding.NewClient(filepath.Join(dir, "run", "vip", "vip.sock"), slog.New(slog.DiscardHandler))
+	// The VIP process has not started yet. The client keeps retrying in the background until the socket exists.
 	go func() { _ = daemon.Run(ctx) }()
 	go daemon.Set(ctx, forward.Plan(l.streamModel(address)))
 	return l.headgateCommand(dir, "vip")
@@ -181,7 +187,7 @@ table netdev bench {
 // streamProcessCommand runs headgate's user-space TCP proxy.
 func (l *cpuLab) streamProcessCommand(dir string, address netip.AddrPort) []string {
 	m := l.streamModel(address)
-	m.Streams[0].Retry = true // The kernel cannot retry, so this selects the user-space proxy.
+	m.Streams[0].Retry = true // The kernel cannot retry a connection, so a stream with retries is served by the user-space proxy.
 	table, err := json.Marshal(relay.TableOf(m))
 	l.must(err)
 	l.writeFile(dir, "streams.json", "%s", table) // The proxy reads its services from this file in its state folder.

@@ -11,8 +11,8 @@ import (
 	"headgate/test/kit/netns"
 )
 
-// The client sends messages of messageBytes to the backend pod, which echoes them.
-// If a message begins with the byte wantsBulk, the pod responds with bulkBytes instead.
+// The client sends messages of messageBytes to the backend pod, which responds with the same number of bytes. If a message begins with the
+// byte wantsBulk, the pod responds with bulkBytes instead. bufferBytes is the most that one system call reads or writes.
 const (
 	messageBytes = 64
 	wantsBulk    = 'b'
@@ -42,7 +42,7 @@ func workloads() []workload {
 		return nil
 	}
 	return []workload{
-		{key: "cpu_gb", name: "1 GB", amount: 1e9 / bulkBytes, run: download},
+		{key: "cpu_gb", name: "1 GB", amount: 1e9 / bulkBytes, run: download}, // 100 downloads of 10 MB
 		{key: "cpu_10k", name: "10,000 connections", amount: 10_000, run: openConnections},
 		{key: "cpu_pingpong", name: "10,000 ping-pongs", amount: 10_000, run: pingPong},
 	}
@@ -71,10 +71,11 @@ func exchangeMessages(to netip.AddrPort, count, size int, buffer []byte) error {
 	return err
 }
 
+// readBytes reads size bytes from the socket. Each read overwrites the start of buffer.
 func readBytes(fd, size int, buffer []byte) error {
 	for size > 0 {
 		switch n, err := unix.Read(fd, buffer); {
-		case errors.Is(err, unix.EINTR):
+		case errors.Is(err, unix.EINTR): // A signal has interrupted the read, so try again.
 		case err != nil:
 			return err
 		case n == 0:
@@ -86,7 +87,8 @@ func readBytes(fd, size int, buffer []byte) error {
 	return nil
 }
 
-// startPod starts the backend server in a network namespace. It serves one connection at a time.
+// startPod starts the backend server in a network namespace, on the port of l.pod. It serves one connection at a time. l.must aborts the
+// benchmark on an error.
 func (l *cpuLab) startPod(namespace *netns.Namespace) {
 	const backlog = 128
 	var listener int

@@ -15,8 +15,8 @@ import (
 	"headgate/test/kit/viplab"
 )
 
-// survival counts how many flows (TCP connections and UDP sessions) survive when the gateway host that forwards them dies.
-// A flow is counted once for each death during its lifetime.
+// survival counts how many flows (TCP connections and UDP sessions) survive when the edge host that forwards them dies. A flow that lives
+// through several deaths is counted once for each of them.
 type survival struct {
 	Deaths int `json:"deaths"`
 	// Killed is the number of flows that were open when their host died, whether or not they survived.
@@ -37,7 +37,7 @@ func measureFlows(ctx context.Context, b *bench) error {
 		lab := newFailoverLab(t, b.headgate)
 		for death := range result.Deaths {
 			result.Killed += flowCount
-			result.Survived += lab.killHost(t, lab.Hosts[death%2], flowCount, fmt.Sprint("death", death))
+			result.Survived += lab.killHost(t, lab.Hosts[death%2], flowCount, fmt.Sprint("death", death)) // The two hosts die in turn.
 		}
 	})
 	if err != nil {
@@ -48,7 +48,7 @@ func measureFlows(ctx context.Context, b *bench) error {
 	return err
 }
 
-// failoverLab is a pair of gateway hosts, with open flows from clients to pods.
+// failoverLab is a pair of edge hosts, with open flows from clients to pods.
 type failoverLab struct {
 	*viplab.Lab
 	pods     *viplab.Pods
@@ -63,7 +63,7 @@ const (
 	firstFlowClient = 201
 )
 
-// newPair makes two edge hosts with an address pool.
+// newPair makes two edge hosts with an address pool. binary is the path of the headgate program.
 func newPair(t testing.TB, binary string) *viplab.Lab {
 	l := viplab.New(t, viplab.Config{Binary: binary, Proxy: viplab.GenerateProxy(t, binary), Hosts: []string{"a", "b"}, Pool: true})
 	for _, h := range l.Hosts {
@@ -118,9 +118,11 @@ func (l *failoverLab) replenishFlows(t testing.TB, count int) {
 	}
 }
 
-// killHost makes a host active, kills it, and returns how many flows survive. Then it restores the host.
-// After the kill, the pods send message on every flow before the clients send anything. A flow survives if that message arrives, and
-// a round trip still reaches the same pod. Short connections run in the background as additional load.
+// killHost makes a host the owner of all VIPs, opens flows until there are count, and kills the host. It returns how many flows survive,
+// and restores the host afterwards. Short connections run in the background as additional load.
+//
+// After the kill, the pods send the text in message on every flow, before the clients send anything. A flow survives if that text arrives,
+// and a round trip still reaches the same pod.
 func (l *failoverLab) killHost(t testing.TB, owner *viplab.Host, count int, message string) int {
 	l.MoveAllVIPs(t, owner)
 	ctx, stop := context.WithTimeout(t.Context(), viplab.WaitTimeout)
@@ -137,10 +139,10 @@ func (l *failoverLab) killHost(t testing.TB, owner *viplab.Host, count int, mess
 		}
 	})
 	l.replenishFlows(t, count)
-	<-time.After(100 * time.Millisecond) // Give each flow this minimum age, without checking that it was replicated.
+	<-time.After(100 * time.Millisecond) // Let the newest flow reach this age. Whether it has been replicated is deliberately not checked.
 	l.LAN.Unplug(t, owner.Namespace, viplab.Interface)
 	owner.KillVIP(t)
-	l.pods.Push(message)
+	l.pods.Push(message) // The pods send the message on all their flows.
 	var alive []*viplab.Flow
 	for _, f := range l.flows {
 		if err := f.CheckSurvived(ctx, l.pods, message); err == nil {

@@ -1,6 +1,6 @@
 // Command l4 implements `make bench-l4`, the benchmark of TCP and UDP forwarding. See docs/performance.md. It has three parts:
 //   - cpu compares the CPU cost of headgate's kernel rules and of its user-space proxy with other proxies.
-//   - flows counts the connections that survive the death of a gateway host.
+//   - flows counts the connections that survive the death of an edge host.
 //   - updates measures how fast an endpoint change reaches the kernel.
 package main
 

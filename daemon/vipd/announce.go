@@ -22,18 +22,18 @@ type routers struct {
 	host           string
 	bgp            *bgp.Speaker // runs the BGP sessions; unrelated to package speaker
 	loopback       *loopback
-	configuredVIPs []speaker.VIP // all VIPs of the configuration
-	isSingleHost   bool          // gossip.members names no other host
-	resumed        bool          // a previous process served BGP VIPs, so their connections may still exist
-	plan           atomic.Pointer[bgpconfig.Plan]
+	configuredVIPs []speaker.VIP                       // all VIPs of the configuration
+	isSingleHost   bool                                // gossip.members names no other host
+	resumed        bool                                // a previous process served BGP VIPs, so their connections may still exist
+	plan           atomic.Pointer[bgpconfig.Plan]      // the BGP settings in effect
 	kernelOnly     atomic.Pointer[map[netip.Addr]bool] // addresses that work without nginx; never nil
 	changed        chan struct{}                       // signals that the results of Path may have changed; capacity 1
 	startingUp     *atomic.Bool                        // set during startup, while nothing may be announced yet
 	rejoined       func(since time.Time) bool          // reports whether the host may announce again after being isolated
 	isolated       atomic.Bool                         // set from the loss of all BGP sessions until the host has rejoined its group
 
-	mu     sync.Mutex // guards wanted, and serializes the calls of bgp.Announce
-	wanted []netip.Addr
+	mu     sync.Mutex   // guards wanted, and serializes the calls of bgp.Announce
+	wanted []netip.Addr // the addresses that the speaker has asked to announce
 }
 
 // openRouters sets up BGP.
@@ -53,10 +53,11 @@ func (p *Process) openRouters() {
 	p.routers = r
 }
 
+// configuredVIPs converts the VIPs in headgate.yaml into the speaker's type.
 func configuredVIPs(c config.Config) (vips []speaker.VIP) {
 	plan := c.BGPPlan()
 	for _, g := range c.VIP.All() {
-		// An Independent VIP works without nginx and the cluster, so their health does not affect who owns it.
+		// The VIP of the Kubernetes API is Independent: it works without nginx and the cluster, so their health does not affect its owner.
 		v := speaker.VIP{
 			Name: g.Name, Priority: uint8(g.Priority), NoPreempt: g.NoPreempt,
 			PreemptDelay: time.Duration(g.PreemptDelay), Mode: modeOf(g.Mode(plan)), Independent: c.VIP.IsControlPlane(g),
@@ -108,7 +109,8 @@ func (r *routers) Announce(addresses []netip.Addr) {
 
 // announceLocked passes the wanted addresses to the BGP sessions. The caller must hold r.mu.
 //
-// An isolated host still announces the addresses for which it answers ARP, because no other host has connections to them.
+// While the host is isolated, it holds back the addresses that other hosts may have served in the meantime (see run). It still announces
+// the addresses for which it also answers ARP, because no other host has connections to those.
 func (r *routers) announceLocked() {
 	addresses := r.wanted
 	if r.isolated.Load() {
@@ -137,27 +139,29 @@ func (r *routers) Path(a netip.Addr) speaker.Path {
 	withARP := plan.UsesARPAndBGP(a) // The address is announced by both ARP and BGP.
 	hosts := plan.Hosts(a)           // the hosts that may announce it; nil means all
 	reach := r.bgp.Reachability(a)
-	bfdFailed := reach == bgp.Doubtful // on all sessions for the address
+	bfdFailed := reach == bgp.Doubtful // BFD, the fast liveness check, has failed on all sessions for the address.
 	onlyARPWorks := withARP && reach == bgp.Unreachable && len(plan.Peers) > 0
 	loopbackErrors := *r.loopback.failures.Load()
 	return speaker.Path{
 		WithARP:    withARP,
-		Impeded:    bfdFailed || onlyARPWorks, // Other hosts are then preferred.
-		Refusal:    loopbackErrors[a],         // "" if the address could be added
+		Impeded:    bfdFailed || onlyARPWorks, // If this is set, other hosts are preferred.
+		Refusal:    loopbackErrors[a],         // why the address is not on the loopback interface; "" if it is
 		Excluded:   hosts != nil && !slices.Contains(hosts, r.host),
 		Connected:  reach != bgp.Unreachable && !r.startingUp.Load() && !r.isolated.Load(),
 		KernelOnly: (*r.kernelOnly.Load())[a],
 	}
 }
 
-// setServices records the BGP service addresses whose ports are all forwarded by the kernel, and so need no local process.
+// setServices updates r.kernelOnly. A Service address that BGP announces is kernel-only if the kernel forwards all its ports, so that it
+// needs no local process such as nginx.
 func (r *routers) setServices(state *serviceState) {
 	kernelOnly := map[netip.Addr]bool{}
 	for key, s := range state.services {
 		address := key.Address.Addr()
 		if !state.modes[address].BGP() || slices.Contains(state.network.VIPs, address) {
-			continue
+			continue // The address is announced by ARP, or is one of the configured VIPs.
 		}
+		// Each service is one port. The address stays kernel-only until one of its ports is Local, which means served by a process.
 		otherPortsAreKernelOnly, hasOtherPorts := kernelOnly[address]
 		needsLocalProcess := s.Local || (hasOtherPorts && !otherPortsAreKernelOnly)
 		kernelOnly[address] = !needsLocalProcess
@@ -178,7 +182,7 @@ func (r *routers) run(ctx context.Context) error {
 	for {
 		var nextCheck <-chan time.Time
 		if r.isolated.Load() && !establishedAt.IsZero() {
-			nextCheck = time.After(joinPollInterval)
+			nextCheck = time.After(joinPollInterval) // BGP is back, so poll until the host has rejoined its group.
 		}
 		select {
 		case <-ctx.Done():

@@ -19,8 +19,8 @@ func (p *Process) bgpStatus(now time.Time) bgpconfig.Status {
 	}
 	s := p.bgp.Status()
 	for i := range s.Sessions {
-		// Recompute the time from the monotonic clock, so that it stays consistent with now after the wall clock has been adjusted.
-		// Sub uses the monotonic readings of both times, and Add applies the result to the current wall clock.
+		// Recompute Since as now minus the session's age, so that the two stay consistent after the wall clock has been adjusted. Sub measures
+		// the age with the monotonic clock, and Add applies it to the current wall clock.
 		offsetFromNow := s.Sessions[i].Since.Sub(now)
 		s.Sessions[i].Since = now.Add(offsetFromNow)
 	}
@@ -37,12 +37,12 @@ func (p *Process) serveBGP(w http.ResponseWriter, _ *http.Request) {
 	}
 	if p.bgp != nil {
 		response.Routes = append(response.Routes, p.bgp.Routes()...)
-		// Report whether some addresses are announced both ways: the host that owns them by ARP also advertises them by BGP.
+		// Report whether some addresses are announced both ways, which means that the host that answers ARP for them also announces them by BGP.
 		response.AddsToARP = slices.ContainsFunc(p.routers.plan.Load().Advertisements, func(ad bgpconfig.Advertisement) bool {
 			return ad.AnnouncedBy == bgpconfig.ARPOwner
 		})
 	}
-	p.throttle.yield() // This process has real-time priority, so it pauses for others before longer work.
+	p.throttle.yield() // This process may have real-time priority, so it lets other processes run before it does more work.
 	socket.WriteJSON(w, http.StatusOK, response)
 }
 
@@ -77,6 +77,7 @@ func keysForRestart(running, next config.Config) (keys []string) {
 			keys = append(keys, k.Name)
 		}
 	}
+	// BGP settings normally need no restart. The exception is a change that would switch a configured address to another mode.
 	if running.CheckAnnouncementModes(next) != nil && !slices.Contains(keys, "bgp.advertisements") {
 		keys = append(keys, "bgp.advertisements")
 	}

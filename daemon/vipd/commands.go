@@ -97,7 +97,7 @@ func (p *Process) release(ctx context.Context, args vipclient.Order) (string, er
 	return fmt.Sprintf("%s is released; it is at %s", args.VIP, strings.Join(v.ServingHosts(), ", ")), nil
 }
 
-// drain moves all VIPs to other hosts. A marker file keeps the host drained across restarts.
+// drain moves all VIPs to other hosts. A marker file (p.paths.Drained) keeps the host drained across restarts.
 func (p *Process) drain(ctx context.Context, _ vipclient.Order) (string, error) {
 	statusBeforeDrain := p.groupStatus()
 	if err := os.WriteFile(p.paths.Drained, nil, 0o640); err != nil {
@@ -114,7 +114,7 @@ func (p *Process) drain(ctx context.Context, _ vipclient.Order) (string, error) 
 	if err := p.bgp.Flush(ctx); err != nil {
 		return "", fmt.Errorf("drained, but a router may still send traffic here: %w", err)
 	}
-	// If a hosting provider moves the addresses by an API call (vip.hook), wait for that too.
+	// If a hosting provider moves the addresses by an API call (vip.hook), wait for that too. notes is appended to the message.
 	notes, err := p.floating.finishDrain(ctx, statusBeforeDrain)
 	if err != nil {
 		return "", err
@@ -137,13 +137,13 @@ func isDrained(s vipclient.Status) bool {
 		if hasLeftThisHost(s, v) {
 			continue
 		}
-		// With ARP, a host gives its addresses a long lifetime in the kernel only if no other host could take over.
-		// With BGP, IsLastServer reports the lack of a successor for each VIP.
+		// The VIP is still here. Find out whether any other host could take it. With ARP, HasLongLifetime tells that: a host gives its addresses
+		// a long lifetime in the kernel only if no other host could take over. With BGP, IsLastServer tells it for each VIP.
 		hasNoSuccessor := s.HasLongLifetime
 		if v.Mode.BGP() {
 			hasNoSuccessor = v.Owner == s.Host && v.IsLastServer
 		}
-		// A VIP that is still here delays the drain, unless the drain has taken effect and no host can take the VIP.
+		// The VIP may stay only if the speaker has entered the draining state, and no other host can take the VIP.
 		mayStay := s.Draining && hasNoSuccessor
 		if !mayStay {
 			return false
@@ -163,6 +163,7 @@ func ownedVIPs(s vipclient.Status) []string {
 	return names
 }
 
+// undrain ends a drain, so that this host can own VIPs again.
 func (p *Process) undrain(ctx context.Context, _ vipclient.Order) (string, error) {
 	if err := statefile.Remove(p.paths.Drained); err != nil {
 		return "", fmt.Errorf("note that the host is not drained: %w", err)

@@ -23,18 +23,19 @@ const (
 	maxDeliveries = 24
 )
 
-// serveMessage relays a message from the local daemon to the daemon of another host, over the gossip connection between the two hosts'
-// VIP processes. Process is the VIP process, which manages the virtual IPs. A message travels from daemon A to serveMessage on host A,
-// then to queryHandler on host B, and from there to daemon B.
+// serveMessage relays a message from the local daemon to the daemon of another host. Daemons have no connection to each other, so the
+// message uses the gossip connection between the two VIP processes. It travels from daemon A to serveMessage on host A, then to
+// queryHandler on host B, and from there to daemon B.
 func (p *Process) serveMessage(w http.ResponseWriter, r *http.Request) {
 	var message vipclient.Message
 	// The limit leaves room for the JSON encoding of the payload.
 	err := json.NewDecoder(io.LimitReader(r.Body, 2*gossip.MaxQueryBytes)).Decode(&message)
+	// p.gossip is nil on a single host. ForDaemon is false for the topics that the VIP processes keep to themselves (see queryHandler).
 	if err != nil || p.gossip == nil || !message.Topic.ForDaemon() {
 		http.Error(w, "there is no such host or topic", http.StatusBadRequest)
 		return
 	}
-	p.throttle.yield() // This process has real-time priority, so it pauses for others before longer work.
+	p.throttle.yield() // This process may have real-time priority, so it lets other processes run before it does more work.
 	var response vipclient.RelayResponse
 	response.Answer, err = p.gossip.Query(r.Context(), message.Host, message.Topic, message.Text)
 	if err != nil {
@@ -43,8 +44,8 @@ func (p *Process) serveMessage(w http.ResponseWriter, r *http.Request) {
 	socket.WriteJSON(w, http.StatusOK, response)
 }
 
-// queryHandler returns the handler for queries from other hosts. It passes any topic that it does not handle itself to the local daemon.
-// Its error messages are displayed on the other host, so they say "its daemon" and "there".
+// queryHandler returns the handler for queries from other hosts. The handler passes any topic that the VIP process does not handle itself
+// to the local daemon. Errors are displayed on the host that has asked, so their messages call this host "it" and "there".
 func (p *Process) queryHandler(ctx context.Context) gossip.QueryHandler {
 	deliveries := make(chan struct{}, maxDeliveries) // a semaphore
 	return func(topic gossip.Topic, request []byte) ([]byte, error) {

@@ -22,9 +22,10 @@ import (
 	"headgate/vip/speaker"
 )
 
-// drainer keeps TCP connections alive when a virtual IP (VIP) is moved to another host on purpose. It uses vip/drain.
-// The old owner keeps the address on its loopback interface, and the new owner forwards packets for which it has no socket.
-// Both steps happen before the address moves. If only the old owner's VIP process has crashed, its nginx gets crashGrace to finish.
+// drainer keeps TCP connections alive when a virtual IP (VIP) is moved to another host on purpose. It uses vip/drain. Two things are set up
+// before the address moves: the old owner keeps the address on its loopback interface, and the new owner forwards the packets for which it
+// has no socket to the old owner. The drainer also helps if the old owner's VIP process has crashed while its nginx still runs. That nginx
+// then gets a short time (crashGrace) to finish its requests.
 //
 // After moves from A to B to C, all three hosts may have connections. They form a ring, in which each host forwards to the next, until
 // the packet finds its socket. If no ring is possible, they form a chain of previous owners: C forwards to B, and B to A.
@@ -34,7 +35,7 @@ import (
 type drainer struct {
 	yieldCPU          func()         // called between kernel updates
 	kernel            *drain.Drainer // programs the kernel; nil if draining is off
-	keepDuration      time.Duration  // how long connections are kept after a move
+	keepDuration      time.Duration  // how long connections are kept after a move (vip.keepFlows)
 	log               *slog.Logger
 	configured        drainableVIPs                 // the VIPs from headgate.yaml
 	current           atomic.Pointer[drainableVIPs] // configured, plus the addresses of Services
@@ -47,7 +48,7 @@ type drainer struct {
 	// These maps are keyed by VIP name. Only the speaker's goroutine uses them.
 	ringMembers map[string][]speaker.Holder // the other hosts of the ring; nil if there is no ring
 	nextHops    map[string]nextHop
-	takeoverIDs map[string]uint32 // a random ID for the latest handover to this host; tells new connections from old ones
+	takeoverIDs map[string]uint32 // a random ID for the latest handover to this host, which tells new connections from old ones
 
 	mu    sync.Mutex      // guards owned
 	owned map[string]bool // whether this host owns each VIP
@@ -59,7 +60,7 @@ type drainer struct {
 // drainFamily is an IP family. The kernel may support draining for only one of the two.
 type drainFamily struct{ ipv6 bool }
 
-// nextHop is where packets without a local connection are forwarded.
+// nextHop is the host to which this host forwards the packets that belong to none of its own connections.
 type nextHop struct {
 	to        election.Host
 	ring      drain.Ring
@@ -71,15 +72,15 @@ type forwardUpdate struct {
 	vip      string
 	targets  []netip.Addr // the addresses of the next host
 	ring     drain.Ring
-	until    time.Time
-	sequence int
+	until    time.Time // when the forwarding ends
+	sequence int       // is compared with lastSequence, to detect that the update has been superseded
 }
 
 // maxQueued is the capacity of the update queue. If it is full, the speaker's goroutine applies the update itself.
 const maxQueued = 16
 
-// crashGrace is how long packets are forwarded to a host whose VIP process has crashed. That host keeps the address for as long.
-// It is short, because nginx may have died there too.
+// crashGrace is how long packets are forwarded to a host whose VIP process has crashed. That host keeps the address for the same time. The
+// time is short, because nginx may have died there too.
 const crashGrace = 2 * time.Second
 
 // errNoAddress means that there is no address at which to reach the old owner.
@@ -100,7 +101,7 @@ func newDrainer(c config.Config, host, stateFile string, log *slog.Logger, yield
 		ringMembers:       map[string][]speaker.Holder{},
 		nextHops:          map[string]nextHop{},
 		takeoverIDs:       map[string]uint32{},
-		addressesOf:       func(string) []netip.Addr { return nil },
+		addressesOf:       func(string) []netip.Addr { return nil }, // is replaced once the other hosts can be discovered
 		yieldCPU:          yieldCPU,
 	}
 	// OnLinkVIPs selects the VIPs that are announced by ARP or NDP, and not by BGP.
@@ -133,6 +134,7 @@ func newDrainer(c config.Config, host, stateFile string, log *slog.Logger, yield
 // checkKernelSupport records, for each IP family in use, whether the kernel supports draining.
 func (d *drainer) checkKernelSupport() {
 	for _, ipv6 := range []bool{false, true} {
+		// Test the support with the first address of the family, if there is one.
 		i := slices.IndexFunc(d.configured.allAddresses, func(a netip.Addr) bool { return a.Is6() == ipv6 })
 		if i < 0 {
 			continue
@@ -150,8 +152,8 @@ func (d *drainer) ownAddresses() []netip.Addr {
 		return nil
 	}
 	var list []netip.Addr
-	for _, name := range distinctValues(d.current.Load().interfaceByVIP) {
-		v4, v6, err := d.kernel.LocalAddresses(name, d.current.Load().allAddresses)
+	for _, iface := range distinctValues(d.current.Load().interfaceByVIP) {
+		v4, v6, err := d.kernel.LocalAddresses(iface, d.current.Load().allAddresses)
 		if err != nil {
 			continue // A missing interface has no VIPs either.
 		}
@@ -175,7 +177,9 @@ func distinctValues(names map[string]string) []string {
 
 // onTransition updates draining when this host gains or loses a VIP. It runs in the speaker's goroutine, because the kernel must be
 // ready before the addresses are announced or removed.
-// transition.From and To are this host's states, where Active means that it owns the VIP. Member is the previous or the next owner.
+//
+// transition.From and transition.To are this host's states, where Active means that it owns the VIP. transition.Member is the other host:
+// the previous owner or the next one. The reason HandedOver marks a planned move, in either direction.
 func (d *drainer) onTransition(transition speaker.Transition) {
 	now := time.Now()
 	d.mu.Lock()
@@ -248,7 +252,7 @@ func (d *drainer) setRingMembers(vip string, otherHosts []speaker.Holder) {
 	}
 }
 
-// hasRing reports whether the hosts of a VIP form a ring.
+// hasRing reports whether the hosts of a VIP form a ring. A ring has at most drain.MaxHosts hosts, including this one.
 func (d *drainer) hasRing(vip string) bool {
 	return d.ringMembers[vip] != nil && len(d.ringMembers[vip]) < drain.MaxHosts
 }
@@ -261,7 +265,7 @@ func (d *drainer) ownsOrDrains(vip string) bool {
 	if len(all) == 0 {
 		return false
 	}
-	return d.owned[vip] || d.kernel.KeptUntil(all[0]).After(time.Now())
+	return d.owned[vip] || d.kernel.KeptUntil(all[0]).After(time.Now()) // The addresses of a VIP move together, so one stands for all.
 }
 
 func (d *drainer) owns(vip string) bool {
@@ -270,8 +274,9 @@ func (d *drainer) owns(vip string) bool {
 	return d.owned[vip]
 }
 
-// forwardToNextInRing makes the kernel forward to the next host in the ring. If no other host is left, it keeps forwarding to the last
-// one briefly, in case that host returns. After that, packets of unknown connections get a reset.
+// forwardToNextInRing makes the kernel forward to the next host in the ring. If no other host is left, the kernel keeps forwarding to the
+// former next hop for a short time, in case that host returns. After that, packets of unknown connections get a reset. apply is either
+// applyNow or applyAsync.
 func (d *drainer) forwardToNextInRing(vip string, apply func(forwardUpdate)) {
 	otherHosts := d.ringMembers[vip]
 	if next := speaker.NextInRing(d.host, otherHosts); next != "" {
@@ -316,7 +321,8 @@ func (d *drainer) forwardToCrashedOwner(update forwardUpdate) {
 	d.applyNow(update)
 }
 
-// applyAsync queues an update for run, so that it delays neither clients nor other hosts.
+// applyAsync queues an update for the goroutine of run, so that the update delays neither clients nor other hosts. If the queue is full, it
+// applies the update at once.
 func (d *drainer) applyAsync(update forwardUpdate) {
 	update.sequence = d.nextSequence(update.vip)
 	select {
@@ -339,8 +345,8 @@ func (d *drainer) nextSequence(vip string) int {
 	return d.lastSequence[vip]
 }
 
-// forward makes the kernel forward a VIP's packets to a host. It skips an update that has just been made, because a VIP can consist of
-// a thousand addresses.
+// forward makes the kernel forward a VIP's packets to a host. If the same update has just been made, it is not repeated. Updates can be
+// expensive, because a VIP can consist of a thousand addresses.
 func (d *drainer) forward(vip string, to election.Host, ring drain.Ring, apply func(forwardUpdate)) {
 	const recent = time.Second
 	next := nextHop{to: to, ring: ring, updatedAt: time.Now()}
@@ -436,7 +442,8 @@ func (d *drainer) status() []vipclient.Flow {
 		}
 	}
 	for _, f := range d.kernel.Status() {
-		// In a ring, a host can have both roles at once. Show only "forwarding" for the owner, and only the other role for a former owner.
+		// In a ring, a host has both roles at once: it forwards packets (Forwarding), and keeps its own connections (Keeping). Show only
+		// Forwarding if this host owns the VIP, and only Keeping if it does not.
 		isForwarding := f.Role == drain.Forwarding
 		if owned[f.VIP] != isForwarding {
 			continue
@@ -474,7 +481,8 @@ func (d *drainer) drainDuration() time.Duration {
 	return d.keepDuration
 }
 
-// drainAfterCrash lets nginx finish its current requests after the VIP process has died. It must run before the addresses are removed.
+// drainAfterCrash lets nginx finish its current requests after the VIP process has died, by keeping this host's VIPs on the loopback
+// interface for crashGrace. It must run before the addresses are removed from their interfaces.
 func drainAfterCrash(c config.Config, log *slog.Logger) error {
 	paths := vipclient.PathsOf(c)
 	if c.VIP.KeepFlows == 0 || len(c.Gossip.Peers) == 0 {

@@ -11,8 +11,8 @@ import (
 	"headgate/vip/speaker"
 )
 
-// drainableVIPs lists the virtual IPs (VIPs) whose open connections the drainer keeps alive when they move to another host.
-// To drain an address, the old owner keeps it on its loopback interface, and the new owner forwards the packets of old connections there.
+// drainableVIPs lists the virtual IPs (VIPs) whose open connections the drainer keeps alive when they move to another host. To drain an
+// address, the old owner keeps it on its loopback interface, and the new owner forwards the packets of old connections to the old owner.
 // The list is immutable once it has been stored in drainer.current.
 type drainableVIPs struct {
 	addressesByVIP map[string][]netip.Addr // addresses by VIP name
@@ -20,8 +20,8 @@ type drainableVIPs struct {
 	allAddresses   []netip.Addr            // the addresses of all VIPs, including those that are not drained
 }
 
-// setGroups rebuilds the list from the VIPs in headgate.yaml and the given groups. A group is a VIP made of Service addresses.
-// A Service address is only drained if it is announced by ARP, and a local process such as nginx accepts TCP connections on it.
+// setGroups rebuilds the list from the VIPs in headgate.yaml (d.configured) and the given groups. A group is a VIP made of Service
+// addresses. A Service address is only drained if it is announced by ARP, and a local process such as nginx accepts TCP connections on it.
 func (d *drainer) setGroups(groups []speaker.VIP, services map[forward.Key]*forward.Service) {
 	hasLocalTCPService := map[netip.Addr]bool{}
 	for key, s := range services {

@@ -10,9 +10,9 @@ import (
 	"headgate/internal/wakeup"
 )
 
-// ErrStartOver is returned by Run if the process was started without virtual IPs, and the configuration now has some.
-// The caller must then create a new Process. That does not disturb traffic: there are no addresses to hand over, and the IP routes and
-// forwarding rules stay in the kernel.
+// ErrStartOver is returned by Run if the process was started without virtual IPs, and the configuration has gained some since. The caller
+// must then create a new Process. That does not disturb traffic: there are no addresses to hand over, and the IP routes and forwarding
+// rules stay in the kernel.
 var ErrStartOver = errors.New("the configuration has addresses to share now")
 
 // serveStartOver handles the request that the daemon sends when the first address pool has been configured. It rereads the

@@ -16,7 +16,8 @@ import (
 	"headgate/vip/speaker"
 )
 
-// hookCapability appears in the gossip metadata of a host that has a vip.hook. Other hosts are not asked for the state of their hook.
+// hookCapability appears in the gossip metadata of a host that has a vip.hook. A host without this flag is never asked for the state of its
+// hook.
 const hookCapability = "hook"
 
 // acceptDuration is how long a former owner keeps accepting a VIP's traffic. The period is renewed while the new owner's hook is pending.
@@ -41,7 +42,7 @@ func (p *Process) openFloatingIPs() {
 	if len(p.config.VIP.Hook) == 0 {
 		return
 	}
-	// The hook applies to the configured VIPs that are announced by ARP (OnLinkVIPs). The connection drainer already has that list.
+	// The hook applies to the configured VIPs that do not use BGP (OnLinkVIPs). p.drainer already has the addresses of exactly those.
 	f := &floatingIPs{process: p, addresses: p.drainer.configured.addressesByVIP, hookTimeout: time.Duration(p.config.VIP.HookTimeout)}
 	var names []string
 	for _, g := range p.config.OnLinkVIPs().All() {
@@ -127,10 +128,10 @@ func (p *Process) handleFloatingQuery() ([]byte, error) {
 
 // Accept implements floating.Group. It keeps the VIP on the loopback interface, because the provider may still route it to this host.
 func (f *floatingIPs) Accept(vip string) {
-	// The code that keeps connections alive after a move can already put an address there. It is nil if that feature is off.
-	// Accept is called repeatedly, so renew the deadline only when half of the period has passed.
+	// The drainer, which keeps connections alive after a move, has the code for that. Its field kernel is nil if draining is off.
 	kernelDrainer := f.process.drainer.kernel
 	addresses := f.addresses[vip]
+	// Accept is called repeatedly, so renew the deadline only when half of the period has passed.
 	if kernelDrainer == nil || time.Until(kernelDrainer.KeptUntil(addresses[0])) > acceptDuration/2 {
 		return
 	}

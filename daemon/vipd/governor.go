@@ -16,13 +16,15 @@ import (
 )
 
 const (
-	// cpuBurst is the amount of CPU time after which the governor checks the process. The kernel tests it once per scheduler tick.
+	// cpuBurst is the amount of CPU time after which the governor checks the process. The kernel tests whether that amount is reached only
+	// once per scheduler tick.
 	cpuBurst = 2 * time.Millisecond
 	// demotionTime is how long a busy process runs at normal priority. It also bounds the delay that this causes for heartbeats.
 	demotionTime = 8 * time.Millisecond
 )
 
-// schedulingMu keeps the governor from restoring real-time priority to a thread that has dropped it in order to start a program.
+// schedulingMu is held by the governor from the demotion of the threads until it has restored their priority. A thread that gives up its
+// real-time priority in order to start a program takes the lock first. Otherwise the governor could make that thread real-time again.
 var schedulingMu sync.Mutex //nolint:gochecknoglobals // the threads of a process are global
 
 // runGovernor keeps this real-time process from starving other processes, such as nginx. The process needs real-time priority to send
@@ -49,6 +51,7 @@ func runGovernor(ctx context.Context) error {
 		return err
 	case <-ctx.Done():
 	}
+	// ctx has ended, but the governor may be asleep on the CPU clock, which an idle process does not advance. Wake it until it has ended.
 	governorThread := <-thread
 	for len(ended) == 0 { // until the goroutine has put its result into the channel's buffer
 		_ = unix.Tgkill(os.Getpid(), governorThread, unix.SIGWINCH) // Interrupt the governor's sleep. Go ignores this signal.
@@ -79,7 +82,7 @@ func becomeGovernor() (*unix.SchedAttr, error) {
 	if err := unix.SchedSetAttr(callingThread, higher, noFlags); err != nil {
 		return nil, fmt.Errorf("raise the priority of a thread: %w", err)
 	}
-	// Block Go's preemption signal. Once preempted, the governor would depend on demoted threads to run again.
+	// Block SIGURG, with which Go preempts goroutines. Once preempted, the governor would depend on demoted threads to run again.
 	var preemption unix.Sigset_t
 	preemption.Val[0] = 1 << (unix.SIGURG - 1) // In a signal set, bit n-1 stands for signal n.
 	if err := unix.PthreadSigmask(unix.SIG_BLOCK, &preemption, nil); err != nil {
@@ -90,7 +93,7 @@ func becomeGovernor() (*unix.SchedAttr, error) {
 
 // awaitBurst sleeps until the process has used another cpuBurst, and reports whether it used more than half a core meanwhile.
 func awaitBurst() bool {
-	begin, usedBefore := processClock() // the elapsed time, and the CPU time of the process
+	begin, usedBefore := processClock() // the monotonic time, and the CPU time of the process
 	t := unix.NsecToTimespec(int64(cpuBurst))
 	err := unix.ClockNanosleep(unix.CLOCK_PROCESS_CPUTIME_ID, 0, &t, nil)
 	if err != nil {
@@ -101,7 +104,8 @@ func awaitBurst() bool {
 	return 2*cpuTime > elapsed
 }
 
-// demote runs all real-time threads at normal priority for demotionTime.
+// demote runs the threads that have the scheduling attributes realtime at normal priority for demotionTime. That spares the governor
+// itself, whose priority is higher.
 func demote(realtime *unix.SchedAttr) {
 	schedulingMu.Lock()
 	defer schedulingMu.Unlock()
@@ -129,6 +133,8 @@ func demoteFor(threads []int, low, realtime *unix.SchedAttr, pause *unix.Timespe
 	setScheduling(threads, realtime)
 }
 
+// setScheduling gives the threads the scheduling attributes attr.
+//
 //go:nosplit
 //go:norace
 func setScheduling(threads []int, attr *unix.SchedAttr) {

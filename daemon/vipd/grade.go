@@ -25,12 +25,14 @@ const (
 // grader long-polls the daemon for this host's health level ("grade"). It passes the grade to the speaker, the state machine that
 // moves virtual IPs to the healthiest host.
 //
-// A GradeReport has an Assessment, which is the grade with the facts that lower it. With(fact, detail) returns a copy that has one more
-// fact, such as grade.NoDaemon. The report's field Serves summarizes the routes in nginx, so that hosts can compare them.
+// The daemon responds with a GradeReport. Its field Assessment is the grade, together with the facts that lower it. Assessment.With(fact,
+// detail) returns a copy that has one more fact, such as grade.NoDaemon. The report's field Serves summarizes the routes in nginx, so that
+// hosts can compare them.
 type grader struct {
-	// await returns the daemon's report once it differs from known, or after a timeout. set passes a report to the speaker.
+	// await returns the daemon's report as soon as it differs from the argument known, or else after a timeout.
 	await func(ctx context.Context, known admin.GradeReport) (admin.GradeReport, error)
-	set   func(ctx context.Context, r admin.GradeReport)
+	// set passes a report to the speaker.
+	set func(ctx context.Context, r admin.GradeReport)
 
 	mu           sync.Mutex        // guards the fields below, and serializes the calls of set
 	report       admin.GradeReport // the report that is currently in effect
@@ -53,8 +55,9 @@ func (p *Process) newGrader() *grader {
 	}
 }
 
-// setNetwork records why most nodes are unreachable. This fact arrives separately from the reports, with the IP routes to pods that the
-// daemon sends. A daemon of an older release sends no other health information.
+// setNetwork records why most Kubernetes nodes are unreachable, or clears that fault with "". The fault is not part of the daemon's
+// reports: the daemon sends it together with the IP routes to pods. It is the only health information that a daemon of an older release
+// sends.
 func (g *grader) setNetwork(ctx context.Context, why string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -83,7 +86,7 @@ func (g *grader) publish(ctx context.Context) {
 // run polls the daemon until ctx ends.
 func (g *grader) run(ctx context.Context) error {
 	var history daemonHistory
-	history.absentSince = time.Now()
+	history.absentSince = time.Now() // The daemon counts as absent until it first responds.
 	for ctx.Err() == nil {
 		requestedAt := time.Now()
 		known := history.last
@@ -101,7 +104,7 @@ func (g *grader) run(ctx context.Context) error {
 			if report.Equal(known) && now.Sub(requestedAt) < slowRetry {
 				pause = slowRetry
 			}
-		default:
+		default: // The request has failed.
 			graceIsOver := history.recordFailure(requestedAt, now)
 			if !graceIsOver {
 				pause = quickRetry
@@ -133,16 +136,16 @@ type daemonHistory struct {
 	absentSince time.Time         // zero while the daemon responds
 }
 
-// recordResponse returns the report to use. While a restarted daemon is still starting, and can read its cluster, that is the report
-// from before the restart, for up to restartGrace.
+// recordResponse records the daemon's report, and returns the report to use. That is normally the same one. But a restarted daemon reports
+// a low grade until its first sync. If it can read its cluster, the report from before the restart is used instead, for up to restartGrace.
 func (h *daemonHistory) recordResponse(now time.Time, r admin.GradeReport) admin.GradeReport {
 	h.last = r
 	h.absentSince = time.Time{}
 	switch {
-	case !r.Assessment.Has(grade.Starting):
+	case !r.Assessment.Has(grade.Starting): // The daemon has completed a sync.
 		h.synced = r
 		h.syncedAt = now
-	// grade.SourceUnreadable means that the cluster cannot be read.
+	// The daemon is still starting. grade.SourceUnreadable would mean that it cannot read the cluster.
 	case !r.Assessment.Has(grade.SourceUnreadable) && !h.syncedAt.IsZero() && now.Sub(h.syncedAt) < restartGrace:
 		kept := h.synced
 		kept.Serves.Flags &^= servedstate.Changing // nginx's routes do not change until the first sync.
@@ -163,6 +166,6 @@ func (h *daemonHistory) recordFailure(requestedAt, now time.Time) bool {
 	if now.Sub(h.absentSince) < daemonGrace {
 		return false
 	}
-	h.syncedAt = time.Time{}
+	h.syncedAt = time.Time{} // This is more than a restart, so do not fall back to the last synced report later.
 	return true
 }

@@ -22,8 +22,9 @@ import (
 // daemonTimeout limits a request to the local daemon. It is shorter than the timeout of the remote host that is waiting for the result.
 const daemonTimeout = time.Second
 
-// serveHolder relays a request from the local daemon to the daemon of the host that currently holds a virtual IP (VIP).
-// The daemon uses it to check that the holder serves a Gateway. If this host is the holder, the response only contains its name.
+// serveHolder relays a request from the local daemon to the daemon of the holder, the host that currently owns a virtual IP (VIP). The
+// local daemon uses it to check that the holder serves a Gateway. If this host is the holder, nothing is relayed, and the response only
+// contains this host's name.
 func (p *Process) serveHolder(w http.ResponseWriter, r *http.Request) {
 	var request vipclient.HolderRequest
 	if err := json.NewDecoder(io.LimitReader(r.Body, maxCommandBytes)).Decode(&request); err != nil {
@@ -45,13 +46,13 @@ func (p *Process) serveHolder(w http.ResponseWriter, r *http.Request) {
 	socket.WriteJSON(w, http.StatusOK, response)
 }
 
-// holderOf returns the name of the host that owns the VIP, or "". It only returns this host if the address really works here: it is
-// active, no other device uses it, and it has a BGP session if it needs one.
+// holderOf returns the name of the host that owns the VIP, or "". If this host is the owner, its name is returned only if the address
+// really works here: the address is active, no other device uses it, and it has a BGP session if it needs one.
 func (p *Process) holderOf(vip netip.Addr) string {
 	if p.speaker == nil { // The speaker announces the VIPs to the network, and knows the owner of each.
 		return ""
 	}
-	p.throttle.yield() // This process has real-time priority, so it pauses for others before longer work.
+	p.throttle.yield() // This process may have real-time priority, so it lets other processes run before it does more work.
 	address := vip.String()
 	vipStatus := findVIP(vipclient.Status{Status: p.speaker.Status()}, address)
 	if vipStatus == nil {
@@ -65,7 +66,8 @@ func (p *Process) holderOf(vip netip.Addr) string {
 	return string(vipStatus.Owner)
 }
 
-// handleHolderQuery is the remote side of serveHolder. It passes the request to the local daemon, if this host holds the VIP.
+// handleHolderQuery is the remote side of serveHolder. If this host holds the VIP, it asks the local daemon whether the Gateway is served.
+// Errors are displayed on the host that has asked, so their messages say "that host" and "there".
 func (p *Process) handleHolderQuery(ctx context.Context, text []byte) ([]byte, error) {
 	var request vipclient.HolderRequest
 	err := json.Unmarshal(text, &request)

@@ -29,7 +29,8 @@ type hooks struct {
 
 const (
 	// maxWaiting is the capacity of the queue. If a slow program fills it, new changes are dropped with a warning.
-	maxWaiting    = 256
+	maxWaiting = 256
+	// notifyTimeout limits one run of the program.
 	notifyTimeout = 30 * time.Second
 	// stopGrace is well below the TimeoutStopSec= of headgate-vip.service: a program that hangs must not make a stop fail.
 	stopGrace = 5 * time.Second
@@ -70,6 +71,7 @@ func hookState(t speaker.Transition) string {
 
 // run processes the queue until ctx ends. It then finishes the remaining calls, for at most h.grace.
 func (h *hooks) run(ctx context.Context) error {
+	// The calls use their own context, which ends h.grace later than ctx.
 	callCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 	stop := context.AfterFunc(ctx, func() {
@@ -97,6 +99,7 @@ func (h *hooks) run(ctx context.Context) error {
 	}
 }
 
+// call runs the program for one state change, and logs a failure.
 func (h *hooks) call(ctx context.Context, t speaker.Transition) {
 	if ctx.Err() != nil {
 		h.log.Warn("vip.notify did not end before the process stopped: a change is not reported", "vip", t.VIP, "state", hookState(t))
@@ -134,9 +137,10 @@ func runProgram(ctx context.Context, argv []string) (outputTail, error) {
 	return output, err
 }
 
+// startWithNormalPriority takes the real-time priority from the calling thread, and starts the command from that thread.
 func startWithNormalPriority(cmd *exec.Cmd) error {
-	// This process has a "governor" that switches its threads between real-time and normal priority. The lock keeps the governor from
-	// making this thread real-time again.
+	// Another thread of this process, the governor, briefly demotes the real-time threads and then restores them. The lock keeps this change
+	// out of that interval, because the governor would otherwise make this thread real-time again.
 	const thisThread = 0
 	schedulingMu.Lock()
 	err := unix.SchedSetAttr(thisThread, &unix.SchedAttr{Size: unix.SizeofSchedAttr, Policy: unix.SCHED_NORMAL}, 0)

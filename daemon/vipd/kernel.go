@@ -16,8 +16,9 @@ import (
 	"headgate/vip/speaker"
 )
 
-// kernel implements speaker.Kernel: it adds virtual IPs (VIPs) to the host's network interfaces, and removes them.
-// While no other host could take over, it also maintains a marker file that tells Cleanup to leave the addresses in place.
+// kernel implements speaker.Kernel: it adds virtual IPs (VIPs) to the host's network interfaces, and removes them. While no other host
+// could take over, it also maintains a marker file. If this process then crashes, the file tells the function Cleanup to leave the
+// addresses in place.
 //
 // Each address has a lifetime in the kernel, and expires unless it is refreshed. The lifetime is normally short, so that a failed host
 // soon stops responding for a VIP that another host takes over. A host without a possible successor uses longLifetime instead.
@@ -27,11 +28,14 @@ type kernel struct {
 	longLifetime       time.Duration // the address lifetime that means that no other host could take over
 	log                *slog.Logger
 	markerExists       bool
+
+	// An IPv4 VIP can depend on the host having an address of its own on the same interface; see prepareInterfaces and unreachableReason.
+	// These fields track that, by the name of the interface.
 	hasIPv4VIPs        map[string]bool             // the interfaces that have IPv4 VIPs
 	slash32VIPs        map[string]netip.Addr       // for each interface with /32 VIPs, one of these VIPs
-	unreachableReasons map[string]string           // the most recently logged reason, by interface
-	unreachableStates  map[string]unreachableState // by interface; tracks the grace period before an interface counts as unreachable
-	recheckTimer       *time.Timer                 // checks the unreachable interfaces again
+	unreachableReasons map[string]string           // the most recently logged reason why the interface's VIPs are unreachable
+	unreachableStates  map[string]unreachableState // tracks the grace period before an interface counts as unreachable
+	recheckTimer       *time.Timer                 // makes the speaker check the unreachable interfaces again
 }
 
 func newKernel(addresses *addr.Set, markerFile string, vips []config.VIPGroup, log *slog.Logger) *kernel {
@@ -46,7 +50,7 @@ func newKernel(addresses *addr.Set, markerFile string, vips []config.VIPGroup, l
 		for _, text := range g.Addresses {
 			p, err := config.ParseVIP(text)
 			if err != nil || p.Addr().Is6() {
-				continue // Only IPv4 is affected. The text was validated when the configuration was loaded.
+				continue // The two maps below concern only IPv4. err is always nil, because the configuration has been validated.
 			}
 			k.hasIPv4VIPs[g.Interface] = true
 			if p.IsSingleIP() {
@@ -113,7 +117,7 @@ func (k *kernel) Held() ([]speaker.Address, error) {
 	return list, nil
 }
 
-// Link implements speaker.Kernel.
+// Link returns the state of a network interface. It implements speaker.Kernel.
 func (k *kernel) Link(name string) (speaker.Link, error) {
 	l, err := k.addresses.Link(name)
 	if err != nil {
@@ -161,9 +165,9 @@ func (k *kernel) unreachableReason(name string, vip netip.Addr) string {
 	return why
 }
 
-// Cleanup removes the VIPs after the VIP process has died, and returns a description of what it did. systemd runs it as ExecStopPost.
-// nginx can still finish its current requests. If no other host could take over, the VIPs stay until they expire or the next process
-// adopts them.
+// Cleanup removes the VIPs after the VIP process has died, and returns a description of what it did. systemd runs it as ExecStopPost. It
+// first arranges for nginx to finish its current requests. If no other host could take over, it leaves the VIPs in place, until they expire
+// or the next process adopts them.
 func Cleanup(c config.Config, log *slog.Logger) (string, error) {
 	paths := vipclient.PathsOf(c)
 	lock, err := lockRuntimeDir(paths)

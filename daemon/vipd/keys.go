@@ -8,7 +8,7 @@ import (
 	"headgate/vip/heartbeat"
 )
 
-// keys holds the shared secrets of the group of gateway hosts, and derives a separate key from them for each purpose.
+// keys holds the secrets that the edge hosts of a group share, and derives a separate key from them for each purpose.
 // It keeps the heartbeat detector's keys up to date when the secrets are rotated.
 type keys struct {
 	mu       sync.Mutex // guards the fields below
@@ -27,6 +27,7 @@ func (k *keys) setSecrets(secrets []gossip.Secret) {
 	k.updateDetectorLocked()
 }
 
+// attachDetector gives the heartbeat detector its keys, and makes setSecrets update them from then on.
 func (k *keys) attachDetector(d *heartbeat.Detector, log *slog.Logger) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -44,7 +45,7 @@ func (k *keys) updateDetectorLocked() {
 	}
 }
 
-// forLabel returns one derived key for each current secret.
+// forLabel returns one derived key for each current secret. label names the purpose of the keys, such as "heartbeat".
 func (k *keys) forLabel(label string) [][]byte {
 	k.mu.Lock()
 	defer k.mu.Unlock()

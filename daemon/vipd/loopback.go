@@ -45,7 +45,8 @@ func newLoopback(stateFile string, lifetime time.Duration, log *slog.Logger, yie
 	return l
 }
 
-// stateFileExists reports whether an earlier process has added such addresses since the last boot. Call it before setAddresses.
+// stateFileExists reports whether an earlier process has put addresses on the loopback interface since the last boot. Call it before
+// setAddresses, which may create the file.
 func (l *loopback) stateFileExists() bool {
 	_, err := os.Stat(l.config.StateFile)
 	return err == nil
@@ -73,6 +74,7 @@ func (l *loopback) applyLocked() {
 	}
 	failures := map[netip.Addr]string{}
 	if held, err := l.addToKernel(); err != nil {
+		// Mark all wanted addresses as failed, and then clear those that the kernel does have.
 		for _, a := range l.wanted {
 			failures[a] = "the kernel does not have its addresses: " + err.Error()
 		}
@@ -92,8 +94,8 @@ func (l *loopback) applyLocked() {
 	l.changed()
 }
 
-// addToKernel adds the wanted addresses. On an error, it also returns the addresses that the kernel does have.
-// It skips IPv4 addresses if the host would answer ARP for them.
+// addToKernel adds the wanted addresses. On an error, it also returns the addresses that the kernel does have. If hideFromARP fails, it
+// skips the IPv4 addresses, because the host would answer ARP for them although it may not be serving them.
 func (l *loopback) addToKernel() (held []addr.Address, err error) {
 	if l.set == nil {
 		l.set, err = addr.New(l.config)

@@ -20,7 +20,7 @@ import (
 	"headgate/vip/speaker"
 )
 
-// members connects the three layers that track the other gateway hosts. Gossip discovers them, the heartbeat detector notices when
+// members connects the three layers that track the other edge hosts. Gossip discovers them, the heartbeat detector notices when
 // they fail, and the speaker moves the virtual IPs (VIPs) accordingly. members also publishes this host's gossip metadata.
 type members struct {
 	gossip            *gossip.Gossip
@@ -66,7 +66,7 @@ const metadataInterval = 10 * time.Second
 
 // publishMetadata publishes this host's metadata if it has changed.
 func (m *members) publishMetadata() {
-	// The flag "policies" says that this release enforces EdgePolicies.
+	// gossip.KnowsPolicies is the flag "policies", which says that this release enforces EdgePolicies.
 	text := metadataPrefix + strconv.Itoa(int(m.heartbeatPort)) + " " + gossip.KnowsPolicies
 	if m.dsrManager != nil {
 		text = strings.TrimSpace(text + " " + m.dsrManager.Metadata())
@@ -93,7 +93,7 @@ func (m *members) publishMetadata() {
 // requestPublish asks run to publish the metadata again. It does not block.
 func (m *members) requestPublish() { wakeup.Send(m.metadataChanged) }
 
-// parseMember parses a host's metadata. Heartbeats use the same IP address as gossip.
+// parseMember parses a host's metadata. Heartbeats use the same IP address as gossip. They use defaultPort if the metadata names no port.
 func parseMember(g gossip.Member, defaultPort uint16) member {
 	m := member{gossipAddress: g.Address, heartbeatAddress: netip.AddrPortFrom(g.Address.Addr(), defaultPort)}
 	text, found := strings.CutPrefix(string(g.Meta), metadataPrefix)
@@ -106,7 +106,7 @@ func parseMember(g gossip.Member, defaultPort uint16) member {
 	}
 	m.lacksHook = !slices.Contains(words, hookCapability)
 	for _, w := range words[1:] {
-		if a, err := netip.ParseAddr(w); err == nil {
+		if a, err := netip.ParseAddr(w); err == nil { // The other words are flags.
 			m.linkAddresses = append(m.linkAddresses, a)
 		}
 	}
@@ -123,7 +123,7 @@ func (m *members) find(host string) member {
 // linkAddressesOf returns the addresses at which a host accepts forwarded connections, or nil if it has reported none.
 func (m *members) linkAddressesOf(host string) []netip.Addr { return m.find(host).linkAddresses }
 
-// gossipIPOf returns a host's gossip IP address, or the zero value for an unknown host.
+// gossipIPOf returns a host's gossip IP address, or the zero value for an unknown host. Heartbeats use the same address.
 func (m *members) gossipIPOf(host string) netip.Addr { return m.find(host).heartbeatAddress.Addr() }
 
 // run keeps the detector's list of hosts in sync with gossip, and forwards the detector's events, until ctx ends.
@@ -135,7 +135,7 @@ func (m *members) run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-m.gossip.Changed():
-			m.dsrManager.Wake()
+			m.dsrManager.Wake() // The manager reads the metadata of the other hosts, which may have changed.
 			wakeup.Send(m.history.changed)
 		case <-m.metadataChanged:
 			m.publishMetadata()

@@ -28,7 +28,8 @@ import (
 // Service addresses fail over in groups, each of which counts as one VIP in the election of an owner. For example, 192.0.2.17 and
 // 192.0.2.25 are both in the group ipv4-1, because their last bytes are equal modulo 8.
 
-// groupsPerFamily and groupName must never change, because hosts of all releases must form the same groups.
+// groupsPerFamily is the number of groups for IPv4, and for IPv6. Neither it nor the names that groupName returns may ever change, because
+// hosts of all releases must form the same groups.
 const groupsPerFamily = 8
 
 // groupName returns the failover group of an address. It depends only on the address and its BGP settings, so that changes to other
@@ -48,7 +49,8 @@ func groupName(a netip.Addr, plan bgpconfig.Plan) string {
 	default: // ARP
 		return vipclient.ServiceGroupPrefix + name
 	}
-	// A host announces either all addresses of a group or none, so each set of allowed hosts needs its own group.
+	// A host announces either all addresses of a group or none. So if only certain hosts may announce the address, add a hash of their names,
+	// which gives each set of hosts its own group.
 	if hosts := plan.Hosts(a); hosts != nil {
 		hostList := strings.Join(hosts, " ")
 		name += fmt.Sprintf("-%08x", crc32.ChecksumIEEE([]byte(hostList)))
@@ -94,7 +96,7 @@ type placement struct {
 	network       *nat.Network                // the input for the kernel's NAT rules
 	bgpPlan       bgpconfig.Plan              // the BGP settings
 	groups        []speaker.VIP               // the failover groups of the service addresses
-	electedGroups int                         // number of groups that do not just follow a configured VIP
+	electedGroups int                         // how many groups elect their own owner, instead of following a configured VIP
 	offLink       []netip.Addr                // addresses outside the host's subnets, and not known to be routed to it
 	vipOf         map[netip.Addr]string       // the name of the VIP or group of each shared address
 	interfaces    map[netip.Addr]string       // the network interface of each shared address
@@ -134,7 +136,8 @@ func newPlacement(c config.Config, plan bgpconfig.Plan, host hostNetwork, addres
 		}
 	}
 	if plane := c.VIP.ControlPlane; plane.Enabled() {
-		// Treat it like a service address, on which unused ports are closed. Otherwise a Gateway on 0.0.0.0 would be reachable there.
+		// Add the VIP of the Kubernetes API to Pooled, the addresses on which unused ports are closed. Otherwise a Gateway that listens on
+		// 0.0.0.0 would be reachable on that VIP.
 		p.controlPlane = plane.VIP()
 		p.network.Pooled = append(p.network.Pooled, p.controlPlane)
 	}
@@ -157,14 +160,15 @@ func (p *placement) addConfiguredVIPs(c config.Config, host hostNetwork) (vipSub
 				p.interfaces[a.IP] = cmp.Or(host.uplink(p.bgpPlan), a.Interface)
 			} else if a.Bits < a.IP.BitLen() {
 				vipSubnets = append(vipSubnets, reach.Network{Prefix: netip.PrefixFrom(a.IP, a.Bits).Masked(), Interface: a.Interface})
-				host.Networks = slices.Concat(ownSubnets, vipSubnets) // The uplink of a later VIP may be in this subnet.
+				host.Networks = slices.Concat(ownSubnets, vipSubnets) // A BGP peer may be in this subnet, which matters for a later VIP's uplink.
 			}
 		}
 	}
 	return vipSubnets
 }
 
-// addServiceAddress places a service address. iface is the interface that its pool specifies, or "".
+// addServiceAddress places the service address a. configured lists the VIPs of the configuration. iface is the interface that the address's
+// pool specifies, or "".
 func (p *placement) addServiceAddress(
 	c config.Config, configured []config.VIPGroup, host hostNetwork, a netip.Addr, iface string,
 ) (err error) {
@@ -186,7 +190,8 @@ func (p *placement) addServiceAddress(
 		iface = p.interfaces[vip]
 		address.Routed = true
 	}
-	// An ARP address normally gets its interface from its subnet. If it is announced by BGP as well, it may be in none of them.
+	// An ARP address normally gets the interface of the subnet that contains it. If the address is announced by BGP as well, it may lie in
+	// none of the host's subnets, and then needs a default.
 	alsoByBGP := p.bgpPlan.UsesARPAndBGP(a)
 	if alsoByBGP && host.subnetIndexOf(a) < 0 {
 		iface = cmp.Or(iface, c.VIP.Interface, host.uplink(p.bgpPlan))
@@ -199,6 +204,7 @@ func (p *placement) addServiceAddress(
 	if err := p.addToGroup(c.VIP, configured, group, address); err != nil {
 		return err
 	}
+	// A BGP address has no interface so far. Record the one on which its packets are expected.
 	if group.Mode.BGP() {
 		p.interfaces[a] = cmp.Or(iface, host.uplink(p.bgpPlan), c.VIP.Interface)
 	} else if !address.Routed && !alsoByBGP && host.subnetIndexOf(a) < 0 {
@@ -207,7 +213,8 @@ func (p *placement) addServiceAddress(
 	return nil
 }
 
-// interfaceOf chooses the interface for an ARP address: the pool's interface, else the interface of its subnet, else vip.interface.
+// interfaceOf chooses the interface for an ARP address. The first choice is iface, which is normally the pool's interface. The second is
+// the interface of the address's subnet, and the third is vip.interface.
 func (h hostNetwork) interfaceOf(c config.Config, a netip.Addr, iface string) (string, error) {
 	if at := h.subnetIndexOf(a); at >= 0 {
 		// Within its subnet, the address must pass the same validation as a configured VIP.
@@ -269,8 +276,8 @@ func (p *placement) addToGroup(c config.VIP, configured []config.VIPGroup, group
 	return nil
 }
 
-// replyPaths lists the interfaces behind which pods can reply to a shared address, so that it can be the source of NAT.
-// By default, that is assumed only within the host's own subnets. For other networks, the administrator must say so with vip.snat.
+// replyPaths lists the interfaces behind which pods can reply to a shared address, so that this address can be the source of NAT. snatMode
+// is the setting vip.snat.
 func (h hostNetwork) replyPaths(snatMode string) (list []nat.ReplyPath) {
 	switch snatMode {
 	case config.SNATVIP: // The shared address is the NAT source everywhere.
@@ -278,6 +285,7 @@ func (h hostNetwork) replyPaths(snatMode string) (list []nat.ReplyPath) {
 	case config.SNATHost: // The host's own address is always the NAT source.
 		return nil
 	}
+	// By default, only pods in the host's own subnets are assumed to be able to reply, either directly or through a tunnel.
 	for _, n := range h.Networks {
 		for _, iface := range append([]string{n.Interface}, h.tunnels[n.Interface]...) {
 			if r := (nat.ReplyPath{Interface: iface, Network: n.Prefix}); !slices.Contains(list, r) {
@@ -288,9 +296,8 @@ func (h hostNetwork) replyPaths(snatMode string) (list []nat.ReplyPath) {
 	return list
 }
 
-// validateService validates a service, and removes endpoints to which the kernel must not forward.
-// It returns nil if the whole service is invalid.
-// The error explains what was left out.
+// validateService validates a service, and returns it without the endpoints to which the kernel must not forward. If the whole service is
+// invalid, it returns nil. The error explains what was left out, so it can come together with a usable service.
 func (p *placement) validateService(s *forward.Service) (*forward.Service, error) {
 	if err := errors.Join(p.refused[s.Address.Addr()], s.Validate()); err != nil {
 		return nil, err

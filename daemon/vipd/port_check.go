@@ -20,8 +20,8 @@ import (
 )
 
 const (
-	// portCheckTimeLimit is the time after which no new batch is started. It leaves the last batch enough time to finish before the
-	// client's deadline.
+	// Ports are tested in batches. After portCheckTimeLimit, no new batch is started. That leaves the last batch enough time to finish before
+	// the client's deadline.
 	portCheckTimeLimit = 6 * time.Second
 	// maxConcurrentBatches is low, because the other host accepts only a limited number of concurrent queries.
 	maxConcurrentBatches = 4
@@ -53,7 +53,7 @@ func (p *Process) checkPorts(ctx context.Context, report *vipclient.PortCheck) {
 	var outbound sync.WaitGroup
 	defer outbound.Wait()
 	outbound.Go(func() {
-		// connectInBatches only returns errors of the callback, and this callback has none.
+		// The error is always nil, because connectInBatches only returns errors of the callback, and this callback has none.
 		_ = connectInBatches(pendingAttempts(report.Outbound), p.host, report.Began, func(batch []netip.AddrPort) ([]vipclient.Outcome, error) {
 			return connectAll(ctx, batch, targets, p.throttle.yield), nil
 		})
@@ -71,8 +71,8 @@ func (p *Process) checkPorts(ctx context.Context, report *vipclient.PortCheck) {
 	}
 }
 
-// pendingAttempts returns the attempts that have not been made yet. The ports that the hosts use to talk to each other come first,
-// because there may not be enough time for all services.
+// pendingAttempts returns pointers to the attempts that have not been made yet. They are sorted by importance, because there may not be
+// enough time for all of them. The ports that the hosts use to talk to each other come first, and those of services last.
 func pendingAttempts(all []vipclient.Attempt) (list []*vipclient.Attempt) {
 	for i := range all {
 		if !all[i].Tried() {
@@ -93,8 +93,8 @@ func pendingAttempts(all []vipclient.Attempt) (list []*vipclient.Attempt) {
 	return list
 }
 
-// connectInBatches calls connect for batches of attempts, records the outcomes in them, and returns the first error. from is the name
-// of the connecting host.
+// connectInBatches calls connect for batches of attempts, stores each outcome in its attempt, and returns the first error. from is the name
+// of the connecting host, and began is the start of the whole port check.
 func connectInBatches(
 	attempts []*vipclient.Attempt, from string, began time.Time, connect func([]netip.AddrPort) ([]vipclient.Outcome, error),
 ) error {
@@ -106,7 +106,7 @@ func connectInBatches(
 			for i, a := range batch {
 				addresses[i] = a.Address
 			}
-			outcomes := slices.Repeat([]vipclient.Outcome{"there was no time left"}, len(batch))
+			outcomes := slices.Repeat([]vipclient.Outcome{"there was no time left"}, len(batch)) // replaced below if there is time
 			if time.Since(began) < portCheckTimeLimit {
 				var err error
 				outcomes, err = connect(addresses)

@@ -36,8 +36,8 @@ const (
 )
 
 // handleConnectQuery tests ports on behalf of another host. That host cannot see by itself whether a firewall blocks its ports, so its
-// `headgate doctor` asks this host to connect to them. The function connects only to ports that this host itself knows as
-// targets, so it cannot be used as a port scanner.
+// `headgate doctor` asks this host to connect to them. The function connects only to the ports that portCheckTargets derives from this
+// host's own configuration and state, so it cannot be used as a port scanner.
 func (p *Process) handleConnectQuery(ctx context.Context, request []byte) ([]byte, error) {
 	var addresses []netip.AddrPort
 	if err := json.Unmarshal(request, &addresses); err != nil || len(addresses) > batchSize {
@@ -47,12 +47,14 @@ func (p *Process) handleConnectQuery(ctx context.Context, request []byte) ([]byt
 	return json.Marshal(outcomes)
 }
 
-// connectAll opens TCP connections to all addresses concurrently, closes them without sending data, and returns one outcome each.
+// connectAll opens TCP connections to all addresses concurrently, closes them without sending data, and returns one outcome for each
+// address. It skips the addresses that are not in targets.
 func connectAll(
 	ctx context.Context, addresses []netip.AddrPort, targets map[netip.AddrPort]portTarget, throttle func(),
 ) []vipclient.Outcome {
 	var localNetworks []netip.Prefix
-	// After an error, every virtual IP (VIP) seems to be behind a router, so its failed tests are merely skipped.
+	// The error is ignored. localNetworks then stays empty, so every virtual IP (VIP) seems to be behind a router, and a failed test of a VIP
+	// is reported as skipped.
 	own, _ := net.InterfaceAddrs()
 	for _, a := range own {
 		if network, err := netip.ParsePrefix(a.String()); err == nil {
@@ -92,8 +94,8 @@ func (t portTarget) connect(ctx context.Context, localNetworks []netip.Prefix) v
 		if service.Restricted && !anyContains(service.Sources, source.Addr()) {
 			return skippedSourceNotAllowed
 		}
-		// A forwarded service refuses connections if it has no endpoints (peers), or if one of its weighted backends has none.
-		// A Local service is served by a process on the host, and needs no endpoints here.
+		// A forwarded service refuses connections if it has no endpoints (Peers), or if one of its weighted backends (Shares) has none. A Local
+		// service is served by a process on the host, so its list of endpoints does not matter.
 		hasEmptyBackend := slices.ContainsFunc(service.Shares, func(share forward.Share) bool { return len(share.Peers) == 0 })
 		lacksEndpoints := len(service.Peers) == 0 || hasEmptyBackend
 		if !service.Local && lacksEndpoints {

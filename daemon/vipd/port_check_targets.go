@@ -15,9 +15,12 @@ import (
 
 // portTarget is a TCP port that "headgate doctor" tests by connecting to it from another edge host.
 //
-// Target has the address, the host that serves it, and the port's Use. InProcess is a port on a virtual IP (VIP) that nginx or the TCP
-// proxy serves, and InKernel is a port that the kernel forwards. OwnListener is a listener on a host's fixed address, and BetweenHosts
-// is a port on which the hosts talk to each other.
+// Target has the address, the host that serves it, and the port's Use, which is one of these:
+//   - InProcess: a port on a virtual IP (VIP) that nginx or the stream process serves.
+//   - InKernel: a port on a VIP that the kernel forwards.
+//   - OwnListener: a listener of nginx on a host's fixed address.
+//   - BetweenHosts: a port on which the hosts talk to each other.
+//   - Webhook and RemoteMetrics: the daemon's ports for the admission webhook and for Prometheus.
 type portTarget struct {
 	vipclient.Target
 	service *forward.Service // nil if the kernel has no rule for the port
@@ -32,16 +35,17 @@ func (t portTarget) inboundOnly() bool {
 // depends only on this host's configuration, its services and the other hosts that are alive.
 func (p *Process) portCheckTargets(ctx context.Context) map[netip.AddrPort]portTarget {
 	targets := map[netip.AddrPort]portTarget{}
-	group := p.groupStatus()
-	state := p.services.appliedState.Load() // the current services; its map vipOf gives the VIP group of each address
+	group := p.groupStatus()                // the VIPs with their owners, and the other hosts
+	state := p.services.appliedState.Load() // the current services; its map vipOf gives the name of the VIP to which an address belongs
 	listeners := slices.Concat(p.config.Listeners.HTTP, p.config.Listeners.HTTPS)
 	p.addHostTargets(targets, group, listeners)
 
-	ownerByVIPName := map[string]string{} // by the name of the VIP group
+	ownerByVIPName := map[string]string{}
 	for _, vip := range group.VIPs {
 		ownerByVIPName[vip.Name] = string(vip.Owner)
 	}
-	// addVIPPort adds a port of a VIP that has an owner. A wildcard address stands for all VIPs of its IP family.
+	// addVIPPort adds a target for a port of a VIP, unless the VIP has no owner. A wildcard address stands for all VIPs of its IP family.
+	// service is the kernel's service on that port, or nil.
 	addVIPPort := func(addrPort netip.AddrPort, service *forward.Service) {
 		addresses := []netip.Addr{addrPort.Addr()}
 		if addrPort.Addr().IsUnspecified() {
@@ -67,7 +71,7 @@ func (p *Process) portCheckTargets(ctx context.Context) map[netip.AddrPort]portT
 			}
 		}
 	}
-	// Add the ports of nginx and of the stream process, and then the kernel's services.
+	// Add the ports of nginx and of the stream process. The kernel's services come second, and replace a target on the same port.
 	for _, addrPort := range slices.Concat(listeners, p.streamProcessTCPPorts(ctx)) {
 		addVIPPort(addrPort, nil)
 	}
@@ -110,8 +114,8 @@ func (p *Process) streamProcessTCPPorts(ctx context.Context) (ports []netip.Addr
 	return ports
 }
 
-// addHostTargets adds the ports on the fixed addresses of this host and the other live hosts: gossip, heartbeats, flow replication and
-// the wildcard listeners.
+// addHostTargets adds the ports on the fixed addresses of this host and the other live hosts: those for gossip, heartbeats and flow
+// replication, and those of nginx's wildcard listeners.
 func (p *Process) addHostTargets(targets map[netip.AddrPort]portTarget, group vipclient.Status, listeners []netip.AddrPort) {
 	type memberPorts struct{ gossip, heartbeat netip.AddrPort }
 	portsByHost := map[string]memberPorts{p.host: {gossip: p.gossip.Address(), heartbeat: p.detector.Address()}}
@@ -152,14 +156,15 @@ func (p *Process) hostAddresses(group vipclient.Status) map[string][]netip.Addr 
 	return hosts
 }
 
-// daemonTargets returns the ports of the admission webhook and of metrics.remote. vipOwners has all VIPs, with "" for those without an
-// owner.
+// daemonTargets returns the targets for the daemon's ports: the admission webhook and metrics.remote. self is this host's name, and hosts
+// is the result of hostAddresses. vipOwners maps every VIP to the name of its owner, or to "" if it has none.
 func daemonTargets(c config.Config, self string, hosts map[string][]netip.Addr, vipOwners map[netip.Addr]string) []vipclient.Target {
 	var list []vipclient.Target
 	for _, listener := range vipclient.DaemonListeners(c) {
 		add := func(host string, a netip.Addr) {
 			list = append(list, vipclient.Target{Address: netip.AddrPortFrom(a, listener.Address.Port()), Use: listener.Use, Host: host})
 		}
+		// First add the targets for this host's own listener. If it listens on a VIP, the port is tested at the VIP's owner.
 		listen := listener.Address.Addr()
 		owner, onVIP := vipOwners[listen]
 		if owner != "" {
@@ -172,7 +177,8 @@ func daemonTargets(c config.Config, self string, hosts map[string][]netip.Addr, 
 		} else {
 			add(self, listen)
 		}
-		// Another host may ask this host to test its listener. Its address is unknown here, so allow the port on all of its addresses.
+		// Another host may ask this host to test that host's listener. Each host can listen on a different address, which is unknown here. So
+		// allow the port on all addresses of each other host.
 		for host, addresses := range hosts {
 			if host == self {
 				continue

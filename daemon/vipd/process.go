@@ -1,6 +1,6 @@
-// Package vipd implements the VIP process, `headgate vip run`, which moves virtual IPs (VIPs) between gateway hosts.
-// vip/speaker makes the decisions. This package connects it to the kernel's addresses, ARP, NDP, BGP, heartbeats, gossip and the local
-// nginx. It serves the socket that api/vipclient calls, and works without the daemon and without the cluster.
+// Package vipd implements the VIP process, `headgate vip run`, which moves virtual IPs (VIPs) between edge hosts. The decisions are made by
+// the speaker, a state machine in vip/speaker. This package connects the speaker to the kernel's addresses, ARP, NDP, BGP, heartbeats,
+// gossip and the local nginx. The process serves the socket that api/vipclient calls, and works without the daemon and without the cluster.
 //
 // Because the process has CAP_NET_ADMIN, it also manages the IP routes to pods and the kernel's rules for TCP and UDP services.
 // On a host without VIPs, that is all it does.
@@ -58,8 +58,8 @@ type Process struct {
 	metrics            *component.Set      // nil if metrics are off
 	addresses          *addr.Set           // the VIPs that are on the interfaces
 	kernel             *kernel             // the speaker's access to those addresses
-	wire               *wire               // ARP and NDP
-	bgp                *bgp.Speaker        // the BGP sessions
+	wire               *wire               // sends and receives ARP and NDP
+	bgp                *bgp.Speaker        // the BGP sessions; unrelated to the field speaker
 	routers            *routers            // the speaker's access to BGP
 	rehash             *rehash             // keeps connections alive when BGP routers pick another host
 	gossip             *gossip.Gossip      // nil on a single host
@@ -75,8 +75,9 @@ type Process struct {
 	services           *services              // the kernel's TCP and UDP services
 	keys               *keys                  // the group's shared secrets
 	firstVIPConfigured chan struct{}          // signals that a host without VIPs has been given some; capacity 1
-	speaker            *speaker.Speaker       // nil without VIPs; then only socket, routes and services exist
-	sysctlFaults       []string               // wrong kernel settings that were found at startup
+	// speaker decides which VIPs this host has. Without VIPs it is nil, and the only parts are socket, routes and services.
+	speaker      *speaker.Speaker
+	sysctlFaults []string // wrong kernel settings that were found at startup
 
 	// These channels tell the speaker about the other hosts, and about the health of nginx.
 	memberEvents chan speaker.MemberEvent
@@ -128,8 +129,8 @@ func (p *Process) open(ctx context.Context) error {
 		return fmt.Errorf("addresses of the VIPs: %w", err)
 	}
 	p.wire = newWire(p.log.With("component", "wire"), p.throttle.yield)
-	// Other hosts detect a crash of this process when its heartbeat connections close. The kernel then closes the newest sockets first.
-	// So open the packet sockets now, before those connections, and they will not delay that signal.
+	// Other hosts detect a crash of this process when its heartbeat connections close. After a crash, the kernel closes the newest sockets
+	// first. So open the packet sockets for ARP and NDP now, before the heartbeat connections. Closing them then cannot delay the signal.
 	p.wire.openEarly(onLink.All())
 	p.proxyHealth = newProxyCheck(p.config, p.log.With("component", "proxy"))
 	p.grader = p.newGrader()
@@ -149,7 +150,7 @@ func (p *Process) open(ctx context.Context) error {
 	return p.openSpeaker()
 }
 
-// longLifetime is how long addresses outlive this process if no other host could take them over.
+// longLifetime is how long the kernel keeps the VIPs after this process has died, in the case that no other host could take them over.
 const longLifetime = time.Minute
 
 // applySysctls sets the kernel parameters that VIPs need, and returns a message for each that it could not set.
@@ -215,7 +216,7 @@ func (p *Process) openHeartbeats() error {
 		listen = netip.AddrPortFrom(p.gossip.Address().Addr(), listen.Port())
 	}
 	var links []string
-	// Only expect link-layer heartbeats with plain ARP. With BGP or floating IPs, the hosts may be on different links.
+	// Require link-layer heartbeats only if the VIPs use plain ARP. With BGP or floating IPs, the hosts may be on different links.
 	if vipConfig.LinkHeartbeat && len(p.config.BGP.Peers) == 0 && p.floating == nil {
 		links = vipConfig.Interfaces()
 	}
@@ -228,8 +229,8 @@ func (p *Process) openHeartbeats() error {
 	if err != nil {
 		return err
 	}
-	p.addOptionalHeartbeatLinks(nil) // The addresses of Services are not known yet.
-	sharedKeys.attachDetector(p.detector, p.log)
+	p.addOptionalHeartbeatLinks(nil)             // The addresses of Services are not known yet.
+	sharedKeys.attachDetector(p.detector, p.log) // passes later changes of the keys on to the detector
 	p.members = &members{
 		gossip: p.gossip, detector: p.detector, heartbeatPort: listen.Port(), events: p.memberEvents, ownAddresses: p.ownAddresses,
 		interfacesChanged: p.drainer.interfacesChanged,
@@ -242,9 +243,9 @@ func (p *Process) openHeartbeats() error {
 	return nil
 }
 
-// addOptionalHeartbeatLinks also sends heartbeats on the interfaces of the VIPs and of the failover groups of Service addresses.
-// It requires no replies there.
-// Hosts whose only common network is that of an address pool must still be able to hand over addresses.
+// addOptionalHeartbeatLinks makes this host also send heartbeats on the interfaces of the VIPs, and on those of the given failover groups
+// of Service addresses. The links are optional: no replies are required there. They matter for hosts whose only common network is that of
+// an address pool, because those hosts must still be able to hand over addresses.
 func (p *Process) addOptionalHeartbeatLinks(groups []speaker.VIP) {
 	if p.detector != nil && p.config.VIP.LinkHeartbeat {
 		p.detector.AddInterfaces(append(p.config.OnLinkVIPs().Interfaces(), interfacesOf(groups)...))
@@ -318,14 +319,16 @@ func (p *Process) onTransition(t speaker.Transition) {
 	}
 }
 
-// Run manages the VIPs until ctx ends or a part fails, and returns the first error. It shuts down in three stages: first the speaker
-// hands over its VIPs, then the parts that it uses stop, and finally the socket and the metrics.
+// Run manages the VIPs until ctx ends or a part fails, and returns the first error. It shuts down in three stages, each with its own
+// context. First the speaker hands over its VIPs (speakerCtx). Then the parts that the speaker uses stop (partsCtx). Finally the socket and
+// the metrics stop (socketCtx).
 func (p *Process) Run(ctx context.Context) error {
 	g, speakerCtx := errgroup.WithContext(ctx)
 	partsCtx, stopParts := context.WithCancel(context.WithoutCancel(ctx))
 	socketCtx, stopSocket := context.WithCancel(context.WithoutCancel(ctx))
 	defer stopSocket()
-	// StartStage runs its functions with one stage's context, and cancels the next stage once they have all returned.
+	// Each call of StartStage below runs the tasks of one stage. Once they have all returned, it calls its third argument, which stops the
+	// next stage.
 	parts := []func(context.Context) error{p.routes.Run, p.services.run}
 	if p.speaker == nil {
 		// awaitStartOver ends Run with ErrStartOver once VIPs are configured, so that the caller creates a new Process with a speaker.

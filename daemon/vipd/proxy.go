@@ -23,23 +23,24 @@ import (
 )
 
 // proxyCheck is the health check of the local nginx. If it fails, the virtual IPs (VIPs) move to another host.
-// It polls nginx's state on the control socket. While nginx is healthy, it fills the time between two polls with cheaper pings
-// ("echoes"). As soon as an echo stays unanswered, it polls again, and that poll decides about the health.
+//
+// The check polls nginx's state on the control socket. While nginx is healthy, the check polls less often, and sends cheaper pings
+// ("echoes") in between. An unanswered echo triggers a poll at once. Only a poll decides about the health.
 type proxyCheck struct {
 	log        *slog.Logger
 	fetchState func(ctx context.Context) (luapush.State, error)
 	dialEcho   func(ctx context.Context) (echoer, error)                       // nil disables echoes
 	every      func(ctx context.Context, period time.Duration, f func()) error // calls f periodically, to send the echoes
 	close      func()
-	timeout    time.Duration // after this time without a response, nginx counts as hung
-	diagnose   func(pids []int) stallCause
-	veto       func() string // returns another reason why this host must not serve, or ""
+	timeout    time.Duration               // after this time without a response, nginx counts as hung
+	diagnose   func(pids []int) stallCause // tells a hung nginx from one that is waiting for a CPU
+	veto       func() string               // returns another reason why this host must not serve, or ""
 
 	relay relayCheck // the health check of the stream process
 
-	workerPIDs       []int  // of the workers, from the last response
-	luaBuild         string // version of nginx's Lua code, from the last response
-	buildWithoutEcho string // a version that is too old to support echoes
+	workerPIDs       []int  // the PIDs of nginx's workers, from the last poll
+	luaBuild         string // the version of nginx's Lua code, from the last poll
+	buildWithoutEcho string // a value of luaBuild that has proved too old to support echoes
 	// workersChanged is set if the last poll found different workers. More may be starting, so the state must be polled again soon.
 	workersChanged bool
 }
@@ -63,7 +64,7 @@ func newProxyCheck(c config.Config, log *slog.Logger) *proxyCheck {
 		log: log, fetchState: client.State, close: client.Close, timeout: time.Duration(c.VIP.ProxyTimeout), diagnose: diagnose,
 		every: tick.Every, veto: func() string { return "" },
 	}
-	if p.timeout >= 2*echoInterval { // Echoes are too infrequent for a shorter timeout.
+	if p.timeout >= 2*echoInterval { // A shorter timeout needs constant polling, because echoes are sent only every echoInterval.
 		p.dialEcho = func(ctx context.Context) (echoer, error) { return client.Echo(ctx) }
 	}
 	return p
@@ -81,7 +82,9 @@ func (p *proxyCheck) run(ctx context.Context, send func(speaker.Health)) error {
 	first := true
 	ticker := time.NewTicker(statePollInterval)
 	defer ticker.Stop()
-	var echoes *echoSession // the series of echoes since the previous poll, or nil; its methods accept nil
+	// echoes is the series of echoes since the previous poll, or nil. Its methods accept a nil receiver. Its connection stays open during the
+	// next poll, so that checkOnce can see whether an overdue echo gets its reply after all.
+	var echoes *echoSession
 	for {
 		current := p.checkOnce(ctx, echoes.overdue)
 		echoes.end()
@@ -121,11 +124,11 @@ func (p *proxyCheck) logChange(current, last speaker.Health) {
 	}
 }
 
-// checkOnce polls nginx and returns its health. A hung nginx fails after one timeout. An nginx that is starved of CPU gets up to
-// starvedTimeouts of them, so that a busy host does not hand its VIPs to an equally busy host.
+// checkOnce polls nginx and returns its health. A hung nginx fails after one timeout. An nginx that is starved of CPU fails only after
+// starvedTimeouts timeouts, so that a busy host does not hand its VIPs to an equally busy host.
 //
 // echoOverdue reports whether an echo is still unanswered. If so, nginx was already silent before this poll began. The first wait is then
-// shortened by that time, so that echoes do not delay a failover.
+// shortened by overdueEchoDeduction, so that a hang is detected as fast as it would be without echoes.
 func (p *proxyCheck) checkOnce(ctx context.Context, echoOverdue func() bool) speaker.Health {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -150,9 +153,10 @@ func (p *proxyCheck) checkOnce(ctx context.Context, echoOverdue func() bool) spe
 		}
 		timeouts++
 		if p.diagnose(p.workerPIDs) != hung {
-			continue
+			continue // The workers are starved, so wait for another timeout.
 		}
-		// If the echo has been answered during a shortened wait, nginx has not been silent for a full timeout yet.
+		// The workers seem to hang. Give up, except in one case: if the wait was shortened and the echo has been answered since, then nginx has
+		// not been silent for a full timeout yet.
 		if silentForFullTimeout := !shortened || echoOverdue(); silentForFullTimeout {
 			break
 		}
@@ -166,7 +170,7 @@ func (p *proxyCheck) poll(ctx context.Context) (result pollResult) {
 	const maxTries = 3
 	for range maxTries {
 		result.state, result.err = p.fetchState(ctx)
-		if !errors.Is(result.err, io.EOF) && !errors.Is(result.err, io.ErrUnexpectedEOF) {
+		if !errors.Is(result.err, io.EOF) && !errors.Is(result.err, io.ErrUnexpectedEOF) { // A crashing worker causes an EOF.
 			break
 		}
 	}
@@ -214,7 +218,7 @@ func (p *proxyCheck) evaluate(result pollResult) speaker.Health {
 	case len(result.state.Workers) == 0:
 		return speaker.Health{Cause: speaker.ProxyDead, Reason: "no worker of the proxy reports"}
 	case result.state.Listeners != nil && *result.state.Listeners == 0:
-		// If anything accepts connections on the VIP's ports, it must be another program.
+		// nginx has no listener. If the VIP's ports accept connections anyway, another program is listening on them.
 		return speaker.Health{
 			Cause: speaker.ProxyDead, Reason: "the proxy has no listener yet: the configuration with the listeners was not loaded",
 		}
@@ -230,8 +234,8 @@ const (
 	starved                   // The workers are waiting for a CPU or a disk.
 )
 
-// diagnose reads the workers' states (proc_pid_stat(5)). If they sleep, it also reads the length of the run queue (proc_loadavg(5)),
-// because on a busy machine a woken worker may not have run yet.
+// diagnose finds out why the workers do not respond, from their states (proc_pid_stat(5)). If they sleep, it also reads the length of the
+// run queue (proc_loadavg(5)). On a busy machine, a sleeping worker counts as starved, because it may not have had its turn yet.
 func diagnose(pids []int) stallCause {
 	asleep := false
 	for _, pid := range pids {

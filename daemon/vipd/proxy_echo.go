@@ -17,10 +17,9 @@ import (
 const (
 	// echoInterval equals the interval of the heartbeats to the other hosts, so that one wake-up sends both.
 	echoInterval = 50 * time.Millisecond
-	// overdueEchoDeduction is deducted from the next poll's timeout if an echo is overdue. That poll starts two echo intervals (100 ms)
-	// after the last reply: one until the next echo is sent, and one until it is overdue.
-	// With polling alone, it would have started after 30 ms.
-	// Deducting the difference detects a hung nginx equally fast in both cases.
+	// overdueEchoDeduction is deducted from the next poll's timeout if an echo is overdue. That poll starts 100 ms after the last reply: one
+	// interval passes until the next echo is sent, and another until that echo is overdue. Without echoes, the poll would have started after
+	// 30 ms. Deducting the difference of 70 ms detects a hung nginx equally fast in both cases.
 	overdueEchoDeduction = 2*echoInterval - statePollInterval
 	// maxStatePollInterval is how often the state is polled while echoes succeed. A poll costs as much as twenty echoes.
 	maxStatePollInterval = 5 * time.Second
@@ -37,7 +36,7 @@ type echoer interface {
 // It only triggers a poll of the full state.
 type echoSession struct {
 	conn          echoer
-	unanswered    atomic.Bool
+	unanswered    atomic.Bool   // the last echo has had no reply yet
 	endAfterReply atomic.Bool   // end the session after the next reply
 	ended         chan struct{} // closed when readReplies has returned
 }
@@ -63,21 +62,24 @@ func (p *proxyCheck) runEchoSession(ctx context.Context) *echoSession {
 		stop(cause)
 	}()
 	sentAt := time.Now()
-	// tick.Until returns the time until the next multiple of the interval, at which the process's other timers also wake it up.
-	// pollAt is half an echo interval earlier, so that the echo at that wake-up is reliably the first one after pollAt.
+	// pollAt is when the next regular poll is due. tick.Until returns the time until the next multiple of maxStatePollInterval, at which an
+	// echo is due too. Subtracting half an echo interval makes sure that this echo counts as after pollAt, even if its timer fires a little
+	// early.
 	pollAt := time.Now().Add(tick.Until(maxStatePollInterval) - echoInterval/2)
-	_ = p.every(ctx, echoInterval, func() { // If the timer fails, the caller falls back to polling.
+	// The callback runs every echoInterval, until stop ends the session. If the timer cannot be created, the caller falls back to polling.
+	_ = p.every(ctx, echoInterval, func() {
 		now := time.Now()
 		unanswered := e.unanswered.Load()
 		switch {
-		case unanswered && now.Sub(sentAt) < echoInterval*9/10: // The worker has not had a full interval yet; allow for timer jitter.
+		case unanswered && now.Sub(sentAt) < echoInterval*9/10: // Keep waiting until a full interval is over. 9/10 allows for timer jitter.
 		case unanswered || p.relay.lost() || p.veto() != "":
-			// The reply is late, the TCP and UDP proxy (the relay) is gone, or veto gives another reason why the host must not serve.
+			// The reply is late, the stream process (the relay) is gone, or veto gives another reason why the host must not serve.
 			stop(nil)
 		default:
 			sentAt = now
-			// A poll is due after pollAt, or if the last poll found new workers, because more may be starting. Send one more echo, and
-			// poll right after its reply. If the poll came an interval after a reply, a hang in between would be detected late.
+			// Send the next echo. If a poll is due, end the session right after this echo's reply, so that the poll follows the reply without a gap
+			// in which a hang would go unnoticed. A poll is due after pollAt, and also if the last poll found new workers, because more may be
+			// starting.
 			e.endAfterReply.Store(p.workersChanged || now.After(pollAt))
 			e.unanswered.Store(true)
 			_ = conn.Ping() // readReplies notices a broken connection.
@@ -94,7 +96,7 @@ func (e *echoSession) readReplies() error {
 	defer close(e.ended)
 	for {
 		err := e.conn.AwaitReply()
-		last := e.endAfterReply.Load() // Read this first, because the next line allows another echo.
+		last := e.endAfterReply.Load() // Read this first. After the next line, the timer may send another echo and set it for that one.
 		e.unanswered.Store(false)
 		if err != nil || last {
 			return err

@@ -13,13 +13,15 @@ import (
 // realtimePriority is low for a real-time process, so that important kernel threads still take precedence.
 const realtimePriority = 10
 
-// maxRounds limits the passes over the threads. One pass may not be enough, because Go can start a thread meanwhile.
+// maxRounds limits how often EnableRealtime goes through the threads. One round may not be enough, because Go can start a new thread during
+// the round.
 const maxRounds = 10
 
 // EnableRealtime switches the process to SCHED_RR (sched(7)), so that heartbeats stay on time on a busy host.
 // It changes all threads, because Go's timers and network poller can run on any of them. New threads inherit the policy.
 // An endless loop cannot freeze the host, because the kernel reserves 5% of each CPU for other processes (sched_rt_runtime_us).
 func EnableRealtime() error {
+	// Repeat until a round finds no thread that is left to change.
 	for range maxRounds {
 		changed, err := makeThreadsRealtime()
 		if err != nil || !changed {
@@ -37,8 +39,8 @@ func makeThreadsRealtime() (bool, error) {
 	}
 	changed := false
 	for _, id := range ids {
-		have, err := unix.SchedGetAttr(id, 0)
-		if err == nil && have.Policy == unix.SCHED_RR {
+		current, err := unix.SchedGetAttr(id, 0)
+		if err == nil && current.Policy == unix.SCHED_RR {
 			continue
 		}
 		err = unix.SchedSetAttr(id, &unix.SchedAttr{Size: unix.SizeofSchedAttr, Policy: unix.SCHED_RR, Priority: realtimePriority}, 0)

@@ -25,20 +25,20 @@ const (
 	joinPollInterval = 20 * time.Millisecond
 )
 
-// rehash keeps connections alive when BGP routers redistribute traffic (an ECMP rehash), for example because a host has joined.
-// A packet can then reach a host that does not have its connection. The hosts pass such packets around a ring, through the UDP tunnel
-// of vip/drain. rehash tells that tunnel the hosts and addresses. It also gives each host its own range of NAT source ports, so that a
-// pod's reply can be traced to the right host.
+// rehash keeps connections alive when BGP routers redistribute traffic (an ECMP rehash), for example because a host has joined. A packet
+// can then reach a host that does not have its connection. The hosts pass such packets around a ring, through the UDP tunnel of vip/drain.
+// rehash supplies that tunnel with the current hosts and addresses. It also gives each host its own range of NAT source ports, so that the
+// port of a pod's reply shows which host has the connection.
 //
 // It works with three other parts of the Process: the speaker decides which virtual IPs (VIPs) this host serves, routers announces them
 // by BGP, and services programs the kernel's forwarding rules. routers.isSingleHost is set if the configuration names no other host.
 type rehash struct {
 	process *Process
 	tunnel  *drain.Tunnel // nil on a single host, or if vip.flowPort is 0
-	// ringHosts lists the hosts of the ring in order. A host's position in it determines its range of source ports.
+	// ringHosts lists the names of the ring's hosts in order. A host's position in the list determines its share of the source ports.
 	ringHosts     atomic.Pointer[drain.Shares]
 	waitingToJoin atomic.Bool   // set until this host may announce its addresses
-	wake          chan struct{} // capacity 1
+	wake          chan struct{} // wakes run; capacity 1
 }
 
 // openRehash creates the rehash, and lets it delay this host's BGP announcements until the host is part of the ring.
@@ -53,8 +53,8 @@ func (p *Process) openRehash() {
 		})
 	}
 	p.rehash = r
-	p.routers.startingUp = &r.waitingToJoin
-	p.routers.rejoined = r.mayAnnounceAgain
+	p.routers.startingUp = &r.waitingToJoin // routers announces nothing while this flag is set.
+	p.routers.rejoined = r.mayAnnounceAgain // routers calls this after the host has lost all its BGP sessions.
 }
 
 // refresh makes run reread the hosts and addresses. It does not block, and r may be nil.
@@ -132,12 +132,12 @@ func (r *rehash) watchTables(ctx context.Context) error {
 	return nil
 }
 
-// tryJoin allows announcements once this host is part of the ring, or the deadline has passed.
-// While a VIP is in the state Init, this host does not know the other hosts yet.
+// tryJoin allows announcements once this host is part of the ring, or the deadline has passed. It reports whether they are allowed.
 func (r *rehash) tryJoin(deadline time.Time) (joined bool) {
 	if !r.waitingToJoin.Load() {
 		return true
 	}
+	// While a VIP is in the state Init, this host does not know the other hosts yet, so its view of the ring may be incomplete.
 	initializing := slices.ContainsFunc(r.process.speaker.Status().VIPs, func(v speaker.VIPStatus) bool {
 		return v.Mode.BGP() && v.State == speaker.Init
 	})
@@ -150,15 +150,17 @@ func (r *rehash) tryJoin(deadline time.Time) (joined bool) {
 	return true
 }
 
-// prepared reports whether this host can receive traffic without breaking the connections of other hosts. All hosts must have it in
-// their rings. With direct server return, it must also have learned from them to which Kubernetes node each open connection is pinned.
+// prepared reports whether this host can receive traffic without breaking the connections of other hosts. For that, all hosts must have
+// added this host to their rings. With direct server return, this host must also have learned from the others which Kubernetes node has
+// each open connection.
 func (r *rehash) prepared() bool {
 	return r.tunnel.Prepared() && r.process.services.dsrManager.PinsSynced()
 }
 
-// mayAnnounceAgain reports whether this host may announce again after its BGP sessions came back at the given time.
-// For example, its cable was unplugged, so it has also lost the other hosts and is alone in its ring. If it announced at once, it would
-// get packets of their connections that it could not pass on. So it first waits long enough to receive their heartbeats.
+// mayAnnounceAgain reports whether this host may announce again, after its BGP sessions came back at the time since.
+//
+// Suppose that the host's cable was unplugged. It has then lost the other hosts too, and is alone in its ring. If it announced at once, it
+// would get packets of their connections that it could not pass on. So it first waits long enough to receive their heartbeats.
 func (r *rehash) mayAnnounceAgain(since time.Time) bool {
 	s := r.status()
 	waited := time.Since(since)
@@ -168,7 +170,7 @@ func (r *rehash) mayAnnounceAgain(since time.Time) bool {
 		return true
 	}
 	heartbeatWait := max(time.Second, time.Duration(r.process.config.VIP.Heartbeat)*time.Duration(r.process.config.VIP.Misses))
-	knowsOtherHosts := s.Hosts > 1 || waited > heartbeatWait
+	knowsOtherHosts := s.Hosts > 1 || waited > heartbeatWait // After that wait, a host that is still alone really is alone.
 	return r.prepared() && knowsOtherHosts
 }
 
@@ -234,19 +236,22 @@ func (r *rehash) problems() (list []string) {
 	return list
 }
 
-// addBGPAddresses tells the NAT rules which addresses are announced by BGP. A placement assigns the shared addresses to interfaces:
-// p.modes says how each address is announced, and p.network is the input for the NAT rules.
+// addBGPAddresses tells the NAT rules which addresses are announced by BGP. It reads p.modes, which says how each shared address is
+// announced. It fills in these lists of p.network, the input for the NAT rules:
+//   - Routed: all BGP addresses.
+//   - Spread: those that all hosts announce at once.
+//   - WithoutARP: those that cannot be the source address after NAT, because pods could not reply to them.
+//   - ReplyPaths: the interfaces on which a BGP address may be the source address after NAT.
 //
-// autoSNAT is set if the setting vip.snat has its default value. Pods behind the uplink, the interface towards the routers, are then
-// assumed to be able to reply to a BGP address, so that it can be the source address after NAT. p.network.ReplyPaths lists the interfaces
-// for which that holds.
+// The last two are filled in only with autoSNAT, which means that the setting vip.snat has its default value. The function then assumes
+// that pods can reply to a BGP address if they are behind the uplink, the interface towards the routers.
 func (p *placement) addBGPAddresses(host hostNetwork, autoSNAT bool) { //nolint:revive // flag-parameter: a setting
 	for _, a := range slices.SortedFunc(maps.Keys(p.modes), netip.Addr.Compare) {
 		if !p.modes[a].BGP() {
 			continue
 		}
 		p.network.Routed = append(p.network.Routed, a)
-		// Inside a local subnet, pods would use ARP for the address and get no answer. So it cannot be the source of NAT.
+		// If the address lies in a local subnet, pods in that subnet would use ARP to reach it, and get no answer.
 		if autoSNAT && host.subnetIndexOf(a) >= 0 {
 			p.network.WithoutARP = append(p.network.WithoutARP, a)
 		}
@@ -255,7 +260,7 @@ func (p *placement) addBGPAddresses(host hostNetwork, autoSNAT bool) { //nolint:
 		}
 	}
 	if uplink := host.uplink(p.bgpPlan); autoSNAT && uplink != "" && len(p.network.Routed) > 0 {
-		for _, iface := range append([]string{uplink}, host.tunnels[uplink]...) {
+		for _, iface := range append([]string{uplink}, host.tunnels[uplink]...) { // the uplink, and the tunnels that run over it
 			p.network.ReplyPaths = append(p.network.ReplyPaths, nat.ReplyPath{Interface: iface, Routed: true})
 		}
 	}

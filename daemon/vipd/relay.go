@@ -15,9 +15,9 @@ import (
 // By then, systemd should have restarted it.
 const maxRelayFailures = 3
 
-// relayCheck is the health check of the stream process, the user-space TCP proxy. If that process is lost, the virtual IPs move to
-// another host. The check only applies while the process has ports to serve, and after it has responded at least once.
-// A host on which it cannot start at all must still be able to serve HTTP.
+// relayCheck is the health check of the stream process, whose code is in the package relay. If that process is lost, the virtual IPs move
+// to another host. The check only applies while the process has ports to serve, and after it has responded at least once. The second
+// condition lets a host on which the process cannot start at all keep its VIPs and serve HTTP.
 type relayCheck struct {
 	hasResponded bool
 	failures     atomic.Int64
@@ -27,7 +27,7 @@ func (r *relayCheck) lost() bool { return r.failures.Load() >= maxRelayFailures 
 
 func (r *relayCheck) run(ctx context.Context, paths assemble.Paths) {
 	for {
-		next := tick.After(time.Second) // Start the timer first, because a ping can take longer than that.
+		next := tick.After(time.Second) // Start the timer before the ping, so that a slow ping does not add to the interval.
 		r.checkOnce(ctx, paths)
 		select {
 		case <-ctx.Done():
@@ -37,14 +37,15 @@ func (r *relayCheck) run(ctx context.Context, paths assemble.Paths) {
 	}
 }
 
+// checkOnce pings the stream process, and updates the count of consecutive failures.
 func (r *relayCheck) checkOnce(ctx context.Context, paths assemble.Paths) {
 	switch _, err := os.Stat(paths.Streams); {
-	case err != nil: // Without this file, there is nothing to serve.
+	case err != nil: // paths.Streams is the routing table of the stream process. Without that file, there is nothing to serve.
 		r.failures.Store(0)
 	case relay.Ping(ctx, paths.ProxyDir) == nil:
 		r.hasResponded = true
 		r.failures.Store(0)
-	case r.hasResponded:
+	case r.hasResponded: // The ping has failed. That counts only if an earlier ping has succeeded.
 		r.failures.Add(1)
 	}
 }

@@ -28,7 +28,7 @@ func (p *Process) openRoutes() error {
 	var err error
 	p.routes, err = noderoutes.New(noderoutes.Config{
 		File: p.paths.Routes, VIPs: vips, OtherEdgeHosts: p.edgeHosts, LowerPriority: p.reportNetworkFault, IsProxy: newProxyUserCheck(),
-		// Connections to removed pods on a dead node are reset. This is a closure, because p.services is created later.
+		// ResetForwarded resets the connections to removed pods on a dead node. It has to be a closure, because p.services is still nil here.
 		ResetForwarded: func(abandoned map[netip.AddrPort]bool) { p.services.resetConnections(abandoned) },
 		Yield:          p.throttle.yield, Log: p.log.With("component", "routes"),
 	})
@@ -38,12 +38,12 @@ func (p *Process) openRoutes() error {
 	return nil
 }
 
-// newProxyUserCheck returns a function that reports whether nginx may be running under a user ID: the package's proxy user, or this
-// process's user if the daemon starts nginx itself.
-// If this process is root, any ID is possible, because nginx then chooses its own user.
+// newProxyUserCheck returns a function that reports whether nginx may be running under a given user ID. The manager of the routes aborts
+// only the connections of such users. nginx runs as the proxy user that the package creates, or as this process's user if the daemon starts
+// nginx itself. If this process is root, any ID is possible, because nginx then chooses its own user.
 func newProxyUserCheck() func(uid int) bool {
 	self := os.Geteuid()
-	const noRootPrefix = ""
+	const noRootPrefix = "" // Search the user database of this host, not one below another root directory.
 	proxy, found := users.Find(noRootPrefix, users.Proxy)
 	isRoot := self == 0
 	return func(uid int) bool {
@@ -52,7 +52,7 @@ func newProxyUserCheck() func(uid int) bool {
 	}
 }
 
-// edgeHosts returns the addresses of the gateway hosts, both discovered and configured.
+// edgeHosts returns the addresses of the edge hosts: those that gossip has discovered, and those in the configuration.
 func (p *Process) edgeHosts() []netip.Addr {
 	if p.gossip == nil {
 		return nil
@@ -71,7 +71,8 @@ func (p *Process) edgeHosts() []netip.Addr {
 	return list
 }
 
-// reportNetworkFault lowers this host's health if it cannot reach most nodes, so that its virtual IPs (VIPs) move. "" clears the fault.
+// reportNetworkFault lowers this host's health grade, so that its virtual IPs (VIPs) move. The manager of the routes calls it if this host
+// cannot reach most nodes. why describes the fault, and "" clears it.
 func (p *Process) reportNetworkFault(ctx context.Context, why string) {
 	if p.speaker != nil { // The host has VIPs.
 		p.grader.setNetwork(ctx, why)

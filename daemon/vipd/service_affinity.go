@@ -14,8 +14,8 @@ import (
 	"headgate/vip/nat"
 )
 
-// This file replicates sessionAffinity: ClientIP between the gateway hosts. The kernel forwards the ports of Services, and stores a
-// binding from each client IP to its pod (the "peer"). s.appliedState holds the ports that are currently forwarded.
+// This file replicates sessionAffinity: ClientIP between the edge hosts. The kernel forwards the ports of Services, and stores a binding
+// from each client IP to its pod (the "peer"). s.appliedState holds the ports that are currently forwarded.
 //
 // The functions of package nat call throttle.yield between small steps. It pauses long work, because this process runs with real-time
 // priority.
@@ -29,8 +29,8 @@ func (s *services) Bindings() (all []conntrack.Flow, errs error) {
 			continue
 		}
 		ip := key.Address.Addr()
-		// A port on 0.0.0.0 or :: has one list of entries for all addresses. The host that owns the first virtual IP (VIP) of the same
-		// IP family sends that list.
+		// A port on 0.0.0.0 or :: has one list of entries for all virtual IPs (VIPs). Attribute that list to the first VIP of the same IP family,
+		// so that the owner of this VIP sends it.
 		if ip.IsUnspecified() {
 			sameFamily := func(a netip.Addr) bool { return a.Is4() == ip.Is4() }
 			if at := slices.IndexFunc(state.network.VIPs, sameFamily); at >= 0 {
@@ -58,12 +58,12 @@ func (s *services) Bindings() (all []conntrack.Flow, errs error) {
 	return all, errs
 }
 
-// Bind stores the session affinity entries that another host has sent.
+// Bind stores the session affinity entries that another host has sent. Each key names a client and a service, and its value is the pod.
 func (s *services) Bind(peers map[conntrack.Key]netip.AddrPort) (errs error) {
 	state := s.appliedState.Load()
 	rebindingsByService := map[*forward.Service][]nat.Rebinding{}
 	for key, peer := range peers {
-		if service := state.serviceOf(conntrack.Flow{Key: key}); nat.HasAffinity(service) {
+		if service := state.serviceOf(conntrack.Flow{Key: key}); nat.HasAffinity(service) { // HasAffinity is false for nil.
 			rebindingsByService[service] = append(rebindingsByService[service], nat.Rebinding{Client: key.Client.Addr(), To: peer})
 		}
 	}
@@ -74,7 +74,7 @@ func (s *services) Bind(peers map[conntrack.Key]netip.AddrPort) (errs error) {
 			list[i].From = current[list[i].Client].Peer
 		}
 		for batch := range slices.Chunk(list, nat.MaxRebindings) {
-			if err == nil {
+			if err == nil { // After an error, skip the remaining batches of this service.
 				err = s.rebind(service.Key, batch)
 			}
 		}

@@ -30,7 +30,7 @@ func (s *services) openDSR() {
 		Members:    p.othersMetadata,
 		Probe:      p.probeLink,
 		Changed:    s.reapply,
-		Yield:      p.throttle.yield, // lets more urgent goroutines run during bulk work
+		Yield:      p.throttle.yield, // pauses this real-time process during long work
 		Log:        s.log,
 		Flows:      func(k forward.Key) ([]dsr.Flow, error) { return nat.DirectFlows(k, p.throttle.yield) },
 		Call: func(ctx context.Context, host string, request []byte) ([]byte, error) {
@@ -82,14 +82,15 @@ func (s *services) reapply(ctx context.Context) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.desired != nil {
-		s.reconcile(ctx, nil) // With nil, reconcile itself decides on which interfaces the addresses belong.
+		s.reconcile(ctx, nil) // nil: reconcile itself decides on which interfaces the addresses belong.
 	}
 }
 
 // chooseDSRServices decides for each service whether it can use DSR now, and updates state.services. The caller must hold s.mu.
 func (s *services) chooseDSRServices(state *serviceState) {
 	state.validated = maps.Clone(state.services) // Save the validated services, because Adapt replaces entries of the map.
-	// The returned "pins" keep open connections on the nodes that have them.
+	// Adapt turns DSR on or off in each service. Its callback describes how the service's address is attached to this host. It returns "pins",
+	// which keep each open connection on the node that has it.
 	pins := s.dsrManager.Adapt(state.services, func(service *forward.Service) dsr.NetworkAttachment {
 		return dsr.NetworkAttachment{
 			Interface: state.interfaces[service.Address.Addr()],
@@ -118,17 +119,19 @@ func (s *services) whyDSRIsImpossible(state *serviceState, service *forward.Serv
 	serviceSubnetIndex := s.localNetwork.subnetIndexOf(address)
 	for _, n := range service.Direct.Nodes {
 		node := n.Address.Addr()
-		nodeNetwork := s.localNetwork.subnetIndexOf(node)
+		nodeSubnetIndex := s.localNetwork.subnetIndexOf(node)
 		switch {
 		case state.edgeAddresses[node]:
 			return fmt.Sprintf("the node %s is an edge host: run the pods on other nodes", node)
-		case nodeNetwork < 0:
+		case nodeSubnetIndex < 0:
 			return fmt.Sprintf("the node %s is in another subnet than edge host %s: run the pods on nodes in a network of all edge hosts",
 				node, s.process.host)
-		case serviceSubnetIndex >= 0 && s.localNetwork.Networks[serviceSubnetIndex].Interface != s.localNetwork.Networks[nodeNetwork].Interface:
+		case serviceSubnetIndex >= 0 &&
+			s.localNetwork.Networks[serviceSubnetIndex].Interface != s.localNetwork.Networks[nodeSubnetIndex].Interface:
 			return fmt.Sprintf("on edge host %s, the node %s is behind %s and the address on %s, so the node's answers would take another way: "+
 				"use an address in the network of the nodes",
-				s.process.host, node, s.localNetwork.Networks[nodeNetwork].Interface, s.localNetwork.Networks[serviceSubnetIndex].Interface)
+				s.process.host, node, s.localNetwork.Networks[nodeSubnetIndex].Interface,
+				s.localNetwork.Networks[serviceSubnetIndex].Interface)
 		}
 	}
 	return ""
@@ -137,8 +140,8 @@ func (s *services) whyDSRIsImpossible(state *serviceState, service *forward.Serv
 // Verdicts implements forwarding.Kernel. It reports for each port whether all hosts can use DSR.
 func (s *services) Verdicts() map[forward.Key]forward.Verdict { return s.dsrManager.Verdicts() }
 
-// countDSRConnections adds the open DSR connections to the statistics. It skips addresses that have moved to another host, although the
-// kernel still has entries for them.
+// countDSRConnections adds the open DSR connections to the statistics. It skips the addresses that have moved to another host, because the
+// kernel's remaining entries for them are not this host's connections any more.
 func (s *services) countDSRConnections(state *serviceState, statsByService map[forward.Key]forward.Stats) error {
 	for key, service := range state.services {
 		if service.Direct == nil {

@@ -15,13 +15,14 @@ const (
 	firewallCheckInterval = 5 * time.Second
 )
 
-// counters is an immutable reading of the kernel's counters for forwarded ports. It is used to detect a host firewall that drops
-// forwarded connections. For example, a firewall's forward chain has the policy "drop", and no rule that accepts the Services' traffic.
+// counters is an immutable reading of the kernel's counters for forwarded ports. It is used to detect a host firewall that drops forwarded
+// connections. That happens, for example, if the firewall's forward chain has the policy "drop" and no rule that accepts the traffic of the
+// Services.
 type counters struct {
 	totals nat.Totals
-	drops  []nat.Drops
-	// firewalled is the subset of drops that such a forward chain explains. Other drops may be deliberate bans of
-	// individual clients. Drops never cause a failover, because any client could provoke them.
+	drops  []nat.Drops // the dropped new connections, with at most one entry for each IP family
+	// firewalled is the subset of drops that such a forward chain explains. Other drops may be deliberate bans of individual clients. Drops
+	// never cause a failover, because any client could provoke them.
 	firewalled []nat.Drops
 
 	blockingChains firewall.Chains // the forward chains that block the services
@@ -36,12 +37,13 @@ func (s *services) readCounters() {
 	old := s.counters.Load()
 	next := &counters{totals: s.rules.Totals()}
 	next.drops = s.rules.Drops()
-	// There is one entry for each IP family. If its drops look suspicious, search for a firewall chain that explains them.
+	// If the drops of an IP family look suspicious, search for a firewall chain that explains them.
 	for _, d := range next.drops {
 		if d.InARow < minSuspiciousDrops {
 			continue
 		}
-		// Take over the chains from the previous reading. A reading without suspicious drops never gets here, and so clears that cache.
+		// Reading the firewall is slow, so its chains are cached. The first suspicious entry copies the cache from the previous reading. If no
+		// entry is suspicious, nothing is copied, and the next suspicious drops cause a fresh read.
 		if next.chainsReadAt.IsZero() {
 			next.blockingChains = old.blockingChains
 			next.chainsReadAt = old.chainsReadAt

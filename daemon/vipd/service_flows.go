@@ -16,9 +16,9 @@ import (
 	"headgate/vip/speaker"
 )
 
-// The type services is the part of the VIP process that has the kernel forward TCP and UDP ports to pods. It holds the current ports and
-// their endpoints in an atomic pointer to a serviceState. The exported methods in this file implement conntracksync.Edge, through
-// which the flow replicator learns about the other hosts and the virtual IPs (VIPs) that they share.
+// The type services is the part of the VIP process that makes the kernel forward TCP and UDP ports to pods. Its field appliedState holds
+// the current ports and their endpoints, as a serviceState. The exported methods in this file implement conntracksync.Edge, through which
+// the flow replicator learns about the other hosts and the virtual IPs (VIPs) that they share.
 
 // maintainFlows manages the kernel's connection tracking entries ("flows") until ctx ends. After a change of the services, it deletes
 // stale flows. Once the kernel forwards any service, it also starts the flow replicator, which copies flows to the other hosts.
@@ -65,7 +65,7 @@ func (s *services) runFlowReplicator(ctx context.Context) {
 }
 
 func (s *services) deleteStaleFlows() error {
-	table, err := conntrack.Open(s.process.throttle.yield)
+	table, err := conntrack.Open(s.process.throttle.yield) // yield lets this real-time process pause during a long scan.
 	if err != nil {
 		return err
 	}
@@ -95,11 +95,13 @@ func (ss *serviceState) isStale(f conntrack.Flow) bool {
 		return ss.bypassesService(f, service)
 	}
 	if service == nil {
-		// The service has been removed, so delete the flow if it was addressed to the edge hosts. Its VIP may have been removed too, and
-		// is then no longer listed. But a movable flow, which uses the service's address as its NAT source, was certainly to a VIP.
+		// The service has been removed, so delete the flow if it was addressed to the edge hosts, including their VIPs. The service's VIP may
+		// have been removed too, and is then missing from edgeAddresses. Movable covers that case: it is true if the flow uses the service's
+		// address as its NAT source, which happens only on a VIP.
 		return ss.edgeAddresses[f.Service.Addr()] || f.Movable()
 	}
-	// Move UDP flows and unanswered connection attempts away from endpoints that were removed.
+	// The service still exists. Only UDP flows and unanswered TCP connection attempts can switch to another endpoint, and they must do so if
+	// their endpoint was removed.
 	canRebalance := f.Protocol == unix.IPPROTO_UDP || f.State == conntrack.SynSent
 	return canRebalance && !service.KeepsFlowsTo(f.Backend)
 }
@@ -127,14 +129,14 @@ func (ss *serviceState) mayHaveStaleFlows(old *serviceState) bool {
 			return true
 		}
 	}
-	// Flows can also have bypassed the rules before a service was added, while another program had flushed the rules, or
-	// while the updates were failing.
+	// Flows are also stale if they have bypassed the rules. That can happen before a service is added, after another program has flushed the
+	// rules, and while the updates are failing.
 	updatesRecovered := old.err != nil && ss.err == nil
 	return len(ss.services) > len(old.services) || ss.flushes != old.flushes || updatesRecovered
 }
 
-// losesEndpoints reports whether flows may lead to an endpoint that next no longer allows. BypassedNodePorts get no new
-// connections, but keep their existing flows.
+// losesEndpoints reports whether existing flows may lead to an endpoint that next no longer allows. Flows are allowed to a service's Peers,
+// and to its BypassedNodePorts, which keep their existing flows but get no new ones.
 func losesEndpoints(before, next *forward.Service) bool {
 	return !slices.Equal(before.BypassedNodePorts, next.BypassedNodePorts) ||
 		slices.ContainsFunc(before.Peers, func(p forward.Peer) bool { return !next.HasPeer(p.Address) })
@@ -157,6 +159,7 @@ func (ss *serviceState) serviceOf(f conntrack.Flow) *forward.Service {
 	return ss.services[key]
 }
 
+// countInKernel returns the number of services that the kernel forwards.
 func (ss *serviceState) countInKernel() (n int) {
 	for _, s := range ss.services {
 		if !s.Local {
@@ -184,7 +187,7 @@ func (s *services) Addresses() []netip.Addr {
 
 // Owner returns the host that owns a shared address. servedHere is true if this host owns it, or has only just handed it over.
 func (s *services) Owner(a netip.Addr) (host string, servedHere bool) {
-	const afterMove = 2 * time.Second      // time for the neighbours to learn of the new owner
+	const afterMove = 2 * time.Second      // the time that the other machines on the network need to learn of the new owner
 	name := s.appliedState.Load().vipOf[a] // the name of the VIP to which the address belongs
 	if name == "" {
 		return "", false
@@ -192,6 +195,7 @@ func (s *services) Owner(a netip.Addr) (host string, servedHere bool) {
 	status := s.process.speaker.Status()
 	for i := range status.VIPs {
 		if v := &status.VIPs[i]; v.Name == name {
+			// Reason says why the VIP has entered its current state. With these two reasons, this host has given the VIP up by itself.
 			wasPlannedMove := v.Reason == speaker.HandedOver || v.Reason == speaker.ProxyNotReady
 			justHandedOver := wasPlannedMove && status.Time.Sub(v.Since) < afterMove
 			return string(v.Owner), v.State == speaker.Active || justHandedOver

@@ -15,35 +15,35 @@ import (
 // blockedServices lists the TCP and UDP services that are valid, but cannot work because of a setting of this host (an "obstacle").
 // It is immutable.
 type blockedServices struct {
-	obstacles []nat.Obstacle
-	services  map[forward.Key]nat.Obstacle // without services on a wildcard address
-	// vips names the affected virtual IPs, which should move to a host that can serve them.
+	obstacles []nat.Obstacle               // each obstacle once, sorted by message
+	services  map[forward.Key]nat.Obstacle // the obstacle of each blocked service; omits services on a wildcard address
+	// vips holds the names of the affected virtual IPs, which should move to a host that can serve them.
 	vips []string
 }
 
-// findBlockedServices checks each forwarded service for obstacles. applyErr is the kernel's error from installing the rules.
-// If it is set, the VIPs of all forwarded services are affected.
-func findBlockedServices(state *serviceState, paths *nat.PathChecker, applyErr error) *blockedServices {
+// findBlockedServices checks each forwarded service for obstacles. applyErr is the kernel's error from installing the rules, or nil. After
+// such an error no forwarded service works, so the VIPs of all of them count as affected.
+func findBlockedServices(state *serviceState, checker *nat.PathChecker, applyErr error) *blockedServices {
 	found := &blockedServices{services: map[forward.Key]nat.Obstacle{}}
 	vips := map[string]bool{}
 	for key, s := range state.services {
-		// A service on a wildcard address is served on all VIPs of its IP family.
+		// Check the service's own address. A service on a wildcard address (0.0.0.0 or ::) is served on all VIPs of its IP family, so check those
+		// instead.
 		addresses := []netip.Addr{key.Address.Addr()}
 		if addresses[0].IsUnspecified() {
 			addresses = state.vipsOfWildcardListeners()
 		}
 		for _, a := range addresses {
-			// A service that a local process serves needs no forwarding. vipOf has the name of the VIP to which an address belongs.
-			isVIP := state.vipOf[a] != ""
+			isVIP := state.vipOf[a] != "" // vipOf has the name of the VIP to which an address belongs.
 			sameFamily := a.Is4() == key.Address.Addr().Is4()
-			if s.Local || !isVIP || !sameFamily {
+			if s.Local || !isVIP || !sameFamily { // A Local service is served by a process on this host, and needs no forwarding.
 				continue
 			}
-			obstacle, blocked := paths.Obstacle(s, a, state.interfaces[a])
+			obstacle, blocked := checker.Obstacle(s, a, state.interfaces[a])
 			if blocked || applyErr != nil {
 				vips[state.vipOf[a]] = true
 			}
-			if blocked && a == key.Address.Addr() { // never true for a wildcard address
+			if blocked && a == key.Address.Addr() { // The addresses differ only for a service on a wildcard address.
 				found.services[key] = obstacle
 			}
 			if blocked && !slices.Contains(found.obstacles, obstacle) {
@@ -51,9 +51,11 @@ func findBlockedServices(state *serviceState, paths *nat.PathChecker, applyErr e
 			}
 		}
 	}
-	// With BGP, the hosts may be in different subnets. An ARP address outside this host's subnets should go to a host in its subnet.
+	// state.offLink lists the shared addresses that lie outside this host's subnets, where this host cannot attract traffic by ARP. If BGP
+	// alone announces some addresses, the hosts may be in different subnets. Another host may then be in the right subnet, so leave the VIP to
+	// it.
 	for _, a := range state.offLink {
-		if state.bgpPlan.HasBGPOnlyAddresses() { // Some addresses are announced by BGP alone.
+		if state.bgpPlan.HasBGPOnlyAddresses() {
 			vips[state.vipOf[a]] = true
 		}
 	}
@@ -72,7 +74,7 @@ func (s *services) checkObstacles(ctx context.Context, state *serviceState, appl
 	}
 	old := s.blocked.Load()
 	next := findBlockedServices(state, s.rules.NewPathChecker(defaultInterfaces), applyErr)
-	// A host that reaches no Kubernetes API server should not own the API's VIP.
+	// s.controlPlane balances the Kubernetes API servers behind a VIP. A host that reaches none of them should not own that VIP.
 	if s.controlPlane != nil && s.controlPlane.Unreachable() {
 		next.vips = append(next.vips, config.ControlPlaneVIP)
 	}

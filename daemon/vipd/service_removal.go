@@ -25,7 +25,8 @@ func removeAddresses(paths vipclient.Paths) error {
 		return err
 	}
 	defer draining.Close()
-	// Each state file lists addresses to remove. paths.Loopback has those on the loopback interface.
+	// addr.Cleanup removes the addresses that a state file lists: first the ordinary VIPs, and then the BGP addresses on the loopback
+	// interface. draining.Clear removes those that were kept for draining.
 	return errors.Join(addr.Cleanup(paths.Addresses), addr.Cleanup(paths.Loopback), draining.Clear(), drain.RemoveTunnel())
 }
 

@@ -10,9 +10,9 @@ import (
 	"headgate/vip/pathprobe"
 )
 
-// resetConnections ends the forwarded TCP connections to abandoned endpoints: removed pods on a dead node. Such a node cannot close
-// them, so the clients would hang. It deletes each connection's tracking entry, and then prompts the client to send a packet, so that
-// the client gets a reset.
+// resetConnections ends the forwarded TCP connections to abandoned endpoints, which are removed pods on a dead node. Such a node cannot
+// close the connections, so the clients would hang. The function deletes each connection's tracking entry, and then prompts the client to
+// send a packet. That packet belongs to no known connection, so the client gets a reset.
 func (s *services) resetConnections(abandoned map[netip.AddrPort]bool) {
 	if s.appliedState.Load().countInKernel() == 0 { // The kernel currently forwards no service, so there are no such connections.
 		return
@@ -25,7 +25,8 @@ func (s *services) resetConnections(abandoned map[netip.AddrPort]bool) {
 	}
 	defer table.Close()
 	var deleted []conntrack.Key
-	// The mark selects the connections of forwarded services. f.Backend is the endpoint.
+	// conntrack.Mark selects the connections of forwarded services. f.Backend is the endpoint, and f.Service is the address that the client
+	// has connected to.
 	err = table.DeleteFunc(conntrack.Mark, func(f conntrack.Flow) bool {
 		isOpenTCP := f.Protocol == unix.IPPROTO_TCP && f.IsOpen()
 		hangs := isOpenTCP && abandoned[f.Backend] && s.forwardsHere(f)
@@ -46,8 +47,8 @@ func (s *services) resetConnections(abandoned map[netip.AddrPort]bool) {
 	}
 }
 
-// forwardsHere reports whether this host forwards the connection. It is false for an entry that was replicated from another host.
-// Only that host may decide, from its own probes, that the node is dead.
+// forwardsHere reports whether this host forwards the connection. It is false for an entry that was replicated from another host. Such a
+// connection is left to that host, which decides from its own probes whether the node is dead.
 func (s *services) forwardsHere(f conntrack.Flow) bool {
 	_, ownsAddress := s.Owner(f.Service.Addr())
 	// vipOf maps an address to the name of its virtual IP. An address that is not in the map belongs to this host alone.

@@ -16,7 +16,7 @@ import (
 )
 
 // This file reports on the TCP and UDP services whose forwarding rules this process writes to the kernel. A service can fail in three ways:
-//   - The last update of the kernel (s.appliedState) has failed: as a whole, for the service's address, or for this service alone.
+//   - The last update (s.appliedState) has an error. The error concerns the whole update, the service's address, or the service alone.
 //   - A setting of this host, an "obstacle", keeps the valid service from working (s.blocked).
 //   - A firewall drops its forwarded packets, which the kernel's counters reveal (s.counters).
 //
@@ -32,12 +32,14 @@ func (s *services) status(group vipclient.Status) *vipclient.Services {
 	}
 	state := s.appliedState.Load()
 	counters := s.counters.Load()
-	// Flushes counts how often another program has deleted the rules. Pinned counts the flows of direct server return that are tied to a node.
+	// Addresses counts the addresses from pools. Flushes counts how often another program has deleted the rules. Pinned counts the flows of
+	// direct server return that are tied to a node.
 	status := &vipclient.Services{
 		InKernel: state.countInKernel(), Addresses: len(state.network.Pooled), Totals: counters.totals, Flushes: state.flushes,
 		Pinned: s.dsrManager.PinCount(), Problems: state.problems(),
 	}
-	// Problems lists every problem. Unserved repeats those that stop traffic, and Conditions adds a health code to each.
+	// The status has three lists. Problems has every problem as text. Unserved repeats the problems that stop traffic. Conditions has every
+	// problem together with its health code.
 	addWarning := func(format string, args ...any) {
 		status.Problems = append(status.Problems, fmt.Sprintf(format, args...))
 		status.Conditions.Add(health.ForwardingIncomplete, format, args...)
@@ -47,10 +49,12 @@ func (s *services) status(group vipclient.Status) *vipclient.Services {
 		status.Problems = append(status.Problems, text)
 		status.Unserved = append(status.Unserved, text)
 	}
+	// Problems already has the errors of the last update. Add them to the other two lists.
 	status.Unserved = state.hostWideProblems()
 	status.Conditions.AddEach(health.ForwardingFailed, status.Unserved)
 	status.Conditions.AddEach(health.ForwardingIncomplete, state.serviceProblems())
-	// Name the first address outside this host's subnets whose pool specifies no interface, since its traffic may never arrive.
+	// offLink lists the addresses outside this host's subnets. Report the first one whose pool specifies no interface, because its traffic may
+	// never arrive.
 	hasNoInterface := func(a netip.Addr) bool { return state.desired.Addresses[a] == "" }
 	if at := slices.IndexFunc(state.offLink, hasNoInterface); at >= 0 {
 		status.OffLink = state.offLink[at].String()
@@ -59,7 +63,7 @@ func (s *services) status(group vipclient.Status) *vipclient.Services {
 	for _, o := range status.Obstacles {
 		addOutage(health.ForwardingBlocked, o.Message)
 	}
-	// An address is "occupied" if another device on the network answers for it.
+	// An address is "occupied" if another device on the network answers for it. The map is keyed by that device's MAC address.
 	occupied := group.OccupiedAddresses()
 	for _, mac := range slices.Sorted(maps.Keys(occupied)) {
 		addOutage(health.ForwardingFailed, group.OccupiedText(mac, occupied[mac]...))
@@ -86,15 +90,16 @@ func (s *services) status(group vipclient.Status) *vipclient.Services {
 	return status
 }
 
-// hostWideProblems lists the problems of the whole update and of whole addresses. Like serviceProblems, it lets the method problems
-// format a copy of the state from which the other errors are removed.
+// hostWideProblems lists the problems of the whole update and of whole addresses. It calls the method problems on a copy of the state from
+// which all other errors are removed.
 func (ss *serviceState) hostWideProblems() []string {
 	hostWide := *ss
 	hostWide.validationErrors = nil // the errors of individual services
 	return hostWide.problems()
 }
 
-// serviceProblems lists the problems of individual services. It omits problems that affect the whole host or a whole address.
+// serviceProblems lists the problems of individual services. It omits the problems of the whole update, and those of services whose whole
+// address was refused.
 func (ss *serviceState) serviceProblems() []string {
 	ofServices := *ss
 	ofServices.err = nil
@@ -118,7 +123,8 @@ func (s *services) Stats() (map[forward.Key]forward.Stats, error) {
 			return nil, err
 		}
 	}
-	// Give each service its most fundamental error, which is the first non-nil argument of cmp.Or below.
+	// Give each service its most fundamental error. In order, that is a failed update, a failed validation, another device on the service's
+	// address, and a setting or firewall of this host.
 	group := s.process.groupStatus()
 	occupied := map[string]error{}
 	for mac, addresses := range group.OccupiedAddresses() {
@@ -166,7 +172,7 @@ func (s *services) countActive(state *serviceState, all map[forward.Key]forward.
 		return err
 	}
 	defer table.Close()
-	// conntrack.Mark selects the connections of headgate's services.
+	// conntrack.Mark selects the connections of headgate's services. flow.Service is the destination that the client used.
 	return table.List(conntrack.Mark, func(flow conntrack.Flow) {
 		service := state.serviceOf(flow)
 		if service == nil || !flow.IsOpen() {
@@ -178,7 +184,7 @@ func (s *services) countActive(state *serviceState, all map[forward.Key]forward.
 		}
 		stats := all[service.Key]
 		stats.AddActive(flow.Backend)
-		survivesFailover := isVIP && flow.Movable()
+		survivesFailover := isVIP && flow.Movable() // Movable means that another host could take the flow over.
 		if !survivesFailover {
 			stats.Unprotected++
 		}
@@ -189,8 +195,8 @@ func (s *services) countActive(state *serviceState, all map[forward.Key]forward.
 // isReplicatedFlow reports whether a conntrack entry for a VIP is only the copy of another host's connection.
 func (s *services) isReplicatedFlow(state *serviceState, flow conntrack.Flow) bool {
 	vip := flow.Service.Addr()
-	// Only a flow that another host could take over (Movable) is copied. With BGP, routers can send this host connections for an address
-	// that another host owns, so a flow that is not movable is our own.
+	// With BGP, routers can send this host connections for an address that another host owns, so the owner proves nothing. But only movable
+	// flows are copied between hosts, so a flow that is not movable must be this host's own.
 	if state.modes[vip].BGP() && !flow.Movable() {
 		return false
 	}
@@ -198,6 +204,7 @@ func (s *services) isReplicatedFlow(state *serviceState, flow conntrack.Flow) bo
 	if s.isECMP(vip) {
 		return s.process.rehash.ownerOfPort(flow.Source.Port()) != s.process.host
 	}
+	// Otherwise only the owner of the VIP has real connections.
 	owner, _ := s.Owner(vip)
 	return owner != s.process.host
 }

@@ -57,8 +57,8 @@ type services struct {
 	blocked      atomic.Pointer[blockedServices] // valid services that a setting of this host keeps from working
 	counters     atomic.Pointer[counters]        // the last reading of the kernel's counters
 
-	replicationError atomic.Value  // holds a string
-	hasStaleFlows    atomic.Bool   // some conntrack flows may no longer match their service
+	replicationError atomic.Value  // the message of the flow replicator's last error, as a string
+	hasStaleFlows    atomic.Bool   // some conntrack entries (flows) may no longer match their service, and await the cleanup
 	changed          chan struct{} // signals a new serviceState; capacity 1
 	watcherReady     chan struct{} // closed once hostWatcher is set
 
@@ -68,7 +68,7 @@ type services struct {
 	rules            *nat.Rules
 	hostWatcher      *hostnet.Watcher // watches the host's addresses and subnets
 	localNetwork     hostNetwork      // the host's network, as it was last read
-	speakerPlacement *placement       // the addresses and groups that the speaker was last given
+	speakerPlacement *placement       // the placement that the speaker was last given
 	flushes          int              // how often another program has removed the rules
 	dupSupportErrors map[bool]error   // the cached result of nat.CheckDupSupport; the key is true for IPv4
 	sourcePortRange  [2]uint16        // first and last NAT source port, for addresses that several hosts serve at once (ECMP)
@@ -79,17 +79,19 @@ type serviceState struct {
 	*placement                                  // the interface and the failover group of each address
 	desired    forward.Desired                  // the services as the daemon has requested them
 	services   map[forward.Key]*forward.Service // the services as they were written to the kernel
-	// validated holds the validated services, before direct server return was turned on or off for them.
+	// validated holds the same services at an earlier stage: after validation, but before chooseDSRServices turned direct server return on or
+	// off for them.
 	validated        map[forward.Key]*forward.Service
 	validationErrors map[forward.Key]error
 	err              error // set if the update as a whole has failed
-	flushes          int   // the value of services.flushes at that time
+	flushes          int   // how often another program had removed the rules before this attempt
 }
 
 // openServices creates p.services and applies the services that are stored on disk. Their rules must be in the kernel before the
 // speaker takes an address.
 func (p *Process) openServices(ctx context.Context) {
 	s := &services{process: p, log: p.log.With("component", "services"), changed: make(chan struct{}, 1), watcherReady: make(chan struct{})}
+	// The server receives the daemon's requests, and calls s.Apply. throttle.yield pauses this real-time process during long work.
 	s.server = &forwarding.Server{File: p.paths.Services, Kernel: s, Yield: p.throttle.yield, Log: s.log}
 	s.speakerPlacement = newPlacement(p.config, s.bgpPlan(), hostNetwork{}, nil) // no service addresses yet
 	s.configuredBGP = p.config.BGPPlan()
@@ -106,7 +108,7 @@ func (p *Process) openServices(ctx context.Context) {
 			HomeOfPort: p.rehash.ownerOfPort, // returns the host that allocates a NAT source port of such a VIP
 		})
 	}
-	s.openDSR()
+	s.openDSR() // creates s.dsrManager
 	p.services = s
 	if plane := p.config.VIP.ControlPlane; plane.Enabled() {
 		s.controlPlane = controlplane.New(plane, p.log.With("component", "controlplane"))
@@ -114,7 +116,7 @@ func (p *Process) openServices(ctx context.Context) {
 	if stored := s.server.Stored(); stored != nil {
 		s.Apply(ctx, *stored)
 	} else if s.controlPlane != nil {
-		s.Apply(ctx, forward.Desired{})
+		s.Apply(ctx, forward.Desired{}) // Nothing is stored, but Apply still has to add the service for the Kubernetes API.
 	}
 }
 
@@ -125,7 +127,7 @@ func (s *services) Apply(ctx context.Context, desired forward.Desired) {
 	if s.controlPlane != nil {
 		desired = s.controlPlane.AddTo(desired)
 	}
-	// Peering holds the BGP settings that the daemon has read from the cluster.
+	// Peering holds the BGP settings that the daemon has read from the cluster. On the first call, any settings count as a change.
 	peeringChanged := !desired.Peering.Empty()
 	if s.desired != nil {
 		peeringChanged = !s.desired.Peering.Equal(desired.Peering)
@@ -137,8 +139,9 @@ func (s *services) Apply(ctx context.Context, desired forward.Desired) {
 	s.reconcile(ctx, nil)
 }
 
-// reconcile applies the desired services, publishes the new state and logs new problems. If placed is nil, the previous placement of
-// the addresses is reused unless the addresses or the BGP plan have changed. The caller holds s.mu.
+// reconcile applies the desired services, publishes the new state and logs new problems. placed is a placement that the caller has already
+// computed, or nil. With nil, reconcile reuses the previous placement, unless the addresses or the BGP plan have changed. The caller holds
+// s.mu.
 func (s *services) reconcile(ctx context.Context, placed *placement) {
 	old := s.appliedState.Load()
 	next := &serviceState{
@@ -149,16 +152,16 @@ func (s *services) reconcile(ctx context.Context, placed *placement) {
 	} else if !s.desired.Empty() { // A host without netfilter is fine as long as it has no services.
 		next.err = err
 	}
-	// Publish the state, and notify the parts that depend on it: the tunnel between the hosts, BGP, and the cleanup of flows.
+	// Publish the state, and notify the three parts that depend on it.
 	s.appliedState.Store(next)
-	s.process.rehash.refresh() // The tunnel keeps connections alive when BGP routers pick another host.
-	if s.process.routers != nil {
+	s.process.rehash.refresh()    // rehash runs a tunnel between the hosts, which keeps connections alive when BGP routers pick another host.
+	if s.process.routers != nil { // routers announces the addresses by BGP.
 		s.process.routers.setServices(next)
 	}
 	if next.mayHaveStaleFlows(old) {
 		s.hasStaleFlows.Store(true)
 	}
-	wakeup.Send(s.changed)
+	wakeup.Send(s.changed) // wakes the goroutine that deletes stale flows
 	knownProblems := old.problems()
 	for _, problem := range next.problems() {
 		if !slices.Contains(knownProblems, problem) {
@@ -167,7 +170,7 @@ func (s *services) reconcile(ctx context.Context, placed *placement) {
 	}
 }
 
-// applyToKernel completes the next state, and writes it to the kernel.
+// applyToKernel fills in the placement and the services of next, and writes them to the kernel. For placed, see reconcile.
 func (s *services) applyToKernel(ctx context.Context, old, next *serviceState, placed *placement) error {
 	if placed != nil {
 		next.placement = placed
@@ -201,11 +204,11 @@ func (s *services) ensureOpen() (err error) {
 		if s.rules, err = nat.Open(s.process.paths.KernelSettings, s.process.throttle.yield); err != nil {
 			return err
 		}
-		s.inheritDSRPorts()
+		s.inheritDSRPorts() // takes over the ports for which a previous VIP process has turned on direct server return
 		if s.flowReplicator != nil {
 			s.rules.LimitEvents() // Let the kernel skip the connection events that the replicator would discard.
 		}
-		_ = s.rules.SetPorts(s.sourcePortRange[0], s.sourcePortRange[1]) // cannot fail, because nothing is written before the first Apply
+		_ = s.rules.SetPorts(s.sourcePortRange[0], s.sourcePortRange[1]) // cannot fail, because it writes nothing before the first rules.Apply
 	}
 	if s.hostWatcher == nil && !s.desired.Empty() {
 		onChange := func() {} // checkNetwork polls the watcher, so it needs no notification.
@@ -227,7 +230,7 @@ func (s *services) refreshNetwork() bool {
 	}
 	if s.hostWatcher != nil {
 		next.Host = s.hostWatcher.Host()
-		next.Routes = nil // Changes to other routes must not count as a change.
+		next.Routes = nil // Leave out the full list of routes, so that a change to an unrelated route does not count as a change of the network.
 	}
 	slices.SortFunc(next.edgeHosts, netip.Addr.Compare)
 	old := s.localNetwork
@@ -246,7 +249,7 @@ func (s *services) bgpPlan() bgpconfig.Plan {
 // placeAddresses assigns the desired addresses to network interfaces and failover groups.
 func (s *services) placeAddresses() *placement {
 	s.refreshNetwork()
-	if !s.process.config.UsesVIPs() {
+	if !s.process.config.UsesVIPs() { // This process was started without VIPs and cannot move addresses, so refuse all of them.
 		placed := newPlacement(s.process.config, s.bgpPlan(), s.localNetwork, nil)
 		for a := range s.desired.Addresses {
 			placed.refused[a] = errors.New("the VIP process was started before an address pool was configured: systemctl restart headgate-vip")
@@ -255,7 +258,7 @@ func (s *services) placeAddresses() *placement {
 	}
 	// An address normally goes to the interface whose subnet contains it. While systemd-networkd reconfigures that interface, the subnet
 	// is briefly missing. So if no interface has the subnet, name the address's current interface explicitly, to keep it there.
-	addresses := maps.Clone(s.desired.Addresses)
+	addresses := maps.Clone(s.desired.Addresses) // the interface of each address; "" lets the subnet decide
 	for _, g := range s.speakerPlacement.groups {
 		for _, a := range g.Addresses {
 			iface, wanted := addresses[a.IP]
@@ -270,7 +273,8 @@ func (s *services) placeAddresses() *placement {
 	return newPlacement(s.process.config, s.bgpPlan(), s.localNetwork, addresses)
 }
 
-// validateServices fills in the services and their errors. It validates only the services that have changed, unless the placement is new.
+// validateServices fills in ss.services and ss.validationErrors from the desired services. If the placement is unchanged, it validates only
+// the services that have changed.
 func (ss *serviceState) validateServices(old *serviceState) {
 	ss.services = make(map[forward.Key]*forward.Service, len(ss.desired.Services))
 	ss.validationErrors = map[forward.Key]error{}
@@ -281,7 +285,8 @@ func (ss *serviceState) validateServices(old *serviceState) {
 				ss.validationErrors[key] = err
 			}
 		}
-		// If the service is invalid but its address stays in use, keep the last valid version, so that its source ranges still apply.
+		// If the whole service is invalid, the variable service is nil here. Unless its address was refused too, keep the last valid version, so
+		// that its source ranges still restrict the clients.
 		addressIsUsable := ss.refused[key.Address.Addr()] == nil
 		if service == nil && addressIsUsable {
 			service = old.validated[key]
@@ -296,8 +301,8 @@ func (ss *serviceState) validateServices(old *serviceState) {
 // no service, such as the host's own SSH port. So they must be in place before the address is added, and stay until it is removed.
 func (s *services) install(ctx context.Context, state *serviceState) error {
 	if state.placement != s.speakerPlacement {
-		// The addresses have changed. Cover both the old and the new pool addresses with rules until the speaker has switched.
-		isStillUsed := func(a netip.Addr) bool { return state.vipOf[a] != "" }
+		// The addresses have changed. Cover both the old and the new pool addresses (Pooled) with rules until the speaker has switched.
+		isStillUsed := func(a netip.Addr) bool { return state.vipOf[a] != "" } // vipOf lists all shared addresses of the new placement.
 		removed := slices.DeleteFunc(slices.Clone(s.speakerPlacement.network.Pooled), isStillUsed)
 		oldAndNew := *state.network
 		oldAndNew.Pooled = slices.Concat(oldAndNew.Pooled, removed)
@@ -309,6 +314,7 @@ func (s *services) install(ctx context.Context, state *serviceState) error {
 		}
 		s.speakerPlacement = state.placement
 	}
+	// Write the final rules, which cover only the new addresses.
 	if err := s.rules.Apply(state.services, state.network); err != nil {
 		return err
 	}
@@ -320,16 +326,18 @@ func (s *services) install(ctx context.Context, state *serviceState) error {
 	return nil
 }
 
-// setSpeakerGroups prepares the interfaces of the failover groups, and passes the groups to the speaker.
+// setSpeakerGroups prepares the interfaces of the failover groups, and passes the groups to the speaker. removed lists the pool addresses
+// that are no longer in use.
 func (s *services) setSpeakerGroups(ctx context.Context, groups []speaker.VIP, removed []netip.Addr) error {
 	known := interfacesOf(s.speakerPlacement.groups)
 	added := slices.DeleteFunc(interfacesOf(groups), func(name string) bool { return slices.Contains(known, name) })
 	s.process.applySysctls(added)
 	s.process.addOptionalHeartbeatLinks(groups)
-	if s.process.speaker == nil { // the host has no speaker, or the speaker will be started with these groups
+	if s.process.speaker == nil { // Either the host has no VIPs, or the speaker has not started yet and will start with these groups.
 		return nil
 	}
-	// Accept both old and new addresses during the change.
+	// Addresses that BGP announces are kept on the loopback interface. Keep both the old and the new ones there until the speaker has
+	// switched.
 	s.process.putBGPAddressesOnLoopback(slices.Concat(s.speakerPlacement.groups, groups))
 	if err := s.process.speaker.SetGroups(ctx, groups); err != nil {
 		return err
@@ -371,7 +379,8 @@ func (s *services) run(ctx context.Context) error {
 
 // watchTables repairs the tables when another program has changed them.
 func (s *services) watchTables(ctx context.Context) error {
-	// nat.Watch calls check when the rules change. The pause limits how often that happens, and also sets the pace of the polling below.
+	// nat.Watch calls check when the rules change. check pauses at its end, which limits how often it runs. The same pause sets the pace of
+	// the polling loop below.
 	check := func() {
 		s.checkTables(ctx)
 		select {

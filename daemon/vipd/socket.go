@@ -56,27 +56,28 @@ func (p *Process) serveSocket(ctx context.Context) error {
 // handler returns the HTTP API that the command line and the daemon call. The file permissions of the socket are its only access control.
 func (p *Process) handler() http.Handler {
 	mux := http.NewServeMux()
-	auditLog := audit.New(p.log, nil) // nil: no callback for the entries
+	auditLog := audit.New(p.log, nil) // writes the audit entries to the log; nil means that no callback receives them as well
 	mux.HandleFunc("GET /v1/status", func(w http.ResponseWriter, _ *http.Request) {
-		// With a thousand addresses, building and encoding the status each take milliseconds, so let nginx run in between.
-		// This process may have real-time priority, and would otherwise keep nginx off the CPU.
+		// This process may have real-time priority, so long work would keep nginx off the CPU. With a thousand addresses, building the status and
+		// encoding it each take milliseconds. Before each step, yield pauses the process if it has been running for too long.
 		p.throttle.yield()
 		status := p.status()
 		p.throttle.yield()
 		socket.WriteJSON(w, http.StatusOK, status)
 	})
+	// These routes serve an administrator's commands, such as `headgate vip move`. "moveVIP" is the name of the action in the audit log.
 	mux.Handle("POST /v1/move", auditLog.Handler("moveVIP", p.commandHandler(p.move)))
 	mux.Handle("POST /v1/release", auditLog.Handler("releaseVIP", p.commandHandler(p.release)))
 	mux.Handle("POST /v1/drain", auditLog.Handler("drain", p.commandHandler(p.drain)))
 	mux.Handle("POST /v1/undrain", auditLog.Handler("undrain", p.commandHandler(p.undrain)))
 	mux.HandleFunc("GET "+vipclient.BGPPath, p.serveBGP)
 	mux.Handle("POST "+vipclient.BGPPath, p.commandHandler(p.reloadBGP))
-	mux.HandleFunc("POST /v1/start-over", p.serveStartOver)           // the first address pool has been configured
+	mux.HandleFunc("POST /v1/start-over", p.serveStartOver)           // restarts Run after the first address pool has been configured
 	mux.HandleFunc("POST "+vipclient.HolderPath, p.serveHolder)       // relays a request to the host that holds a VIP
 	mux.HandleFunc("POST "+vipclient.MessagePath, p.serveMessage)     // relays a message to another host's daemon
 	mux.HandleFunc("POST "+vipclient.PortCheckPath, p.servePortCheck) // finds the ports that a firewall blocks
 	mux.Handle(noderoutes.Path, p.routes)                             // the kernel routes to pods
-	if p.services != nil {
+	if p.services != nil {                                            // p.services programs the kernel to forward TCP and UDP ports.
 		mux.Handle(forwarding.Path, p.services.server)                                // the TCP and UDP services
 		mux.HandleFunc("PUT "+vipclient.CredentialsPath, p.services.serveCredentials) // for health checks of the API servers
 	}

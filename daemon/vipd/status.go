@@ -16,7 +16,7 @@ import (
 // transitionCounts counts the state changes of the VIPs by VIP, new state and reason.
 type transitionCounts struct {
 	mu     sync.Mutex                 // guards counts
-	counts map[vipclient.Count]uint64 // in the keys, the field Count is always 0; list fills it in
+	counts map[vipclient.Count]uint64 // A key has VIP, State and Reason. Its field Count stays 0 until list fills it in.
 }
 
 func newTransitionCounts() *transitionCounts {
@@ -63,7 +63,7 @@ func (p *Process) status() vipclient.Status {
 	s.Tunnel = p.rehash.status() // the tunnel that keeps connections alive when BGP routers pick another host
 	s.ConfigFaults = p.ConfigFaults
 	if keys := p.unappliedSettings.Load(); keys != nil {
-		s.ChangedKeys = *keys
+		s.ChangedKeys = *keys // the changed keys of headgate.yaml that a reload could not apply
 	}
 	s.BGP = p.bgpStatus(now).Sessions
 	toWallClock(&s, now)
@@ -98,8 +98,9 @@ func (p *Process) groupStatus() vipclient.Status {
 	return s
 }
 
-// toWallClock recomputes all timestamps from now and their monotonic age. JSON drops the monotonic clock reading, so clients would
-// otherwise compute wrong durations after the wall clock has jumped, for example at the first NTP sync.
+// toWallClock rewrites each timestamp in the status as now minus its age, where the age is measured with the monotonic clock. JSON drops
+// the monotonic clock reading. Without this step, clients would compute wrong durations after the wall clock has jumped, for example at the
+// first NTP sync.
 func toWallClock(s *vipclient.Status, now time.Time) {
 	adjust := func(t *time.Time) {
 		if !t.IsZero() {

@@ -14,7 +14,8 @@ import (
 	"headgate/vip/speaker"
 )
 
-// unsetSystemdEnvironment is false, because systemd's environment variables are needed again for every notification.
+// unsetSystemdEnvironment is the first argument of the go-systemd functions. It is false, because systemd's environment variables are
+// needed again for every notification.
 const unsetSystemdEnvironment = false
 
 // notifySystemd reports the state of the speaker, the state machine that moves VIPs, to systemd. The unit is ready once every VIP has
@@ -49,7 +50,7 @@ func (p *Process) runNotifyLoop(ctx context.Context, readState func() unitState)
 	const startupInterval = 500 * time.Millisecond // short, because "systemctl start" waits for readiness
 	interval := time.Second
 	if watchdog, err := daemon.SdWatchdogEnabled(unsetSystemdEnvironment); err == nil && watchdog > 0 {
-		interval = min(interval, watchdog/3)
+		interval = min(interval, watchdog/3) // Feed the watchdog several times within its timeout.
 	}
 	ready := false
 	lastText := ""
@@ -120,7 +121,7 @@ func unitStatusText(s speaker.Status) string {
 	case !s.Ready:
 		text += "; the proxy is not ready"
 	case s.DegradedReason != "": // the host's grade (its health level) is lowered
-		text += "; " + string(s.Grade.Grade)
+		text += "; " + string(s.Grade.Grade) // s.Grade is the whole assessment, and its field Grade is the name of the level.
 	}
 	return text
 }

@@ -15,8 +15,8 @@ const (
 	maxRunTime = 3 * time.Millisecond
 	// pauseLength lets nginx serve several requests, each of which takes about 0.1 ms.
 	pauseLength = time.Millisecond
-	// gcPercent is the GOGC value. It makes garbage collections rare, which is affordable with a heap of a few MiB. The collector cannot
-	// be throttled, and its sweeper spins while another real-time process keeps one of our threads off a core.
+	// gcPercent is the GOGC value. It makes garbage collections rare, which is affordable with a heap of a few MiB. They should be rare
+	// because the collector cannot be throttled. Its sweeper even spins while another real-time process keeps one of our threads off a core.
 	gcPercent = 400
 )
 
@@ -30,9 +30,9 @@ type throttle struct {
 	cpuAtResume time.Duration                    // the CPU time at that moment
 }
 
-// newThrottle returns nil unless the process has real-time priority. It also limits such a process to two cores, because all its
-// threads preempt nginx, and the garbage collector uses every available core. One core is too few: a blocking system call would delay
-// failure detection.
+// newThrottle returns nil unless the process has real-time priority. For such a process, it also sets gcPercent, and limits Go to two
+// cores. Without that limit, the garbage collector would use every core, and its real-time threads would preempt nginx on all of them. One
+// core is too few, because a blocking system call would then delay failure detection.
 func newThrottle(realtime bool) *throttle { //nolint:revive // flag-parameter: a property of the process
 	if !realtime {
 		return nil
@@ -50,14 +50,15 @@ func (t *throttle) yield() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	now, cpuTime := t.clock()
+	// Split the time since the last pause into the part in which the process has run, and the part in which it has not.
 	runTime := cpuTime - t.cpuAtResume
 	idleTime := now - t.resumedAt - runTime
 	switch {
-	case idleTime >= pauseLength: // This counts as a pause, so only start a new period below.
+	case idleTime >= pauseLength: // The process has been idle for as long as a pause, so start a new period without sleeping.
 	case runTime >= maxRunTime:
 		t.sleep(pauseLength)
 		now, cpuTime = t.clock()
-	default:
+	default: // No pause is due yet.
 		return
 	}
 	t.resumedAt = now
@@ -79,6 +80,6 @@ func readClock(clock int32) time.Duration {
 // rawSleep sleeps without telling Go's scheduler, which would run other goroutines on this core meanwhile.
 func rawSleep(d time.Duration) {
 	t := unix.NsecToTimespec(int64(d))
-	// the pointer is valid, and an interrupted sleep is harmless
+	// The result is ignored, because the pointer is valid and an interrupted sleep is harmless.
 	_, _, _ = unix.RawSyscall(unix.SYS_NANOSLEEP, uintptr(unsafe.Pointer(&t)), 0, 0)
 }

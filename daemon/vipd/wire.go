@@ -22,12 +22,12 @@ import (
 // after this process has started.
 type wire struct {
 	log      *slog.Logger
-	throttle func() // called for each frame, so that a burst leaves CPU time for nginx
+	throttle func() // is called for each frame, and may pause this real-time process, so that a burst leaves CPU time for nginx
 	// conflicts reports other machines that announce one of the VIPs.
 	conflicts chan speaker.Conflict
 	closed    chan struct{}
 	closeOnce sync.Once
-	readers   sync.WaitGroup
+	readers   sync.WaitGroup // the goroutines that forward the conflicts of each link
 	// unprobed lists the cloud provider's floating IPs, which are never probed. A provider's router may respond to ARP for any address,
 	// which would look like another owner.
 	unprobed []netip.Addr
@@ -67,10 +67,11 @@ func newWire(log *slog.Logger, throttle func()) *wire {
 	}
 }
 
-// openEarly opens the packet sockets before any heartbeat connection exists, which speeds up the failover after a crash. Other hosts
-// detect a crash when those connections close. The kernel closes a killed process's files from the newest to the oldest, and each
-// packet socket takes about 10 ms (an RCU grace period), so the connections must be newer. A link that cannot be opened now is opened
-// on first use.
+// openEarly opens the packet sockets before any heartbeat connection exists, which speeds up the failover after a crash. Other hosts detect
+// a crash when the heartbeat connections close. The kernel closes a killed process's files from the newest to the oldest, and closing a
+// packet socket takes about 10 ms (an RCU grace period). So the connections close soonest if they are newer than the packet sockets.
+//
+// A link that cannot be opened yet is opened on first use.
 func (w *wire) openEarly(vips []config.VIPGroup) {
 	for _, g := range vips {
 		for _, text := range g.Addresses {
@@ -159,8 +160,9 @@ func (w *wire) forwardConflicts(next func() (speaker.Conflict, bool)) {
 	}
 }
 
-// Announce tells the neighbours that this host has the address. A Routed address needs no announcement, because the router
-// forwards it to another VIP. It implements speaker.Wire.
+// Announce tells the neighbours that this host has the address. It implements speaker.Wire.
+//
+// An address is Routed if the router has a static route for it, with another VIP as the next hop. It needs no announcement of its own.
 func (w *wire) Announce(a speaker.Address) error {
 	if a.Routed {
 		return nil
@@ -207,7 +209,7 @@ func (w *wire) Watch(addresses []speaker.Address) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for key, l := range w.links {
-		l.Watch(ipsByLink[key])
+		l.Watch(ipsByLink[key]) // For a link without addresses, this clears the list.
 	}
 }
 

@@ -22,9 +22,10 @@ import (
 const (
 	socketVariable = "NOTIFY_SOCKET"
 	carrierFDName  = "carrier"
-	// fdsPerMessage is the kernel's limit SCM_MAX_FD. The payload of a message lists the keys of its descriptors, with keyBytes for each key.
+	// fdsPerMessage is the most descriptors that one message can carry, the kernel's limit SCM_MAX_FD.
 	fdsPerMessage = 253
-	keyBytes      = 4
+	// keyBytes is the size of the key by which the caller identifies a descriptor. A message's payload lists the keys of its descriptors.
+	keyBytes = 4
 )
 
 // Available reports whether systemd runs this process.
@@ -120,7 +121,8 @@ func drainCarrier(socket int, into map[int]int) error {
 	}
 }
 
-// notify sends an sd_notify message with attached descriptors, which the go-systemd library does not support.
+// notify sends an sd_notify message about the carriers, with descriptors attached as rights. It does that by hand, because the go-systemd
+// library cannot attach descriptors.
 func notify(state string, rights []byte) error {
 	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err == nil {

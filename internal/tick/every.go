@@ -30,8 +30,8 @@ type timer struct {
 // Every calls f at each multiple of the period, and returns when ctx ends. f must not block, because it runs in sequence with the
 // callbacks of other callers. Missed ticks are skipped. Every fails only if it cannot create the timer.
 //
-// It is meant for periods well below a second, and uses a kernel timer (timerfd_create(2)) to save CPU. A Go timer fires up to 1 ms
-// late, and the runtime's monitor thread polls every 20 µs during that delay.
+// Every is meant for periods well below a second. To save CPU, it uses a kernel timer (timerfd_create(2)) instead of a Go timer. A Go timer
+// fires up to 1 ms late, and the runtime's monitor thread polls every 20 µs during that delay.
 func Every(ctx context.Context, period time.Duration, f func()) error {
 	call := func() {
 		if ctx.Err() == nil {

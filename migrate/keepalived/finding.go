@@ -72,9 +72,9 @@ func (f Finding) String() string {
 }
 
 const (
-	maxPlaces     = 8   // lines that one finding names
+	maxPlaces     = 8   // the most lines that one finding lists
 	maxFindings   = 200 // keeps a broken file from flooding the terminal
-	maxNameLength = 64  // characters of a name
+	maxNameLength = 64  // the most bytes of a name that displayName shows
 )
 
 // findings collects Findings. It merges equal findings from several lines into one.
@@ -84,6 +84,7 @@ type findings struct {
 	dropped int            // how many findings exceeded maxFindings
 }
 
+// add records a finding. at is the zero Place for a finding about the whole file.
 func (f *findings) add(k Kind, at Place, format string, args ...any) {
 	message := fmt.Sprintf(format, args...)
 	key := k.String() + message
@@ -108,6 +109,7 @@ func (f *findings) add(k Kind, at Place, format string, args ...any) {
 	f.list = append(f.list, finding)
 }
 
+// sorted returns the findings in the order of their first lines in the file.
 func (f *findings) sorted() []Finding {
 	list := slices.Clone(f.list)
 	for i := range list {
@@ -116,7 +118,7 @@ func (f *findings) sorted() []Finding {
 		list[i].Places = slices.Compact(places)
 	}
 	slices.SortStableFunc(list, func(a, b Finding) int {
-		// Findings about the whole file have no places, and go last.
+		// Findings about the whole file have no places, and go last. Comparing the lengths in reverse has that effect.
 		if len(a.Places) == 0 || len(b.Places) == 0 {
 			return cmp.Compare(len(b.Places), len(a.Places))
 		}

@@ -11,8 +11,9 @@ import (
 	"headgate/config"
 )
 
-// This file turns keepalived's parsed vrrp_instances into headgate's configuration. t.findings collects everything that is left out or
-// behaves differently. Each finding has a Place, which is a line of keepalived.conf. The zero Place stands for the whole file.
+// This file turns keepalived's parsed vrrp_instances into headgate's configuration. t.findings collects the messages for the user: a
+// finding of the kind LeftOut names something that is not imported, and one of the kind Differs names a change in behavior. Each finding
+// has a Place, which is a line of keepalived.conf. The zero Place stands for the whole file.
 
 // group becomes an entry of vip.groups: virtual IP addresses (VIPs) on one interface that fail over together.
 type group struct {
@@ -21,15 +22,16 @@ type group struct {
 	addresses []address
 }
 
-// primary returns the instance that provides the group's name and settings. It has the lowest router ID, so all hosts choose the same
-// instance regardless of the order in their files.
+// primary returns the instance that provides the group's name and settings. That is the instance with the lowest virtual_router_id (vrid),
+// so that all hosts choose the same one, whatever the order in their files.
 func (g *group) primary() *instance {
 	return slices.MinFunc(g.instances, func(a, b *instance) int {
 		return cmp.Or(cmp.Compare(a.vrid, b.vrid), cmp.Compare(a.name, b.name))
 	})
 }
 
-// hasNoPreempt reports whether the instance has the keyword nopreempt. The parser records only the keyword's line, or 0 if it is absent.
+// hasNoPreempt reports whether the instance has the keyword nopreempt. The parser records only the keyword's line number, which is 0 if the
+// keyword is absent.
 func hasNoPreempt(inst *instance) bool { return inst.nopreemptPlace.Line > 0 }
 
 // These limits match the validation of headgate.yaml.
@@ -38,6 +40,7 @@ const (
 	maxAddresses = 2000
 )
 
+// buildConfig returns headgate's default configuration, with the VIP groups and the members that were imported.
 func (t *translator) buildConfig() config.Config {
 	c := config.Default()
 	groups := t.buildGroups()
@@ -73,7 +76,7 @@ func (t *translator) buildGroups() []*group {
 	}
 	syncGroupByInstance := t.syncGroupIndexes()
 	byKey := map[key]*group{}
-	importedAt := map[netip.Addr]Place{}
+	importedAt := map[netip.Addr]Place{} // the line from which each address was imported
 	var all []*group
 	for _, inst := range t.instances {
 		for _, a := range inst.addresses {
@@ -178,8 +181,9 @@ func (t *translator) reserveName(g *group, taken map[string]bool) string {
 	}
 }
 
-// candidateNames lists the names for a group, best first, such as "vrrp-51", "vrrp-51-v6" and "vrrp-51-eth0". The plain name is reserved
-// for the instance's own interface. "-v6" is useful because VRRP allows the same router ID once for IPv4 and once for IPv6.
+// candidateNames lists the possible names for a group, best first, such as "vrrp-51", "vrrp-51-v6" and "vrrp-51-eth0". An instance gives
+// several groups if it has addresses on several interfaces. Only the group on the instance's own interface may get the plain name. The
+// suffix "-v6" helps because VRRP allows the same router ID once for IPv4 and once for IPv6.
 func (g *group) candidateNames(base string) []string {
 	withInterface := base + "-" + sanitizeName(g.iface)
 	onOwnInterface := g.iface == g.primary().iface
@@ -270,8 +274,9 @@ func (t *translator) warnOfDefaultDelay(v *config.VIP, groups []*group) {
 	}
 }
 
-// applyZeroPreemptDelays handles "preempt_delay 0". An entry of vip.groups cannot say that, because 0 there means "inherit the global
-// delay". So the global delay becomes 0. The groups without any preempt_delay must not inherit that, and get the default explicitly.
+// applyZeroPreemptDelays handles "preempt_delay 0". An entry of vip.groups cannot express that, because 0 there means "inherit the global
+// delay". So the function sets the global delay to 0. A group without any preempt_delay must not inherit this 0, and gets the default delay
+// written into its own entry. v.Groups and groups are in the same order.
 func applyZeroPreemptDelays(v *config.VIP, groups []*group) {
 	hasZeroDelay := func(g *group) bool {
 		delay := g.primary().preemptDelay

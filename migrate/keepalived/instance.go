@@ -13,7 +13,7 @@ import (
 	"headgate/config"
 )
 
-// instance is a parsed vrrp_instance block of keepalived.conf. The translator methods in this file fill it, and add a finding for each
+// instance is a parsed vrrp_instance block of keepalived.conf. The methods of translator in this file fill it, and add a finding for each
 // setting that is left out or behaves differently in headgate.
 //
 // A finding is a message for the user about a Place, which is a line of the file. Its kind is LeftOut (not converted), Differs, or Note
@@ -29,7 +29,7 @@ type instance struct {
 	preemptDelay   *time.Duration // preempt_delay; nil if not set
 	delayPlace     Place          // the line of preempt_delay
 	addresses      []address
-	multicast      bool // no unicast_peer
+	multicast      bool // true if the instance has no unicast_peer
 }
 
 // address is an entry of virtual_ipaddress.
@@ -71,7 +71,7 @@ func (t *translator) readInstance(s *statement) {
 	}
 	t.dropPreemptionForMaster(inst)
 	if inst.multicast && len(inst.addresses) > 0 {
-		t.multicastInstances = append(t.multicastInstances, inst.place)
+		t.multicastInstances = append(t.multicastInstances, inst.place) // These are reported later, unless the user has listed the hosts.
 	}
 	if inst.iface == "" && slices.ContainsFunc(inst.addresses, func(a address) bool { return a.dev == "" }) {
 		inst.iface = t.defaultInterface
@@ -137,7 +137,7 @@ func (t *translator) readState(inst *instance, s *statement) {
 	}
 }
 
-// readNumber reads a whole number, and gives 0 when it is invalid or outside of its range.
+// readNumber reads the statement's argument as a whole number. If it is invalid or out of range, readNumber adds a finding and returns 0.
 func (t *translator) readNumber(inst *instance, s *statement, lowest, highest int) int {
 	n, err := strconv.Atoi(s.word(1))
 	if err != nil || n < lowest || n > highest {
@@ -191,8 +191,8 @@ func (t *translator) dropPreemptionForMaster(inst *instance) {
 	}
 }
 
-// bodyLines returns the lines of a statement's block. Arguments on the keyword's own line, as in `unicast_peer 10.0.0.2`, count as
-// the first line.
+// bodyLines returns the lines of a statement's block. Arguments on the keyword's own line, as in `unicast_peer 10.0.0.2`, count as the
+// first line.
 func bodyLines(s *statement) []*statement {
 	if len(s.words) <= 1 {
 		return s.block
@@ -283,7 +283,7 @@ func (t *translator) readAddressLine(inst *instance, s *statement) {
 				t.findings.add(LeftOut, s.place, "%s: dev %s: no name of an interface: the address goes to that of the instance",
 					inst, displayName(argument))
 			}
-			n++
+			n++ // skip the name of the interface
 			continue
 		}
 		if addressOption, known := t.addressOptions[word]; known {
@@ -295,6 +295,7 @@ func (t *translator) readAddressLine(inst *instance, s *statement) {
 			found = append(found, a)
 		}
 	}
+	// The option dev applies to all addresses of the line, even if it comes after them.
 	for _, a := range found {
 		a.dev = dev
 		inst.addresses = append(inst.addresses, a)
@@ -312,6 +313,7 @@ func (t *translator) reportAddressOption(at Place, o option, keyword, argument s
 	t.findings.add(o.kind, at, "%s: %s", keyword, message)
 }
 
+// parseAddress parses a virtual IP address. If headgate cannot use the address, it adds a finding and returns false.
 func (t *translator) parseAddress(inst *instance, at Place, text string) (address, bool) {
 	switch a, err := netip.ParseAddr(text); {
 	case strings.Contains(text, "$"):

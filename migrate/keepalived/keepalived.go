@@ -46,7 +46,7 @@ var ErrNothing = errors.New("no vrrp_instance with an address that headgate can 
 // usable VIP.
 func Import(main Source, o Options) (Result, error) {
 	r := newReader(o)
-	const includeDepth = 0
+	const includeDepth = 0 // The main file is not included by any other.
 	if err := r.readFile(main, includeDepth); err != nil {
 		return Result{}, err
 	}

@@ -11,14 +11,14 @@ import "strings"
 //   - Differs: a feature behaves differently.
 //   - Note: no action is needed.
 
-// remark is the finding for a keyword. An empty remark means that nothing is reported, because the keyword is converted elsewhere, or
-// because headgate behaves that way anyway.
+// remark is the kind and the message of the finding for a keyword. An empty remark means that nothing is reported, because the keyword is
+// converted elsewhere, or because headgate behaves that way anyway.
 type remark struct {
 	kind    Kind
 	message string
 }
 
-// option describes a keyword that can follow a virtual IP address.
+// option describes a keyword that can follow a virtual IP address, such as "scope" in "192.0.2.10 scope link".
 type option struct {
 	kind         Kind
 	message      string

@@ -45,9 +45,9 @@ func parse(lines []line) ([]*statement, error) {
 		// A line may contain several statements and braces. Each round takes the text up to the next brace, and then that brace.
 		for rest := l.text; rest != ""; {
 			end := indexBrace(rest)
-			words, mistake := splitWords(rest[:end])
-			if mistake != "" {
-				return nil, &SyntaxError{l.place, mistake}
+			words, errorMessage := splitWords(rest[:end])
+			if errorMessage != "" {
+				return nil, &SyntaxError{l.place, errorMessage}
 			}
 			top := open[len(open)-1]
 			if len(words) > 0 {
@@ -57,15 +57,15 @@ func parse(lines []line) ([]*statement, error) {
 				break
 			}
 			if rest[end] == '{' {
-				open, mistake = openBlock(open)
+				open, errorMessage = openBlock(open)
 			} else {
 				open = open[:len(open)-1] // a } closes the innermost block
 				if len(open) == 0 {
-					mistake = "a } without its {: remove it"
+					errorMessage = "a } without its {: remove it"
 				}
 			}
-			if mistake != "" {
-				return nil, &SyntaxError{l.place, mistake}
+			if errorMessage != "" {
+				return nil, &SyntaxError{l.place, errorMessage}
 			}
 			rest = rest[end+1:]
 		}
@@ -77,8 +77,9 @@ func parse(lines []line) ([]*statement, error) {
 	return root.block, nil
 }
 
-// openBlock pushes the most recent statement onto the stack of open blocks. It returns the new stack, and an error message or "".
-func openBlock(open []*statement) (deeper []*statement, mistake string) {
+// openBlock handles a {. The brace belongs to the most recent statement of the innermost open block, so that statement is pushed onto the
+// stack of open blocks. openBlock returns the new stack, and an error message or "".
+func openBlock(open []*statement) (deeper []*statement, errorMessage string) {
 	block := open[len(open)-1].block
 	if len(block) == 0 || block[len(block)-1].hasBlock {
 		return open, "a { without a keyword in front of it"
@@ -100,7 +101,7 @@ func indexBrace(text string) int {
 	for i := 0; i < len(text); i++ {
 		switch c := text[i]; {
 		case c == '\\':
-			i++
+			i++ // skip the escaped character
 		case c == '"':
 			quoted = !quoted
 		case quoted: // braces in quotes do not count
@@ -116,7 +117,7 @@ func indexBrace(text string) int {
 }
 
 // splitWords splits a text at white space outside of double quotes. It also returns an error message or "".
-func splitWords(text string) (words []string, mistake string) {
+func splitWords(text string) (words []string, errorMessage string) {
 	for {
 		text = strings.TrimLeft(text, " \t\r")
 		if text == "" {

@@ -29,7 +29,7 @@ const (
 	// MaxBytes bounds a file together with all that it includes.
 	MaxBytes                  = 1 << 20
 	maxExpanded               = 1 << 20 // the total bytes that parameter substitution may produce
-	extraBytesPerSubstitution = 64      // added for each substitution, so that their number is limited too
+	extraBytesPerSubstitution = 64      // counted towards maxExpanded for each substitution, so that their number is limited too
 	maxLines                  = 100_000 // after substitution
 	maxFiles                  = 100
 	maxIncludeDepth           = 8
@@ -45,7 +45,8 @@ type line struct {
 // reader is the preprocessor of keepalived.conf. It removes comments, evaluates @id conditions, substitutes $parameters and follows
 // includes. See "Conditional configuration" and "Parameter substitution" in keepalived.conf(5).
 //
-// For example, on the host with the ID lb1, these lines become the single line "priority 150":
+// For example, on the host with the ID lb1, these lines become the single line "priority 150". "@lb1" means "only on lb1", and "@^lb1"
+// means "on all other hosts".
 //
 //	@lb1 $PRIO=150
 //	@^lb1 $PRIO=100
@@ -89,7 +90,7 @@ func (r *reader) readFile(s Source, depth int) error {
 	return r.processLines(r.joinDefinitions(raw), s.Name, depth)
 }
 
-// stripComments removes comments. Control characters are an error.
+// stripComments splits a file into lines, and removes their comments. Control characters are an error.
 func stripComments(s Source) ([]line, error) {
 	var lines []line
 	for i, b := range bytes.Split(s.Text, []byte("\n")) {
@@ -215,10 +216,10 @@ func (r *reader) evalCondition(l line) (applies bool, text string) {
 	return isThisHost, text
 }
 
-// processLines processes lines in order. A line with a parameter is replaced by its expansion, which may have several lines.
-// These are processed next, because they may contain further parameters, conditions or includes.
+// processLines processes the lines in order. A line with a parameter is replaced by its expansion, which may have several lines. Those
+// lines are processed next, because they may contain further parameters, conditions or includes. So the pending lines are kept in a stack.
 func (r *reader) processLines(stack []line, file string, depth int) error {
-	slices.Reverse(stack) // the next line is now the last element
+	slices.Reverse(stack) // The top of the stack is the end of the slice, so the first line must go there.
 	for len(stack) > 0 {
 		l := stack[len(stack)-1]
 		stack = stack[:len(stack)-1]
@@ -236,7 +237,7 @@ func (r *reader) processLines(stack []line, file string, depth int) error {
 				return &SyntaxError{l.place, fmt.Sprintf("more than %d parameters", maxParameters)}
 			}
 			name, value := d[1], d[2]
-			r.params[name] = strings.TrimLeft(value, "\n")
+			r.params[name] = strings.TrimLeft(value, "\n") // A multi-line value may start on the line after the "=".
 			continue
 		}
 		if found := includeDirective.FindStringSubmatch(text); found != nil {
@@ -267,7 +268,8 @@ func (r *reader) processLines(stack []line, file string, depth int) error {
 	return nil
 }
 
-// parameterAt decodes one match of the pattern `parameter`. It returns the parameter's name, and the range of text to replace.
+// parameterAt decodes one match of the pattern `parameter`, given as the offsets from FindAllStringSubmatchIndex. It returns the
+// parameter's name, and the range of text to replace.
 func parameterAt(text string, offsets []int) (name string, start, end int) {
 	matchStart, matchEnd := offsets[0], offsets[1]
 	bracedStart, bracedEnd := offsets[2], offsets[3] // NAME in ${NAME}, or -1

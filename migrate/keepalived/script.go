@@ -130,6 +130,8 @@ const (
 	noDigit     = 255 // larger than any base, so digitValue(c) < base tests whether c is a digit of that base
 )
 
+// parseDigits reads up to maxDigits digits of a base from the start of text. It returns the low eight bits of their value, and the
+// remaining text.
 func parseDigits(text string, base byte, maxDigits int) (c byte, rest string) {
 	i := 0
 	for i < maxDigits && i < len(text) && digitValue(text[i]) < base {

@@ -8,8 +8,8 @@ import (
 	"headgate/config"
 )
 
-// renderYAML renders the imported sections gossip and vip of headgate.yaml, and omits most keys that have their default value. origins[i]
-// names the vrrp_instances of the i-th VIP group, and becomes a comment.
+// renderYAML renders the sections gossip and vip of headgate.yaml, which were imported from keepalived. It omits most keys that have their
+// default value. origins[i] names the vrrp_instances from which the i-th VIP group was made, and becomes a comment above that group.
 func renderYAML(c config.Config, origins []string) []byte {
 	var b bytes.Buffer
 	defaults := config.Default()

@@ -25,9 +25,10 @@ type translator struct {
 	notify             notification
 	origins            []string // for each VIP group, the instances that it came from
 
-	// keywords has the finding for each keyword that has no counterpart in headgate, by the section in which it stands.
+	// keywords has three tables, one for each section of the file. Each maps the keywords that have no counterpart in headgate to the kind and
+	// the message of their finding (a remark).
 	keywords struct{ top, global, instance map[string]remark }
-	// addressOptions does the same for the options after an address.
+	// addressOptions is a similar table for the options after an address.
 	addressOptions map[string]option
 }
 
@@ -46,7 +47,7 @@ func newTranslator(f *findings, peers []netip.Addr) *translator {
 type checkScript struct {
 	place       Place
 	title       string // keyword and name, for messages
-	checksProxy bool   // it checks the proxy, which headgate does by itself
+	checksProxy bool   // the script checks the proxy, which headgate does by itself
 	used        bool   // an instance or sync group tracks it
 	hasWeight   bool
 }
@@ -87,7 +88,8 @@ func (t *translator) translateFile(block []*statement) {
 	}
 }
 
-// reportKeyword adds the finding for a keyword that has no counterpart in headgate.
+// reportKeyword adds the finding for a keyword that has no counterpart in headgate. table is the part of t.keywords for the statement's
+// section.
 func (t *translator) reportKeyword(s *statement, table map[string]remark) {
 	name := displayName(s.keyword())
 	r, known := table[s.keyword()]
@@ -115,6 +117,7 @@ func (t *translator) readGlobalDefs(s *statement) {
 	}
 }
 
+// readScript records a vrrp_script or vrrp_track_process in t.scripts. Its findings are added later, when something tracks it.
 func (t *translator) readScript(s *statement) {
 	c := &checkScript{place: s.place, title: s.keyword() + " " + displayName(s.word(1))}
 	for _, inner := range s.block {
@@ -184,7 +187,8 @@ func (t *translator) readSyncGroup(s *statement) {
 	t.syncGroups = append(t.syncGroups, group)
 }
 
-// reportTrackedInterfaces adds the findings for a track_interface block. headgate watches only the interfaces that carry VIPs.
+// reportTrackedInterfaces adds the findings for a track_interface block. headgate watches only the interfaces that carry VIPs, which
+// vipInterfaces lists. owner names the enclosing block in messages.
 func (t *translator) reportTrackedInterfaces(s *statement, owner string, vipInterfaces map[string]bool) {
 	for _, inner := range s.block {
 		name := inner.keyword()
@@ -205,8 +209,9 @@ type notification struct {
 	place Place
 }
 
-// readNotify converts a `notify` statement into vip.notify. The variants for one state, such as notify_master, are only reported.
-// headgate appends four arguments when it runs the program, such as: INSTANCE web MASTER 100.
+// readNotify converts a `notify` statement into vip.notify. The variants for one state, such as notify_master, are only reported. headgate
+// appends four arguments when it runs the program, such as "INSTANCE web MASTER 100". The messages below refer to the second of them, the
+// name of the VIP, and to the third, the state.
 func (t *translator) readNotify(s *statement, owner string) {
 	c, err := readCommand(s.raw)
 	switch {

@@ -62,8 +62,8 @@ func (l *location) addCondition(field framework.Field) {
 	}
 }
 
-// precedence orders matches with the same path as Gateway API does; the highest value wins. A method counts most, then the number of
-// headers, then the number of query parameters.
+// precedence returns a rank that orders matches with the same path as Gateway API does, where the highest rank wins. A condition on the
+// method counts most, then the number of headers, then the number of query parameters.
 func (l *location) precedence() int {
 	m := l.Matches[0]
 	method := 0
@@ -88,13 +88,15 @@ func (l *location) convertAction(routeOrMatch framework.Field) {
 	case splits == nil:
 		l.convertProxyAction(action)
 	}
+	// A route has either one action or a list of splits, so this loop runs only if the switch has done nothing.
 	for _, split := range splits {
 		l.addSplit(split, splits)
 	}
 }
 
-// addSplit adds one traffic split as a weighted backend. Its filters, such as a rewrite, must apply to that backend alone, but
-// convertProxyAction writes them into the location's rule. So we let it write into a scratch rule, and then move the results over.
+// addSplit adds one traffic split as a weighted backend. The split's filters, such as a rewrite, must apply to that backend alone, but
+// convertProxyAction writes them into l.Rule. So addSplit temporarily replaces l.Rule with a scratch rule, and afterwards moves the results
+// to the backend and to the real rule.
 func (l *location) addSplit(split framework.Field, allSplits []framework.Field) {
 	realRule := l.Rule
 	scratch := &framework.Rule{}
@@ -108,7 +110,7 @@ func (l *location) addSplit(split framework.Field, allSplits []framework.Field) 
 		backend.Filters = scratch.Filters
 		backend.Weight = framework.Weight(split, allSplits)
 	}
-	realRule.Matches = scratch.Matches
+	realRule.Matches = scratch.Matches // A rewrite may have turned a regular expression into a prefix.
 	realRule.BackendRefs = append(realRule.BackendRefs, scratch.BackendRefs...)
 	realRule.From = append(realRule.From, scratch.From...) // the input fields whose findings affect the rule
 	realRule.SessionPersistence = cmp.Or(realRule.SessionPersistence, scratch.SessionPersistence)
@@ -255,7 +257,8 @@ func (l *location) convertUpstream(backend gatewayv1.HTTPBackendRef, upstream fr
 		if tls.Exists() {
 			scheme = "https"
 		}
-		// headgate configures health checks with annotations on the Service, such as headgate.io/health-check-path.
+		// headgate configures health checks with annotations on the Service, such as headgate.io/health-check-path. Where the input omits a
+		// setting, write the controller's default.
 		l.annotateBackend(health, backend, "health-check", scheme)
 		l.annotateBackend(health, backend, "health-check-path", cmp.Or(health.Get("path").Text(), "/"))
 		l.annotateBackend(health, backend, "health-check-interval", cmp.Or(timeText(health.Get("interval")), "5s"))

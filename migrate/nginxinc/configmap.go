@@ -17,8 +17,8 @@ func isAnnotationDefault(key string) bool {
 // convertConfigMap converts the entries of the NGINX Ingress Controller's ConfigMap into settings of headgate.yaml, and reports the
 // entries that have no equivalent. Raw nginx configuration might restrict access, so it makes the affected routes fail closed.
 //
-// c.RequestSetting writes a setting. Note and Differs add a remark or a warning to the migration report, and FailClosed also makes routes
-// fail closed.
+// c.RequestSetting writes a setting. field.Note adds information to the migration report, and field.Differs adds a warning.
+// field.FailClosed also makes routes fail closed.
 func (c *converter) convertConfigMap(entries framework.Field) {
 	// Both tables map a key of the ConfigMap to a key of headgate.yaml.
 	plainSettings := map[string]string{

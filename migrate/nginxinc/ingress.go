@@ -20,13 +20,14 @@ func mergeableType(object *framework.Object) string {
 	return object.Annotation(orgPrefix + "mergeable-ingress-type").Text()
 }
 
-// ingress converts one Ingress and its annotations. Reading an input field marks it as converted, as do MarkConverted and the Accept
-// methods; unread fields are reported to the user. Calling FailClosed on a field makes its routes fail closed, whereas Differs and Note
-// only add a finding to the report. orgPrefix is "nginx.org/". A location is a rule of the generated route, named after nginx's location
-// block.
+// ingress converts one Ingress and its annotations. Most annotations begin with orgPrefix, which is "nginx.org/". Each path becomes a
+// location: a rule of the generated route, named after nginx's location block.
+//
+// Reading an input field marks it as converted, and so do MarkConverted, AcceptText and AcceptBool. Unread fields are reported to the user.
+// Calling FailClosed on a field makes its routes fail closed, whereas Differs and Note only add a finding to the report.
 type ingress struct {
 	*converter
-	// object is the Ingress. master is its master if it is a minion, and otherwise the Ingress itself.
+	// object is the Ingress. If it is a minion, master is the master Ingress of its host. Otherwise master equals object.
 	object, master *framework.Object
 }
 
@@ -53,7 +54,8 @@ func (in ingress) inheritedAnnotation(name string) framework.Field {
 	return field
 }
 
-// orDefault replaces a missing field by the entry of the ConfigMap.
+// orDefault returns the field if it exists. Otherwise it returns the entry with that name in the controller's ConfigMap, provided that this
+// entry serves as a default for annotations.
 func (c *converter) orDefault(field framework.Field, name string) framework.Field {
 	if !field.Exists() && isAnnotationDefault(name) {
 		return c.defaultsOf(field.Object()).Key(name)
@@ -74,6 +76,7 @@ func (c *converter) convertIngresses() {
 			c.markMasterConverted(object)
 			continue
 		}
+		// Convert translates the standard fields of the Ingress, and calls the function for each resulting route.
 		ingresses.Convert(c.Conversion, object, func(route *framework.Route) {
 			in := ingress{converter: c, object: object, master: object}
 			hostname := strings.Join(route.Hostnames, "") // each route has at most one hostname
@@ -119,13 +122,14 @@ func (c *converter) joinMaster(route *framework.Route, host string) *framework.O
 	}
 	// route.On lists the listeners: HTTP, and HTTPS with the first entry of the master's spec.tls that names the host.
 	route.On = []framework.Listener{framework.HTTP()}
-	route.From = append(route.From, master.Field)
+	route.From = append(route.From, master.Field) // Findings about the master now apply to the minion's route too.
 	for _, entry := range master.Get("spec.tls").Items() {
 		hasHTTPS := len(route.On) > 1
 		if slices.Contains(entry.Get("hosts").Texts(), host) && !hasHTTPS {
 			route.On = append(route.On, framework.HTTPS(master.Namespace, entry.Get("secretName").Text()))
 		}
 	}
+	// The route also inherits the master's annotations for external-dns.
 	for _, name := range master.Annotations("external-dns.") {
 		// Copy the map before changing it. Unlike maps.Clone, this also turns nil into an empty map.
 		route.Annotations = maps.Collect(maps.All(route.Annotations))
@@ -177,7 +181,7 @@ func (in ingress) applyListenPorts(route *framework.Route) {
 		if listener.IsHTTPS() {
 			field = httpsPorts
 		}
-		if !field.Exists() {
+		if !field.Exists() { // Without the annotation, keep the default port. The loop below then does nothing.
 			listeners = append(listeners, listener)
 		}
 		for _, text := range splitList(field.Text()) {
@@ -216,8 +220,8 @@ func (in ingress) redirectStatus(route *framework.Route) int {
 	return status
 }
 
-// convertPath sets the match of one Ingress path. It returns the path for a prefix match, and "" for an exact match or a regular
-// expression. The rule already has the match that its pathType asks for, which only the annotation path-regex replaces.
+// convertPath sets the match of one Ingress path. The rule already has the match that its pathType asks for, which is replaced only if the
+// annotation path-regex is set. convertPath returns the path for a prefix match, and "" for an exact match or a regular expression.
 func (in ingress) convertPath(loc *location) (prefix string) {
 	// loc.From[0] is the path's entry in the Ingress.
 	path := loc.From[0].Get("path").Text()
@@ -232,7 +236,7 @@ func (in ingress) convertPath(loc *location) (prefix string) {
 	case pathType != "Exact":
 		prefix = cmp.Or(path, "/")
 	}
-	in.master.Annotation(orgPrefix + "path-regex").AcceptText() // minions do not inherit it
+	in.master.Annotation(orgPrefix + "path-regex").AcceptText() // Minions do not inherit this annotation, so a master's value is unused.
 	if len(loc.Matches) == 0 {
 		loc.Matches = []gatewayv1.HTTPRouteMatch{framework.Prefix("/")}
 	}
@@ -362,7 +366,7 @@ func (in ingress) hsts() (seconds int, directives []string) {
 	if in.serverAnnotation("hsts-include-subdomains").Bool() {
 		directives = []string{"includeSubDomains", "preload"}
 	}
-	in.serverAnnotation("hsts-behind-proxy").AcceptBool()
+	in.serverAnnotation("hsts-behind-proxy").AcceptBool() // The caller reads it only if HSTS is on.
 	// This comes last, so that the annotations above count as read even if HSTS is off.
 	if !in.serverAnnotation("hsts").Bool() {
 		return 0, nil

@@ -15,20 +15,22 @@ import (
 // This file finds the installations of the NGINX Ingress Controller in a cluster. Each has its own ingress class, ConfigMap and
 // address. Their routes must stay separate, because an installation may be meant for internal clients only.
 //
-// A framework.Field is a field of an input object. FailClosed on a field makes its routes fail closed (reject all requests), and
-// ClosesRoutes reports whether that has happened. c.CloseAll does the same for all routes. Differs only adds a finding to the migration
-// report.
+// A framework.Field is a field of an input object. Problems are reported in three ways:
+//   - field.Differs only adds a finding to the migration report.
+//   - field.FailClosed also makes the routes that were built from the field reject all requests. field.ClosesRoutes is true afterwards.
+//   - c.CloseAll makes all routes reject all requests.
 
 const defaultClass = "nginx"
 
-// findInstallations registers each controller and finds its ConfigMap entries. They come from the Helm values, from the ConfigMap that
-// the controller's flags name, or else from the ConfigMap nginx-config of the product's standard manifests.
-// An object fails closed if it is unclear which ConfigMap applies to it.
+// findInstallations registers each controller, and stores the entries of its ConfigMap in c.configEntriesByClass. The entries come from the
+// Helm values, from the ConfigMap that the controller's flags name, or else from the ConfigMap nginx-config of the product's standard
+// manifests. An object fails closed if it is unclear which ConfigMap applies to it.
 func (c *converter) findInstallations() {
 	c.configEntriesByClass = map[string]framework.Field{}
-	// First read the values of Helm releases. They only define an installation if the input has no workload of the controller.
+	// First read the values of Helm releases. A release is registered as an installation only if the input has no Deployment or DaemonSet of
+	// the controller.
 	for _, values := range c.Values() {
-		class, _ := values.Get("controller.ingressClass").Peek().(string) // older charts
+		class, _ := values.Get("controller.ingressClass").Peek().(string) // In older charts, this value is a string instead of a mapping.
 		class = cmp.Or(class, values.Get("controller.ingressClass.name").Text(), defaultClass)
 		c.configEntriesByClass[class] = c.helmConfigEntries(values)
 		if len(c.Workloads()) == 0 {
@@ -49,7 +51,8 @@ func (c *converter) findInstallations() {
 		}
 	}
 	c.useStandardConfigMap()
-	// Collect the classes in use. With several ConfigMaps, an object whose class has none fails closed.
+	// Collect the ingress classes that the objects use. If there are several controllers, and none of them has an object's class, then it is
+	// unclear which ConfigMap applies, so the object fails closed.
 	for _, object := range slices.Concat(c.Ingresses(), c.Objects(kindVirtualServer), c.Objects(kindTransport)) {
 		if class := framework.ClassOf(object); class != "" && !slices.Contains(c.classes, class) {
 			c.classes = append(c.classes, class)
@@ -72,7 +75,8 @@ func (c *converter) useStandardConfigMap() {
 	if classes := slices.Collect(maps.Keys(c.configEntriesByClass)); len(classes) == 1 {
 		class = classes[0]
 	}
-	// Many applications store the files of their own nginx in a ConfigMap named nginx-config. Keys such as "nginx.conf" reveal that.
+	// An application may also store the files of its own nginx in a ConfigMap named nginx-config. Skip such a ConfigMap, which is recognized
+	// by keys such as "nginx.conf".
 	isFile := func(key string) bool { return strings.Contains(key, ".") }
 	for _, configMap := range c.Objects("ConfigMap") {
 		data := configMap.Get("data")
@@ -107,7 +111,7 @@ func (c *converter) addInstallation(from framework.Field, class string, namespac
 				scope.Namespaces = append(scope.Namespaces, namespace.Name)
 			}
 		}
-		if len(scope.Namespaces) == 0 { // an empty list would mean all
+		if len(scope.Namespaces) == 0 { // An empty list would mean all namespaces, so set a selector that matches nothing.
 			namespaceSelector.From.Differs("no Namespace of the input has this label, so no route is converted; add the Namespaces to the input")
 			scope.Labels = labels.Nothing()
 		}
@@ -190,8 +194,8 @@ func (c *converter) addGatewayChecks() {
 	for _, installation := range c.OwnInstallations() {
 		entries := c.entriesForClass(cmp.Or(installation.Scope.Classes...)) // the installation's only class
 		for _, key := range globalSnippetKeys() {
-			// Snippets for the whole nginx cannot be converted, and have made the existing routes fail closed.
-			// A Check without a Policy makes the Gateway also reject the hosts that are added later.
+			// These keys hold snippets for the whole nginx. They cannot be converted, so the existing routes already fail closed. Add a Check
+			// without a Policy, which makes the Gateway also reject the hosts that are added later.
 			if entries.Key(key).ClosesRoutes() {
 				installation.AddCheck(&framework.Check{From: entries.Key(key)})
 			}
@@ -204,8 +208,9 @@ func (c *converter) addGatewayChecks() {
 	}
 }
 
-// addSnippetCheck adds a Gateway-wide check if a snippet results in a policy or cannot be converted. To find out, it converts the
-// snippet for a placeholder rule, which stands for the routes that are created after the migration.
+// addSnippetCheck adds a Gateway-wide check if the snippet results in a policy, or cannot be converted. To find out which is the case, it
+// converts the snippet for a placeholder location (an nginx location with its Gateway API rule). The placeholder stands for the routes that
+// are created after the migration.
 func (c *converter) addSnippetCheck(installation *framework.Installation, snippet framework.Field) {
 	placeholder := &location{converter: c, Rule: &framework.Rule{}, source: snippet.Object()}
 	placeholder.convertSnippet(snippet)

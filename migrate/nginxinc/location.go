@@ -28,14 +28,14 @@ type location struct {
 	source *framework.Object
 	// pattern is the location's regular expression as the user wrote it, or "" for other kinds of paths.
 	pattern string
-	// These settings go into the "proxy" block of an EdgePolicy. proxySource is the last input field that set one of them.
+	// These three settings go into the "proxy" block of an EdgePolicy. proxySource is the last input field that set one of them.
 	maxBody, headerBuffer string
 	idleTimeout           time.Duration
 	proxySource           framework.Field
 	// In nginx, a regular expression normally wins over a prefix. priorityPrefix is set for a prefix that wins instead (nginx's ^~).
 	priorityPrefix string
-	// wasRegex means that priorityPrefix was written as a regular expression; see rewritePath. nginx tries those in order, so this
-	// prefix wins only over the regular expressions that follow it.
+	// wasRegex means that the location was written as a regular expression, which rewritePath has simplified to priorityPrefix. nginx tries
+	// regular expressions in order, so this prefix wins only over those that follow it.
 	wasRegex bool
 	// clientCertPolicy is the Policy that asks for client certificates. clientCA is the Secret with the CA that verifies them.
 	clientCertPolicy framework.Field
@@ -67,8 +67,9 @@ func (l *location) matchRegex(flags, pattern string) {
 	l.Matches = []gatewayv1.HTTPRouteMatch{framework.Regex(flags + wholePathRegex(pattern))}
 }
 
-// wholePathRegex adapts a pattern that nginx searches for anywhere in the path to a route, which must match the whole path.
-// Each end loses its anchor, or else gets ".*". For example, `\.php$` becomes `.*\.php`, and `^/api` becomes `/api.*`.
+// wholePathRegex converts a pattern of nginx, which may match anywhere in the path, into a pattern for a route, which must match the whole
+// path. At each end of the pattern, an anchor is removed, or ".*" is added if there is no anchor. For example, `\.php$` becomes `.*\.php`,
+// and `^/api` becomes `/api.*`.
 func wholePathRegex(pattern string) string {
 	if strings.Contains(withoutGroups(pattern), "|") {
 		return ".*(?:" + pattern + ").*" // In "^a|b$", each anchor belongs to only one alternative, so the anchors must stay.
@@ -128,6 +129,7 @@ func (l *location) rewritePath(field framework.Field, target string) {
 	}
 	// Gateway API can replace a prefix only after a prefix match, so turn the regular expression into one.
 	l.Matches[0].Path = framework.Prefix(cmp.Or(prefix, "/")).Path
+	// The location is not a regular expression any more, but keeps the precedence that it had as one.
 	l.pattern = ""
 	l.priorityPrefix = prefix + "/"
 	l.wasRegex = true
@@ -167,6 +169,7 @@ func (l *location) replacePrefix(replacement string) {
 
 // setRequestHeader converts a header that nginx sets on requests to the backend. It skips headers that headgate sends anyway.
 func (l *location) setRequestHeader(field framework.Field, name, value string) {
+	// For each header that headgate sends by default, these nginx variables give the same value.
 	sentByDefault := map[string][]string{
 		"host": {"$host", "$http_host"}, "x-real-ip": {"$remote_addr"}, "x-forwarded-for": {"$proxy_add_x_forwarded_for", "$remote_addr"},
 		"x-forwarded-proto": {"$scheme"}, "x-forwarded-host": {"$host", "$http_host"}, "x-forwarded-port": {"$server_port"},
@@ -175,7 +178,7 @@ func (l *location) setRequestHeader(field framework.Field, name, value string) {
 	withoutBraces := strings.NewReplacer("{", "", "}", "").Replace(value) // "${host}" means the same as "$host".
 	managedByHeadgate := lowerName == "connection" || lowerName == "upgrade"
 	isDefaultValue := slices.Contains(sentByDefault[lowerName], withoutBraces)
-	forwardsClientValue := withoutBraces == "$http_"+strings.ReplaceAll(lowerName, "-", "_")
+	forwardsClientValue := withoutBraces == "$http_"+strings.ReplaceAll(lowerName, "-", "_") // such as X-Foo with $http_x_foo
 	switch {
 	case managedByHeadgate || isDefaultValue || forwardsClientValue:
 		return
@@ -208,7 +211,7 @@ func (l *location) setHSTS(seconds int, directives ...string) {
 // applyProxySetting records a size or a timeout for the rule. directive is its name in nginx, such as "client_max_body_size". The read
 // and send timeouts are merged into one idle timeout, for which the longer value wins.
 func (l *location) applyProxySetting(field framework.Field, directive, value string) {
-	const defaultHeaderBuffer = 32 << 10
+	const defaultHeaderBuffer = 32 << 10 // A size up to headgate's default needs no setting.
 	const maxIdleTimeout = 24 * time.Hour
 	size, isSize := parseSize(value)
 	timeout, isTime := parseTime(value)
@@ -265,7 +268,8 @@ func (l *location) convertLoadBalancing(backend gatewayv1.HTTPBackendRef, get fu
 }
 
 // convertRetries converts nginx's proxy_next_upstream settings. get looks one up by the suffix of its name: "", "-tries" or
-// "-timeout". Retries after an error or a timeout need no conversion, because headgate, like nginx, tries another pod by default.
+// "-timeout". A retry after a status, such as http_503, is converted. A retry after an error or a timeout needs no conversion, because
+// headgate, like nginx, then tries another pod by default.
 func (l *location) convertRetries(get func(suffix string) framework.Field) {
 	conditions := get("")
 	tries := get("-tries")
@@ -282,7 +286,7 @@ func (l *location) convertRetries(get func(suffix string) framework.Field) {
 	}
 	const defaultTries = 3 // used if the input sets no number, which in nginx means no limit
 	if n := tries.Int(); codes != nil || n > 0 {
-		l.SetRetry(tries, cmp.Or(n, defaultTries)-1, codes) // the first try is no retry
+		l.SetRetry(tries, cmp.Or(n, defaultTries)-1, codes) // nginx counts tries, and Gateway API counts retries, which is one less.
 	}
 }
 

@@ -22,9 +22,11 @@ const (
 	statusMovedPermanently, statusFound = 301, 302
 )
 
-// Product tells the migration framework how to recognize the controller and convert its objects. An input field that is not converted
-// normally makes its routes fail closed, because it might restrict access. The Harmless lists name the fields and annotations that never
-// do, and are only reported. AccessControlValues names the Helm values that can restrict access.
+// Product tells the migration framework how to recognize the controller and convert its objects.
+//
+// An input field that is not converted normally makes its routes fail closed, because it might restrict access. The Harmless lists name the
+// fields and annotations that never restrict access. If one of those is not converted, it is only reported. AccessControlValues names the
+// Helm values that can restrict access.
 func Product() framework.Product {
 	tuningFields := []string{"spec.gunzip", "spec.externalDNS", "spec.routes.errorPages", "spec.subroutes.errorPages", "spec.upstreams"}
 	return framework.Product{

@@ -18,9 +18,14 @@ import (
 // This file converts the Policy resources of the NGINX Ingress Controller into filters and EdgePolicies (headgate's policy resource).
 // A location stands for one nginx location block, and builds one rule of an HTTPRoute.
 //
-// Reading an input field marks it as converted. MarkConverted, AcceptText and AcceptBool mark a field whose value is not needed. An unread
-// field that might restrict access makes its routes fail closed, as does an explicit FailClosed. Differs and Note only add a finding to the
-// migration report. dependOn(field) makes the findings about that field apply to the location, and returns the field.
+// The converter tracks which input fields it has used, through these methods of framework.Field:
+//   - Reading a value, as with Text or Bool, marks the field as converted.
+//   - MarkConverted, AcceptText and AcceptBool mark a field as converted although its value is not needed.
+//   - Differs and Note only add a finding to the migration report. FailClosed also makes the routes fail closed.
+//
+// An unread field that might restrict access makes its routes fail closed.
+//
+// l.dependOn(field) makes the findings about a field apply to the location, and returns the field.
 
 const (
 	noIssuerMessage = "headgate checks the issuer and the audience of every token, and they are not named here; " +
@@ -53,7 +58,7 @@ func (l *location) policySpecsByType(refs []policyRef) map[string][]framework.Fi
 			l.failClosed(ref.field, "Policy %s/%s is not in the input; add it", ref.namespace, ref.name)
 			continue
 		}
-		policy.Get("spec.ingressClassName").AcceptText()
+		policy.Get("spec.ingressClassName").AcceptText() // This key is not a policy type, and needs no conversion.
 		for _, policyType := range policy.Get("spec").Keys() {
 			specsByType[policyType] = append(specsByType[policyType], policy.Get("spec").Key(policyType))
 		}
@@ -103,7 +108,7 @@ func (l *location) applyPoliciesOfType(policyType string, specs []framework.Fiel
 	case "jwt", "oidc":
 		l.failClosed(spec, noIssuerMessage)
 	case "waf":
-		spec.MarkConverted() // a disabled firewall needs no conversion
+		spec.MarkConverted() // The settings are never needed: a disabled firewall is left out, and an enabled one fails closed.
 		if spec.Get("enable").Bool() {
 			l.failClosed(spec, noWAFMessage)
 		}
@@ -125,12 +130,13 @@ func (l *location) convertIPLists(specs []framework.Field) {
 	}
 }
 
+// addAuthPolicy attaches an EdgePolicy with one authentication method, such as "basic". spec holds the settings of that method.
 func (l *location) addAuthPolicy(field framework.Field, name, method string, spec framework.Map) {
 	l.addPolicy(field, name, framework.Map{"authenticate": []framework.Map{{method: spec}}})
 }
 
-// resolveSecret returns a Secret that headgate can use in place of the one that a field names. The controller requires its own Secret
-// types, such as nginx.org/ca, so the result is usually a copy with the given keys.
+// resolveSecret returns a Secret that headgate can use in place of the one that the field name refers to. The controller requires its own
+// Secret types, such as nginx.org/ca, which headgate does not read. So the result is usually a copy that has the given keys.
 func (l *location) resolveSecret(name framework.Field, keys ...string) snapshot.Key {
 	key := snapshot.Key{Namespace: name.Object().Namespace, Name: name.Text()}
 	if key.Name != "" {
@@ -244,7 +250,7 @@ func (l *location) convertEgressMTLS(spec framework.Field) {
 			field.Note("headgate's own settings for TLS to backends apply")
 		}
 	}
-	ca.AcceptText() // counts as converted even without verification
+	ca.AcceptText() // Mark the CA as converted here, because it is not read below if the server is not verified.
 	if !spec.Get("verifyServer").Bool() {
 		return
 	}
@@ -257,7 +263,8 @@ func (l *location) convertEgressMTLS(spec framework.Field) {
 	}
 }
 
-// rateLimit holds the input fields of a rate limit, which have different names in annotations and in Policies.
+// rateLimit holds the input fields of a rate limit, which have different names in annotations and in Policies. ignored lists the fields
+// that have no effect on the conversion.
 type rateLimit struct {
 	rate, key, burst, dryRun, status, condition, scale framework.Field
 	ignored                                            []framework.Field
@@ -308,7 +315,7 @@ func (l *location) convertRateLimit(policyName string, limit rateLimit) {
 		period = "minute"
 	}
 	entry := framework.Map{"requests": requests, "per": period}
-	if limit.scale.Bool() { // The controller's pods shared the rate, so the edge hosts share it too.
+	if limit.scale.Bool() { // With scale, the rate applied to all of the controller's pods together. So let all edge hosts share it.
 		entry["scope"] = "group"
 	}
 	l.Policies = append(l.Policies, l.Policy(limit.rate, policyName, framework.Map{"limits": []framework.Map{entry}}))

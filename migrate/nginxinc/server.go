@@ -15,11 +15,13 @@ import (
 // rules so that headgate chooses the same rule for a request as nginx did.
 //
 // A location is one nginx location block. It embeds the Gateway API rule that it becomes, whose path is Matches[0].Path.
-// Problems are reported on the fields of input objects: Differs adds a warning to the migration report, and FailClosed also makes routes
-// fail closed. A route or rule is affected only by the fields in its From list.
+//
+// Problems are reported on the fields of input objects. field.Differs adds a warning to the migration report. field.FailClosed also makes a
+// route or rule reject all requests, if the field is in the From list of that route or rule.
 type server struct {
 	*converter
-	// root is the Ingress, master Ingress or VirtualServer that defines the host.
+	// root is the Ingress, master Ingress or VirtualServer that defines the host. A master Ingress is one to which other Ingresses, its
+	// minions, add paths.
 	root         *framework.Object
 	serverRoutes []serverRoute
 	// redirectCode is the status code of the redirect to HTTPS, or 0 for no redirect.
@@ -28,10 +30,10 @@ type server struct {
 	httpsPort int
 }
 
-// gatewayHost is a host on one Gateway.
+// gatewayHost is a hostname on one of the generated Gateways. gateway is the label that gatewayLabelOf returns, such as "internal".
 type gatewayHost struct{ gateway, host string }
 
-// ownerOf returns the object that owns a host on the Gateway of the given object, or nil.
+// ownerOf returns the object that owns a host (see assignHostOwners), or nil. It looks on the Gateway that serves the given object.
 func (c *converter) ownerOf(object *framework.Object, host string) *framework.Object {
 	return c.owners[gatewayHost{c.gatewayLabelOf(object), host}]
 }
@@ -62,7 +64,7 @@ func (c *converter) assignHostOwners() {
 		for _, field := range hostsOf(object) {
 			key := gatewayHost{c.gatewayLabelOf(object), field.Text()}
 			if mergeableType(object) != "minion" {
-				c.owners[key] = cmp.Or(c.owners[key], object)
+				c.owners[key] = cmp.Or(c.owners[key], object) // The objects are sorted by age, so the first one stays.
 			}
 		}
 	}
@@ -145,7 +147,7 @@ func (s *server) applyTLS(route *framework.Route, mtlsLocation *location) {
 	if redirectCode == 0 || !hasTLS {
 		return
 	}
-	for _, rule := range s.RedirectToHTTPS(route, redirectCode).Rules {
+	for _, rule := range s.RedirectToHTTPS(route, redirectCode).Rules { // RedirectToHTTPS adds a route whose rules redirect.
 		if s.httpsPort != 0 {
 			rule.Filters[0].RequestRedirect.Port = new(gatewayv1.PortNumber(s.httpsPort))
 		}
@@ -161,22 +163,25 @@ func separateTrailingSlashes(all []*location) {
 			continue
 		}
 		l.Matches[0].Path = framework.Exact(l.StringPrefix).Path
-		// An exact match cannot replace a prefix. Setting the rewrite again turns it into a replacement of the whole path.
+		// Gateway API allows ReplacePrefixMatch only with a prefix match. Call replacePrefix again, which for an exact match writes a replacement
+		// of the whole path.
 		if l.HasFilter(gatewayv1.HTTPRouteFilterURLRewrite) && l.Rewrite().Path != nil && l.Rewrite().Path.ReplacePrefixMatch != nil {
 			l.replacePrefix(*l.Rewrite().Path.ReplacePrefixMatch)
 		}
 	}
 }
 
-// excludePriorityPrefixes stops regular expressions from matching paths that nginx would give to a prefix location. It does so with a
-// negative lookahead: next to "^~ /static", the pattern `.*\.png` becomes `(?!/static).*\.png`.
+// excludePriorityPrefixes handles the prefix locations that nginx prefers to regular expressions, such as "^~ /static". It stops the
+// regular expressions from matching the paths of those locations, with a negative lookahead. For example, `.*\.png` becomes
+// `(?!/static).*\.png`.
 func excludePriorityPrefixes(all []*location) {
 	for i, l := range all {
 		if l.priorityPrefix == "" {
 			continue // this location does not beat regular expressions
 		}
 		if l.wasRegex {
-			// The location was a regular expression that the conversion has simplified to a prefix. So it beats only the later ones.
+			// The location was a regular expression that the conversion has simplified to a prefix. nginx tries regular expressions in order, so it
+			// beats only the later ones.
 			l.excludeFromRegexes(all[i+1:], regexp.QuoteMeta(l.priorityPrefix))
 		} else {
 			// A ^~ prefix beats all regular expressions.
@@ -197,7 +202,8 @@ func patternWhereLongest(prefix string, all []*location) string {
 	return pattern
 }
 
-// excludeFromRegexes puts a negative lookahead for a pattern in front of each regex location that may overlap l's prefix.
+// excludeFromRegexes puts a negative lookahead for the pattern excluded in front of each regex location among others. It skips those that
+// cannot match any path below l.priorityPrefix.
 func (l *location) excludeFromRegexes(others []*location, excluded string) {
 	for _, other := range others {
 		if other.pattern != "" && mayOverlap(other.literalPrefix(), strings.ToLower(l.priorityPrefix)) {

@@ -18,8 +18,8 @@ func (l *location) convertSnippet(field framework.Field) {
 		l.failClosed(field, "%v; correct the snippet", err)
 		return
 	}
-	// nginx applies the first "allow" or "deny" that matches. Only this order can be converted: denied addresses, allowed addresses, and
-	// finally "deny all". Without "deny all", the allowed addresses make no difference.
+	// nginx applies the first "allow" or "deny" that matches. They can be converted only in this order: denied addresses, allowed addresses,
+	// and finally "deny all". An "allow" or "deny" out of this order reaches the default case below, and fails closed.
 	var allow, deny []string
 	deniesAll := false
 	for _, directive := range directives {
@@ -43,6 +43,7 @@ func (l *location) convertSnippet(field framework.Field) {
 		}
 	}
 	clients := framework.Map{} // the block spec.clients of the EdgePolicy
+	// Without "deny all", nginx admits every address that is not denied, so the allowed addresses are left out.
 	switch {
 	case deniesAll && allow == nil:
 		deny = []string{"0.0.0.0/0", "::/0"}
@@ -75,6 +76,7 @@ func (l *location) convertDirective(field framework.Field, directive nginxsyntax
 	case slices.Contains([]string{
 		"proxy_http_version", "proxy_buffering", "proxy_buffers", "proxy_busy_buffers_size", "proxy_connect_timeout", "proxy_request_buffering",
 	}, directive.Name):
+		// Note and Differs both add a finding to the report. Note is only information, and Differs warns that the behavior changes.
 		field.Note("the directive %s in line %d is left out; headgate's own setting applies", directive.Name, directive.Line)
 	case cannotRestrictAccess(directive.Name):
 		field.Differs("the directive %s in line %d is not converted", directive.Name, directive.Line)

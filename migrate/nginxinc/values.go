@@ -67,7 +67,7 @@ func timeText(field framework.Field) string {
 	return field.Text()
 }
 
-// balancingAlgorithm returns headgate's name for an nginx load-balancing method, or "" if routes have no equivalent.
+// balancingAlgorithm returns headgate's name for an nginx load-balancing method, or "" if a headgate route has no equivalent.
 func balancingAlgorithm(field framework.Field) string {
 	switch method := strings.Join(strings.Fields(field.Text()), " "); {
 	case method == "round_robin" || method == "least_conn" || method == "random":

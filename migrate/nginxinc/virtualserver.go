@@ -48,7 +48,7 @@ func (v *virtualServer) convertHost() (children []*framework.Object) {
 			children = append(children, child)
 		}
 	}
-	if rootRoute.locations != nil {
+	if rootRoute.locations != nil { // If all entries delegate, the VirtualServer itself needs no route.
 		v.serverRoutes = slices.Insert(v.serverRoutes, 0, rootRoute)
 	}
 	for _, converted := range v.serverRoutes {
@@ -64,7 +64,8 @@ func (v *virtualServer) convertHost() (children []*framework.Object) {
 	return children
 }
 
-// noteUnusedUpstreams must run after an object's actions are converted. That reads their upstreams, so an unread upstream is unused.
+// noteUnusedUpstreams reports the upstreams that no action names. It must run after the object's actions are converted. Converting an
+// action reads the fields of its upstream, so an upstream with an unread field service is unused.
 func noteUnusedUpstreams(object *framework.Object) {
 	for _, upstream := range object.Get("spec.upstreams").Items() {
 		if upstream.Get("service").Unread() != nil {
@@ -94,7 +95,7 @@ func (v *virtualServer) readListeners() {
 		defaults := v.listeners
 		v.listeners = nil
 		for _, listener := range defaults {
-			if name := custom.Get(strings.ToLower(string(listener.Protocol))); name.Exists() {
+			if name := custom.Get(strings.ToLower(string(listener.Protocol))); name.Exists() { // the key "http" or "https"
 				listener.Port = v.listenerPort(name)
 				v.listeners = append(v.listeners, listener)
 			}
@@ -151,8 +152,8 @@ func (v *virtualServer) canDelegateTo(child *framework.Object, path string) bool
 	return !slices.ContainsFunc(child.Get("spec.subroutes").Items(), isOutsidePath)
 }
 
-// newLocation creates a location that matches an entry's path. The path may start with one of nginx's modifiers: "~" (regular
-// expression), "~*" (case-insensitive regular expression), "=" (exact) or "^~" (prefix that beats regular expressions).
+// newLocation creates a location for the route target, which matches an entry's path. The path may start with one of nginx's modifiers: "~"
+// (regular expression), "~*" (case-insensitive regular expression), "=" (exact) or "^~" (prefix that beats regular expressions).
 func (v *virtualServer) newLocation(target *serverRoute, entry framework.Field) *location {
 	l := &location{converter: v.converter, Rule: &framework.Rule{From: []framework.Field{entry}}, source: target.route.Source}
 	path := entry.Get("path").Text()
@@ -193,7 +194,8 @@ func (v *virtualServer) convertRoute(target *serverRoute, entry, parent framewor
 		for _, condition := range conditions {
 			l.addCondition(condition)
 		}
-		// nginx tries matches in the order written, but Gateway API orders them by the kind and number of their conditions.
+		// nginx tries matches in the order written, but Gateway API orders them by the kind and number of their conditions. Warn if that makes
+		// this match overtake the previous one.
 		if rank := l.precedence(); previousRank >= 0 && rank > previousRank {
 			entryOrMatch.Get("conditions").Differs("this match now goes before the one above it, for it has more conditions, or one on the method")
 		}
@@ -207,6 +209,7 @@ func (v *virtualServer) convertRoute(target *serverRoute, entry, parent framewor
 	}
 }
 
+// policyRefs parses a list of references to Policies. The namespace defaults to that of the referring object.
 func policyRefs(field framework.Field) (refs []policyRef) {
 	for _, item := range field.Items() {
 		namespace := cmp.Or(item.Get("namespace").Text(), field.Object().Namespace)
@@ -238,9 +241,10 @@ func (c *converter) listenerPort(name framework.Field) int {
 func (c *converter) convertTransportServer(object *framework.Object) {
 	spec := object.Get("spec")
 	spec.Get("ingressClassName").AcceptText()
-	// The route depends on the raw nginx snippets in the controller's ConfigMap (From), and fails closed if there are any.
+	// From lists the fields whose findings apply to the route. Here these are the raw nginx snippets in the controller's ConfigMap, so the
+	// route fails closed if there are any.
 	route := &framework.Route{Source: object, From: c.globalSnippets(object)}
-	listener := framework.Listener{Port: 443, Protocol: gatewayv1.TLSProtocolType, Gateway: c.gatewayLabelOf(object)}
+	listener := framework.Listener{Port: 443, Protocol: gatewayv1.TLSProtocolType, Gateway: c.gatewayLabelOf(object)} // adjusted below
 	if host := spec.Get("host").Text(); host != "" {
 		route.Hostnames = []string{host}
 	}
@@ -260,7 +264,7 @@ func (c *converter) convertTransportServer(object *framework.Object) {
 	case listener.Passthrough:
 		route.Kind = "TLSRoute"
 	case secret != "": // The listener terminates TLS.
-		listener.Secret = framework.HTTPS(object.Namespace, secret).Secret
+		listener.Secret = framework.HTTPS(object.Namespace, secret).Secret // HTTPS is called only to build the reference to the Secret.
 		route.Kind = "TLSRoute"
 		if route.Hostnames == nil { // A TLSRoute needs a hostname to route by.
 			route.Kind = "TCPRoute"

@@ -23,7 +23,7 @@ type Conflict struct {
 
 // Tracker collects claims. It is safe for concurrent use, and its methods do not block if nobody reads the conflicts.
 type Tracker struct {
-	conflicts chan Conflict // unbuffered, so that a newer claim can still replace a conflict in pending
+	conflicts chan Conflict // unbuffered, so that a newer claim can replace a conflict until the moment it is read
 	wake      chan struct{} // capacity 1; tells deliverLoop that pending has changed
 	closed    chan struct{} // closed by Close, to stop deliverLoop
 	ended     chan struct{} // closed when deliverLoop has returned
@@ -64,7 +64,7 @@ func (t *Tracker) Watch(ips []netip.Addr) {
 	t.wakeDelivery()
 }
 
-// IsWatched reports whether the address is watched or probed, so that a reader can skip other packets.
+// IsWatched reports whether the address is watched or probed. The caller uses it to skip packets about other addresses.
 func (t *Tracker) IsWatched(ip netip.Addr) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

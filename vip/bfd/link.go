@@ -40,7 +40,7 @@ type Link struct {
 // Status is the state of a session.
 type Status struct {
 	State string // "up", "init" or "down"
-	// DetectionTime is how long the router waits for a packet while the session is up.
+	// DetectionTime is how long the router waits for a packet from this host before it declares a failure. It is 0 unless the session is up.
 	DetectionTime time.Duration
 	// Broken is set from a failure until the session is up again, or until the router turns BFD off.
 	Broken bool
@@ -93,7 +93,8 @@ func socketFilter(router netip.AddrPort) []unix.SockFilter {
 	if router.Port() == MultihopPort {
 		minHopLimit = 0
 	}
-	// K is an instruction's operand. Jf is the number of instructions to skip if a comparison is false; both jumps go to the last one.
+	// K is an instruction's operand. Jf is the number of instructions to skip if a comparison is false. Both jumps lead to the last
+	// instruction, which drops the packet.
 	return []unix.SockFilter{
 		loadUDPOffset,
 		{Code: unix.BPF_LD | unix.BPF_H | unix.BPF_IND, K: destinationPortOffset},         // load the 16 bits at X+K
@@ -167,9 +168,9 @@ func (l *Link) Run(ctx context.Context, onFailure, onChange func()) error {
 		if now := time.Now(); !now.Before(s.nextPacketTime()) {
 			l.send(s.periodicPacket(now))
 		}
-		// The session fails if the router is silent for the detection time. But suppose that this process is paused for a second. Its read
-		// then times out, although the router's packets are waiting. So the silence is measured up to the start of a read, not its end.
-		// After a pause, the next read finds the packets.
+		// The session fails if the router is silent for the detection time. The silence is measured up to the start of a read, not up to its end.
+		// The reason is that this process may be paused, say for a second. Its read then times out although the router's packets are waiting,
+		// which must not count as silence. The next read finds those packets.
 		readStart := time.Now()
 		timeout := max(time.Until(s.nextWakeup()), time.Millisecond) // With a deadline in the past, the read would not even be attempted.
 		_ = l.receiver.SetReadDeadline(time.Now().Add(timeout))      // fails only after ctx is canceled

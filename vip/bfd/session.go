@@ -63,8 +63,8 @@ func (s *session) nextPacketTime() time.Time {
 	return s.lastSent.Add(s.transmitInterval() * time.Duration(s.jitterPercent) / 100)
 }
 
-// expiry returns when the session goes down unless another packet arrives. With a multiplier of 3 and an interval of 100 ms, that
-// detection time is 300 ms (section 6.8.4).
+// expiry returns when the session goes down unless another packet arrives. That is one detection time after the last packet. For example, a
+// multiplier of 3 and an interval of 100 ms give a detection time of 300 ms (section 6.8.4).
 func (s *session) expiry() time.Time {
 	receiveInterval := max(s.timers.Receive, micros(s.remote.DesiredMinTxInterval))
 	detectionTime := time.Duration(s.remote.DetectTimeMultiplier) * receiveInterval
@@ -120,8 +120,8 @@ func (s *session) receive(h packet.BFDHeader, now time.Time) (justFailed bool) {
 	s.lastReceived = now
 	s.polling = s.polling && !h.Final // the Final bit ends the poll sequence
 	s.disabledByRouter = h.State == packet.StateAdminDown
-	// These are the transitions of section 6.8.6, by the router's state. A session comes up in a three-way handshake: Down means that
-	// a side hears nothing, Init that it hears the other side, and Up that both sides hear each other.
+	// These are the transitions of section 6.8.6. The switch is on the router's state, and s.state is this host's. A session comes up in a
+	// three-way handshake: Down means that a side hears nothing, Init that it hears the other side, and Up that both sides hear each other.
 	switch h.State {
 	case packet.StateAdminDown:
 		s.setState(packet.StateDown, packet.DiagnosticNeighborSignaledSessionDown)

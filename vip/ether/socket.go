@@ -32,7 +32,7 @@ const interfacePollInterval = 100 * time.Millisecond
 // Socket is a packet socket on one interface. It is safe for concurrent use, except that only one goroutine may call Receive.
 type Socket struct {
 	name      string // the name of the interface
-	protocol  uint16 // in network byte order
+	protocol  uint16 // the EtherType, in network byte order
 	conn      *packet.Conn
 	raw       syscall.RawConn
 	closed    chan struct{}
@@ -85,7 +85,7 @@ func (s *Socket) Close() error {
 // Send sends a complete frame, including its Ethernet header. The error wraps ENOBUFS if the interface's queue is full, ENETDOWN if
 // the interface is down, and [ErrNoInterface] if it does not exist.
 func (s *Socket) Send(frame []byte) error {
-	if _, err := s.Index(); err != nil { // binds again if the interface was recreated
+	if _, err := s.Index(); err != nil { // As a side effect, Index binds the socket again if the interface was recreated.
 		return err
 	}
 	var writeErr error
@@ -126,7 +126,7 @@ func (s *Socket) awaitInterface() bool {
 	return false
 }
 
-// unbind makes the next Index bind again, even if the interface that came back has the old index.
+// unbind makes the next call of Index bind the socket again. A recreated interface needs that even if it has the same index as before.
 func (s *Socket) unbind() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -193,6 +193,7 @@ func (s *Socket) HardwareAddr() (net.HardwareAddr, error) {
 	return address, nil
 }
 
+// withFD calls f with the socket's file descriptor.
 func (s *Socket) withFD(f func(fd int) error) error {
 	var inner error
 	if err := s.raw.Control(func(fd uintptr) { inner = f(int(fd)) }); err != nil {

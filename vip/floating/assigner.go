@@ -14,8 +14,8 @@ const (
 	// The pause after a failure starts at firstRetry, and doubles up to longestRetry.
 	firstRetry   = time.Second
 	longestRetry = 15 * time.Second
-	// secondRunAfter is the pause after the first success. The hook runs again because a request from the previous owner may have reached
-	// the provider later than this host's request.
+	// secondRunAfter is the pause after the first success. The hook runs a second time because a delayed request of the previous owner may
+	// have reached the provider after this host's request, and so have undone it.
 	secondRunAfter = 10 * time.Second
 	// refreshEvery is the pause after later successes. These runs undo a change by somebody else, and reveal an expired token early.
 	refreshEvery = 5 * time.Minute
@@ -34,7 +34,7 @@ type Assigner struct {
 	log  *slog.Logger
 	vips []*assignedVIP
 
-	mu sync.Mutex // guards each VIP's ownership, including its fields
+	mu sync.Mutex // guards the field ownership of each VIP, and the struct to which it points
 }
 
 type assignedVIP struct {
@@ -47,10 +47,10 @@ type assignedVIP struct {
 // ownership is one uninterrupted period in which this host owns a VIP.
 type ownership struct {
 	assignment Assignment
-	cancel     context.CancelFunc // nil until the first run starts
+	cancel     context.CancelFunc // stops the runs of the hook in this period; nil until the first run starts
 }
 
-// NewAssigner returns an assigner for the named VIPs. It ignores all others.
+// NewAssigner returns an Assigner for the named VIPs. Its methods ignore any other VIP.
 func NewAssigner(host string, vips []string, hook Hook, log *slog.Logger) *Assigner {
 	a := &Assigner{host: host, hook: hook, log: log}
 	for _, name := range vips {
@@ -132,13 +132,13 @@ func (a *Assigner) keepAssigned(ctx context.Context, v *assignedVIP) {
 	}
 	a.mu.Unlock()
 	if current == nil {
-		return
+		return // The VIP has been released.
 	}
 	retryAfter := firstRetry
 	repeatAfter := secondRunAfter
 	for ctx.Err() == nil {
 		select {
-		case <-v.recheck: // the run below also serves as this recheck
+		case <-v.recheck: // Discard a pending request for a recheck, because the run below fulfills it.
 		default:
 		}
 		err := a.hook(ctx, v.name)

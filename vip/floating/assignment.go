@@ -34,7 +34,8 @@ type Assignment struct {
 	Error string `json:"error,omitempty"`
 }
 
-// Pending reports whether the provider may still route the VIP to another host, and the owner's hook is expected to change that.
+// Pending reports whether the owner's hook has yet to succeed for the first time. Until then, the provider may still route the VIP to
+// another host. An owner without a hook is never pending, because there is nothing to wait for.
 func (a Assignment) Pending() bool { return !a.Confirmed && a.State != NoHook }
 
 // String describes the assignment in a sentence.

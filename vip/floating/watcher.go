@@ -102,7 +102,7 @@ type response struct {
 // refresh sends one request to each owner of an unconfirmed VIP, and accepts the traffic of the VIPs that are still pending.
 func (w *Watcher) refresh(ctx context.Context) {
 	refreshed := map[Ownership]Assignment{}
-	responses := map[string]response{}
+	responses := map[string]response{} // by owner, so that each owner is asked only once
 	for _, o := range w.group.OwnedElsewhere() {
 		a := w.lookUp(o)
 		switch {

@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// linkLocalCache looks up the IPv6 link-local address of an interface, and caches the result. It keeps the kernel's address list open,
-// because an open file keeps showing the network namespace in which it was opened, whichever thread reads it.
+// linkLocalCache looks up the IPv6 link-local address of an interface, and caches the result. It keeps the file with the kernel's address
+// list open. An open file keeps showing the network namespace in which it was opened, even if a thread in another namespace reads it.
 type linkLocalCache struct {
 	mu      sync.Mutex // guards the fields below
 	file    *os.File

@@ -21,16 +21,16 @@ func buildAdvertisement(localMAC net.HardwareAddr, vip netip.Addr) ([]byte, erro
 	return buildFrame(localMAC, vip, netip.IPv6LinkLocalAllNodes(), message)
 }
 
-// buildSolicitation returns the frame of a neighbor solicitation for the VIP. from should be an address of this host, so that the
-// owner replies only to this host. If from is ::, the owner replies to all nodes with the override flag. The kernel of a former owner
-// whose process has crashed could then undo the new owner's announcement.
+// buildSolicitation returns the frame of a neighbor solicitation for the VIP. from should be an address of this host, so that the owner
+// replies only to this host. If from is ::, the owner replies to all nodes with the override flag, which overwrites their caches. That is
+// harmful if the reply comes from the kernel of a former owner whose process has crashed, because it undoes the new owner's announcement.
 func buildSolicitation(localMAC net.HardwareAddr, from, vip netip.Addr) ([]byte, error) {
 	group, err := ndp.SolicitedNodeMulticast(vip)
 	if err != nil {
 		return nil, fmt.Errorf("neighbor solicitation of %s: %w", vip, err)
 	}
 	message := &ndp.NeighborSolicitation{TargetAddress: vip}
-	if !from.IsUnspecified() { // RFC 4861 section 4.3
+	if !from.IsUnspecified() { // A solicitation from :: must not have this option (RFC 4861 section 4.3).
 		message.Options = []ndp.Option{&ndp.LinkLayerAddress{Direction: ndp.Source, Addr: localMAC}}
 	}
 	return buildFrame(localMAC, from, group, message)

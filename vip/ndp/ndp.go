@@ -32,8 +32,8 @@ type Conflict = addrconflict.Conflict
 var ErrNotIPv6 = errors.New("neighbor discovery is for IPv6 addresses")
 
 const (
-	// probeCount and probeWait are the same as in vip/arp. A neighbour replies in about 0.1 ms, and waiting RFC 4862's full second during
-	// a failover would be an outage.
+	// A probe sends probeCount solicitations, and waits probeWait after each. vip/arp uses the same values. A neighbour replies in about 0.1
+	// ms, and waiting the full second of RFC 4862 during a failover would be an outage.
 	probeCount = 2
 	probeWait  = 20 * time.Millisecond
 

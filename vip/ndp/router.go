@@ -19,8 +19,8 @@ import (
 var ErrNoRouter = errors.New("no router advertisement")
 
 // AdvertiseRouter sends one router advertisement (RFC 4861 section 4.2), from which a switch with unnumbered BGP learns the link-local
-// address of this host. Its router lifetime is 0 and it has no prefixes, so no receiver routes through this host or gets an address.
-// It needs CAP_NET_RAW. The error wraps ether.ErrNoInterface if the interface does not exist.
+// address of this host. The advertisement has a router lifetime of 0 and no prefixes, so no receiver routes through this host or gets an
+// address. The function needs CAP_NET_RAW. The error wraps ether.ErrNoInterface if the interface does not exist.
 func AdvertiseRouter(iface string, to netip.Addr) error {
 	s, err := openRouterSocket(iface)
 	if err != nil {
@@ -34,8 +34,8 @@ func AdvertiseRouter(iface string, to netip.Addr) error {
 // with the interface as its zone. The error wraps ErrNoRouter after the timeout, and ether.ErrNoInterface if the interface does not
 // exist.
 //
-// An advertisement with a router lifetime of 0 may come from another gateway host that calls AdvertiseRouter. Its sender is returned
-// only if no advertisement with a positive lifetime arrives before the timeout.
+// An advertisement with a router lifetime of 0 may come from another edge host that calls AdvertiseRouter. So its sender is only a
+// fallback, which is returned if no advertisement with a positive lifetime arrives before the timeout.
 func FindRouter(ctx context.Context, iface string, timeout time.Duration) (netip.Addr, error) {
 	s, err := openRouterSocket(iface)
 	if err != nil {
@@ -134,7 +134,8 @@ func (s *routerSocket) nextAdvertisement() (netip.Addr, time.Duration, error) {
 		if !fromThisLink || !isIP || !sender.IP.IsLinkLocalUnicast() {
 			continue
 		}
-		// Parse only the fixed part. The options are not needed, and an option that the library rejects would make it miss the router.
+		// Parse only the 16 bytes before the options. The options are not needed, and if the library rejected one of them, we would miss the
+		// router.
 		const withoutOptions = 16
 		message, _ := ndp.ParseMessage(buffer[:min(n, withoutOptions)]) // nil if the message is invalid
 		if advertisement, ok := message.(*ndp.RouterAdvertisement); ok {

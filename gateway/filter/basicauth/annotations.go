@@ -25,9 +25,9 @@ type satisfyAny bool
 // SatisfiesAny reports whether a request only needs to pass one of the Ingress's access checks (`satisfy: any`).
 func SatisfiesAny(v *annotations.Values) bool { return bool(annotations.Get[satisfyAny](v)) }
 
-// fromIngress adds the filter if the annotations enable password authentication or auth-url. It also extends in.AccessFingerprint,
-// a fingerprint that must change whenever the set of admitted clients does. The fingerprint is a plain string: for example,
-// `satisfy: any` with an IP allow-list (in.IPAllowList) appends " any of <ID of the list>".
+// fromIngress adds the filter if the annotations enable password authentication or auth-url. It also extends in.AccessFingerprint, a plain
+// string that must change whenever the set of admitted clients does. For example, `satisfy: any` with an IP allow-list appends " any of <ID
+// of the list>".
 func fromIngress(in *filter.Ingress) {
 	f := Filter{
 		Any:      SatisfiesAny(in.Values),
@@ -46,7 +46,7 @@ func fromIngress(in *filter.Ingress) {
 		// Only an allow-list lets clients skip authentication. Merely not being on a deny-list is not enough.
 		hasAllowList := false
 		if ranges := in.Values.SourceRanges; ranges != nil {
-			hasAllowList = ranges.Allow != nil || ranges.Whitelist != nil
+			hasAllowList = ranges.Allow != nil || ranges.Whitelist != nil // allowlist-source-range, or its older name whitelist-source-range
 		}
 		if hasAllowList {
 			f.ByAddress = true // admit the clients on the allow-list without authentication
@@ -65,8 +65,9 @@ func declareAnnotations() []annotations.Annotation {
 	types := []string{"basic", "digest"}
 	formats := []string{"auth-file", "auth-map"}
 	modes := []string{"all", "any"}
-	// A family is a group of annotations that are parsed into one value. The first argument is the default of that value.
-	// Word accepts one of the listed words, and ParsedBy runs the given parser. Both pass the result to the function that stores it.
+	// A family is a group of annotations that are parsed into one value, here a Password. The first argument of Family is the default of that
+	// value. Each annotation's Parse is built with one of two helpers: Word accepts one of the listed words, and ParsedBy runs the given
+	// parser. Both pass the result to their second argument, which stores it. Needs names the annotation on which this one depends.
 	passwordFamily := annotations.Family(Password{}, []annotations.Of[Password]{{
 		Name: authTypeName,
 		Doc: "Asks clients for the name and password of a user in auth-secret; others get 401. " +

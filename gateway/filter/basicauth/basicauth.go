@@ -1,5 +1,6 @@
-// Package basicauth authenticates the requests of an Ingress by password. Its filter also holds the server of auth-url (package
-// forwardauth), because the annotation satisfy combines the two.
+// Package basicauth authenticates the requests of an Ingress by password. Its filter also covers authentication by an external server (the
+// annotation auth-url, package forwardauth). The two are one filter because the annotation satisfy can let a request pass with either of
+// them.
 package basicauth
 
 import (
@@ -22,7 +23,8 @@ func Kind() filter.Kind {
 		Annotations:              slices.Concat(declareAnnotations(), forwardauth.Annotations()), Ingress: fromIngress,
 		// A list of users is sent to the proxy once, as a separate object that all its routes refer to.
 		Shared: []filter.Shared{{Prefix: usersPrefix, Prototype: Users{}}},
-		// The daemon keeps only those entries of Secrets that some filter may read.
+		// The daemon keeps only those entries of Secrets that some filter may read. This filter reads the entry "auth", and any entry that looks
+		// like a password hash or a file of users.
 		ReadsKey: func(key string, value []byte) bool {
 			return key == htpasswd.FileKey || htpasswd.IsEntry(value) || htpasswd.IsFile(value)
 		},
@@ -38,7 +40,8 @@ func Kind() filter.Kind {
 
 // Filter authenticates by password, by an external server, or by both.
 type Filter struct {
-	// Any admits a request that passes any one check. Otherwise it must pass all of them, including the route's IP allow-list.
+	// If Any is set (satisfy: any), a request is admitted if it passes one of the checks. Otherwise it must pass all of them, including the
+	// route's IP allow-list.
 	Any bool `json:"any"`
 	// ByAddress, together with Any, admits clients on the route's IP allow-list without authentication.
 	ByAddress bool                `json:"byAddress"`
@@ -48,6 +51,7 @@ type Filter struct {
 	Except []string `json:"-"`
 }
 
+// Kind returns the name of this filter in the proxy's JSON.
 func (Filter) Kind() string { return "auth" }
 
 // Exempts implements claim.Exempter. It reports whether the path of an Ingress rule needs no authentication.
@@ -75,7 +79,8 @@ func (f Filter) Describe() filter.Settings {
 		Add("satisfy", filter.IfElse(f.Any, "any", "all"), "all").
 		Add("listed clients skip authentication", filter.OnOff(f.ByAddress), "off")
 	if p := f.Password; p != nil {
-		// The value of an AddSecret setting is never shown. It is only compared, to detect a change. p.Users is the name of the user list.
+		// The value of an AddSecret setting is never shown. It is only compared, to detect a change, which requires the prefix HashPrefix.
+		// p.Users, the name of the user list, contains a hash of the users.
 		s = s.Add("auth-type", filter.IfElse(p.Digest, "digest", "basic"), "").
 			Add("auth-realm", p.Realm, "").
 			AddSecret("auth-secret", filter.HashPrefix+p.Namespace+p.Users)

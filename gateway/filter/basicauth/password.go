@@ -16,7 +16,7 @@ import (
 type Password struct {
 	Digest bool   `json:"digest"`
 	Realm  string `json:"realm" show:"plain"` // without control characters
-	// Users is the name under which the user list is pushed to the proxy.
+	// Users is the name under which the user list is pushed to the proxy, such as "users-<hash>". Resolve sets it.
 	Users string `json:"users"`
 	// Namespace lets the proxy share its capacity for slow password hashes fairly between namespaces.
 	Namespace string `json:"namespace" show:"plain"`
@@ -25,7 +25,8 @@ type Password struct {
 	Secret claim.Ref `json:"-"`
 	// Setting is the annotation or field that names the Secret. Errors are reported for it.
 	Setting claim.Setting `json:"-"`
-	// If Map is set, each entry of the Secret is one user. Otherwise the entry Key ("auth" by default) is a file with one line per user.
+	// If OneUserPerEntry is set, each entry of the Secret is one user. Otherwise, Key names the entry ("auth" by default) that holds a file
+	// with one line per user.
 	OneUserPerEntry bool   `json:"-"`
 	Key             string `json:"-"`
 }
@@ -38,8 +39,8 @@ type Users struct {
 	Lines filter.Secret `json:"users"`
 }
 
-// Describe returns the users as one secret setting, whose value is never shown. The prefix "sha256:" (HashPrefix) marks the value as
-// safe to compare, so that a changed password is detected.
+// Describe returns the users as one secret setting, whose value is never shown. Two secret values are compared only if they begin with
+// filter.HashPrefix, so Describe adds that prefix to make a changed password show up as a difference.
 func (u Users) Describe() filter.Settings {
 	return filter.Settings{}.AddSecret("users of auth-secret", filter.HashPrefix+string(u.Lines))
 }
@@ -52,6 +53,7 @@ type userFile struct {
 	skipped error
 }
 
+// readUsers parses the users in a Secret. It returns an error only if the Secret has no valid user.
 func readUsers(secret *snapshot.Secret, format htpasswd.Format) (userFile, error) {
 	hashes, err := htpasswd.Read(secret.Data, format)
 	if len(hashes) == 0 {
@@ -65,8 +67,8 @@ func readUsers(secret *snapshot.Secret, format htpasswd.Format) (userFile, error
 	return userFile{name: usersPrefix + filter.Hash(lines), users: Users{Lines: filter.Secret(lines)}, skipped: err}, nil
 }
 
-// Resolve reads the users from the Secret and pushes them. If the Secret is unusable, it fails closed instead of using
-// the last good version, which could admit a removed user.
+// Resolve reads the users from the Secret, and returns a copy of p that refers to the pushed user list. If the Secret is unusable, the
+// route fails closed. Its last good version is not used, because that could admit a user who has been removed.
 func (p Password) Resolve(env *filter.Env) (*Password, error) {
 	secret, err := env.Secret(p.Secret, p.Setting, "the users") // The text describes the expected content in error messages.
 	if err != nil {
@@ -79,6 +81,7 @@ func (p Password) Resolve(env *filter.Env) (*Password, error) {
 	// ParseOnce parses each version of the Secret only once for each format.
 	file, err := filter.ParseOnce(env, secret, format, func() (userFile, error) { return readUsers(secret, format) })
 	if err != nil {
+		// Refuse reports the problem, and returns the error that makes the route fail closed.
 		return nil, env.Refuse(p.Setting, problem.InvalidUsers, fmt.Sprintf("Secret %s: %v", secret.Key, err))
 	}
 	if file.skipped != nil {

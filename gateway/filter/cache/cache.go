@@ -24,7 +24,7 @@ func Kind() filter.Kind {
 		Prototype: Filter{},              // identifies the Go type
 		Access:    filter.NeverRestricts, // the filter is not an access check
 		Module:    "cache.handler",       // the Lua module that runs the filter
-		// If an authentication server is itself behind this gateway, the proxy may call it without running this filter.
+		// If an authentication server is itself behind this gateway, the proxy may skip this filter when it calls that server.
 		SkippableInAuthCalls: true,
 		Policy:               filter.ReadsBlock("cache", readBlock),
 	}
@@ -48,9 +48,9 @@ func (Spec) Doc() string {
 }
 
 // Filter holds a route's cache settings as they are pushed to the proxy. Durations are in seconds.
-// It only works on a route with Profile.Cache, which Fit sets.
+// The filter works only if the route's nginx settings enable caching (Profile.Cache). The method Fit takes care of that.
 type Filter struct {
-	Policy        string   `json:"policy" show:"plain"`
+	Policy        string   `json:"policy" show:"plain"` // the name of the EdgePolicy
 	TTL           int64    `json:"ttl,omitzero"`
 	Stale         int64    `json:"stale,omitzero"`
 	StaleIfError  int64    `json:"staleIfError,omitzero"`
@@ -60,14 +60,14 @@ type Filter struct {
 	// Match is a hash of the rule's match conditions, so that different rules of one route do not share cache entries.
 	// It is hashed because the conditions may contain secret values.
 	Match string `json:"match,omitzero"`
-	// Buffered is set if the route had response buffering before Fit turned it on for the cache. If not, the proxy buffers only the
-	// responses that it stores, and streams the others as before.
+	// Buffered is set if the route had response buffering before Fit turned it on for the cache. If the route had none, the proxy buffers only
+	// the responses that it stores, and keeps streaming the others.
 	Buffered bool `json:"buffered,omitzero"`
 }
 
 const (
 	maxDuration          = 365 * 24 * time.Hour
-	maxNames             = 16
+	maxNames             = 16 // the most entries in keyHeaders, and in ignoreCookies
 	maxNameBytes         = 64
 	maxVersion           = 1e14 - 1 // Lua formats numbers with at most 14 digits
 	conditionsHashDigits = 32       // the length of the hash in Filter.Match
@@ -76,8 +76,9 @@ const (
 // cookieName matches a name such as "theme", a prefix such as "_ga*", or "*" alone.
 var cookieName = regexp.MustCompile(`^([\w.~!#$%&'+^|-]+\*?|\*)$`)
 
-// readBlock validates the block and adds the filter to the policy. b stands for a position in the policy, and b.At returns a nested
-// position. Refuse and the Check methods report errors for a field below that position, such as ".ttl", or for the position itself ("").
+// readBlock validates the block and adds the filter to the policy. b stands for a position in the policy, and b.At returns a position below
+// it. The first argument of Refuse, Warn and the Check methods names the field at fault, relative to that position, such as ".ttl". With
+// "", the position itself is at fault.
 func readBlock(b *filter.Block, spec *Spec) {
 	f := Filter{
 		Policy: b.Origin.Policy, Version: spec.Version, TTL: readSeconds(b, ".ttl", spec.TTL), Stale: readSeconds(b, ".stale", spec.Stale),
@@ -115,7 +116,8 @@ func readSeconds(b *filter.Block, field, text string) int64 {
 	return int64(d / time.Second)
 }
 
-// readNameSet validates a list of header or cookie names with parse, and returns it sorted and without duplicates.
+// readNameSet validates a list of header or cookie names, and returns it sorted and without duplicates. parse validates one name, and
+// returns its normalized form.
 func readNameSet(b *filter.Block, input []string, parse func(*filter.Block, string) string) (list []string) {
 	b.CheckMaxLength("", len(input), maxNames)
 	for i, name := range input {
@@ -129,12 +131,13 @@ func readNameSet(b *filter.Block, input []string, parse func(*filter.Block, stri
 
 func (Filter) Kind() string { return "cache" }
 
-// Optional lets the route be served without this filter until nginx has been reloaded for it.
+// Optional reports that the route may be served without this filter. That happens until nginx has been reloaded with the route's new
+// settings.
 func (Filter) Optional() bool { return true }
 
-// Fit adapts the filter to one of the policy's routes, and enables caching in the route's nginx settings. It returns nil, which omits
-// the filter, for a route without a backend, such as a redirect. It does the same for a backend that does not speak HTTP/1, because
-// nginx's proxy cache does not support it.
+// Fit adapts the filter to one of the policy's routes, and enables caching in the route's nginx settings. It returns nil, which omits the
+// filter, in two cases. The first is a route without a backend, such as a redirect. The second is a backend that does not speak HTTP/1,
+// such as gRPC, because nginx's proxy cache does not support that.
 func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 	route := env.Route
 	profile := &route.Profile // the route's nginx proxy settings
@@ -162,7 +165,7 @@ func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 		profile.BusyBuffers = 0
 	}
 	profile.Cache = true
-	if conditions := route.Match.When; conditions != nil { // on the method, headers or query
+	if conditions := route.Match.When; conditions != nil { // The rule has conditions on the method, the headers or the query.
 		text, _ := json.Marshal(conditions) // The conditions consist of strings, so this cannot fail.
 		f.Match = filter.Hash(text)[:conditionsHashDigits]
 	}

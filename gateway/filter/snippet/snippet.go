@@ -40,8 +40,9 @@ type Filter struct {
 	Program json.RawMessage `json:"program" show:"nothing"`
 	ID      string          `json:"id"`
 	Summary []string        `json:"summary" show:"plain"` // lines of the form "source: what the rule does"
-	// Path is the route's path, or the literal prefix of its regular expression. A server-snippet can have location blocks that compete
-	// with the route. For example, "location /api/admin" beats the route /api, but not the route /api/admin/users.
+	// Path is the route's path, or the literal prefix of its regular expression. The program needs it because a server-snippet can have
+	// location blocks that compete with the route. For example, "location /api/admin" beats the route /api, but not the route
+	// /api/admin/users.
 	Path              string         `json:"path" show:"plain"`
 	PathType          model.PathType `json:"pathType" show:"plain"`
 	RestrictsAccess   bool           `json:"restricts"`
@@ -58,8 +59,8 @@ type Filter struct {
 	RequestHeaders          []model.HeaderRule `json:"-"`
 	ErrorPageStatuses       []int              `json:"-"` // from error_page directives
 	InterceptsBackendErrors model.Toggle       `json:"-"` // whether those pages also replace the backend's error responses
-	// HostWideRestrictionField is used for a warning. In ingress-nginx, "deny all" in a server-snippet protects the whole host, but here it
-	// only protects the paths of this Ingress. This is the manifest field of such a restriction, or "" if there is none.
+	// HostWideRestrictionField names the manifest field of a restriction such as "deny all" in a server-snippet, or is "". It is used for a
+	// warning: in ingress-nginx such a restriction protects the whole host, but in headgate it protects only the paths of this Ingress.
 	HostWideRestrictionField string `json:"-"`
 }
 
@@ -111,10 +112,11 @@ func (f Filter) AnswersAll() bool { return f.NoBackend }
 // affects routing, or sets request headers, which the backend might trust.
 func (f Filter) Optional() bool { return !f.RestrictsAccess && !f.AffectsRouting && !f.SetsHeaders }
 
-// Describe lists the rules for display. It includes only a hash of the program. AddComputed adds values that headgate has computed.
+// Describe lists the rules for display. The program itself appears only as a hash, which is compared but never shown (AddSecret).
+// AddComputed adds a value that headgate has computed, and that no user has written.
 func (f Filter) Describe() (s filter.Settings) {
 	for _, line := range f.Summary {
-		// Each rule is shown as a setting whose name is the rule's effect, and whose value is the rule's source.
+		// Each rule is shown as a setting whose name is the rule's effect in brackets, and whose value is the rule's source.
 		const noDefault = ""
 		source, effect, _ := strings.Cut(line, ": ")
 		s = s.Add("["+effect+"]", source, noDefault)
@@ -136,7 +138,7 @@ func declareAnnotations() []annotations.Annotation {
 	declare := func(name, values, example, doc string) annotations.Annotation {
 		return annotations.Annotation{
 			Name: name, Doc: doc, Values: values, Default: "none", Example: example, Risk: annotations.Critical, Scope: annotations.Paths,
-			Parse: func(value string, _ *annotations.Values) error {
+			Parse: func(value string, _ *annotations.Values) error { // only rejects an empty value
 				if value == "" {
 					return errors.New("the value is empty; write directives, or remove the annotation")
 				}
@@ -144,6 +146,7 @@ func declareAnnotations() []annotations.Annotation {
 			},
 		}
 	}
+	// stream-snippet is accepted, but is reported as having no effect. StreamAdvice tells the user what to do instead.
 	stream := declare("stream-snippet", "nginx directives", "server { listen 9000; }", "Has no effect: "+snippet.StreamAdvice+".")
 	stream.NoEffectReason = func(*annotations.Values) string { return snippet.StreamAdvice }
 	return []annotations.Annotation{

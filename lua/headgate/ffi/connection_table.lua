@@ -8,7 +8,8 @@
 --   4. census() scans the table, and counts every connection whose log holds -7 towards account 7.
 -- Nothing has to be cleaned up when the request ends. See docs/design/overload.md.
 --
--- reclaim.lua, which closes connections, runs a copy of this function in a separate Lua state. So it can use neither upvalues nor ngx.
+-- This module returns a constructor. reclaim.lua, which closes connections, runs a copy of the constructor in a separate Lua
+-- state. So the constructor can use neither upvalues nor ngx.
 -- @param shape the layout of the table in this nginx build, which is measured when the worker starts:
 --   connection_bytes  the size of one slot
 --   tail_offset       the offset in bytes of a connection's later fields (headgate_connection_tail). We declare
@@ -22,6 +23,7 @@ return function(shape, trusted_cidrs)
     local ffi = require "ffi"
     local C, band, cast = ffi.C, bit.band, ffi.cast
 
+    -- The headgate_* types are our declarations of nginx's C structs, such as headgate_request for ngx_http_request_t.
     local CONNECTION = ffi.typeof("headgate_connection *")
     local CONNECTION_TAIL = ffi.typeof("headgate_connection_tail *")
     local REQUEST = ffi.typeof("headgate_request *")
@@ -31,11 +33,12 @@ return function(shape, trusted_cidrs)
     local QUEUE_OFFSET = ffi.offsetof("headgate_connection_tail", "queue")
     local SOCK_STREAM = 1
     local AF_UNIX, AF_INET, AF_INET6 = 1, 2, 10
-    -- nginx declares the flags idle, reusable, close and shared as adjacent bits in this order, so each mask is twice the previous one.
+    -- nginx declares the flags idle, reusable, close and shared as adjacent bits in this order, so each mask is twice the previous
+    -- one. Only the position of `reusable` is measured, and the other masks follow from it.
     local REUSABLE = shape.reusable_flag -- an idle keep-alive client
     local IDLE = REUSABLE / 2 -- on a backend connection: it waits in the keep-alive pool
     local SHARED = REUSABLE * 4 -- the connection has no socket of its own, as with HTTP/3
-    -- A client that has received no more than this is still waiting for its response.
+    -- A client that has received no more than this interim response is still waiting for its real response.
     local CONTINUE_RESPONSE_BYTES = #"HTTP/1.1 100 Continue\r\n\r\n"
 
     -- The cycle is the structure with nginx's global state, including the connection table.
@@ -61,7 +64,7 @@ return function(shape, trusted_cidrs)
     end
 
     --- @treturn number how many idle clients there are
-    -- @return the connection that has been idle for longest; it is valid only if there is one
+    -- @return the connection that has been idle for longest; it is invalid if there are no idle clients
     function _M.idle_clients()
         -- nginx embeds the queue's links in the connections. Take the last link, and subtract its offset to get the connection.
         local link = cast(BYTES, cycle.reusable_connections_queue[0]) -- [0] is the `prev` pointer of the circular list's head
@@ -96,6 +99,7 @@ return function(shape, trusted_cidrs)
             return false
         end
         -- Compare the remaining high bits of the next byte. For a /20, these are the first 4 bits of the third byte.
+        -- For a /24, the shift discards all 8 bits. For a /32, there is no next byte, and 0 takes its place.
         local difference = bit.bxor(address:byte(whole_bytes + 1) or 0, network:byte(whole_bytes + 1) or 0)
         return bit.rshift(difference, 8 - bits % 8) == 0
     end
@@ -116,15 +120,16 @@ return function(shape, trusted_cidrs)
     end
     _M.ip_of = ip_of
 
-    --- Each HTTP/3 stream takes a slot, and a client keeps about five control streams open even
-    -- while it is idle. nginx frees them when it closes that client to make room.
+    --- Report whether a connection is a stream of an idle HTTP/3 client. Each HTTP/3 stream takes a slot, and a client keeps about
+    -- five control streams open even while it is idle. nginx frees them when it closes that client to make room.
     local function is_stream_of_idle_client(c)
-        -- An nginx with QUIC has its pointer to the QUIC stream at the position that we declare as ssl[0], just before the TLS state.
-        -- The stream's parent is the client's QUIC connection.
+        -- In an nginx with QUIC, the field that we declare as ssl[0] is the pointer to the QUIC stream, and the TLS state follows it.
+        -- A real stream has the type SOCK_STREAM, and points back to its connection.
         local stream = cast(QUIC_STREAM, c.ssl[0])
         if c.type ~= SOCK_STREAM or stream == nil or stream.connection ~= c then
             return false
         end
+        -- The stream's parent is the client's QUIC connection.
         local client = cast(CONNECTION_TAIL, cast(BYTES, stream.parent) + shape.tail_offset)
         return band(client.flags, REUSABLE) ~= 0
     end
@@ -147,7 +152,7 @@ return function(shape, trusted_cidrs)
         elseif c.sockaddr == nil or cast(FAMILY, c.sockaddr)[0] == AF_UNIX then -- an internal socket
             return nil
         elseif band(tail.flags, SHARED) ~= 0 then
-            -- This is HTTP/3, whose socket belongs to all of its clients.
+            -- The connection has no socket of its own, so it is HTTP/3, where all clients share the listener's UDP socket.
             return is_stream_of_idle_client(c) and "idle stream" or "client"
         elseif c.log.account >= 0 then -- account numbers are stored negated, so this connection has no account
             return "incomplete"
@@ -213,7 +218,7 @@ return function(shape, trusted_cidrs)
     --                 4 connections, all used for one client IP, of which 2 are still waiting for a response.
     --   slow_clients  the number of slow connections of each client IP that has too many
     --   excess        the slots of those connections
-    --   incomplete    the slots of other clients that have no admitted request
+    --   incomplete    the slots of the remaining connections that have no admitted request
     --   pooled        the slots of idle connections to backends
     --   idle_streams  the number of slots that the streams of idle HTTP/3 clients take
     function _M.census()

@@ -1,6 +1,7 @@
---- Makes nginx forward one response as it arrives, without buffering or caching it. proxy_buffering takes no variable, and the
--- offset of nginx's flags depends on the build. So we pretend that the backend has sent the two HEADERS below, by calling
--- nginx's handlers for them. The client does not receive these headers.
+--- Makes nginx forward one response as it arrives, without buffering or caching it. The directive proxy_buffering cannot do
+-- that for a single response, because it takes no variable. Nor can we set nginx's flags directly, because their offset depends
+-- on the build. So we pretend that the backend has sent the two HEADERS below, by calling nginx's handlers for those headers.
+-- The client does not receive them.
 local ffi = require "ffi"
 
 local C = ffi.C
@@ -8,6 +9,7 @@ local C = ffi.C
 local _M = {}
 
 -- __asm__ gives nginx's symbols private names, so that these declarations cannot conflict with those of another module.
+-- pcall ignores the error that ffi.cdef raises if the types are already declared.
 pcall(ffi.cdef, [[
 /* The first fields of ngx_module_t */
 typedef struct { uintptr_t ctx_index, index; const char *name; } headgate_module;
@@ -34,14 +36,15 @@ headgate_header_handler *headgate_find_handler(void *table, uintptr_t hash, cons
 uintptr_t headgate_hash_name(const char *name, size_t length) __asm__("ngx_hash_key");
 ]])
 
--- The second header marks the response as uncacheable. nginx would otherwise not notice that the
--- client has left, and keep a silent stream open until its timeout.
+-- The first header turns buffering off. The second marks the response as uncacheable. For a cacheable response, nginx would not
+-- notice that the client has left, and would keep a silent stream open until its timeout.
 local HEADERS = {
     { name = "X-Accel-Buffering", value = "no" },
     { name = "Vary", value = "*" },
 }
 
--- Look up nginx's handler for an entry of HEADERS. Store it in the entry, together with the header line to pass to it.
+-- Look up an entry of HEADERS in `handlers`, nginx's hash table of header handlers. Store the handler in the entry, together with
+-- the header line to pass to it. Return false if the lookup does not give the expected handler.
 local function find_handler(handlers, header)
     local name, key = header.name, header.name:lower()
     local found = C.headgate_find_handler(handlers, C.headgate_hash_name(key, #key), key, #key)
@@ -55,9 +58,9 @@ local function find_handler(handlers, header)
 end
 
 --- Find nginx's handlers of the headers. layout.lua calls this when a worker starts.
--- @param settings the field conf_ctx of ngx_cycle
+-- @param conf_ctx the field of that name in ngx_cycle, which points to the settings of all modules
 -- @treturn boolean false if our C declarations do not match the running nginx
-function _M.find_handlers(settings)
+function _M.find_handlers(conf_ctx)
     local http, upstream = C.headgate_http_module, C.headgate_upstream_module
     if ffi.string(http.name) ~= "ngx_http_module"
         or ffi.string(upstream.name) ~= "ngx_http_upstream_module" then
@@ -65,7 +68,7 @@ function _M.find_handlers(settings)
     end
     -- This is nginx's conf_ctx[http.index]->main_conf[upstream.ctx_index], the main settings of the upstream module.
     -- They begin with the hash table of header handlers.
-    local http_context = ffi.cast("void ****", settings)[http.index]
+    local http_context = ffi.cast("void ****", conf_ctx)[http.index]
     local main_conf = http_context[0] -- the first field of ngx_http_conf_ctx_t
     local handlers = main_conf[upstream.ctx_index]
     return find_handler(handlers, HEADERS[1]) and find_handler(handlers, HEADERS[2])

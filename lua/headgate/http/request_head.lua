@@ -10,8 +10,9 @@ local _M = {}
 local ANY_LENGTH = 2 ^ 28 -- a length limit that no nginx variable can reach
 local LETTER_U, LETTER_X = string.byte("u"), string.byte("x")
 
---- Report whether a header could be one of the special headers: Upgrade, X-Request-ID, X-Forwarded-For or X-Forwarded-Host. Most
--- requests have none, and nginx then need not search for their values.
+--- Report whether a header could be one of the special headers: Upgrade, X-Request-ID, X-Forwarded-For or X-Forwarded-Host.
+-- If the client has sent one of these, it changes what we send to the backend. Most requests have none of them, so we can
+-- skip the nginx variables that would search the request for them.
 -- @tparam cdata key a lower-case header name from header_list.lua, with the fields data and len
 function _M.needs_special_handling(key)
     -- For speed, compare only the first letter and the length. A false positive merely takes the slower path.
@@ -27,8 +28,10 @@ end
 --- Create the function that sets $hg_head for the current request.
 -- @tparam table variables reads and sets nginx variables; see variable.lua
 -- @tparam function list_headers returns the request headers as a C array, and their number; see header_list.lua
--- @treturn function write(no_special_headers, r). Pass nil for no_special_headers to have the function check the headers itself.
---   r is the request object of the route's filters, or nil. r.connection is true if $headgate_connection was set explicitly.
+-- @treturn function write(no_special_headers, r), with these parameters:
+--   no_special_headers  true if the request has no special header. With nil, the function checks the headers itself.
+--   r                   the request object of the route's filters, or nil. r.connection is true if $headgate_connection was
+--                       set explicitly.
 function _M.new(variables, list_headers)
     local append, is_non_empty, set = variables.append, variables.is_non_empty, variables.set
     local out = buffer.new()
@@ -58,6 +61,7 @@ function _M.new(variables, list_headers)
         if no_special_headers == nil then
             no_special_headers = has_no_special_headers()
         end
+        -- The text begins with the value of Host, without a name. $headgate_host is the client's Host header.
         append(out:reset(), "headgate_host", ANY_LENGTH)
         local connection_is_set = r and r.connection
         local has_special_headers = not no_special_headers
@@ -65,7 +69,8 @@ function _M.new(variables, list_headers)
             add_header_if_set("\r\nUpgrade: ", "headgate_upgrade")
             add_header_if_set("\r\nConnection: ", "headgate_connection")
         end
-        -- $hg_id is the generated ID. $headgate_request_id prefers the client's own X-Request-ID.
+        -- $headgate_request_id is the client's own X-Request-ID, or else the generated ID. If the client cannot have sent one,
+        -- use the generated ID, $hg_id, directly.
         add_header("\r\nX-Request-ID: ", no_special_headers and "hg_id" or "headgate_request_id")
         add_header("\r\nX-Real-IP: ", "remote_addr")
         add_header("\r\nX-Forwarded-For: ", "remote_addr")

@@ -3,8 +3,9 @@
 -- A rewrite is a list of parts, which are literals and numbers of regex groups: "/api/$1?v=2" is { "/api/", 1, "?v=2" }. The first "?"
 -- in a literal starts the query, but a "?" in a captured group is data. A group that did not match is "" or false.
 --
--- Long Lua strings are expensive to create. So a value of span.LONG bytes or more is passed around as a span, which is a pointer and
--- a length. A span refers to a buffer that is reused, so it is only valid until the function that returned it is called again.
+-- Long Lua strings are expensive to create. So a value of span.LONG (128) bytes or more is passed around as a span, which is a
+-- pointer and a length. A span refers to a buffer that is reused, so it is only valid until the function that returned it is called
+-- again. span.of(data, length) returns a span for a long value, and a string for a short one.
 local buffer = require "string.buffer"
 
 local encode = require("headgate.http.text").encode
@@ -21,7 +22,8 @@ _M.REGEX_OPTIONS = "aijo"
 _M.PATTERN = "(regex)"
 
 local SLASH = byte("/")
--- Captures are escaped in pieces of this size. Even if every byte becomes the three bytes %XX, the result is shorter than span.LONG.
+-- Captures are escaped in pieces of this size, so that escaping creates no long string. Even if every byte of a piece becomes
+-- the three bytes %XX, the result is shorter than span.LONG.
 local PIECE_BYTES = math.floor((span.LONG - 1) / 3)
 
 local function extend_last_literal(template, text)

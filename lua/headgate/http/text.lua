@@ -5,13 +5,13 @@ local lower, sub = string.lower, string.sub
 local _M = {}
 
 local PERCENT, SLASH = byte("%"), byte("/")
-local IPV4_IN_IPV6 = ("\0"):rep(10) .. "\255\255"
+local IPV4_IN_IPV6 = ("\0"):rep(10) .. "\255\255" -- the first 12 bytes of an IPv4-mapped address, ::ffff:a.b.c.d
 
 local function percent(c)
     return format("%%%02X", byte(c))
 end
 
---- Percent-encode the characters that match a Lua pattern.
+--- Percent-encode the characters that match the Lua pattern `class`. For example, encode("a b", "[ ]") returns "a%20b".
 function _M.encode(text, class)
     return (gsub(text, class, percent))
 end
@@ -37,7 +37,7 @@ function _M.decode_at(text, at)
     return c, at + 1
 end
 
---- The name of the nginx variable that holds a request header.
+--- Return the name of the nginx variable that holds a request header, such as "http_x_real_ip" for "X-Real-IP".
 function _M.header_variable(name)
     return "http_" .. gsub(lower(name), "-", "_")
 end

@@ -1,7 +1,7 @@
---- Closes busy HTTP/1 connections gracefully before a reload. When a worker is told to exit, nginx
--- closes its idle connections at once, and a request that is in transit is lost. The master sends
--- that signal 100 ms after it has started the new workers. During that time, the old workers respond with
--- "Connection: close", so that clients open a new connection.
+--- Closes busy HTTP/1 connections gracefully during a reload. When a worker is told to exit, nginx closes the worker's idle
+-- connections at once. If a client is just sending a request on one of them, that request is lost. However, the master tells the
+-- old workers to exit only 100 ms after it has started the new ones. This module uses those 100 ms: the old workers respond with
+-- "Connection: close", so that their clients open a new connection.
 local client_socket = require "headgate.ffi.client_socket"
 
 local _M = {}
@@ -21,7 +21,7 @@ function _M.around(phase, deps)
             -- HTTP/2 and HTTP/3 do not need this, because they close gracefully with GOAWAY.
             local protocol = get("server_protocol") or ""
             if protocol:sub(1, #"HTTP/1.") == "HTTP/1." then
-                client_socket.end_keepalive()
+                client_socket.end_keepalive() -- makes this response the last one on its connection
             end
         end
         return phase(scheme)

@@ -19,6 +19,7 @@ local function certificate_id_of(object_key)
     return object_key:sub(#"cert/" + 1)
 end
 
+-- Store the list, and adjust the number of its entries by count_change. If the dict is full, both stay unchanged.
 local function store(meta, ids, count_change)
     local stored = meta:safe_set(IDS_KEY, ids)
     if stored then

@@ -18,8 +18,9 @@ local _M = {}
 
 local NONE = {}
 
--- The outer checks are configured above the route: in headgate.yaml, on the Gateway or on the ListenerSet. step.owner numbers these
--- places in running order, and the route comes last. So a request that has reached a step of the route has passed the outer checks.
+-- The outer checks are those configured above the route: in headgate.yaml, on the Gateway or on the ListenerSet. step.owner is a
+-- number that says in which of these places a step was configured. The steps run in ascending order of that number, and the route's
+-- own steps (access.ROUTE) come last. So a request that has reached a step of the route has passed the outer checks.
 local function passed_outer_checks(r)
     return r.step and r.step.owner >= access.ROUTE
 end
@@ -29,9 +30,9 @@ local function exemptions_still_apply(r)
     local path = targets.final_path(r)
     -- r.exempt_path is the backend path for which the exemptions were granted. A plugin is trusted to choose any other path.
     local path_is_approved = path == r.exempt_path or r.path_set_by_plugin
+    -- The request stays exempt from a policy if the entry that exempted it still matches, or if the policy exempts the new path too.
     for policy, exception in pairs(r.exemptions) do
-        -- Either the original entry still matches, or the policy must exempt the new path too.
-        local path_still_matches = path_is_approved or not exception.path
+        local path_still_matches = path_is_approved or not exception.path -- An entry without a path matches any path.
         local other_conditions_match = exceptions.matches_apart_from_path(exception, r) -- method, hostname and client IP
         local still_matches = other_conditions_match and path_still_matches
         if not still_matches and not exceptions.is_exempt_path(r.route.plan.exceptions_by_policy[policy], r, path) then
@@ -52,14 +53,14 @@ local function could_request_directly(r, upstream_id, path)
     end
     local direct_route = r:find_route(path)
     if not direct_route then
-        return true
+        return true -- No route serves that path, so no check protects it.
     end
     -- The checks of that route matter only if it leads to the same Service. If the route is unavailable, fail closed and assume so.
     local may_have_same_service = direct_route.unavailable == true
     if not may_have_same_service and direct_route.backend then
         may_have_same_service = service_of(direct_route.backend) == service_of(upstream_id)
     end
-    -- cover() is true if the first set of checks includes the second.
+    -- The current route must have every check that the direct route has.
     return not may_have_same_service or checks.includes(checks.of(r.route), checks.of(direct_route))
 end
 
@@ -107,7 +108,8 @@ function RULES.error_page(r, destination)
     return destination.of_administrator or passed_outer_checks(r)
 end
 
---- The request is routed again, and will meet all checks of its new route. A restart must not undo the rejection by an outer check.
+--- The request is routed again, and will meet all checks of its new route. That is allowed before the first check, and after the
+-- outer checks. It is forbidden in between, because a restart must not undo the rejection by an outer check.
 function RULES.restart(r)
     return not r.step or passed_outer_checks(r)
 end

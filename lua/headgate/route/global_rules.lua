@@ -46,8 +46,9 @@ local function parse_patterns(list)
     return patterns
 end
 
--- template.compile() needs a table with a reader function for each placeholder. This table creates one for any name: for example,
--- NGINX_VARIABLES.host reads $host. A reader receives the argument of the compiled template, which in this module is deps.get.
+-- template.compile() needs a table with a reader function for each placeholder. This table creates a reader for any name. For
+-- example, NGINX_VARIABLES.host reads $host. A compiled template passes its own argument on to the readers, and this module calls
+-- its templates with deps.get.
 local NGINX_VARIABLES = setmetatable({}, { __index = function(_, name)
     return function(get) return get(name) or "" end
 end })
@@ -64,7 +65,7 @@ function _M.build(decoded)
         }
     end
     return {
-        allowed_ips = decoded.admitted and address_list.build(decoded.admitted),
+        allowed_ips = decoded.admitted and address_list.build(decoded.admitted), -- decides which client IPs may connect
         blocked_user_agents = parse_patterns(decoded.userAgents),
         blocked_referers = parse_patterns(decoded.referers),
         unlogged_urls = parse_patterns(decoded.unlogged),
@@ -83,14 +84,15 @@ local function with_request_rules(handler, deps, on_blocked)
         if not patterns then
             return false
         end
-        -- A span points into nginx's memory, which avoids a copy. span.look_up(table, span) is the equivalent of table[text].
+        -- With span.of, `get` returns a span: a string-like view of nginx's memory, which avoids a copy.
+        -- span.look_up(table, span), further down, is the equivalent of table[text].
         local text = get(variable, span.of) or ""
         local regexes = patterns.regexes
         local regex_count = text == "" and 0 or #regexes -- as in nginx, no regex matches the empty text
         for i = 1, regex_count do
             local found, _, err = deps.re.find(text, regexes[i].regex, regexes[i].options)
             if err then
-                if match(err, "compile") then
+                if match(err, "compile") then -- The regex itself is invalid, so report it as a problem of the settings.
                     deps.report:failed("setting/global", "regex: " .. err)
                 end
                 return err
@@ -116,7 +118,7 @@ local function with_request_rules(handler, deps, on_blocked)
     return function(scheme)
         local rules = deps.rules:get("global", deps.state:stamp())
         if not rules then
-            return reasons.exit(ngx, 503, "not-loaded")
+            return reasons.exit(ngx, 503, "not-loaded") -- ends the request, and records the reason for the logs
         end
         -- Compare with true, so that a request is still logged if a regex fails.
         if matches(rules.unlogged_urls, "request_uri") == true then
@@ -157,7 +159,8 @@ local function with_route_variables(handler, deps)
     end
 end
 
--- Remove alternative spellings of trusted headers, such as X_Real_IP, which a backend could mistake for X-Real-IP.
+-- Wrap the handler so that it removes alternative spellings of trusted headers from the request. For example, a backend could
+-- mistake a client's X_Real_IP for the X-Real-IP that headgate sets.
 local function without_lookalikes(handler, deps)
     -- The trusted headers are headgate's own, the forwarding headers, and the headers that the administrator has configured.
     local names = { "cdn-loop", "headgate-cluster", "x-headgate-call" }
@@ -174,7 +177,7 @@ local function without_lookalikes(handler, deps)
 end
 
 --- Wrap the request handler with the enabled rules.
--- @tparam function handler function(scheme), see request.lua
+-- @tparam function handler handles a request; its argument is the scheme, "http" or "https" (see request.lua)
 -- @tparam function|nil on_blocked on_blocked(reason) is called for each blocked request
 -- @treturn function
 function _M.around(handler, deps, on_blocked)
@@ -184,13 +187,13 @@ function _M.around(handler, deps, on_blocked)
     if deps.config.route_variables then
         handler = with_route_variables(handler, deps)
     end
-    if deps.config.odd_headers then -- nginx accepts header names such as X_Real_IP
+    if deps.config.odd_headers then -- set if nginx is configured to accept header names such as X_Real_IP
         handler = without_lookalikes(handler, deps)
     end
     return handler
 end
 
---- Make the function that sets the headers of every response. The filters of a route run after it.
+--- Make the function that sets and hides the headers of every response. The filters of a route run after that function.
 function _M.header_filter(deps)
     local ngx, get = deps.ngx, deps.get
     return function()
@@ -200,7 +203,7 @@ function _M.header_filter(deps)
         end
         -- Hide headers only in the responses of backends. The exception is Server, which nginx also adds to its own responses.
         local has_hidden_headers = rules.headers_to_hide[1] ~= nil
-        local is_proxied = has_hidden_headers and get("upstream_addr")
+        local is_proxied = has_hidden_headers and get("upstream_addr") -- The variable is read only if it is needed.
         for _, name in ipairs(rules.headers_to_hide) do
             if is_proxied or lower(name) == "server" then
                 ngx.header[name] = nil
@@ -208,7 +211,7 @@ function _M.header_filter(deps)
         end
         for _, header in ipairs(rules.headers_to_set) do
             local value = header.expand_value(get)
-            ngx.header[header.name] = value ~= "" and value or nil
+            ngx.header[header.name] = value ~= "" and value or nil -- An empty value removes the header.
             -- nginx.conf adds its default Strict-Transport-Security header while $headgate_secure is "1".
             if header.is_hsts and get("headgate_secure") == "1" then
                 ngx.var.headgate_secure = "" -- otherwise nginx would add a second HSTS header

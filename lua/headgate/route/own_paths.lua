@@ -7,9 +7,9 @@ local ipairs, pairs = ipairs, pairs
 local _M = {}
 
 local NONE = {}
--- An ambiguous URL is rejected if it could also mean a route with a check that the request has not passed. This pseudo check, which no
--- other route has, therefore rejects every ambiguous URL that could mean an own path.
--- A URL is ambiguous if backends may read it differently than nginx does, for example /callback;x as /callback.
+-- A URL is ambiguous if backends may read it differently than nginx does, for example /callback;x as /callback. The router rejects
+-- an ambiguous URL if it could also mean another route, and that route has a check that the request has not passed. The routes
+-- of own paths get this made-up check, which no other route has. So every ambiguous URL that could mean an own path is rejected.
 local CHECKS = { own = true }
 
 -- The filters that can have own paths.
@@ -20,7 +20,8 @@ for _, filter in ipairs(filter_list) do
     end
 end
 
--- Append the own paths of a route's filters (route.steps) to `found`. The list is created on first use, because it is rarely needed.
+-- Append the own paths of a route's filters to the list `found`, and return the list. route.steps maps the name of each filter to
+-- its settings. `found` may be nil: the list is created on first use, because it is rarely needed.
 local function collect_own_paths(found, route)
     for _, filter in ipairs(FILTERS) do
         local conf = route.steps[filter.name]
@@ -74,7 +75,8 @@ local function copy(fields)
     return result
 end
 
--- Register the own paths as exact paths. host.paths.exact maps a path to the key under which the host table holds its route.
+-- Register the own paths as exact paths of the host. A lookup takes two steps: host.paths.exact maps a path to a key, such as
+-- "own authenticate", and host[key] is the route. `found` is the result of search_host().
 local function add_paths(host, found)
     local paths = copy(host.paths) -- several hosts may share this table
     paths.exact = copy(paths.exact)
@@ -82,6 +84,7 @@ local function add_paths(host, found)
     for _, owner in ipairs(found) do
         local route_key = "own " .. owner.filter
         local route = owner.route
+        -- All own paths of one filter share one new route. It takes its name and source from the first route that has the filter.
         host[route_key] = host[route_key] or {
             -- Any value in `unavailable` takes requests off the router's fast path, which would forward them to a backend.
             unavailable = "own", checks = CHECKS, own = owner.filter, routes = {},

@@ -4,8 +4,9 @@ local max = math.max
 
 local _M = {}
 
--- An entry is evicted if it goes unused for a whole period. A period ends after at least PERIOD_MS, and only when enough new
--- patterns were compiled, both in number and as a share of the patterns in use. So a stable configuration never compiles twice.
+-- An entry is evicted if it goes unused for a whole period. A period lasts at least PERIOD_MS, and ends only once enough new
+-- patterns have been compiled in it: at least MIN_NEW_PATTERNS, and at least MIN_NEW_SHARE of the patterns that it has used.
+-- So with a stable configuration, the period never ends, and no pattern is compiled twice.
 local PERIOD_MS = 60000
 local MIN_NEW_PATTERNS = 16
 local MIN_NEW_SHARE = 1 / 8
@@ -17,8 +18,9 @@ function _M.new(compile, clock)
     -- The entries of the current and of the previous period, keyed by options and then by pattern.
     local recent, older = {}, {}
     local period_start = clock()
-    local used_count, compiled_count = 0, 0
+    local used_count, compiled_count = 0, 0 -- how many patterns this period has used, and how many of them it had to compile
 
+    -- Add a pattern to `recent`. Take its entry from `older`, or else compile it.
     local function add(pattern, options)
         local entry = older[options] and older[options][pattern]
         if not entry then

@@ -7,6 +7,7 @@ local _M = {}
 local ITEMS_KEY, DROPPED_KEY = "items/1", "dropped" -- change the "/1" whenever the format of the items changes
 -- A response of this size blocks a worker for about one millisecond.
 local MAX_RESPONSE_BYTES = 512 * 1024
+-- A batch is flushed when it reaches BATCH_BYTES, or BATCH_SECONDS after its first item.
 local BATCH_BYTES = 16 * 1024
 local BATCH_SECONDS = 0.25
 
@@ -20,6 +21,7 @@ function _M.prepare(dict)
     dict:safe_add(DROPPED_KEY, 0)
 end
 
+--- Append an item to the queue. If the dict is full, the item is counted as lost.
 function _M.put(dict, item)
     if not dict:rpush(ITEMS_KEY, item) then
         _M.drop(dict)
@@ -28,7 +30,8 @@ end
 
 --- Batch small items in the worker, to reduce writes to the shared dict. The items are concatenated, so each needs its own terminator.
 -- If a worker is killed, its last batch is lost without being counted.
--- @tparam function later starts a timer. It fails in an exiting worker, in which case each item is flushed at once.
+-- @tparam function later later(seconds, callback) starts a timer. That fails in an exiting worker, where each item is then
+--   flushed at once.
 -- @treturn string.buffer the buffer to write items into
 -- @treturn function call it after writing each item
 function _M.batch(dict, later)
@@ -39,7 +42,7 @@ function _M.batch(dict, later)
         if item_count == 0 then
             return
         end
-        local queued = dict:rpush(ITEMS_KEY, out:get())
+        local queued = dict:rpush(ITEMS_KEY, out:get()) -- out:get() also empties the buffer
         if not queued then
             dict:incr(DROPPED_KEY, item_count)
         end

@@ -35,8 +35,8 @@ local function record_request(self, peer, in_session)
     local cluster = peer.cluster
     self.activity:record(cluster.name, in_session)
     if in_session and not cluster.in_use then
-        -- Tell reachable_peer_count() that this request's session is in an unused cluster. ngx.ctx is slow to read,
-        -- so the first flag lets that function skip it on upstreams where this has never happened.
+        -- Tell reachable_peer_count(), further down, that this request's session is in an unused cluster. The flag in ngx.ctx says so.
+        -- ngx.ctx is slow to read, so the flag in self lets that function skip it on upstreams where this has never happened.
         self.saw_session_in_unused_cluster = true
         self.ngx.ctx.headgate_session_in_unused_cluster = true
     end
@@ -60,8 +60,9 @@ function _M:pick(upstream, ctx, pick_by_algorithm)
     return peer
 end
 
---- Report whether a request may go to the peer of its session. If so, record the request. This is for routes with session persistence
--- (policy/tries.lua), which find the peer in their own token and so bypass pick(). Only a test request for another cluster is refused.
+--- Report whether a request may go to the peer of its session, and record the request if so. It may, unless it is a test request for
+-- another cluster. This is for routes with session persistence (policy/tries.lua). They store the peer in a token of their own, and
+-- so do not call pick().
 function _M:resume_session(peer)
     local test_cluster = self:requested_test_cluster()
     if test_cluster and test_cluster ~= peer.cluster then
@@ -72,9 +73,9 @@ function _M:resume_session(peer)
     return true
 end
 
---- Return how many peers the current request can try. Other modules take a count of 0 to mean that the upstream is unavailable.
--- Suppose that all pods of a canary are in an unused cluster. If they counted, the canary would get requests that no peer may serve.
--- So peers in an unused cluster count only for a test request or a sticky session.
+--- Return how many peers the current request can try. Peers in an unused cluster count only for a test request or a sticky session.
+-- That matters because other modules take a count of 0 to mean that the upstream is unavailable. Suppose that all pods of a canary
+-- are in an unused cluster. If they counted, the canary would look available, and would get requests that no peer may serve.
 local function reachable_peer_count(self)
     if self.ngx.get_phase() == "timer" then -- a timer has no request, and therefore no header and no session
         return self.peers_in_use
@@ -140,6 +141,7 @@ function _M.attach(upstream, config, previous, new_algorithm, deps)
 
     -- Failures of test requests must not eject peers.
     upstream.runtime.is_test = function() return self:requested_test_cluster() ~= nil end
+    -- The balancer finds this object in two roles: as the upstream's clusters, and as its affinity, whose pick() it calls.
     upstream.clusters = self
     upstream.affinity = self
     upstream.ready = self.choice -- `ready` is the algorithm that picks among the ready peers

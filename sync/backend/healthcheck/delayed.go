@@ -22,9 +22,9 @@ func (c *Checker) Delayed() []string { return *c.delayedNamespaces.Load() }
 
 // publishDelayed updates the result of Delayed, and signals the checker's Changed channel if it differs.
 func (sched *scheduler) publishDelayed(now time.Time) {
-	// A tenant is a namespace. Its waiting checks are in a heap, so the first one is the most overdue.
-	for name, t := range sched.slotsByNamespace {
-		if len(t.waiting) > 0 && now.Sub(t.waiting[0].due) > delayReportThreshold {
+	// usage.waiting holds the checks of the namespace that wait for a slot. It is a heap, so its first entry is the most overdue.
+	for name, usage := range sched.slotsByNamespace {
+		if len(usage.waiting) > 0 && now.Sub(usage.waiting[0].due) > delayReportThreshold {
 			sched.delayedAt[name] = now
 		}
 	}

@@ -116,7 +116,7 @@ func (c *Checker) SetChecks(checks sorted.List[*compose.Check]) {
 	wakeup.Send(c.wantedChanged)
 }
 
-// Changed signals that Verdicts or Delayed has changed.
+// Changed returns a channel that signals when the result of Verdicts or Delayed has changed.
 func (c *Checker) Changed() <-chan struct{} { return c.changed }
 
 // Verdicts lists the peers that are down, sorted by upstream and address. All others are healthy or not checked yet. The same slice is
@@ -130,7 +130,7 @@ func (c *Checker) Stats() Stats { return *c.stats.Load() }
 type outcome struct {
 	probe             *probe
 	failure           error
-	stallTotalAtStart time.Duration // value of stalls.total when the check started
+	stallTotalAtStart time.Duration // the total time for which this process had been stalled when the check started
 }
 
 // scheduler holds the state of Run, and is accessed only by its goroutine. It works with three related things:
@@ -144,8 +144,8 @@ type scheduler struct {
 	applied          sorted.List[*compose.Check] // the value of wanted from which the probes were made
 	probes           map[probeKey]*probe
 	upstreams        map[model.UpstreamID]*checkedUpstream
-	queue            queue              // the probes that are not running, ordered by due time
-	slotsByNamespace map[string]*tenant // namespaces that have a running or waiting check
+	queue            queue              // the probes that wait for their next check, ordered by due time
+	slotsByNamespace map[string]*tenant // the slot usage of each namespace that has a running or delayed check
 	stalls           stallDetector      // measures how long this process itself did not run, for example while its VM was paused
 	running          int                // the number of checks in progress
 	results          chan outcome
@@ -172,7 +172,7 @@ func (c *Checker) Run(ctx context.Context) error {
 		Checker: c, probes: map[probeKey]*probe{}, upstreams: map[model.UpstreamID]*checkedUpstream{}, results: make(chan outcome),
 		slotsByNamespace: map[string]*tenant{}, changeLog: changeLog{log: c.log}, delayedAt: map[string]time.Time{},
 	}
-	defer sched.tasks.Wait()
+	defer sched.tasks.Wait() // runs after cancel, which aborts the checks in progress
 	defer cancel()
 	ticker := time.NewTicker(tickInterval)
 	defer ticker.Stop()
@@ -180,7 +180,7 @@ func (c *Checker) Run(ctx context.Context) error {
 		if len(sched.probes) == 0 {
 			ticker.Stop() // avoid wakeups while there is nothing to check
 			sched.stalls.pause()
-			sched.publishStats(time.Now()) // without ticks, checks that finish now would still be reported as running
+			sched.publishStats(time.Now()) // Normally each tick does this. Without it, a check that has just finished would stay listed as running.
 		} else {
 			sched.startDueChecks(ctx)
 		}
@@ -353,10 +353,10 @@ func (sched *scheduler) applyWantedChecks(ticker *time.Ticker) {
 		if spec == nil {
 			removed = append(removed, old.Upstream)
 		} else {
-			sched.applyCheck(*spec)
+			sched.applySpec(*spec)
 		}
 	}
-	for _, id := range removed { // remove last, so that a probe which moves to another upstream keeps its state
+	for _, id := range removed { // Remove upstreams last, so that a probe which moves to another upstream keeps its state.
 		old := sched.upstreams[id]
 		delete(sched.upstreams, id)
 		sched.releaseProbes(id, old.probes)
@@ -372,8 +372,8 @@ func (sched *scheduler) applyWantedChecks(ticker *time.Ticker) {
 	sched.publishStats(time.Now())
 }
 
-// applyCheck updates the probes of one upstream, unless its peers and settings are unchanged.
-func (sched *scheduler) applyCheck(spec compose.Check) {
+// applySpec updates the probes of one upstream, unless its peers and settings are unchanged. spec.Check holds the settings.
+func (sched *scheduler) applySpec(spec compose.Check) {
 	old := sched.upstreams[spec.Upstream]
 	if old != nil && samePeers(old.spec.Peers, spec.Peers) && sameSettings(old.spec.Check, spec.Check) {
 		old.spec = spec
@@ -398,8 +398,9 @@ func (sched *scheduler) applyCheck(spec compose.Check) {
 	}
 }
 
-// acquireProbes finds or creates a probe for each peer, in order, and adds the upstream to the probe. If the check's settings have
-// changed, the new probe starts with the state of the old one.
+// acquireProbes returns a probe for each peer of spec, in the order of the peers. It reuses an existing probe or creates one, and registers
+// the upstream as a user of the probe. old is the previous version of the upstream, or nil. If the settings have changed, a new probe
+// starts with the state of the old probe of the same peer.
 func (sched *scheduler) acquireProbes(spec compose.Check, checkPolicy *policy, old *checkedUpstream) []*probe {
 	now := time.Now()
 	probes := make([]*probe, 0, len(spec.Peers))
@@ -468,6 +469,7 @@ func (sched *scheduler) releaseProbes(id model.UpstreamID, probes []*probe) {
 	}
 }
 
+// samePeers reports whether two lists have the same addresses. The first test is a shortcut for lists that share their memory.
 func samePeers(a, b []model.Peer) bool {
 	if sorted.SameSlice(a, b) {
 		return true

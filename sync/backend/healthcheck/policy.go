@@ -55,7 +55,7 @@ func newPolicy(c model.HealthCheck) (*policy, error) {
 	switch c.Protocol {
 	case model.ProtocolTCP:
 		return p, nil
-	case model.ProtocolHTTP, model.ProtocolHTTPS:
+	case model.ProtocolHTTP, model.ProtocolHTTPS: // handled below
 	default:
 		return nil, fmt.Errorf("%w: protocol %q is not http, https or tcp", errPolicy, c.Protocol)
 	}
@@ -88,7 +88,7 @@ func (p *policy) newTLSConfig() *tls.Config {
 	if host, _, err := net.SplitHostPort(name); err == nil {
 		name = host
 	}
-	if _, err := netip.ParseAddr(strings.Trim(name, "[]")); err != nil { // RFC 6066 section 3: no addresses in SNI
+	if _, err := netip.ParseAddr(strings.Trim(name, "[]")); err != nil { // Only a DNS name may be sent as SNI (RFC 6066 section 3).
 		c.ServerName = name
 	}
 	return c

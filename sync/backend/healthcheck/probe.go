@@ -20,18 +20,19 @@ type probe struct {
 	policy    *policy
 	upstreams map[model.UpstreamID]struct{} // the upstreams that share this probe
 
-	due        time.Time
-	heapIndex  int     // position in the queue that holds it, or -1
-	tenant     *tenant // the namespace whose concurrency limit the running check counts against; nil if no check runs
-	waitingIn  *tenant // the namespace whose concurrency limit delays the check; nil if the check is not delayed
+	due       time.Time
+	heapIndex int // the probe's position in the queue that holds it, or -1 if it is in no queue
+	// Each namespace (tenant) may only run a limited number of checks at once.
+	tenant     *tenant // the namespace that the running check counts against; nil if no check runs
+	waitingIn  *tenant // the namespace whose limit delays the due check; nil if the check is not delayed
 	checkCount int     // number of conclusive checks so far
 
 	state       state
 	streak      uint8 // consecutive results that contradict state
-	lastFailure error // the last failure
+	lastFailure error // the error of the most recent failed check
 }
 
-// state is the health of a peer.
+// state is the health of an endpoint.
 type state int
 
 // An endpoint in the state unknown is treated as healthy.

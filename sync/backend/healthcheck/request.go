@@ -104,8 +104,8 @@ func (c *checkClient) exchange(conn io.ReadWriter, address netip.AddrPort, p *po
 	return p.checkStatus(status)
 }
 
-// ReadStatus returns the status of an HTTP/1 response, and reads only a limited number of bytes. It is meant for implementations of
-// Config.Probe.
+// ReadStatus returns the status of an HTTP/1 response, and reads only a limited number of bytes. It is meant for custom checks, which other
+// packages pass as Config.Probe.
 func ReadStatus(reader io.Reader) (int, error) {
 	return readStatus(bufio.NewReaderSize(reader, readBufferBytes))
 }

@@ -9,9 +9,10 @@ import (
 )
 
 // tenant tracks the health checks of one namespace, so that its slow endpoints cannot delay the checks of other namespaces.
-// Each running check occupies a slot. A namespace may start a check only while it uses fewer slots than are free. So one namespace
-// alone gets at most half of the slots, and several busy namespaces get equal shares while some slots stay free.
-// For example, with 12 slots, one busy namespace gets 6, and two busy namespaces get 4 each.
+//
+// Each running check occupies a slot. A namespace may start a check only while the number of its own running checks is below the number of
+// free slots. For example, with 12 slots, a namespace that is alone stops at 6 checks, because 6 slots are then free. Two busy namespaces
+// stop at 4 checks each, because 4 slots are then free. So busy namespaces get equal shares, and some slots always stay free for others.
 type tenant struct {
 	name    string
 	running int   // the number of its checks in progress
@@ -22,7 +23,8 @@ type tenant struct {
 func (c *Checker) totalSlots() int { return 2 * c.concurrency }
 
 // tenantOf returns the namespace that a probe, the recurring check of one endpoint, counts against. If upstreams of several namespaces
-// share the probe, it picks the least busy namespace. So a namespace cannot delay another's check by configuring the same check.
+// share the probe, tenantOf picks the least busy namespace. Otherwise a busy namespace could delay the checks of another one, by
+// configuring the same check for the same endpoint.
 func (sched *scheduler) tenantOf(p *probe) *tenant {
 	var leastBusy *tenant
 	for id := range p.upstreams { // the upstreams that share the probe
@@ -35,7 +37,7 @@ func (sched *scheduler) tenantOf(p *probe) *tenant {
 			leastBusy = t
 		}
 	}
-	sched.slotsByNamespace[leastBusy.name] = leastBusy
+	sched.slotsByNamespace[leastBusy.name] = leastBusy // registers the tenant if it is new
 	return leastBusy
 }
 
@@ -69,16 +71,17 @@ func (sched *scheduler) acquireSlot(p *probe) bool {
 	return true
 }
 
-// releaseSlot frees the slot of a finished check. It moves waiting probes of the namespace back to the main queue, as far as its share
-// allows.
+// releaseSlot frees the slot of a finished check. It then moves as many waiting probes of the namespace as its share allows back to the
+// scheduler's main queue, from which they are started.
 func (sched *scheduler) releaseSlot(p *probe, now time.Time) {
 	t := p.tenant
 	t.running--
 	sched.running--
 	p.tenant = nil
 	freeSlots := sched.totalSlots() - sched.running
-	unusedShare := freeSlots - t.running
-	// If that was the namespace's last running check, move all of its waiting probes, because no later call would do it.
+	unusedShare := freeSlots - t.running // how far the namespace is below its limit
+	// Only a finishing check moves the waiting probes of its namespace. So if this was the last running check, move all of them, or they would
+	// wait forever.
 	moveAll := t.running == 0
 	for moved := 0; moveAll || moved < unusedShare; moved++ {
 		next := t.waiting.popDue(now)

@@ -39,7 +39,8 @@ type Client struct {
 	wake            chan struct{} // tells Run that desired has changed; capacity 1
 	verdictsChanged chan struct{} // returned by Changed; capacity 1
 
-	// The base of the next PATCH: the state that the VIP process is known to have, or nil, and its version. Only Run uses them.
+	// patchBase is the state that the VIP process is known to have, and version is its version. The next PATCH carries the differences from
+	// that state. patchBase is nil if the state is unknown. Only Run uses these two fields.
 	patchBase *forward.Desired
 	version   string
 
@@ -47,7 +48,7 @@ type Client struct {
 	desired        *forward.Desired                // nil before the first Set
 	attemptDone    chan struct{}                   // closed when the next attempt to send has finished
 	failureMessage string                          // result of FailureMessage
-	acked          *forward.Desired                // for IsAcknowledged: the state that is in effect; nil after a failed attempt
+	acked          *forward.Desired                // the state that the VIP process has acknowledged; nil after a failed attempt
 	verdicts       map[forward.Key]forward.Verdict // whether each service can use direct server return
 }
 
@@ -59,12 +60,13 @@ func NewClient(path string, log *slog.Logger) *Client {
 	}
 }
 
-// Set replaces the desired state. It waits until the kernel has that state, an attempt has failed, or ctx is cancelled. Run keeps
-// retrying in any case. The caller must not modify d afterwards.
-// Until the first call, the services from before the daemon's start stay in place.
+// Set replaces the desired state. It waits until the kernel has that state, an attempt has failed, or ctx is cancelled. After a failure or
+// a cancellation, Run keeps retrying. The caller must not modify d afterwards.
+//
+// Until Set is first called, the kernel keeps the services that it had before the daemon started.
 func (c *Client) Set(ctx context.Context, d forward.Desired) {
 	c.mu.Lock()
-	if c.desired != nil && len(diffLines(*c.desired, d)) == 0 {
+	if c.desired != nil && len(diffLines(*c.desired, d)) == 0 { // nothing has changed
 		c.mu.Unlock()
 		return
 	}
@@ -98,7 +100,7 @@ func (c *Client) Needed() bool {
 func (c *Client) IsAcknowledged() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.acked == c.desired
+	return c.acked == c.desired // Each change stores a new pointer, so comparing the pointers is enough.
 }
 
 // Run talks to the VIP process until ctx ends, across its restarts.
@@ -111,7 +113,8 @@ func (c *Client) Run(ctx context.Context) error {
 		case <-c.wake:
 		case <-tick.After(checkInterval):
 		}
-		// Take the state together with the channel on which its Set waits. A later Set gets a new channel, and waits for the next attempt.
+		// Take the desired state, and the channel on which the caller of Set waits. Then install a new channel, so that a Set that arrives during
+		// this attempt waits for the next attempt.
 		c.mu.Lock()
 		desired := c.desired
 		attemptDone := c.attemptDone
@@ -148,8 +151,8 @@ func (c *Client) setFailureMessage(message string) {
 	c.failureMessage = message
 }
 
-// send delivers the state as a PATCH with the differences. The first time, and after a failure, it sends the whole state as a PUT. An
-// empty PATCH only verifies the version.
+// send delivers the state as a PATCH with the differences from patchBase. The first time, and after a failure, it sends the whole state as
+// a PUT. If nothing has changed, it sends a PATCH without lines, which only verifies the version.
 func (c *Client) send(ctx context.Context, d *forward.Desired) error {
 	method := http.MethodPatch
 	var lines []line
@@ -220,7 +223,8 @@ func (c *Client) FetchStats(ctx context.Context) (map[forward.Key]forward.Stats,
 
 // call sends one request, and returns the lines and the version of the response.
 func (c *Client) call(ctx context.Context, method, version string, lines []line) ([]line, string, error) {
-	// writeLines and readLines call this regularly. The VIP process uses that to let more urgent work run, which the daemon need not.
+	// writeLines and readLines take a callback that they call regularly. The VIP process uses it to pause for more urgent work. The daemon
+	// does not need to pause.
 	noPause := func() {}
 	var body bytes.Buffer
 	if err := writeLines(&body, lines, noPause); err != nil {

@@ -23,13 +23,13 @@ const (
 	// versionHeader identifies a desired state. A response carries the current version, and a PATCH the version that it modifies.
 	versionHeader = "X-Headgate-Version"
 
-	maxEntries   = 1 << 16 // services and addresses together
+	maxEntries   = 1 << 16 // the most services and addresses, counted together, that a state may have
 	maxLineBytes = 1 << 20
 )
 
-// line is one entry in the JSON Lines format of requests, responses and the stored file. The format is not a single JSON value,
-// because the VIP process runs with real-time priority and must pause regularly. writeLines and readLines call yield for that after
-// each line.
+// line is one entry in the JSON Lines format of requests, responses and the stored file. The VIP process runs with real-time priority and
+// must pause regularly, which it could not do while it encodes or decodes one large JSON value. With separate lines, writeLines and
+// readLines can call yield for each line.
 //
 // A line describes one service, one virtual IP address, or the BGP configuration. For example, this message replaces an address:
 //
@@ -105,6 +105,7 @@ func applyLines(base forward.Desired, lines []line) forward.Desired {
 	return d
 }
 
+// writeLines writes the lines, followed by the End line.
 func writeLines(w io.Writer, lines []line, yield func()) error {
 	buffer := bufio.NewWriter(w)
 	encoder := json.NewEncoder(buffer)
@@ -117,6 +118,7 @@ func writeLines(w io.Writer, lines []line, yield func()) error {
 	return buffer.Flush()
 }
 
+// readLines reads up to the End line, and returns the lines before it.
 func readLines(r io.Reader, yield func()) ([]line, error) {
 	scanner := bufio.NewScanner(r)
 	scanner.Buffer(nil, maxLineBytes)

@@ -45,12 +45,13 @@ type Server struct {
 	verdicts map[forward.Key]forward.Verdict // as last sent to the daemon
 
 	once    sync.Once
-	changed chan struct{} // tells Run to save; capacity 1, created by changes
+	changed chan struct{} // tells Run to save; capacity 1; use it only through the method changes
 }
 
 // saveDelay batches several changes into one write of the file. It is also the delay before a failed write is retried.
 const saveDelay = 200 * time.Millisecond
 
+// changes returns s.changed. It creates the channel on first use, because a Server has no constructor.
 func (s *Server) changes() chan struct{} {
 	s.once.Do(func() { s.changed = make(chan struct{}, 1) })
 	return s.changed
@@ -66,7 +67,8 @@ func (s *Server) Stored() *forward.Desired {
 	if d != nil {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.desired.Peering = d.Peering // stays in use if the daemon sends an incomplete BGP configuration
+		// Remember the stored BGP configuration. serveChange keeps using it while the daemon sends an incomplete one.
+		s.desired.Peering = d.Peering
 	}
 	return d
 }
@@ -105,7 +107,7 @@ func (s *Server) serveChange(w http.ResponseWriter, r *http.Request) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	var base forward.Desired
+	var base forward.Desired // A PUT starts from an empty state.
 	if r.Method == http.MethodPatch {
 		base = s.desired
 		if s.version == "" || r.Header.Get(versionHeader) != s.version {
@@ -128,8 +130,8 @@ func (s *Server) serveChange(w http.ResponseWriter, r *http.Request) {
 	}
 	w.Header().Set(versionHeader, s.version)
 	var response []line
-	// Send the verdicts only if they have changed, or after a PUT. That is safe, because a daemon that has missed a response continues
-	// with a PUT.
+	// Send the verdicts only if they have changed, or after a PUT. The daemon cannot miss a change that way, because it continues with a PUT
+	// whenever it has not received a response.
 	if verdicts := s.Kernel.Verdicts(); r.Method == http.MethodPut || !maps.EqualFunc(verdicts, s.verdicts, forward.Verdict.Equal) {
 		s.verdicts = verdicts
 		response = []line{{StartsVerdicts: true}} // announces that a complete list follows, even if it is empty

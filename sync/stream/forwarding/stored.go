@@ -31,7 +31,7 @@ func parseStored(text []byte, yield func()) (*forward.Desired, error) {
 func WithoutPeers(d forward.Desired, excluded map[netip.AddrPort]bool) forward.Desired {
 	d.Services = maps.Clone(d.Services)
 	for key, service := range d.Services {
-		filtered := *service // traffic shares need no adjustment, because they apply only to the listed endpoints
+		filtered := *service // service.Shares, the weighted backends, can stay as they are: they apply only to endpoints that are in Peers.
 		filtered.Peers = slices.DeleteFunc(slices.Clone(service.Peers), func(p forward.Peer) bool { return excluded[p.Address] })
 		d.Services[key] = &filtered
 	}

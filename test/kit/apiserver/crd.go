@@ -10,14 +10,14 @@ import (
 	"headgate/test/kit/product"
 )
 
-// CRD is the definition of a custom kind, with a schema that accepts everything.
+// CRD returns the YAML of a CustomResourceDefinition for a kind, with a schema that accepts everything.
 func CRD(kind snapshot.Kind) string {
 	scope := "Cluster"
 	if kind.Namespaced {
 		scope = "Namespaced"
 	}
 	status := ""
-	if kind.HasHeadgateConditions() {
+	if kind.HasHeadgateConditions() { // headgate writes the status of such objects.
 		status = ", subresources: {status: {}}"
 	}
 	return fmt.Sprintf(`

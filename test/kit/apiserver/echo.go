@@ -31,7 +31,8 @@ type Echo struct {
 	Header    http.Header `json:"header"`
 }
 
-// runEchoServer serves until SIGTERM and lets requests in flight finish.
+// runEchoServer serves until SIGTERM and lets requests in flight finish. The test cluster describes the pod in the environment variables
+// POD_*, such as POD_PORTS=8080,9090.
 func runEchoServer() error {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()

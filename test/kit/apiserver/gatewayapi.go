@@ -22,14 +22,14 @@ const gatewayGroup = "gateway.networking.k8s.io"
 // Channel is a release channel of Gateway API.
 type Channel string
 
-// The CRDs of the standard channel silently drop experimental fields, such as retry.
+// These are the two channels. The CRDs of the standard channel silently drop experimental fields, such as retry.
 const (
 	Standard     Channel = "standard"
 	Experimental Channel = "experimental"
 )
 
-// GatewayCRDs gives the official CRDs of resources such as "httproutes", or of all if none is named. They come from the
-// Go module that the product is built with.
+// GatewayCRDs returns the official CRDs as YAML: those of the given resources, such as "httproutes", or all of them if no resource is
+// given. They come from the Go module that headgate is built with.
 func GatewayCRDs(t testing.TB, channel Channel, resources ...string) string {
 	t.Helper()
 	module, err := exec.CommandContext(t.Context(), "go", "list", "-f", "{{.Module.Dir}}", "-find", "sigs.k8s.io/gateway-api/apis/v1").Output()

@@ -57,11 +57,11 @@ type Cluster struct {
 
 	mapper    *restmapper.DeferredDiscoveryRESTMapper // finds the API resource for the kind of a manifest
 	dir       string
-	binary    string
-	flags     []string
-	podFlags  []string
-	api       *process
-	podRunner *process
+	binary    string   // the path of testcluster
+	flags     []string // the arguments for the API server
+	podFlags  []string // the arguments for the pod runner
+	api       *process // nil while the API server is stopped
+	podRunner *process // runs the pods; nil if the cluster has no pods
 }
 
 // Option configures the cluster that Start creates.
@@ -130,7 +130,7 @@ func (c *Cluster) Config() *rest.Config {
 	if err != nil {
 		panic(fmt.Sprintf("read our own kubeconfig: %v", err))
 	}
-	cfg.QPS = -1
+	cfg.QPS = -1 // turns the rate limit off
 	return cfg
 }
 
@@ -223,7 +223,8 @@ type process struct {
 	done  chan error // receives the result of cmd.Wait
 }
 
-// startProcess returns once the child has printed a line that begins with READY, with that line's fields.
+// startProcess starts a child process, and waits until the child has printed a line that begins with READY. It also returns the words of
+// that line.
 func startProcess(binary, logPath string, args ...string) (*process, []string, error) {
 	log, err := os.OpenFile(logPath, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	if err != nil {

@@ -68,7 +68,7 @@ func (c *Cluster) Namespace(t testing.TB, prefix string) string {
 	return ns.Name
 }
 
-// ServiceAccountKubeconfig returns a file with the credentials of an existing ServiceAccount: a token valid for an hour.
+// ServiceAccountKubeconfig writes a kubeconfig for an existing ServiceAccount, and returns its path. The token in it is valid for an hour.
 func (c *Cluster) ServiceAccountKubeconfig(t testing.TB, namespace, name string) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), requestTimeout)
@@ -98,6 +98,7 @@ func (c *Cluster) waitServiceAccount(ctx context.Context, namespace string) erro
 
 type objectFunc func(context.Context, dynamic.ResourceInterface, *unstructured.Unstructured) error
 
+// forEachObject calls f for each object in manifests, with a client for the object's kind. It fails the test at the first error.
 func (c *Cluster) forEachObject(t testing.TB, manifests string, f objectFunc) {
 	t.Helper()
 	objects, err := decode(manifests)

@@ -12,14 +12,14 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 )
 
-// apiAddress is where the gateway (edge) hosts reach the API server. As with k3s, that is a node that also runs pods.
+// apiAddress is where the edge hosts reach the API server. As with k3s, that is on a node that also runs pods.
 func (l *Lab) apiAddress() string { return netip.AddrPortFrom(l.Nodes[0].IPv4, 6443).String() }
 
 // loopbackAPI is where the API server really listens, in the namespace of the test.
 func (l *Lab) loopbackAPI() string { return strings.TrimPrefix(l.API.URL, "https://") }
 
-// CloseAPI closes the API server's port and all connections to it. To the edge hosts, the API server has been killed.
-// The test and the nodes can still use it, and OpenAPI is much faster than a restart.
+// CloseAPI closes the API server's port and all connections to it. To the edge hosts, it looks as if the API server had been killed. The
+// test and the nodes can still use the server, and undoing this with OpenAPI is much faster than a restart.
 func (l *Lab) CloseAPI() { l.must(l.apiListener.Close()) }
 
 // OpenAPI lets the edge hosts connect to the API server.

@@ -29,7 +29,8 @@ metadata: {name: %[2]s, annotations: {projectcalico.org/IPv4Address: %[5]s/24}}`
 	n.Shell(`ip link add vxlan.calico address %s mtu 1450 up type vxlan id 4096 dstport 4789 local %s dev eth0 nolearning
 ip addr add %s/32 dev vxlan.calico
 ip route add blackhole %s`, n.tunnelMAC(), n.IPv4, n.InnerAddress(), n.Blocks[0])
-	// "cali+" matches the interfaces of all pods. The three tables do the following:
+	// In the rules, %[1]s is the addresses of all nodes, %[2]s is the cluster's pod network, and "cali+" matches the interfaces of all pods.
+	// The three tables do the following:
 	//   - raw exempts VXLAN packets from connection tracking, and drops packets from pods with a spoofed source address.
 	//   - filter accepts VXLAN only from the nodes, and forwards the valid packets of pods.
 	//   - nat masquerades pod traffic that leaves the pod network, and gives the node's own tunneled packets the tunnel's address.
@@ -64,7 +65,7 @@ ip route replace %[4]s via %[3]s dev vxlan.calico onlink`, other.tunnelMAC(), ot
 func (n *Node) connectToCalico(p *Pod) {
 	n.connectRouted(p, "cali"+p.Name, netip.MustParseAddr("169.254.1.1"))
 	for _, other := range n.lab.Nodes {
-		if other != n && !n.Blocks[0].Contains(p.IPv4) { // an address from another node's block needs its own route
+		if other != n && !n.Blocks[0].Contains(p.IPv4) { // If the address is not from n's block, each other node needs a route for it.
 			n.lab.plugin.addRoute(other, n, netip.PrefixFrom(p.IPv4, 32))
 		}
 	}

@@ -15,9 +15,10 @@ type CNI string
 const (
 	FlannelHostGW CNI = "host-gw"
 	FlannelVXLAN  CNI = "vxlan"
-	// Calico sends everything between nodes through a tunnel, as calico.yaml does. It is VXLAN here: not every kernel has IP-in-IP.
+	// Calico sends all traffic between nodes through a tunnel, as calico.yaml does. The lab's tunnel is VXLAN, because not every kernel has
+	// IP-in-IP.
 	Calico CNI = "calico"
-	// CalicoV3 has the v3 CRDs and the operator's VXLANCrossSubnet, which routes between the nodes of one network.
+	// CalicoV3 uses Calico's v3 CRDs and the operator's mode VXLANCrossSubnet, in which nodes of the same network need no tunnel.
 	CalicoV3   CNI = "calico-v3"
 	Cilium     CNI = "cilium"
 	KubeRouter CNI = "kube-router"
@@ -60,7 +61,8 @@ func (c CNI) plugin() plugin {
 // PodNetworkIPv6 holds the IPv6 addresses of all pods.
 const PodNetworkIPv6 = "fd00:244::/48"
 
-// nodeAddresses covers the first five nodes and no gateway host. It replaces the IP sets in which real CNIs list the nodes.
+// nodeAddresses is a range that contains the addresses of the first five nodes, and of no edge host. The emulated CNIs use it where the
+// real ones use an IP set of all nodes.
 const nodeAddresses = "10.50.0.8/29"
 
 // PodNetwork returns the network that holds the IPv4 addresses of all pods, such as "10.244.0.0/16".
@@ -78,7 +80,7 @@ func (l *Lab) podCIDRs(number int) []netip.Prefix {
 	return cidrs
 }
 
-// blocks returns the ranges from which the CNI really assigns a node's pod addresses.
+// blocks returns the ranges from which the CNI really assigns pod addresses on the node with this number, IPv4 first.
 func (l *Lab) blocks(number int) []netip.Prefix {
 	if l.plugin.block == "" {
 		return l.podCIDRs(number)
@@ -97,10 +99,12 @@ func (n *Node) addRules(format string, args ...any) {
 	n.Shell("iptables -P FORWARD DROP; iptables-restore --noflush <<END%s\nEND", fmt.Sprintf(format, args...))
 }
 
+// routeThrough routes the prefix directly to the other node, without a tunnel.
 func (n *Node) routeThrough(other *Node, to netip.Prefix) {
 	n.Shell("ip route replace %s via %s", to, other.IPv4)
 }
 
+// addBridge creates cni0, the bridge for the node's pods, and gives it the first host address of each block.
 func (n *Node) addBridge() {
 	n.Shell("ip link add cni0 address 02:00:00:00:00:01 type bridge; ip link set cni0 up")
 	for _, b := range n.Blocks {
@@ -108,6 +112,7 @@ func (n *Node) addBridge() {
 	}
 }
 
+// connectToBridge attaches a pod to cni0. The pod's i-th address lies in the node's i-th block, and the bridge is its default gateway.
 func (n *Node) connectToBridge(p *Pod) {
 	n.addVeth(p.Name, p.Host, "eth0")
 	n.Shell("ip link set %s master cni0", p.Name)
@@ -116,7 +121,8 @@ func (n *Node) connectToBridge(p *Pod) {
 	}
 }
 
-// connectRouted gives a pod a single address and a gateway, for which h answers ARP.
+// connectRouted connects a pod to the host h without a bridge. The pod gets a /32 address and a default route through gateway, and h
+// answers ARP requests for the gateway. device is the name of the veth end on h.
 func (h *Host) connectRouted(p *Pod, device string, gateway netip.Addr) {
 	h.addVeth(device, p.Host, "eth0")
 	h.Namespace.Sysctl(h.lab.t, "net/ipv4/conf/"+device+"/proxy_arp", "1")

@@ -22,8 +22,8 @@ type Conversation struct {
 	firstError error
 }
 
-// StartConversation connects to "address:port", and asks for a protocol upgrade for a hostname. That works both through the HTTP proxy
-// and through a TCP service. The client then pings the pod every second until Close.
+// StartConversation connects to address, which is an IP address with a port, and requests a WebSocket upgrade with host as the Host header.
+// That works both through the HTTP proxy and through a TCP service. The client then pings the pod every second until Close.
 func (l *Lab) StartConversation(address, host string) *Conversation {
 	l.t.Helper()
 	conn, err := l.Client.Dial(l.t.Context(), "tcp", address)
@@ -66,7 +66,7 @@ func (c *Conversation) Ping() error {
 // Close ends the conversation.
 func (c *Conversation) Close() { _ = c.conn.Close() }
 
-// serveConversation is the pod's side. It sends its answer once at the start, and once for each byte that it receives.
+// serveConversation is the pod's side of a Conversation. It sends the answer once at the start, and again for each byte that it receives.
 func serveConversation(w http.ResponseWriter, answer PodResponse) {
 	conn, buffered, err := http.NewResponseController(w).Hijack()
 	if err != nil {

@@ -136,8 +136,9 @@ func (e *Edge) AwaitReport(check func(reach.Report) error) {
 	})
 }
 
-// AwaitPeers waits until a Service has exactly these non-draining endpoints. Each is written as its node and how it is reached,
-// such as "n1 route, n2 nodeport". If an endpoint is not up, its state follows.
+// AwaitPeers waits until a Service has exactly the non-draining endpoints in want. Each endpoint is written as its node and the way in
+// which it is reached, and the list is sorted, such as "n1 route, n2 nodeport". If an endpoint is not up, its state follows as a third
+// word.
 func (e *Edge) AwaitPeers(service, want string) {
 	e.lab.t.Helper()
 	e.AwaitReport(func(report reach.Report) error {

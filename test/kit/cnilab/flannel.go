@@ -2,7 +2,7 @@ package cnilab
 
 import "fmt"
 
-// startFlannel creates the node's pod bridge, and runs the real flannel daemon on it.
+// startFlannel creates the node's pod bridge, and runs the real flannel daemon on the node.
 func (n *Node) startFlannel() {
 	l := n.lab
 	n.addBridge()

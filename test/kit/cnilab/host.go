@@ -10,7 +10,8 @@ import (
 	"headgate/test/kit/netns"
 )
 
-// Network is an Ethernet segment with the subnets 10.N.0.0/24 and fd00:N::/64. The router has the first address of each subnet.
+// Network is an Ethernet segment with the subnets 10.N.0.0/24 and fd00:N::/64, where N is the field number. The router has the first
+// address of each subnet.
 type Network struct {
 	lab    *Lab
 	lan    *netns.LAN
@@ -23,7 +24,7 @@ func (l *Lab) newNetwork(number int) *Network {
 	return n
 }
 
-// IPv4 is the address of a host on the network.
+// IPv4 returns the address of a host on the network. For example, IPv4(7) is 10.50.0.7 in network 50.
 func (n *Network) IPv4(host int) netip.Addr {
 	return netip.AddrFrom4([4]byte{10, byte(n.number), 0, byte(host)})
 }
@@ -54,8 +55,9 @@ type Host struct {
 	network *Network
 }
 
-// newHost creates a machine other than an edge host. It ignores ICMP redirects, which would silently repair a wrong route in the lab's
-// cluster network. Its reverse path filter is reset, because a namespace inherits that from the machine that runs the tests.
+// newHost creates a machine other than an edge host. The machine ignores ICMP redirects, which would silently repair a wrong route in the
+// lab's cluster network. Its reverse path filter is turned off, because a namespace would otherwise inherit the setting of the machine that
+// runs the tests.
 func (l *Lab) newHost(name string) *Host {
 	h := &Host{Host: labhost.New(l.t, name), lab: l}
 	for _, scope := range []string{"all", "default"} {
@@ -91,7 +93,8 @@ func (h *Host) Unplug() { h.network.lan.Unplug(h.lab.t, h.Namespace, "eth0") }
 // Plug undoes Unplug.
 func (h *Host) Plug() { h.network.lan.Plug(h.lab.t, h.Namespace, "eth0") }
 
-// Drop discards the incoming packets that match an nftables expression, before NAT.
+// Drop discards the incoming packets that match an nftables expression, such as "ip saddr 10.50.0.7". The priority -300 makes the rule run
+// before NAT.
 func (h *Host) Drop(format string, args ...any) {
 	h.lab.t.Helper()
 	h.Shell(

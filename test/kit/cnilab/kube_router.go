@@ -20,7 +20,8 @@ COMMIT
 COMMIT`, nodeAddresses, n.lab.PodNetwork(), n.Blocks[0])
 }
 
-// DenyIngress emulates a deny-all NetworkPolicy for the node's pods, as kube-router enforces it. k3s uses the same code with flannel.
+// DenyIngress emulates a deny-all NetworkPolicy for the node's IPv4 pods (Blocks[0]), as kube-router enforces it. k3s enforces policies
+// with kube-router's code too, although its CNI is flannel.
 func (n *Node) DenyIngress() {
 	n.Shell(`iptables -N policy
 iptables -A policy -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT

@@ -1,13 +1,13 @@
-// Package cnilab builds a Kubernetes cluster and its gateway (edge) hosts out of network namespaces, for test/system/cni and the
-// benchmarks.
-// The API server, the EndpointSlice controller, kube-proxy, flannel, headgate and nginx are real. The lab acts as the
-// kubelet, and emulates Calico, Cilium and kube-router by their objects, devices, routes and iptables rules. It needs root.
+// Package cnilab builds a Kubernetes cluster and its edge hosts out of network namespaces, for test/system/cni and the benchmarks. The API
+// server, the EndpointSlice controller, kube-proxy, flannel, headgate and nginx are real. The lab acts as the kubelet, and emulates Calico,
+// Cilium and kube-router by their objects, devices, routes and iptables rules. It needs root.
 //
 //	client 10.70.0.2 ── router ─┬─ 10.50.0.0/24  nodes .11 …, edge hosts .101 …; the API server is on the first node
 //	                            └─ 10.60.0.0/24  remote edge hosts .101 …
 //
-// AddCluster puts a second cluster on 10.50.0.0/24, with the nodes .21 ….
-// The router drops packets for all other networks, including pod networks. Edge hosts have the sysctl settings of headgate's packages.
+// In the diagram, ".11 …" means the addresses from 10.50.0.11 on. AddCluster puts a second cluster on 10.50.0.0/24, whose nodes start at
+// 10.50.0.21. The router drops packets for all other networks, including pod networks. Edge hosts have the sysctl settings of headgate's
+// packages.
 package cnilab
 
 import (
@@ -31,7 +31,7 @@ const WaitTimeout = 2 * time.Minute
 type Config struct {
 	Headgate string // the path of the headgate binary
 	CNI      CNI
-	// Name is in the responses of the pods, so that a client can tell two clusters apart.
+	// Name is the cluster's name. The pods put it into their responses, so that a client can tell two clusters apart.
 	Name string
 	// DualStack gives nodes, pods and Services IPv6 addresses, too. Only with flannel.
 	DualStack bool
@@ -132,8 +132,9 @@ spec: {controller: headgate.io/ingress}`)
 	l.AwaitNodePorts()
 }
 
-// Expose applies a Service of all pods, and an Ingress for the host of the same name. annotations and spec are
-// fields of the Service in YAML's flow style.
+// Expose applies a Service that selects all pods, and an Ingress that routes the hostname name to that Service. annotations and spec are
+// the Service's annotations and the fields of its spec, in YAML's flow style without the outer braces. An example of spec is "type:
+// NodePort, ports: [{port: 80}]".
 func (l *Lab) Expose(name, annotations, spec string) {
 	l.t.Helper()
 	l.ExposeApp(name, "web", annotations, spec)
@@ -179,6 +180,7 @@ func (l *Lab) Await(check func() error) {
 // binaries caches the paths of built programs by name, because checking whether a program is up to date takes a second of CPU.
 var binaries sync.Map //nolint:gochecknoglobals // all labs of a process share it
 
+// binary builds a test program, such as "testflannel", and returns its path.
 func (l *Lab) binary(name string) string {
 	if path, built := binaries.Load(name); built {
 		return path.(string)

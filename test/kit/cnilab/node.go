@@ -32,7 +32,8 @@ func (l *Lab) AddNode(block int) *Node {
 	name := fmt.Sprint("n", len(l.Nodes)+1)
 	lastOctet := l.firstNodeOctet + len(l.Nodes)
 	n := &Node{Host: l.Local.addHost(name, lastOctet)}
-	// Two clusters, each with its own Lab, can share the network l.Local. addHost always assigns the host to the first, so correct that.
+	// Two clusters, each with its own Lab, can share the network l.Local. addHost assigns the host to the Lab that has created the network,
+	// which may be the other one.
 	n.lab = l
 	l.Nodes = append(l.Nodes, n)
 	n.enableForwarding()
@@ -46,7 +47,7 @@ func (l *Lab) AddNode(block int) *Node {
 func (n *Node) Join(block int) {
 	l := n.lab
 	object := &corev1.Node{
-		// The kubelet sets this annotation, and flannel crashes on a node without any.
+		// flannel crashes on a node without any annotations, so add one that the kubelet sets.
 		ObjectMeta: metav1.ObjectMeta{
 			Name: n.Name, Annotations: map[string]string{"volumes.kubernetes.io/controller-managed-attach-detach": "true"},
 		},
@@ -132,7 +133,7 @@ func (l *Lab) AwaitNodePorts() {
 	l.t.Helper()
 	for _, n := range l.Nodes {
 		for _, address := range n.addresses() {
-			missing := l.Pods()
+			missing := l.Pods() // Each attempt below removes the pod that has responded, until none is left.
 			product.Within(l.t, WaitTimeout, func() error {
 				answer, err := l.Router.get(netip.AddrPortFrom(address, nodePort), "web")
 				if err != nil {

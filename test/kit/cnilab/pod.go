@@ -34,7 +34,7 @@ type PodResponse struct {
 	From    netip.Addr // the source address that the pod saw
 }
 
-// AddPod starts a ready pod with the next free addresses from the node's pod networks (blocks).
+// AddPod starts a ready pod. It gets the next free address from each of the node's blocks, which are its ranges of pod addresses.
 func (n *Node) AddPod() *Pod {
 	var addresses []netip.Addr
 	for _, block := range n.Blocks {
@@ -119,7 +119,7 @@ func (p *Pod) Evict(preStop func()) {
 	l.must(pods.Delete(ctx, p.Name, *metav1.NewDeleteOptions(0))) // A grace period of 0 removes the object at once.
 }
 
-// get sends one request over a new connection. Its timeout is short, because the callers retry.
+// get sends one request over a new connection, with host as the Host header. Its timeout is short, because the callers retry.
 func (h *Host) get(to netip.AddrPort, host string) (PodResponse, error) {
 	client := httpclient.Client{Dial: h.Dial, Timeout: time.Second}
 	var response PodResponse

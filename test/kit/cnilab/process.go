@@ -41,7 +41,7 @@ func (p *Process) Stop(signal syscall.Signal) {
 	}
 }
 
-// tail returns the end of a log. It drops klog's info lines, which start with "I", and the NUL bytes of a sparse file.
+// tail returns the end of a log. It drops klog's info lines, which start with "I", and any NUL bytes, which holes in the log file leave.
 func tail(log string) string {
 	var kept []string
 	for line := range strings.Lines(strings.ReplaceAll(log, "\x00", "")) {

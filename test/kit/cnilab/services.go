@@ -34,7 +34,8 @@ func (p *Pod) replyToDatagrams(socket *net.UDPConn) {
 	}
 }
 
-// RequestPod sends one request over a new "tcp" or "udp" connection, and returns the pod's response. It waits one second for it.
+// RequestPod sends one request over a new "tcp" or "udp" connection, and returns the pod's response. With UDP, it waits one second for the
+// response.
 func (h *Host) RequestPod(network, address string) (response PodResponse, err error) {
 	if network == "tcp" {
 		return h.get(netip.MustParseAddrPort(address), "") // an HTTP request without a particular hostname
@@ -52,7 +53,7 @@ func (h *Host) RequestPod(network, address string) (response PodResponse, err er
 	return response, err
 }
 
-// Connect opens a TCP connection that sends nothing. The caller closes it.
+// Connect opens a TCP connection and sends nothing on it. It retries until the connection succeeds. The caller closes the connection.
 func (h *Host) Connect(address string) (conn net.Conn) {
 	h.lab.t.Helper()
 	h.lab.Await(func() (err error) {
@@ -62,7 +63,7 @@ func (h *Host) Connect(address string) (conn net.Conn) {
 	return conn
 }
 
-// AwaitResponsesFrom waits until 30 consecutive requests reach all of these pods, and no other pod.
+// AwaitResponsesFrom waits until a series of 30 requests reaches each of these pods at least once, and no other pod.
 func (h *Host) AwaitResponsesFrom(network, address string, pods ...*Pod) {
 	h.lab.t.Helper()
 	h.lab.Await(func() error {

@@ -57,10 +57,10 @@ func (l *Lab) StartLoad(c load.Config) *Traffic {
 	return tr
 }
 
-// Stop ends the load, waits for the requests in flight, and returns the results since the last Count or Cut.
+// Stop ends the load, waits for the requests in flight, and returns the last segment, which began at the previous call of Count or Cut.
 func (tr *Traffic) Stop() *load.Segment { return tr.generator.Stop() }
 
-// Cut returns the results since the last Count or Cut. Unlike Count, it does not interrupt the clients.
+// Cut ends the current segment, and returns its results. Unlike Count, it does not interrupt the clients.
 func (tr *Traffic) Cut() *load.Segment { return tr.generator.TakeSegment() }
 
 // AwaitPods waits until each pod has answered another request. If from is valid, the pod must have seen that source address.
@@ -81,8 +81,8 @@ func (tr *Traffic) AwaitPods(from netip.Addr, pods ...*Pod) {
 	}
 }
 
-// Count waits for 50 more requests and for all requests in flight. It returns the results since the last Count or Cut, and restarts
-// the load.
+// Count waits for 50 more requests, stops the clients, and waits for the requests in flight. It returns the results since the last call of
+// Count or Cut, and restarts the load.
 func (tr *Traffic) Count() *load.Segment {
 	tr.lab.t.Helper()
 	const furtherRequests = defaultRate / 2 // half a second of traffic at the default rate
@@ -99,7 +99,7 @@ func (tr *Traffic) ExpectMaxFailures(phase string, maxFailures int) {
 	s := tr.Count()
 	slowest := s.Latency(1) // the quantile 1 is the maximum
 	t.Logf("%s: %d of %d requests failed, the slowest good one took %s", phase, s.Failed, s.Requests, slowest.Round(time.Millisecond))
-	// Log only the first few failures.
+	// Log only the first few failures, at most as many as the default number of clients.
 	for _, failure := range s.Failures[:min(s.Failed, InFlight)] {
 		t.Logf("sent at %s, failed after %s: %s",
 			failure.Sent.Format(time.StampMilli), failure.Received.Sub(failure.Sent).Round(time.Millisecond), failure)

@@ -33,9 +33,12 @@ func Isolated() error {
 // Inside reports whether this process runs in the namespace that Isolate made.
 func Inside() bool { return os.Getenv(insideVariable) != "" }
 
-// Isolate is for TestMain, and returns its exit code. It starts the test binary again in a new network namespace, where it calls
-// run. The namespace has only loopback, with all of 10.244.0.0/16 local. Processes that are left in it at the end are killed.
-// An ordinary user gets the rights for this from a user namespace. Where those are forbidden, Isolate calls run in place.
+// Isolate is for TestMain, and returns its exit code. It starts the test binary again in a new network namespace. There, TestMain calls
+// Isolate a second time, which then calls run. The namespace has only loopback, with all of 10.244.0.0/16 local. Processes that are left in
+// it at the end are killed.
+//
+// An ordinary user may not create a network namespace, so Isolate first starts the binary again in a user namespace. If user namespaces are
+// forbidden too, Isolate calls run without any isolation.
 func Isolate(run func() int) int {
 	if Inside() {
 		return run()
@@ -65,7 +68,7 @@ func inUserNamespace(run func() int) int {
 		// This process is already in the user namespace, but a security module has withheld the capabilities.
 		return run()
 	}
-	runtime.LockOSThread()
+	runtime.LockOSThread() // for runAgain
 	const noSetup = "true" // the shell command that does nothing
 	code, err := runAgain(noSetup, userNamespaceVariable, &syscall.SysProcAttr{
 		Cloneflags:  syscall.CLONE_NEWUSER,
@@ -75,7 +78,7 @@ func inUserNamespace(run func() int) int {
 	})
 	runtime.UnlockOSThread()
 	switch {
-	case errors.Is(err, errNotStarted):
+	case errors.Is(err, errNotStarted): // User namespaces are forbidden, so run without isolation.
 		return run()
 	case err != nil:
 		fmt.Fprintln(os.Stderr, err)
@@ -86,8 +89,8 @@ func inUserNamespace(run func() int) int {
 
 var errNotStarted = errors.New("cannot start the test binary again")
 
-// runAgain runs a shell command and then the test binary, with the variable marker set. It needs a locked thread, because Pdeathsig
-// follows the thread that starts the child.
+// runAgain runs the shell command setup, and then the test binary with the same arguments. marker is the name of an environment variable to
+// set. The caller must be locked to its thread, because the kernel sends Pdeathsig to the child when the thread that started it exits.
 func runAgain(setup, marker string, attributes *syscall.SysProcAttr) (code int, err error) {
 	self, err := os.Executable()
 	if err != nil {
@@ -118,7 +121,7 @@ func runAgain(setup, marker string, attributes *syscall.SysProcAttr) (code int, 
 	return 0, err
 }
 
-// killAllIn kills the other processes of a namespace. It looks again until there is none, because nginx replaces a killed worker.
+// killAllIn kills all processes in a namespace, except this one. It repeats until it finds none, because nginx replaces a killed worker.
 func killAllIn(namespace *os.File) error {
 	ours, err := namespace.Stat()
 	if err != nil {

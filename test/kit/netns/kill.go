@@ -12,10 +12,11 @@ import (
 // ChildRuns is the line that the child process of KillAfter must print when it begins its work.
 const ChildRuns = "runs"
 
-// KillAfter simulates a crash. It starts the test binary again inside the namespace, with the environment variable set to value.
-// TestMain must detect that variable, print ChildRuns, and run the code under test. After the delay, KillAfter kills the child with
+// KillAfter simulates a crash. It starts the test binary again inside the namespace, with the environment variable set to value. In that
+// child, TestMain must detect the variable, print ChildRuns, and run the code under test. After the delay, KillAfter kills the child with
 // SIGKILL.
-// Any further output means that the child ended by itself, which fails the test.
+//
+// The child must print something more if it ends before it is killed. KillAfter fails the test if it finds such output.
 func (n *Namespace) KillAfter(t testing.TB, variable, value string, delay time.Duration) {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), "/proc/self/exe")

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// End is one end of a veth pair: an interface to be made in a namespace.
+// End is one end of a veth pair: the name of an interface, and the namespace in which it is created.
 type End struct {
 	Namespace *Namespace
 	Interface string // the kernel allows at most 15 bytes
@@ -48,7 +48,8 @@ func NewLAN(t testing.TB) *LAN {
 	t.Helper()
 	l := &LAN{namespace: New(t), ports: map[End]string{}}
 	l.namespace.Sysctl(t, "net/ipv6/conf/default/disable_ipv6", "1")
-	// Like a real switch, the bridge must not pass frames to netfilter. These settings exist only if br_netfilter is loaded.
+	// Like a real switch, the bridge must not pass frames to netfilter. Errors are ignored, because these settings exist only if br_netfilter
+	// is loaded.
 	for _, tables := range []string{"iptables", "ip6tables", "arptables"} {
 		_ = l.namespace.Do(func() error { return os.WriteFile("/proc/sys/net/bridge/bridge-nf-call-"+tables, []byte("0"), 0o600) })
 	}
@@ -91,7 +92,7 @@ func (l *LAN) Heal(t testing.TB, n *Namespace, iface string) {
 	l.setState(t, End{n, iface}, portForwarding)
 }
 
-// Unplug takes the carrier from the interface, as a pulled cable does; Plug gives it back.
+// Unplug removes the carrier from the interface, like pulling the cable. Unlike with Cut, the host notices that.
 func (l *LAN) Unplug(t testing.TB, n *Namespace, iface string) {
 	t.Helper()
 	l.namespace.Down(t, l.port(t, End{n, iface}))

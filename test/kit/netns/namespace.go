@@ -171,7 +171,7 @@ func (n *Namespace) Link(t testing.TB, iface string) netlink.Link {
 	return link
 }
 
-// Move hands an interface over to another namespace, where it is down.
+// Move hands an interface over to another namespace. The interface is down afterwards.
 func (n *Namespace) Move(t testing.TB, iface string, to *Namespace) {
 	t.Helper()
 	if err := n.netlinkHandle.LinkSetNsFd(n.Link(t, iface), int(to.handle)); err != nil {

@@ -99,6 +99,7 @@ func openTAP(iface string) (*os.File, error) {
 // frameBytes holds any frame of a TAP interface, offloads included.
 const frameBytes = 1 << 16
 
+// readLoop forwards the frames that the interface sends, until the port is closed.
 func (s *Switch) readLoop(from End, p *port) {
 	buffer := make([]byte, frameBytes)
 	for {
@@ -153,6 +154,7 @@ type port struct {
 	lastSequence uint64
 }
 
+// send queues a frame, which writeLoop delivers to the interface at the given time.
 func (p *port) send(frame []byte, at time.Time) {
 	p.mu.Lock()
 	p.lastSequence++
@@ -192,7 +194,7 @@ func (p *port) takeDueFrame() ([]byte, time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if len(p.queue) == 0 {
-		return nil, time.Hour
+		return nil, time.Hour // Any long time will do, because send wakes the writer.
 	}
 	if wait := time.Until(p.queue[0].at); wait > 0 {
 		return nil, wait

@@ -1,4 +1,5 @@
---- Responds to every request `r` of a route with a redirect (redirect.Filter in Go). The settings have one of three forms:
+--- Responds to every request of a route with a redirect (redirect.Filter in Go). In the hooks, `r` is the request and `conf` holds
+-- the route's settings. The settings have one of three forms:
 --   to    a URL template, such as "/new${request_uri}"
 --   host  another hostname, with the same path and query
 --   url   changes to the scheme, host, port or path, as in the Gateway API's RequestRedirect
@@ -16,7 +17,7 @@ function _M.new(pdk)
     local get = pdk.get -- reads an nginx variable
     local hooks = {}
 
-    -- Prepare a route's settings, `conf`. This hook runs once, and not for each request.
+    -- Prepare a route's settings. This hook runs once for each route, and not for each request.
     function hooks.build(conf)
         conf.target = conf.to and url.compile(conf.to) -- a function that fills in the template for a request
         conf.args = conf.url and conf.url.query and conf.url.query:sub(2) -- the new query without its "?"
@@ -32,20 +33,21 @@ function _M.new(pdk)
 
     --- Return the port to which the client has connected: the listener's port, or the port of a trusted proxy in front of it.
     local function client_port(r)
-        -- `headgate explain` simulates a connection, and passes its port in the PROXY protocol.
+        -- r.explaining is true for a test request from `headgate explain`. That command simulates a connection, and passes the
+        -- simulated port in the PROXY protocol.
         local simulated_port = r.explaining and get("proxy_protocol_server_port")
         local port = simulated_port or get("headgate_sent_x_forwarded_port") -- the X-Forwarded-Port that a backend would get
         return match(port or "", "^%d+")
     end
 
-    --- Handle the form `url`. This hook runs after access control. Location is always absolute, so a path such as //other.test cannot
-    -- redirect to another host.
+    --- Handle the form `url`. This hook runs after access control. It always writes an absolute URL into Location, because a browser
+    -- would take a bare path such as //other.test for another host.
     function hooks.choose(conf, r)
         local change = conf.url
         local scheme = change.scheme or r:scheme()
         local host = change.host or host_name(r:authority())
         if not host then
-            return r:answer(400, "bad-request")
+            return r:answer(400, "bad-request") -- The Host header is not safe to use in a redirect.
         end
         -- Without a configured port, keep the client's port. If the redirect sets the scheme, use that scheme's default port instead.
         local port = change.port
@@ -60,7 +62,8 @@ function _M.new(pdk)
         return r:redirect(location, conf.status)
     end
 
-    -- Handle the forms `to` and `host`. This hook runs before access control. It ends the request, so these forms never reach choose().
+    -- Handle the forms `to` and `host`. This hook runs before access control, and so before choose(). It ends the request, which is
+    -- why choose() never sees these forms.
     function hooks.first(conf, r)
         if conf.url then
             return

@@ -15,7 +15,7 @@ local lower, match, sub = string.lower, string.match, string.sub
 local _M = {}
 
 local EMPTY = {}
-local ALSO_LOOKALIKES = true -- see matching_names
+local ALSO_LOOKALIKES = true -- the last argument of matching_names: also match spellings such as X_Debug_A for X-Debug-A
 local CONTROL_CHARS = "[%z\1-\8\10-\31\127]" -- all but the tab
 -- A wildcard rule never touches these headers, because the proxy needs them to frame and route messages and to detect loops.
 local EXEMPT_FROM_WILDCARDS = {
@@ -35,7 +35,8 @@ function _M.media_type(content_type)
     return lower(match(tostring(content_type), "^[^; ]*"))
 end
 
---- Call apply(r, rule) for each rule in scope[field]. A scope is a block of the snippet, and the rules of enclosing blocks run first.
+--- Call apply(r, rule) for each rule in the list scope[field]. A scope is a block of the snippet, and scope.outer is the block that
+-- encloses it. The rules of enclosing blocks run first.
 function _M.for_each_rule(r, scope, field, apply)
     if scope then
         _M.for_each_rule(r, scope.outer, field, apply)
@@ -101,8 +102,9 @@ function _M.set_proxy_header(r, rule)
         set_request_header(r, rule.name, value)
         return
     end
-    -- nginx.conf has its own `proxy_set_header NAME $variable` for this header, which would overwrite our value.
-    -- So the rule changes that variable instead. For a new snippet, the variable may not exist until nginx has reloaded.
+    -- rule.variable is set if nginx.conf has its own `proxy_set_header NAME $variable` for this header. That directive would
+    -- overwrite our value, so the rule changes the variable instead. For a new snippet, the variable may not exist until nginx has
+    -- reloaded.
     local variable_exists = r.get(rule.variable)
     if variable_exists and meets_request_conditions(r, rule) then
         ngx.var[rule.variable] = value or ""

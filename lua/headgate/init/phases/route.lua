@@ -33,19 +33,19 @@ local uploads = require "headgate.route.uploads"
 
 local ngx = ngx
 local meta = core.meta -- a shared dict, used here for the tokens of ACME challenges
-local worker_report = core.report
-local counters = core.counters
+local worker_report = core.report -- reports objects that this worker cannot use, such as a regex that does not compile
+local counters = core.counters -- counters that all workers share
 local state = core.state -- the configuration that the daemon has pushed; stamp() identifies its version
 local settings = core.settings
 local client_lists = core.client_lists
-local variables = core.variables
+local variables = core.variables -- reads and sets nginx variables
 local get_variable = core.get
-local request_handover = core.handover
-local headers = core.headers
+local request_handover = core.handover -- passes the routing result to the later phases of a request
+local headers = core.headers -- lists and finds request headers
 local response_status = core.status
 local peer_registry = balancing.peers
 local upstreams = balancing.upstreams
-local regex_budget = routing.regex_time
+local regex_budget = routing.regex_time -- limits the time that one request may spend in regexes
 local re = routing.re
 local find_or_respond_503 = routing.find_or_respond_503 -- re.find for rewrites, which must not continue if the regex engine fails
 local router = routing.router
@@ -74,8 +74,8 @@ local global_rule_deps = {
 --- The header_filter_by_lua handler that sets the response headers that are configured for all hostnames.
 _M.set_headers = global_rules.header_filter(global_rule_deps)
 
---- Build a routing handler. It is built twice, for client traffic and for `headgate explain`. deps holds the dependencies that differ.
--- The two calls below describe them, and each leaves out the dependencies that only the other needs.
+--- Build a routing handler. This function is called twice below: once for client traffic, and once for `headgate explain`.
+-- `deps` holds the dependencies that differ between the two. Each call describes those that it passes, and the others are nil.
 local function new_route_handler(deps)
     -- The dependencies that all routing modules share.
     local context = {
@@ -87,7 +87,7 @@ local function new_route_handler(deps)
         }),
         headers = {
             remove_forged = remove_forged_headers, find = headers.find, set_request_id = request_ids.set,
-            write = deps.write_backend_headers or function() end,
+            write = deps.write_backend_headers or function() end, -- Without it, nginx.conf sets the backend's headers.
         },
     }
     -- Rejects a path that could bypass an access check. For example, nginx routes "/public/..;/admin" to /public, but some backends
@@ -120,15 +120,15 @@ local route_client_request = new_route_handler({
     router = make_listener_aware(router),
     upstreams = upstreams,
     ip_allow_lists = client_lists,
-    handover = request_handover, -- passes the routing result to later phases
+    handover = request_handover,
     on_no_listener = connection.hang_up,
     shedding = overload.shedding, -- rejects requests under overload
     peers = peer_registry, -- counts the requests in flight to each endpoint
     metrics = config.metrics and metrics or nil,
     begin_trace = tracer and tracer.begin,
     body_space = body_space, -- reserves disk space for buffered bodies
-    -- This nginx location differs from the default one only in that it runs filters. If a route's filters are simple enough,
-    -- the routing phase runs them itself, which saves the jump to that location.
+    -- The name of an nginx location that differs from the default one only in that it runs filters. If a route would use that
+    -- location, and its filters are simple enough, the routing phase runs the filters itself and saves the jump.
     default_filter_location = config.plain_steps,
     -- Picks the nginx locations that enforce concurrency limits.
     concurrency_limits = limited.new(config, upstreams),
@@ -156,8 +156,8 @@ if config.acme then
     })
 end
 
---- For nginx versions that cannot serve cleartext HTTP/2 (h2c) and HTTP/1.1 on one port. route_or_h2c replaces `route` and
--- detects the HTTP/2 preface. switch_to_h2c is the rewrite_by_lua handler that then switches the connection.
+--- These two handlers are for nginx versions that cannot serve cleartext HTTP/2 (h2c) and HTTP/1.1 on one port. route_or_h2c
+-- replaces `route`, and detects the HTTP/2 preface. switch_to_h2c is the rewrite_by_lua handler that then switches the connection.
 _M.route_or_h2c, _M.switch_to_h2c = h2c.new({ ngx = ngx, status = response_status, route = _M.route })
 
 -- Wrappers around the real lookups, which record each result for `headgate explain`.

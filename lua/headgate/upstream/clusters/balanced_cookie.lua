@@ -17,7 +17,8 @@ local _M = {}
 local mt = { __index = _M }
 
 local TAG_LENGTH = 12
-local CHOOSE_BY_WEIGHT = nil -- for choice:search(), in place of a text whose hash would choose the cluster
+-- The second argument of choice:search() is a text whose hash chooses the cluster. With nil, the weights choose it.
+local CHOOSE_BY_WEIGHT = nil
 -- How many random keys are tried to find one whose peer is available.
 local NEW_KEY_ATTEMPTS = 20
 -- How many random keys are tried to find one that hashes to a given peer. If none fits, the next request tries again.
@@ -33,7 +34,7 @@ local function begin_session(self, cluster, ctx)
     if #cluster.ready == 0 then
         return nil
     end
-    local use_ingress_nginx_hashing = self.jar.compatible
+    local use_ingress_nginx_hashing = self.jar.compatible -- self.jar reads and sends the cookie.
     local ring = ring_of(cluster, self.crc32, use_ingress_nginx_hashing)
     for _ = 1, NEW_KEY_ATTEMPTS do
         local key = random_key(self, cluster)
@@ -57,7 +58,7 @@ end
 --   jar       reads the cookie from the request, and sends it with the response
 --   cookie    the cookie's settings. With changeOnFailure, a session moves for good when its peer fails.
 --   id        the upstream's ID
---   key       not a session key: it reads the text to hash for a request without a session, if the upstream balances by hash
+--   key       only if the upstream balances by hash: reads the text to hash for a request without a session
 --   kind      identifies this kind of affinity for the caller
 --   ngx, random, crc32
 --   clusters  the upstream's clusters
@@ -114,9 +115,10 @@ local function resume_session(self, ctx)
     local ring = ring_of(cluster, self.crc32, is_ingress_nginx_format)
     local owner = ring:owner(key)
     local owner_is_at_limit = owner.full -- it has its maximum of concurrent requests, which is no failure
-    -- resumable reports whether a peer can serve an existing session, and is not in the given set of addresses.
+    -- resumable(peer, excluded) reports whether a peer can serve an existing session. A peer in the optional set `excluded` cannot.
     local owner_has_failed = not resumable(owner, ctx.tried) and not owner_is_at_limit
-    -- Keep the cookie if the owner can probably serve the client's next request: it is merely busy, or has at most failed this one.
+    -- Keep the cookie if the owner can probably serve the client's next request. That is the case if the owner is merely busy.
+    -- It is also the case if the owner has failed only this request and is still up, unless changeOnFailure is set.
     local keep_cookie = owner_is_at_limit
     if not keep_cookie then
         local owner_is_up = resumable(owner)
@@ -135,7 +137,7 @@ local function resume_session(self, ctx)
     return peer, keep_cookie
 end
 
---- Pick the peer of the session, or begin one.
+--- Pick the peer of the request's session, or begin a new session. pick_by_algorithm is the upstream's ordinary load balancing.
 function _M:pick(upstream, ctx, pick_by_algorithm)
     ctx.any = false -- consider only available peers
     local peer, keep_cookie = resume_session(self, ctx)
@@ -143,7 +145,7 @@ function _M:pick(upstream, ctx, pick_by_algorithm)
         -- Try to begin a session in each cluster, the best one first.
         peer = self.choice:search(ctx, CHOOSE_BY_WEIGHT, self.begin_session_in)
     end
-    -- Without a session's peer, let the load-balancing algorithm pick one, and leave the cookie as it is.
+    -- If there is still no peer, let the load-balancing algorithm pick one, and leave the cookie as it is.
     return peer or hashed.pick(self, upstream, ctx, pick_by_algorithm)
 end
 

@@ -1,7 +1,8 @@
 --- Tracks requests in the runtime state of an upstream (upstream/runtime.lua). It counts the requests in flight to each peer
 -- (endpoint), charges retries to the retry budget, and ejects peers that keep failing.
 --
--- A request's "mark" is the value of $headgate_peer. It records which counts must be decremented when a try or the request ends:
+-- A request's "mark" is the value of $headgate_peer. It records which in-flight counts include the request, and so must be
+-- decremented when a try or the whole request ends:
 --   ""              none
 --   "+"             the count for the upstream's concurrency limit
 --   "10.0.0.1:80"   the count of that peer
@@ -19,9 +20,9 @@ local byte, gmatch, sub = string.byte, string.gmatch, string.sub
 local ceil, tonumber = math.ceil, tonumber
 
 local _M = {}
-local runtime = base.class
+local runtime = base.class -- This module adds methods to the class of the runtime state.
 local key_of, peers_by_address, eject_locally = base.key_of, base.peers_by_address, base.eject_locally
-local CLIENT_CLOSED = base.CLIENT_CLOSED
+local CLIENT_CLOSED = base.CLIENT_CLOSED -- nginx's status 499
 
 local INTERNAL_SERVER_ERROR = 500
 local BAD_GATEWAY = 502
@@ -33,36 +34,38 @@ local NO_HTTP = 9
 local PLUS, MINUS = byte("+"), byte("-")
 --- The mark of a request that was admitted and has no peer yet.
 _M.ADMITTED = "+"
---- Appended to the mark when a retry was refused. The failure is already counted.
+--- The last character of the mark when the balancer has given up, for example because a retry was refused. The failure of the
+-- last try is already counted.
 _M.REFUSED = "-"
---- Precedes REFUSED when the last try timed out. nginx.conf looks for both.
+--- Precedes REFUSED in the mark when the last try timed out, as in "t-".
 _M.TIMED_OUT = "t"
---- Precedes REFUSED when the body is too large, so that there was no try.
+--- Precedes REFUSED in the mark when the request body is too large, so that there was no try, as in "l-".
 _M.TOO_LARGE = "l"
 --- The status that nginx reports for a response that is not HTTP/1.
 _M.NO_HTTP = NO_HTTP
 
 --- Count a new request to a peer, unless that exceeds the peer's concurrency limit.
--- @treturn boolean false if the peer is at its limit. It is then blocked.
+-- @treturn boolean false if the peer is at its limit. The peer is then marked as full, so that it is not picked again.
 function runtime:enter(peer)
     if not self.counts_per_peer then
         return true
     end
     local counters = self.registry.counters
     local counter = peer.counter -- the shared counter of the peer's requests in all workers, or nil
-    -- Count first and check afterwards, so that two workers cannot both take the last place.
+    -- Count first and check afterwards, so that two workers cannot both take the last place. The fields with "own" count only the
+    -- requests of this worker.
     peer.own_in_flight = peer.own_in_flight + 1
     self.total_own_in_flight = self.total_own_in_flight + 1
-    if not counter then -- only this worker's requests are known
+    if not counter then -- Without a shared counter, compare only this worker's requests with the limit.
         if not self.peer_limit or peer.own_in_flight <= self.peer_limit then
             return true
         end
     else
-        counters:set(counter, peer.own_in_flight)
+        counters:set(counter, peer.own_in_flight) -- publishes this worker's part of the sum
         if not self.peer_limit then
             return true
         end
-        counters:fence() -- a memory barrier
+        counters:fence() -- a memory barrier, so that the other workers see our count before we read theirs
         if counters:sum(counter) <= self.peer_limit then
             return true
         end
@@ -97,12 +100,12 @@ function runtime:exceeds_keepalive_share()
     if share >= self.peer_limit then -- the concurrency limit already keeps the worker within its share
         return false
     end
-    local admitted_requests = self.admission.running
+    local admitted_requests = self.admission.running -- this worker's requests that have passed the upstream's concurrency limit
     if admitted_requests <= share then
         return false
     end
     local requests_without_peer = admitted_requests - self.total_own_in_flight
-    local peers = #self.ready > 0 and self.ready or self.draining
+    local peers = #self.ready > 0 and self.ready or self.draining -- Draining peers are used only if no peer is ready.
     for _, peer in ipairs(peers) do
         if peer.own_in_flight + requests_without_peer > share then
             return true
@@ -111,8 +114,9 @@ function runtime:exceeds_keepalive_share()
     return false
 end
 
---- Count the first try of a request. nginx must know before a try whether another one may follow. So the retry budget promises a retry
--- in advance, and is charged only when the retry happens. self.budget is false until the upstream's first retry.
+--- Count the first try of a request. nginx must know before a try whether another try may follow. So the retry budget promises a
+-- retry in advance, and is charged only when the retry happens. self.budget is false until the upstream's first retry creates
+-- it, and every request is promised a retry until then.
 -- @treturn boolean whether the retry budget promises it a retry
 function runtime:began()
     self.requests = self.requests + 1
@@ -156,7 +160,8 @@ function runtime:has_left(address)
     return not peer or peer.gone == true
 end
 
---- Return the last value of an $upstream_… variable, which has one value per try. For "0.001, - : ", this is "-".
+--- Return the last value of an $upstream_… variable, which has one value per try. nginx separates the values with commas and
+-- colons. For example, the result for "0.001, 0.002 : 0.003" is "0.003", and the result for "0.001, - : " is "-".
 local function last_try_value(list)
     local last
     for element in gmatch(list or "", "[^%s,]+") do
@@ -193,7 +198,7 @@ local function is_failure(self, status, header_time)
 end
 
 --- Eject a peer in all workers.
--- @tparam string reason completes "endpoint … of …" in the log
+-- @tparam string reason the words for the log, such as "failed 3 times in a row"
 function runtime:eject(peer, reason)
     local registry = self.registry
     local now = registry.now()
@@ -218,9 +223,10 @@ local function count_failure(self, peer)
     end
 end
 
---- Count a failure of a PAUSED peer. A peer that stops responding to probes is first PAUSED: it gets only the requests of its sticky
--- sessions, in the hope that it recovers. If it stays silent, it becomes HUNG, and loses those sessions too. If even connecting to it
--- keeps failing, there is no point in waiting, so it becomes HUNG at once.
+--- Count a failure of a PAUSED peer. The hang detector gives a peer that does not respond to its probes one of two states:
+--   PAUSED  at first. The peer gets only the requests of its sticky sessions, in the hope that it recovers.
+--   HUNG    if it stays silent. The peer loses its sticky sessions too.
+-- If even connecting to a PAUSED peer keeps failing, there is no point in waiting, so this function makes it HUNG at once.
 local function count_failure_of_paused(self, peer)
     local registry = self.registry
     local connected = last_try_value(registry.get("upstream_connect_time")) ~= "-"
@@ -229,12 +235,13 @@ local function count_failure_of_paused(self, peer)
     end
     local failures = registry.ejections:record_failure(key_of(self, peer))
     if failures >= self.ejection.failures then
-        self:set_silence(peer, peer.ejected_until, ejections.HUNG)
+        self:set_silence(peer, peer.ejected_until, ejections.HUNG) -- The end of the ejection stays the same.
     end
 end
 
---- Count a failed try of a client's request. A test request, which selects a Kubernetes cluster by a header, does not count.
--- That cluster may still be half-built, and the ejections would keep traffic away for minutes after it was repaired.
+--- Count a failed try of a client's request, unless it is a test request. A test request uses a header to select the Kubernetes
+-- cluster that serves it. That cluster may still be half-built, and ejections would keep traffic away from it for minutes after
+-- it was repaired.
 local function count_failed_try(self, peer)
     if self.is_test and self.is_test() then
         return
@@ -245,8 +252,9 @@ local function count_failed_try(self, peer)
     end
 end
 
---- Split a mark into whether the request counts against the upstream's limit, and the address of the peer for which it is counted.
--- Without such a peer, the second result is "" or the balancer's suffix, and looking it up as an address finds nothing.
+--- Split a mark into two results: whether the request counts against the upstream's limit, and the address of the peer whose count
+-- includes the request. For example, "+10.0.0.1:80" gives true and "10.0.0.1:80". If no peer's count includes the request, the
+-- second result is "" or a suffix such as "t-". The callers need not check for that, because no peer has such an address.
 local function read_mark(mark)
     local admitted = byte(mark) == PLUS
     return admitted, admitted and sub(mark, 2) or mark
@@ -293,8 +301,9 @@ function runtime:failed(address, status, header_time, mark)
     return admitted and _M.ADMITTED or ""
 end
 
---- Reset a peer's consecutive failures in all workers. Writing to shared memory after every success would be slow. So it is done only
--- while the peer is watched, which it is for a short time after a failure, and while the hang detector probes it.
+--- Reset a peer's consecutive failures in all workers. Writing to shared memory after every success would be slow, so this function
+-- does nothing unless the peer is "watched". A peer is watched for a short time after a failure, and while the hang detector
+-- probes it.
 -- @tparam number header_age seconds since the response headers arrived
 local function count_success(self, peer, header_age)
     if not peer.watched then
@@ -376,8 +385,9 @@ function _M.finish(self, status, get)
     if peer then
         record_outcome(self, peer, status, get)
     end
-    -- The log phase skips this function for successful requests if there is nothing to do for them. That may be so from now on, for
-    -- example if this request has ended the watching of a peer. With counts per peer, there is always something to do.
+    -- The log phase skips finish() for successful requests if there is nothing to record for them. Recompute whether it may do so,
+    -- because this request may have ended the watching of a peer, for example. An upstream that counts requests per peer always
+    -- needs finish().
     if not self.counts_per_peer then
         self:update_log_phase_needs()
     end

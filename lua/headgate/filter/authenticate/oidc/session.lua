@@ -25,8 +25,8 @@ local _M = {}
 local TRIM_ABOVE_BYTES = 2048
 -- cjson writes only 14 digits, so it would round numbers of this size or more.
 local PRECISION_LIMIT = 1e14
--- conf.max_cookie_bytes leaves part of the Cookie header free for the application's cookies. The browser sends the hint only to the logout
--- path, so the session and the hint together may exceed conf.max_cookie_bytes by this many bytes.
+-- The session and the hint together may exceed conf.max_cookie_bytes by this many bytes. That limit leaves part of the Cookie header
+-- free for the application's cookies. The hint may use some of that room, because the browser sends it only to the logout path.
 local HINT_EXTRA_BYTES = 1024
 local EMPTY = {}
 
@@ -110,7 +110,8 @@ end
 -- true if the whole claim is needed, or else to the set of needed values, for example { email = true, groups = { admins = true } }.
 function _M.used_claims(conf, r)
     local used = {}
-    -- Visit the host's routes that have a login. route.claims_from has an entry for each policy that authenticates on the route.
+    -- Visit the host's routes that have a login. routes_with_paths finds them by the paths that their filter serves, such as the
+    -- login's callback. route.claims_from has an entry for each policy that authenticates on the route.
     for _, route in ipairs(r:routes_with_paths("authenticate")) do
         local shares_session = route.claims_from[conf.policy]
         local used_by_route = shares_session and claims.needed_by(route)
@@ -128,7 +129,7 @@ function _M.used_claims(conf, r)
     return used
 end
 
---- Replace large numbers by strings. A rounded user ID could be the ID of another user.
+--- Replace large numbers by strings, so that cjson does not round them. A rounded user ID could be the ID of another user.
 local function stringify_large_numbers(object)
     for key, value in pairs(object) do
         if type(value) == "table" then
@@ -149,8 +150,8 @@ function _M.seal(conf, r, session)
     if #value > TRIM_ABOVE_BYTES and not session.domain then
         local used_claims = _M.used_claims(conf, r)
         local kept_claims = claims.reduce(session.claims, used_claims)
-        -- session.info must list only the remaining claims. If a policy uses only the nested claim "address.country", that name
-        -- replaces "address". It came from userinfo if "address" did.
+        -- Rebuild session.info, the set of claims from userinfo, for the remaining claims. A remaining claim can have a nested name.
+        -- For example, if a policy uses only "address.country", that claim replaces "address". It came from userinfo if "address" did.
         local from_userinfo = {}
         for name in pairs(kept_claims) do
             local top_level_name = claims.outermost(session.claims, name)
@@ -193,7 +194,7 @@ function _M.delete(conf, r, purpose, except_pair)
     end
 end
 
---- Give the browser a sealed session.
+--- Give the browser a session. `value` is the encrypted session, as returned by _M.seal.
 function _M.send(conf, r, session, value)
     local cookie_pair = cookie_pair_for_session(conf, session)
     local remaining_seconds = math.max(0, session.began + conf.lifetime - ngx.now())
