@@ -11,7 +11,8 @@ import (
 // Role determines which API operations a caller may use.
 type Role string
 
-// The roles, from the least to the most privileged. Each role includes the rights of the roles above it in this list.
+// The roles, from the least to the most privileged. Each role includes the rights of all earlier roles. For example, an Admin may also
+// read.
 const (
 	Anonymous Role = ""        // may log in
 	Metrics   Role = "metrics" // may scrape the remote metrics endpoint (metrics.remote.listen)

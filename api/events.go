@@ -45,7 +45,7 @@ func (e *Events) Publish(name string, data any) {
 func (e *Events) Close() { close(e.closed) }
 
 // eventsAfter returns the events that are newer than id, and a channel that is closed when the next event is published.
-// If id is unknown or too old for the history, it returns a single reset event instead.
+// If id is unknown or too old for the history, it returns a single event "reset" instead, which tells the client that it has missed events.
 func (e *Events) eventsAfter(id uint64) ([]event, <-chan struct{}) {
 	e.mu.Lock()
 	defer e.mu.Unlock()

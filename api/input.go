@@ -87,7 +87,7 @@ func (i Input) parseParameters(r *http.Request, target reflect.Value) error {
 			text = r.PathValue(p.Name)
 		case inHeader:
 			text = r.Header.Get(p.Name)
-		default:
+		default: // inQuery
 			known = append(known, p.Name)
 			text = query.Get(p.Name)
 			if p.Type.Kind() == reflect.Bool && query.Has(p.Name) && text == "" {
@@ -119,7 +119,7 @@ func (p Parameter) set(field reflect.Value, text string) error {
 			return badRequest("%s: %q is not a boolean: write true or false", p.Name, text)
 		}
 		field.SetBool(b)
-	default:
+	default: // an integer
 		n, err := strconv.ParseUint(text, 10, p.Type.Bits()-1) // one bit less, so that the value fits a signed type
 		if err != nil {
 			return badRequest("%s: %q is not a valid number: write a whole number from 0", p.Name, text)

@@ -47,8 +47,8 @@ func Read[In, Out any](id, route, summary string, handle func(context.Context, I
 }
 
 // Write creates an operation that changes state. It requires the role Admin, and is not canceled if the client disconnects.
-// The audit trail records its parameters, and its JSON body unless that is Confidential. If the response has a method `Outcome()
-// string`, its result is recorded too.
+// The audit trail records its parameters. It also records the JSON body, unless the body's type implements Confidential. If the response
+// has a method `Outcome() string`, the result of that method is recorded too.
 func Write[In, Out any](id, route, summary string, handle func(context.Context, In) (Out, error)) Operation {
 	o := Read(id, route, summary, handle)
 	o.RequiredRole = Admin

@@ -73,6 +73,7 @@ func Narrow[T any](p Narrowing, items []T, searchText func(T) string) Page[T] {
 		if isSearch && !containsAll(strings.ToLower(searchText(item)), words) {
 			continue
 		}
+		// At this point, page.Total is the number of earlier matches, which is this item's offset.
 		if page.Total >= p.Offset && len(page.Items) < limit {
 			page.Items = append(page.Items, item)
 		}

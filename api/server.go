@@ -34,7 +34,7 @@ func NewServer(operations []Operation, events *Events, trail *audit.Trail) *Serv
 		}
 		s.mux.Handle(operation.Method+" "+Prefix+operation.Path, s.jsonHandler(operation))
 	}
-	s.mux.Handle("GET "+Prefix+Stream().Path, newStreamHandler(operations, events))
+	s.mux.Handle("GET "+Prefix+Stream().Path, newStreamHandler(operations, events)) // Stream describes the endpoint /events.
 	s.mux.HandleFunc("/", s.serveUnknownRoute)
 	return s
 }

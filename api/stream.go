@@ -124,7 +124,7 @@ func (s *streamHandler) sendEvents(ctx context.Context, wanted map[string]*topic
 	keepAlive := time.NewTicker(keepAliveInterval)
 	defer keepAlive.Stop()
 	frames := fmt.Sprintf("retry: 2000\nid: %d\n\n", lastID) // tells the client to reconnect after 2 s, and where to resume
-	// Each round sends the frames from the previous wait together with any new events, and then waits again.
+	// Each round sends what the previous select has put into frames, together with any new published events. Then it waits again.
 	for {
 		events, arrived := s.events.eventsAfter(lastID) // The channel arrived signals the next event.
 		for _, e := range events {

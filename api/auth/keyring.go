@@ -72,8 +72,10 @@ type Keyring struct {
 	file string
 	log  *slog.Logger
 
-	mu                        sync.Mutex
-	issued, configured, links []entry // only issued is saved; configured comes from headgate.yaml
+	mu sync.Mutex
+	// issued holds the tokens and sessions that were created at run time, and is the only list that is saved. configured holds the tokens from
+	// headgate.yaml, and links holds the one-time login links.
+	issued, configured, links []entry
 }
 
 // Open loads the credentials from stateDir. If the file is damaged, Open logs a warning and sets it aside, and its credentials are lost.
@@ -94,7 +96,7 @@ func (k *Keyring) Configure(tokens map[string]Credential) {
 	k.configured = nil
 	for hash, c := range tokens {
 		c.Kind = Token
-		c.Issuer = "dashboard.tokens" // the key in the configuration
+		c.Issuer = "dashboard.tokens" // the key of headgate.yaml that lists these tokens
 		k.configured = append(k.configured, entry{Credential: c, Hash: hash})
 	}
 }
@@ -122,7 +124,8 @@ func (k *Keyring) find(kind Kind, hash string) (entry, bool) {
 	return entry{}, false
 }
 
-// hasEnded reports whether an entry has expired. A session also ends if its token is gone or has a different role now.
+// hasEnded reports whether an entry has expired. A session that was opened with a token also ends when that token is gone, or when the
+// token's role has changed.
 func (k *Keyring) hasEnded(e entry) bool {
 	if e.Kind == Session && e.Parent != "" {
 		if parent, ok := k.find(Token, e.Parent); !ok || parent.Role != e.Role {

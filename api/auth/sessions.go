@@ -14,8 +14,8 @@ const (
 	// SessionLifetime is how long a dashboard session lasts, unless its login link sets a different lifetime.
 	SessionLifetime = 12 * time.Hour
 	linkLifetime    = 10 * time.Minute
-	// maxSessions is the limit for each of these: unused links, sessions opened with links, and sessions opened with one token.
-	// When a limit is exceeded, the oldest item is dropped.
+	// maxSessions limits three things separately: the unused links, the sessions that were opened with links, and the sessions that were
+	// opened with one token. When a limit is exceeded, the oldest item is dropped.
 	maxSessions = 100
 )
 
@@ -69,7 +69,8 @@ func (k *Keyring) openSession(c Credential, lifetime time.Duration, tokenHash st
 	sessionEntry.Name = issued.Name
 	sessionEntry.Parent = tokenHash
 	k.issued = append(k.validIssued(), sessionEntry)
-	// Count the sessions of the same token, or all sessions from links. The list is in order of creation, so the first is the oldest.
+	// Enforce maxSessions. The siblings are the sessions of the same token or, for a link, all sessions that were opened with links. k.issued
+	// is in order of creation, so the first sibling is the oldest.
 	var siblings []entry
 	for _, other := range k.issued {
 		if other.Kind == Session && other.Parent == tokenHash {

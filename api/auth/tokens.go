@@ -69,8 +69,8 @@ func (k *Keyring) List() []Credential {
 	return list
 }
 
-// Revoke invalidates a token or a session immediately. If the change cannot be saved, Revoke returns an error, and the credential
-// stays revoked until the daemon restarts.
+// Revoke invalidates a token or a session immediately. If the change cannot be saved, Revoke returns an error. The credential is then still
+// revoked, but becomes valid again when the daemon restarts.
 func (k *Keyring) Revoke(name string) (Credential, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

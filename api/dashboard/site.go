@@ -99,6 +99,7 @@ func (s *Site) isViaPublicURL(r *http.Request) bool {
 
 func (s *Site) serveAPI(w http.ResponseWriter, r *http.Request) {
 	caller, kind := s.authenticate(r)
+	// A browser sends the session cookie by itself, so only a session needs protection against requests that other sites trigger.
 	if kind == auth.Session && !isFromOwnPage(r) {
 		api.WriteError(w, crossOriginError())
 		return

@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	// These are the rate and the duration of the endpoint changes in churn.
+	// These are the rate and the duration of the endpoint changes that the method churn makes.
 	changesPerSecond = 100
 	churnTime        = 5 * time.Second
 	// endpointChangesFactor is the number of measured endpoint changes per measured Ingress change. One garbage collection costs as much
@@ -50,8 +50,9 @@ func measureEndpointChanges(
 	return err
 }
 
-// cpuPerChange makes changes one at a time, and returns the daemon's average CPU time per change. pause must exceed the daemon's
-// batching window. On a busy machine, two changes may still be batched, so the time is divided by the number of pushes to nginx.
+// cpuPerChange calls change for each number from 0 to changes-1, and returns the daemon's average CPU time per change. It waits for pause
+// after each call. pause must be longer than the time for which the daemon collects changes into one batch. On a busy machine, two changes
+// may still be batched, so the CPU time is divided by the number of pushes to nginx.
 func cpuPerChange(
 	ctx context.Context, gateway *edge.Gateway, results *measurements, changes int, pause time.Duration, change func(int) error,
 ) (time.Duration, error) {
@@ -79,7 +80,8 @@ func cpuPerChange(
 		return 0, err
 	}
 	var pushes uint64
-	// checkSettled passes once all routes are served, and there was at least one push for every two changes.
+	// checkSettled passes once all routes are served, and there was at least one push for every two changes. As a side effect, it updates
+	// pushes, cpuAfter and err, from which the result is computed.
 	checkSettled := func(now admin.Status) error {
 		pushes = now.Pushes - statusBefore.Pushes
 		checkRouteCount := servesRoutes(results.routes)
@@ -107,7 +109,7 @@ func changeIngressPath(ctx context.Context, site *growingCluster, i int) error {
 	}
 	paths := ingress.Spec.Rules[0].HTTP.Paths
 	changed := &paths[len(paths)-1]
-	changed.Path = "/" + time.Now().Format("150405.000000")
+	changed.Path = "/" + time.Now().Format("150405.000000") // the time of day, to the microsecond
 	prefix := networkingv1.PathTypePrefix
 	changed.PathType = &prefix
 	if _, err := ingresses.Update(ctx, ingress, metav1.UpdateOptions{}); err != nil {
@@ -125,7 +127,7 @@ func (c *growingCluster) churn(ctx context.Context) error {
 	defer tick.Stop()
 	end := time.Now().Add(churnTime)
 	for time.Now().Before(end) && ctx.Err() == nil {
-		c.generation++
+		c.generation++ // endpointsOf replaces one address of a Service for each generation.
 		service := c.generation % c.serviceCount()
 		generation := c.generation // a copy for the goroutine
 		g.Go(func() error { return c.SetEndpoints(ctx, serviceName(service), endpointsOf(service, generation)...) })

@@ -32,14 +32,14 @@ type options struct {
 }
 
 // sizes returns the numbers of Ingresses for each part, in ascending order. Each Ingress has five routes.
-// Filling the API server takes most of the time, so a quick run stays below the sizes for which targets are defined.
 func (o options) sizes() (usual, tenfold []int) {
 	switch {
 	case o.onlySize > 0 && o.part == tenfoldPart:
 		return nil, []int{o.onlySize}
 	case o.onlySize > 0:
 		return []int{o.onlySize}, nil
-	case stage.Quick():
+	case stage.Quick(): // The environment variable QUICK asks for a short run.
+		// Filling the API server takes most of the time, so use a small cluster. It is below the sizes that have performance targets.
 		return []int{500}, nil
 	}
 	if o.part != tenfoldPart {

@@ -46,7 +46,7 @@ type measurements struct {
 	// A stall is a period in which the nginx worker's event loop is blocked, so that requests have to wait.
 	firstLoadStalls edge.Stalls // while nginx receives its first configuration
 	churnStalls     edge.Stalls // while endpoints change continuously
-	// measureStallsUnderLoad records the following stalls while clients send requests.
+	// The next three are recorded by measureStallsUnderLoad, while clients are sending requests.
 	changeStalls edge.Stalls // while Kubernetes objects change
 	scrapeStalls edge.Stalls // while the metrics are scraped
 	pushStalls   edge.Stalls // while the daemon sends the whole configuration again
@@ -61,6 +61,7 @@ type allResults struct {
 	tenfold []measurements // a cluster before and after it grows tenfold, by default from 2,000 to 20,000 Ingresses
 }
 
+// measure runs both parts of the benchmark. The stage s provides the directories and processes of a benchmark run.
 func measure(ctx context.Context, s *stage.Stage, opts options) (all allResults, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	servers, serversCtx := errgroup.WithContext(ctx)
@@ -69,6 +70,7 @@ func measure(ctx context.Context, s *stage.Stage, opts options) (all allResults,
 		return all, err
 	}
 	usualSizes, tenfoldSizes := opts.sizes()
+	// A shape gives the number of Ingresses that share one Service, and the number of Ingresses per certificate.
 	all.usual, err = measureSizes(ctx, s, opts, shape{perService: 2, perCertificate: 2}, usualSizes, usualSteps(opts))
 	if err != nil {
 		return all, err
@@ -79,8 +81,8 @@ func measure(ctx context.Context, s *stage.Stage, opts options) (all allResults,
 
 func usualSteps(opts options) []step {
 	if opts.memoryOnly {
-		// The measured memory should include the effects of endpoint changes, and of the worker's periodic cleanup of its metrics.
-		// That is why the second and the third step run here.
+		// The measured memory should include the effects of endpoint changes, so measureStallsDuringChurn runs even in this mode. awaitSweep then
+		// waits for the worker's periodic cleanup of its metrics.
 		return []step{warmUpAllHosts, measureStallsDuringChurn, awaitSweep, measureMemory, measureMemoryWithFewHosts}
 	}
 	return []step{
@@ -160,7 +162,7 @@ func measureFirstLoad(ctx context.Context, gateway *edge.Gateway, _ *growingClus
 	if err != nil {
 		return err
 	}
-	// The daemon only exports the total duration of all its pushes. So soon after its start, nearly all of that is the first, full push.
+	// The daemon exports only the total duration of all its pushes. It has just started, so nearly all of that time is the first, full push.
 	results.push, err = histogramSum(ctx, gateway, "headgate_nginx_push_duration_seconds")
 	return err
 }

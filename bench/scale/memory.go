@@ -83,6 +83,7 @@ func workerMemoryAfterScrapes(ctx context.Context, gateway *edge.Gateway, site *
 		if err != nil {
 			return stage.Memory{}, err
 		}
+		// Each Ingress has one hostname, and each hostname that has been requested has a line with this metric.
 		if hosts := bytes.Count(text, []byte("\nheadgate_proxy_requests_total{")); hosts < site.ingressCount {
 			return stage.Memory{}, fmt.Errorf("a scrape has only %d of %d hosts", hosts, site.ingressCount)
 		}

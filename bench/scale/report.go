@@ -124,7 +124,7 @@ func report(ctx context.Context, out io.Writer, opts options, all allResults) er
 	}
 	usual, tenfold := usualRows(), tenfoldRows(all.tenfold)
 	if opts.memoryOnly {
-		usual = slices.DeleteFunc(usual, func(r row) bool { return !strings.HasSuffix(r.key, "_mib") })
+		usual = slices.DeleteFunc(usual, func(r row) bool { return !strings.HasSuffix(r.key, "_mib") }) // Keep only the memory rows.
 	}
 	summary := map[string]float64{} // printed as JSON on the last line
 	addToSummary(summary, "", usual, all.usual)

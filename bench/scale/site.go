@@ -72,7 +72,8 @@ func (c *growingCluster) addIngress(ctx context.Context, i int) error {
 	return c.CreateIngress(ctx, ingress)
 }
 
-// endpointsOf returns the endpoints of a Service. Each generation shifts the addresses by one, which replaces one endpoint.
+// endpointsOf returns the endpoint IPs of the Service with the number backend. Each generation shifts the addresses by one, which replaces
+// one endpoint. For example, Service 0 has the addresses number 0 to 9 in generation 0, and 1 to 10 in generation 1.
 func endpointsOf(backend, generation int) []string {
 	const addressCount = 50000
 	var list []string

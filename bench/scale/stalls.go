@@ -31,6 +31,8 @@ func measureStallsUnderLoad(ctx context.Context, gateway *edge.Gateway, site *gr
 	// The three phases run one after the other. A phase that fails does not stop the later ones.
 	err := errors.Join(
 		results.changeStalls.Watch(ctx, gateway, func() error {
+			// Add and delete an Ingress, change the path of another, and then change endpoints. measureIngressChanges has changed the Ingresses 0 to
+			// opts.changes-1, so this changes the next one.
 			return errors.Join(addAndDeleteIngress(ctx, gateway, site, results), changeIngressPath(ctx, site, opts.changes), site.churn(ctx))
 		}),
 		results.scrapeStalls.Watch(ctx, gateway, func() error {

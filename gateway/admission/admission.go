@@ -25,7 +25,8 @@ const (
 	// maxBuildRounds limits the trial builds for one version of an object. A build is repeated whenever it needed more information, such as a
 	// Secret that had to be fetched or a regular expression that nginx had to compile.
 	maxBuildRounds = 6
-	// maxLookups bounds the objects that are looked up for one version, because each is a request to the API server.
+	// maxLookups limits the Secrets and ConfigMaps that are fetched for one version of an object, because each costs a request to the API
+	// server.
 	maxLookups = 8
 	// maxCachedChecks is how many results of nginx checks a Validator caches before it resets itself. Without a limit, dry-run requests
 	// could grow the cache forever.
@@ -130,10 +131,13 @@ func (v *Validator) Review(ctx context.Context, state State, change Change, now 
 	after, verdict := v.trialBuild(ctx, state, change.Kind, key, change.New, now)
 	verdict.Built = after
 	subject := problem.ObjectOf(change.Kind.Name, change.New.Metadata()) // the object under review
-	// From each build, take the subject's problems, and those problems in its namespace that the other build does not have.
-	// Then add the violations of Config.StrictPathTypes, which a build does not check.
+	// relevantProblems takes from its first build the problems of the subject. It also takes the problems of other objects in the same
+	// namespace, unless the second build has them too. pathTypeProblems adds the violations of Config.StrictPathTypes, which a build does not
+	// check.
 	problemsBefore := append(relevantProblems(before, after, subject), v.pathTypeProblems(before, change.Old)...)
 	problemsAfter := append(relevantProblems(after, before, subject), v.pathTypeProblems(after, change.New)...)
+	// classify turns some problems into warnings, such as a missing dependency. After diffProblems, only the subject's new problems are still
+	// errors.
 	verdict.Problems = diffProblems(classify(problemsBefore), classify(problemsAfter), subject)
 	// During a migration, headgate may serve ("shadow") the objects of another controller, such as ingress-nginx, alongside it.
 	// Such an object is never rejected, because its own controller may be able to serve it.
@@ -155,7 +159,7 @@ func (v *Validator) trialBuild(
 	objects := state.Objects
 	lookedUp := map[objectID]bool{}
 	for range maxBuildRounds {
-		// Put the object into a shallow copy of the snapshot, because the original is shared.
+		// Put the object into a shallow copy of the snapshot, because the original is shared. Patch removes the key if the object is nil.
 		objects = new(*objects)
 		kind.Patch(objects, map[snapshot.Key]snapshot.Object{key: v.copyWithFreshUID(object)})
 		result = v.builder.Build(objects, now)
@@ -173,8 +177,9 @@ func (v *Validator) trialBuild(
 		if len(rejected) == 0 {
 			break
 		}
-		// Tell the Builder which settings nginx has rejected, so that the next round reports them as problems of the object.
-		// Unlike RejectProfile, this does not rebuild all hosts. The object's hosts are rebuilt anyway, because it gets a fresh UID.
+		// Tell the Builder which settings nginx has rejected, so that the next round reports them as problems of the object. The method
+		// RejectProfile would rebuild all hosts. RejectProfileOfChanges affects only the hosts that are rebuilt anyway. The object's hosts are
+		// among them, because the object gets a fresh UID in each round.
 		for name, reason := range rejected {
 			v.builder.RejectProfileOfChanges(name, reason)
 		}
@@ -238,8 +243,8 @@ type references struct {
 	configMaps     []snapshot.Key
 }
 
-// referencesOf returns the references of a build. It only includes the TLS certificates of the reviewed object: when many Ingresses
-// are created at once, the missing certificates of the others would use up maxLookups.
+// referencesOf returns the references of a build. Of the TLS certificates, it includes only those of the reviewed object. Otherwise, when
+// many Ingresses are created at once, the missing certificates of the other Ingresses would use up maxLookups.
 func referencesOf(result *compose.Result, object snapshot.Object) references {
 	refs := references{backendSecrets: result.BackendSecrets, configMaps: result.ConfigMaps}
 	if in, isIngress := object.(*snapshot.Ingress); isIngress {
@@ -265,6 +270,8 @@ func (v *Validator) fetchUnwatched(
 	if v.config.Lookup == nil {
 		return nil
 	}
+	// fetch looks up those keys that are not in the sorted list watched. It adds each object that it finds to a copy of the snapshot, and
+	// stores that copy in both objects and withFetched.
 	fetch := func(kindName string, keys, watched []snapshot.Key) {
 		if slices.Equal(keys, watched) { // the usual case: the change references nothing new
 			return

@@ -21,8 +21,9 @@ const (
 
 var errNoProxy = errors.New("there is no proxy")
 
-// checkNewRegexes has nginx compile the regular expressions that the build saw for the first time, and passes the results to the
-// Builder. If nginx is unavailable, it falls back to GuessRegexes. It returns true if there were any, so the caller must build again.
+// checkNewRegexes has nginx compile the regular expressions that the build saw for the first time. It stores the results in v.builder,
+// which uses them in its next build. If nginx is unavailable, it falls back to GuessRegexes. It returns true if there were new regular
+// expressions, in which case the caller must build again.
 func (v *Validator) checkNewRegexes(ctx context.Context, build *compose.Result, verdict *Verdict) bool {
 	if len(build.UnvalidatedRegexes) == 0 {
 		return false
@@ -71,6 +72,7 @@ func GuessRegexes(patterns []string) map[string]string {
 // testSettings has nginx test the model's new profiles (sets of nginx proxy settings) and TLS server blocks.
 // It returns the error message for each rejected item, keyed by profile name or server ID.
 func (v *Validator) testSettings(ctx context.Context, m *model.Model, verdict *Verdict) map[string]string {
+	// untested is a reduced model for nginx to test. It gets only the new profiles and servers, and the parts of m that these may refer to.
 	// Profiles must be empty rather than nil, because nil means that the list has to be derived from the routes.
 	untested := &model.Model{
 		Settings: m.Settings, Identities: m.Identities, FastCGI: m.FastCGI, Profiles: []model.Profile{},

@@ -48,7 +48,7 @@ func isWarningForAdmission(p problem.Problem, validatedKinds []string) bool {
 		return true
 	}
 	if p.Reason == problem.UnreadableInput {
-		return p.Warning // A broken YAML file has no validated kind, but the next rule must not excuse it.
+		return p.Warning // A broken YAML file has no kind. Without this case, the next rule would turn its error into a warning.
 	}
 	if !slices.Contains(validatedKinds, p.Object.Kind) {
 		return true
@@ -73,8 +73,10 @@ func isMissingDependency(p problem.Problem) bool {
 	}
 }
 
-// relevantProblems picks the problems of a build that matter for the subject, the object under review: its own problems, and any
-// problems in its namespace that the other build does not have. A cluster may have thousands of unrelated problems.
+// relevantProblems picks the problems of a build that matter for the subject, which is the object under review. A cluster may have
+// thousands of unrelated problems. The result has the subject's own problems, and any problems in its namespace that the other build does
+// not have.
+//
 // A build is the configuration computed from all objects. One of the two builds includes the change under review, and the other does not.
 func relevantProblems(build, other *compose.Result, subject problem.Object) []problem.Problem {
 	var found []problem.Problem

@@ -15,8 +15,7 @@ import (
 	"syscall"
 )
 
-// List returns the sorted names of the entries in folder that end in suffix. It skips hidden files, such as the temporary files of
-// editors.
+// List returns the sorted names of the entries in folder that end in suffix. It skips hidden files, such as the temporary files of editors.
 // A missing folder counts as empty.
 func List(folder, suffix string) ([]string, error) {
 	entries, err := os.ReadDir(folder)
@@ -56,7 +55,8 @@ func Read(path string, limit int64) ([]byte, error) {
 	return text, userFacingError(err)
 }
 
-// checkOwner takes the results of a Stat call. It fails if anyone but root or the current user can modify the file.
+// checkOwner takes both results of a Stat call, and returns err if Stat has failed. Otherwise it returns an error if anyone but root or the
+// current user can modify the file.
 func checkOwner(info fs.FileInfo, err error) error {
 	if err != nil {
 		return err

@@ -99,7 +99,7 @@ func parseSocketAddress(text string) netip.AddrPort {
 	if addressErr != nil || portErr != nil {
 		return netip.AddrPort{}
 	}
-	// Convert each 32-bit word to network byte order, in place.
+	// The hex digits show each 32-bit word as a number. Writing that number in the host's byte order restores the bytes of the address.
 	for word := raw; len(word) >= 4; word = word[4:] {
 		binary.NativeEndian.PutUint32(word, binary.BigEndian.Uint32(word))
 	}

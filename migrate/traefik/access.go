@@ -17,9 +17,11 @@ import (
 // The parameter result is the converted middleware, to which a converter can add header edits. The scope s identifies the Traefik
 // installation that uses the middleware.
 
-// reliesOnUntrustedProxy reports whether an ipStrategy expects a proxy in front that no entry point (listening port) trusts.
-// The strategy picks the client from X-Forwarded-For: the address at position depth from the right, or else the last address that is
-// not in excludedIPs.
+// reliesOnUntrustedProxy reports whether an ipStrategy assumes a proxy in front of Traefik that may be missing from trustedProxies, the
+// proxies that Traefik's entry points (listening ports) trust.
+//
+// An ipStrategy picks the client IP from X-Forwarded-For. With a depth, it takes the address at that position from the right. Otherwise it
+// takes the last address that is not in excludedIPs, which therefore lists the proxies.
 func reliesOnUntrustedProxy(depth int, excludedIPs, trustedProxies []string) bool {
 	if depth > 1 { // a chain of proxies, whose addresses the middleware does not name
 		return true
@@ -41,7 +43,7 @@ func (t *translation) convertIPAllowList(s scope, config framework.Field) framew
 	excluded := toCIDRs(strategy.Get("excludedIPs").Texts())
 	switch {
 	case reliesOnUntrustedProxy(depth, excluded, trustedProxies):
-		// headgate would take that proxy for the client. If the list is 10.0.0.0/8 and the proxy is 10.0.0.5, everyone would get in.
+		// headgate would mistake that proxy for the client. If the allow-list is 10.0.0.0/8 and the proxy is 10.0.0.5, everyone would get in.
 		strategy.FailClosed("headgate finds the client by the addresses of the proxies; " +
 			"list them all in forwardedHeaders.trustedIPs of the entry " +
 			"point, write depth: 1, and convert again")
@@ -65,7 +67,7 @@ func (t *translation) convertIPAllowList(s scope, config framework.Field) framew
 // password, it creates a new Secret in htpasswd format.
 func (t *translation) convertBasicAuth(result *step, middleware middlewareDefinition, config framework.Field) framework.Map {
 	secret := config.Get("secret").Text()
-	var htpasswdLines []framework.Value // Values in the field Hidden are redacted in the report.
+	var htpasswdLines []framework.Value // The lines contain passwords, so they go into the field Hidden, which the report redacts.
 	if data, _ := t.SecretData(middleware.namespace, secret); data["username"] != "" && data["password"] != "" {
 		htpasswdLines = append(htpasswdLines, framework.Value{Hidden: data["username"] + ":{PLAIN}" + data["password"]})
 	}
@@ -146,7 +148,7 @@ func convertAuthResponseHeaders(result *step, list framework.Field) (claims, for
 		if unforwardableHeader.MatchString(name) {
 			item.Differs("the backend does not get header %s from the server", name)
 			if strings.EqualFold(name, "Authorization") || strings.Contains(name, "_") {
-				// The backend would take the client's own value for the server's. So remove the header, which an edit without a value does.
+				// The backend would mistake a value from the client for one from the auth server. So remove the header, with an edit that has no value.
 				result.requestHeaders = append(result.requestHeaders, header{name: name})
 			}
 			continue
@@ -180,9 +182,9 @@ func reportDroppedAuthOptions(config framework.Field) {
 	}
 }
 
-// qualifyServiceHost expands a short Service name, such as "auth" or "auth.shop", to "auth.shop.svc". headgate runs outside the
-// cluster, and so lacks the DNS search path of a pod. A bare name gets the first of the namespaces that has such a Service, or else
-// the first namespace. Other hostnames are returned unchanged.
+// qualifyServiceHost expands a short Service name, such as "auth" or "auth.shop", to "auth.shop.svc". That is needed because headgate runs
+// outside the cluster, and lacks the DNS search path of a pod. For a name without a namespace, it uses the first of the given namespaces
+// that has such a Service. If none has, it uses namespaces[0]. Other hostnames are returned unchanged.
 func (t *translation) qualifyServiceHost(host string, namespaces ...string) string {
 	if service, namespace, dotted := strings.Cut(host, "."); dotted {
 		if slices.Contains(namespaces, namespace) || t.Find("Service", namespace, service) != nil {

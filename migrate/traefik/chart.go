@@ -22,7 +22,7 @@ func chartObjects(values framework.Field) (manifests []framework.Map) {
 			manifests = append(manifests, framework.ToMap(extra.YAML().Peek()))
 		}
 	}
-	// An unset option is nil, so "!= false" tests an option that is on by default.
+	// Peek returns nil for an unset option. So "== true" tests an option that is off by default, and "!= false" one that is on by default.
 	gateway := values.Get("gateway")
 	if values.Get("providers.kubernetesGateway.enabled").Peek() == true && gateway.Get("enabled").Peek() != false {
 		class := cmp.Or(values.Get("gatewayClass.name").Text(), "traefik")

@@ -10,14 +10,15 @@ import (
 )
 
 // readTrustedProxies reads which proxies may tell a Traefik entry point the client IP, by X-Forwarded-For or by the PROXY protocol.
-// Each option has its input field in "from", on which Note and Differs add a line to the migration report. FailClosed also makes the
-// affected routes fail closed. addSettingValues writes a setting into the generated headgate.yaml.
+//
+// e.option returns one of Traefik's options, whose field from is its place in the input. Note and Differs add a finding about that place to
+// the migration report. addSettingValues writes a setting into the generated headgate.yaml.
 func (t *translation) readTrustedProxies(e *entryPoint) {
 	if trustAll := e.option("forwardedheaders.insecure"); trustAll.isTrue() {
 		trustAll.from.Note("headgate trusts only the proxies that you list; set trustedProxies and useForwardedHeaders")
 	}
 	if trusted := e.option("forwardedheaders.trustedips"); trusted.value != "" {
-		t.trustedProxyOptions = append(t.trustedProxyOptions, trusted)
+		t.trustedProxyOptions = append(t.trustedProxyOptions, trusted) // chooseClientIPSource decides later whether to convert it.
 		if !e.terminatesTLS() {
 			trusted.from.Note("a redirect to https also answers a proxy that has ended TLS itself, which is a loop; " +
 				"let such a proxy use port 443")
@@ -33,9 +34,9 @@ func (t *translation) readTrustedProxies(e *entryPoint) {
 	}
 }
 
-// chooseClientIPSource decides whether headgate trusts X-Forwarded-For. In Traefik, each ipAllowList makes that choice: without an
-// ipStrategy, it checks the address of the connection. headgate uses one client IP for all checks. So if both kinds of lists exist,
-// the header is trusted, and the lists that check the connection fail closed.
+// chooseClientIPSource decides whether headgate trusts X-Forwarded-For. In Traefik, each ipAllowList makes that choice for itself. With an
+// ipStrategy it checks the header, and without one it checks the address of the connection. headgate uses one client IP for all checks. So
+// if both kinds of lists exist, the header is trusted, and the routes of the lists that check the connection fail closed.
 func (t *translation) chooseClientIPSource() {
 	if len(t.trustedProxyOptions) == 0 {
 		return
@@ -67,7 +68,7 @@ func (t *translation) chooseClientIPSource() {
 // Gateway API cannot route by client IP. So the two become one router for all clients, whose login has an exception for 10.0.0.0/8.
 // routers must be sorted by descending priority.
 func (t *translation) convertClientIPExemptions(routers []*router) {
-	for i, exempt := range routers {
+	for i, exempt := range routers { // Try each router as the exempt one. Most have no ClientIP matcher, and so no fallback.
 		clients, fallback := exempt.findFallback(routers[i+1:])
 		if fallback == nil {
 			continue
@@ -86,12 +87,14 @@ func (t *translation) convertClientIPExemptions(routers []*router) {
 		}
 		routers[i] = &merged
 		t.mergedIntoClientIPRouter[fallback.source] = true // The report must not list the fallback as unused.
+		// A ClientIP matcher checks the address of the connection, which chooseClientIPSource has to know.
 		t.connectionIPChecks = append(t.connectionIPChecks, exempt.from.Get("match"))
 	}
 }
 
-// findFallback returns the networks in the router's ClientIP matcher, and the lower-priority router that receives the same requests
-// from all other clients. A rule with "||" has several matches. The fallback is nil unless all of them give the same result.
+// findFallback returns the networks in the router's ClientIP matcher, and the lower-priority router that receives the same requests from
+// all other clients. A rule with "||" has several matches. The fallback is nil unless all matches have the same networks and the same
+// fallback router.
 func (r *router) findFallback(lowerPriority []*router) (clients string, fallback *router) {
 	for i, m := range r.matches {
 		matchClients := r.clientsOf(m)
@@ -137,9 +140,11 @@ func sameBackends(a, b *service) bool {
 // an exception for the networks in clients. possible is false if the two routers differ in anything but such checks.
 // For example, the exempt steps [compress] and the fallback steps [login, compress] give [login except clients, compress].
 func (t *translation) mergeExemptSteps(exempt, fallback *router, clients string) (steps []*step, possible bool) {
-	// Some steps do nothing, and only record an input field that the router depends on. All of those are kept.
+	// A step that has no field set except from does nothing. It only records an input field that the router depends on. All such steps are
+	// kept.
 	hasEffect := func(st *step) bool { return !reflect.DeepEqual(st, &step{from: st.from}) }
-	// The fallback must have the exempt router's other steps too, in the same order. unmatched holds those not yet found there.
+	// Each of the exempt router's steps that has an effect must also occur in the fallback, in the same order. unmatched holds those that have
+	// not been found there yet.
 	var unmatched []*step
 	for _, st := range exempt.steps {
 		if hasEffect(st) {

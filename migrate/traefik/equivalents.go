@@ -15,8 +15,9 @@ func (t *translation) registerEquivalents() {
 	if len(t.installations) > 1 {
 		return
 	}
-	// Each middleware was converted into a list of steps. The first step is the middleware itself, and the others are the members of
-	// a chain. A step's `from` is the input field that defines it, which need not belong to a Middleware object.
+	// t.middlewareSteps holds each converted middleware as a list of steps. The first step is the middleware itself, and the others are the
+	// members of a chain. The field from of a step says where the input defines it. That can also be a file of Traefik's file provider, and
+	// such middlewares are skipped.
 	for _, id := range slices.Sorted(maps.Keys(t.middlewareSteps)) {
 		steps := t.middlewareSteps[id]
 		middleware := steps[0].from.Object()

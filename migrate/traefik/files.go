@@ -81,7 +81,7 @@ type unreadableMount struct {
 // readVolumes reads the ConfigMaps among the volumes of a pod, and returns the mounts that it cannot read.
 func (t *translation) readVolumes(install *installation, volumes framework.Field, mounts []framework.Field) (unreadable []unreadableMount) {
 	for _, volume := range volumes.Items() {
-		// A projected volume has several sources. Any other volume is its own source.
+		// A projected volume has several sources. Any other volume has its source directly in it, so look at the volume itself too.
 		for _, source := range append(volume.Get("projected.sources").Items(), volume) {
 			remedy := t.readConfigMapFiles(install, source.Get("configMap.name"))
 			if source.Get("secret").Exists() {
@@ -119,6 +119,7 @@ func (t *translation) checkMounts(install *installation, mounts []unreadableMoun
 			configContainsMount := strings.HasPrefix(mountPath, configPath+"/")
 			return hasVariable || mountContainsConfig || configContainsMount
 		}
+		// defaultConfigPath, below, matches the places where Traefik looks for its static configuration by default.
 		if defaultConfigPath.MatchString(mountPath) || slices.ContainsFunc(configPaths, mayOverlap) {
 			t.closeForUnreadableConfig(m.mount, m.remedy)
 		}
@@ -153,7 +154,7 @@ func (t *translation) readConfigMapFiles(install *installation, configMap framew
 // readFile records a YAML file as dynamic configuration. If the file defines entry points, it is read as static configuration too.
 func (t *translation) readFile(install *installation, text framework.Field) {
 	file := text.YAML()
-	// The file is empty, or is not valid YAML, for example because it is a template.
+	// Without any keys, the file is empty, or it is not valid YAML, for example because it is a template.
 	if len(file.Keys()) == 0 {
 		t.closeAllIfTextRestricts(text)
 	}

@@ -31,8 +31,8 @@ func (t *translation) gatewayAPIInstallation() *installation {
 	return t.installations[0]
 }
 
-// entryPointAt returns the exposed entry point with the given container port or external port, or nil. With Traefik, the listeners of
-// a Gateway name the container port.
+// entryPointAt returns the exposed entry point with the given container port or external port (publicPort), or nil. It accepts both,
+// because the listeners of a Traefik Gateway name the container port, while converted listeners have the external port.
 func (in *installation) entryPointAt(port int, udp bool) *entryPoint { //nolint:revive // flag-parameter: a fact about the route
 	for _, e := range in.entryPoints {
 		isExposed := e.publicPort != 0
@@ -46,7 +46,7 @@ func (in *installation) entryPointAt(port int, udp bool) *entryPoint { //nolint:
 
 // isUnreachable reports whether a listener is on an entry point that clients outside the cluster cannot reach.
 func (in *installation) isUnreachable(l gatewayv1.Listener) bool {
-	// Nothing is known about an assumed installation, which is missing from the input. On the host network, all ports are reachable.
+	// An assumed installation is missing from the input, so its ports are unknown. On the host network, all ports are reachable.
 	if in.assumed || in.from.Get("hostNetwork").Bool() {
 		return false
 	}
@@ -69,7 +69,7 @@ func (in *installation) externalPort(port gatewayv1.PortNumber, udp bool) gatewa
 // routeAdapter holds the state for adapting one Gateway API route.
 type routeAdapter struct {
 	*translation
-	install *installation
+	install *installation // the deployment of Traefik that serves the route
 	route   *framework.Route
 	// entryPointSteps are the converted middlewares of the route's entry points.
 	entryPointSteps []*step
@@ -106,7 +106,7 @@ func (a *routeAdapter) applyEntryPoint(port int, protocol gatewayv1.ProtocolType
 // addRedirectRoute adds a route that redirects all requests for the hostnames of a.route, as an entry point's redirect does.
 func (a *routeAdapter) addRedirectRoute(redirectRouter *router, port int) *framework.Route {
 	allRequests := rule.Match{}
-	// The redirect treats all paths alike, so the first branch describes it.
+	// Simulate the redirect for plain HTTP requests on this port. It treats all paths alike, so the first branch describes it.
 	branches := redirectRouter.chain(allRequests).branches(allRequests, "http", port)
 	redirectRule := &framework.Rule{From: []framework.Field{redirectRouter.from}}
 	applySteps(redirectRule, redirectRouter.steps, branches[0], "http")
@@ -118,10 +118,10 @@ func (a *routeAdapter) addRedirectRoute(redirectRouter *router, port int) *frame
 // closeForClientCertificates makes the route fail closed if the entry point's TLS options ask for client certificates.
 func (a *routeAdapter) closeForClientCertificates(e *entryPoint) {
 	if optionsRef := e.option("http.tls.options"); optionsRef.value != "" {
-		a.route.From = append(a.route.From, optionsRef.from) // Findings about the option then affect the route.
+		a.route.From = append(a.route.From, optionsRef.from) // If a field in From fails closed, so does the route.
 	}
 	options := a.tlsOptionsFor(e, "", nil) // for no particular host or router
-	a.recordMinTLSVersions(options)
+	a.recordMinTLSVersions(options)        // This decides later whether headgate.yaml may require TLS 1.3.
 	for _, f := range options {
 		if f.Get("clientAuth").Exists() && f.Get("clientAuth.clientAuthType").Peek() != "NoClientCert" {
 			a.route.Source.Get("spec.parentRefs").FailClosed("%s asks for client certificates on its listener; write tls.frontend into the Gateway",
@@ -142,10 +142,11 @@ func (a *routeAdapter) attachToParent(ref gatewayv1.ParentReference, gateway *fr
 	listeners := gateway.ListenersOf(a.route, ref)
 	for j, listener := range listeners {
 		port := a.install.externalPort(listener.Port, listener.Protocol == gatewayv1.UDPProtocolType)
-		listeners[j].Port = port // The slice belongs to the Gateway of the output, which thereby gets the external port.
+		listeners[j].Port = port // The slice belongs to the converted Gateway, so this also changes the port in the output.
 		isHTTP := listener.Protocol == gatewayv1.HTTPProtocolType || listener.Protocol == gatewayv1.HTTPSProtocolType
 		selectsOtherName := ref.SectionName != nil && *ref.SectionName != listener.Name
 		selectsOtherPort := ref.Port != nil && *ref.Port != port
+		// Skip the listeners that ref does not select, and those whose protocol does not fit the kind of the route.
 		if selectsOtherName || selectsOtherPort || isHTTP != a.route.IsHTTP() {
 			continue
 		}
@@ -185,7 +186,7 @@ func (t *translation) adaptGatewayRoute(route *framework.Route) {
 		t.DropUnwatched(route.Source)
 		return
 	}
-	route.Installation = adapter.install.model
+	route.Installation = adapter.install.model // the migration framework's record of the installation
 	// Attach the route anew, only to the listeners that really serve it. Parents and Gateways are parallel lists.
 	parents := route.Parents
 	gateways := route.Gateways
@@ -193,7 +194,8 @@ func (t *translation) adaptGatewayRoute(route *framework.Route) {
 	for i, ref := range parents {
 		adapter.attachToParent(ref, gateways[i])
 	}
-	// Do the same for route.On, the listeners that are generated if the route's Gateway is missing from the input.
+	// If the route's Gateway is missing from the input, route.On lists the listeners to generate. Move each of them that redirects all
+	// requests from this route to the redirect route.
 	route.On = slices.DeleteFunc(route.On, func(l framework.Listener) bool {
 		redirectRoute := adapter.applyEntryPoint(l.Port, l.Protocol, l.Passthrough)
 		if redirectRoute != nil {
@@ -206,7 +208,7 @@ func (t *translation) adaptGatewayRoute(route *framework.Route) {
 		steps := slices.Clone(adapter.entryPointSteps)
 		for _, extensionRef := range routeRule.Extensions {
 			if extensionRef.Kind == "Middleware" && strings.HasPrefix(extensionRef.Group, "traefik.") {
-				extensionRef.Field.MarkConverted() // Mark the filter as converted.
+				extensionRef.Field.MarkConverted()
 				routeScope := scope{installation: adapter.install, namespace: route.Source.Namespace}
 				// The reference has no namespace of its own (""), and is not inside a chain middleware (nil).
 				steps = append(steps, t.resolveMiddleware(routeScope, extensionRef.Name, "", extensionRef.Field, nil)...)
@@ -239,18 +241,18 @@ func schemeOfParents(route *framework.Route) string {
 func applyStepsToExistingRule(routeRule *framework.Rule, steps []*step, scheme string) {
 	var singleBranch branch // The zero value neither rewrites nor redirects.
 	if slices.ContainsFunc(steps, func(st *step) bool { return st.urlTransform != nil }) {
-		var m rule.Match
+		var match rule.Match
 		isSinglePrefix := len(routeRule.Matches) <= 1 // A rule without a path matches the prefix "/".
 		if len(routeRule.Matches) == 1 && routeRule.Matches[0].Path != nil && routeRule.Matches[0].Path.Value != nil {
 			path := routeRule.Matches[0].Path
-			m.Path = rule.NewPath(rule.SegmentPrefix, *path.Value)
+			match.Path = rule.NewPath(rule.SegmentPrefix, *path.Value)
 			isSinglePrefix = path.Type == nil || *path.Type == "PathPrefix"
 		}
 		ruleInInput := routeRule.From[0]
-		// mustNotFallThrough keeps the simulation from leaving some of the rule's paths to other rules.
+		// Simulate the middlewares to find the branches. With mustNotFallThrough, the branches cover all paths of the rule.
 		middlewares := chain{steps: steps, from: ruleInInput, mustNotFallThrough: true}
 		defaultPorts := map[string]int{"http": 80, "https": 443}
-		branches := middlewares.branches(m, scheme, defaultPorts[scheme])
+		branches := middlewares.branches(match, scheme, defaultPorts[scheme])
 		alreadyChangesURL := routeRule.HasFilter("URLRewrite") || routeRule.HasFilter("RequestRedirect")
 		if isSinglePrefix && len(branches) == 1 && !alreadyChangesURL {
 			singleBranch = branches[0]

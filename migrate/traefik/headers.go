@@ -16,11 +16,14 @@ import (
 var framingHeader = regexp.MustCompile(`(?i)^(connection|content-length|keep-alive|te|transfer-encoding|upgrade)$`)
 
 // convertHeadersMiddleware converts Traefik's "headers" middleware, and stores the outcome in result. That middleware sets custom and
-// security headers, and can also redirect to HTTPS, restrict hostnames and handle CORS. Note and Differs add a line about an input
-// field to the migration report. Reading a field marks it as converted, so fields are also read where their values end up unused.
+// security headers, and can also redirect to HTTPS, restrict hostnames and handle CORS.
+//
+// Note and Differs add a line about an input field to the migration report. The report also lists each field that was never read. That is
+// why this function reads some fields even when it does not use their values.
 func convertHeadersMiddleware(result *step, config framework.Field) {
 	result.requestHeaders = customHeaders(config.Get("customRequestHeaders"))
 	result.responseHeaders = customHeaders(config.Get("customResponseHeaders"))
+	// ifEnabled returns value if the boolean option key is true, and otherwise "".
 	ifEnabled := func(key, value string) string {
 		if config.Get(key).Bool() {
 			return value
@@ -68,8 +71,7 @@ func convertHeadersMiddleware(result *step, config framework.Field) {
 		result.allowedHosts = hosts
 		result.restrictsAccess = len(hosts) > 0
 	}
-	// Only mark these fields as converted. In headgate, the setting trustedProxies alone decides whether a proxy may name the host and
-	// scheme.
+	// These two fields need no conversion. In headgate, the setting trustedProxies alone decides whether a proxy may name the host and scheme.
 	config.Get("hostsProxyHeaders").MarkConverted()
 	config.Get("sslProxyHeaders").MarkConverted()
 	result.cors = readCORS(config)
@@ -134,7 +136,7 @@ func readCORS(config framework.Field) *gatewayv1.HTTPCORSFilter {
 func applyHeaderEdits(getFilter func() *gatewayv1.HTTPHeaderFilter, headers []header) {
 	for i, h := range headers {
 		if slices.ContainsFunc(headers[i+1:], func(later header) bool { return strings.EqualFold(later.name, h.name) }) {
-			continue
+			continue // A later edit of the same header wins.
 		}
 		f := getFilter()
 		f.Set = slices.DeleteFunc(f.Set, func(old gatewayv1.HTTPHeader) bool { return strings.EqualFold(string(old.Name), h.name) })

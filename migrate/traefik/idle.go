@@ -7,9 +7,11 @@ import (
 	"headgate/migrate/traefik/rule"
 )
 
-// An Ingress or IngressRoute produces no converted route if its Traefik routers are idle, which means that they never receive a request.
-// This file collects the reasons, so that the migration report can explain the missing routes.
-// In Traefik, an entry point is a listening port, and a router is a routing rule. A router's source is the object that defines it.
+// In Traefik, an entry point is a listening port, and a router is a routing rule. A router's source is the Ingress or IngressRoute that
+// defines it.
+//
+// A router that never receives a request is unused, or idle, and produces no converted route. This file collects the reasons in
+// t.idleReasons, so that the migration report can explain the missing routes.
 
 // noteUnusedRouter records why a router receives no requests on an entry point.
 func (t *translation) noteUnusedRouter(r *router, format string, args ...any) {
@@ -29,8 +31,8 @@ func (t *translation) noteWrongScheme(r *router, e *entryPoint) {
 	}
 }
 
-// noteShadowed records the routers whose requests go to an earlier router of another object. routers must be sorted by descending
-// priority.
+// noteShadowed records each router whose requests go to a router of another object, because that router comes earlier in routers. routers
+// must be sorted by descending priority.
 func (t *translation) noteShadowed(e *entryPoint, routers []*router) {
 	for i, r := range routers {
 		for _, m := range r.matches {
@@ -47,8 +49,8 @@ func (t *translation) noteShadowed(e *entryPoint, routers []*router) {
 	}
 }
 
-// reportUnusedRouters adds the recorded reasons to the migration report. It skips objects that did produce a route, or whose router was
-// merged into another.
+// reportUnusedRouters adds the recorded reasons to the migration report. It skips the objects that have produced at least one route. It
+// also skips the objects whose router was merged into a router with a ClientIP matcher, because the merged route serves their requests.
 func (t *translation) reportUnusedRouters() {
 	for _, r := range t.Routes() {
 		delete(t.idleReasons, r.Source)

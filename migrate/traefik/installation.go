@@ -86,7 +86,7 @@ func (t *translation) readInstallations() {
 	for _, o := range t.Workloads() {
 		in := findOrAdd(o, o.Get("spec.template.spec"), options{})
 		isProxy := t.readWorkload(in, o)
-		if !isProxy {
+		if !isProxy { // The workload only looked like Traefik, so remove the installation again.
 			t.installations = slices.DeleteFunc(t.installations, func(other *installation) bool { return other == in })
 		}
 	}
@@ -97,10 +97,11 @@ func (t *translation) readInstallations() {
 		}
 	}
 	for i, in := range t.installations {
-		if !hasWorkloads {
+		if !hasWorkloads { // For a workload, readWorkload has already read the entry points.
 			in.readEntryPoints(in.setPortFromChart)
 		}
-		// Each further installation gets its own Gateway. If two have the same name, the namespace tells them apart.
+		// The first installation uses the main Gateway. Each further one gets a Gateway that is named after it. If two have the same name, the
+		// namespace tells them apart.
 		if i > 0 {
 			in.gateway = in.name
 		}
@@ -120,6 +121,7 @@ func (t *translation) readChart(in *installation, values framework.Field) {
 	additionalServices := values.Get("service.additionalServices")
 	for _, name := range additionalServices.Keys() {
 		service := additionalServices.Key(name)
+		// The settings can be directly under the Service's name, or under its key "spec".
 		isPrivate := framework.IsPrivate(service, noDefaultServiceType) || framework.IsPrivate(service.Key("spec"), noDefaultServiceType)
 		in.privateServices[strings.ToLower(name)] = isPrivate
 	}
@@ -161,6 +163,7 @@ func (t *translation) readExposure(in *installation, values framework.Field) {
 // traefik/whoami, which is not a proxy.
 func (t *translation) readWorkload(in *installation, o *framework.Object) bool {
 	pod := in.from
+	// Keep only the containers that run Traefik.
 	containers := slices.DeleteFunc(pod.Get("containers").Items(), func(f framework.Field) bool {
 		return !strings.Contains(f.Get("image").Text(), "traefik")
 	})
@@ -181,7 +184,7 @@ func (t *translation) readWorkload(in *installation, o *framework.Object) bool {
 	}
 	t.checkMounts(in, unreadableMounts)
 	in.readEntryPoints(func(e *entryPoint) {
-		exposingServices := t.ReadExposure(o)
+		exposingServices := t.ReadExposure(o) // the Services through which clients reach the workload
 		e.setPortFromServices(exposingServices, ports)
 	})
 	return len(in.entryPoints) > 0
@@ -205,7 +208,8 @@ func (in *installation) readEntryPoints(setExternalPort func(*entryPoint)) {
 
 // setPortFromChart sets an entry point's external port from the Helm values.
 func (in *installation) setPortFromChart(e *entryPoint) {
-	// "expose" refers to the main Service, and "expose.NAME" to an additional one. The first public Service counts.
+	// The option "expose" publishes the entry point on the main Service, and "expose.NAME" on the additional Service NAME. Use the first of
+	// these Services that is public.
 	exposed := e.option("expose").isTrue() && !in.privateServices["default"]
 	for _, service := range in.childNames("entrypoints." + e.name + ".expose") {
 		if e.option("expose."+service).isTrue() && !exposed && !in.privateServices[service] {
@@ -219,7 +223,7 @@ func (in *installation) setPortFromChart(e *entryPoint) {
 	if exposed {
 		e.publicPort = cmp.Or(port, e.containerPort)
 	} else if len(in.replacementServices) > 0 {
-		// There is no pod spec with container ports. The port has the entry point's name.
+		// Helm values have no pod spec, so there are no container ports to pass. The chart names the container port after the entry point.
 		e.setPortFromServices(in.replacementServices, nil, e.name)
 	}
 }
@@ -250,7 +254,7 @@ func (e *entryPoint) setPortFromServices(services []*framework.Object, container
 				continue
 			}
 			e.publicPort = p.Get("port").Int()
-			// An additional Service with a web port, or for internal clients, gets a separate Gateway.
+			// An additional Service gets a separate Gateway if it has port 80 or 443, or if its name suggests that it is for internal clients.
 			needsOwnGateway := e.publicPort == 80 || e.publicPort == 443 || strings.Contains(svc.Name, "internal")
 			isMainService := i == 0
 			if !isMainService && needsOwnGateway {
@@ -279,7 +283,7 @@ func (e *entryPoint) isInternal() bool { return e.name == "traefik" || e.name ==
 // addAssumedInstallation adds an installation with the chart's defaults, for a class whose Traefik is not in the input.
 func (t *translation) addAssumedInstallation(class string) *installation {
 	in := &installation{options: defaultChartOptions(), name: cmp.Or(class, "traefik"), assumed: true}
-	if in.name != "traefik" {
+	if in.name != "traefik" { // Limit the installation to this class.
 		in.options["providers.kubernetescrd.ingressclass"] = &option{value: class}
 		in.options["providers.kubernetesingress.ingressclass"] = &option{value: class}
 	}
@@ -326,7 +330,8 @@ func (in *installation) selectEntryPoints(names []string, field framework.Field)
 			found = append(found, in.entryPoints[i])
 		}
 	}
-	if len(found) == 0 && !slices.Contains(names, "traefik") { // The entry point "traefik" serves Traefik's own dashboard.
+	// Warn if nothing is served. A route on the entry point "traefik" needs no warning, because that is for Traefik's own dashboard.
+	if len(found) == 0 && !slices.Contains(names, "traefik") {
 		field.Differs("clients outside the cluster reach none of its entry points")
 	}
 	return found
@@ -393,7 +398,7 @@ func (t *translation) reportUnconverted(in *installation) {
 	if len(harmless) > 0 {
 		in.from.Note("these options of Traefik are not converted: %s", strings.Join(harmless, ", "))
 	}
-	t.ListUnknown(in.from, unknown, harmlessOption)
+	t.ListUnknown(in.from, unknown, harmlessOption) // asks the user to review these options, because they might affect access control
 }
 
 // convertResponseTimeout raises headgate's read timeout if Traefik waits more than a minute for a response. The option is a duration

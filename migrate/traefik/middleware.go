@@ -39,7 +39,8 @@ type step struct {
 	*urlTransform // nil unless the middleware rewrites the path or redirects
 }
 
-// allowsHosts reports whether the step lets requests for all these hosts pass. An empty list stands for a route that matches any host.
+// allowsHosts reports whether the step lets requests for all these hosts pass. Without arguments, it asks about a route that matches every
+// host. That is allowed only if the step has no allowedHosts.
 func (st *step) allowsHosts(hosts ...string) bool {
 	if len(st.allowedHosts) == 0 {
 		return true
@@ -49,7 +50,7 @@ func (st *step) allowsHosts(hosts ...string) bool {
 			return false
 		}
 	}
-	return len(hosts) > 0
+	return len(hosts) > 0 // The step limits the hosts, so it does not allow a route that matches every host.
 }
 
 type header struct{ name, value string }
@@ -96,7 +97,7 @@ func (t *translation) resolveObject(s scope, kind, name, namespace string, refFi
 		refField.FailClosed("%s %s is not in the input; add it, and convert again", kind, name)
 	case found[0].Namespace != found[len(found)-1].Namespace: // For example, a-b-c can mean a/b-c or a-b/c.
 		refField.FailClosed("%s may mean %s or %s; rename one", name, found[0], found[len(found)-1])
-	case !s.scopeOf("kubernetescrd").Includes(found[0]):
+	case !s.scopeOf("kubernetescrd").Includes(found[0]): // scopeOf returns the namespaces and labels that this provider of Traefik watches.
 		refField.FailClosed("Traefik does not serve this, because it does not watch the namespace or the labels of %s", found[0])
 	default:
 		isInAnnotationOrFlag := s.namespace == "" // Such references may point into any namespace.
@@ -116,11 +117,12 @@ func (t *translation) mayRefer(s scope, namespace string, refField framework.Fie
 	return allowed
 }
 
-// resolveMiddlewareRefs converts a list of middleware references. Each is a name or an object {name, namespace}.
+// resolveMiddlewareRefs converts a list of middleware references. Each is a name or an object {name, namespace}. parentChains lists the
+// chain middlewares that the list is nested in.
 func (t *translation) resolveMiddlewareRefs(s scope, list framework.Field, parentChains []string) (steps []*step) {
 	for _, ref := range list.Items() {
 		if name, isText := ref.Peek().(string); isText {
-			ref.MarkConverted() // Mark the field as converted.
+			ref.MarkConverted() // Peek returns the raw value, and does not mark the field as read.
 			steps = append(steps, t.resolveMiddleware(s, name, "", ref, parentChains)...)
 		} else {
 			steps = append(steps, t.resolveMiddleware(s, ref.Get("name").Text(), ref.Get("namespace").Text(), ref, parentChains)...)
@@ -163,10 +165,10 @@ func (t *translation) findMiddleware(
 // the chains that are being resolved, in order to detect cycles.
 func (t *translation) resolveMiddleware(refScope scope, name, namespace string, refField framework.Field, parentChains []string) []*step {
 	def, defScope, ok := t.findMiddleware(refScope, name, namespace, refField)
-	if !ok {
+	if !ok { // The missing middleware might restrict access.
 		return []*step{{from: refField, restrictsAccess: true}}
 	}
-	// The ID names the Traefik installation and the middleware, such as "kube-system/traefik shop/auth".
+	// The ID consists of the namespace and name of the Traefik installation, and those of the middleware: "kube-system/traefik shop/auth".
 	in := defScope.installation
 	id := in.namespace + "/" + in.name + " " + defScope.namespace + "/" + def.name
 	if slices.Contains(parentChains, id) {
@@ -176,6 +178,7 @@ func (t *translation) resolveMiddleware(refScope scope, name, namespace string, 
 	if cached := t.middlewareSteps[id]; cached != nil {
 		return cached
 	}
+	// The middleware itself is the first step. If it is a chain, the steps of its members follow.
 	t.middlewareSteps[id] = []*step{t.convertMiddleware(defScope, def)}
 	members := t.resolveMiddlewareRefs(defScope, def.spec.Get("chain.middlewares"), append(parentChains, id))
 	t.middlewareSteps[id] = append(t.middlewareSteps[id], members...)
@@ -261,12 +264,13 @@ func convertRateLimit(config framework.Field) framework.Map {
 		config.MarkConverted() // There is no limit, so only mark the fields as converted.
 		return nil
 	}
-	// headgate has no burst setting: a client may send all requests of one window at once. So use a window of a minute if one second's
-	// requests would not cover Traefik's burst, and an hour for less than one request per minute.
+	// headgate has no burst setting. Instead, a client may send all requests of one window at once, so a longer window allows a larger burst.
+	// The window is normally a second. It is a minute if Traefik's period is that long, or if the requests of one second would not cover
+	// Traefik's burst. It is an hour if the rate is below one request per minute.
 	burst := config.Get("burst")
 	burstSize := max(1, burst.Int())
-	burstExceedsOneSecond := average < period.Seconds()*float64(burstSize)
-	isBelowOnePerMinute := average < period.Minutes()
+	burstExceedsOneSecond := average < period.Seconds()*float64(burstSize) // requests per second < burstSize
+	isBelowOnePerMinute := average < period.Minutes()                      // requests per minute < 1
 	windowName, window := "second", time.Second
 	if isBelowOnePerMinute {
 		windowName, window = "hour", time.Hour
@@ -323,8 +327,8 @@ func convertCircuitBreaker(config framework.Field) framework.Map {
 	}
 }
 
-// convertRetry returns nil unless the middleware retries on status codes. Traefik's attempts include the first try, but Gateway API
-// counts only the retries. They are capped at 8.
+// convertRetry returns nil unless the middleware retries on status codes. Traefik's attempts include the first try, but Gateway API counts
+// only the retries, so 3 attempts become 2. The result has at most 8 retries.
 func convertRetry(config framework.Field) *gatewayv1.HTTPRouteRetry {
 	out := &gatewayv1.HTTPRouteRetry{Attempts: new(min(8, config.Get("attempts").Int()-1))}
 	for _, text := range config.Get("status").Texts() { // Each entry is a status or a range, such as "500-599".

@@ -53,8 +53,8 @@ func (o options) childNames(prefix string) (names []string) {
 // flatten adds each value in a YAML tree as an option with a dotted key. An empty mapping, as in "tls: {}", means "true".
 func (o options) flatten(key string, node framework.Field) {
 	key = strings.ToLower(key)
-	switch value := node.Peek().(type) {
-	case nil:
+	switch value := node.Peek().(type) { // Peek returns the node's decoded JSON value.
+	case nil: // An absent or null value sets no option.
 	case map[string]any:
 		if len(value) == 0 {
 			o[key] = &option{value: "true", from: node}
@@ -136,7 +136,7 @@ func defaultChartOptions() options {
 	o := options{}
 	for pair := range strings.FieldsSeq(chartDefaults) {
 		key, value, _ := strings.Cut(pair, "=")
-		o[key] = &option{value: value, read: true}
+		o[key] = &option{value: value, read: true} // The user has not set a default, so the report must not list it as unread.
 	}
 	return o
 }

@@ -26,7 +26,7 @@ import (
 // urlTransform simulates a middleware that rewrites the path or redirects.
 type urlTransform struct {
 	run func(*request)
-	// literalPaths and hosts are the literals in the middleware's patterns.
+	// literalPaths and literalHosts are the fixed texts in the middleware's patterns, such as "/docs/" and "old.example".
 	literalPaths, literalHosts []string
 	// needsHost is true if the result also depends on part of the hostname, so that the simulation needs an exact host.
 	needsHost bool
@@ -131,14 +131,15 @@ func stripMatchedPrefix(re *regexp.Regexp, r *request) bool {
 	return true
 }
 
-// redirect points the request at a new location. It clears the scheme to signal a target that is neither an HTTP URL nor a path.
+// redirect points the request at a new location. If the target is neither an HTTP URL nor a path, it clears the scheme. findRanges later
+// recognizes an invalid target by that empty scheme.
 func (r *request) redirect(to string, status int) {
 	r.redirectCode = status
 	switch u, err := url.Parse(to); {
 	case err == nil && u.Host == "" && strings.HasPrefix(to, "/"):
 		r.path = to
 	case err == nil && u.Host != "" && defaultPort(u.Scheme) != "":
-		_, rest, _ := strings.Cut(to, u.Host)
+		_, rest, _ := strings.Cut(to, u.Host) // everything after the host, including any query
 		r.scheme = u.Scheme
 		r.host = u.Hostname()
 		r.port = u.Port()
@@ -159,7 +160,8 @@ func newRegexTransform(config framework.Field, patterns []string, apply func(*re
 			config.FailClosed("the regular expression is invalid")
 			return nil
 		}
-		hosts, paths, anyHost, ok := rule.ExtractLiterals(re) // anyHost means that no exact host is needed to simulate the pattern.
+		// anyHost is false if the pattern tests only a part of the hostname, as `^https://www\..*` does.
+		hosts, paths, anyHost, ok := rule.ExtractLiterals(re)
 		if !ok {
 			config.FailClosed(
 				"Gateway API replaces only a whole path or a literal prefix, and this regular expression asks for more; write a rule for each path")
@@ -225,7 +227,8 @@ type simulation struct {
 	ranges []pathRange
 }
 
-// run passes a path through the steps. The result has a scheme and port only for a redirect, and a host only if the host changed.
+// run passes a path through the steps. The result is reduced to what a filter needs, so that results can be compared with ==. It has a
+// scheme and a port only for a redirect, and a host only for a redirect to another host.
 func (s *simulation) run(path string) request {
 	r := s.start
 	r.path = path
@@ -270,6 +273,7 @@ func (s *simulation) literalPaths() []string {
 		if st.urlTransform == nil {
 			continue
 		}
+		// literals holds the literals of the later steps. Add the paths that this step would turn into them.
 		for _, later := range slices.Clone(literals) {
 			// Undo an added prefix: after addPrefix /v1, the literal /v1/old corresponds to /old.
 			literals = append(literals, strings.TrimPrefix(later, strings.TrimSuffix(st.addedPrefix, "/")))
@@ -306,7 +310,7 @@ func (s *simulation) findRanges() bool {
 		s.probeExactPath(withLeadingSlash(base), literal)
 		s.probeExactPath(base+"/", literal)
 	}
-	// A redirect needs a valid target, whose host is not built from the sample.
+	// Each redirect needs a valid target. A target host that contains the sample text depends on the request, which no filter can express.
 	for _, p := range s.ranges {
 		redirects := p.redirectCode != 0
 		targetIsInvalid := p.scheme == "" || strings.Contains(p.host, sampleText)
@@ -343,9 +347,9 @@ func (s *simulation) probeExactPath(path, literal string) {
 	}
 }
 
-// probePartialMatch tries paths that contain a literal, but not as their leading segments, such as /k7q/api and /apik7q for /api. If
-// Traefik redirects them, they get the same target as the literal, so that they still never reach the backend. A rewrite of such paths
-// is unconvertible.
+// probePartialMatch tries paths that contain a literal, but not as their leading segments, such as /k7q/api and /apik7q for /api. No filter
+// can reproduce exactly what Traefik does with such paths. If Traefik redirects them, they get the same target as the literal itself, so
+// that they still never reach the backend. If Traefik rewrites them, the range is marked as unconvertible.
 func (s *simulation) probePartialMatch(paths rule.Path, sample, literal string) {
 	if s.predicts(sample) {
 		return
@@ -383,7 +387,8 @@ func (c chain) branches(match rule.Match, scheme string, port int) (all []branch
 		sim.start.port = ""
 	}
 	transforms := slices.DeleteFunc(slices.Clone(c.steps), func(st *step) bool { return st.urlTransform == nil })
-	// Simulate a wildcard with a made-up host. Each host that a pattern names may behave differently, and gets branches of its own.
+	// If the match has a wildcard host or no host, simulate it with a made-up host. A host that a pattern names may behave differently, so it
+	// first gets branches of its own, through a recursive call.
 	if !match.Host.IsExact() {
 		sim.start.host = sampleHost + strings.TrimPrefix(match.Host.Name, "*")
 		for _, st := range transforms {
@@ -422,13 +427,15 @@ func (c chain) branchesOfRanges(match rule.Match, sim *simulation) (all []branch
 			}
 			continue
 		}
-		// For the literal /api, an unconvertible range has either paths such as /x/api, or paths such as /apix (a partial segment).
+		// For the literal /api, an unconvertible range has either paths such as /x/api, or paths such as /apix (a partial segment). Neither gets
+		// a branch. They only get a finding in the report.
 		if !p.paths.IsPartialSegment() {
 			c.from.Differs("a path that has %s behind its beginning is not rewritten there; begin the regular expression with ^", p.literal)
 			continue
 		}
 		if coversWholeMatch && match.Path.IsPartialSegment() && !c.mustNotFallThrough {
 			// The match has only paths such as /apix. It checks no access, so leave them to other rules.
+			// PrefixDiffers builds the message from the prefix, from what happens to those paths, and from the reason.
 			c.from.Differs("%s", framework.PrefixDiffers(p.literal, "go to other rules", framework.WholeSegments))
 			return all
 		}
@@ -452,7 +459,7 @@ func (c chain) effectWithQuery(sim *simulation, p pathRange) effect {
 	case withQuery.redirectCode == 0: // Traefik does not redirect a request with a query, but headgate will.
 		c.from.Note("%s is redirected with a query, too", p.sample)
 	case withQuery.path == noQuery.path && !strings.ContainsAny(p.path, "?#"): // Traefik drops the query.
-		p.path += "?"
+		p.path += "?" // p is a copy, so this changes only the returned effect.
 	}
 	return p.effect
 }

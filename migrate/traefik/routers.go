@@ -71,8 +71,10 @@ func (t *translation) readRoutes(object *framework.Object) {
 	if object.Kind == "Ingress" {
 		provider = "kubernetesingress"
 	}
+	// installationFor returns the Traefik that serves the object. If there is none, unwatched says whether some Traefik has the object's
+	// class, but watches other namespaces, kinds or labels.
 	switch in, unwatched := t.installationFor(object, provider); {
-	case unwatched: // A Traefik has the object's class, but watches other namespaces, kinds or labels. Converting would publish the object.
+	case unwatched: // Traefik does not serve the object, so converting it would publish something that was private. Leave it out.
 		t.DropUnwatched(object)
 	case in == nil:
 		object.Get("spec").FailClosed("it names no class, and each Traefik of the input serves only its own")
@@ -120,14 +122,14 @@ func (t *translation) readIngressRoute(s scope, object *framework.Object) {
 	if f := object.Get("spec.tls"); f.Exists() {
 		tls = t.readTLS(s, f)
 	}
-	// The report does not count an object whose routes all lead to Traefik's internal services, such as its dashboard.
-	// Assume that this is the case, until the loop finds another route.
+	// t.Uncounted marks the objects that the report leaves out of its totals. These are the objects whose routes all lead to Traefik's
+	// built-in services, such as its dashboard. Start with true, and let the loop clear the mark at the first other route.
 	t.Uncounted[object] = len(object.Get("spec.routes").Items()) > 0
 	for _, route := range object.Get("spec.routes").Items() {
 		r := t.routerOfRoute(s, object, route, tls)
 		t.Uncounted[object] = t.Uncounted[object] && r.service.isBuiltIn
 		if r.service.isBuiltIn {
-			// If /dashboard has a login and were simply left out, its requests would fall through to a public rule such as /.
+			// Such a route is normally left out. But if /dashboard has a login, its requests would then fall through to a public rule such as /.
 			mustKeepBlocking := r.restrictsAccess() && len(entryPoints) > 0
 			if !mustKeepBlocking {
 				route.Note("it leads to Traefik's own pages, and is left out; see headgate dashboard")
@@ -177,7 +179,8 @@ func (t *translation) routerOfRoute(s scope, object *framework.Object, route fra
 	return r
 }
 
-// pathMatcher returns the path condition of a Traefik rule, such as PathPrefix("/app").
+// pathMatcher returns the path condition of a Traefik rule, such as PathPrefix("/app"). With Traefik's option strictPrefixMatching, the
+// prefix /app matches only /app and the paths below /app/, and not /apple.
 func (in *installation) pathMatcher(matcher, path string) string {
 	if in.get("providers.kubernetesingress.strictprefixmatching").isTrue() && matcher == "PathPrefix" && path != "/" {
 		path = strings.TrimSuffix(path, "/")
@@ -198,6 +201,8 @@ func (t *translation) readIngress(in *installation, object *framework.Object) {
 	tls := t.readIngressTLS(in, object)
 	annotation(object, "router.rulesyntax").MarkConverted()
 	reportIgnoredAnnotations(object)
+	// addRouter creates a router, and adds it to the entry points. from is the path or the default backend in the input, which gets the
+	// findings.
 	addRouter := func(from, backend framework.Field) *router {
 		r := &router{source: object, from: from, tls: tls, service: t.readIngressBackend(in, object.Namespace, backend)}
 		r.steps = slices.Concat(steps, r.service.steps)

@@ -25,7 +25,7 @@ import (
 // target describes how matching requests are handled: by which router, and with which rewrite or redirect.
 type target struct {
 	*router
-	effect
+	effect // the rewrite or redirect that the router's middlewares cause for these requests
 	// The comma-separated networks of the rule's ClientIP and !ClientIP matchers.
 	allowedClients, deniedClients string
 }
@@ -35,8 +35,9 @@ func (t target) mayRejectClients() bool {
 	return anyRestrictsAccess(t.steps) || t.allowedClients != "" || t.deniedClients != ""
 }
 
-// interchangeable reports whether second may receive requests that also match first. That holds for routers of equal priority, whose
-// order Traefik leaves undefined, unless it would bypass the access checks of first.
+// interchangeable reports whether it is acceptable that the target second gets requests which the target first also matches. That holds for
+// two routers of equal priority, because Traefik leaves their order undefined. It does not hold if the requests would then bypass the
+// access checks of first.
 func interchangeable(first, second target) bool {
 	if first == second {
 		return true
@@ -69,7 +70,7 @@ func (e *entryPoint) newRedirectRouter() *router {
 	if to.value == "" {
 		return nil
 	}
-	// The target is a port such as ":443", or the name of another entry point.
+	// The option "to" is a port such as ":443", or the name of another entry point. e.entryPoints lists all entry points of the installation.
 	port := strings.TrimPrefix(to.value, ":")
 	for _, other := range e.entryPoints {
 		if strings.EqualFold(other.name, to.value) {
@@ -89,8 +90,8 @@ func (e *entryPoint) newRedirectRouter() *router {
 	}
 }
 
-// hasCatchAllTCPRouter reports whether a TCP router takes all connections. It is always false on ports 80 and 443,
-// where such a router is assumed to be a mistake.
+// hasCatchAllTCPRouter reports whether a TCP router takes all connections, because its rule names no host. It is always false on ports 80
+// and 443, where such a router is assumed to be a mistake.
 func (e *entryPoint) hasCatchAllTCPRouter() bool {
 	return e.publicPort != 80 && e.publicPort != 443 && slices.ContainsFunc(e.streamRouters, func(r *router) bool {
 		return slices.ContainsFunc(r.matches, func(m rule.Match) bool { return m.Host.Name == "" })
@@ -125,11 +126,11 @@ func (t *translation) convertHTTPRouters(e *entryPoint) {
 	for _, claim := range rule.Order(claimsOf(routers, scheme, e.publicPort), interchangeable) {
 		r := claim.Target.router
 		hostListener := listener
-		// StealsFrom is set if rule.Order could not keep this claim from winning over one with a higher priority.
+		// StealsFrom is set if this claim would get requests that belong to a router with a higher priority, and rule.Order could not prevent it.
 		if claim.StealsFrom != nil {
 			r.from.FailClosed("it would take requests of %s, which has a higher priority; make the two rules disjoint", claim.StealsFrom.source)
 		}
-		var tlsFields []framework.Field
+		var tlsFields []framework.Field // the input fields that affect the TLS handshake; if one fails closed, so does the route
 		if scheme == "https" {
 			tlsFields = t.configureListenerTLS(&hostListener, e, claim.Host.Name, routers)
 		}
@@ -210,11 +211,13 @@ func claimsOf(routers []*router, scheme string, port int) (claims []rule.Claim[t
 // reviewMatch reports how Gateway API would interpret a match differently than Traefik. If a negated method would let requests bypass
 // an access check, it makes the rule fail closed and returns the match widened to all methods.
 func (r *router) reviewMatch(m rule.Match, lowerPriority []*router) rule.Match {
-	// Suppose that a router requires a login for !Method(`GET`), and a second router serves everything else without one. The negation was
-	// expanded into the other standard methods. A request with PROPFIND would now miss the first router, and skip the login.
+	// Suppose that a router requires a login for !Method(`GET`), and a second router serves everything else without one. Gateway API has no
+	// negation, so the rule was expanded into one match for each of the other standard methods. A request with PROPFIND would miss all of
+	// these matches, reach the second router, and skip the login.
 	if m.FromNegatedMethod {
 		anyMethod := m
 		anyMethod.Method = ""
+		// takesAllMethods reports whether other overlaps this match and is not limited to one method.
 		takesAllMethods := func(other rule.Match) bool {
 			both, found := other.Intersect(anyMethod)
 			return found && both.Method == ""
@@ -232,7 +235,7 @@ func (r *router) reviewMatch(m rule.Match, lowerPriority []*router) rule.Match {
 	if m.OmittedMatcher != "" {
 		r.from.FailClosed("Gateway API cannot match by %s", m.OmittedMatcher)
 	}
-	// Gateway API's wildcard matches more names than the original did. Name[2:] drops the "*.".
+	// A wildcard in Gateway API matches names at any depth, which may be more than Traefik's rule did. Name[2:] drops the "*.".
 	if m.Host.IsWiderThanInTraefik() {
 		r.from.Note("it gets all names below %s that have no route, at any depth", m.Host.Name[2:])
 	}
@@ -249,8 +252,8 @@ func (r *router) chain(m rule.Match) chain {
 	return chain{steps: r.steps, from: r.from, mustNotFallThrough: r.restrictsAccess() || matchesOnClientIP}
 }
 
-// clientsOf returns the comma-separated networks that may use a match, or "" for all clients. It merges the alternatives of a rule
-// such as ClientIP(a) || ClientIP(b).
+// clientsOf returns the comma-separated networks that may use a match, or "" for all clients. A rule such as ClientIP(a) || ClientIP(b) has
+// one match for each network. For either of these matches, the result is "a,b".
 func (r *router) clientsOf(m rule.Match) string {
 	var all []string
 	for _, other := range r.matches {
@@ -264,7 +267,7 @@ func (r *router) clientsOf(m rule.Match) string {
 	return cmp.Or(strings.Join(slices.Compact(all), ","), m.ClientIP)
 }
 
-// claimsFor returns the claims for one match.
+// claimsFor returns the claims for one match. hosts lists the exact hostnames that get an HTTPS listener of their own.
 func claimsFor(handler target, m rule.Match, hosts []rule.Host) (claims []rule.Claim[target]) {
 	// If a.example.com gets its own HTTPS listener, its requests no longer reach the routes on the listener for *.example.com. So repeat
 	// a wildcard match for each exact host that it includes.
@@ -273,7 +276,8 @@ func claimsFor(handler target, m rule.Match, hosts []rule.Host) (claims []rule.C
 			claims = append(claims, claimsFor(handler, part, nil)...) // part has an exact host, so it needs no list of hosts
 		}
 	}
-	// Traefik redirects GET with 301 or 302, and all other methods with 308 or 307. That takes two claims.
+	// Traefik redirects GET with 301 or 302, and all other methods with 308 or 307. So first add a claim for GET with the original status.
+	// Then change the status for the claim that gets all remaining methods.
 	isRedirect := handler.redirectCode != 0
 	if isRedirect && m.Method != "GET" {
 		if get, found := m.Intersect(rule.Match{Method: "GET"}); found {
@@ -294,8 +298,8 @@ func (t *translation) convertStreamRouters(e *entryPoint) {
 			if m.ClientIP != "" || len(m.DeniedClientIPs) > 0 || m.OmittedMatcher != "" {
 				r.from.FailClosed("a route for streams can match only by names and wildcards")
 			}
-			clashesWithHTTP := m.Host.Name == "" && len(e.routers) > 0
-			hostIsInvisible := m.Host.Name != "" && r.tls == nil // a hostname is sent only with TLS, as SNI
+			clashesWithHTTP := m.Host.Name == "" && len(e.routers) > 0 // The router would take all connections of a port that also serves HTTP.
+			hostIsInvisible := m.Host.Name != "" && r.tls == nil       // a hostname is sent only with TLS, as SNI
 			if clashesWithHTTP || hostIsInvisible {
 				r.from.Differs("it is left out on port %d, where only a name in TLS can tell it from other routes", e.publicPort)
 				continue
@@ -316,7 +320,7 @@ func (t *translation) convertStreamRouters(e *entryPoint) {
 			kind = "TLSRoute"
 			listener.Protocol = gatewayv1.TLSProtocolType
 			listener.Passthrough = r.tls.passthrough
-		case r.tls != nil && !r.tls.passthrough:
+		case r.tls != nil && !r.tls.passthrough: // Without a hostname, the route stays a TCPRoute, behind a listener that terminates TLS.
 			listener.Protocol = gatewayv1.TLSProtocolType
 		}
 		if listener.Protocol == gatewayv1.TLSProtocolType && !listener.Passthrough {
@@ -330,13 +334,14 @@ func (t *translation) convertStreamRouters(e *entryPoint) {
 	}
 }
 
-// routeFor finds or creates the route of a source object for one host on one listener.
+// routeFor finds or creates the route of a source object for one host on one listener. from lists further input fields that a new route
+// depends on.
 func (t *translation) routeFor(
 	source *framework.Object, kind, host string, listener framework.Listener, from []framework.Field,
 ) *framework.Route {
 	for _, r := range t.routes {
 		sameOrigin := r.Source == source && r.Kind == kind
-		// Until addRoutes merges them, each route has exactly one listener.
+		// r.On lists the route's listeners. Until addRoutes merges the routes, each has exactly one.
 		if sameOrigin && r.On[0] == listener && onlyHostname(r) == host {
 			return r
 		}

@@ -22,7 +22,7 @@ import (
 // addRule adds a Gateway API rule for a claim. A claim pairs a request match with the Traefik router that handles those requests. If
 // the route already has an otherwise identical rule, only the match is added to that rule.
 func (t *translation) addRule(route *framework.Route, claim rule.Claim[target], scheme string) {
-	handler := claim.Target
+	handler := claim.Target // the router, together with the rewrite or redirect for these requests
 	routeRule := &framework.Rule{From: []framework.Field{handler.from}}
 	routeRule.BackendRefs = handler.service.backends
 	routeRule.Filters = slices.Clone(handler.service.mirrors)
@@ -43,7 +43,8 @@ func (t *translation) addRule(route *framework.Route, claim rule.Claim[target], 
 	}
 	replacesPrefix := applySteps(routeRule, handler.steps, branch{Match: claim.Match, effect: handler.effect}, scheme)
 	for _, existing := range route.Rules {
-		// Borrow the existing matches, so that the comparison ignores them.
+		// Compare the new rule with each existing rule. Copy the existing rule's matches first, so that they make no difference. A rule that
+		// replaces a prefix may have only one match, so it is never merged.
 		routeRule.Matches = existing.Matches
 		if !replacesPrefix && reflect.DeepEqual(routeRule, existing) {
 			existing.Matches = append(existing.Matches, claim.ToGatewayAPI())
@@ -73,7 +74,7 @@ func (t *translation) clientIPPolicy(handler target) *framework.Policy {
 // modifier is nil if the path is unchanged. The second result is false if no filter can express the change.
 func (b branch) pathModifier() (*gatewayv1.HTTPPathModifier, bool) {
 	kind, matchedPath := b.Path.ToGatewayAPI()
-	replacement := b.path // the text that the effect puts in place of either b.oldPrefix or the whole path
+	replacement := b.path // The effect puts this text in place of b.oldPrefix or of the whole path. b.Path is the match's path condition.
 	switch {
 	case !b.replacesWholePath && replacement == b.oldPrefix:
 		return nil, true
@@ -132,7 +133,7 @@ func applySteps(routeRule *framework.Rule, steps []*step, b branch, scheme strin
 			routeRule.Retry = middleware.retry
 		}
 	}
-	applyHeaderEdits(routeRule.ResponseHeaders, responseHeaderEdits(steps, scheme))
+	applyHeaderEdits(routeRule.ResponseHeaders, responseHeaderEdits(steps, scheme)) // The method ResponseHeaders returns the filter to edit.
 	switch {
 	case !convertible:
 		routeRule.BackendRefs = nil

@@ -31,7 +31,8 @@ func (t *translation) register(install *installation) {
 	if len(scope.Classes) == 0 {
 		scope.Classes = []string{"traefik"}
 	}
-	install.scopeOf("kubernetescrd") // Reading these options marks them as converted, even if the input has no Traefik custom resources.
+	// Call scopeOf only for its side effect: it marks the provider's options as converted, even if the input has no Traefik custom resources.
+	install.scopeOf("kubernetescrd")
 	install.model = t.AddInstallation(&framework.Installation{Name: install.name, From: install.from, Scope: scope})
 	install.model.WhyPrivateByDefault = install.privateDefaultReason()
 	install.model.RisksInPlace = install.misleadingEntryPoints()
@@ -77,7 +78,8 @@ func (in *installation) misleadingEntryPoints() (risks []string) {
 func (in *installation) scopeOf(provider string) framework.Scope {
 	namespaces := in.get("providers." + provider + ".namespaces")
 	scope := framework.Scope{Namespaces: framework.Setting{Value: namespaces.value, From: namespaces.from}.Namespaces()}
-	// This provider's selector applies to GatewayClasses. It stays unread, and so is reported as an unknown option.
+	// The label selector of kubernetesgateway applies to GatewayClasses, not to routes. Leave it unread, so that the report lists it as an
+	// unknown option.
 	if provider != "kubernetesgateway" {
 		selector := in.get("providers." + provider + ".labelselector")
 		scope.Labels = framework.Selector(selector.from, selector.value)
@@ -100,7 +102,8 @@ func (in *installation) lacksProvider(provider string) bool {
 }
 
 // installationsOfClass returns the installations whose provider accepts an ingress class. Those that are configured for the class come
-// first. specClass is the object's spec.ingressClassName, which is "" if the class comes from the annotation.
+// first. class is the object's class, from spec.ingressClassName or else from the annotation. specClass is only the value of
+// spec.ingressClassName.
 func (t *translation) installationsOfClass(provider, class, specClass string) []*installation {
 	isIngress := provider == "kubernetesingress"
 	var withClass, fallbacks []*installation
@@ -119,8 +122,8 @@ func (t *translation) installationsOfClass(provider, class, specClass string) []
 				continue
 			}
 		}
-		// A provider without a class takes the objects that have none or the class "traefik". It also takes any Ingress with
-		// spec.ingressClassName, unless the installation is only assumed because the input lacks it.
+		// A provider that is not limited to a class serves the objects without a class, and those with the class "traefik". It also serves any
+		// Ingress that sets spec.ingressClassName. That last rule does not apply to an assumed installation, whose configuration is unknown.
 		takesByClassName := isIngress && specClass != "" && !install.assumed
 		if class == "" || class == "traefik" || takesByClassName {
 			fallbacks = append(fallbacks, install)
@@ -161,8 +164,8 @@ func (t *translation) addGatewayChecks(e *entryPoint) {
 	t.noteDefaultTLSOptions(e)
 	middlewares := e.option("http.middlewares")
 	for _, middleware := range t.resolveMiddlewareNames(e.installation, middlewares.value, middlewares.from) {
-		// A middleware counts if it was converted to a policy, or if it could not be converted and makes its routes fail closed (ClosesRoutes).
-		// Neither is true for a middleware that the user has accepted as harmless.
+		// A middleware that restricts access becomes a check in two cases: it was converted to a policy, or it could not be converted and makes
+		// its routes fail closed (ClosesRoutes). If the user has accepted an unconverted middleware as harmless, neither is the case.
 		isCheck := middleware.restrictsAccess && (middleware.policy != nil || middleware.from.ClosesRoutes())
 		if isCheck || len(middleware.allowedHosts) > 0 {
 			e.model.AddCheck(&framework.Check{From: middleware.from, Policy: middleware.policy, Ports: []int{e.publicPort, e.containerPort}})

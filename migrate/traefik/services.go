@@ -43,6 +43,8 @@ type servicePort struct {
 func (t *translation) readServices(s scope, items []framework.Field, depth int) *service {
 	combined := &service{}
 	total := 0.0
+	// Each member's backends get their part of the member's weight. For example, a member with 3 of 4 weight units and two equal backends
+	// gives each of them the share 0.375.
 	weight := func(ref framework.Field) float64 {
 		if !ref.Get("weight").Exists() {
 			return 1
@@ -63,7 +65,7 @@ func (t *translation) readServices(s scope, items []framework.Field, depth int) 
 		combined.session = cmp.Or(combined.session, member.session)
 		combined.h2cBackends = append(combined.h2cBackends, member.h2cBackends...)
 		combined.isBuiltIn = member.isBuiltIn && len(items) == 1
-		if len(items) > 1 {
+		if len(items) > 1 { // Traefik applies these settings to one member, but the converted rule applies them to all its backends.
 			hasOwnSettings := len(ref.Get("middlewares").Items()) > 0 || ref.Get("passHostHeader").Peek() == false
 			if hasOwnSettings {
 				ref.Differs("its middlewares and its Host apply to all backends of the rule")
@@ -97,7 +99,7 @@ func (t *translation) readService(s scope, ref framework.Field, depth int) *serv
 		}
 		return t.readTraefikService(s, t.resolveObject(s, "TraefikService", name, namespace, ref), depth)
 	}
-	if !t.mayRefer(s, namespace, ref) { // Traefik forbids a reference into that namespace, so mayRefer has made the route fail closed
+	if !t.mayRefer(s, namespace, ref) { // If Traefik forbids references into that namespace, mayRefer makes the route fail closed.
 		return &service{}
 	}
 	return t.readKubernetesService(s, ref, namespace, name)
@@ -106,7 +108,7 @@ func (t *translation) readService(s scope, ref framework.Field, depth int) *serv
 // readKubernetesService converts a reference to a Kubernetes Service, with the options that stand next to its name.
 func (t *translation) readKubernetesService(s scope, ref framework.Field, namespace, name string) *service {
 	key := snapshot.Key{Namespace: namespace, Name: name}
-	port := t.Port(namespace, name, ref.Get("port"))
+	port := t.Port(namespace, name, ref.Get("port")) // resolves a port name to its number
 	result := &service{backends: []gatewayv1.HTTPBackendRef{t.Backend(namespace, name, port)}, shares: []float64{1}}
 	if ref.Object().Kind == "IngressRouteTCP" || ref.Object().Kind == "IngressRouteUDP" {
 		if proxy := ref.Get("proxyProtocol"); proxy.Exists() {
@@ -119,11 +121,12 @@ func (t *translation) readKubernetesService(s scope, ref framework.Field, namesp
 			o.Annotation(key).MarkConverted() // Mark them as read: Traefik applies a Service's annotations only to Ingresses.
 		}
 	}
-	// "wrr" and "RoundRobin" both mean round robin. A missing strategy is "", which every string contains, so it is accepted too.
+	// Report any strategy other than round robin, which Traefik calls "wrr" or "RoundRobin". The substring test also accepts a missing
+	// strategy, because every string contains "".
 	if strategy := ref.Get("strategy"); !strings.Contains("wrr RoundRobin", strategy.Text()) {
 		strategy.Differs("endpoints take turns; choose another way with the annotation headgate.io/load-balance of the Service")
 	}
-	s.namespace = namespace
+	s.namespace = namespace // The references below are resolved in the namespace of the Service.
 	result.session = convertStickyCookie(ref.Get("sticky.cookie"), ref.Get("sticky.cookie.name"))
 	result.steps = t.resolveMiddlewareRefs(s, ref.Get("middlewares"), nil) // nil: the list is not inside a chain middleware
 	t.convertTransport(result, s, servicePort{key, port}, ref.Get("scheme"), ref.Get("serversTransport"), ref.Get("passHostHeader"))
@@ -146,7 +149,7 @@ func (t *translation) readTraefikService(s scope, o *framework.Object, depth int
 	case weighted.Exists():
 		result = t.readServices(s, weighted.Get("services").Items(), depth+1)
 		result.session = cmp.Or(convertStickyCookie(weighted.Get("sticky.cookie"), weighted.Get("sticky.cookie.name")), result.session)
-	case mirroring.Exists():
+	case mirroring.Exists(): // spec.mirroring itself names the main service, and its list "mirrors" names the services that get copies.
 		result = t.readService(s, mirroring, depth+1)
 		for _, ref := range mirroring.Get("mirrors").Items() {
 			percent := int32(min(max(0, ref.Get("percent").Int()), 100))
@@ -158,7 +161,7 @@ func (t *translation) readTraefikService(s scope, o *framework.Object, depth int
 			}
 		}
 	}
-	result.steps = append(result.steps, &step{from: o.Field})
+	result.steps = append(result.steps, &step{from: o.Field}) // This empty step makes findings about the TraefikService apply to the rule.
 	return result
 }
 
@@ -189,7 +192,7 @@ func (t *translation) readIngressBackend(in *installation, namespace string, ref
 		if o := t.Find("Service", namespace, key.Name); o != nil {
 			return annotation(o, name)
 		}
-		return ref.Key(name) // The Service is not in the input. ref has no such key, so this yields an absent field.
+		return ref.Key(name) // The Service is not in the input. Return an absent field, by looking up a key that ref never has.
 	}
 	serviceAnnotation("service.nativelb").MarkConverted()
 	result.session = convertStickyCookie(serviceAnnotation("service.sticky.cookie"), serviceAnnotation("service.sticky.cookie.name"))
@@ -219,7 +222,8 @@ func defaultSchemeOf(kubeService *framework.Object, port int) (scheme string) {
 	return scheme
 }
 
-// convertTransport converts how Traefik connects to a Service's port: the protocol, TLS verification, timeout and Host header.
+// convertTransport converts how Traefik connects to a Service's port: the protocol, TLS verification, timeout and Host header. The three
+// fields are Traefik's options scheme, serversTransport and passHostHeader. Any of them may be absent.
 func (t *translation) convertTransport(
 	result *service, s scope, backend servicePort, schemeField, transportField, passHost framework.Field,
 ) {
@@ -231,6 +235,7 @@ func (t *translation) convertTransport(
 		externalName = kubeService.Get("spec.externalName").Text()
 	}
 	scheme := cmp.Or(configuredScheme, defaultSchemeOf(kubeService, port))
+	// s.allows reports whether an option of a Traefik provider is on. Either of the two providers may allow ExternalName Services.
 	if externalName != "" && !s.allows("kubernetescrd", "allowexternalnameservices") &&
 		!s.allows("kubernetesingress", "allowexternalnameservices") {
 		schemeField.FailClosed("Traefik does not serve Service %s, because allowExternalNameServices is off", key)
@@ -243,7 +248,7 @@ func (t *translation) convertTransport(
 	}
 	// transport is the spec of the ServersTransport. Until one is found, it is an absent field, made by looking up a key that never exists.
 	transport := schemeField.Key("none")
-	// s.assumed means that the input lacks Traefik's own configuration. Verification is then taken to be off.
+	// s.get reads Traefik's static configuration. If the input lacks that configuration (s.assumed), assume that Traefik does not verify.
 	skipsVerification := s.get("serverstransport.insecureskipverify").isTrue() || s.assumed
 	if name := transportField.Text(); name != "" {
 		if o := t.resolveObject(s, "ServersTransport", name, "", transportField); o != nil {
@@ -266,7 +271,7 @@ func (t *translation) convertTransport(
 	case scheme == "h2c":
 		result.h2cBackends = []servicePort{backend}
 	case scheme != "https": // plain HTTP/1
-		t.http1Ports[backend] = true
+		t.http1Ports[backend] = true // only records that some router uses HTTP/1 on this port
 	case skipsVerification:
 		schemeField.Note("the certificate of the backend is not verified; write a BackendTLSPolicy to verify it")
 		schemeField.Note(noALPNMessage)

@@ -74,8 +74,8 @@ func (t *translation) findTLSOption(s scope, name, namespace string, refField fr
 	if bareName, isFile := strings.CutSuffix(name, "@file"); isFile && s.findInFiles("tls.options", bareName).Exists() {
 		return s.findInFiles("tls.options", bareName)
 	}
-	// Later values override earlier ones. The chart creates a TLSOption for each key of tlsOptions, which a reference names either as
-	// NAMESPACE-KEY@kubernetescrd, or by key and namespace.
+	// Search the Helm values backwards, because later values override earlier ones. The chart creates a TLSOption for each key of tlsOptions.
+	// A reference names it either as NAMESPACE-KEY@kubernetescrd, or by key and namespace.
 	for _, values := range slices.Backward(t.Values()) {
 		releaseNamespace := values.Object().Namespace
 		for _, key := range values.Get("tlsOptions").Keys() {
@@ -92,14 +92,15 @@ func (t *translation) findTLSOption(s scope, name, namespace string, refField fr
 	return framework.Field{}
 }
 
-// tlsOptionsFor returns all TLS options that may apply to a host with the given routers. The default options are appended unless all
-// routers agree on the same options, because Traefik falls back to the defaults in a conflict.
+// tlsOptionsFor returns all TLS options that may apply to a host with the given routers. A router uses the options that it names, or else
+// those of the entry point. The result also has Traefik's default options, unless all routers use the same named options. That is because
+// Traefik falls back to the defaults if the routers of one host disagree.
 func (t *translation) tlsOptionsFor(e *entryPoint, host string, routers []*router) (options []framework.Field) {
 	var entryPointOption framework.Field
 	if optionsRef := e.option("http.tls.options"); optionsRef.value != "" && optionsRef.value != "default" {
 		entryPointOption = t.findTLSOption(scope{installation: e.installation}, optionsRef.value, "", optionsRef.from)
 	}
-	usesDefault := host == "" // the catch-all listener
+	usesDefault := host == "" // The catch-all listener, which has no host, may always use the defaults.
 	for _, r := range routers {
 		option := entryPointOption
 		if r.tls != nil && r.tls.option.Exists() {
@@ -127,7 +128,7 @@ func (t *translation) tlsOptionsFor(e *entryPoint, host string, routers []*route
 // secretFor returns the certificate Secret for a host. It prefers a Secret that was referenced for this host over one whose
 // certificate merely covers the host.
 func (t *translation) secretFor(host string) snapshot.Key {
-	_, parent, _ := strings.Cut(host, ".")
+	_, parent, _ := strings.Cut(host, ".") // "example.com" for "www.example.com", to look for the wildcard "*.example.com"
 	for _, c := range t.certificates {
 		if slices.Contains(c.hosts, host) {
 			return c.secret
@@ -174,8 +175,9 @@ func routersForHost(routers []*router, host string) []*router {
 	return slices.DeleteFunc(slices.Clone(routers), func(r *router) bool { return !slices.ContainsFunc(r.matches, isForHost) })
 }
 
-// readDefaultTLSStore gives a generated Gateway the store's default certificate, and adds the store's other certificates to
-// t.certificates, from which any host may get one. It returns the entries of the certificates whose DNS names are unknown.
+// readDefaultTLSStore reads Traefik's TLSStore named "default". Its default certificate goes to the generated Gateway with this label. Its
+// other certificates are added to t.certificates, where secretFor can find them for any host. The result lists the store's entries for the
+// certificates whose DNS names are unknown.
 func (t *translation) readDefaultTLSStore(in *installation, gatewayLabel string) (certsWithoutNames []framework.Field) {
 	const notInFiles = "" // stores are not looked up in configuration files
 	for _, store := range t.defaultSpecs(in, "TLSStore", "tlsStore", notInFiles) {
@@ -232,8 +234,8 @@ func (t *translation) configureListenerTLS(
 	return append(affectingFields, certsWithoutNames...)
 }
 
-// defaultSpecs returns the definitions named "default": among the objects of a kind, under valuesKey in the Helm values, and under
-// fileKey in configuration files.
+// defaultSpecs returns the definitions that are named "default". It looks in three places: among the Kubernetes objects of a kind, under
+// valuesKey in the Helm values, and under fileKey in Traefik's configuration files.
 func (t *translation) defaultSpecs(in *installation, kind, valuesKey, fileKey string) (all []framework.Field) {
 	for _, o := range t.Objects(kind) {
 		if o.Name == "default" {
@@ -286,8 +288,8 @@ func (t *translation) applyTLSOption(listener *framework.Listener, spec framewor
 		}
 	}
 	t.convertClientAuth(listener, spec)
-	// A field that is never read might restrict access, so its routes must fail closed. That is automatic for a TLSOption object, but not
-	// for options from a file or from Helm values.
+	// A field that no converter has read might restrict access, so the routes that depend on it must fail closed. The migration framework does
+	// that by itself for a TLSOption object, but not for options from a file or from Helm values.
 	if spec.Object().Kind != "TLSOption" {
 		spec.Get("labels").MarkConverted() // The chart only copies these labels to the TLSOption that it creates.
 		failClosedOnUnreadFields(spec)
@@ -311,7 +313,7 @@ func (t *translation) convertClientAuth(listener *framework.Listener, spec frame
 	namespace := spec.Object().Namespace
 	originalLabel := listener.Gateway
 	listener.Gateway = strings.TrimPrefix(originalLabel+"-"+namespace+"-"+caSecrets[0], "-")
-	t.mtlsGateways[listener.Gateway] = originalLabel
+	t.mtlsGateways[listener.Gateway] = originalLabel // Remember which Gateway the new one was split from.
 
 	validation := &gatewayv1.FrontendTLSValidation{}
 	for _, name := range caSecrets {

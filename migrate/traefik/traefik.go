@@ -184,7 +184,8 @@ func convert(c *framework.Conversion) {
 		mergedIntoClientIPRouter: map[*framework.Object]bool{},
 	}
 	t.readInstallations()
-	// So far, c has only the copies of the Gateway API objects that Traefik serves. Adapt those first.
+	// The framework has already copied the Gateway API objects that Traefik serves. So far, those are the only routes and Gateways in c. Adapt
+	// the routes, and record that the Gateways belong to Traefik.
 	for _, r := range c.Routes() {
 		t.adaptGatewayRoute(r)
 	}
@@ -208,8 +209,7 @@ func convert(c *framework.Conversion) {
 	t.registerEquivalents() // records which policies replace each middleware
 	t.reportUnusedRouters() // reports the routers that receive no requests
 	t.applyMinTLSVersion()
-	if t.pendingSettings[readTimeoutKey] == nil {
-		// Add a step to the migration plan that the user reads.
+	if t.pendingSettings[readTimeoutKey] == nil { // No option of Traefik has raised the timeout, so warn the user in the migration plan.
 		c.AddPlanStep("Traefik waits for a silent backend without limit, and headgate for 60s. If one needs longer, raise " + readTimeoutKey +
 			" in headgate.yaml, or give its rule timeouts.")
 	}

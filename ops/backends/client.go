@@ -16,6 +16,7 @@ func FetchList(ctx context.Context, runtimeDir string) (List, error) {
 			List
 			Next int `json:"next"`
 		}
+		// The endpoint /peers lists the upstreams. The offset of the next page is the number of upstreams that have been fetched so far.
 		err := admin.Call(ctx, runtimeDir, admin.Request{Path: fmt.Sprint("/peers?limit=1000&offset=", len(all.Upstreams))}, &page)
 		all.Revision = page.Revision
 		all.Upstreams = append(all.Upstreams, page.Upstreams...)

@@ -10,11 +10,12 @@ import (
 // clusterPart is one cluster's share of an upstream (a Service port) whose pods run in several clusters. Different clusters may use
 // the same pod addresses, so each cluster's pods are looked up separately.
 type clusterPart struct {
-	name      string // "" if there is only one cluster
-	qualifier string // the prefix that tells this cluster's nodes and backends from those of others; "" for the main cluster
-	objects   *snapshot.Snapshot
-	// upstream is a copy that has only this cluster's endpoints.
-	upstream *model.Upstream
+	name string // the cluster's name, or "" if there is only one cluster
+	// qualifier is the prefix that this cluster's nodes and backends have in their names, so that they differ from those of other clusters. It
+	// is "" for the main cluster.
+	qualifier string
+	objects   *snapshot.Snapshot // the Kubernetes objects of this cluster
+	upstream  *model.Upstream    // a copy of the upstream that has only this cluster's endpoints
 }
 
 // splitByCluster returns a part for each cluster of an upstream. s holds the objects of the main (home) cluster, and s.Clusters those
@@ -24,9 +25,10 @@ func splitByCluster(u *model.Upstream, s *snapshot.Snapshot) []clusterPart {
 		return []clusterPart{{objects: s, upstream: u}}
 	}
 	var parts []clusterPart
-	for _, share := range u.Clusters.Shares {
+	for _, share := range u.Clusters.Shares { // There is one share for each cluster that may serve the upstream.
 		filtered := *u
 		filtered.Peers = slices.DeleteFunc(slices.Clone(u.Peers), func(p model.Peer) bool { return u.ClusterOf(p) != share.Name })
+		// Start with the objects of the main cluster. The loop replaces them if the share belongs to another cluster.
 		part := clusterPart{name: share.Name, objects: s, upstream: &filtered}
 		for _, c := range s.Clusters {
 			if c.Name == share.Name && !c.Home {

@@ -28,9 +28,8 @@ const (
 	Down     State = "down"
 	Ejected  State = "ejected"
 	NotReady State = "not ready"
-	// Unused is a ready pod that the proxy does not connect to. Indirect is a pod that is reached through a NodePort or the ClusterIP.
-	Unused   State = "unused"
-	Indirect State = "indirect"
+	Unused   State = "unused"   // the pod is ready, but the proxy does not connect to it
+	Indirect State = "indirect" // the pod is reached through a NodePort or the ClusterIP
 )
 
 // Pod is one row in the list of an upstream's pods. It stands for a peer, or for an endpoint of the Service that the proxy does not use.
@@ -70,7 +69,7 @@ type Service struct {
 // proxy does not respond, load and ejections are 0.
 func ListWorstFirst(ctx context.Context, proxy Proxy, known []*model.Upstream) []Upstream {
 	list, err := ListAll(ctx, proxy, known)
-	if err != nil {
+	if err != nil { // The proxy does not respond, and list is empty. Fill it from the configuration alone.
 		for _, u := range known {
 			list.Upstreams = append(list.Upstreams, summarize(u))
 		}
@@ -121,7 +120,8 @@ func Pods(ctx context.Context, proxy Proxy, built *compose.Result, objects *snap
 		}
 	}
 	var pods []Pod
-	// Each part has the peers and objects of one cluster. Clusters are looked up separately, because they may use the same pod IPs.
+	// The upstream may have pods in several clusters, which may use the same pod IPs. So handle each cluster separately. A part has the name,
+	// the peers and the Kubernetes objects of one cluster.
 	for _, part := range splitByCluster(u, objects) {
 		endpoints := part.endpoints(key)
 		for _, pod := range slices.Concat(podsOfPeers(part.upstream, liveView, endpoints), nonPeerPods(built, part, endpoints)) {
@@ -156,7 +156,7 @@ func podsOfPeers(u *model.Upstream, view luapush.UpstreamPeers, endpoints []snap
 		e := endpointByIP[peer.Address.Addr()]
 		p := Pod{Address: peer.Address.String(), Name: e.Pod, Node: e.Node, State: Up, Peer: liveByAddress[peer.Address.String()]}
 		switch {
-		case peer.Down && u.Clusters != nil:
+		case peer.Down && u.Clusters != nil: // The upstream spans several clusters.
 			p.State = Down
 			p.Why = "it fails its health check, or this host cannot reach its cluster; see `headgate reach`"
 		case peer.Down:
@@ -186,8 +186,8 @@ func nonPeerPods(built *compose.Result, part clusterPart, endpoints []snapshot.E
 	for _, p := range u.Peers {
 		isPeer[p.Address.Addr()] = true
 	}
-	// built.Backends has the pod addresses that could serve the upstream, before it is decided how this host reaches them.
-	// part.qualifier names the cluster, and is "" for the main cluster.
+	// couldServe gets the addresses of all pods that could serve the upstream, whether or not this host can reach them. built.Backends lists
+	// these by upstream and cluster. part.qualifier identifies the cluster, and is "" for the main cluster.
 	if backend := built.Backends.Find(reach.BackendKey(u.ID, part.qualifier)); backend != nil {
 		for _, e := range backend.Endpoints {
 			couldServe[e.Address.Addr()] = true
@@ -195,7 +195,8 @@ func nonPeerPods(built *compose.Result, part clusterPart, endpoints []snapshot.E
 	}
 	// A peer that is not a pod address must be a NodePort or the ClusterIP.
 	usesNodePortOrClusterIP := slices.ContainsFunc(u.Peers, func(p model.Peer) bool { return !couldServe[p.Address.Addr()] })
-	// A dual-stack pod has two endpoints. Identify it by its name, and skip it if either address is a peer or has been listed.
+	// A dual-stack pod has two endpoints, so identify a pod by its name. The first loop marks the pods that are peers, because podsOfPeers
+	// lists them. The second loop lists each remaining pod once.
 	alreadyListed := map[string]bool{}
 	identity := func(e snapshot.Endpoint) string { return cmp.Or(e.Pod, e.Addresses[0].String()) }
 	for _, e := range endpoints {

@@ -44,11 +44,10 @@ type Route struct {
 	Backends []Backend `json:"backends,omitempty"`
 	// Policies are the EdgePolicies that apply, as "namespace/name", with the most specific last.
 	Policies []string `json:"policies,omitempty"`
-	// Unavailable says why the route returns an error. The status is 500 if Invalid is set, and 503 otherwise. PartlyUnavailable means that
-	// only some of the route's backends are affected.
+	// Unavailable says why the route returns an error.
 	Unavailable       string `json:"unavailable,omitempty"`
-	Invalid           bool   `json:"invalid,omitempty"`
-	PartlyUnavailable bool   `json:"partly,omitempty"`
+	Invalid           bool   `json:"invalid,omitempty"` // the error has the status 500 instead of 503
+	PartlyUnavailable bool   `json:"partly,omitempty"`  // only some of the route's backends return the error
 	// Traffic is counted together for all paths with the same host, object and Service port.
 	Traffic traffic.Figures `json:"traffic"`
 	// Problems lists the problems of the route's object, Service, certificate and policies.
@@ -138,16 +137,19 @@ func (t Table) unavailableReason(route *model.Route) string {
 	return ""
 }
 
-// ClosedReason explains errors in the traffic statistics that the gateway has caused on purpose. key identifies one series of those
-// statistics, which may cover several paths. The result describes the first of them that is closed, or is "". A path is closed if its
+// ClosedReason explains errors in the traffic statistics that the gateway has caused on purpose, by closing a path. A path is closed if its
 // route is unavailable, or if serving it would bypass the access check of another object.
+//
+// key identifies one series of the traffic statistics, which may cover several paths. The result describes the first closed path of that
+// series, or is "" if none is closed.
 func (t Table) ClosedReason(key traffic.RouteKey) string {
 	for _, host := range t.Model.Hosts {
 		if string(host.Name) != key.Host {
 			continue
 		}
 		for _, route := range host.Routes {
-			// The proxy counts a route's requests under a text label. The traffic key is the parsed form of that label.
+			// Skip the routes of other series. The proxy counts a route's requests under a text label, and a key is the parsed form of such a label.
+			// So build this route's label, and parse it to get the route's key.
 			label := string(traffic.AppendLabel(nil, host.Name, route.Source))
 			if traffic.ParseLabel(label) != key {
 				continue
@@ -181,6 +183,7 @@ func (t Table) problems(host *model.Host, route *model.Route) []admin.Problem {
 			found = append(found, assemble.ProblemsOf(t.Problems, o.Kind, o.Namespace, o.Name)...)
 		}
 	}
+	// An object can define many paths, so drop the problems that are about its other paths.
 	found = slices.DeleteFunc(found, func(p admin.Problem) bool { return concernsOtherPath(p, route) })
 	for _, policy := range route.Policies {
 		namespace, name, _ := strings.Cut(policy, "/")
@@ -191,6 +194,7 @@ func (t Table) problems(host *model.Host, route *model.Route) []admin.Problem {
 
 // concernsOtherPath reports whether a problem of the route's object is known to be about another of that object's paths.
 func concernsOtherPath(p admin.Problem, route *model.Route) bool {
+	// route.Rule is the number of the rule in an HTTPRoute or GRPCRoute, starting at 1. It is 0 for an Ingress.
 	if isGatewayAPIRoute := route.Rule > 0; isGatewayAPIRoute {
 		isAboutRule := strings.HasPrefix(p.Field, "spec.rules[")
 		return isAboutRule && !strings.HasPrefix(p.Field, route.RuleField()) // RuleField is, for example, "spec.rules[0]"

@@ -33,6 +33,8 @@ type Hit struct {
 	sortValue float64
 }
 
+// hitAt returns the Hit for the route with the index at in h.Routes. model.Variants picks that route, and the routes of the same rule that
+// follow it.
 func hitAt(h *model.Host, at int) Hit {
 	return Hit{host: h, route: h.Routes[at], variants: model.Variants(h.Routes[at:])}
 }
@@ -50,7 +52,8 @@ func (t Table) Search(q Query, limit int) (hits []Hit, total int, err error) {
 		return nil, 0, fmt.Errorf("sort: %q is not known; write rate, errors or p99", q.Sort)
 	}
 	m := newMatcher(q.Words)
-	// Only the hits with a positive sort value need sorting. All other hits follow them in their original order.
+	// The loop fills two lists. ranked gets the hits with a positive sort value, and is sorted afterwards. hits gets the others, in their
+	// original order. The result is ranked followed by hits.
 	var ranked []Hit
 	for _, h := range t.Model.Hosts {
 		matchesQuery := func(r *model.Route) bool {
@@ -114,9 +117,10 @@ func (m *matcher) matches(h *model.Host, r *model.Route) bool {
 	if h.Class != "" {
 		m.appendText(strings.ToLower(string(h.Class)))
 	}
-	m.appendText(string(h.Name), strings.ToLower(r.Match.Path.Value)) // all other names are in lower case
+	// The search terms are in lower case. So is every name below, but a path can have upper-case letters.
+	m.appendText(string(h.Name), strings.ToLower(r.Match.Path.Value))
 	m.appendText(r.Source.Namespace, "/", r.Source.Name)
-	if len(r.Backends) == 0 {
+	if len(r.Backends) == 0 { // The route has no upstream, but can still be found by the Service that it names.
 		m.appendText(r.Source.Namespace, "/", r.Source.Service)
 	}
 	for _, b := range r.Backends {

@@ -28,8 +28,8 @@ type Setting struct {
 // Find returns the first route with the same host, class, listener, path and conditions as want. If want.Object is set, it must match
 // too. The conditions may be in redacted or in plain form.
 //
-// A Hit holds the virtual host, the route, and the route's variants. A rule that splits its traffic has one variant per backend. The
-// first variant is always the route itself.
+// The Hit holds the host, the route, and the route's variants. A rule that splits its traffic has one variant per backend. The first
+// variant is always the route itself.
 func (t Table) Find(want Route) (hit Hit, found bool) {
 	at, known := model.FindHost(t.Model.Hosts, model.HostKey{Name: want.Host, Listener: want.Listener, Class: want.Class})
 	if !known {
@@ -58,8 +58,8 @@ func (t Table) Detail(hit Hit) Detail {
 	return d
 }
 
-// Settings lists the non-default settings of a route. It encodes the route as the daemon does for nginx, and then describes the
-// encoded form with the code of `headgate diff`.
+// Settings lists the non-default settings of a route. It reuses the code of `headgate diff`, which describes objects in the form that the
+// daemon pushes to nginx. So it builds a small model with only this route, encodes that model, and describes the result.
 //
 // t.Model must be complete. The reduced model that luastate.Outline returns lacks the filter settings.
 // defaultMaxBodyBytes is the request body limit that applies without an annotation.
@@ -79,7 +79,8 @@ func (t Table) Settings(hit Hit, defaultMaxBodyBytes int64) []Setting {
 	if at := slices.IndexFunc(t.Model.Clients, func(c *model.IPAllowList) bool { return c.ID == hit.route.Clients }); at >= 0 {
 		singleRouteModel.Clients = t.Model.Clients[at : at+1]
 	}
-	// A "pointer" is the name of an encoded object, and a "body" is its JSON.
+	// Encode the small model, and hide the secrets in it. bodies maps the key of each encoded object, such as "host/shop.example", to its
+	// JSON. The package luastate also calls such a key a pointer.
 	bodies := map[string][]byte{}
 	for _, o := range luastate.NewEncoder().Encode(singleRouteModel).Objects() {
 		bodies[o.Key] = luastate.RedactedBody(o.Key, o.Body)

@@ -7,9 +7,11 @@ import (
 	"headgate/sync/telemetry/traffic"
 )
 
-// addVariants fills in the backends, filters, policies and problems of a route in the API's route list. A rule that splits its traffic
-// by weight is stored as one model.Route per backend, called a variant. The list shows such a rule as one entry, so addVariants merges
-// all variants into out. A Hit is one rule that a search of the routes has found, with its host and its variants.
+// addVariants fills in the backends, filters, policies and problems of out, which is one entry in the API's route list. hit is the rule
+// that the entry describes, as a search has found it.
+//
+// A rule that splits its traffic by weight is stored as one model.Route per backend, called a variant. The list shows such a rule as one
+// entry, so addVariants merges all variants into out.
 func (t Table) addVariants(out *Route, hit Hit) {
 	anyAvailable := false
 	for _, variant := range hit.variants {
@@ -17,7 +19,7 @@ func (t Table) addVariants(out *Route, hit Hit) {
 		out.Problems = appendMissing(out.Problems, t.problems(hit.host, variant))
 		out.Policies = appendMissing(out.Policies, slices.Clone(variant.Policies))
 		var weight *uint32
-		if variant.Variant.Number > 0 { // 0 means that the rule has no traffic split
+		if variant.Variant.Number > 0 { // The field Variant has the route's number and weight in a traffic split. Without a split, it is zero.
 			weight = &variant.Variant.Weight
 		}
 		for _, b := range variant.Backends {
@@ -38,8 +40,8 @@ func appendMissing[T comparable](list, more []T) []T {
 	return append(list, slices.DeleteFunc(more, func(element T) bool { return slices.Contains(list, element) })...)
 }
 
-// trafficOf returns the combined traffic statistics of all backends of a rule. The proxy counts by hostname, so the result covers all
-// listeners.
+// trafficOf returns the combined traffic statistics of all backends of a rule. The proxy counts requests by hostname and by source, which
+// is the object that defines the route together with its Service port. It does not count by listener, so the result covers all listeners.
 func (t Table) trafficOf(hit Hit) traffic.Figures {
 	var sources []model.Source
 	for _, r := range hit.variants {

@@ -52,8 +52,8 @@ type job struct {
 	network reach.Network // the network that contains the node
 	// controlTarget is a pod or NodePort to which a port check connects for comparison. If that fails too, the check is inconclusive.
 	controlTarget netip.AddrPort
-	// The source check needs an open TCP port behind the node. It tries a service's port and the node's health check port.
-	// Either may be unset.
+	// A source check needs an open TCP port that it can reach through the node. It tries servicePort, the address and port of a service, and
+	// healthPort, the node's health check port. Either may be unset.
 	servicePort, healthPort netip.AddrPort
 }
 
@@ -126,7 +126,7 @@ func (c *check) reconsiderExclusion(result outcome, now time.Time) {
 // checks holds all checks of this host. It is guarded by Manager.mu.
 type checks struct {
 	all       map[checkKey]*check
-	faults    []fault   // the faults of the failing checks, sorted
+	faults    []fault   // the faults of the checks that have excluded their node, sorted
 	stale     bool      // the ports have changed since the checks were planned
 	lastBatch time.Time // the second in which checks were last started
 }
@@ -159,6 +159,7 @@ func (manager *Manager) dueChecks(now time.Time) (jobs []job) {
 	slices.SortFunc(others, func(a, b *check) int { return a.nextRun.Compare(b.nextRun) })
 	due := append(unconfirmed, others...)
 	for i, c := range due[:min(len(due), checksPerSecond)] {
+		// The urgent checks come first in due. Routine checks may only fill the batch up to routinePerSecond.
 		if i >= routinePerSecond && !c.isUrgent() {
 			break // Only routine checks are left.
 		}
@@ -173,7 +174,7 @@ func (manager *Manager) dueChecks(now time.Time) (jobs []job) {
 func (manager *Manager) planChecks() {
 	jobs := map[checkKey]job{}
 	for _, key := range slices.SortedFunc(maps.Keys(manager.ports), forward.Key.Compare) {
-		// Check only the ports for which DSR is both requested and turned on. Until then, the nodes do not serve the service address.
+		// Check only the ports for which DSR is both requested and turned on. Before DSR is on, the nodes do not serve the service address.
 		if p := manager.ports[key]; p.dsrEnabled && p.requestedDSR != nil {
 			manager.addJobs(jobs, p)
 		}
@@ -211,13 +212,14 @@ func (manager *Manager) addJobs(jobs map[checkKey]job, p *port) {
 		if p.requestedDSR.HealthPort != 0 {
 			sourceJob.healthPort = cmp.Or(sourceJob.healthPort, netip.AddrPortFrom(node, p.requestedDSR.HealthPort))
 		}
-		// UDP has no handshake to probe with. And if the Service is restricted to source ranges, kube-proxy drops the probe unless they
-		// include this host's address (network.Source).
+		// Add a port check only for TCP, because UDP has no handshake to probe with. Also, if the Service is restricted to source ranges, they
+		// must include this host's address (network.Source). Otherwise kube-proxy would drop the probe.
 		admitted := !s.Restricted || slices.ContainsFunc(s.Sources, func(r netip.Prefix) bool { return r.Contains(network.Source) })
 		if s.Transport == model.TCP && admitted {
 			j := job{checkKey: checkKey{node: node, serviceAddress: s.Address}, network: network}
-			// Controls names a pod or NodePort on each node. A probe must never go to a forbidden address, such as a loopback address. The
-			// service's endpoints have been validated for that, so use the target only if it is one of them.
+			// Controls maps each node to the pod or NodePort that the check connects to for comparison. A probe must never go to a forbidden
+			// address, such as a loopback address. The service's endpoints (peers) are known not to be forbidden, so use the target only if it is
+			// one of them.
 			if control := p.requestedDSR.Controls[node]; s.HasPeer(control) {
 				j.controlTarget = control
 			}
@@ -263,7 +265,7 @@ func (manager *Manager) runCheck(ctx context.Context, j job) {
 	manager.Wake()
 }
 
-// updateFaults rebuilds checks.faults from the failing checks. The caller must hold the lock.
+// updateFaults rebuilds the list of faults from the checks that have excluded their node. The caller must hold the lock.
 func (manager *Manager) updateFaults() {
 	var faults []fault
 	for key, c := range manager.nodeChecks.all {
@@ -273,7 +275,7 @@ func (manager *Manager) updateFaults() {
 	}
 	slices.SortFunc(faults, fault.compare)
 	faults = slices.Compact(faults)
-	// needsAdapt makes the Manager's main loop have the kernel's rules updated.
+	// Setting needsAdapt tells the Manager's main loop that the kernel's rules must be updated.
 	manager.needsAdapt = manager.needsAdapt || !slices.Equal(faults, manager.nodeChecks.faults)
 	manager.nodeChecks.faults = faults
 }

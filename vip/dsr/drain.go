@@ -13,7 +13,8 @@ import (
 const (
 	// minDrain gives the other hosts time to read their flow tables and to report open connections.
 	minDrain = 5 * time.Second
-	// maxDrain limits the wait for connections that never close. A connection that the pod has reset also looks open, for three hours.
+	// maxDrain limits the wait for connections that never close. For example, a connection that the pod has reset still looks open to this
+	// host for three hours.
 	maxDrain = time.Hour
 )
 
@@ -28,9 +29,9 @@ func (p *port) draining() bool { return !p.dsrEnabled && p.drain.hasConnections 
 
 // inUse reports whether this or another gateway host may still have DSR connections to a port. The caller must hold the lock.
 func (manager *Manager) inUse(key forward.Key, p *port) bool {
-	// With ipMode VIP, nodes handle the service address themselves, and some also reply to ARP for it. If the ARP probe of the port
-	// detects that, its field obstacle holds the reason why DSR cannot be used: such nodes would
-	// take traffic away from the gateway. Report the port as unused, so that the daemon ends the ipMode VIP without draining.
+	// With the ipMode VIP, nodes handle the service address themselves. Some nodes then also reply to ARP for it, and so take traffic away
+	// from the gateway. An ARP probe detects that, and records it as an obstacle. In that case, report the port as unused, so that the daemon
+	// ends the ipMode VIP at once, without draining.
 	if target, hasProbe := p.arpTarget(); hasProbe && manager.arpProbes[target].obstacle != "" {
 		return false
 	}

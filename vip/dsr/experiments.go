@@ -44,8 +44,8 @@ func (j job) run(ctx context.Context, prober Prober) (outcome, error) {
 	if j.serviceAddress.IsValid() {
 		return j.checkPort(ctx, prober)
 	}
-	// The check of source addresses needs an open TCP port on the node.
-	// Try a port of the Service and its healthCheckNodePort. The check passes if either of them does.
+	// The check of source addresses needs an open TCP port that it can reach through the node. Try a port of the Service, and the Service's
+	// healthCheckNodePort. The check passes if it passes for either port.
 	verdict := inconclusive
 	var errs []error
 	for _, to := range []netip.AddrPort{j.servicePort, j.healthPort} {
@@ -98,8 +98,9 @@ func (j job) checkSources(ctx context.Context, prober Prober, path pathprobe.Pat
 	if err != nil || !delivered {
 		return inconclusive, err
 	}
-	// A node without a default route drops remote sources in its reverse path filter, but can still serve clients in its own network. So
-	// try a source from that network before failing the check.
+	// The node receives packets from this host's address, but not from a remote one. That may only mean that the node has no default route, so
+	// that its reverse path filter drops remote sources. Such a node can still serve clients in its own network. So try a source from that
+	// network before failing the check.
 	neighbor, found := j.neighborSource(path)
 	if !found {
 		return inconclusive, nil
@@ -128,7 +129,7 @@ func remoteSource(sameFamilyAs netip.Addr) netip.Addr {
 func (j job) neighborSource(path pathprobe.Path) (netip.Addr, bool) {
 	prefix := j.network.Prefix.Masked()
 	for _, a := range []netip.Addr{j.node.Next(), j.node.Prev(), j.node.Next().Next(), j.node.Prev().Prev()} {
-		// The first and the last address of an IPv4 network are not valid as sources.
+		// The first and the last address of an IPv4 network are not valid as sources. So both neighbors of the address must be in the network.
 		usable := prefix.Contains(a.Prev()) && prefix.Contains(a.Next())
 		if usable && a != path.Source && a != path.To.Addr() {
 			return a, true

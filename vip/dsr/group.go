@@ -16,9 +16,12 @@ import (
 	"headgate/gateway/forward"
 )
 
-// This file has the protocol by which gateway hosts coordinate direct server return (DSR). They share pins, each of which ties a flow
-// to its Kubernetes node, and offers, which list the ports that a host can serve with DSR. Each host publishes a checksum of this
-// state in its gossip metadata. When that checksum changes, the other hosts fetch the changes page by page.
+// This file has the protocol by which gateway hosts coordinate direct server return (DSR). The hosts share two things:
+//   - A pin ties one flow to the Kubernetes node that serves it.
+//   - An offer lists the ports that a host can serve with DSR.
+//
+// Each host publishes a checksum of its pins and its offer in its gossip metadata. When that checksum changes, the other hosts fetch the
+// changes page by page.
 const (
 	// checksumPrefix precedes the checksum in the metadata.
 	checksumPrefix = "direct="
@@ -38,13 +41,13 @@ const (
 	forgetAfter = 10 * time.Minute
 )
 
-// syncRequest asks a host for its pins with a sequence number above After. Boot is the random ID of that host's process, because the
-// numbers are valid only until it restarts.
+// syncRequest asks a host for its pins with a sequence number above After. Each host numbers its pins in the order in which it stores them,
+// and starts again after a restart. So Boot holds the random ID of the process that the number After came from.
 type syncRequest struct {
 	Boot  string `json:"boot"`
 	After uint64 `json:"after"`
-	// All also requests the pins that the host has learned from third hosts. Normally each host sends only its own. But at the first
-	// exchange, the creator of a pin may already be gone, so the copies are needed.
+	// All also requests the pins that the host has learned from third hosts. Normally each host sends only the pins that it has created. But
+	// at the first exchange, the creator of a pin may already have left the group, so only the copies on other hosts remain.
 	All bool `json:"all,omitempty"`
 }
 
@@ -69,8 +72,8 @@ type offer struct {
 	OfferedPorts []byte `json:"able,omitempty"` // the concatenated fingerprints of these ports, big-endian
 	// Obstacles says, for a limited number of other ports, why the host cannot serve them.
 	Obstacles map[uint32]string `json:"obstacles,omitempty"`
-	// Faults lists the nodes that fail the host's probes. They have a field of their own for the sake of hosts of release 0.3. On seeing
-	// an obstacle, such a host turns DSR off for the whole Service. The probes would then stop, and never notice the node's recovery.
+	// Faults lists the nodes that fail the host's probes. They are not reported as Obstacles, because a host of release 0.3 turns DSR off for
+	// the whole Service when it sees an obstacle. The probes would then stop, and never notice the node's recovery.
 	Faults []fault `json:"faults,omitempty"`
 	// Draining lists the ports for which DSR was turned off, but to which the host still has open DSR connections.
 	Draining []uint32 `json:"draining,omitempty"`
@@ -109,7 +112,8 @@ func (manager *Manager) stateChecksum() string {
 	if len(manager.ports)+len(manager.pinStore.pinsByPort) == 0 {
 		return ""
 	}
-	// The checksum covers the process ID, the sequence number of this host's newest pin, and the offer. It is cut to 24 bits.
+	// The checksum covers the random ID of this process, the sequence number of the newest pin that this host has created, and the offer. It
+	// is cut to 24 bits.
 	state := fmt.Append(nil, manager.bootID, manager.pinStore.lastLocalSequence, manager.buildOffer())
 	checksum := crc32.ChecksumIEEE(state) >> 8
 	return fmt.Sprintf("%s%06x", checksumPrefix, checksum)
@@ -122,7 +126,8 @@ func (manager *Manager) buildOffer() offer {
 		if manager.ports[key].draining() && len(o.Draining) < maxDraining {
 			o.Draining = append(o.Draining, fingerprint(key))
 		}
-		// localVerdict says whether this host can serve the port with DSR. While a probe is pending, it has neither Ready nor Obstacle set.
+		// localVerdict says whether this host can serve the port with DSR. While a probe is pending, the verdict has neither Ready nor Obstacle
+		// set, so the port is neither offered nor given an obstacle.
 		switch verdict := manager.localVerdict(manager.ports[key]); {
 		case verdict.Ready:
 			o.OfferedPorts = binary.BigEndian.AppendUint32(o.OfferedPorts, fingerprint(key))
@@ -162,14 +167,14 @@ func (manager *Manager) pageOfPins(request syncRequest) syncResponse {
 	listIndexes := map[listKey]int{}
 	size := 0
 	now := time.Now()
-	// The log lists the pins in the order of their sequence numbers.
+	// The store's log has an entry for each time that a pin was stored, in the order of the sequence numbers.
 	for _, entry := range manager.pinStore.logAfter(request.After) {
 		if size+listBytes+pinBytes > maxPageBytes {
 			break
 		}
 		p := manager.pinStore.pinsByPort[entry.port][entry.hash]
 		response.Last = entry.sequence
-		replaced := p.sequence != entry.sequence
+		replaced := p.sequence != entry.sequence // The flow has a newer pin, which comes later in the log.
 		requested := p.createdLocally || request.All
 		expired := !p.until.After(now)
 		if replaced || !requested || expired {
@@ -193,7 +198,7 @@ func (manager *Manager) pageOfPins(request syncRequest) syncResponse {
 // updateMembers updates the known hosts from their gossip metadata, and returns the hosts whose changes must be fetched. The caller
 // must hold the lock.
 func (manager *Manager) updateMembers(metadata map[string]string, now time.Time) (due []string) {
-	// Mark the hosts that have left, and forget them after a while. After each such change, the ports must be reevaluated.
+	// Mark the hosts that have left, and forget them after a while. Setting needsAdapt makes the Manager's main loop reevaluate all ports.
 	for name, m := range manager.members {
 		if _, present := metadata[name]; present {
 			continue
@@ -206,6 +211,7 @@ func (manager *Manager) updateMembers(metadata map[string]string, now time.Time)
 			manager.needsAdapt = true
 		}
 	}
+	// Record the current checksum of each present host. If it differs from that of the last exchange, a new exchange is due.
 	for name, text := range metadata {
 		checksum := checksumIn(text)
 		m := manager.members[name]
@@ -248,11 +254,12 @@ func checksumIn(metadata string) string {
 // PinsSynced reports whether the pins of all other hosts have been fetched and installed in the kernel. Until then, this host may send
 // an open connection to the wrong node.
 func (manager *Manager) PinsSynced() bool {
-	metadata := manager.Members()
+	metadata := manager.Members() // the gossip metadata of the other hosts, by name
 	manager.mu.Lock()
 	defer manager.mu.Unlock()
 	for key, p := range manager.ports {
-		// Comparing pointers is enough, because the store returns the same pointer until the port's pins change.
+		// installedPins are the pins in the kernel. Comparing pointers is enough, because the store returns the same pointer until the port's
+		// pins change.
 		if p.installedPins != manager.pinStore.pins(key) {
 			return false
 		}
@@ -281,12 +288,13 @@ func (manager *Manager) syncWith(ctx context.Context, name string) {
 	manager.mu.Unlock()
 	var response syncResponse
 	var err error
-	for response.Offer == nil {
+	for response.Offer == nil { // Only the final page has the offer.
 		response, err = manager.fetchPage(ctx, name, request)
 		if err != nil {
 			break
 		}
-		// A full transfer begins when the other host's Boot ID is new. Keep All set for its remaining pages, and clear it after the last.
+		// If the response has another Boot ID than the request, the other host has started over and sends all its pins. Keep All set for the
+		// remaining pages of such a transfer, and clear it after the last.
 		fullTransfer := request.All || request.Boot != response.Boot
 		morePages := response.Offer == nil
 		request = syncRequest{Boot: response.Boot, After: response.Last, All: fullTransfer && morePages}
@@ -337,8 +345,8 @@ func (manager *Manager) mergePins(lists []pinList) {
 		}
 		for i := range min(len(list.Hashes), len(list.Seconds)) {
 			p := pin{node: list.Node, until: now.Add(time.Duration(list.Seconds[i]) * time.Second)}
-			stored := manager.pinStore.put(list.Port, list.Hashes[i], p)
-			manager.needsAdapt = manager.needsAdapt || stored
+			kernelIsOutdated := manager.pinStore.put(list.Port, list.Hashes[i], p)
+			manager.needsAdapt = manager.needsAdapt || kernelIsOutdated
 		}
 	}
 }
@@ -346,14 +354,14 @@ func (manager *Manager) mergePins(lists []pinList) {
 // blocker describes why another host prevents DSR for a port.
 type blocker struct {
 	message string
-	// confirmed is set if the host is known not to offer the port, as opposed to not having responded.
+	// confirmed is set if the host is known not to offer the port. It is false if the host has merely not responded.
 	confirmed bool
-	// explicit is set if the host has even reported the reason.
+	// explicit is set if the host has also reported why it does not offer the port.
 	explicit bool
 }
 
-// blockerOf returns the most definite blocker of a port, or the zero value if all other hosts offer the port. An explicit blocker goes
-// before a confirmed one, and that before a host that has not responded.
+// blockerOf returns the most definite blocker of a port, or the zero value if all other hosts offer the port. It prefers an explicit
+// blocker, then a confirmed one, and last a host that has not responded.
 func (manager *Manager) blockerOf(port forward.Key) (found blocker) {
 	id := fingerprint(port)
 	for _, name := range slices.Sorted(maps.Keys(manager.members)) {

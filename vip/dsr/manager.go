@@ -31,8 +31,8 @@ const (
 	// Each host "offers" the ports that it can serve with DSR to the other hosts. If a host does not offer a port, that is reported only
 	// after offerGracePeriod, because the host may be restarting, or may not have read the Service yet.
 	offerGracePeriod = 10 * time.Second
-	// The flow tables of ports with pins are scanned every scanInterval. After a slow scan, the pause grows to scanPauseFactor times its
-	// duration, to limit the CPU load.
+	// The kernel records the node of each flow in a flow table. A scan reads the table of a port, to create and renew pins. The ports with
+	// pins are scanned every scanInterval. After a slow scan, the pause grows to scanPauseFactor times its duration, to limit the CPU load.
 	scanInterval    = 10 * time.Second
 	scanPauseFactor = 20
 	// scansAfterChange is the number of scans after a port's nodes have changed. One is not enough, because a listing can miss entries
@@ -81,7 +81,7 @@ type NetworkAttachment struct {
 type port struct {
 	NetworkAttachment
 	requestedDSR *forward.Direct  // nil if DSR is no longer requested
-	service      *forward.Service // the unmodified input of Adapt
+	service      *forward.Service // the port's configuration as it was passed to Adapt
 	dsrEnabled   bool             // DSR is turned on
 	choice       nodeChoice       // the nodes that are excluded because they fail their probes
 	drain        drainState       // the connections that remain after DSR was turned off
@@ -90,7 +90,7 @@ type port struct {
 	adaptedPins, installedPins *Pins     // the pins that belong to those two versions
 	pendingScans               int       // scans that must run even if the port has no pins
 	scanNow                    bool      // the next scan must not wait for scanInterval
-	blockedSince               time.Time // since when another host has not offered the port
+	blockedSince               time.Time // when this host noticed that another host does not offer the port; zero if all do
 }
 
 // Manager holds the DSR state of one host. Its methods are safe for concurrent use.
@@ -137,14 +137,15 @@ func (manager *Manager) Inherit(ports map[forward.Key]*Pins) {
 	}
 }
 
-// Adapt replaces the requested services in the map with the versions to install in the kernel, and returns their pins.
+// Adapt replaces the requested services in the map with the versions to install in the kernel, and returns their pins. A forward.Service
+// describes how the kernel forwards one port. attachmentOf says how such a port is attached to this host's networks.
 func (manager *Manager) Adapt(
 	services map[forward.Key]*forward.Service, attachmentOf func(*forward.Service) NetworkAttachment,
 ) map[forward.Key]*Pins {
 	manager.mu.Lock()
 	defer manager.mu.Unlock()
-	// Track each port that requests DSR (Direct), or that may still have DSR connections. The signs of the latter are pins and the flag
-	// Masquerade, which the daemon sets for a transition period after DSR was turned off.
+	// Track each port that requests DSR, which it does by setting Direct. Also track each port that may still have DSR connections. That is
+	// the case if it has pins, or if it has the flag Masquerade, which the daemon sets for a transition period after DSR was turned off.
 	maps.DeleteFunc(manager.ports, func(key forward.Key, _ *port) bool { return services[key] == nil })
 	for key, s := range services {
 		needsTracking := s.Direct != nil || s.Masquerade || len(manager.pinStore.pinsByPort[key]) > 0
@@ -184,8 +185,8 @@ func (manager *Manager) switchDSR(key forward.Key, p *port) {
 		p.drain = drainState{turnedOffAt: time.Now()}
 	}
 	p.dsrEnabled = enable
-	// The port is in its transition period, but we have not seen DSR go off. So that happened before this process started. Other hosts may
-	// still have DSR connections, so drain from now on.
+	// Masquerade means that DSR was turned off recently. If this process has not seen that happen, it happened before this process started.
+	// Other hosts may still have DSR connections, so drain from now on.
 	if p.service.Masquerade && p.drain.turnedOffAt.IsZero() {
 		p.drain.turnedOffAt = time.Now()
 	}
@@ -200,8 +201,8 @@ func (manager *Manager) adaptService(key forward.Key, p *port, s *forward.Servic
 	} else {
 		p.choice = nodeChoice{}
 	}
-	// If no node is usable, new connections fall back to NAT. They need this host's own address as their source (Masquerade), because
-	// nodes may drop packets from the service address.
+	// If no node is usable, new connections fall back to NAT. With Masquerade, their source is this host's own address. Without it, the source
+	// would be the service address, and nodes may drop packets that come from that address.
 	s.Masquerade = s.Masquerade || p.choice.fallsBackToNAT
 
 	if len(nodes) > 0 {
@@ -210,7 +211,7 @@ func (manager *Manager) adaptService(key forward.Key, p *port, s *forward.Servic
 		return
 	}
 	mayHaveConnections := p.dsrEnabled || p.pendingScans > 0 || len(manager.pinStore.pinsByPort[key]) > 0
-	if key.Transport == model.TCP && mayHaveConnections {
+	if key.Transport == model.TCP && mayHaveConnections { // A UDP flow can move to another node, but a TCP connection would break.
 		s.Direct = &forward.Direct{} // DSR rules without nodes serve only the existing connections.
 		p.adapted = s
 		return
@@ -226,7 +227,7 @@ func (manager *Manager) adaptService(key forward.Key, p *port, s *forward.Servic
 
 // shouldEnableDSR decides whether DSR is on for a port. The caller must hold the lock.
 func (manager *Manager) shouldEnableDSR(key forward.Key, p *port) bool {
-	// On means that the Service's status tells the nodes to accept the address.
+	// The daemon sets On once the Service's status has the ipMode VIP, which tells the nodes to accept the service address.
 	if p.requestedDSR == nil || !p.requestedDSR.On {
 		return false
 	}
@@ -238,7 +239,7 @@ func (manager *Manager) shouldEnableDSR(key forward.Key, p *port) bool {
 	if p.dsrEnabled {
 		return true
 	}
-	anotherHostLacksDSR := manager.blockerOf(key).confirmed
+	anotherHostLacksDSR := manager.blockerOf(key).confirmed // A host that merely does not respond is no confirmed blocker.
 	return !anotherHostLacksDSR
 }
 
@@ -283,7 +284,7 @@ func (manager *Manager) Run(ctx context.Context) error {
 		for _, name := range hostsToSync {
 			syncing.Go(func() { manager.syncWith(ctx, name) })
 		}
-		// Pin the flows, and start the probes that are due.
+		// Scan the flow tables in order to pin flows, and start the probes that are due.
 		if began := time.Now(); began.After(nextScan) {
 			manager.scanFlows(manager.preparePeriodicScan())
 			nextScan = time.Now().Add(max(scanInterval, scanPauseFactor*time.Since(began)))

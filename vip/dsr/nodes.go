@@ -9,12 +9,11 @@ import (
 	"headgate/gateway/forward"
 )
 
-// This file chooses the Kubernetes nodes that get new connections with direct server return. If a node fails the probes of any gateway
-// host, all hosts exclude it, because they must all hash a flow to the same node.
+// This file chooses the Kubernetes nodes that get new connections with direct server return. In that mode, a gateway host passes a client's
+// packets to a node unchanged, and the node responds directly from the service address. Some networks drop such packets, so each host
+// probes the nodes.
 //
-// With direct server return, a gateway host passes a client's packets to a node unchanged, and the node responds directly from the
-// service address. Some networks drop such packets, which the probes detect. manager.nodeChecks holds this host's probes, and
-// manager.members holds what the other hosts have reported.
+// All hosts must hash a flow to the same node. So if a node fails the probes of any one host, all hosts exclude it.
 
 // fault identifies a node that fails a probe.
 type fault struct {
@@ -57,8 +56,8 @@ func (manager *Manager) collectProbeResults() probeResults {
 			}
 		}
 	}
-	add(manager.Host, manager.nodeChecks.faults)
-	for name, m := range manager.members {
+	add(manager.Host, manager.nodeChecks.faults) // this host's name, and the faults that its own probes have found
+	for name, m := range manager.members {       // what the other hosts have reported
 		if m.leftAt.IsZero() { // the host is still in the group
 			add(name, m.faults)
 		}
@@ -71,7 +70,7 @@ func (manager *Manager) collectProbeResults() probeResults {
 	return results
 }
 
-// faultOf returns the fault that keeps a node from serving an address.
+// faultOf returns the fault that keeps a node from serving an address. That is either a fault of the whole node, or one for this address.
 func (results probeResults) faultOf(node, address netip.Addr) (fault, bool) {
 	for _, f := range []fault{{Node: node}, {Node: node, Address: address}} {
 		if _, failing := results.failing[f]; failing {
@@ -86,18 +85,17 @@ type nodeChoice struct {
 	excluded []netip.Addr
 	cause    fault  // the fault of the first excluded node
 	reason   string // the explanation of cause
-	// fallsBackToNAT is set while no node is usable, so that new connections use NAT instead. allFailedAt is the last time at which every node
-	// had a fault.
+	// fallsBackToNAT is set while no node is usable. New connections then use NAT instead of direct server return.
 	fallsBackToNAT bool
-	allFailedAt    time.Time
+	allFailedAt    time.Time // the last time at which every node had a fault
 }
 
-// choose updates the choice, and returns the nodes that get new connections.
+// choose updates the choice for a service address, and returns the nodes that get new connections.
 //
-// Normally a node is used until it fails a probe. During a fallback, a node must first pass a probe. Otherwise, each time a pod moved
-// to an untested node, clients would again be sent into a network that drops their packets.
+// Normally a node is used until it fails a probe. But during a fallback to NAT, some node must first pass a probe. Otherwise, each time a
+// pod moved to an untested node, clients would again be sent into a network that drops their packets.
 func (c *nodeChoice) choose(address netip.Addr, nodes []forward.Peer, results probeResults, now time.Time) (chosen []forward.Peer) {
-	// The requirement ends after maxHold (10 minutes), because the probes may stay inconclusive forever.
+	// Stop requiring a passed probe after maxHold (10 minutes), because the probes may stay inconclusive forever.
 	requirePass := c.fallsBackToNAT && now.Sub(c.allFailedAt) < maxHold
 	var next nodeChoice
 	hasUntested := false
@@ -112,7 +110,7 @@ func (c *nodeChoice) choose(address netip.Addr, nodes []forward.Peer, results pr
 				next.reason = f.explain(results.failing[f])
 			}
 			next.excluded = append(next.excluded, node)
-		case requirePass && !results.ruledOut[fallbackFault]:
+		case requirePass && !results.ruledOut[fallbackFault]: // No probe has shown yet that this node is free of that fault.
 			hasUntested = true
 		default:
 			chosen = append(chosen, n)
@@ -128,7 +126,7 @@ func (c *nodeChoice) choose(address netip.Addr, nodes []forward.Peer, results pr
 		return chosen
 	}
 
-	// No node can be used.
+	// No node can be used. If a fallback is running and only untested nodes or no nodes are left, c stays unchanged.
 	everyNodeFails := len(nodes) > 0 && !hasUntested
 	if everyNodeFails {
 		next.fallsBackToNAT = true

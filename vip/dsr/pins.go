@@ -10,9 +10,10 @@ import (
 	"headgate/gateway/model"
 )
 
-// With direct server return, a gateway host picks a Kubernetes node by the hash of a flow, and records its choice in its own kernel. For
-// example, a connection goes to node A. After a node is added, the same hash selects node B, so another gateway host that takes over the
-// address would break the connection. To prevent that, the first host creates a "pin" from the hash to node A, which all hosts apply.
+// With direct server return, a gateway host picks a Kubernetes node by the hash of a flow, and records its choice in its own kernel. Other
+// hosts do not have that record. For example, a connection goes to node A. Then a node is added, and the same hash selects node B. If
+// another gateway host takes over the address, it sends the connection's packets to B, which breaks the connection. To prevent that, the
+// first host creates a "pin" from the hash to node A, which all hosts apply.
 
 const (
 	// ClientBit is the highest bit of Flow.Hash. It marks an entry for session affinity, which stands for a client IP instead of a flow.
@@ -79,7 +80,8 @@ func newPinStore() pinStore {
 	return pinStore{pinsByPort: map[forward.Key]map[uint32]pin{}, snapshots: map[forward.Key]*Pins{}}
 }
 
-// put stores a pin, unless the flow has a pin that lasts as long or the port is full. It returns true if the kernel must be updated.
+// put stores a pin, unless the flow already has a pin that lasts at least as long, or the port has MaxFlows pins. It returns true if the
+// kernel must be updated.
 func (ps *pinStore) put(port forward.Key, hash uint32, p pin) bool {
 	old, known := ps.pinsByPort[port][hash]
 	if known && !p.until.After(old.until) {
@@ -98,7 +100,7 @@ func (ps *pinStore) put(port forward.Key, hash uint32, p pin) bool {
 	}
 	ps.pinsByPort[port][hash] = p
 	ps.log = append(ps.log, logEntry{sequence: ps.sequence, port: port, hash: hash})
-	// The pin was only renewed, so the kernel's copy, which maps hashes to nodes, is still correct.
+	// If the node is the same, the pin was only renewed. The kernel's copy maps hashes to nodes and has no deadlines, so it is still correct.
 	if old.node == p.node {
 		return false
 	}
@@ -106,7 +108,8 @@ func (ps *pinStore) put(port forward.Key, hash uint32, p pin) bool {
 	return true
 }
 
-// pinFlows creates the pins that the flows need, and renews a pin once it covers only half of its flow's remaining time.
+// pinFlows creates the pins that the flows of the service port s need. It renews a pin once less than half of the needed lifetime is left.
+// It returns true if the kernel must be updated.
 func (ps *pinStore) pinFlows(s *forward.Service, flows []Flow, now time.Time) (changed bool) {
 	slots := s.Direct.Slots() // the table in which a flow's hash selects a node
 	for _, f := range flows {
@@ -127,8 +130,8 @@ func (ps *pinStore) pinFlows(s *forward.Service, flows []Flow, now time.Time) (c
 // needsPin reports whether a flow must stay on its node although a host that has not seen the flow would choose another node.
 func needsPin(s *forward.Service, slots []netip.AddrPort, f Flow) bool {
 	isAffinityEntry := f.Hash&ClientBit != 0
-	if !s.Direct.Has(f.Node) {
-		// The node no longer gets new flows. A TCP connection would break if it moved, but a UDP flow or a client can go to another node.
+	if !s.Direct.Has(f.Node) { // s.Direct lists the nodes that get new flows.
+		// The flow's node is not among them. A TCP connection would break if it moved, but a UDP flow or a client can go to another node.
 		return s.Transport == model.TCP && !isAffinityEntry
 	}
 	if s.AffinityTimeout > 0 && !isAffinityEntry {

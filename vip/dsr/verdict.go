@@ -58,21 +58,21 @@ func (manager *Manager) runARPProbes(ctx context.Context) {
 		result := arpProbe{nextRun: time.Now().Add(arpProbeInterval)}
 		mac, answered, err := manager.Probe(ctx, t.iface, t.clusterIP)
 		switch {
-		case err != nil: // the link is down; the next tick tries again
+		case err != nil: // The link is down. The next call tries again.
 			continue
 		case answered && old.obstacle == "":
 			result.obstacle = fmt.Sprintf(
 				"the node with the hardware address %s answers ARP for the ClusterIP %s, as kube-proxy in IPVS mode does without strictARP, "+
 					"and would take the address of the Service over: set ipvs.strictARP to true", mac, t.clusterIP)
-		case answered:
+		case answered: // The obstacle is already known. Keep its text, even if another node has answered this time.
 			result.obstacle = old.obstacle
-		case old.obstacle != "" && !old.missedOnce: // one missed probe does not clear the obstacle
+		case old.obstacle != "" && !old.missedOnce: // The first probe without a reply keeps the obstacle. A second one in a row clears it.
 			result.obstacle = old.obstacle
 			result.missedOnce = true
 		}
 		manager.mu.Lock()
 		manager.arpProbes[t] = result
-		// Setting changed makes the Manager's main loop update the kernel's rules.
+		// Setting needsAdapt tells the Manager's main loop that the kernel's rules must be updated.
 		manager.needsAdapt = manager.needsAdapt || result.obstacle != old.obstacle
 		manager.mu.Unlock()
 	}
@@ -95,8 +95,10 @@ func (manager *Manager) localVerdict(p *port) forward.Verdict {
 }
 
 // Verdicts says for each port whether all hosts can serve it with DSR, or else why not. Ports with an empty verdict are omitted.
-// Another host may neither offer DSR for a port nor name an obstacle, for example because it has not read the Service yet. The port is
-// then not ready, but that is reported as an obstacle only after offerGracePeriod.
+//
+// Each host tells the others which ports it can serve with DSR (its offer), and names the obstacles for its other ports. A host may do
+// neither for a port, for example because it has not read the Service yet. The port is then not ready, but that is reported as an obstacle
+// only after offerGracePeriod (10 s).
 func (manager *Manager) Verdicts() map[forward.Key]forward.Verdict {
 	otherHosts := manager.Members() // the other hosts of the group, by name
 	manager.mu.Lock()

@@ -114,7 +114,7 @@ type MemberStatus struct {
 	Channels            []DetectorStatus `json:"detectors"`
 }
 
-// DetectorStatus holds the statistics of one channel for one member.
+// DetectorStatus holds the statistics of one channel for one member. In JSON and in log messages, a channel is called "detector".
 type DetectorStatus struct {
 	Channel ChannelName `json:"detector"`
 	// LastReceived is when this channel last accepted a packet from the member. It is zero if that has never happened.

@@ -121,7 +121,7 @@ type Detector struct {
 	rejected        *rejectionLog
 	responseLimiter limiter // limits the rate of responses to challenges
 
-	stateChanged      chan struct{} // signals that state has changed
+	stateChanged      chan struct{} // signals that publishedState has changed
 	interfacesChanged chan struct{} // signals that extraInterfaces has changed
 	eventsQueued      chan struct{} // signals that the monitor has new events
 	events            chan Event    // unbuffered: undelivered events stay in the monitor's queue, which drops outdated State events
@@ -327,8 +327,8 @@ func (d *Detector) serve(ctx context.Context, failed <-chan error, running *sync
 		case <-d.interfacesChanged:
 			d.withMonitor(func(time.Time) { d.addLinks(ctx, running) })
 		}
-		// Log all new events in the monitor's queue at once, even if the reader of Events is slow. If no event is waiting for that reader,
-		// take the oldest one out of the queue.
+		// Log each new event in the monitor's queue now, even if the reader of Events is slow. Then, if the previous event has been delivered
+		// (out is nil), take the oldest event out of the queue, so that the select above offers it to the reader.
 		d.mu.Lock()
 		m := d.monitor
 		unlogged := slices.Clone(m.events[m.loggedCount:])

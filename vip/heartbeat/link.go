@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	// etherType is IEEE 802 local experimental 1 (RFC 9542 section B.2).
+	// etherType is the EtherType that IEEE 802 reserves for local experiments, number 1 (RFC 9542 section B.2).
 	etherType           = 0x88B5
 	ethernetHeaderBytes = 14
 	macBytes            = 6
@@ -107,7 +107,8 @@ func (d *Detector) serveLink(ctx context.Context, l *link, interfaceEvents <-cha
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var running sync.WaitGroup
-	// Enable sending and start receiving. Undo both when the interface goes away. withMonitor runs its argument while holding d.mu.
+	// Enable sending and start receiving. When the interface goes away, the lines after waitUntilReplaced undo both. withMonitor runs its
+	// argument while holding d.mu.
 	d.withMonitor(func(time.Time) {
 		l.mac = iface.HardwareAddr
 		l.conn = raw
@@ -165,8 +166,8 @@ func (d *Detector) receiveLink(ctx context.Context, l *link, conn rawio.Conn) {
 	for ctx.Err() == nil {
 		n, err := conn.Read(buffer)
 		if err != nil {
-			// Either the link is down (ENETDOWN, see packet(7)), and the socket will work again when it is up, or the socket was closed because
-			// ctx has ended. Retry after a fraction of the heartbeat interval.
+			// There are two causes. If the link is down (ENETDOWN, see packet(7)), the socket works again once the link is up, so retry after a
+			// quarter of the heartbeat interval. If the socket was closed because ctx has ended, Sleep returns false.
 			if !retry.Sleep(ctx, d.cfg.Interval/challengesPerInterval) {
 				return
 			}
@@ -181,7 +182,8 @@ func (d *Detector) receiveLink(ctx context.Context, l *link, conn rawio.Conn) {
 	}
 }
 
-// watchInterfaces signals each link event of the kernel (rtnetlink(7), RTNLGRP_LINK). If that fails, it signals at intervals.
+// watchInterfaces signals interfaceEvents for each link event of the kernel (rtnetlink(7), RTNLGRP_LINK). If it cannot subscribe to these
+// events, it signals once per reopenDelay instead.
 func (d *Detector) watchInterfaces(ctx context.Context, interfaceEvents chan struct{}) {
 	conn, err := netlink.Dial(unix.NETLINK_ROUTE, &netlink.Config{Groups: unix.RTMGRP_LINK})
 	if err != nil {

@@ -70,8 +70,9 @@ func (c monitorConfig) quietLeadTime() time.Duration {
 	return min(c.interval, c.memberTimeout()/3)
 }
 
-// stallThreshold is how late a tick must be to count as a stall of this process. A shorter delay goes unnoticed. It must not skip the
-// whole time between Quiet and Silent, in which the member is challenged, so the threshold is at most quietLeadTime.
+// stallThreshold is how late a tick must be to count as a stall of this process, for example because its virtual machine was paused. A
+// shorter delay is ignored. The threshold is at most quietLeadTime. Otherwise an ignored delay could skip the whole time between Quiet and
+// Silent, and a member would be declared Silent without having been challenged.
 func (c monitorConfig) stallThreshold() time.Duration {
 	return min(c.interval*3/4, c.quietLeadTime())
 }
@@ -92,7 +93,7 @@ type member struct {
 	channels         map[ChannelName]*channelState
 
 	publishedState []byte // the payload that the member has published
-	stateSequence  uint64 // the sequence number of the packet that carried state
+	stateSequence  uint64 // the sequence number of the packet that carried publishedState
 
 	nonce         [nonceBytes]byte // the nonce of the outstanding challenge
 	nonceCreated  time.Time        // zero if no challenge is outstanding
@@ -132,17 +133,17 @@ func (m *monitor) start(now time.Time) {
 // setMembers replaces the watched members. Members that were already watched keep their state.
 func (m *monitor) setMembers(members []Member) {
 	wanted := map[string]bool{}
-	for _, p := range members {
-		wanted[p.Host] = true
-		known := m.members[p.Host]
+	for _, wantedMember := range members {
+		wanted[wantedMember.Host] = true
+		known := m.members[wantedMember.Host]
 		if known == nil {
 			known = &member{channels: map[ChannelName]*channelState{}}
 			for _, name := range m.channels {
 				known.channels[name] = &channelState{DetectorStatus: DetectorStatus{Channel: name}}
 			}
-			m.members[p.Host] = known
+			m.members[wantedMember.Host] = known
 		}
-		known.Member = p
+		known.Member = wantedMember
 	}
 	for host := range m.members {
 		if !wanted[host] {
@@ -317,7 +318,7 @@ func (m *monitor) handleDialRefused(now time.Time, host, why string) {
 	peer.crashSuspected = true
 	peer.suspicion = "its session ended, and the redial: " + why
 	peer.crashDeadline = now.Add(m.crashConfirmTimeout)
-	peer.nonceCreated = time.Time{} // forces a new nonce, because a response in flight may predate the crash
+	peer.nonceCreated = time.Time{} // Force a new nonce, because a response to the old one may have been sent before the crash.
 	m.challenge(now, peer)
 }
 
@@ -329,7 +330,7 @@ func (m *monitor) nextDeadline() (time.Time, bool) {
 		if peer.verdict != Up {
 			continue
 		}
-		timeoutExceededAt := peer.lastHeard().Add(m.memberTimeout() + time.Nanosecond)
+		timeoutExceededAt := peer.lastHeard().Add(m.memberTimeout() + time.Nanosecond) // checkTimeouts compares with ">", not ">="
 		silentAt := later(timeoutExceededAt, m.graceUntil)
 		deadline := silentAt
 		if !peer.quietReported {
@@ -367,8 +368,8 @@ func (m *monitor) scheduleEarlierTick(now time.Time) bool {
 	return true
 }
 
-// confirmCrashes reports the suspected crashes whose deadline has passed. If this process is itself late, it extends the deadline,
-// because the member's response may be waiting in a socket buffer.
+// confirmCrashes reports the suspected crashes whose deadline has passed. If this process is itself more than an interval late, it extends
+// the deadline instead, because the member's response may be waiting unread in a socket buffer.
 func (m *monitor) confirmCrashes(now time.Time) {
 	for _, peer := range m.sortedMembers() {
 		if !peer.crashSuspected || now.Before(peer.crashDeadline) {
@@ -430,7 +431,7 @@ func (m *monitor) checkTimeouts(now time.Time, peer *member) {
 		return
 	case memberIdle > m.quietThreshold():
 		m.challenge(now, peer) // its heartbeats may only be late
-		// Quiet precedes Silent by a fixed time, so its grace period ends earlier by the same time.
+		// Quiet is due quietLeadTime before Silent, so the grace period for Quiet also ends that much earlier.
 		quietGraceUntil := m.graceUntil.Add(-m.quietLeadTime())
 		if !peer.quietReported && !now.Before(quietGraceUntil) {
 			peer.quietReported = true
@@ -452,7 +453,7 @@ func (m *monitor) checkTimeouts(now time.Time, peer *member) {
 // checkChannel reports Lost if one channel receives nothing while the member is otherwise alive, and Regained when it recovers.
 // memberIdle is the time since the last packet on any channel.
 func (m *monitor) checkChannel(now time.Time, peer *member, ch *channelState, memberIdle time.Duration) {
-	channelIdle := now.Sub(later(ch.LastReceived, peer.verdictTime))
+	channelIdle := now.Sub(later(ch.LastReceived, peer.verdictTime)) // The time before the member became Up does not count.
 	channelTimedOut := channelIdle > missesUntilChannelLost*m.interval
 	memberIsAlive := memberIdle <= m.memberTimeout()
 	receivedRecently := !ch.LastReceived.IsZero() && now.Sub(ch.LastReceived) <= m.memberTimeout()

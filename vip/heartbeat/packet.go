@@ -173,6 +173,7 @@ func parsePacket(b []byte) (p packet, id [keyIDBytes]byte, signedLen int, err er
 	p.sequence = binary.BigEndian.Uint64(b[offset:])
 	offset += 8
 	offset += copy(p.nonce[:], b[offset:])
+	// The remaining fields have a variable size, so each needs its own length check.
 	var ok bool
 	p.from, offset, ok = readHostName(b, offset)
 	if !ok || p.from == "" {
@@ -182,7 +183,7 @@ func parsePacket(b []byte) (p packet, id [keyIDBytes]byte, signedLen int, err er
 	if !ok {
 		return p, id, 0, errMalformed
 	}
-	if len(b) < offset+2 {
+	if len(b) < offset+2 { // The state is preceded by its length, in 2 bytes.
 		return p, id, 0, errMalformed
 	}
 	stateLen := int(binary.BigEndian.Uint16(b[offset:]))
@@ -197,7 +198,8 @@ func parsePacket(b []byte) (p packet, id [keyIDBytes]byte, signedLen int, err er
 	return p, id, offset + stateLen, nil
 }
 
-// readHostName reads a length-prefixed host name. It returns the name, the offset after it, and whether it is valid or empty.
+// readHostName reads a length-prefixed host name, and returns the name and the offset after it. The boolean is false if the packet is too
+// short, or if the name is invalid. An empty name is accepted.
 func readHostName(b []byte, offset int) (string, int, bool) {
 	if len(b) < offset+1 {
 		return "", offset, false

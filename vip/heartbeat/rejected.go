@@ -29,8 +29,8 @@ const (
 	rejectionLogInterval = 10 * time.Minute
 	// rejectionLogBurst is the maximum number of log lines about all senders within rejectionLogInterval.
 	rejectionLogBurst = 8
-	// unknownHostGrace delays the log line about an unknown host that has the right key. That host may have just started, and SetMembers
-	// may list it a moment later.
+	// unknownHostGrace delays the log line about a host that has the right key, but is not a known member. Such a host may have just started,
+	// and this host may learn about the new member a moment later.
 	unknownHostGrace = 10 * time.Second
 )
 

@@ -23,8 +23,8 @@ func (d *Detector) seal(message outgoing, over channel) []byte {
 	})
 }
 
-// keepaliveIntervals is the number of intervals between two heartbeats on a TCP session that need not carry every heartbeat. It must
-// stay well below idleMisses, the number of silent intervals after which the other side closes the session.
+// keepaliveIntervals applies to a TCP session that need not carry every heartbeat. Such a session still gets one heartbeat in this many
+// intervals. The number must stay well below idleMisses (20), the number of silent intervals after which the other side closes a session.
 const keepaliveIntervals = 5
 
 // sendHeartbeats runs once per interval, and also closes sessions that have been idle for too long. The caller holds d.mu.
@@ -42,8 +42,8 @@ func (d *Detector) sendHeartbeats(now time.Time) {
 	d.sendDatagrams(outgoing{kind: kindHeartbeat})
 }
 
-// sessionNeedsHeartbeat reports whether a TCP session gets a heartbeat in this round. It gets only occasional keepalives if it is a
-// spare, or if the UDP heartbeats are enough for its member.
+// sessionNeedsHeartbeat reports whether a TCP session gets a heartbeat in this round. Two kinds of sessions get only the occasional
+// keepalive: a spare session, and a session with a member for which the UDP heartbeats are enough.
 func (d *Detector) sessionNeedsHeartbeat(s *session, now time.Time) bool {
 	if d.heartbeatRounds%keepaliveIntervals == 0 {
 		return true
@@ -51,14 +51,16 @@ func (d *Detector) sessionNeedsHeartbeat(s *session, now time.Time) bool {
 	return !d.isSpare(s) && !d.monitor.udpSuffices(now, s.host)
 }
 
-// isSpare reports whether s is the redundant one of two sessions with a member. Two hosts dial each other, and both prefer the session
-// dialed by the host whose name sorts first. That way, TCP acknowledgements piggyback on the heartbeats.
+// isSpare reports whether s is the redundant one of two sessions with a member. Two hosts dial each other, and both prefer the session that
+// was dialed by the host whose name sorts first. Because both then send on the same connection, TCP acknowledgements travel with the
+// heartbeats, and need no packets of their own.
 func (d *Detector) isSpare(s *session) bool {
 	thisHostSortsFirst := d.cfg.Host < s.host
 	isPreferred := s.dialed == thisHostSortsFirst // s.dialed means that this host has opened the session
 	if isPreferred {
 		return false
 	}
+	// s is a spare only if the preferred session exists too.
 	for other := range d.sessions {
 		if other != s && other.host == s.host {
 			return true

@@ -28,7 +28,8 @@ import (
 // argument overSession ties the packet to TCP, so that it cannot be replayed over UDP or Ethernet.
 //
 // In the handshake, each side proves that it is alive by echoing a nonce from the other side (a challenge):
-//  1. The accepting side sends its challenge, the greeting. The kernel of a dying process may still accept a connection, but cannot greet.
+//  1. The accepting side sends its challenge, which is called the greeting. The kernel of a dying process may still accept a connection,
+//     but only a live process can send a greeting.
 //  2. The dialer responds, and sends its own challenge.
 //  3. The accepting side responds in runSession, as it does to any later challenge.
 
@@ -50,7 +51,7 @@ func (c Config) idleTimeout() time.Duration { return max(idleMisses*c.Interval, 
 type dialLoop struct {
 	address   netip.AddrPort
 	stop      context.CancelFunc
-	redialNow chan struct{} // signalled when the member closes the session that it had dialed
+	redialNow chan struct{} // signalled when the member closes the other session, which the member had dialed
 }
 
 type session struct {
@@ -141,7 +142,7 @@ func indicatesCrash(err error) bool {
 // dial connects and does the dialer's part of the handshake.
 func (d *Detector) dial(ctx context.Context, remote Member) (*session, error) {
 	dialer := net.Dialer{Timeout: dialTimeout}
-	dialer.SetMultipathTCP(false)
+	dialer.SetMultipathTCP(false) // Crash detection needs each session to be one plain TCP connection.
 	// Connect from the listen address if there is a specific one. The kernel might otherwise choose a virtual IP address, which can move
 	// away.
 	if listenIP := d.cfg.Listen.Addr(); !listenIP.IsUnspecified() && listenIP.Is4() == remote.Address.Addr().Is4() {
@@ -272,7 +273,7 @@ func (d *Detector) serveSession(ctx context.Context, s *session, releaseSlot fun
 		return
 	}
 	releaseSlot()
-	if s.host == d.cfg.Host {
+	if s.host == d.cfg.Host { // Another process has proved that it is alive under this host's name.
 		d.withMonitor(d.monitor.reportOwnNameClash)
 		_ = s.conn.Close() // the monitor reports the duplicate host name
 		return

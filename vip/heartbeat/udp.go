@@ -79,8 +79,10 @@ func (d *Detector) sendUDP(to netip.AddrPort, message outgoing) {
 	_ = d.rawUDP.SendTo(d.seal(message, overUDP), to) // a failed send counts as a lost packet, which the protocol tolerates
 }
 
-// receive authenticates a raw packet and passes it to handleAuthenticated. If the packet is invalid, it records the sender. via names
-// the path on which the packet arrived, and receivedOn is the code for that path in the wire format.
+// receive authenticates a raw packet and passes it to handleAuthenticated. If the packet is invalid, it records the sender.
+//
+// via and receivedOn both say where the packet arrived. via is the name for events and logs, such as "udp" or "link:eth0". receivedOn is
+// the one-byte code that the packet itself must carry. reply sends a message back on the same channel.
 func (d *Detector) receive(via ChannelName, receivedOn channel, data []byte, from fmt.Stringer, reply func(outgoing)) {
 	// open decodes the packet and verifies its signature. If only the verification fails, p still has the name that the sender claims.
 	p, err := d.keys.Load().open(data, receivedOn)

@@ -60,7 +60,7 @@ func (s Summary) Known() bool { return s.Scope != 0 }
 type Host struct {
 	// Grade holds the host's known faults, and rates them as Current, Impaired, Stale or Down, from best to worst.
 	Grade grade.Assessment
-	// Level is that rating as a number, where higher is worse. A host that cannot serve this particular address has the level of Down.
+	// Level is that rating as a number, where higher is worse. If the host cannot serve the address in question, Level is that of Down.
 	Level int
 	State Summary
 }
@@ -89,7 +89,7 @@ func Compare(own, other *Host) Verdict {
 		return Worse
 	}
 	if ownUnfit && !otherUnfit {
-		// The other host may only look fit because its daemon has not reported any state. That does not justify a move.
+		// The other host may only look fit because its daemon is stopped or starting, and has reported no state. That does not justify a move.
 		if other.IsNotProbingNodes() && !other.State.Known() {
 			return Preferred
 		}
@@ -121,8 +121,8 @@ func compareStates(own, other *Host) Verdict {
 		return Unrelated // the host with the newer state has an incomplete installation, so each host is better in one respect
 	case ownIsNewer:
 		return Worse
-	case own.Level < grade.Stale.Level():
-		return Preferred // this host still reads its source, so give it time to catch up
+	case own.Level < grade.Stale.Level(): // From here on, own has the older state.
+		return Preferred // own is not Stale, so it still reads its source. Give it time to catch up.
 	}
 	return Better
 }
@@ -161,8 +161,8 @@ func compareGrades(own, other *Host) Verdict {
 	case own.Level == other.Level:
 		return Equal
 	case max(own.Level, other.Level) >= grade.Down.Level():
-		// Exactly one host is down. Compare only gets here if downComparedTo has excused it, because the other host may have the same
-		// fault without knowing it.
+		// Exactly one host is down. Compare handles that case itself, unless the healthier host may have the same fault without knowing it (see
+		// downComparedTo). So a move would not help here.
 		return Unrelated
 	case own.Level < other.Level:
 		return Worse
@@ -184,11 +184,11 @@ func compareFaults(own, other *Host) Verdict {
 	case other.lacksFilesOf(own):
 		return Worse
 	case own.withoutDaemon() && otherFailing == 0:
-		return Better // without its daemon, this host also runs no health checks
+		return Better // This is more than Steadier, because without its daemon this host also runs no health checks.
 	case onlyOwnFailing != 0 && onlyOtherFailing != 0:
 		return Equal // each host misses a source that the other can read
 	case ownFailing != otherFailing:
-		// one host misses all the sources that the other misses, and more
+		// Every source that fails on one host also fails on the other, which has at least one further failing source.
 		return verdictIfOwnFault(onlyOwnFailing != 0, Steadier)
 	case own.Grade.Has(grade.DiskUnwritable) != other.Grade.Has(grade.DiskUnwritable): // only one host has a full or unwritable disk
 		return verdictIfOwnFault(own.Grade.Has(grade.DiskUnwritable), LessImpaired)
@@ -222,9 +222,11 @@ func (h *Host) lacksFilesOf(other *Host) bool {
 	return h.Grade.Has(grade.FilesMissing) && !other.Grade.Has(grade.FilesMissing)
 }
 
-// downComparedTo reports whether h counts as down when it is compared with other. One case is excused. Suppose that the cluster's nodes
-// become unreachable for both hosts, while the daemon of other is stopped. Only h notices, and is down. other looks healthier, but
-// moving the address there would not help. A host whose daemon has never responded (grade.NoDaemon) is not excused.
+// downComparedTo reports whether h counts as down when it is compared with other.
+//
+// There is one exception, in which h is down but does not count as down. Suppose that the cluster's nodes become unreachable for both
+// hosts, while the daemon of other is stopped. Only h notices, and is down. other looks healthier, but moving the address there would not
+// help. The exception does not apply if the daemon of h has never responded (grade.NoDaemon).
 func (h *Host) downComparedTo(other *Host) bool {
 	if h.Level < grade.Down.Level() {
 		return false
@@ -242,7 +244,7 @@ func (h *Host) UnfitComparedTo(other *Host) bool {
 	if ours.Is(Unfit) {
 		return true
 	}
-	// An unfit host is no standard to compare with, and an unknown state cannot be compared.
+	// If other is unfit itself, it says nothing about h. And if the state of h is unknown, there is nothing to compare.
 	if theirs.Is(Unfit) || !ours.Known() {
 		return false
 	}
@@ -251,8 +253,8 @@ func (h *Host) UnfitComparedTo(other *Host) bool {
 	if hasOutdatedShares {
 		return true
 	}
-	// A new host with 3 routes is unfit next to a host with 200. But if that host can no longer read their common cluster, its extra
-	// routes may have been deleted in the meantime.
+	// A new host with 3 routes is unfit next to a host with 200. The exception is that the host with 200 can no longer read their common
+	// cluster, because its extra routes may then have been deleted in the meantime.
 	otherCannotReadCluster := sameCluster && ours.Cluster != 0 && theirs.FailingSources&MainSourceBit != 0
 	return ours.Is(Newcomer) && isLessThanHalf(ours.Routes, theirs.Routes) && !otherCannotReadCluster
 }

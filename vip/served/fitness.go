@@ -19,15 +19,15 @@ const establishedAfter = time.Minute
 type GroupCluster struct {
 	Identity string `json:"identity,omitempty"`
 	Number   uint64 `json:"number,omitempty"` // increases with each confirmation
-	// Home is the name of the main cluster as chosen by `headgate clusters home`, at the time of the confirmation. It keeps a second host
-	// from confirming the same change again.
+	// Home is the name that `headgate clusters home` had set as the main cluster at the time of the confirmation. When a second host applies
+	// the same command, it finds that name here, and does not confirm the cluster again.
 	Home string `json:"home,omitempty"`
 }
 
 // Fault is a way in which a host serves worse than the other hosts of its group, its partners.
 type Fault string
 
-// Each fault except for MissedChanges gives the host the flag Unfit, which moves virtual IP addresses away from it.
+// The faults. Each of them except MissedChanges makes the host unfit, which moves its virtual IP addresses to other hosts.
 const (
 	OtherCluster   Fault = "other cluster"   // it does not read the group's cluster
 	OutdatedShares Fault = "outdated shares" // it has missed a change of how traffic is divided among clusters
@@ -52,7 +52,7 @@ func (t *Tracker) confirmCluster() {
 }
 
 // allReadOurCluster reports whether all partners read the same cluster as this host. If the group already has a confirmed cluster, a
-// partner that is down is assumed to still read that cluster.
+// partner that is down is assumed to still read the confirmed one, and so counts as disagreeing.
 func (t *Tracker) allReadOurCluster() bool {
 	agreeing := 0
 	for _, p := range t.partners {
@@ -67,10 +67,10 @@ func (t *Tracker) allReadOurCluster() bool {
 		}
 	}
 	if t.memory.GroupCluster.Identity == "" {
-		return agreeing > 0 // one partner suffices at first, because older releases report no cluster
+		return agreeing > 0 // For the first confirmation one partner is enough, because partners with an older release report no cluster.
 	}
-	// To replace a confirmed cluster, all other hosts must agree. That includes configured hosts that are down, and live hosts that are
-	// not configured. Right after a start, this host may not know all of them yet.
+	// To replace a confirmed cluster, all other hosts must agree. That includes configured hosts that are down, and live hosts that are not
+	// configured. Right after a start, this host may not know all of them yet, so it also waits for the first Report (startupCheckDone).
 	otherHosts := max(t.expectedMembers, len(t.aliveMembers))
 	return agreeing >= otherHosts && t.startupCheckDone
 }
@@ -132,8 +132,8 @@ func (t *Tracker) isReference(p *partner) bool {
 	return !readsOtherCluster && t.isAlive(p)
 }
 
-// lacksRoutesOf reports whether this host lacks most of a partner's routes. It uses the highest number of routes that this host has
-// ever served, not the current number.
+// lacksRoutesOf reports whether this host is unfit because it lacks most of a partner's routes. It compares with PeakRoutes, the highest
+// number of routes that this host has ever served, and not with the current number.
 //
 // Suppose that a mass deletion leaves 3 of 200 routes. Each host's loss guard keeps serving the 200 for as long as the deletion looks
 // suspicious. If this host once had 200 routes and now has 3, it has seen and accepted the deletion. A partner that still has 200
@@ -141,7 +141,7 @@ func (t *Tracker) isReference(p *partner) bool {
 func (t *Tracker) lacksRoutesOf(p *partner) bool {
 	memory := &t.memory
 	switch {
-	case !isLessThanHalf(memory.PeakRoutes, p.State.Routes):
+	case !isLessThanHalf(memory.PeakRoutes, p.State.Routes): // This host has served at least half as many routes as the partner has.
 		return false
 	case p.LossGuardActive: // The partner's loss guard still serves vanished routes, which this host never had.
 		return true
@@ -150,15 +150,16 @@ func (t *Tracker) lacksRoutesOf(p *partner) bool {
 	case memory.HasServedGroupRoutes: // A host that has served the group's routes before stays fit.
 		return false
 	}
-	// This host is new. It ignores an outdated partner on the same cluster, whose extra routes may have been deleted since.
+	// This host is new, and has less than half of the partner's routes. That is a fault, with one exception: the partner reads the same
+	// cluster, but its state is not current. Its extra routes may then have been deleted in the meantime.
 	canReadMainSource := p.FailingSources&MainSourceBit == 0
 	isCurrent := p.HasAppliedState && canReadMainSource
 	sameCluster := memory.State.Cluster != "" && memory.State.Cluster == p.State.Cluster
 	return isCurrent || !sameCluster
 }
 
-// hasRoutesOfGroup reports whether this host has had at least half as many routes as each partner. If it cannot compare, serving any
-// routes for establishedAfter is enough.
+// hasRoutesOfGroup reports whether this host has had at least half as many routes as each partner. If there is no partner to compare with,
+// it is enough that the host has any routes, and has been serving for establishedAfter.
 func (t *Tracker) hasRoutesOfGroup(now time.Time) bool {
 	if !t.hasAppliedState() {
 		return false
@@ -190,6 +191,7 @@ func (t *Tracker) hasRoutesOfGroup(now time.Time) bool {
 func (t *Tracker) Accept(now time.Time) (Fault, error) {
 	memory := &t.memory
 	fault := t.unfitReason.Fault
+	// The loop finds the highest number of routes in the group, and checks whether a partner reads another cluster than this host.
 	mostRoutes := memory.PeakRoutes
 	for _, p := range t.partners {
 		if !t.isReference(p) {

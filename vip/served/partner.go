@@ -10,9 +10,12 @@ const maxMissed = 32
 
 // partner holds the last Report of another gateway host, and how its state differs from this host's state.
 //
-// States are compared by bucket. Each Kubernetes object belongs to one of 256 buckets, and a bucket's "sum" is the checksum of its
-// objects. A "listing" is a complete re-read of the cluster, which proves that a host's state was current at that time. All times are
-// durations on the clock that the hosts share. A host's AsOf is the last time at which its state was known to be up to date.
+// States are compared by bucket. Each Kubernetes object belongs to one of 256 buckets, and a bucket's "sum" is the checksum of its objects.
+// A "listing" is a complete re-read of the cluster, which proves that a host's state was current at that time. A host's AsOf is the last
+// time at which its state was known to be up to date. All times are durations on the clock that the hosts share.
+//
+// The partner's values are p.State, p.AsOf and p.ListedAt (the start of its last listing). The Tracker holds this host's values, in
+// t.memory.State, t.memory.AsOf and t.listedAt.
 //
 // For example, both hosts have the sum A in a bucket. An Ingress is edited, and the partner reports the sum B. This host records B as a
 // missed change, and forgets it when its own sum becomes B. If that takes too long, it asks for a new listing.
@@ -53,8 +56,8 @@ func (t *Tracker) findOrAddPartner(name string) *partner {
 
 func (t *Tracker) isAlive(p *partner) bool { return slices.Contains(t.aliveMembers, p.name) }
 
-// canCompare reports whether both states are known and have the same Scope (release and watched objects). It also rules out an
-// Unfit partner, which should not serve traffic, for example because it reads the wrong cluster.
+// canCompare reports whether the states of both hosts are known, and have the same Scope (release and watched objects). It returns false
+// for an Unfit partner. Such a host should not serve traffic, for example because it reads the wrong cluster.
 func (t *Tracker) canCompare(p *partner) bool {
 	own := &t.memory.State
 	bothKnown := own.isKnown() && p.State.isKnown()
@@ -88,7 +91,7 @@ func (t *Tracker) compareWith(p *partner, now time.Duration) {
 func (t *Tracker) compareBucket(p *partner, bucket int, now time.Duration) {
 	ours, theirs := t.memory.State.Sums[bucket], p.State.Sums[bucket]
 	diff := p.differences[bucket]
-	if diff.ours != ours || diff.theirs != theirs {
+	if diff.ours != ours || diff.theirs != theirs { // The difference is new, or one of the sums has changed.
 		diff = difference{ours: ours, theirs: theirs, since: now, permanent: diff.permanent}
 	}
 	bothListedSince := t.listedAt > diff.since && p.ListedAt > diff.since
@@ -100,7 +103,7 @@ func (t *Tracker) compareBucket(p *partner, bucket int, now time.Duration) {
 	missed := t.stillMissedChanges(p, bucket)
 	isRecorded := len(missed) > 0 && missed[len(missed)-1].sum == theirs
 	canRecord := !isRecorded && len(missed) < maxMissed
-	ownSumIsProven := t.listedAt > diff.since // This host has made a listing since the difference appeared.
+	ownSumIsProven := t.listedAt > diff.since // A listing since the difference appeared proves that this host's sum is current.
 	if canRecord && !ownSumIsProven && t.partnerIsAhead(p, bucket) {
 		missed = append(missed, missedChange{sum: theirs, asOf: p.AsOf, receivedAt: now})
 	}
@@ -118,9 +121,9 @@ func (t *Tracker) stillMissedChanges(p *partner, bucket int) []missedChange {
 	// Search from the newest change, because catching up with one change includes all earlier changes.
 	for i, change := range slices.Backward(missed) {
 		hasItsSum := change.sum == ours
-		listedSince := change.asOf <= t.listedAt
-		// Suppose that the partner reported B and then C, while this host went from A to C and on to D. It has overtaken the partner,
-		// although it never had B.
+		listedSince := change.asOf <= t.listedAt // This host has re-read the cluster since the change.
+		// This host can also skip a change. Suppose that the partner reported B and then C, while this host went from A to C and on to D. This
+		// host never had B. But it had the partner's current sum, C, after the report of B arrived, so it has overtaken the partner.
 		hadPartnerSumUntil := t.formerSums[bucketSum{bucket: bucket, sum: theirs}] // 0 if this host did not have that sum recently
 		overtookPartner := hadPartnerSumUntil > change.receivedAt
 		if hasItsSum || listedSince || overtookPartner {
@@ -138,10 +141,11 @@ func (t *Tracker) partnerIsAhead(p *partner, bucket int) bool {
 		return false // this host's listing is at least as recent
 	}
 	if hadUntil, hadSameSum := t.formerSums[bucketSum{bucket: bucket, sum: theirs}]; hadSameSum {
-		// This host went from A to B, and the partner reports A, so usually the partner is behind. But the cluster may have gone back to A,
-		// because etcd was restored or a new object was deleted again. Either of two observations shows that.
-		provenByListing := p.ListedAt > hadUntil // The partner has re-read the cluster since this host left that sum.
-		// The partner had this host's current sum in its previous report, so its new sum must be the later one.
+		// This host went from A to B, and the partner reports A. Usually that means that the partner is behind. But the cluster may have gone
+		// back to A, because etcd was restored or a new object was deleted again. Then the partner is ahead. There are two signs of that.
+		// First, the partner has re-read the cluster since this host left A, and has still found A.
+		provenByListing := p.ListedAt > hadUntil
+		// Second, the partner's previous report had B, so the partner has gone from B back to A.
 		justLeftOurSum := justChanged && p.previousSums[bucket] == t.memory.State.Sums[bucket]
 		return provenByListing || justLeftOurSum
 	}
@@ -150,10 +154,10 @@ func (t *Tracker) partnerIsAhead(p *partner, bucket int) bool {
 		return true
 	}
 	if !p.HasAppliedState || p.HasMissedChanges {
-		return false
+		return false // The partner still reports the state that it saved before a restart, or it is behind some host itself.
 	}
-	// The partner reads its source and misses nothing itself. So it is also ahead if it has just changed the bucket, or if both states
-	// have the same time.
+	// The partner is up to date as far as it knows. So it also counts as ahead if its sum has just changed, or if both states have the same
+	// time.
 	return justChanged || p.AsOf == t.memory.AsOf
 }
 
@@ -161,8 +165,8 @@ func (t *Tracker) hasMissedChanges() bool {
 	return slices.ContainsFunc(t.partners, func(p *partner) bool { return len(p.missedByBucket) > 0 })
 }
 
-// completeUntil returns the time up to which this host has all changes: just before the first missed change, but at most limit. This
-// way, a watch that delivers every change 20 s late does not make the state look recent.
+// completeUntil returns the time up to which this host has all changes. That is the moment just before the first missed change, or limit if
+// that is earlier. For example, a host whose watch delivers every change 20 s late is then seen to be 20 s behind.
 func (t *Tracker) completeUntil(limit time.Duration) time.Duration {
 	for _, p := range t.partners {
 		for _, missed := range p.missedByBucket {
@@ -181,8 +185,8 @@ func (t *Tracker) longestWaitFor(p *partner, now time.Duration) (longest time.Du
 	return longest
 }
 
-// needsListing reports whether a difference has lasted so long (relistAfter) that only a new listing can settle it.
-// Differences from a partner that is known to be behind do not count.
+// needsListing reports whether a missed change or a difference has lasted for relistAfter (3 s), so that this host should re-read the
+// cluster to settle it. Differences from a partner that is known to be behind do not count.
 func (t *Tracker) needsListing(now time.Duration) bool {
 	for _, p := range t.partners {
 		if t.longestWaitFor(p, now) >= relistAfter {

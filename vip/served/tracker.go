@@ -17,8 +17,8 @@ const (
 	// relistAfter is how long a difference from another host may last before this host makes a new listing.
 	// A listing is a complete re-read of the host's sources.
 	relistAfter = 3 * time.Second
-	// staleAfter is how long the host may miss a change before it counts as stale. The VIP process moves the host's addresses 5 s later,
-	// which is 11 s after the change. A listing that began after 3 s thus has 8 s in which to prevent the move.
+	// staleAfter is how long the host may miss a change before it counts as stale. The VIP process moves the host's addresses 5 s later, which
+	// is 11 s after the change. The listing begins 3 s after the change, so it has 8 s to finish and prevent the move.
 	staleAfter = 6 * time.Second
 	// The pause between two listings doubles from firstListingPause to maxListingPause, because a listing is expensive for the API server.
 	firstListingPause = 30 * time.Second
@@ -64,7 +64,7 @@ type State struct {
 	// Sums is shared between copies of the State, and must not be modified.
 	Sums   *Sums  `json:"sums,omitempty"`
 	Routes uint32 `json:"routes"` // the number of routes
-	// Shares describes how the host divides traffic among clusters.
+	// Shares describes how the host divides traffic among clusters, as set by the command `headgate clusters`.
 	Shares string `json:"shares,omitempty"`
 	// SharesRevision is the serial number of the last `headgate clusters` command that the host has applied.
 	SharesRevision uint64 `json:"shift,omitempty"`
@@ -96,9 +96,9 @@ type Memory struct {
 	State        State         `json:"state"`
 	AsOf         time.Duration `json:"asOf"`
 	GroupCluster GroupCluster  `json:"group"` // the cluster that all hosts should read
-	// HasServedGroupRoutes is set once the host has served the routes of its group.
+	// HasServedGroupRoutes is set once the host has served about as many routes as the other hosts of its group. Until then it counts as new.
 	HasServedGroupRoutes bool `json:"established,omitempty"`
-	// LacksGroupRoutes is set while the host is known to lack most of those routes.
+	// LacksGroupRoutes is set while the host is known to lack most of the routes of the other hosts.
 	LacksGroupRoutes bool `json:"lacking,omitempty"`
 	// PeakRoutes is the highest number of routes that the host has served.
 	PeakRoutes uint32 `json:"mostRoutes"`
@@ -110,7 +110,7 @@ type Report struct {
 	AsOf           time.Duration `json:"asOf"`             // when State was last known to be up to date
 	ListedAt       time.Duration `json:"listed"`           // when the last listing began; like AsOf, on the clock that Tracker describes
 	GroupCluster   GroupCluster  `json:"group"`            // the cluster that all hosts should read
-	FailingSources uint32        `json:"unread,omitempty"` // the bits of the failing sources
+	FailingSources uint32        `json:"unread,omitempty"` // the Source.Bit of each failing source
 	// HasAppliedState is false after a restart, while State still comes from the host's Memory.
 	HasAppliedState  bool `json:"live,omitempty"`
 	LossGuardActive  bool `json:"holding,omitempty"` // as in Observation
@@ -140,7 +140,7 @@ type Tracker struct {
 	listedAt          time.Duration // the same time on the group's clock
 	changedAt         time.Duration // when the state last changed
 	lastBusyAt        time.Duration // when the daemon was last Busy
-	prunedAt          time.Duration // when history was last pruned
+	prunedAt          time.Duration // when old entries were last removed from formerSums
 
 	nextListing  time.Time     // the earliest time for another listing
 	listingPause time.Duration // the current backoff between listings
@@ -157,7 +157,7 @@ type bucketSum struct {
 
 // NewTracker returns a Tracker that continues from the Memory that the previous process has saved. A new host passes the zero Memory.
 func NewTracker(now time.Time, m Memory) *Tracker {
-	// Resume the group's clock shortly after the saved time. usualLag is the normal delay between two healthy hosts.
+	// Resume the group's clock shortly after the saved time. usualLag (2 s) is the normal delay between two healthy hosts.
 	clock := m.AsOf + usualLag
 	t := &Tracker{memory: m, epoch: now.Add(-clock), formerSums: map[bucketSum]time.Duration{}}
 	if m.State.isKnown() {
@@ -211,7 +211,8 @@ func (t *Tracker) Observe(now time.Time, o Observation) {
 	t.evaluate(now)
 	if changed {
 		t.changedAt = clock
-		// A change shows that the state is up to date now, or at least up to the first change that this host has missed.
+		// A change has just arrived, which shows that the state is up to date now. But if a partner has a change that this host lacks, the state
+		// is only up to date until just before that change. completeUntil returns the earlier of the two times.
 		t.memory.AsOf = max(t.memory.AsOf, t.completeUntil(clock))
 	}
 	if clock-t.prunedAt > historyRetention {
@@ -220,7 +221,7 @@ func (t *Tracker) Observe(now time.Time, o Observation) {
 	}
 }
 
-// setState stores a new state, and moves the sums that it replaces into the history. It reports whether any sum has changed.
+// setState stores a new state, and records the sums that it replaces in formerSums. It reports whether any sum has changed.
 func (t *Tracker) setState(clock time.Duration, next State) (changed bool) {
 	old := t.memory.State
 	t.memory.State = next
@@ -228,7 +229,8 @@ func (t *Tracker) setState(clock time.Duration, next State) (changed bool) {
 	if next.Cluster != old.Cluster {
 		t.clusterHash = crc32.ChecksumIEEE([]byte(next.Cluster))
 	}
-	// The operator has chosen a new home cluster. Make it the group's cluster, unless another host has already done so.
+	// If the operator has chosen a new home cluster, record it as the cluster that all hosts should read. Skip that if another host has
+	// already recorded it.
 	if next.Home != "" && next.Home != old.Home && next.Home != t.memory.GroupCluster.Home {
 		t.confirmCluster()
 	}
@@ -294,7 +296,7 @@ func (t *Tracker) ReceiveReport(now time.Time, host string, clock time.Duration,
 	p.previousSums = p.State.Sums
 	p.Report = r
 	t.startupCheckDone = true
-	// Adopt a more recent decision about the group's cluster.
+	// Each decision about the group's cluster has a higher Number than the one before. Adopt the partner's decision if it is more recent.
 	if r.GroupCluster.Number > t.memory.GroupCluster.Number {
 		t.memory.GroupCluster = r.GroupCluster
 	}
@@ -308,8 +310,8 @@ func (t *Tracker) evaluate(now time.Time) {
 		t.compareWith(p, t.Clock(now))
 	}
 	for _, p := range t.partners {
-		// If this host has all of the partner's changes, its state is at least as recent as the partner's.
-		// completeUntil lowers that time to just before the first change that this host has missed from any other partner.
+		// If this host has all of the partner's changes, its state is at least as recent as the partner's, so it can adopt p.AsOf. But it may
+		// still lack a change of another partner. completeUntil then lowers the time to just before that change.
 		if t.canCompare(p) && len(p.missedByBucket) == 0 {
 			t.memory.AsOf = max(t.memory.AsOf, t.completeUntil(p.AsOf))
 		}
@@ -351,8 +353,8 @@ func (t *Tracker) Summary(now time.Time) Summary {
 	return s
 }
 
-// Finding returns the fault to report to the operator, or the zero value. A fault is reported only after a short time, because hosts
-// apply a command such as `headgate clusters shift` at slightly different times.
+// Finding returns the fault to report to the operator, or the zero value. The host is reported as unfit only after it has been so for
+// usualLag (2 s), because hosts apply a command such as `headgate clusters shift` at slightly different times.
 func (t *Tracker) Finding(now time.Time) Finding {
 	clock := t.Clock(now)
 	if t.unfitReason.Fault != "" && clock-t.unfitSince >= usualLag {
@@ -380,11 +382,11 @@ func (t *Tracker) StartListing(now time.Time) bool {
 	if now.Before(t.nextListing) || !t.needsListing(t.Clock(now)) {
 		return false
 	}
-	// Reset the backoff if no listing was needed for a whole further pause after the last pause had ended.
+	// Reset the backoff after a quiet time. For example, after a pause of 60 s, reset it if no listing was needed for another 60 s.
 	if now.Sub(t.nextListing) > t.listingPause {
 		t.listingPause = 0
 	}
-	if !t.observed.SourceIsLocal {
+	if !t.observed.SourceIsLocal { // Listing a local source costs nothing, so it needs no pause.
 		t.listingPause = retry.Backoff{Initial: firstListingPause, Max: maxListingPause}.Next(t.listingPause)
 	}
 	t.nextListing = now.Add(t.listingPause)

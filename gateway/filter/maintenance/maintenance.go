@@ -10,11 +10,11 @@ import (
 	"headgate/gateway/model"
 )
 
-// Kind describes the filter.
+// Kind returns the description with which this filter is registered.
 func Kind() filter.Kind {
 	return filter.Kind{
 		Prototype:                Filter{},
-		Access:                   filter.Restricts,
+		Access:                   filter.Restricts,                  // the filter is an access check
 		Module:                   "maintenance.handler",             // the Lua module that runs the filter
 		FieldsIrrelevantToAccess: []string{"retryAfter", "summary"}, // the JSON fields that do not change who is admitted
 		Policy:                   filter.ReadsBlock("maintenance", readBlock),
@@ -74,7 +74,7 @@ func (f Filter) MergeAfter(before []model.Filter) filter.Filter {
 	return Filter{List: slices.Concat(earlier.List, f.List)}
 }
 
-// Describe lists the settings for users. Add takes a name, a value and its default.
+// Describe lists the settings for users. s.Add takes the name of a setting, its value and its default value.
 func (f Filter) Describe() (s filter.Settings) {
 	for _, e := range f.List {
 		s = s.Add("maintenance of "+e.Policy, "on", "")

@@ -10,7 +10,8 @@ local ssl = require "ngx.ssl"
 local get_request = require("resty.core.base").get_request
 
 local client_has_left = require("headgate.ffi.proxied_requests").client_has_left
--- For each of nginx's structs, whether our C declaration matches the running nginx. If it does not, the struct must not be read.
+-- A table with one boolean for each of nginx's structs, such as layout_matches.connection. It is true if our C declaration of the struct
+-- matches the running nginx. Otherwise the struct must not be read.
 local layout_matches = require("headgate.ffi.layout").fits
 local handshake = require "headgate.ffi.handshake" -- current() returns OpenSSL's SSL object during a handshake, or nil
 local native = require "headgate.ffi.native"
@@ -20,6 +21,7 @@ local C, ffi_string = ffi.C, ffi.string
 
 local _M = {}
 
+-- With __asm__, a C function is declared under a name of our own. For example, headgate_poll is poll(2).
 ffi.cdef [[
 size_t ngx_inet_ntop(int family, const void *address, char *text, size_t size);
 void *ngx_ssl_get_session(void *connection);
@@ -55,8 +57,8 @@ local SHUT_RDWR, POLLRDHUP = 2, 0x2000
 local CERTIFICATE_REQUIRED = 3 -- SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT: the client must send a certificate
 local CERTIFICATE_OPTIONAL = 1 -- SSL_VERIFY_PEER: ask for a certificate, but accept a client without one
 local X509_V_FLAG_PARTIAL_CHAIN = 0x80000 -- a chain may end at a trusted intermediate CA
-local ADDRESS_BYTES = 64
--- The length tells the ID of a CA bundle from nginx's own session ID contexts, which are hashes of 20 bytes.
+local ADDRESS_BYTES = 64 -- enough for an IPv6 address as text
+-- nginx's own session ID contexts are hashes of 20 bytes. So a context of this length must be the ID of a CA bundle.
 local CA_BUNDLE_ID_BYTES = 32
 
 -- Output buffers for C calls, which are reused to avoid allocations.
@@ -85,9 +87,10 @@ function _M.destination()
     return address or "", tonumber(port) or 0, true
 end
 
---- Call this in the ClientHello phase once it is clear that nginx terminates TLS itself.
--- Connections start without OpenSSL's read-ahead, because TLS passthrough needs the bytes after the ClientHello to stay in the socket.
--- nginx expects read-ahead, so defer_read_ahead() turns it on for this connection, and keeps it off for future connections.
+--- Turn on OpenSSL's read-ahead for this connection. Call this in the ClientHello phase, once it is clear that nginx terminates TLS itself.
+-- Connections start without read-ahead, because TLS passthrough needs the bytes after the ClientHello to stay in the socket. But nginx
+-- expects read-ahead. defer_read_ahead() takes care of both: it turns read-ahead on for this connection, and makes the listener's future
+-- connections start without it.
 function _M.enable_read_ahead()
     local ssl_object = handshake.current()
     if ssl_object then
@@ -107,14 +110,16 @@ end
 
 --- Fail the handshake unless the client has a valid certificate. Call this after ngx.ssl.verify_client.
 function _M.require_valid_certificate()
-    -- OpenSSL passes its verdict (0 or 1) to a callback, whose result decides. ngx.ssl.verify_client has installed a callback that
-    -- accepts every client, and a callback can only be replaced, not removed. C's abs() fits, because it returns 0 and 1 unchanged.
+    -- OpenSSL passes its verdict (0 or 1) to a callback, whose result decides. ngx.ssl.verify_client has installed a callback that accepts
+    -- every client. A callback can only be replaced, not removed, so we need a C function that returns its argument. abs() does that for 0
+    -- and 1.
     local keep_verdict = C.abs
     C.headgate_set_verify(assert(handshake.current()), CERTIFICATE_REQUIRED, keep_verdict)
 end
 
---- Complete the handshake even if the client's certificate is invalid. Call this after ngx.ssl.verify_client. That function's
--- callback also accepts every client, but leaves signature errors in OpenSSL's error queue, and nginx logs them as an alert.
+--- Complete the handshake even if the client's certificate is invalid. Call this after ngx.ssl.verify_client.
+-- The callback that ngx.ssl.verify_client installs also accepts every client. But it leaves signature errors in OpenSSL's error queue, and
+-- nginx logs them as an alert.
 function _M.allow_invalid_certificate()
     -- Our replacement callback accepts every certificate and clears the error queue.
     C.headgate_set_verify(assert(handshake.current()), CERTIFICATE_OPTIONAL, native.hooks().accept_any_certificate)
@@ -143,7 +148,7 @@ _M.ca_bundle_id = session_getter(function(session)
     return context_length[0] == CA_BUNDLE_ID_BYTES and ffi_string(context, CA_BUNDLE_ID_BYTES) or nil
 end)
 
---- The server name of the handshake that began the session.
+--- Return the server name (SNI) of the handshake that began the current session, or nil.
 _M.session_name = session_getter(function(session)
     local name = C.SSL_SESSION_get0_hostname(session)
     return name ~= nil and ffi_string(name) or nil

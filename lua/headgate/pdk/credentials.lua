@@ -25,7 +25,7 @@ local NO_HEADER_LIMIT = 0 -- makes ngx.req.get_headers return all headers
 --   `forward` block sends the verified identity to the backend in this header
 function _M.declare_identity(route, name, setter)
     route.identity_headers = route.identity_headers or {}
-    -- If both declare the header, "policy" wins.
+    -- If both an authentication server and a policy declare the header, keep "policy".
     if route.identity_headers[name] ~= "policy" then
         route.identity_headers[name] = setter
     end
@@ -64,7 +64,8 @@ function _M.declare_handover(route, hand_over)
     table.insert(route.handovers, hand_over)
 end
 
---- Report whether a check may pass a withheld header to the backend. If several checks have declared that header, all must agree.
+--- Report whether a check that wants to pass a withheld header to the backend may do so. It may only if every other check that has declared
+-- this header also forwards it.
 -- @tparam string id of the check, as for declare_credential()
 function _M.may_forward(route, name, id)
     for _, check in ipairs(route.credential_headers[name]) do
@@ -118,7 +119,7 @@ end
 -- @tparam string|nil id of the running check, as for declare_credential()
 function _M.may_disclose(r, name, id)
     local declaring_checks = (r.route.credential_headers or NONE)[name]
-    local running_check = r.step -- nil before the checks begin
+    local running_check = r.step -- the check that is being run for this request; nil before the checks begin
     if not declaring_checks or not running_check then
         return false
     end
@@ -126,7 +127,7 @@ function _M.may_disclose(r, name, id)
         return false -- the header is also an identity header, so the server could mistake the client's value for a verified one
     end
     for _, check in ipairs(declaring_checks) do
-        -- Another check at the same level or at an outer level has declared the header.
+        -- Refuse if the header is also the credential of another check at the same level or at an outer level (a lower owner).
         if check.id ~= id and check.owner <= running_check.owner then
             return false
         end
@@ -159,9 +160,10 @@ function _M.with_disclosed(r, id, callback, conf)
     return result
 end
 
---- Read the Cookie header, including the gateway's login cookies, which are credentials too. This avoids $http_cookie, because nginx
--- may cache that variable on its first read. Filters would then still find the login cookies in it after remove_sessions().
--- @tparam function find_header takes a header name and a constructor for the value; returns the first value and the number of values
+--- Read the Cookie header, including the gateway's login cookies, which are credentials too.
+-- The function does not read $http_cookie, because nginx may cache that variable on its first read. Filters would then still find the login
+-- cookies in the variable after remove_sessions() has removed them from the header.
+-- @tparam function find_header find_header(name, wrap) returns the header's first value, built with wrap, and the number of values
 -- @return a string, a span (a string-like view of nginx's memory, which avoids a copy), or nil
 function _M.cookie_header(find_header)
     local header, count = find_header("cookie", span.of)

@@ -17,6 +17,7 @@ local function new_signer(ngx)
     local meta = ngx.shared.headgate_meta
     local new_key = random.bytes(32)
     meta:safe_add("auth key", new_key) -- the first worker to get here chooses the key
+    -- ngx.hmac_sha1 is the fallback for the faster implementation in hmac.lua.
     return hmac.new(meta:get("auth key") or new_key, ngx.hmac_sha1)
 end
 
@@ -29,8 +30,8 @@ function _M.new_stores(ngx, counters)
         hash = new_signer(ngx), wall_clock = ngx.now,
         -- `previous` is the dict of release 0.3, whose entries are taken over after an upgrade.
         previous = shared.headgate_limits,
-        -- A worker that crashes never decrements its counts of active requests. This number changes after each crash,
-        -- which tells the stores of such counts to start afresh.
+        -- A worker that crashes never decrements its counts of active requests, so these counts stay too high. losses() returns a number
+        -- that changes after each crash. A store that holds such counts then starts from zero.
         lost_workers = function() return counters:losses() end,
         -- Creates the metric for entries that a full store has evicted or refused.
         overflow_counter = function(kind, namespace)
@@ -67,11 +68,12 @@ function _M.new(deps)
     -- function(name) reports whether a header name is reserved for the gateway, such as x-forwarded-for.
     pdk.reserved = forwarding.reserved(config.forwarding or {})
 
+    -- calls_socket is the address of an internal nginx server, through which the client sends some of its requests.
     local send = deps.send
         or http_client.new({ tcp = ngx.socket.tcp, now = deps.now, socket = config.calls_socket })
 
-    -- Send an HTTP request to an upstream, such as an authentication server. A filter must not carry a client's request `r` past
-    -- access control, so it first has to state its purpose:
+    -- Send an HTTP request to an upstream, such as an authentication server. Such a call could let the client's request `r` reach a backend
+    -- without passing access control. So the filter must first declare the purpose of the call, for example an access check:
     --   r:permit(outgoing_request, "check") -- sets outgoing_request.permitted
     --   local response, err = pdk.call(upstream, outgoing_request)
     function pdk.call(upstream, outgoing_request)
@@ -93,8 +95,8 @@ function _M.new(deps)
         deps.report.failing_tasks = failures
     end
 
-    -- Give access to the "settings": named configuration objects that the daemon sends once, and to which many routes can refer.
-    -- On the result, :get(name, r.stamp) decodes such an object, converts it with build(decoded), and caches the converted value.
+    -- Give access to the "settings": named configuration objects that the daemon sends once, and to which many routes can refer. The result
+    -- has the method get(name, r.stamp). It decodes the named object, converts it with build(decoded), and caches the converted value.
     function pdk.setting(build)
         return deps.state:kind("setting", build)
     end
@@ -104,7 +106,7 @@ function _M.new(deps)
         return deps.stores:open(kind, namespace)
     end
 
-    -- Create a limiter of concurrent requests.
+    -- Create a limiter of concurrent requests. place() returns the key that identifies the current request.
     function pdk.in_flight(name)
         return in_flight.new({
             counters = deps.counters, place = deps.handover.place, now = deps.now, name = name,

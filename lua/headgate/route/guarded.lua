@@ -1,5 +1,6 @@
---- The slow path of routing, for requests that cannot go straight to a backend. Their route has filters or an IP allow-list, is closed
--- (it fails closed because of a configuration error), or their URL is ambiguous. request.lua handles all other requests itself.
+--- The slow path of routing, for requests that cannot go straight to a backend. request.lua handles all other requests itself.
+-- A request takes this path if its route has filters or an IP allow-list, if its route is closed (it fails closed because of a
+-- configuration error), or if its URL is ambiguous.
 --
 -- A URL such as /public/..;/admin is ambiguous: the gateway routes it as a path below /public, but some backends read it as /admin.
 --
@@ -16,13 +17,14 @@ local AMBIGUOUS_URL_BODY = "400 Bad Request: the URL can be read as one that has
 -- The first argument of remove_forged_headers says whether to skip the headers that nginx.conf can clear itself. This module skips none.
 local SKIP_NONE = false
 
---- @tparam table context the dependencies that all routing modules share; see request.lua
+--- Create the handler of the slow path.
+-- @tparam table context the dependencies that all routing modules share; see request.lua
 -- @tparam table deps
 --   filters      runs the filters of a route; see filters.lua
 --   backend      forwards a request; see backend.lua
 --   ambiguity    detects URLs that could bypass access control; see protection/ambiguity.lua
 --   clients      the IP allow-lists that the daemon has pushed
---   plain_steps  the name of the nginx location that equals "location /" except that it runs filters, or nil
+--   plain_steps  the name of the profile (nginx location) that has the settings of "location /" and also runs filters, or nil
 -- @treturn function function(host, route, captures, path, scheme, stamp, maybe_ambiguous). stamp identifies the version of the
 --   configuration. maybe_ambiguous is true if a backend might interpret the URL as a path with other access checks.
 function _M.new(context, deps)
@@ -39,7 +41,7 @@ function _M.new(context, deps)
     local set_request_id = context.headers.set_request_id
     local find_header = context.headers.find
     local explain = context.explain -- records decisions for `headgate explain`; not set for real requests
-    local has_room = context.shedding and context.shedding.admit_to_filters
+    local has_room = context.shedding and context.shedding.admit_to_filters -- function(account); not set without load shedding
     local filters = deps.filters
     local ambiguity = deps.ambiguity
     local forward = deps.backend.forward
@@ -80,12 +82,13 @@ function _M.new(context, deps)
     -- settings share a named location, which is called a profile.
     local function enter_filters(r, maybe_ambiguous)
         local route = r.route
-        local has_snippets = route.steps.rules
+        local has_snippets = route.steps.rules -- route.steps holds the route's filters; `rules` is the filter for converted nginx snippets
         if has_snippets and type(r.path) ~= "string" then -- snippets need Lua strings, not spans of nginx's memory
             r.path = tostring(r.path)
             span.make_strings(r.captures or {})
         end
-        -- A new profile exists only after nginx has been reloaded. filters.begin fails if the route's filters cannot be built.
+        -- A new profile is missing from loaded_profiles until nginx has been reloaded. filters.begin fails if the route's filters cannot be
+        -- built.
         local can_run_filters = loaded_profiles[route.profile] and filters.begin(r)
         if not can_run_filters then
             return send_error(503, "not-loaded")
@@ -95,8 +98,9 @@ function _M.new(context, deps)
         if route.matched_identity then
             matched_identity.remember(r)
         end
-        -- Remove forged forwarding headers, such as X-Real-IP. The ambiguity check and snippets still need their values, which are then
-        -- saved in r. The same pass over the headers also finds out whether any of them needs special handling, such as Upgrade.
+        -- Remove forged forwarding headers, such as X-Real-IP. The ambiguity check and snippets still need the removed values, so in these
+        -- two cases the values are saved in r. The same pass over the headers also finds out whether any header needs special handling,
+        -- such as Upgrade.
         local save_values_in = (maybe_ambiguous or has_snippets) and r
         r.has_plain_headers = remove_forged_headers(SKIP_NONE, save_values_in)
         filters.enter(r) -- removes the headers that no filter may read
@@ -108,7 +112,8 @@ function _M.new(context, deps)
         if maybe_ambiguous then
             ambiguity.examine(r) -- records the other interpretations of the URL, before a filter changes it
         end
-        -- Choose the location. A profile may have a copy that streams large bodies. choose_copy returns the suffix of its name, or nil.
+        -- Choose the location. For a request with a body, the profile may have a copy that streams large uploads. choose_copy returns the
+        -- suffix that turns the profile's name into the name of that copy, or nil.
         local profile = route.profile
         local length = body_length()
         if length ~= 0 and uploads then
@@ -120,8 +125,8 @@ function _M.new(context, deps)
         if limiting_location then
             return ngx.exec(limiting_location)
         end
-        -- If the location has no special settings and the request has no body, try to save the redirect by running the filters here.
-        -- That works unless a filter needs a later phase of nginx.
+        -- If the location has no special settings and the request has no body, try to avoid the internal redirect by running the filters
+        -- here. That works unless a filter needs a later phase of nginx.
         if profile == deps.plain_steps and length == 0 then
             local finished = filters.run_early(r)
             if finished then
@@ -171,7 +176,8 @@ function _M.new(context, deps)
         return false
     end
 
-    --- Report whether too many requests of the route's first Service already wait in filters. Routes without a Service count by host.
+    --- Report whether too many requests for the route's first Service are already waiting in filters. If the route has no Service, its
+    -- requests are counted by host instead.
     local function is_overloaded(host, route)
         local backend = route.backend
         if not backend and route.backends then
@@ -181,7 +187,8 @@ function _M.new(context, deps)
     end
 
     return function(host, route, captures, path, scheme, stamp, maybe_ambiguous)
-        -- A route must reject the path prefixes that another rule protects.
+        -- The route may match paths that another rule protects, for example with a login. route.closings lists the prefixes of such paths.
+        -- router:closing() tests the request against them, and the request is rejected if one matches.
         local has_deny_prefixes = route.closings
         if has_deny_prefixes and router:closing(route, path) then
             return send_error(503, "route-closed")

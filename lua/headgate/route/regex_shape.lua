@@ -3,20 +3,20 @@
 --
 -- This module counts the pattern's repeats, and inserts callouts, at which PCRE calls back so that we can check the clock.
 -- A repeat is an item with the quantifier *, + or {n,m}, such as ".*". A plain item, such as "a" or "[0-9]", has no quantifier.
--- It parses only common syntax. It gives up on recursion, Unicode properties, \Q quoting and verbs, because it would have to guess
--- their cost or the meaning of the rest of the pattern.
+-- The module parses only common syntax. It gives up on recursion, Unicode properties, \Q quoting and verbs such as (*SKIP), because it
+-- would have to guess their cost or the meaning of the rest of the pattern.
 local concat, max = table.concat, math.max
 local find, match, sub = string.find, string.match, string.sub
 
 local _M = {}
 
 local CALLOUT = "(?C)"
--- In ".*abc", PCRE gives back one byte of ".*" at a time, and compares "abc" again each time. A long run of plain items can thus take
--- a long time too, so we insert a callout after at most this many.
+-- In ".*abc", PCRE gives back one byte of ".*" at a time, and compares "abc" again each time. A long run of plain items can thus take a
+-- long time too, so we insert a callout after at most this many plain items.
 local MAX_PLAIN_ITEMS = 64
 
--- The following lists hold Lua patterns that recognize pieces of PCRE syntax. If a Lua pattern has a capture, only the captured text
--- is consumed, and the rest serves as a lookahead.
+-- The following lists hold Lua patterns that recognize pieces of PCRE syntax. If a Lua pattern has a capture, only the captured text is
+-- consumed, and the rest serves as a lookahead. For example, "^(%()[^?*]" consumes a "(" that is not followed by "?" or "*".
 local GROUP_OPENINGS = {
     "^%(%?[=!>]", -- lookahead or atomic: (?= (?! (?>
     "^%(%?<[=!]", -- lookbehind: (?<= (?<!
@@ -26,6 +26,7 @@ local GROUP_OPENINGS = {
 }
 -- A back reference, such as \1, may scan the whole subject, as a repeat does. %f[%D] requires that no further digit follows.
 local BACK_REFERENCE = "^\\[1-9]%f[%D]"
+-- An item is one element of a pattern, without its quantifier. Character classes are items too, but character_class() parses them.
 local ITEMS = {
     "^[^\\[({*+?]", -- an ordinary character, ")" or "|"
     "^\\[AbBdDfhHnrsStvVwWzZ]", -- an escape such as \d
@@ -79,7 +80,8 @@ local function character_class(pattern, from)
     return nil
 end
 
---- @tparam string pattern
+--- Analyze a PCRE pattern, and insert the callouts.
+-- @tparam string pattern
 -- @treturn table|nil nil if the pattern has unsupported syntax; otherwise these fields:
 --   with_callouts  the same pattern with a callout wherever matching can branch; "/a.*" becomes "(?C)/a(?C).*"
 --   repeats        the highest number of repeats in one top-level alternative; "a*b*|c+" has 2
@@ -89,7 +91,7 @@ function _M.of(pattern)
     local position = 1
     local depth = 0 -- the nesting of groups
     local plain_items_left = MAX_PLAIN_ITEMS -- how many may still follow before a callout is due
-    local repeats, max_repeats = 0, 0
+    local repeats, max_repeats = 0, 0 -- in the current top-level alternative, and the maximum over all alternatives
     -- A "^" that is followed by a quantifier does not count as an anchor.
     local anchored = find(pattern, "^%^[^*+?{]") ~= nil
     while position <= #pattern do
@@ -103,6 +105,7 @@ function _M.of(pattern)
             quantifier = match_any(QUANTIFIERS, pattern, position + #item) or ""
         end
         position = position + #item + #quantifier
+        -- "?" matches at most once, so it is the only quantifier that does not make a repeat.
         local may_scan_subject = find(quantifier, "^[*+{]") or find(item, BACK_REFERENCE)
         if may_scan_subject then
             repeats = repeats + 1

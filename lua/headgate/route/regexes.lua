@@ -37,6 +37,7 @@ end
 local function join_patterns(regexes, bucket)
     local group_by_cursor = {}
     local parts, bytes = {}, 0
+    -- End the current group just before next_cursor. It is recorded only if it has enough patterns to be worth a joined match.
     local function finish_group(next_cursor)
         if #parts > MAX_TRIED_SINGLY then
             local first_cursor = next_cursor - #parts
@@ -127,7 +128,7 @@ local function rules_out(group, path, re_find, options)
     return not from and not err
 end
 
---- Return the rank of the next regex that may match. This merges the buckets in the order of rank.
+--- Return the rank of the next regex that may match. Each bucket is sorted by rank, so that is the lowest rank under any of the cursors.
 -- @tparam number bucket_count the result of begin()
 -- @param path the path that was passed to begin()
 -- @tparam function re_find works like ngx.re.find, and is called with `options`
@@ -150,7 +151,7 @@ function _M.next(bucket_count, path, re_find, options)
             cursors[best_bucket] = cursors[best_bucket] + 1
             return lowest_rank
         end
-        cursors[best_bucket] = group.next_cursor
+        cursors[best_bucket] = group.next_cursor -- skip the group, and search again
     end
 end
 

@@ -18,8 +18,8 @@ local native = require "headgate.ffi.native"
 
 local _M = {}
 
-local WATCH_SECONDS = 0.2
-local NO_RESPONSE_STATUS = 0
+local WATCH_SECONDS = 0.2 -- the interval at which watch() checks the size of a download
+local NO_RESPONSE_STATUS = 0 -- the status of a request that has received no response from a backend
 
 --- Create the functions of pdk.builtin.cache.
 -- @tparam table deps
@@ -37,7 +37,7 @@ local NO_RESPONSE_STATUS = 0
 --   conf.on_background_update  function(lookup), the header filter of the request's background update
 -- This module sets these fields:
 --   upstream_id   the ID of the request's upstream
---   upstream_is_hidden  true while that ID is removed from `handover`
+--   upstream_is_hidden  true while upstream_id is removed from `handover`
 --   drops_errors  true if nginx discards a 5xx response of the backend, and serves a stale entry instead
 --   update_request_id  the request ID of the background update, if there is one
 function _M.new(deps)
@@ -67,7 +67,7 @@ function _M.new(deps)
 
     --- Make nginx look up the current request in a cache zone, and hide the request's upstream.
     function self.begin(lookup, zone, cache_key)
-        deps.set("hg_cache", zone)
+        deps.set("hg_cache", zone) -- nginx's cache directives read these two variables
         deps.set("hg_cache_key", cache_key)
         lookup.upstream_id = handover.upstream()
         lookup.upstream_is_hidden = true
@@ -169,9 +169,9 @@ function _M.new(deps)
         if lookup.update_request_id then
             deps.tries.stop_sharing_policy(lookup.update_request_id)
         end
-        -- Suppose that this request waited while another request filled the cache, and that its client disconnected meanwhile.
-        -- Nothing has put the upstream back, so the log phase does not know which upstream's concurrency slot to release.
-        -- Release the slot here, and clear the variable that says that the request holds one.
+        -- Suppose that this request waited while another request filled the cache, and that its client disconnected meanwhile. Then neither
+        -- claim() nor resume() has put the upstream back, so the log phase does not know which upstream's concurrency slot to release.
+        -- Release the slot here. Also clear $headgate_peer, which says that the request holds a slot.
         if lookup.upstream_is_hidden and not lookup.cache_only then
             deps.peers:finished(lookup.upstream_id, NO_RESPONSE_STATUS, deps.get)
             ngx.var.headgate_peer = ""

@@ -1,6 +1,7 @@
---- Rejects backend responses whose end a client could not detect. nginx 1.22 forwards a status below 200 as the final response,
--- followed by whatever the backend sends next, and treats anything that is not HTTP as an HTTP/0.9 body. A client that reuses
--- its connection, such as a CDN, would mistake those bytes for the response to another request.
+--- Rejects backend responses whose end a client could not detect. nginx 1.22 produces such responses in two cases:
+--   * The backend sends a status below 200. nginx forwards it as the final response, followed by whatever the backend sends next.
+--   * The backend sends something that is not HTTP. nginx forwards it as the body of an HTTP/0.9 response.
+-- A client that reuses its connection, such as a CDN, would mistake those bytes for the response to another request.
 
 -- The status 9, with which nginx reports a response that is not HTTP.
 local NO_HTTP = require("headgate.upstream.peers").NO_HTTP
@@ -32,11 +33,11 @@ function _M.new(deps)
         end
         ngx.log(ngx.ERR, "endpoint ", get("upstream_addr"), " of ", deps.handover.upstream(),
             " answers with status ", status, ", which is invalid: refused")
+        -- reasons.exit() ends the request, and records the given reason for the logs.
         if status == NO_HTTP then
-            -- After an HTTP/0.9 response, nginx sends no headers, not even for an error page. So close the connection.
+            -- After an HTTP/0.9 response, nginx sends no headers, not even for an error page. So close the connection, with ngx.ERROR.
             return reasons.exit(ngx, ngx.ERROR, "invalid-response")
         end
-        -- reasons.exit() ends the request, and records the given reason for the logs.
         return reasons.exit(ngx, BAD_GATEWAY, "invalid-response")
     end
 end

@@ -5,8 +5,9 @@
 -- peer is hung if it responds neither to the probe nor to any client in the meantime. A hung peer
 -- is ejected if another peer of the upstream responds to the same probe.
 --
--- The peer may only be pausing, as for a garbage collection. So it keeps its sticky sessions at first (peer.silence is PAUSED), and
--- loses them only later (HUNG). It returns as soon as it responds to a probe. peer.silence is nil unless this module has ejected it.
+-- The peer may only be pausing, for example for a garbage collection. So it keeps its sticky sessions at first, and loses them only later.
+-- The field peer.silence records that stage, as PAUSED or HUNG. It is nil unless this module has ejected the peer. The peer returns as soon
+-- as it responds to a probe.
 --
 -- A probe is one request. A "check" of a suspect consists of its probe and the probes of the peers that it is compared with.
 -- A `runtime` is this worker's state of one upstream (runtime.lua), with the lists of its `ready` and `draining` peers.
@@ -22,11 +23,11 @@ local mt = { __index = _M }
 
 -- All workers together check a suspect once in each period of this length.
 local INTERVAL_SECONDS = 2
--- A check has three stages: the suspect is probed alone, then other peers are probed as well, and
--- then the suspect gets extra time. So it must be at least twice as slow as another peer.
+-- A check has three stages: the suspect is probed alone, then other peers are probed as well, and then the suspect gets extra time. The
+-- other peers thus have 1 s to respond, and the suspect has 2 s. So a suspect is ejected only if it is at least twice as slow.
 local ALONE_SECONDS, COMPARE_SECONDS, EXTRA_SECONDS = 0.5, 1, 0.5
 local COMPARED_PEERS = 3
--- A peer that was ejected after failures is checked only this long before its ejection ends.
+-- Another module ejects peers after failed requests. Such a peer is not checked until this many seconds before its ejection ends.
 local RECHECK_SECONDS = 5
 -- Each failed check keeps the peer out for this long. The next check follows in about 3 s.
 local EJECT_SECONDS = 10
@@ -54,7 +55,8 @@ function _M.new(deps)
     }, mt)
 end
 
---- Return the pending checks of one upstream. A probe's "target" is the protocol and Host of the request that raised the suspicion.
+--- Return the "work" of one upstream: its pending checks. A "target" says how to probe a peer. It holds the protocol and the Host header of
+-- the request that raised the suspicion.
 local function work_of(self, runtime)
     local work = self.work_by_runtime[runtime]
     if not work then
@@ -112,7 +114,7 @@ end
 --- Send a probe, which counts against the concurrency limits like any request. A peer at its limit
 -- is not probed: it may be merely busy, and it gets no further requests anyway.
 local function send_within_limits(self, runtime, peer, target)
-    if not runtime.has_concurrency_limit then -- the upstream has no concurrency limit
+    if not runtime.has_concurrency_limit then
         return self.send(peer.address, target)
     end
     local result = "skipped"
@@ -133,8 +135,8 @@ local function probe_others(self, runtime, suspect, target)
     local others = {}
     for _, peers in ipairs({ runtime.ready, runtime.draining }) do
         for _, peer in ipairs(peers) do
-            -- Compare only with peers that get traffic. A peer gets none if it is blocked, for example by its concurrency limit,
-            -- or if its upstream spans several clusters and its own cluster has the weight 0.
+            -- Compare only with peers that get traffic. A peer gets none if it is ejected, or if it is blocked, for example by its
+            -- concurrency limit. If the upstream spans several clusters, a peer also gets none while its cluster has the weight 0.
             local in_use = not peer.cluster or peer.cluster.in_use
             local gets_traffic = in_use and not peer.blocked and not peer.ejected_until
             if peer ~= suspect and gets_traffic then
@@ -192,7 +194,8 @@ local function probe_suspect(self, runtime, peer, target)
     return served_a_client and "responded" or "timeout", other_responded
 end
 
---- Eject a peer that has failed a check, or keep it out for longer.
+--- Eject a peer that has failed a check, or keep it out for longer. runtime:set_silence(peer, ejected_until, stage) applies the ejection in
+-- all workers.
 local function eject_or_extend(registry, runtime, peer)
     local key = key_of(runtime, peer)
     local ejected_until = registry.now() + EJECT_SECONDS
@@ -203,7 +206,7 @@ local function eject_or_extend(registry, runtime, peer)
         runtime:set_silence(peer, math.max(peer.ejected_until, ejected_until), paused and PAUSED or HUNG)
         return
     end
-    registry.ejections:begin_silence(key)
+    registry.ejections:begin_silence(key) -- starts the time that silent_for() reports
     runtime:set_silence(peer, ejected_until, PAUSED)
     runtime:count_event("ejections") -- for the metrics
     registry.log("endpoint ", peer.address, " of ", runtime.id, " does not respond to a probe, ",
@@ -230,7 +233,7 @@ local function check_suspect(self, runtime, work, peer, target)
     local result, other_responded = probe_suspect(self, runtime, peer, target)
     runtime:sync_health() -- applies the ejections that other workers have published during the probe
     if result == "timeout" then
-        registry.dict:safe_set("hung/" .. key, registry.now(), VERDICT_SECONDS)
+        registry.dict:safe_set("hung/" .. key, registry.now(), VERDICT_SECONDS) -- for is_hung()
         if other_responded and not peer.gone then
             eject_or_extend(registry, runtime, peer)
         end
@@ -243,12 +246,12 @@ local function check_suspect(self, runtime, work, peer, target)
         runtime:set_silence(peer, registry.now(), peer.silence)
         runtime:sync_health()
     end
-    -- While the peer is ejected for hanging, tick() schedules further checks.
+    -- If the peer is still ejected for hanging, keep its target, so that tick() schedules further checks. Otherwise this stores nil.
     work.target_by_ejected_peer[peer] = peer.silence and target
 end
 
---- A timer that checks suspects of one upstream. It ends after a check that took long, so that an
--- upstream with many hung peers cannot keep the timers from the other upstreams. The unused first argument is nginx's `premature`.
+--- The timer callback that checks the suspects of one upstream. The unused first argument is nginx's `premature`.
+-- It stops after TIMER_BUDGET_SECONDS, so that an upstream with many hung peers cannot occupy the timers that other upstreams need.
 local function run_checks(_, self, runtime, work)
     local deadline = self.registry.now() + TIMER_BUDGET_SECONDS
     while #work.queue > 0 and self.registry.now() < deadline and not self.ngx.worker.exiting() do

@@ -32,7 +32,8 @@ func New(path string, log *slog.Logger) *Store {
 	return &Store{path: path, log: log, pending: make(chan compose.PersistentState, 1)}
 }
 
-// Load reads the saved versions. A damaged file is renamed, logged and treated as empty. That affects only objects that are invalid now.
+// Load reads the saved versions. A damaged file is renamed, logged and treated as empty. Only the objects that are currently invalid are
+// affected by that, because valid objects need no saved version.
 func (s *Store) Load() compose.PersistentState {
 	versions, err := statefile.Load(s.path, parse)
 	if err != nil {

@@ -12,9 +12,10 @@ import (
 
 // Log is the state log: the on-disk copy of the configuration that the daemon has pushed to nginx. *statelog.Log implements it.
 type Log interface {
-	// PointersAndSizes returns the current entries. pointers maps each entry's key, such as "host/example.com", to the hash of its content,
-	// which Body fetches. bodies maps each hash to the size of that content in bytes.
+	// PointersAndSizes returns the current entries. pointers maps each entry's key, such as "host/example.com", to the hash of its content.
+	// The content is called the entry's body. bodies maps each hash to the size of that body in bytes.
 	PointersAndSizes() (pointers map[string]string, bodies map[string]int)
+	// Body returns the content that has this hash.
 	Body(hash string) ([]byte, error)
 }
 
@@ -39,7 +40,7 @@ func ReadState(log Log, written time.Time) (State, error) {
 	pointers, _ := log.PointersAndSizes()
 	summary, err := luastate.Summarize(pointers, log.Body)
 	if errors.Is(err, fs.ErrNotExist) {
-		err = nil // The entry has been replaced by a newer push in the meantime.
+		err = nil // A newer push has replaced an entry in the meantime, so its body is gone. That is not a fault.
 	}
 	return State{Summary: summary, Pushed: written}, err
 }

@@ -30,6 +30,7 @@ type Election struct {
 
 // Run takes part in the election until ctx ends.
 func (e Election) Run(ctx context.Context) {
+	// Wait until there is a connection to the cluster.
 	client := e.Client()
 	for ; client == nil; client = e.Client() {
 		select {
@@ -44,6 +45,7 @@ func (e Election) Run(ctx context.Context) {
 			e.OnError(err)
 		}
 	}
+	// electionConfig takes the Writer's type Config, of which it needs only the client and the settings of the election.
 	config := electionConfig(Config{
 		Client: func() kubernetes.Interface {
 			if newest := e.Client(); newest != nil {
@@ -54,7 +56,9 @@ func (e Election) Run(ctx context.Context) {
 		LeaseNamespace: e.Lease.Namespace, LeaseName: e.Lease.Name, Identity: e.Identity,
 		LeaseDuration: defaultLeaseDuration, RenewDeadline: defaultRenewDeadline, RetryPeriod: defaultRetryPeriod,
 	}, annotateLease, reportError)
-	var mu sync.Mutex // serializes the calls of OnLeadershipChange: client-go may report the start of leadership after its end
+	// client-go calls OnStartedLeading from a separate goroutine, so that call may come after OnStoppedLeading. leadershipCtx is cancelled in
+	// that case. The lock keeps the two callbacks from overlapping.
+	var mu sync.Mutex
 	config.Callbacks.OnStartedLeading = func(leadershipCtx context.Context) {
 		mu.Lock()
 		defer mu.Unlock()
@@ -67,7 +71,7 @@ func (e Election) Run(ctx context.Context) {
 		defer mu.Unlock()
 		e.OnLeadershipChange(false)
 	}
-	for ctx.Err() == nil {
+	for ctx.Err() == nil { // RunOrDie also returns when this host loses the Lease.
 		leaderelection.RunOrDie(ctx, config) // it panics only if a field of Election is missing
 	}
 }

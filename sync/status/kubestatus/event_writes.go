@@ -43,8 +43,9 @@ func (t *eventTracker) forgetStoredState() {
 
 // recordExpiredEvent is called when an Event has vanished before its refresh, and adapts the refresh period to the API server's TTL.
 //
-// Suppose that the TTL is 20 minutes. At its refresh after 30 minutes, an Event is gone, so the period is halved to 15 minutes. Many
-// other Events are then found missing too, but must not halve the period again. So only an Event counts that is about one period old.
+// Suppose that the TTL is 20 minutes. At its refresh after 30 minutes, an Event is gone, so the period is halved to 15 minutes. Many other
+// Events of the same age are then found missing too, but they must not halve the period again. So an Event counts only if it was written at
+// most about one current period ago.
 func (t *eventTracker) recordExpiredEvent(writtenAt, now time.Time) {
 	tolerance := t.refreshPeriod / 4
 	if now.Sub(writtenAt) <= t.refreshPeriod+tolerance {
@@ -52,8 +53,8 @@ func (t *eventTracker) recordExpiredEvent(writtenAt, now time.Time) {
 	}
 }
 
-// eventJobs returns the Event writes that are due, new Events before refreshes, and the time of the next refresh. The caller must hold
-// w.mu.
+// eventJobs returns the Event writes that are due, with new Events before refreshes. It also returns the time of the next refresh. The
+// caller must hold w.mu.
 func (w *Writer) eventJobs(now time.Time) ([]job, time.Time) {
 	return w.eventJobsMatching(now, func(*trackedEvent) bool { return true })
 }
@@ -101,8 +102,9 @@ func (w *Writer) eventJob(tracked *trackedEvent, occurrences int) job {
 	if tracked.jobName == "" {
 		tracked.jobName = "event " + tracked.namespace() + "/" + tracked.eventName()
 	}
-	// A recurrence increments the Event's count. But suppose that a problem has begun three times while another host was the leader, and
-	// this host now takes over. The Event's count already includes those, so this host's first write of a Warning is no recurrence.
+	// A recurrence must increment the count of the existing Event. But suppose that a problem has begun three times while another host was the
+	// leader, and this host now takes over. The previous leader has already counted those three times. So this host's first write of a Warning
+	// is not treated as a recurrence.
 	hasUnreportedRecurrence := occurrences > 1 && tracked.reportedOccurrences < occurrences
 	isFirstWriteOfWarning := tracked.reportedOccurrences == 0 && tracked.eventType != corev1.EventTypeNormal
 	recurred := hasUnreportedRecurrence && !isFirstWriteOfWarning
@@ -128,7 +130,8 @@ func (w *Writer) eventJob(tracked *trackedEvent, occurrences int) job {
 	}
 }
 
-// writeEvent creates the Event, or refreshes it if it already exists. known is its last known state.
+// writeEvent creates the Event, or refreshes it if it already exists. known is its last known state. recurred means that the problem has
+// begun again, so an existing Event must be refreshed even if it is recent.
 //
 //nolint:revive // flag-parameter: a property of the problem
 func (w *Writer) writeEvent(ctx context.Context, event *eventsv1.Event, known storedEvent, recurred bool) (storedEvent, error) {
@@ -148,7 +151,7 @@ func (w *Writer) writeEvent(ctx context.Context, event *eventsv1.Event, known st
 	}
 	// A previous leader created the Event, or this host did before a restart. Read it, and refresh it only if it is old or has recurred.
 	stored, err = w.readEvent(ctx, event)
-	if apierrors.IsForbidden(err) {
+	if apierrors.IsForbidden(err) { // readEvent needs the permission to patch.
 		return w.createPeriodicEvent(ctx, event, err)
 	}
 	if err != nil {

@@ -18,6 +18,7 @@ import (
 )
 
 const (
+	// These are the values of the fields reportingController and action in every Event.
 	reportingController = "headgate.io/gateway"
 	action              = "Serve"
 	// reasonResolved is the reason of the Normal Event that reports the end of a problem.
@@ -62,9 +63,9 @@ type trackedEvent struct {
 	stored  storedEvent // the last known state of the Event in the cluster; zero if unknown
 }
 
-// isHostSpecific reports whether this host must write the Event itself, because the elected leader may not see the problem. That
-// applies to pods that do not respond to connectivity probes: each host probes from its own IP, and from the load balancer IPs that it
-// holds, so a pod can be unreachable from only one host.
+// isHostSpecific reports whether this host must write the Event itself, because the elected leader may not see the problem. That is the
+// case for pods that do not respond to connectivity probes. Each host probes from its own IP, and from the load balancer IPs that it holds,
+// so a pod can be unreachable from only one host.
 func (e *trackedEvent) isHostSpecific() bool {
 	return e.problemReason == problem.PodsBlocked || e.problemReason == problem.PodsSilent
 }
@@ -107,8 +108,9 @@ func (t *eventTracker) update(d *Desired, now time.Time) {
 		case present[key]: // the problem lasts
 		case tracked.resolvedAt.IsZero(): // it has just ended
 			tracked.resolvedAt = now
-			// Report the resolution only if the problem itself was reported. If its Warning is being written right now, markReported adds the
-			// resolution later. Also skip it if the object still has a problem with the same reason, as when only its message has changed.
+			// Report the resolution only if the problem itself was reported. (If its Warning is being written right now, markReported adds the
+			// resolution later.) Do not report it if the object still has a problem with the same reason, because then probably only the message has
+			// changed.
 			if tracked.reportedOccurrences > 0 && !presentReasons[key.withoutMessage()] {
 				t.addResolution(tracked)
 			}
@@ -200,7 +202,7 @@ func (e *trackedEvent) eventName() string {
 	const maxPrefixLength = 200
 	prefix := e.object.Name[:min(len(e.object.Name), maxPrefixLength)]
 	digest := hex.EncodeToString(hash.Sum(nil)[:8])
-	return strings.TrimRight(prefix, ".-") + ".headgate." + digest
+	return strings.TrimRight(prefix, ".-") + ".headgate." + digest // The cut name may end in "." or "-", which is invalid before a dot.
 }
 
 func objectReference(o problem.Object) corev1.ObjectReference {

@@ -124,8 +124,8 @@ func isOwnCondition(name string) bool {
 	}, name)
 }
 
-// mergeConditions sets the wanted conditions, and removes our other ones. It preserves the order and other controllers' conditions. A
-// condition keeps its transition time if its status is unchanged.
+// mergeConditions sets the wanted conditions, and removes each of headgate's own conditions that is not wanted. It preserves the order and
+// the conditions of other controllers. A condition keeps its transition time if its status is unchanged.
 func (m statusMerger) mergeConditions(have, want []metav1.Condition) []metav1.Condition {
 	out := []metav1.Condition{} // An empty list must be encoded as [], not as null.
 	for _, c := range have {
@@ -166,7 +166,7 @@ func (m statusMerger) mergeEntries(have, want []statusEntry, limit int) (out []s
 	out = []statusEntry{}
 	unmatched := slices.Clone(want) // the wanted entries that have no counterpart in have so far
 	for _, e := range have {
-		if !slices.Contains(m.controllers, string(e.Controller)) {
+		if !slices.Contains(m.controllers, string(e.Controller)) { // The entry of another controller stays as it is.
 			out = append(out, e)
 			continue
 		}

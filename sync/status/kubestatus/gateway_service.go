@@ -57,16 +57,18 @@ func serviceKey(gateway snapshot.Key) snapshot.Key {
 // enqueueServiceChanges queues a sync of a Gateway's Service if the Gateway, the Service or its EndpointSlices have changed. The
 // caller must hold g.lock.
 func (g *gatewayWriter) enqueueServiceChanges(old, next *snapshot.Snapshot) {
-	// invalidate queues a sync if the Service belongs to a Gateway.
+	// invalidate queues a sync if the Service belongs to a Gateway. g.writtenServices holds the last written version of each Gateway's
+	// Service, and a sync skips the write if the wanted version is the same. So invalidate also resets that entry.
 	invalidate := func(service snapshot.Key) {
 		if gateway, found := g.gatewayByService[service]; found {
 			if g.writtenServices[gateway] != nil {
-				g.writtenServices[gateway] = nil // forget the last write, so that the next sync compares with the cluster
+				g.writtenServices[gateway] = nil
 			}
 			g.enqueue(workItem{kindGatewayService, gateway})
 		}
 	}
-	// EachChange passes the old and the new version of each object of a kind that differs between the snapshots.
+	// g.kinds has helpers for each kind of object. EachChange passes the old and the new version of each object that differs between the
+	// snapshots.
 	g.kinds[gatewayapi.KindGateway].EachChange(old, next, func(key snapshot.Key, _, gateway snapshot.Object) {
 		service := serviceKey(key)
 		g.gatewayByService[service] = key
@@ -91,8 +93,8 @@ func (g *gatewayWriter) enqueueServiceChanges(old, next *snapshot.Snapshot) {
 // wantedService returns the desired Service of a Gateway. It returns nil unless the Gateway is accepted, has spec.infrastructure, and
 // has an accepted listener.
 //
-// computed holds the Gateway, the specs of its listeners, and the Status that headgate has computed for it. all has the same for every
-// Gateway API object.
+// computed holds the Gateway, the specs of its listeners, and the Status that headgate has computed for it. all holds the computed statuses
+// of all Gateway API objects, and is needed for the Gateway's ListenerSets.
 func (g *gatewayWriter) wantedService(all *gatewayapi.Statuses, computed *gatewayapi.Status[gatewayv1.GatewayStatus]) *gatewayService {
 	if computed == nil || computed.Shadow { // Shadow means that another controller still serves the Gateway
 		return nil
@@ -109,6 +111,7 @@ func (g *gatewayWriter) wantedService(all *gatewayapi.Statuses, computed *gatewa
 		return nil
 	}
 	addresses := ipAddresses(g.gatewayAddresses(computed))
+	// An EndpointSlice may not have loopback or link-local addresses.
 	addresses = slices.DeleteFunc(addresses, func(a netip.Addr) bool { return !a.IsGlobalUnicast() })
 	want := &gatewayService{
 		owner: metav1.OwnerReference{
@@ -168,14 +171,15 @@ func (s *gatewayService) addPort(l gatewayv1.Listener, conditions []metav1.Condi
 // syncService creates, updates or deletes the Service of the Gateway with this key. It reports permanent failures as a problem of the
 // Gateway. d holds the snapshot of the cluster, and the statuses that the daemon has computed from it.
 func (g *gatewayWriter) syncService(ctx context.Context, d *Desired, key snapshot.Key) error {
-	// While Gateways or their classes cannot be read, a missing Gateway proves nothing.
+	// The Gateway may seem to be missing only because Gateways or their classes cannot be read at the moment. Leave its Service alone.
 	if parentKindsUnreadable(d.Snapshot) && g.config.Observed(gatewayapi.KindGateway, key) == nil {
 		return nil
 	}
 	status := gatewayapi.FindStatus(d.Gateways.Gateways, key)
 	want := g.wantedService(d.Gateways, status)
 	// g.writtenServices has an entry for each Gateway for which we maintain a Service. It holds the version that was written last, or nil if
-	// the cluster may differ from that. Store the new version before writing it, so that a concurrent change can still reset it to nil.
+	// the cluster may differ from that. Store the new version before the write, not after it. If the Service changes during the write,
+	// enqueueServiceChanges resets the entry to nil, and that reset must not be overwritten.
 	g.lock.Lock()
 	lastWritten, hadService := g.writtenServices[key]
 	if want == nil {
@@ -209,7 +213,8 @@ func (g *gatewayWriter) syncService(ctx context.Context, d *Desired, key snapsho
 	return nil
 }
 
-// recordServiceFailure makes the retry compare with the cluster again. It also reports the error on the Gateway if a retry will not help.
+// recordServiceFailure forgets the last written version, so that the retry is not skipped. If a retry is unlikely to help, it also reports
+// the error as a problem of the Gateway.
 func (g *gatewayWriter) recordServiceFailure(key snapshot.Key, gateway snapshot.Object, err error) {
 	g.lock.Lock()
 	g.writtenServices[key] = nil

@@ -37,7 +37,7 @@ type statusHistory struct {
 
 	// The remaining fields describe the last write.
 	statusHash                  [sha256.Size]byte // hash of the desired status
-	versionBefore, versionAfter string            // the object's resourceVersion
+	versionBefore, versionAfter string            // the object's resourceVersion before and after the write
 	writtenAt                   time.Time
 	rewrites                    int // how many times in a row the same status had to be written again
 }
@@ -85,7 +85,8 @@ func (g *gatewayWriter) updateStatus(
 	if snapshotObject == nil || snapshotObject.Metadata().UID != observed.UID || snapshotObject.Metadata().Generation != observed.Generation {
 		return 0, nil // the desired status was not computed from this generation yet
 	}
-	// If the watch still shows the object as it was before our last write, wait for the watch instead of repeating the write.
+	// If the watch still shows the object as it was before our last write, wait for the watch instead of repeating the write. If the two
+	// versions are equal, that write has changed nothing, so there is nothing to wait for.
 	watchLacksLastWrite := observed.ResourceVersion == history.versionBefore && history.versionBefore != history.versionAfter
 	if watchLacksLastWrite && time.Since(history.writtenAt) < callTimeout {
 		return callTimeout, nil
@@ -122,8 +123,8 @@ func (g *gatewayWriter) updateStatus(
 	return max(requeueAfter, delay), err
 }
 
-// hasOutdatedAddresses reports whether a Gateway's addresses in the cluster differ from those in the snapshot. The status is where the
-// allocation of an address is stored. A status that was computed from the older copy could overwrite a newer allocation.
+// hasOutdatedAddresses reports whether a Gateway's addresses in the cluster differ from those in the snapshot. The allocation of an address
+// is stored in the Gateway's status. So a status that was computed from an older snapshot could overwrite a newer allocation.
 func hasOutdatedAddresses(snapshotObject snapshot.Object, have *gatewayStatus) bool {
 	gateway, isGateway := snapshotObject.(*snapshot.Gateway)
 	if !isGateway {
@@ -135,8 +136,9 @@ func hasOutdatedAddresses(snapshotObject snapshot.Object, have *gatewayStatus) b
 	return !slices.Equal(gateway.Status.Addresses, ipAddresses(have.Addresses))
 }
 
-// pollProgrammed asks the host that has the Gateway's address whether it serves this generation. Until that host confirms it, the
-// condition Programmed in want is changed to Pending, and the caller must ask again after pollAfter.
+// pollProgrammed asks the host that has the Gateway's address whether it serves this generation. Until that host confirms it, the condition
+// Programmed in want is changed to Pending, and the caller must ask again after pollAfter. postponeWrite tells the caller not to write the
+// Pending status yet.
 func (g *gatewayWriter) pollProgrammed(
 	ctx context.Context, query programmed.Request, have, want *gatewayStatus, history *statusHistory,
 ) (pollAfter time.Duration, postponeWrite bool) {
@@ -168,7 +170,8 @@ func (g *gatewayWriter) writeStatus(
 	now := time.Now()
 	// We have written this very status before, yet the object differs from it. There are two possible reasons.
 	if hash == history.statusHash {
-		// If nobody has changed the object since, the API server has dropped fields that its older CRD lacks. It would do so again.
+		// If nobody has changed the object since our write, the API server must have dropped fields that its older CRD lacks. It would drop them
+		// again, so skip the write.
 		if observed.ResourceVersion == history.versionAfter {
 			return 0, nil
 		}
@@ -182,7 +185,7 @@ func (g *gatewayWriter) writeStatus(
 	}
 	version, err := g.patchObjectStatus(ctx, item, observed, fields)
 	if apierrors.IsInvalid(err) && item.kind == gatewayapi.KindGatewayClass {
-		delete(fields, "supportedFeatures") // it had another type before Gateway API v1.2
+		delete(fields, "supportedFeatures") // This field had another type before Gateway API v1.2, so try again without it.
 		version, err = g.patchObjectStatus(ctx, item, observed, fields)
 	}
 	if err != nil {

@@ -20,8 +20,8 @@ import (
 // A workItem names one object by kind and key, and Desired holds the statuses that the latest build has computed.
 // A gatewayStatus has the status fields of all these kinds. "have" is the object's current status, and "want" is the status to write.
 
-// desiredStatus returns headgate's part of an object's status, or nil if headgate is not responsible for the object. That includes a
-// "shadowed" Gateway, which headgate serves during a migration while the old controller still writes its status.
+// desiredStatus returns headgate's part of an object's status, or nil if headgate is not responsible for the object. It also returns nil
+// for a "shadowed" Gateway. headgate serves such a Gateway during a migration, while the old controller still writes its status.
 func (g *gatewayWriter) desiredStatus(d *Desired, item workItem) *gatewayStatus {
 	want := &gatewayStatus{}
 	statuses := d.Gateways
@@ -78,8 +78,8 @@ func (g *gatewayWriter) desiredStatus(d *Desired, item workItem) *gatewayStatus 
 // The build marks such entries with NoController, so that they are not written.
 func isForShadowedGateway(e statusEntry) bool { return e.Controller == gatewayapi.NoController }
 
-// gatewayAddresses returns the addresses for a Gateway's status. A Gateway without its own address (OnHosts) shares the addresses that
-// are published for Ingresses, or else uses those of the edge hosts.
+// gatewayAddresses returns the addresses for a Gateway's status. A Gateway without its own address (OnHosts) gets the addresses that are
+// published for Ingresses. If none are published, it gets the addresses of the edge hosts. The addresses in its computed status follow.
 func (g *gatewayWriter) gatewayAddresses(s *gatewayapi.Status[gatewayv1.GatewayStatus]) (addresses []gatewayv1.GatewayStatusAddress) {
 	if !s.OnHosts {
 		return s.Status.Addresses
@@ -124,7 +124,7 @@ func (g *gatewayWriter) withdrawnStatus(
 	case *snapshot.GatewayClass, *snapshot.EdgePolicy:
 		return nil
 	case *snapshot.Gateway:
-		// headgate may also have written the Gateway's addresses on another host, or before a restart.
+		// history covers only this process. WrittenByHeadgate also covers a status that was written on another host, or before a restart.
 		wasOurs := history.wasOurs || o.Status.WrittenByHeadgate
 		if !wasOurs || g.hasController(s, o.Key) {
 			return nil
@@ -177,12 +177,14 @@ func parentKindsUnreadable(s *snapshot.Snapshot) bool {
 
 // confirmProgrammed asks the edge hosts that hold the Gateway's addresses whether they really serve it. In want, it changes each
 // unconfirmed Programmed=True to False with the reason Pending. It reports whether all were confirmed.
-// It does not ask again about a condition that is already True for this generation and these addresses, so a failover causes no status
-// writes.
+//
+// It does not ask again about a condition that is already True for this generation and these addresses. That way, a failover causes no
+// status writes.
 func (g *gatewayWriter) confirmProgrammed(ctx context.Context, query programmed.Request, have, want *gatewayStatus) bool {
 	askHostsOnce := sync.OnceValue(func() *programmed.Response { return new(g.config.Programmed(ctx, query)) })
 	addressesChanged := !equality.Semantic.DeepEqual(have.Addresses, want.Addresses)
-	// pendingReason returns "" if there is nothing to confirm for a listener (given by its index), or if the hosts confirm it.
+	// pendingReason says why the condition Programmed cannot be True yet. It returns "" if there is nothing to confirm, or if the hosts
+	// confirm the condition. listener is the index of a listener, or programmed.WholeObject for the object's own condition.
 	pendingReason := func(current, wanted []metav1.Condition, listener int) string {
 		if !apimeta.IsStatusConditionTrue(wanted, conditionProgrammed) {
 			return ""

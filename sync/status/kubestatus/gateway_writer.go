@@ -21,7 +21,8 @@ const (
 	// gatewayWritesPerSecond is high enough to write the first status of 5,000 routes in 15 s.
 	gatewayWritesPerSecond = 300
 	gatewayWriteBurst      = 500
-	// longestGatewayRetry limits the backoff after failures, and so the time until a newly granted role takes effect.
+	// longestGatewayRetry limits the backoff after failures. So after an administrator has granted a missing RBAC permission, the write
+	// succeeds within this time.
 	longestGatewayRetry = 30 * time.Second
 )
 
@@ -53,9 +54,9 @@ type gatewayWriter struct {
 	resyncAll atomic.Bool              // the next dispatch must queue every object
 	limiter   flowcontrol.RateLimiter
 	logged    *writeTracker // only used to log each warning once
-	// current is the last desired state that dispatch has seen. The workers use it, and must not read Writer.latest. Suppose that a desired
-	// status goes from A to B and quickly back to A. A worker that read latest could write B. dispatch, which may have missed B, would
-	// compare A with A, and never queue the correction.
+	// current is the last desired state that dispatch has seen. The workers use it, and must not read Writer.latest. To see why, suppose that
+	// a desired status goes from A to B and quickly back to A. A worker that read Writer.latest could write B. If dispatch did not run while B
+	// was the latest state, it would compare A with A and queue nothing. The wrong status B would then stay in the cluster.
 	current atomic.Pointer[Desired]
 
 	// These fields belong to the dispatch goroutine.
@@ -136,14 +137,14 @@ func (g *gatewayWriter) applyLatest() {
 	old := g.current.Swap(next)
 	g.lock.Lock()
 	defer g.lock.Unlock()
-	ownershipMayChange := false
+	ownershipMayChange := false // whether the set of objects that headgate is the controller of may have changed
 	if old != nil {
 		g.enqueueDifferences(old, next)
 		// While GatewayClasses, Gateways or ListenerSets cannot be read, an object may wrongly seem to belong to another controller.
 		readabilityChanged := parentKindsUnreadable(old.Snapshot) != parentKindsUnreadable(next.Snapshot)
 		ownershipMayChange = readabilityChanged || !slices.Equal(old.Gateways.Controllers, next.Gateways.Controllers)
 	}
-	// Sync everything on request, the first time, and after a change that can affect which objects are ours.
+	// Sync all objects if a resync was requested, if this is the first desired state, or if their ownership may have changed.
 	resyncRequested := g.resyncAll.Swap(false)
 	if resyncRequested || old == nil || ownershipMayChange {
 		g.enqueueDifferences(empty, next) // queues every object
@@ -164,11 +165,14 @@ func (g *gatewayWriter) enqueue(o workItem) {
 
 // enqueueDifferences queues each object that differs between two desired states. The caller must hold g.lock.
 func (g *gatewayWriter) enqueueDifferences(old, next *Desired) {
+	// First queue the objects that have changed in the cluster. Only the kinds whose status headgate writes matter.
 	for _, kind := range g.kinds {
 		if kind.HasHeadgateConditions() {
 			kind.EachChange(old.Snapshot, next.Snapshot, func(key snapshot.Key, _, _ snapshot.Object) { g.enqueue(workItem{kind.Name, key}) })
 		}
 	}
+	// Then queue the objects whose desired status has changed. Statuses.Policies holds BackendTLSPolicies, and Desired.Policies holds
+	// EdgePolicies.
 	oldStatuses := old.Gateways
 	newStatuses := next.Gateways
 	enqueueStatusChanges(g, gatewayapi.KindGatewayClass, oldStatuses.Classes, newStatuses.Classes)
@@ -189,9 +193,10 @@ func enqueueStatusChanges[T any](g *gatewayWriter, kind string, old, next []*gat
 	keyOf := func(s *gatewayapi.Status[T]) snapshot.Key { return s.Key }
 	snapshot.EachChange(old, next, keyOf, func(key snapshot.Key, oldStatus, newStatus *gatewayapi.Status[T]) {
 		g.enqueue(workItem{kind, key})
-		// Changed listeners also change the ports of the Gateway's Service. A ListenerSet may have moved, so queue both its Gateways.
+		// A change of listeners also changes the ports of the Gateway's Service. s.Gateway is the Gateway itself, or the Gateway of a
+		// ListenerSet. A ListenerSet may have moved to another Gateway, so look at both the old and the new status.
 		for _, s := range []*gatewayapi.Status[T]{oldStatus, newStatus} {
-			isGatewayOrListenerSet := s != nil && s.Parent != nil
+			isGatewayOrListenerSet := s != nil && s.Parent != nil // Only these two kinds have the embedded Parent, which holds s.Gateway.
 			if isGatewayOrListenerSet && s.Gateway != nil {
 				g.enqueue(workItem{kindGatewayService, s.Gateway.Key})
 			}

@@ -42,8 +42,8 @@ func sameServed(a, b *Desired) bool {
 	return sorted.EqualSlices(a.ServedIngresses, b.ServedIngresses) && maps.Equal(a.Classes, b.Classes)
 }
 
-// update applies a new desired state, and forgets deleted Ingresses. The Ingresses and d.ServedIngresses are both sorted by key, so it
-// walks them side by side. That matters with 10,000 Ingresses.
+// update applies a new desired state, and forgets deleted Ingresses. d.Snapshot.Ingresses and d.ServedIngresses are both sorted by key, so
+// it walks them side by side. With 10,000 Ingresses, that is much faster than a search for each.
 func (h servedHistory) update(d *Desired) {
 	served := d.ServedIngresses
 	existingEntries := 0 // the number of entries in h whose Ingress still exists
@@ -54,7 +54,7 @@ func (h servedHistory) update(d *Desired) {
 		// An Ingress without a UID comes from a manifest file, and has no status in the cluster.
 		isServed := len(served) > 0 && served[0] == ingress.Key && ingress.UID != ""
 		wasServed, known := h[ingress.UID]
-		if isServed != wasServed { // An Ingress that was never served gets no entry.
+		if isServed != wasServed { // If the Ingress was never served, both are false, and it gets no entry.
 			h[ingress.UID] = isServed
 		}
 		if isServed || known {
@@ -104,9 +104,10 @@ func (w *Writer) ingressStatusJobs(d *Desired, tracker *writeTracker) []job {
 		if !known {
 			continue
 		}
-		// ingressWrites has the resourceVersion on which the last write to each Ingress was based.
+		// tracker.ingressWrites has the resourceVersion on which the last write to each Ingress was based. If the snapshot still has that
+		// version, it does not show the result of the write yet, so do not repeat the write.
 		if tracker.ingressWrites[ingress.UID] == ingress.ResourceVersion {
-			continue // written already; the snapshot has not shown it yet
+			continue
 		}
 		delete(tracker.ingressWrites, ingress.UID)
 		wanted := w.addressesOf(d.Classes[ingress.Key])
@@ -153,8 +154,8 @@ func (w *Writer) statusJob(ingress *snapshot.Ingress, addresses []networkingv1.I
 				return err
 			}
 			w.mu.Lock()
-			// Forget a cleared Ingress now, instead of waiting to see its empty status. Suppose that the next controller at once publishes the
-			// same addresses, and the watch skips the empty version. We would take those addresses for ours, and clear them again.
+			// Forget a cleared Ingress now, instead of waiting to see its empty status. Suppose that the Ingress's next controller at once publishes
+			// the same addresses, and the watch skips the empty version. We would mistake those addresses for ours, and clear them again.
 			if len(addresses) == 0 && !w.served[ingress.UID] {
 				delete(w.served, ingress.UID)
 			}
@@ -210,9 +211,10 @@ func waitForRateLimit(ctx context.Context, limiter flowcontrol.RateLimiter) erro
 	return nil
 }
 
-// clearStatusesIfLastHost runs after the leader has released its Lease at shutdown. It removes our addresses from the Ingresses,
-// unless another host takes over. With client-go's jitter, a follower acquires the Lease within 2.2 retry periods.
+// clearStatusesIfLastHost runs after the leader has released its Lease at shutdown. It removes our addresses from the Ingresses, unless
+// another host takes over.
 func (w *Writer) clearStatusesIfLastHost(ctx context.Context) {
+	// With client-go's jitter, a follower acquires the Lease within 2.2 retry periods. Wait one second longer.
 	maxWait := w.config.RetryPeriod*22/10 + time.Second
 	const timeForWrites = 30 * time.Second
 	ctx, cancel := context.WithTimeout(ctx, maxWait+timeForWrites)

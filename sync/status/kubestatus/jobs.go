@@ -36,7 +36,7 @@ type writeTracker struct {
 	mu            sync.Mutex         // guards the fields below; jobs run in parallel
 	failed        map[string]failure // by job name
 	ingressWrites map[string]string  // by Ingress UID: the resourceVersion on which the last status write was based
-	serviceWrites map[string]string  // the same for Services
+	serviceWrites map[string]string  // the same for Services; serviceJobs creates this map
 	reported      map[string]bool    // warnings that were already logged
 }
 
@@ -49,14 +49,15 @@ func newWriteTracker() *writeTracker {
 	return &writeTracker{failed: map[string]failure{}, ingressWrites: map[string]string{}, reported: map[string]bool{}}
 }
 
-// dueJobs returns up to batchSize jobs that are not waiting for a retry, and the earliest time at which one of the others is due.
+// dueJobs returns up to batchSize jobs that are not waiting for a retry. It also returns the earliest time at which one of the remaining
+// jobs is due, or zero if none remains.
 func (t *writeTracker) dueJobs(jobs []job, now time.Time) ([]job, time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	var due []job
 	var next time.Time
 	for _, j := range jobs {
-		at := t.failed[j.name].retryAt
+		at := t.failed[j.name].retryAt // zero for a job that has not failed
 		if !at.After(now) {
 			if len(due) < batchSize {
 				due = append(due, j)

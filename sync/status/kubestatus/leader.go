@@ -22,8 +22,8 @@ import (
 type leadership struct {
 	mu       sync.Mutex // guards the fields below
 	isLeader bool
-	// wasLeader is like isLeader, but stays true if leadership ends because of a shutdown. Only a host that led until then may have to
-	// clear the statuses.
+	// wasLeader is like isLeader, but stays true if leadership ends because of a shutdown. Only a host that was the leader until its shutdown
+	// may clear the addresses from the statuses.
 	wasLeader bool
 	identity  string // of the current leader
 }
@@ -41,8 +41,8 @@ func (l *leadership) setLeaderIdentity(identity string) {
 	l.identity = identity
 }
 
-// startLeading marks this host as the leader, and reports whether it did. client-go calls back from a separate goroutine, so
-// leadership may already have ended. ctx is cancelled in that case.
+// startLeading marks this host as the leader, and reports whether it did. client-go announces the start of leadership from a separate
+// goroutine, so leadership may already have ended. ctx is cancelled in that case, and the host stays a follower.
 func (l *leadership) startLeading(ctx context.Context) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -116,7 +116,7 @@ func electionConfig(c Config, annotate func(*coordinationv1.Lease), report func(
 // newElector returns an elector that releases the Lease when it stops. Closing giveUp aborts the release.
 func (w *Writer) newElector(giveUp <-chan struct{}) (*leaderelection.LeaderElector, error) {
 	config := electionConfig(w.config, w.annotateLease, w.logLeaseAccess)
-	config.Lock = abortableLock{config.Lock, giveUp}
+	config.Lock = abortableLock{config.Lock, giveUp} // wraps the lock, and cancels its requests once giveUp is closed
 	config.ReleaseOnCancel = true
 	config.Callbacks = leaderelection.LeaderCallbacks{
 		OnStartedLeading: func(ctx context.Context) {
@@ -170,15 +170,16 @@ func apierrorReason(err error) string {
 }
 
 // annotateLease uses the Lease to pass on two facts that a host which joins later cannot derive from the cluster's objects:
-//   - Which Ingresses without a class stay served because they were served before. This annotation is set even if there are none, so
-//     that its absence means that the leader runs an older release.
+//   - Which Ingresses without a class stay served because they were served before. This annotation is set even if there are no such
+//     Ingresses. So if it is absent, the leader must run an older release.
 //   - Which object last had each released address, so that the object gets it back if it is created again.
 func (w *Writer) annotateLease(lease *coordinationv1.Lease) {
 	desired := w.latest.Load() // the state that the daemon has most recently asked to write; nil before the first
 	if desired == nil {
 		return
 	}
-	text, omitted := snapshot.ClasslessText(desired.Classless) // omitted counts the Ingresses that do not fit into the annotation
+	// ClasslessText formats the list of Ingresses without a class. omitted counts those that do not fit into the annotation.
+	text, omitted := snapshot.ClasslessText(desired.Classless)
 	if omitted > 0 {
 		w.warnTooManyClassless.Do(func() {
 			w.log.Warn("too many Ingresses without a class are served: a host that joins does not know all of them; "+

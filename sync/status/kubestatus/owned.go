@@ -74,7 +74,8 @@ func ensureOwned[T any, P apiObject[T]](
 
 // copyMetadata replaces the labels and annotations that were previously copied from the Gateway with the current ones.
 func (s *gatewayService) copyMetadata(o metav1.Object) {
-	// replace returns the new labels or annotations, and the new list of copied keys.
+	// replace returns the new labels or annotations. It starts from have, removes the keys that the annotation keysAnnotation lists as copied
+	// earlier, and adds want. It also returns the new value for that annotation.
 	replace := func(have, want map[string]string, keysAnnotation string) (map[string]string, string) {
 		out := toStringMap(have) // a copy that is never nil
 		for key := range strings.FieldsSeq(o.GetAnnotations()[keysAnnotation]) {
@@ -90,8 +91,8 @@ func (s *gatewayService) copyMetadata(o metav1.Object) {
 	o.SetAnnotations(annotations)
 }
 
-// removeOwned deletes an object if it belongs to the owner. It ignores an object that it may not read, because headgate cannot have
-// created it without that permission.
+// removeOwned deletes an object if it belongs to the owner. If headgate lacks the permission to read the object, removeOwned does nothing,
+// because headgate cannot have created the object without that permission.
 func removeOwned[T any, P apiObject[T]](ctx context.Context, api objectClient[T], name string, owner types.UID) error {
 	have, err := api.Get(ctx, name, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) || apierrors.IsForbidden(err) {

@@ -29,7 +29,7 @@ func policyStatus(d *Desired, key snapshot.Key) *gatewayStatus {
 		return nil
 	}
 	policy := d.Policies[at]
-	// gatewayStatus holds the status fields of EdgePolicies as well as Gateway API objects. Users counts the objects that use the policy.
+	// The type gatewayStatus is used for EdgePolicies as well as for Gateway API objects. Users counts the objects that use the policy.
 	want := &gatewayStatus{Users: new(policy.Users), ObservedGeneration: new(policy.Object.Generation)}
 	// addCondition appends a condition that is True with the given message, or False if fault is set. It returns a pointer to the
 	// appended condition, through which the caller can adjust it.
@@ -60,6 +60,7 @@ func policyStatus(d *Desired, key snapshot.Key) *gatewayStatus {
 		c.Status = metav1.ConditionUnknown
 		c.Reason = reasonPending
 	case edgepolicy.ProviderReady, edgepolicy.ProviderFailing:
+		// ProviderFault is set only for ProviderFailing, and then makes the condition False.
 		addCondition(conditionProviderReady, policy.ProviderFault, "The identity provider has given its keys")
 	}
 	// For a policy with a login, this purely informative condition says how sessions notice that the provider has deleted a user.

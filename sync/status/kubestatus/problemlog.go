@@ -34,7 +34,8 @@ type problemIdentity struct {
 	reason problem.Reason
 }
 
-// identityOf ignores the Origin (file and line) of a named object, because the line changes with every edit above it.
+// identityOf returns a problem's identity. If the object has a name, the identity leaves out its Origin, the file and line of its manifest.
+// That line changes with every edit higher up in the file.
 func identityOf(p problem.Problem) problemIdentity {
 	identity := problemIdentity{p.Object, p.Field, p.Reason}
 	if identity.object.Name != "" {

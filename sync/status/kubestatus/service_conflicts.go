@@ -26,7 +26,7 @@ const (
 
 // rewriteRecord counts how often the same status was written to one Service.
 type rewriteRecord struct {
-	addresses, direct []netip.Addr // the written addresses, and those of them that use direct server return
+	addresses, direct []netip.Addr // all written addresses, and the subset that uses direct server return
 	count             int
 	lastWrite         time.Time
 	// expiresAt is when the record is deleted. It is zero while the Service's status is wrong.
@@ -72,6 +72,7 @@ func (w *Writer) nextWriteTime(service *snapshot.Service, addresses, direct []ne
 // expires. needsWrite holds the UIDs of the Services whose status is wrong. The caller must hold w.mu.
 func (w *Writer) expireRewriteRecords(needsWrite map[string]bool, now time.Time) (next time.Time) {
 	for uid, r := range w.rewrites {
+		// A record lasts as long as the status is wrong. Once the status is correct, the record expires after settleTime.
 		switch {
 		case needsWrite[uid]:
 			r.expiresAt = time.Time{}

@@ -30,10 +30,10 @@ func (w *Writer) serviceJobs(d *Desired, tracker *writeTracker, now time.Time) (
 	tracker.mu.Lock()
 	defer tracker.mu.Unlock()
 	needsWrite := map[string]bool{} // by Service UID
-	// tracker.serviceWrites maps a Service's UID to the resourceVersion that the last write was based on. unseenWrites keeps the entries
-	// that are still needed, because the snapshot has not advanced past that version.
+	// tracker.serviceWrites maps a Service's UID to the resourceVersion that the last write was based on. An entry is needed only while the
+	// snapshot still has that version. unseenWrites collects those entries, and replaces the map after the loop.
 	unseenWrites := map[string]string{}
-	for _, lease := range d.AddressAllocations {
+	for _, lease := range d.AddressAllocations { // A lease lists the addresses that are assigned to one Service or Gateway, its owner.
 		if lease.Owner.Kind != kind.Name || len(lease.Assigned) == 0 {
 			continue
 		}
@@ -64,10 +64,11 @@ func (w *Writer) serviceJobs(d *Desired, tracker *writeTracker, now time.Time) (
 	return jobs, earlier(next, nextExpiry)
 }
 
-// statusIsCurrent reports whether a Service's status has these addresses with suitable ipModes. In a status that another controller
-// wrote, it accepts any mode, unless direct server return needs the mode VIP.
+// statusIsCurrent reports whether a Service's status has these addresses with suitable ipModes. Each address in directReturn needs the mode
+// VIP. If headgate has written the status, no other address may have that mode. If another controller has, the other addresses may have any
+// mode.
 func statusIsCurrent(status snapshot.AddressStatus, addresses, directReturn []netip.Addr) bool {
-	if status.Carried { // the addresses come from a previous cluster, and are not written here yet
+	if status.Carried { // The addresses were taken over from another cluster. This cluster lacks them until they are written.
 		return false
 	}
 	if !slices.Equal(sortedCopy(addresses), sortedCopy(status.Addresses)) {
@@ -116,7 +117,7 @@ func (w *Writer) writeServiceStatus(
 	case err == nil:
 		w.recordServiceWrite(service.UID, addresses, directReturn)
 		w.log.Info("addresses assigned", "service", service.String(), "addresses", addresses, "directReturn", directReturn)
-	case !apierrors.IsNotFound(err):
+	case !apierrors.IsNotFound(err): // If the Service has been deleted, there is nothing to retry.
 		return fmt.Errorf("writing the status of Service %s: %w", service.Key, err)
 	}
 	tracker.mu.Lock()

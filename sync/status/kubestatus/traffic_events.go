@@ -70,8 +70,8 @@ func (b trafficBudget) tryConsume(e TrafficEvent, now time.Time) bool {
 	return true
 }
 
-// ReportTraffic writes the Events that are new and within the limits, even if this host is not the leader, which writes all other
-// Events. It blocks while it writes, and only one goroutine may call it.
+// ReportTraffic writes the Events that are new and within the limits. Every host calls it for its own traffic, whether or not it is the
+// leader. It blocks while it writes, and only one goroutine may call it.
 func (w *Writer) ReportTraffic(ctx context.Context, events []TrafficEvent) {
 	now := time.Now()
 	if w.config.Client() == nil || now.Sub(w.trafficFailedAt) < trafficRetry {
@@ -84,8 +84,9 @@ func (w *Writer) ReportTraffic(ctx context.Context, events []TrafficEvent) {
 		}
 		err := w.writeTrafficEvent(ctx, e, now)
 		switch {
-		case err == nil, apierrors.IsAlreadyExists(err):
-		case apierrors.IsForbidden(err): // a retry would not help, and one namespace's quota must not delay the others
+		case err == nil, apierrors.IsAlreadyExists(err): // This host or another one has written the Event.
+		case apierrors.IsForbidden(err):
+			// A retry would not help. The cause may be the quota of one namespace, so do not pause the Events of other namespaces.
 			w.log.Warn("the API server refuses an Event about failing requests", "err", err)
 		default:
 			w.log.Debug("an Event about failing requests was not written: retrying", "err", err)
@@ -96,8 +97,9 @@ func (w *Writer) ReportTraffic(ctx context.Context, events []TrafficEvent) {
 	}
 }
 
-// writeTrafficEvent always creates a new Event, because the note of an existing Event is immutable. Within one period, all hosts
-// choose the same name, so the Event is created only once even if several hosts receive traffic.
+// writeTrafficEvent always creates a new Event, because the message (Note) of an existing Event cannot be changed. The Event's name ends
+// with the start of the current trafficPeriod. So all hosts choose the same name, and the Event is created only once even if several hosts
+// receive traffic.
 func (w *Writer) writeTrafficEvent(ctx context.Context, e TrafficEvent, now time.Time) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()

@@ -53,10 +53,9 @@ const fieldManager = snapshot.FieldManager
 type Config struct {
 	// Client returns the current client. It is called for each request, and may return nil until the cluster is connected.
 	Client func() kubernetes.Interface
-	// Observed and Programmed are required if Desired.Gateways is used.
-	// Observed returns the current status of a Gateway API object, or nil.
+	// Observed returns the status that a Gateway API object currently has in the cluster, or nil. It is required if Desired.Gateways is set.
 	Observed func(kind string, key snapshot.Key) *snapshot.ObservedStatus
-	// Programmed asks the hosts that hold a Gateway's addresses whether they serve it.
+	// Programmed asks the hosts that hold a Gateway's addresses whether they serve it. It is required if Desired.Gateways is set.
 	Programmed func(context.Context, programmed.Request) programmed.Response
 	// Addresses are the IP addresses and DNS names to publish in the status of Ingresses. If there are none, that status is left unchanged.
 	Addresses []string
@@ -80,7 +79,7 @@ type Desired struct {
 	Snapshot        *snapshot.Snapshot
 	ServedIngresses []snapshot.Key // the Ingresses that headgate serves, sorted
 	Problems        []problem.Problem
-	// Classes has the class of each served Ingress whose class may be in Config.ClassAddresses.
+	// Classes maps a served Ingress to the name of its class, which is used to look up Config.ClassAddresses.
 	Classes map[snapshot.Key]string
 	// Classless lists the served Ingresses that have no class, sorted. It is stored on the election Lease for hosts that join later.
 	Classless []snapshot.Key
@@ -112,7 +111,7 @@ type Writer struct {
 	eventLimiter            flowcontrol.RateLimiter
 	warnEventPatchForbidden sync.Once
 	warnTooManyClassless    sync.Once
-	// Only ReportTraffic, which writes Events about failing requests, uses these two fields. The budget remembers the recent Events.
+	// Only ReportTraffic uses the next two fields. It writes Events about failing requests, and trafficBudget remembers the recent Events.
 	trafficBudget   trafficBudget
 	trafficFailedAt time.Time
 
@@ -122,11 +121,13 @@ type Writer struct {
 	mu              sync.Mutex // guards the fields below
 	addresses       []networkingv1.IngressLoadBalancerIngress
 	clearOnStop     bool
-	served          servedHistory // the Ingresses whose status headgate manages
-	trackedEvents   *eventTracker
+	served          servedHistory                    // the Ingresses whose status headgate manages
+	trackedEvents   *eventTracker                    // the problems that Events are written for
 	gatewayProblems map[snapshot.Key]problem.Problem // by Gateway: why the Service that headgate creates for it cannot be written
-	rewrites        map[string]*rewriteRecord        // by the UID of a Service: how often the same status had to be written
-	conflicts       []problem.Problem                // Services whose status another controller keeps overwriting, sorted
+	// If another controller keeps overwriting the status of a Service, headgate has to write the same status again and again. rewrites counts
+	// these writes by the UID of the Service. conflicts is the sorted list of the problems that report such Services.
+	rewrites  map[string]*rewriteRecord
+	conflicts []problem.Problem
 	// ingressesUpToDate is set while no Ingress needs a write. It avoids comparing all Ingresses after each change of an endpoint.
 	ingressesUpToDate bool
 }
@@ -156,8 +157,8 @@ func New(config Config) (*Writer, error) {
 		}
 		config.Identity = host + "_" + rand.Text()[:8]
 	}
-	// At this rate, the first statuses of 10,000 Ingresses take 200 s. Their traffic does not wait for that, and the load on the API
-	// server stays low.
+	// At 50 writes per second, the first statuses of 10,000 Ingresses take 200 s. That is acceptable, because an Ingress is served before its
+	// status is written, and it keeps the load on the API server low.
 	const statusWritesPerSecond, statusWriteBurst = 50, 100
 	const eventWritesPerSecond, eventWriteBurst = 10, 50
 	w := &Writer{
@@ -175,7 +176,8 @@ func New(config Config) (*Writer, error) {
 	if w.log == nil {
 		w.log = slog.New(slog.DiscardHandler)
 	}
-	if _, err := w.newElector(nil); err != nil { // only validates the election's settings
+	// Create an elector only to validate the durations of the election, and discard it.
+	if _, err := w.newElector(nil); err != nil {
 		return nil, fmt.Errorf("lease times: %w", err)
 	}
 	return w, nil
@@ -205,8 +207,8 @@ func parseAddresses(list []string) ([]networkingv1.IngressLoadBalancerIngress, e
 	return parsed, nil
 }
 
-// Update passes a new desired state to the Writer, without waiting for any write. Only the latest state is written, but the problems
-// that begin and end are tracked in every call, on every host.
+// Update passes a new desired state to the Writer, without waiting for any write. If several calls arrive between two writes, only the
+// latest state is written. But every call, on every host, records which problems have begun or ended.
 func (w *Writer) Update(d Desired) {
 	w.mu.Lock()
 	before := w.latest.Swap(&d)
@@ -223,8 +225,9 @@ func (w *Writer) Update(d Desired) {
 	w.gateways.wakeDispatcher() // The statuses of Gateway API objects have their own goroutine.
 }
 
-// onlyEndpointsChanged reports whether the EndpointSlices have changed, but nothing that affects Events or the statuses of Services.
-// Such updates are frequent, so they must not cause a scan of all problems and Services.
+// onlyEndpointsChanged reports whether the EndpointSlices have changed, while everything that affects Events or the statuses of Services
+// has stayed the same. Such updates are frequent, so they must not cause a scan of all problems and Services.
+//
 // Snapshots are immutable and share their unchanged parts, so comparing these parts by identity (== and SameSlice) is enough.
 func onlyEndpointsChanged(a, b *Desired) bool {
 	if a.Snapshot.EndpointSlices == b.Snapshot.EndpointSlices {
@@ -320,6 +323,7 @@ func (w *Writer) Run(ctx context.Context) error {
 	return nil
 }
 
+// awaitClient waits until Update has been called and the client is available. It returns false if ctx ends first.
 func (w *Writer) awaitClient(ctx context.Context) bool {
 	for w.latest.Load() == nil || w.config.Client() == nil {
 		select {
@@ -364,10 +368,11 @@ func (w *Writer) writeBatch(ctx context.Context, tracker *writeTracker) time.Tim
 	if isLeader {
 		jobs, moreJobsAt = w.leaderJobs(w.latest.Load(), tracker, now)
 	} else {
-		// A follower writes no statuses, so it cannot be fighting with another controller. Withdraw any conflicts from its time as leader.
+		// A follower writes no statuses, so it cannot conflict with another controller. Reporting the emptied rewrites withdraws any conflicts
+		// from this host's time as leader.
 		clear(w.rewrites)
 		w.reportConflicts()
-		// It writes only the Events that no other host would write.
+		// A follower writes only the Events that the leader may not know about, such as those for pods that this host cannot reach.
 		jobs, moreJobsAt = w.eventJobsMatching(now, (*trackedEvent).isHostSpecific)
 	}
 	w.mu.Unlock()

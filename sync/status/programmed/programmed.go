@@ -60,7 +60,7 @@ func (r Response) PendingReason(listener int) string {
 // Applied is the state that this host currently serves.
 type Applied struct {
 	Statuses *gatewayapi.Statuses
-	Leases   []ipam.Lease // addresses that are allocated from pools
+	Leases   []ipam.Lease // the addresses that are allocated from address pools (unrelated to Kubernetes Leases)
 	// VIPs are the static VIPs in the host's configuration.
 	VIPs []netip.Addr
 }
@@ -84,7 +84,8 @@ func (h *Host) Query(ctx context.Context, request Request) Response {
 		var response Response
 		encoded, _ := json.Marshal(request) // cannot fail for these field types
 		host, text, err := h.CallHolder(ctx, request.Address, encoded)
-		if err == nil && text != nil { // Without text, this host holds the VIP, and combined already has its response.
+		// text is nil if this host holds the VIP. response then stays empty, because combined already has this host's response.
+		if err == nil && text != nil {
 			err = json.Unmarshal(text, &response)
 		}
 		if err != nil {
@@ -116,7 +117,7 @@ func (h *Host) localResponse(request Request) (response Response, vips []netip.A
 		return Response{Pending: "the daemon has not applied anything since its start"}, nil
 	}
 	status := applied.findStatus(request)
-	known := status.Meta != nil && status.UID == request.UID
+	known := status.Meta != nil && status.UID == request.UID // With another UID, the object has been deleted and created again.
 	if !known || status.Generation != request.Generation {
 		return Response{Pending: "this generation is not applied yet"}, nil
 	}
@@ -181,7 +182,8 @@ func (a *Applied) vipsOfGateway(gateway snapshot.Key) (vips []netip.Addr, served
 			vips = append(vips, ip)
 		}
 	}
-	// An address from a pool is first Assigned, and is Served only once it has appeared in the Gateway's status.
+	// The daemon first lists an address from a pool in lease.Assigned. It adds the address to lease.Served once the address has appeared in
+	// the Gateway's status.
 	for _, lease := range a.Leases {
 		if lease.Owner.Kind == gatewayapi.KindGateway && lease.Owner.Key == gateway {
 			for _, assigned := range lease.Assigned {

@@ -32,7 +32,8 @@ type Managed struct {
 	ended chan struct{} // closed when child has ended
 }
 
-// start launches the process unless it is already running, and waits until it responds on its control socket in dir.
+// start launches the process unless it is already running, and waits until it responds on its control socket in dir. The package relay
+// implements the stream process, and has the functions that talk to it.
 func (m *Managed) start(ctx context.Context, dir string) error {
 	if !relay.IsRunning(dir) {
 		if err := m.spawn(ctx); err != nil {
@@ -47,7 +48,7 @@ func (m *Managed) start(ctx context.Context, dir string) error {
 			return nil
 		}
 		select {
-		case <-m.ended:
+		case <-m.ended: // If this daemon has never spawned the process, the channel is nil and this case never fires.
 			return fmt.Errorf("the stream process has ended; see %s", m.LogPath)
 		case <-ctx.Done():
 			return err
@@ -70,7 +71,7 @@ func (m *Managed) spawn(ctx context.Context) error {
 	cmd.Stdout = out
 	cmd.Stderr = out
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Credential: m.RunAs}
-	// Let an unprivileged process bind ports below 1024, if the daemon is able to grant that capability.
+	// Let an unprivileged process bind ports below 1024. The daemon can grant that capability only if its own bounding set contains it.
 	inBoundingSet, _ := unix.PrctlRetInt(unix.PR_CAPBSET_READ, unix.CAP_NET_BIND_SERVICE, 0, 0, 0)
 	if m.RunAs != nil && inBoundingSet == 1 {
 		cmd.SysProcAttr.AmbientCaps = []uintptr{unix.CAP_NET_BIND_SERVICE}

@@ -28,6 +28,7 @@ func applyNamespaceQuotas(all relay.Table) (kept relay.Table, dropped []relay.Ke
 	for _, s := range all.Streams {
 		entries := entriesPerStream + len(s.Peers) + countClusterPeers(s.Clusters) + len(s.Sources)
 		bytes := totalBytes(s.ServerNames) + totalBytes(s.Certificates) // s.Certificates has only the IDs; the contents are added below
+		// These two maps collect the TLS material that this stream is the first to use. It is added to kept only if the stream fits.
 		certificates := map[model.CertificateID]relaytls.Certificate{}
 		identities := map[model.BackendTLSID]*relaytls.Peer{}
 		for _, id := range s.Certificates {

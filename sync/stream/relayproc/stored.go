@@ -12,9 +12,9 @@ import (
 // The Supervisor runs the stream process, which proxies TCP and UDP, and sends it its configuration: the "table" of ports and endpoints.
 // Until the daemon has read the cluster, that is the table from the daemon's previous run (supervisor.startupTable).
 
-// ExcludeStoredPeers removes the given peers (backend endpoints) from the table that was read from disk when the daemon started, and
-// has the result sent to the stream process. Each call starts again from the original table. After the first Apply, the table comes
-// from the current model, and this method does nothing.
+// ExcludeStoredPeers removes the given peers (backend endpoints) from the table that was read from disk when the daemon started. It then
+// wakes Run, which sends the result to the stream process. Each call starts again from the original table. After the first Apply, the table
+// is built from the cluster's objects, and this method does nothing.
 func (supervisor *Supervisor) ExcludeStoredPeers(excluded map[netip.AddrPort]bool) {
 	supervisor.mu.Lock()
 	defer supervisor.mu.Unlock()

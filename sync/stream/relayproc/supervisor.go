@@ -46,8 +46,9 @@ type Config struct {
 
 // Supervisor keeps the stream process in sync with the desired table. It is safe for concurrent use.
 type Supervisor struct {
-	cfg           Config
-	wake, changed chan struct{} // capacity 1: one pending signal is enough
+	cfg Config
+	// wake makes Run sync at once, and changed is the channel that Changed returns. Each has capacity 1, because one pending signal is enough.
+	wake, changed chan struct{}
 
 	mu           sync.Mutex    // guards the next six fields
 	startupTable *desiredTable // the table from the file, until the first Apply
@@ -59,13 +60,13 @@ type Supervisor struct {
 
 	// Only the goroutine of Run uses the fields below.
 	lastAttempted, stored *desiredTable // the tables of the last attempt to send, and of the last write to the file
-	storeFailed           bool
+	storeFailed           bool          // the last write to the file failed, which has been logged
 	settledEmpty          *desiredTable // an empty table that needs no more syncs, because the process has it or is not running
 }
 
 // desiredTable is one version of the table that the stream process should serve.
 type desiredTable struct {
-	relay.Table
+	relay.Table                  // the table to serve, without the dropped streams
 	requested        relay.Table // the table before any streams were dropped
 	encoded          []byte
 	hash             string
@@ -114,7 +115,8 @@ func (supervisor *Supervisor) Apply(ctx context.Context, m *model.Model) {
 	// Add the certificates. If a Secret is broken, its certificate comes from the previous table.
 	addTLS(&t, m, previousTable)
 	isFirstApply := previous == nil || previous.fromDisk
-	if isFirstApply || !reflect.DeepEqual(previous.requested, t) { // cheaper than encoding: unchanged slices compare by pointer
+	// Compare before encoding, which costs more. DeepEqual is fast here, because it recognizes unchanged slices by their pointers.
+	if isFirstApply || !reflect.DeepEqual(previous.requested, t) {
 		supervisor.desired = newDesiredTable(t)
 		wakeup.Send(supervisor.wake)
 	}
@@ -139,7 +141,7 @@ func (supervisor *Supervisor) Run(ctx context.Context) error {
 			supervisor.cfg.Managed.onDaemonExit(context.WithoutCancel(ctx), supervisor.cfg.Dir)
 			return nil
 		case <-supervisor.wake:
-		case <-tick.After(time.Second):
+		case <-tick.After(time.Second): // fires at the next full second
 		}
 	}
 }
@@ -169,7 +171,8 @@ func (supervisor *Supervisor) send(ctx context.Context, want *desiredTable) (rel
 	if supervisor.settledEmpty == want {
 		return relay.Status{}, nil
 	}
-	// If the process may already have this table, ask it. status.Table is the hash of the table that it serves.
+	// The process may already have this table, if it was sent before or comes from the file. Ask the process in these cases. status.Table is
+	// the hash of the table that the process serves, or "" if it has none.
 	if supervisor.lastAttempted == want || want.fromDisk {
 		if status, err := relay.FetchStatus(ctx, supervisor.cfg.Dir); err == nil {
 			// A table from the file must not replace the table of a running process, which is at least as new.
@@ -296,6 +299,7 @@ func (supervisor *Supervisor) Problems(s *snapshot.Snapshot) []problem.Problem {
 		problems = append(problems, problem.Problem{
 			Effect: problem.LeftOut,
 			Object: objectOf(key, s), Reason: problem.StreamNotServed,
+			// key.Place says where clients connect, such as "tcp 192.0.2.1:25".
 			Message: fmt.Sprintf("%s is not served on this edge host: %s", key.Place(), reason),
 		})
 	}

@@ -9,10 +9,9 @@ import (
 	"headgate/sync/stream/relaytls"
 )
 
-// addTLS completes table, the configuration of the process that proxies TCP and TLS routes (streams).
-// It copies the TLS material that the streams need from the routing model: the server certificates,
-// and the settings for TLS to backends (identities). A certificate is marked Keep if its Secret is broken. In that case the
-// certificate from the previous table stays in use.
+// addTLS adds the TLS material to table, which is the configuration of the stream process. A stream is one TCP or TLS route of that
+// process. The material comes from the routing model m. It consists of the server certificates, and of the settings for TLS to backends,
+// which the table calls Identities.
 func addTLS(table *relay.Table, m *model.Model, previous relay.Table) {
 	table.Certificates = map[model.CertificateID]relaytls.Certificate{}
 	table.Identities = map[model.BackendTLSID]*relaytls.Peer{}
@@ -24,6 +23,7 @@ func addTLS(table *relay.Table, m *model.Model, previous relay.Table) {
 			if !found {
 				continue
 			}
+			// Keep means that the certificate's Secret is broken. The certificate from the previous table then stays in use.
 			if certificate := m.Certificates[index]; !certificate.Keep {
 				table.Certificates[id] = relaytls.Certificate{Chain: certificate.Chain, Key: certificate.Key}
 			} else if kept, had := previous.Certificates[id]; had {
@@ -39,7 +39,7 @@ func addTLS(table *relay.Table, m *model.Model, previous relay.Table) {
 			}
 		}
 	}
-	// Streams that terminate TLS follow the minimum TLS version of the HTTPS listeners.
+	// Streams that terminate TLS follow the minimum TLS version of the HTTPS listeners: they require TLS 1.3 if those do not offer TLS 1.2.
 	terminatesTLS := len(table.Certificates) > 0
 	table.OnlyTLS13 = terminatesTLS && m.Settings.HTTP != nil && !slices.Contains(m.Settings.HTTP.TLS.Protocols, "TLSv1.2")
 }

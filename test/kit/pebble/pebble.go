@@ -76,12 +76,13 @@ func New(nameServer string, lifetime time.Duration) *CA {
 	return c
 }
 
-// oneAtATime keeps pebble 2.10 from deadlocking. Pebble locks its store and then each authorization when it creates an order, but takes
-// the same locks in the opposite order when it shows an authorization. Challenges are still validated concurrently, in the background.
+// oneAtATime makes the handler serve one request at a time, because pebble 2.10 can deadlock otherwise. Pebble locks its store and then
+// each authorization when it creates an order, but takes the same locks in the opposite order when it shows an authorization. Challenges
+// are still validated concurrently, in the background.
 func oneAtATime(pebble http.Handler) http.Handler {
 	var mu sync.Mutex
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		// The body is read first, so that a host that is cut off during its request does not block the others.
+		// Read the body before taking the lock. A test may disconnect a host in the middle of its request, which must not block other hosts.
 		body, err := io.ReadAll(r.Body)
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusBadRequest)
@@ -100,7 +101,7 @@ func (c *CA) Serve(t testing.TB, l net.Listener) (directory string, rootPEM []by
 	t.Helper()
 	host, _, err := net.SplitHostPort(l.Addr().String())
 	product.Must(t, err)
-	root := product.Issue(t, nil, "root of the CA's server")
+	root := product.Issue(t, nil, "root of the CA's server") // Without an issuer, the certificate is self-signed.
 	serverCertificate := product.Sign(t, root, nil, &x509.Certificate{IPAddresses: []net.IP{net.ParseIP(host)}})
 	server := &httptest.Server{
 		Listener: l, TLS: &tls.Config{Certificates: []tls.Certificate{*serverCertificate}},

@@ -1,5 +1,6 @@
-// Package proofs lists, for each annotation of ingress-nginx, the test that covers it and how headgate differs. The compatibility
-// page and the report of `headgate migrate ingress-nginx` both use this list.
+// Package proofs lists, for each annotation of ingress-nginx, the test that covers it and how headgate differs. Such an entry is called a
+// proof, and has the type filter.CompatibilityNote. The compatibility page and the report of `headgate migrate ingress-nginx` both use this
+// list.
 package proofs
 
 import (
@@ -13,16 +14,16 @@ import (
 )
 
 // Difference describes how headgate's handling of an annotation differs from ingress-nginx. The text is empty if there is no
-// difference. known is false if ingress-nginx has no such annotation.
+// difference. known is false unless both ingress-nginx and headgate have the annotation.
 func Difference(annotation string) (text string, known bool) {
 	p, found := Find(annotation)
 	return p.Difference, found && slices.ContainsFunc(all.Annotations(), func(a annotations.Annotation) bool { return a.Name == annotation })
 }
 
-// Find returns the first filter.CompatibilityNote that matches an annotation. A proof is an entry of the compatibility page: it names the
-// test that covers the annotation, and any difference from ingress-nginx. Annotations that only headgate has have no proof.
+// Find returns the first proof whose names or patterns match an annotation. found is false for an annotation that exists only in headgate.
 func Find(annotation string) (_ filter.CompatibilityNote, found bool) {
-	// An annotation that belongs to a request filter is looked up in that filter's proofs. All others are routing annotations.
+	// all.Kinds lists the request filters. An annotation that belongs to one of them is looked up in that filter's proofs. All other
+	// annotations are looked up in routingProofs.
 	proofs := routingProofs()
 	for _, kind := range all.Kinds() {
 		if slices.ContainsFunc(kind.Annotations, func(a annotations.Annotation) bool { return a.Name == annotation }) {

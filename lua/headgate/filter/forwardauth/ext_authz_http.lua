@@ -12,18 +12,19 @@ local NOT_COPIED = {
     [REMOVE_HEADER] = true,
 }
 
--- Turn a copy of the client's request into the request for the server. With the prefix "/auth", the target /cart becomes /auth/cart.
+-- Turn a copy of the client's request into the request for the server. With the prefix "/auth", the target /cart becomes /auth/cart. Only
+-- the gRPC variant of this function needs the second argument.
 function _M.build_request(check, _, request)
     request.target = (check.prefix or "") .. request.target
     request.body = request.body or ""
     return request
 end
 
--- Build the result for an allowed request. The server's response headers are copied to the backend request: the headers in
--- check.copied, or all if that list is empty.
+-- Build the result for an allowed request. Its edits copy headers from the server's response into the request to the backend. check.copied
+-- lists the names of these headers. If the list is empty, all headers are copied.
 local function allowed_result(check, headers)
     local edits = {}
-    -- The backend trusts these headers, so remove the client's value even if the server sends none.
+    -- The backend trusts the listed headers. So if the server does not send one of them, remove any value that the client has sent.
     for i, name in ipairs(check.copied) do
         local action = headers[name] and "set" or "remove"
         edits[i] = { action, name, joined(name, headers[name]) or "" }
@@ -42,8 +43,8 @@ local function allowed_result(check, headers)
     return { allowed = true, request_edits = edits, response_edits = {} }
 end
 
--- Interpret the server's response. A 5xx raises an error. Any other rejection is passed on to the client, but a 2xx other than 200
--- becomes 403.
+-- Interpret the server's response. A 200 allows the request, and a 5xx raises an error. Any other status rejects the request, and the
+-- response is passed on to the client. A 2xx other than 200 would look like a success, so it becomes 403.
 function _M.parse_response(check, response)
     local status = response.status
     local edits = {}

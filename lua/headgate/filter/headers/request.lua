@@ -16,7 +16,7 @@ function _M.new(pdk)
     -- Runs when the route is loaded, and compiles the value templates.
     function hooks.build(conf)
         for _, header in ipairs(conf.set) do
-            header.fill = url.compile(header[2]) -- fill(r) expands the template
+            header.fill = url.compile(header[2]) -- header is { name, template }; fill(r) expands the template
         end
     end
 
@@ -30,14 +30,15 @@ function _M.new(pdk)
             end
         end
         if conf.edits then
-            -- headers.apply(r, n) applies the route's first n edits. It skips the edits that a mirror or an authentication call has
-            -- already applied to this request.
+            -- headers.apply(r, n) applies the first n edits of this filter, which it finds through r.route. Here n covers all edits. The
+            -- function skips those that a mirror or an authentication call has already applied to this request.
             headers.apply(r, #conf.edits)
             if r.explaining then
                 r:note("request headers: " .. conf.summary)
             end
         end
-        -- Keep the Connection header of an upgrade request, such as a WebSocket handshake.
+        -- Do not change the Connection header of an upgrade request, such as a WebSocket handshake. $headgate_upgrade is empty for all
+        -- other requests.
         if conf.connection and get("headgate_upgrade") == "" then
             ngx.var.headgate_connection = conf.connection -- nginx sends this variable as the Connection header
             r.connection = true -- tells request_head.lua, which writes the backend's headers, that the variable was set explicitly

@@ -1,6 +1,8 @@
---- Marks a route as protected by the ModSecurity web application firewall (inspection.Filter in Go). ModSecurity itself runs in the
--- nginx location that serves the route. This filter does not touch the request, but its presence makes the route fail closed: if a
--- route has filters, a worker whose nginx.conf lacks the route's location responds with 503.
+--- Marks a route as protected by the ModSecurity web application firewall (inspection.Filter in Go). ModSecurity itself runs in the nginx
+-- location that serves the route, so this filter does not touch the request.
+--
+-- The filter exists to make the route fail closed. A worker may still run an nginx.conf that lacks the route's location. Such a worker
+-- responds with 503 to a route that has any filter, so no request gets past without inspection.
 local _M = {}
 
 function _M.new()

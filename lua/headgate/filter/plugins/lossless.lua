@@ -61,7 +61,8 @@ local function parse_number(text)
     if number and format_number(number) == text then
         return number
     end
-    -- A double holds the number if it has few digits, and does not underflow to 0 (as 1e-400 does) or overflow to infinity.
+    -- The encoder would write this number differently. Keep it as a double with its spelling if no precision is lost. That is so if it has
+    -- few digits, and does not underflow to 0 (as 1e-400 does) or overflow to infinity.
     local has_few_digits = #whole + #fraction <= SAFE_DIGITS
     local has_short_exponent = #exponent <= #"e-99"
     if has_few_digits and has_short_exponent and number and math.abs(number) < math.huge then
@@ -81,7 +82,7 @@ end
 --- @return the first byte that is not white space, and its position
 local function skip_whitespace(text, pos)
     local c = byte(text, pos)
-    if c and c <= SPACE then
+    if c and c <= SPACE then -- no byte of white space is above SPACE, so this check usually saves the search
         pos = find(text, "[^ \t\r\n]", pos) or #text + 1
         c = byte(text, pos)
     end
@@ -227,7 +228,7 @@ local function keys_of(object, shape)
     return table.move(new_keys, 1, #new_keys, #keys + 1, keys) -- append `new_keys` to `keys`
 end
 
---- @treturn number|nil the length of a table that is an array
+--- @treturn number|nil the length if the table is an array, which means that its keys are 1 to n; nil if it is an object
 local function array_length(members, shape)
     local count = 0
     for _ in next, members do
@@ -245,7 +246,7 @@ local function array_length(members, shape)
     return count
 end
 
-local write_value
+local write_value -- defined below, because it and write_members call each other
 
 local function write_members(out, members, depth)
     if depth > MAX_DEPTH then

@@ -19,7 +19,7 @@ _M.MAX_TTL = 31 * 24 * 3600
 _M.MAX_STRING_BYTES = 3900
 -- A string up to this length takes no more memory than a counter, so it goes into the store for small values.
 local MAX_SMALL_STRING_BYTES = 20
--- Markers outlive the networks that need them.
+-- The TTL of a marker. It is longer than that of any network, so a marker never expires while a network needs it.
 local MARKER_SECONDS = _M.MAX_TTL + 60
 local HASH_BYTES = 12
 local MAX_CACHED_SETS = 100
@@ -30,15 +30,17 @@ local function key_prefix(self, name)
     return self.sign(self.title .. "\n" .. name):sub(1, HASH_BYTES)
 end
 
---- @tparam table pdk the proxy's services for filters
+--- Create the shared data of one plugin in one policy.
+-- @tparam table pdk the proxy's services for filters
 -- @tparam table entry has `policy`, the policy's name, and `title`, which names both the plugin and the policy
 function _M.new(pdk, entry)
     local self = setmetatable({
         sign = pdk.sign, -- a keyed hash
         title = entry.title,
         sets = {}, set_count = 0, -- this worker's cache of sets by name, and its size
-        -- The two stores have separate quotas, but keep their entries in the same shared dict. So a write must go through the store
-        -- for the value's size, whereas small_store can read and delete the entries of both.
+        -- The two stores have separate quotas, but keep their entries in the same shared dict. A write must go through the store that fits
+        -- the value's size, so that the right quota is charged. Reads and deletions always use small_store, which also finds the entries of
+        -- large_store.
         small_store = pdk.store("plugins", entry.policy), -- numbers, booleans and short strings; evicts entries when it is full
         large_store = pdk.store("texts", entry.policy), -- longer strings, markers and versions; rejects new entries when it is full
     }, mt)
@@ -53,7 +55,7 @@ local function store_for(self, value)
     return self.small_store
 end
 
---- Store a value, or delete it if it is nil. If its size moves it to the other store, delete the old entry first.
+--- Store a value, or delete it if it is nil. If the old value was charged to the other store, delete it first.
 -- @return true, or nil and an error
 local function put(self, key, value, seconds)
     local old = self.small_store:get(key)
@@ -108,8 +110,8 @@ local function add_marker(self, set, size, bits)
     local store = self.large_store
     local marker = marker_key(set, size, bits)
     local version_key = set.key_prefix
-    -- Adding 0 creates the version if it is missing. It starts at a random number, so that a set that has expired and is recreated
-    -- does not repeat a version that a worker has cached.
+    -- incr(key, 0, initial, ttl) leaves an existing version unchanged, and creates a missing one. The version starts at a random number, so
+    -- that a set that has expired and is recreated does not repeat a version that a worker has cached.
     local initial_version = math.random(2 ^ 30)
     local version, version_err = store:incr(version_key, 0, initial_version, MARKER_SECONDS)
     if not version then

@@ -18,7 +18,8 @@ local MAX_RUNNING = 32
 -- Failures are reported to `headgate status` through a small shared dict, so their number and length are limited.
 local MAX_REPORTED, MAX_ERROR_BYTES = 10, 200
 
---- @tparam table pdk the proxy's services for filters
+--- Create the scheduler of the tasks.
+-- @tparam table pdk the proxy's services for filters
 -- @tparam table deps
 --   load(entry, r): sets entry.loaded_code and entry.settings
 --   prepare(entry): sets entry.title (names the plugin and the policy) and entry.store (the policy's keys in shared memory)
@@ -26,8 +27,9 @@ local MAX_REPORTED, MAX_ERROR_BYTES = 10, 200
 -- @treturn function the scheduler, which must be called once a second
 function _M.new(pdk, deps)
     local ngx = ngx
-    -- pdk.setting(prepare) returns a cache for data that the daemon has pushed. cache:get(name, r.stamp) returns the result of
-    -- prepare(data, name), where r.stamp is the configuration version.
+    -- pdk.setting(convert) returns a cache for named objects that the daemon has pushed. cache:get(name, r.stamp) returns the result of
+    -- convert(object, name), where r.stamp is the configuration version. The object TASK_LIST has the names of the tasks, and under each of
+    -- those names there is the task's entry.
     local task_names_cache = pdk.setting(function(list) return list.names end)
     local entry_cache = pdk.setting(function(entry, name)
         entry.next_run_key = "due " .. name
@@ -39,13 +41,15 @@ function _M.new(pdk, deps)
     local running = {}
 
     local function schedule_in(entry, seconds)
-        local ttl = seconds + LEASE_SECONDS -- the key may expire once the time has passed, because a task without it is due too
+        -- A task without this key counts as due. So the key may safely expire once the time of the next run has passed.
+        local ttl = seconds + LEASE_SECONDS
         entry.store:set(entry.next_run_key, pdk.now() + seconds, ttl)
     end
 
     --- @return the seconds until the next run, or nil and an error
     local function call_hook(entry)
-        -- A task has no request, so pdk.background() stands in for it. The methods of the API object find `state` at index 1.
+        -- A task has no request, so pdk.background() stands in for it. `api` is the object that the plugin's hook receives. Its methods
+        -- look up `state` as api[1].
         local state = { r = pdk.background(), entry = entry, settings = entry.settings, hook = "task" }
         local api = setmetatable({ state }, deps.view_mt)
         -- budget.run works like pcall, with a CPU limit. It skips the limit if the plugin's code cannot loop (`finite`).
@@ -74,15 +78,16 @@ function _M.new(pdk, deps)
         schedule_in(entry, seconds or RETRY_SECONDS)
         if err then
             ngx.log(ngx.ERR, entry.title, " has failed: task: ", (err:gsub("%c", " ")))
-        elseif not entry.last_run_succeeded then -- log only the first success in a row; `headgate plugin test` waits for it
+        elseif not entry.last_run_succeeded then
+            -- Log only the first of several successes in a row. `headgate plugin test` waits for this line.
             ngx.log(ngx.NOTICE, entry.title, ": the task has succeeded")
         end
         entry.last_run_succeeded = not err
         entry.last_error = err and err:sub(1, MAX_ERROR_BYTES)
     end
 
-    -- Report whether a namespace may start another task. It may use only as many slots as are still free. So one busy namespace stops
-    -- at 16 of the 32 slots, a second one at 8, and some slots remain for the others.
+    -- Report whether a namespace may start another task. It may do so only while it uses fewer slots than are still free. So one busy
+    -- namespace stops at 16 of the 32 slots, a second one at 8, and some slots remain for the others.
     local function has_free_slot(namespace)
         local total, in_namespace = 0, 0
         for _, entry in pairs(running) do
@@ -103,7 +108,7 @@ function _M.new(pdk, deps)
         if due_at > pdk.now() or not has_free_slot(entry.namespace) then
             return
         end
-        local is_loaded = entry.settings or deps.load(entry, r)
+        local is_loaded = entry.settings or deps.load(entry, r) -- entry.settings is set once the plugin has been loaded
         if not is_loaded then
             return -- the scheduler tries again in a second
         end

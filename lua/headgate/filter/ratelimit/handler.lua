@@ -5,16 +5,18 @@ local rate = require "headgate.pdk.rate"
 
 local _M = {}
 
---- Describe a token bucket, or return nil if this limit is not set. conf.burst is a multiplier: with 10 requests per second and
--- conf.burst = 5, another 50 requests may arrive at once. If conf.group is set, all gateway hosts share the limit through host_group.
--- The rate is part of the counters' keys, so changing the rate resets the counts.
+--- Describe a token bucket for `requests` per `seconds`, or return nil if this limit is not set.
+-- conf.burst is a multiplier: with 10 requests per second and conf.burst = 5, another 50 requests may arrive at once.
+-- If conf.group is set, all gateway hosts share the limit, and exchange their counts through host_group.
 local function new_bucket(conf, requests, seconds, host_group)
     if not requests then
         return nil
     end
     local burst = requests * (conf.burst or 0)
     local bucket = rate.bucket(requests, seconds, burst, conf.group and host_group)
-    bucket.prefix = conf.zone .. requests .. "/" .. seconds .. " " -- conf.zone identifies this set of counters
+    -- A client's key is this prefix followed by its IP. conf.zone identifies the set of counters. The rate is part of the prefix too, so
+    -- changing the rate resets the counts.
+    bucket.prefix = conf.zone .. requests .. "/" .. seconds .. " "
     return bucket
 end
 
@@ -41,8 +43,8 @@ function _M.new(pdk)
         local namespace = route.made_by[2] -- made_by is the route's Kubernetes object: { kind, namespace, name }
         conf.rates = pdk.store("rates", namespace)
         conf.requests = pdk.store("requests", namespace)
-        conf.second = new_bucket(conf, conf.perSecond, 1, pdk.group)
-        conf.minute = new_bucket(conf, conf.perMinute, 60, pdk.group)
+        conf.second = new_bucket(conf, conf.perSecond, 1, pdk.group) -- the bucket for limit-rps
+        conf.minute = new_bucket(conf, conf.perMinute, 60, pdk.group) -- the bucket for limit-rpm
     end
 
     --- Take a token from both buckets, and return false if one is empty. A request that one bucket refuses does not count in the other.
@@ -61,7 +63,7 @@ function _M.new(pdk)
         return true
     end
 
-    -- Enforce the limits, and return true if the request was rejected.
+    -- Enforce the limits, and return true if the request was rejected. r:answer(status, reason) sends the rejection.
     local function limit(conf, r)
         if conf.bytesPerSecond and not r.explaining then
             -- nginx itself throttles the response, after the first afterBytes bytes.

@@ -26,8 +26,9 @@ local function read_variable(matcher, variable)
     return matcher.cached_value
 end
 
---- Like read_variable for the Cookie header, but without headgate's session cookies. Otherwise another team on the hostname could add
--- rules for "the session begins with a", "with b", and so on. By watching which rule gets a user's requests, it would learn the session.
+--- Like read_variable for the Cookie header, but without headgate's session cookies. Otherwise another team that shares the hostname could
+-- steal a session. It would add rules for "the session cookie begins with a", "with b", and so on, and watch which rule gets a user's
+-- requests.
 local function read_cookies(matcher, variable)
     if matcher.cached_variable ~= variable then
         local header = read_variable(matcher, variable)
@@ -38,9 +39,10 @@ local function read_cookies(matcher, variable)
     return matcher.cached_value
 end
 
--- Return the value of a query parameter. matcher.args parses the whole query into a table, which is cached in matcher.query.
+-- Return the value of a query parameter. matcher.args(name) parses the whole query into a table, which is cached in matcher.query.
 local function read_parameter(matcher, name)
-    -- The parser skips parameters with very long names, unless it is asked for exactly that name. So the cached table may lack them.
+    -- The parser skips each parameter whose name has span.LONG (128) bytes or more, unless that is the name which it was asked for. So
+    -- for such a name, the cached table cannot be used.
     if not matcher.query or #name >= span.LONG then
         matcher.query = matcher.args(name)
     end
@@ -81,7 +83,8 @@ local function both(a, b)
     end
 end
 
---- @tparam table rule from the daemon, with the optional fields method, headers and query
+--- Compile the conditions of a rule.
+-- @tparam table rule from the daemon, with the optional fields method, headers and query
 -- @treturn function|nil function(matcher) reports whether all conditions hold; nil if the rule has no conditions
 function _M.compile(rule)
     local all_hold = rule.method and compile_condition(read_variable, "request_method", EQUALS, rule.method)
